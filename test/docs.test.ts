@@ -104,9 +104,12 @@ describe("links", () => {
 });
 
 describe("code blocks", () => {
-  test.for(GUIDES)("every code block in %s is either run by a test or marked with the reason why it is not", (path) => {
-    expect(untestedBlocks(blocksOf(path))).toEqual([]);
-  });
+  test.for(GUIDES)(
+    "every code block in %s is either run by a test or marked with the reason why it is not",
+    (path) => {
+      expect(untestedBlocks(blocksOf(path))).toEqual([]);
+    },
+  );
 
   test.for([
     ["```\nnpx balsa status\n```", /a.md:1: give the block the language/],

@@ -92,7 +92,7 @@ const RULES: { readonly [name: string]: Case } = {
       ["src/model/common.ts", "", /too vague/],
     ],
   },
-  "no file contains a note about unfinished work": {
+  "no production file contains a note about unfinished work": {
     rule: noLeftovers,
     folders: ALL.filter((folder) => folder !== "test"),
     broken: [["src/model/a.ts", `// ${"TO"}DO: the rest`, /left behind; do it/]],

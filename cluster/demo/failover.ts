@@ -1,6 +1,6 @@
 /**
- * `make demo`: three nodes, 135,233 cities, and a leader that is killed under load. Checks every acknowledged row in the file of
- * every node. The last line is the result as JSON.
+ * `make demo` loads 135,233 cities into three nodes and kills the leader under load. It then checks that every node's file
+ * contains every acknowledged row. The last line of output is the result as JSON.
  */
 
 import type { Database } from "balsa";
@@ -12,7 +12,7 @@ import { runQueries } from "./queries.ts";
 import { grouped, say, seconds, step, watchCount } from "./show.ts";
 
 const CITIES = 135_233;
-/** Id of a city. */
+/** Lisbon's id in the data set. */
 const LISBON = 2_267_057;
 const WRITERS = 32;
 const BEFORE_KILL_MS = 3_000;
@@ -41,7 +41,7 @@ async function demo(): Promise<Outcome> {
 
     step(2, `${grouped(CITIES)} cities with a full-text and a spatial index`);
     const loaded = await loadCities(db);
-    // The log index of this write is the minimum for session reads of other clients.
+    // Session reads by other clients must see at least the log index of this write.
     const { index } = await db.prepare("UPDATE city SET name = name WHERE id = ?").run(LISBON);
     await cluster.caughtUp(CATCH_UP_MS_MAX);
 

@@ -7,16 +7,16 @@ import { readContent } from "../../src/engine/content/content-digest.ts";
 import type { Writers } from "./ledger.ts";
 
 export interface FileCheck {
-  /** Acknowledged rows that a node lacks. */
+  /** The number of acknowledged rows that are missing from a node. */
   readonly lost: number;
-  /** Rows that a node has more than once. */
+  /** The number of rows that a node has more than once. */
   readonly duplicated: number;
-  /** Rows of writes with an unknown outcome. */
+  /** The number of writes with an unknown outcome that were applied. */
   readonly unknownApplied: number;
-  /** Rows that no client wrote, or whose write failed. */
+  /** The number of rows that no client wrote, or whose write failed. */
   readonly invented: number;
   readonly identical: boolean;
-  /** Number of rows in the ledger, and a digest of the whole content. */
+  /** Each node's number of ledger rows and a digest of its whole content. */
   readonly nodes: readonly {
     readonly id: number;
     readonly rows: number;

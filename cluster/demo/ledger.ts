@@ -2,7 +2,7 @@
 
 import { BalsaError, type Database } from "balsa";
 
-/** Without a UNIQUE constraint, so that duplicate writes are visible. */
+/** The table has no UNIQUE constraint, so that duplicate writes are visible. */
 export const LEDGER = `CREATE TABLE ledger (
   id INTEGER PRIMARY KEY,
   writer INTEGER NOT NULL,
@@ -16,7 +16,7 @@ export class Writers {
   readonly acknowledged: number[][];
   /** Row numbers with an unknown outcome. */
   readonly unknown: Set<number>[];
-  /** Writes that failed without an effect. */
+  /** The number of writes that failed without taking effect. */
   refused = 0;
   count = 0;
   readonly #db: Database;
@@ -36,7 +36,7 @@ export class Writers {
     this.#running = Promise.all(this.acknowledged.map((_, writer) => this.#write(writer)));
   }
 
-  /** Restarts the measurement of the longest time without an acknowledgement. */
+  /** Resets the measurement of the longest gap between acknowledgements. */
   resetGap(): void {
     this.#gapMs = 0;
   }

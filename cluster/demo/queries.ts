@@ -1,4 +1,4 @@
-/** Queries that every node must answer alike, each at a different consistency. */
+/** Runs queries at different consistency levels and checks that every node returns the same result. */
 
 import type { BindValue, Consistency, Database, Row } from "balsa";
 import type { TestCluster } from "balsa/testing";
@@ -12,7 +12,7 @@ interface Query {
 
 const LISBON = { lon: -9.13333, lat: 38.71667 };
 
-/** Kilometres between two positions, by the law of cosines; min() guards acos against rounding. */
+/** Returns SQL for the distance in kilometres, using the spherical law of cosines. min() guards acos against rounding. */
 function kilometres(from: string, to: string): string {
   return (
     `6371 * acos(min(1, sin(radians(${from}.lat)) * sin(radians(${to}.lat)) + ` +
@@ -74,7 +74,7 @@ const QUERIES: readonly Query[] = [
 
 const CONSISTENCIES: readonly Consistency[] = ["linearizable", "session", "stale"];
 
-/** `index`: the log index of the last write, which session reads of these new clients must see. */
+/** `index` is the log index of the last write, which the new clients' session reads must see. */
 export async function runQueries(cluster: TestCluster, index: number): Promise<void> {
   const clients = cluster.nodes.map(({ id }) => cluster.connectTo(id));
   try {
@@ -82,7 +82,7 @@ export async function runQueries(cluster: TestCluster, index: number): Promise<v
       say(query.title);
       const answers: { readonly rows: Row[]; readonly how: string }[] = [];
       for (const [turn, consistency] of CONSISTENCIES.entries()) {
-        // Each query pairs nodes and consistencies differently.
+        // Each query pairs the nodes with different consistency levels.
         const place = (at + turn) % clients.length;
         const client = clients[place];
         if (client === undefined) throw new Error("no client");

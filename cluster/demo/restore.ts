@@ -1,6 +1,6 @@
 /**
- * `make demo-restore`: a wrong statement deletes all data, then all three machines are lost. A new cluster starts with the second
- * before the mistake. The last line is the result as JSON.
+ * In `make demo-restore`, a mistaken statement deletes all data, and then all three machines are lost. A new cluster is restored
+ * to one second before the mistake. The last line of output is the result as JSON.
  */
 
 import { execFileSync } from "node:child_process";
@@ -22,7 +22,7 @@ interface Totals {
   readonly cents: number;
 }
 
-/** Runs a command, and shows it with its output. */
+/** Runs a command and prints it along with its output. */
 function balsa(...argv: readonly string[]): string {
   say(`$ balsa ${argv.join(" ")}`);
   const out = execFileSync(process.execPath, [BALSA, ...argv], { encoding: "utf8", stdio: "pipe" });
@@ -58,7 +58,7 @@ async function demo(home: string): Promise<boolean> {
     await old.ready();
     const db = old.connect({ deadlineMs: 30_000 });
     await writeOrders(db);
-    // Moments before the archive's first copy of the database cannot be restored.
+    // The archive cannot restore any point in time before its first copy of the database.
     await db.archived(db.seenIndex, { deadlineMs: ARCHIVED_MS_MAX });
     before = await totalsOf(db);
     say(`${grouped(before.orders)} orders, ${grouped(before.cents / 100)} euros`);

@@ -1,4 +1,4 @@
-/** Output of the demo. */
+/** Formats the demo's output. */
 
 const began = performance.now();
 
@@ -10,7 +10,7 @@ export function say(what: string): void {
   process.stdout.write(`    ${what}\n`);
 }
 
-/** `135,233`. */
+/** Formats a number with thousands separators, as in `135,233`. */
 export function grouped(count: number): string {
   return Math.round(count).toLocaleString("en-US");
 }
@@ -19,7 +19,7 @@ export function seconds(ms: number): string {
   return `${(ms / 1000).toFixed(1)} s`;
 }
 
-/** Prints a count and its rate every second. @returns a function that stops it */
+/** Prints a count and its rate every second. Returns a function that stops the printing. */
 export function watchCount(what: string, count: () => number, total?: number): () => void {
   const start = performance.now();
   let before = count();
@@ -35,7 +35,7 @@ export function watchCount(what: string, count: () => number, total?: number): (
   return () => clearInterval(timer);
 }
 
-/** Rows as columns of text. */
+/** Prints rows in aligned columns. */
 export function showRows(rows: readonly { readonly [column: string]: unknown }[]): void {
   const columns = Object.keys(rows[0] ?? {});
   const lines = [columns, ...rows.map((row) => columns.map((column) => String(row[column])))];

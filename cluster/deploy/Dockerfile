@@ -1,4 +1,4 @@
-# One Balsa node. Build it in the root of the repository: docker build -f cluster/deploy/Dockerfile -t balsa .
+# Builds the image of a Balsa node. Run from the repository root: docker build -f cluster/deploy/Dockerfile -t balsa .
 FROM node:24-bookworm-slim AS package
 WORKDIR /source
 COPY package.json package-lock.json .npmrc ./
@@ -7,17 +7,17 @@ RUN npm ci --ignore-scripts
 COPY . .
 RUN npm pack
 
-# Debian, like most machines: nodes with different C libraries refuse to connect.
+# Use Debian, whose C library is the most common one, because nodes with different C libraries refuse to connect.
 FROM node:24-bookworm-slim
 WORKDIR /balsa
 COPY --from=package /source/balsa-*.tgz balsa.tgz
-# On Node 24 npm installs a better-sqlite3 that contains binaries, so the image needs no compiler.
+# On Node 24, npm installs a version of better-sqlite3 with prebuilt binaries, so the image needs no compiler.
 RUN npm install --ignore-scripts --no-audit --no-fund ./balsa.tgz && rm balsa.tgz && npm cache clean --force
 RUN install -d -o 1000 -g 1000 /data
 ENV NODE_ENV=production BALSA_DIR=/data PATH=/balsa/node_modules/.bin:$PATH
-# The user "node", as a number, because Kubernetes checks only numbers with runAsNonRoot.
+# This is the user "node". It is given as a number because Kubernetes can verify runAsNonRoot only for numeric ids.
 USER 1000
 VOLUME /data
-# One thread collects garbage: on the few cores of a container V8's helpers cost more than they save.
+# Collect garbage on a single thread, because V8's helper threads cost more than they save on a container's few cores.
 ENTRYPOINT ["node", "--single-threaded-gc", "/balsa/node_modules/balsa/dist/cli/main.js"]
 CMD ["serve"]

@@ -1,4 +1,4 @@
-# Three nodes in containers, reachable from this machine alone. See README.md beside this file.
+# Runs three nodes in containers that are reachable only from this machine. See cluster/README.md.
 name: balsa
 
 x-node: &node
@@ -6,7 +6,7 @@ x-node: &node
     context: ../..
     dockerfile: cluster/deploy/Dockerfile
   image: balsa
-  # Removes the processes that a killed node leaves.
+  # Reaps the processes that a killed node leaves behind.
   init: true
   restart: unless-stopped
   # A node needs up to ten seconds to stop, which is also the default limit.
@@ -15,7 +15,7 @@ x-node: &node
 x-environment: &environment
   BALSA_PEERS: 1=node1:4001,2=node2:4001,3=node3:4001
   BALSA_LISTEN: 0.0.0.0:4001
-  # The network of this file is closed, so it needs no TLS.
+  # The Compose network is private, so it does not need TLS.
   BALSA_INSECURE: "1"
 
 services:

@@ -23,6 +23,6 @@ test.for([
   ["a command that fails", "```sh\nfalse && true\ntrue\n```", /a.md:1: .* status 1/],
   ["other output", "```js\nconsole.log(1);\n```\nIt prints:\n```\n2\n```", /must print\n2/],
   ["a type error", "```ts\nexport const f = (a) => a;\n```", /line-1.mts.*implicitly/s],
-] as const)("a guide with %s fails its test", async ([, page, message], { signal }) => {
+] as const)("the guide runner rejects a guide with %s", async ([, page, message], { signal }) => {
   await expect(runner.follow(blocksOf("a.md", page), signal)).rejects.toThrow(message);
 });

@@ -122,8 +122,7 @@ describe.each<[string, readonly Line[]]>([
     ],
   ],
 ])("%s", (_name, lines) => {
-  test("the members after each change match the table", () =>
-    expect(play(lines)).toEqual(lines));
+  test("the members after each change match the table", () => expect(play(lines)).toEqual(lines));
 });
 
 /** Returns all simple configurations of up to four nodes. */

@@ -2,7 +2,7 @@
 
 import type { Argument } from "./interaction-script.ts";
 
-/** The command makes no sense: the script ends here, as it does in etcd's test-suite. */
+/** Thrown for a malformed command. It aborts the script, as it does in etcd's test suite. */
 export class Misuse extends Error {
   override readonly name = "Misuse";
 }
@@ -19,7 +19,7 @@ export function booleanOf(text: string | undefined): boolean {
   return text === "true";
 }
 
-/** Of the bare words, in order. */
+/** Parses the positional arguments as node ids. */
 export function idsOf(args: readonly Argument[]): number[] {
   return args.filter(({ values }) => values.length === 0).map(({ key }) => numberOf(key));
 }
@@ -28,7 +28,7 @@ export function idOf(args: readonly Argument[]): number {
   return numberOf(args[0]?.key);
 }
 
-/** Exactly two. */
+/** Parses exactly two positional arguments as numbers. */
 export function pairOf(args: readonly Argument[], what: string): readonly [number, number] {
   const [first, second, ...rest] = idsOf(args);
   if (first === undefined || second === undefined || rest.length > 0) throw new Misuse(what);

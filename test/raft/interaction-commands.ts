@@ -1,4 +1,4 @@
-/** The commands of interaction scripts: etcd's, and `read-index`, `restart` and some options of Balsa. */
+/** Implements the script commands: those of etcd, plus `read-index`, `restart` and a few Balsa-specific options. */
 
 import type { Transition } from "../../src/raft/membership.ts";
 import { InvariantViolation } from "../../src/std/invariant.ts";
@@ -188,7 +188,7 @@ function isTransition(text: string | undefined): text is Transition {
   return text === "auto" || text === "implicit" || text === "explicit";
 }
 
-/** Null if all went well, else what to print: errors of nodes and storage are part of the transcript. */
+/** Returns the error text to print, or null on success. Node and storage errors are part of the transcript. */
 function errorOf(line: number, run: () => void): string | null {
   try {
     run();
@@ -212,7 +212,7 @@ function runCommand(env: InteractionEnv, { name, args }: Command): void {
   run(env, args);
 }
 
-/** What one directive prints. */
+/** Runs one directive and returns its output. */
 export function runDirective(env: InteractionEnv, directive: Directive): string {
   const { line, command, input } = directive;
   const isChange = command.name === "propose-conf-change";
@@ -221,7 +221,7 @@ export function runDirective(env: InteractionEnv, directive: Directive): string 
     else runCommand(env, command);
   });
   let error = first;
-  // More commands may stand between the first one and the line; an error in the first ends them all.
+  // More commands may follow before the `----` line. An error in the first command skips them all.
   for (const [at, each] of (isChange ? [] : input).entries()) {
     if (error !== null && (first !== null || env.output.isQuiet)) break;
     if (error !== null) env.output.write(`${error}\n`);
@@ -238,13 +238,13 @@ export interface Outcome {
 }
 
 export interface ScriptRun {
-  /** The script again, with what it printed now; up to the error if there was one. */
+  /** The script with its current outputs, up to the first error. */
   readonly transcript: string;
   readonly outcomes: readonly Outcome[];
   readonly errors: readonly ScriptError[];
 }
 
-/** Runs a script. Errors in it are part of the result. */
+/** Runs a script. Errors in the script are returned as part of the result. */
 export function runScript(script: string): ScriptRun {
   const env = new InteractionEnv();
   const outcomes: Outcome[] = [];

@@ -1,5 +1,5 @@
 /**
- * Compares the output of a script with its recorded one.
+ * Compares a script's actual output with its recorded output.
  *
  * `states` is the output of `raft-log`, `raft-state`, `status` and `compact`; `messages` is all other output except log lines.
  */
@@ -12,7 +12,7 @@ export interface Difference {
   readonly level: Level;
   readonly line: number;
   readonly command: string;
-  /** Lines that only one of the two has, between those that both begin and end with. */
+  /** The lines that differ, without the common prefix and suffix. */
   readonly expected: readonly string[];
   readonly printed: readonly string[];
 }

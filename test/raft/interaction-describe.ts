@@ -1,4 +1,4 @@
-/** Formats states and messages like the test suite of etcd's raft. */
+/** Formats states and messages the way etcd's Raft test suite does. */
 
 import type { Effects, RaftRole, RaftStatus, SnapshotMark } from "../../src/raft/effect.ts";
 import type { Configuration, Entry, HardState } from "../../src/raft/entry.ts";
@@ -37,7 +37,7 @@ function describeStep({ kind, id }: ChangeStep): string {
   return `${STEP_LETTERS[kind]}${id}`;
 }
 
-/** `v1 l2 r3` */
+/** Parses change steps such as `v1 l2 r3`. */
 export function parseSteps(text: string): ChangeStep[] {
   const words = text.split(/\s+/).filter((word) => word !== "");
   return words.map((word) => {
@@ -61,7 +61,7 @@ export function describeEntries(entries: readonly Entry[]): string {
   return entries.map((entry) => `${describeEntry(entry)}\n`).join("");
 }
 
-/** etcd's name of a message, as `type=` takes it. */
+/** Returns etcd's name for a message type, as used by `type=`. */
 export function typeOf(message: Message): string {
   switch (message.kind) {
     case "AppendEntries":
@@ -89,7 +89,7 @@ export function typeOf(message: Message): string {
   }
 }
 
-/** What stands after `Log:`, and what follows it. */
+/** The value of a message's `Log:` field and the text that follows it. */
 interface Facts {
   readonly log: string;
   readonly rest: string;
@@ -144,7 +144,7 @@ export function describeEntryList(entries: readonly Entry[]): string {
   return ` Entries:[\n${entries.map((entry) => `  ${describeEntry(entry)}\n`).join("")}]`;
 }
 
-/** Ids of two digits are shown as one. */
+/** Formats an id in hexadecimal, as etcd does. */
 function hex(id: number): string {
   return id.toString(16);
 }
@@ -187,7 +187,7 @@ export function describeProgress(view: ProgressView): string {
   return `${text}\n`;
 }
 
-/** What moved since the effects before, in the words of a Ready. */
+/** Describes the changes since the previous effects in the format of etcd's Ready. */
 export function describeReady(
   effects: Effects,
   messages: readonly string[],

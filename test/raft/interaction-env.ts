@@ -38,7 +38,7 @@ function isAnswer({ kind }: Message): boolean {
   );
 }
 
-/** Rounds after which a script counts as not stabilizing. */
+/** A script that has not stabilized after this many rounds never will. */
 const ROUNDS_MAX = 1000;
 
 export class InteractionEnv {
@@ -46,7 +46,7 @@ export class InteractionEnv {
   readonly nodes: ScriptNode[] = [];
   /** Notes for the reader of a script that are not part of the transcript. */
   readonly notes: string[] = [];
-  /** In transit, in the order of sending. */
+  /** The messages in transit, in the order in which they were sent. */
   #parcels: Parcel[] = [];
 
   node(id: number): ScriptNode {
@@ -80,7 +80,7 @@ export class InteractionEnv {
     }
   }
 
-  /** Runs an input of one node, and logs what it led to. */
+  /** Feeds one input to a node and logs the resulting changes. */
   act(id: number, input: (node: ScriptNode) => void, received: Message | null = null): void {
     const node = this.node(id);
     const before = node.raft.status();
@@ -162,7 +162,7 @@ export class InteractionEnv {
     this.output.write(`Processing:\n${request}\nResponses:\n`);
     for (const parcel of responses) this.output.write(`${describeParcel(parcel)}\n`);
     this.#parcels.push(...responses);
-    // The last local response reports the completion. Without one it is reported here.
+    // The last local response reports the completion. If there is none, it is reported here.
     if (!responses.some((parcel) => parcel.kind === "persisted")) {
       this.act(id, () => node.persistedOutOfOrder(persist));
     }
@@ -178,13 +178,13 @@ export class InteractionEnv {
     const { request, response } = applyText(node, entries);
     this.output.write(`Processing:\n${request}\n`);
     node.apply(entries);
-    // A configuration counts as applied at once, other entries when the response is delivered.
+    // A configuration counts as applied immediately, but other entries only when the response is delivered.
     if (entries.some(({ kind }) => kind === "configuration")) this.act(id, () => node.applied());
     this.output.write(`Responses:\n${describeParcel(response)}\n`);
     this.#parcels.push(response);
   }
 
-  /** Returns how many were delivered or dropped. `type` null: all. */
+  /** Returns the number of messages delivered or dropped. A `type` of null selects all messages. */
   deliver(to: number, type: string | null, how: "deliver" | "drop"): number {
     const chosen: Parcel[] = [];
     const rest: Parcel[] = [];

@@ -1,4 +1,4 @@
-/** One node of an interaction script: the core, its log in memory, and pending work. */
+/** A node in an interaction script, consisting of the core, an in-memory log and pending work. */
 
 import type {
   Effects,
@@ -25,7 +25,7 @@ import type { Message } from "../../src/raft/message.ts";
 import { DEFAULT_RAFT_OPTIONS, Raft, type Stored } from "../../src/raft/raft.ts";
 import type { Parcel } from "./interaction-parcel.ts";
 
-/** A stored log that shows an entry only once it was written. */
+/** An in-memory log in which an entry is visible only after it has been written. */
 export class MemoryLog implements LogReader {
   #entries: Entry[] = [];
   #base: { index: number; term: number };
@@ -61,7 +61,7 @@ export class MemoryLog implements LogReader {
     return taken;
   }
 
-  /** A leader has committed an entry of its own term. Entries that it has not stored itself are such ones. */
+  /** Returns whether a leader has committed an entry from its own term. Entries it has not yet stored are always its own. */
   hasCommittedIn({ commitIndex, currentTerm }: RaftStatus): boolean {
     return commitIndex > this.lastIndex() || this.term(commitIndex) === currentTerm;
   }
@@ -102,7 +102,7 @@ export interface NodeSetup {
   readonly configuration: Configuration;
   readonly index: number;
   readonly isAsync: boolean;
-  /** Tests trap B4. Reads need a round of heartbeats anyway, because Balsa has no lease reads. */
+  /** Used to test pitfall B4. Reads still need a round of heartbeats, because Balsa has no lease-based reads. */
   readonly hasLease: boolean;
   /** The state machine's content at `index`. */
   readonly content: string;
@@ -157,12 +157,12 @@ function mergedPersist(first: Persist | null, next: Persist | null): Persist | n
   };
 }
 
-/** The number of a write that the core did not request. */
+/** The sequence number used for a write that the core did not request. */
 const NO_SEQ = 0;
 
 /**
- * As etcd's raft does it: answers that attest durability always leave with a write, and each commit index is stored. A Balsa
- * node sends them at once when nothing has to be written first, and stores the commit index with the next write.
+ * Mimics etcd's Raft, where responses that attest durability always go out with a write and every commit index is stored. A Balsa
+ * node sends them immediately if nothing is pending, and stores the commit index with the next write.
  */
 function withWrite(effects: Effects, status: RaftStatus, stored: HardState): Effects {
   const { currentTerm, votedFor, commitIndex, lastIndex, lastTerm } = status;
@@ -212,18 +212,18 @@ export class ScriptNode {
   reported: RaftStatus;
   readonly appendWork: Persist[] = [];
   readonly applyWork: (readonly Entry[])[] = [];
-  /** Waits for the next Ready. */
+  /** The messages that are waiting for the next Ready. */
   readonly outbox: Parcel[] = [];
-  /** Stored writes without a response. They are reported in order, after earlier ones. */
+  /** Completed writes that have no response message. They are reported in order, after all earlier writes. */
   readonly #pendingPersists: Persist[] = [];
   #completedSeq = 0;
   #heldBack: Persist | null = null;
   /** Effects since the last Ready. */
   #effects: Effects | null = null;
-  /** As in the last Ready. */
+  /** The hard state shown in the last Ready. */
   #shownHardState: HardState;
   #earlyChange: ConfigurationChange | null = null;
-  /** Ticks; null: the longest. */
+  /** The election timeout in ticks, or null for the longest possible timeout. */
   electionTimeout: number | null = null;
 
   constructor(id: number, setup: NodeSetup) {
@@ -240,7 +240,7 @@ export class ScriptNode {
     this.reported = this.raft.status();
   }
 
-  /** Restarts the node as after a crash, without unstored data. */
+  /** Restarts the node as if it had crashed, discarding everything that was not stored. */
   restart(): void {
     this.appendWork.length = 0;
     this.outbox.length = 0;
@@ -262,7 +262,7 @@ export class ScriptNode {
   }
 
   #open(): Raft {
-    // The first number is for the contexts of reads; later ones draw election timeouts.
+    // The first random number seeds the read contexts, and later ones choose election timeouts.
     let draws = 0;
     const random = () => {
       if (draws++ === 0) return 0;
@@ -279,7 +279,7 @@ export class ScriptNode {
     return new Raft(options, stored);
   }
 
-  /** Call it after each input: etcd answers each message separately, while a Balsa node merges those of one turn. */
+  /** Must be called after each input, because etcd responds to each message separately while Balsa merges responses. */
   collect(): void {
     this.#proposeEarlyChange();
     const effects = this.raft.takeEffects();
@@ -288,8 +288,8 @@ export class ScriptNode {
   }
 
   /**
-   * A new leader refuses changes until its first entry is committed (trap C1). Like a Balsa node, this one waits for that.
-   * Null: it waits.
+   * A new leader refuses changes until its first entry is committed (pitfall C1). Like a Balsa node, this method defers the
+   * change until then, and returns null in that case.
    */
   proposeConfiguration(change: ConfigurationChange): ProposalResult | null {
     if (!this.#isNewLeader()) return this.raft.proposeConfiguration(change);
@@ -316,7 +316,7 @@ export class ScriptNode {
     return this.#effects !== null || this.outbox.length > 0;
   }
 
-  /** Such effects have no Ready in etcd. */
+  /** etcd produces no Ready for effects that change only the configuration. */
   #changesOnlyConfiguration(effects: Effects): boolean {
     const { persist, send, apply, readStates, readsDropped, fetchSnapshot, changed } = effects;
     const lists = [send, apply, readStates, readsDropped];
@@ -340,8 +340,8 @@ export class ScriptNode {
   }
 
   /**
-   * A Ready that is stored at once. What was committed already and is durable only now is applied along with it, as
-   * etcd does where storing is not asynchronous.
+   * Takes a Ready and stores it immediately. Committed entries that have only now become durable are applied along with it, as
+   * etcd does with synchronous storage.
    */
   takeStoredReady(): Effects | null {
     const effects = this.takeReady();
@@ -362,14 +362,14 @@ export class ScriptNode {
     return { ...effects, apply };
   }
 
-  /** Call it once the Ready's entries are applied, so that a configuration is in force before own writes count. */
+  /** Must be called after the Ready's entries are applied, so that a configuration takes effect before local writes count. */
   completeStoredReady(): void {
     const persist = this.#heldBack;
     this.#heldBack = null;
     if (persist !== null) this.persisted(persist);
   }
 
-  /** The newest state up to `index`. */
+  /** Returns the latest state at or before `index`. */
   snapshotAt(index: number): SnapshotMark {
     const found = this.history.findLast((mark) => mark.index <= index);
     if (found === undefined) throw new Error(`no state at ${index}`);

@@ -1,4 +1,4 @@
-/** The output of a script command: indented, and filtered by log level. */
+/** Collects the output of a script command, indents it and filters it by log level. */
 
 const LEVELS = ["DEBUG", "INFO", "WARN", "ERROR", "FATAL", "NONE"];
 
@@ -6,7 +6,7 @@ export class Output {
   #level = 0;
   #indent = "";
   #text = "";
-  /** `term/index` of changes that etcd would have written in its older form; ours has one form. */
+  /** The `term/index` of changes that etcd would encode in its v1 format. Balsa has only one format. */
   readonly v1Changes = new Set<string>();
 
   get level(): string {

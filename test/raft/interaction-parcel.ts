@@ -1,4 +1,4 @@
-/** Messages in transit in a script: between nodes, and from a node's append and apply threads. */
+/** The messages in transit during a script, both between nodes and from a node's append and apply threads. */
 
 import type { Effects, Persist, RaftStatus, SnapshotMark } from "../../src/raft/effect.ts";
 import type { Entry } from "../../src/raft/entry.ts";
@@ -12,7 +12,7 @@ import {
 import type { ScriptNode } from "./interaction-node.ts";
 import type { Proposal } from "./interaction-proposal.ts";
 
-/** Values of `type=`. */
+/** The values that `type=` accepts. */
 export const MESSAGE_TYPES: readonly string[] = [
   ...["MsgApp", "MsgAppResp", "MsgHeartbeat", "MsgHeartbeatResp", "MsgVote", "MsgVoteResp"],
   ...["MsgPreVote", "MsgPreVoteResp", "MsgSnap", "MsgTimeoutNow", "MsgReadIndex"],
@@ -20,12 +20,12 @@ export const MESSAGE_TYPES: readonly string[] = [
   "MsgStorageApplyResp",
 ];
 
-/** Whether it travels between nodes, and so may be lost. */
+/** Returns whether the parcel travels between nodes and can therefore be lost. */
 export function isOnTheWire({ kind }: Parcel): boolean {
   return kind === "message" || kind === "proposal" || kind === "transfer";
 }
 
-/** `note`: a local answer that etcd sends as a message of its own, and that here is part of `persisted`. */
+/** A `note` is a local response that etcd sends as a separate message, but that is part of `persisted` here. */
 export type Parcel =
   | {
       readonly kind: "message";
@@ -74,7 +74,7 @@ export function parcelOf(node: ScriptNode, message: Message): Parcel {
   return { kind: "message", to: message.to, message, snapshot };
 }
 
-/** What a Ready shows under `Messages:`, and what of it goes on its way at once. */
+/** Returns the messages that a Ready lists under `Messages:`, and those of them that are sent immediately. */
 export function parcelsOf(
   node: ScriptNode,
   effects: Effects,
@@ -108,7 +108,7 @@ function withResponses(request: string, responses: readonly string[]): string {
 
 const localAnswers = new WeakMap<Persist, readonly string[]>();
 
-/** Records the messages that etcd's node would send to itself once this is stored. */
+/** Records the messages that an etcd node would send to itself once this write is stored. */
 function answersOf(node: ScriptNode, persist: Persist, before: RaftStatus): void {
   const { id, raft } = node;
   const { role, lastIndex } = raft.status();

@@ -1,4 +1,4 @@
-/** Proposals of a script. A follower forwards them to its leader, as in etcd's raft. */
+/** Handles the proposals in a script. A follower forwards them to its leader, as in etcd's Raft. */
 
 import type { ProposalResult } from "../../src/raft/effect.ts";
 import { type Entry, NO_NODE } from "../../src/raft/entry.ts";
@@ -14,7 +14,7 @@ import type { ScriptNode } from "./interaction-node.ts";
 
 export type Proposal =
   | { readonly kind: "command"; readonly text: string }
-  /** `isV1`: shown in etcd's older form; ours has one form. */
+  /** If `isV1` is set, the change is shown in etcd's v1 format. Balsa has only one format. */
   | { readonly kind: "change"; readonly change: ConfigurationChange; readonly isV1: boolean };
 
 export const DROPPED = "raft proposal dropped";
@@ -68,7 +68,7 @@ function proposeOnLeader(env: InteractionEnv, node: ScriptNode, proposal: Propos
     const check = changeConfiguration(configuration, proposal.change);
     const why = check.kind === "invalid" ? check.reason : "a change may be pending";
     env.output.log("INFO", `${id} ignoring conf change at config ${at}: ${why}`);
-    // etcd writes an empty entry in the place of a change that it ignores.
+    // etcd writes an empty entry in place of a change that it ignores.
     raft.propose([new Uint8Array(0)]);
     return;
   }
@@ -82,7 +82,7 @@ function proposeOnLeader(env: InteractionEnv, node: ScriptNode, proposal: Propos
   drop();
 }
 
-/** Requests a transfer of the leadership to `to`. A follower forwards the request. */
+/** Requests a leadership transfer to node `to`. A follower forwards the request. */
 export function transferLeadership(env: InteractionEnv, id: number, to: number): void {
   const node = env.node(id);
   const { role, leader, currentTerm } = node.raft.status();

@@ -2,12 +2,12 @@
  * Parses interaction scripts.
  *
  * Each command is followed by `----`, its output and a blank line. Output with blank lines is enclosed in two pairs of `----`.
- * Comments and blank lines between commands are kept, so that a script and its transcript differ in the output only.
+ * Comments and blank lines between commands are preserved, so a script and its transcript differ only in their outputs.
  */
 
 export interface Argument {
   readonly key: string;
-  /** Empty for a bare word. */
+  /** This list is empty for a positional argument. */
   readonly values: readonly string[];
 }
 
@@ -17,7 +17,7 @@ export interface Command {
 }
 
 export interface Directive {
-  /** Of the command, from 1. */
+  /** The command's line number, starting at 1. */
   readonly line: number;
   readonly command: Command;
   /** Lines between the command and the `----`. */
@@ -25,12 +25,12 @@ export interface Directive {
   readonly expected: string;
 }
 
-/** Text to be repeated as it stands, or a directive with the text that called it. */
+/** Either text that is copied verbatim, or a directive together with its source text. */
 export type Part =
   | { readonly kind: "text"; readonly text: string }
   | { readonly kind: "directive"; readonly text: string; readonly directive: Directive };
 
-/** An invalid script, or a halted node. The script cannot continue. */
+/** Thrown when a script cannot continue because it is invalid or a node has halted. */
 export class ScriptError extends Error {
   override readonly name = "ScriptError";
   readonly line: number;
@@ -116,7 +116,7 @@ function parseExpected(source: Lines): string[] {
 
 class Lines {
   readonly #lines: readonly string[];
-  /** Of what next() gave last, from 1. */
+  /** The number of the line that next() last returned, starting at 1. */
   line = 0;
 
   constructor(text: string) {

@@ -1,4 +1,4 @@
-/** The arguments of `add-nodes`: etcd's, and a few limits of Balsa. */
+/** Parses the arguments of `add-nodes`: those of etcd, plus a few Balsa-specific limits. */
 
 import type { RaftOptions } from "../../src/raft/effect.ts";
 import { booleanOf, numberOf } from "./interaction-arguments.ts";
@@ -21,7 +21,7 @@ const SWITCHES = {
   checkquorum: "checkQuorum",
 } as const;
 
-/** `note` is called for arguments without a meaning here, which are ignored as in etcd. */
+/** Calls `note` for arguments that have no meaning here. They are otherwise ignored, as in etcd. */
 export function setupOf(args: readonly Argument[], note: (text: string) => void): NodeSetup {
   const options: Options = {};
   let setup: NodeSetup = EMPTY_SETUP;

@@ -1,4 +1,4 @@
-/** `npm run interaction -- FILE`: runs an interaction script and prints it with the outputs of this implementation. */
+/** `npm run interaction -- FILE` runs an interaction script and prints it with the outputs of this implementation. */
 
 import { readFileSync } from "node:fs";
 import { Command } from "commander";
@@ -7,7 +7,7 @@ import { compare, type Difference, type Level } from "./interaction-compare.ts";
 
 const STATUS_FAILED = 1;
 const STATUS_USAGE = 2;
-/** Of one output, on each side. */
+/** The maximum number of lines shown for each side of a difference. */
 const LINES_SHOWN = 12;
 
 const EXIT_STATUS = `
@@ -35,7 +35,7 @@ function describeDifference(file: string, difference: Difference): string {
   return `${file}:${line}: ${command} (${level})\n${side("-", expected)}${side("+", printed)}`;
 }
 
-/** True if both levels agree. */
+/** Prints the comparison and returns whether both states and messages match. */
 function printComparison(file: string, { outcomes }: ScriptRun): boolean {
   const { differences, compared } = compare(outcomes);
   for (const level of ["states", "messages"] as const) {
@@ -76,7 +76,7 @@ const program = new Command("npm run interaction --")
     process.exitCode = run(file, options);
   });
 
-// A closed pipe (`… | head`) is no failure.
+// A closed pipe (`… | head`) is not a failure.
 process.stdout.on("error", (error: NodeJS.ErrnoException) => {
   process.exit(error.code === "EPIPE" ? 0 : STATUS_FAILED);
 });

@@ -47,9 +47,12 @@ describe("a configuration change", () => {
     ["r1 r2 r3", "auto", "no voter would be left"],
     ["", "auto", "the configuration is not joint"],
     ["", "explicit", "voters=(1 2 3)&&(1 2 3)"],
-  ] as const)("%s (%s) of voters 1 2 3: %s", (steps, transition, expected) => {
-    expect(change(three, steps, transition)).toBe(expected);
-  });
+  ] as const)(
+    "applying '%s' (%s) to the voters 1 2 3 results in: %s",
+    (steps, transition, expected) => {
+      expect(change(three, steps, transition)).toBe(expected);
+    },
+  );
 
   test("a demoted voter becomes a learner when the joint configuration ends", () => {
     const withLearner = { ...three, learners: [4] };

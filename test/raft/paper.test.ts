@@ -89,13 +89,16 @@ describe("§5.2", () => {
     { voters: [1, 2, 3], votes: [], role: "candidate" },
     { voters: [1, 2, 3, 4, 5], votes: [true], role: "candidate" },
     { voters: [1, 2, 3, 4, 5], votes: [true, false, false], role: "candidate" },
-  ])("a candidate among the voters $voters that receives the votes $votes ends up as a $role", ({ voters, votes, role }) => {
-    const subject = aCandidate({ ...plain, voters });
-    votes.forEach((granted, at) => {
-      subject.receive(voted({ term: 5, from: at + 2, rejected: !granted }));
-    });
-    expect(subject.status).toMatchObject({ role, currentTerm: 5 });
-  });
+  ])(
+    "a candidate among the voters $voters that receives the votes $votes ends up as a $role",
+    ({ voters, votes, role }) => {
+      const subject = aCandidate({ ...plain, voters });
+      votes.forEach((granted, at) => {
+        subject.receive(voted({ term: 5, from: at + 2, rejected: !granted }));
+      });
+      expect(subject.status).toMatchObject({ role, currentTerm: 5 });
+    },
+  );
 
   test.each([
     { votedFor: 0, from: 2, rejected: false },
@@ -183,15 +186,18 @@ describe("§5.3", () => {
     { size: 5, acks: [2], commits: false },
     { size: 5, acks: [2, 3], commits: true },
     { size: 5, acks: [4, 5], commits: true },
-  ])("an entry is committed once a majority has stored it (acknowledged by $acks in a cluster of $size)", ({ size, acks, commits }) => {
-    const voters = Array.from({ length: size }, (_, at) => at + 1);
-    const subject = aCandidate({ ...plain, voters });
-    for (const from of voters.slice(1)) subject.receive(voted({ term: 5, from }));
-    subject.settle();
-    for (const from of acks) subject.receive(appended({ term: 5, from, index: 1 }));
-    subject.settle();
-    expect(subject.status.commitIndex).toBe(commits ? 1 : 0);
-  });
+  ])(
+    "an entry is committed once a majority has stored it (acknowledged by $acks in a cluster of $size)",
+    ({ size, acks, commits }) => {
+      const voters = Array.from({ length: size }, (_, at) => at + 1);
+      const subject = aCandidate({ ...plain, voters });
+      for (const from of voters.slice(1)) subject.receive(voted({ term: 5, from }));
+      subject.settle();
+      for (const from of acks) subject.receive(appended({ term: 5, from, index: 1 }));
+      subject.settle();
+      expect(subject.status.commitIndex).toBe(commits ? 1 : 0);
+    },
+  );
 
   test("committing an entry also commits all preceding entries, including those from previous leaders", () => {
     const subject = aLeader({ log: [1, 2, 4] });
@@ -282,12 +288,15 @@ describe("§5.3", () => {
 });
 
 describe("§5.4.1", () => {
-  test.each([[[1]], [[1, 2]], [[1, 2, 2]]])("RequestVote carries the index and term of the last entry in the log %j", (log) => {
-    const subject = new Subject({ ...plain, term: 2, log });
-    subject.raft.step({ kind: "campaign" });
-    const [request] = ofKind(subject.settle(), "RequestVote");
-    expect(request).toMatchObject({ lastLogIndex: log.length, lastLogTerm: log.at(-1) });
-  });
+  test.each([[[1]], [[1, 2]], [[1, 2, 2]]])(
+    "RequestVote carries the index and term of the last entry in the log %j",
+    (log) => {
+      const subject = new Subject({ ...plain, term: 2, log });
+      subject.raft.step({ kind: "campaign" });
+      const [request] = ofKind(subject.settle(), "RequestVote");
+      expect(request).toMatchObject({ lastLogIndex: log.length, lastLogTerm: log.at(-1) });
+    },
+  );
 
   test.each([
     { ours: [1], theirs: { lastLogTerm: 1, lastLogIndex: 1 }, rejected: false },

@@ -77,9 +77,12 @@ describe("an election", () => {
     [[1], [], [1], "lost"],
     [[], [], [], "won"],
     [[1, 2, 3], [4, 5, 6], [], "pending"],
-  ])("an election among %j with %j in favor and %j against is %s", (voters, granted, refused, tally) => {
-    expect(majorityTally(voters, votes(granted, refused))).toBe(tally);
-  });
+  ])(
+    "an election among %j with %j in favor and %j against is %s",
+    (voters, granted, refused, tally) => {
+      expect(majorityTally(voters, votes(granted, refused))).toBe(tally);
+    },
+  );
 
   test.each([
     [[1, 2, 3], [3, 4, 5], [1, 2], [], "pending"],

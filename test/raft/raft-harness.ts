@@ -1,4 +1,4 @@
-/** Test harness for the consensus core: a node with a log in memory, and short constructors for messages. */
+/** A test harness for the consensus core, with a node that has an in-memory log and shorthand constructors for messages. */
 
 import type { Effects, Persist, RaftOptions, ReadState } from "../../src/raft/effect.ts";
 import { type Configuration, type Entry, NO_NODE, votersOnly } from "../../src/raft/entry.ts";
@@ -20,7 +20,7 @@ export function entry(index: number, term: number, payload: Uint8Array = NOTHING
   return { index, term, kind: payload.length === 0 ? "noop" : "command", payload };
 }
 
-/** Entries 1, 2, … of the given terms. */
+/** Returns entries with the given terms, starting at index 1. */
 export function entriesOf(...terms: readonly number[]): Entry[] {
   return terms.map((term, at) => entry(at + 1, term, bytes(`${term}/${at + 1}`)));
 }
@@ -38,7 +38,7 @@ export interface Given {
   readonly commitIndex?: number;
   readonly appliedIndex?: number;
   readonly votesFrom?: number;
-  /** Terms of the entries 1, 2, …; or a whole log. */
+  /** Either the terms of the entries, starting at index 1, or a complete log. */
   readonly log?: readonly number[] | MemoryLog;
   readonly options?: Partial<RaftOptions>;
 }
@@ -49,7 +49,7 @@ export function logOf(...terms: readonly number[]): MemoryLog {
   return log;
 }
 
-/** One node with its effects. The test decides when writes complete. */
+/** A node under test, together with its effects. The test decides when writes complete. */
 export class Subject {
   readonly id: number;
   readonly log: MemoryLog;
@@ -89,7 +89,7 @@ export class Subject {
     return this.raft.status();
   }
 
-  /** Collects the new effects. Writes wait for store(). */
+  /** Collects the new effects. Writes stay pending until store() is called. */
   take(): Effects | null {
     const effects = this.raft.takeEffects();
     if (effects === null) return null;
@@ -101,7 +101,7 @@ export class Subject {
     return effects;
   }
 
-  /** Completes the oldest write, and sends its messages. @returns false if there is none */
+  /** Completes the oldest write and sends its messages. Returns false if no write is pending. */
   store(): boolean {
     const persist = this.persists.shift();
     if (persist === undefined) return false;
@@ -112,7 +112,7 @@ export class Subject {
     return true;
   }
 
-  /** Completes all writes. @returns all messages that were sent */
+  /** Completes all writes and returns all messages that were sent. */
   settle(): Message[] {
     for (let round = 0; round < 100; round++) {
       const effects = this.take();
@@ -134,7 +134,7 @@ export class Subject {
   }
 }
 
-/** Messages of one kind, in order. */
+/** Returns the messages of one kind, in order. */
 export function ofKind<K extends Message["kind"]>(
   messages: readonly Message[],
   kind: K,
@@ -182,14 +182,14 @@ export function voted(given: Route & Partial<RequestVoteResult>): RequestVoteRes
   return { ...base, ...given, ...route(given), kind: "RequestVoteResult" };
 }
 
-/** A follower of the leader 2. */
+/** Returns a follower whose leader is node 2. */
 export function aFollower(given: Given = {}): Subject {
   const subject = new Subject({ term: 5, ...given });
   subject.receive(heartbeat({ term: subject.status.currentTerm, to: subject.id })).settle();
   return subject;
 }
 
-/** A pre-candidate without answers. */
+/** Returns a pre-candidate that has not received any responses. */
 export function aPreCandidate(given: Given = {}): Subject {
   const subject = new Subject({ term: 5, ...given });
   subject.raft.step({ kind: "campaign" });
@@ -197,7 +197,7 @@ export function aPreCandidate(given: Given = {}): Subject {
   return subject;
 }
 
-/** A candidate without answers, whose own vote is stored. Default: in term 5. */
+/** Returns a candidate that has stored its own vote but received no responses. The default term is 5. */
 export function aCandidate(given: Given = {}): Subject {
   const options = { ...given.options, preVote: false };
   const subject = new Subject({ term: 4, ...given, options });
@@ -206,14 +206,14 @@ export function aCandidate(given: Given = {}): Subject {
   return subject;
 }
 
-/** A leader elected by node 2, whose no-op is sent and stored. Default: in term 5. */
+/** Returns a leader that node 2 has elected and whose no-op has been sent and stored. The default term is 5. */
 export function aLeader(given: Given = {}): Subject {
   const subject = aCandidate(given);
   subject.receive(voted({ term: subject.status.currentTerm, to: subject.id })).settle();
   return subject;
 }
 
-/** A leader whose no-op is stored by all nodes and committed. */
+/** Returns a leader whose no-op has been stored by all nodes and committed. */
 export function aSettledLeader(given: Given = {}): Subject {
   const subject = aLeader(given);
   const { currentTerm: term, lastIndex: index } = subject.status;

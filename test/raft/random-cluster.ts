@@ -1,7 +1,7 @@
 /**
- * A cluster of consensus cores under a random schedule: messages are lost, repeated and reordered, writes complete late,
- * nodes crash, logs are compacted, members change. Raft's invariants are checked after every event. Unlike the simulator
- * it contains only the core, so that a failure points at it.
+ * Runs a cluster of consensus cores under a random schedule in which messages are lost, duplicated and reordered, writes complete
+ * late, nodes crash, logs are compacted and the membership changes. Raft's invariants are checked after every event. Unlike the
+ * simulator, it contains only the core, so any failure points to a bug in the core.
  */
 
 import type { Persist, RaftStatus, SnapshotMark, SnapshotRequest } from "../../src/raft/effect.ts";
@@ -34,13 +34,13 @@ interface Member {
   raft: Raft | null;
   readonly writes: Persist[];
   readonly reads: Map<number, number>;
-  /** Fetched snapshots that are not handed to the core yet. */
+  /** Fetched snapshots that have not been handed to the core yet. */
   readonly snapshots: SnapshotMark[];
-  /** As of the last check. */
+  /** The configuration at the time of the last check. */
   lastConfiguration: Configuration;
 }
 
-/** Steps between comparisons of all logs. */
+/** The number of steps between comparisons of all logs. */
 const COMPARE_EVERY = 200;
 
 export class RandomCluster {
@@ -48,9 +48,9 @@ export class RandomCluster {
   readonly #members: Member[] = [];
   #wire: Message[] = [];
   #clock = 0;
-  /** Leader by term. */
+  /** The leader of each term. */
   readonly #leaders = new Map<number, number>();
-  /** Candidate by `term/voter`. */
+  /** The candidate that received each vote, keyed by `term/voter`. */
   readonly #votes = new Map<string, number>();
   readonly #ledger = new Ledger();
   #committed = 0;
@@ -102,7 +102,7 @@ export class RandomCluster {
     return items[Math.floor(this.#random() * items.length)];
   }
 
-  /** One random event. */
+  /** Performs one random event. */
   step(): void {
     this.#clock++;
     if (this.#clock % COMPARE_EVERY === 0) this.#compareLogs();
@@ -182,7 +182,7 @@ export class RandomCluster {
     member.raft = null;
     member.reads.clear();
     member.snapshots.length = 0;
-    // Some pending writes may be stored. Their messages are not sent.
+    // Some pending writes may reach the disk, but their messages are never sent.
     for (const write of member.writes.splice(0)) {
       if (this.#chance(0.5)) return;
       this.#store(member, write);
@@ -210,7 +210,7 @@ export class RandomCluster {
     raft.proposeConfiguration(LEAVE_JOINT);
   }
 
-  /** Reports a peer as unreachable, rightly or not. */
+  /** Reports a peer as unreachable, whether or not it really is. */
   #endSnapshot(raft: Raft): void {
     const peer = 1 + Math.floor(this.#random() * this.#members.length);
     raft.step({ kind: "snapshotEnded", peer, outcome: this.#chance(0.5) ? "taken" : "failed" });
@@ -304,7 +304,7 @@ export class RandomCluster {
     member.lastConfiguration = status.configuration;
   }
 
-  /** In the configuration before the entry, or in the one that it puts in force. */
+  /** Checks that the committed entry is on a quorum of either the previous configuration or the one that it introduces. */
   #checkDurable(member: Member, { commitIndex, currentTerm, configuration }: RaftStatus): void {
     const isHeld = [member.lastConfiguration, configuration].some((each) =>
       isDurable(this.#members, each, commitIndex, currentTerm),
@@ -312,7 +312,7 @@ export class RandomCluster {
     check(isHeld, `${commitIndex} is on the disks of a quorum`);
   }
 
-  /** Without faults the cluster must agree and commit a new entry. */
+  /** Stops injecting faults and checks that the cluster converges and commits a new entry. */
   settle(stepsMax: number): void {
     this.#isCalm = true;
     const target = this.#committed + 1;

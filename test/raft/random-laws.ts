@@ -1,4 +1,4 @@
-/** Invariants of a cluster, checked on stored logs and applied entries. */
+/** Checks a cluster's invariants against its stored logs and applied entries. */
 
 import type { Configuration, Entry } from "../../src/raft/entry.ts";
 import { quorumTally } from "../../src/raft/quorum.ts";
@@ -19,7 +19,7 @@ function isQuorum(configuration: Configuration, isIn: (id: number) => boolean): 
   return quorumTally(configuration, votes) === "won";
 }
 
-/** An entry committed in `term` is stored by a quorum. */
+/** Returns whether an entry that was committed in `term` is stored on a quorum. */
 export function isDurable(
   holders: readonly Holder[],
   configuration: Configuration,
@@ -34,7 +34,7 @@ export function isDurable(
   });
 }
 
-/** Log matching: two logs that share an entry share all earlier ones. */
+/** Checks log matching: two logs that share an entry also share all earlier entries. */
 export function checkMatching(a: Holder, b: Holder): void {
   const from = Math.max(a.log.firstIndex(), b.log.firstIndex());
   const last = Math.min(a.log.lastIndex(), b.log.lastIndex());
@@ -55,7 +55,7 @@ function textOf({ kind, payload }: Entry): string {
   return `${kind}:${new TextDecoder().decode(payload)}`;
 }
 
-/** Any quorum of one configuration overlaps with any quorum of the next. */
+/** Checks that every quorum of one configuration overlaps with every quorum of the next. */
 export function checkNeighbours(before: Configuration, after: Configuration): void {
   const ids = [before, after].flatMap(({ voters, outgoing }) => [...voters, ...outgoing]);
   const all = [...new Set(ids)];
@@ -66,7 +66,7 @@ export function checkNeighbours(before: Configuration, after: Configuration): vo
   }
 }
 
-/** All applied entries: they must be the same on every node, and in the log of each later leader. */
+/** Records all applied entries. They must be the same on every node, and must appear in the log of every later leader. */
 export class Ledger {
   readonly #entries = new Map<number, { readonly term: number; readonly text: string }>();
   /** For each entry, a term in which it was committed. */
@@ -97,7 +97,7 @@ export class Ledger {
     if (before !== after) checkNeighbours(before, after);
   }
 
-  /** Leader completeness (§5.4.3). */
+  /** Checks leader completeness (§5.4.3). */
   checkLeader({ id, log }: Holder, term: number): void {
     for (const [index, entry] of this.#entries) {
       if ((this.#knownIn.get(index) ?? term) >= term) continue;

@@ -1,9 +1,9 @@
-/** A few nodes whose messages are delivered at once, except those that the test loses. Writes complete immediately. */
+/** A small network in which writes complete immediately and messages are delivered immediately, unless the test drops them. */
 
 import type { Message } from "../../src/raft/message.ts";
 import { type Given, Subject } from "./raft-harness.ts";
 
-/** More rounds of messages mean an endless loop. */
+/** Exceeding this many rounds of messages indicates an endless loop. */
 const ROUNDS_MAX = 200;
 
 export class SmallNetwork {
@@ -16,14 +16,14 @@ export class SmallNetwork {
     this.nodes = new Map(
       given.map((each) => {
         const { id = 1 } = each;
-        // Different random values, otherwise all nodes would always campaign at the same time.
+        // Give each node a different random value, or they would always campaign at the same time.
         const random = () => ((3 * id) % 10) / 10;
         return [id, new Subject({ ...each, options: { random, ...each.options } })];
       }),
     );
   }
 
-  /** Members 1 to `size`, with the same options. */
+  /** Creates the members 1 to `size`, all with the same options. */
   static of(size: number, given: Given = {}): SmallNetwork {
     const voters = Array.from({ length: size }, (_, at) => at + 1);
     return new SmallNetwork(voters.map((id) => ({ voters, ...given, id })));
@@ -43,13 +43,13 @@ export class SmallNetwork {
     return newest[0]?.id ?? 0;
   }
 
-  /** Replaces the rule for lost messages. */
+  /** Replaces the rule that decides which messages are dropped. */
   lose(isLost: (message: Message) => boolean): this {
     this.#isLost = isLost;
     return this;
   }
 
-  /** Loses all messages to and from these nodes. */
+  /** Drops all messages between these nodes and the others. */
   isolate(...ids: readonly number[]): this {
     return this.lose(({ from, to }) => ids.includes(from) !== ids.includes(to));
   }
@@ -73,7 +73,7 @@ export class SmallNetwork {
     return this.run();
   }
 
-  /** `count` ticks on each node. */
+  /** Advances the given nodes, or all nodes by default, by `count` ticks. */
   tick(count = 1, ...ids: readonly number[]): this {
     for (let tick = 0; tick < count; tick += 1) {
       for (const [id, node] of this.nodes) if (ids.length === 0 || ids.includes(id)) node.tick();

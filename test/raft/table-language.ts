@@ -1,5 +1,5 @@
 /**
- * Tables of membership changes and quorums, in the language of etcd's raft (`confchange/testdata`, `quorum/testdata`).
+ * Runs tables of membership changes and quorums in the format of etcd's Raft (`confchange/testdata`, `quorum/testdata`).
  *
  * Each file begins without members. `simple`, `enter-joint autoleave=BOOL` and `leave-joint` take steps as `v1 l2 r3 u4`;
  * `committed` and `vote` take `cfg=(…)`, `cfgj=(…)` or `cfgj=zero`, and one `idx=` or `votes=` for each voter.
@@ -68,7 +68,7 @@ function quorum({ command }: Directive): string {
     outgoing: outgoing.map(Number),
   };
   const { voters } = configuration;
-  // In the order in which the voters are named, each once.
+  // Voters are taken in the order in which they are first listed.
   const ids = [...new Set([...voters, ...configuration.outgoing])];
   const given = valuesOf(args, name === "vote" ? "votes" : "idx");
   if (given.length !== ids.length)
@@ -96,7 +96,7 @@ function committed(configuration: Configuration, known: ReadonlyMap<number, stri
   return chart(configuration, reached) + (index === Number.POSITIVE_INFINITY ? "∞" : `${index}`);
 }
 
-/** A line for each voter: as many x as voters have reached less. */
+/** Draws a line for each voter, with one x for every voter that is further behind. */
 function chart(configuration: Configuration, reached: ReadonlyMap<number, number>): string {
   const ids = voterIds(configuration);
   if (ids.length === 0) return "<empty majority quorum>";
@@ -111,7 +111,7 @@ function chart(configuration: Configuration, reached: ReadonlyMap<number, number
   return `${" ".repeat(width + 4)}idx\n${lines.join("")}`;
 }
 
-/** The table again, with what came out now. */
+/** Runs the table and returns it with the current outputs. */
 export function runTable(table: string): string {
   const members = new Members();
   let text = "";

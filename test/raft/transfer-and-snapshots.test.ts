@@ -166,15 +166,22 @@ describe("a leader with a compacted log", () => {
   test.each([
     ["taken", 11],
     ["failed", 1],
-  ] as const)("after a snapshot ends as '%s', the leader probes from index %i once the peer responds", (outcome, nextIndex) => {
-    const subject = aCompactedLeader();
-    subject.receive(appended(refusal)).settle();
-    subject.raft.step({ kind: "snapshotEnded", peer: 2, outcome });
-    expect(subject.raft.progress()[1]).toMatchObject({ state: "probe", nextIndex, isPaused: true });
-    subject.receive(heartbeatResult({ term: 5 }));
-    const kind = outcome === "taken" ? "AppendEntries" : "InstallSnapshot";
-    expect(ofKind(subject.settle(), kind)).toHaveLength(1);
-  });
+  ] as const)(
+    "after a snapshot ends as '%s', the leader probes from index %i once the peer responds",
+    (outcome, nextIndex) => {
+      const subject = aCompactedLeader();
+      subject.receive(appended(refusal)).settle();
+      subject.raft.step({ kind: "snapshotEnded", peer: 2, outcome });
+      expect(subject.raft.progress()[1]).toMatchObject({
+        state: "probe",
+        nextIndex,
+        isPaused: true,
+      });
+      subject.receive(heartbeatResult({ term: 5 }));
+      const kind = outcome === "taken" ? "AppendEntries" : "InstallSnapshot";
+      expect(ofKind(subject.settle(), kind)).toHaveLength(1);
+    },
+  );
 });
 
 const offer = (index: number, term: number) => ({

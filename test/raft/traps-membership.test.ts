@@ -27,7 +27,7 @@ const readmission = (incarnation: string): ConfigurationChange => ({
   steps: [{ kind: "addLearner", id: 3, record: { address: "c:1", incarnation, awaitsVote: true } }],
 });
 
-/** Node 2 acknowledges all entries. */
+/** Makes the nodes in `from` acknowledge all entries. */
 function ackAll(subject: Subject, ...from: readonly number[]): void {
   const { currentTerm: term, lastIndex: index } = subject.status;
   for (const id of from) subject.receive(appended({ term, from: id, index }));

@@ -1,4 +1,4 @@
-/** A simulated client that writes, reads and deletes blobs, with the statements of `db.blob`. Needs the real SQLite. */
+/** A simulated client that writes, reads and deletes blobs using the statements of `db.blob`. It requires real SQLite. */
 
 import {
   ABANDON,
@@ -27,7 +27,7 @@ const CHUNK_BYTES = 90;
 interface Upload {
   readonly name: string;
   readonly chunks: readonly Buffer[];
-  /** 0: none yet. */
+  /** The content id, or 0 if none has been assigned yet. */
   content: number;
   sent: number;
 }
@@ -109,7 +109,7 @@ export class BlobClient extends SimSession {
     });
   }
 
-  /** Garbage-collects a content in any state, without waiting for the answer. */
+  /** Garbage-collects a blob's content in any state, without waiting for the response. */
   #sweep(content: number): void {
     const args = { content };
     const sweep = [
@@ -161,7 +161,7 @@ export class BlobClient extends SimSession {
     this.send(write, mayGiveUp);
   }
 
-  /** A linearizable read of all blobs. */
+  /** Performs a linearizable read of all blobs. */
   #look(): void {
     const next = (): void => this.later(5, () => this.next());
     const call = {

@@ -1,4 +1,4 @@
-/** Passes the results of clients to the checkers, and counts them. */
+/** Counts the clients' results and passes them to the checkers. */
 
 import { ExactlyOnce } from "./checkers/exactly-once.ts";
 import { LinearizableReads, type ReadTicket } from "./checkers/linearizable-reads.ts";
@@ -14,7 +14,7 @@ export class ClientHistory {
   reads = 0;
   refused = 0;
 
-  /** `seen`: the counters that its transaction has read. */
+  /** `seen` holds the counters that the write's transaction has read. */
   attempt(key: number, row: number, seen?: ReadonlyMap<number, number>): void {
     this.#reads.attempted(key);
     this.#rows.attempted(row);
@@ -27,7 +27,7 @@ export class ClientHistory {
     this.acknowledged += 1;
   }
 
-  /** The write was not applied, and no attempt is pending or will follow. */
+  /** Records that the write was not applied and will not be retried. */
   refuse(key: number, row: number): void {
     this.#reads.refused(key);
     this.#rows.refused(row);

@@ -1,4 +1,4 @@
-/** Counts faults and events, to find those that never happen. */
+/** Counts faults and events in order to find any that never occur. */
 
 export const COVERED = [
   "elections",
@@ -71,8 +71,8 @@ export const COVERED = [
 ] as const;
 
 /**
- * Too rare to be required of every range of seeds. Sessions expire only when several clocks jump the same way. In a
- * few seeds an operator must decide which database is right, or that a directory is an older copy.
+ * These events are too rare to be required in every range of seeds. Sessions expire only when several clocks jump in the same
+ * direction, and only a few seeds need an operator to choose the correct database or to spot an outdated directory.
  */
 type Seldom = "sessions expired" | "decided by hand";
 

@@ -1,13 +1,12 @@
-/** Errors of a simulated disk, as the file system reports them. */
+/** The errors of a simulated disk, which mimic those of the real file system. */
 
 import type { Operation } from "./disk.ts";
 
-/** As in the file system's errors. */
 export class DiskError extends Error {
   override readonly name = "DiskError";
   readonly code: "EIO" | "ENOSPC";
   readonly syscall: string;
-  /** The operation has taken effect despite the error. */
+  /** Whether the operation took effect despite the error. */
   readonly hasEffect: boolean;
 
   constructor(code: "EIO" | "ENOSPC", operation: Operation, path: string, hasEffect = false) {

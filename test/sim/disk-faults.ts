@@ -1,4 +1,4 @@
-/** Faults of one simulated disk: slow, hanging, full, failing and corrupting operations. */
+/** Makes a simulated disk slow, stalled, full, failing or corrupt. */
 
 import { type Operation, SimulatedDisk } from "./disk.ts";
 import { DiskError } from "./disk-error.ts";
@@ -7,7 +7,7 @@ import type { Scheduler } from "./scheduler.ts";
 
 const SECTOR = 512;
 
-/** Kinds of corruption of a durable sector. */
+/** The ways in which a durable sector can be corrupted. */
 export type Rot = "bit" | "lost" | "misdirected";
 
 interface Failing {
@@ -17,21 +17,21 @@ interface Failing {
 
 export class DiskFaults {
   readonly disk: SimulatedDisk;
-  /** Mean of the time added to each operation, milliseconds. */
+  /** The mean delay added to each operation, in milliseconds. */
   slowMs = 0;
-  /** Chance that an operation takes much longer. */
+  /** The probability that an operation takes much longer. */
   tail = 0;
   isFull = false;
-  /** Probability that a power cut leaves garbage in a sector that was being written. */
+  /** The probability that a power cut leaves garbage in a sector that was being written. */
   garble = 0;
-  /** Operations failed since the process started. */
+  /** The number of operations that have failed since the process started. */
   refusals = { EIO: 0, ENOSPC: 0 };
-  /** Number of sectors that power cuts have left as garbage. */
+  /** The number of sectors that power cuts have garbled. */
   garbled = 0;
   onCompleted: (operation: Operation) => void = () => {};
   readonly #scheduler: Scheduler;
   readonly #random: Prng;
-  /** Completions that wait while the disk hangs; null when it answers. */
+  /** The completions that are held back while the disk is stalled, or null if it is not stalled. */
   #held: (() => void)[] | null = null;
   #failing: Failing | null = null;
 
@@ -71,7 +71,7 @@ export class DiskFaults {
     this.#failing = { operations: [...operations, "syncDirectory"], left: times };
   }
 
-  /** The next process starts with a disk that works, perhaps slowly. */
+  /** Clears pending I/O failures and their counts for the next process. The disk may still be slow. */
   restarted(): void {
     this.refusals = { EIO: 0, ENOSPC: 0 };
     this.#failing = null;
@@ -98,14 +98,14 @@ export class DiskFaults {
     });
   }
 
-  /** Corrupts one durable sector of the log. @returns false if there is none */
+  /** Corrupts one durable sector of the log. Returns false if there is none. */
   rot(kind: Rot): boolean {
     const { disk } = this;
     const segments = disk.paths().filter((path) => path.endsWith(".wal"));
     if (segments.length === 0) return false;
     const path = this.#random.pick(segments);
     const bytes = disk.content(path);
-    // Not the last write: its loss as a whole cannot be distinguished from a write that never happened.
+    // Spare the last write, because losing all of it is indistinguishable from a write that never happened.
     const last = Math.floor((disk.lastWriteAt(path) ?? 0) / SECTOR) * SECTOR;
     const written = kind === "bit" ? lastWritten(bytes) : last;
     if (written === 0) return false;
@@ -142,12 +142,12 @@ export class DiskFaults {
       return new DiskError("ENOSPC", operation, path);
     }
     const tailMs = this.tail > 0 && this.#random.chance(this.tail) ? this.#random.next() * 400 : 0;
-    // Exponentially distributed.
+    // The delay is exponentially distributed.
     return this.slowMs === 0 ? tailMs : tailMs - Math.log(1 - this.#random.next()) * this.slowMs;
   }
 }
 
-/** The end of the written part. */
+/** Returns the offset at which the written data ends. */
 function lastWritten(bytes: Uint8Array): number {
   let end = bytes.length;
   while (end > 0 && bytes[end - 1] === 0) end -= 1;

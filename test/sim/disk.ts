@@ -1,14 +1,14 @@
 /**
- * A disk in memory for deterministic tests.
+ * An in-memory disk for deterministic tests.
  *
- *  - A write is visible at once, and durable after a sync of its file. At a crash, each 512-byte sector written since then
- *    returns to any of its states since the last sync.
- *  - Creating, renaming and removing files is durable after a sync of the directory. At a crash a random number of the
+ *  - A write is visible immediately, and durable once its file is synced. In a crash, each 512-byte sector written since
+ *    then reverts to any of the states it has had since the last sync.
+ *  - Creating, renaming and removing files is durable once the directory is synced. In a crash, a random number of the
  *    oldest such changes survives, as with a journal.
  *  - Asynchronous calls take virtual time (`schedule`), and may fail or stall.
  *  - After crash() no pending callback runs, and the disk can be opened again.
  *
- * Paths are compared as they are, so that all files are in one directory.
+ * Paths are compared verbatim, so all files are effectively in one directory.
  */
 
 import type { Disk, DiskCallback, DiskFile } from "../../src/log/disk.ts";
@@ -30,19 +30,19 @@ export type Operation =
   | "read";
 
 export interface SimulatedDiskOptions {
-  /** 0 ≤ n < 1. */
+  /** Returns a number n with 0 ≤ n < 1. */
   readonly random: () => number;
-  /** `operation`: the event completes a disk operation. */
+  /** The kind is `operation` if the event completes a disk operation. */
   readonly schedule: (delayMs: number, run: () => void, kind: "operation" | "timer") => void;
-  /** Range of the random duration of an asynchronous call. Default 0.05 to 0.5. */
+  /** The range of the random duration of an asynchronous call. The default is 0.05 to 0.5. */
   readonly delayMsMin?: number;
   readonly delayMsMax?: number;
 }
 
 export interface CrashChoices {
-  /** Default: random. */
+  /** Chooses the state in which each sector survives. The default is random. */
   readonly sector?: SectorChoice;
-  /** How many of the oldest unsynced directory changes survive. Default: random. */
+  /** Chooses how many of the oldest unsynced directory changes survive. The default is random. */
   readonly directoryChanges?: (count: number) => number;
 }
 
@@ -57,18 +57,18 @@ export class SimulatedDisk implements Disk {
   #durableNames = new Map<string, Inode>();
   #changes: DirectoryChange[] = [];
   readonly #directories = new Set<string>();
-  /** Incremented by each crash: earlier callbacks are dropped. */
+  /** Incremented on each crash, so that earlier callbacks are dropped. */
   #life = 0;
   #boots = 1;
-  /** Incremented by each change of a name. */
+  /** Incremented whenever a file name changes. */
   #version = 0;
   readonly #lastWrites = new Map<string, number>();
-  /** Number of operations so far, to place crashes and faults. */
+  /** The number of operations so far, which is used to time crashes and faults. */
   operations = 0;
   /**
-   * Called before each operation takes effect. Throw in it to stop the process there (then call crash); give an
-   * error to make the operation fail without effect; give a number to make it take that many milliseconds
-   * longer, Infinity for ever.
+   * Called before each operation takes effect. The hook can throw to stop the process at that point (then call crash()), return
+   * an error to make the operation fail without effect, or return a number to delay it by that many milliseconds. Infinity stalls
+   * it forever.
    */
   onOperation: (operation: Operation, path: string, count: number) => Error | number | null = () =>
     null;
@@ -81,7 +81,7 @@ export class SimulatedDisk implements Disk {
 
   // --- faults ------------------------------------------------------------------------------------------------
 
-  /** A power cut: unsynced changes survive as chosen, and pending operations never complete. */
+  /** Simulates a power cut. Unsynced changes survive according to `choices`, and pending operations never complete. */
   crash(choices: CrashChoices = {}): void {
     const { random } = this.#options;
     const choose = choices.sector ?? ((_path, _sector, states) => Math.floor(random() * states));
@@ -95,12 +95,12 @@ export class SimulatedDisk implements Disk {
     this.#names = new Map(this.#durableNames);
   }
 
-  /** The process is killed: all writes stay, and pending operations never complete. */
+  /** Simulates a killed process. All writes survive, and pending operations never complete. */
   kill(): void {
     this.#life += 1;
   }
 
-  /** All dirty sectors with the number of their possible states, and the number of unsynced directory changes. */
+  /** Lists all dirty sectors with the number of states that each could be left in. */
   unsynced(): { readonly path: string; readonly sector: number; readonly states: number }[] {
     const found: { path: string; sector: number; states: number }[] = [];
     for (const [path, inode] of this.#inodes()) {
@@ -115,7 +115,7 @@ export class SimulatedDisk implements Disk {
     return this.#changes.length;
   }
 
-  /** Replaces the disk by an empty one. */
+  /** Replaces the disk with an empty one. */
   wipe(): void {
     this.#life += 1;
     this.#boots += 1;
@@ -124,7 +124,7 @@ export class SimulatedDisk implements Disk {
     this.#changes = [];
   }
 
-  /** Replaces the content of the disk by that of a clone, which must not be used again. */
+  /** Replaces the disk's content with that of a clone, which must not be used again. */
   restore(copy: SimulatedDisk): void {
     this.wipe();
     this.#names = copy.#names;
@@ -132,7 +132,7 @@ export class SimulatedDisk implements Disk {
     this.#changes = copy.#changes;
   }
 
-  /** Flips a bit of a durable byte. */
+  /** Overwrites durable bytes to simulate corruption. */
   damage(path: string, offset: number, bytes: Uint8Array): void {
     const inode = this.#inode(path);
     own(inode);
@@ -145,7 +145,7 @@ export class SimulatedDisk implements Disk {
     inode.bytes[offset] = (inode.bytes[offset] as number) ^ (1 << bit);
   }
 
-  /** A copy of a file, as a reader sees it. */
+  /** Returns a copy of a file's visible content. */
   content(path: string): Uint8Array {
     const inode = this.#inode(path);
     return inode.bytes.slice(0, inode.size);
@@ -164,7 +164,7 @@ export class SimulatedDisk implements Disk {
     this.#durableNames.set(path, inode);
   }
 
-  /** Start of the last durable write since the file was opened; null: none. */
+  /** Returns the offset of the last durable write since the file was opened, or null if there was none. */
   lastWriteAt(path: string): number | null {
     return this.#lastWrites.get(path) ?? null;
   }
@@ -173,7 +173,7 @@ export class SimulatedDisk implements Disk {
     return [...this.#names.keys()].sort();
   }
 
-  /** A copy without pending operations, to try another crash. */
+  /** Returns a copy without pending operations, on which a different crash can be tried. */
   clone(options: SimulatedDiskOptions = this.#options): SimulatedDisk {
     const copy = new SimulatedDisk(options);
     const inodes = new Map<Inode, Inode>();
@@ -218,7 +218,7 @@ export class SimulatedDisk implements Disk {
     return this.#version;
   }
 
-  /** For its files. */
+  /** Used by the disk's open files. */
   holds(path: string, inode: Inode): boolean {
     return this.#names.get(path) === inode;
   }
@@ -294,7 +294,7 @@ export class SimulatedDisk implements Disk {
     return `boot ${this.#boots}`;
   }
 
-  /** Used by its files: `atOnce` takes effect with the call, `atEnd` on completion. */
+  /** Used by the disk's open files. `atOnce` runs at the time of the call, and `atEnd` on completion. */
   perform(
     operation: Operation,
     path: string,
@@ -321,12 +321,12 @@ export class SimulatedDisk implements Disk {
     schedule(delayMsMin + random() * (delayMsMax - delayMsMin) + extra, complete, "operation");
   }
 
-  /** For its files. */
+  /** Used by the disk's open files. */
   noteWrite(path: string, offset: number): void {
     this.#lastWrites.set(path, offset);
   }
 
-  /** Used by its files: starts a blocking operation. */
+  /** Used by the disk's open files to start a blocking operation. */
   performNow(operation: Operation, path: string): void {
     this.#begin(operation, path);
   }

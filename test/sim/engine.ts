@@ -30,56 +30,56 @@ import type { Prng } from "./prng.ts";
 
 export interface BlobsContent {
   readonly rows: readonly BlobRow[];
-  /** Blob contents with an inconsistent state. */
+  /** The number of blob contents whose state is inconsistent. */
   readonly lost: number;
 }
 
 export interface Content {
-  /** Number of occurrences of each ledger row. */
+  /** The number of occurrences of each ledger row. */
   readonly rows: ReadonlyMap<number, number>;
   /** All user tables as text. */
   readonly digest: string;
-  /** Null: there is no such table. */
+  /** This is null if the blob tables do not exist. */
   readonly blobs: BlobsContent | null;
 }
 
-/** The model has no index of its own: the machine knows what SQLite has committed. */
+/** The model's reader does not track an applied index, because the engine knows what has been committed. */
 export type SimReader = Omit<ReaderEngine, "appliedIndex"> & { readonly appliedIndex?: number };
 
-/** The database of a node, which survives its processes. */
+/** A node's database, which outlives the node's processes. */
 export interface Store {
-  /** Opens it with this engine version. */
+  /** Opens the database with the given engine version. */
   openWriter(engineVersion: string): WriterEngine;
   openReader(): SimReader;
-  /** A power cut: returns to the last commit or the last checkpoint. */
+  /** Simulates a power cut, which reverts the database to its last commit or its last checkpoint. */
   crashed(): void;
-  /** A checkpoint is complete: a crash returns at most to here. */
+  /** Records a completed checkpoint. A crash never reverts the database past this index. */
   checkpointed(index: LogIndex): void;
   /** The last entry in the database file itself, without its WAL. */
   readonly checkpointIndex: LogIndex;
-  /** Digest of all effects up to the last commit; null if it would take too long. */
+  /** Returns a digest of all effects up to the last commit, or null if computing it would take too long. */
   digest(): number | null;
-  /** Replaces it by an empty one. */
+  /** Replaces the database with an empty one. */
   wipe(): void;
   bytes(): number;
   content(): Content;
-  /** Digests of the replicated content, as of the last commit. */
+  /** Returns the digests of the replicated content as of the last commit. */
   digests(): ContentDigests;
-  /** Changes the content from outside. @returns false if that is not possible now */
+  /** Modifies the content as another program would. Returns false if that is not possible right now. */
   changeData(): boolean;
-  /** It contains such a change, or was found changed. */
+  /** Whether the database contains such a modification, or was detected as modified. */
   readonly isDataChanged: boolean;
-  /** How it was found changed from outside; empty: it was not. */
+  /** Describes how an external modification was detected. This is empty if none was. */
   changed: string;
-  /** A copy as of the last commit. */
+  /** Returns a copy as of the last commit. */
   copy(): SimSnapshot;
-  /** Stores a snapshot beside the database. */
+  /** Stores a snapshot next to the database. */
   keep(snapshot: SimSnapshot): void;
-  /** Replaces the database by the stored snapshot. */
+  /** Replaces the database with the stored snapshot. */
   install(mark: EntryId): void;
   /**
-   * At a start: completes an installation that the log has started, or drops the stored snapshot.
-   * @returns true if it installed one
+   * Runs at startup, and either completes an installation that the log has begun or discards the stored snapshot.
+   * @returns true if a snapshot was installed
    */
   recover(base: EntryId): boolean;
 }
@@ -94,11 +94,11 @@ export class SimEngine implements Engine, ContentReader {
   readonly readers: Readers;
   readonly verdicts = verdictCodec;
   readonly contents = contentCodec;
-  /** SQLite has committed up to this entry. */
+  /** Called when SQLite has committed up to this entry. */
   onApplied: (last: EntryId) => void = () => {};
-  /** The whole content was read for a content check. */
+  /** Called when the whole content has been read for a content check. */
   onContentRead: () => void = () => {};
-  /** The database was replaced; `exchange`: without a restart of the log. */
+  /** Called when the database was replaced. An `exchange` replaces it without restarting the log. */
   onReplaced: (mark: EntryId, how: "install" | "exchange") => void = () => {};
   onSettled: () => void = () => {};
   onChanged: () => void = () => {};
@@ -164,7 +164,7 @@ export class SimEngine implements Engine, ContentReader {
 
   #replace(mark: EntryId, how: "install" | "exchange", done: (error: Error | null) => void): void {
     this.#digest?.cancel();
-    // A crash may come between the restart of the log and this.
+    // A crash may occur between the restart of the log and this step.
     this.#environment.after(this.#random.next() * 200, () => {
       this.die();
       this.#store.install(mark);
@@ -237,7 +237,7 @@ export class SimEngine implements Engine, ContentReader {
   }
 }
 
-/** Long enough for the leader to restart the write, and shorter than the clients' deadline. */
+/** This is long enough for the leader to restart the write, but shorter than the clients' deadline. */
 const LONG_WRITE_MS = 700;
 
 class SimWriter implements Writer {
@@ -250,7 +250,7 @@ class SimWriter implements Writer {
   #engine: WriterEngine | null = null;
   #settings: ClusterSettings | null = null;
   #dead = false;
-  /** Runs commands one after another. */
+  /** The time at which the writer becomes free. This serializes its commands. */
   #freeAtMs = 0;
 
   constructor(
@@ -267,7 +267,7 @@ class SimWriter implements Writer {
     this.#open(before);
   }
 
-  /** Waits until the previous writer has ended, as for the lock of the file. */
+  /** Waits until the previous writer has exited, just as a real writer waits for the file lock. */
   #open(before: SimWriter | null): void {
     this.#environment.after(5 + this.#random.next() * 30, () => {
       if (this.#dead) return;
@@ -299,7 +299,7 @@ class SimWriter implements Writer {
     });
   }
 
-  /** Executes nothing more. */
+  /** Reports an external modification, after which the writer executes nothing more. */
   #changed(what: string): void {
     this.#store.changed = what;
     this.#engine?.close();
@@ -375,7 +375,7 @@ class SimWriter implements Writer {
     this.kill();
   }
 
-  /** Rolls back the open transaction, as after a kill. */
+  /** Rolls back the open transaction, as if the process had been killed. */
   die(): void {
     if (this.#dead) return;
     this.#dead = true;

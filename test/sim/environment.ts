@@ -1,8 +1,8 @@
 /**
  * Clocks, timers and random values of one simulated process.
  *
- * Its timers end with it, and wait while it is paused. The monotonic clock runs a little fast or slow, and the wall clock is
- * wrong and jumps.
+ * Its timers die with the process and are suspended while it is paused. The monotonic clock runs slightly fast or slow,
+ * and the wall clock is inaccurate and can jump.
  */
 
 import type { Environment, Logger, Timer } from "../../src/ports/environment.ts";
@@ -15,13 +15,13 @@ const DELAY_MS_MIN = 1e-6;
 
 export class SimEnvironment implements Environment {
   alive = true;
-  /** Error of the wall clock. */
+  /** The error of the wall clock. */
   wallOffsetMs = 0;
   readonly #scheduler: Scheduler;
   readonly #random: Prng;
-  /** Timers that became due while the process was paused; null while it runs. */
+  /** The timers that came due while the process was paused, or null while it is running. */
   #held: (() => void)[] | null = null;
-  /** The monotonic clock stood at `#baseMs` when the true time was `#sinceMs`, and has run at `#rate` since. */
+  /** The monotonic clock read `#baseMs` when the true time was `#sinceMs`, and has run at `#rate` since then. */
   #rate = 1;
   #baseMs = 0;
   #sinceMs = 0;
@@ -31,7 +31,7 @@ export class SimEnvironment implements Environment {
     this.#random = random;
   }
 
-  /** Speed of the clock; 1 is exact. Running timers keep their end. */
+  /** Sets the clock's speed, where 1 is exact. Pending timers keep their deadlines. */
   drift(rate: number): void {
     this.#baseMs = this.monotonicMs();
     this.#sinceMs = this.#scheduler.nowMs;
@@ -62,7 +62,7 @@ export class SimEnvironment implements Environment {
     this.#scheduler.after(0, () => this.run(run));
   }
 
-  /** Runs now if the process runs, later if it is paused, never if it is dead. */
+  /** Runs `work` now if the process is running, later if it is paused, and never if it is dead. */
   run(work: () => void): void {
     if (!this.alive) return;
     if (this.#held === null) work();

@@ -13,12 +13,12 @@ export class FaultAtlas {
   /** Nodes whose database was changed from outside. */
   readonly #changedData = new Set<NodeId>();
 
-  /** Its log is lost, and the cluster has not readmitted the node yet. */
+  /** Returns whether the node has lost its log and has not been readmitted yet. */
   isLost(id: NodeId): boolean {
     return this.#lost.has(id);
   }
 
-  /** Its disk was corrupted, which the node may not have noticed. */
+  /** Returns whether the node's disk was corrupted, which the node may not have noticed. */
   isSuspect(id: NodeId): boolean {
     return this.#suspect.has(id);
   }
@@ -31,12 +31,12 @@ export class FaultAtlas {
     return !this.#lost.has(id) && !this.#suspect.has(id) && !this.#changedData.has(id);
   }
 
-  /** Whether this node may be damaged too. `configurations`: the current one, and those of pending changes. */
+  /** Returns whether this node may be damaged as well. `configurations` holds the current and all pending configurations. */
   allows(id: NodeId, configurations: readonly Configuration[]): boolean {
     return this.#bears([...this.#broken, id], configurations);
   }
 
-  /** Whether these configurations survive the present damage. */
+  /** Returns whether these configurations can survive the current damage. */
   bears(configurations: readonly Configuration[]): boolean {
     return this.#bears(this.#broken, configurations);
   }
@@ -58,7 +58,7 @@ export class FaultAtlas {
     this.#changedData.add(id);
   }
 
-  /** Its database was replaced, or the change was lost. */
+  /** Records that the node's database was replaced, or that the external modification was lost. */
   healed(id: NodeId): void {
     this.#changedData.delete(id);
   }
@@ -67,7 +67,7 @@ export class FaultAtlas {
     this.#suspect.add(id);
   }
 
-  /** It has started with its old log. */
+  /** Records that the node has started with its old log intact. */
   foundWhole(id: NodeId): void {
     this.#suspect.delete(id);
   }
@@ -77,7 +77,7 @@ export class FaultAtlas {
     this.#lost.add(id);
   }
 
-  /** The configuration has its present incarnation, or does not contain the node any more. */
+  /** Records that the configuration has the node's current incarnation, or no longer contains the node. */
   takenIn(id: NodeId): void {
     this.#lost.delete(id);
   }

@@ -1,4 +1,4 @@
-/** Transfers snapshots between simulated nodes. Fails if a process ends or the connection breaks. */
+/** Transfers snapshots between simulated nodes. A transfer fails if a process exits or the connection breaks. */
 
 import type { FetchEvents, SnapshotFetcher } from "../../src/ports/snapshot.ts";
 import type { LogIndex, NodeId } from "../../src/raft/entry.ts";
@@ -10,11 +10,11 @@ export interface FetcherParts {
   readonly environment: SimEnvironment;
   readonly random: Prng;
   readonly store: Store;
-  /** @returns null if that node does not run or cannot be reached */
+  /** @returns null if that node is not running or cannot be reached */
   sourceOf(from: NodeId): Store | null;
 }
 
-/** Long enough for a change of the leader meanwhile. */
+/** This is long enough for the leader to change during a transfer. */
 const TRANSFER_MS_MAX = 800;
 
 export class SimFetcher implements SnapshotFetcher {

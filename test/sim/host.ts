@@ -28,22 +28,22 @@ export interface Host {
   life: Life | null;
   /** A paused process is still alive. */
   paused: boolean;
-  /** Speed of the monotonic clock, and error of the wall clock. */
+  /** The speed of the monotonic clock and the error of the wall clock. */
   clockRate: number;
   wallOffsetMs: number;
-  /** A write of its log has failed, and no process has started since: the node must halt. */
+  /** Whether a log write has failed since the process started, in which case the node must halt. */
   isInjured: boolean;
-  /** Its directory is an older copy, and this process has acknowledgements that prove it; null: it is not. */
+  /** If the directory is an older copy, the peer whose acknowledgements prove it. Otherwise this is null. */
   rollbackWitness: SimTransport | null;
-  /** Incarnation of the last process; empty if the directory was replaced. */
+  /** The incarnation of the last process, or an empty string if the directory was replaced. */
   incarnation: string;
-  /** Engine version of the installed program. */
+  /** The engine version of the installed program. */
   engineVersion: string;
-  /** It starts with --join. */
+  /** Whether the node starts with --join. */
   joins: boolean;
-  /** How often its database was changed from outside. */
+  /** How many times the database was modified externally. */
   dataChanges: number;
-  /** Cluster id of a log that was set aside; null: none. */
+  /** The cluster id of a log that was set aside, or null if there is none. */
   clusterId: string | null;
 }
 
@@ -93,11 +93,11 @@ export class LiveView implements NodeView {
   }
 }
 
-/** A log with a requested write that it has not received yet. */
+/** A view of the log that includes a requested write which the log has not received yet. */
 class OverlayLog implements LogView {
   readonly #log: Log;
   readonly #persist: Persist;
-  /** First index that the write replaces; after the end if none. */
+  /** The first index that the write overwrites. It lies past the end of the log if nothing is overwritten. */
   readonly #from: LogIndex;
 
   constructor(log: Log, persist: Persist) {

@@ -1,17 +1,17 @@
-/** A file of a simulated disk: its visible content, and the possible contents after a power cut. */
+/** A file on a simulated disk, with its visible content and the contents that a power cut could leave. */
 
 const SECTOR = 512;
 
-/** Which of a dirty sector's states survives a crash: 0 is the durable one, `states` - 1 the latest; -1: none, garbage. */
+/** Chooses which state of a dirty sector survives a crash: 0 is the durable one, `states` - 1 the latest, and -1 garbage. */
 export type SectorChoice = (path: string, sector: number, states: number) => number;
 
 export interface Inode {
   bytes: Uint8Array;
-  /** `bytes` belong to a clone too: copy before changing them. */
+  /** Whether `bytes` is shared with a clone and must be copied before it is modified. */
   shared: boolean;
   size: number;
   durableSize: number;
-  /** For each dirty sector, its states since the last sync: the durable one first, without the latest. */
+  /** The states of each dirty sector since the last sync, starting with the durable state and excluding the latest. */
   dirty: Map<number, Uint8Array[]>;
 }
 
@@ -43,7 +43,7 @@ export function makeDurable(inode: Inode): void {
   inode.durableSize = inode.size;
 }
 
-/** What a crash leaves of a file: each dirty sector in the chosen state; the size as far as something survived. */
+/** Applies a crash to a file. Each dirty sector reverts to the chosen state, and the size covers whatever survived. */
 export function settle(path: string, inode: Inode, choose: SectorChoice): void {
   if (inode.dirty.size === 0 && inode.size === inode.durableSize) return;
   own(inode);
@@ -61,7 +61,7 @@ export function settle(path: string, inode: Inode, choose: SectorChoice): void {
   makeDurable(inode);
 }
 
-/** Garbage: neither the old nor the new bytes. */
+/** Fills a sector with bytes that are neither the old nor the new ones. */
 function garble(inode: Inode, sector: number): void {
   const end = Math.min(inode.size, (sector + 1) * SECTOR);
   for (let at = sector * SECTOR; at < end; at += 1) {

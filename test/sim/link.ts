@@ -1,25 +1,25 @@
-/** One direction between two simulated nodes: latency, loss, and replay of old messages. */
+/** A one-way link between two simulated nodes, with latency, loss and replay of old messages. */
 
 import type { Prng } from "./prng.ts";
 
 /** Delivers a message to the receiver. */
 export type Delivery = () => void;
 
-/** Kept for a replay. */
+/** The number of recent messages that are kept for replay. */
 const RECENT_MAX = 32;
-/** Limit of waiting messages. The oldest are dropped. */
+/** The maximum number of held messages. The oldest are dropped first. */
 const HELD_MAX = 512;
 
 export class Link {
-  /** All messages are lost. */
+  /** While this is set, all messages are lost. */
   isCut = false;
-  /** Additional latency of this link, and probability of a very late message. */
+  /** The link's additional latency, and the probability that a message is very late. */
   extraMs = 0;
   tail = 0;
-  /** Messages that wait while the link is clogged; null when it is not. */
+  /** The messages that are held while the link is clogged, or null if it is not clogged. */
   held: Delivery[] | null = null;
   readonly recent: Delivery[] = [];
-  /** Messages sent so far; and those before this one come too late, as on a connection, which keeps the order. */
+  /** `sent` counts the messages so far. Those numbered below `floor` are dropped, because a connection preserves order. */
   sent = 0;
   floor = 0;
   #oldest = 0;

@@ -1,4 +1,4 @@
-/** The liveness phase: repairs a random quorum, which must make progress, then all nodes. */
+/** The liveness phase first repairs a random quorum, which must make progress, and then repairs all nodes. */
 
 import { isQuorum } from "./checkers/configuration-chain.ts";
 import { shuffled } from "./faults/strike.ts";
@@ -7,7 +7,7 @@ import { FAIR } from "./network.ts";
 import type { Prng } from "./prng.ts";
 import type { World } from "./world.ts";
 
-/** A quorum of every possible configuration, of nodes with intact disks. */
+/** Chooses nodes with intact disks that form a quorum of every possible configuration. */
 export function chooseCore(world: World, random: Prng): readonly Host[] {
   const configurations = world.configurations();
   const core: Host[] = [];

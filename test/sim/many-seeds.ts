@@ -1,10 +1,10 @@
-/** Runs many seeds in one worker process per core, and adds up their reports. */
+/** Runs many seeds with one worker process per core, and aggregates their reports. */
 
 import { runSeeds } from "../support/seed-workers.ts";
 import { COVERED, Coverage } from "./coverage.ts";
 import type { SimReport } from "./run.ts";
 
-/** With this many seeds, every counted event must have happened. */
+/** In a run of at least this many seeds, every counted event must occur. */
 const COVERING_SEEDS = 1_000;
 
 class Totals {
@@ -25,7 +25,7 @@ class Totals {
   }
 }
 
-/** Calls `show` for each failed seed. @returns the exit code */
+/** Calls `show` for each failed seed, and returns the exit code. */
 export async function runMany(
   from: number,
   count: number,

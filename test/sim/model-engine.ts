@@ -50,13 +50,13 @@ export class ModelState {
   settings: ClusterSettings = DEFAULT_SETTINGS;
   originIndex = 0;
   settled: Verdict | null = null;
-  /** It was changed from outside. */
+  /** Whether the content was modified externally. */
   isDataChanged = false;
   rows: string[] = [];
   counters = new Map<number, number>();
   sessions = new Map<number, Session>();
   nextSession = 1;
-  /** Digest of all effects so far. */
+  /** A digest of all effects so far. */
   digest = 0;
 
   copy(): ModelState {
@@ -73,14 +73,14 @@ export class ModelState {
 
 export class ModelStore implements Store {
   state = new ModelState();
-  /** Committed counters, for readers. */
+  /** The committed counters, which readers see. */
   visible = new Map<number, number>();
   readonly #random: Prng;
   #checkpoint: ModelState | null = null;
   #kept: SimSnapshot | null = null;
   #writer: ModelWriter | null = null;
   changed = "";
-  /** It was changed in a way that the open writer can detect. */
+  /** Whether the file was modified in a way that the open writer can detect. */
   isTouched = false;
 
   constructor(random: Prng) {
@@ -154,12 +154,12 @@ export class ModelStore implements Store {
 
   changeData(): boolean {
     this.state.isDataChanged = true;
-    // No write meets this counter: only a content check finds it.
+    // No write touches this counter, so only a content check can detect the change.
     if (this.#random.chance(0.5)) this.state.counters.set(-1, 1);
     else {
-      // As the first row, because a rollback removes the last ones.
+      // Insert it as the first row, because a rollback removes the last ones.
       this.state.rows.unshift("0/0/0");
-      // Otherwise it is damage of the disk.
+      // An undetectable change simulates disk corruption.
       this.isTouched ||= this.#random.chance(0.5);
     }
     return true;
@@ -194,7 +194,7 @@ export class ModelStore implements Store {
     return { content: all, all };
   }
 
-  /** The replicated content. */
+  /** Serializes the replicated content. */
   whole(state = this.state): string {
     const sessions = [...state.sessions].map(([id, { floor, results }]) => [
       id,
@@ -213,12 +213,12 @@ type Undo = (state: ModelState) => void;
 export class ModelWriter implements WriterEngine {
   readonly #file: ModelStore;
   readonly #results = new BatchResultWriter();
-  /** Undo steps of uncommitted changes, oldest first. */
+  /** The undo steps for uncommitted changes, oldest first. */
   #undo: Undo[] = [];
   readonly #touched = new Set<number>();
   #configuration: Configuration | null = null;
   readonly #engineVersion: string;
-  /** As of the last commit. */
+  /** The settings as of the last commit. */
   #stored: ClusterSettings;
   #verdict: Verdict | null = null;
 
@@ -242,7 +242,7 @@ export class ModelWriter implements WriterEngine {
     return replay === null ? this.#propose(job) : this.#repeat(job, replay);
   }
 
-  /** Repeats an optimistic transaction, with the real comparison of results. Its commit is logged as one batch. */
+  /** Replays an optimistic transaction, using the real result comparison. Its commit is logged as one batch. */
   #repeat(job: ExecuteJob, { steps, end }: Replay): ExecuteOutcome {
     const mark = this.#undo.length;
     const results = new ReplayResults(end === "open", DEFAULT_LIMITS);
@@ -255,7 +255,7 @@ export class ModelWriter implements WriterEngine {
     this.#rollback(mark);
     if (end === "open") return { kind: "provisional", result: results.encode(job) };
     if (end === "rollback") return { kind: "answer", result: NOTHING, index: 0 };
-    // Encoded batches one after another are one batch.
+    // Concatenated encoded batches form a single valid batch.
     const batch = Buffer.concat(steps.map((step) => step.batch));
     return this.#propose({ ...job, action: { kind: "batch", batch } });
   }
@@ -431,7 +431,7 @@ export class ModelWriter implements WriterEngine {
     return Uint8Array.from(this.#results.finish());
   }
 
-  /** @returns the value that it reads, or null */
+  /** @returns the value that the statement reads, or null */
   #run({ sql, args }: BoundStatement, seed: number, at: number): number | null {
     const { state } = this.#file;
     const values = args.kind === "positional" ? args.values.map(Number) : [];
@@ -464,7 +464,7 @@ export class ModelWriter implements WriterEngine {
     for (const old of session.results.keys()) {
       if (old <= session.floor) session.results.delete(old);
     }
-    // A step also runs on snapshots, so each run must make its own object.
+    // An undo step also runs on snapshots, so it must create a new object each time.
     this.#undo.push((state) => state.sessions.set(id, { floor, results: new Map(results) }));
   }
 }
@@ -504,7 +504,7 @@ function fail(error: unknown): ExecuteOutcome {
   return { kind: "failure", failure: toFailure(error) };
 }
 
-/** Null for steps of a transaction: only content checks begin them here, and theirs are empty. */
+/** Returns null for transaction steps. Only content checks begin transactions here, and those transactions are empty. */
 function loggedActionOf(action: WriteAction): LoggedAction | null {
   switch (action.kind) {
     case "batch":

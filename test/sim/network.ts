@@ -1,7 +1,7 @@
 /**
- * The simulated network: loses, duplicates, reorders, delays and replays messages, and breaks connections.
+ * A simulated network that loses, duplicates, reorders, delays and replays messages, and breaks connections.
  *
- * A connection belongs to the directories of two processes: a node that replaces another receives none of its messages.
+ * A connection is tied to the data directories at both ends, so a replacement node never receives its predecessor's messages.
  */
 
 import type {
@@ -25,7 +25,7 @@ const IDS_MAX = 256;
 export interface Weather {
   loss: number;
   duplicate: number;
-  /** Chance that a message takes much longer than others. */
+  /** The probability that a message takes much longer than the others. */
   straggle: number;
   latencyMs: number;
 }
@@ -34,7 +34,7 @@ export const FAIR: Weather = { loss: 0, duplicate: 0, straggle: 0, latencyMs: 1 
 
 export class SimNetwork {
   weather: Weather = FAIR;
-  /** Every message sent, for the checkers. */
+  /** Reports every message that is sent to the checkers. */
   onSend: (from: NodeId, to: NodeId, message: Message) => void = () => {};
   onDelivered: (from: NodeId, to: NodeId, message: Message) => void = () => {};
   readonly #scheduler: Scheduler;
@@ -46,11 +46,11 @@ export class SimNetwork {
   readonly givenUp = new Set<NodeId>();
   /** Nodes that exchange only hellos. On a real connection the hello precedes all messages; here it may be lost. */
   readonly onlyHellos = new Set<NodeId>();
-  /** Whether such a node has left Raft, so that it may receive all messages. */
+  /** Returns whether such a node has withdrawn from Raft, after which it may receive all messages. */
   hasWithdrawn: (id: NodeId) => boolean = () => false;
   /** Called after `to` has received the hello. */
   onGreeted: (from: SimTransport, to: NodeId) => void = () => {};
-  /** Connected pairs. */
+  /** The pairs of nodes that are connected. */
   readonly #greeted = new Set<number>();
 
   constructor(scheduler: Scheduler, random: Prng, coverage: Coverage) {
@@ -107,7 +107,7 @@ export class SimNetwork {
     this.#greetAll();
   }
 
-  /** Replays old messages of this link, up to some seconds later. */
+  /** Replays this link's old messages up to a few seconds later. */
   replay(from: NodeId, to: NodeId): void {
     for (const delivery of this.link(from, to).recent) {
       if (!this.#random.chance(0.4)) continue;
@@ -133,7 +133,7 @@ export class SimNetwork {
     this.#greetAll();
   }
 
-  /** A process has ended: its connections close, which reachable nodes notice. */
+  /** Closes the connections of a process that has exited. Nodes that can reach it notice this. */
   down(transport: SimTransport, how: "crashed" | "goodbye"): void {
     const { id } = transport;
     if (this.#up.get(id) !== transport) return;
@@ -147,7 +147,7 @@ export class SimNetwork {
   }
 
   /**
-   * Sends a message, with faults. `deliver` runs at the receiver if it is running. Messages before a `barrier` never
+   * Sends a message, subject to faults. `deliver` runs at the receiver if it is running. Messages sent before a `barrier` never
    * arrive after it.
    */
   carry(
@@ -206,7 +206,7 @@ export class SimNetwork {
     });
   }
 
-  /** Connections to a process that does not run are refused. */
+  /** Connections to a process that is not running are refused. */
   #refuse(id: NodeId): void {
     this.#scheduler.after(REDIAL_MS, () => {
       if (this.#up.has(id)) return;
@@ -217,7 +217,7 @@ export class SimNetwork {
     });
   }
 
-  /** Nodes without a connection try again. */
+  /** Disconnected nodes keep trying to reconnect. */
   #redial(): void {
     this.#scheduler.after(5 * REDIAL_MS, () => {
       this.#greetAll();
@@ -231,7 +231,7 @@ export class SimNetwork {
     }
   }
 
-  /** Connects: the hello of `from` reaches `to`. */
+  /** Establishes a connection by delivering the hello from `from` to `to`. */
   #greet(from: SimTransport, to: NodeId): void {
     const key = from.id * IDS_MAX + to;
     if (this.#greeted.has(key)) return;
@@ -258,7 +258,7 @@ export class SimTransport implements Transport {
   readonly incarnation: string;
   events: TransportEvents | null = null;
   hello: (() => PeerHello) | null = null;
-  /** A paused process neither sends nor receives; what arrives waits, as in a socket's buffer. */
+  /** A paused process neither sends nor receives. Incoming messages are queued, as in a socket buffer. */
   held: (() => void)[] | null = null;
   readonly #network: SimNetwork;
 
@@ -274,7 +274,7 @@ export class SimTransport implements Transport {
     this.#network.up(this);
   }
 
-  /** All nodes reach each other, except across a partition. */
+  /** All nodes can reach each other, except across a partition. */
   setPeers(): void {}
 
   send(

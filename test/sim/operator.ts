@@ -1,7 +1,7 @@
 /**
- * A simulated operator: changes members and hands over the leadership, at random and under load.
+ * A simulated operator that randomly changes the membership and transfers leadership under load.
  *
- * It starts nodes before they join, stops them after their removal, and sometimes ends the leader during a change.
+ * It starts nodes before they join, stops them after their removal, and sometimes kills the leader during a change.
  */
 
 import { isBalsaCode } from "../../src/model/errors.ts";
@@ -19,7 +19,7 @@ interface Plan {
   readonly covers: Covered;
 }
 
-/** The smallest cluster that it leaves. */
+/** The operator never shrinks the cluster below this size. */
 const VOTERS_MIN = 3;
 const TIMEOUT_MS = 2_500;
 
@@ -54,7 +54,7 @@ export class Operator {
     const plan = this.#plan();
     if (plan === null) return;
     const { intents, atlas, scheduler } = this.#world;
-    // The change may be made much later, or in several steps.
+    // The change may take effect much later, or in several steps.
     intents.add(plan.steps);
     scheduler.after(3 * TIMEOUT_MS, () => intents.delete(plan.steps));
     const { steps } = plan;
@@ -120,7 +120,7 @@ export class Operator {
     }
   }
 
-  /** It must run to be added. */
+  /** A node must be running before it can be added. */
   #add(host: Host, isLearner: boolean): MemberStep {
     this.#world.start(host);
     return { kind: "add", id: host.id, address: `node${host.id}:1`, learner: isLearner };
@@ -131,7 +131,7 @@ export class Operator {
     this.#busy = true;
     const text = steps.map(({ kind, id }) => `${kind} ${id}`).join(", ");
     world.note(leader, `operator requests: ${text}`);
-    // The answer is lost with the leader.
+    // The response may be lost along with the leader.
     const end = world.scheduler.after(2 * TIMEOUT_MS, () => {
       this.#busy = false;
     });
@@ -158,7 +158,7 @@ export class Operator {
     if (this.#random.chance(0.2)) this.#interrupt(leader);
   }
 
-  /** Ends the leader during a change. */
+  /** Kills the leader during a change. */
   #interrupt(leader: Host): void {
     const world = this.#world;
     world.scheduler.after(this.#random.next() * 30, () => {
@@ -169,7 +169,7 @@ export class Operator {
     });
   }
 
-  /** A removed node runs on for a while. Then its machine gets an empty directory, or returns as it is. */
+  /** A removed node keeps running for a while. Its machine then either gets an empty directory or is reused as it is. */
   #retire(host: Host): void {
     const world = this.#world;
     const isCleared = this.#random.chance(0.7);

@@ -3,7 +3,7 @@
 import type { Configuration } from "../../src/raft/entry.ts";
 import type { MemberStep } from "../../src/wire/generated/messages.ts";
 
-/** Intermediate steps: a new member is still a learner, and a removed one has left already. */
+/** Includes intermediate states in which a new member is still a learner or a removed one has already left. */
 export function intended(before: Configuration, steps: readonly MemberStep[]): Configuration[] {
   const named = steps.map(({ id }) => id);
   const added = steps.filter(({ kind }) => kind !== "remove").map(({ id }) => id);
@@ -11,7 +11,7 @@ export function intended(before: Configuration, steps: readonly MemberStep[]): C
   return [rest, [...rest, ...added]].map((voters) => ({ ...before, voters }));
 }
 
-/** Learners that may have become voters. */
+/** Includes the configurations in which learners have been promoted to voters. */
 export function withVotesToCome(configuration: Configuration): Configuration[] {
   let all = [configuration];
   for (const { id, awaitsVote } of configuration.records) {

@@ -1,4 +1,4 @@
-/** A seeded random generator (splitmix32). Streams with different labels are independent. */
+/** A seeded random number generator (splitmix32). Streams with different labels are independent. */
 export class Prng {
   #state: number;
 
@@ -11,7 +11,7 @@ export class Prng {
     this.#state = state;
   }
 
-  /** 0 ≤ n < 1. */
+  /** Returns a number n with 0 ≤ n < 1. */
   next(): number {
     this.#state = (this.#state + 0x9e3779b9) >>> 0;
     let mixed = this.#state;
@@ -20,7 +20,7 @@ export class Prng {
     return ((mixed ^ (mixed >>> 15)) >>> 0) / 2 ** 32;
   }
 
-  /** A whole number, 0 ≤ n < below. */
+  /** Returns an integer n with 0 ≤ n < below. */
   below(below: number): number {
     return Math.floor(this.next() * below);
   }

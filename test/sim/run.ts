@@ -1,8 +1,8 @@
 /**
  * Runs one seed of the simulator.
  *
- * First everything may fail. Then a quorum is repaired and must make progress, then all nodes. At the end the databases of
- * all nodes are compared.
+ * In the first phase, anything may fail. Then a quorum is repaired and must make progress, and after that all nodes are repaired.
+ * Finally, the databases of all nodes are compared.
  */
 
 import { existsSync, mkdtempSync, rmSync } from "node:fs";
@@ -30,9 +30,9 @@ import { World } from "./world.ts";
 export interface SimOptions extends Choice {
   readonly seed: number;
   readonly fault?: InjectedFault;
-  /** `model`: fast; `sqlite`: the real executor. Default: by the seed, one in eight is real. */
+  /** `model` is fast, while `sqlite` uses the real executor. By default, one seed in eight uses `sqlite`. */
   readonly engine?: "model" | "sqlite";
-  /** Virtual milliseconds of faults. Default 12,000. */
+  /** The length of the fault phase in virtual milliseconds. The default is 12,000. */
   readonly faultsMs?: number;
 }
 
@@ -50,28 +50,28 @@ export interface SimReport {
   readonly coverage: { readonly [name: string]: number };
   /** The injected faults, in order. */
   readonly strikes: readonly { readonly number: number; readonly kind: string }[];
-  /** A hash of all events, the same for each run of a seed. */
+  /** A hash of all events, which is the same for every run of a seed. */
   readonly trace: string;
 }
 
-/** After the last fault, this many writes must be acknowledged within this virtual time. */
+/** After the last fault, PROGRESS_WRITES writes must be acknowledged within this much virtual time. */
 const PROGRESS_MS = 20_000;
-/** Time for the repair of changed databases. */
+/** The time allowed for repairing modified databases. */
 const HEALING_MS = 10_000;
 const PROGRESS_WRITES = 20;
-/** Time until all nodes must be equal. */
+/** The time allowed for all nodes to converge. */
 const CONVERGENCE_MS = 30_000;
 /** A run with more events is stuck in a loop. Most have fewer than 50,000. */
 const STEPS_MAX = 2_000_000;
 
-/** What a simulated crash leaves is copied by hand; so the real files may lie in memory, where a sync costs nothing. */
+/** Crashes are simulated by copying files, so the real files can live in memory, where syncs are free. */
 const MEMORY = "/dev/shm";
 
 export function simulate(options: SimOptions): SimReport {
   const real = (options.engine ?? (options.seed % 8 === 0 ? "sqlite" : "model")) === "sqlite";
   const parent = existsSync(MEMORY) ? MEMORY : tmpdir();
   const directory = real ? mkdtempSync(join(parent, "balsa-sim-")) : null;
-  // The executor measures how long its work takes. Here work takes no time, however busy the machine is.
+  // The executor measures how long its work takes. Freeze that clock, so that machine load cannot affect the run.
   const { now } = performance;
   performance.now = () => 0;
   try {
@@ -91,13 +91,13 @@ class Simulation {
   readonly #clients: readonly SimSession[];
   readonly #blobs = new WholeBlobs();
 
-  /** `directory`: for real database files; null for the model. */
+  /** `directory` holds the real database files, and is null for the model. */
   constructor(options: SimOptions, directory: string | null) {
     const { seed } = options;
     this.#options = options;
     const random = new Prng(seed, "shape");
     const founders = random.pick([1, 3, 3, 3, 3, 5, 5]);
-    // In every other seed the members change, with up to two spare machines.
+    // Half of the seeds change the membership, using up to two spare machines.
     const hasSpares = random.chance(0.5);
     const hosts = founders + (hasSpares ? 1 + random.below(2) : 0);
     const makeStore = (id: number, storeRandom: Prng) =>
@@ -169,8 +169,8 @@ class Simulation {
   }
 
   /**
-   * Changed databases must be repaired. The operator replaces those that cannot be, because the other voters have only
-   * copies, or no entry and no content check has found them yet.
+   * Modified databases must be repaired. The operator replaces those that cannot be repaired automatically, either because the
+   * other voters have only copies or because no entry or content check has detected the modification yet.
    */
   #repairChangedData(): void {
     const world = this.#world;
@@ -192,7 +192,7 @@ class Simulation {
     });
   }
 
-  /** Runs events until the time is over or `done` holds. */
+  /** Runs events until the time is up or `done` returns true. */
   #until(ms: number, done: () => boolean): void {
     const { scheduler } = this.#world;
     const end = scheduler.nowMs + ms;
@@ -216,7 +216,7 @@ class Simulation {
     });
   }
 
-  /** No client waits, no change is pending, and all members have applied the same last entry. */
+  /** Returns whether no client is waiting, no change is pending, and all members have applied the same last entry. */
   #isQuiet(): boolean {
     if (this.#clients.some((client) => client.busy)) return false;
     const { outgoing, records } = this.#world.referee.configurations.last.configuration;

@@ -1,6 +1,6 @@
-/** Virtual time: a heap of events. Events of the same time run in the order of their creation. */
+/** Implements virtual time with a heap of events. Simultaneous events run in the order in which they were scheduled. */
 
-/** Something planned. What is cancelled stays in the heap and runs nothing. */
+/** A scheduled event. A cancelled event stays in the heap but does nothing. */
 export class Planned {
   readonly atMs: number;
   readonly order: number;
@@ -19,7 +19,7 @@ export class Planned {
 
 export class Scheduler {
   nowMs = 0;
-  /** Events run so far: a cheap measure of work, and part of the trace. */
+  /** The number of events run so far. It is a cheap measure of work, and part of the trace. */
   steps = 0;
   readonly #heap: Planned[] = [];
   #order = 0;
@@ -31,7 +31,7 @@ export class Scheduler {
     return event;
   }
 
-  /** Runs the next event; false when there is none before `untilMs`. */
+  /** Runs the next event. Returns false if there is none before `untilMs`. */
   step(untilMs: number): boolean {
     for (;;) {
       const event = this.#heap[0];

@@ -1,8 +1,8 @@
-/** Reduces a failing seed: removes kinds of faults, then single faults, while it fails in the same way. */
+/** Shrinks a failing seed by removing kinds of faults and then individual faults, as long as it fails in the same way. */
 
 import { type SimOptions, type SimReport, simulate } from "./run.ts";
 
-/** Limit of runs. */
+/** The maximum number of runs. */
 const RUNS_MAX = 150;
 
 export interface Shrunk {
@@ -46,7 +46,7 @@ class Shrinking {
     }
   }
 
-  /** The first so many strikes may be enough: bisection. */
+  /** Uses bisection to find the shortest prefix of the faults that still fails. */
   #dropTail(): void {
     const all = this.#strikes;
     let [low, high] = [0, all.length];
@@ -57,7 +57,7 @@ class Shrinking {
     }
   }
 
-  /** Halves, quarters, ... single ones. */
+  /** Tries removing halves of the faults, then quarters, and so on down to single faults. */
   #dropStrikes(): void {
     for (let size = Math.ceil(this.#strikes.length / 2); size >= 1; size = Math.floor(size / 2)) {
       for (let at = 0; at < this.#strikes.length; ) {
@@ -80,7 +80,7 @@ class Shrinking {
   }
 }
 
-/** What failed, without the evidence. */
+/** Returns the violated property without the evidence. */
 function propertyOf({ error }: SimReport): string {
   return (error.split("\n")[0] ?? "").split(":").slice(0, 2).join(":").replace(/\d+/g, "#");
 }

@@ -1,4 +1,4 @@
-/** The real log on a simulated disk, with small segments, so that a short run fills several. */
+/** Opens the real log on a simulated disk. Its segments are small, so that even a short run fills several. */
 
 import { openLog } from "../../src/log/open-log.ts";
 import type { SegmentedLog } from "../../src/log/segmented-log.ts";
@@ -7,7 +7,7 @@ import type { SimulatedDisk } from "./disk.ts";
 
 const OPTIONS = { dir: "log", segmentBytes: 32 * 1024, cacheBytes: 16 * 1024 } as const;
 
-/** @throws what openLog throws */
+/** @throws any error that openLog throws */
 export function openSimLog(
   nodeId: NodeId,
   disk: SimulatedDisk,
@@ -16,14 +16,14 @@ export function openSimLog(
   return openLog({ ...OPTIONS, nodeId, disk, random });
 }
 
-/** A copy of the disk after a power cut at this moment that loses all unsynced data. */
+/** Returns a copy of the disk as it would be after an immediate power cut that loses all unsynced data. */
 export function syncedCopy(disk: SimulatedDisk): SimulatedDisk {
   const copy = disk.clone({ random: () => 0.5, schedule: () => {} });
   copy.crash({ sector: () => 0, directoryChanges: () => 0 });
   return copy;
 }
 
-/** The log on such a copy. */
+/** Opens the log on a copy of the disk that has lost all unsynced data. */
 export function worstCase(nodeId: NodeId, disk: SimulatedDisk): SegmentedLog {
   return openSimLog(nodeId, syncedCopy(disk), () => 0.5);
 }

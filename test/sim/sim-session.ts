@@ -1,5 +1,5 @@
 /**
- * A simulated client session: numbers its writes, and repeats each until it has a definite answer, like the client library.
+ * A simulated client session. Like the client library, it numbers its writes and retries each until the outcome is known.
  */
 
 import { isBalsaCode } from "../../src/model/errors.ts";
@@ -14,13 +14,13 @@ export interface SessionParts {
   readonly scheduler: Scheduler;
   readonly random: Prng;
   readonly coverage: Coverage;
-  /** Running nodes; the list changes. */
+  /** Returns the nodes that are currently running. */
   nodes(): readonly NodeService[];
   /** A violation or any other error stops the run. */
   fail(error: unknown): void;
 }
 
-/** Errors after which a write is repeated. */
+/** The errors after which a write is retried. */
 export const RETRY = new Set([
   "NOT_LEADER",
   "NO_LEADER",
@@ -35,17 +35,17 @@ export const RETRY = new Set([
 ]);
 
 export interface Write {
-  /** Null: only its outcome is wanted. If it was not applied, it never will be. */
+  /** This is null if only the outcome is being queried. If the write was not applied by then, it never will be. */
   batch: Uint8Array | null;
   readonly sequence: number;
-  /** Every attempt so far was answered, and the answer was that nothing was applied. */
+  /** Whether every attempt so far has been answered with "not applied". */
   isDefinite: boolean;
   attempts: number;
-  /** With an encoded balsa.v1.BatchResult. */
+  /** Called with an encoded balsa.v1.BatchResult. */
   done(result: Uint8Array): void;
-  /** Not applied, and not repeated; `bySql`: SQLite refused it. */
+  /** Called if the write was not applied and will not be retried. `bySql` is true if SQLite rejected it. */
   refused(bySql: boolean): void;
-  /** The outcome is unknown, because the session has expired. */
+  /** Called if the outcome is unknown because the session has expired. */
   lost?(): void;
 }
 
@@ -54,16 +54,16 @@ export abstract class SimSession {
   protected isStopped = false;
   #session = 0;
   #sequence = 0;
-  /** Set while a write has no definite answer yet. */
+  /** This is set while the outcome of a write is still unknown. */
   busy = false;
 
   constructor(parts: SessionParts) {
     this.parts = parts;
   }
 
-  /** A session was opened. */
+  /** Called when a session has been opened. */
   protected abstract opened(): void;
-  /** No write is pending. */
+  /** Called when no write is pending. */
   protected abstract next(): void;
 
   start(): void {
@@ -85,7 +85,7 @@ export abstract class SimSession {
     });
   }
 
-  /** An answer may never come: the process may die, or the way back may be lost. Then `lost` runs, once. */
+  /** A response may never arrive, because the process may die or the response may be lost. In that case, `lost` runs once. */
   protected ask(
     send: (node: NodeService, once: (then: () => void) => void) => void,
     lost: () => void,
@@ -103,7 +103,7 @@ export abstract class SimSession {
         this.parts.fail(error);
       }
     };
-    // Sometimes the answer is lost.
+    // Sometimes the response is lost.
     const isLost = random.chance(0.01);
     const once = (then: () => void): void => {
       if (!isLost) settle(then);
@@ -206,7 +206,7 @@ export abstract class SimSession {
     }, lost);
   }
 
-  /** Writes of the old session are not repeated, because their outcome is unknown. */
+  /** Writes from the old session are not retried, because their outcome is unknown. */
   #beginAnew(write: Write, isOfRow: boolean): void {
     this.parts.coverage.add("sessions expired");
     this.busy = false;

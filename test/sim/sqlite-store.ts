@@ -1,6 +1,6 @@
 /**
- * A real database file in the simulator. A crash leaves the last commit or an earlier complete checkpoint, as SQLite
- * promises with synchronous=NORMAL.
+ * A real database file in the simulator. A crash reverts it to the last commit or to an earlier complete checkpoint, which is
+ * what SQLite guarantees with synchronous=NORMAL.
  */
 
 import { copyFileSync, existsSync, renameSync, rmSync, statSync, writeFileSync } from "node:fs";
@@ -52,7 +52,7 @@ export class SqliteStore implements Store {
     this.checkpointIndex = index;
   }
 
-  /** Every entry proves itself; the whole content is compared at the end. */
+  /** No digest is needed, because every entry carries its own and the whole content is compared at the end. */
   digest(): null {
     return null;
   }
@@ -75,7 +75,7 @@ export class SqliteStore implements Store {
     }
   }
 
-  /** Writes with another connection. Not possible during a transaction of the writer. */
+  /** Writes through a separate connection. This is not possible while the writer has a transaction open. */
   changeData(): boolean {
     if (!this.#has("SELECT 1 FROM sqlite_schema WHERE name = 'ledger'")) return false;
     const database = new Database(this.#path, { timeout: 0 });
@@ -168,9 +168,9 @@ function blobsIn(database: Database.Database): BlobsContent | null {
   return { rows, lost: database.prepare(LOST_CONTENTS).all().length };
 }
 
-/** As the real source does with a copy. */
+/** Prepares a copy in the same way as a real snapshot source. */
 function withOrigin(data: Buffer): Buffer {
-  // In memory there is no WAL: the header's two bytes say so.
+  // An in-memory database cannot use a WAL, so reset the two header bytes that enable it.
   data.fill(1, 18, 20);
   const copy = new Database(data);
   copy.exec("UPDATE balsa_meta SET origin_index = applied_index");

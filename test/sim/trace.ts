@@ -4,7 +4,7 @@ export class Trace {
   #high = 0x1b873593;
   events = 0;
 
-  /** Any number; fractions of a millisecond count too. */
+  /** Adds any number to the hash, including its fractional part. */
   number(value: number): void {
     const whole = Math.floor(value);
     this.#mix(whole >>> 0);

@@ -1,4 +1,4 @@
-/** Simulated clients: numbered writes one after another, optimistic transactions, and linearizable and session reads. */
+/** Simulated clients that issue sequential numbered writes, optimistic transactions, and linearizable and session reads. */
 
 import type { StatementWithArgs } from "../../src/model/statement.ts";
 import type { Replay, ReplayStep } from "../../src/wire/generated/messages.ts";
@@ -25,7 +25,7 @@ const NOTHING = new Uint8Array(0);
 export interface WorkloadParts extends SessionParts {
   readonly history: ClientHistory;
   readonly trace: Trace;
-  /** Numbers that are unique to this write. */
+  /** Returns a row number that is unique to this write. */
   nextRow(): number;
 }
 
@@ -33,7 +33,7 @@ export class SimClient extends SimSession {
   readonly #parts: WorkloadParts;
   readonly #keys: number;
   readonly #id: number;
-  /** The highest index that a read has reported, and the highest value that was read of each counter. */
+  /** The highest index that a read has reported, and the highest value read from each counter. */
   #readIndex = 0;
   readonly #readValues = new Map<number, number>();
 
@@ -74,7 +74,7 @@ export class SimClient extends SimSession {
       { sql: INSERT, args: [row, key] },
       { sql: raise, args: [key] },
     ];
-    // A request that fails in the middle must change nothing.
+    // A request that fails partway through must change nothing.
     if (fails) statements.push({ sql: "INSERT INTO counter VALUES (?, NULL)", args: [-1] });
     const counter = fails ? -1 : key;
     history.attempt(counter, row);
@@ -92,7 +92,7 @@ export class SimClient extends SimSession {
     this.send(this.numbered(encodeBatch(statements), done, refused), true);
   }
 
-  /** Reads two counters in an optimistic transaction. Then it raises the first, or ends without a write. */
+  /** Reads two counters in an optimistic transaction, and then either increments the first or ends without writing. */
   #transact(): void {
     const { history, random } = this.#parts;
     const keys = [random.below(this.#keys), random.below(this.#keys)] as const;
@@ -121,7 +121,7 @@ export class SimClient extends SimSession {
     });
   }
 
-  /** Commits the transaction with a new value of the counter, computed from the one that it has read. */
+  /** Commits the transaction with a new counter value, computed from the value that it read. */
   #raise(
     replay: Omit<Replay, "end">,
     key: number,
@@ -150,7 +150,7 @@ export class SimClient extends SimSession {
     this.send(this.numbered(batch, done, refused), true);
   }
 
-  /** Sends a replay that has no effect. If it fails, the transaction is given up. */
+  /** Sends a replay that has no effect. If it fails, the transaction is abandoned. */
   #repeat(replay: Replay, done: (result: Uint8Array) => void): void {
     const next = (): void => this.later(5, () => this.next());
     const action = { kind: "batch" as const, batch: encodeReplay(replay) };
@@ -216,7 +216,7 @@ export class SimClient extends SimSession {
   }
 }
 
-/** A step without its result. */
+/** Returns a replay step that has no recorded result. */
 function stepOf(statements: readonly StatementWithArgs[]): ReplayStep {
   return { kind: "run", batch: encodeBatch(statements), checksum: NOTHING, rowids: [] };
 }

@@ -1,7 +1,7 @@
 /**
- * A cluster in one process on virtual time: real nodes and logs, with a simulated clock, network, disk and processes.
+ * Runs a cluster in one process on virtual time, with real nodes and logs but simulated clocks, network, disks and processes.
  *
- * It starts, ends, pauses and restarts nodes, and reports all events to the checkers. faults/ decides what fails.
+ * It starts, kills, pauses and restarts nodes, and reports all events to the checkers. The code in faults/ decides what fails.
  */
 
 import { isOutOfSpace, LogCorruptionError, LogUntrustedError } from "../../src/log/errors.ts";
@@ -33,14 +33,14 @@ import { openSimLog, worstCase } from "./sim-log.ts";
 import { Trace } from "./trace.ts";
 import { watchLog } from "./watch-log.ts";
 
-/** Engine version of all nodes at the start. */
+/** The engine version that all nodes start with. */
 export const FIRST_ENGINE = "engine 1";
 
 const MARKER = `log/${MARKER_NAME}`;
 
 export interface WorldOptions {
   readonly seed: number;
-  /** The first of these found the cluster; the others may join it later. */
+  /** The first `founders` hosts bootstrap the cluster, and the others may join it later. */
   readonly hosts: number;
   readonly founders: number;
   makeStore(id: NodeId, random: Prng): Store;
@@ -48,7 +48,7 @@ export interface WorldOptions {
 
 const { start } = RaftLoop.prototype;
 
-/** Passes on each Raft core that a node starts, as nodes do not show theirs. */
+/** Intercepts each Raft core that a node starts, because nodes do not expose their cores. */
 function observeCores(started: (raft: Raft) => void): void {
   RaftLoop.prototype.start = function (raft, events) {
     started(raft);
@@ -65,15 +65,15 @@ export class World {
   readonly referee: Referee;
   readonly hosts: readonly Host[];
   readonly lines: string[] = [];
-  /** Changes that the operator requests. */
+  /** The changes that the operator has requested. */
   readonly intents = new Set<readonly MemberStep[]>();
-  /** Machines that stay off. */
+  /** The machines that stay off permanently. */
   readonly givenUp = new Set<Host>();
   error: unknown = null;
   readonly #options: WorldOptions;
   readonly #founders: readonly NodeId[];
   readonly tailEntries: number;
-  /** Proposed changes that are not committed. */
+  /** The proposed changes that have not been committed yet. */
   #proposedChanges: { readonly index: number; readonly payload: Uint8Array }[] = [];
   readonly #random: Prng;
   #lives = 0;
@@ -140,7 +140,7 @@ export class World {
       const { rollbackWitness, life } = this.host(to);
       if (rollbackWitness !== from || life === null) return;
       this.coverage.add("older copies detected");
-      // Otherwise the proof waits until the copy knows the witness as a member.
+      // Otherwise, the proof has to wait until the restored node knows the witness as a member.
       const isKnown = life.view.raft !== null && life.node.isMember(from.id);
       if (isKnown && life.log.checkFiles() && !network.hasWithdrawn(to)) {
         this.fail(new Error(`node ${to} trusts an older copy of its log`));
@@ -166,7 +166,7 @@ export class World {
     return this.hosts.flatMap(({ life, paused }) => (life === null || paused ? [] : [life]));
   }
 
-  /** The current configuration, and those that pending changes may lead to. */
+  /** Returns the current configuration and those that pending changes may lead to. */
   configurations(): readonly Configuration[] {
     this.#lookWhoIsTakenIn();
     const { ledger, configurations } = this.referee;
@@ -187,7 +187,7 @@ export class World {
 
   start(host: Host): void {
     if (host.life !== null || this.givenUp.has(host)) return;
-    // Opening reads and writes: on a disk that hangs the process hangs with it.
+    // Opening the log involves I/O, so a stalled disk also stalls the process.
     if (host.faults.hangs) return this.#startLater(host, 200);
     this.#lives += 1;
     const { seed } = this.#options;
@@ -209,13 +209,13 @@ export class World {
     if (clusterId === null || log.identity.phase !== "blank") {
       return this.#run(host, log, environment, label);
     }
-    // As openNode does: a node whose log was set aside remembers its cluster before it does anything else.
+    // As in openNode, a node whose log was set aside records its cluster id before doing anything else.
     log.setIdentity({ ...log.identity, clusterId, phase: "lost" }, () => {
       if (host.life === null && environment.alive) this.#run(host, log, environment, label);
     });
   }
 
-  /** What openNode does with a log that cannot be trusted: it begins a new one, and waits to be admitted. */
+  /** Handles an untrusted log as openNode does: the node starts a new log and waits to be readmitted. */
   #setsAside(host: Host, error: unknown): boolean {
     if (!(error instanceof LogUntrustedError) || !this.#isHurt(host) || this.#founders.length < 2)
       return false;
@@ -292,9 +292,9 @@ export class World {
         peers: new Map(this.#founders.map((founder) => [founder, `node${founder}:1`])),
         join: joins,
         advertise: `node${id}:1`,
-        // Small, so that a node that was down for a while needs a snapshot.
+        // The tail is short, so that a node that was down for a while needs a snapshot.
         logTailEntries: this.tailEntries,
-        // Several in each run.
+        // This results in several content checks per run.
         contentCheckHours: 1_500 / 3_600_000,
       },
       engineVersion,
@@ -313,7 +313,7 @@ export class World {
     this.lines.push(`${this.#stamp(host)} --- ${what}`);
   }
 
-  /** The process ends: killed, its machine runs on; or with its machine, and what was not synced may be lost. */
+  /** Ends the process, either by killing it or by cutting its machine's power, which may lose unsynced data. */
   end(host: Host, how: "killed" | "power cut"): void {
     const { life } = host;
     if (life === null) return;
@@ -340,12 +340,12 @@ export class World {
     host.faults.disk.wipe();
     host.store.wipe();
     host.clusterId = null;
-    // A single founder would found a second cluster.
+    // Without --join, a single founder would bootstrap a second cluster.
     if (this.#founders.length === 1) host.joins = true;
     this.#lost(host);
   }
 
-  /** Replaces the directory of a stopped node by an older copy. */
+  /** Replaces the directory of a stopped node with an older copy. */
   restore(host: Host, disk: SimulatedDisk, database: SimSnapshot, witness: SimTransport): void {
     this.note(host, "an older copy is restored");
     host.faults.disk.restore(disk);
@@ -357,7 +357,7 @@ export class World {
     this.network.onlyHellos.add(host.id);
   }
 
-  /** Corrupts a durable sector of its log. @returns false if there is none yet */
+  /** Corrupts a durable sector of the node's log. Returns false if there is none yet. */
   rot(host: Host, kind: Rot): boolean {
     if (!host.faults.rot(kind)) return false;
     this.note(host, `rot: ${kind}`);
@@ -365,7 +365,7 @@ export class World {
     return true;
   }
 
-  /** Changes its database from outside. @returns false if that is not possible now */
+  /** Modifies the node's database externally. Returns false if that is not possible right now. */
   changeData(host: Host): boolean {
     if (!host.store.changeData()) return false;
     this.note(host, "the database was changed from outside");
@@ -377,7 +377,7 @@ export class World {
     if (this.atlas.isDataChanged(host.id) && !host.store.isDataChanged) this.atlas.healed(host.id);
   }
 
-  /** The node has lost its disk. */
+  /** Records that the node has lost its disk. */
   #lost(host: Host): void {
     host.incarnation = "";
     host.rollbackWitness = null;
@@ -388,7 +388,7 @@ export class World {
     this.#lookWhoIsTakenIn();
   }
 
-  /** A node does not count as lost once the configuration has its incarnation, or does not contain it. */
+  /** A node no longer counts as lost once the configuration has its new incarnation or no longer contains it. */
   #lookWhoIsTakenIn(): void {
     const { configurations, isLastChangeKnown } = this.referee;
     const { configuration } = configurations.last;
@@ -419,11 +419,11 @@ export class World {
     for (const deliver of held) this.scheduler.after(0, () => environment.run(deliver));
   }
 
-  // --- what a node does with a disk that failed it -------------------------------------------------------------
+  // --- disk failures --------------------------------------------------------------------------------------------
 
   /** A node may halt only after a failed write or corruption. */
   #halted(host: Host, error: Error): void {
-    // The other voters have only copies, so that an operator must decide.
+    // The other voters have only copies, so an operator must decide.
     const isDivided = error.message.includes("no majority of the voters agrees (found");
     if (isDivided && this.atlas.isDataChanged(host.id)) return this.replaceByHand(host);
     const isRefused = host.faults.refusals.EIO > 0;
@@ -432,14 +432,14 @@ export class World {
     if (!isExpected) return this.fail(error);
     if (isRefused) host.isInjured = true;
     this.coverage.add("halts expected");
-    // The node first answers its callers and writes its marker. Then the process ends, or the machine restarts.
+    // The node first responds to its callers and writes its marker. Then the process exits or the machine reboots.
     this.scheduler.after(5, () => {
       this.end(host, this.#random.chance(0.5) ? "killed" : "power cut");
       this.#startLater(host, 300);
     });
   }
 
-  /** The operator empties its directory, and the cluster readmits the node. */
+  /** Simulates an operator who empties the node's directory, so that the cluster readmits the node. */
   replaceByHand(host: Host): void {
     this.coverage.add("decided by hand");
     this.scheduler.after(5, () => {
@@ -455,7 +455,7 @@ export class World {
     const isExpected = wasRefused || (error instanceof LogUntrustedError && this.#isHurt(host));
     if (!isExpected) return this.fail(error);
     this.coverage.add("starts refused");
-    // A single founder does not know of later members, so that the operator replaces it.
+    // A single founder does not know about later members, so the operator replaces it.
     if (error instanceof LogCorruptionError && this.#founders.length === 1) this.wipe(host);
     // The operator restarts the machine and removes an incomplete marker.
     if (!wasRefused) {
@@ -467,7 +467,7 @@ export class World {
     this.#startLater(host, 500);
   }
 
-  // --- what is shown to checkers --------------------------------------------------------------------------------
+  // --- reporting to the checkers --------------------------------------------------------------------------------
 
   #watchCore(raft: Raft): void {
     const view = this.host(raft.status().id).life?.view;
@@ -517,7 +517,7 @@ export class World {
   }
 }
 
-/** null: that cannot be read either. */
+/** Returns the cluster id stored on the disk, or null if it is unreadable. */
 function clusterOn(disk: SimulatedDisk): string | null {
   try {
     return loadIdentity(disk, "log")?.identity.clusterId ?? null;

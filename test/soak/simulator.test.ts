@@ -4,7 +4,9 @@ import { test } from "vitest";
 import { cases, seed } from "../support/cases.ts";
 import { runTestProgram } from "../support/test-program.ts";
 
-test("the simulator finds no invariant violations with fresh seeds", { timeout: 3_600_000 }, async () => {
+test("the simulator finds no invariant violations with fresh seeds", {
+  timeout: 3_600_000,
+}, async () => {
   const count = cases(2_000);
   await runTestProgram("sim", ["--seeds", `${count}`, "--from", `${seed * count}`]);
 });

@@ -1,8 +1,8 @@
 /**
  * The only reasons for which a test may be skipped. Any other skip fails the run (reporter.ts).
  *
- * A test names what it needs with a tag, as in `test("…", { tags: ["root"] }, …)`. Only the platform, the user's rights and
- * the presence of a program can be reasons. A failed download or compilation must fail its tests.
+ * A test declares what it needs with a tag, as in `test("…", { tags: ["root"] }, …)`. The only valid reasons are the platform,
+ * the user's privileges and a missing program. A failed download or compilation must fail the tests that need it.
  */
 
 import { spawnSync } from "node:child_process";
@@ -46,7 +46,7 @@ function needsProgram(name: string, purpose: string, PATH = process.env["PATH"])
   return { name, description: `needs the program ${name} ${purpose}`, skip };
 }
 
-/** Where there are none, Node reports the time of the last change instead. */
+/** On file systems without birth times, Node reports the time of the last change instead. */
 function keepsBirthTimes(): boolean {
   const dir = mkdtempSync(join(tmpdir(), "balsa-birth-"));
   const birth = () => statSync(dir, { bigint: true }).birthtimeNs;

@@ -1,6 +1,6 @@
 /**
- * Clients that transfer money between a few accounts, in optimistic and pessimistic transactions. See serializability.ts for the
- * check of their results.
+ * Clients that transfer money between a few accounts in optimistic and pessimistic transactions. serializability.ts checks their
+ * results.
  */
 
 import { setTimeout as pause } from "node:timers/promises";
@@ -17,7 +17,7 @@ import { type BankOperation, checkSerializable, type Transfer } from "./serializ
 const ACCOUNTS = 4;
 const BALANCE = 1_000;
 const CLIENTS = 9;
-/** Longest pause of a client, before a commit and between two operations. */
+/** The longest that a client pauses before a commit or between two operations. */
 const PACE_MS = 10;
 
 const SCHEMA = `
@@ -29,7 +29,7 @@ const SCHEMA = `
 const PLACE = "SELECT count(*) AS place FROM transfer";
 const ALL = `SELECT id, balance, (${PLACE}) AS place FROM account`;
 
-/** Thrown by a transfer's function. */
+/** Thrown by a transfer's callback if the balance is too low. */
 class TooPoor extends Error {}
 
 type Running = { -readonly [name in keyof BankOperation]: BankOperation[name] } & {
@@ -37,14 +37,14 @@ type Running = { -readonly [name in keyof BankOperation]: BankOperation[name] } 
 };
 
 export class Bank {
-  /** Number of operations by result. */
+  /** The number of operations with each result. */
   readonly results = new Map<string, number>();
-  /** Transfers that were acknowledged. */
+  /** The number of acknowledged transfers. */
   transferred = 0;
   readonly #cluster: FaultCluster;
   readonly #random: () => number;
   readonly #operations: BankOperation[] = [];
-  /** Errors that no fault of the cluster may cause. */
+  /** Errors that must not occur, whatever faults are injected. */
   readonly #anomalies: string[] = [];
   #loops: Promise<void>[] = [];
   #isOver = false;
@@ -64,14 +64,14 @@ export class Bank {
     this.#loops = Array.from({ length: CLIENTS }, (_, client) => this.#work(client));
   }
 
-  /** Resolves when `count` transfers more were acknowledged. */
+  /** Resolves when `count` more transfers have been acknowledged. */
   async progress(count: number): Promise<void> {
     const goal = this.transferred + count;
     const isReached = async () => this.transferred >= goal || null;
     await this.#cluster.until(`fewer than ${count} transfers`, 60_000, isReached);
   }
 
-  /** Ends the clients and checks everything that they have seen. */
+  /** Stops the clients and checks everything that they have observed. */
   async finish(): Promise<void> {
     this.#isOver = true;
     await Promise.all(this.#loops);
@@ -85,7 +85,7 @@ export class Bank {
     checkSerializable(balances, this.#operations, transfers);
   }
 
-  /** A third each: holds the writer; is optimistic; is optimistic, and knows only one node, which may have to forward. */
+  /** A third of the clients are pessimistic, a third optimistic, and a third optimistic and connected to only one node. */
   async #work(client: number): Promise<void> {
     const { ids } = this.#cluster;
     const only =
@@ -122,9 +122,9 @@ export class Bank {
       await write.run((await balanceOf(tx, target, operation)) + amount, target);
       const insert = "INSERT INTO transfer(id, source, target, amount) VALUES (?, ?, ?, ?)";
       const result = await tx.prepare(insert).run(operation.id, source, target, amount);
-      // A rowid that the function has read conflicts with other inserts. Otherwise the commit may change it.
+      // A rowid that the callback has read conflicts with other inserts. If it is not read, the commit may change it.
       if (this.#random() < 0.2) operation.rowid = Number(result.lastInsertRowid);
-      // Time for conflicts with the commit.
+      // Leave time for a conflict to arise before the commit.
       await pause(this.#random() * PACE_MS);
       return result;
     }, options);

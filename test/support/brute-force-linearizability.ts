@@ -1,9 +1,9 @@
-/** Checks linearizability by trying all orders of a few operations. Tests the real checker. */
+/** Checks linearizability by trying every order of a few operations. It is used to test the real checker. */
 
 import type { Operation } from "./history.ts";
 import type { Sequential, State } from "./linearizability-search.ts";
 
-/** Tries every order of every choice of the unknown operations. For one key. */
+/** Tries every order of one key's operations, with every subset of those whose outcome is unknown. */
 export function isLinearizable<Op extends Operation>(
   sequential: Sequential<Op>,
   operations: readonly Op[],

@@ -1,8 +1,8 @@
 /**
- * The number of cases of random tests, and their seed.
+ * Determines the seed and the number of cases for randomized tests.
  *
- * By default they run a tenth of their cases, always the same ones. `make soak` sets BALSA_SOAK=1 for all cases, and a new
- * BALSA_SEED. No test takes a seed from anywhere else.
+ * By default, they run a fixed tenth of their cases. `make soak` sets BALSA_SOAK=1 to run all cases, and picks a new BALSA_SEED.
+ * No test gets a seed from anywhere else.
  */
 
 import fc from "fast-check";
@@ -15,7 +15,7 @@ export function cases(all: number): number {
   return isSoak ? all : Math.ceil(all / 10);
 }
 
-/** The step of a loop over all cases: 1 in `make soak`. */
+/** Returns the step size for a loop over all cases, which is 1 under `make soak`. */
 export function stride(step: number): number {
   return isSoak ? 1 : step;
 }

@@ -1,5 +1,5 @@
 /**
- * A cluster with random membership changes, kills and lost disks, under load.
+ * Subjects a cluster under load to random membership changes, kills and lost disks.
  *
  * It never damages more disks than the cluster can survive.
  */
@@ -20,7 +20,7 @@ import { randomOf } from "./random.ts";
 
 const MEMBERS_MIN = 3;
 const MEMBERS_MAX = 5;
-/** Time limit for a new or returning node to become a voter. */
+/** The time limit for a new or returning node to become a voter. */
 const VOTER_MS_MAX = 90_000;
 
 export type Action = "kill" | "wipe" | "damage" | "grow" | "shrink" | "transfer";
@@ -67,7 +67,7 @@ export class Churn {
     return (await this.cluster.admin.leader()).members;
   }
 
-  /** Performs one action. Except for a kill, resolves when all voters are back. */
+  /** Performs one action. Unless the action is a kill, it resolves only when all voters are back. */
   async act(action: Action = this.#draw()): Promise<void> {
     const began = performance.now();
     const what = await this.#perform(action);
@@ -95,7 +95,7 @@ export class Churn {
 
   async #perform(action: Action): Promise<string> {
     if (action === "kill") return this.#kill();
-    // The other actions need a majority with intact disks, even if a node is killed meanwhile.
+    // The other actions need a majority with intact disks, even if a node is killed in the meantime.
     await this.settled();
     const members = await this.members();
     const victim = members[Math.floor(this.#random() * members.length)] as MemberStatus;
@@ -119,7 +119,7 @@ export class Churn {
     }
   }
 
-  /** On a busy machine no node may take over within the allowed second. Then the leader continues. */
+  /** On a busy machine, the transfer may not complete within its one-second limit. The old leader then stays in office. */
   async #transfer(): Promise<string> {
     try {
       return `transferred to node ${await this.cluster.admin.transferLeadership()}`;
@@ -151,7 +151,7 @@ export class Churn {
     return `emptied the disk of node ${id}`;
   }
 
-  /** Corrupts the middle of its log, so that the node sets it aside at its start. */
+  /** Corrupts the middle of a node's log, so that the node sets the log aside at startup. */
   async #damage(id: number): Promise<string> {
     const node = this.cluster.node(id);
     await node.kill();
@@ -161,7 +161,7 @@ export class Churn {
     return `damaged the log of node ${id}`;
   }
 
-  /** Waits until every member runs, votes and is connected. */
+  /** Waits until every member is running, connected and a voter. */
   async settled(): Promise<void> {
     await Promise.all(this.#restarts.splice(0));
     await this.cluster.until("the members did not settle", VOTER_MS_MAX, async () => {

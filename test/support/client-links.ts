@@ -1,4 +1,4 @@
-/** Proxies between clients and nodes, so that tests can also cut clients off. */
+/** Puts proxies between clients and nodes, so that tests can partition clients too. */
 
 import type { NodeProcess } from "../../src/server/node-process.ts";
 import { LinkProxy } from "../../src/testing/link-proxy.ts";
@@ -27,7 +27,7 @@ export class ClientLinks {
     return link;
   }
 
-  /** Where clients reach these nodes. */
+  /** Returns the endpoints at which clients reach these nodes. */
   endpoints(ids: readonly number[] = [...this.#links.keys()]): string[] {
     return ids.map((id) => `127.0.0.1:${this.to(id).port}`);
   }

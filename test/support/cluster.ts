@@ -1,5 +1,5 @@
 /**
- * A cluster of real processes for fault injection: a proxy for every link, and optional power cuts.
+ * A cluster of real processes for fault injection, with a proxy on every link and optional power cuts.
  *
  * See nemesis.ts for the faults and load.ts for the clients.
  */
@@ -19,26 +19,26 @@ import { faultEnvironment, type InjectedFault } from "./injected-faults.ts";
 import { PowerCut, type PowerCutOptions, type RewindOptions } from "./power-cut.ts";
 
 export interface FaultClusterOptions {
-  /** Default 3. */
+  /** The default is 3. */
   readonly nodes?: number;
   /** A fault built into every node. */
   readonly fault?: InjectedFault;
-  /** Record what is durable, for `cutPower`. */
+  /** Enables tracking of durable data, which `cutPower` needs. */
   readonly powerCut?: PowerCutOptions;
-  /** Default `operator`: the data directories exist, and are durable, before a node starts. */
+  /** With the default, `operator`, the data directories exist and are durable before a node starts. */
   readonly directoriesMadeBy?: "operator" | "node";
-  /** More flags for every `balsa serve`. */
+  /** Additional flags for every `balsa serve`. */
   readonly args?: readonly string[];
   /** Called with each data directory before its node starts. */
   readonly onDirectory?: (id: number, dir: string) => void;
-  /** Called when all processes have ended, before the files are removed. */
+  /** Called after all processes have exited and before the files are removed. */
   readonly onStopped?: () => void;
 }
 
 const LOG_LINES_SHOWN = 60;
 
 export class FaultCluster {
-  /** Between the nodes. */
+  /** The links between the nodes. */
   readonly network: Network;
   readonly clients: ClientLinks;
   readonly power: PowerCut | null;
@@ -60,7 +60,7 @@ export class FaultCluster {
     this.#cluster = inner;
   }
 
-  /** Starts it and waits for a leader. */
+  /** Starts the cluster and waits for a leader. */
   static async start(options: FaultClusterOptions = {}): Promise<FaultCluster> {
     const { nodes = 3, fault, powerCut, args = [] } = options;
     const home = mkdtempSync(join(tmpdir(), "balsa-fault-"));
@@ -101,7 +101,7 @@ export class FaultCluster {
 
   // --- clients -----------------------------------------------------------------------------------------------------
 
-  /** A client of all nodes, or of `only` one, through the proxies. Closed by `stop`. */
+  /** Connects through the proxies to all nodes, or only to node `only`. `stop` closes the client. */
   connect(options: Partial<ConnectOptions> & { readonly only?: number } = {}): Database {
     const { only, ...rest } = options;
     const endpoints = this.clients.endpoints(only === undefined ? this.ids : [only]);
@@ -121,7 +121,7 @@ export class FaultCluster {
     return this.ids.filter((id) => id !== leader);
   }
 
-  /** SIGKILL; its connections break and new ones are refused. */
+  /** Sends SIGKILL to the nodes. Their connections break, and new ones are refused. */
   async kill(...ids: number[]): Promise<void> {
     for (const id of ids) this.clients.to(id).refuse();
     await Promise.all(ids.map((id) => this.#node(id).kill()));
@@ -146,7 +146,7 @@ export class FaultCluster {
     return this.#node(id).pid !== null;
   }
 
-  /** null when it does not run. */
+  /** Returns null if the node is not running. */
   pidOf(id: number): number | null {
     return this.#node(id).pid;
   }
@@ -156,19 +156,19 @@ export class FaultCluster {
     return this.#cluster.until(failure, limitMs, ask);
   }
 
-  /** Every node runs and follows one leader. */
+  /** Waits until every node is running and follows the same leader. */
   async recovered(limitMs = 60_000): Promise<void> {
     await this.#cluster.ready(limitMs);
     const dead = this.ids.filter((id) => !this.isRunning(id));
     if (dead.length > 0) throw new Error(`node ${dead.join(" and ")} ended by itself`);
   }
 
-  /** Every node has applied all that is committed. */
+  /** Waits until every node has applied all committed entries. */
   async caughtUp(limitMs = 60_000): Promise<void> {
     await this.#cluster.caughtUp(limitMs);
   }
 
-  /** All machines lose their power at once; what survives is on their disks. `restart` starts them again. */
+  /** Cuts the power to all machines simultaneously, leaving only durable data on their disks. `restart` starts them again. */
   async cutPower(options: RewindOptions = {}): Promise<void> {
     if (this.power === null) throw new Error("start the cluster with { powerCut }");
     for (const id of this.ids) this.clients.to(id).refuse();
@@ -186,25 +186,25 @@ export class FaultCluster {
     for (const name of logs) renameSync(join(this.#home, name), join(this.#cluster.dir, name));
   }
 
-  // --- the end -----------------------------------------------------------------------------------------------------
+  // --- shutdown ----------------------------------------------------------------------------------------------------
 
-  /** Stops all nodes in order and gives the digest of each one's content. */
+  /** Stops all nodes gracefully and returns a digest of each node's content. */
   async contents(): Promise<string[]> {
     await this.#cluster.stopNodes();
     return this.#cluster.nodes.map((node) => readFileContent(join(node.dir, "main.db")).digest);
   }
 
-  /** The data directory of node `id`. */
+  /** Returns the data directory of node `id`. */
   dirOf(id: number): string {
     return this.#node(id).dir;
   }
 
-  /** What node `id` has written to its log so far. */
+  /** Returns everything that node `id` has logged so far. */
   logOf(id: number): string {
     return readFileSync(join(this.#cluster.dir, `node${id}.log`), "utf8");
   }
 
-  /** For `afterEach`: prints the ends of the nodes' logs if the test has failed, then stops everything. */
+  /** Prints the tail of each node's log if the test failed, and then stops everything. Call this in `afterEach`. */
   async finish({ task }: TestContext): Promise<void> {
     if (task.result?.state === "fail") process.stderr.write(`${this.logs()}\n`);
     await this.stop();
@@ -228,6 +228,6 @@ function killIfAlive(pid: number): void {
   try {
     process.kill(pid, "SIGKILL");
   } catch {
-    // It has already ended.
+    // The process has already exited.
   }
 }

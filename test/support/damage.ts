@@ -1,9 +1,9 @@
-/** Damage to the files of a stopped node, as a disk does it. */
+/** Corrupts the files of a stopped node, as a failing disk would. */
 
 import { closeSync, openSync, readdirSync, readSync, writeSync } from "node:fs";
 import { join } from "node:path";
 
-/** Flips one bit in what the oldest segment of a log holds after its first batch's header: durable long ago. */
+/** Flips one bit in the oldest log segment, after the first batch header, where the data has long been durable. */
 export function damageLog(directory: string, random: () => number): void {
   const [oldest] = readdirSync(directory)
     .filter((name) => name.endsWith(".wal"))

@@ -1,4 +1,4 @@
-/** One request to each kind of endpoint of a node; the result is `served`, or why the node refused. */
+/** Sends a request to each kind of endpoint on a node. The result is either `served` or the reason for the refusal. */
 
 import { type IncomingMessage, request } from "node:http";
 import { request as requestSecure } from "node:https";
@@ -36,7 +36,7 @@ import { helloOf } from "../rpc/loopback.ts";
 export const SERVED = "served";
 const DEADLINE_MS = 20_000;
 
-/** `caller`: the credentials that are sent. */
+/** `caller` holds the credentials to send. */
 export type Ask = (address: string, caller?: SecurityOptions) => Promise<string>;
 
 function askClient(request: (db: Database) => Promise<unknown>): Ask {
@@ -78,10 +78,10 @@ export const askSetting = askAdmin((admin) => admin.set("foreign_keys", "on"));
 
 export const askUnaryWrite: Ask = (address, caller) =>
   askGrpc("/balsa.v1.Sql/OpenSession", "", address, caller);
-/** The whole database. */
+/** Requests an export of the whole database. */
 export const askExport: Ask = (address, caller) =>
   askGrpc("/balsa.v1.Cluster/Export", "", address, caller);
-/** A node without an archive refuses it for this reason only after it has checked the caller. */
+/** A node without an archive reports that only after it has authorized the caller. */
 export const askArchive: Ask = async (address, caller) => {
   const answer = await askGrpc("/balsa.v1.Cluster/Archive", "", address, caller);
   return /the node has no archive/.test(answer) ? SERVED : answer;
@@ -89,11 +89,11 @@ export const askArchive: Ask = async (address, caller) => {
 export const askHealth: Ask = (address, caller) =>
   askGrpc("/grpc.health.v1.Health/Check", "", address, caller);
 
-/** HTTP/1: the health check for load balancers. */
+/** Calls the HTTP/1 health check that load balancers use. */
 export const askHttp: Ask = (address, caller) => askPath("/livez", address, caller);
 export const askMetrics: Ask = (address, caller) => askPath("/metrics", address, caller);
 
-/** A script by the protocol of libSQL. */
+/** Runs a script over the libSQL protocol. */
 export function askLibsql(sql: string): Ask {
   const body = JSON.stringify({ requests: [{ type: "sequence", sql }] });
   return async (address, caller) => {
@@ -102,7 +102,7 @@ export function askLibsql(sql: string): Ask {
   };
 }
 
-/** @param body of a POST request, whose answer is returned; without it, a GET request */
+/** @param body if given, it is sent in a POST request and the response is returned. Otherwise, a GET request is sent. */
 function askPath(
   path: string,
   address: string,
@@ -186,7 +186,7 @@ export const askSnapshot: Ask = async (address, { tls } = {}) => {
     await firstFrame(address, tls as TlsOptions | undefined, [SNAPSHOT_MAGIC, frame]),
   );
   const reason = answer.kind === "refusal" ? answer.refusal.reason : "";
-  // A request that names no cluster is refused for that reason: the endpoint has read it.
+  // A refusal because of the missing cluster id shows that the endpoint has read the request.
   return reason === "" || /cluster/.test(reason) ? SERVED : reason;
 };
 
@@ -223,7 +223,7 @@ function open(address: string, tls: TlsOptions | undefined): Promise<Socket> {
   });
 }
 
-/** The certificate with which a node answers, as PEM text. */
+/** Returns the certificate that a node presents, in PEM format. */
 export async function servedCertificate(address: string, tls: TlsOptions): Promise<string> {
   const { host, port } = parseAddress(address);
   const secureContext = new TlsCredentials(tls).context;

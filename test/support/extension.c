@@ -1,6 +1,6 @@
 /*
- * An extension of SQLite for tests: a function, a collation, a table-valued module; and, by what is defined when it is compiled,
- * builds of it that must be refused.
+ * A SQLite extension for tests that provides a function, a collation and a table-valued module. Compile-time definitions produce
+ * broken builds that a node must refuse.
  */
 #include <sqlite3ext.h>
 #include <string.h>
@@ -17,13 +17,13 @@ SQLITE_EXTENSION_INIT1
 #define FLAGS SQLITE_DETERMINISTIC
 #endif
 
-/* times(x): x by FACTOR. */
+/* times(x) returns x multiplied by FACTOR. */
 static void times(sqlite3_context *context, int count, sqlite3_value **values) {
   (void)count;
   sqlite3_result_int64(context, sqlite3_value_int64(values[0]) * FACTOR);
 }
 
-/* regexp(pattern, text), behind the operator: does the text begin with the pattern? */
+/* regexp(pattern, text) implements the REGEXP operator, and returns whether the text begins with the pattern. */
 static void regexp(sqlite3_context *context, int count, sqlite3_value **values) {
   const char *pattern = (const char *)sqlite3_value_text(values[0]);
   const char *text = (const char *)sqlite3_value_text(values[1]);
@@ -31,7 +31,7 @@ static void regexp(sqlite3_context *context, int count, sqlite3_value **values) 
   if (pattern && text) sqlite3_result_int(context, strncmp(pattern, text, strlen(pattern)) == 0);
 }
 
-/* backwards: compares texts from their ends. */
+/* The collation "backwards" compares strings starting from their ends. */
 static int backwards(void *data, int aBytes, const void *a, int bBytes, const void *b) {
   const unsigned char *left = a, *right = b;
   (void)data;
@@ -42,7 +42,7 @@ static int backwards(void *data, int aBytes, const void *a, int bBytes, const vo
   return aBytes - bBytes;
 }
 
-/* upto(n): a table of the numbers 1 to n. */
+/* upto(n) is a table of the numbers 1 to n. */
 typedef struct { sqlite3_vtab_cursor base; sqlite3_int64 at, end; } Cursor;
 
 static int uptoConnect(sqlite3 *db, void *data, int count, const char *const *words, sqlite3_vtab **made, char **error) {
@@ -135,7 +135,7 @@ int sqlite3_extension_init(sqlite3 *db, char **error, const sqlite3_api_routines
   return sqlite3_create_module(db, PREFIX "upto", &UPTO, 0);
 }
 
-/* Another beginning, with nothing but a function. */
+/* An alternative entry point that registers only a function. */
 int begin_small(sqlite3 *db, char **error, const sqlite3_api_routines *api) {
   (void)error;
   SQLITE_EXTENSION_INIT2(api);

@@ -11,7 +11,7 @@ const HEADERS = join(
   "deps/sqlite3",
 );
 
-/** Makes `dir/name.so`. A definition is `NAME` or `NAME=VALUE`; text is given with its quotes. */
+/** Builds `dir/name.so`. A definition is `NAME` or `NAME=VALUE`, and string values must include their quotes. */
 export function compileExtension(
   dir: string,
   name: string,

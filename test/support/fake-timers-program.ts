@@ -1,4 +1,4 @@
-/** A test file for a user's test runner, in which Balsa works while all timers are fake. */
+/** Generates a test file for a user's test runner, which checks that Balsa works while all timers are faked. */
 
 const RUNNERS = {
   vitest: `

@@ -1,6 +1,6 @@
 /**
  * Runs a table of operational faults on one cluster.
- * Status, exit status and alert must report each fault, and all three must clear after the steps of its runbook.
+ * The status, exit status and alert must all report each fault, and must all clear once its runbook has been followed.
  */
 
 import { readFileSync } from "node:fs";
@@ -16,17 +16,17 @@ import { certificateOf, tlsFlags } from "../../src/tls/certificate-files.ts";
 import { parseMetrics } from "./prometheus-text.ts";
 
 export interface Fault {
-  /** Completes the title "… is reported, and clears after its runbook". */
+  /** The subject of the test title "… is reported, and the problem clears when its runbook is followed". */
   readonly fault: string;
   /** What `balsa status` must report. */
   readonly code: ProblemCode;
   readonly exitCode: number;
-  /** Name of the alert that must fire. Default: that of `code`. */
+  /** The name of the alert that must fire. The default is the alert for `code`. */
   readonly alert?: string;
-  /** What the machine needs, from allowed-skips.ts. */
+  /** The test's requirements, as tags from allowed-skips.ts. */
   readonly tags?: string[];
   inject(cluster: TestCluster): unknown;
-  /** The steps of the runbook. */
+  /** Performs the steps of the runbook. */
   repair(cluster: TestCluster): unknown;
 }
 
@@ -78,7 +78,7 @@ export function testFaults(options: TestClusterOptions, faults: readonly Fault[]
       await healthy();
       const pending = ALERTS.find(({ name }) => name === (alert ?? own?.name))?.for;
       const clearedMs = Math.round(performance.now() - repairedMs);
-      // Vitest hides console.log of a test that passes.
+      // Vitest hides the console.log output of passing tests.
       process.stdout.write(
         `${fault}: reported after ${reportedMs} ms, alert ${pending} later, cleared after ${clearedMs} ms\n`,
       );
@@ -98,10 +98,10 @@ async function observe(cluster: TestCluster) {
   return { exitCode, problems, alerts };
 }
 
-/** The metrics of a node; null: the scrape failed. */
+/** A node's metrics, or null if the scrape failed. */
 type Page = ReturnType<typeof parseMetrics> | null;
 
-/** Evaluates the three forms of the alerts for problems. The monitoring test runs Prometheus itself. */
+/** Evaluates the three forms of expression that problem alerts use. The monitoring test runs Prometheus itself. */
 function holds(expr: string, pages: readonly Page[]): boolean {
   if (expr.startsWith("up{")) return pages.includes(null);
   const up = pages.filter((page) => page !== null);

@@ -1,4 +1,4 @@
-/** A promise that a test resolves, to fix the order of two events. */
+/** A promise that a test resolves explicitly in order to control the order of two events. */
 
 export interface Gate {
   readonly opened: Promise<void>;

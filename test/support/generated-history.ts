@@ -11,7 +11,7 @@ export interface GeneratorOptions {
   readonly operations: number;
   readonly keys: number;
   readonly clients: number;
-  /** Each leaves all pending operations with an unknown outcome. */
+  /** The number of faults. Each fault leaves all pending operations with an unknown outcome. */
   readonly faults: number;
   readonly seed: number;
   readonly anomaly?: "stale-read" | "lost-write" | "doubled-write" | "future-read" | "early-error";
@@ -86,7 +86,7 @@ function effect(
   };
 }
 
-/** Eight operations on a separate key. */
+/** Returns the operations that make up an anomaly, on a separate key. */
 function anomalyOf(anomaly: NonNullable<GeneratorOptions["anomaly"]>, from: number) {
   const at = (invokedAt: number, returnedAt: number | null) => ({
     client: "anomaly",

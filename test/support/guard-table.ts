@@ -1,8 +1,8 @@
-/** Checks the tables of docs/SPEC.md: each named test exists, and each mistake of Raft has a test and a mutant. */
+/** Checks the tables in docs/SPEC.md: every named test must exist, and every Raft pitfall must have a test and a mutant. */
 
 import type { Mutant } from "../soak/mutants/mutation.ts";
 
-/** How many known mistakes of Raft implementations there are of each kind. */
+/** The number of known Raft pitfalls in each category. */
 const TRAPS: { readonly [letter: string]: number } = { A: 13, B: 7, C: 10, D: 13, E: 9, F: 7 };
 
 export interface GuardRow {
@@ -10,7 +10,7 @@ export interface GuardRow {
   readonly text: string;
 }
 
-/** Of all tables whose rows begin with an id, in order. */
+/** Returns the rows that begin with an id, from all tables, in order. */
 export function readGuardRows(markdown: string): GuardRow[] {
   return markdown.split("\n").flatMap((text) => {
     const id = text.split("|")[1]?.trim() ?? "";
@@ -24,7 +24,7 @@ export function trapIds(): string[] {
   );
 }
 
-/** `tests`: the texts of all test files. */
+/** `tests` holds the source text of all test files. */
 export function guardFindings(
   rows: readonly GuardRow[],
   mutants: readonly Mutant[],
@@ -51,8 +51,8 @@ export function guardFindings(
 }
 
 /**
- * For each table whose last column is `tests`: every row names a test, as `file` or `file: words of a title`, and each
- * of them exists. `readTest`: text of a test file; null if there is none.
+ * Checks each table whose last column is `tests`. Every row must name existing tests, as `file` or `file: words of a title`.
+ * `readTest` returns the text of a test file, or null if it does not exist.
  */
 export function testFindings(
   markdown: string,

@@ -10,7 +10,7 @@ export const GUIDES = [
   ...readdirSync(join(ROOT, "docs/guides")).map((name) => `docs/guides/${name}`),
 ];
 
-/** What may follow `<!-- test: `. A word in capitals is an argument. */
+/** The markers that may follow `<!-- test: `. A word in capitals is an argument. */
 const MARKERS = {
   otherMachines: "needs other machines",
   systemd: "needs systemd",
@@ -28,7 +28,7 @@ const MARKERS = {
 type Markers = { readonly [name in keyof typeof MARKERS]?: string };
 
 export interface Block {
-  /** Such as `README.md:12`. */
+  /** The block's location, such as `README.md:12`. */
   readonly place: string;
   readonly heading: string;
   readonly kind: "commands" | "file" | "program" | "output" | "unknown";
@@ -41,7 +41,7 @@ export interface Block {
 const PARTS =
   /^#+ (?<heading>[^\n]*)\n(?<ofSection>\n(?:<!-- test: [^\n]*\n)+(?=\n))?|^(?<own>(?: *<!-- test: [^\n]*\n)*)(?<indent> *)(?<fence>`{3,}|~{3,})(?<language>[^\n]*)\n(?<body>.*?)^ *\k<fence>$|^ *(?<stray><!-- test\b)/gms;
 
-/** @throws Error for a marker that is unknown or belongs to nothing */
+/** @throws Error if a marker is unknown or not attached to a block */
 export function blocksOf(path: string, page = readFileSync(join(ROOT, path), "utf8")): Block[] {
   const blocks: Block[] = [];
   let section = { heading: "", markers: {} };
@@ -85,17 +85,17 @@ function markersOf(comments: string, place: string): Markers {
   return Object.fromEntries(found);
 }
 
-/** Whether following the guide executes the block, in `make e2e` or in `make compat`. */
+/** Returns whether the block is executed when the guide is followed, either in `make e2e` or in `make compat`. */
 export function isFollowed({ markers: { otherMachines, systemd, runBy, sample } }: Block): boolean {
   return (otherMachines ?? systemd ?? runBy ?? sample) === undefined;
 }
 
-/** The commands of a block. Indented lines and `done` continue a command. */
+/** Splits a block into commands. Indented lines and `done` continue the previous command. */
 export function commandsOf({ text }: Block): string[] {
   return text.trim().split(/(?<!\\)\n+(?![\s#]|done\b)/);
 }
 
-/** For each block that no test would run or check, what to do about it. */
+/** Returns advice for each block that no test would run or check. */
 export function untestedBlocks(blocks: readonly Block[]): string[] {
   return blocks.flatMap((block, at) => {
     const advice = adviceFor(block, blocks.slice(0, at), blocks.slice(at + 1));
@@ -129,7 +129,7 @@ function isRunBy({ place, text }: Block, file: string): boolean {
   if (!existsSync(join(ROOT, file))) return false;
   const source = readFileSync(join(ROOT, file), "utf8");
   if (source.includes(`blocksRunBy("${place.split(":")[0]}"`)) return true;
-  // An excerpt may leave out lines, and add comments.
+  // An excerpt may omit lines and add comments.
   let rest = source;
   return text.split("\n").every((line) => {
     const code = line.replace(/(^| )\/\/ .*/, "").trim();
@@ -139,7 +139,7 @@ function isRunBy({ place, text }: Block, file: string): boolean {
   });
 }
 
-/** The blocks of a guide that have the marker `run by` with this test file. @param test its `import.meta.url` */
+/** Returns a guide's blocks that are marked as `run by` the test file whose `import.meta.url` is `test`. */
 export function blocksRunBy(path: string, test: string): Block[] {
   return blocksOf(path).filter(({ markers }) => test.endsWith(`/${markers.runBy}`));
 }

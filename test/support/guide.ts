@@ -1,8 +1,8 @@
 /**
- * Follows a guide from top to bottom, in a new project that has installed the packed package. test/README.md has the rules.
+ * Follows a guide from top to bottom in a new project that has the packed package installed. See test/README.md for the rules.
  *
- * The ports 4001 to 4009 are replaced by free ones, in the guide and in the package alike.
- * So the defaults of the command line stay true, and no guide can reach a cluster that a developer runs.
+ * Ports 4001 to 4009 are replaced with free ports, both in the guide and in the package. This keeps the CLI's defaults working,
+ * and ensures that no guide can reach a cluster that a developer is running.
  */
 
 import { execFileSync } from "node:child_process";
@@ -25,14 +25,14 @@ import { packBalsa } from "./npm-packages.ts";
 import { type Command, Terminal } from "./terminal.ts";
 
 const ROOT = new URL("../..", import.meta.url).pathname;
-/** The projects find these packages of the checkout in the folder above them: installing them would take long. */
+/** These packages are slow to install, so they are linked from the checkout into the projects' parent directory. */
 const LINKED = ["better-sqlite3", "@aws-sdk/client-s3", "@types/node"];
 const REPEAT_MS_MAX = 120_000;
 const TSC = `"${ROOT}node_modules/.bin/tsc" --ignoreConfig --noEmit --strict --checkJs --skipLibCheck \
   --allowImportingTsExtensions --module nodenext --target esnext --types node`;
 const TSX = `"${ROOT}node_modules/.bin/tsx"`;
 
-/** A temporary directory with the packed package, in which guides are followed one after the other. */
+/** Follows guides one at a time in a temporary directory that holds the packed package. */
 export class GuideRunner {
   readonly #dir = mkdtempSync(join(tmpdir(), "balsa-guides-"));
   readonly #firstPort: number;
@@ -64,7 +64,7 @@ export class GuideRunner {
     execFileSync("tar", ["-czf", archive, "package"], { cwd: this.#dir });
   }
 
-  /** @param signal kills the commands. @throws Error with the place of the first block that does not work as printed */
+  /** Throws with the location of the first block that does not work as written. `signal` kills the running commands. */
   async follow(blocks: readonly Block[], signal: AbortSignal, env = process.env): Promise<void> {
     const project = mkdtempSync(join(this.#dir, "project-"));
     writeFileSync(join(project, "package.json"), '{ "private": true, "type": "module" }');
@@ -93,7 +93,7 @@ export class GuideRunner {
   }
 }
 
-/** Without the settings of this test run, and without addresses of a developer's cluster. */
+/** Removes this test run's settings and the addresses of any developer cluster from the environment. */
 function environmentOfUser(env: NodeJS.ProcessEnv): NodeJS.ProcessEnv {
   const kept = Object.entries(env).filter(([name]) => {
     return !/^(BALSA_|VITEST|DATABASE_URL$|NODE_ENV$|npm_config_local_prefix$)/.test(name);
@@ -126,7 +126,7 @@ class Session {
   /** @param next the following block, which may be the expected output */
   async follow(block: Block, next: Block | undefined): Promise<void> {
     const { kind, markers } = block;
-    // Code for other machines is saved too, for the type checker.
+    // Code for other machines is also saved, so that it can be type-checked.
     if ((kind === "file" || kind === "program") && markers.runBy === undefined) this.#save(block);
     if (!isFollowed(block) || (kind !== "commands" && kind !== "program")) return;
     if (markers.afterCtrlC !== undefined) await this.#terminal.stop("SIGINT");
@@ -154,7 +154,7 @@ class Session {
     await meanwhile?.(command);
     const status = await command.ended;
     if (status !== 0) throw command.error(`ended with status ${status}`);
-    // Other tools report their progress there.
+    // Other tools legitimately report their progress on standard error.
     const isProgram = /^(node|npx tsx) /.test(text) || text.startsWith(TSX);
     if (isProgram && command.stderr !== "") throw command.error("wrote to standard error");
     return command;
@@ -186,7 +186,7 @@ class Session {
     return last;
   }
 
-  /** After the first line of output, with the process id that `balsa cluster` has printed. */
+  /** Waits for the command's first line of output, and then kills the leader using the pid that `balsa cluster` printed. */
   async #killLeaderDuring(command: Command): Promise<void> {
     await command.prints("\n");
     const printed = this.#cluster?.stdout ?? "";
@@ -198,7 +198,7 @@ class Session {
   }
 }
 
-/** What a server of Balsa prints when the reader goes on in another terminal. */
+/** Returns the text that a Balsa server prints when it is ready for the reader to continue in another terminal. */
 function readyTextOf(command: string): string | undefined {
   if (/\bbalsa cluster\b/.test(command)) return "the cluster is ready";
   return /\bbalsa serve\b/.test(command) ? "listening" : undefined;

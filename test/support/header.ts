@@ -1,4 +1,4 @@
-/** The columns of a result that a test writes itself. */
+/** Builds the column header for results that a test constructs by hand. */
 
 import { encodeHeader } from "../../src/wire/result-codec.ts";
 

@@ -5,26 +5,26 @@
  */
 
 export interface Operation {
-  /** Shown in reports. The checker ignores it. */
+  /** The client is shown in reports, but the checker ignores it. */
   readonly client: string;
   /** Operations on different keys are independent. */
   readonly key: string;
   readonly kind: string;
   readonly input: unknown;
-  /** null: unknown. */
+  /** The result, or null if it is unknown. */
   readonly output: unknown;
-  /** Milliseconds from any origin, the same for all clients. */
+  /** The time in milliseconds from an arbitrary origin that all clients share. */
   readonly invokedAt: number;
-  /** null: unknown outcome. It may take effect at any time after invokedAt, or never. */
+  /** This is null if the outcome is unknown. The operation may then take effect at any time after invokedAt, or never. */
   readonly returnedAt: number | null;
 }
 
-/** A pending operation. At most one of its methods is called, once. Without a call the outcome is unknown. */
+/** A pending operation. Call at most one of its methods, once. If none is called, the outcome is unknown. */
 export interface Pending<Op extends Operation> {
   returned(output: NonNullable<Op["output"]>): void;
-  /** It took effect, but its result was lost. */
+  /** Records that the operation took effect but its result was lost. */
   applied(): void;
-  /** It had no effect, and its result shows nothing about the state. */
+  /** Records that the operation had no effect and revealed nothing about the state. */
   nothing(): void;
 }
 
@@ -64,12 +64,12 @@ export class History<Op extends Operation> {
     };
   }
 
-  /** All operations that may have had an effect, in the order of their invocation. */
+  /** Returns all operations that may have had an effect, in invocation order. */
   operations(): Op[] {
     return this.#slots.filter((slot) => !slot.dropped).map((slot) => slot.operation as Op);
   }
 
-  /** Strictly increasing, so that events of one turn keep their order. */
+  /** Returns a strictly increasing time, so that events within one tick of the event loop keep their order. */
   #tick(): number {
     this.#last = Math.max(this.#now(), this.#last + 1e-6);
     return this.#last;

@@ -1,7 +1,7 @@
 /**
  * The house rules that Biome cannot check; biome.json has the others.
  *
- * Each rule takes a source file, and returns what is wrong and what to do instead.
+ * Each rule takes a source file and returns findings that say what is wrong and how to fix it.
  */
 
 import { posix } from "node:path";
@@ -17,18 +17,18 @@ export type Rule = (file: SourceFile) => Finding[];
 
 const LINE_COLUMNS_MAX = 130;
 
-/** What a module may import of the others. `types`: by `import type` only. A path means that one file. */
+/** What a module may import from other modules. `types` allows only `import type`, and a path allows only that file. */
 interface Arrows {
   readonly values: readonly string[];
   readonly types: readonly string[];
-  /** npm packages. */
+  /** The npm packages that the module may import. */
   readonly packages: readonly string[];
 }
 
 /** The message types, which import nothing. */
 const MESSAGES = "wire/generated/messages.ts";
 
-// Biome's noRestrictedImports sees only the relative specifier, and cannot allow a folder for types alone.
+// Biome's noRestrictedImports sees only the relative specifier, and cannot allow type-only imports from a folder.
 const ARROWS: { readonly [module: string]: Arrows } = {
   std: { values: [], types: [], packages: [] },
   model: { values: ["std"], types: [MESSAGES], packages: ["valibot"] },
@@ -40,7 +40,7 @@ const ARROWS: { readonly [module: string]: Arrows } = {
     types: ["raft", "ports"],
     packages: ["@grpc/grpc-js"],
   },
-  // raft/entry.ts is types and a few constants.
+  // raft/entry.ts contains only types and a few constants.
   log: { values: ["std", "model", "raft/entry.ts"], types: ["raft", "ports"], packages: [] },
   engine: {
     values: ["std", "model", "wire"],
@@ -54,7 +54,7 @@ const ARROWS: { readonly [module: string]: Arrows } = {
   },
   node: { values: ["std", "model", "raft"], types: ["ports", MESSAGES], packages: ["valibot"] },
   rpc: {
-    // A follower forwards writes over a client's connection.
+    // A follower forwards writes over a client connection.
     values: ["std", "model", "tls", "wire", "client/connection"],
     types: ["raft", "ports"],
     packages: [
@@ -87,7 +87,7 @@ const ARROWS: { readonly [module: string]: Arrows } = {
     types: ["rpc", "tls"],
     packages: ["valibot"],
   },
-  // The composition root: makes a node of its parts.
+  // This is the composition root, which assembles a node from its parts.
   server: {
     values: [
       "std",
@@ -161,7 +161,7 @@ export const importMatrix: Rule = (file) => {
   return findings;
 };
 
-/** Exported types in src that share a name, and types that are imported under another name. */
+/** Finds exported types in src that share a name, and types that are imported under a different name. */
 export function typeNameClashes(files: readonly SourceFile[], generated: string): string[] {
   // A drop-in replacement must use the class names of the package that it replaces.
   const dropIns = ["src/adapters/sqlite3/database.ts", "src/adapters/sqlite3/statement.ts"];
@@ -214,8 +214,8 @@ export const synchronousCore: Rule = (file) => {
 };
 
 /**
- * The formatter breaks code at 100 columns. What is longer is a comment, or a string that it cannot break; those have a
- * bound of their own. A regular expression has none: it cannot be broken at all.
+ * The formatter wraps code at 100 columns. Longer lines are comments or strings that it cannot wrap, and these have their own
+ * limit. Regular expressions are exempt, because they cannot be wrapped at all.
  */
 export const lineLength: Rule = (file) => {
   const findings: Finding[] = [];
@@ -236,7 +236,7 @@ export const opensWithComment: Rule = (file) => {
 
 const VAGUE_NAMES = /(^|[-.])(utils?|helpers?|common|misc|shared|types)(?=[-.])/;
 
-/** Refuses file names without a meaning, such as utils.ts. */
+/** Rejects meaningless file names such as utils.ts. */
 export const namedFiles: Rule = (file) => {
   const name = posix.basename(file.path);
   if (!VAGUE_NAMES.test(name)) return [];
@@ -254,7 +254,7 @@ export const noLeftovers: Rule = (file) => {
   return findings;
 };
 
-/** Folders of one machine. A path in the repository is relative, one at run time comes from an option. */
+/** Matches machine-specific directories. Repository paths should be relative, and runtime paths should come from options. */
 const MACHINE_PATHS = /(["'`\s(]|^)\/(work|home|root|Users|mnt|var\/folders)\//;
 
 export const noMachinePaths: Rule = (file) => {

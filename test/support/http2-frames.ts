@@ -1,4 +1,4 @@
-/** Frames of HTTP/2 by hand, for what no library sends. */
+/** Builds HTTP/2 frames by hand, to send things that no library would. */
 
 export const PREFACE = Buffer.from("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", "latin1");
 export const TYPES = {
@@ -7,7 +7,7 @@ export const TYPES = {
 };
 export const END_STREAM = 1;
 export const END_HEADERS = 4;
-/** Largest payload without other settings. */
+/** The largest payload that the default settings allow. */
 export const FRAME_BYTES = 16_384;
 
 export function frame(type: number, flags: number, stream: number, payload: Buffer): Buffer {
@@ -31,7 +31,7 @@ export function settings(...values: readonly (readonly [number, number])[]): Buf
   return frame(TYPES.settings, 0, 0, Buffer.concat(payload));
 }
 
-/** A string of HPACK without Huffman code. */
+/** Encodes an HPACK string without Huffman coding. */
 function text(value: string): Buffer {
   const bytes = Buffer.from(value, "latin1");
   if (bytes.length < 127) return Buffer.concat([Buffer.from([bytes.length]), bytes]);
@@ -41,7 +41,7 @@ function text(value: string): Buffer {
   return Buffer.concat([Buffer.from([...length, rest]), bytes]);
 }
 
-/** @param kind 0: a literal without indexing, 0x40: it is added to the dynamic table */
+/** @param kind 0 for a literal without indexing, or 0x40 to add the header to the dynamic table */
 export function header(name: string, value: string, kind = 0): Buffer {
   return Buffer.concat([Buffer.from([kind]), text(name), text(value)]);
 }

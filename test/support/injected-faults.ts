@@ -1,6 +1,6 @@
 /**
- * Bugs that tests build into nodes, to prove that the checkers would find them.
- * Each replaces one method, so the program itself has no code for them. Nodes in processes of their own load this file first.
+ * Defines bugs that tests inject into nodes to prove that the checkers would catch them. Each bug replaces one method, so the
+ * program itself contains no code for them. Nodes that run in separate processes preload this file.
  */
 
 import type { WriteAction } from "../../src/model/write-action.ts";
@@ -66,7 +66,7 @@ export function injectFault(fault: InjectedFault, classes: NodeClasses): () => v
   };
 }
 
-/** The end of an optimistic transaction as if its client had seen no results: then there is nothing to compare. */
+/** Strips the results from the end of an optimistic transaction, so that there is nothing to compare. */
 function withoutResults(action: WriteAction): WriteAction {
   const replay = action.kind === "batch" ? decodeReplay(action.batch) : null;
   if (replay === null || replay.end === "open") return action;
@@ -76,14 +76,14 @@ function withoutResults(action: WriteAction): WriteAction {
 
 const VARIABLE = "BALSA_TEST_FAULT";
 
-/** Environment of a `balsa serve` that has the fault. */
+/** Returns the environment that injects the fault into `balsa serve`. */
 export function faultEnvironment(fault: InjectedFault): NodeJS.ProcessEnv {
   return { NODE_OPTIONS: `--import=tsx --import=${import.meta.url}`, [VARIABLE]: fault };
 }
 
 const own = process.env[VARIABLE];
 if (own !== undefined) {
-  // Its child processes start as usual.
+  // The node's child processes must start without the fault.
   delete process.env["NODE_OPTIONS"];
   const built = (path: string) =>
     import(new URL(`../../dist/node/${path}.js`, import.meta.url).href);

@@ -9,23 +9,23 @@ import type { Sequential, State } from "./linearizability-search.ts";
 
 export interface Model<Op extends Operation> {
   readonly name: string;
-  /** For the operations of one key, all of them: a model may look ahead to cut the search. */
+  /** Builds the model from all operations on one key, so that it can look ahead to prune the search. */
   of(operations: readonly Op[]): Sequential<Op>;
 }
 
-/** What a row holds. Writing a different value each time makes every stale or doubled effect visible. */
+/** The value of a row. Writing a different value each time makes every stale or duplicated effect visible. */
 export type Cell = string | number;
 
 export type RegisterOperation =
-  /** `SELECT`: null when there is no row. */
+  /** A `SELECT`, which returns null if there is no row. */
   | Made<"read", null, { readonly value: Cell | null }>
   /** `INSERT … ON CONFLICT DO UPDATE`. */
   | Made<"write", Cell, "ok">
-  /** `INSERT`: `exists` is the answer "UNIQUE constraint failed". */
+  /** An `INSERT`, where `exists` stands for the error "UNIQUE constraint failed". */
   | Made<"insert", Cell, "ok" | "exists">
-  /** `UPDATE … WHERE value = expected`: `ok` when it changed a row. */
+  /** An `UPDATE … WHERE value = expected`, which returns `ok` if it changed a row. */
   | Made<"compare-and-set", { readonly expected: Cell; readonly next: Cell }, "ok" | "differs">
-  /** `DELETE`: `ok` when it changed a row. */
+  /** A `DELETE`, which returns `ok` if it removed a row. */
   | Made<"delete", null, "ok" | "absent">;
 
 export type ListOperation =

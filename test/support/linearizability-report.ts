@@ -1,16 +1,16 @@
 /**
- * Explains a violation of linearizability by a few operations.
+ * Explains a linearizability violation using only a few operations.
  *
- * From thousands of operations on a key it keeps some that contradict each other. These alone are not linearizable either.
+ * From the thousands of operations on a key, it keeps a small subset that is not linearizable on its own.
  */
 
 import type { Operation } from "./history.ts";
 import type { Model } from "./linearizability-models.ts";
 import { type Sequential, type State, search } from "./linearizability-search.ts";
 
-/** Limit of a single search. */
+/** The limit for a single search. */
 const CONFIGURATIONS_MAX = 20_000;
-/** Limit of all searches, in configurations and operations: some seconds. */
+/** The limit for all searches combined, counted in configurations and operations. It amounts to a few seconds. */
 const WORK_MAX = 2_000_000;
 const CONTEXT_MAX = 12;
 const WINDOW_MAX = 60;
@@ -64,7 +64,7 @@ function asUnknown<Op extends Operation>(operation: Op): Op {
 }
 
 /**
- * Keeps only the last operations, doubling their number until they are impossible from every state that the earlier ones
+ * Keeps only the most recent operations, doubling their number until they are impossible from every state that the earlier ones
  * could have left. Operations that span the start of the window become unknown.
  */
 function smallestWindow<Op extends Operation>(
@@ -106,7 +106,7 @@ function shrink<Op extends Operation>(proof: Proof<Op>, window: Window<Op>, stuc
   return { operations: operations.filter((e) => e.returnedAt !== null), initial: window.initial };
 }
 
-/** Proves that operations are impossible. Also answers "no" when its budget is used up, which ends the reduction. */
+/** Proves that a set of operations is impossible. It also answers "no" once its budget is spent, which ends the reduction. */
 class Proof<Op extends Operation> {
   readonly #sequential: Sequential<Op>;
   #work = 0;

@@ -1,40 +1,40 @@
 /**
- * The search of the linearizability checker: Wing and Gong's algorithm with Lowe's memoisation, for one key.
+ * Searches for a linearization of one key's operations, using Wing and Gong's algorithm with Lowe's memoization.
  *
  * A configuration is (which operations have taken effect, state). It is identified by
- *   rank    the first operation in the order of returns that has not taken effect yet: all before it have,
- *   extras  those after it that have (few: only operations that run at the same time),
- *   state   the model's,
+ *   rank    the first operation, in return order, that has not taken effect yet (all earlier ones have),
+ *   extras  the later operations that have taken effect (there are few, because they must be concurrent),
+ *   state   the model's state,
  *   used    which of the operations of unknown outcome have taken effect.
- * An operation of unknown outcome need never take effect. So these are tried last, and as few as possible. A
- * configuration is skipped if a visited one has the same rank, extras and state, and used only a subset of them: it has
- * the same continuations. Without this rule, twenty unknown outcomes on a key would be a million subsets.
+ * An operation with an unknown outcome need never take effect, so these are tried last and as sparingly as possible. A
+ * configuration is skipped if a visited one has the same rank, extras and state but used only a subset of them, because it has
+ * the same continuations. Without this rule, twenty unknown outcomes on a key would produce a million subsets.
  *
- * An operation that only observes and matches the state takes effect at once, and no alternative is tried: in any valid
- * order that has it later, it can be moved here.
+ * A read-only operation that matches the state takes effect immediately, and no alternative is tried. In any valid order that
+ * places it later, it could be moved to this point.
  */
 
 import type { Operation } from "./history.ts";
 
-/** A model's state; compared by ===. */
+/** A model's state, which is compared with ===. */
 export type State = string | number | null;
 
-/** A model made for the operations of one key. */
+/** A model that is specialized for the operations on one key. */
 export interface Sequential<Op extends Operation> {
   readonly initial: State;
-  /** The state after `operation`; undefined if its output contradicts `state`. An output of null matches anything. */
+  /** Returns the state after `operation`, or undefined if its output contradicts `state`. A null output matches anything. */
   step(state: State, operation: Op): State | undefined;
-  /** True if an operation that gave this output cannot have changed the state, whatever the state was. */
+  /** Returns true if an operation with this output cannot have changed the state, whatever the state was. */
   onlyObserves(operation: Op): boolean;
-  /** One state of each class that these operations can distinguish. */
+  /** Returns one state from each class of states that these operations can distinguish. */
   states(operations: readonly Op[]): readonly State[];
 }
 
 export type Verdict =
   | { readonly kind: "linearizable"; readonly configurations: number }
-  /** `stuck`: an operation that no order of the others allows to take effect in time. */
+  /** `stuck` is an operation that cannot take effect in time under any order of the others. */
   | { readonly kind: "violation"; readonly stuck: Operation; readonly configurations: number }
-  /** The limit of configurations was reached. */
+  /** The limit on configurations was reached. */
   | { readonly kind: "undecided"; readonly configurations: number };
 
 interface Alternative {
@@ -44,15 +44,15 @@ interface Alternative {
 
 /** One level of the search: an operation that has taken effect, and the possible continuations. */
 interface Level {
-  /** The operation whose effect led here; -1 at the root. By index in the order of invocations. */
+  /** The operation that led to this level, as an index in invocation order, or -1 at the root. */
   readonly operation: number;
   readonly rank: number;
   readonly extras: readonly number[];
-  /** The first is the plain one; the others let operations of unknown outcome take effect first. */
+  /** The first alternative is the current state. The others first apply operations with an unknown outcome. */
   readonly alternatives: Alternative[];
   expanded: boolean;
   alternative: number;
-  /** Next operation to try, by index in the order of invocations; `count` is the end. */
+  /** The next operation to try, as an index in invocation order. `count` marks the end. */
   cursor: number;
 }
 
@@ -68,15 +68,15 @@ export function search<Op extends Operation>(
 class Search<Op extends Operation> {
   readonly #sequential: Sequential<Op>;
   readonly #limit: number;
-  /** Those with a return, by invocation. */
+  /** The operations that returned, in invocation order. */
   readonly #known: readonly Op[];
-  /** Those without, by invocation. */
+  /** The operations that never returned, in invocation order. */
   readonly #unknown: readonly Op[];
-  /** Index in #known → place in the order of returns, and back. */
+  /** These map an index in #known to its rank in return order, and back. */
   readonly #rankOf: Int32Array;
   readonly #byRank: Int32Array;
   readonly #onlyObserves: readonly boolean[];
-  /** The operations of #known that have not taken effect, as a list; `count` is its head and end. */
+  /** A linked list of the operations in #known that have not taken effect. `count` is its sentinel. */
   readonly #next: Int32Array;
   readonly #previous: Int32Array;
   readonly #visited = new Map<string, Uint32Array[]>();
@@ -137,9 +137,9 @@ class Search<Op extends Operation> {
     };
   }
 
-  /** The next configuration below this level that is worth a visit; null when there is none left. */
+  /** Returns the next configuration below this level that is worth visiting, or null if none is left. */
   #advance(level: Level): Level | null {
-    // Whatever is invoked after the next return cannot take effect before it.
+    // An operation invoked after the next return cannot take effect before it.
     const horizon = this.#returnOf(this.#byRank[level.rank] as number);
     const count = this.#known.length;
     for (;;) {
@@ -153,7 +153,7 @@ class Search<Op extends Operation> {
       if (level.cursor === this.#next[count]) {
         const observed = this.#findObservation(from.state, horizon);
         if (observed >= 0) {
-          // No other operation needs to be tried here, and after the first alternative no other alternative.
+          // No other operation needs to be tried here. If this is the first alternative, no other alternative does either.
           level.cursor = count;
           if (level.alternative === 0) level.expanded = true;
           const deeper = this.#takeEffect(level, observed, from);
@@ -175,7 +175,7 @@ class Search<Op extends Operation> {
     }
   }
 
-  /** An operation that matches this state and never changes any; -1 if there is none. */
+  /** Finds a read-only operation that matches this state, or returns -1 if there is none. */
   #findObservation(state: State, horizon: number): number {
     const count = this.#known.length;
     for (let index = this.#next[count] as number; index !== count; ) {
@@ -211,7 +211,7 @@ class Search<Op extends Operation> {
     this.#previous[this.#next[index] as number] = index;
   }
 
-  /** Adds the states that unknown operations alone can reach, those that need fewer of them first. */
+  /** Adds the states that are reachable through unknown operations alone, starting with those that need the fewest. */
   #expand(level: Level, horizon: number): void {
     for (let at = 0; at < level.alternatives.length; at += 1) {
       const from = level.alternatives[at] as Alternative;

@@ -1,4 +1,4 @@
-/** HAProxy and nginx in front of a test cluster, with the configurations of docs/guides/load-balancers.md. */
+/** Runs HAProxy or nginx in front of a test cluster, using the configurations in docs/guides/load-balancers.md. */
 
 import { spawn } from "node:child_process";
 import { once } from "node:events";
@@ -14,7 +14,7 @@ import type { Block } from "./guide-blocks.ts";
 
 export interface LoadBalancer {
   readonly endpoint: string;
-  /** File of the CA that its clients need. */
+  /** The path of the CA certificate that clients need. */
   readonly ca: string;
   stop(): Promise<void>;
 }

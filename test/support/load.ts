@@ -1,7 +1,7 @@
 /**
  * Clients that write and read under load, and record their operations for linearizability.ts.
  *
- * They use rows under contended keys, through every node, and append-only lists.
+ * They access contended rows and append-only lists through every node.
  */
 
 import { setTimeout as pause } from "node:timers/promises";
@@ -16,17 +16,17 @@ import type { ListOperation, RegisterOperation } from "./linearizability-models.
 import { randomOf } from "./random.ts";
 
 export interface LoadOptions {
-  /** Default 12. A third of them know all nodes, the others one each. */
+  /** The number of clients (default 12). A third of them connect to all nodes, and the others to one node each. */
   readonly clients?: number;
-  /** Rows in use at a time. Default 12. */
+  /** The number of rows in use at any time (default 12). */
   readonly keys?: number;
-  /** Operations on a row before it is replaced, so that its history stays short enough to check. Default 400. */
+  /** The number of operations on a row before it is replaced, which keeps its history short enough to check (default 400). */
   readonly operationsPerKey?: number;
-  /** Longest pause of a client between two operations, in milliseconds. Default 20. */
+  /** The longest that a client pauses between two operations, in milliseconds (default 20). */
   readonly paceMs?: number;
-  /** Deadline of a call. Default 2,500. */
+  /** The deadline of each call (default 2,500). */
   readonly deadlineMs?: number;
-  /** How often each kind of operation comes, relative to the others. */
+  /** The relative frequency of each kind of operation. */
   readonly mix?: Mix;
   readonly seed?: number;
 }
@@ -62,7 +62,7 @@ const SQL = {
   readList: "SELECT items FROM list WHERE k = ?",
 };
 
-/** Appends to a list before the next one begins, because the cost of reading a list grows with its length. */
+/** A new list is started after this many appends, because the cost of reading a list grows with its length. */
 const APPENDS_PER_LIST = 60;
 
 interface Start {
@@ -73,11 +73,11 @@ interface Start {
 export class Load {
   readonly registers = new History<RegisterOperation>();
   readonly lists = new History<ListOperation>();
-  /** Number of failures by code and outcome. */
+  /** The number of failures, by code and outcome. */
   readonly failures = new Map<string, number>();
-  /** Results that no fault of the cluster may cause. */
+  /** Results that must not occur, whatever faults are injected. */
   readonly anomalies: string[] = [];
-  /** Operations that were answered. */
+  /** The number of operations that have received a response. */
   answered = 0;
   readonly #options: Required<LoadOptions>;
   readonly #random: () => number;
@@ -115,13 +115,13 @@ export class Load {
     this.#loops = this.#databases.map((db, at) => this.#work(db, `c${at}`));
   }
 
-  /** Waits for pending operations. The clients stay open, so that `start` can continue. */
+  /** Waits for pending operations. The clients stay open, so that `start` can resume the load. */
   async stop(): Promise<void> {
     this.#isOver = true;
     await Promise.all(this.#loops);
   }
 
-  /** Resolves when `count` operations more have been answered. */
+  /** Resolves when `count` more operations have received a response. */
   async progress(count: number, limitMs = 60_000): Promise<void> {
     const [from, began] = [this.answered, performance.now()];
     while (this.answered < from + count) {
@@ -144,7 +144,7 @@ export class Load {
     ]);
   }
 
-  /** Throws if there were such results. */
+  /** Throws if any anomalies were recorded. */
   expectNoAnomalies(): void {
     const all = [...new Set(this.anomalies)];
     if (all.length > 0) throw new Error(`unexpected results:\n${all.slice(0, 10).join("\n")}`);

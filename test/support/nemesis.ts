@@ -1,5 +1,5 @@
 /**
- * Random faults for a cluster under load. A seed determines their order.
+ * Injects random faults into a cluster under load. A seed determines their order.
  *
  * Each fault lasts for a while. The next one starts after the cluster has recovered.
  */
@@ -116,7 +116,7 @@ export const FAULT_NAMES = Object.keys(FAULTS) as FaultName[];
 
 export interface NemesisOptions {
   readonly seed: number;
-  /** How long a fault lasts, in milliseconds. Default 300 to 1,500. */
+  /** How long a fault lasts, in milliseconds. The default is 300 to 1,500. */
   readonly durationMs?: readonly [min: number, max: number];
 }
 
@@ -133,7 +133,7 @@ export class Nemesis {
     this.#durationMs = durationMs;
   }
 
-  /** `count` faults. Every kind occurs once before any is repeated. */
+  /** Draws `count` faults. Every kind occurs once before any is repeated. */
   draw(count: number): FaultName[] {
     const drawn: FaultName[] = [];
     while (drawn.length < count) drawn.push(...this.#shuffled());

@@ -1,4 +1,4 @@
-/** Machines with host names and IP addresses of their own, as network namespaces on one bridge. Needs root and iproute2. */
+/** Simulates machines with their own host names and IP addresses, using network namespaces. Requires root and iproute2. */
 
 import { execFileSync } from "node:child_process";
 import { mkdtempSync, writeFileSync } from "node:fs";
@@ -39,7 +39,7 @@ export class Machines {
     }
   }
 
-  /** Gives a machine an address that none has had before. The name leads to it from now on. */
+  /** Gives a machine a previously unused address, to which its host name resolves from now on. */
   changeAddress(name: string): void {
     this.#lastAddress += 1;
     const address = `10.0.0.${this.#lastAddress}`;
@@ -50,7 +50,7 @@ export class Machines {
     writeFileSync(this.#hosts, lines.join(""));
   }
 
-  /** `env`: variables besides those of this process. */
+  /** `env` holds variables to set in addition to those of this process. */
   run(name: string, env: Readonly<Record<string, string>>, argv: readonly string[]) {
     const variables = Object.entries(env).map(([key, value]) => `${key}=${value}`);
     const command = [this.#namespaceOf(name), this.#hosts, ...variables, ...argv];
@@ -58,7 +58,7 @@ export class Machines {
     return new RunningCommand(command, "ignore", { node: "/bin/sh", main });
   }
 
-  /** Call it when all processes have ended. */
+  /** Must be called after all processes have exited. */
   remove(): void {
     for (const namespace of [...this.#namespaces.values(), this.#bridge]) {
       ip("netns", "del", namespace);

@@ -1,4 +1,4 @@
-/** Packages that single tests install into a directory of their own: Balsa's, and others from the npm registry. */
+/** Installs Balsa's own package, or packages from the npm registry, into a separate directory for a test. */
 
 import { execFile, execFileSync } from "node:child_process";
 import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
@@ -9,7 +9,7 @@ const ROOT = new URL("../..", import.meta.url).pathname;
 
 const PLATFORM = `node-${process.platform}-${process.arch}`;
 
-/** Node 24 and npm. `bin`: the directory of the program `node`, below the one where they are installed. */
+/** Node 24 and npm. `bin` is the directory of the `node` binary, relative to the installation directory. */
 export const NODE_24 = {
   packages: [`${PLATFORM}@24.24.0`, "npm@12.2.3"],
   bin: `node_modules/${PLATFORM}/bin`,
@@ -20,10 +20,10 @@ export async function installPackages(dir: string, names: readonly string[]): Pr
 }
 
 /**
- * Installs packages into build/packages/NAME, unless an earlier run has. No install script runs, so nothing is downloaded from
- * elsewhere. What is missing there, such as a peer dependency, is found in this project's node_modules.
+ * Installs packages into build/packages/NAME, unless an earlier run already has. Install scripts are disabled, so nothing is
+ * downloaded from elsewhere. Anything missing, such as a peer dependency, is resolved from this project's node_modules.
  *
- * @param names each with its version. better-sqlite3 is this project's unless it is among them; `sqlite3` is compiled.
+ * @param names packages with versions. This project's better-sqlite3 is used unless it is listed. `sqlite3` is compiled.
  * @returns the directory
  */
 export async function cachedPackages(name: string, names: readonly string[]): Promise<string> {
@@ -35,7 +35,7 @@ export async function cachedPackages(name: string, names: readonly string[]): Pr
   const options = ["--ignore-scripts", "--legacy-peer-deps", "--prefer-offline", "--no-audit"];
   await installPackages(dir, [...options, ...names]);
   const has = (wanted: string) => names.some((each) => each.startsWith(`${wanted}@`));
-  // A version that another package asks for has no binary.
+  // A version that is installed as another package's dependency has no binary.
   const unbuilt = [
     "@prisma/adapter-better-sqlite3/node_modules",
     ...(has("better-sqlite3") ? [] : ["."]),
@@ -48,7 +48,7 @@ export async function cachedPackages(name: string, names: readonly string[]): Pr
   return dir;
 }
 
-/** Without optimization it takes under a minute instead of several. The headers are those beside this Node, if it has them. */
+/** Compiles without optimization, which takes under a minute instead of several. Uses this Node's headers if available. */
 async function compileSqlite3(cwd: string): Promise<void> {
   if (existsSync(join(cwd, "build/Release/node_sqlite3.node"))) return;
   const prefix = join(process.execPath, "../..");
@@ -57,9 +57,9 @@ async function compileSqlite3(cwd: string): Promise<void> {
   await promisify(execFile)("npm", ["run", "rebuild"], { cwd, env, maxBuffer: 2 ** 26 });
 }
 
-/** Packs what `npm run build` has built. @returns the path of the archive */
+/** Packs the output of `npm run build`, and returns the path of the tarball. */
 export function packBalsa(directory: string): string {
-  // Without its scripts, which would rebuild dist/ while other tests use it.
+  // Skip the package's scripts, which would rebuild dist/ while other tests are using it.
   const options = ["--ignore-scripts", "--pack-destination", directory];
   const name = execFileSync("npm", ["pack", ...options], {
     cwd: ROOT,

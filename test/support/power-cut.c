@@ -1,18 +1,17 @@
 /*
- * Records what each file under one directory had durably on disk, as if only what was synced survived. To be loaded
- * with LD_PRELOAD into every process that works there; power-cut.ts compiles it, reads its records and rewinds the
- * directory to them once all processes are dead, as after a power cut. A kill -9 alone proves nothing about syncs:
- * the page cache survives it.
+ * Records the durable content of each file under one directory, as if only synced data survived. Load it with LD_PRELOAD into
+ * every process that works there. power-cut.ts compiles it and, once all processes are dead, uses its records to rewind the
+ * directory to the state after a power cut. A kill -9 alone proves nothing about syncs, because the page cache survives it.
  *
- * Rules, stricter than most file systems:
- *   - Bytes and size of a file are durable after fsync or fdatasync of it, by any process, or, for a descriptor opened
+ * The rules are stricter than those of most file systems:
+ *   - A file's bytes and size are durable after any process calls fsync or fdatasync on it, or, for a descriptor opened
  *     with O_DSYNC or O_SYNC, when the write returns. sync_file_range, sync and syncfs make nothing durable.
  *   - Names (created, renamed, removed) are durable after fsync of their directory. With POWER_CUT_ENTRY_WITH_FILE=1
  *     a sync of a file makes its own name durable too.
- *   - What is written through a shared mapping is not seen, nor what the C library's own FILE functions write. SQLite
- *     maps only its -shm file, which is left out here: it does not survive a restart anyway.
+ *   - Writes through a shared mapping or through the C library's FILE functions are not intercepted. SQLite
+ *     maps only its -shm file, which is ignored here because it does not survive a restart anyway.
  *
- * The records, under $POWER_CUT_SHADOW; KEY is inode number and birth time, which no two files ever share:
+ * The records are stored under $POWER_CUT_SHADOW. KEY is the inode number and birth time, which no two files ever share.
  *   inodes/KEY        the durable content of a file
  *   dirty/KEY         bitmaps of 512-byte blocks: written since the last sync; being copied. Mapped by all processes, so
  *                     that a sync makes durable what another process wrote, even one that has been killed since.
@@ -20,10 +19,10 @@
  *                     link to its KEY
  *
  * Environment: POWER_CUT_ROOT, POWER_CUT_SHADOW (absolute, without symbolic links), POWER_CUT_IGNORE and POWER_CUT_FAIL
- * (which syncs to pretend, or to fail with EIO: `[kind:]pattern[@n]`, several parted by `;`; kind is fsync, fdatasync,
- * dsync or dir; the pattern is fnmatch's on the path below the root; n counts the matches in a process from 1),
- * POWER_CUT_FAIL_WHILE (a file: POWER_CUT_FAIL holds, and counts, only while it exists), POWER_CUT_REAL_SYNC=0 (do not sync
- * in truth), POWER_CUT_TRACE (a file: one line a sync).
+ * (the syncs to fake, or to fail with EIO, as `[kind:]pattern[@n]` separated by `;`; kind is fsync, fdatasync, dsync or
+ * dir; pattern is an fnmatch pattern on the path relative to the root; n counts a process's matches, starting at 1),
+ * POWER_CUT_FAIL_WHILE (POWER_CUT_FAIL applies and counts only while this file exists), POWER_CUT_REAL_SYNC=0 (skip the
+ * real syncs), POWER_CUT_TRACE (a file that receives one line per sync).
  */
 #define _GNU_SOURCE
 #include <dirent.h>
@@ -47,7 +46,7 @@
 #include <unistd.h>
 
 #define BLOCK 512
-/* 16 GiB a file: two bitmaps of 4 MiB, sparse. */
+/* Supports files of up to 16 GiB, using two sparse bitmaps of 4 MiB each. */
 #define BLOCKS_MAX (UINT64_C(1) << 25)
 #define WORDS_MAX (BLOCKS_MAX / 64)
 #define FDS_MAX 65536
@@ -57,7 +56,7 @@
 
 #define EXPORT __attribute__((visibility("default")))
 
-/* --- the functions that are stood in front of ------------------------------------------------------------------- */
+/* --- intercepted functions -------------------------------------------------------------------------------------- */
 
 static int (*real_open)(const char *, int, ...);
 static int (*real_openat)(int, const char *, int, ...);
@@ -193,9 +192,9 @@ static inline int ready(void) {
   return active;
 }
 
-/* --- which file is it ------------------------------------------------------------------------------------------- */
+/* --- identifying files ------------------------------------------------------------------------------------------ */
 
-/* The path of an open descriptor below the root, "." for the root itself; 0 if it is elsewhere. */
+/* Finds an open descriptor's path relative to the root ("." for the root itself). Returns 0 if it is outside the root. */
 static int path_below_root(int fd, char *below, size_t size) {
   char link[64], path[PATH_MAX];
   snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
@@ -265,7 +264,7 @@ static struct file *file_of(const struct statx *found) {
 /* A child between vfork and exec shares our memory but not our descriptors: it must leave the table alone. */
 static int is_ours(int fd) { return fd >= 0 && fd < FDS_MAX && getpid() == owner; }
 
-/* Called with every new descriptor; forgets what the number stood for before. */
+/* Called for every new descriptor. Discards whatever was recorded for that number before. */
 static void opened(int fd, int flags) {
   if (fd < 0) return;
   int before = errno;
@@ -305,7 +304,7 @@ static void mark(struct file *file, off_t from, off_t length) {
   }
 }
 
-/* A descriptor that can read the file. One opened here is kept: closing it would drop the process's locks. */
+/* Returns a descriptor that can read the file. It is never closed, because that would drop the process's locks. */
 static int readable(struct file *file, int fd) {
   if ((fd_flags[fd] & O_ACCMODE) != O_WRONLY) return fd;
   if (file->read_fd < 0) {
@@ -321,7 +320,7 @@ static int is_zero(const char *bytes, size_t length) {
   return bytes[0] == 0 && memcmp(bytes, bytes + 1, length - 1) == 0;
 }
 
-/* Preallocated zeros beyond the shadow's end stay holes. */
+/* Preallocated zeros beyond the end of the shadow file remain holes. */
 static void copy(struct file *file, int from_fd, off_t from, off_t to, off_t shadow_size) {
   char *buffer = file->buffer;
   while (from < to) {
@@ -337,8 +336,8 @@ static void copy(struct file *file, int from_fd, off_t from, off_t to, off_t sha
 }
 
 /*
- * Copies the dirty blocks of [from, to) to the shadow. `copying` holds what is under way, so that a process killed in
- * the middle leaves it to the next sync. Returns the number of blocks.
+ * Copies the dirty blocks of [from, to) to the shadow file and returns their number. `copying` tracks the blocks in progress, so
+ * that the next sync finishes the job if this process is killed.
  */
 static uint64_t copy_dirty(struct file *file, int fd, off_t from, off_t to, off_t size) {
   struct stat shadow;
@@ -470,7 +469,7 @@ static void record_entry(int fd, const char *own, const char *name) {
   if (S_ISDIR(found.stx_mode)) record_directory_entry(entry, &found);
 }
 
-/* Makes the recorded entries of a directory equal to the present ones. */
+/* Updates the recorded entries of a directory to match its current entries. */
 static void make_directory_durable(int fd, const struct statx *found) {
   static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
   char own[128], link[64];
@@ -497,7 +496,7 @@ static void make_directory_durable(int fd, const struct statx *found) {
   pthread_mutex_unlock(&lock);
 }
 
-/* The ext4-like option: a synced file brings its own name with it. */
+/* Implements the ext4-like option, in which syncing a file also makes its name durable. */
 static void record_own_entry(int fd) {
   char path[2 * PATH_MAX + 2], below[PATH_MAX], own[128];
   struct statx parent;
@@ -583,7 +582,7 @@ EXPORT int fdatasync(int fd) {
 
 /* --- writes ----------------------------------------------------------------------------------------------------- */
 
-/* What the call returns: the bytes are there, but if their sync was to fail nobody may know whether they will stay. */
+/* Returns the call's result. If the sync is set to fail, the bytes are written but their durability is unknown. */
 static ssize_t wrote(struct file *file, int fd, off_t from, ssize_t count, int synchronous) {
   if (count <= 0) return count;
   int before = errno;
@@ -607,7 +606,7 @@ static off_t size_of(int fd) {
   return fstat(fd, &now) == 0 ? now.st_size : 0;
 }
 
-/* Marked before too: a process killed between the write and its mark must not hide it from a later sync. */
+/* Blocks are also marked before the write, so that a later sync sees them even if the process is killed right after it. */
 static void mark_ahead(struct file *file, int fd, off_t from, size_t length) {
   if ((fd_flags[fd] & O_APPEND) != 0) from = size_of(fd);
   mark(file, from, (off_t)length);
@@ -635,7 +634,7 @@ EXPORT ssize_t writev(int fd, const struct iovec *parts, int parts_count) {
   return wrote(file, fd, position(fd) - count, count, 0);
 }
 
-/* On Linux a positional write to a descriptor with O_APPEND goes to the end all the same. */
+/* On Linux, a positional write to a descriptor with O_APPEND still appends. */
 static off_t landed_at(int fd, off_t from, ssize_t count) {
   return (fd_flags[fd] & O_APPEND) != 0 ? size_of(fd) - count : from;
 }
@@ -718,7 +717,7 @@ EXPORT int posix_fallocate64(int fd, off_t from, off_t length) {
   return posix_fallocate(fd, from, length);
 }
 
-/* What was cut off is dirty: should the file grow again, a sync must bring the zeros. */
+/* The truncated range is marked dirty, so that a sync copies the zeros if the file grows again. */
 EXPORT int ftruncate(int fd, off_t length) {
   struct file *file = tracked(fd);
   if (file == NULL) return real_ftruncate(fd, length);
@@ -731,7 +730,7 @@ EXPORT int ftruncate64(int fd, off_t length) { return ftruncate(fd, length); }
 
 /* --- descriptors ------------------------------------------------------------------------------------------------ */
 
-/* O_TRUNC cuts the file off before it can be seen here; its blocks are marked as ftruncate does. */
+/* O_TRUNC truncates the file before it is visible here, so its blocks are marked as they are for ftruncate. */
 static int open_tracked(int at, const char *path, int flags, mode_t mode) {
   if (!ready()) return real_openat(at, path, flags, mode);
   struct stat before;
@@ -807,7 +806,7 @@ EXPORT int dup3(int from, int to, int flags) {
   return copied(from, real_dup3(from, to, flags));
 }
 
-/* libuv makes some calls by number. io_uring would go past everything here, so it is said not to exist. */
+/* libuv makes some system calls by number. io_uring would bypass this library, so it is reported as unavailable. */
 EXPORT long syscall(long number, ...) {
   va_list rest;
   va_start(rest, number);
@@ -819,7 +818,7 @@ EXPORT long syscall(long number, ...) {
     errno = ENOSYS;
     return -1;
   }
-  /* libuv closes by number: a descriptor that is a socket next must not pass for the file that it was. */
+  /* libuv calls close by number. If the descriptor is reused for a socket, it must not be mistaken for the old file. */
   if (active && number == SYS_close) return close((int)a);
   if (active && number == SYS_copy_file_range)
     return copy_file_range((int)a, (off_t *)b, (int)c, (off_t *)d, (size_t)e, (unsigned)f);

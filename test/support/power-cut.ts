@@ -1,7 +1,7 @@
 /**
- * Simulated power cuts for real processes.
+ * Simulates power cuts for real processes.
  *
- * A preloaded library records which content below a directory is durable, and `rewind` restores it. power-cut.c defines durable.
+ * A preloaded library (power-cut.c) records which content under a directory is durable, and `rewind` restores that content.
  * The caller must first kill all processes that use the directory.
  */
 
@@ -19,30 +19,30 @@ const PAGE_BYTES = 4096;
 
 export interface PowerCutOptions {
   /**
-   * Syncs that only pretend to succeed, as `[kind:]pattern[@n]`: kind is fsync, fdatasync, dsync (a write to a
-   * descriptor opened with O_DSYNC) or dir; the pattern is a shell's, on the path below the root ("*" matches "/" too);
-   * n picks the n-th match in each process, from 1.
+   * Syncs that only pretend to succeed, written as `[kind:]pattern[@n]`. The kind is fsync, fdatasync, dsync (a write to a
+   * descriptor opened with O_DSYNC) or dir. The pattern is a shell glob on the path relative to the root, in which "*" also
+   * matches "/". n selects the n-th match in each process, starting at 1.
    */
   readonly ignore?: readonly string[];
-  /** Syncs that fail with EIO; as `ignore`. They may have happened all the same. */
+  /** Syncs that fail with EIO, in the same format as `ignore`. They may still have taken effect. */
   readonly fail?: readonly string[];
-  /** `fail` holds, and counts, only after `startFailing` and until `stopFailing`. */
+  /** If set, `fail` applies and counts matches only between `startFailing` and `stopFailing`. */
   readonly failOnDemand?: boolean;
-  /** Syncing a file also makes its name durable, as on ext4. Default false: the directory must be synced too. */
+  /** If set, syncing a file also makes its name durable, as on ext4. By default, the directory must be synced too. */
   readonly entryWithFile?: boolean;
-  /** False: syncs are recorded but not performed. Default true. */
+  /** If false, syncs are recorded but not performed. The default is true. */
   readonly realSync?: boolean;
 }
 
 export interface RewindOptions {
-  /** Share of the unsynced pieces that survive, chosen at random. Default 0. */
+  /** The fraction of unsynced pieces that survive, chosen at random. The default is 0. */
   readonly keep?: number;
-  /** Pieces that survive or not: 4096 bytes or 512. Default 4096. */
+  /** The unit in which data survives or is lost: a 4096-byte page (the default) or a 512-byte sector. */
   readonly piece?: "page" | "sector";
   readonly seed?: number;
   /**
-   * `durable` (default): names are as at the last sync of their directory. `all`: every creation, renaming and removal
-   * survives, as when the file system had just written its journal.
+   * With `durable` (the default), names revert to the last sync of their directory. With `all`, every creation, rename and
+   * removal survives, as if the file system had just written its journal.
    */
   readonly names?: "durable" | "all";
 }
@@ -51,13 +51,13 @@ export interface TraceLine {
   readonly pid: number;
   readonly kind: "fsync" | "fdatasync" | "dsync" | "dir";
   readonly fate: "synced" | "ignored" | "failed";
-  /** Blocks of 512 bytes that it made durable. */
+  /** The number of 512-byte blocks that the sync made durable. */
   readonly blocks: number;
-  /** Below the root. */
+  /** The path relative to the root. */
   readonly path: string;
 }
 
-/** Compiles once for each version of the source, into the system's directory for temporary files. */
+/** Compiles the library into the system's temporary directory, once for each version of the source. */
 function library(): string {
   const version = createHash("sha256").update(fs.readFileSync(SOURCE)).digest("hex").slice(0, 16);
   const path = join(tmpdir(), `balsa-power-cut-${process.getuid?.() ?? 0}-${version}.so`);
@@ -69,7 +69,7 @@ function library(): string {
   return path;
 }
 
-/** As power-cut.c makes it. */
+/** Computes a file's key in the same way as power-cut.c. */
 function keyOf(path: string): string {
   const { ino, birthtimeNs } = fs.lstatSync(path, { bigint: true });
   return `${ino}-${birthtimeNs}`;
@@ -80,7 +80,7 @@ export class PowerCut {
   readonly #home: string;
   readonly #options: PowerCutOptions;
 
-  /** What is below `root` now counts as durable. */
+  /** Everything that is currently under `root` counts as durable. */
   constructor(root: string, options: PowerCutOptions = {}) {
     this.#root = fs.realpathSync(root);
     this.#home = fs.mkdtempSync(`${this.#root}.power-cut-`);
@@ -93,7 +93,7 @@ export class PowerCut {
     return join(this.#home, "shadow");
   }
 
-  /** For every process that works below the root; its children inherit it. */
+  /** Returns the environment that every process working under the root needs. Child processes inherit it. */
   environment(): Record<string, string> {
     const { ignore = [], fail = [], failOnDemand, entryWithFile, realSync } = this.#options;
     return {
@@ -121,7 +121,7 @@ export class PowerCut {
     fs.rmSync(this.#failing, { force: true });
   }
 
-  /** Every sync since the beginning or the last rewind. */
+  /** Returns every sync since the start or the last rewind. */
   trace(): TraceLine[] {
     const path = join(this.#home, "trace");
     if (!fs.existsSync(path)) return [];
@@ -133,7 +133,7 @@ export class PowerCut {
     });
   }
 
-  /** Ids of the processes that carry this environment, and of no others. */
+  /** Returns the ids of exactly those processes that have this environment. */
   processes(): number[] {
     const mark = `POWER_CUT_SHADOW=${this.#shadow}\0`;
     return fs
@@ -142,7 +142,7 @@ export class PowerCut {
       .filter((pid) => pid > 0 && environmentOf(pid).includes(mark));
   }
 
-  /** Cuts the power. Every process that worked below the root must be dead. What survives counts as durable from then on. */
+  /** Cuts the power. Every process that worked under the root must be dead. Whatever survives is durable from then on. */
   rewind(options: RewindOptions = {}): void {
     const survivors = join(this.#home, "survivors");
     fs.rmSync(survivors, { recursive: true, force: true });
@@ -160,7 +160,7 @@ export class PowerCut {
     this.#beginShadow();
   }
 
-  /** Removes the records; leaves the root alone. */
+  /** Removes the recorded data, but leaves the root untouched. */
   dispose(): void {
     fs.rmSync(this.#home, { recursive: true, force: true });
   }
@@ -195,12 +195,12 @@ function environmentOf(pid: number): string {
   try {
     return fs.readFileSync(`/proc/${pid}/environ`, "latin1");
   } catch {
-    // It has just ended, or belongs to another user.
+    // The process has just exited, or belongs to another user.
     return "";
   }
 }
 
-/** The real path of each file that still has a name, by key. */
+/** Returns the real path of each file that still has a name, indexed by key. */
 function realPaths(directory: string, found = new Map<string, string>()): Map<string, string> {
   for (const entry of fs.readdirSync(directory, { withFileTypes: true })) {
     const path = join(directory, entry.name);
@@ -210,14 +210,14 @@ function realPaths(directory: string, found = new Map<string, string>()): Map<st
   return found;
 }
 
-/** Builds what survives. Files are visited in the order of their names, so that a seed decides alone. */
+/** Reconstructs the surviving files. They are visited in name order, so the outcome depends only on the seed. */
 class Loss {
   readonly #shadow: string;
   readonly #real: ReadonlyMap<string, string>;
   readonly #keep: number;
   readonly #pieceBytes: number;
   readonly #random: () => number;
-  /** Inode of the durable content → key. */
+  /** Maps the inode of the durable content to its key. */
   readonly #keys = new Map<number, string>();
 
   constructor(shadow: string, real: ReadonlyMap<string, string>, options: RewindOptions) {
@@ -267,7 +267,7 @@ class Loss {
     const size = fs.statSync(real).size;
     const durableSize = fs.statSync(target).size;
     const [source, sink] = [fs.openSync(real, "r"), fs.openSync(target, "r+")];
-    // The size is written on its own: it may be the old one, the new one, or what the kept pieces need.
+    // The size is persisted separately, so it may be the old size, the new size, or whatever the surviving pieces need.
     if (size !== durableSize && this.#random() < this.#keep) fs.ftruncateSync(sink, size);
     let last = -1;
     let kept = false;
@@ -285,7 +285,7 @@ class Loss {
     fs.closeSync(sink);
   }
 
-  /** Ascending. The layout is that of `struct bitmaps`. */
+  /** Yields the dirty blocks in ascending order. The file has the layout of `struct bitmaps`. */
   *#dirtyBlocks(key: string): Generator<number> {
     const path = join(this.#shadow, "dirty", key);
     if (!fs.existsSync(path)) return;

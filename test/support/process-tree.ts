@@ -1,15 +1,15 @@
-/** Child processes and their resource usage, from /proc. */
+/** Reads child processes and their resource usage from /proc. */
 
 import { readdirSync, readFileSync } from "node:fs";
 
-/** Processes whose parent is `pid`. */
+/** Returns the processes whose parent is `pid`. */
 export function childrenOf(pid: number): number[] {
   return readdirSync("/proc")
     .map(Number)
     .filter((child) => Number.isInteger(child) && child > 0 && parentOf(child) === pid);
 }
 
-/** Null if there is no such process. */
+/** Returns null if there is no such process. */
 export function parentOf(pid: number): number | null {
   try {
     const stat = readFileSync(`/proc/${pid}/stat`, "utf8");
@@ -19,7 +19,7 @@ export function parentOf(pid: number): number | null {
   }
 }
 
-/** Processor time that it has used, in hundredths of a second; 0 if there is no such process. */
+/** Returns the CPU time that a process has used, in hundredths of a second, or 0 if there is no such process. */
 export function ticksOf(pid: number): number {
   try {
     const stat = readFileSync(`/proc/${pid}/stat`, "utf8");
@@ -30,7 +30,7 @@ export function ticksOf(pid: number): number {
   }
 }
 
-/** The largest peak memory of these processes and their children, in MiB. */
+/** Returns the highest peak memory use among these processes and their children, in MiB. */
 export function peakOf(pids: readonly number[]): number {
   let peak = 0;
   const waiting = [...pids];

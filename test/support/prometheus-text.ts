@@ -1,7 +1,7 @@
-/** A strict parser of the text format of Prometheus, version 0.0.4. */
+/** A strict parser for version 0.0.4 of the Prometheus text format. */
 
 export interface ParsedSample {
-  /** With the suffix of a histogram's series. */
+  /** The name includes the suffix of a histogram series. */
   readonly name: string;
   readonly labels: ReadonlyMap<string, string>;
   readonly value: number;

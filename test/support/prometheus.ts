@@ -1,4 +1,4 @@
-/** Debian's Prometheus for tests, unpacked into a directory: nothing is installed. */
+/** Unpacks Debian's Prometheus into a directory for tests, without installing anything. */
 
 import { execFileSync } from "node:child_process";
 import { readdirSync } from "node:fs";
@@ -16,7 +16,7 @@ export function downloadPrometheus(dir: string): Prometheus {
   try {
     run("apt-get", "download", "prometheus");
   } catch (error) {
-    // The lists of packages may be missing; only root can load them.
+    // The package lists may be missing, and only root can download them.
     if (process.getuid?.() !== 0) throw error;
     run("apt-get", "update");
     run("apt-get", "download", "prometheus");

@@ -1,6 +1,6 @@
 /** A seeded random generator for tests. */
 
-/** Numbers n with 0 ≤ n < 1. mulberry32: small, and good enough. */
+/** Returns a generator of numbers n with 0 ≤ n < 1. It uses mulberry32, which is small and good enough for tests. */
 export function randomOf(seed: number): () => number {
   let state = seed >>> 0;
   return () => {
@@ -11,7 +11,7 @@ export function randomOf(seed: number): () => number {
   };
 }
 
-/** The seed of a write's random values, made from a number. */
+/** Derives the seed for a write's random values from a number. */
 export function writeSeed(number: number): Buffer {
   const seed = Buffer.alloc(32);
   seed.writeUInt32LE(number >>> 0);

@@ -1,4 +1,4 @@
-/** Fails a run with a retry, or a skip that allowed-skips.ts does not list. Ends each run with `N passed, N failed`. */
+/** Fails the run if a test is retried, or skipped for a reason not in allowed-skips.ts. Prints `N passed, N failed` last. */
 
 import type { Reporter, TestCase, TestModule, Vitest } from "vitest/node";
 import { ALLOWED_SKIPS } from "./allowed-skips.ts";
@@ -10,7 +10,7 @@ export default class SkipReporter implements Reporter {
 
   onInit(vitest: Vitest): void {
     this.#isFiltered = vitest.config.testNamePattern !== undefined;
-    // After the output of all other reporters.
+    // Print the counts after the output of all other reporters.
     vitest.onClose(() => console.log(this.#counts));
   }
 

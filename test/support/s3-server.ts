@@ -1,4 +1,4 @@
-/** An S3 server for tests: SeaweedFS from conda-forge, on free loopback ports, which checks signatures. */
+/** Runs SeaweedFS from conda-forge as an S3 server for tests. It listens on free loopback ports and verifies signatures. */
 
 import { type ChildProcess, spawn } from "node:child_process";
 import { existsSync, mkdirSync, writeFileSync } from "node:fs";
@@ -28,7 +28,7 @@ export class S3Server {
     const identities = [{ name: "test", credentials, actions: ["Admin", "Read", "Write", "List"] }];
     const config = join(dir, "s3.json");
     writeFileSync(config, JSON.stringify({ identities }));
-    // Each of the four has a second port, 10,000 above.
+    // Each of the four services also listens on a second port, 10,000 higher.
     const port = await freePorts(5);
     const argv = [
       "server",

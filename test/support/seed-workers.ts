@@ -1,4 +1,4 @@
-/** Runs the seeds of a random test in worker processes, which are further instances of the running program. */
+/** Runs the seeds of a randomized test in worker processes, which are additional instances of the running program. */
 
 import { type ChildProcess, fork } from "node:child_process";
 import { availableParallelism } from "node:os";
@@ -6,15 +6,15 @@ import { InvalidArgumentError } from "commander";
 
 const WORKER = "BALSA_SEED_WORKER";
 
-/** The program must call `serveSeeds` instead of `runSeeds`. */
+/** If this is true, the program must call `serveSeeds` instead of `runSeeds`. */
 export const isSeedWorker = process.env[WORKER] === "1";
 
 export interface SeedRun<Report> {
   readonly from: number;
   readonly count: number;
-  /** Default: one for each core. */
+  /** The default is one worker per core. */
   readonly workers?: number;
-  /** A seed that takes longer has hung. Default: five minutes; a seed usually takes less than a second. */
+  /** A seed that takes longer than this has hung. The default is five minutes, while most seeds take under a second. */
   readonly timeoutMs?: number;
   onReport(report: Report): void;
 }
@@ -68,7 +68,7 @@ function request<Report>(worker: ChildProcess, seed: number, timeoutMs: number) 
   });
 }
 
-/** In a worker: answers each seed with its report, until the parent disconnects. */
+/** Runs in a worker and responds to each seed with its report, until the parent disconnects. */
 export function serveSeeds(play: (seed: number) => object | Promise<object>): void {
   process.on("message", async (seed) => {
     process.send?.(await play(seed as number));

@@ -42,7 +42,12 @@ const wrong: readonly [string, readonly BankOperation[], readonly Transfer[], Re
   ["a lost transfer", [FIRST, SECOND], [transfer("a")], /c was acknowledged, and it is lost/],
   ["a repeated transfer", [FIRST], [transfer("a"), transfer("a")], /applied twice/],
   ["a transfer that no client made", [FIRST], ROWS, /no client has made transfer c/],
-  ["a transfer that was applied but reported as failed", [FIRST, { ...SECOND, outcome: "not-applied" }], ROWS, /c was reported as not/],
+  [
+    "a transfer that was applied but reported as failed",
+    [FIRST, { ...SECOND, outcome: "not-applied" }],
+    ROWS,
+    /c was reported as not/,
+  ],
   ["a wrong rowid", [FIRST, { ...SECOND, rowid: 1 }], ROWS, /c got the rowid 1, and its row has 2/],
   ["a read of a lost transfer", [{ ...READ, place: 3 }, FIRST], [transfer("a")], /some are lost/],
   [

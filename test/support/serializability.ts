@@ -1,8 +1,8 @@
 /**
  * Checks that transactions on bank accounts are strictly serializable.
  *
- * Each transfer has added a row, so the rows show the order in which the transactions took effect. What a transaction has read
- * must be true at its place, and it may not come after one that began when it had ended.
+ * Each transfer inserts a row, so the rows show the order in which the transactions took effect. A transaction's reads must match
+ * its position in that order, and it must not be ordered after a transaction that began after it had ended.
  */
 
 export interface Transfer {
@@ -15,19 +15,19 @@ export interface Transfer {
 
 export interface BankOperation {
   readonly id: string;
-  /** Balances by account, as the last run of its function has read them. */
+  /** The balance of each account, as read by the last run of the callback. */
   readonly seen: ReadonlyMap<number, number>;
-  /** The number of transfers before it, if it has only read; null: it is a transfer. */
+  /** For a read-only transaction, the number of transfers that precede it. For a transfer, this is null. */
   readonly place: number | null;
-  /** Of the row that it has inserted, if its client knows it. */
+  /** The rowid of the inserted row, if the client knows it. */
   readonly rowid: number | null;
   readonly invokedAt: number;
-  /** Infinity if the outcome is unknown. */
+  /** This is Infinity if the outcome is unknown. */
   readonly returnedAt: number;
   readonly outcome: "applied" | "not-applied" | "unknown";
 }
 
-/** `balances`: by account, before the first transfer. @throws Error that names the first contradiction */
+/** `balances` holds the initial balance of each account. Throws an error that describes the first contradiction. */
 export function checkSerializable(
   balances: readonly number[],
   operations: readonly BankOperation[],
@@ -62,7 +62,7 @@ export function checkSerializable(
   }
 }
 
-/** Operations that took effect, each with the number of transfers before it. */
+/** Returns the operations that took effect, each with the number of transfers that precede it. */
 function inOrder(operations: readonly BankOperation[], transfers: readonly Transfer[]) {
   const places = new Map(transfers.map(({ id }, place) => [id, place]));
   if (places.size < transfers.length) throw new Error("a transfer was applied twice");
@@ -82,7 +82,7 @@ function inOrder(operations: readonly BankOperation[], transfers: readonly Trans
     if (place !== null) placed.push({ operation, place });
   }
   for (const id of places.keys()) throw new Error(`no client has made transfer ${id}`);
-  // A read comes before the transfer that follows it.
+  // A read is ordered before the transfer that has the same position.
   const rank = ({ operation, place }: (typeof placed)[number]) => {
     return place + (operation.place === null ? 0.5 : 0);
   };

@@ -1,7 +1,7 @@
 /**
- * A small file system in memory that a test can fill and empty.
+ * A small in-memory file system that a test can fill and empty.
  *
- * It is filled by one large file. Needs the right to mount.
+ * It is filled with one large file. Using it requires permission to mount file systems.
  */
 
 import { execFileSync } from "node:child_process";
@@ -25,7 +25,7 @@ export class SmallDisk {
     return bavail * bsize;
   }
 
-  /** Leaves so many bytes free, or fewer. */
+  /** Fills the disk until at most `leaveBytes` are free. */
   fill(leaveBytes = 0): void {
     const balloon = openSync(this.#balloon, "a");
     try {
@@ -43,7 +43,7 @@ export class SmallDisk {
     rmSync(this.#balloon, { force: true });
   }
 
-  /** Works although files may still be open. */
+  /** Unmounts lazily, so this works even if files are still open. */
   unmount(): void {
     execFileSync("umount", ["-l", this.dir], { stdio: "pipe" });
   }

@@ -5,14 +5,14 @@ import { join, relative, sep } from "node:path";
 import { parseAst } from "vitest/node";
 
 export interface SourceFile {
-  /** From the repository's root, with forward slashes. */
+  /** The path relative to the repository root, with forward slashes. */
   readonly path: string;
   readonly text: string;
   readonly lines: readonly string[];
   readonly program: SyntaxNode;
 }
 
-/** A node of the tree; what else it holds depends on its type. */
+/** A node of the syntax tree. Its other properties depend on its type. */
 export interface SyntaxNode {
   readonly type: string;
   readonly start: number;
@@ -22,7 +22,7 @@ export interface SyntaxNode {
 
 export interface ImportLink {
   readonly specifier: string;
-  /** `import type`, or every name of it marked `type`. */
+  /** Whether this is an `import type`, or every imported name is marked as `type`. */
   readonly typeOnly: boolean;
   readonly line: number;
 }
@@ -34,7 +34,7 @@ export function sourceFile(path: string, text: string): SourceFile {
 
 const SKIPPED = ["data", "generated", "node_modules"];
 
-/** Every hand-written TypeScript file below the given folders of the repository. */
+/** Reads every hand-written TypeScript file under the given folders of the repository. */
 export function readSourceFiles(root: string, folders: readonly string[]): SourceFile[] {
   const files: SourceFile[] = [];
   for (const folder of folders) {
@@ -50,7 +50,7 @@ export function readSourceFiles(root: string, folders: readonly string[]): Sourc
   return files;
 }
 
-/** Line of a position, from 1. */
+/** Returns the line number of a position, starting at 1. */
 export function lineAt(file: SourceFile, position: number): number {
   let line = 1;
   for (let i = 0; i < position && i < file.text.length; i++) if (file.text[i] === "\n") line++;
@@ -86,7 +86,7 @@ const LINKS = [
   "TSImportType",
 ];
 
-/** All references to other files: imports, re-exports, and `import()` in code and types. */
+/** Returns all references to other files: imports, re-exports, and `import()` in code and types. */
 export function importsOf(file: SourceFile): ImportLink[] {
   const links: ImportLink[] = [];
   walk(file.program, (node) => {

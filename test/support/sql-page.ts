@@ -9,7 +9,7 @@ export interface PageRow {
   readonly examples: readonly string[];
 }
 
-/** Rows of the tables under a heading whose second column is "example". */
+/** Returns the rows of those tables under a heading that have "example" as their second column. */
 function rowsUnder(heading: string): PageRow[] {
   const section = PAGE.split(/^## /m).find((part) => part.startsWith(`${heading}\n`)) ?? "";
   const rows: PageRow[] = [];

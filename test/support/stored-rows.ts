@@ -1,14 +1,14 @@
-/** The content of a database as text, to compare a cluster with a plain file. */
+/** Dumps the content of a database as text, so that a cluster can be compared with a plain file. */
 
-/** A client of a cluster, or a database of better-sqlite3. */
+/** Either a cluster client or a better-sqlite3 database. */
 interface Readable {
   prepare(sql: string): { all(): unknown };
 }
 
 /**
- * The sorted rows of each table as SQL literals, which show the type of each value; under `schema` the CREATE statements.
+ * Returns each table's sorted rows as SQL literals, which reveal each value's type. `schema` holds the CREATE statements.
  *
- * @param varying columns of which only the type is listed. @param ignored a table to leave out
+ * Only the type is listed for the `varying` columns, and the `ignored` table is left out.
  */
 export async function storedRows(
   db: Readable,

@@ -1,9 +1,9 @@
-/** Runs shell commands as a person at a terminal does: variables and the directory carry over, and Ctrl-C stops a server. */
+/** Runs shell commands as if typed in a terminal: variables and the working directory carry over, and Ctrl-C stops a server. */
 
 import { type ChildProcessWithoutNullStreams, spawn } from "node:child_process";
 import { writeFileSync } from "node:fs";
 
-/** Kills the process group when standard input ends: after the command, or if the test's process dies. */
+/** Kills the process group when standard input closes, which happens after the command or if the test process dies. */
 const WATCHDOG = "(read -r _ || kill -KILL 0) <&0 >/dev/null 2>&1 & exec </dev/null";
 
 export class Terminal {
@@ -29,7 +29,7 @@ export class Terminal {
     return command;
   }
 
-  /** Signals all commands that still run, and waits for their end. */
+  /** Signals all commands that are still running, and waits for them to exit. */
   async stop(signal: "SIGINT" | "SIGKILL"): Promise<void> {
     for (const command of this.#commands) command.signal(signal);
     await Promise.all(this.#commands.map(({ ended }) => ended));
@@ -58,7 +58,7 @@ export class Command {
     return this.#child.exitCode === null && this.#child.signalCode === null;
   }
 
-  /** Resolves when the command has printed this text. @throws Error if it ends before */
+  /** Resolves when the command has printed this text, and rejects if it exits first. */
   prints(text: string): Promise<void> {
     return new Promise((resolve, reject) => {
       const check = () => (this.stdout + this.stderr).includes(text) && resolve();

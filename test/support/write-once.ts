@@ -1,10 +1,10 @@
-/** One write by a plain gRPC call, without the client library's retries. */
+/** Sends one write as a plain gRPC call, without the client library's retries. */
 
 import type { Client, ServiceError } from "@grpc/grpc-js";
 import { ExecuteRequestCodec, ExecuteResponseCodec } from "../../src/wire/generated/codecs.ts";
 import { encodeBatch } from "../../src/wire/statement-codec.ts";
 
-/** `noForward`: a follower refuses the write instead of sending it to the leader. */
+/** If `noForward` is set, a follower refuses the write instead of forwarding it to the leader. */
 export function writeOnce(
   client: Client,
   sql: string,

@@ -1,19 +1,19 @@
-# Three Balsa nodes. README.md beside this file installs them. Needs Kubernetes 1.28 or later.
+# Runs three Balsa nodes on Kubernetes 1.28 or later. See README.md in this directory for installation instructions.
 
-# Names of the pods, by which the nodes find each other. Their IP addresses change at each restart.
+# Provides the DNS names by which the nodes find each other, because pod IP addresses change on every restart.
 apiVersion: v1
 kind: Service
 metadata:
   name: balsa-peers
 spec:
   clusterIP: None
-  # Nodes become ready when they have found each other, so they need their names before.
+  # Nodes become ready only after they have found each other, so their names must resolve before that.
   publishNotReadyAddresses: true
   selector: { app: balsa }
   ports:
     - { name: balsa, port: 4001 }
 ---
-# The address for clients, which need no other: any node relays their calls. Only ready nodes are behind it.
+# Clients need only this address, because any node can forward their calls. It routes only to ready nodes.
 apiVersion: v1
 kind: Service
 metadata:
@@ -31,21 +31,21 @@ spec:
   replicas: 3
   serviceName: balsa-peers
   selector: { matchLabels: { app: balsa } }
-  # A cluster forms when all its nodes run. OrderedReady would wait for the first one forever.
+  # A cluster forms only when all its nodes are running, so OrderedReady would wait for the first one forever.
   podManagementPolicy: Parallel
-  # RollingUpdate starts with the last pod even if another one is down, and ignores disruption budgets. Then the majority is gone.
+  # RollingUpdate ignores disruption budgets and restarts the last pod even if another is down, which loses the majority.
   updateStrategy: { type: OnDelete }
-  # The pods are balsa-1, balsa-2 and balsa-3, like the ids of the nodes.
+  # The pods are named balsa-1, balsa-2 and balsa-3 to match the node ids.
   ordinals: { start: 1 }
   template:
     metadata:
       labels: { app: balsa }
     spec:
-      # The node hands over its work within ten seconds after preStop.
+      # The node shuts down gracefully within ten seconds after preStop.
       terminationGracePeriodSeconds: 30
       securityContext:
         { runAsNonRoot: true, runAsUser: 1000, fsGroup: 1000, fsGroupChangePolicy: OnRootMismatch }
-      # One machine must not take two nodes with it. Remove this to try Balsa on a single machine.
+      # A single machine failure must not take down two nodes. Remove this to try Balsa on one machine.
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
@@ -61,16 +61,16 @@ spec:
               valueFrom:
                 { fieldRef: { fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']" } }
             - { name: BALSA_LISTEN, value: "0.0.0.0:4001" }
-            # Names, never IP addresses: a node looks them up at each connection.
+            # Use names rather than IP addresses. A node resolves them each time it connects.
             - name: BALSA_PEERS
               value: 1=balsa-1.balsa-peers:4001,2=balsa-2.balsa-peers:4001,3=balsa-3.balsa-peers:4001
             - { name: BALSA_TLS_CA, value: /tls/ca.pem }
             - { name: BALSA_TLS_CERT, value: /tls/node-$(BALSA_ID).pem }
             - { name: BALSA_TLS_KEY, value: /tls/node-$(BALSA_ID).key }
-            # For `kubectl exec balsa-1 -- balsa status`. The service has no address while no node is ready.
+            # This is for `kubectl exec balsa-1 -- balsa status`. The Service has no endpoints while no node is ready.
             - name: BALSA_ENDPOINTS
               value: balsa-1.balsa-peers:4001,balsa-2.balsa-peers:4001,balsa-3.balsa-peers:4001
-          # Ten minutes for a start that has to replay much of the log.
+          # Allow ten minutes for a node that has to replay a large part of its log at startup.
           startupProbe:
             {
               httpGet: { path: /livez, port: balsa, scheme: HTTPS },
@@ -79,12 +79,12 @@ spec:
             }
           livenessProbe:
             { httpGet: { path: /livez, port: balsa, scheme: HTTPS }, timeoutSeconds: 5 }
-          # Fails until the node has caught up. Not for liveness: a restart does not help a node that waits for others.
+          # This fails until the node has caught up. Do not use it for liveness, because a restart does not help a waiting node.
           readinessProbe:
             { httpGet: { path: /readyz, port: balsa, scheme: HTTPS }, timeoutSeconds: 5 }
-          # Services need a moment to forget the pod. Until then it still answers.
+          # Services take a moment to stop routing to the pod, so it keeps serving until then.
           lifecycle: { preStop: { exec: { command: [sleep, "2"] } } }
-          # No memory limit: at a limit Kubernetes kills the whole node, not only the query that needs too much.
+          # There is no memory limit, because Kubernetes would kill the whole node instead of only the offending query.
           resources: { requests: { cpu: 500m, memory: 1Gi } }
           volumeMounts:
             - { name: data, mountPath: /data }
@@ -104,11 +104,11 @@ kind: PodDisruptionBudget
 metadata:
   name: balsa
 spec:
-  # The majority as a number. maxUnavailable is computed anew while pods go, and can allow one too many.
+  # State the majority as a number. maxUnavailable is recomputed as pods disappear, and can allow one eviction too many.
   minAvailable: 2
   selector: { matchLabels: { app: balsa } }
 ---
-# Only nodes and labelled pods can reach the port. Has no effect if the cluster's network plugin does not support policies.
+# Only nodes and labelled pods can reach the port. This has no effect if the network plugin does not support policies.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

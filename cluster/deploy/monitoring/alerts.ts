@@ -1,16 +1,19 @@
-/** Alert rules for Prometheus: one for each problem of the catalogue, and some for trends. generate.ts writes alerts.yml. */
+/**
+ * Defines the Prometheus alert rules: one for each problem in the catalogue, and a few for trends. generate.ts writes them to
+ * alerts.yml.
+ */
 
 import { PROBLEMS, type ProblemCode, runbookOf } from "../../../src/model/problems.ts";
 
 export interface Alert {
   readonly name: string;
   readonly expr: string;
-  /** How long it must be true. */
+  /** How long the condition must hold before the alert fires. */
   readonly for: string;
   readonly severity: "critical" | "warning";
   readonly summary: string;
   readonly description: string;
-  /** Path in the repository and in the npm package. */
+  /** The runbook's path, which is the same in the repository and in the npm package. */
   readonly runbook: string;
 }
 
@@ -20,7 +23,7 @@ const p99 = (metric: string) =>
 
 /** Problems that no single node can see. */
 const SEEN_FROM_OUTSIDE: { readonly [code in ProblemCode]?: string | null } = {
-  // A scrape fails as a client does, so BalsaNodeDown fires.
+  // A scrape fails just as a client would, so BalsaNodeDown fires.
   CLIENTS_REFUSED: null,
   ARCHIVE_NOT_ON_ALL_NODES:
     "(balsa_raft_term unless balsa_archive_lag_seconds) and on (job) balsa_archive_lag_seconds",
@@ -36,7 +39,7 @@ function alertOf(code: ProblemCode): Alert[] {
   const alert = {
     name: `Balsa${words.join("")}`,
     expr: expr ?? `balsa_problem{code="${code}"} > 0`,
-    // Longer than an election.
+    // Wait for longer than an election takes.
     for: DELAYED.includes(code) ? "2s" : "5s",
     severity: PROBLEMS[code].severity,
     summary: `${PROBLEMS[code].title} (seen at {{ $labels.instance }})`,

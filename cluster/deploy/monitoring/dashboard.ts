@@ -1,12 +1,12 @@
-/** The dashboard for Grafana, written into dashboard.json by generate.ts. */
+/** Defines the Grafana dashboard, which generate.ts writes to dashboard.json. */
 
 import { METRICS } from "../../../src/server/metrics/metric-list.ts";
 
 interface Panel {
   readonly title: string;
-  /** Grafana's name of the unit. */
+  /** Grafana's name for the unit. */
   readonly unit: string;
-  /** Queries, each with its legend. */
+  /** The queries, keyed by legend. */
   readonly queries: { readonly [legend: string]: string };
 }
 

@@ -1,11 +1,11 @@
-/** Writes alerts.yml and dashboard.json: `npm run monitoring`. A test checks that they are current. */
+/** `npm run monitoring` writes alerts.yml and dashboard.json. A test checks that they are up to date. */
 
 import { writeFileSync } from "node:fs";
 import { fileURLToPath } from "node:url";
 import { ALERTS } from "./alerts.ts";
 import { dashboard } from "./dashboard.ts";
 
-/** Contents by file name. */
+/** Returns the content of each generated file, keyed by file name. */
 export function monitoringFiles(): { readonly [name: string]: string } {
   return {
     "alerts.yml": alertRules(),

@@ -1,4 +1,4 @@
-/** Failover tests: no order is lost or doubled, and no stock is sold twice. */
+/** Failover tests, which check that no order is lost or duplicated and that no stock is sold twice. */
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
@@ -31,7 +31,7 @@ async function startService(context: TestContext, db: Database): Promise<string>
   return `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
 }
 
-/** Sends an order until the service has stored or refused it. Returns the status of the answer. */
+/** Resends an order until the service has stored or refused it, and returns the response status. */
 async function order(url: string, id: string, item: string): Promise<number> {
   for (let attempt = 0; attempt < 20; attempt += 1) {
     const body = JSON.stringify({ item, quantity: 1 });
@@ -46,7 +46,7 @@ async function countOrders(db: Database, item: string): Promise<unknown> {
   return (await query.get(item))?.orders;
 }
 
-test("no order is lost or doubled when the leader is killed", async (context) => {
+test("no order is lost or duplicated when the leader is killed", async (context) => {
   const db = cluster.connect();
   const url = await startService(context, db);
   const leader = await cluster.leader();
@@ -62,7 +62,7 @@ test("no order is lost or doubled when the leader is killed", async (context) =>
   await cluster.assertIdentical();
 });
 
-test("no stock is sold twice when the leader loses its network", async (context) => {
+test("no stock is sold twice when the leader is cut off from the network", async (context) => {
   const db = cluster.connect();
   const url = await startService(context, db);
   const leader = await cluster.leader();
@@ -81,7 +81,7 @@ test("no stock is sold twice when the leader loses its network", async (context)
   assert.equal(await stockOf(db, "coffee"), 0);
 });
 
-test("every instance of the service sees an order at once", async (context) => {
+test("every instance of the service sees a new order immediately", async (context) => {
   const databases = [record(cluster.connect()), record(cluster.connect())] as const;
   const [first = "", second = ""] = await Promise.all(
     databases.map((db) => startService(context, db)),
@@ -89,7 +89,7 @@ test("every instance of the service sees an order at once", async (context) => {
   const leader = await cluster.leader();
   const follower = (leader.id % 3) + 1;
 
-  // This node will know none of the orders, but still answers.
+  // This node will not receive any of the orders, but it still responds to clients.
   await cluster.partition([[follower]]);
   for (let number = 0; number < 20; number += 1) {
     assert.equal(await order(first, `seen-${number}`, "tea"), 200);
@@ -99,7 +99,7 @@ test("every instance of the service sees an order at once", async (context) => {
   assertNoStaleReads(...databases);
 });
 
-test("an order takes its stock once, even if the function of its transaction runs twice", async () => {
+test("an order reduces the stock only once, even if its transaction callback runs twice", async () => {
   const db = cluster.connect({ repeatTransactions: true });
   const before = Number(await stockOf(db, "tea"));
   await placeOrder(db, { id: "twice", item: "tea", quantity: 2 });

@@ -1,18 +1,18 @@
-/** Orders and stock, in the tables of migrations/. */
+/** Reads and writes orders and stock. The tables are defined in migrations/. */
 
 import type { Database } from "balsa";
 
 export interface Order {
-  /** Chosen by the customer's client, so that it can send the same order again. */
+  /** The customer's client chooses the id, so that it can safely resend the same order. */
   readonly id: string;
   readonly item: string;
   readonly quantity: number;
 }
 
 /**
- * Places an order, unless an order with this id exists already.
+ * Places an order, unless an order with this id already exists.
  *
- * @returns the order as it is stored; null if there is not enough in stock
+ * @returns the stored order, or null if there is not enough stock
  */
 export async function placeOrder(db: Database, order: Order): Promise<Order | null> {
   const { id, item, quantity } = order;
@@ -26,7 +26,7 @@ export async function placeOrder(db: Database, order: Order): Promise<Order | nu
       await tx.prepare("INSERT INTO orders VALUES (?, ?, ?)").run(id, item, quantity);
       return order;
     },
-    // If another order changes the same rows, or the leader fails, the function runs again.
+    // The callback is retried if another order changes the same rows or the leader fails.
     { locking: "optimistic", retries: 10 },
   );
 }

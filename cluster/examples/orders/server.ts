@@ -1,4 +1,4 @@
-/** The HTTP interface: `PUT /orders/ID`, `GET /orders/ID` and `GET /stock/ITEM`, with JSON. */
+/** Serves a JSON API over HTTP: `PUT /orders/ID`, `GET /orders/ID` and `GET /stock/ITEM`. */
 
 import { createServer, type IncomingMessage, type Server } from "node:http";
 import { json } from "node:stream/consumers";
@@ -10,7 +10,7 @@ type Answer = readonly [status: number, body: unknown];
 export function createOrderServer(db: Database): Server {
   return createServer(async (request, response) => {
     const [status, body] = await answer(db, request).catch((error: Error): Answer => {
-      // The customer's client sends the same order again.
+      // The customer's client should resend the same order.
       return [503, { error: error.message }];
     });
     response.writeHead(status, { "content-type": "application/json" });

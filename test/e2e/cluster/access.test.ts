@@ -162,11 +162,14 @@ describe("a node with certificates", () => {
     return Object.entries(expected).map(([caller, result]) => ({ endpoint, caller, result, ask }));
   });
 
-  test.each(cases)("$endpoint responds to $caller with $result", async ({ caller, result, ask }) => {
-    const answer = await ask(address, callers.get(caller));
-    if (result === SERVED) expect(answer).toBe(SERVED);
-    else expect(answer).toMatch(result);
-  });
+  test.each(cases)(
+    "$endpoint responds to $caller with $result",
+    async ({ caller, result, ask }) => {
+      const answer = await ask(address, callers.get(caller));
+      if (result === SERVED) expect(answer).toBe(SERVED);
+      else expect(answer).toMatch(result);
+    },
+  );
 
   test("the node logs the reason for each refusal", async () => {
     const refused = [PLAIN, UNKNOWN, EXPIRED, NO_CERTIFICATE, /belongs to client stranger/];

@@ -77,34 +77,40 @@ describe("a second process with the id of a healthy node", () => {
     ["the leader", "an empty directory"],
     ["a follower", "a copy of its directory"],
     ["the leader", "a copy of its directory"],
-  ])("a duplicate of %s that starts with %s is refused, and the cluster still survives a node failure", async (whose, what) => {
-    let leader = await cluster.leader();
-    const node = cluster.nodes.find(({ id }) => (id === leader.id) === (whose === "the leader"));
-    if (node === undefined) throw new Error("three nodes");
-    if (what === "a copy of its directory") {
-      await node.stop();
-      cpSync(node.dir, join(cluster.dir, "second"), { recursive: true, preserveTimestamps: true });
-      node.start();
-      await cluster.ready();
-      await cluster.admin.transferLeadership(whose === "the leader" ? node.id : 0);
+  ])(
+    "a duplicate of %s that starts with %s is refused, and the cluster still survives a node failure",
+    async (whose, what) => {
+      let leader = await cluster.leader();
+      const node = cluster.nodes.find(({ id }) => (id === leader.id) === (whose === "the leader"));
+      if (node === undefined) throw new Error("three nodes");
+      if (what === "a copy of its directory") {
+        await node.stop();
+        cpSync(node.dir, join(cluster.dir, "second"), {
+          recursive: true,
+          preserveTimestamps: true,
+        });
+        node.start();
+        await cluster.ready();
+        await cluster.admin.transferLeadership(whose === "the leader" ? node.id : 0);
+        await write();
+      }
+      leader = await cluster.leader();
+      const before = await cluster.admin.leader();
+      const second = await start(node.id, "second");
+      await logs(second, new RegExp(`node ${node.id} is already running at ${node.endpoint}`));
+      for (const other of cluster.nodes.filter(({ id }) => id !== node.id)) {
+        await logs(other, new RegExp(`refused a second process with the id ${node.id}`));
+      }
       await write();
-    }
-    leader = await cluster.leader();
-    const before = await cluster.admin.leader();
-    const second = await start(node.id, "second");
-    await logs(second, new RegExp(`node ${node.id} is already running at ${node.endpoint}`));
-    for (const other of cluster.nodes.filter(({ id }) => id !== node.id)) {
-      await logs(other, new RegExp(`refused a second process with the id ${node.id}`));
-    }
-    await write();
-    const after = await cluster.admin.leader();
-    expect(after).toMatchObject({ id: before.id, term: before.term });
-    expect(after.configurationIndex).toBe(before.configurationIndex);
-    expect(voters(after)).toEqual([1, 2, 3]);
-    const victim = cluster.nodes.find(({ id }) => id !== node.id && id !== leader.id);
-    await victim?.kill();
-    await write();
-  });
+      const after = await cluster.admin.leader();
+      expect(after).toMatchObject({ id: before.id, term: before.term });
+      expect(after.configurationIndex).toBe(before.configurationIndex);
+      expect(voters(after)).toEqual([1, 2, 3]);
+      const victim = cluster.nodes.find(({ id }) => id !== node.id && id !== leader.id);
+      await victim?.kill();
+      await write();
+    },
+  );
 
   it("a second process with a node's id replaces that node once it is gone, even if it uses a copy of its data", async () => {
     const leader = await cluster.leader();

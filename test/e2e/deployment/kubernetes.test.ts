@@ -73,7 +73,9 @@ test("the manifests type-check against the Kubernetes API, and a misspelled fiel
   expect(await typeErrors("wrong.ts", JSON.parse(wrong))).toMatch(/fsGroupChange/);
 });
 
-describe("nodes configured with the StatefulSet's environment variables", { tags: ["root"] }, () => {
+describe("nodes configured with the StatefulSet's environment variables", {
+  tags: ["root"],
+}, () => {
   const IDS = [1, 2, 3];
   const nodes = new Map<number, RunningCommand>();
   const certificates = join(directory, "certs");

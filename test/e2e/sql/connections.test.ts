@@ -207,12 +207,9 @@ async function transcript(run: Run, statements: readonly string[]): Promise<unkn
 
 describe.each(CLIENTS)("$name", ({ hasTransactions, open }) => {
   const scenarios = { ...SCENARIOS, ...(hasTransactions && WITH_TRANSACTIONS) };
-  it.each(Object.entries(scenarios))(
-    "the results of %s match SQLite's",
-    async (_, statements) => {
-      expect(await transcript(open(), statements)).toEqual(await transcript(control(), statements));
-    },
-  );
+  it.each(Object.entries(scenarios))("the results of %s match SQLite's", async (_, statements) => {
+    expect(await transcript(open(), statements)).toEqual(await transcript(control(), statements));
+  });
 });
 
 describe("a libSQL client that opens a stream for each statement", () => {

@@ -1,8 +1,8 @@
 /**
- * Acknowledged entries and votes are durable before the message is sent (trap A1).
+ * Checks that entries and votes are durable before the message that acknowledges them is sent (pitfall A1).
  *
- * Checked against the writes that the log reported, and for some messages by opening the log as a power cut would leave it.
- * After a restart a node still has what it acknowledged, unless a leader replaced it.
+ * Every message is checked against the writes that the log has reported. For a sample of messages, the log is also opened as a
+ * power cut would leave it. After a restart, a node must still have what it acknowledged, unless a leader overwrote it.
  */
 
 import type { Effects } from "../../../src/raft/effect.ts";
@@ -19,7 +19,7 @@ interface Claim {
   term: Term;
 }
 
-/** Opening a log takes a millisecond. */
+/** Only a sample of messages is checked, because opening a log takes a millisecond. */
 const MESSAGES_PER_LOOK = 60;
 
 export class AttestedDurability implements Checker {
@@ -28,7 +28,7 @@ export class AttestedDurability implements Checker {
   readonly #claims = new Map<NodeId, Claim>();
   #messages = 0;
 
-  /** `worstCase`: the log after a power cut at this moment; null if it cannot be determined. */
+  /** `worstCase` returns the log as a power cut would leave it right now, or null if that cannot be determined. */
   constructor(disks: DurableLogs, worstCase: (id: NodeId) => WorstCase | null) {
     this.#disks = disks;
     this.#worstCase = worstCase;
@@ -50,7 +50,7 @@ export class AttestedDurability implements Checker {
     if (this.#messages % MESSAGES_PER_LOOK === 0) this.#look(node.id, message.term);
   }
 
-  /** A leader may replace entries that were acknowledged to an earlier one. */
+  /** A leader may overwrite entries that were acknowledged to an earlier leader. */
   stepped({ id }: NodeView, { persist }: Effects): void {
     const first = persist?.entries[0];
     const claim = this.#claims.get(id);

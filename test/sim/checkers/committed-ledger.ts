@@ -1,4 +1,4 @@
-/** A committed entry never changes and is never lost. Other checkers use this ledger of all committed entries. */
+/** Checks that a committed entry is never changed or lost. Other checkers use this ledger of all committed entries. */
 
 import { crc32 } from "node:zlib";
 import type { Effects } from "../../../src/raft/effect.ts";
@@ -10,18 +10,18 @@ export interface CommittedEntry {
   readonly term: Term;
   readonly kind: EntryKind;
   readonly hash: number;
-  /** The payload of a configuration change; otherwise null. */
+  /** The payload if the entry is a configuration change, and null otherwise. */
   readonly change: Uint8Array | null;
   /** The term of the leader that committed it. */
   readonly committedIn: Term;
 }
 
 export class CommittedLedger implements Checker {
-  /** By index, from 1. */
+  /** The entries by log index, starting at 1. */
   readonly #entries: (CommittedEntry | undefined)[] = [undefined];
   /** The last entry that was compared, for each node. */
   readonly #checked = new Map<NodeId, LogIndex>();
-  /** Called for each entry, once, in order. */
+  /** Called once for each entry, in log order. */
   onCommitted: (index: LogIndex, committed: CommittedEntry, entry: Entry) => void = () => {};
 
   get length(): LogIndex {

@@ -1,8 +1,8 @@
 /**
- * Configurations form a chain (thesis §4).
+ * Checks that configurations form a chain (thesis §4).
  *
- * Each follows from the previous one by a committed entry, and their quorums overlap. Every node has the configuration at its
- * commit index. A leader proposes one change at a time, after its own no-op is committed.
+ * Each configuration is derived from the previous one by a committed entry, and their quorums overlap. Every node uses the
+ * configuration as of its commit index. A leader proposes one change at a time, and only after its own no-op is committed.
  */
 
 import type { Effects } from "../../../src/raft/effect.ts";
@@ -19,7 +19,7 @@ import type { Checker, NodeView } from "./view.ts";
 import { demand } from "./violation.ts";
 
 export interface Link {
-  /** The entry of the change; 0 for the founding configuration. */
+  /** The log index of the change, or 0 for the initial configuration. */
   readonly index: LogIndex;
   readonly configuration: Configuration;
 }
@@ -38,7 +38,7 @@ export class ConfigurationChain implements Checker {
     return this.#chain[this.#chain.length - 1] as Link;
   }
 
-  /** The previous configuration, or the first one. */
+  /** The previous configuration, or the initial one if there has been no change. */
   get previous(): Link {
     return this.#chain[this.#chain.length - 2] ?? this.last;
   }
@@ -47,7 +47,7 @@ export class ConfigurationChain implements Checker {
     return this.#chain.length;
   }
 
-  /** A committed entry of kind configuration; in the order of the log. */
+  /** Must be called for each committed configuration entry, in log order. */
   committed(index: LogIndex, payload: Uint8Array): void {
     const before = this.last.configuration;
     const after = next(before, index, payload);
@@ -100,7 +100,7 @@ export function next(
   return result.kind === "changed" ? { ...result.configuration, index } : null;
 }
 
-/** Every quorum of the one has a member in every quorum of the other. Of at most some ten members. */
+/** Returns whether every quorum of `left` overlaps every quorum of `right`. This is feasible for up to about ten members. */
 export function quorumsIntersect(left: Configuration, right: Configuration): boolean {
   const all = [...new Set([left, right].flatMap((one) => [...one.voters, ...one.outgoing]))];
   for (let set = 0; set < 2 ** all.length; set += 1) {
@@ -111,7 +111,7 @@ export function quorumsIntersect(left: Configuration, right: Configuration): boo
   return true;
 }
 
-/** Independent of the implementation under test. */
+/** This check is deliberately independent of the implementation under test. */
 export function isQuorum({ voters, outgoing }: Configuration, ids: readonly NodeId[]): boolean {
   const half = (members: readonly NodeId[]): boolean =>
     members.length === 0 || members.filter((id) => ids.includes(id)).length * 2 > members.length;

@@ -1,4 +1,4 @@
-/** The durable log of each node, as reported by its writes. Used by several checkers. */
+/** Tracks each node's durable log, based on its completed writes. Several checkers use this. */
 
 import type { Entry, EntryId, HardState, LogIndex, NodeId, Term } from "../../../src/raft/entry.ts";
 import type { LogView } from "./view.ts";
@@ -9,20 +9,20 @@ export class DurableLog {
   readonly terms: Term[] = [];
   term: Term = 0;
   votedFor: NodeId = 0;
-  /** Everything up to here is committed. */
+  /** Everything up to this index is committed. */
   commitIndex: LogIndex = 0;
 
   get lastIndex(): LogIndex {
     return this.base.index + this.terms.length;
   }
 
-  /** -1: it is missing. */
+  /** Returns the term of an entry, or -1 if the entry is missing. */
   termAt(index: LogIndex): Term {
     if (index === this.base.index) return this.base.term;
     return this.terms[index - this.base.index - 1] ?? -1;
   }
 
-  /** What lies at or before the base was committed. */
+  /** Entries at or before the base were committed, so they count as present. */
   holds({ index, term }: EntryId): boolean {
     return index <= this.base.index || this.termAt(index) === term;
   }
@@ -69,7 +69,7 @@ export class DurableLogs {
     log.terms.length = 0;
   }
 
-  /** The log that a process found at its start. */
+  /** Records the log that a process found at startup. */
   opened(id: NodeId, found: LogView, hardState: HardState): void {
     const log = new DurableLog();
     const base = found.firstIndex() - 1;

@@ -1,4 +1,4 @@
-/** Election safety (Figure 3): at most one leader in a term. */
+/** Checks election safety (Figure 3): there is at most one leader per term. */
 
 import type { Effects } from "../../../src/raft/effect.ts";
 import type { NodeId, Term } from "../../../src/raft/entry.ts";

@@ -1,6 +1,6 @@
 /**
- * Every command was proposed by a leader with the engine version in force at its log index. Only commands that set the version
- * may come from others.
+ * Checks that every command was proposed by a leader running the engine version in force at its log index. Only commands that set
+ * the version are exempt.
  */
 
 import { ENGINE_VERSION } from "../../../src/model/settings.ts";
@@ -13,18 +13,18 @@ import { demand } from "./violation.ts";
 export class EngineVersionRule implements Checker {
   readonly #ranBy = new Map<Term, string>();
   #inForce = "";
-  /** Number of changes. */
+  /** The number of version changes. */
   changes = 0;
 
   stepped({ engineVersion }: NodeView, { changed }: Effects): void {
     if (changed?.role === "leader") this.#ranBy.set(changed.currentTerm, engineVersion);
   }
 
-  /** In the order of the log. */
+  /** Must be called in log order. */
   committed({ index, term, kind, payload }: Entry): void {
     if (kind !== "command") return;
     const { action } = decodeCommand(payload);
-    // A majority verdict and the result of a content check are not executed, so that their leader may have another version.
+    // Majority verdicts and content check results are not executed, so their leader may run a different version.
     if (action.kind === "verdict" || action.kind === "content") return;
     if (action.kind === "setting" && action.setting.name === ENGINE_VERSION) {
       if (action.setting.value !== this.#inForce) this.changes += 1;

@@ -1,6 +1,6 @@
 /**
- * Each write adds one row with a unique number: exactly once if it was acknowledged, never if it was refused, and at most once
- * if its outcome is unknown.
+ * Each write inserts one row with a unique number. This checks that the row exists exactly once if the write was acknowledged,
+ * not at all if it was refused, and at most once if its outcome is unknown.
  */
 
 import { demand } from "./violation.ts";
@@ -25,7 +25,7 @@ export class ExactlyOnce {
     this.#rows.set(row, "refused");
   }
 
-  /** `found`: the number of occurrences of each row in a node's database. */
+  /** `found` is the number of occurrences of each row in a node's database. */
   check(node: number, found: ReadonlyMap<number, number>): void {
     for (const [row, state] of this.#rows) {
       const count = found.get(row) ?? 0;

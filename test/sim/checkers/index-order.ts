@@ -1,4 +1,4 @@
-/** On every node at every moment: snapshot ≤ applied ≤ commit ≤ last. */
+/** Checks that snapshot ≤ applied ≤ commit ≤ last holds on every node at all times. */
 
 import type { Effects } from "../../../src/raft/effect.ts";
 import type { LogIndex, NodeId } from "../../../src/raft/entry.ts";
@@ -7,10 +7,10 @@ import { demand } from "./violation.ts";
 
 export class IndexOrder implements Checker {
   readonly #checkpointOf: (id: NodeId) => LogIndex;
-  /** While a snapshot is installed, the log is ahead of the database. */
+  /** While a snapshot is being installed, the log is ahead of the database. */
   readonly #installing = new Map<NodeId, LogIndex>();
 
-  /** `checkpointOf`: the last entry in the database file itself. */
+  /** `checkpointOf` returns the last entry that has been checkpointed into the database file. */
   constructor(checkpointOf: (id: NodeId) => LogIndex) {
     this.#checkpointOf = checkpointOf;
   }

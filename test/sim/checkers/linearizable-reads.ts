@@ -1,6 +1,6 @@
 /**
- * Reads of counters that only increase are linearizable: a value is at least what was acknowledged or read before, and at most
- * what was attempted.
+ * Checks that reads of increasing counters are linearizable. A value must be at least what was previously acknowledged or read,
+ * and at most what has been attempted.
  */
 
 import { demand } from "./violation.ts";
@@ -8,7 +8,7 @@ import { demand } from "./violation.ts";
 interface Counter {
   attempted: number;
   acknowledged: number;
-  /** Highest value that any finished read returned. */
+  /** The highest value that any completed read has returned. */
   read: number;
 }
 
@@ -28,7 +28,7 @@ export class LinearizableReads {
     this.#of(key).acknowledged += 1;
   }
 
-  /** It will never be applied. */
+  /** Records that a write will never be applied. */
   refused(key: number): void {
     this.#of(key).attempted -= 1;
   }

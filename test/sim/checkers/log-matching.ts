@@ -1,5 +1,5 @@
 /**
- * Log matching (Figure 3): entries with the same index and term are equal, and so are all earlier ones. It is enough to
+ * Checks log matching (Figure 3): entries with the same index and term are equal, and so are all earlier entries. It is enough to
  * compare each new entry and the term of its predecessor.
  */
 
@@ -14,7 +14,7 @@ interface Known {
   readonly previousTerm: Term;
 }
 
-/** Greater than all terms and indexes of a run. */
+/** This exceeds every term and index in a run. */
 const INDEXES_MAX = 2 ** 26;
 
 export class LogMatching implements Checker {

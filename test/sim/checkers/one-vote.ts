@@ -1,4 +1,4 @@
-/** A node votes at most once in a term, also after restarts (§5.2). After the loss of its disk it is another node. */
+/** Checks that a node votes at most once per term, even across restarts (§5.2). A node that lost its disk counts as new. */
 
 import type { Effects } from "../../../src/raft/effect.ts";
 import type { NodeId } from "../../../src/raft/entry.ts";
@@ -7,10 +7,10 @@ import type { Checker, NodeView } from "./view.ts";
 import { demand } from "./violation.ts";
 
 export class OneVote implements Checker {
-  /** Candidate by "voter/incarnation/term". */
+  /** The candidate that received each vote, keyed by "voter/incarnation/term". */
   readonly #votes = new Map<string, NodeId>();
 
-  /** A candidate may lose its own vote before it is stored, but a leader has counted it. */
+  /** A candidate may lose its own vote before it is stored, so that vote is recorded only once it becomes the leader. */
   stepped({ id, incarnation }: NodeView, { changed }: Effects): void {
     if (changed === null || changed.role !== "leader") return;
     this.#vote(`${id}/${incarnation}/${changed.currentTerm}`, id);

@@ -1,4 +1,4 @@
-/** Appends in flight and the size of one append are limited. */
+/** Checks the limits on the number of in-flight appends and on the size of an append. */
 
 import type { Effects } from "../../../src/raft/effect.ts";
 import type { Message } from "../../../src/raft/message.ts";

@@ -22,11 +22,11 @@ import type { Checker, NodeView } from "./view.ts";
 
 export interface RefereeParts {
   readonly founders: readonly NodeId[];
-  /** Nodes that have lost data, and were not readmitted yet. */
+  /** Returns whether a node has lost data and has not been readmitted yet. */
   isDamaged(id: NodeId): boolean;
-  /** The log after a power cut at this moment. */
+  /** Returns the log as a power cut would leave it right now. */
   worstCase(id: NodeId): WorstCase | null;
-  /** The last entry in the database file itself. */
+  /** Returns the last entry that has been checkpointed into the database file. */
   checkpointOf(id: NodeId): LogIndex;
 }
 
@@ -48,9 +48,9 @@ export class Referee {
       this.versions.committed(entry);
       if (change !== null) this.configurations.committed(index, change);
     };
-    // The ledger first, because the others use it.
+    // Order matters, because later checkers depend on earlier ones such as the ledger.
     this.#checkers = [
-      // The leader is known before its proposals are committed.
+      // A leader's version must be known before its proposals are committed.
       this.versions,
       ledger,
       this.elections,
@@ -69,8 +69,8 @@ export class Referee {
   }
 
   /**
-   * A majority of the voters has stored that the last configuration change is committed. Until then a node that does not
-   * know it needs a quorum of the previous configuration (trap C4).
+   * Whether a majority of the voters has durably recorded that the last configuration change is committed. Until then, a node
+   * that is unaware of the commit needs a quorum of the previous configuration (pitfall C4).
    */
   get isLastChangeKnown(): boolean {
     const { index, configuration } = this.configurations.last;

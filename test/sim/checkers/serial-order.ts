@@ -1,7 +1,7 @@
 /**
- * Transactions are serializable: what each has read is explained by its place among the rows.
+ * Checks that transactions are serializable: each transaction's reads must match its position in the order of rows.
  *
- * Every write adds a row and raises a counter by one, so a counter's value is the number of earlier rows that raised it.
+ * Every write adds a row and increments a counter, so a counter's value equals the number of earlier rows for that counter.
  */
 
 import { demand } from "./violation.ts";
@@ -21,7 +21,7 @@ export class SerialOrder {
     this.#attempts.set(row, { key, seen });
   }
 
-  /** `rows`: of a node's database, in their order. */
+  /** `rows` lists the rows of a node's database in insertion order. */
   check(node: number, rows: Iterable<number>): void {
     const counters = new Map<number, number>();
     for (const row of rows) {

@@ -1,4 +1,4 @@
-/** The index of a read covers its rows: of two reads of a counter, the one with the higher index has no lower value. */
+/** Checks that a read's index is consistent with its rows: a read with a higher index never sees a lower counter value. */
 
 import { demand } from "./violation.ts";
 

@@ -1,4 +1,4 @@
-/** State-machine safety (Figure 3): all nodes have the same effects after the same entry. */
+/** Checks state machine safety (Figure 3): an entry has the same effects on all nodes. */
 
 import type { LogIndex } from "../../../src/raft/entry.ts";
 import type { Checker, NodeView } from "./view.ts";

@@ -8,41 +8,41 @@ import type { ProgressView } from "../../../src/raft/progress.ts";
 export interface LogView {
   firstIndex(): LogIndex;
   lastIndex(): LogIndex;
-  /** For firstIndex - 1 to lastIndex. */
+  /** Accepts indexes from firstIndex - 1 to lastIndex. */
   term(index: LogIndex): Term;
   entries(from: LogIndex, to: LogIndex, maxBytes: number): readonly Entry[];
 }
 
 export interface NodeView {
   readonly id: NodeId;
-  /** Identifies its directory. Another one means another node. */
+  /** Identifies the node's data directory. A different incarnation counts as a different node. */
   readonly incarnation: string;
-  /** Its engine version. */
+  /** The engine version that the node runs. */
   readonly engineVersion: string;
   readonly status: RaftStatus;
-  /** All requested writes, durable or not. */
+  /** The log including all requested writes, whether or not they are durable. */
   readonly log: LogView;
   /** The last entry that SQLite has committed. */
   readonly appliedIndex: LogIndex;
-  /** Empty unless it leads. */
+  /** This list is empty unless the node is the leader. */
   readonly progress: readonly ProgressView[];
 }
 
 export interface Checker {
-  /** After an input. The effects are not performed yet, but `log` contains the requested write. */
+  /** Called after each input. The effects have not been performed yet, but `log` contains the requested write. */
   stepped?(node: NodeView, effects: Effects): void;
-  /** Before a message is sent. */
+  /** Called before a message is sent. */
   sent?(node: NodeView, message: Message): void;
-  /** A process has started. */
+  /** Called when a process has started. */
   started?(node: NodeView, storedTerm: Term): void;
-  /** The database was replaced by another node's, at this entry. */
+  /** Called when the database was replaced by another node's copy as of this entry. */
   exchanged?(node: NodeView, index: LogIndex): void;
-  /** SQLite has committed up to this entry. `digest`: of all effects so far; null if not known. */
+  /** Called when SQLite has committed up to this entry. `digest` covers all effects so far, or is null if unknown. */
   applied?(node: NodeView, index: LogIndex, digest: number | null): void;
-  /** Before a compaction up to this entry. */
+  /** Called before the log is compacted up to this entry. */
   compacting?(node: NodeView, index: LogIndex): void;
-  /** The log restarts after a snapshot. */
+  /** Called when the log restarts after a snapshot. */
   installing?(node: NodeView, base: EntryId): void;
-  /** The disk was replaced or corrupted: earlier knowledge of it is void. */
+  /** Called when the disk was replaced or corrupted, which invalidates everything known about it. */
   damaged?(id: NodeId): void;
 }

@@ -1,5 +1,6 @@
 /**
- * Every node shows either all bytes of a blob or none, and under each name the last content written. Each name has one writer.
+ * Checks that blobs are visible either completely or not at all, and that each name holds the last content written to it. Each
+ * name has a single writer.
  */
 
 import { createHash } from "node:crypto";
@@ -10,7 +11,7 @@ export interface BlobRow {
   readonly name: string;
   readonly size: number;
   readonly sha256: string;
-  /** Null: it has no chunks. */
+  /** This is null if the blob has no chunks. */
   readonly data: Uint8Array | null;
 }
 
@@ -18,7 +19,7 @@ export interface BlobRow {
 export const LOOK_AT_BLOBS = `SELECT b.name, b.size, b.sha256, k.data FROM db_blob AS b
 LEFT JOIN db_blob_chunk AS k ON k.content = b.content ORDER BY b.name, k.part`;
 
-/** Counts contents with an inconsistent state; there must be none. */
+/** Selects blob contents whose state is inconsistent. There must be none. */
 export const LOST_CONTENTS = `SELECT c.id FROM db_blob_content AS c LEFT JOIN db_blob AS b ON b.content = c.id
 WHERE (c.state = 'stored') <> (b.id IS NOT NULL)`;
 
@@ -26,15 +27,15 @@ export function digestOf(bytes: Uint8Array): string {
   return createHash("sha256").update(bytes).digest("hex");
 }
 
-/** null: there is no blob with that name. */
+/** A blob's digest, or null if there is no blob with that name. */
 type Version = string | null;
 
 export class WholeBlobs {
-  /** Possible contents of each name. */
+  /** The contents that each name could currently have. */
   readonly #possible = new Map<string, ReadonlySet<Version>>();
   readonly #before = new Map<string, ReadonlySet<Version>>();
 
-  /** The content may be visible from now on. */
+  /** Records that the content may be visible from now on. */
   attempted(name: string, version: Version): void {
     const before = this.#of(name);
     this.#before.set(name, before);
@@ -45,12 +46,12 @@ export class WholeBlobs {
     this.#possible.set(name, new Set([version]));
   }
 
-  /** The last attempt was not applied, and never will be. */
+  /** Records that the last attempt was not applied and never will be. */
   refused(name: string): void {
     this.#possible.set(name, this.#before.get(name) ?? this.#of(name));
   }
 
-  /** Checks a stale read: all blobs are complete. */
+  /** Checks a stale read, in which all blobs must be complete. */
   checkWhole(node: number, rows: readonly BlobRow[]): ReadonlyMap<string, string> {
     const pieces = new Map<string, { row: BlobRow; data: Uint8Array[] }>();
     for (const row of rows) {
@@ -70,7 +71,7 @@ export class WholeBlobs {
     return versions;
   }
 
-  /** Checks a linearizable read: it also contains all acknowledged contents. */
+  /** Checks a linearizable read, which must also reflect all acknowledged writes. */
   check(node: number, rows: readonly BlobRow[]): void {
     const versions = this.checkWhole(node, rows);
     for (const [name, possible] of this.#possible) {

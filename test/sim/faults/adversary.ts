@@ -1,7 +1,7 @@
 /**
- * Injects faults at random times, of the kinds chosen for the seed.
+ * Injects faults at random times. The seed determines which kinds of fault are used.
  *
- * Each fault has its own random values, so that a failing seed can be repeated without some of them.
+ * Each fault has its own random stream, so that a failing seed can be replayed with some faults removed.
  */
 
 import { Prng } from "../prng.ts";
@@ -47,10 +47,10 @@ const FAULTS = {
 export type FaultKind = keyof typeof FAULTS;
 export const FAULT_KINDS = Object.keys(FAULTS) as FaultKind[];
 
-/** Kinds that `--without` accepts. */
+/** The kinds that `--without` accepts. */
 export const OPTIONAL: readonly string[] = [...FAULT_KINDS, "operator"];
 
-/** Relative frequency; default 1. */
+/** The relative frequency of each kind. The default is 1. */
 const WEIGHTS: { readonly [kind in FaultKind]?: number } = {
   crash: 6,
   cut: 5,
@@ -61,13 +61,13 @@ const WEIGHTS: { readonly [kind in FaultKind]?: number } = {
   "older-copy": 2,
   storm: 2,
 };
-/** Kinds in every seed. */
+/** The kinds that every seed uses. */
 const ALWAYS: ReadonlySet<FaultKind> = new Set(["crash", "heal"]);
 
 export interface Choice {
   /** Kinds that are left out. */
   readonly without?: ReadonlySet<string>;
-  /** Numbers of the faults to inject, from 1; default: all. */
+  /** The numbers of the faults to inject, starting at 1. By default, all are injected. */
   readonly only?: ReadonlySet<number>;
 }
 

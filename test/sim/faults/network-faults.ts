@@ -12,7 +12,7 @@ export function cut(strike: Strike): void {
   const { world, random } = strike;
   const ids = world.hosts.map(({ id }) => id);
   if (ids.length < 2) return;
-  // Otherwise partitions would add up until all nodes are isolated.
+  // Heal first, or partitions would accumulate until all nodes are isolated.
   world.network.heal();
   random.pick(CUTS)(strike, ids);
   if (random.chance(0.7)) strike.mend(300 + random.next() * 4_000, () => world.network.heal());
@@ -29,7 +29,7 @@ function oneAlone({ world, random }: Strike, ids: readonly NodeId[]): void {
   for (const id of ids) if (id !== victim) world.network.cutBothWays(victim, id);
 }
 
-/** One node can only receive, or only send, or send only to some. */
+/** Restricts one node to only receiving, only sending, or sending to only some nodes. */
 function oneWay({ world, random }: Strike, ids: readonly NodeId[]): void {
   world.coverage.add("partitions: one way");
   const { network } = world;
@@ -51,7 +51,7 @@ function halves({ world, random }: Strike, ids: readonly NodeId[]): void {
   for (const a of left) for (const b of right) world.network.cutBothWays(a, b);
 }
 
-/** Each node reaches only its two neighbours. */
+/** Lets each node reach only its two neighbours. */
 function ring({ world, random }: Strike, ids: readonly NodeId[]): void {
   world.coverage.add("partitions: ring");
   const order = shuffled(ids, random);
@@ -63,7 +63,7 @@ function ring({ world, random }: Strike, ids: readonly NodeId[]): void {
   });
 }
 
-/** Two groups that share one node. The others reach only their group. */
+/** Splits the cluster into two groups that share one node. All other nodes reach only their own group. */
 function bridge({ world, random }: Strike, ids: readonly NodeId[]): void {
   world.coverage.add("partitions: bridge");
   const [, ...others] = shuffled(ids, random);
@@ -73,7 +73,7 @@ function bridge({ world, random }: Strike, ids: readonly NodeId[]): void {
   }
 }
 
-/** Nodes are isolated one after another, and return in another order. */
+/** Isolates nodes one after another, and reconnects them in a different order. */
 function swizzle(strike: Strike, ids: readonly NodeId[]): void {
   const { world, random } = strike;
   const { network } = world;
@@ -104,7 +104,7 @@ export function storm({ world, random }: Strike): void {
   };
 }
 
-/** All messages of a link wait, then arrive at once. */
+/** Holds back all messages on a link, and then delivers them in a burst. */
 export function clog(strike: Strike): void {
   const { world, random } = strike;
   const pair = anyPair(strike);

@@ -1,9 +1,9 @@
-/** Faults of processes and machines: kills, power cuts, pauses, wrong clocks and lost disks. */
+/** Process and machine faults: kills, power cuts, pauses, incorrect clocks and lost disks. */
 
 import type { Host } from "../host.ts";
 import { anyHost, type Strike } from "./strike.ts";
 
-/** Ends one node, or sometimes all; sometimes for so long that it needs a snapshot. */
+/** Crashes one node, or occasionally all of them. A node sometimes stays down for so long that it needs a snapshot. */
 export function crash(strike: Strike): void {
   const { world, random } = strike;
   const how = random.chance(0.4) ? "killed" : "power cut";
@@ -41,7 +41,7 @@ export function clock(strike: Strike): void {
   if (host.life !== null) host.life.environment.wallOffsetMs = host.wallOffsetMs;
 }
 
-/** Replaces a disk by an empty one, if the cluster can survive it. */
+/** Replaces a disk with an empty one, if the cluster can survive that. */
 export function wipe(strike: Strike): void {
   const { world, random } = strike;
   const host = anyHost(strike);

@@ -17,7 +17,7 @@ export function slowDisk(strike: Strike): void {
   });
 }
 
-/** A disk hangs for a while, or until the end. */
+/** Stalls a disk for a while, or until the end of the fault phase. */
 export function hangDisk(strike: Strike): void {
   const { world, random } = strike;
   const { faults } = anyHost(strike);
@@ -55,22 +55,22 @@ export function rot(strike: Strike): void {
   if (!world.rot(host, kind)) return;
   if (kind === "bit") world.coverage.add("bits flipped");
   else world.coverage.add(kind === "lost" ? "sectors lost" : "sectors misdirected");
-  // A later start checks the log.
+  // Force a restart later, so that the log is checked.
   strike.mend(500 + random.next() * 4_000, () => {
     if (world.atlas.isSuspect(host.id)) world.end(host, "killed");
     world.start(host);
   });
 }
 
-/** More entries than a run produces, so that no node needs a snapshot after a pause. */
+/** This is more entries than a run produces, so no node needs a snapshot after a pause. */
 const WHOLE_LOG = 100_000;
 
-/** Another program writes to the database of a running node, at most twice. */
+/** Simulates another program writing to the database of a running node, at most twice. */
 export function changeData(strike: Strike): void {
   const { world, random } = strike;
-  // With a shorter log, voters that lag would need a snapshot before they can compare, and no healthy node may have one.
+  // With a shorter log, lagging voters would need a snapshot before they can compare, and no healthy node might have one.
   if (world.tailEntries < WHOLE_LOG) return;
-  // Often the leader, which is the harder case.
+  // Often pick the leader, which is the harder case.
   const leader = world.hosts.find(({ life }) => life?.node.status().role === "leader");
   const host = leader !== undefined && random.chance(0.4) ? leader : anyHost(strike);
   if (host.life === null || host.dataChanges >= 2) return;
@@ -79,7 +79,7 @@ export function changeData(strike: Strike): void {
   world.coverage.add("databases changed");
 }
 
-/** A power cut during a write, which leaves garbage in its sectors. */
+/** Cuts the power during a write, which leaves garbage in the affected sectors. */
 export function garble(strike: Strike): void {
   const { world, random } = strike;
   const host = anyHost(strike);
@@ -117,7 +117,7 @@ export function restoreOlderCopy(strike: Strike): void {
     world.end(host, "power cut");
     world.restore(host, disk, database, witness.transport);
     strike.mend(random.next() * 500, () => world.start(host));
-    // All nodes that could prove it may have ended. Then the operator empties the directory.
+    // All nodes that could prove the rollback may be gone. In that case, the operator empties the directory.
     strike.mend(3_000, () => {
       if (host.rollbackWitness !== null) world.replaceByHand(host);
     });

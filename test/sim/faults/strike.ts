@@ -6,20 +6,20 @@ import type { World } from "../world.ts";
 
 export interface Strike {
   readonly world: World;
-  /** Random values of this fault alone, independent of the others. */
+  /** This fault's own random stream, which is independent of the other faults. */
   readonly random: Prng;
   /** Continues the fault later, unless the fault phase is over. */
   later(delayMs: number, run: () => void): void;
-  /** Ends the fault later, also after the fault phase. */
+  /** Ends the fault later, even if the fault phase is over by then. */
   mend(delayMs: number, run: () => void): void;
 }
 
-/** A random member, running or not. */
+/** Returns a random member, whether or not it is running. */
 export function anyHost({ world, random }: Strike): Host {
   return random.pick(world.hosts);
 }
 
-/** Two different members; null if there is only one. */
+/** Returns two different members, or null if there is only one. */
 export function anyPair({ world, random }: Strike): readonly [Host, Host] | null {
   if (world.hosts.length < 2) return null;
   const first = random.pick(world.hosts);
@@ -27,7 +27,7 @@ export function anyPair({ world, random }: Strike): readonly [Host, Host] | null
   return [first, second];
 }
 
-/** In random order. */
+/** Returns the items in random order. */
 export function shuffled<T>(items: readonly T[], random: Prng): T[] {
   const order = [...items];
   for (let at = order.length - 1; at > 0; at -= 1) {

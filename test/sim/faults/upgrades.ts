@@ -7,7 +7,7 @@ import { anyHost, type Strike } from "./strike.ts";
 const OTHER_ENGINE = "engine 2";
 const TIMEOUT_MS = 1_500;
 
-/** Restarts one or all nodes with another version, and often requests the upgrade of the cluster. */
+/** Restarts one or all nodes with a different version, and often requests a cluster upgrade. */
 export function upgrade(strike: Strike): void {
   const { world, random } = strike;
   const first = anyHost(strike);

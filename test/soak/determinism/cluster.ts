@@ -18,12 +18,12 @@ import { writeSeed } from "../../support/random.ts";
 import type { Coverage, Plan, Step } from "./plan.ts";
 import { RandomChoices } from "./random-choices.ts";
 
-/** A node's content or result differs from the leader's. */
+/** Thrown when a node's content or result differs from the leader's. */
 export class Divergence extends Error {
   override readonly name = "Divergence";
 }
 
-/** The leader has refused a request as invalid: generated ones should be valid. */
+/** Thrown when the leader rejects a request as invalid. Generated requests should always be valid. */
 export class InvalidRequest extends Error {
   override readonly name = "InvalidRequest";
 }
@@ -37,7 +37,7 @@ const NESTED_EVENTS = {
   rollbackTo: "event: nested transaction rolled back",
 } as const;
 
-/** Directory for the files of a run; removed at its end. */
+/** A directory for the files of a run, which is removed when the run ends. */
 export class Directory {
   readonly #path: string;
   #files = 0;
@@ -57,7 +57,7 @@ export class Directory {
 }
 
 export class Leader {
-  /** Most requests then have the state of a connection, and some of those foreign keys off. */
+  /** If set, most requests carry connection state, and some of those have foreign keys off. */
   hasConnections = false;
   readonly log: Entry[] = [];
   path: string;
@@ -88,7 +88,7 @@ export class Leader {
     return new StateMachine({ path: this.path, autoVacuum: this.#autoVacuum });
   }
 
-  /** Results: one for a request; for a transaction one for its begin, each part and its end. */
+  /** Returns one result for a request. For a transaction, it returns one each for the begin, every part and the end. */
   play(step: Step): readonly ExecuteOutcome[] {
     this.#outcomes = [];
     this.#play(step);
@@ -117,7 +117,7 @@ export class Leader {
   }
 
   commit(): void {
-    // Even without a log entry: a failed request or a read has opened a transaction.
+    // Commit even without a log entry, because a failed request or a read may have opened a transaction.
     const last = this.log.at(-1) ?? { index: 0, term: 0 };
     this.#core.commit({ index: last.index, term: last.term });
     this.#committed = last.index;
@@ -196,7 +196,7 @@ export class Leader {
     this.#coverage.add("event: failed statement of a batch that continues", failed);
   }
 
-  /** Runs without other writes, after a commit, as on a node. */
+  /** As on a real node, a transaction starts after a commit and runs with no concurrent writes. */
   #transaction({ parts, commits }: Extract<Step, { kind: "transaction" }>): void {
     this.commit();
     this.#act({ kind: "begin", batch: new Uint8Array(0) });
@@ -290,7 +290,7 @@ export class Leader {
     return outcome;
   }
 
-  /** Replaces the writer, which applies the log, as a node does when the open transaction is lost. */
+  /** Starts a new writer that applies the log, as a node does when its open transaction is lost. */
   #reopen(): void {
     this.#core.close();
     this.#core = this.#open();

@@ -1,18 +1,18 @@
-/** Compares two database files and names the differences. */
+/** Compares two database files and describes their differences. */
 
 import Database from "better-sqlite3";
 import { readContent } from "../../../src/engine/content/content-digest.ts";
 
 export interface FileFacts {
   readonly digest: string;
-  /** By table: rows and a hash of them. */
+  /** The row count and row hash of each table. */
   readonly tables: ReadonlyMap<string, string>;
   readonly integrity: string;
 }
 
 const KEEP_TABLES = "name NOT LIKE 'balsa@_meta' ESCAPE '@'";
 
-/** Content of all tables, with shadow tables and stored results of sessions. */
+/** Reads the content of all tables, including shadow tables and stored session results. */
 export function factsOf(path: string): FileFacts {
   const database = new Database(path, { readonly: true });
   database.defaultSafeIntegers(true);
@@ -36,8 +36,8 @@ export function factsOf(path: string): FileFacts {
 }
 
 /**
- * FTS5's structure record (row 10 of `_data`) begins with a counter of configurations. A rebuild as the first statement of a
- * connection resets it, so it may differ; nothing else depends on it.
+ * FTS5's structure record (row 10 of `_data`) begins with a configuration counter. A rebuild resets it if it is the first
+ * statement on a connection, so it may differ between nodes. Nothing else depends on it.
  */
 function dump(database: Database.Database, name: string): string {
   const select = name.endsWith("_data")
@@ -47,7 +47,7 @@ function dump(database: Database.Database, name: string): string {
   return JSON.stringify(rows, (_key, value) => (typeof value === "bigint" ? `${value}` : value));
 }
 
-/** Describes the differences; empty if there are none. */
+/** Describes the differences, or returns an empty list if there are none. */
 export function differences(expected: FileFacts, found: FileFacts): string[] {
   const names = new Set([...expected.tables.keys(), ...found.tables.keys()]);
   const differing = [...names].filter(
@@ -57,7 +57,7 @@ export function differences(expected: FileFacts, found: FileFacts): string[] {
   return differing;
 }
 
-/** Rows of a table that only one file has, for a message. */
+/** Formats the rows of a table that appear in only one of the two files. */
 export function rowsApart(pathA: string, pathB: string, table: string): string {
   const read = (path: string) => {
     const database = new Database(path, { readonly: true });

@@ -23,7 +23,7 @@ export class Draft {
   }
 }
 
-/** A statement without parameters. */
+/** Returns a statement without parameters. */
 export function made(sql: string, ...covers: readonly string[]): Made {
   return { statement: { sql }, covers };
 }

@@ -1,14 +1,14 @@
-/** Random SQL expressions, also with functions of time, random values and connection state. */
+/** Generates random SQL expressions, including functions that depend on time, randomness or connection state. */
 
 import type { BindValue } from "../../../src/model/value.ts";
 import type { Position } from "./plan.ts";
 import type { RandomChoices } from "./random-choices.ts";
 
 export interface Scope {
-  /** Column names, with the table's name where they would be ambiguous. */
+  /** The column names, qualified with the table name where they would be ambiguous. */
   readonly columns: readonly string[];
   readonly position: Position;
-  /** Null where parameters are not allowed, as in schemas. */
+  /** This is null where parameters are not allowed, such as in schemas. */
   readonly args: BindValue[] | null;
   readonly covers: string[];
 }
@@ -87,7 +87,7 @@ export class Expressions {
     return this.#random.pick(RANDOM_VALUES);
   }
 
-  /** A value that usually fits a column of this type. */
+  /** Returns a value that is usually valid for a column of this type. */
   of(type: string, scope: Scope): string {
     const random = this.#random;
     if (random.chance(0.3)) return this.any(scope);

@@ -1,4 +1,4 @@
-/** Statements on FTS5 tables: rows, queries, and commands that merge and rebuild the index. */
+/** Generates statements for FTS5 tables: writes, queries, and commands that merge or rebuild the index. */
 
 import { Draft, type Made, made } from "./draft.ts";
 import type { RandomChoices } from "./random-choices.ts";
@@ -40,7 +40,7 @@ export class FullTextMaker {
     ])();
   }
 
-  /** A column of any of the tables. */
+  /** Returns a random FTS5 command. */
   command(): Made {
     const random = this.#random;
     const table = random.pick(this.#schema.fts.filter((name) => name !== "fv"));

@@ -1,4 +1,4 @@
-/** Generates a run from a seed: a schema, requests, and changes of the leader. */
+/** Generates a run from a seed, consisting of a schema, requests and leader changes. */
 
 import type { Made } from "./draft.ts";
 import { Expressions } from "./expressions.ts";
@@ -17,7 +17,7 @@ export function makePlan(seed: number): Plan {
   const changes = new SchemaChanges(random, schema);
   const mixtures = new Mixtures(random, schema, statements);
   const steps: Step[] = [...schemaSteps(random, schema)];
-  // Rows first, for query plans and conflicts.
+  // Insert rows first, so that query plans matter and conflicts occur.
   for (let i = 0; i < 5; i++) steps.push(requestStep(random, [statements.bulk()]));
   for (let i = 0; i < 8; i++) steps.push(requestStep(random, [statements.make()]));
   for (let i = random.between(40, 90); i > 0; i--) {

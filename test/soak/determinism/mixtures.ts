@@ -1,6 +1,6 @@
 /**
- * Requests of several related statements: rows with full text, foreign keys that are violated and repaired, conflicts under
- * recursive triggers, blobs, and tables that are dropped and created again.
+ * Generates requests with several related statements: full-text rows, foreign keys that are violated and then repaired, conflicts
+ * under recursive triggers, blobs, and tables that are dropped and recreated.
  */
 
 import {
@@ -41,7 +41,7 @@ export class Mixtures {
     ])();
   }
 
-  /** FTS5 writes its buffer at savepoints and commits, so inserts and rebuilds are mixed between them. */
+  /** FTS5 flushes its buffer at savepoints and commits, so inserts and rebuilds are interleaved with those. */
   fullText(): Made[] {
     const random = this.#random;
     const list = random.list(random.between(2, 6), () =>
@@ -121,7 +121,7 @@ export class Mixtures {
     );
   }
 
-  /** Renames a table and back; its rows, keys, triggers and views must follow. */
+  /** Renames a table and then renames it back. Its rows, keys, triggers and views must follow. */
   #renamed(): Made[] {
     const random = this.#random;
     const { name, columns } = random.pick(this.#schema.tables);

@@ -1,6 +1,6 @@
 /**
- * The steps of a determinism run as data, which can be stored, shortened and repeated; and the features that the runs must
- * cover at least once.
+ * Represents the steps of a determinism run as data that can be stored, shrunk and replayed. Also lists the features that the
+ * runs must cover at least once.
  */
 
 import type { Setting } from "../../../src/model/settings.ts";
@@ -16,12 +16,12 @@ export type Part =
   | { readonly kind: "savepoint" | "release" | "rollbackTo" };
 
 export type Step =
-  /** `dtMs`: how far the leader's clock moves before; may be negative. */
+  /** `dtMs` is how far the leader's clock moves before the request, and may be negative. */
   | {
       readonly kind: "request";
       readonly statements: readonly StatementWithArgs[];
       readonly session: boolean;
-      /** The batch continues after a failed statement. */
+      /** Whether the batch continues after a failed statement. */
       readonly continuesOnError: boolean;
       readonly dtMs: number;
       /** The features that each statement covers. */
@@ -54,7 +54,7 @@ export class Coverage {
     for (const [kind, count] of other) this.add(kind, count);
   }
 
-  /** Required features that were never covered. */
+  /** Returns the required features that were never covered. */
   missing(): string[] {
     return REQUIRED.filter((kind) => (this.counts.get(kind) ?? 0) === 0);
   }
@@ -67,7 +67,7 @@ export class Coverage {
 
 export const CONFLICTS = ["ROLLBACK", "ABORT", "FAIL", "IGNORE", "REPLACE"] as const;
 
-/** Positions of an expression. */
+/** The places in a statement where an expression can appear. */
 export const POSITIONS = [
   "values",
   "set",

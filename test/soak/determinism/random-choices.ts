@@ -1,4 +1,4 @@
-/** Random choices from one seed. */
+/** Makes random choices that are determined by a seed. */
 
 import { randomOf } from "../../support/random.ts";
 
@@ -9,7 +9,7 @@ export class RandomChoices {
     this.#next = randomOf(seed);
   }
 
-  /** 0 ≤ n < below. */
+  /** Returns an integer n with 0 ≤ n < below. */
   below(below: number): number {
     return Math.floor(this.#next() * below);
   }
@@ -28,7 +28,7 @@ export class RandomChoices {
     return chosen;
   }
 
-  /** Chooses by weight. */
+  /** Makes a weighted random choice. */
   weighted<T>(choices: readonly (readonly [weight: number, choice: T])[]): T {
     const total = choices.reduce((sum, [weight]) => sum + weight, 0);
     let at = this.#next() * total;

@@ -1,4 +1,4 @@
-/** Executes a determinism run, compares the nodes, and shortens a failing plan. */
+/** Executes a determinism run, compares the nodes, and shrinks a failing plan. */
 
 import { existsSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -8,7 +8,7 @@ import { differences, factsOf, rowsApart } from "./compare.ts";
 import { makePlan } from "./make-plan.ts";
 import { Coverage, type Plan, type Step } from "./plan.ts";
 
-/** A file system in memory, if there is one: disks do not matter here. */
+/** Use an in-memory file system if there is one, because disk behavior does not matter here. */
 const MEMORY = existsSync("/dev/shm") ? "/dev/shm" : tmpdir();
 
 export interface RunReport {
@@ -16,13 +16,13 @@ export interface RunReport {
   readonly entries: number;
   readonly requests: number;
   readonly coverage: readonly (readonly [string, number])[];
-  /** Null if all nodes have the same content. */
+  /** This is null if all nodes have the same content. */
   readonly failure: string | null;
 }
 
-/** Together they apply entries alone and at once, with restarts, snapshots and a single prepared statement. */
+/** Returns followers that apply entries singly and in bulk, with restarts, snapshots and a one-entry statement cache. */
 function livesOf(seed: number): Life[] {
-  // A restart or snapshot between any two entries, which takes time.
+  // Only some seeds restart or take a snapshot between every two entries, because that is slow.
   const restless = seed % 4;
   return [
     {

@@ -1,4 +1,4 @@
-/** Statements that change the schema, the statistics or a PRAGMA, and some that must be refused. */
+/** Generates statements that change the schema, the statistics or a PRAGMA, including some that must be refused. */
 
 import type { Setting } from "../../../src/model/settings.ts";
 import { type Made, made } from "./draft.ts";
@@ -84,7 +84,6 @@ export class SchemaChanges {
     return make();
   }
 
-  /** Drops a table that was added, with everything that depends on it. */
   #column(n: number, table: string): Made {
     const random = this.#random;
     const known = random.chance(0.5)
@@ -117,14 +116,14 @@ export class SchemaChanges {
     return made(`ALTER TABLE ${name} ${what}`, "ALTER TABLE constraint");
   }
 
-  /** Mostly on, so that foreign keys can fail. */
+  /** Settings are mostly turned on, so that foreign keys can be violated. */
   setting(): Setting {
     const random = this.#random;
     const name = random.pick(["foreign_keys", "recursive_triggers"]);
     return { name, value: random.pick(["on", "on", "off"]) };
   }
 
-  /** Applies only to its own request. */
+  /** Returns a PRAGMA that applies only to its own request. */
   withoutForeignKeys(): Made {
     const pragma = this.#random.pick(["foreign_keys = OFF", "defer_foreign_keys = ON"]);
     return made(`PRAGMA ${pragma}`, "PRAGMA foreign_keys");
@@ -185,7 +184,7 @@ export class SchemaChanges {
     );
   }
 
-  /** Fails often, because rows have equal values. */
+  /** This statement often fails, because rows have duplicate values. */
   #uniqueIndex(n: number): Made {
     const random = this.#random;
     const table = random.pick(this.#schema.tables);
@@ -198,7 +197,7 @@ export class SchemaChanges {
     );
   }
 
-  /** Creates the parent table of existing foreign keys, with a composite primary key and rows. */
+  /** Creates a child table with a foreign key to an existing table. */
   #child(n: number): Made {
     const random = this.#random;
     const parents = this.#schema.tables.filter(({ keys }) => keys.length > 0);

@@ -1,4 +1,4 @@
-/** Random schemas, and facts about them for statements. */
+/** Generates random schemas, along with the metadata that the statement generators need. */
 
 import { BLOB_TABLES } from "../../../src/client/blob/blob-tables.ts";
 import { splitStatements } from "../../../src/model/tokenizer.ts";
@@ -15,7 +15,7 @@ export interface Column {
 export interface Table {
   readonly name: string;
   readonly columns: readonly Column[];
-  /** Columns of the primary key or of a UNIQUE constraint, for upserts. */
+  /** The columns of the primary key or of a UNIQUE constraint, which upserts use. */
   readonly keys: readonly string[];
   readonly rowid: boolean;
 }
@@ -32,7 +32,7 @@ export interface Schema {
   readonly indexes: string[];
   readonly fts: string[];
   readonly rtrees: string[];
-  /** Groups of tables that have statements of their own, see mixtures.ts. */
+  /** The groups of tables that have their own statements (see mixtures.ts). */
   readonly extras: ("keys" | "replaced" | "blobs")[];
   readonly ddl: string[];
   readonly covers: string[];
@@ -93,7 +93,7 @@ export class SchemaMaker {
     this.#expressions = expressions;
   }
 
-  /** A table that accepts any row. */
+  /** Returns a schema with a single table that accepts any row. */
   makeSmall(): Schema {
     this.#sink();
     return this.#schema;
@@ -128,7 +128,7 @@ export class SchemaMaker {
     this.#schema.covers.push(`schema: ${kind}`);
   }
 
-  /** An expression without parameters. */
+  /** Returns an expression without parameters. */
   #expression(position: Position, columns: readonly string[]): string {
     const scope = { columns, position, args: null, covers: this.#schema.covers };
     return this.#expressions.any(scope);

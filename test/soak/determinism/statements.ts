@@ -1,4 +1,4 @@
-/** Random statements for a random schema, each with the features that it covers. */
+/** Generates random statements for a random schema, and records the features that each one covers. */
 
 import { Draft, type Made } from "./draft.ts";
 import type { Expressions } from "./expressions.ts";
@@ -141,7 +141,7 @@ export class StatementMaker {
     );
   }
 
-  /** Many rows with few different values, for statistics. */
+  /** Inserts many rows with few distinct values, to make the statistics matter. */
   bulk(): Made {
     const random = this.#random;
     const table = this.#table();
@@ -303,7 +303,7 @@ export class StatementMaker {
     );
   }
 
-  /** Its rows depend on the query plan: on indexes, statistics and bound values. */
+  /** Returns a statement whose rows depend on the query plan, and therefore on indexes, statistics and bound values. */
   #planDependent(): Made {
     const random = this.#random;
     const draft = new Draft();
@@ -362,7 +362,7 @@ export class StatementMaker {
     );
   }
 
-  /** Rows without ORDER BY, also from JSON. */
+  /** Aggregates rows without ORDER BY, including rows that come from JSON. */
   #aggregate(): Made {
     const random = this.#random;
     const draft = new Draft();

@@ -1,15 +1,15 @@
-/** The result of a request, in one form for plain SQLite, the state machine and the client. */
+/** A common representation of request results from plain SQLite, the state machine and the client. */
 
 import type { Failure } from "../../../src/model/errors.ts";
 import type { Row, Value } from "../../../src/model/value.ts";
 import type { ExecuteOutcome } from "../../../src/ports/engine.ts";
 import { decodeBatchResult } from "../../../src/wire/result-codec.ts";
 
-/** One statement's part of a request. */
+/** The result of one statement in a request. */
 export type StatementAnswer =
   | {
       readonly kind: "done";
-      /** Null, here and below: the method of the client that was used does not return it. */
+      /** In this and the following fields, null means that the client method used does not return the value. */
       readonly rows: string | null;
       readonly changes: bigint | null;
       readonly rowid: bigint | null;
@@ -22,13 +22,13 @@ export type Answer =
       readonly kind: "failed";
       readonly code: string;
       readonly message: string;
-      /** The request's transaction was rolled back. */
+      /** Whether the request's transaction was rolled back. */
       readonly lost: boolean;
     };
 
 const REFUSALS = ["REFUSED", "LIMIT_EXCEEDED"];
 
-/** Whether Balsa refused the request with one of its own errors, and so applied nothing. */
+/** Returns whether Balsa refused the request with one of its own errors, and therefore applied nothing. */
 export function isRefusal(answer: Answer | StatementAnswer | undefined): boolean {
   return answer?.kind === "failed" && REFUSALS.includes(answer.code);
 }
@@ -87,7 +87,7 @@ function statementsOf(result: Uint8Array): StatementAnswer[] {
   );
 }
 
-/** Describes the difference of two results, or null. `inTransaction`: also compares whether the transaction is open. */
+/** Describes how two results differ, or returns null. With `inTransaction`, the transaction state is compared too. */
 export function differenceOf(
   expected: Answer,
   found: Answer,

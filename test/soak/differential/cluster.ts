@@ -1,6 +1,6 @@
 /**
- * Runs a plan on three nodes with every method of the client. Compares each result, and the tables of each node, with plain
- * SQLite. The nodes run in this process, so that `node.local` is tested, too.
+ * Runs a plan on three nodes using every client method, and compares each result and each node's tables with plain SQLite. The
+ * nodes run in this process, so that `node.local` is tested too.
  */
 
 import { mkdtempSync, rmSync } from "node:fs";
@@ -36,7 +36,7 @@ class Undo extends Error {}
 
 interface Node {
   readonly node: EmbeddedNode;
-  /** A client of this node only. */
+  /** A client that connects only to this node. */
   readonly client: Client;
   readonly database: Database.Database;
   readonly content: ContentReader;
@@ -91,7 +91,7 @@ class Cluster {
   }
 
   static async start(dir: string, seed: number): Promise<Cluster> {
-    // The built module, because the node's thread runs JavaScript.
+    // Import the built module, because the node's worker thread cannot run TypeScript.
     const { openNode } = (await import(
       BUILT.href
     )) as typeof import("../../../src/embedded/index.ts");
@@ -122,7 +122,7 @@ class Cluster {
     await Promise.all(this.#nodes.map(({ node }) => node.close()));
   }
 
-  /** The first node that differs, with the difference; or null. */
+  /** Describes the difference on the first node that differs, or returns null. */
   async contentDifference(expected: ContentReader): Promise<string | null> {
     const ours = expected.read();
     for (const { node, content } of this.#nodes) {
@@ -188,11 +188,11 @@ class Cluster {
 
   async #script(sql: string): Promise<StatementAnswer[]> {
     await this.#db.exec(sql);
-    // Totals over all statements are not compared; the tables are.
+    // The totals over all statements are not compared, but the tables are.
     return new Array<StatementAnswer>(sql.split(";\n").length).fill(done(null, null, null));
   }
 
-  /** Results of its begin, each part and its end. */
+  /** Returns one result each for the begin, every part and the end. */
   async #transaction(parts: readonly Part[], commits: boolean): Promise<Answer[]> {
     const answers: Answer[] = [DONE];
     const left = [...parts];
@@ -208,7 +208,7 @@ class Cluster {
 
   // --- reads ------------------------------------------------------------------------------------------------------------
 
-  /** Reads in one way on one node. Returns the difference, or null. */
+  /** Reads from one node using one of the read methods. Returns the difference, or null. */
   async read({ sql, args }: StatementWithArgs, expected: string): Promise<string | null> {
     const random = this.#random;
     const { node, client } = random.pick(this.#nodes);
@@ -257,7 +257,7 @@ class Cluster {
 
 type Transaction = Parameters<Parameters<Client["transaction"]>[0]>[0];
 
-/** Up to the end of the nested transaction that `parts` are in. */
+/** Runs `parts` up to the end of the enclosing nested transaction. */
 async function runParts(tx: Transaction, parts: Part[], answers: Answer[]): Promise<void> {
   for (let part = parts.shift(); part !== undefined; part = parts.shift()) {
     switch (part.kind) {
@@ -312,7 +312,7 @@ async function answered(call: () => Promise<StatementAnswer[]>): Promise<Answer>
 
 function codeOf(error: unknown): string {
   if (error instanceof SqlError || error instanceof BalsaError) return error.code;
-  // An error of the built package, which has classes of its own.
+  // Errors from the built package have their own classes, so instanceof would not work.
   const { name, code } = error as { name?: string; code?: string };
   if ((name === "SqlError" || name === "BalsaError") && code !== undefined) return code;
   throw error;

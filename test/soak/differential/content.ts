@@ -1,4 +1,4 @@
-/** Compares schema, rows and rowids of a node's database with the reference. */
+/** Compares the schema, rows and rowids of a node's database with the reference. */
 
 import type { Database, Statement } from "better-sqlite3";
 import type { Value } from "../../../src/model/value.ts";
@@ -6,7 +6,7 @@ import { showValue } from "./answer.ts";
 
 const SCHEMA = `SELECT type, name, tbl_name, sql FROM sqlite_schema
   WHERE name NOT LIKE 'balsa@_%' ESCAPE '@' AND tbl_name NOT LIKE 'balsa@_%' ESCAPE '@' ORDER BY type, name`;
-/** The internal tables of a full-text index depend on when transactions ended. Queries of the index are compared instead. */
+/** The internal tables of a full-text index depend on transaction boundaries, so query results are compared instead. */
 const IS_INDEX = "(name GLOB '*_data' OR name GLOB '*_idx' OR name GLOB '*_docsize')";
 const TABLES = `SELECT name, type = 'table' AND wr = 0 FROM pragma_table_list
   WHERE schema = 'main' AND (type IN ('table', 'virtual') OR type = 'shadow' AND NOT ${IS_INDEX})
@@ -17,7 +17,7 @@ const ROWS_SHOWN = 4;
 
 type Rows = readonly (readonly Value[])[];
 
-/** Reads every table of one connection; its statements are kept until the schema changes. */
+/** Reads every table through one connection, and caches its statements until the schema changes. */
 export class ContentReader {
   readonly #database: Database;
   readonly #version: Statement<unknown[], bigint>;
@@ -63,7 +63,7 @@ function rowsOf(statement: Statement<unknown[], Value[]>): Rows {
   }
 }
 
-/** The first table that differs, with the rows of one side only; or null. */
+/** Describes the first table that differs, with the rows that only one side has, or returns null. */
 export function contentDifference(
   expected: Map<string, Rows>,
   found: Map<string, Rows>,

@@ -1,4 +1,4 @@
-/** Intended differences from plain SQLite, each with its sentence in docs/SQL.md. */
+/** Lists the intentional differences from plain SQLite, each with the sentence in docs/SQL.md that documents it. */
 
 import type { Coverage, Step } from "../determinism/plan.ts";
 import { type Answer, differenceOf, isEqual, type StatementAnswer } from "./answer.ts";
@@ -16,7 +16,7 @@ export const EXPLANATIONS: readonly Explanation[] = [
     documented: "evaluates all rows before it writes the first",
     applies: (_step, expected, found) => {
       if (expected.kind === "failed") {
-        // The other error may leave the transaction open, so that the request continues.
+        // The other error may leave the transaction open, in which case the request continues.
         const others = found.kind === "failed" ? [found] : found.statements;
         return others.some((other) => isOtherReason(expected, other));
       }
@@ -36,7 +36,7 @@ export const EXPLANATIONS: readonly Explanation[] = [
   },
 ];
 
-/** SQLite failed to write one row, and Balsa to evaluate a later one. */
+/** Detects the case where SQLite failed to write one row, while Balsa failed to evaluate a later one. */
 function isOtherReason(expected: Answer | StatementAnswer, found: Answer | StatementAnswer) {
   if (expected.kind !== "failed" || found.kind !== "failed") return false;
   return (
@@ -47,13 +47,13 @@ function isOtherReason(expected: Answer | StatementAnswer, found: Answer | State
 }
 
 export interface StepComparison {
-  /** Null: none, or only intended ones. */
+  /** This is null if there are no differences, or only intentional ones. */
   readonly difference: string | null;
-  /** One side has undone what the other continues with: nothing can be compared from here on. */
+  /** Whether one side has rolled back work that the other has kept, so that nothing more can be compared. */
   readonly isOver: boolean;
 }
 
-/** Compares the answers to one step: one to a request, several to a transaction. */
+/** Compares the results of one step. A request has one result, and a transaction has several. */
 export function compareAnswers(
   step: Step,
   expected: readonly Answer[],

@@ -1,5 +1,5 @@
 /**
- * Replaces functions of time and random values with constants, because plain SQLite would return other values.
+ * Replaces time and random functions with constants, because plain SQLite would return different values.
  * test/soak/determinism tests these functions.
  */
 
@@ -9,7 +9,7 @@ import type { BindValue } from "../../../src/model/value.ts";
 const MOMENT = "2024-02-29 10:11:12";
 
 /**
- * Accepted without effect, or for one request only, unlike in plain SQLite (test/engine/keys-off.test.ts,
+ * Unlike plain SQLite, Balsa ignores these pragmas or applies them to one request only (see test/engine/keys-off.test.ts and
  * test/engine/tool-scripts.test.ts).
  */
 const SWITCH = /^PRAGMA (?:optimize|foreign_keys = .*)$/gim;
@@ -24,7 +24,7 @@ const REPLACED: readonly (readonly [RegExp, string])[] = [
   [/\bcurrent_(?:timestamp|date|time)\b/gi, `'${MOMENT}'`],
 ];
 
-/** With FTS5, SQLite's changes() counts rows of the index whenever a statement makes FTS5 write its buffer. */
+/** With FTS5, SQLite's changes() also counts index rows whenever a statement makes FTS5 flush its buffer. */
 export function fixedText(sql: string, hasFullText: boolean): string {
   const text = hasFullText ? sql.replace(/\bchanges\(\)/gi, "abs(16)") : sql;
   return REPLACED.reduce((fixed, [pattern, value]) => fixed.replace(pattern, value), text);

@@ -1,6 +1,6 @@
 /**
- * Statements of every kind that fail after their first change, because a later row violates a constraint or an expression
- * fails there. Some succeed, because a clause such as OR IGNORE makes SQLite continue.
+ * Generates statements of every kind that fail after their first change, because a later row violates a constraint or makes an
+ * expression fail. Some succeed, because a clause such as OR IGNORE makes SQLite continue.
  */
 
 import { Draft, type Made, made } from "../determinism/draft.ts";
@@ -25,7 +25,7 @@ const FAILING: readonly ((late: string) => string)[] = [
   (late) => `(SELECT lag(1, 1) OVER () FROM hj WHERE iif(${late}, json_valid(json(v)), 0))`,
 ];
 
-/** Rows 1 to 4, as `i`. */
+/** Each source yields the rows 1 to 4 in a column named `i`. */
 const SOURCES = [
   "(SELECT 1 AS i UNION ALL SELECT 2 UNION ALL SELECT 3 UNION ALL SELECT 4)",
   "(SELECT column1 AS i FROM (VALUES (1), (2), (3), (4)))",
@@ -64,7 +64,7 @@ export class HalfWayMaker {
     ])();
   }
 
-  /** Valid rows that later ones can conflict with. */
+  /** Inserts valid rows that later rows can conflict with. */
   rows(): Made {
     const table = this.#random.pick(this.#tables);
     const draft = new Draft();
@@ -102,7 +102,7 @@ export class HalfWayMaker {
     return "?";
   }
 
-  /** The failing value, which is not in the first row, so that the statement has changed something before. */
+  /** Returns a failing value. It is never used in the first row, so the statement has already changed something. */
   #failing(column: TrapColumn, before: Cell): Cell {
     const cell = this.#random.pick(column.fails);
     return cell === "same" ? before : cell;
@@ -128,7 +128,7 @@ export class HalfWayMaker {
     return rows.join(", ");
   }
 
-  /** The value of a column in row `i` of a source. */
+  /** Returns the value of a column in row `i` of a source. */
   #expression(column: TrapColumn, trap: TrapColumn | null, i: string): string {
     const [first, second] = [this.#unique, this.#unique + 1];
     this.#unique += 5;
@@ -216,7 +216,7 @@ export class HalfWayMaker {
     );
   }
 
-  /** An aggregate over a window fails at a later row. */
+  /** Returns a statement whose window aggregate fails on a later row. */
   #window(): Made {
     const random = this.#random;
     const table = random.pick(this.#tables);
@@ -302,7 +302,7 @@ export class HalfWayMaker {
     );
   }
 
-  /** Deletes a row whose children are deleted, prevent it, or fire a trigger that does. */
+  /** Deletes a row whose children cascade, block the deletion, or fire a trigger that blocks it. */
   #parent(): Made {
     const random = this.#random;
     const [low, high] = [random.between(1, 3), random.between(3, 8)];

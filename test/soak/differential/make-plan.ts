@@ -1,4 +1,4 @@
-/** Generates a run from a seed: a schema with failing constraints, and requests, of which a third fail. */
+/** Generates a run from a seed: a schema with constraints, and requests of which a third fail. */
 
 import type { StatementWithArgs } from "../../../src/model/statement.ts";
 import type { BindValue } from "../../../src/model/value.ts";
@@ -16,13 +16,13 @@ import { HalfWayMaker } from "./half-way.ts";
 import { ReadingMaker } from "./readings.ts";
 import { addTraps } from "./traps.ts";
 
-/** `read`: on a reader, after all earlier requests. */
+/** A `read` step runs on a reader after all earlier requests. */
 export type DifferentialStep =
   | Step
   | {
       readonly kind: "read";
       readonly statement: StatementWithArgs;
-      /** The reader uses a snapshot that it shares with other reads. */
+      /** Whether the reader shares its snapshot with other reads. */
       readonly isShared: boolean;
     };
 
@@ -51,7 +51,7 @@ const VALUES: readonly BindValue[] = [
   -(2n ** 63n),
 ];
 
-/** Repeats earlier statements with the same or other values, to test what is cached for a text. */
+/** Repeats earlier statements with the same or different values, to test what is cached per SQL text. */
 class Repeats {
   readonly #random: RandomChoices;
   readonly #kept: Made[] = [];
@@ -144,7 +144,7 @@ function fixed(step: DifferentialStep, hasFullText: boolean): DifferentialStep {
     part.kind === "run" ? { ...part, statements: part.statements.map(fix) } : part;
   switch (step.kind) {
     case "request":
-      // Less than the lifetime of a session.
+      // The clock advances by less than a session's lifetime.
       return { ...step, dtMs: 1, statements: step.statements.map(fix) };
     case "script":
       return { ...step, sql: fixedText(step.sql, hasFullText) };

@@ -1,6 +1,6 @@
 /**
- * Queries that are repeated with other values while the schema changes. Their rows are compared without order, so none has a
- * LIMIT.
+ * Generates queries that are repeated with different values while the schema changes. Their rows are compared regardless of
+ * order, so none has a LIMIT.
  */
 
 import type { StatementWithArgs } from "../../../src/model/statement.ts";
@@ -50,13 +50,13 @@ export class ReadingMaker {
     schema.tables.push(this.#queue);
   }
 
-  /** Few values, each in many rows, for partial indexes. */
+  /** Generates many rows with few distinct values, which suits partial indexes. */
   #rows(): string {
     const rows = this.#random.list(9, () => `(${this.#random.below(3)}, ${this.#random.below(3)})`);
     return `INSERT INTO hq(a, b) VALUES ${rows.join(", ")}`;
   }
 
-  /** Adds rows, or an index that is complete only for some values of a query. */
+  /** Adds either rows or a partial index that covers only some of a query's values. */
   write(): Made {
     return this.#random.chance(0.3) ? made(this.#rows()) : this.#partialIndex();
   }
@@ -95,7 +95,7 @@ export class ReadingMaker {
     return this.#random.chance(0.5) ? this.#queue : this.#random.pick(this.#schema.tables);
   }
 
-  /** Mostly one of two columns, so that queries can use the indexes. */
+  /** Usually picks one of two columns, so that queries can use the indexes. */
   #column({ name, columns }: Table): string {
     const random = this.#random;
     const known = this.#favourites.get(name) ?? [

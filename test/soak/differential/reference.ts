@@ -1,8 +1,8 @@
 /**
- * The control: plain better-sqlite3 with its default settings, used as an application would use it.
+ * The reference is plain better-sqlite3 with its default settings, used as an application would use it.
  *
- * A single statement runs by itself, and a batch or script as a transaction. What Balsa has refused is not executed, so the
- * comparison of the tables shows whether the refusal has left anything. test/README.md lists the exceptions.
+ * A single statement runs on its own, and a batch or script runs as a transaction. Requests that Balsa refused are skipped, so
+ * comparing the tables shows whether a refusal left any changes behind. test/README.md lists the exceptions.
  */
 
 import Database from "better-sqlite3";
@@ -14,7 +14,7 @@ import type { Part, Step } from "../determinism/plan.ts";
 import { type Answer, done, isRefusal, type StatementAnswer, showRow } from "./answer.ts";
 
 const SCHEMA_CHANGE = /^(CREATE|DROP|ALTER|ANALYZE|REINDEX)\b/i;
-/** Makes SQLite read the schema and statistics again, as a new connection would. */
+/** Makes SQLite reload the schema and statistics, as a new connection would. */
 const RELOAD = "SAVEPOINT reload; CREATE TEMP TABLE reload(a); ROLLBACK TO reload; RELEASE reload";
 const DONE: Answer = { kind: "done", statements: [] };
 
@@ -22,7 +22,7 @@ export class Reference {
   readonly database = new Database(":memory:");
   readonly #state: Database.Statement<unknown[], [changes: bigint, rowid: bigint, total: bigint]>;
 
-  /** last_insert_rowid() after a failed statement, at which Balsa may have stopped earlier or later; null: none. */
+  /** The last_insert_rowid() left by a failed statement, which Balsa may have aborted at a different row, or null. */
   #leftover: bigint | null = null;
 
   constructor() {
@@ -35,9 +35,9 @@ export class Reference {
       .raw(true);
   }
 
-  /** `found`: Balsa's result. Requests that it refused are not executed here. */
+  /** `found` is Balsa's result. Requests that Balsa refused are not executed here. */
   play(step: Step, found: readonly Answer[]): readonly Answer[] {
-    // Balsa's own client has no connection: the last rowid of a request that inserts nothing is 0.
+    // Balsa's client has no connection state, so the last rowid of a request that inserts nothing is 0.
     this.database.exec("REPLACE INTO temp.scratch(rowid) VALUES (0)");
     this.#leftover = null;
     switch (step.kind) {
@@ -54,7 +54,7 @@ export class Reference {
     }
   }
 
-  /** Unordered rows, or the code of the error. */
+  /** Returns the rows regardless of order, or the error code. */
   read({ sql, args }: StatementWithArgs): string {
     try {
       const statement = this.database.prepare(sql);
@@ -88,7 +88,7 @@ export class Reference {
     return answer;
   }
 
-  /** The error of a deferred foreign key, or null. */
+  /** Commits, and returns the deferred foreign key error if there is one. */
   #commit(): Answer | null {
     try {
       this.database.exec("COMMIT");
@@ -107,7 +107,7 @@ export class Reference {
       answers.push(answer);
       if (!this.database.inTransaction) return answers;
       if (isRolledBack(found[answers.length - 1])) {
-        // Balsa rolled it back; then nothing is left of it.
+        // Balsa rolled the transaction back, so the reference must do the same.
         this.database.exec("ROLLBACK");
         return answers;
       }
@@ -136,7 +136,7 @@ export class Reference {
     }
   }
 
-  /** Several statements are a nested transaction. */
+  /** A step with several statements runs as a nested transaction. */
   #step(statements: readonly StatementWithArgs[], found: Answer | undefined): Answer {
     if (statements.length === 1) return this.#inOrder(statements, found);
     this.database.exec("SAVEPOINT step");
@@ -179,9 +179,9 @@ export class Reference {
     if (isUndone && this.database.inTransaction) {
       this.database.exec(answer.kind === "failed" ? "ROLLBACK TO one; RELEASE one" : "RELEASE one");
     }
-    // Balsa refuses last_insert_rowid() then, but the result of a statement that inserts nothing has no way to say "unknown".
+    // Balsa then refuses last_insert_rowid(), but the result of a statement that inserts nothing cannot say "unknown".
     if (answer.kind === "done") {
-      // With contentless_delete, it is that of an internal page, unless the row was still in the buffer.
+      // With contentless_delete, the rowid is that of an internal page, unless the row was still in the buffer.
       if (/^(DELETE FROM|UPDATE) f\b/.test(statement.sql) && this.#has("contentless_delete"))
         this.#leftover = answer.rowid;
       return answer.rowid === this.#leftover ? { ...answer, rowid: null } : answer;
@@ -197,7 +197,7 @@ export class Reference {
     );
   }
 
-  /** Statistics in memory outlive those in the file. Balsa reads them again, so that all nodes choose the same plans. */
+  /** In-memory statistics outlive those in the file. Balsa reloads them, so that all nodes choose the same plans. */
   #reloadAfter(statements: readonly StatementWithArgs[]): void {
     if (statements.some(({ sql }) => /^(ANALYZE|DROP|ALTER|CREATE (UNIQUE )?INDEX)\b/.test(sql)))
       this.database.exec(RELOAD);
@@ -207,7 +207,7 @@ export class Reference {
     try {
       const statement = this.database.prepare(sql);
       if (!statement.reader) {
-        // The count of such a statement includes rows that FTS5 has buffered and now writes.
+        // The change count of such a statement includes the buffered rows that FTS5 now flushes.
         const mayFlush =
           SCHEMA_CHANGE.test(sql) && this.database.inTransaction && this.#has("USING fts5(");
         const { changes, lastInsertRowid } = statement.run(...bound(args));
@@ -216,7 +216,7 @@ export class Reference {
       const [, , before] = this.#state.get()!;
       const rows = statement.raw(true).all(...bound(args)) as Value[][];
       const columns = statement.columns().map(({ name }) => name);
-      // As run() of better-sqlite3 computes it.
+      // Compute the result in the same way as run() in better-sqlite3.
       const [changes, rowid, total] = this.#state.get()!;
       return done(
         toRows(columns, rows, false),
@@ -229,12 +229,12 @@ export class Reference {
   }
 }
 
-/** A value could not be computed or has the wrong type, as opposed to a violated constraint. */
+/** Returns whether the error is a failed computation or a type mismatch, as opposed to a constraint violation. */
 function isExpressionError(found: Answer | StatementAnswer | undefined): boolean {
   return found?.kind === "failed" && !/^SQLITE_CONSTRAINT(?!_DATATYPE)/.test(found.code);
 }
 
-/** Balsa has rolled back the whole transaction. */
+/** Returns whether Balsa has rolled back the whole transaction. */
 function isRolledBack(found: Answer | undefined): boolean {
   return found?.kind === "failed" && found.lost;
 }
@@ -248,7 +248,7 @@ function codeOf(error: unknown): string {
   throw error;
 }
 
-/** Binds values like the client: a whole number is an INTEGER. */
+/** Binds values as the client does, so that a whole number becomes an INTEGER. */
 function bound(args: Args | undefined): unknown[] {
   if (args === undefined) return [];
   if (Array.isArray(args)) return args.length === 0 ? [] : [args.map(boundValue)];

@@ -1,4 +1,4 @@
-/** One run in this process: a leader, a reader and a follower against plain SQLite. */
+/** Performs one run in this process, comparing a leader, a reader and a follower with plain SQLite. */
 
 import { existsSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -17,12 +17,12 @@ import { compareAnswers } from "./explained.ts";
 import { type DifferentialPlan, type DifferentialStep, makePlan } from "./make-plan.ts";
 import { Reference } from "./reference.ts";
 
-/** A file system in memory, if there is one: disks do not matter here. */
+/** Use an in-memory file system if there is one, because disk behavior does not matter here. */
 const MEMORY = existsSync("/dev/shm") ? "/dev/shm" : tmpdir();
 
 type Kind = "answer" | "read" | "content" | "integrity" | "follower" | "cluster" | "crash";
 
-/** A result or content that differs from plain SQLite. */
+/** Thrown when a result or the content differs from plain SQLite. */
 class Difference extends Error {
   override readonly name = "Difference";
   readonly kind: Kind;
@@ -37,10 +37,10 @@ export interface RunReport {
   readonly seed: number;
   readonly requests: number;
   readonly coverage: readonly (readonly [string, number])[];
-  /** Null if there was no difference. */
+  /** This is null if there was no difference. */
   readonly failure: string | null;
   readonly kind: Kind | null;
-  /** The step at which it was found. */
+  /** The step at which the difference was found. */
   readonly at: number;
 }
 
@@ -48,7 +48,7 @@ export function run(seed: number): RunReport {
   return play(makePlan(seed));
 }
 
-/** `eachTime`: the content is compared after each request, not after some. */
+/** If `eachTime` is set, the content is compared after every request instead of only some. */
 export function play(plan: DifferentialPlan, eachTime = plan.seed % 4 === 0): RunReport {
   const coverage = new Coverage();
   const directory = new Directory(MEMORY);
@@ -99,7 +99,7 @@ class Comparison {
   #reader: ReadExecutor | null = null;
   #steps = 0;
   #isOver = false;
-  /** Also each part of a transaction. */
+  /** The number of requests, counting each part of a transaction separately. */
   requests = 0;
 
   constructor(plan: DifferentialPlan, directory: Directory, coverage: Coverage, eachTime: boolean) {
@@ -132,7 +132,7 @@ class Comparison {
     if (this.#eachTime || this.#steps % 16 === 0) this.#compare();
   }
 
-  /** Compares the content, checks the file's integrity, and compares a follower. */
+  /** Compares the content, checks the file's integrity, and repeats the comparison on a follower. */
   finish(): void {
     if (this.#isOver) return;
     this.#compare();

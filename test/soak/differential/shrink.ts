@@ -1,4 +1,4 @@
-/** Shortens a failing run: removes steps, then statements inside them. */
+/** Shrinks a failing run by removing steps, and then statements within the remaining steps. */
 
 import { describe, describeStatements, fewest } from "../determinism/run.ts";
 import type { DifferentialPlan, DifferentialStep } from "./make-plan.ts";
@@ -11,7 +11,7 @@ export interface Shrunk {
   readonly report: RunReport;
 }
 
-/** `report`: of `plan`, which failed. */
+/** `report` is the result of the failed run of `plan`. */
 export function shrink(plan: DifferentialPlan, report: RunReport): Shrunk {
   // The content is compared after each request, so the first difference shows the cause.
   const first = play(plan, true);

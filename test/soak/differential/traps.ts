@@ -1,6 +1,6 @@
 /**
- * Tables with one column for each kind of constraint, with valid and invalid values. So a statement can fail at any row for
- * any reason.
+ * Generates tables with one column for each kind of constraint, along with valid and invalid values. This lets a statement fail
+ * on any row for any reason.
  */
 
 import type { BindValue } from "../../../src/model/value.ts";
@@ -9,15 +9,15 @@ import type { Schema } from "../determinism/schemas.ts";
 
 const MIN_INTEGER = -(2n ** 63n);
 
-/** A value as SQL, or as a parameter. */
+/** A value that is used either as an SQL literal or as a parameter. */
 export type Cell = BindValue;
 
 export interface TrapColumn {
   readonly name: string;
   readonly type: string;
-  /** A valid value; `unique`: differs in each row. */
+  /** Returns a valid value. `unique` is different for each row. */
   readonly fits: (unique: number) => Cell;
-  /** Invalid values. `same`: the value of the previous row. */
+  /** The invalid values. `same` stands for the value in the previous row. */
   readonly fails: readonly (Cell | "same")[];
 }
 
@@ -29,7 +29,7 @@ export interface TrapTable {
 
 interface Design extends TrapColumn {
   readonly constraint: string;
-  /** Further statements that the table needs. */
+  /** Returns any additional statements that the table needs. */
   readonly after?: (table: string) => string[];
 }
 
@@ -42,7 +42,7 @@ const raise = (table: string, event: string, row: string): string =>
        WHEN 'ignore' THEN RAISE(IGNORE) WHEN 'rollback' THEN RAISE(ROLLBACK, 'trap') END;
    END`;
 
-/** A column for each way to fail. */
+/** Returns a column for each way in which a write can fail. */
 function designs(random: RandomChoices): Design[] {
   const hasClauses = random.chance(0.2);
   const clause = () => (hasClauses ? random.pick(CLAUSES) : "");
@@ -124,8 +124,8 @@ function designs(random: RandomChoices): Design[] {
 }
 
 /**
- * Adds two or three of these tables to the schema, with their parent and a table of partly malformed JSON. Few tables, because a
- * trigger of one changes how Balsa executes writes to the others.
+ * Adds two or three of these tables to the schema, along with their parent and a table of partly malformed JSON. The number is
+ * kept small because a trigger on one table changes how Balsa executes writes to the others.
  */
 export function addTraps(random: RandomChoices, schema: Schema): TrapTable[] {
   schema.ddl.push(

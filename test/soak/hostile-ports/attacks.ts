@@ -1,4 +1,4 @@
-/** Attacks on the port of a node with TLS and users. Each opens a connection or a few, and ends by itself. */
+/** Attacks on the port of a node that uses TLS and access control. Each attack opens a few connections and then terminates. */
 
 import { connect as connectHttp2 } from "node:http2";
 import { Metadata } from "@grpc/grpc-js";
@@ -32,7 +32,7 @@ import { HTTP2_ATTACKS } from "./http2-attacks.ts";
 
 export type Attack = (target: Target) => Promise<void>;
 
-/** Beginnings of the protocols that a node speaks. */
+/** The opening bytes of the protocols that a node speaks. */
 const BEGINNINGS = [
   ...[Buffer.alloc(0), Buffer.from([22, 3, 1]), Buffer.from([22, 3, 3, 255, 255]), PEER_MAGIC],
   ...[SNAPSHOT_MAGIC, Buffer.from("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"), Buffer.from("GET / ")],
@@ -71,7 +71,7 @@ async function brokenRecords(target: Target): Promise<void> {
   through.destroy();
 }
 
-/** The node has to end these handshakes. */
+/** Starts handshakes and never finishes them, so the node has to time them out. */
 async function stalledHandshakes(target: Target): Promise<void> {
   const hello = await clientHello(target);
   const length = integer(target.random, hello.length + 1);
@@ -158,7 +158,7 @@ async function peer(target: Target): Promise<void> {
     [SNAPSHOT_MAGIC, encodeSnapshotFrame({ kind: "request", request: { ...snapshot, begun: "" } })],
   ] as const);
   await send(socket, magic);
-  // A valid frame with a node's certificate is no attack.
+  // A valid frame sent with a node's certificate would not be an attack.
   await send(socket, isNode || random() < 0.5 ? mutate(random, frame) : frame);
   const length = pick(random, [0, 1, 20, 0xffffff, 0xffffffff]);
   for (let left = integer(random, 20); left > 0; left -= 1) {
@@ -171,7 +171,7 @@ async function peer(target: Target): Promise<void> {
 
 const READING = ["Connect", "Query", "Status", "SlowStatements", "Activity"];
 
-/** What a reader may not do. */
+/** Statements that a read-only user may not run. */
 export const WRITES = [
   ...["DELETE FROM secret", "DELETE FROM secret RETURNING *", "DROP TABLE secret"],
   ...["INSERT INTO secret VALUES ('defaced')", "UPDATE secret SET text = 'defaced' RETURNING text"],
@@ -205,7 +205,7 @@ function requestsOf(random: () => number): { readonly [type: string]: object } {
   };
 }
 
-/** Every method of gRPC; finds answers that the caller has no right to. */
+/** Calls every gRPC method and looks for responses that the caller is not entitled to. */
 async function calls(target: Target): Promise<void> {
   const { random } = target;
   const isReader = random() < 0.3;
@@ -257,7 +257,7 @@ async function calls(target: Target): Promise<void> {
   }
 }
 
-/** Calls whose messages are large and never end. The node must not keep them in memory. */
+/** Sends large messages that never end. The node must not keep them in memory. */
 async function largeMessages(target: Target): Promise<void> {
   const { random } = target;
   const caller = pick(random, [...target.strangers, target.reader]);
@@ -277,7 +277,7 @@ async function largeMessages(target: Target): Promise<void> {
   await closed(socket, 3_000);
 }
 
-/** Many calls on one connection, each with another token. */
+/** Makes many calls on one connection, each with a different token. */
 async function guesses(target: Target): Promise<void> {
   const { random } = target;
   const [stranger] = target.strangers as [SecurityOptions];

@@ -1,4 +1,4 @@
-/** Connections of an attacker to a node: plain or with TLS, with or without credentials. */
+/** Opens an attacker's connections to a node, with or without TLS and credentials. */
 
 import { connect, type Socket } from "node:net";
 import { Duplex } from "node:stream";
@@ -11,9 +11,9 @@ export interface Target {
   /** HOST:PORT */
   readonly address: string;
   readonly random: () => number;
-  /** Without any rights: a random token, a removed one, a foreign certificate and others. */
+  /** Credentials that grant no rights, such as a random token, a removed token or a foreign certificate. */
   readonly strangers: readonly SecurityOptions[];
-  /** With the role `read`. */
+  /** Credentials with the `read` role. */
   readonly reader: SecurityOptions;
   /** The certificate of another node. */
   readonly node: SecurityOptions;
@@ -21,9 +21,9 @@ export interface Target {
   inspect(bytes: Buffer, isReader?: boolean): void;
 }
 
-/** No connection of an attacker is open for longer. */
+/** The maximum time for which an attacker's connection stays open. */
 const CONNECTION_MS_MAX = 15_000;
-/** Longer than the texts in `Target.inspect`. */
+/** This must exceed the length of the strings that `Target.inspect` searches for. */
 const OVERLAP = 100;
 
 export function integer(random: () => number, below: number): number {
@@ -53,7 +53,7 @@ export function mutate(random: () => number, bytes: Buffer): Buffer {
   return changed;
 }
 
-/** Resolves when the connection has ended, after `ms` at the latest. */
+/** Resolves when the connection has closed, or after `ms` at the latest. */
 export function closed(socket: Socket, ms = CONNECTION_MS_MAX): Promise<void> {
   return new Promise((resolve) => {
     const timer = setTimeout(() => socket.destroy(), ms);
@@ -71,7 +71,7 @@ export function openPlain({ address }: Target): Socket {
   return socket;
 }
 
-/** Resolves after the handshake, also if it failed. */
+/** Resolves after the handshake, even if it failed. */
 export function openTls(
   { address }: Target,
   { tls }: SecurityOptions,
@@ -99,7 +99,7 @@ export function inspectAll(socket: Socket, { inspect }: Target, isReader = false
   });
 }
 
-/** Writes without regard to errors; resolves when the kernel has accepted the bytes or the connection is closed. */
+/** Writes and ignores errors. Resolves when the kernel has accepted the bytes or the connection is closed. */
 export function send(socket: Socket, bytes: Buffer | string): Promise<void> {
   return new Promise((resolve) => {
     if (socket.destroyed || !socket.writable) return resolve();
@@ -111,7 +111,7 @@ export function send(socket: Socket, bytes: Buffer | string): Promise<void> {
   });
 }
 
-/** A connection whose bytes after the first `intact` writes are mutated. */
+/** Opens a connection that corrupts its bytes after the first `intact` writes. */
 export function mangled(target: Target, intact: number): Duplex {
   const socket = openPlain(target);
   let writes = 0;
@@ -137,7 +137,7 @@ export function mangled(target: Target, intact: number): Duplex {
   return duplex;
 }
 
-/** The first bytes of a TLS connection. */
+/** Captures the first bytes that a TLS client sends. */
 export async function clientHello({ reader }: Target): Promise<Buffer> {
   return new Promise((resolve) => {
     const duplex = new Duplex({

@@ -1,4 +1,4 @@
-/** Attacks with frames of HTTP/2 that no client would send, inside TLS. */
+/** Attacks that send HTTP/2 frames over TLS which no real client would send. */
 
 import type { Socket } from "node:net";
 import { setTimeout as pause } from "node:timers/promises";
@@ -30,18 +30,18 @@ import {
 
 const PATHS = ["/balsa.v1.Sql/Connect", "/balsa.v1.Sql/Query", "/grpc.health.v1.Health/Watch", "/"];
 
-/** A frame of gRPC that reads all secrets. */
+/** Returns a gRPC frame with a query that reads all secrets. */
 function query(): Buffer {
   const request = { statement: { sql: "SELECT * FROM secret, json_each('[1,2,3,4,5,6,7,8,9]')" } };
   const message = encodeMessage(messageType("QueryRequest"), request);
   return Buffer.concat([Buffer.from([0]), uint32(message.length), message]);
 }
 
-/** Waits for answers: after a broken frame there are none. */
+/** A marker that pauses for responses, because none are sent after a malformed frame. */
 const PAUSE = "pause";
 const PAUSE_MS = 100;
 
-/** @returns further bytes to send; the first ones are the preface and empty settings */
+/** @returns the bytes to send after the preface and an empty SETTINGS frame */
 type Script = (random: () => number, token: string | undefined) => Iterable<Buffer | typeof PAUSE>;
 
 const SCRIPTS: { readonly [name: string]: Script } = {
@@ -144,7 +144,7 @@ async function play(target: Target, script: Script): Promise<void> {
   const isReader = random() < 0.3;
   const caller: SecurityOptions = isReader ? target.reader : pick(random, target.strangers);
   const socket = await openTls(target, caller, ["h2"]);
-  // A reader that does not receive makes the node queue its answers.
+  // A reader that does not consume its responses makes the node queue them.
   if (!isReader || random() < 0.7) inspectAll(socket, target, isReader);
   await send(socket, Buffer.concat([PREFACE, settings()]));
   await sendAll(socket, script(random, caller.token));
@@ -152,7 +152,7 @@ async function play(target: Target, script: Script): Promise<void> {
   await closed(socket, integer(random, 2_000));
 }
 
-/** Several frames at a time; ends when the node takes no more. */
+/** Sends several frames at a time, and stops when the node accepts no more. */
 async function sendAll(socket: Socket, frames: ReturnType<Script>): Promise<void> {
   let pending: Buffer[] = [];
   const timer = setTimeout(() => socket.destroy(), 5_000);

@@ -1,6 +1,6 @@
 /**
- * SQL that tries to harm a cluster: statements that fail after some changes, use much memory or time, change the schema during
- * other requests, or access Balsa's own tables. All use tables whose names begin with `h`.
+ * Generates SQL that tries to harm a cluster: statements that fail partway through, use a lot of memory or time, change the
+ * schema during other requests, or access Balsa's own tables. All of them use tables whose names begin with `h`.
  */
 
 type Random = () => number;
@@ -12,7 +12,7 @@ const VALUES = [
   ...["-9223372036854775808", "9007199254740993", "1e308", "'1'", "'{bad'", "'[1,2,{\"a\":3}]'"],
   ...["zeroblob(100)", "hex(randomblob(20))", "random()", "CURRENT_TIMESTAMP", "char(0)"],
 ];
-/** Expressions, some of which fail, always or for some rows. */
+/** Some of these expressions fail, either always or only for certain rows. */
 const EXPRESSIONS = [
   ...["$c", "$v", "$c || $v", "$c + $v", "abs($c)", "json_extract($c, '$')", "json($c)"],
   ...["length($c)", "CAST($c AS INTEGER)", "(SELECT max($c) FROM $t)", "$c COLLATE NOCASE"],
@@ -67,7 +67,7 @@ const WRITES = [
   "INSERT INTO $t($t) VALUES ('optimize')",
   "INSERT INTO $t($t, rank) VALUES ('automerge', 0)",
 ];
-/** Statements that use much time, memory or recursion. */
+/** Statements that use a lot of time, memory or recursion. */
 const HEAVY = [
   "WITH RECURSIVE r(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM r) SELECT count(*) FROM r",
   "WITH RECURSIVE r(n) AS (SELECT 1 UNION SELECT n + 1 FROM r) SELECT max(n) FROM r",
@@ -92,7 +92,7 @@ const HEAVY = [
   "SELECT a LIKE '%_%_%_%_%_%_%_%_%_%_%_%b' FROM $t",
   "SELECT hex(zeroblob(20000)) GLOB '*0*0*0*0*0*0*0*0*1'",
 ];
-/** Statements on state of Balsa, the node or the connection. */
+/** Statements that access the internal state of Balsa, the node or the connection. */
 const FORBIDDEN = [
   ...["BEGIN", "COMMIT", "ROLLBACK", "SAVEPOINT balsa_request", "RELEASE balsa_transaction"],
   ...["ROLLBACK TO balsa_request", "END", "VACUUM", "VACUUM INTO '/tmp/x'", "DETACH main"],
@@ -130,7 +130,7 @@ const READS = [
   "SELECT * FROM sqlite_schema",
 ];
 
-/** Cumulative percentages of the kinds of attacks. */
+/** The cumulative percentage of each kind of attack. */
 const KINDS: readonly (readonly [bound: number, texts: readonly string[]])[] = [
   [15, SCHEMA],
   [65, WRITES],
@@ -143,7 +143,7 @@ export function attack(random: Random): string {
   return fill(pick(kindOf(random() * 100), random), random);
 }
 
-/** An attack that takes little time and memory. */
+/** Returns an attack that takes little time and memory. */
 export function quickAttack(random: Random): string {
   for (;;) {
     const texts = kindOf(random() * 100);
@@ -159,7 +159,7 @@ function pick<T>(items: readonly T[], random: Random): T {
   return items[Math.floor(random() * items.length)] as T;
 }
 
-/** `$w` is a write, `$e` an expression; both are filled in turn. */
+/** Expands `$w` to a write and `$e` to an expression, whose own placeholders are then expanded in turn. */
 function fill(text: string, random: Random): string {
   return text
     .replace(/\$w/g, () => pick(WRITES, random))

@@ -4,6 +4,8 @@ import { test } from "vitest";
 import { cases, seed } from "../../support/cases.ts";
 import { runTestProgram } from "../../support/test-program.ts";
 
-test("hostile requests do not stop a node or cause a write to be lost", { timeout: 1_200_000 }, async () => {
+test("hostile requests do not stop a node or cause a write to be lost", {
+  timeout: 1_200_000,
+}, async () => {
   await runTestProgram("hostile", ["--minutes", `${cases(50) / 10}`, "--seed", `${seed}`]);
 });

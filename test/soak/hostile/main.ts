@@ -1,6 +1,7 @@
 /**
- * `npm run hostile -- --minutes 60 --seed N`: clients send hostile SQL to a cluster in every way, while another client counts.
- * Fails if a node stops, if nodes differ, or if the counting client loses or repeats a write or gets no result for 30 seconds.
+ * In `npm run hostile -- --minutes 60 --seed N`, clients send hostile SQL to a cluster through every method while another client
+ * inserts numbered rows. The run fails if a node stops, if the nodes diverge, or if that client loses a write, duplicates one, or
+ * gets no result for 30 seconds.
  */
 
 import { setTimeout as pause } from "node:timers/promises";
@@ -102,7 +103,7 @@ class Run {
     return `${this.attacks} attacks, ${this.acknowledged.length} writes beside them, the slowest ${gap} ms; ${counted}`;
   }
 
-  /** Stops the nodes. */
+  /** Stops the nodes and compares their content. */
   async compare(): Promise<void> {
     await this.cluster.caughtUp(120_000);
     await this.cluster.stopNodes();

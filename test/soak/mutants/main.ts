@@ -1,7 +1,7 @@
 /**
- * `make mutants`: changes a copy of the program, one mutant at a time, and checks that its tests fail.
- * `--only A3,D9` runs the mutants of some guards, `--part 2/4` the second quarter, `--list` prints them, `--workers`
- * sets how many run at a time (2). Exit code 0 if all were killed, 1 if not, 2 for wrong options.
+ * `make mutants` applies one mutant at a time to a copy of the program and checks that its tests fail. `--only A3,D9` selects
+ * mutants by guard, `--part 2/4` runs the second quarter, `--list` prints them, and `--workers` sets how many run concurrently
+ * (default 2). The exit code is 0 if all were killed, 1 if any survived, and 2 for invalid options.
  */
 
 import { execFile } from "node:child_process";
@@ -32,7 +32,7 @@ const COPIED = [
   "vitest.config.ts",
 ];
 const TESTS_MS_MAX = 180_000;
-/** Errors of a mutant that does not run, which prove nothing. `TypeError: .toBe` would be an assertion. */
+/** Matches errors from a mutant that is simply broken, which prove nothing. `TypeError: .toBe` is a failed assertion. */
 const BROKEN = /^(SyntaxError|ReferenceError|TypeError)\b(?!: \.to[A-Z])/m;
 
 interface Report {
@@ -44,7 +44,7 @@ interface Report {
   }[];
 }
 
-/** Whether the tests pass on the unchanged program; otherwise their failure proves nothing. */
+/** Whether the tests pass on the unmodified program. If they do not, their failure proves nothing. */
 const PASSES = new Map<string, Promise<boolean>>();
 
 class Copy {
@@ -58,7 +58,7 @@ class Copy {
     process.once("exit", () => rmSync(this.#directory, { recursive: true, force: true }));
   }
 
-  /** Why the mutant is not killed; empty if it is. */
+  /** Returns the reason why the mutant survived, or an empty string if it was killed. */
   async tryMutant(mutant: Mutant, files: ReturnType<typeof readSourceFiles>): Promise<string> {
     for (const killer of mutant.killedBy) {
       const passes = PASSES.get(killer) ?? this.#test(killer).then(({ failures }) => !failures[0]);
@@ -83,7 +83,7 @@ class Copy {
     }
   }
 
-  /** Runs its tests until one fails twice. */
+  /** Runs the killer's tests until one fails twice. */
   #test(killer: string): Promise<{ failures: string[]; passed: number }> {
     const [name = "", words = ""] = killer.split(": ");
     const output = join(this.#directory, "report.json");
@@ -96,7 +96,7 @@ class Copy {
     ];
     return new Promise((resolve, reject) => {
       const options = {
-        // The fewer cases of `make test` must be enough.
+        // The smaller number of cases in `make test` must be enough to kill the mutant.
         env: { ...process.env, BALSA_SOAK: undefined, BALSA_SEED: undefined },
         cwd: this.#directory,
         timeout: TESTS_MS_MAX,
@@ -120,7 +120,7 @@ class Copy {
   }
 }
 
-/** null if no mutant fits. */
+/** Returns the selected mutants, or null if none matches. */
 function select(only: string | undefined, part: string): readonly Mutant[] | null {
   const guards = only?.split(",");
   const [number = 1, count = 1] = part.split("/").map(Number);

@@ -1,4 +1,4 @@
-/** All mutants: the program without one of its guards, which the tests must detect. */
+/** Lists all mutants. Each removes one of the program's guards, and the tests must detect it. */
 
 import type { Mutant } from "./mutation.ts";
 import { PROMISE_MUTANTS } from "./promises.ts";

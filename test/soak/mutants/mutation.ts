@@ -1,22 +1,22 @@
-/** A mutant: which function of the program it changes, how, and the tests that must fail then. */
+/** A mutant specifies which function it changes, how it changes it, and which tests must fail as a result. */
 
 import { childrenOf, isNode, type SourceFile, type SyntaxNode } from "../../support/source-file.ts";
 
 export interface Mutant {
-  /** Rows of docs/SPEC.md whose guard it removes. */
+  /** The rows of docs/SPEC.md whose guard the mutant removes. */
   readonly guards: readonly string[];
   /** What the program does without the guard. */
   readonly effect: string;
-  /** `name`, `Class.method`, `Class.#method` or `object.property`; after `file.ts ` where the name alone is not unique. */
+  /** `name`, `Class.method`, `Class.#method` or `object.property`. Prefix it with `file.ts ` if the name is ambiguous. */
   readonly function: string;
   readonly change: Change;
-  /** Test files below test/, as `raft/paper`, or `raft/paper: words of a title`. In each, one test must fail. */
+  /** Test files under test/, written as `raft/paper` or `raft/paper: words of a title`. One test must fail in each. */
   readonly killedBy: readonly string[];
 }
 
 /**
- * `begin`: code that runs first; it can use the parameters, and return. `call`: calls of this function or method are
- * removed, or replaced by the expression `becomes`.
+ * `begin` is code that runs at the start of the function, and may use its parameters or return. `call` names a function or method
+ * whose calls are removed, or replaced with the expression `becomes`.
  */
 export type Change =
   | { readonly begin: string }
@@ -28,7 +28,7 @@ interface Edit {
   readonly text: string;
 }
 
-/** The changed file. @throws Error if the function, or the call in it, does not exist or is not unique */
+/** Returns the mutated file. Throws if the function, or the call in it, is missing or ambiguous. */
 export function mutate(
   files: readonly SourceFile[],
   { function: place, change }: Mutant,
@@ -75,7 +75,7 @@ function replacements(
 
 const FUNCTIONS = new WeakMap<SourceFile, Map<string, SyntaxNode>>();
 
-/** Bodies by name; not those of functions inside functions. */
+/** Returns the function bodies by name, excluding nested functions. */
 function functionsOf(file: SourceFile): ReadonlyMap<string, SyntaxNode> {
   const known = FUNCTIONS.get(file);
   if (known !== undefined) return known;

@@ -1,4 +1,4 @@
-/** Mutants of the promises to callers, P1 to P19 in docs/SPEC.md. */
+/** Mutants that break the guarantees P1 to P19 in docs/SPEC.md. */
 
 import type { Mutant } from "./mutation.ts";
 

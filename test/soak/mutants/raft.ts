@@ -1,4 +1,4 @@
-/** Mutants of Raft's known traps, A1 to F7 in docs/SPEC.md. */
+/** Mutants that reintroduce the known Raft pitfalls A1 to F7 in docs/SPEC.md. */
 
 import type { Mutant } from "./mutation.ts";
 
