@@ -1,5 +1,6 @@
 /** Formats log entries as text with truncated values, or as JSON lines. */
 
+import { ANONYMOUS } from "../model/users.ts";
 import type { Entry } from "../raft/entry.ts";
 import { type ConfigurationChange, decodeChange } from "../raft/membership.ts";
 import { messageOf } from "../std/error-message.ts";
@@ -30,7 +31,7 @@ export function entryText(entry: Entry, onUndecodable = (): void => {}): string 
 }
 
 function commandText({ timeMs, session, sequence, user, action }: Command): string {
-  const time = new Date(timeMs).toISOString() + (user === "" ? "" : ` user ${user}`);
+  const time = new Date(timeMs).toISOString() + (user === ANONYMOUS ? "" : ` user ${user}`);
   const owner = session === 0 ? "no session" : `session ${session} sequence ${sequence}`;
   switch (action.kind) {
     case "batch": {

@@ -1,6 +1,7 @@
 /** The "balsa/libsql" entry point: a `fetch` that connects libSQL clients to a whole cluster. */
 
 import { type ConnectTarget, toConnectOptions } from "../client/url.ts";
+import { ANONYMOUS } from "../model/users.ts";
 import { LibsqlService } from "./libsql-service.ts";
 
 /** A function to pass as the `fetch` option of libSQL's `createClient`. */
@@ -28,7 +29,7 @@ export interface ClusterFetch {
 export function clusterFetch(cluster: ConnectTarget): ClusterFetch {
   const service = new LibsqlService(toConnectOptions(cluster));
   // Authorization is left to the nodes, which check the credentials in `cluster`.
-  const caller = { user: "", role: "admin", delegation: null } as const;
+  const caller = { user: ANONYMOUS, role: "admin", delegation: null } as const;
   const answer = async (input: string | URL | Request, init?: RequestInit): Promise<Response> => {
     const request = new Request(input, init);
     const path = new URL(request.url).pathname;

@@ -9,6 +9,9 @@ export type Role = (typeof ROLES)[number];
 /** The built-in administrator, which needs no entry. A new certificate for it can always be issued with the CA key. */
 export const FIRST_ADMIN = "admin";
 
+/** The user of a node's own requests, and of callers that needed no credentials. It is stored, so it must not change. */
+export const ANONYMOUS = "";
+
 export interface TokenRecord {
   readonly user: string;
   /** The expiry time in milliseconds since 1970, or 0 if the token never expires. */

@@ -4,6 +4,7 @@
  */
 
 import { type Problem, problem } from "../model/problems.ts";
+import { ANONYMOUS } from "../model/users.ts";
 import type { ActiveRequest } from "../ports/activity.ts";
 import type { Readers } from "../ports/engine.ts";
 import type { Environment } from "../ports/environment.ts";
@@ -116,7 +117,7 @@ export class NodeActivity {
       ...position,
       id: () => this.idOf(request),
       kind,
-      user: sender.user ?? "",
+      user: sender.user ?? ANONYMOUS,
       client,
       ageMs: Math.max(0, Math.round(this.#parts.environment.monotonicMs() - startedAtMs)),
       sql,

@@ -3,13 +3,14 @@
 import { type Failure, toFailure } from "../model/errors.ts";
 import { type Limits, requestTooLarge } from "../model/limits.ts";
 import { overloaded } from "../model/overload.ts";
+import { ANONYMOUS } from "../model/users.ts";
 import { UserLimit } from "../std/user-limit.ts";
 
 type Bound = "pendingWrites" | "pendingReads" | "pendingBytes";
 
 type Kind = "write" | "read";
 
-/** Enforces the limits on pending requests. Unauthenticated callers have an empty `user` and count as a single user. */
+/** Enforces the limits on pending requests. Unauthenticated callers are ANONYMOUS and count as a single user. */
 export class AdmissionControl {
   readonly #limits: Limits;
   readonly #requests: { readonly [kind in Kind]: UserLimit };
@@ -39,26 +40,26 @@ export class AdmissionControl {
   }
 
   /** Returns the error that a new request would be rejected with, or null if it would be admitted. No counters change. */
-  full(kind: Kind, user = ""): Failure | null {
+  full(kind: Kind, user = ANONYMOUS): Failure | null {
     if (this.#bytes[kind].isExceeded(user, 1)) return this.#overloaded.pendingBytes;
     return this.#requests[kind].isExceeded(user, 1) ? this.#tooMany(kind) : null;
   }
 
   /** Counts the write even if it is rejected, so every call must be paired with `leaveWrite`. */
-  enterWrite(bytes: number, user = ""): Failure | null {
+  enterWrite(bytes: number, user = ANONYMOUS): Failure | null {
     return this.#enter("write", bytes, user);
   }
 
-  leaveWrite(bytes: number, user = ""): void {
+  leaveWrite(bytes: number, user = ANONYMOUS): void {
     this.#requests.write.add(user, -1);
     this.#bytes.write.add(user, -bytes);
   }
 
-  enterRead(bytes: number, user = ""): Failure | null {
+  enterRead(bytes: number, user = ANONYMOUS): Failure | null {
     return this.#enter("read", bytes, user);
   }
 
-  leaveRead(bytes: number, user = ""): void {
+  leaveRead(bytes: number, user = ANONYMOUS): void {
     this.#requests.read.add(user, -1);
     this.#bytes.read.add(user, -bytes);
   }

@@ -15,7 +15,7 @@ export interface ActiveRequest extends Pick<Activity, "kind" | "state" | "ageMs"
   id(): string;
   /** The id of the request that holds the writer that this request is waiting for, or empty if there is none. */
   readonly blockedBy: string;
-  /** The request's user, or empty if no credentials were needed. */
+  /** The request's user, or ANONYMOUS if no credentials were needed. */
   readonly user: string;
   /** The client's HOST:PORT, or empty for the node's own requests. */
   readonly client: string;

@@ -21,7 +21,7 @@ import type { RunningQuery } from "./engine.ts";
 
 /** The sender of a write. The writer checks the user and the token again when it executes the write. */
 export interface Sender {
-  /** The user, or empty if no credentials were needed. */
+  /** The user, or ANONYMOUS if no credentials were needed. */
   readonly user: string;
   /** The hex SHA-256 of the token, if the user presented one. */
   readonly token?: string | undefined;

@@ -4,7 +4,7 @@ import { Client } from "../client/client.ts";
 import type { ClusterAdmin, Database } from "../client/index.ts";
 import { DEFAULT_SETTINGS, isSwitch, LIBSQL_KEYS, SWITCHES } from "../model/settings.ts";
 import { quoteName } from "../model/tokenizer.ts";
-import { FIRST_ADMIN } from "../model/users.ts";
+import { ANONYMOUS, FIRST_ADMIN } from "../model/users.ts";
 
 /** Cancels the calls and transactions of a cluster's clients. */
 export class Requests {
@@ -60,7 +60,7 @@ export async function resetSettings(
   const users = await admin.users();
   const added = users.filter(({ name, tokens }) => name !== FIRST_ADMIN || tokens.length > 0);
   // Without TLS, requests have no user.
-  const names = ["", ...(hasTls ? users.map(({ name }) => name) : [])];
+  const names = [ANONYMOUS, ...(hasTls ? users.map(({ name }) => name) : [])];
   await Promise.all([
     ...switches.map((name) => admin.set(name, DEFAULT_SETTINGS[SWITCHES[name]] ? "on" : "off")),
     ...added.map(({ name }) => admin.removeUser(name)),

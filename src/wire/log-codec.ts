@@ -1,6 +1,7 @@
 /** Codec for balsa.v1.Command, the payload of a "command" log entry. A client's batch is stored as received, not re-encoded. */
 
 import { BalsaError } from "../model/errors.ts";
+import { ANONYMOUS } from "../model/users.ts";
 import { upgradeAdvice } from "../std/upgrade-advice.ts";
 import { CommandCodec } from "./generated/codecs.ts";
 import type { Command } from "./generated/messages.ts";
@@ -46,7 +47,7 @@ export function decodeCommand(bytes: Uint8Array): Command {
 
 export function encodeNodeAction(action: NodeAction): Buffer {
   const numbers = { timeMs: 0, seed: new Uint8Array(0), session: 0, sequence: 0 };
-  return encodeCommand({ ...numbers, acknowledgedThrough: 0, user: "", digest: 0, action });
+  return encodeCommand({ ...numbers, acknowledgedThrough: 0, user: ANONYMOUS, digest: 0, action });
 }
 
 /**

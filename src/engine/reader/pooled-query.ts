@@ -1,6 +1,7 @@
 /** A query in the reader pool, with its limits and the number of attempts. */
 
 import type { Failure } from "../../model/errors.ts";
+import { ANONYMOUS } from "../../model/users.ts";
 import type { QuerySink, ReaderLimits, RunningQuery } from "../../ports/engine.ts";
 
 export interface QueryOwner {
@@ -38,7 +39,7 @@ export class PooledQuery implements RunningQuery {
   ) {
     this.statement = statement;
     this.deadlineMs = limits.deadlineMs;
-    this.user = limits.user ?? "";
+    this.user = limits.user ?? ANONYMOUS;
     this.credit = Math.max(1, limits.window);
     this.isHeld = limits.isHeld === true;
     this.sink = parts.sink;

@@ -12,6 +12,7 @@ import type { Database, Statement } from "better-sqlite3";
 import { BalsaError, toError } from "../../model/errors.ts";
 import { limitExceeded } from "../../model/limits.ts";
 import { overloaded } from "../../model/overload.ts";
+import { ANONYMOUS } from "../../model/users.ts";
 import { invariant } from "../../std/invariant.ts";
 import type { WriteContext } from "../../wire/generated/messages.ts";
 import { STORED_ANSWERS } from "../../wire/generated/tags.ts";
@@ -64,7 +65,7 @@ interface Block {
 
 interface Session {
   readonly id: number;
-  /** The user who opened the session. It is empty if the connection did not require credentials. */
+  /** The user who opened the session, or ANONYMOUS if the connection did not require credentials. */
   readonly owner: string;
   /** The log time of the session's last write. */
   usedMs: number;
@@ -196,7 +197,7 @@ export class Sessions {
     const session = this.#findUnexpired(write);
     // Access to another user's session would let a caller consume its sequence numbers, making real writes look like duplicates.
     // If there is no user, the caller is an administrator or a node that does not check credentials.
-    if (session === undefined || (write.user !== "" && write.user !== session.owner)) {
+    if (session === undefined || (write.user !== ANONYMOUS && write.user !== session.owner)) {
       const message = `session ${write.session} does not exist or has expired`;
       throw new BalsaError("SESSION_EXPIRED", message);
     }

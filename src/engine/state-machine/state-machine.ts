@@ -9,7 +9,13 @@ import { BalsaError, type Failure, failure } from "../../model/errors.ts";
 import type { KnownExtension } from "../../model/extension.ts";
 import { DEFAULT_LIMITS, type Limits, NO_SPACE_LIMIT } from "../../model/limits.ts";
 import { type AutoVacuum, LIBSQL_KEYS, type Setting } from "../../model/settings.ts";
-import { includesRole, permissionDenied, roleOf, userOfToken } from "../../model/users.ts";
+import {
+  ANONYMOUS,
+  includesRole,
+  permissionDenied,
+  roleOf,
+  userOfToken,
+} from "../../model/users.ts";
 import { withoutForeignKeys } from "../../model/write-action.ts";
 import type {
   DigestMismatch,
@@ -194,7 +200,7 @@ export class StateMachine {
 
   /** Rechecks the role and token, which may be revoked while a request waits, but never during an open transaction. */
   #denial({ user, token, action, timeMs }: ExecuteJob): Failure | null {
-    if (user === "" || this.#on.transactions.isOpen) return null;
+    if (user === ANONYMOUS || this.#on.transactions.isOpen) return null;
     const needed = action.kind === "setting" ? "admin" : "write";
     const { users } = this.#on.settings.current;
     const role = roleOf(users, user);

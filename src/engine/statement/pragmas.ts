@@ -9,6 +9,7 @@ import { BalsaError } from "../../model/errors.ts";
 import { type Pragma, switchValueOf } from "../../model/pragma.ts";
 import { DEFAULT_SETTINGS, isSwitch, type Setting, SWITCHES } from "../../model/settings.ts";
 import { foldCase, quoteText } from "../../model/tokenizer.ts";
+import { ANONYMOUS } from "../../model/users.ts";
 
 /** See StatementClass in statement-policy.ts. */
 export type PragmaClass = "readonly" | "inspection" | "replicated" | "switch" | "ignored";
@@ -134,7 +135,7 @@ export function pragmaText(pragma: Pragma): string {
 export function readerPragmaText(pragma: Pragma): string {
   const { name, value } = pragma;
   if (name === LIBSQL_PRAGMA) {
-    const user = quoteText(value ?? "");
+    const user = quoteText(value ?? ANONYMOUS);
     return `SELECT ${user} NOT IN (SELECT value FROM json_each(settings, '$.libsqlKeysOff')) AS ${name} FROM main.balsa_meta`;
   }
   if (!isSwitch(name)) return pragmaText(pragma);

@@ -9,6 +9,7 @@
 import type { Failure } from "../../model/errors.ts";
 import { failure } from "../../model/errors.ts";
 import { ENGINE_VERSION, otherEngineText } from "../../model/settings.ts";
+import { ANONYMOUS } from "../../model/users.ts";
 import type { Environment, Logger } from "../../ports/environment.ts";
 import type { UpgradeCall, UpgradeSink } from "../../ports/node-service.ts";
 import { type Configuration, NO_NODE, type NodeId } from "../../raft/entry.ts";
@@ -160,7 +161,7 @@ export class EngineVersions {
       this.#isRaising = false;
     };
     writes.set(
-      { name: ENGINE_VERSION, value: own, timeoutMs: RAISE_MS_MAX, user: "" },
+      { name: ENGINE_VERSION, value: own, timeoutMs: RAISE_MS_MAX, user: ANONYMOUS },
       { done: ended, failed: ended },
     );
   }

@@ -10,6 +10,7 @@
  * The state of a check is not persisted, so a node that restarts skips the current check.
  */
 
+import { ANONYMOUS } from "../../model/users.ts";
 import type { ContentCodec } from "../../ports/engine.ts";
 import type { Environment, Logger } from "../../ports/environment.ts";
 import type { BeginCall } from "../../ports/node-service.ts";
@@ -70,7 +71,7 @@ const HOLD: BeginCall = {
   consistency: "linearizable",
   atLeast: 0,
   maxStalenessMs: 0,
-  user: "",
+  user: ANONYMOUS,
 };
 
 export class ContentCheck {

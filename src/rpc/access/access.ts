@@ -9,6 +9,7 @@ import type { Socket } from "node:net";
 import type { Metadata, ServerInterceptingCall, ServerInterceptor } from "@grpc/grpc-js";
 import { type Failure, failure } from "../../model/errors.ts";
 import {
+  ANONYMOUS,
   FIRST_ADMIN,
   includesRole,
   permissionDenied,
@@ -75,7 +76,7 @@ export interface Caller extends Sender {
 /** Maximum length of an IPv6 address, including its zone and port. */
 export const ADDRESS_MAX = 80;
 
-const ANYONE: Caller = { user: "", role: "admin", delegation: null };
+const ANYONE: Caller = { user: ANONYMOUS, role: "admin", delegation: null };
 const NO_CHARGE: Charge = () => {};
 
 /** Maximum rate at which authentication failures are answered across all clients, to slow down brute-force attacks. */
@@ -361,7 +362,7 @@ export class Access {
       return this.#refuseNode(credentials.node) ?? this.#callerOf(credentials.client);
     }
     if (credentials.kind === "node") {
-      return this.#refuseNode(credentials.id) ?? { user: "", role: "admin", delegation };
+      return this.#refuseNode(credentials.id) ?? { user: ANONYMOUS, role: "admin", delegation };
     }
     if (credentials.kind === "none") return tls.allowsPlain ? ANYONE : NO_CREDENTIALS;
     if (credentials.kind === "certificate" && credentials.user === FIRST_ADMIN) {
@@ -418,12 +419,12 @@ function originOf(
   remote: string,
   relayedFor: string | undefined,
 ): Pick<Caller, "clientAddress" | "isRelay"> {
-  const isTrusted = user === "" || credentials.kind === "delegated";
+  const isTrusted = user === ANONYMOUS || credentials.kind === "delegated";
   if (!isTrusted || relayedFor === undefined) {
     return { clientAddress: clientAddressOf(remote), isRelay: isTrusted };
   }
   // The messages of a relayed call come straight from the client, so they cannot be trusted to specify an address.
-  return { clientAddress: relayedFor.slice(0, ADDRESS_MAX), isRelay: user === "" };
+  return { clientAddress: relayedFor.slice(0, ADDRESS_MAX), isRelay: user === ANONYMOUS };
 }
 
 /** Formats a socket address as clients do: IPv6 in brackets, and IPv4 without the dual-stack prefix. */

@@ -4,7 +4,7 @@
  */
 
 import { BalsaError, failure } from "../../model/errors.ts";
-import { permissionDenied } from "../../model/users.ts";
+import { ANONYMOUS, permissionDenied } from "../../model/users.ts";
 import type { ActiveRequest } from "../../ports/activity.ts";
 import type { NodeService } from "../../ports/node-service.ts";
 import type {
@@ -56,7 +56,7 @@ export function cancelActivity(
     throw new BalsaError("REFUSED", `${id} cannot be cancelled: ${why}`);
   }
   const what = request.kind === "read" || request.kind === "write" ? request.kind : "transaction";
-  const by = user === "" ? "" : ` by user ${user}`;
+  const by = user === ANONYMOUS ? "" : ` by user ${user}`;
   const effect = request.kind.startsWith("read") ? "" : "; none of its changes were applied";
   const message = `the ${what} was cancelled${by} with balsa cancel${effect}`;
   request.cancel(failure("CANCELLED", message, "not-applied", { activity: id }));

@@ -5,6 +5,7 @@ import type { IncomingHttpHeaders, IncomingMessage, ServerResponse } from "node:
 import type { Socket } from "node:net";
 import type { Failure } from "../../model/errors.ts";
 import { overloaded } from "../../model/overload.ts";
+import { ANONYMOUS } from "../../model/users.ts";
 import type { Monitor } from "../../ports/monitor.ts";
 import type { NodeService } from "../../ports/node-service.ts";
 import { UserLimit } from "../../std/user-limit.ts";
@@ -220,7 +221,7 @@ export class HandledRequests {
     let connection = this.#connections.get(socket);
     if (connection === undefined) {
       if (socket.destroyed) return;
-      connection = { deadline: undefined, unsentBytes: 0, user: "" };
+      connection = { deadline: undefined, unsentBytes: 0, user: ANONYMOUS };
       this.#connections.set(socket, connection);
       socket.once("close", () => this.#forget(socket));
     }
