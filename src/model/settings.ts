@@ -10,8 +10,8 @@ export interface ClusterSettings {
   readonly foreignKeys: boolean;
   /** Whether a trigger may fire itself, and REPLACE fires delete triggers. */
   readonly recursiveTriggers: boolean;
-  /** The engine version that a node needs in order to lead. If it is empty, none has been set yet and any node may lead. */
-  readonly engineVersion: string;
+  /** The engine version that a node needs in order to lead. If it is null, none has been set yet and any node may lead. */
+  readonly engineVersion: string | null;
   readonly users: Users;
   /** Users whose last `PRAGMA foreign_keys` through libSQL was OFF (docs/decisions/connections.md). */
   readonly libsqlKeysOff?: readonly string[];
@@ -21,7 +21,7 @@ export interface ClusterSettings {
 export const DEFAULT_SETTINGS: ClusterSettings = {
   foreignKeys: true,
   recursiveTriggers: false,
-  engineVersion: "",
+  engineVersion: null,
   users: NO_USERS,
 };
 

@@ -50,7 +50,7 @@ export function describeNode(state: NodeState): LocalStatus {
     members: membersOf(state),
     configurationIndex: raft.configuration.index,
     unavailableReason: unavailableReason ?? "",
-    engineVersion: settings.engineVersion,
+    engineVersion: settings.engineVersion ?? "",
     ownEngineVersion: config.engineVersion,
     settings: changedSwitches(settings),
   };

@@ -209,7 +209,7 @@ export class Node implements NodeService {
           this.#settings = settings;
           // A removed user's calls must be terminated before any read can see newer data.
           if (settings.users !== before) this.#notify();
-          this.#versions.applied(settings.engineVersion || null);
+          this.#versions.applied(settings.engineVersion);
         },
         opened: (state) => this.#repair.opened(state),
         diverged: (mismatch) => {

@@ -97,8 +97,8 @@ export type CopyCheck =
       readonly kind: "intact";
       /** The same digest as `ContentDigests.content`. */
       readonly contentDigest: string;
-      /** The cluster's engine version, or empty if none has been set yet. */
-      readonly engineVersion: string;
+      /** The cluster's engine version, or null if none has been set yet. */
+      readonly engineVersion: string | null;
     };
 
 export interface CopyChecker {

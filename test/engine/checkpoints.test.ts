@@ -60,7 +60,7 @@ class Bench {
           timeMs: 0,
           originIndex: 0,
           configuration: null,
-          settings: { foreignKeys: true, recursiveTriggers: false, engineVersion: "" },
+          settings: { foreignKeys: true, recursiveTriggers: false, engineVersion: null },
           settled: null,
         } as never,
         walSize: () => ({ ...NO_WAL, all: this.all, uncopied: this.uncopied }),

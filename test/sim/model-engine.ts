@@ -276,7 +276,7 @@ export class ModelWriter implements WriterEngine {
 
   #refusal(job: ExecuteJob): ExecuteOutcome | null {
     const { engineVersion: cluster } = this.#file.state.settings;
-    if (cluster !== "" && cluster !== this.#engineVersion) {
+    if (cluster !== null && cluster !== this.#engineVersion) {
       return fail(new BalsaError("NO_LEADER", otherEngineText(this.#engineVersion, cluster)));
     }
     if (job.session === 0) return null;

@@ -108,7 +108,7 @@ export class BaseUploader {
       }
       const { contentDigest } = check;
       // A very early copy may predate the entry that records the cluster's engine version.
-      const engineVersion = check.engineVersion || engine.engineVersion;
+      const engineVersion = check.engineVersion ?? engine.engineVersion;
       const facts = { ...own, ...engine, engineVersion, contentDigest, entryChecksum: checksum };
       return await writePieces(copy, facts, async (folder, name, content) => {
         await this.#lifecycle.turn();

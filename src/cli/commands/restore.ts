@@ -170,7 +170,7 @@ export async function restoreCluster(
     restored = await writePlain(task, file, output, signal);
     const at = { index: restored.plan.archivedIndex + INDEXES_SKIPPED, term: 1 };
     // The first leader records its own engine version.
-    return { file, at, settings: { ...restored.settings, engineVersion: "" } };
+    return { file, at, settings: { ...restored.settings, engineVersion: null } };
   };
   await seedDirectories(places, source, output);
   invariant(restored !== undefined, "the seed was restored");

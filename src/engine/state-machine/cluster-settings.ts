@@ -80,9 +80,9 @@ export class ActiveSettings {
   }
 
   /** Returns a failure if a node with engine version `own` must not execute requests. Such a node still applies log entries. */
-  otherEngine(own: string): Failure | null {
+  otherEngine(own: string | null): Failure | null {
     const { engineVersion: cluster } = this.#current;
-    if (own === "" || cluster === "" || own === cluster) return null;
+    if (own === null || cluster === null || own === cluster) return null;
     return toStatementFailure(new BalsaError("NO_LEADER", otherEngineText(own, cluster)), 0);
   }
 
@@ -128,15 +128,16 @@ export class ActiveSettings {
   }
 }
 
+/** Encodes settings as JSON, in which an unset engine version is an empty string. */
 export function encodeSettings(settings: ClusterSettings): string {
-  return JSON.stringify(settings);
+  return JSON.stringify({ ...settings, engineVersion: settings.engineVersion ?? "" });
 }
 
 /** Decodes stored settings, using defaults for any that are missing. @throws EngineFault */
 export function decodeSettings(text: string): ClusterSettings {
   try {
     const found = JSON.parse(text) as Partial<ClusterSettings>;
-    return { ...DEFAULT_SETTINGS, ...found };
+    return { ...DEFAULT_SETTINGS, ...found, engineVersion: found.engineVersion || null };
   } catch (error) {
     throw new EngineFault(`balsa_meta: cannot parse the settings: ${text}`, { cause: error });
   }

@@ -176,7 +176,7 @@ export class StateMachine {
     const denial = this.#denial(job);
     if (denial !== null) return { kind: "failure", failure: denial };
     if (action.kind === "setting") return this.#set(context, action.setting);
-    const refusal = this.#on.settings.otherEngine(this.#options.engineVersion ?? "");
+    const refusal = this.#on.settings.otherEngine(this.#options.engineVersion || null);
     if (refusal !== null) return { kind: "failure", failure: refusal };
     const isFirst = action.kind === "batch" || action.kind === "begin";
     if (isFirst && job.writeOptions?.foreignKeys === false) this.#on.settings.suspendKeys();
