@@ -258,8 +258,8 @@ function supplyOptions(options: ProcessEngineOptions): ChildSupplyOptions {
   const given = {
     dir,
     limits: limits ?? DEFAULT_LIMITS,
-    engineVersion: engineVersion ?? "",
-    engine: options.engine ?? "",
+    engineVersion,
+    engine: options.engine,
     autoVacuum: autoVacuum ?? "none",
     minFreeBytes: options.minFreeBytes ?? 0,
     lockWaitMs: lockWaitMs ?? 10_000,

@@ -134,9 +134,9 @@ export interface ChildArguments {
   readonly dir: string;
   readonly limits: Limits;
   /** This node's engine version. A writer stops executing if the cluster uses a different one. */
-  readonly engineVersion?: string;
+  readonly engineVersion?: string | undefined;
   /** See StateMachineOptions. */
-  readonly engine?: string;
+  readonly engine?: string | undefined;
   /** The auto_vacuum mode for a new database file. */
   readonly autoVacuum?: AutoVacuum;
   /** See StateMachineOptions. */

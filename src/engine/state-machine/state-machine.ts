@@ -63,9 +63,9 @@ export interface StateMachineOptions {
   readonly limits?: Limits;
   readonly sessionLimits?: SessionLimits;
   /** This build's engine version. If it is set and differs from the cluster's version, requests are rejected. */
-  readonly engineVersion?: string;
+  readonly engineVersion?: string | undefined;
   /** A description of this build for use in restores. If set, it is logged with the first SQL after each election. */
-  readonly engine?: string;
+  readonly engine?: string | undefined;
   /** The auto-vacuum mode of a new file. It defaults to "none" and may differ between nodes. */
   readonly autoVacuum?: AutoVacuum;
   /** Disk space that writes must leave free. It may differ between nodes. The default of 0 disables the check. */
@@ -251,8 +251,8 @@ export class StateMachine {
     const command = commandOf(logged, digest, action, seed, commitMs);
     if (this.#isEngineLogged) return command;
     this.#isEngineLogged = true;
-    const { engine = "" } = this.#options;
-    return engine === "" ? command : { ...command, engine };
+    const { engine } = this.#options;
+    return engine === undefined ? command : { ...command, engine };
   }
 
   /** Changes a setting. Pragma settings are changed between transactions and apply from the next transaction on. */
