@@ -81,19 +81,19 @@ export class NodeActivity {
     const { writer, proposals } = this.#parts;
     const found = new Map<Listable, Position>();
     const holder = writer.holder();
-    const blockedBy = holder === null ? "" : this.idOf(holder.request);
+    const blockedBy = holder === null ? null : this.idOf(holder.request);
     for (const request of writer.requests()) {
       if (request !== holder?.request)
         found.set(request, { state: "waiting", blocks: 0, blockedBy });
     }
     if (holder !== null && !holder.request.isOver) {
       const state = holder.isIdle ? "idle" : "running";
-      found.set(holder.request, { state, blocks: found.size, blockedBy: "" });
+      found.set(holder.request, { state, blocks: found.size, blockedBy: null });
     }
     for (const request of proposals.requests()) {
       const whole = request.transaction ?? request;
       // A failed step may also be waiting for a majority while its transaction stays open.
-      if (!found.has(whole)) found.set(whole, { state: "committing", blocks: 0, blockedBy: "" });
+      if (!found.has(whole)) found.set(whole, { state: "committing", blocks: 0, blockedBy: null });
     }
     return found;
   }
@@ -103,7 +103,7 @@ export class NodeActivity {
     const found = new Map<Listable, Position>();
     const add = (read: object, state: Position["state"], blocks: number) => {
       const isRead = read instanceof PendingQuery || read instanceof ReadTransaction;
-      if (isRead) found.set(read, { state, blocks, blockedBy: "" });
+      if (isRead) found.set(read, { state, blocks, blockedBy: null });
     };
     for (const waiter of gate.waiters()) add(waiter, "waiting", 0);
     for (const { sink, state, blocks } of readers.queries?.() ?? []) add(sink, state, blocks);
@@ -112,7 +112,7 @@ export class NodeActivity {
 
   #describe(request: Listable, position: Position): ActiveRequest {
     const { kind, sender, startedAtMs, sql, cancel } = request.describe();
-    const client = sender.clientAddress ?? "";
+    const client = sender.clientAddress || null;
     return {
       ...position,
       id: () => this.idOf(request),
@@ -121,7 +121,7 @@ export class NodeActivity {
       client,
       ageMs: Math.max(0, Math.round(this.#parts.environment.monotonicMs() - startedAtMs)),
       sql,
-      cancel: client === "" || position.state === "committing" ? null : cancel,
+      cancel: client === null || position.state === "committing" ? null : cancel,
     };
   }
 }

@@ -13,12 +13,12 @@ export interface EncodedSql {
 export interface ActiveRequest extends Pick<Activity, "kind" | "state" | "ageMs" | "blocks"> {
   /** Returns an id that is stable for the lifetime of the request and is never reused. */
   id(): string;
-  /** The id of the request that holds the writer that this request is waiting for, or empty if there is none. */
-  readonly blockedBy: string;
+  /** The id of the request that holds the writer that this request is waiting for, or null if there is none. */
+  readonly blockedBy: string | null;
   /** The request's user, or ANONYMOUS if no credentials were needed. */
   readonly user: string;
-  /** The client's HOST:PORT, or empty for the node's own requests. */
-  readonly client: string;
+  /** The client's HOST:PORT, or null for the node's own requests. */
+  readonly client: string | null;
   /** The request's SQL, or null if it has none. For a transaction, this is its latest statement. */
   readonly sql: EncodedSql | null;
   /** Fails the request without any effect. Null if the request cannot be cancelled at this point. */

@@ -50,7 +50,7 @@ export function cancelActivity(
   }
   if (request.cancel === null) {
     const why =
-      request.sql === null || request.client === ""
+      request.sql === null || request.client === null
         ? "only client statements and transactions can be cancelled"
         : "it is being committed";
     throw new BalsaError("REFUSED", `${id} cannot be cancelled: ${why}`);
@@ -60,8 +60,9 @@ export function cancelActivity(
   const effect = request.kind.startsWith("read") ? "" : "; none of its changes were applied";
   const message = `the ${what} was cancelled${by} with balsa cancel${effect}`;
   request.cancel(failure("CANCELLED", message, "not-applied", { activity: id }));
-  audit.cancelled({ user, activity: id, owner: request.user, client: request.client });
-  return { kind: request.kind, client: request.client };
+  const client = request.client ?? "";
+  audit.cancelled({ user, activity: id, owner: request.user, client });
+  return { kind: request.kind, client };
 }
 
 function maySee({ user, role }: Caller, request: ActiveRequest): boolean {
@@ -70,7 +71,21 @@ function maySee({ user, role }: Caller, request: ActiveRequest): boolean {
 
 function shown(request: ActiveRequest, node: number, caller: Caller): Activity {
   const { kind, state, ageMs, blocks, blockedBy, user, client, sql } = request;
-  const visible = { id: request.id(), node, kind, state, ageMs, blocks, blockedBy };
+  const visible = {
+    id: request.id(),
+    node,
+    kind,
+    state,
+    ageMs,
+    blocks,
+    blockedBy: blockedBy ?? "",
+  };
   if (!maySee(caller, request)) return { ...visible, hidden: true, user: "", client: "", sql: "" };
-  return { ...visible, hidden: false, user, client, sql: sql === null ? "" : textOf(sql) };
+  return {
+    ...visible,
+    hidden: false,
+    user,
+    client: client ?? "",
+    sql: sql === null ? "" : textOf(sql),
+  };
 }
