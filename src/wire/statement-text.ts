@@ -11,17 +11,17 @@ const LENGTH_MAX = 1_000;
 
 /**
  * Returns a request's redacted SQL, using the latest statement for an optimistic transaction.
- * The result is empty if there is no statement or it cannot be redacted safely.
+ * The result is null if there is no statement or it cannot be redacted safely.
  */
-export function textOf({ kind, bytes }: EncodedSql): string {
+export function textOf({ kind, bytes }: EncodedSql): string | null {
   try {
-    if (kind === "statement") return withoutValues(peekStatement(bytes));
+    if (kind === "statement") return withoutValues(peekStatement(bytes)) || null;
     const step = decodeReplay(bytes)?.steps.findLast(({ batch }) => batch.length > 0);
     const { sql, count } = peekBatch(step?.batch ?? bytes);
-    const text = withoutValues(sql);
-    return count > 1 && text !== "" ? `${text}; and ${count - 1} more` : text;
+    const text = withoutValues(sql) || null;
+    return count > 1 && text !== null ? `${text}; and ${count - 1} more` : text;
   } catch (error) {
-    if (error instanceof BalsaError) return "";
+    if (error instanceof BalsaError) return null;
     throw error;
   }
 }

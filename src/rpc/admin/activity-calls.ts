@@ -86,6 +86,6 @@ function shown(request: ActiveRequest, node: number, caller: Caller): Activity {
     hidden: false,
     user,
     client: client ?? "",
-    sql: sql === null ? "" : textOf(sql),
+    sql: (sql && textOf(sql)) ?? "",
   };
 }

@@ -25,7 +25,7 @@ export class SlowStatements {
   add(request: SlowRequest, nowMs: number): void {
     if (!this.#admits(request.durationMs, nowMs)) return;
     const text = textOf(request);
-    if (text === "") return;
+    if (text === null) return;
     const durationMs = Math.round(request.durationMs);
     const known = this.#statements.get(text);
     this.#statements.set(text, {
