@@ -42,8 +42,8 @@ export interface IncomingSnapshot {
 
 /** Hex SHA-256 digests of the whole content of a database. */
 export interface ContentDigests {
-  /** The digest of the user data, which is the same for a plain copy of the file. Empty if some of the data is unreadable. */
-  readonly content: string;
+  /** The digest of the user data, which is the same for a plain copy of the file. Null if some of the data is unreadable. */
+  readonly content: string | null;
   /** A digest that also covers shadow tables and sessions, which are identical on all nodes. */
   readonly all: string;
 }

@@ -51,7 +51,7 @@ test("a digest reports that it is ready, takes its snapshot on request, then sen
   events.progress("t", 4_096);
   events.table({ name: "t", rows: 5_000, hash: "ab" });
   events.damage("row 3 missing from index i");
-  events.ended(null, { index: 7, content: "", all: "" });
+  events.ended(null, { index: 7, content: null, all: "" });
   expect(await digest.content).toEqual({
     node: 1,
     index: 12,

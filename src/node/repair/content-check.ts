@@ -291,8 +291,8 @@ export class ContentCheck {
   #log(): void {
     const { contents, raft } = this.#parts;
     const { index } = this.#at;
-    const digest = this.#own?.content ?? "";
-    if (digest === "" || this.#logged >= index) return;
+    const digest = this.#own?.content ?? null;
+    if (digest === null || this.#logged >= index) return;
     const result = raft.propose(contents.encode({ index, digest }));
     if (result.kind === "accepted") this.#logged = index;
   }
