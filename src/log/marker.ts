@@ -19,8 +19,8 @@ interface Marker {
   readonly reason: string;
   /** An ISO 8601 timestamp, used only in messages. */
   readonly time: string;
-  /** The boot id when the marker was written, or empty if it was unavailable. */
-  readonly bootId: string;
+  /** The boot id when the marker was written, or null if it was unavailable. The file stores null as an empty string. */
+  readonly bootId: string | null;
   /** Position of the damage, if known. */
   readonly file?: string;
   readonly offset?: number;
@@ -88,7 +88,7 @@ export function readMarkerNow(
     return { error, isPast: false };
   }
   const bootId = disk.bootIdNow();
-  const isPast = bootId !== null && marker.bootId !== "" && marker.bootId !== bootId;
+  const isPast = bootId !== null && marker.bootId !== null && marker.bootId !== bootId;
   return { error: new LogPoisonedError(directory, `${reason} (${time})`), isPast };
 }
 
@@ -108,7 +108,7 @@ function decodeMarker(text: string): Marker | null {
     const { version, kind, reason, time, bootId } = marker;
     const isOurs = version === 1 && (kind === "failed" || kind === "damaged");
     const texts = [reason, time, bootId].every((each) => typeof each === "string");
-    return isOurs && texts ? marker : null;
+    return isOurs && texts ? { ...marker, bootId: bootId || null } : null;
   } catch {
     return null;
   }
