@@ -106,7 +106,7 @@ export function unreadable(error: unknown, file: string, offset: number): unknow
 }
 
 /** Temporary errors: the disk is full, the quota is exceeded, or too many files are open. */
-const TEMPORARY = new Set(["ENOSPC", "EDQUOT", "EMFILE", "ENFILE"]);
+const TEMPORARY = new Set<string | null>(["ENOSPC", "EDQUOT", "EMFILE", "ENFILE"]);
 
 export function isOutOfSpace(error: unknown): boolean {
   return TEMPORARY.has(codeOf(error));
@@ -123,6 +123,6 @@ export function classifyFailure(error: Error, directory: string): Error {
   return isHarmless ? error : new LogPoisonedError(directory, error.message, error);
 }
 
-function codeOf(error: unknown): string {
-  return isError(error) ? ((error as NodeJS.ErrnoException).code ?? "") : "";
+function codeOf(error: unknown): string | null {
+  return isError(error) ? ((error as NodeJS.ErrnoException).code ?? null) : null;
 }
