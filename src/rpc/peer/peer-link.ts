@@ -123,8 +123,8 @@ export class PeerLink {
   #failures = 0;
   /** The time of the first in a series of failed connection attempts, or null while connected. */
   #failingSinceMs: number | null = null;
-  /** The `answer` of the last logged failure: empty if the peer did not answer, or null if nothing has been logged. */
-  #reported: string | null = null;
+  /** The last logged failure, or null if nothing has been logged. */
+  #reported: { readonly answer: string | null } | null = null;
   readonly #counts = { sentMessages: 0, sentBytes: 0, droppedDown: 0, droppedFull: 0 };
   #complained = false;
   #unanswered = 0;
@@ -382,8 +382,8 @@ export class PeerLink {
     this.#fail("other", reason, reason);
   }
 
-  /** @param answer the reason why the remote process was rejected, or empty if nothing answered */
-  #fail(how: "refused" | "other", reason: string, answer = ""): void {
+  /** @param answer the reason why the remote process was rejected, or null if nothing answered */
+  #fail(how: "refused" | "other", reason: string, answer: string | null = null): void {
     const state = this.#state;
     if (state.kind !== "dialing") return;
     clearTimeout(state.timer);
@@ -397,15 +397,16 @@ export class PeerLink {
   }
 
   /** Logs each distinct failure once, regardless of retries. A peer that may still be starting is only logged at debug level. */
-  #report(failure: { readonly how: string; readonly error: string }, answer: string): void {
+  #report(failure: { readonly how: string; readonly error: string }, answer: string | null): void {
     const { peer, logger } = this.#parts;
     const nowMs = performance.now();
     this.#failingSinceMs ??= nowMs;
     const facts = { peer, ...failure, failures: this.#failures };
-    const isStarting = answer === "" && nowMs - this.#failingSinceMs < STARTING_MS;
-    if (isStarting || answer === this.#reported) logger.debug(facts, "cannot reach the peer");
+    const isStarting = answer === null && nowMs - this.#failingSinceMs < STARTING_MS;
+    if (isStarting || answer === this.#reported?.answer)
+      logger.debug(facts, "cannot reach the peer");
     else {
-      this.#reported = answer;
+      this.#reported = { answer };
       logger.info(facts, "cannot reach the peer");
     }
   }
