@@ -5,12 +5,13 @@
 
 import { packageVersion } from "../../std/package-version.ts";
 import { processorAndLibrary } from "../../std/processor.ts";
+import type { Hello } from "../../wire/generated/messages.ts";
 import { extensionConflict } from "./extension-sets.ts";
 
 export interface Platform {
-  /** The architecture and C library, such as `x64 glibc`, or empty if unknown. */
+  /** The architecture and C library, such as `x64 glibc`. */
   readonly host: string;
-  /** The SQLite binding and its version, which determines the SQLite version, or empty if unknown. */
+  /** The SQLite binding and its version, which determines SQLite's version. */
   readonly engine: string;
   /** The extensions, as formatted by `describeExtensions`. */
   readonly extensions: readonly string[];
@@ -26,8 +27,11 @@ export function ownPlatform(extensions: readonly string[] = []): Platform {
   return { ...own, extensions };
 }
 
-/** Returns the reason why nodes on these two platforms cannot be peers, or null if they are compatible. */
-export function platformConflict(mine: Platform, other: Platform): string | null {
+/** Returns why the sender of the hello `other` cannot be a peer, or null if it can. A hello may omit its host. */
+export function platformConflict(
+  mine: Platform,
+  other: Pick<Hello, keyof Platform>,
+): string | null {
   if (other.host !== "" && other.host !== mine.host) {
     return (
       `it runs on ${other.host}, but this node runs on ${mine.host}: their floating-point results differ, ` +
