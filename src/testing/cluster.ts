@@ -144,12 +144,12 @@ export class TestCluster {
       if (ended !== undefined) return `node ${ended.id} could not start: ${await ended.exited}`;
       const view = await this.#view();
       const reasons = view.status.nodes.map(({ status: node }) => {
-        return node?.clusterId === "" ? node.unavailableReason : "";
+        return node?.clusterId === "" ? node.unavailableReason || null : null;
       });
-      if (!reasons.includes("")) return `the nodes cannot form a cluster: ${reasons[0]}`;
-      return view.followedLeader === null ? null : "";
+      if (!reasons.includes(null)) return `the nodes cannot form a cluster: ${reasons[0]}`;
+      return view.followedLeader === null ? null : true;
     });
-    if (failure !== "") throw new Error(`${failure}\n${this.logTail()}`);
+    if (failure !== true) throw new Error(`${failure}\n${this.logTail()}`);
   }
 
   /**
