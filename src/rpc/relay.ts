@@ -116,8 +116,8 @@ export class Relay {
   #hopOf(metadata: Metadata, { path }: AnyMethod): Hop | Failure | null {
     const foreign = this.#refuseForeign(metadata);
     if (foreign !== null) return foreign;
-    const header = metadata.get(NODE_KEY).join(",");
-    if (header === "" || header === "any") return null;
+    const header = metadata.get(NODE_KEY).join(",") || "any";
+    if (header === "any") return null;
     if (!ROUTE.test(header)) {
       return failure("INVALID_ARGUMENT", `the header ${NODE_KEY} must be a node id, leader or any`);
     }
@@ -221,7 +221,10 @@ export class Relay {
     ended: (why: Failure | null) => void,
   ): ClientDuplexStream<Buffer, Buffer> {
     const { delegation, clientAddress = "" } = this.#parts.access.callerOf(call);
-    const metadata = metadataFor(hop.route, call.metadata.get(CLUSTER_ID_KEY)[0]?.toString());
+    const metadata = metadataFor(
+      hop.route,
+      call.metadata.get(CLUSTER_ID_KEY)[0]?.toString() || undefined,
+    );
     metadata.set(RELAYED_FOR_KEY, clientAddress);
     const { client, release } = this.#channelTo(hop.address, delegation);
     const options = { deadline: call.getDeadline() };

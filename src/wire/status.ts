@@ -36,11 +36,11 @@ export const NODE_KEY = "balsa-node";
 /** Metadata key for the original client's HOST:PORT in a relayed call. */
 export const RELAYED_FOR_KEY = "balsa-relayed-for";
 
-/** Builds the metadata that directs a call to a specific node and cluster. An empty or omitted value matches any. */
-export function metadataFor(node: number | string = "", cluster = ""): Metadata {
+/** Builds the metadata that directs a call to a specific node and cluster. An omitted value matches any. */
+export function metadataFor(node?: number | string, cluster?: string): Metadata {
   const metadata = new Metadata();
-  if (node !== "") metadata.set(NODE_KEY, String(node));
-  if (cluster !== "") metadata.set(CLUSTER_ID_KEY, cluster);
+  if (node !== undefined) metadata.set(NODE_KEY, String(node));
+  if (cluster !== undefined) metadata.set(CLUSTER_ID_KEY, cluster);
   return metadata;
 }
 

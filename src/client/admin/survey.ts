@@ -17,7 +17,7 @@ export interface NodeRoute {
   readonly endpoint: string;
   /** ID of the node that must respond; any other node relays the call. If absent or `any`, the node at the endpoint responds. */
   readonly node?: number | "any" | undefined;
-  /** ID of the target cluster. Nodes of other clusters reject the call. If absent or empty, any cluster is accepted. */
+  /** ID of the target cluster. Nodes of other clusters reject the call. If absent, any cluster is accepted. */
   readonly cluster?: string | undefined;
 }
 
@@ -242,7 +242,7 @@ async function askBehind(
   ask: Survey["ask"],
 ): Promise<EndpointStatus> {
   const via = balancer.endpoint;
-  const route = { endpoint: via, node: id, cluster: balancer.status?.clusterId };
+  const route = { endpoint: via, node: id, cluster: balancer.status?.clusterId || undefined };
   const relay = async (): Promise<EndpointStatus> => {
     const answer = { ...(await askPastOutsiders(ask(route), route, ask)), endpoint: address, via };
     if (answer.status === null || answer.status.id === id) return answer;

@@ -185,8 +185,8 @@ export class Connection {
   #onGreeting(metadata: Metadata): void {
     // Any other headers come from a load balancer's error page.
     if (this.#state !== "connecting" || !isGreeting(metadata)) return;
-    this.#route = metadata.get(NODE_KEY).join("");
-    this.node = Number(this.#route.split(",").at(-1));
+    this.#route = metadata.get(NODE_KEY).join("") || undefined;
+    this.node = Number(this.#route?.split(",").at(-1) ?? 0);
     this.isIndirect = metadata.get(ADDRESS_KEY).some((address) => address !== this.address);
     this.clusterId = metadata.get(CLUSTER_ID_KEY).join("") || null;
     this.#state = "ready";
