@@ -63,8 +63,8 @@ export function encodeIdentity(identity: Identity, sequence: number): Buffer {
   for (const [at, member] of members.entries()) {
     bytes.writeBigUInt64LE(BigInt(member), MEMBERS_AT + 8 * at);
   }
-  invariant(identity.seed === "" || HEX_64.test(identity.seed), "a seed is 64 hex digits");
-  bytes.write(identity.seed, SEED_AT, "hex");
+  invariant(identity.seed === null || HEX_64.test(identity.seed), "a seed is 64 hex digits");
+  bytes.write(identity.seed ?? NO_SEED, SEED_AT, "hex");
   bytes.writeBigUInt64LE(BigInt(identity.votesFrom), VOTES_FROM_AT);
   bytes.writeUInt32LE(checksum(bytes, 0, CRC_AT), CRC_AT);
   return bytes;
@@ -99,7 +99,7 @@ export function decodeIdentity(bytes: Buffer, path: string): StoredIdentity | nu
       Number(bytes.readBigUInt64LE(MEMBERS_AT + 8 * at)),
     ),
     votesFrom: Number(bytes.readBigUInt64LE(VOTES_FROM_AT)),
-    seed: seed === NO_SEED ? "" : seed,
+    seed: seed === NO_SEED ? null : seed,
   };
   return { identity, sequence: Number(bytes.readBigUInt64LE(16)) };
 }

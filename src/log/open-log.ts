@@ -123,7 +123,7 @@ function newIdentity(nodeId: NodeId, random: () => number): Identity {
     phase: "blank",
     members: [],
     votesFrom: 0,
-    seed: "",
+    seed: null,
   };
 }
 

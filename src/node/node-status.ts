@@ -66,7 +66,8 @@ export function helloOf(config: NodeConfig, identity: Identity, known: KnownLogs
   const { id, members, advertise, engineVersion, limits } = config;
   const { clusterId, phase, incarnation, seed, votesFrom } = identity;
   return {
-    ...{ id, clusterId, phase, members, incarnation, seed, votesFrom, engineVersion, known },
+    ...{ id, clusterId, phase, members, incarnation, votesFrom, engineVersion, known },
+    seed: seed ?? "",
     address: advertise,
     memoryBytes: limits.memoryBytes,
   };

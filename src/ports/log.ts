@@ -22,8 +22,8 @@ export interface Identity {
   readonly members: readonly NodeId[];
   /** The node votes only once it has committed this entry. It is 0 for a founding member. */
   readonly votesFrom: LogIndex;
-  /** The hex SHA-256 of the file that the cluster was started from (balsa import), or empty if there was none. */
-  readonly seed: string;
+  /** The hex SHA-256 of the file that the cluster was started from (balsa import), or null if there was none. */
+  readonly seed: string | null;
 }
 
 /** The stored log. An append is visible to readers immediately, and `done` reports when it is durable. */

@@ -36,7 +36,7 @@ describe("forming a cluster", () => {
       phase: "blank",
       members: [],
       votesFrom: 0,
-      seed: "",
+      seed: null,
     };
   }
 
@@ -94,7 +94,7 @@ describe("forming a cluster", () => {
 
   function hello(id: NodeId, members: readonly NodeId[] = MEMBERS) {
     const { clusterId, phase, incarnation, seed, votesFrom } = peers.get(id)!.identity;
-    const who = { id, clusterId, phase, incarnation, members, seed, votesFrom };
+    const who = { id, clusterId, phase, incarnation, members, seed: seed ?? "", votesFrom };
     return { ...who, address: `n${id}`, engineVersion: "" };
   }
 
@@ -301,7 +301,7 @@ describe("forming a cluster", () => {
       phase: "formed",
       votesFrom: 0,
       members: MEMBERS,
-      seed: "",
+      seed: null,
     };
     expect(start(2, foreign).unavailable).toContain("WRONG_CLUSTER");
   });
@@ -322,7 +322,7 @@ describe("forming a cluster", () => {
 
   describe("forming a cluster with a database file", () => {
     const FILE = "ab".repeat(32);
-    const seeded = (id: NodeId, seed = FILE): Identity => ({ ...blank(id), seed });
+    const seeded = (id: NodeId, seed: string | null = FILE): Identity => ({ ...blank(id), seed });
 
     it("a cluster forms when all founders were prepared with the same database file", () => {
       for (const id of MEMBERS) start(id, seeded(id));
@@ -333,7 +333,7 @@ describe("forming a cluster", () => {
 
     it.each([
       ["cd".repeat(32), /the file with SHA-256 (cd)+.*the file with SHA-256 (ab)+/],
-      ["", /starts from an empty database, but this node from the file with SHA-256 (ab)+/],
+      [null, /starts from an empty database, but this node from the file with SHA-256 (ab)+/],
     ])(
       "no cluster forms if one founder's database hash is %j, and the error shows both databases",
       (other, message) => {

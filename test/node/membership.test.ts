@@ -49,7 +49,7 @@ beforeEach(() => {
     phase: "formed",
     members: [1, 2, 3],
     votesFrom: 0,
-    seed: "",
+    seed: null,
   };
   status = {
     id: 1,

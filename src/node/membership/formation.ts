@@ -67,7 +67,7 @@ export class Formation {
     const mine = this.#parts.members;
     const membersAgree =
       peer.members.length === mine.length && peer.members.every((id, at) => id === mine[at]);
-    const agrees = membersAgree && peer.seed === this.#parts.identity().seed;
+    const agrees = membersAgree && (peer.seed || null) === this.#parts.identity().seed;
     this.#peers.set(peer.id, { phase: peer.phase, clusterId: peer.clusterId, agrees });
     this.#explain(peer, membersAgree);
     this.#advance();
@@ -101,7 +101,7 @@ export class Formation {
     const isOther = identity.clusterId !== "" && identity.clusterId !== clusterId;
     if (incarnation !== identity.incarnation || identity.phase === "forming" || isOther) return;
     // This node was seeded with a database that does not belong to this cluster.
-    if (identity.phase === "blank" && identity.seed !== "") return;
+    if (identity.phase === "blank" && identity.seed !== null) return;
     this.#become({ ...identity, clusterId, phase: "formed", members, votesFrom }, () =>
       this.#answer(from),
     );
@@ -149,9 +149,10 @@ export class Formation {
   /** Reports why this node cannot join the peer's cluster and how to fix the problem. */
   #explain(peer: PeerHello, membersAgree: boolean): void {
     const { clusterId, phase, seed } = this.#parts.identity();
+    const peerSeed = peer.seed || null;
     const sender = `node ${peer.id} at ${peer.address}`;
     // The first two messages omit the peer's name so that they are logged only once, rather than once per peer.
-    if (phase === "blank" && peer.phase === "formed" && seed !== "") {
+    if (phase === "blank" && peer.phase === "formed" && seed !== null) {
       this.#parts.setUnavailable(
         "this node's directory was prepared by balsa import, but the other nodes belong to the formed cluster " +
           `${peer.clusterId}: an imported file can only seed a new cluster. To join this one, start with an empty directory`,
@@ -179,9 +180,9 @@ export class Formation {
         `${sender} was started with --peers ${peer.members.join(",")}, but this node with ` +
           `${this.#parts.members.join(",")}: a cluster forms only when all lists agree`,
       );
-    } else if (this.#mayForm && peer.phase !== "formed" && peer.seed !== seed) {
+    } else if (this.#mayForm && peer.phase !== "formed" && peerSeed !== seed) {
       this.#parts.setUnavailable(
-        `${sender} starts from ${describeSeed(peer.seed)}, but this node from ${describeSeed(seed)}: a cluster forms only when ` +
+        `${sender} starts from ${describeSeed(peerSeed)}, but this node from ${describeSeed(seed)}: a cluster forms only when ` +
           "either all founders or none were prepared by balsa import from the same file. Stop the node that differs, " +
           "empty its directory, and prepare it like the others",
       );
@@ -316,6 +317,6 @@ export class Formation {
   }
 }
 
-function describeSeed(seed: string): string {
-  return seed === "" ? "an empty database" : `the file with SHA-256 ${seed}`;
+function describeSeed(seed: string | null): string {
+  return seed === null ? "an empty database" : `the file with SHA-256 ${seed}`;
 }
