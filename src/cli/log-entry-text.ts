@@ -6,6 +6,7 @@ import { type ConfigurationChange, decodeChange } from "../raft/membership.ts";
 import { messageOf } from "../std/error-message.ts";
 import { unreachable } from "../std/invariant.ts";
 import { upgradeAdvice } from "../std/upgrade-advice.ts";
+import { recordReplacer } from "../wire/configuration-codec.ts";
 import type { Command, TransactionAction } from "../wire/generated/messages.ts";
 import { decodeCommand } from "../wire/log-codec.ts";
 import { type BoundStatement, decodeBatch } from "../wire/statement-codec.ts";
@@ -121,7 +122,8 @@ export function entryJson(entry: Entry, onUndecodable = (): void => {}): string 
 
 function detailJson({ kind, payload }: Entry): string {
   if (kind === "noop") return "";
-  if (kind === "configuration") return `,"change":${JSON.stringify(knownChange(payload))}`;
+  if (kind === "configuration")
+    return `,"change":${JSON.stringify(knownChange(payload), recordReplacer)}`;
   const { timeMs, user, session, sequence, acknowledgedThrough, action } = decodeCommand(payload);
   const context = { timeMs, user, session, sequence, acknowledgedThrough, action: action.kind };
   const facts = `,${JSON.stringify(context).slice(1, -1)}`;

@@ -38,8 +38,8 @@ export interface MemberRecord {
   readonly id: NodeId;
   /** HOST:PORT for peers and clients. */
   readonly address: string;
-  /** Identifies the member's directory, or is empty if unknown. A different incarnation means a different node (trap A12). */
-  readonly incarnation: string;
+  /** Identifies the member's directory, or is null if unknown. A different incarnation means a different node (trap A12). */
+  readonly incarnation: string | null;
   /** True for a learner that becomes a voter once it has caught up. */
   readonly awaitsVote: boolean;
 }

@@ -23,7 +23,7 @@ export class Leadership {
   peers: readonly Progress[] = [];
   readonly #byId = new Map<NodeId, Progress>();
   /** The incarnation of each member that has a record. */
-  #incarnations: ReadonlyMap<NodeId, string> = new Map();
+  #incarnations: ReadonlyMap<NodeId, string | null> = new Map();
   readonly #options: RaftOptions;
 
   constructor(options: RaftOptions, noop: EntryId) {

@@ -199,7 +199,8 @@ export function encodeChange(change: ConfigurationChange): Uint8Array {
     bytes.push(KINDS.indexOf(kind), ...eightBytes(id));
     if (!hasRecords) continue;
     bytes.push(record === undefined ? 0 : HAS_RECORD + (record.awaitsVote ? AWAITS_VOTE : 0));
-    if (record !== undefined) bytes.push(...ascii(record.address), ...ascii(record.incarnation));
+    if (record !== undefined)
+      bytes.push(...ascii(record.address), ...ascii(record.incarnation ?? ""));
   }
   return Uint8Array.from(bytes);
 }
@@ -265,7 +266,7 @@ class ChangeReader {
     const incarnation = this.#ascii();
     if (address === null || incarnation === null) return null;
     const awaitsVote = (flags & AWAITS_VOTE) !== 0;
-    return { kind, id, record: { address, incarnation, awaitsVote } };
+    return { kind, id, record: { address, incarnation: incarnation || null, awaitsVote } };
   }
 
   get #left(): number {

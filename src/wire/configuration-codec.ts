@@ -9,7 +9,12 @@ import { malformed } from "./message-reader.ts";
 type Fields = { readonly [name: string]: unknown };
 
 export function encodeConfiguration(configuration: Configuration): string {
-  return JSON.stringify(configuration);
+  return JSON.stringify(configuration, recordReplacer);
+}
+
+/** A `JSON.stringify` replacer for member records, which writes an unknown incarnation as an empty string. */
+export function recordReplacer(key: string, value: unknown): unknown {
+  return key === "incarnation" ? (value ?? "") : value;
 }
 
 /** Decodes a configuration, filling in defaults for fields that older versions did not write. @throws BalsaError PROTOCOL */
@@ -45,7 +50,7 @@ function checkRecord(value: unknown): MemberRecord {
   return {
     id: whole(fields, "id"),
     address: text(fields, "address"),
-    incarnation: text(fields, "incarnation"),
+    incarnation: text(fields, "incarnation") || null,
     awaitsVote: fields["awaitsVote"] === true,
   };
 }

@@ -180,7 +180,7 @@ export class Membership {
       const vote: ChangeStep = { kind: "addVoter", id };
       return record === null ? vote : { ...vote, record: { ...record, awaitsVote: false } };
     }
-    const incarnation = peers.view(id)?.incarnation ?? "";
+    const incarnation = peers.view(id)?.incarnation ?? null;
     return { kind: "addLearner", id, record: { address, incarnation, awaitsVote: !stays } };
   }
 

@@ -164,11 +164,11 @@ export class PeerDirectory {
     admittedAt: LogIndex = this.#admittedAt.get(peer)?.get(incarnation) ?? 0,
   ): boolean {
     const { records, index } = this.#configuration ?? { records: [], index: 0 };
-    const expected = records.find(({ id }) => id === peer)?.incarnation ?? "";
-    const isNamed = expected !== "" && expected === incarnation;
+    const expected = records.find(({ id }) => id === peer)?.incarnation ?? null;
+    const isNamed = expected === incarnation;
     const votesFrom = Math.max(admittedAt, isNamed ? index : 0);
     if (votesFrom < (this.#latest.get(peer) ?? 0)) return true;
-    return expected !== "" && !isNamed && votesFrom <= index;
+    return expected !== null && !isNamed && votesFrom <= index;
   }
 
   /** True if this node knows when the cluster admitted this directory. */
