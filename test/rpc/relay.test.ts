@@ -53,7 +53,7 @@ function stream(node: string, request?: object) {
   return { call, failed };
 }
 
-function transfer(node: number, cluster = "") {
+function transfer(node: number, cluster?: string) {
   const route = { endpoint: follower.current.address, node, cluster };
   const request = { to: 2, timeoutMs: 0 };
   return new NodeCalls(null).call(route, CLUSTER_METHODS.transferLeadership, request, 50_000);
