@@ -93,7 +93,11 @@ function untilReading(): number {
 }
 
 /** Finishes the digest. In these tests, a leader's check begins at entry 11 and a follower's at entry 6. */
-function finish(all: string, content = `content ${all}`, index = role === "leader" ? 10 : 5): void {
+function finish(
+  all: string,
+  content: string | null = `content ${all}`,
+  index = role === "leader" ? 10 : 5,
+): void {
   reading?.opened({ index, term: 1 });
   reading?.ended(null, { content, all, index });
 }
@@ -266,7 +270,7 @@ describe("a follower", () => {
 it("a content digest is not logged if a table is corrupt", () => {
   begin([1]);
   check.admit([beginning(6)]);
-  finish("damaged", "");
+  finish("damaged", null);
   role = "leader";
   check.sweep();
   expect(proposed).toEqual([]);
