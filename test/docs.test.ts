@@ -105,7 +105,7 @@ describe("links", () => {
 
 describe("code blocks", () => {
   test.for(GUIDES)(
-    "every code block in %s is either run by a test or marked with the reason why it is not",
+    "every code block in %s is either run by a test or annotated with the reason it is not run",
     (path) => {
       expect(untestedBlocks(blocksOf(path))).toEqual([]);
     },

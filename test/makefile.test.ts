@@ -33,7 +33,7 @@ function install(): string {
 
 const sqlite = { "node_modules/better-sqlite3": { version: "12.0.0" } };
 
-test("make installs nothing after npm ci, which leaves out packages for other platforms", () => {
+test("make installs nothing after npm ci, which omits packages for other platforms", () => {
   const other = { "node_modules/for-windows": { version: "1.0.0", optional: true } };
   write(LOCK, { "": { name: "balsa" }, ...sqlite, ...other });
   write(INSTALLED, sqlite);

@@ -147,7 +147,7 @@ describe("house rules", () => {
     expect([root, types, named].flatMap(importMatrix)).toEqual([]);
   });
 
-  test("each folder in src has an index.ts, or a README.md that says where to start", () => {
+  test("each folder in src has an index.ts, or a README.md that explains where to start", () => {
     const folders = readdirSync(join(ROOT, "src"));
     const hasStart = (folder: string) =>
       ["index.ts", "README.md"].some((name) => existsSync(join(ROOT, "src", folder, name)));

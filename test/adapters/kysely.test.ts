@@ -7,7 +7,7 @@ import { connect } from "../../src/client/index.ts";
 import { ReplayCluster } from "../client/replay-cluster.ts";
 import { gate } from "../support/gate.ts";
 
-test("the first transaction does not reject the writes of a request that was already waiting", async () => {
+test("the first transaction does not cause writes to be rejected for a request that was already waiting", async () => {
   const cluster = new ReplayCluster();
   await cluster.start(1);
   onTestFinished(() => cluster.stop());

@@ -57,7 +57,7 @@ describe("one node", () => {
     ]);
   });
 
-  test("nothing is uploaded while nothing is written", async () => {
+  test("nothing is uploaded while there are no writes", async () => {
     await begin();
     insert();
     await cluster.pass(2_000);
@@ -118,7 +118,7 @@ describe("one node", () => {
     expect((await cluster.restore({ kind: "latest" })).digest).toBe(cluster.digests.get(4));
   });
 
-  test("entries that were dropped before they were archived are declared missing by a new copy", async () => {
+  test("entries that were dropped before they were archived are recorded as a gap by a new base copy", async () => {
     await begin();
     insert(4);
     cluster.node(1).firstIndex = 5;
@@ -259,7 +259,7 @@ describe("archived()", () => {
     ]);
   });
 
-  test("any node serves archived(), even one that normally leaves uploads to others", async () => {
+  test("any node can handle archived(), even one that normally leaves uploads to others", async () => {
     await begin(3);
     insert();
     await cluster.node(3).archiver.archived(2, 1_000);
@@ -285,7 +285,7 @@ describe("archived()", () => {
     expect(store.operations).toBe(operations);
   });
 
-  test("archived() fails on a node whose log starts too late, without triggering a base copy", async () => {
+  test("archived() fails on a node whose log does not go back far enough, without triggering a base copy", async () => {
     await begin(3);
     insert(3);
     const node = cluster.node(3);
@@ -334,7 +334,7 @@ describe("three nodes", () => {
     expect(await ranges()).toEqual([2, 3, 4, 5].map((index) => [index, index]));
   });
 
-  test("a node whose log starts too late leaves uploads to the other nodes", async () => {
+  test("a node whose log does not go back far enough leaves uploads to the other nodes", async () => {
     await begin(3);
     insert(3);
     cluster.node(2).firstIndex = 4;

@@ -12,7 +12,7 @@ let cluster: ArchivingCluster;
 
 afterEach(() => cluster.close());
 
-test("three nodes under steady writes make at most five listings a minute", async () => {
+test("three nodes under steady writes list the archive at most five times a minute", async () => {
   cluster = await ArchivingCluster.open(3, () => new MemoryStore());
   cluster.intervalMs = 10_000;
   for (const node of cluster.nodes) node.restart();
@@ -68,7 +68,7 @@ class AgedStore extends MemoryStore {
   }
 }
 
-test("with 1.5 million objects, a node lists all base copies at startup and only the last day after that", async () => {
+test("with 1.5 million objects, a node lists all base copies at startup and afterwards only the last day's objects", async () => {
   cluster = await ArchivingCluster.open(1, () => new MemoryStore());
   cluster.write("CREATE TABLE t (a)");
   await cluster.pass(1_000);

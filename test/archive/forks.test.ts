@@ -32,7 +32,7 @@ async function check(cluster: ArchivingCluster): Promise<string> {
 }
 
 test.each([0, 1, 2, 3])(
-  "a cluster with %i new entries stores a fork marker after its clone uploads two, and both report the fork",
+  "a cluster with %i new entries stores a fork marker after its clone uploads two entries, and both report it",
   async (count) => {
     await write(staging, 2);
     await write(production, count);

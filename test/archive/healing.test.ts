@@ -214,7 +214,7 @@ test("an idle cluster notices an emptied archive, reports it, and uploads one ne
   await expectLatestRestores();
 });
 
-test("a lost log object is uploaded again from the log, or a new base copy declares it as a gap", async () => {
+test("a lost log object is uploaded again from the log, or a new base copy records the gap", async () => {
   await begin();
   const { archiver } = cluster.node(1);
   LOSSES["a log object in the middle"]();

@@ -15,7 +15,7 @@ test("missing log objects are reported as a gap even if no base copy follows", (
   ]);
 });
 
-test("a declared gap does not explain entries that were lost before it", () => {
+test("a declared gap does not account for entries that were lost before it", () => {
   const bases = [copy(2), copy(20, { first: 10, reason: "dropped" })];
   expect(planCoverage(bases, [range(3, 4)]).gaps).toEqual([
     { first: 5, last: 9, reason: null },

@@ -7,7 +7,7 @@ import { expectRandomRun } from "./random-run.ts";
 const seeds = Array.from({ length: cases(30) }, (_, at) => seed + at);
 
 test.each(seeds)(
-  "random entries restore exactly after random failures (seed %i)",
+  "randomly chosen entries can be restored exactly after random failures (seed %i)",
   {
     timeout: 300_000,
   },

@@ -60,7 +60,7 @@ async function logFiles(): Promise<string[]> {
 }
 
 describe("restore targets", () => {
-  test("every archived entry restores to the exact content at that entry", async () => {
+  test("restoring to any archived entry reproduces the exact content at that point", async () => {
     for (const text of ["a", "b", "c", "d", "e"]) {
       insert(text);
       if (text !== "c") await cluster.pass(2_000);
@@ -71,7 +71,7 @@ describe("restore targets", () => {
     }
   });
 
-  test("a restore to a time includes everything written up to then and nothing later", async () => {
+  test("a point-in-time restore includes everything written up to then and nothing later", async () => {
     const first = insert("a");
     const firstMs = cluster.nowMs;
     insert("b");
@@ -149,7 +149,7 @@ test("openArchive reports permanent damage as REFUSED, and does not report one n
 });
 
 describe("commit time", () => {
-  test("a restore to a time during a transaction yields the state before the transaction", async () => {
+  test("restoring to a point in the middle of a transaction yields the state before the transaction", async () => {
     const before = insert("a");
     const { writer } = cluster;
     writer.transact("begin");
@@ -165,7 +165,7 @@ describe("commit time", () => {
     });
   });
 
-  test("the time of the last write is found even when untimed entries follow it", async () => {
+  test("the time of the last write is found even when entries without timestamps follow it", async () => {
     insert("a");
     const timeMs = cluster.nowMs;
     await cluster.pass(2_000);
@@ -175,7 +175,7 @@ describe("commit time", () => {
     expect(await cluster.restore({ kind: "time", timeMs })).toMatchObject({ index });
   });
 
-  test("a restore warns if the next write has a time in the future", async () => {
+  test("a restore warns if the next write has a timestamp in the future", async () => {
     const timeMs = cluster.nowMs;
     cluster.nowMs = Math.max(timeMs, Date.now()) + 12 * 3_600_000;
     insert("a");
@@ -368,7 +368,7 @@ describe("checks", () => {
     expect(await restore(index)).toMatchObject({ digest: cluster.digests.get(index), warnings });
   });
 
-  test("a longer object that sorts later substitutes for a lost one", async () => {
+  test("a longer object that sorts later is used in place of a lost one", async () => {
     for (const text of ["a", "b", "c"]) insert(text);
     for (const entries of [cluster.writer.log.slice(2, 3), cluster.writer.log.slice(1)]) {
       const object = new LogObjectWriter(CLUSTER, 1);
@@ -450,7 +450,7 @@ describe("checks", () => {
     );
   });
 
-  test("a truncated, modified or missing object causes an error that names it", async () => {
+  test("a truncated, modified or missing object causes an error that names the object", async () => {
     insert("a");
     await cluster.pass(2_000);
     insert("b");
@@ -567,7 +567,7 @@ describe("a base copy from a diverged node", () => {
     );
   }
 
-  test("a restore does not report the copy as verified, and uses an older copy once a content check contradicts it", async () => {
+  test("a restore does not report a copy as verified, and falls back to an older one if a content check fails", async () => {
     expect(await cluster.restore(latest)).toMatchObject({
       plan: { base: { index: copied } },
       verifiedIndex: null,
@@ -590,7 +590,7 @@ describe("a base copy from a diverged node", () => {
     await expect(cluster.restore(latest)).rejects.toThrow(/differs from that of the cluster/);
   });
 
-  test("a restore uses an older copy if a write has different effects on the newer one", async () => {
+  test("a restore uses an older copy if a write has different effects on the newer copy", async () => {
     const index = cluster.write("DELETE FROM t WHERE a = 'balance=1'");
     await cluster.pass(2_000);
     expect(await cluster.restore(latest)).toMatchObject({

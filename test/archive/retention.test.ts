@@ -97,7 +97,7 @@ test("an interrupted removal leaves a consistent archive and is completed later"
   expect(await firstLog()).toBe(first + 1);
 });
 
-test("copies that have lost a piece do not replace the last complete ones", async () => {
+test("base copies with missing parts do not displace the last complete copies", async () => {
   await days(3);
   const bases = await cluster.bases();
   for (const base of bases.slice(1, -1)) {

@@ -72,7 +72,7 @@ test.each<[string, { readonly [name: string]: string }, string[]]>([
   ["BALSA_URL and BALSA_TLS_CA differ", { BALSA_URL: URL, BALSA_TLS_CA: "other" }, []],
   ["BALSA_URL and BALSA_TOKEN differ", { BALSA_URL: URL, BALSA_TOKEN: createToken() }, []],
   ["URL is empty", { BALSA_URL: "" }, []],
-])("a command refuses to guess the cluster: %s", (message, env, argv) => {
+])("a command refuses to guess which cluster to use: %s", (message, env, argv) => {
   expect(() => optionsOf(env, ...argv)).toThrow(message);
 });
 

@@ -53,13 +53,13 @@ test("each record reports the line on which it starts", async () => {
 });
 
 test.each(['a\n"b" c\n', 'a\n"b\nc\n', "a\nb\rc\n"])(
-  "%j is rejected with its line",
+  "%j is rejected with its line number",
   async (text) => {
     await expect(read(text)).rejects.toThrow("line 2: a quote inside a field must be doubled");
   },
 );
 
-test("invalid UTF-8 is rejected with its line", async () => {
+test("invalid UTF-8 is rejected with its line number", async () => {
   const latin1 = Buffer.from("a\nb\né\n", "latin1");
   await expect(read(latin1)).rejects.toThrow("line 3 of t.csv is not UTF-8");
 });

@@ -20,7 +20,7 @@ describe("addresses", () => {
   });
 
   test.each(["", "4001", ":4001", "host", "host:", "host:0", "host:65536", "a b:1", "::1:4001"])(
-    "%j is refused as an address, with an example",
+    "%j is rejected as an address, and the error shows a valid example",
     (text) => {
       expect(() => parseHostPort(text)).toThrow(InvalidArgumentError);
       expect(() => parseHostPort(text)).toThrow(/is not HOST:PORT, such as 127.0.0.1:4001/);
@@ -55,7 +55,7 @@ describe("members", () => {
 });
 
 test.each(["-1", "1.5", "", "ten", "0x10", "1e3", "11"])(
-  "%j is refused as a whole number from 0 to 10",
+  "%j is rejected as an integer from 0 to 10",
   (text) => {
     expect(() => parseInteger(0, 10)(text)).toThrow(/not a whole number from 0 to 10/);
   },

@@ -119,7 +119,7 @@ describe("usage errors", () => {
   });
 
   test.each(Object.keys(NODE))(
-    "balsa serve without %s ends with status 2 and names the option",
+    "balsa serve without %s exits with status 2 and names the option",
     async (flag) => {
       const { status, err } = await serveWith({ [flag]: null });
       expect(status).toBe(EXIT.usage);
@@ -288,7 +288,7 @@ describe("without a cluster", () => {
   });
 
   test.each(["SELECT 1", "CREATE TABLE t (a)"])(
-    "balsa sql %j ends with status 3 when no node answers",
+    "balsa sql %j exits with status 3 when no node responds",
     async (sql) => {
       const { status, out, err } = await run("sql", sql, ...absent);
       expect({ status, out }).toEqual({ status: EXIT.noCluster, out: "" });

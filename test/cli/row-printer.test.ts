@@ -54,7 +54,7 @@ test.each(MODES)("results are printed in %s mode", (mode) => {
   expect(print(mode).split("\n")).toEqual([...EXPECTED[mode], ""]);
 });
 
-test("column names can be turned on for line formats and off for tables", () => {
+test("column names can be enabled for line-based formats and disabled for tables", () => {
   expect(print("csv", ROWS, true)).toBe("id,name\n1,東京\n20,\n");
   expect(print("table", [[1, 2]], false)).toBe("+---+---+\n| 1 | 2 |\n+---+---+\n");
 });
@@ -63,12 +63,12 @@ test("CSV distinguishes the empty string from NULL", () => {
   expect(print("csv", [["", null]])).toBe('"",\n');
 });
 
-test("an empty result prints a header as a table and nothing as JSON", () => {
+test("an empty result prints only the header in table mode and nothing in JSON mode", () => {
   expect(print("column", [])).toBe("id  name\n");
   expect(print("json", [])).toBe("");
 });
 
-test("a table prints all rows, including those beyond the measured ones", () => {
+test("a table prints all rows, including those after the rows used to measure column widths", () => {
   const rows = Array.from({ length: 1_200 }, (_, at) => [at, "x"] as const);
   const lines = print("column", rows).split("\n");
   expect(lines).toHaveLength(1_202);

@@ -30,7 +30,7 @@ describe("an SQL file", () => {
     expect(await read(text, 1_021)).toEqual(whole);
   });
 
-  test("literals in an SQL file become parameters, except for REAL literals", async () => {
+  test("literals in an SQL file are converted to parameters, except for REAL literals", async () => {
     const [row] = await read(
       `INSERT INTO 't' VALUES(-7,'it''s',X'00ff',NULL,1.0,12345678901234567,'');`,
     );

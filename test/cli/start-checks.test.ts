@@ -34,7 +34,7 @@ describe("a data directory", () => {
 });
 
 describe("a port", () => {
-  test("a port that is in use is rejected with advice", async () => {
+  test("a port that is in use is rejected with a suggested fix", async () => {
     const server = createServer();
     await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
     const { port } = server.address() as AddressInfo;

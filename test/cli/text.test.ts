@@ -32,7 +32,7 @@ describe("values", () => {
 });
 
 describe("tables", () => {
-  test("table columns are aligned with wide and combining characters", () => {
+  test("table columns stay aligned when they contain wide and combining characters", () => {
     const columns = ["NAME", right("N"), "X"];
     const rows = [
       ["東京", "7", "a"],
@@ -61,7 +61,7 @@ describe("tables", () => {
 });
 
 describe("log records", () => {
-  test("a log record is printed as a line with its facts", () => {
+  test("a log record is printed on a single line along with its fields", () => {
     const line =
       '{"level":"warn","time":1700000000123,"a":1,"b":"two words","error":{"d":[]},"msg":"hm"}';
     const record = parseLogRecord(line);

@@ -53,7 +53,7 @@ test("each call is published once when it starts and once when it ends, with its
   expect(ends[0]?.statements()).toEqual([{ sql: read.source, args: ["secret"] }]);
 });
 
-test("an iterator's call lasts from the first row until the loop exits", async () => {
+test("an iterator's call spans from the first row until the loop exits", async () => {
   cluster.rows = [[1n], [2n], [3n]];
   const [starts, ends] = [collect("balsa:call:start"), collect("balsa:call:end")];
   const rows = db.prepare("SELECT n FROM t").iterate();
@@ -65,7 +65,7 @@ test("an iterator's call lasts from the first row until the loop exits", async (
   expect(ends).toMatchObject([{ method: "iterate", hasFailed: false }]);
 });
 
-test("statement events refer to their transaction, and rerunning the function is published as a retry", async () => {
+test("statement events reference their transaction, and rerunning the callback is published as a retry", async () => {
   const [ends, retries] = [collect("balsa:call:end"), collect("balsa:retry")];
   cluster.answer = (_replay, id, stream) => {
     if (cluster.replays.length === 1) stream.fail(id, "TRANSACTION_ABORTED", CONFLICT);

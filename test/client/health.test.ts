@@ -112,7 +112,7 @@ test("the health report for a cluster without a majority suggests balsa recover"
   );
 });
 
-test("the health report does not blame the network when the nodes of a new cluster refuse each other", () => {
+test("the health report does not blame the network when the nodes of a new cluster reject each other's connections", () => {
   const blank = { role: "blank", leader: 0, clusterId: "" } as const;
   const text = (third: Partial<NodeStatus>) =>
     healthText(assess({ nodes: { 1: blank, 2: blank, 3: { ...blank, ...third } } }));
@@ -134,7 +134,7 @@ test("a member does not count as healthy if another node answers at its address"
   );
 });
 
-test("a follower is stuck if it is behind and has stored no entries for five seconds", () => {
+test("a follower is reported as stuck if it is behind and has stored no entries for five seconds", () => {
   const stuck = new StuckFollowers();
   const observe = (matchIndex: number, commitIndex: number, nowMs: number) => {
     stuck.observe([{ id: 2, matchIndex } as ProgressView], commitIndex, nowMs);

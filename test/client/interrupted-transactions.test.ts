@@ -86,7 +86,7 @@ test("a query builder's script that starts with BEGIN is sent as is and does not
   expect([connection.isInTransaction, cluster.begins]).toEqual([false, 0]);
 });
 
-test("a function that throws while calls are in progress leaves no unhandled rejections", async () => {
+test("a callback that throws while calls are in progress leaves no unhandled rejections", async () => {
   let steps = 0;
   let slow = 0;
   for (const node of cluster.nodes) {
@@ -114,7 +114,7 @@ test("a function that throws while calls are in progress leaves no unhandled rej
   expect(unhandled).toEqual([]);
 });
 
-test("a conflict does not cause unhandled rejections of promises that the function created", async () => {
+test("a conflict does not cause unhandled rejections in promises created by the callback", async () => {
   let conflicts = 1;
   cluster.answer = ({ steps }, id, stream) => {
     if (steps.length < 2 || conflicts-- <= 0) return false;
@@ -154,7 +154,7 @@ test("util.inspect prints the result of a statement in a transaction", async () 
   expect(inspect(result)).toContain("lastInsertRowid: 6");
 });
 
-test("an optimistic transaction can have more steps than the limit on statements per batch", () => {
+test("an optimistic transaction can exceed the per-batch statement limit", () => {
   const leader = new TestLeader({ limits: { ...DEFAULT_LIMITS, statements: 5 } });
   const batch = encodeBatch([{ sql: "SELECT 1" }]);
   leader.transact("begin");
@@ -221,7 +221,7 @@ test("using a statement from an earlier attempt fails with INVALID_ARGUMENT inst
   expect([runs, error.code]).toEqual([2, "INVALID_ARGUMENT"]);
 });
 
-test("an abort signal ends the transaction even between attempts", async () => {
+test("an abort signal aborts the transaction even between attempts", async () => {
   const controller = new AbortController();
   cluster.answer = (_replay, id, stream) => {
     stream.fail(id, "TRANSACTION_ABORTED", CONFLICT);

@@ -91,7 +91,7 @@ test("an iterator over an empty result finishes immediately", async () => {
   expect(await rows().next()).toEqual({ value: undefined, done: true });
 });
 
-test("an iterator's deadline counts time spent waiting for rows but not time spent in the consumer", async () => {
+test("an iterator's deadline includes time spent waiting for rows but not time spent in the consumer", async () => {
   const iterator = rows(db.with({ deadlineMs: 300 }));
   await iterator.next();
   const later = performance.now() + 400;

@@ -39,7 +39,7 @@ test("each request replays the earlier steps, and concurrent steps are sent toge
   expect(result).toEqual({ changes: 1, lastInsertRowid: 6, index: 0 });
 });
 
-test("a rowid that is too large for a number does not make a committed transaction fail", async () => {
+test("a rowid that is too large for a JavaScript number does not cause a committed transaction to fail", async () => {
   cluster.answer = (replay, id, stream) => {
     const result = resultOf(replay, 2n ** 60n);
     stream.send(id, { kind: "execute", result, index: 4 });
@@ -50,7 +50,7 @@ test("a rowid that is too large for a number does not make a committed transacti
   expect(() => result.lastInsertRowid).toThrow("too large for a number");
 });
 
-test("a rowid that the function has read is pinned in later replays", async () => {
+test("a rowid that the callback has read is pinned in later replays", async () => {
   await db.transaction(async (tx) => {
     const { lastInsertRowid } = await insert(tx);
     await tx.prepare("UPDATE t SET a = 1 WHERE id = ?").run(lastInsertRowid);
@@ -58,7 +58,7 @@ test("a rowid that the function has read is pinned in later replays", async () =
   expect(cluster.replays.map(({ steps }) => steps[0]?.rowids)).toEqual([[], [5], [5]]);
 });
 
-test("the function is rerun after a conflict and holds the writer in its last attempt", async () => {
+test("the callback is rerun after a conflict, and the last attempt locks the writer", async () => {
   cluster.answer = (_replay, id, stream) => {
     stream.fail(id, "TRANSACTION_ABORTED", CONFLICT);
     return true;
@@ -104,7 +104,7 @@ test("a query builder's transaction uses the client's locking mode unless it is 
   expect([ends(), cluster.begins]).toEqual([["open", "commit"], 1]);
 });
 
-test("the function's error is thrown only if the data it has read is still current", async () => {
+test("the callback's error is thrown only if the data it has read is still current", async () => {
   let conflicts = 1;
   cluster.answer = ({ end }, id, stream) => {
     if (end !== "rollback" || conflicts === 0) return false;
@@ -154,7 +154,7 @@ test.each([
   expect([runs, settled]).toEqual([expected, [1]]);
 });
 
-test("a conflict does not cause unhandled rejections of concurrent calls", async () => {
+test("a conflict does not cause unhandled rejections in concurrent calls", async () => {
   let conflicts = 1;
   cluster.answer = ({ steps }, id, stream) => {
     if (steps.length < 3 || conflicts === 0) return false;
@@ -183,7 +183,7 @@ test("a conflict does not cause unhandled rejections of concurrent calls", async
   expect([conflicts, unhandled]).toEqual([0, []]);
 });
 
-test("a transaction with slow statements holds the writer in its next attempt", async () => {
+test("a transaction with slow statements locks the writer on its next attempt", async () => {
   cluster.answer = (_replay, id, stream) => {
     stream.fail(id, "DEADLINE_EXCEEDED");
     return true;
@@ -192,7 +192,7 @@ test("a transaction with slow statements holds the writer in its next attempt", 
   expect([cluster.replays.length, cluster.begins]).toEqual([1, 1]);
 });
 
-test("a closed client does not rerun the transaction's function", async () => {
+test("a closed client does not rerun the transaction callback", async () => {
   let runs = 0;
   const closed = db.transaction(async (tx) => {
     runs += 1;
@@ -204,7 +204,7 @@ test("a closed client does not rerun the transaction's function", async () => {
   expect(runs).toBe(1);
 });
 
-test("the function's error becomes the cause of an abort if its reads cannot be validated", async () => {
+test("the callback's error becomes the cause of an abort if its reads cannot be validated", async () => {
   const own = new Error("not enough money");
   const failing = db.transaction(async (tx) => {
     await insert(tx);

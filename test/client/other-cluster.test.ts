@@ -55,7 +55,7 @@ test("a client keeps working if one of its nodes is replaced by a node from anot
   await db.close();
 });
 
-test("a client stops using its cluster once it has reached a node that was recovered from it", async () => {
+test("a client stops using its cluster after connecting to a member on which balsa recover was run", async () => {
   const id = "0123456789abcdef".repeat(2);
   const own = await start(id, 2);
   const db = connect({ endpoints: own.endpoints });

@@ -216,7 +216,7 @@ test.each([
 );
 
 test.each(ORMS)(
-  "%s rejects an outer write even if another client's transaction is in between",
+  "%s rejects an outer write even if another client's transaction is nested in between",
   async (_name, open) => {
     const [orm, other] = [await open(), await open()];
     const transaction = orm.transaction(async () => {

@@ -92,7 +92,7 @@ test("per-call options are validated like client options", async () => {
   await db.close();
 });
 
-test("a session's floor tracks the oldest pending write, regardless of the order of responses", () => {
+test("a session's acknowledgement floor tracks the oldest pending write, regardless of the order of responses", () => {
   const session = new Session(7);
   const taken = Array.from({ length: WINDOW }, () => session.take());
   expect(taken[0]).toBe(1);

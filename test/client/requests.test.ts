@@ -86,7 +86,7 @@ test("integers are returned according to the integers option", async () => {
   expect(await select.get()).toBeDefined();
 });
 
-test("a write whose result does not fit in a number fails with the outcome applied", async () => {
+test("a write whose result does not fit in a number fails but is reported as applied", async () => {
   cluster.columns = ["large"];
   cluster.returned = [[2n ** 60n]];
   const insert = db
@@ -146,7 +146,7 @@ test("requests made in the same tick are sent in one frame", async () => {
   expect(cluster.node(0).frames - before).toBe(1);
 });
 
-test("request frames stay below 1 MB, and a larger request gets its own frame", async () => {
+test("request frames stay below 1 MB, and a larger request is sent in its own frame", async () => {
   await db.prepare("INSERT INTO t VALUES (0)").run();
   const before = cluster.node(0).frames;
   const insert = db.prepare("INSERT INTO t VALUES (?)");
@@ -177,7 +177,7 @@ test("query() returns the rows and columns, the node that served them, and their
   expect(write.iterate().served).toBeNull();
 });
 
-test("a read reports a lag of null if its freshness is unknown", async () => {
+test("a read reports a null lag if its freshness is unknown", async () => {
   for (const node of cluster.nodes) {
     node.script = ({ id, body }, stream) => {
       if (body.kind !== "query") return false;
@@ -296,7 +296,7 @@ test("status() lists every endpoint and gives the reason for each unreachable on
   expect(status.nodes[2]?.error?.message).toContain(cluster.node(2).address);
 });
 
-test("status() lists a node only once even if it is known by two addresses", async () => {
+test("status() lists a node only once even if it is reachable at two addresses", async () => {
   const [one, two] = cluster.endpoints as [string, string];
   const members = cluster.nodes.map(({ id, address }) => ({
     id,
@@ -328,7 +328,7 @@ test("ready() resolves once a linearizable read has succeeded", async () => {
   expect(queries).toMatchObject([{ consistency: "linearizable" }]);
 });
 
-test("every error from archived() has the outcome applied, because the preceding write took effect", async () => {
+test("every error from archived() reports the outcome as applied, because the preceding write took effect", async () => {
   const { index } = await db.prepare("INSERT INTO t VALUES (1)").run();
   const outcome = "applied";
   const cancelled = { signal: AbortSignal.abort("enough") };

@@ -242,7 +242,7 @@ describe("a retried write that SQLite refuses", () => {
     expect(cluster.executed).toHaveLength(2);
   });
 
-  test("the write has an unknown outcome if the nodes do not respond in time", async () => {
+  test("the outcome of the write is unknown if the nodes do not respond in time", async () => {
     await insert(0);
     const refuse = refuseSecond(() => {});
     leader.script = (request, stream) => {
@@ -278,7 +278,7 @@ test("a write that times out while it may be in progress has an unknown outcome"
   expect(leader.of("execute").at(-1)?.acknowledgedThrough).toBe(3);
 });
 
-test("the node gets a little less time than the call's deadline", async () => {
+test("the timeout sent to the node is slightly shorter than the call's deadline", async () => {
   await insert(1, db.with({ deadlineMs: 1_000 }));
   const timeoutMs = leader.of("execute")[0]?.timeoutMs ?? 0;
   expect(timeoutMs).toBeGreaterThan(500);
@@ -342,7 +342,7 @@ test("without a leader, writes and transactions fail with the same error and are
   expect(insertsSeen()).toEqual([]);
 });
 
-test("an abort signal ends the call and cancels it on the node", async () => {
+test("an abort signal aborts the call and cancels it on the node", async () => {
   await insert(0);
   leader.script = first(1, () => true);
   const controller = new AbortController();
@@ -377,7 +377,7 @@ test("many calls can share one abort signal without causing a listener warning",
   expect(getEventListeners(signal, "abort")).toEqual([]);
 });
 
-test("requests beyond the client's limits on pending work are refused immediately", async () => {
+test("requests that exceed the client's limits on pending work are refused immediately", async () => {
   leader.script = () => true;
   const small = connect({
     endpoints: cluster.endpoints,

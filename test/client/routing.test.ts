@@ -121,7 +121,7 @@ test("the client immediately looks for a new leader when its connection to the l
   expect(writesAt(cluster.node(1))).toBe(2);
 });
 
-test("a node that comes back is used again", async () => {
+test("a node is used again after it recovers", async () => {
   const db = open([cluster.node(0).address]);
   await insert(db);
   cluster.node(0).kill();
@@ -132,7 +132,7 @@ test("a node that comes back is used again", async () => {
   expect(cluster.executed).toHaveLength(2);
 });
 
-test("a client abandons an unresponsive leader for the one that the other nodes follow", async () => {
+test("a client abandons an unresponsive leader in favor of the leader that the other nodes report", async () => {
   const db = open();
   await insert(db);
   cluster.node(0).isFrozen = true;
@@ -228,7 +228,7 @@ test("stale reads are spread across the nodes, while other reads go to the leade
   expect(after.map((count, at) => count - (before[at] ?? 0))).toEqual([20, 0, 0]);
 });
 
-test("stale reads continue while a node is down and use it again once it is back", async () => {
+test("stale reads continue while a node is down and return to that node once it recovers", async () => {
   const stale = open().with({ consistency: "stale" });
   await stale.prepare("SELECT 1").all();
   cluster.node(1).kill();
@@ -297,7 +297,7 @@ async function withOther(address: string, code: unknown, close: () => void): Pro
   }
 }
 
-test("an endpoint with an HTTP/1 server is named in the error or skipped if others work", async () => {
+test("an endpoint with an HTTP/1 server is skipped if other endpoints work, or else named in the error", async () => {
   const server: Server = createServer((_request, response) => response.end("hello"));
   await withOther(await listen(server), "PROTOCOL", () => {
     server.closeAllConnections();
@@ -320,7 +320,7 @@ test("a call keeps retrying while its load balancer cannot reach any node", asyn
   expect(await ended).toMatchObject({ code: "CANCELLED", outcome: "not-applied" });
 });
 
-test("an endpoint that accepts connections but never responds is named in the error or skipped", async () => {
+test("an endpoint that accepts connections but never responds is either skipped or named in the error", async () => {
   const sockets = new Set<Socket>();
   const server = createTcpServer((socket) => {
     sockets.add(socket);
@@ -332,7 +332,7 @@ test("an endpoint that accepts connections but never responds is named in the er
   });
 });
 
-test("an endpoint with a TLS server is named in the error or skipped if others work", async () => {
+test("an endpoint with a TLS server is skipped if other endpoints work, or else named in the error", async () => {
   const server = createSecureServer({}, () => {});
   server.on("tlsClientError", () => {});
   server.on("error", () => {});
@@ -385,7 +385,7 @@ test("an endpoint is used once a node starts listening on it", async () => {
   expect(cluster.executed).toHaveLength(1);
 });
 
-test("an endpoint where nothing is listening is named in the error or skipped if others work", async () => {
+test("an endpoint where nothing is listening is skipped if others work, or else named in the error", async () => {
   const server = createTcpServer();
   const address = await listen(server);
   await new Promise((resolve) => server.close(resolve));

@@ -83,7 +83,7 @@ test("tx.exec() returns the rows of each statement, as db.exec() does", async ()
   expect(result).toEqual({ changes: 1, lastInsertRowid: 5, index: 0, results: [inserted] });
 });
 
-test("an error thrown by the function rolls the transaction back and reaches the caller", async () => {
+test("an error thrown by the callback rolls the transaction back and reaches the caller", async () => {
   const failure = new Error("no");
   const failed = db.transaction(async (tx) => {
     await tx
@@ -132,7 +132,7 @@ test("savepoints left open by a nested transaction are closed when it ends", asy
   expect(steps()).toEqual(["savepoint", "savepoint", "release", "release", ...undone]);
 });
 
-test("a transaction's begin is sent to the leader and retried with the same sequence number", async () => {
+test("a transaction's begin request is sent to the leader and retried with the same sequence number", async () => {
   let lost = 0;
   leader.script = but(({ body }, stream) => {
     if (body.kind !== "begin" || lost > 0) return false;
@@ -289,7 +289,7 @@ test("a transaction aborted by the node sends no more steps and reports the reas
   expect(steps()).toEqual(["run"]);
 });
 
-test("writes continue even if the function of an aborted transaction never returns", async () => {
+test("writes continue even if an aborted transaction's callback never returns", async () => {
   leader.script = but(({ id, body }, stream) => {
     if (body.kind === "step") stream.fail(id, "TRANSACTION_TIMEOUT");
     return body.kind === "step";
@@ -318,7 +318,7 @@ test("a transaction's sequence number is not acknowledged before its outcome is 
   expect(leader.of("execute").at(-1)).toMatchObject({ sequence: 3, acknowledgedThrough: 2 });
 });
 
-test("writes through db inside the function are refused, because they would wait for the transaction", async () => {
+test("writes through db inside the callback are refused, because they would wait for the transaction", async () => {
   await db.transaction(async () => {
     for (const call of [
       db.prepare("INSERT INTO t VALUES (1)").run(),
@@ -335,7 +335,7 @@ test("writes through db inside the function are refused, because they would wait
   expect(leader.of("execute")).toHaveLength(1);
 });
 
-test("the first read through db inside the function warns that it cannot see the transaction's writes", async () => {
+test("the first read through db inside the callback warns that it cannot see the transaction's writes", async () => {
   const warned = vi.spyOn(process, "emitWarning").mockImplementation(() => {});
   const read = (client: Database) => client.prepare("SELECT 1").get();
   await db.transaction(async (tx) => {
@@ -350,7 +350,7 @@ test("the first read through db inside the function warns that it cannot see the
   warned.mockRestore();
 });
 
-test("an abort signal ends the transaction", async () => {
+test("an abort signal aborts the transaction", async () => {
   const controller = new AbortController();
   const aborted = db.transaction(
     async (tx) => {

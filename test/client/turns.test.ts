@@ -34,7 +34,7 @@ async function take(order: string[], name: string): Promise<() => void> {
   return end ?? (() => {});
 }
 
-test("transactions wait for each other only at a step that had a conflict", async () => {
+test("transactions wait for each other only at a step that has previously caused a conflict", async () => {
   expect(turns.take(read(1))).toBeNull();
   turns.conflicted(read(1));
   expect(turns.take(read(2))).toBeNull();
@@ -50,7 +50,7 @@ test("transactions wait for each other only at a step that had a conflict", asyn
   expect(order).toEqual(["first", "second", "third"]);
 });
 
-test("an idle transaction delays those behind it only for a short time", async () => {
+test("an idle transaction delays the transactions queued behind it only briefly", async () => {
   turns.conflicted(read(1));
   const order: string[] = [];
   const end = await take(order, "idle");
@@ -76,7 +76,7 @@ test("inserts into the same table take turns regardless of their values", async 
   expect(turns.take(insert("b"))).not.toBeNull();
 });
 
-test("a step stops being contended some time after its last conflict", async () => {
+test("a step is no longer considered contended some time after its last conflict", async () => {
   turns.conflicted(read(1));
   await vi.advanceTimersByTimeAsync(2_000);
   (await turns.take(read(1)))?.();

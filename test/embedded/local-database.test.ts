@@ -126,7 +126,7 @@ describe("local reads of a node's database file", () => {
     expect([...local.prepare("VALUES (1), (2)").pluck().iterate()]).toEqual([1, 2]);
   });
 
-  it("the local database rejects the same statements as a reader, with advice", () => {
+  it("the local database rejects the same statements as a reader, and suggests an alternative", () => {
     make(path, 1).close();
     for (const sql of [
       "INSERT INTO t VALUES (2, 2)",

@@ -99,7 +99,7 @@ describe("a background checkpoint", () => {
     expect(leader.core.checkpoint()).toMatchObject({ complete: true });
   });
 
-  it("a background copy leaves frames in the WAL until an open reader has closed", () => {
+  it("a background copy leaves frames in the WAL until an open reader is closed", () => {
     const { leader, copy, fill, path } = led();
     fill(10);
     leader.core.checkpoint();

@@ -237,7 +237,7 @@ describe("limits", () => {
     expect(failureOf(leader.execute(Buffer.from([0xff]))).code).toBe("PROTOCOL");
   });
 
-  test("a write is rolled back if the rows it returns exceed resultBytes", () => {
+  test("a write is rolled back if the rows that it returns exceed resultBytes", () => {
     const limits = { ...DEFAULT_LIMITS, resultBytes: 1000 };
     const leader = new TestLeader({ limits });
     leader.exec("CREATE TABLE t (a)");

@@ -65,7 +65,7 @@ describe("blob content", () => {
     expectAgreement(leader);
   });
 
-  test("a blob's content accepts each chunk once, until it is published or discarded", () => {
+  test("a blob's content accepts each chunk only once, and none after it is published or discarded", () => {
     const content = begin();
     expect([put(content, 0, "ab"), put(content, 0, "other")]).toEqual([1, 0]);
     publish(content);

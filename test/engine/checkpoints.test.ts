@@ -169,7 +169,7 @@ describe("a writer with a background checkpointer", () => {
     expect([bench.events, bench.attempts]).toEqual([[], 0]);
   });
 
-  test("the writer checkpoints when a checkpoint is due and little is left to copy", () => {
+  test("the writer checkpoints when a checkpoint is due and few pages remain to be copied", () => {
     const { bench, copier } = make();
     bench.write(8);
     bench.nowMs = 2_000;
@@ -210,7 +210,7 @@ describe("a writer with a background checkpointer", () => {
     expect(bench.events).toEqual(["checkpointed own"]);
   });
 
-  test("the next checkpoint is scheduled by the WAL's growth since its last reset, even if a reader delayed the reset", () => {
+  test("the next checkpoint depends on the WAL's growth since its last reset, even if a reader delayed the reset", () => {
     const { bench, copier } = make();
     bench.nowMs = 2_000;
     bench.write(8);

@@ -139,7 +139,7 @@ describe("a sealed file", () => {
     }
   });
 
-  it("a file counts as changed even if its marker is incomplete or has a newer version", () => {
+  it("a file is considered changed even if its marker is incomplete or has a newer version", () => {
     for (const text of ["", '{"version":1,"wh', '{"version":2,"what":7}', "null"]) {
       const { path, leader } = closed();
       writeFileSync(`${path}.changed`, text);

@@ -45,7 +45,7 @@ test("foreign keys can be turned off and on for the whole cluster", () => {
   for (const size of [1, 100, 2, 3]) expect(count(leader.follower(() => size))).toEqual({ n: 1 });
 });
 
-test("a setting gets its own log entry, between transactions", () => {
+test("a settings change is written as a separate log entry between transactions", () => {
   const leader = family();
   leader.set(...KEYS_OFF);
   const command = decodeCommand(leader.log.at(-1)?.payload ?? new Uint8Array(0));

@@ -136,7 +136,7 @@ function differing(left: string, right: string): string[] {
   return [...a.keys()].filter((name) => a.get(name) !== b.get(name));
 }
 
-test("with the beneath option, the digest covers shadow tables, sessions and invalid UTF-8", () => {
+test("with the `beneath` option, the digest covers shadow tables, sessions and invalid UTF-8", () => {
   const own =
     "CREATE TABLE balsa_session (id, answers); INSERT INTO balsa_session VALUES (1, x'00')";
   const plain = fileWith(...ROWS, own);
@@ -203,7 +203,7 @@ test.each([
     "UPDATE f_data SET block = block || x'00' WHERE id = 10",
     ["f_data"],
   ],
-])("a difference in %s counts as corruption", (_what, change, tables) => {
+])("a difference in %s is treated as corruption", (_what, change, tables) => {
   const more = ["CREATE TABLE g (a, b AS (a || '!') STORED); INSERT INTO g VALUES (1)", "ANALYZE"];
   expect(differing(fileWith(...ROWS, ...more), fileWith(...ROWS, ...more, change))).toEqual(tables);
 });

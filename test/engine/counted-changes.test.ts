@@ -69,7 +69,7 @@ test.each([
     ["INSERT INTO a(k) VALUES (1) RETURNING id", FILLED.replace("1, 1", "7, 7")],
   ],
   ["the statement only reads", [TABLES, FILLED], ["SELECT * FROM a"]],
-])("the digest counts the same number of changes as SQLite when %s", (_name, schema, requests) => {
+])("the digest records the same number of changes as SQLite when %s", (_name, schema, requests) => {
   const database = openWriterConnection(":memory:");
   database.pragma("foreign_keys = ON");
   for (const sql of schema) database.exec(sql);

@@ -59,7 +59,7 @@ class FakeDigest {
   }
 }
 
-test("a content digest starts on request, reports each table, and reports its progress every second", () => {
+test("a digest computation starts on request, reports each table, and reports its progress every second", () => {
   const digest = new FakeDigest();
   digest.receive(FROM_DIGEST.ready);
   expect(digest.sent).toEqual([]);
@@ -77,14 +77,14 @@ test("a content digest starts on request, reports each table, and reports its pr
   expect(digest.killed).toBe("");
 });
 
-test("a content digest fails with the underlying error if its process exits early", () => {
+test("a digest computation fails with the underlying error if its process exits early", () => {
   const digest = new FakeDigest();
   digest.child?.frame(FROM_DIGEST.fault, 0, Buffer.from("no such file"));
   digest.child?.exited("ended");
   expect(digest.error).toMatchObject({ code: "UNAVAILABLE", message: /no such file/ });
 });
 
-test("a content digest is stopped when the WAL exceeds its limit", () => {
+test("a digest computation is stopped when the WAL exceeds its limit", () => {
   const digest = new FakeDigest(1_000);
   writeFileSync(digest.walPath, Buffer.alloc(2_000));
   // The size of the WAL does not matter until the snapshot is open.
@@ -95,7 +95,7 @@ test("a content digest is stopped when the WAL exceeds its limit", () => {
   expect(digest.error).toMatchObject({ code: "SNAPSHOT_TOO_OLD", message: /2000 bytes/ });
 });
 
-test("a content digest is stopped if its snapshot is not opened within a minute", () => {
+test("a digest computation is stopped if its snapshot is not opened within a minute", () => {
   const digest = new FakeDigest();
   digest.receive(FROM_DIGEST.ready);
   vi.advanceTimersByTime(61_000);

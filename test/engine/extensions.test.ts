@@ -288,7 +288,7 @@ describe("loading an extension", () => {
     );
   });
 
-  test("an extension can be loaded through a custom entry point", () => {
+  test("an extension can be loaded using a custom entry point", () => {
     const { path } = declared;
     expect(known({ path, entry: "begin_small" }).functions).toStrictEqual(["small"]);
     expect(() => known({ path, entry: "begin_nothing" })).toThrow(/begin_nothing/);

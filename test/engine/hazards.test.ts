@@ -68,7 +68,7 @@ describe("a statement that ends the outer transaction", () => {
     },
   );
 
-  test("a statement in a batch breaks the writer if it ends the outer transaction", () => {
+  test("a statement in a batch invalidates the writer if it ends the outer transaction", () => {
     const leader = leaderWith("CREATE TABLE t (a UNIQUE)");
     const outcome = leader.batch([
       { sql: "INSERT INTO t VALUES (1)" },
@@ -151,7 +151,7 @@ describe("a statement that fails after its first rows", () => {
     ["a CTE", "CREATE TABLE t (a UNIQUE)", "WITH c(x) AS (SELECT 1) INSERT INTO t SELECT x FROM c"],
     ["REPLACE", "CREATE TABLE t (a PRIMARY KEY, b CHECK (b > 0))", "REPLACE INTO t VALUES (1, 0)"],
     ["an update", "CREATE TABLE t (a UNIQUE)", "UPDATE t SET a = 2 WHERE a = 1"],
-  ])("a constraint error in %s does not break the writer", (_name, schema, sql) => {
+  ])("a constraint error in %s does not invalidate the writer", (_name, schema, sql) => {
     const leader = leaderWith(schema);
     for (const a of [1, 2]) leader.run("INSERT INTO t (a) VALUES (?)", [a]);
     for (let attempt = 0; attempt < 3; attempt += 1) {
@@ -282,7 +282,7 @@ describe("connection state", () => {
     expectSameEverywhere(leader);
   });
 
-  test("a write that calls total_changes() is rejected in any spelling, because the counter cannot be reset", () => {
+  test("a write that calls total_changes() is rejected however it is spelled, because the counter cannot be reset", () => {
     const leader = leaderWith("CREATE TABLE t (a, total_changes)");
     for (const call of ["total_changes()", '"Total_Changes" ()', "[total_changes]/**/()"]) {
       expect(leader.fail(`INSERT INTO t(a) VALUES (${call})`).code).toBe("REFUSED");
@@ -305,7 +305,7 @@ describe("connection state", () => {
     }
   });
 
-  test("a schema change that fails to compile does not break the writer", () => {
+  test("a schema change that fails to compile does not invalidate the writer", () => {
     const leader = leaderWith("CREATE TABLE t (a)");
     expect(leader.batch([{ sql: "CREATE TABLE t (a)" }]).kind).toBe("failure");
     expect(leader.batch([{ sql: "CREATE TABEL t (a)" }]).kind).toBe("failure");

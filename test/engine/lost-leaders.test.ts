@@ -10,7 +10,7 @@ import { encodeBatch } from "../../src/wire/statement-codec.ts";
 import { expectAgreement, leaderWith } from "./support/agreement.ts";
 import { resultsOf, TestLeader } from "./support/engine-harness.ts";
 
-describe("a leader that is lost during a write", () => {
+describe("a leader that fails during a write", () => {
   const RETURNING = [{ sql: "INSERT INTO a(k) VALUES (?) RETURNING id, k", args: ["x"] }];
   // Whether the next leader has the entry in its log.
   const POINTS: readonly (readonly [string, boolean])[] = [

@@ -179,7 +179,7 @@ describe("optimistic transactions", () => {
     },
   );
 
-  test("generated rowids conflict only if the function reads them", async () => {
+  test("generated rowids conflict only if the callback reads them", async () => {
     const leader = leaderWith(ACCOUNTS);
     const requests = new Requests(leader);
     const results: StatementResult[] = [];

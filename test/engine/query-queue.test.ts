@@ -48,7 +48,7 @@ test("queries leave the queue in order, and requeued queries go first", () => {
   expect([waiting.size, waiting.first()]).toEqual([0, null]);
 });
 
-test("a held query lets others pass, counts towards the queue size, and rejoins at the back", () => {
+test("a held query can be overtaken, counts towards the queue size, and is requeued at the back", () => {
   const { waiting, add } = queue();
   const [held, late, next] = [add(true), add(), add()];
   late.hold(true);

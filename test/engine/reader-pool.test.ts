@@ -122,7 +122,7 @@ test("the pool does not start a process for a client that is not consuming its r
   expect(children.length).toBe(2);
 });
 
-test("the pool starts a reader process when reads have waited for 50 ms, but not for a short burst", () => {
+test("the pool starts a reader process when reads have waited for 50 ms, but not for a short burst of reads", () => {
   const { children, ask } = pool(4);
   const [reader] = children;
   let done = 0;

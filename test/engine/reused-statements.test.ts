@@ -206,7 +206,7 @@ function sorted(rows: readonly object[]): string {
     .join("\n");
 }
 
-test("a cached statement returns the same rows as a fresh one, for any schema changes and parameters", () => {
+test("a cached statement returns the same rows as a fresh one, regardless of schema changes and parameters", () => {
   fc.assert(
     fc.property(fc.integer({ min: 0 }), (seed) => new Scenario(seed).run(8)),
     { numRuns: cases(12), endOnFailure: true },

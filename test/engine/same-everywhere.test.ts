@@ -320,7 +320,7 @@ const CLASSIFIED = {
 };
 const words = (text: string) => text.split(/\s+/);
 
-describe("this SQLite has no unknown functions, modules or pragmas", () => {
+describe("the bundled SQLite has no unknown functions, modules or pragmas", () => {
   test.each([
     ["functions", "SELECT DISTINCT name FROM pragma_function_list ORDER BY name"],
     // SQLite registers a pragma's module on first use.

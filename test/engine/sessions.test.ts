@@ -176,7 +176,7 @@ describe("expiry", () => {
     expect(ids(leader.follower())).toStrictEqual([2]);
   });
 
-  test("log time does not move back when the clock runs backwards", () => {
+  test("log time does not decrease when the clock runs backwards", () => {
     const leader = leaderWithTable();
     const at = (timeMs: number) =>
       leader.run("INSERT INTO t(a) VALUES (unixepoch('subsec')) RETURNING a", [], { timeMs })

@@ -165,7 +165,7 @@ describe("a snapshot", () => {
 
 describe("a snapshot that replaces the database but not the log", () => {
   test.each(["sync the choice", ...STEPS])(
-    'an exchange that crashed before the step "%s" is finished at the next startup',
+    'a file swap that crashed before the step "%s" is finished at the next startup',
     async (at) => {
       const { dir, directory } = await prepared();
       directory.onStep = (step) => {

@@ -53,7 +53,7 @@ async function fetched(snapshots: ProcessSnapshotFiles): Promise<Error | null> {
   return new Promise((resolve) => incoming.finish(resolve));
 }
 
-test("a fetched snapshot gets its final name after it has been verified", async () => {
+test("a fetched snapshot is renamed to its final name only after it has been verified", async () => {
   const { directory, tasks, snapshots } = files("");
   expect(await fetched(snapshots)).toBeNull();
   const { index, term, bytes, digest } = manifest;

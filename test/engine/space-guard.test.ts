@@ -110,7 +110,7 @@ describe("a leader with a full disk", () => {
 });
 
 describe("a leader whose followers have full disks", () => {
-  it("a write on the fast path is rejected with an error that names the full nodes", () => {
+  it("a write on the fast path is rejected with an error that lists the nodes whose disks are full", () => {
     const leader = leaderWithSchema(SCHEMA);
     for (let round = 0; round < 3; round += 1) leader.run(INSERT);
     leader.core.space.setLimit({
@@ -141,7 +141,7 @@ it("a writer that lost its transaction does not mistake the new data version for
   expect(() => leader.core.detectChange()).not.toThrow();
 });
 
-it("locking a data directory needs no disk space", () => {
+it("locking a data directory requires no disk space", () => {
   const dir = dirname(freshPath());
   const lock = DirectoryLock.take(dir);
   const files = readdirSync(dir).filter((name) => name.startsWith("node.lock"));

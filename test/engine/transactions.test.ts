@@ -75,7 +75,7 @@ describe("a transaction", () => {
     expectAgreement(leader);
   });
 
-  test("a transaction continues after a failed statement, which also fails on followers", () => {
+  test("a transaction continues after a failed statement, and that statement also fails on followers", () => {
     const leader = leaderWith(TEXTS);
     leader.transact("begin");
     leader.step("INSERT INTO f VALUES ('one')");
@@ -244,7 +244,7 @@ test("a transaction continues after a schema change that fails", () => {
   expectAgreement(leader);
 });
 
-test("a rollback after a rejected begin does nothing", () => {
+test("a rollback after a rejected BEGIN does nothing", () => {
   const leader = leaderWith();
   const request = { session: 9, sequence: 1 };
   expect(failureOf(leader.transact("begin", request)).code).toBe("SESSION_EXPIRED");
@@ -253,8 +253,8 @@ test("a rollback after a rejected begin does nothing", () => {
   expectAgreement(leader);
 });
 
-describe("errors that break the writer", () => {
-  test("a statement that ends SQLite's transaction breaks the writer", () => {
+describe("errors that invalidate the writer", () => {
+  test("a statement that ends SQLite's transaction invalidates the writer", () => {
     const leader = leaderWith();
     leader.transact("begin");
     leader.step("INSERT INTO a(k) VALUES (1)");

@@ -77,7 +77,7 @@ test("a settings change is rejected unless its user is an administrator at execu
   expect(leader.transact(promote, { user: "admin" }).kind).toBe("proposal");
 });
 
-test("only log entries that use random values carry a seed", () => {
+test("only log entries that use random values include a seed", () => {
   const leader = leaderWithSchema("CREATE TABLE t (a DEFAULT (randomblob(8)))");
   const lastSeed = () => decodeCommand(leader.log.at(-1)!.payload).seed.length;
   // The third execution of a statement takes the fast path.

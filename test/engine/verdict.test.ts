@@ -62,7 +62,7 @@ describe("a leader whose database was changed", () => {
     expect(core.state.settled).toEqual(verdict);
   });
 
-  test.each([3, 4, 5])("a restart after entry %i leads to the same content", (at) => {
+  test.each([3, 4, 5])("restarting after entry %i results in the same content", (at) => {
     const path = freshPath();
     let core: StateMachine = openCore({ path });
     core.settle(verdict);

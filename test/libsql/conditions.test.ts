@@ -15,7 +15,7 @@ const step = (sql: string, condition: Condition | null = null): Step => {
 const found = (...steps: Step[]) =>
   completeTransaction(steps, 0, [])?.statements.map(({ sql }) => sql);
 
-describe("a whole transaction", () => {
+describe("an entire transaction", () => {
   const BEGIN = step("BEGIN IMMEDIATE");
   const INSERT = step("INSERT INTO a VALUES (1)", ok(0));
   const COMMIT = step("COMMIT", ok(1));

@@ -43,7 +43,7 @@ test("a client may retry a request if its lost stream had no open transaction", 
   expect(() => streams.take(baton, ANA)).toThrow(expired);
 });
 
-test("a stream beyond the limit is rolled back, and only its next request fails", async () => {
+test("a stream that exceeds the limit is rolled back, and only its next request fails", async () => {
   const streams = new OpenStreams();
   for (let count = 0; count < 1_000; count += 1) streams.keep(streamOf(), ANA);
   const late = new FakeStream();

@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 import { PendingResults } from "../../src/libsql/pending-results.ts";
 
-test("only large results are rejected while other requests have used up the limit", async () => {
+test("only large results are rejected while other requests are using all the available capacity", async () => {
   const results = new PendingResults();
   const large = "x".repeat(32 * 1024 * 1024);
   const keepOne = (result: string) => results.during(async (keep) => keep(result).length);

@@ -15,7 +15,7 @@ test("a blob with invalid base64 is rejected rather than stored with the wrong b
   }
 });
 
-test("a result blob has no padding, which libSQL's Go client would read as NULL", () => {
+test("a result blob is not padded, because libSQL's Go client would read a padded blob as NULL", () => {
   const blobOf = (length: number) => {
     const rows = [[Buffer.alloc(length, 255)]];
     const result = { columns: ["b"], types: [null], rows, changes: 0, lastInsertRowid: 0 };

@@ -156,7 +156,7 @@ describe("after a power cut", () => {
 });
 
 describe("after the process was killed", () => {
-  test("entries that a killed process left in the page cache are durable once the log is open", () => {
+  test("entries that a killed process left in the page cache become durable when the log is opened", () => {
     const steps = script(6, 40);
     let seed = 0;
     for (const moment of record(steps, 5)) {

@@ -7,7 +7,7 @@ import { Bench, DIR, entry, hard } from "./harness.ts";
 
 const formed = { clusterId: "c".repeat(32), phase: "formed", members: [1, 2, 3] } as const;
 
-test("an identity that was only in the page cache is durable once the log is open", () => {
+test("an identity that was only in the page cache becomes durable when the log is opened", () => {
   for (let stop = 0; stop < 12; stop += 1) {
     const bench = new Bench(stop);
     const log = bench.open();

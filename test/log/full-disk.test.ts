@@ -68,7 +68,7 @@ const ways: [string, string][] = [
 
 describe("on a full disk", () => {
   for (const [failing, code] of ways) {
-    test(`F6: entries wait while a segment cannot be prepared (${failing}: ${code}) and are written once it can`, () => {
+    test(`F6: entries wait while a segment cannot be prepared (${failing}: ${code}) and are written once it is ready`, () => {
       const bench = new FullBench(failing, code);
       const watch = watched(bench);
       const { log, acknowledged, space } = watch;

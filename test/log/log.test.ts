@@ -92,7 +92,7 @@ describe("appending", () => {
     expect(bench.open().lastIndex()).toBe(300);
   });
 
-  test("appends wait for a segment that is not ready yet, and none of them is lost", () => {
+  test("appends wait for a segment that is not ready yet, and none are lost", () => {
     const bench = new Bench();
     const log = bench.open({ segmentBytes: 1024 });
     bench.disk.onOperation = (operation) => (operation === "sync" ? 50 : null);
@@ -189,7 +189,7 @@ describe("reading", () => {
     expect(log.entries(1, 6, 100_000).map(({ term }) => term)).toEqual([1, 1, 1, 1, 2]);
   });
 
-  test("reading a corrupt entry throws an error that gives the file and the offset", () => {
+  test("reading a corrupt entry throws an error that includes the file and offset", () => {
     const bench = new Bench();
     const log = bench.open(SMALL);
     bench.append(log, hard(1), [entry(1, 1), entry(2, 1)]);

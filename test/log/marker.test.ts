@@ -50,7 +50,7 @@ test("a log found to be a copy is never trusted again, even after a reboot", () 
 
 describe("after a failed write or sync", () => {
   for (const failing of ["writeDurably", "sync", "write"] as const) {
-    test(`after a failed ${failing}, the log is not trusted until the machine has rebooted`, () => {
+    test(`after a failed ${failing}, the log is not trusted until the machine has been rebooted`, () => {
       const { bench, failures } = failed(failing);
       expect(failures).toHaveLength(1);
       expect(failures[0]).toBeInstanceOf(LogPoisonedError);

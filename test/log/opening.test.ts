@@ -44,7 +44,7 @@ describe("opening an invalid log", () => {
     });
   });
 
-  test("a log fails to open if its first, a middle or its last segment is missing", () => {
+  test("a log fails to open if a segment is missing from the start, middle or end", () => {
     const numbers = filled()
       .disk.paths()
       .filter((path) => path.endsWith(".wal"));

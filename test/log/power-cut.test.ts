@@ -114,7 +114,7 @@ describe("a power cut", { tags: ["power-cut"], timeout: 60_000 }, () => {
     expect(`${reopen(root).identity.incarnation}\n`).toBe(printed);
   });
 
-  test("F1: opening a log makes durable any data that a killed process left in the page cache", () => {
+  test("F1: opening a log syncs any data that a killed process left in the page cache", () => {
     const { root, cut } = begin();
     run(root, cut, "darwin", "die();");
     cut.rewind();

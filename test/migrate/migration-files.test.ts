@@ -33,7 +33,7 @@ test("SQL files and Prisma folders are found as migrations regardless of the wor
   }
 });
 
-test("an empty migration counts as unwritten unless Drizzle or Prisma generated it", async () => {
+test("an empty migration is considered unfinished unless Drizzle or Prisma generated it", async () => {
   const empty = "-- add city\n ;";
   for (const name of ["0001_first.sql", "0002_prisma/migration.sql", "0003_drizzle.sql"]) {
     writeFileSync(join(folder, name), empty);

@@ -56,7 +56,7 @@ describe("users", () => {
     expect(roleOf(apply(...many, userSetting("u0", "admin")), "u0")).toBe("admin");
   });
 
-  test("a role includes the lower roles but not the higher ones", () => {
+  test("a role includes the permissions of lower roles but not those of higher roles", () => {
     expect(includesRole("admin", "read")).toBe(true);
     expect(includesRole("write", "write")).toBe(true);
     expect(includesRole("write", "admin")).toBe(false);

@@ -129,7 +129,7 @@ test("an idle transaction is listed with the writes that it blocks", () => {
   expect(requestOf("eva")).toMatchObject({ state: "waiting", blockedBy: holder.id() });
 });
 
-test("a transaction that holds the writer for a long time is reported as a problem until it is cancelled", () => {
+test("a transaction that holds the writer for too long is reported as a problem until it is cancelled", () => {
   const { answers } = open("ana");
   clock.advance(4_000);
   expect(activity.problems()).toEqual([]);
@@ -152,7 +152,7 @@ test("the id of a finished request does not match any later request", () => {
   expect(activity.find(id)).toBeNull();
 });
 
-test("a cancelled write is not proposed even if the writer has finished executing it", () => {
+test("a cancelled write is not proposed even if the writer has already executed it", () => {
   const answers = write("ana");
   write("eva");
   requestOf("ana").cancel?.(CANCELLED);
@@ -221,7 +221,7 @@ test.each([
   },
 );
 
-test("a write that times out in the writer and is applied later gets only one response", () => {
+test("a write that times out in the writer and is applied later receives only one response", () => {
   write("ana");
   const answers = write("eva", 1_000);
   clock.advance(1_100);

@@ -45,7 +45,7 @@ test("pending bytes are limited separately for reads and for writes, and each re
   expect(admission.enterWrite(41)).toMatchObject({ facts: { limit: "pendingBytes" } });
 });
 
-test("full() predicts a rejection without counting a request, and always returns the same error object", () => {
+test("full() reports whether a request would be rejected without reserving a slot, and reuses its error object", () => {
   const admission = new AdmissionControl(limits);
   expect(admission.full("write")).toBeNull();
   admission.enterWrite(1);

@@ -48,7 +48,7 @@ function peer(changes: Partial<ProgressView>): ProgressView {
   };
 }
 
-test("entries that an archive needs are retained, up to the archive's limit", () => {
+test("entries are retained for archiving, up to the archive's limit", () => {
   const log = new CountingLog();
   log.last = 1_000;
   let hold: { from: number; bytes: number } | null = { from: 300, bytes: 800 };
@@ -86,14 +86,14 @@ describe("the log's tail", () => {
     });
   });
 
-  it("the log keeps only its tail when the database file holds the rest", () => {
+  it("only the tail of the log is kept once the earlier entries are in the database file", () => {
     log.last = 1_000;
     compaction.checkpointed(1_000);
     compaction.run();
     expect(log.cuts).toEqual([900]);
   });
 
-  it("the log's tail never begins after the last complete checkpoint", () => {
+  it("the log is never compacted past the last complete checkpoint", () => {
     log.last = 1_000;
     compaction.run();
     expect(log.cuts).toEqual([]);

@@ -123,7 +123,7 @@ describe("a leader", () => {
     expect(untilReading()).toBe(DAY_MS);
   });
 
-  it("the time of day of the content check depends on the cluster id", () => {
+  it("the content check runs at a time of day derived from the cluster id", () => {
     const hourOf = (clusterId: string) => {
       begin([1, 2, 3], clusterId);
       untilReading();
@@ -140,7 +140,7 @@ describe("a leader", () => {
     expect(untilReading()).toBe(HOUR_MS);
   });
 
-  it("a leader logs the content digest exactly once after a majority has reported the same content", () => {
+  it("a leader logs the content digest exactly once after a majority has reported matching content", () => {
     untilReading();
     reading?.ready();
     transaction?.opened({ node: 1, index: 10, lagMs: 0 }, new Uint8Array(0));
@@ -174,7 +174,7 @@ describe("a follower", () => {
     expect(check.admit([beginning(6), write(7)])).toBe(2);
   });
 
-  it("a follower resumes applying without a snapshot if the snapshot takes too long or the node becomes leader", () => {
+  it("a follower abandons the snapshot and resumes applying entries if it takes too long or the node becomes leader", () => {
     expect(check.admit([beginning(6)])).toBe(0);
     clock.advance(2_000);
     expect(events).toEqual(["cancelled", "applying continues"]);
@@ -201,7 +201,7 @@ describe("a follower", () => {
     expect(sent).toEqual([{ to: 2, finding }]);
   });
 
-  it("a follower whose content differs fetches a database from the majority", () => {
+  it("a follower whose content differs fetches the database from a node in the majority", () => {
     check.admit([beginning(6)]);
     receive(2, 6, "same");
     finish("damaged");
@@ -212,7 +212,7 @@ describe("a follower", () => {
     expect(events.at(-1)).toBe("differs at 6, take one of 2,3");
   });
 
-  it("a content check that has no majority does not name any node to restore from", () => {
+  it("a content check without a majority result does not select a node to restore from", () => {
     begin([1, 2]);
     check.admit([beginning(6)]);
     finish("one");

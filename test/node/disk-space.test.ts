@@ -105,20 +105,20 @@ describe("a node that is low on disk space", () => {
     setFree(MIN - 1);
   }
 
-  it("a node with free disk space accepts writes", () => {
+  it("a node with enough free disk space accepts writes", () => {
     expect(low.problems()).toEqual([]);
     expect(low.refusal()).toBeNull();
     expect(low.mayLead(2)).toBe(true);
     expect(raft.transfers).toEqual([]);
   });
 
-  it("a disk is reported as low on space and then as full, and recovers only with some margin", () => {
+  it("a disk is reported as low on space, then as full, and recovers only when free space is well above the threshold", () => {
     const [full, nearly] = [["DISK_FULL"], ["DISK_SPACE_LOW"]];
     const found = [1_500, 1_499, 1_125, 1_124, 1_249, 1_250, 1_500].map(setFree);
     expect(found).toEqual([[], nearly, nearly, full, full, nearly, []]);
   });
 
-  it("free pages in the database count as free space unless there is no room left for the WAL", () => {
+  it("free pages in the database count as free space unless there is no disk space left for the WAL", () => {
     expect(setFree(900)).toEqual(["DISK_FULL"]);
     expect(low.refusal()).toBeNull();
     low.spaceUsed(FILE_BYTES - 600);
@@ -127,7 +127,7 @@ describe("a node that is low on disk space", () => {
     expect(setFree(0)).toEqual(["DISK_FULL"]);
   });
 
-  it("the writer's size limit is the largest capacity that a connected majority has", () => {
+  it("the writer's size limit is the largest size that fits on a majority of connected nodes", () => {
     low.peerReported(2, { lowSpace: true, capacityBytes: 100 });
     expect(limit).toEqual(NO_SPACE_LIMIT);
     low.peerReported(3, { lowSpace: true, capacityBytes: 200 });
@@ -140,7 +140,7 @@ describe("a node that is low on disk space", () => {
     expect(limit).toEqual(NO_SPACE_LIMIT);
   });
 
-  it("a leader with a full disk hands over to the most up-to-date follower that has space, pausing between attempts", () => {
+  it("a leader with a full disk periodically tries to hand over to the most up-to-date follower with free space", () => {
     low.peerReported(3, { lowSpace: true });
     fill();
     expect(raft.transfers).toEqual([2]);
@@ -153,7 +153,7 @@ describe("a node that is low on disk space", () => {
     expect(raft.transfers).toHaveLength(before);
   });
 
-  it("a leader with a full disk keeps leading until a follower with space is reachable", () => {
+  it("a leader with a full disk remains the leader until a follower with free space is reachable", () => {
     low.peerReported(2, { lowSpace: true });
     low.peerReported(3, { lowSpace: true });
     fill();
@@ -180,7 +180,7 @@ describe("a node that is low on disk space", () => {
     expect(low.mayLead(3)).toBe(false);
   });
 
-  it("a log with no room for its next segment allows only deletions, and the reserve is released when the log stalls", () => {
+  it("only deletions are allowed if the next log segment does not fit, and the reserve is released if the log stalls", () => {
     log.isFull = true;
     log.onSpace(true);
     expect(setFree(10 * MIN)).toEqual(["DISK_FULL"]);
@@ -196,7 +196,7 @@ describe("a node that is low on disk space", () => {
     expect([limit, disk.hasReserve]).toEqual([NO_SPACE_LIMIT, true]);
   });
 
-  it("a disk is reported as stalled for as long as its writes do not complete", () => {
+  it("a disk is reported as stalled until its pending writes complete", () => {
     isStalled = true;
     expect(setFree(10 * MIN)).toEqual(["DISK_STALLED"]);
     isStalled = false;
@@ -223,7 +223,7 @@ describe("a node that is low on disk space", () => {
     expect([low.refusal(), low.unavailableReason, disk.hasReserve]).toEqual([null, null, true]);
   });
 
-  it("a leader whose writer cannot run rejects writes with the reason and hands over leadership", () => {
+  it("a leader whose writer cannot start rejects writes, reports why, and transfers leadership", () => {
     const why = failure("UNAVAILABLE", "the writer process ended 2 times");
     low.writerPaused(why);
     expect(refused).toEqual([why]);

@@ -17,7 +17,7 @@ describe("counting the voters' findings", () => {
   const five = votersOnly([1, 2, 3, 4, 5]);
   const findingsOf = (...keys: string[]) => new Map(keys.map((key, at) => [at + 1, key] as const));
 
-  it("a finding needs a majority of all voters, not just of the voters that responded", () => {
+  it("a finding requires a majority of all voters, not just of the voters that responded", () => {
     expect(countVotes(five, findingsOf("a", "a"))).toEqual({ kind: "open" });
     expect(countVotes(five, findingsOf("a", "a", "b", "a"))).toEqual({
       kind: "majority",
@@ -25,13 +25,13 @@ describe("counting the voters' findings", () => {
     });
   });
 
-  it("a vote ends without a majority once no finding can win, and unknown findings are not counted", () => {
+  it("a vote ends without a majority as soon as no finding can reach one, and unknown findings are ignored", () => {
     expect(countVotes(five, findingsOf("a", "a", "b", "b"))).toEqual({ kind: "open" });
     expect(countVotes(five, findingsOf("a", "a", "b", "b", "c"))).toEqual({ kind: "none" });
     expect(countVotes(five, findingsOf("unknown", "unknown", "unknown"))).toEqual({ kind: "none" });
   });
 
-  it("a finding needs a majority in both halves of a joint configuration", () => {
+  it("a finding requires a majority in both halves of a joint configuration", () => {
     const joint = { ...votersOnly([1, 2, 3]), outgoing: [3, 4, 5] };
     expect(countVotes(joint, findingsOf("a", "a", "a"))).toEqual({ kind: "open" });
     expect(countVotes(joint, findingsOf("a", "a", "a", "a")).kind).toBe("majority");
@@ -109,7 +109,7 @@ describe("a node whose effects differ", () => {
 
   const diverge = () => repair.diverged({ index: AT.index, ...OTHERS });
 
-  it("a diverged node neither serves nor leads, and keeps polling the other voters for their findings", () => {
+  it("a diverged node cannot serve requests or become leader, and keeps polling the other voters", () => {
     diverge();
     expect(repair.isDiverged).toBe(true);
     expect(repair.mayLead).toBe(false);
@@ -136,7 +136,7 @@ describe("a node whose effects differ", () => {
     expect(calls.at(-1)).toBe("may lead");
   });
 
-  it("a node that has the majority's digest may lead, and logs that digest exactly once", () => {
+  it("a node whose digest matches the majority's can become leader, and logs that digest exactly once", () => {
     diverge();
     respond(3, "differs", 7);
     expect(repair.mayLead).toBe(true);
@@ -206,7 +206,7 @@ describe("a node whose effects differ", () => {
     expect(calls.some((what) => /halt: .*replaced repeatedly/.test(what))).toBe(true);
   });
 
-  it("a node that saw no mismatch reports its finding, and counts as diverged if a majority found a different effect", () => {
+  it("a node that detected no mismatch reports its result, and is considered diverged if the majority disagrees", () => {
     applied = 6;
     repair.received(2, { ...AT, kind: "differs", digest: 8, detail: "", asks: true });
     expect(sent).toMatchObject([{ to: 2, finding: { kind: "agrees", asks: false } }]);
@@ -218,7 +218,7 @@ describe("a node whose effects differ", () => {
     expect(calls).toContain("restore from 2,3 at 5");
   });
 
-  it("a node with a copied database neither confirms nor diverges on entries from before the copy", () => {
+  it("a node with a copied database does not vouch for entries that predate the copy or treat them as mismatches", () => {
     applied = 6;
     repair.opened({ ...EMPTY_STATE, originIndex: 5 });
     repair.received(2, { ...AT, kind: "differs", digest: 8, detail: "", asks: true });
@@ -244,7 +244,7 @@ describe("a node whose effects differ", () => {
     );
   });
 
-  it("a diverged node may lead, without serving, while no healthy node can lead", () => {
+  it("a diverged node can act as leader, without serving requests, while no healthy node is eligible", () => {
     diverge();
     status = { ...status, leader: 0 };
     repair.sweep();

@@ -68,14 +68,14 @@ describe("a node's engine version", () => {
     }
   }
 
-  it("a node may lead if it runs the cluster's engine version or if no version has been set yet", () => {
+  it("a node can become leader if it runs the cluster's engine version or if no version has been set yet", () => {
     make("a");
     expect([versions.mayLead(), eligible, versions.refusal()]).toEqual([true, true, null]);
     versions.applied("a");
     expect([versions.mayLead(), eligible, versions.refusal()]).toEqual([true, true, null]);
   });
 
-  it("a node with a different engine version does not campaign while a node with the cluster's version leads", () => {
+  it("a node with a different engine version does not campaign while the leader is running the cluster's version", () => {
     make("b");
     hello(2, "a");
     hello(3, "a");
@@ -102,7 +102,7 @@ describe("a node's engine version", () => {
     expect(eligible).toBe(false);
   });
 
-  it("a node may campaign immediately if all voters, including disconnected ones, run its engine version", () => {
+  it("a node may campaign immediately if all voters, including disconnected ones, are running the same engine version", () => {
     make("b");
     hello(2, "b");
     hello(3, "b");
@@ -125,7 +125,7 @@ describe("a node's engine version", () => {
       leader = 1;
     });
 
-    it("a leader sets the first engine version once all voters have reported theirs", () => {
+    it("a leader sets the initial engine version once all voters have reported their versions", () => {
       make("a");
       hello(2, "a");
       pass(1);
@@ -140,7 +140,7 @@ describe("a node's engine version", () => {
       expect(raised).toHaveLength(1);
     });
 
-    it("a leader with a different engine version tries handing over to each node with the cluster's version in turn", () => {
+    it("a leader with a different engine version tries to hand over to each node on the cluster's version in turn", () => {
       make("b");
       hello(2, "a");
       hello(3, "a");
@@ -159,7 +159,7 @@ describe("a node's engine version", () => {
       expect(handed).toEqual([]);
     });
 
-    it("a leader upgrades the engine version immediately if all voters run the leader's version", () => {
+    it("a leader upgrades the engine version immediately if all voters are running the leader's version", () => {
       make("b");
       hello(2, "b");
       hello(3, "b");
@@ -167,7 +167,7 @@ describe("a node's engine version", () => {
       expect(raised.map(({ version }) => version)).toEqual(["b"]);
     });
 
-    it("if a majority runs the leader's version and no other node can lead, the leader upgrades after a delay", () => {
+    it("a leader upgrades after a delay if a majority is running its version and no other node can become leader", () => {
       make("b");
       hello(2, "b");
       hello(3, "a");
@@ -184,7 +184,7 @@ describe("a node's engine version", () => {
       expect(raised.map(({ version }) => version)).toEqual(["b"]);
     });
 
-    it("if a majority runs the leader's version and handovers keep failing, the leader eventually upgrades", () => {
+    it("a leader eventually upgrades if a majority is running its version and handovers keep failing", () => {
       make("b");
       hello(2, "b");
       hello(3, "a");
@@ -229,7 +229,7 @@ describe("a node's engine version", () => {
       return answer;
     }
 
-    it("an operator can upgrade to an engine version that every voter runs, or that a majority runs with --majority", () => {
+    it("an operator can upgrade to an engine version once all voters are running it, or most of them with --majority", () => {
       make("a");
       versions.applied("a");
       hello(2, "b");
@@ -246,7 +246,7 @@ describe("a node's engine version", () => {
       expect(upgrade("", true)).toMatch(/REFUSED voters run several versions/);
     });
 
-    it("an upgrade changes nothing if all voters already run the cluster's engine version", () => {
+    it("an upgrade changes nothing if all voters are already running the cluster's engine version", () => {
       make("a");
       versions.applied("a");
       hello(2, "a");

@@ -72,7 +72,7 @@ describe("a node whose file was changed", () => {
 
   const last = () => calls.at(-1);
 
-  it("a node whose database file was changed neither serves nor leads, even before Raft has started", () => {
+  it("a node with a modified database file cannot serve requests or become leader, even before Raft has started", () => {
     repair.opened({ ...EMPTY_STATE, changed: WHAT });
     expect([repair.isDiverged, repair.mayLead]).toEqual([true, false]);
     expect(calls).toEqual(["may not lead", "stop serving"]);
@@ -89,7 +89,7 @@ describe("a node whose file was changed", () => {
     expect(sent.every(({ finding }) => finding.kind === "unknown")).toBe(true);
   });
 
-  it("a changed database is restored from an unchanged node, preferably a follower, after a delay", () => {
+  it("a modified database is restored after a delay from an unaffected node, preferably a follower", () => {
     repair.externallyChanged(WHAT);
     wait(300);
     expect(sent.slice(0, 2)).toMatchObject([
@@ -113,7 +113,7 @@ describe("a node whose file was changed", () => {
     ]);
   });
 
-  it("a changed database is never restored from a node whose file was changed too", () => {
+  it("a modified database is never restored from a node whose file was also modified", () => {
     repair.externallyChanged(WHAT);
     respond(2, "unknown", CHANGED);
     respond(3, "unknown");
@@ -157,7 +157,7 @@ describe("a node whose file was changed", () => {
     expect(calls.some((what) => /halt: FILE_CHANGED: .*find the program/.test(what))).toBe(true);
   });
 
-  it("a node whose database file was changed may lead, without serving, while no other node leads", () => {
+  it("a node with a modified database file can act as leader, without serving requests, if there is no other leader", () => {
     repair.externallyChanged(WHAT);
     status = { ...status, leader: 0 };
     wait(1_400);
@@ -197,13 +197,13 @@ describe("starting with a changed file", () => {
     return checkFileAtStart({ id: 1, identity, logger: silent, engine, holds }, isAccepted);
   }
 
-  it("a node starts with a changed file if its database or its data directory lists other voters", async () => {
+  it("a node starts despite a modified file if its database or its data directory lists other voters", async () => {
     await start(changed, false);
     await start(nothing, false);
     expect(accepted).toBe(0);
   });
 
-  it("a node fails to start with a changed file if it has no other voters or has not formed a cluster yet", async () => {
+  it("a node fails to start with a modified file if there are no other voters or the cluster has not formed yet", async () => {
     const alone = {
       kind: "changed",
       what: WHAT,
@@ -217,7 +217,7 @@ describe("starting with a changed file", () => {
     await expect(start(changed, false, { identity: blank })).rejects.toMatchObject(refusal);
   });
 
-  it("a changed file is accepted on request if it is intact and matches the log", async () => {
+  it("a modified file is accepted at the operator's request if it is intact and consistent with the log", async () => {
     await start(changed, true);
     expect(accepted).toBe(1);
     const torn = async () => Promise.reject(new Error("the database is damaged"));
@@ -258,7 +258,7 @@ describe("the writer driver", () => {
     );
   });
 
-  it("the writer driver applies nothing to a changed file, whether the change is found at startup or later", () => {
+  it("the writer driver applies no entries to a modified file, whether the change is detected at startup or later", () => {
     driver.start(() => {});
     engine.writer.events.ready({ ...EMPTY_STATE, changed: "somebody wrote to it" });
     log.terms.push(1, 1);

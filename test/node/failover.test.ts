@@ -63,14 +63,14 @@ describe("failover after the leader dies", () => {
     expect((campaigns[1] ?? 0) - (campaigns[0] ?? 0)).toBeGreaterThanOrEqual(20);
   });
 
-  it("a follower ignores the death of another follower", () => {
+  it("a follower ignores the failure of another follower", () => {
     failover.disconnected(3);
     clock.advance(1_000);
     expect(status.leader).toBe(1);
     expect(campaigns).toEqual([]);
   });
 
-  it("a follower cancels its campaign when a leader is known again", () => {
+  it("a follower cancels its campaign when it hears from a leader again", () => {
     failover.disconnected(1);
     status = { ...status, leader: 1 };
     failover.changed(status);
@@ -78,7 +78,7 @@ describe("failover after the leader dies", () => {
     expect(campaigns).toEqual([]);
   });
 
-  it("a rejected pre-vote is retried while the dead leader's address refuses connections", () => {
+  it("a rejected pre-vote is retried as long as connections to the dead leader are being refused", () => {
     failover.disconnected(1);
     clock.advance(100);
     failover.refused(1);
@@ -88,7 +88,7 @@ describe("failover after the leader dies", () => {
     expect(campaigns).toHaveLength(2);
   });
 
-  it("an unanswered pre-vote is retried while the leader's address refuses connections", () => {
+  it("an unanswered pre-vote is retried as long as connections to the leader are being refused", () => {
     failover.disconnected(1);
     clock.advance(100);
     status = { ...status, role: "preCandidate" };
@@ -112,7 +112,7 @@ describe("failover after the leader dies", () => {
     expect(campaigns).toHaveLength(1);
   });
 
-  it("a node that is not allowed to lead does not campaign", () => {
+  it("a node that is not eligible for leadership does not campaign", () => {
     mayLead = false;
     failover.disconnected(1);
     clock.advance(1_000);

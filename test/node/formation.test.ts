@@ -108,7 +108,7 @@ describe("forming a cluster", () => {
   const phases = () => MEMBERS.map((id) => peers.get(id)?.identity.phase);
   const clusterIds = () => new Set(MEMBERS.map((id) => peers.get(id)?.identity.clusterId));
 
-  it("three blank nodes agree on one cluster id, and each node starts exactly once", () => {
+  it("three uninitialized nodes agree on one cluster id, and each node starts exactly once", () => {
     for (const id of MEMBERS) start(id, blank(id));
     clock.advance(2_000);
     expect(phases()).toEqual(["formed", "formed", "formed"]);
@@ -117,7 +117,7 @@ describe("forming a cluster", () => {
     expect(MEMBERS.map((id) => peers.get(id)?.formed)).toEqual([1, 1, 1]);
   });
 
-  it("a second process with the id of a running node reports the conflict and a remedy", () => {
+  it("a second process with the id of a running node reports the conflict and how to resolve it", () => {
     const peer = start(2, blank(2));
     peer.formation.taken({ address: "n2:1", incarnation: "another" });
     clock.advance(1_000);
@@ -134,7 +134,7 @@ describe("forming a cluster", () => {
     expect(peer.distrusted).toMatch(/node 2 is already running at n2:1.*copy of its directory/);
   });
 
-  it("a node announces its new phase to all connected peers once it is formed", () => {
+  it("a node announces its new phase to all connected peers once the cluster has formed", () => {
     const notified = new Set<string>();
     drop = (kind, from, to) => {
       if (kind === "result" && peers.get(from)?.identity.phase === "formed")
@@ -146,7 +146,7 @@ describe("forming a cluster", () => {
     expect([...notified].sort()).toEqual(["1>2", "1>3", "2>1", "2>3", "3>1", "3>2"]);
   });
 
-  it("blank nodes do not form a cluster if one of them has seen a node of an existing cluster", () => {
+  it("uninitialized nodes do not form a cluster if one of them has seen a member of an existing cluster", () => {
     for (const [id, met] of [
       [1, false],
       [2, false],
@@ -243,7 +243,7 @@ describe("forming a cluster", () => {
     expect(wiped.unavailable).toContain(before);
   });
 
-  it("a node with an empty directory reports the same reason after each formed peer's hello", () => {
+  it("a node with an empty directory reports the same reason each time an existing member connects", () => {
     for (const id of MEMBERS) start(id, blank(id));
     clock.advance(2_000);
     stop(3);
@@ -256,7 +256,7 @@ describe("forming a cluster", () => {
     expect(reasons[1]).toBe(reasons[0]);
   });
 
-  it("D7: a proposer whose directory was wiped stays blank", () => {
+  it("D7: a proposer whose directory was wiped remains uninitialized", () => {
     for (const id of MEMBERS) start(id, blank(id));
     clock.advance(2_000);
     stop(1);
@@ -266,7 +266,7 @@ describe("forming a cluster", () => {
     expect(clusterIds().size).toBe(2);
   });
 
-  it("A12: an admission is valid for only one incarnation and names the entry from which the node may vote", () => {
+  it("A12: an admission is valid for only one incarnation and specifies the log index from which the node may vote", () => {
     const peer = start(3, { ...blank(3), incarnation: "second life" });
     const request = { clusterId: "c".repeat(32), phase: "formed" as const, members: [1, 2, 3] };
     const admit = (incarnation: string) => {
@@ -290,7 +290,7 @@ describe("forming a cluster", () => {
     expect(MEMBERS.map((id) => peers.get(id)?.formed)).toEqual([0, 0, 0]);
   });
 
-  it("a formed node reports a peer that belongs to another cluster", () => {
+  it("an initialized node reports a peer that belongs to another cluster", () => {
     for (const id of MEMBERS) start(id, blank(id));
     clock.advance(2_000);
     stop(2);
@@ -324,7 +324,7 @@ describe("forming a cluster", () => {
     const FILE = "ab".repeat(32);
     const seeded = (id: NodeId, seed: string | null = FILE): Identity => ({ ...blank(id), seed });
 
-    it("a cluster forms when all founders were prepared with the same database file", () => {
+    it("a cluster forms when all founders were seeded with the same database file", () => {
       for (const id of MEMBERS) start(id, seeded(id));
       clock.advance(3_000);
       expect(phases()).toEqual(["formed", "formed", "formed"]);
@@ -352,7 +352,7 @@ describe("forming a cluster", () => {
       },
     );
 
-    it("a node prepared with a database file cannot join an existing cluster", () => {
+    it("a node seeded with a database file cannot join an existing cluster", () => {
       for (const id of MEMBERS) start(id, blank(id));
       clock.advance(3_000);
       stop(3);

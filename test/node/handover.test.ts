@@ -16,7 +16,7 @@ function peer(id: number, matchIndex: number, isReachable = true): ProgressView 
   return { id, matchIndex, isReachable } as ProgressView;
 }
 
-describe("handing over", () => {
+describe("leadership handover", () => {
   let clock: Clock;
   let calls: string[];
   let drained: (() => void)[];
@@ -62,7 +62,7 @@ describe("handing over", () => {
     clock.advance(1);
   };
 
-  test("D12: a leader commits all executed writes before it hands over to the most up-to-date follower", () => {
+  test("D12: a leader commits all executed writes before it transfers leadership to the most up-to-date follower", () => {
     clock.advance(10);
     expect(calls).toEqual([]);
     for (const done of drained) done();
@@ -90,7 +90,7 @@ describe("handing over", () => {
     expect(calls).toEqual(["transfer to 3", `refuse: ${NO_NODE} leads`, "done"]);
   });
 
-  test("a leader keeps its waiting requests when the handover fails", () => {
+  test("a leader keeps waiting requests queued if the handover fails", () => {
     for (const done of drained) done();
     clock.advance(5_000);
     expect(calls).toEqual(["transfer to 3", "done"]);
@@ -112,7 +112,7 @@ describe("handing over", () => {
     expect(calls).toEqual(["transfer to 3"]);
   });
 
-  test("leadership is never transferred to a node that cannot lead", () => {
+  test("leadership is never transferred to a node that is not eligible to lead", () => {
     others = [3];
     full = [2];
     for (const done of drained) done();
@@ -124,7 +124,7 @@ describe("handing over", () => {
     expect(calls).toEqual(["done"]);
   });
 
-  test("a handover ends if no follower can take over once the writes are committed", () => {
+  test("a handover is abandoned if no follower can take over once the writes are committed", () => {
     progress = [peer(1, 9), peer(2, 9, false), peer(3, 8, false), peer(4, 9)];
     for (const done of drained) done();
     clock.advance(1);

@@ -52,7 +52,7 @@ class Bench {
 const three = () => new Bench(votersOnly([1, 2, 3]));
 
 describe("log time", () => {
-  test("log time equals the leader's clock while that clock is close to the majority's", () => {
+  test("log time equals the leader's clock while that clock is close to those of the majority", () => {
     const bench = three().peers(-40, 15);
     for (const ownOffMs of [0, 300, -300, CLOCK_TOLERANCE_MS - 50]) {
       bench.ownOffMs = ownOffMs;
@@ -73,7 +73,7 @@ describe("log time", () => {
     expect(bench.off()).toBe(0);
   });
 
-  test("log time does not jump between two clock comparisons", () => {
+  test("log time does not jump between consecutive clock comparisons", () => {
     const bench = three().peers(0, 0);
     expect(bench.off()).toBe(0);
     bench.ownOffMs = HOUR_MS;
@@ -81,11 +81,11 @@ describe("log time", () => {
     expect(bench.clock.timeMs(bench.nowMs) - bench.trueMs).toBe(CLOCK_TOLERANCE_MS);
   });
 
-  test("a wrong clock on a single peer does not affect log time", () => {
+  test("an incorrect clock on a single peer does not affect log time", () => {
     for (const wrong of [HOUR_MS, -HOUR_MS]) expect(three().peers(wrong, 0).off()).toBe(0);
   });
 
-  test("a disconnected peer's last reported clock still counts", () => {
+  test("a disconnected peer's last reported time is still taken into account", () => {
     const bench = three()
       .peers(0, 0)
       .pass(2 * HOUR_MS);
@@ -94,7 +94,7 @@ describe("log time", () => {
     expect(bench.off()).toBe(CLOCK_TOLERANCE_MS);
   });
 
-  test("log time follows the majority when its clocks are corrected", () => {
+  test("log time adjusts when the clocks of a majority of nodes are corrected", () => {
     const bench = three().peers(-HOUR_MS, -HOUR_MS);
     expect(bench.off()).toBe(-HOUR_MS + CLOCK_TOLERANCE_MS);
     expect(bench.peers(0, 0).off()).toBe(0);
@@ -109,7 +109,7 @@ describe("log time", () => {
     expect(one.off()).toBe(HOUR_MS);
   });
 
-  test("log time depends only on voters, and on both majorities of a joint configuration", () => {
+  test("log time depends only on the voters' clocks, including both halves of a joint configuration", () => {
     const learners = new Bench({ ...votersOnly([1, 2, 3]), learners: [4, 5] });
     expect(learners.peers(0, 0, HOUR_MS, HOUR_MS).off()).toBe(0);
     const joint = new Bench({ ...votersOnly([1, 4, 5]), outgoing: [1, 2, 3] });

@@ -185,7 +185,7 @@ test("A12: a leader notifies replaced and removed nodes, even if they connected 
 });
 
 describe("a member that lost its disk", () => {
-  test("A12: a member that lost its disk becomes a learner, is readmitted, and regains its vote", () => {
+  test("A12: a member that has lost its disk becomes a learner, is readmitted, and regains its vote", () => {
     replace(3, "blank", { incarnation: "new disk" });
     membership.sweep();
     expect(proposed).toHaveLength(1);
@@ -220,7 +220,7 @@ describe("a member that lost its disk", () => {
     expect(status.configuration.voters).toEqual([1, 2, 3]);
   });
 
-  test("A12: an admission is resent until the node participates", () => {
+  test("A12: an admission is resent until the admitted node starts participating", () => {
     replace(3, "blank", { incarnation: "new disk" });
     membership.sweep();
     commit();
@@ -231,7 +231,7 @@ describe("a member that lost its disk", () => {
     expect(forms).toHaveLength(2);
   });
 
-  test("A12: a member that loses its disk again before its admission is admitted with its new incarnation", () => {
+  test("A12: a member that loses its disk again before being readmitted is admitted under its new incarnation", () => {
     replace(3, "blank", { incarnation: "new disk" });
     membership.sweep();
     replace(3, "blank", { incarnation: "third disk" });
@@ -243,7 +243,7 @@ describe("a member that lost its disk", () => {
     expect(step?.record).toEqual(record({ incarnation: "third disk" }));
   });
 
-  test("a member whose log is lost is readmitted only if it belonged to this cluster", () => {
+  test("a member that has lost its log is readmitted only if it belonged to this cluster", () => {
     replace(3, "lost", { clusterId: "d".repeat(32) });
     membership.sweep();
     expect(proposed).toEqual([]);
@@ -263,7 +263,7 @@ describe("a member that lost its disk", () => {
     expect(proposed).toHaveLength(1);
   });
 
-  test("a member that lost its disk keeps its vote if the others would have no majority", () => {
+  test("a member that lost its disk keeps its vote if the remaining voters could not form a majority", () => {
     peers.gone(2);
     replace(3, "blank");
     membership.sweep();
@@ -273,7 +273,7 @@ describe("a member that lost its disk", () => {
     expect(proposed).toHaveLength(1);
   });
 
-  test("a responsive member keeps its place even if another process uses its id", () => {
+  test("a responsive member is not replaced even if another process is using its id", () => {
     sendHello(3, "blank", { incarnation: "another disk" });
     const silentOne = learner(2, { isActive: false });
     for (let at = 0; at < 40; at += 1) {
@@ -293,7 +293,7 @@ describe("a member that lost its disk", () => {
     expect(proposed).toEqual([]);
   });
 
-  test("A12: messages from a member's replaced directory are dropped", () => {
+  test("A12: messages from a member's previous incarnation are dropped", () => {
     replace(3, "blank", { incarnation: "new disk" });
     membership.sweep();
     commit();
@@ -357,7 +357,7 @@ describe("a change requested by an operator", () => {
     expect(proposed).toHaveLength(1);
   });
 
-  test("C4: a change is reported only after a later entry is committed, which proves that a majority has stored it", () => {
+  test("C4: a change is reported only after a later entry is committed, proving that a majority has stored the change", () => {
     ask([{ kind: "remove", id: 3 }]);
     const configuration = { ...votersOnly([1, 2]), index: 21 };
     status = { ...status, commitIndex: 21, lastIndex: 22, configuration };
@@ -368,7 +368,7 @@ describe("a change requested by an operator", () => {
     expect(outcome).toBe(21);
   });
 
-  test("C10: a change is not reported while the configuration is joint", () => {
+  test("C10: a change is not reported while the cluster is in a joint configuration", () => {
     sendHello(4, "blank");
     ask([{}, { kind: "remove", id: 3 }]);
     expect(proposed).toHaveLength(1);
@@ -396,7 +396,7 @@ describe("a change requested by an operator", () => {
     expect(proposed).toEqual([]);
   });
 
-  test("C6: a change is rejected if it would leave no quorum", () => {
+  test("C6: a change is rejected if it would leave the cluster without a quorum", () => {
     peers.gone(2);
     ask([{ kind: "remove", id: 3 }]);
     expect((outcome as Failure | null)?.message).toMatch(
@@ -407,7 +407,7 @@ describe("a change requested by an operator", () => {
     expect(steps()).toEqual([{ kind: "remove", id: 2 }]);
   });
 
-  test("C7: a change is rejected if it expects an outdated configuration or if another change is in progress", () => {
+  test("C7: a change is rejected if it is based on an outdated configuration or if another change is in progress", () => {
     ask([{}], { expected: 4 });
     expect((outcome as Failure | null)?.message).toMatch(/the configuration is now 0, not 4/);
     outcome = null;
@@ -437,7 +437,7 @@ describe("a change requested by an operator", () => {
     expect((outcome as Failure | null)?.message).toMatch(/belongs to cluster dddd/);
   });
 
-  test("C1: a change waits until the leader has committed an entry of its term", () => {
+  test("C1: a change waits until the leader has committed an entry from its own term", () => {
     answer = "changePending";
     ask([{ kind: "remove", id: 3 }]);
     expect(outcome).toBeNull();
@@ -447,7 +447,7 @@ describe("a change requested by an operator", () => {
     expect(outcome).toBe(21);
   });
 
-  test("a change that misses its deadline names the nodes that did not respond", () => {
+  test("the error for a change that times out lists the nodes that did not respond", () => {
     ask([{}]);
     clock.advance(6_000);
     membership.sweep();
@@ -456,7 +456,7 @@ describe("a change requested by an operator", () => {
     expect(dialed.has(4)).toBe(false);
   });
 
-  test("a proposed change has an unknown outcome when its leader is deposed", () => {
+  test("the outcome of a proposed change is unknown if the leader is deposed", () => {
     ask([{ kind: "remove", id: 3 }]);
     status = { ...status, role: "follower", leader: 2 };
     membership.changed(status);
@@ -470,7 +470,7 @@ describe("a change requested by an operator", () => {
 describe("a removed node", () => {
   const without = (index: number) => ({ ...votersOnly([2, 3]), index });
 
-  test("a removed node reports its removal and does not serve until it is added again", () => {
+  test("a removed node reports its removal and does not serve requests until it is added again", () => {
     membership.changed({ ...status, role: "follower", configuration: without(21) });
     expect(membership.isRemoved).toBe(true);
     expect(unavailable).toMatch(/no longer a member as of log entry 21/);
@@ -498,7 +498,7 @@ describe("a removed node", () => {
     expect(membership.isRemoved).toBe(false);
   });
 
-  test("a replacement node ignores a removal notice meant for the directory that it replaced", () => {
+  test("a replacement node ignores a removal notice meant for its predecessor", () => {
     // The configuration at the notice's index lists this node as a member.
     membership.changed({ ...status, configuration: { ...votersOnly([1, 2, 3]), index: 25 } });
     membership.removed(25);

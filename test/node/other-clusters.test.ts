@@ -28,7 +28,7 @@ test("an unrelated cluster at a member's address is reported while it is connect
   expect(others.problems()).toEqual([]);
 });
 
-test("a node that sees a recovered member stops serving until that member's directory is wiped", () => {
+test("a node stops serving if balsa recover was run on a member, until that member's directory is wiped", () => {
   const others = meeting(SUCCESSOR);
   others.gone(1);
   expect(others.unavailableReason).toMatch(/balsa recover has replaced this cluster/);
@@ -41,7 +41,7 @@ test("a node that was removed and then recovered does not stop its former cluste
 });
 
 test.each([true, false])(
-  "a recovered founder seen before Raft starts stops the node only if it is still a member (member: %s)",
+  "a recovered founder detected before Raft starts stops the node only if it is still a member (member: %s)",
   (isStillMember) => {
     let isStarted = false;
     const isMember = () => !isStarted || isStillMember;

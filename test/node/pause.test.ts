@@ -99,7 +99,7 @@ function aNode() {
   return { clock, node, receive };
 }
 
-test("F7: a node that resumes from suspension receives its leader's messages before its election timeout expires", () => {
+test("F7: a node that resumes after being suspended receives its leader's messages before its election timeout expires", () => {
   const { clock, node, receive } = aNode();
   receive();
   clock.advance(300);

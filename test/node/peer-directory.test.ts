@@ -39,7 +39,7 @@ function hello(id: number, incarnation: string, given: Partial<PeerHello> = {}):
   return { ...base, id, incarnation, address: `n${id}:1`, ...given };
 }
 
-test("A12: messages from a replaced directory are dropped", () => {
+test("A12: messages from a node whose data directory has been replaced are dropped", () => {
   directory.hello(hello(2, "new"));
   directory.configure({
     ...votersOnly([1, 3]),
@@ -131,13 +131,13 @@ describe("a peer that is not a member", () => {
   }
   const FOLLOWING = ["raft", "removed", "members", "finding", "removed"];
 
-  test("a node that has a leader acts on frames from members but ignores frames from non-members", () => {
+  test("a node that has a leader processes frames from members but ignores frames from non-members", () => {
     expect(effectsOf(9, 2)).toEqual([]);
     expect(effectsOf(3, 2)).toEqual([...FOLLOWING, "taken"]);
   });
 
   test.each([0, 9])(
-    "a node whose leader is %i accepts frames from non-member 9 but does not give up its log",
+    "a node whose leader is %i accepts frames from non-member 9 but does not discard its log",
     (leader) => {
       expect(effectsOf(9, leader)).toEqual(FOLLOWING);
     },
@@ -157,7 +157,7 @@ test("A12: a disk that was replaced while its node was disconnected is detected"
   expect(directory.hello(hello(2, "new"))).toBe(true);
 });
 
-test("A12: a lagging node accepts a directory that was admitted after its latest configuration", () => {
+test("A12: a lagging node accepts an incarnation that was admitted after the latest configuration it knows of", () => {
   directory.configure({ ...votersOnly([1, 2, 3]), records: [record(2, "old")], index: 9 });
   directory.hello(hello(2, "old", { votesFrom: 5 }));
   directory.hello(hello(2, "unknown", { votesFrom: 9 }));
@@ -170,7 +170,7 @@ test("A12: a lagging node accepts a directory that was admitted after its latest
   expect(directory.admits(2, "old", own)).toBe(false);
 });
 
-test("A12: a directory listed in the configuration is accepted even if its admission was never received", () => {
+test("A12: an incarnation listed in the configuration is accepted even if its admission was never received", () => {
   directory.hello(hello(2, "first", { votesFrom: 5 }));
   directory.hello(hello(2, "second", { phase: "blank", clusterId: "" }));
   expect(directory.admits(2, "second", own)).toBe(false);
@@ -183,7 +183,7 @@ test("A12: a directory listed in the configuration is accepted even if its admis
   expect(directory.admits(2, "second", own)).toBe(false);
 });
 
-test("A12: a node asks an unknown directory for its admission and then accepts its messages", () => {
+test("A12: a node asks a peer with an unknown incarnation for proof of admission before accepting its messages", () => {
   const asked: number[] = [];
   const received: number[] = [];
   const formation = { ask: (peer: number) => asked.push(peer), formResult: () => {} };
@@ -211,7 +211,7 @@ test("A12: a node asks an unknown directory for its admission and then accepts i
   expect({ asked, received }).toEqual({ asked: [2], received: [2] });
 });
 
-test("A12: if neither of two directories has a record, the one that was admitted later is accepted", () => {
+test("A12: if neither of two incarnations is on record, the more recently admitted one is accepted", () => {
   directory.configure(votersOnly([1, 2, 3]));
   directory.hello(hello(2, "founder"));
   expect(directory.admits(2, "founder", own)).toBe(true);
@@ -223,7 +223,7 @@ test("A12: if neither of two directories has a record, the one that was admitted
   expect(directory.view(2)).toBeNull();
 });
 
-test("a peer that sends Raft messages counts as formed, regardless of the phase in its hello", () => {
+test("a peer that sends Raft messages is considered initialized, regardless of the phase in its hello", () => {
   directory.hello(hello(2, "a", { phase: "blank", clusterId: "" }));
   directory.takesPart(2, "b", CLUSTER);
   expect(directory.view(2)).toMatchObject({ phase: "blank" });
@@ -231,7 +231,7 @@ test("a peer that sends Raft messages counts as formed, regardless of the phase 
   expect(directory.view(2)).toMatchObject({ phase: "formed", clusterId: CLUSTER });
 });
 
-test("a node dials members, invited nodes, and formed peers that may have been removed", () => {
+test("a node dials members, invited nodes, and initialized peers that may have been removed", () => {
   expect([...dialed.keys()]).toEqual([]);
   directory.configure({ ...votersOnly([1, 2]), index: 4 });
   expect([...dialed.keys()]).toEqual([2]);
@@ -244,24 +244,24 @@ test("a node dials members, invited nodes, and formed peers that may have been r
   expect([...dialed.keys()]).toEqual([2]);
 });
 
-describe("two processes with one id", () => {
+describe("two processes with the same id", () => {
   const outranks = (given: Partial<PeerHello>, other: string) =>
     directory.outranks(hello(2, "claimant", given), other);
 
-  test("a connected process keeps its id against a second process", () => {
+  test("a second process cannot take over the id of a connected process", () => {
     directory.hello(hello(2, "member"));
     expect(outranks({}, "member")).toBe(false);
     expect(outranks({ votesFrom: 1e9 }, "member")).toBe(false);
     expect(outranks({ phase: "blank", clusterId: "" }, "member")).toBe(false);
   });
 
-  test("a member's directory takes precedence over an empty directory with the same id", () => {
+  test("a member with its original directory takes precedence over a node with the same id and an empty directory", () => {
     directory.hello(hello(2, "empty", { phase: "blank", clusterId: "" }));
     expect(outranks({}, "empty")).toBe(true);
     expect(outranks({ phase: "blank", clusterId: "" }, "empty")).toBe(false);
   });
 
-  test("a replaced directory yields its id to its successor", () => {
+  test("a node whose directory has been replaced gives up its id to its successor", () => {
     directory.configure({ ...votersOnly([1, 2, 3]), records: [record(2, "claimant")], index: 9 });
     directory.hello(hello(2, "old"));
     expect(outranks({}, "old")).toBe(true);
@@ -272,7 +272,7 @@ describe("two processes with one id", () => {
 describe("a node's address", () => {
   beforeEach(() => directory.configure(votersOnly([1, 2, 3])));
 
-  test("a peer's configured address is used as long as it reaches the peer, even through a proxy", () => {
+  test("a peer's configured address is used as long as the peer is reachable there, even through a proxy", () => {
     directory.hello(hello(2, "a", { address: "behind:1" }));
     expect(dialed.get(2)).toEqual(["n2:1", "behind:1"]);
     directory.hello(hello(2, "a", { address: "behind:1" }), "n2:1");

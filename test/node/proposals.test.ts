@@ -55,7 +55,7 @@ describe("responses that wait for Raft", () => {
     expect(error.answer).toEqual(unique);
   });
 
-  it("D6: a deposed leader's write is applied if its index is committed with its term", () => {
+  it("D6: a deposed leader's write is applied if the entry committed at its index has the same term", () => {
     const waiting = request();
     propose({ index: 3, term: 1 }, waiting.request);
     proposals.leadershipLost();
@@ -91,7 +91,7 @@ describe("responses that wait for Raft", () => {
     expect(old.answer).toBeNull();
   });
 
-  it("a deposed leader that learns nothing more reports an unknown outcome, so that the client asks the next leader", () => {
+  it("a deposed leader that receives no further updates reports an unknown outcome, so the client asks the next leader", () => {
     const waiting = request();
     propose({ index: 3, term: 1 }, waiting.request);
     proposals.leadershipLost();

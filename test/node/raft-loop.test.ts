@@ -90,7 +90,7 @@ function aLeadingLoop() {
 }
 
 describe("the Raft loop", () => {
-  test("A1: a vote is sent only after the log has stored it", () => {
+  test("A1: a vote is sent only after it has been persisted to the log", () => {
     const { clock, log, sent, receive } = aLoop();
     receive(requestVote({ term: 6, lastLogIndex: 0, lastLogTerm: 0 }));
     expect(log.appends).toMatchObject([{ hardState: { currentTerm: 6, votedFor: 2 } }]);
@@ -100,7 +100,7 @@ describe("the Raft loop", () => {
     expect(sent).toEqual([voted({ term: 6, from: 1, to: 2 })]);
   });
 
-  test("D8: entries received in one turn are stored in one write and acknowledged in one message", () => {
+  test("D8: entries received in one event loop turn are stored in one write and acknowledged in one message", () => {
     const { clock, log, loop, sent, applicable } = aLoop();
     for (const each of entriesOf(5, 5, 5)) {
       const prevLogTerm = each.index === 1 ? 0 : 5;
@@ -150,7 +150,7 @@ describe("the Raft loop", () => {
     ]);
   });
 
-  test("a violated invariant stops the loop, which then performs no further effects", () => {
+  test("an invariant violation stops the loop and prevents any further side effects", () => {
     const { log, broken, receive } = aLoop();
     receive({ kind: "Heartbeat", from: 2, to: 1, term: 5, leaderCommit: 9, readPosition: 0 });
     expect(broken).toMatchObject([{ message: "told to commit 9, but the log ends at 0" }]);

@@ -91,7 +91,7 @@ describe("the read gate", () => {
     expect(waiting.lagMs).not.toBeNull();
   });
 
-  it("reads from the same turn share a confirmation round, but a later read gets its own (B3)", () => {
+  it("reads from the same event loop turn share a confirmation round, but a later read gets its own (B3)", () => {
     const [first, second, third] = [waiter(), waiter(), waiter()];
     gate.admit(read("linearizable"), first);
     gate.admit(read("linearizable"), second);
@@ -117,7 +117,7 @@ describe("the read gate", () => {
     expect(waiting.lagMs).not.toBeNull();
   });
 
-  it("dropped reads join a new round once there is a leader", () => {
+  it("dropped reads are retried in a new round once a leader is elected", () => {
     const waiting = waiter();
     gate.admit(read("linearizable"), waiting);
     clock.advance(1);
@@ -146,7 +146,7 @@ describe("the read gate", () => {
     expect(waiting.failure?.code).toBe("DEADLINE_EXCEEDED");
   });
 
-  it("while applying is paused, reads that need unapplied entries are rejected and other reads are served", () => {
+  it("while log application is paused, reads that need unapplied entries are rejected and other reads are served", () => {
     const [early, late, now] = [waiter(), waiter(), waiter()];
     gate.admit(read("session", { atLeast: 6 }), early);
     gate.applyPaused(failure("NO_SPACE", "the disk is full"));
@@ -195,7 +195,7 @@ describe("the read gate", () => {
     expect(taken).toBe(1);
   });
 
-  it("a bounded stale read is admitted if the last confirmation is recent enough, and starts a round otherwise", () => {
+  it("a bounded stale read is admitted if the last confirmation is recent enough, and otherwise triggers a new one", () => {
     const first = waiter();
     gate.admit(read("stale", { maxStalenessMs: 500 }), first);
     clock.advance(1);

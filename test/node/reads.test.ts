@@ -10,7 +10,7 @@ import { Reads, type ReadsParts } from "../../src/node/read/reads.ts";
 import type { QuerySink } from "../../src/ports/engine.ts";
 import type { Environment } from "../../src/ports/environment.ts";
 
-test("an empty query is rejected, because a reader would hold a snapshot for it", () => {
+test("an empty query is rejected, because it would needlessly hold a snapshot on a reader", () => {
   let admitted = 0;
   const deferred: (() => void)[] = [];
   const environment = { monotonicMs: () => 0, defer: (run: () => void) => deferred.push(run) };

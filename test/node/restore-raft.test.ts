@@ -38,7 +38,7 @@ describe("restoring the Raft core", () => {
     expect(open({ configuration: later }).status().configuration).toEqual(later);
   });
 
-  test("A12: a readmitted node does not campaign until it has committed its admission", () => {
+  test("A12: a readmitted node does not campaign until it knows that its admission is committed", () => {
     const admitted = open({}, { votesFrom: 9 });
     admitted.step({ kind: "campaign" });
     expect(admitted.status().role).toBe("follower");

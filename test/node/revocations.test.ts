@@ -33,7 +33,7 @@ function revoked({ invited = 0, votesFrom = 0, reported = { index: 0, ids: [0] }
   return ids;
 }
 
-test("a configuration lists a removed member until its id is added again", () => {
+test("a configuration keeps a record of a removed member until its id is added again", () => {
   const steps = [{ kind: "remove", id: 3 }] as const;
   const without = changed(votersOnly([1, 2, 3]), { transition: "auto", steps });
   expect(without.removed).toEqual([3]);

@@ -58,7 +58,7 @@ function witness(id = 1): Member {
 }
 
 describe("detecting an outdated copy of a data directory", () => {
-  it("a node with fewer writes than a peer has seen is detected as an outdated copy", () => {
+  it("a node is detected as an outdated copy if a peer has seen it report a higher write count", () => {
     expect(witness().greets(new Member(2, 9)).detected).toEqual([
       expect.stringContaining("its log has 9 writes, but node 1 has seen 10"),
     ]);
@@ -73,12 +73,12 @@ describe("detecting an outdated copy of a data directory", () => {
     expect(witness().greets(member).detected).toEqual([]);
   });
 
-  it("an outdated copy's own hello does not erase the evidence against it", () => {
+  it("a hello from an outdated copy does not erase the evidence that it is outdated", () => {
     const copy = new Member(2, 9);
     expect(copy.greets(witness()).greets(copy).detected).toHaveLength(1);
   });
 
-  it("the evidence survives a rolling restart of the other nodes", () => {
+  it("evidence of an outdated copy survives a rolling restart of the other nodes", () => {
     const restarted = witness().greets(new Member(3, 50)).greets(new Member(1, 50));
     expect(restarted.greets(new Member(2, 9)).detected).toHaveLength(1);
   });
@@ -94,7 +94,7 @@ describe("detecting an outdated copy of a data directory", () => {
 });
 
 describe("claims made by non-members", () => {
-  it("a non-member's claim only causes its sender to be ignored, until the sender becomes a member", () => {
+  it("a claim from a non-member has no effect except that the sender is ignored until it becomes a member", () => {
     const copy = witness(9).greets(new Member(2, 9));
     expect([copy.detected, copy.detection.ignores(9)]).toEqual([[], true]);
     copy.peers.configure(votersOnly([2, 3, 9]));
@@ -102,7 +102,7 @@ describe("claims made by non-members", () => {
     expect(copy.detected).toHaveLength(1);
   });
 
-  it("a claim from a member's replaced directory is not accepted as evidence", () => {
+  it("a claim from a member's previous incarnation is not accepted as evidence", () => {
     const copy = new Member(2, 9);
     const records = [{ id: 1, address: "", incarnation: "second", awaitsVote: false }];
     copy.peers.configure({ ...votersOnly([1, 2, 3]), records, index: 7 });

@@ -79,7 +79,7 @@ beforeEach(() => {
 describe("catching up", () => {
   const ask = () => restore.catchUp({ from: 3, index: 60, term: 2 });
 
-  it("a node that is catching up asks one peer at a time, followers first and the leader last", () => {
+  it("a node that is catching up requests a snapshot from one peer at a time, trying followers before the leader", () => {
     for (let attempt = 0; attempt < 4; attempt += 1) {
       ask();
       ask();
@@ -101,7 +101,7 @@ describe("catching up", () => {
     expect(calls).toEqual([]);
   });
 
-  it("for crash safety, an installation stops the writer, restarts the log, and only then replaces the file", () => {
+  it("for crash safety, installing a snapshot stops the writer, restarts the log, and only then replaces the file", () => {
     restore.install({ ...MARK, configuration: CONFIGURATION });
     expect(calls).toEqual(["suspend", "log 70"]);
     logRestarted();
@@ -110,7 +110,7 @@ describe("catching up", () => {
     expect(calls).toEqual(["suspend", "log 70", "install 70", "resume 70", "replaced 70"]);
   });
 
-  it("no snapshot is fetched during an installation, because it would overwrite the file", () => {
+  it("no snapshot is fetched while another is being installed, because it would overwrite the file", () => {
     restore.install({ ...MARK, configuration: CONFIGURATION });
     ask();
     logRestarted();
@@ -173,7 +173,7 @@ describe("repairing a diverged database", () => {
     ]);
   });
 
-  it("catching up interrupts a repair, except while the files are being exchanged", () => {
+  it("catching up interrupts a repair, except while the files are being swapped", () => {
     restore.catchUp({ from: 3, index: 4, term: 1 });
     expect(calls).toEqual(["cancel"]);
     fetches[1]?.events.failed("no");
@@ -186,7 +186,7 @@ describe("repairing a diverged database", () => {
     expect(fetches).toHaveLength(3);
   });
 
-  it("the node halts if the files cannot be exchanged", () => {
+  it("the node halts if the files cannot be swapped", () => {
     applicable = 4;
     fetches[0]?.events.ready({ index: 4, term: 1 }, null);
     replaced(new Error("no space"));

@@ -192,7 +192,7 @@ describe("an interactive transaction", () => {
     expect(state.ended).toBeNull();
   });
 
-  it("a transaction that includes its first step begins while Raft is still replicating earlier writes", () => {
+  it("a transaction that is sent with its first step can begin while Raft is still replicating earlier writes", () => {
     driver.leader.submit(request().request);
     const [running, state] = begin({ batch: Uint8Array.of(1) });
     expect(verbs()).toEqual(["batch", "begin"]);
@@ -211,7 +211,7 @@ describe("an interactive transaction", () => {
     expect([next.done, committing]).toEqual([false, [expect.anything(), expect.anything()]]);
   });
 
-  it("a long write is restarted so that earlier writes can commit, and a transaction behind it keeps its place", () => {
+  it("a long write is restarted so that earlier writes can commit, and the transaction queued behind it keeps its place", () => {
     const long = request();
     driver.leader.submit(request().request);
     driver.leader.submit(long.request);
@@ -242,7 +242,7 @@ describe("an interactive transaction", () => {
     expect(state.opened).toBe(true);
   });
 
-  it("a transaction ends if it is cancelled while its first step is waiting for a commit", () => {
+  it("a transaction is aborted if it is cancelled while its first step is waiting for a commit", () => {
     driver.leader.submit(request().request);
     const [running, state] = begin({ batch: Uint8Array.of(1) });
     answer({ kind: "proposal", payload: NOTHING, result: NOTHING });
@@ -269,7 +269,7 @@ describe("an interactive transaction", () => {
     expect(verbs()).toEqual(["batch", "begin", "run", "run", "run", "commit"]);
   });
 
-  it("a read waits for only one step of a transaction that began early, not for all its pipelined steps", () => {
+  it("when a transaction begins early, a read waits for only one of its pipelined steps", () => {
     driver.leader.submit(request().request);
     const [running] = begin({ batch: Uint8Array.of(1) });
     answer({ kind: "proposal", payload: NOTHING, result: NOTHING });
@@ -326,7 +326,7 @@ describe("an interactive transaction", () => {
     expect(driver.readable).toBe(2);
   });
 
-  it("a transaction ends if a step's deadline passes while the step is waiting for a commit", () => {
+  it("a transaction is aborted if a step's deadline passes while the step is waiting for a commit", () => {
     driver.leader.submit(request().request);
     const [running, state] = begin({ batch: Uint8Array.of(1) });
     answer({ kind: "proposal", payload: NOTHING, result: NOTHING });
@@ -358,7 +358,7 @@ describe("an interactive transaction", () => {
     expect(old.ended).toBe("killed");
   });
 
-  it("an entry that belongs to no request is committed before a transaction begins", () => {
+  it("an entry that is not associated with any request is committed before a transaction begins", () => {
     log.terms.push(2);
     driver.applicable(2);
     expect(engine.writer.commits).toEqual([{ index: 2, term: 2 }]);
@@ -369,7 +369,7 @@ describe("an interactive transaction", () => {
     expect(engine.writer.commits).toHaveLength(1);
   });
 
-  it("a transaction is rolled back when it is idle for too long, but not while a step is running", () => {
+  it("a transaction is rolled back when it has been idle for too long, but not while a step is running", () => {
     const [running, state] = begin({ idleMs: 500 });
     answer();
     const slow = step(running);
@@ -398,7 +398,7 @@ describe("an interactive transaction", () => {
     expect(state.ended?.facts).toEqual({ limit: "idleMs", value: "1000" });
   });
 
-  it("a transaction is rolled back when it is open for too long, even if it is busy", () => {
+  it("a transaction is rolled back when it has been open for too long, even if it is busy", () => {
     const [running, state] = begin({ totalMs: 700 });
     answer();
     const busy = step(running);
@@ -508,7 +508,7 @@ describe("an interactive transaction", () => {
     (_, why) => {
       const refused = { kind: "failure", failure: why } as const;
 
-      it("a rejected transaction does not hold the writer", () => {
+      it("a rejected transaction does not block the writer", () => {
         const [running, state] = begin();
         driver.leader.submit(request().request);
         answer(refused);
@@ -518,7 +518,7 @@ describe("an interactive transaction", () => {
         expect(verbs()).toEqual(["begin", "batch"]);
       });
 
-      it("a rejected transaction does not hold the writer while the rejection waits for a majority", () => {
+      it("a rejected transaction does not block the writer while the rejection is waiting for a majority", () => {
         holdsObserved = true;
         const [running, state] = begin();
         driver.leader.submit(request().request);
@@ -529,7 +529,7 @@ describe("an interactive transaction", () => {
         expect(verbs()).toEqual(["begin", "batch"]);
       });
 
-      it("a transaction that was cancelled before being rejected does not hold the writer", () => {
+      it("a transaction that was cancelled before being rejected does not block the writer", () => {
         const [running] = begin();
         driver.leader.submit(request().request);
         running.cancel();

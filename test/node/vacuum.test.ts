@@ -56,13 +56,13 @@ describe("compacting a node's database", () => {
     expect(vacuum.isInProgress).toBe(false);
   });
 
-  it("a vacuum whose copy fails leaves the file unchanged, and the node resumes applying entries", () => {
+  it("a vacuum that fails to copy the file leaves it unchanged, and the node resumes applying entries", () => {
     vacuum.run(sink);
     copied(new Error("no space"), null);
     expect(calls).toEqual([...BEGIN, ...END, "failed: the database was not compacted: no space"]);
   });
 
-  it("a vacuum cancels its copy when the node stops", () => {
+  it("a vacuum stops copying when the node shuts down", () => {
     vacuum.run(sink);
     vacuum.stop();
     expect(calls).toEqual([...BEGIN, ...END, "failed: the database was not compacted: cancelled"]);

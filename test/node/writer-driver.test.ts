@@ -100,7 +100,7 @@ describe("the writer driver", () => {
     expect(engine.writer.jobs.map(({ id }) => id)).toEqual([1, 2, 3, 1, 2, 3, 4]);
   });
 
-  it("a leader executes nothing until its term's no-op has been applied", () => {
+  it("a leader executes no requests until the no-op for its term has been applied", () => {
     driver.start(() => {});
     engine.writer.ready(0);
     log.terms.push(2);
@@ -187,7 +187,7 @@ describe("the writer driver", () => {
     expect(engine.writer.commits).toEqual([{ index: 3, term: 2 }]);
   });
 
-  it("a COMMIT is forced after 10 ms so that readers see recent data", () => {
+  it("a COMMIT is forced after 10 ms so that readers can see recent data", () => {
     lead();
     driver.leader.submit(request().request);
     clock.advance(11);
@@ -264,7 +264,7 @@ describe("the writer driver", () => {
     );
   });
 
-  it("a write that misses its deadline is stopped by killing the writer, and no other write is lost", () => {
+  it("a write that misses its deadline is stopped by killing the writer, without losing any other writes", () => {
     lead();
     const endless = request();
     const waiting = request();
@@ -278,7 +278,7 @@ describe("the writer driver", () => {
     expect(engine.writer.jobs.map((job) => job.id)).toEqual([waiting.request.id]);
   });
 
-  it("a new writer executes nothing until it has applied all earlier proposals", () => {
+  it("a new writer executes no requests until it has applied all earlier proposals", () => {
     lead();
     driver.leader.submit(request().request);
     engine.writer.proposal(0);
@@ -296,7 +296,7 @@ describe("the writer driver", () => {
     expect(engine.writer.jobs.map((job) => job.id)).toEqual([next.request.id]);
   });
 
-  it("a write whose deadline passes in the queue is rejected without killing the writer", () => {
+  it("a write that times out in the queue is rejected without killing the writer", () => {
     lead();
     const slow = request();
     const late = request(500);
@@ -336,7 +336,7 @@ describe("the writer driver", () => {
     expect(engine.writer.jobs.map((job) => job.id)).toEqual([other.request.id]);
   });
 
-  it("a follower stops applying at an entry whose effects differ", () => {
+  it("a follower stops applying entries when an entry's effects differ from the leader's", () => {
     driver.start(() => {});
     engine.writer.ready(0);
     log.terms.push(1, 1);
@@ -508,7 +508,7 @@ describe("the writer driver", () => {
     expect(waiting.answer).toEqual(notLeader);
   });
 
-  it("nothing is applied while the database file is being replaced, and applying resumes from the new file's index", () => {
+  it("applying entries pauses while the database file is being replaced, then resumes from the new file's index", () => {
     driver.start(() => {});
     engine.writer.ready(0);
     log.terms.push(1, 1, 1, 1);

@@ -67,7 +67,7 @@ describe("a delayed commit index", () => {
     expect(subject.raft.needsCommitBroadcast()).toBe(false);
   });
 
-  test("only a leader needs a commit broadcast", () => {
+  test("only a leader ever needs to broadcast the commit index", () => {
     const subject = aLeaderWithNews();
     subject.receive(appended({ term: 6, from: 2 }));
     expect(subject.status.role).toBe("follower");

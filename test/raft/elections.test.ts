@@ -25,7 +25,7 @@ describe("elections among three nodes", () => {
     expect(leader).toBeGreaterThan(0);
   });
 
-  test("a follower that returns from a partition deposes the leader only if pre-vote is disabled", () => {
+  test("a follower that rejoins after a partition deposes the leader only if pre-vote is disabled", () => {
     for (const preVote of [false, true]) {
       const net = SmallNetwork.of(3, { options: { ...options, preVote } });
       net.campaign(1).tick(2).isolate(3).tick(20);
@@ -112,7 +112,7 @@ describe("elections among three nodes", () => {
 });
 
 describe("late write completions and responses", () => {
-  test("a candidate that has lost remains a follower when its own vote is finally persisted", () => {
+  test("a candidate that has lost the election remains a follower when its own vote is finally persisted", () => {
     const subject = new Subject({ term: 4, ...plain });
     subject.raft.step({ kind: "campaign" });
     subject.take();

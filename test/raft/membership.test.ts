@@ -196,7 +196,7 @@ describe("changes on a leader", () => {
     });
   });
 
-  test("a leader needs a majority of both halves in a joint configuration, and leaves it automatically", () => {
+  test("a leader requires a majority of both halves in a joint configuration, and leaves it automatically", () => {
     const subject = aSettledLeader();
     subject.raft.proposeConfiguration(steps("v4 v5 r2 r3"));
     subject.settle();
@@ -220,7 +220,7 @@ describe("changes on a leader", () => {
     expect(updates.map(({ to }) => to)).toEqual(expect.arrayContaining([2, 3, 4, 5]));
   });
 
-  test("an explicit joint configuration lasts until the request to leave it", () => {
+  test("an explicit joint configuration lasts until there is a request to leave it", () => {
     const subject = aSettledLeader();
     subject.raft.proposeConfiguration(steps("v4", "explicit"));
     subject.settle();
@@ -370,7 +370,7 @@ describe("changes on a follower", () => {
     expect(candidate.status.role).toBe("leader");
   });
 
-  test("C4: after each change, the leader proposes an entry that makes a majority persist the commit index", () => {
+  test("C4: after each change, the leader proposes an entry that causes a majority to persist the commit index", () => {
     const leader = aSettledLeader();
     leader.raft.proposeConfiguration(steps("l4"));
     leader.settle();

@@ -52,7 +52,7 @@ test("the committed index is the highest one that a majority of each half has ac
   expect(tried).toBe(SETS.length ** 2 * 3 ** IDS.length);
 });
 
-test("an election is won with a majority of each half, and lost once either half can no longer reach one", () => {
+test("an election is won with a majority of each half, and lost once either half can no longer reach a majority", () => {
   const elections = [...assignments<boolean | undefined>([true, false, undefined])];
   for (const configuration of configurations()) {
     const { voters, outgoing } = configuration;

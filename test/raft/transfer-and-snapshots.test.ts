@@ -135,7 +135,7 @@ describe("a leader with a compacted log", () => {
     expect(ofKind(subject.settle(), "AppendEntries").map(({ to }) => to)).toEqual([3]);
   });
 
-  test("E3: any response that matches the leader's log takes the peer out of the snapshot state", () => {
+  test("E3: any response that matches the leader's log moves the peer out of the snapshot state", () => {
     const subject = aCompactedLeader();
     subject.receive(appended(refusal)).settle();
     const sent = subject.receive(appended({ term: 5, index: 11 })).settle();

@@ -166,7 +166,7 @@ test("A6: a vote in the current term also postpones the voter's own election", (
   expect(subject.status).toMatchObject({ role: "follower", votedFor: 2 });
 });
 
-test("A6: a follower grants a pre-vote to its own leader, because the request shows that it has stepped down", () => {
+test("A6: a follower grants a pre-vote to its own leader, because the request shows that the leader has stepped down", () => {
   const ask = requestVote({ term: 6, preVote: true, ...upToDate });
   const result = ofKind(aFollower().receive(ask).settle(), "RequestVoteResult");
   expect(result).toMatchObject([{ rejected: false, term: 6 }]);
@@ -240,7 +240,7 @@ test("A8: pre-vote and check-quorum are on by default", () => {
   expect(subject.status.role).toBe("follower");
 });
 
-test("A8: the leader of three nodes stays in office as long as one follower responds", () => {
+test("A8: the leader of a three-node cluster remains the leader as long as one follower responds", () => {
   const subject = aSettledLeader({ options: { electionTicks: 10 } });
   for (let round = 0; round < 5; round++) {
     subject.tick(10);
@@ -340,7 +340,7 @@ test("a vote request for a leadership transfer overrides the old leader's lease"
   ]);
 });
 
-test("a single voter elects itself and commits on its own, but only after each write is persisted", () => {
+test("a single voter elects itself and commits entries on its own, but only after each write is persisted", () => {
   const subject = new Subject({ voters: [1] });
   subject.raft.step({ kind: "campaign" });
   expect(subject.status.role).toBe("candidate");

@@ -209,7 +209,7 @@ test("A12: a heartbeat that was prepared for a peer is not sent to the node that
   expect(new Set(commits.map(({ to }) => to))).toEqual(new Set([2]));
 });
 
-test("A12: a replacement node neither votes nor campaigns until it has committed its own admission", () => {
+test("A12: a replacement node neither votes nor campaigns until it knows that its admission is committed", () => {
   const subject = new Subject({ votesFrom: 3 });
   subject.receive(requestVote({ term: 6, lastLogIndex: 9, lastLogTerm: 5 }));
   subject.receive(requestVote({ term: 7, preVote: true, lastLogIndex: 9, lastLogTerm: 5 }));

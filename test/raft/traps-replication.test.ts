@@ -28,7 +28,7 @@ describe("D3: committing by counting replicas", () => {
   });
 });
 
-test("D4: a heartbeat never carries a commit index beyond what the follower has", () => {
+test("D4: a heartbeat never carries a commit index beyond the end of the follower's matching log", () => {
   const subject = aLeader({ options: { heartbeatTicks: 1 } });
   subject.raft.propose([bytes("a"), bytes("b")]);
   subject.settle();
@@ -188,7 +188,7 @@ describe("D7: progress", () => {
 });
 
 describe("D8: batching", () => {
-  test("D8: appends that arrive together need one write and one acknowledgement", () => {
+  test("D8: appends that arrive together share one write and one acknowledgement", () => {
     const subject = aFollower();
     for (const each of entriesOf(5, 5, 5, 5)) {
       const prevLogTerm = each.index === 1 ? 0 : 5;
@@ -308,7 +308,7 @@ describe("D10: applying entries", () => {
     expect(subject.take()?.apply).toMatchObject([{ index: 2 }]);
   });
 
-  test("D10: each entry is handed to the state machine only once, unless the node restarts", () => {
+  test("D10: each entry is passed to the state machine only once, unless the node restarts", () => {
     const log = logOf(1, 1, 1);
     const subject = new Subject({ term: 1, log, commitIndex: 2, appliedIndex: 1 });
     expect(subject.take()?.apply).toMatchObject([{ index: 2 }]);
@@ -318,7 +318,7 @@ describe("D10: applying entries", () => {
     expect(again.take()).toBeNull();
   });
 
-  test("D10: the size of the entries handed to the state machine at one time is limited", () => {
+  test("D10: the size of the entries passed to the state machine in a single batch is limited", () => {
     const subject = new Subject({
       term: 1,
       log: logOf(1, 1, 1, 1),

@@ -108,7 +108,7 @@ test("a call whose user is removed before its request is complete is never execu
   expect(call.onReceiveHalfClose).not.toHaveBeenCalled();
 });
 
-test("removing a user ends its streams immediately but does not abort a running write", () => {
+test("removing a user closes that user's streams immediately but does not abort a running write", () => {
   const stream = begin("/balsa.v1.Sql/Connect", "", "client/writer");
   const write = begin("/balsa.v1.Sql/Execute", "", "client/writer");
   write.finish();

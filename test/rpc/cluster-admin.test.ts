@@ -108,7 +108,7 @@ test("an admin request to endpoints of two clusters fails with an error that nam
   });
 });
 
-test("an admin request succeeds even if the load balancer first picks a hung node", async () => {
+test("an admin request succeeds even if the load balancer first picks an unresponsive node", async () => {
   let connections = 0;
   const balancer = createServer((front) => {
     connections += 1;

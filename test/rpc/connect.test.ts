@@ -63,7 +63,7 @@ async function open(options: Partial<ServerOptions> = {}) {
   return { node, server, stream: new Stream(server) };
 }
 
-describe("requests and answers", () => {
+describe("requests and responses", () => {
   test("responses on a stream are matched by id, in any order", async () => {
     const { node, stream } = await open();
     const sinks: ExecuteSink[] = [];
@@ -98,7 +98,7 @@ describe("requests and answers", () => {
     expect(stream.frames).toHaveLength(1);
   });
 
-  test("response frames stay below 1 MB, and a larger response gets its own frame", async () => {
+  test("response frames stay below 1 MB, and a larger response is sent in its own frame", async () => {
     const { node, stream } = await open();
     const result = Buffer.concat([EMPTY_RESULT, unknownField(300_000)]);
     const large = Buffer.concat([EMPTY_RESULT, unknownField(3_000_000)]);
@@ -114,7 +114,7 @@ describe("requests and answers", () => {
     expect(alone.responses).toHaveLength(1);
   });
 
-  test("the server confirms a stream before the client sends any request", async () => {
+  test("the server acknowledges a stream before the client sends any request", async () => {
     const { stream } = await open();
     await new Promise((resolve) => stream.call.once("metadata", resolve));
   });
@@ -154,7 +154,7 @@ describe("rows", () => {
     expect(stream.of(1)).toHaveLength(20);
   });
 
-  test("a Cancel ends a read without a response and frees its id", async () => {
+  test("a Cancel message stops a read without a response and frees its id", async () => {
     const { node, stream } = await open();
     node.chunks = 10;
     stream.send({ id: 1, query: { ...SELECT, window: 2 } });
@@ -259,7 +259,7 @@ describe("the end of a stream", () => {
 });
 
 describe("bounds", () => {
-  test("a stream with too many pending writes is not read until they are answered", async () => {
+  test("the server stops reading from a stream with too many pending writes until they complete", async () => {
     const { node, stream } = await open({ bounds: { writes: 10 } });
     const waiting: [SeenExecute, ExecuteSink][] = [];
     node.onExecute = (call, sink) => waiting.push([call, sink]);
@@ -276,7 +276,7 @@ describe("bounds", () => {
     );
   });
 
-  test("a stream with too many pending bytes is not read any further", async () => {
+  test("the server stops reading from a stream that has too many pending bytes", async () => {
     const { node, stream } = await open({ bounds: { writeBytes: 4_000_000 } });
     const sinks: ExecuteSink[] = [];
     node.onExecute = (_call, sink) => sinks.push(sink);
@@ -294,7 +294,7 @@ describe("bounds", () => {
     expect(taken).toBeLessThan(14);
   });
 
-  test("reads that wait for a Fetch do not stop the stream from being read", async () => {
+  test("reads that are waiting for a Fetch do not stop the server from reading the stream", async () => {
     const { node, stream } = await open({ bounds: { chunks: 8, writes: 8 } });
     node.chunks = 2;
     for (let id = 1; id <= 200; id++) stream.send({ id, query: { ...SELECT, window: 1 } });
@@ -303,7 +303,7 @@ describe("bounds", () => {
     await eventually(() => expect(stream.responses).toHaveLength(400));
   });
 
-  test("reads beyond the limit on open reads fail with OVERLOADED", async () => {
+  test("reads fail with OVERLOADED once the limit on open reads is reached", async () => {
     const { node, stream } = await open({ bounds: { openQueries: 2 } });
     node.chunks = 2;
     for (const id of [1, 2, 3]) stream.send({ id, query: { ...SELECT, window: 1 } });
@@ -369,7 +369,7 @@ describe("an overloaded node", () => {
   const requests = (from: number, count: number) =>
     Array.from({ length: count }, (_, at) => ({ id: from + at, execute: { batch: BATCH } }));
 
-  test("requests to an overloaded node are refused before they reach it", async () => {
+  test("the server rejects requests without passing them on when the node is overloaded", async () => {
     const { node, stream } = await open();
     node.full = TOO_MUCH;
     stream.send(...requests(1, 100), { id: 101, query: SELECT });
@@ -403,7 +403,7 @@ describe("an overloaded node", () => {
     expect(stream.of(201)).toHaveLength(0);
   });
 
-  test("a throttled stream is read again after its pause", async () => {
+  test("the server resumes reading from a throttled stream after the pause", async () => {
     const { node, stream } = await open({ bounds: { refusalsPerSecond: 1, restMs: 20 } });
     node.full = TOO_MUCH;
     stream.send(...requests(1, 100));

@@ -36,7 +36,7 @@ async function asked(deep = false, silenceMs = 10_000) {
   return { files, node, digest, events };
 }
 
-test("a digest reports that it is ready, takes its snapshot on request, then sends each table", async () => {
+test("a digest stream reports that it is ready, takes its snapshot on request, then sends each table", async () => {
   const { files, digest, events } = await asked(true);
   expect(files.deep).toBe(true);
   const progress: unknown[] = [];

@@ -45,7 +45,7 @@ async function failed(answer: Promise<unknown>): Promise<Failure> {
   return fromGrpc(await refusal(answer), "unknown");
 }
 
-describe("a write at a follower", () => {
+describe("a write sent to a follower", () => {
   test("a follower forwards a write with its session and remaining deadline", async () => {
     const { leader, follower, client } = await pair();
     const numbers = { session: 3, sequence: 8, acknowledged_through: 7 };
@@ -77,7 +77,7 @@ describe("a write at a follower", () => {
     expect(leader.executes).toHaveLength(0);
   });
 
-  test("a forwarded write without a deadline gets the default timeout", async () => {
+  test("a forwarded write without a deadline uses the default timeout", async () => {
     const { leader, client } = await pair({ writeTimeoutMs: 7_000 });
     await execute(client, {});
     expect(leader.executes[0]?.timeoutMs).toBe(7_000);
@@ -139,7 +139,7 @@ describe("a write at a follower", () => {
     expect(leading.connections()).toBe(1);
   });
 
-  test("the leader's failure of a forwarded write reaches the client unchanged", async () => {
+  test("an error that the leader returns for a forwarded write reaches the client unchanged", async () => {
     const { leader, client } = await pair();
     const whole: Failure = {
       ...failure("SQLITE_CONSTRAINT_CHECK", "CHECK constraint failed: x > 0"),
@@ -242,7 +242,7 @@ describe("losing the leader", () => {
   });
 });
 
-test("a cancelled write is cancelled at the leader as well", async () => {
+test("a cancelled write is cancelled on the leader as well", async () => {
   const { leader, client } = await pair();
   leader.onExecute = () => {};
   const call = client.Execute({ batch: BATCH }, () => {});
@@ -251,7 +251,7 @@ test("a cancelled write is cancelled at the leader as well", async () => {
   await eventually(() => expect(leader.executes[0]?.cancelled).toBe(true));
 });
 
-test("forwarded writes above the limit are refused, and only their stream is throttled", async () => {
+test("forwarded writes that exceed the limit are refused, and only their stream is throttled", async () => {
   const { leader, follower, client } = await pair({
     limits: { pendingWrites: 5 },
     bounds: { refusalsPerSecond: 1, restMs: 3_600_000 },

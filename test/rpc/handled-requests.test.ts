@@ -47,7 +47,7 @@ function serveBodies(answerTo = (_user: string) => "{}") {
   };
 }
 
-test("a request body is charged by its estimated size after parsing", async () => {
+test("a request body counts towards the limit based on its estimated size after parsing", async () => {
   const begin = serveBodies();
   const objects = (count: number) => Buffer.from("{},".repeat(count));
   expect(await (await begin("ana", objects(4_000_000)))()).toBe(413);
@@ -56,7 +56,7 @@ test("a request body is charged by its estimated size after parsing", async () =
   expect(await first()).toBe(200);
 });
 
-test("a user whose unfinished bodies reach the limit is refused, while other users are served", async () => {
+test("a user whose partially received request bodies reach the limit is refused, while other users are served", async () => {
   const begin = serveBodies();
   const unfinished = [];
   for (let count = 0; count < 8; count += 1) unfinished.push(await begin("ana"));
@@ -66,7 +66,7 @@ test("a user whose unfinished bodies reach the limit is refused, while other use
   expect(await (await begin("ana"))()).toBe(200);
 });
 
-test("the user with the most unread data loses connections, even if another user has a larger response", async () => {
+test("the user with the most unread data is disconnected, even if another user has a larger response", async () => {
   const begin = serveBodies((user) => "x".repeat((user === "ana" ? 20 : 30) * 1024 * 1024));
   const sockets: Socket[] = [];
   for (const user of [...Array(6).fill("ana"), "eva"]) {

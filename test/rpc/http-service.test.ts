@@ -82,7 +82,7 @@ describe("health checks", () => {
     expect((await fetchText(address, "/livez")).status).toBe(503);
   });
 
-  test("a probe fails only if the node is not serving or its certificate is invalid", () => {
+  test("a health probe fails only if the node is not serving or its certificate is invalid", () => {
     const node = new FakeNode();
     const health = new HealthChecks(node);
     const failing = (Object.keys(PROBLEMS) as ProblemCode[]).filter((code) => {
@@ -201,7 +201,7 @@ describe("another protocol", () => {
     return fetchText(address, "/echo", { method: "POST", headers: JSON_TYPE, body, ...options });
   };
 
-  test("requests on a keep-alive connection reach the handler along with their caller", async () => {
+  test("requests on a keep-alive connection reach the handler along with the caller's identity", async () => {
     const http = new EchoHandler();
     const { address, connections } = await serve(new FakeNode(), { http });
     const agent = new Agent({ keepAlive: true, maxSockets: 1 });
@@ -277,7 +277,7 @@ describe("another protocol", () => {
     }
   });
 
-  test("a client receives its refusal even while it is still sending the body", async () => {
+  test("a client receives the error response even while it is still sending the body", async () => {
     const { address } = await serve(new FakeNode(), { http: new EchoHandler() });
     const agent = new Agent({ keepAlive: true, maxSockets: 1 });
     closeLater(async () => agent.destroy());
@@ -380,7 +380,7 @@ describe("other requests", () => {
     expect((await readAll(socket)).toString()).toMatch(/^HTTP\/1.1 431 /);
   });
 
-  test("the oldest HTTP connections are closed at the limit so that new ones can be served", async () => {
+  test("when the limit is reached, the oldest HTTP connections are closed so that new ones can be served", async () => {
     const { address } = await serve(new FakeNode());
     const slow = await dial(address);
     const closed = readAll(slow);

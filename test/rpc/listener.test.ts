@@ -129,7 +129,7 @@ describe("the connection limit", () => {
   const clientsOf = (through: [string, string][]) =>
     through.filter(([door]) => door === "http2").length;
 
-  test("clients beyond the limit are refused until one disconnects, but peers are always accepted", async () => {
+  test("new clients are refused at the limit until an existing one disconnects, but peers are always accepted", async () => {
     const { listener, through } = await openListener(10_000, 2);
     const [first] = [await client(listener), await client(listener)];
     await eventually(() => expect(clientsOf(through)).toBe(2));
@@ -144,7 +144,7 @@ describe("the connection limit", () => {
     await eventually(() => expect(clientsOf(through)).toBe(3));
   });
 
-  test("the oldest silent connection is closed at the limit so that peers can connect", async () => {
+  test("when the limit is reached, the oldest silent connection is closed so that peers can connect", async () => {
     const { listener, through } = await openListener(10_000, 1);
     const oldest = await dial(listener.address);
     const closed = readAll(oldest);

@@ -42,8 +42,8 @@ function open(id = 1, name = "node-1", host = "localhost"): NodeTls {
   return new NodeTls({ id, host, files: certificateOf(dir, name), allowsPlain: false, logger });
 }
 
-describe("the certificate of a node", () => {
-  test("a node does not start with the certificate of another node or of a client", async () => {
+describe("a node's certificate", () => {
+  test("a node does not start with another node's certificate or a client certificate", async () => {
     await write(dir);
     expect(() => open(2)).toThrow(/node 2 uses the certificate of node 1/);
     expect(() => open(1, "client-app")).toThrow(/not a node certificate.*balsa cert --nodes/);
@@ -158,7 +158,7 @@ test("a flood of failed TLS handshakes is logged only once", async () => {
   expect(lines).toEqual([expect.stringMatching(/^info: a TLS handshake failed: ERR_SSL_/)]);
 });
 
-test("a connection is closed when the CA of its certificate is removed", async () => {
+test("a connection is closed when the CA that signed its certificate is removed", async () => {
   const next = join(dir, "next");
   await write(dir);
   await write(next);
@@ -185,7 +185,7 @@ test("a connection is closed when the CA of its certificate is removed", async (
   server.close();
 });
 
-test("a connection to another node is closed when the CA of that node's certificate is removed", async () => {
+test("a connection to another node is closed when the CA that signed that node's certificate is removed", async () => {
   const next = join(dir, "next");
   await write(dir);
   await write(next);

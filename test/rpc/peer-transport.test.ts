@@ -190,7 +190,7 @@ describe("unused connections", () => {
 });
 
 describe("the end of a connection", () => {
-  test("a peer that says goodbye is not reported as crashed", async () => {
+  test("a peer that sends a goodbye message is not reported as crashed", async () => {
     const [one, two] = pair(await startPeers(2));
     await stopTransport(two.transport);
     await two.listener.close();
@@ -204,7 +204,7 @@ describe("the end of a connection", () => {
     });
   });
 
-  test("messages sent before stop arrive before the goodbye", async () => {
+  test("messages sent before stop() arrive before the goodbye message", async () => {
     const [one, two] = pair(await startPeers(2));
     two.transport.send(1, [{ kind: "TimeoutNow", from: 2, to: 1, term: 3 }], 0);
     await stopTransport(two.transport);
@@ -442,7 +442,7 @@ async function claim(node: PeerNode, run: string, answers: boolean, given: Parti
   return { socket, frames, kinds, closed };
 }
 
-describe("two processes with one id", () => {
+describe("two processes with the same id", () => {
   const hellos = (node: PeerNode) => node.recorder.of("hello").filter(({ peer }) => peer.id === 7);
   const lost = (node: PeerNode) =>
     node.recorder.of("disconnected").filter(({ peer }) => peer === 7);
@@ -520,7 +520,7 @@ test("a peer that reconnects is accepted when its old connection has ended or is
   expect(last).toEqual(["disconnected", "hello"]);
 });
 
-test("a peer with several addresses is reached at whichever one it listens on", async () => {
+test("a peer with several addresses is reached at whichever address it is listening on", async () => {
   const [listener, other, free] = [
     await bindListener(),
     await bindListener(),
@@ -535,7 +535,7 @@ test("a peer with several addresses is reached at whichever one it listens on", 
   await eventually(() => expect(one.recorder.of("hello").map(({ peer }) => peer.id)).toEqual([2]));
 });
 
-describe("the queue to a peer", () => {
+describe("a peer's send queue", () => {
   test("messages that overflow a peer's queue are dropped and counted", async () => {
     const listener = await bindListener();
     const slow = await bindListener();

@@ -8,14 +8,14 @@ const paceOf = () => {
   return new RefusalPace({ ...DEFAULT_STREAM_BOUNDS, refusalsPerSecond: 1_000, restMs: 100 });
 };
 
-test("a stream's pause depends on the refusals across all streams", () => {
+test("a stream's pause depends on the number of refusals across all streams", () => {
   const pace = paceOf();
   expect(pace.rest(10, 5_000)).toBe(10);
   expect(pace.rest(20, 5_000)).toBe(30);
   expect(pace.rest(5, 5_030)).toBe(5);
 });
 
-test("time without refusals does not shorten later pauses", () => {
+test("a period without refusals does not shorten later pauses", () => {
   const pace = paceOf();
   pace.rest(10, 5_000);
   expect(pace.rest(10, 60_000)).toBe(10);

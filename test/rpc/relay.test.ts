@@ -94,7 +94,7 @@ test("a relayed call returns the target node's response or failure", async () =>
   await expect(transfer(1)).rejects.toMatchObject({ code: "REFUSED", message: "not now" });
 });
 
-test("a call that cannot be relayed fails as not applied and reports the reason", async () => {
+test("a call that cannot be relayed is reported as not applied, along with the reason", async () => {
   const refusal = (message: string) => ({ message, outcome: "not-applied" });
   await expect(transfer(9)).rejects.toMatchObject(refusal("node 2 has no address for node 9"));
   expect(await stream("1,2,1").failed).toMatchObject({ code: "INVALID_ARGUMENT" });

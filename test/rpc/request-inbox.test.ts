@@ -40,7 +40,7 @@ test("a small number of requests start immediately", () => {
   expect(inbox.isEmpty).toBe(true);
 });
 
-test("requests still start in order, a few per turn, when the time budget is exhausted", async () => {
+test("requests still start in order, a few per event loop turn, when the time budget is exhausted", async () => {
   const { inbox, begun, emptied } = inboxOf({ hasTime: () => false });
   inbox.add(frameOf(1, 100));
   inbox.add(frameOf(101, 50));
@@ -77,7 +77,7 @@ test("an inbox whose owner cannot start requests waits until `resume` is called"
   expect(emptied()).toBe(1);
 });
 
-test("a turn's time budget is shared by all streams", async () => {
+test("the time budget of an event loop turn is shared by all streams", async () => {
   const budget = new TurnBudget();
   while (budget.hasTime()) {
     // Use up this turn's entire budget.

@@ -177,7 +177,7 @@ function receiver(address: string | null) {
 }
 
 describe("a transfer", () => {
-  it("a transfer copies the whole file to an empty node, and releases the source's copy", async () => {
+  it("a transfer copies the whole file to a node with no data, and releases the source's copy", async () => {
     const source = await listening();
     const { files, fetch } = receiver(source.address);
     expect(await fetch()).toBe("ready 70/3");

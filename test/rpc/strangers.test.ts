@@ -17,7 +17,7 @@ function connect(remotePort: number, bytesRead = 0) {
   return socket;
 }
 
-test("a connection without credentials is closed after 64 KiB or ten seconds", () => {
+test("an unauthenticated connection is closed after 64 KiB or ten seconds", () => {
   const [large, silent, known] = [connect(1, 65_537), connect(2), connect(3, 1e9)];
   const closed = () => [large, silent, known].map(({ destroy }) => destroy.mock.calls.length);
   strangers.authenticated(remoteOf(known));

@@ -33,7 +33,7 @@ async function open() {
   return { node, call, send, of };
 }
 
-test("a transaction's begin and steps reach the node, and each response carries its request's id", async () => {
+test("a transaction's begin request and steps reach the node, and each response carries its request's id", async () => {
   const { node, send, of } = await open();
   send({ id: 1, begin: BEGIN });
   await eventually(() => expect(of(1)[0]?.begin).toEqual({ node: 1, index: 10 }));
@@ -70,7 +70,7 @@ test("a transaction's begin and steps reach the node, and each response carries 
   expect(of(2)[0].execute).toBeDefined();
 });
 
-test("a transaction is rolled back by a Cancel, after which its steps fail", async () => {
+test("a Cancel message rolls back a transaction, and its later steps fail", async () => {
   const { node, send, of } = await open();
   send({ id: 1, begin: {} });
   await eventually(() => expect(of(1)).toHaveLength(1));

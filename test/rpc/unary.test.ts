@@ -114,7 +114,7 @@ describe("Execute", () => {
     expect(fromGrpc(error, "unknown").message).toMatch(/^near "xxx.*…$/);
   });
 
-  test("a unary request above a limit is refused with the limit's name and value", async () => {
+  test("a unary request that exceeds a limit is refused with the limit's name and value", async () => {
     const { node, client } = await one();
     const blob = Buffer.alloc(7 * 1024 * 1024 + 1);
     const batch = { statements: [{ sql: "INSERT INTO t VALUES (?)", args: [{ blob }] }] };

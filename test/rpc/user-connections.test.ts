@@ -2,7 +2,7 @@ import { Socket } from "node:net";
 import { expect, test } from "vitest";
 import { type UserConnection, UserConnections } from "../../src/rpc/access/user-connections.ts";
 
-test("the user with the most connections loses the newest one, but no user loses their only connection", () => {
+test("the user with the most connections loses their newest connection, but no user loses their only connection", () => {
   const connections = new UserConnections();
   const sockets = ["eva", "ana", "ana", "ana", undefined, undefined].map((user, port) => {
     const socket = new Socket();

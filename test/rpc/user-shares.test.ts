@@ -134,7 +134,7 @@ test("a user's queries are aborted if the rows are not read", async () => {
   await eventually(() => expect(calls.some(({ closed }) => closed)).toBe(true));
 });
 
-test("a connection without credentials can have only a few open calls", async () => {
+test("an unauthenticated connection can have only a few open calls", async () => {
   const session = connect(`https://127.0.0.1:${address.port}`, { ca: credentials("node-1").ca });
   closeLater(async () => session.on("error", () => {}).destroy());
   const calls = Array.from({ length: 33 }, () => begin(session, "/grpc.health.v1.Health/Watch"));

@@ -156,7 +156,9 @@ test("alerts and panels use only metrics that exist", () => {
   expect(used.filter((name) => !known.includes(name))).toEqual([]);
 });
 
-test("a reader keeps its number while it runs", { tags: ["linux"] }, async () => {
+test("a reader keeps the same number for as long as it is running", {
+  tags: ["linux"],
+}, async () => {
   const usage = new ProcessUsageReader();
   const own = process.pid;
   const parent = process.ppid;

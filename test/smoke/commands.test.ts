@@ -225,13 +225,13 @@ describe("one cluster", () => {
     await succeeds("", "blob", "rm", "a/1");
   });
 
-  test("balsa vacuum compacts all nodes, and balsa verify finds them identical", async () => {
+  test("balsa vacuum compacts all nodes, and balsa verify confirms that they are identical", async () => {
     const { out } = await run("vacuum");
     expect(out.match(/^node \d: \d+ bytes before, \d+ after$/gm)).toHaveLength(3);
     await succeeds("nodes 1, 2, 3 are the same", "verify");
   });
 
-  test("balsa upgrade changes nothing when the cluster is already on the nodes' version", async () => {
+  test("balsa upgrade changes nothing when the cluster is already up to date", async () => {
     await succeeds(/^engine version .* \(unchanged\)\n$/, "upgrade");
   });
 

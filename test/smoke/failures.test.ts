@@ -106,7 +106,7 @@ test("a cluster keeps all rows after all its nodes are killed", async () => {
   expect(await count()).toBe(50);
 });
 
-test("a follower fetches a snapshot when the log no longer has its next entry", async () => {
+test("a follower fetches a snapshot when the log no longer contains the next entry it needs", async () => {
   const node = await follower();
   await node.kill();
   const { index } = await db.prepare("INSERT INTO t (n) VALUES (0)").run();
@@ -140,7 +140,7 @@ test("a node replaces its main.db when another program has changed it", async ()
   expect(await local.prepare("SELECT n FROM t").get()).toEqual({ n: 0 });
 });
 
-test("a node rejects writes beyond --max-pending-writes as OVERLOADED and does not apply them", async () => {
+test("a node rejects writes that exceed --max-pending-writes as OVERLOADED and does not apply them", async () => {
   const terms = async () => (await cluster.status()).nodes.map(({ status }) => status?.term);
   const before = await terms();
   const { endpoint } = await cluster.leader();

@@ -247,7 +247,7 @@ describe("recovering from full disks", { tags: ["root"], timeout: 600_000 }, () 
     await expectRecovered(pids, new Items(db));
   });
 
-  it("deletions succeed even when another program repeatedly fills every disk to the last byte", async () => {
+  it("deletions succeed even when another program repeatedly fills every disk completely", async () => {
     const db = (await start(DEFAULT_MIN_BYTES)).with({ deadlineMs: LIMIT_MS });
     const pids = cluster.ids.map((id) => cluster.pidOf(id));
     for (let round = 0; round < 15; round += 1) await insert(db, 2);

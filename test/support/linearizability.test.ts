@@ -173,7 +173,7 @@ describe("the search agrees with the definition", () => {
     .map(([from, length, lost]): Span => [from, lost === 0 ? null : from + length]);
   const cell = fc.integer({ min: 1, max: 3 });
 
-  it("the search agrees with the definition on small random histories of a register", () => {
+  it("the search agrees with the definition of linearizability on small random register histories", () => {
     const operation = fc.oneof(
       fc.tuple(fc.option(cell), span).map(([value, s]) => read(value, s)),
       fc.tuple(cell, span).map(([value, s]) => write(value, s)),
@@ -198,7 +198,7 @@ describe("the search agrees with the definition", () => {
     expect(Math.min(seen.linearizable, seen.violation)).toBeGreaterThan(cases(1000));
   });
 
-  it("the search agrees with the definition on small random histories of a list", () => {
+  it("the search agrees with the definition of linearizability on small random list histories", () => {
     // The brute-force definition uses the plain model, without lookahead.
     const plain = {
       initial: "",

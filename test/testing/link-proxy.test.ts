@@ -105,7 +105,7 @@ describe("a link", () => {
     await eventually(() => expect(two.events).toEqual(["ECONNRESET"]));
   });
 
-  it("a cut link holds all data and delivers it in order once it is healed", async () => {
+  it("a cut link buffers all data and delivers it in order once it is healed", async () => {
     const one = dial();
     one.socket.write("a");
     await eventually(() => expect(one.got()).toBe("<a>"));

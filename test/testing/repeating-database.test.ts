@@ -19,7 +19,7 @@ afterEach(async () => {
 
 const ends = () => cluster.replays.map(({ end }) => end);
 
-test("with repeatTransactions, a function with retries runs twice and only the second run commits", async () => {
+test("with repeatTransactions, a callback with retries enabled runs twice and only the second run commits", async () => {
   let runs = 0;
   const count = async (tx: Parameters<typeof insert>[0]) => {
     await insert(tx);
@@ -33,7 +33,7 @@ test("with repeatTransactions, a function with retries runs twice and only the s
   expect(await db.transaction(count)).toBe(5);
 });
 
-test("with repeatTransactions, the function's error is thrown only after its second run", async () => {
+test("with repeatTransactions, the callback's error is thrown only after its second run", async () => {
   let runs = 0;
   const failing = db.transaction(async (tx) => {
     await insert(tx);

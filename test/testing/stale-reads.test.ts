@@ -55,7 +55,7 @@ test("checking a database that is not being recorded is an error", async () => {
   await db.close();
 });
 
-test("a check without databases is refused, because it would always pass", () => {
+test("a check with no databases is rejected, because it would always pass", () => {
   const none = [] as unknown as Parameters<typeof assertNoStaleReads>;
   expect(() => assertNoStaleReads(...none)).toThrow("requires at least one database to check");
 });

@@ -100,7 +100,7 @@ describe("balsa cert", () => {
     expect(issued.validTo).toBe(new X509Certificate(ca.cert).validTo);
   });
 
-  test("a certificate can expire after 2049, when the date encoding changes", async () => {
+  test("a certificate can have an expiry date after 2049, when the date encoding changes", async () => {
     const end = new X509Certificate((await createAuthority("long", 365 * 40)).cert).validTo;
     expect(new Date(end).getUTCFullYear()).toBeGreaterThan(2050);
   });

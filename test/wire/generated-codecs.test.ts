@@ -42,7 +42,7 @@ test("a failure with an unrecognized outcome value is decoded as having an unkno
   expect(decodeFailure(hex("1809")).outcome).toBe("unknown");
 });
 
-test("a fact called __proto__ is dropped", () => {
+test("an error detail named __proto__ is dropped", () => {
   const { facts } = codecs.FailureCodec.decode(hex("2a0e0a095f5f70726f746f5f5f120178"));
   expect(facts).toStrictEqual({});
 });

@@ -57,7 +57,7 @@ function read(message: Buffer): { readonly content: Buffer; readonly text: strin
   return { content, text };
 }
 
-test("messages of all sizes stay unchanged while later ones are written", () => {
+test("messages of all sizes remain unchanged while later ones are written", () => {
   const size = fc.oneof(fc.nat(150), fc.nat(2_500), fc.integer({ min: 15_000, max: 40_000 }));
   fc.assert(
     fc.property(fc.array(size, { maxLength: 60 }), (sizes) => {

@@ -381,7 +381,7 @@ describe("envelopes", () => {
     );
   });
 
-  test("a failure with an unknown code becomes INTERNAL, with the code as a fact", () => {
+  test("a failure with an unknown code becomes INTERNAL, with the code in its details", () => {
     const type = messageType("Failure");
     const bytes = type.encode(type.fromObject({ code: "NOVELTY", message: "m" })).finish();
     expect(decodeFailure(bytes)).toMatchObject({ code: "INTERNAL", facts: { code: "NOVELTY" } });

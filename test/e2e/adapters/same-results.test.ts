@@ -174,7 +174,7 @@ test.each(PAIRS.filter(({ name }) => !/sqlite3|libSQL/.test(name)))(
   },
 );
 
-test("a read awaited by a transaction does not wait for a write that the transaction blocks", async () => {
+test("a read awaited by a transaction does not wait for a write that is blocked by the transaction", async () => {
   const k = knex({ client: knexClient(cluster.connect()) });
   await k.raw("CREATE TABLE t (n)");
   const trx = await k.transaction();

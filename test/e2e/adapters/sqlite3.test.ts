@@ -142,11 +142,14 @@ async function report(db: Database, program: Program): Promise<unknown[]> {
   return [...notes, error, db.open];
 }
 
-test.each(Object.keys(PROGRAMS))("balsa/sqlite3 behaves like the package: %s", async (name) => {
-  const program = PROGRAMS[name] as Program;
-  const expected = await report(new original.Database(join(cluster.dir, `${name}.db`)), program);
-  expect(await report(new sqlite3.Database("app.db"), program)).toEqual(expected);
-});
+test.each(Object.keys(PROGRAMS))(
+  "balsa/sqlite3 behaves like the sqlite3 package: %s",
+  async (name) => {
+    const program = PROGRAMS[name] as Program;
+    const expected = await report(new original.Database(join(cluster.dir, `${name}.db`)), program);
+    expect(await report(new sqlite3.Database("app.db"), program)).toEqual(expected);
+  },
+);
 
 test("calls made in the open callback run before queued calls and before close", async () => {
   const observe = ({ Database }: typeof sqlite3, file: string) =>

@@ -89,7 +89,7 @@ test("archiving continues without a gap after the leader is killed", async () =>
   expect(readFileContent(out)).toEqual(readFileContent(path));
 });
 
-test("a restore checks the whole content against the digest that the cluster logged", async () => {
+test("a restore checks the entire database against the digest that the cluster logged", async () => {
   await cluster.until("no content was compared", 60_000, async () => {
     const { out } = await balsa(
       "restore",

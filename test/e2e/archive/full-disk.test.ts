@@ -66,7 +66,7 @@ test("archiving resumes without a gap after the archive's disk was full", {
   expect(files.filter((name) => name.includes(".part-"))).toEqual([]);
 });
 
-test("a node with no space for a base copy accepts writes, and archives once space is freed", {
+test("a node with no space for a base copy accepts writes, and resumes archiving once space is freed", {
   tags: ["root"],
 }, async () => {
   const data = join(home, "data");

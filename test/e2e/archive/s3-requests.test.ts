@@ -78,7 +78,7 @@ test("an interrupted download is retried", async () => {
   expect(await withKeys().get("a")).toEqual(CONTENT);
 });
 
-test("only NoSuchKey means that an object is missing; other errors say what to do", async () => {
+test("only NoSuchKey means that an object is missing; other errors suggest a fix", async () => {
   const store = withKeys();
   const errorOf = (status: number, code: string) => {
     answer = (_request, response) => refuse(response, status, code);
@@ -118,7 +118,7 @@ test("a request times out if the credentials function never returns", async () =
   await expect(store.get("a")).rejects.toThrow(/no credentials within 120 s/);
 });
 
-test("an error from the credentials function is not quoted", async () => {
+test("an error from the credentials function is not included in the error message", async () => {
   const store = openStore(url, () => Promise.reject(new SyntaxError("SECRET")));
   await expect(store.get("a")).rejects.toThrow(/credentials function failed with SyntaxError$/);
 });

@@ -134,7 +134,7 @@ test("a cluster archives to a bucket without exposing credentials in its process
   }
 });
 
-test("50 random entries restore exactly from a bucket after random failures of the archiving nodes", {
+test("50 random entries can be restored exactly from a bucket after the archiving nodes fail at random", {
   timeout: 1_200_000,
 }, async () => {
   const url = await createBucket("random");

@@ -64,7 +64,7 @@ describe("a cluster", () => {
     expect((await balsa("sql", "SELECT v FROM t", ...one)).out).toBe("v\nkept\n");
   });
 
-  test("balsa cluster counts a node that was restarted manually", async () => {
+  test("balsa cluster recognizes a node that was restarted manually", async () => {
     const given = ["cluster", "--dir", relative(".", dir), "--port", `${port}`];
     const cluster = new RunningCommand(given);
     const [first = 0, second = 0] = await pidsOf(cluster);

@@ -40,7 +40,7 @@ const SCHEMA = `
 describe("a cluster with extensions", () => {
   const both = () => ["--extension", `${pure}#deterministic`, "--extension", wild];
 
-  test("a cluster with extensions can write, elect a leader, add a node and be exported", async () => {
+  test("a cluster with extensions supports writes, leader elections, adding a node and exports", async () => {
     cluster = await TestCluster.start({ args: both() });
     await cluster.ready();
     const db = cluster.connect();

@@ -43,7 +43,7 @@ const range = (length: number) => Array.from({ length }, (_, at) => at + 1);
 const rows = (length: number) => range(length).map((id) => `INSERT INTO t VALUES(${id});`);
 const TABLE = "CREATE TABLE t(id INTEGER PRIMARY KEY);";
 
-test("balsa load runs a file that is larger than a request", async () => {
+test("balsa load runs a file that is too large for a single request", async () => {
   expect(await load([TABLE, ...rows(12_000)])).toMatchObject({ code: 0 });
   expect(await count("t")).toBe(12_000);
 });
@@ -78,20 +78,23 @@ test.each([3, 12_000])("a dump with %i rows and an orphaned row can be loaded", 
   expect(await count("child")).toBe(1);
 });
 
-test.each([3, 12_000])("balsa load cascades after %i rows and foreign_keys=ON", async (size) => {
-  const child = "CREATE TABLE child(up REFERENCES t(id) ON DELETE CASCADE);";
-  const off = [
-    "PRAGMA foreign_keys=OFF;",
-    child,
-    TABLE,
-    ...rows(size),
-    "INSERT INTO child VALUES(1);",
-  ];
-  expect(await load([...off, "PRAGMA foreign_keys=ON;", "DELETE FROM t;"])).toMatchObject({
-    code: 0,
-  });
-  expect(await count("child")).toBe(0);
-});
+test.each([3, 12_000])(
+  "balsa load cascades deletes after %i rows when foreign_keys=ON",
+  async (size) => {
+    const child = "CREATE TABLE child(up REFERENCES t(id) ON DELETE CASCADE);";
+    const off = [
+      "PRAGMA foreign_keys=OFF;",
+      child,
+      TABLE,
+      ...rows(size),
+      "INSERT INTO child VALUES(1);",
+    ];
+    expect(await load([...off, "PRAGMA foreign_keys=ON;", "DELETE FROM t;"])).toMatchObject({
+      code: 0,
+    });
+    expect(await count("child")).toBe(0);
+  },
+);
 
 test("with deferred foreign keys, balsa load inserts child rows after their parents", async () => {
   const dump = [

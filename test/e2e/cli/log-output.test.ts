@@ -12,7 +12,7 @@ const SCRIPT = `
   await writer.flush(30_000);
   process.exit(7);`;
 
-test("a process exits while its log is on a full disk", { tags: ["linux"] }, () => {
+test("a process can exit even if its log file is on a full disk", { tags: ["linux"] }, () => {
   const args = ["--input-type=module", "--eval", SCRIPT];
   expect(spawnSync(process.execPath, args, { timeout: 30_000 }).status).toBe(7);
 });

@@ -27,7 +27,7 @@ function flags(...more: readonly string[]): string[] {
 }
 
 test.each(["SIGTERM", "SIGINT", "SIGHUP"] as const)(
-  "a node stops cleanly at %s",
+  "a node stops cleanly on %s",
   async (signal) => {
     const node = new RunningCommand(flags());
     await node.prints(/"msg":"listening"/);

@@ -270,7 +270,7 @@ test("a dump larger than a log entry takes effect completely or not at all", asy
   );
 });
 
-test("inserts from an open pipe are executed, and Ctrl-C reports how many", async () => {
+test("inserts from an open pipe are executed, and Ctrl-C reports how many have run", async () => {
   const command = new RunningCommand(["shell", "--endpoints", cluster.endpoints.join()], "pipe");
   command.child.stdin?.write(["CREATE TABLE piped (n);", ...inserts("piped", 3), ""].join("\n"));
   await until(

@@ -84,7 +84,7 @@ test("the shell prints a banner and hints, and continues after an error or Ctrl-
   expect(readFileSync(join(home, ".balsa_history"), "utf8")).toContain("SELECT 6 * 7 AS answer;");
 });
 
-test("a read cancelled by Ctrl-C is listed as slow, and NO_COLOR turns colors off", async () => {
+test("a read cancelled by Ctrl-C is listed as slow, and NO_COLOR disables colors", async () => {
   const shell = balsa(["shell", ...flags], { NO_COLOR: "1" });
   await shell.shows(/balsa> $/);
   shell.type(`${ENDLESS};\n`);

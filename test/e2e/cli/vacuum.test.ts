@@ -34,7 +34,7 @@ async function count(isOver: () => boolean): Promise<number> {
 }
 
 test.each(["SIGKILL", "SIGTERM"] as const)(
-  "a node that ends by %s while it compacts its database starts with all rows",
+  "a node that is stopped by %s while compacting its database restarts with all its rows",
   async (signal) => {
     await db.exec("DROP TABLE IF EXISTS large; CREATE TABLE large (data BLOB)");
     for (let at = 0; at < 15; at += 1) {
@@ -73,7 +73,7 @@ test("balsa vacuum reports a node that is down and compacts the others", async (
   expect(out.match(/ bytes before, /g), err).toHaveLength(2);
 });
 
-test("balsa vacuum shrinks the files of all nodes during writes and reads", async () => {
+test("balsa vacuum shrinks the files of all nodes while reads and writes continue", async () => {
   await db.exec("DROP TABLE IF EXISTS large");
   await db.exec(`CREATE TABLE counted (n); CREATE TABLE file (name TEXT, data BLOB);
     CREATE VIRTUAL TABLE word USING fts5 (text)`);

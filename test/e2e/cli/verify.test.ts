@@ -15,7 +15,7 @@ afterEach(async () => {
   cluster = null;
 });
 
-test("balsa verify finds nodes identical during writes, and reports a table with one flipped bit", async () => {
+test("balsa verify confirms that nodes are identical during writes, and reports a table with one flipped bit", async () => {
   cluster = await TestCluster.start();
   await cluster.ready();
   const db = cluster.connect();

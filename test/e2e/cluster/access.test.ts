@@ -371,7 +371,7 @@ describe("three nodes with certificates", () => {
     expect(await db.prepare("PRAGMA user_version").get()).toEqual({ user_version: 0 });
   });
 
-  test("a client keeps working with the new rights when its user's role changes", async () => {
+  test("a client keeps working with the new permissions when its user's role changes", async () => {
     const { admin } = cluster;
     await admin.addUser("report", "write");
     const db = as(await admin.addToken("report"), await follower());
@@ -387,7 +387,7 @@ describe("three nodes with certificates", () => {
     await db.prepare("SELECT count(*) FROM reports").get();
   });
 
-  test("a removed node stops serving clients, and its certificate loses its rights", async () => {
+  test("a removed node stops serving clients, and its certificate no longer grants access", async () => {
     const { admin } = cluster;
     await admin.addUser("late", "write");
     const id = await follower();

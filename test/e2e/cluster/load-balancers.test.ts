@@ -185,7 +185,7 @@ function testClients(name: string): void {
     expect(await pipeline("SELECT 1", null)).toMatchObject({ results: [{ type: "ok" }] });
   });
 
-  test("a user gains no additional rights by connecting through a load balancer", async () => {
+  test("a user gains no additional permissions by connecting through a load balancer", async () => {
     for (let round = 0; round < 3; round += 1) {
       const reader = connect(optionsOf(tokens.reader));
       await expect(held(reader, "")).rejects.toThrow(/role write/);

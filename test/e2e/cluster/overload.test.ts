@@ -119,7 +119,7 @@ describe("too many concurrent writes", () => {
 
   const terms = async () => (await cluster.status()).nodes.map(({ status }) => status?.term);
 
-  it("a leader refuses a flood of writes on streams and keeps serving another client", async () => {
+  it("a leader rejects a flood of streamed writes and keeps serving another client", async () => {
     const before = await terms();
     const { endpoint } = await cluster.leader();
     const db = cluster.connect({ deadlineMs: 100_000 });

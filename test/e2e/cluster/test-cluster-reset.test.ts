@@ -97,7 +97,7 @@ test.for(["pessimistic", "optimistic"] as const)(
   },
 );
 
-test("an adapter's transaction that was still unused at reset() does not block later writes", async () => {
+test("an adapter's transaction that is still unused when reset() is called does not block later writes", async () => {
   const kysely = new Kysely({ dialect: new BalsaDialect({ database: cluster.connect() }) });
   const old = await kysely.startTransaction().execute();
   await resetAndCheck();

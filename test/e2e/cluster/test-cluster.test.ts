@@ -155,7 +155,7 @@ test("partition() explains why it fails on a cluster that is stopped or uses dir
   await expect(cluster.partition([[1]])).rejects.toThrow("the test cluster is stopped");
 });
 
-test("assertIdentical() passes during writes, and names the table in which a node differs", async () => {
+test("assertIdentical() passes during writes, and names the table that differs on a node", async () => {
   const { cluster } = await startWithRow();
   const insert = cluster.connect().prepare("INSERT INTO t VALUES (2)");
   await Promise.all([cluster.assertIdentical(), insert.run(), insert.run()]);

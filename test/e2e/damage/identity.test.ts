@@ -20,7 +20,7 @@ function statusWhere(
   });
 }
 
-describe("a wrong data directory", () => {
+describe("an incorrect data directory", () => {
   let cluster: TestCluster;
 
   beforeEach(async () => {
@@ -141,7 +141,7 @@ describe("a wrong data directory", () => {
     }
   });
 
-  it("a node refuses to start with the directory of another node, and names that node", async () => {
+  it("a node refuses to start with another node's directory, and names that node", async () => {
     const [first, second] = cluster.nodes;
     if (first === undefined || second === undefined) throw new Error("three nodes");
     await first.stop();

@@ -85,7 +85,7 @@ it("a leader that restarts from an older copy of its directory is readmitted as 
   await cluster.assertIdentical();
 });
 
-it("a node that has a committed write which the others have lost stops serving and keeps its directory", async () => {
+it("a node stops serving and keeps its directory if it has a committed write that the other nodes have lost", async () => {
   const holder = await cluster.leader();
   const [copy, lagging] = await followers();
   const statusOf = async ({ endpoint }: NodeProcess) =>

@@ -143,7 +143,9 @@ test("balsa verify names the corrupt table and its node, and --deep also finds c
   ]);
 });
 
-test("Ctrl-C in balsa verify also stops the work on the nodes", { timeout: 120_000 }, async () => {
+test("interrupting balsa verify with Ctrl-C also stops the work on the nodes", {
+  timeout: 120_000,
+}, async () => {
   const running = await start(0);
   // Write enough data to make verification take a while.
   await running.connect().exec(`

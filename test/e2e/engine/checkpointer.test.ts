@@ -79,7 +79,7 @@ async function begun(options: Partial<ProcessEngineOptions> = {}): Promise<Bench
   return bench;
 }
 
-test("the WAL is copied while the writer runs an endless statement, but the checkpoint is not reported", async () => {
+test("the WAL is copied while the writer is running an endless statement, but the checkpoint is not reported", async () => {
   const bench = await begun();
   const index = await bench.fill(1_500_000);
   bench.execute(`INSERT INTO t SELECT x + 1000, 1 FROM (${ENDLESS} SELECT x FROM c WHERE x < 0)`);

@@ -77,7 +77,7 @@ test("a follower applies what the leader executed, and both nodes' readers retur
   expect(await read(follower, "SELECT * FROM t ORDER BY x")).toEqual(rows);
 });
 
-test("a slow write's commit time is when it finished, and the next write's commit time is no earlier", async () => {
+test("a slow write's commit time is the time at which it finished, and the next write's commit time is no earlier", async () => {
   const one = new WatchedWriter(realEngine());
   await one.expect("ready");
   const slow = `CREATE TABLE t AS SELECT sum(x) FROM (${ENDLESS} SELECT x FROM c LIMIT 1000000)`;

@@ -137,7 +137,7 @@ test("the time that a stream waits for its client does not count towards its dea
   expect((await query.over()).rows).toHaveLength(3_500);
 });
 
-test("a paused stream is evicted from its reader when another read needs one", async () => {
+test("a paused stream is evicted from its reader when another read needs a reader", async () => {
   const engine = await readyEngine({ readersMax: 2 });
   const streams = [ask(engine, STREAM, { window: 1 }), ask(engine, STREAM, { window: 1 })];
   for (const stream of streams) await stream.until(() => stream.chunks.length === 1);
@@ -146,7 +146,7 @@ test("a paused stream is evicted from its reader when another read needs one", a
   expect(ended.map(({ failure }) => failure?.code)).toEqual(["SNAPSHOT_TOO_OLD"]);
 });
 
-test("a read does not start while its client is not receiving, and other reads overtake it", async () => {
+test("a read does not start while its client is not consuming results, and other reads overtake it", async () => {
   const engine = await readyEngine({ readersMax: 1 });
   const before = await pidOfReader(engine);
   const limits = { deadlineMs: 60_000, window: 1, isHeld: true };

@@ -132,7 +132,7 @@ test("a checkpoint that is blocked by a reader is not reported until it complete
   await until(() => bench.writer.checkpoints.includes(2));
 });
 
-test("a snapshot taken during writes reflects a single log index, and is shared between requests", async () => {
+test("a snapshot taken during writes reflects a single log index, and is shared among requests", async () => {
   const bench = await started();
   await write(bench, 1, "CREATE TABLE t (b)");
   await write(bench, 2, FILL);
@@ -149,7 +149,7 @@ test("a snapshot taken during writes reflects a single log index, and is shared 
   expect(later.manifest.index).toBe(39);
 });
 
-test("an installed snapshot replaces the database while readers run", async () => {
+test("an installed snapshot replaces the database while readers are running", async () => {
   const source = await started();
   await write(source, 1, "CREATE TABLE t (b)");
   await write(source, 2, FILL);

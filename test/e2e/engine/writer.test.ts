@@ -77,7 +77,7 @@ test("a writer with too much uncommitted work returns new writes unexecuted unti
   expect(await outcomeOf(201, "INSERT INTO t VALUES (1)")).toBe("proposal");
 });
 
-test("every field of a job, a result and a mismatch survives the trip between processes", async () => {
+test("every field of a job, a result and a mismatch is preserved when sent between processes", async () => {
   const one = new WatchedWriter(toyEngine());
   await one.expect("ready");
   const facts = {
@@ -115,7 +115,7 @@ test("thousands of concurrent jobs, including one of 8 MB, complete in order", a
   }
 });
 
-test("an endless statement does not delay the result of the job before it", async () => {
+test("an endless statement does not delay the result of the preceding job", async () => {
   const one = new WatchedWriter(toyEngine());
   await one.expect("ready");
   one.execute(1, "CREATE TABLE t (x)");

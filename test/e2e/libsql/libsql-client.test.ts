@@ -100,7 +100,7 @@ describe("statements", () => {
 });
 
 describe("batches", () => {
-  test("a drizzle-kit migration can change a column while a parent key's index is dropped", async () => {
+  test("a drizzle-kit migration can change a column while the index on a parent key is temporarily dropped", async () => {
     const index = "CREATE UNIQUE INDEX tag_name ON tag (name)";
     await client.executeMultiple(`
       CREATE TABLE tag (name text, color text); ${index};
@@ -239,7 +239,7 @@ describe("Drizzle", () => {
     expect(await db.select({ n: count() }).from(author)).toEqual([{ n: 0 }]);
   });
 
-  test("Drizzle rolls back a transaction that throws, nested or not", async () => {
+  test("Drizzle rolls back a transaction that throws, whether or not it is nested", async () => {
     const db = drizzle(client);
     const failed = db.transaction(async (tx) => {
       await tx.insert(author).values({ name: "lost" });

@@ -98,7 +98,7 @@ describe("streams", () => {
     expect(later.results.map(({ type }) => type)).toEqual(["ok", "error"]);
   });
 
-  test("steps of a batch run if their conditions hold", async () => {
+  test("the steps of a batch run only if their conditions are met", async () => {
     const step = (sql: string, condition?: object) => ({ stmt: { sql }, condition });
     const failed = { type: "error", step: 0 };
     const steps = [
@@ -195,7 +195,7 @@ describe("values", () => {
     expect(await run("INSERT INTO a VALUES (0, 0)")).toMatchObject({ last_insert_rowid: "0" });
   });
 
-  test("JSON keeps whole numbers and negative zero as floats, and escapes line separators", async () => {
+  test("JSON encodes whole numbers and negative zero as floats, and escapes line separators", async () => {
     const steps = [{ stmt: { sql: `SELECT -0.0, 2.0, char(133, 8232, 8233) AS "\u2028"` } }];
     const { text } = await post("/v3/cursor", { batch: { steps } });
     expect(text).toMatch(/"value":-0\.0}.*"value":2\.0}.*"value":"\\u0085\\u2028\\u2029"/);
@@ -230,7 +230,7 @@ describe("version 1", () => {
 });
 
 describe("rejected requests", () => {
-  test("web pages cannot send requests", async () => {
+  test("requests from web pages are rejected", async () => {
     const body = { requests: [execute("DELETE FROM a")] };
     expect(await post("/v2/pipeline", body, { origin: "http://localhost:4001" })).toMatchObject({
       status: 403,

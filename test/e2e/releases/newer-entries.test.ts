@@ -35,7 +35,7 @@ test.for([
   ["an unknown action", "0802f20100"],
   // Version 99, with an action that this build knows.
   ["a required field that it does not know", "08636200"],
-] as const)("a node stops serving at %s", async ([, hex]) => {
+] as const)("a node stops serving when it encounters %s", async ([, hex]) => {
   const { cluster, node, index } = await startWithEntry("command", hex);
   const status = await cluster.until("the node did not ask for an upgrade", 60_000, async () => {
     const found = (await cluster.status()).nodes[0]?.status;
@@ -49,7 +49,7 @@ test.for([
   expect(node.logTail(100)).not.toMatch(DIVERGENCE);
 });
 
-test("a node exits at a membership change in an unknown format", async () => {
+test("a node exits when it encounters a membership change in an unknown format", async () => {
   const { node } = await startWithEntry("configuration", "6300");
   expect(await node.exited).toMatch(/^exit status [^0]/);
   expect(node.logTail(100)).toMatch(ADVICE);

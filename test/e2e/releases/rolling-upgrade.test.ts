@@ -30,7 +30,7 @@ function startWriter(db: Database, id: number) {
   return Object.assign(writer, { ended });
 }
 
-test("a rolling upgrade from the previous release loses no write and fails none", {
+test("no writes are lost or fail during a rolling upgrade from the previous release", {
   timeout: 900_000,
 }, async () => {
   const testing = join(await buildPreviousRelease(), "dist/testing/index.js");

@@ -61,7 +61,7 @@ describe.for(VERSIONS)("the data of release %s", (version) => {
     await db.exec("INSERT INTO city (name, country) VALUES ('Nice', 'FR')");
   });
 
-  test("a restore that replays the whole archive has the same rows", async () => {
+  test("a restore that replays the whole archive produces the same rows", async () => {
     const dir = unpacked(version);
     for (const { path } of baseCopies(dir).slice(1)) removeDirectory(path);
     const path = join(dir, "restored.db");

@@ -95,7 +95,7 @@ describe("a blob", () => {
     },
   );
 
-  it("a range of a blob includes its first and last byte", async () => {
+  it("a blob range includes both its start and end bytes", async () => {
     const bytes = randomBytes(3 * CHUNK);
     await db.blob.write("ranges", bytes);
     const ranges: [start: number, end: number | undefined][] = [

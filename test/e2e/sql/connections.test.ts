@@ -397,7 +397,7 @@ describe("the order of calls that are not awaited", () => {
     expect(await seen()).toEqual([..."abcde"]);
   });
 
-  it("a transaction does not overtake a write that waits behind a long one", async () => {
+  it("a transaction does not overtake a write that is queued behind a long-running write", async () => {
     const long = `INSERT INTO seen WITH RECURSIVE r(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM r WHERE n < 3000000)
       SELECT 'b' FROM r ORDER BY n DESC LIMIT 1`;
     await Promise.all([
@@ -409,7 +409,7 @@ describe("the order of calls that are not awaited", () => {
     expect(await seen()).toEqual([..."abcd"]);
   });
 
-  it("a read inside a transaction does not wait for a write that the transaction blocks", async () => {
+  it("a read inside a transaction does not wait for a write that is blocked by the transaction", async () => {
     const prisma = await new PrismaBalsa({ endpoints: cluster.endpoints }).connect();
     onTestFinished(() => prisma.dispose());
     const query = (text: string) => ({ sql: text, args: [], argTypes: [] });

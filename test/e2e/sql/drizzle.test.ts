@@ -162,7 +162,7 @@ test("a failed Drizzle query has SQLite's extended code in its cause", async () 
   expect(error).toMatchObject({ cause: { code: "SQLITE_CONSTRAINT_FOREIGNKEY" } });
 });
 
-test("Drizzle rolls back a transaction that throws, nested or not", async () => {
+test("Drizzle rolls back a transaction that throws, whether or not it is nested", async () => {
   const failed = orm.transaction(async (tx) => {
     await tx.insert(crew).values({ name: "lost" });
     expect(await tx.$count(crew)).toBe(1);

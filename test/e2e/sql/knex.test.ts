@@ -90,7 +90,7 @@ describe("queries", () => {
 describe("transactions", () => {
   const add = (on: Knex, title: string) => on("book").insert({ title });
 
-  it("Knex rolls back a transaction that throws, nested or not", async () => {
+  it("Knex rolls back a transaction that throws, whether or not it is nested", async () => {
     const failed = k.transaction(async (trx) => {
       await add(trx, "lost");
       throw failure;
@@ -148,7 +148,7 @@ describe("transactions", () => {
     await expect(failed).rejects.toMatchObject({ code: "SQLITE_CONSTRAINT_FOREIGNKEY" });
   });
 
-  it("a read-only Knex transaction lets other writes continue", async () => {
+  it("a read-only Knex transaction does not block other writes", async () => {
     const trx = await k.transaction({ readOnly: true });
     expect(await trx("book").pluck("title")).toEqual([]);
     await add(k, "meanwhile");
@@ -169,7 +169,7 @@ describe("schema changes", () => {
     await k("book").insert({ title: "a", shelf: 1 });
   });
 
-  it("Knex rebuilds a table and keeps the rows that refer to it", async () => {
+  it("Knex rebuilds a table and preserves the rows that reference it", async () => {
     await k.schema.alterTable("shelf", (table) => {
       table.dropColumn("color");
     });
@@ -184,7 +184,7 @@ describe("schema changes", () => {
     expect(name).toMatchObject({ nullable: true });
   });
 
-  it("Knex rebuilds a table in a transaction and keeps the rows that refer to it", async () => {
+  it("Knex rebuilds a table in a transaction and preserves the rows that reference it", async () => {
     const change = (trx: Knex) =>
       trx.schema.alterTable("shelf", (table) => {
         table.dropColumn("color");

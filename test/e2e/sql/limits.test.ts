@@ -61,7 +61,7 @@ const ENTRIES: { readonly [name: string]: Entry } = {
     db.transaction((tx) => tx.prepare(sql).all(...args), { readOnly: true }),
 };
 
-describe("limits of requests", () => {
+describe("request limits", () => {
   let cluster: TestCluster;
   let db: Database;
   let unary: Client;
@@ -145,7 +145,7 @@ describe("limits of requests", () => {
     });
   }
 
-  it("batches, scripts and transactions refuse too many statements", async () => {
+  it("batches, scripts and transactions with too many statements are rejected", async () => {
     const list = Array(11).fill({ sql: "SELECT 1" });
     const script = list.map(({ sql }) => sql).join(";");
     for (const call of [

@@ -137,7 +137,7 @@ test("a changed migration is refused, but its comments may change", async () => 
   expect(await migrationStatus(db, folder)).toMatchObject([{ name: "1", file: "changed" }]);
 });
 
-test("a migration without a statement is refused before any other is applied", async () => {
+test("a migration with no statements is rejected before any other migration is applied", async () => {
   write("1.sql", "CREATE TABLE before_empty (id)");
   write("2.sql", "-- add city\n");
   const refused = /2\.sql has no SQL statement/;

@@ -83,7 +83,7 @@ describe("errors", () => {
     ["SELECT missing FROM city", { kind: "ColumnNotFound", column: "missing" }],
     ["INSERT INTO city (missing) VALUES (1)", { kind: "ColumnNotFound", column: "missing" }],
     ["SELECT nothing(1)", { kind: "sqlite", originalCode: "SQLITE_ERROR" }],
-  ])("Prisma recognizes why `%s` failed", async (sql, cause) => {
+  ])("Prisma can identify why `%s` failed", async (sql, cause) => {
     await prisma.executeScript(
       "INSERT INTO city VALUES (1, 'Faro', 2, 'a'); INSERT INTO street VALUES (1)",
     );

@@ -204,7 +204,7 @@ describe("result metadata", () => {
     expect(served).toMatchObject({ node: leader.id });
   });
 
-  it("a read reports the index of the last write that its rows reflect", async () => {
+  it("a read reports the index of the last write reflected in its rows", async () => {
     await db.exec("CREATE TABLE counter (n); INSERT INTO counter VALUES (0)");
     await cluster.caughtUp();
     const written: number[] = [];

@@ -167,7 +167,7 @@ describe("a transaction", () => {
     expect(await keys()).toEqual(["after"]);
   });
 
-  it("a transaction is rolled back when it is idle or open for too long", async () => {
+  it("a transaction is rolled back when it has been idle or open for too long", async () => {
     for (const limit of [{ idleMs: 200 }, { totalMs: 300 }]) {
       const done = gate();
       const slow = caught(
@@ -226,7 +226,7 @@ describe("a transaction", () => {
     expect(await keys()).toEqual(["warm", "first", ...expected.flat()]);
   });
 
-  it("concurrent transactions that increment a counter lose no update", async () => {
+  it("concurrent transactions that increment a counter do not lose any updates", async () => {
     await db.prepare("INSERT INTO t(k, v) VALUES ('counter', 0)").run();
     const clients = [db, cluster.connect(), cluster.connect()];
     const increment = (client: Database) =>
@@ -314,7 +314,7 @@ describe("a read-only transaction", () => {
     (await tx.prepare("SELECT count(*) AS n FROM t").get())?.["n"];
 
   it.each(["linearizable", "session", "stale"] as const)(
-    "a read-only transaction with %s consistency sees one snapshot on every node while others write",
+    "a read-only transaction with %s consistency sees one snapshot on every node while other clients are writing",
     async (consistency) => {
       await db.exec("DELETE FROM t; INSERT INTO t(k) VALUES (1)");
       await cluster.caughtUp();
@@ -347,7 +347,7 @@ describe("a read-only transaction", () => {
     }, readOnly);
   });
 
-  it("a read-only transaction ends when it is idle for too long", async () => {
+  it("a read-only transaction is aborted when it has been idle for too long", async () => {
     const idle = db.transaction(
       async (tx) => {
         await pause(500);
@@ -358,7 +358,7 @@ describe("a read-only transaction", () => {
     expect(await caught(idle)).toMatchObject({ code: "TRANSACTION_TIMEOUT" });
   });
 
-  it("a node serves more read-only transactions than it has readers", async () => {
+  it("a node can serve more read-only transactions than it has readers", async () => {
     const all = Array.from({ length: 30 }, () =>
       db.transaction(async (tx) => [await count(tx), await count(tx)], readOnly),
     );

@@ -148,7 +148,7 @@ function ledgerOf(...terms: number[]): CommittedLedger {
   return ledger;
 }
 
-describe("checkers of the consensus core", () => {
+describe("consensus checkers", () => {
   it("ElectionSafety reports two leaders in the same term", () => {
     const checker = new ElectionSafety();
     const leads = (id: number, currentTerm: number) =>
@@ -168,7 +168,7 @@ describe("checkers of the consensus core", () => {
     expect(() => checker.stepped(...moved(leader))).toThrow(/one vote a term/);
   });
 
-  it("LogMatching reports entries with the same index and term but a different content or predecessor", () => {
+  it("LogMatching reports entries with the same index and term but different content or predecessor", () => {
     const checker = new LogMatching();
     const append = (stored: LogView, added: Entry) =>
       checker.stepped(view(1, { log: stored }), effects(null, { entries: [added] }));
@@ -361,7 +361,7 @@ describe("the configuration chain", () => {
   });
 });
 
-describe("checkers of client-visible behavior", () => {
+describe("checkers for client-visible behavior", () => {
   it("LinearizableReads reports values that are stale or were never written", () => {
     const reads = new LinearizableReads();
     reads.attempted(1);
