@@ -21,7 +21,7 @@ const MIB = 1024 * 1024;
 const p99 = (metric: string) =>
   `histogram_quantile(0.99, sum by (job, instance, le) (rate(${metric}_bucket[5m])))`;
 
-/** Problems that no single node can see. */
+/** Problems that can only be detected from outside a node. */
 const SEEN_FROM_OUTSIDE: { readonly [code in ProblemCode]?: string | null } = {
   // A scrape fails just as a client would, so BalsaNodeDown fires.
   CLIENTS_REFUSED: null,
@@ -42,8 +42,8 @@ function alertOf(code: ProblemCode): Alert[] {
     // Wait for longer than an election takes.
     for: DELAYED.includes(code) ? "2s" : "5s",
     severity: PROBLEMS[code].severity,
-    summary: `${PROBLEMS[code].title} (seen at {{ $labels.instance }})`,
-    description: "`balsa status` shows the facts, and the fix.",
+    summary: `${PROBLEMS[code].title} (reported by {{ $labels.instance }})`,
+    description: "`balsa status` shows the details and how to fix the problem.",
     runbook: runbookOf(code),
   };
   return [alert];
@@ -57,7 +57,8 @@ export const ALERTS: readonly Alert[] = [
     for: "5s",
     severity: "critical",
     summary: "Node {{ $labels.instance }} is not responding",
-    description: "Restart it. The cluster serves while a majority of the nodes runs.",
+    description:
+      "Restart the node. The cluster remains available as long as a majority of its nodes are running.",
     runbook: "docs/operating/runbooks.md#a-node-is-not-responding",
   },
   {
@@ -65,9 +66,9 @@ export const ALERTS: readonly Alert[] = [
     expr: `balsa_disk_free_bytes < balsa_database_bytes + ${256 * MIB}`,
     for: "10m",
     severity: "warning",
-    summary: "The disk of {{ $labels.instance }} has no space for a second copy of the database",
-    description:
-      "Nodes need a second copy while they send or receive the database, and for backups.",
+    summary:
+      "{{ $labels.instance }} does not have enough disk space for a second copy of the database",
+    description: "A node needs space for a second copy to send, receive or back up the database.",
     runbook: "docs/operating/runbooks.md#a-disk-is-full",
   },
   {
@@ -75,8 +76,9 @@ export const ALERTS: readonly Alert[] = [
     expr: "delta(balsa_archive_gaps[1h]) > 0",
     for: "0m",
     severity: "critical",
-    summary: "Some moments of the last hours cannot be restored from the continuous backup",
-    description: "`balsa archive status` shows which. The backup has continued with a new copy.",
+    summary: "Some recent points in time cannot be restored from the continuous backup",
+    description:
+      "`balsa archive status` shows the gaps. The backup has resumed from a new base copy.",
     runbook: "docs/operating/runbooks.md#the-archive-has-lost-objects",
   },
   {
@@ -84,9 +86,9 @@ export const ALERTS: readonly Alert[] = [
     expr: 'sum by (job, instance) (increase(balsa_writer_restarts_total{reason!~"leadership|long_write"}[10m])) > 3',
     for: "0m",
     severity: "warning",
-    summary: "The writer process of {{ $labels.instance }} restarts repeatedly",
+    summary: "The writer process on {{ $labels.instance }} keeps restarting",
     description:
-      "Writes wait meanwhile. The log of the node names the cause, such as a write past its deadline.",
+      "Each restart delays writes. The node's log shows the cause, such as a write that exceeded its deadline.",
     runbook: "docs/operating/runbooks.md#memory-is-running-low",
   },
   {
@@ -94,7 +96,7 @@ export const ALERTS: readonly Alert[] = [
     expr: `${p99("balsa_commit_seconds")} > 0.25`,
     for: "10m",
     severity: "warning",
-    summary: "Writes take {{ $value | humanizeDuration }} to reach a majority",
+    summary: "Writes are taking {{ $value | humanizeDuration }} to reach a majority",
     description:
       "Compare balsa_log_sync_seconds (disks) with balsa_peer_round_trip_seconds (network).",
     runbook: "docs/operating/runbooks.md#writes-are-slow",
@@ -105,8 +107,8 @@ export const ALERTS: readonly Alert[] = [
     for: "2m",
     severity: "warning",
     summary:
-      "Node {{ $labels.instance }} refuses requests because of its limit {{ $labels.limit }}",
-    description: "`balsa activity` shows whether one request blocks the others.",
+      "Node {{ $labels.instance }} is rejecting requests because it has reached its {{ $labels.limit }} limit",
+    description: "`balsa activity` shows whether one request is blocking the others.",
     runbook: "docs/operating/runbooks.md#requests-fail-with-overloaded",
   },
   {
@@ -114,7 +116,7 @@ export const ALERTS: readonly Alert[] = [
     expr: `${p99("balsa_log_sync_seconds")} > 0.5`,
     for: "10m",
     severity: "warning",
-    summary: "The disk of {{ $labels.instance }} takes {{ $value | humanizeDuration }} for a write",
+    summary: "Disk writes on {{ $labels.instance }} are taking {{ $value | humanizeDuration }}",
     description: "A slow disk delays commits, and can cost a node its leadership.",
     runbook: "docs/operating/runbooks.md#writes-are-slow",
   },
@@ -123,9 +125,9 @@ export const ALERTS: readonly Alert[] = [
     expr: "increase(balsa_leader_changes_total[1h]) > 5",
     for: "0m",
     severity: "warning",
-    summary: "Node {{ $labels.instance }} saw more than five new leaders within an hour",
+    summary: "Node {{ $labels.instance }} has seen more than five leader changes in the last hour",
     description:
-      "Look for slow disks, an overloaded machine or a bad network. Raising --election-ms can help.",
+      "Look for slow disks, an overloaded machine or an unreliable network. Raising --election-ms can help.",
     runbook: "docs/operating/runbooks.md#writes-are-slow",
   },
   {
@@ -133,7 +135,7 @@ export const ALERTS: readonly Alert[] = [
     expr: "increase(balsa_digest_mismatches_total[1h]) > 0",
     for: "0m",
     severity: "critical",
-    summary: "The data of {{ $labels.instance }} differed from the other nodes'",
+    summary: "The data on {{ $labels.instance }} diverged from the other nodes",
     description: "The node repairs itself. If this happens again, check its disk and memory.",
     runbook: "docs/operating/runbooks.md#a-nodes-data-differs",
   },

@@ -7,8 +7,8 @@ groups:
         for: 5s
         labels: { severity: critical }
         annotations:
-          summary: "The cluster has no leader (seen at {{ $labels.instance }})"
-          description: "`balsa status` shows the facts, and the fix."
+          summary: "The cluster has no leader (reported by {{ $labels.instance }})"
+          description: "`balsa status` shows the details and how to fix the problem."
           runbook_url: "docs/operating/runbooks.md#the-cluster-has-no-leader"
 
       - alert: BalsaNoSpareVoter
@@ -16,8 +16,8 @@ groups:
         for: 5s
         labels: { severity: critical }
         annotations:
-          summary: "The cluster cannot lose a node (seen at {{ $labels.instance }})"
-          description: "`balsa status` shows the facts, and the fix."
+          summary: "The cluster cannot lose a node (reported by {{ $labels.instance }})"
+          description: "`balsa status` shows the details and how to fix the problem."
           runbook_url: "docs/operating/runbooks.md#the-cluster-cannot-lose-a-node"
 
       - alert: BalsaTwoClusters
@@ -25,8 +25,8 @@ groups:
         for: 5s
         labels: { severity: critical }
         annotations:
-          summary: "Nodes belong to two clusters (seen at {{ $labels.instance }})"
-          description: "`balsa status` shows the facts, and the fix."
+          summary: "Nodes belong to two clusters (reported by {{ $labels.instance }})"
+          description: "`balsa status` shows the details and how to fix the problem."
           runbook_url: "docs/operating/runbooks.md#nodes-belong-to-two-clusters"
 
       - alert: BalsaNodeUnreachable
@@ -34,8 +34,8 @@ groups:
         for: 5s
         labels: { severity: warning }
         annotations:
-          summary: "A node is not responding (seen at {{ $labels.instance }})"
-          description: "`balsa status` shows the facts, and the fix."
+          summary: "A node is not responding (reported by {{ $labels.instance }})"
+          description: "`balsa status` shows the details and how to fix the problem."
           runbook_url: "docs/operating/runbooks.md#a-node-is-not-responding"
 
       - alert: BalsaNodeBehind
@@ -43,8 +43,8 @@ groups:
         for: 2s
         labels: { severity: warning }
         annotations:
-          summary: "A node is behind (seen at {{ $labels.instance }})"
-          description: "`balsa status` shows the facts, and the fix."
+          summary: "A node is behind (reported by {{ $labels.instance }})"
+          description: "`balsa status` shows the details and how to fix the problem."
           runbook_url: "docs/operating/runbooks.md#a-node-is-behind"
 
       - alert: BalsaNotServing
@@ -52,8 +52,8 @@ groups:
         for: 5s
         labels: { severity: critical }
         annotations:
-          summary: "A node is not serving (seen at {{ $labels.instance }})"
-          description: "`balsa status` shows the facts, and the fix."
+          summary: "A node is not serving (reported by {{ $labels.instance }})"
+          description: "`balsa status` shows the details and how to fix the problem."
           runbook_url: "docs/operating/runbooks.md#a-node-is-not-serving"
 
       - alert: BalsaDirectoryMissing
@@ -61,8 +61,8 @@ groups:
         for: 5s
         labels: { severity: critical }
         annotations:
-          summary: "A data directory is missing or replaced (seen at {{ $labels.instance }})"
-          description: "`balsa status` shows the facts, and the fix."
+          summary: "A data directory is missing or replaced (reported by {{ $labels.instance }})"
+          description: "`balsa status` shows the details and how to fix the problem."
           runbook_url: "docs/operating/runbooks.md#a-data-directory-is-missing-or-replaced"
 
       - alert: BalsaDiskFull
@@ -70,8 +70,8 @@ groups:
         for: 5s
         labels: { severity: critical }
         annotations:
-          summary: "A disk is full (seen at {{ $labels.instance }})"
-          description: "`balsa status` shows the facts, and the fix."
+          summary: "A disk is full (reported by {{ $labels.instance }})"
+          description: "`balsa status` shows the details and how to fix the problem."
           runbook_url: "docs/operating/runbooks.md#a-disk-is-full"
 
       - alert: BalsaDiskStalled
@@ -79,8 +79,8 @@ groups:
         for: 5s
         labels: { severity: critical }
         annotations:
-          summary: "Disk writes are stalled (seen at {{ $labels.instance }})"
-          description: "`balsa status` shows the facts, and the fix."
+          summary: "Disk writes are stalled (reported by {{ $labels.instance }})"
+          description: "`balsa status` shows the details and how to fix the problem."
           runbook_url: "docs/operating/runbooks.md#disk-writes-are-stalled"
 
       - alert: BalsaDiskSpaceLow
@@ -88,8 +88,8 @@ groups:
         for: 5s
         labels: { severity: warning }
         annotations:
-          summary: "A disk is low on space (seen at {{ $labels.instance }})"
-          description: "`balsa status` shows the facts, and the fix."
+          summary: "A disk is low on space (reported by {{ $labels.instance }})"
+          description: "`balsa status` shows the details and how to fix the problem."
           runbook_url: "docs/operating/runbooks.md#a-disk-is-low-on-space"
 
       - alert: BalsaWriterBlocked
@@ -97,8 +97,8 @@ groups:
         for: 2s
         labels: { severity: critical }
         annotations:
-          summary: "Writes are blocked (seen at {{ $labels.instance }})"
-          description: "`balsa status` shows the facts, and the fix."
+          summary: "Writes are blocked (reported by {{ $labels.instance }})"
+          description: "`balsa status` shows the details and how to fix the problem."
           runbook_url: "docs/operating/runbooks.md#writes-are-blocked"
 
       - alert: BalsaArchiveNotOnAllNodes
@@ -106,8 +106,8 @@ groups:
         for: 5s
         labels: { severity: warning }
         annotations:
-          summary: "Only some nodes have an archive (seen at {{ $labels.instance }})"
-          description: "`balsa status` shows the facts, and the fix."
+          summary: "Only some nodes have an archive (reported by {{ $labels.instance }})"
+          description: "`balsa status` shows the details and how to fix the problem."
           runbook_url: "docs/operating/runbooks.md#only-some-nodes-have-an-archive"
 
       - alert: BalsaArchiveFailing
@@ -115,8 +115,8 @@ groups:
         for: 5s
         labels: { severity: critical }
         annotations:
-          summary: "The archive cannot be written (seen at {{ $labels.instance }})"
-          description: "`balsa status` shows the facts, and the fix."
+          summary: "The archive cannot be written (reported by {{ $labels.instance }})"
+          description: "`balsa status` shows the details and how to fix the problem."
           runbook_url: "docs/operating/runbooks.md#the-archive-cannot-be-written"
 
       - alert: BalsaArchiveBehind
@@ -124,8 +124,8 @@ groups:
         for: 5s
         labels: { severity: critical }
         annotations:
-          summary: "The archive is behind (seen at {{ $labels.instance }})"
-          description: "`balsa status` shows the facts, and the fix."
+          summary: "The archive is behind (reported by {{ $labels.instance }})"
+          description: "`balsa status` shows the details and how to fix the problem."
           runbook_url: "docs/operating/runbooks.md#the-archive-is-behind"
 
       - alert: BalsaArchiveCopyFailing
@@ -133,8 +133,8 @@ groups:
         for: 5s
         labels: { severity: critical }
         annotations:
-          summary: "The database is not copied to the archive (seen at {{ $labels.instance }})"
-          description: "`balsa status` shows the facts, and the fix."
+          summary: "The database is not copied to the archive (reported by {{ $labels.instance }})"
+          description: "`balsa status` shows the details and how to fix the problem."
           runbook_url: "docs/operating/runbooks.md#the-database-is-not-copied-to-the-archive"
 
       - alert: BalsaArchiveGap
@@ -142,8 +142,8 @@ groups:
         for: 5s
         labels: { severity: critical }
         annotations:
-          summary: "The archive has lost objects (seen at {{ $labels.instance }})"
-          description: "`balsa status` shows the facts, and the fix."
+          summary: "The archive has lost objects (reported by {{ $labels.instance }})"
+          description: "`balsa status` shows the details and how to fix the problem."
           runbook_url: "docs/operating/runbooks.md#the-archive-has-lost-objects"
 
       - alert: BalsaArchiveForked
@@ -151,8 +151,8 @@ groups:
         for: 5s
         labels: { severity: critical }
         annotations:
-          summary: "Two clusters use one archive (seen at {{ $labels.instance }})"
-          description: "`balsa status` shows the facts, and the fix."
+          summary: "Two clusters use one archive (reported by {{ $labels.instance }})"
+          description: "`balsa status` shows the details and how to fix the problem."
           runbook_url: "docs/operating/runbooks.md#two-clusters-use-one-archive"
 
       - alert: BalsaCertificateInvalid
@@ -160,8 +160,8 @@ groups:
         for: 5s
         labels: { severity: critical }
         annotations:
-          summary: "A certificate is not valid (seen at {{ $labels.instance }})"
-          description: "`balsa status` shows the facts, and the fix."
+          summary: "A certificate is not valid (reported by {{ $labels.instance }})"
+          description: "`balsa status` shows the details and how to fix the problem."
           runbook_url: "docs/operating/runbooks.md#a-certificate-is-not-valid"
 
       - alert: BalsaCertificateWrongHost
@@ -169,8 +169,8 @@ groups:
         for: 5s
         labels: { severity: critical }
         annotations:
-          summary: "A certificate is for another host (seen at {{ $labels.instance }})"
-          description: "`balsa status` shows the facts, and the fix."
+          summary: "A certificate is for another host (reported by {{ $labels.instance }})"
+          description: "`balsa status` shows the details and how to fix the problem."
           runbook_url: "docs/operating/runbooks.md#a-certificate-is-for-another-host"
 
       - alert: BalsaCertificateExpiring
@@ -178,8 +178,8 @@ groups:
         for: 5s
         labels: { severity: warning }
         annotations:
-          summary: "A certificate expires soon (seen at {{ $labels.instance }})"
-          description: "`balsa status` shows the facts, and the fix."
+          summary: "A certificate expires soon (reported by {{ $labels.instance }})"
+          description: "`balsa status` shows the details and how to fix the problem."
           runbook_url: "docs/operating/runbooks.md#a-certificate-expires-soon"
 
       - alert: BalsaCertificateNotLoaded
@@ -187,8 +187,8 @@ groups:
         for: 5s
         labels: { severity: warning }
         annotations:
-          summary: "A changed certificate was not loaded (seen at {{ $labels.instance }})"
-          description: "`balsa status` shows the facts, and the fix."
+          summary: "A changed certificate was not loaded (reported by {{ $labels.instance }})"
+          description: "`balsa status` shows the details and how to fix the problem."
           runbook_url: "docs/operating/runbooks.md#a-changed-certificate-was-not-loaded"
 
       - alert: BalsaClockSkew
@@ -196,8 +196,8 @@ groups:
         for: 5s
         labels: { severity: warning }
         annotations:
-          summary: "A clock is wrong (seen at {{ $labels.instance }})"
-          description: "`balsa status` shows the facts, and the fix."
+          summary: "A clock is wrong (reported by {{ $labels.instance }})"
+          description: "`balsa status` shows the details and how to fix the problem."
           runbook_url: "docs/operating/runbooks.md#a-clock-is-wrong"
 
       - alert: BalsaLogTimeAhead
@@ -205,8 +205,8 @@ groups:
         for: 5s
         labels: { severity: warning }
         annotations:
-          summary: "Log time is ahead of the clock (seen at {{ $labels.instance }})"
-          description: "`balsa status` shows the facts, and the fix."
+          summary: "Log time is ahead of the clock (reported by {{ $labels.instance }})"
+          description: "`balsa status` shows the details and how to fix the problem."
           runbook_url: "docs/operating/runbooks.md#log-time-is-ahead-of-the-clock"
 
       - alert: BalsaNodeDown
@@ -215,7 +215,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "Node {{ $labels.instance }} is not responding"
-          description: "Restart it. The cluster serves while a majority of the nodes runs."
+          description: "Restart the node. The cluster remains available as long as a majority of its nodes are running."
           runbook_url: "docs/operating/runbooks.md#a-node-is-not-responding"
 
       - alert: BalsaDiskNearlyFull
@@ -223,8 +223,8 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "The disk of {{ $labels.instance }} has no space for a second copy of the database"
-          description: "Nodes need a second copy while they send or receive the database, and for backups."
+          summary: "{{ $labels.instance }} does not have enough disk space for a second copy of the database"
+          description: "A node needs space for a second copy to send, receive or back up the database."
           runbook_url: "docs/operating/runbooks.md#a-disk-is-full"
 
       - alert: BalsaArchiveMomentsLost
@@ -232,8 +232,8 @@ groups:
         for: 0m
         labels: { severity: critical }
         annotations:
-          summary: "Some moments of the last hours cannot be restored from the continuous backup"
-          description: "`balsa archive status` shows which. The backup has continued with a new copy."
+          summary: "Some recent points in time cannot be restored from the continuous backup"
+          description: "`balsa archive status` shows the gaps. The backup has resumed from a new base copy."
           runbook_url: "docs/operating/runbooks.md#the-archive-has-lost-objects"
 
       - alert: BalsaWriterRestarts
@@ -241,8 +241,8 @@ groups:
         for: 0m
         labels: { severity: warning }
         annotations:
-          summary: "The writer process of {{ $labels.instance }} restarts repeatedly"
-          description: "Writes wait meanwhile. The log of the node names the cause, such as a write past its deadline."
+          summary: "The writer process on {{ $labels.instance }} keeps restarting"
+          description: "Each restart delays writes. The node's log shows the cause, such as a write that exceeded its deadline."
           runbook_url: "docs/operating/runbooks.md#memory-is-running-low"
 
       - alert: BalsaCommitSlow
@@ -250,7 +250,7 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "Writes take {{ $value | humanizeDuration }} to reach a majority"
+          summary: "Writes are taking {{ $value | humanizeDuration }} to reach a majority"
           description: "Compare balsa_log_sync_seconds (disks) with balsa_peer_round_trip_seconds (network)."
           runbook_url: "docs/operating/runbooks.md#writes-are-slow"
 
@@ -259,8 +259,8 @@ groups:
         for: 2m
         labels: { severity: warning }
         annotations:
-          summary: "Node {{ $labels.instance }} refuses requests because of its limit {{ $labels.limit }}"
-          description: "`balsa activity` shows whether one request blocks the others."
+          summary: "Node {{ $labels.instance }} is rejecting requests because it has reached its {{ $labels.limit }} limit"
+          description: "`balsa activity` shows whether one request is blocking the others."
           runbook_url: "docs/operating/runbooks.md#requests-fail-with-overloaded"
 
       - alert: BalsaLogSyncSlow
@@ -268,7 +268,7 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "The disk of {{ $labels.instance }} takes {{ $value | humanizeDuration }} for a write"
+          summary: "Disk writes on {{ $labels.instance }} are taking {{ $value | humanizeDuration }}"
           description: "A slow disk delays commits, and can cost a node its leadership."
           runbook_url: "docs/operating/runbooks.md#writes-are-slow"
 
@@ -277,8 +277,8 @@ groups:
         for: 0m
         labels: { severity: warning }
         annotations:
-          summary: "Node {{ $labels.instance }} saw more than five new leaders within an hour"
-          description: "Look for slow disks, an overloaded machine or a bad network. Raising --election-ms can help."
+          summary: "Node {{ $labels.instance }} has seen more than five leader changes in the last hour"
+          description: "Look for slow disks, an overloaded machine or an unreliable network. Raising --election-ms can help."
           runbook_url: "docs/operating/runbooks.md#writes-are-slow"
 
       - alert: BalsaDigestMismatch
@@ -286,6 +286,6 @@ groups:
         for: 0m
         labels: { severity: critical }
         annotations:
-          summary: "The data of {{ $labels.instance }} differed from the other nodes'"
+          summary: "The data on {{ $labels.instance }} diverged from the other nodes"
           description: "The node repairs itself. If this happens again, check its disk and memory."
           runbook_url: "docs/operating/runbooks.md#a-nodes-data-differs"

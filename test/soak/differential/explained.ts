@@ -13,7 +13,7 @@ export interface Explanation {
 export const EXPLANATIONS: readonly Explanation[] = [
   {
     name: "a statement with two errors reports the other one",
-    documented: "evaluates all rows before it writes the first",
+    documented: "evaluates all rows before writing the first one",
     applies: (_step, expected, found) => {
       if (expected.kind === "failed") {
         // The other error may leave the transaction open, in which case the request continues.
@@ -31,7 +31,7 @@ export const EXPLANATIONS: readonly Explanation[] = [
   },
   {
     name: "SQLITE_FULL ends the request that it is in",
-    documented: "an `AUTOINCREMENT` whose sequence is used up",
+    documented: "an exhausted `AUTOINCREMENT` sequence",
     applies: (_step, _expected, found) => found.kind === "failed" && found.code === "SQLITE_FULL",
   },
 ];
