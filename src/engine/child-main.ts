@@ -1,4 +1,4 @@
-/** Entry point of every child process. It loads all modules before it is assigned a role, so that a spare starts quickly. */
+/** Entry point of every child process. All modules are loaded before a role is assigned, so that a spare starts quickly. */
 
 import { join } from "node:path";
 import { unreachable } from "../std/invariant.ts";

@@ -1,7 +1,7 @@
 /**
  * Distinguishes statement errors, which are the same on every node, from faults in the file or the host.
  *
- * A fault terminates the writer process. It is not reported as the statement's result, which may be a success on another node.
+ * A fault terminates the writer process. It is not reported as the statement's result, as the statement may succeed elsewhere.
  */
 
 import Database from "better-sqlite3";

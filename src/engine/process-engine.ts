@@ -41,7 +41,7 @@ export interface ProcessEngineOptions {
   readonly readersMax?: number;
   /** Milliseconds after which a streamed read fails with SNAPSHOT_TOO_OLD. Defaults to 60,000. */
   readonly snapshotMsMax?: number;
-  /** Streamed reads fail with SNAPSHOT_TOO_OLD if they cause the WAL to grow to this many bytes. Defaults to 256 MiB. */
+  /** Streamed reads fail with SNAPSHOT_TOO_OLD if they cause the WAL to grow to this size in bytes. Defaults to 256 MiB. */
   readonly snapshotBytesMax?: number;
   /** How long a new writer waits for the old one to exit, in milliseconds. Defaults to 10,000. */
   readonly lockWaitMs?: number;
@@ -125,7 +125,7 @@ export class ProcessEngine implements Engine, Compactor {
   }
 
   /**
-   * Completes a snapshot installation that was interrupted by a crash, and removes stale files. Call it before opening a writer.
+   * Completes a snapshot installation that a crash interrupted, and removes stale files. Call this before opening a writer.
    * `base` is the last entry compacted from the log. `holds` returns whether an entry is in the log or is `base`.
    */
   async recover(base: EntryId, holds: (mark: EntryId) => boolean): Promise<void> {
@@ -133,12 +133,12 @@ export class ProcessEngine implements Engine, Compactor {
     await this.#snapshots.load();
   }
 
-  /** Checks whether the database file has changed since a node closed it. Call it before opening a writer. */
+  /** Checks whether the database file has changed since a node closed it. Call this before opening a writer. */
   checkFile(): FileCheck {
     return this.#seal.check();
   }
 
-  /** Checks the file and returns its last applied entry. Call it before opening a writer. @throws Error if the check fails */
+  /** Checks the file and returns its last applied entry. Call this before opening a writer. @throws Error if the check fails */
   inspectFile(): Promise<EntryId> {
     return this.#snapshots.inspect();
   }
@@ -184,7 +184,7 @@ export class ProcessEngine implements Engine, Compactor {
     this.#pool.suspend(() => this.#snapshots.suspend(() => this.#whenNoWriter(swap)));
   }
 
-  /** Stops the snapshot tasks. Call it after the writers and readers have been closed. */
+  /** Stops the snapshot tasks. Call this after the writers and readers have been closed. */
   close(done: () => void): void {
     this.#snapshots.close(done);
   }

@@ -35,7 +35,7 @@ import { hasThinSector, maskOf } from "./torn.ts";
 /** The delay between attempts to prepare a segment on a full disk. */
 const SPACE_RETRY_MS = 1_000;
 
-/** Maximum bytes in a segment before the records of its first batch. */
+/** Maximum number of bytes that precede the first batch's records in a segment. */
 const HEAD_BYTES_MAX = SEGMENT_HEADER_BYTES + HARD_STATE_BYTES + RECORD_HEADER_BYTES;
 
 export interface WriterOptions {
@@ -66,9 +66,12 @@ export interface BatchWriterState {
 export interface BatchWriterEvents {
   /** The first batch of a segment is being written. */
   begun(segment: Segment): void;
-  /** A write to this segment has completed. @returns false if it must not be acknowledged because the writer has failed */
+  /**
+   * Called when a write to this segment completes. @returns false if the write must not be acknowledged because the writer
+   * has failed
+   */
   confirm(segment: Segment): boolean;
-  /** The batch is durable. Its entry i is at `at` + entryOffsets[i] in the segment. Its callbacks run afterwards. */
+  /** Called when the batch is durable, before its callbacks run. Entry i is at offset `at` + entryOffsets[i] in the segment. */
   durable(batch: Batch, segment: Segment, at: number): void;
   /** Whether the disk has no space for the next segment. */
   full(isFull: boolean): void;
@@ -114,7 +117,7 @@ export class BatchWriter {
   /** The batch that is collecting new records. */
   #gathering: Batch | null = null;
   #writing: Batch | null = null;
-  /** Callbacks of flushes that had nothing to write. They are deferred, because callbacks must never run synchronously. */
+  /** Callbacks for flushes that had nothing to write. They are deferred, because callbacks must never run synchronously. */
   readonly #idleCallbacks: (() => void)[] = [];
   #state: "open" | "failed" | "closing" | "closed" = "open";
   #onClosed: (() => void) | null = null;

@@ -89,7 +89,7 @@ export class Arena {
     return this.#chunk;
   }
 
-  /** Called by a chunk that is no longer held. */
+  /** Called when the last reference to a chunk is released. */
   freed(chunk: PooledBuffer): void {
     const isReusable = chunk !== this.#chunk && chunk.bytes.length === CHUNK_BYTES;
     if (isReusable && this.#spares.length < SPARES_MAX) this.#spares.push(chunk);
@@ -130,7 +130,10 @@ export class Batch {
     return alignUp(this.#end - this.#start, BATCH_ALIGNMENT);
   }
 
-  /** Adds the padding, after which nothing may be added. @returns space for the header, followed by the records and padding */
+  /**
+   * Pads the batch, after which no more records may be added. @returns space for the header, followed by the records and
+   * padding
+   */
   close(): Buffer {
     const filling = this.length - (this.#end - this.#start);
     if (filling > 0) {
@@ -187,7 +190,7 @@ export class Batch {
     return payloadAt;
   }
 
-  /** Extends the batch, which may move to another chunk. @returns the offset of the new bytes in it */
+  /** Extends the batch, moving it to another chunk if necessary. @returns the offset of the new bytes in the chunk */
   #grow(bytes: number): number {
     const used = this.#end - this.#start;
     this.#chunk = this.#arena.reserve(bytes, this.#chunk, this.#start, used);

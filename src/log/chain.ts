@@ -1,5 +1,5 @@
 /**
- * Checks the chain of headers through segments and batches.
+ * Verifies the CRC chain that links segment and batch headers.
  *
  * recovery.ts applies these rules when a log is opened. ChainCheck reads whole segments incrementally, for the scrub and
  * `balsa log`.
@@ -35,7 +35,7 @@ export function segmentFault(header: SegmentHeader, expected: ExpectedSegment): 
   const { number, bytes, nodeId, incarnation } = expected;
   if (header.number !== number) return `its header says that it is segment ${header.number}`;
   if (header.bytes !== bytes) {
-    return `the file has ${bytes} bytes, but its header says ${header.bytes}`;
+    return `the file size is ${bytes} bytes, but its header says ${header.bytes}`;
   }
   const ours = header.nodeId === nodeId && header.incarnation === incarnation.slice(0, 16);
   return ours ? null : `it belongs to node ${header.nodeId}, incarnation ${header.incarnation}…`;
@@ -83,7 +83,7 @@ export class ChainCheck {
   #left = 0;
   #crc = 0;
 
-  /** Starts a segment. Its link to the previous one is checked if the numbers are consecutive. */
+  /** Starts checking a segment. Its link to the previous segment is verified if their numbers are consecutive. */
   begin(segment: CheckedSegment): void {
     const follows = segment.number === this.#segment.number + 1 && this.#segment.number > 0;
     if (!follows) {

@@ -1,8 +1,8 @@
 /**
  * The file operations that the log needs. The simulator implements them too.
  *
- * Methods whose names end in `Now` block, and throw on errors. They are used to open a log, and to read and check a running
- * one. The other methods call `done` exactly once, and never synchronously.
+ * Methods whose names end in `Now` block, and throw on errors. They are used to open a log, and to read and check it while
+ * it is open. The other methods call `done` exactly once, and never synchronously.
  */
 
 export type DiskCallback = (error: Error | null) => void;
@@ -59,7 +59,7 @@ export interface Disk {
   after(delayMs: number, run: () => void): void;
   /** Returns milliseconds since 1970. This is used only in human-readable messages. */
   wallMs(): number;
-  /** Returns an id that changes on each reboot, which empties the page cache, or null if it is unavailable. */
+  /** Returns an id that changes on each reboot (when the page cache is lost), or null if no such id is available. */
   bootIdNow(): string | null;
 }
 

@@ -83,7 +83,7 @@ export class EntryIndex {
     return this.#block(index).offsets[index % BLOCK_ENTRIES] as number;
   }
 
-  /** Returns the first index of the longest tail that has at most this many entries and payload bytes. */
+  /** Returns the first index of the longest suffix of the log that fits within both the entry limit and the byte limit. */
   tailFrom(entries: number, bytes: number): number {
     const lowest = Math.max(this.#base.index + 1, this.#last + 1 - Math.floor(entries));
     let from = this.#last + 1;

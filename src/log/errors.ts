@@ -58,7 +58,10 @@ export class LogPoisonedError extends LogUntrustedError {
   }
 }
 
-/** The log is a copy, and the original has acknowledged entries or cast votes that this copy lacks, or is still running. */
+/**
+ * The log is a copy, and the original node is either still running or has acknowledged entries or cast votes that the copy
+ * lacks.
+ */
 export class LogCopiedError extends LogUntrustedError {
   override readonly name = "LogCopiedError";
   readonly code = "LOG_COPIED";
@@ -68,7 +71,10 @@ export class LogCopiedError extends LogUntrustedError {
   }
 }
 
-/** A file of the running log was deleted, moved or replaced. No marker is written, because the next startup checks the rest. */
+/**
+ * One of the open log's files was deleted, moved or replaced. No marker is written, because the next startup checks the
+ * remaining files.
+ */
 export class LogMissingError extends Error {
   override readonly name = "LogMissingError";
   readonly file: string;

@@ -38,7 +38,7 @@
  *   56  4  zero
  *   60  4  CRC of bytes 0..60
  *
- * The header comes first, because it gives the length of a torn batch (see torn.ts).
+ * The header comes first so that the length of a torn batch is known (see torn.ts).
  *
  * Record, aligned to 8 bytes:
  *

@@ -148,7 +148,7 @@ function makeWithParents(directory: string): void {
   }
 }
 
-/** Errors that indicate a directory in which this process cannot have created anything. */
+/** These errors mean that this process cannot have created anything in the directory. */
 const NOT_WRITABLE = new Set(["EACCES", "EPERM", "EROFS", "EINVAL"]);
 
 function syncNames(directory: string): void {
@@ -163,7 +163,7 @@ function syncNames(directory: string): void {
   }
 }
 
-/** The first bytes of a durable write, which are read back to detect that another program has overwritten the file. */
+/** The first bytes of a durable write. They are read back to detect whether another program has overwritten the file. */
 interface WriteMark {
   readonly offset: number;
   readonly bytes: Buffer;
@@ -235,7 +235,7 @@ class NodeFile implements DiskFile {
         return bytes.compare(READ_BACK, 0, count) === 0;
       });
     } catch (error) {
-      // These errors say nothing about the file.
+      // These errors do not indicate a problem with the file.
       return ["EACCES", "ENOMEM"].includes((error as NodeJS.ErrnoException).code ?? "");
     }
   }

@@ -1,5 +1,5 @@
 /**
- * The node's identity, stored in two files of one sector each, `meta.a` and `meta.b`.
+ * The node's identity, stored in two single-sector files, `meta.a` and `meta.b`.
  *
  * A change is written and synced to one file, then to the other, and only then acknowledged. If either file is lost or
  * damaged, the other therefore still contains the last acknowledged identity.

@@ -46,7 +46,7 @@ export interface SegmentReport {
   readonly bytes: number;
   readonly usedBytes: number;
   readonly batches: number;
-  /** The range of the segment's entries, including those that were replaced later. The fields are 0 if it has none. */
+  /** The index range of the segment's entries, including any that were later replaced. Both fields are 0 for an empty segment. */
   readonly firstIndex: number;
   readonly lastIndex: number;
   readonly firstTerm: number;
@@ -250,7 +250,7 @@ export function* readEntries(
   const numbers = segmentsOf(disk.listNow(directory));
   const contentOf = (number: number): Buffer =>
     readFileNow(disk, join(directory, segmentName(number)));
-  /** The last record of each entry. */
+  /** The location of the latest record for each entry. */
   const places = new Map<number, { readonly number: number; readonly at: number }>();
   let last = 0;
   for (const number of numbers) {

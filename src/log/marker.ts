@@ -39,7 +39,10 @@ function encodeMarker(disk: Disk, error: LogUntrustedError): Buffer {
   return Buffer.from(`${JSON.stringify(marker, null, 2)}\n`);
 }
 
-/** Writes the marker. `done` runs once it is durable, or has failed, which is likely because the disk has just failed. */
+/**
+ * Writes the marker. `done` runs once the write is durable or has failed. A failure is likely, because the disk has just
+ * failed.
+ */
 export function writeMarker(
   disk: Disk,
   directory: string,
@@ -101,7 +104,7 @@ export function checkMarkerNow(disk: Disk, directory: string): void {
   disk.syncDirectoryNow(directory);
 }
 
-/** Decodes a marker. @returns null if it is incomplete or has another version */
+/** Decodes a marker. @returns null if it is incomplete or has a different version */
 function decodeMarker(text: string): Marker | null {
   try {
     const marker = JSON.parse(text) as Marker;

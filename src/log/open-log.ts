@@ -1,4 +1,4 @@
-/** Synchronously opens or creates the log in a directory, and removes an incomplete last write. */
+/** Synchronously opens or creates the log in a directory, and discards the last write if it is incomplete. */
 
 import { randomBytes } from "node:crypto";
 import { join } from "node:path";
@@ -34,7 +34,7 @@ export interface OpenLogOptions {
    * to fill with zeros when a node first starts.
    */
   readonly segmentBytes?: number;
-  /** The cache size for the newest entries. Defaults to 8 MiB, about one second of writes at the highest rate. */
+  /** The cache size for the newest entries. Defaults to 8 MiB, which is about one second of writes at peak throughput. */
   readonly cacheBytes?: number;
   /** The pause between scrubs in milliseconds, up to a day. Defaults to 0, which disables scrubbing. */
   readonly scrubIntervalMs?: number;
@@ -83,13 +83,13 @@ function open(options: OpenLogOptions, disk: Disk): SegmentedLog {
   }
   for (const name of disk.listNow(dir)) if (isUnfinished(name)) disk.removeNow(join(dir, name));
   for (const cut of recovered.cuts) cutNow(disk, dir, cut);
-  // After a kill, the last write may exist only in the page cache. Sync it, because it counts as durable from now on.
+  // If the process was killed, the last write may exist only in the page cache. Sync it, since it will be treated as durable.
   segments.at(-1)?.file.syncNow();
   disk.syncDirectoryNow(dir);
   const stored: StoredIdentity = found ?? { identity: newIdentity(nodeId, random), sequence: 1 };
   for (const unneeded of spares.slice(1)) unneeded.file.closeNow();
   let spare: Segment | null = spares[0] ?? null;
-  // Create the first segment before writing the identity, because an identity without segments means that they were lost.
+  // Create the first segment before writing the identity, because an identity without segments indicates data loss.
   if (spare === null && segments.length === 0) {
     spare = prepareSegmentNow(disk, dir, 1, segmentBytes);
   }

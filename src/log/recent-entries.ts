@@ -53,7 +53,7 @@ export class RecentEntries {
     for (let index = from; index < to; ) index = this.#readRun(index, to, found);
   }
 
-  /** Copies entries that are adjacent in one chunk. @returns the index after the last */
+  /** Copies entries that are adjacent in one chunk. @returns the index that follows the last copied entry */
   #readRun(from: number, to: number, found: Entry[]): number {
     const first = this.#head + from - this.#first;
     const chunk = this.#blockOf(first).chunks[first % BLOCK_ENTRIES] as PooledBuffer;
@@ -125,7 +125,10 @@ export class RecentEntries {
     block.chunks[place] = null;
   }
 
-  /** Evicts the oldest entries until the rest fit. Entries from `pinnedFrom` onward may not be stored yet, so they stay. */
+  /**
+   * Evicts the oldest entries until the cache is within its limit. Entries from `pinnedFrom` onward are kept, because they
+   * may not be stored yet.
+   */
   evict(pinnedFrom: number): void {
     while (this.#bytes > this.#bytesMax && this.#first < pinnedFrom && this.#count > 0) {
       this.#forget(this.#head);

@@ -45,7 +45,7 @@ export interface Recovered {
   readonly hardState: HardState;
   /** The segments in use, in ascending order. */
   readonly segments: readonly Segment[];
-  /** The segments that will be unused once the cuts have been zeroed. */
+  /** The segments that will be unused once the torn writes have been zeroed. */
   readonly spares: readonly Segment[];
   /** Offset of the next batch in the last segment. */
   readonly position: number;
@@ -172,7 +172,7 @@ class Recovery {
     if (!condition) this.#corrupt(offset, reason);
   }
 
-  /** Intact data in an unknown format is not corruption: the log must not be set aside. */
+  /** Intact data in an unknown format is not corrupt, so the log must not be set aside. */
   #needsUpgrade(what: string): never {
     throw new LogOpenError("UNKNOWN_VERSION", `cannot open ${this.#path}: ${upgradeAdvice(what)}`);
   }
@@ -234,7 +234,7 @@ class Recovery {
     if (fault !== null) this.#corrupt(at, fault);
   }
 
-  /** Checks that a batch with an intact header and a damaged body is torn. */
+  /** Verifies that a batch with an intact header and a damaged body is the result of a torn write. */
   #checkIsTorn(at: number, header: BatchHeader): void {
     const end = at + header.length;
     const torn = hasZeroSector(this.#bytes, at, end, at);
@@ -254,7 +254,7 @@ class Recovery {
     }
   }
 
-  /** Finds the cuts after the end of the last segment in use, which is loaded in #bytes, and in the unused segments. */
+  /** Finds the ranges to zero after the end of the last used segment (which is loaded in #bytes) and in the unused segments. */
   #cutsAfter(segment: Segment, end: SegmentEnd, spares: readonly Segment[]): Cut[] {
     const from = end.torn && end.at === SEGMENT_HEADER_BYTES ? 0 : end.at;
     const to = lastNonZero(this.#bytes, end.at, segment.bytes);
@@ -266,7 +266,7 @@ class Recovery {
     return cuts;
   }
 
-  /** Finds the cuts in a segment without a header, which is either empty or contains the remains of a torn first batch. */
+  /** Finds the ranges to zero in a headerless segment, which either is empty or contains the remains of a torn first batch. */
   #cutsOfUnused(spare: Segment, before: readonly Cut[]): Cut[] {
     this.#read(spare);
     const to = lastNonZero(this.#bytes, 0, spare.bytes);
@@ -280,7 +280,7 @@ class Recovery {
     return [{ segment: spare, from: 0, to }];
   }
 
-  /** Finds the cuts for stray bytes after the end of a segment that becomes the last segment again. */
+  /** Finds stray bytes to zero after the end of a segment that has become the last segment again. */
   #leftovers(segment: Segment | undefined, end: number): Cut[] {
     if (segment === undefined) return [];
     this.#read(segment);

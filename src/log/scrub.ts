@@ -1,5 +1,5 @@
 /**
- * The background scrub, which periodically and slowly rereads the sealed segments of a running log to detect corruption.
+ * The background scrub, which periodically rereads the log's sealed segments at a low rate to detect corruption.
  *
  * It reads through the page cache, so damage on the disk is found only once the affected pages have been evicted.
  */
@@ -61,7 +61,7 @@ export class Scrub {
     });
   }
 
-  /** Stops reading a segment. `done` runs once it is no longer being read, which may be synchronously. */
+  /** Stops reading a segment. `done` runs, possibly synchronously, once the segment is no longer being read. */
   release(number: number, done: () => void): void {
     if (this.#reading?.segment.number !== number) return done();
     this.#reading = null;

@@ -3,7 +3,7 @@
 import { join } from "node:path";
 import type { Disk, DiskCallback, DiskFile } from "./disk.ts";
 
-/** Zeros are written and synced in pieces, so that they do not delay the log's own writes. */
+/** Zeros are written and synced in small chunks, so that they do not delay the log's own writes. */
 const PIECE_BYTES = 256 * 1024;
 const ZEROS = Buffer.alloc(PIECE_BYTES);
 const SEGMENT_NAME = /^([0-9a-f]{8})\.wal$/;
@@ -58,7 +58,7 @@ export function prepareSegmentNow(
   return { number, file: disk.openNow(path), bytes, segmentId: 0 };
 }
 
-/** Prepares a segment asynchronously. On failure the file is removed, so that the caller can retry on a full disk. */
+/** Prepares a segment asynchronously. On failure the file is removed, so that the caller can retry if the disk was full. */
 export function prepareSegment(
   disk: Disk,
   directory: string,

@@ -257,7 +257,10 @@ export class SegmentedLog implements Log {
     return missing === null;
   }
 
-  /** Checks that a written segment is still on disk. To keep syncs cheap, it checks other files only if the directory changed. */
+  /**
+   * Checks that a written segment is still on disk. To keep syncs cheap, the other files are checked only if the directory
+   * has changed.
+   */
   #confirm({ file }: Segment): boolean {
     const isUnchanged = this.#disk.directoryVersionNow(this.#directory) === this.#directoryVersion;
     return (isUnchanged && file.isInPlaceNow()) || this.checkFiles();
@@ -371,7 +374,7 @@ export class SegmentedLog implements Log {
     return to;
   }
 
-  /** Reads consecutive entries of one segment. @returns the index after the last */
+  /** Reads consecutive entries from one segment. @returns the index that follows the last entry read */
   #readSpan(from: number, to: number, found: Entry[]): number {
     const number = this.#index.segment(from);
     const start = this.#index.offset(from);

@@ -1,7 +1,7 @@
 /**
- * Moves a log that cannot be trusted out of the way (docs/decisions/membership.md).
+ * Sets aside a log that can no longer be trusted (docs/decisions/membership.md).
  *
- * The node keeps the old log under another name, and starts with a new log and incarnation that remember the cluster id.
+ * The node renames the old log, and starts with a new log and a new incarnation, keeping only the cluster id.
  * Nothing is deleted.
  */
 
@@ -13,7 +13,7 @@ import { PRIVATE_DIRECTORY } from "../std/files.ts";
 import { FsDisk } from "./fs-disk.ts";
 import { loadIdentity } from "./identity-store.ts";
 
-/** The database is copied only if this multiple of its size is free. */
+/** The database is copied only if the free space is at least this multiple of its size. */
 const FREE_FACTOR = 2;
 const ASIDE = /^log\.damaged-([0-9]+)$/;
 
@@ -34,7 +34,7 @@ function asideNumbers(dataDir: string): number[] {
 }
 
 /**
- * Creates a directory to set aside a database whose log is gone, because the node no longer knows how it voted. Call this
+ * Creates a directory for setting aside a database whose log is gone, since the node's past votes are then unknown. Call this
  * before creating a new log.
  *
  * @returns the directory, or null if there is no such database

@@ -24,7 +24,7 @@
  *   intact       one is all zero       wrong      yes                      corruption (4)
  *   intact       none is all zero      wrong                               corruption (2, 3)
  *
- * Limits: if a disk loses whole sectors of the last acknowledged batch, and they read as zeros, the batch looks torn. A
+ * Limitations: if a disk loses whole sectors of the last acknowledged batch, and they read as zeros, the batch looks torn. A
  * sector with neither its old nor its new bytes after a power cut looks like corruption. A complete last batch is kept
  * even if it was never acknowledged.
  */

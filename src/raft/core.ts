@@ -46,7 +46,7 @@ export class Core {
   /** The known leader. Only followLeader may change it. */
   leader: NodeId = NO_NODE;
   commitIndex: LogIndex;
-  /** The last entry handed out for applying. */
+  /** The last entry that has been passed to the state machine. */
   applyingIndex: LogIndex;
   appliedIndex: LogIndex;
   configuration: Configuration;
@@ -55,7 +55,7 @@ export class Core {
   isStalled = false;
   /** Whether this node may campaign, according to its last `eligible` input. */
   isEligible = true;
-  /** True while the state machine is unfit to lead. */
+  /** True while the state machine's condition prevents this node from leading. */
   isAbstaining = false;
 
   /** Set only while this node is a candidate or pre-candidate. */
@@ -113,7 +113,7 @@ export class Core {
     return isVoter(this.configuration, this.id) && this.mayVote;
   }
 
-  /** False while a vote cast by the node that this one replaced may still count. Ignores the configuration (trap A10). */
+  /** False while a vote cast by this node's predecessor may still count. The configuration is not considered (trap A10). */
   get mayVote(): boolean {
     return this.commitIndex >= this.votesFrom;
   }
@@ -197,7 +197,7 @@ export class Core {
 
   /**
    * Sends a vote or an acknowledgement once all earlier writes are durable (trap A1). Consecutive acknowledgements to
-   * the same leader are merged into the highest, because within a term the matching prefix only grows (trap D8).
+   * the same leader are coalesced into the latest one, because the matching prefix only grows within a term (trap D8).
    */
   sendWhenStored(message: AppendEntriesResult | RequestVoteResult): void {
     const previous = this.thenSend[this.thenSend.length - 1];

@@ -3,7 +3,7 @@
 import type { Configuration, Entry, EntryId, HardState, LogIndex, NodeId, Term } from "./entry.ts";
 import type { Message } from "./message.ts";
 
-/** All inputs except proposals and reads, which are methods because they return a result. */
+/** All inputs except proposals and reads, which have their own methods because they return a result. */
 export type Input =
   /** One unit of time has passed. */
   | { readonly kind: "tick" }
@@ -19,9 +19,15 @@ export type Input =
   | { readonly kind: "applied"; readonly index: LogIndex }
   /** Start an election now, with a pre-vote. */
   | { readonly kind: "campaign" }
-  /** Sets whether this node may campaign, which is initially true. The node still votes, and a leader keeps leading. */
+  /**
+   * Sets whether this node may campaign (initially true). An ineligible node still votes, and keeps leading if it is the
+   * leader.
+   */
   | { readonly kind: "eligible"; readonly mayLead: boolean }
-  /** Sets whether the state machine is unfit to lead. A leader steps down, but the node still votes and appends. */
+  /**
+   * Sets whether the state machine prevents this node from leading. A leader steps down, but the node still votes and
+   * appends.
+   */
   | { readonly kind: "abstain"; readonly isAbstaining: boolean }
   /** The leader is known to be down, so grant pre-votes to other nodes immediately. */
   | { readonly kind: "forgetLeader" }
@@ -35,7 +41,7 @@ export type Input =
   | { readonly kind: "broadcastCommit" }
   /** The snapshot that `fetchSnapshot` requested, or a newer one, has been received and verified, but not installed. */
   | { readonly kind: "snapshotReady"; readonly snapshot: SnapshotMark }
-  /** A peer has fetched the snapshot that this leader offered, or has failed to. */
+  /** A peer has finished fetching the snapshot that this leader offered, successfully or not. */
   | {
       readonly kind: "snapshotEnded";
       readonly peer: NodeId;
@@ -43,8 +49,8 @@ export type Input =
     };
 
 /**
- * One write to the log. Writes are stored in order. When a write is durable, send `thenSend`, then step `persisted` with
- * its `seq`, `last` and `term`. This is the only way that votes and acknowledgements are sent (trap A1).
+ * One write to the log. Writes are stored in order. When a write is durable, send `thenSend`, then call step() with `persisted`
+ * and the write's `seq`, `last` and `term`. Votes and acknowledgements are sent only in this way (trap A1).
  */
 export interface Persist {
   readonly seq: number;
@@ -88,7 +94,7 @@ export interface Effects {
   readonly readStates: readonly ReadState[];
   /** Contexts of reads that failed because no leader is known, or because this leader was deposed. */
   readonly readsDropped: readonly number[];
-  /** A snapshot to fetch, repeated as long as the leader offers it. Respond with `snapshotReady`. */
+  /** A snapshot to fetch. The request is repeated for as long as the leader offers the snapshot. Respond with `snapshotReady`. */
   readonly fetchSnapshot: SnapshotRequest | null;
   /** Set when the term, role, leader, commit index or configuration has changed. */
   readonly changed: RaftStatus | null;
@@ -106,7 +112,7 @@ export interface RaftStatus {
   readonly lastIndex: LogIndex;
   readonly lastTerm: Term;
   readonly configuration: Configuration;
-  /** True while a disk write has been pending for so long that this node does not lead (trap D1). */
+  /** True while a disk write has been pending for so long that this node should not lead (trap D1). */
   readonly isStalled: boolean;
 }
 
@@ -123,7 +129,7 @@ export interface LogReader {
 
 export interface RaftOptions {
   readonly id: NodeId;
-  /** The election timeout is chosen randomly between this many ticks and twice as many (§5.2). */
+  /** The election timeout is chosen randomly between one and two times this number of ticks (§5.2). */
   readonly electionTicks: number;
   readonly heartbeatTicks: number;
   /** Maximum payload bytes in one AppendEntries message. */
@@ -134,7 +140,7 @@ export interface RaftOptions {
   readonly maxInflightBytes: number;
   /** Maximum payload bytes that are proposed but not yet committed. Further proposals are refused. */
   readonly maxUncommittedBytes: number;
-  /** Maximum payload bytes that are handed out but not yet applied. */
+  /** Maximum payload bytes that have been passed to the state machine but not yet applied. */
   readonly maxApplyBytes: number;
   /** Maximum number of reads waiting for a quorum. Further reads are refused. */
   readonly maxPendingReads: number;
@@ -142,7 +148,7 @@ export interface RaftOptions {
   readonly checkQuorum: boolean;
   /**
    * Piggyback the commit index on the next entries, and send it separately only on `broadcastCommit`. The caller must
-   * then step that input soon after needsCommitBroadcast() returns true. Defaults to false.
+   * then pass that input to step() soon after needsCommitBroadcast() returns true. Defaults to false.
    */
   readonly delayCommitBroadcast?: boolean;
   /** Returns a number with 0 ≤ n < 1. This is the core's only source of randomness. */

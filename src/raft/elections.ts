@@ -16,7 +16,7 @@ export function campaign(core: Core, kind: CampaignKind): void {
   if (core.role !== "leader" && core.isPromotable) requestVotes(core, kind);
 }
 
-/** Allows or forbids this node to campaign. Votes that it has cast stay valid, and a leader keeps leading. */
+/** Sets whether this node may campaign. Votes that it has already cast remain valid, and a leader does not step down. */
 export function setEligible(core: Core, mayLead: boolean): void {
   core.isEligible = mayLead;
   const isCampaigning = core.role === "preCandidate" || core.role === "candidate";

@@ -1,4 +1,4 @@
-/** Basic types: terms, log entries, and what a node must store. */
+/** Basic types for terms, log entries and a node's persistent state. */
 
 /** An election term, as a safe integer. Terms start at 1, and 0 means that there has been no election. */
 export type Term = number & { readonly __brand?: "Term" };

@@ -45,7 +45,7 @@ function answerAppend(core: Core, to: NodeId, index: LogIndex, hint: EntryId | n
 }
 
 export function onHeartbeat(core: Core, message: Heartbeat): void {
-  // A deposed leader may still be relying on the log of the node that this one replaced (trap A12).
+  // A deposed leader may still be relying on the log of this node's predecessor (trap A12).
   const isForPredecessor = !core.mayVote && message.leaderCommit > core.log.lastIndex;
   if (!isForPredecessor) core.commitTo(message.leaderCommit);
   // This node cannot store entries right now. Responding could prop up a leader that is unable to commit (trap D1).
@@ -63,7 +63,7 @@ export function onHeartbeat(core: Core, message: Heartbeat): void {
 export function forwardRead(core: Core, context: number): "accepted" | "refused" {
   const { leader, forwarded, options } = core;
   if (leader === NO_NODE || forwarded.isFull) return "refused";
-  // The read has an expiry because the request or its response may be lost.
+  // The read needs a timeout, because the request or its response may be lost.
   const wireContext = forwarded.add(context, core.ticks + options.electionTicks);
   core.send.push({
     kind: "ReadIndex",

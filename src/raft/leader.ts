@@ -40,7 +40,7 @@ export function onAppendEntriesResult(
       peer.becomeReplicate();
       break;
     case "snapshot":
-      // Accept any response that reconnects the peer to this log, even at a lower index than was offered (trap E3).
+      // Accept any response from which this log can continue, even if its index is lower than the offered snapshot's (trap E3).
       if (peer.matchIndex + 1 >= core.log.firstIndex) {
         peer.becomeProbe();
         peer.becomeReplicate();
@@ -81,7 +81,7 @@ export function advanceCommit(core: Core, leadership: Leadership): boolean {
   requestAppends(leadership, commitAppend(core));
   if (hasChanged) {
     onConfigurationChanged(core, leadership);
-    // A quorum of the new configuration may have stored more.
+    // A quorum of the new configuration may have stored more entries.
     advanceCommit(core, leadership);
   }
   return true;
@@ -134,7 +134,7 @@ function answerRead(core: Core, { from, context }: ReadRequest, index: number): 
   core.send.push({ kind: "ReadIndexResult", from: core.id, to: from, term: 0, context, index });
 }
 
-/** Steps down if a quorum is no longer active, because clients would otherwise wait in vain (trap A8). */
+/** Steps down if a quorum is no longer active, so that clients do not keep waiting for a leader that cannot commit (trap A8). */
 export function checkQuorum(core: Core, leadership: Leadership): void {
   const active = new Map(leadership.peers.map((peer) => [peer.id, peer.isActive]));
   if (quorumTally(core.configuration, active) !== "won") {

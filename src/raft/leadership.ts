@@ -15,7 +15,10 @@ export class Leadership {
   readonly uncommitted = new PendingBytes();
   /** The last entry that may be an uncommitted configuration change. */
   pendingChange: LogIndex;
-  /** True if the configuration has changed, and no later entry has been proposed to make its commit durable on a majority. */
+  /**
+   * True after a configuration change, until a later entry is proposed that makes a majority durably record the change as
+   * committed.
+   */
   hasUnconfirmedChange = false;
   /** The target of a leadership transfer, or NO_NODE if there is none. */
   transferee: NodeId = NO_NODE;

@@ -34,7 +34,7 @@ export interface AppendEntriesResult extends Envelope {
 export interface Heartbeat extends Envelope {
   readonly kind: "Heartbeat";
   readonly leaderCommit: LogIndex;
-  /** A response confirms reads up to this position, which the leader assigns within its term. 0 if no reads are pending. */
+  /** A response confirms reads up to this position, which the leader assigns within its term. It is 0 if no reads are pending. */
   readonly readPosition: number;
 }
 

@@ -1,5 +1,5 @@
 /**
- * A leader's view of one follower, and what it may send next.
+ * A leader's view of one follower, which determines what the leader may send next.
  *
  * - `probe`: the point at which the logs agree is unknown, so the leader sends one append at a time.
  * - `replicate`: that point is known, so the leader keeps a window of unacknowledged appends in flight.
@@ -14,7 +14,7 @@ import { PendingBytes } from "./pending-bytes.ts";
 export type ProgressState = "probe" | "replicate" | "snapshot";
 
 /**
- * When to send the next append. `ifEntries` sends one only if there are entries. `commit` does the same, but the commit
+ * When to send the next append. `ifEntries` sends an append only if there are entries. `commit` is similar, but the commit
  * index must follow soon. `always` sends one immediately, even without entries.
  */
 export type PendingAppend = "none" | "ifEntries" | "commit" | "always";
@@ -71,7 +71,7 @@ export class Progress {
   #roundSinceTick = 0;
   /** True if appends are paused until the next response, which may be a heartbeat response. */
   #flowPaused = false;
-  /** Highest commit index sent that the follower was able to use. */
+  /** The highest commit index that has been sent and that the follower could act on. */
   #sentCommit: LogIndex = 0;
 
   constructor(

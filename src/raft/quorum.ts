@@ -4,7 +4,10 @@ import type { Configuration, NodeId } from "./entry.ts";
 
 export type Tally = "won" | "lost" | "pending";
 
-/** The largest value that a majority of `voters` has reached. Returns Infinity for no voters, so an empty half has no effect. */
+/**
+ * The largest value that a majority of `voters` has reached. Returns Infinity if there are no voters, so that an empty half
+ * of a configuration has no effect.
+ */
 export function majorityValue(
   voters: readonly NodeId[],
   reachedBy: (id: NodeId) => number,
@@ -49,7 +52,7 @@ export function majorityTally(
   return granted + missing >= needed ? "pending" : "lost";
 }
 
-/** Counts votes in a configuration. An election is won only if both halves win, and lost if either half loses. */
+/** Counts votes in a configuration. An election is won only if it is won in both halves, and lost if it is lost in either. */
 export function quorumTally(
   configuration: Configuration,
   votes: ReadonlyMap<NodeId, boolean>,

@@ -9,7 +9,7 @@ import { invariant } from "../std/invariant.ts";
 import type { LogReader, SnapshotMark } from "./effect.ts";
 import type { Entry, EntryId, LogIndex, Term } from "./entry.ts";
 
-/** Maximum entries per message or apply batch. The byte limits alone would not bound entries with empty payloads. */
+/** Maximum number of entries per message or apply batch. The byte limits alone would allow any number of empty entries. */
 const MAX_ENTRIES_AT_ONCE = 4096;
 /** Size limits for the tail. Stored entries stay in the tail until they are applied, to avoid reading them from disk. */
 const KEPT_ENTRIES = 4096;
@@ -25,7 +25,7 @@ export class RaftLog {
   #offset: LogIndex;
   /** Every entry up to this index is durable, and no pending write replaces it. */
   #stableIndex: LogIndex;
-  /** The last entry that was handed out to be stored. */
+  /** The last entry that has been submitted for storage. */
   #handedOutIndex: LogIndex;
   /** A snapshot that replaces the stored log but has not been stored yet. */
   #snapshot: SnapshotMark | null = null;
@@ -40,7 +40,7 @@ export class RaftLog {
     this.#offset = this.#stableIndex + 1;
   }
 
-  /** The first entry that can be sent; earlier ones need a snapshot. */
+  /** The first entry that can be sent. A follower that needs earlier entries must fetch a snapshot. */
   get firstIndex(): LogIndex {
     return this.#snapshot === null ? this.#stored.firstIndex() : this.#snapshot.index + 1;
   }
@@ -97,7 +97,7 @@ export class RaftLog {
     return { index: 0, term: 0 };
   }
 
-  /** Returns the entries from `from` to `through`: at least one, and as many as fit. Returns none if `from` is past the end. */
+  /** Returns as many entries from `from` to `through` as fit, but at least one. The result is empty if `from` is past the end. */
   slice(from: LogIndex, through: LogIndex, maxBytes: number): readonly Entry[] {
     const last = Math.min(through, this.lastIndex, from + MAX_ENTRIES_AT_ONCE - 1);
     if (from > last) return [];
@@ -239,7 +239,7 @@ export class RaftLog {
     return entries;
   }
 
-  /** Evicts stored entries from memory once they have been handed out for applying, or if the tail exceeds its limits. */
+  /** Evicts stored entries from memory once they have been passed to the state machine, or if the tail exceeds its limits. */
   release(applyingIndex: LogIndex): void {
     const tooMany = this.#tailBytes > KEPT_BYTES || this.#tail.length > KEPT_ENTRIES;
     const through = tooMany ? this.#stableIndex : Math.min(this.#stableIndex, applyingIndex);

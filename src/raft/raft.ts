@@ -1,7 +1,7 @@
 /**
  * The consensus core's interface: inputs go in, effects come out.
  *
- * The core has no I/O, no clock, and no source of randomness other than the one passed in. The caller steps inputs, then
+ * The core has no I/O, no clock, and no source of randomness other than the one passed in. The caller supplies inputs, then
  * performs the effects that takeEffects() returns. After an InvariantViolation, the node must halt.
  */
 
@@ -61,11 +61,11 @@ export class Raft {
   #persistedSeq = 0;
   /** The tick at which each pending write was requested; the oldest has seq #persistedSeq + 1. */
   readonly #requestedAtTicks: number[] = [];
-  /** The last hard state that was handed out to be stored. */
+  /** The last hard state that was submitted for storage. */
   #requestedHardState: HardState;
   /** The status that was last reported in `changed`. */
   #reported: RaftStatus;
-  /** Entries that have been handed out but not yet applied. */
+  /** Entries that have been passed to the state machine but not yet applied. */
   readonly #applying = new PendingBytes();
 
   /** Starts as a follower. Only `persist` effects may change the stored log. */
@@ -176,7 +176,7 @@ export class Raft {
     return this.#core.leadership?.transferee ?? NO_NODE;
   }
 
-  /** Whether some followers have not been sent the commit index. If so, step `broadcastCommit` soon. */
+  /** Whether any followers have yet to be sent the commit index. If so, pass `broadcastCommit` to step() soon. */
   needsCommitBroadcast(): boolean {
     const core = this.#core;
     return core.leadership !== null && needsCommitBroadcast(core, core.leadership);
@@ -192,7 +192,7 @@ export class Raft {
     return this.#core.leadership?.peers.map((peer) => peer.view()) ?? [];
   }
 
-  /** Returns all effects since the last call, or null if there are none. Call it after each batch of inputs. */
+  /** Returns all effects since the last call, or null if there are none. Call this after each batch of inputs. */
   takeEffects(): Effects | null {
     const core = this.#core;
     if (core.leadership !== null) flush(core, core.leadership);
@@ -228,7 +228,8 @@ export class Raft {
     const { leadership, options } = core;
     if (leadership === null) {
       if (core.electionElapsed < core.electionTimeout) return;
-      // A node that may not campaign still clears its known leader, which other parts use to measure time without a leader.
+      // Clear the known leader even if this node may not campaign, because other components track how long there has been no
+      // leader.
       if (!core.isEligible || core.isAbstaining) core.followLeader(NO_NODE);
       campaign(core, options.preVote ? "preVote" : "election");
       return;

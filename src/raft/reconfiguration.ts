@@ -16,7 +16,7 @@ import { isVoter, memberIds } from "./quorum.ts";
 import { broadcastCommit, flush, propose, requestAppends } from "./replication.ts";
 import { abortTransfer, stepDown } from "./transfer.ts";
 
-/** Proposes a change. If `expected` is given, refuses unless it is the index of the current configuration (trap C7). */
+/** Proposes a change. If `expected` is given, the change is refused unless the current configuration has that index (trap C7). */
 export function proposeChange(
   core: Core,
   change: ConfigurationChange,

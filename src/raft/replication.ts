@@ -45,7 +45,7 @@ export function requestAppends(leadership: Leadership, append: PendingAppend): v
   for (const peer of leadership.peers) peer.requestAppend(append);
 }
 
-/** The append that a follower needs when the commit index has changed. */
+/** Returns the kind of append that a follower needs after the commit index has changed. */
 export function commitAppend({ options }: Core): PendingAppend {
   return options.delayCommitBroadcast === true ? "commit" : "always";
 }

@@ -16,7 +16,7 @@ import type { Progress } from "./progress.ts";
 export function offerSnapshot(core: Core, peer: Progress): boolean {
   // An unreachable peer would stay in the snapshot state and receive no entries later (trap E4).
   if (!peer.isActive) return false;
-  // Offer the oldest index from which the log can continue. The leader's database may never reach a later one, because it
+  // Offer the oldest index from which the log can continue. The leader's database may never reach a later index, because it
   // stores only committed entries, and committing may require this peer.
   const index = core.log.firstIndex - 1;
   if (peer.matchIndex >= index) return false;

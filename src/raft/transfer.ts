@@ -26,7 +26,7 @@ export function abortTransfer(leadership: Leadership): void {
   leadership.transferee = NO_NODE;
 }
 
-/** Lets the target take over once it has the whole log. */
+/** Tells the target to take over once its log has caught up. */
 export function continueTransfer(core: Core, leadership: Leadership, peer: Progress): void {
   if (leadership.transferee !== peer.id || peer.matchIndex !== core.log.lastIndex) return;
   sendTimeoutNow(core, peer.id);

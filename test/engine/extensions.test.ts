@@ -120,7 +120,7 @@ describe("an extension that is declared deterministic", () => {
     expect(() => checkSeed(file, copy, [declared])).not.toThrow();
     expect(() => checkSeed(file, copy)).toThrow(/cannot be imported.*(times|backwards)/);
     expect(() => checkSeed(file, copy, [{ ...declared, deterministic: false }])).toThrow(
-      /times\(\) of the extension pure is not allowed/,
+      /times\(\) from the extension pure is not allowed/,
     );
   });
 });
@@ -204,7 +204,7 @@ describe("an extension that is not declared deterministic", () => {
     leader.core.close();
     const extensions = [{ ...declared, deterministic: false }];
     expect(() => openCore({ path: leader.path, extensions })).toThrow(
-      /trigger r uses times\(\) of the extension pure.*not declared.*#deterministic/,
+      /trigger r uses times\(\) from the extension pure.*not declared.*#deterministic/,
     );
   });
 });
@@ -267,14 +267,14 @@ describe("loading an extension", () => {
     expect(() => known({ path, sha256: "0".repeat(64) })).toThrow(
       `${path} has the SHA-256 ${sha256}, not ${"0".repeat(64)}`,
     );
-    expect(() => readExtensions([{ path }, { path }])).toThrow(/two extensions are called pure/);
+    expect(() => readExtensions([{ path }, { path }])).toThrow(/two extensions are named pure/);
   });
 
   test("two extensions that define the same function are rejected", () => {
     const twin = { ...undeclared, name: "twin", functions: [], modules: declared.modules };
     expect(() => checkDistinctNames([declared, undeclared])).not.toThrow();
     expect(() => checkDistinctNames([declared, twin])).toThrow(
-      "upto is among the modules of both pure and twin; use only one of them",
+      "pure and twin both define a module named upto; use only one of them",
     );
   });
 

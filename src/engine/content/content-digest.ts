@@ -1,7 +1,7 @@
 /**
  * Computes a SHA-256 digest of a database's content that does not depend on its page layout.
  *
- * The cluster logs this digest once a day (src/node/repair/content-check.ts). To compare a file with it, such as one restored
+ * The cluster logs this digest once a day (src/node/repair/content-check.ts). To verify a file, such as one restored
  * from an archive, bring the file to its state just before the check's log entry, and call `readFileContent(path)`.
  * The resulting `digest` must match the logged one. This works on any SQLite file, including one made by `balsa export`.
  *
@@ -43,7 +43,7 @@ export interface Content {
   readonly schemaHash: string;
   /** The tables, sorted by name. */
   readonly tables: readonly TableContent[];
-  /** A digest of everything, which is equal for two databases if and only if their content is equal. */
+  /** The overall digest. Two databases have the same digest if and only if they have the same content. */
   readonly digest: string;
 }
 
@@ -56,7 +56,7 @@ interface TableInfo {
 
 export interface ReadTablesOptions {
   /**
-   * Includes shadow tables and Balsa's sessions. They are equal on all nodes of a cluster, but not in an exported file.
+   * Includes shadow tables and Balsa's sessions. These are identical on all nodes, but differ in an exported file.
    * Defaults to false.
    */
   readonly beneath?: boolean;
@@ -137,7 +137,7 @@ export function* readTables(
   }
 }
 
-/** Reads a table, and reports a corruption error as its content instead of throwing. */
+/** Reads a table. If the table is corrupt, the error is recorded as its content instead of being thrown. */
 function readable(name: string, read: () => TableContent): TableContent {
   try {
     return read();
@@ -234,7 +234,7 @@ function indexOf(
     `CREATE VIRTUAL TABLE temp.${vocabulary} USING fts5vocab('main', ${quoteText(name)}, 'instance')`,
   );
   try {
-    // Columns that an index with a lower `detail` level lacks are NULL.
+    // At lower `detail` levels, the columns that the index omits are NULL.
     const select = `SELECT term, doc, col, "offset" FROM temp.${vocabulary}`;
     return hashSelect(database, index, select, progress);
   } finally {

@@ -1,5 +1,5 @@
 /**
- * Starts and stops the process that reads a node's whole content (digest-main.ts).
+ * Starts and stops the process that scans a node's entire database (digest-main.ts).
  *
  * The process opens its snapshot on request. It is killed if the caller cancels, or if the WAL grows too large during the read.
  */

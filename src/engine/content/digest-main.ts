@@ -1,5 +1,5 @@
 /**
- * The process that reads the whole content of the database, for comparison with other nodes.
+ * The process that scans the entire database, so that its content can be compared across nodes.
  *
  * It opens the file, waits for `open`, and reads everything in one transaction, table by table.
  */
@@ -25,7 +25,7 @@ const BUSY_TIMEOUT_MS = 1_000;
 const PROGRESS_MS = 500;
 /** Maximum number of integrity check lines to report. */
 const DAMAGE_LINES_MAX = 100;
-/** A low priority, which leaves the CPU to the node and its writer. */
+/** The process runs at low priority, so that it does not take CPU time from the node and its writer. */
 const NICE = 10;
 
 /** Computes the digest and exits. With `deep`, it also runs SQLite's integrity check. */

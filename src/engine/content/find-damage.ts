@@ -1,7 +1,7 @@
 /**
  * Finds damage in a database file: pages and records that cannot be read, and indexes that differ from their tables.
  *
- * SQLite's checks also evaluate constraints and generated columns, which can fail in an intact file: `ADD COLUMN` does not try
+ * SQLite's checks also evaluate constraints and generated columns, which can fail in an intact file: `ADD COLUMN` does not test
  * every expression on existing rows, and a CHECK may depend on the time. Such a failure is not damage, so the search continues.
  */
 
@@ -17,7 +17,7 @@ type Check = "quick_check" | "integrity_check";
 const LINES_MAX = 2 ** 31 - 1;
 /** SQLite's fixed limit on the output when checking a single table. */
 const TABLE_LINES_MAX = 100;
-/** Matches a full-text index that disagrees with its external content, or has no content to compare. The file is intact. */
+/** Matches errors for a full-text index whose external content differs or is missing. These do not indicate file damage. */
 const FULL_TEXT = /^(malformed|unable to validate the) inverted index for FTS/;
 /** Matches a value that violates NOT NULL or its column's type. */
 const CONSTRAINT = /^(NULL|NUMERIC|TEXT|non-[A-Z]+) value in /;
@@ -59,7 +59,7 @@ function* linesOf(database: Database, check: Check): Generator<string> {
   }
 }
 
-/** Yields the statement's lines. @returns the number of lines, or null if an expression or a virtual table failed */
+/** Yields the statement's output lines. @returns the number of lines, or null if an expression or a virtual table failed */
 function* untilFailure(prepare: () => Statement<[], string>): Generator<string, number | null> {
   let count = 0;
   try {

@@ -1,4 +1,4 @@
-/** Encodes rows for hashing. Each value is prefixed with its type and length, so that different rows have different bytes. */
+/** Encodes rows for hashing. Each value is prefixed with its type and length, so that distinct rows encode differently. */
 
 const BUFFER_BYTES = 64 * 1024;
 /** The size of a value's header, which holds its type and length. */

@@ -75,7 +75,7 @@ function* joined(parts: IterableIterator<unknown[]>[]): Generator<unknown[]> {
   }
 }
 
-/** Reads a row's large values in pieces. The row itself contains a placeholder for each of them. */
+/** Reads a row's large values in chunks. The row itself contains only placeholders for these values. */
 function readLarge(
   database: Database,
   table: StoredTable,

@@ -44,7 +44,7 @@ interface KeyRow {
 export const ROWID_NAMES = ["rowid", "_rowid_", "oid"];
 /** Selects ordinary columns and stored generated columns. */
 const STORED = "hidden IN (0, 3)";
-/** Larger values are read in pieces, because they may not fit into memory. */
+/** Larger values are read in chunks, because they may not fit in memory. */
 export const LARGE_BYTES = 16 * 1024 * 1024;
 /** SQLite's limit on result columns. A row with its key and types may therefore need several SELECT statements. */
 const RESULT_COLUMNS_MAX = 2_000;
@@ -122,7 +122,7 @@ function primaryKey(database: Database, table: string, columns: readonly ColumnR
   }));
 }
 
-/** Returns a name that refers to the rowid in a table with these columns, or undefined if they shadow all of its names. */
+/** Returns a name for the rowid of a table with these columns, or undefined if the columns shadow every rowid name. */
 export function rowidName(
   columns: readonly Pick<ColumnRow, "name" | "type" | "pk">[],
 ): string | undefined {
@@ -234,7 +234,7 @@ export function rowArguments(values: readonly StoredValue[]): { [number: number]
   );
 }
 
-/** Returns the key of a row that was read in this mode. */
+/** Returns the key of a row that was read in the given mode. */
 export function keyOf(
   { key }: StoredTable,
   row: readonly unknown[],

@@ -9,7 +9,7 @@ import { loadExtensions } from "../extension/extension-files.ts";
 import { readContent } from "./content-digest.ts";
 import { findDamage } from "./find-damage.ts";
 
-/** Checks the pages of a file, and returns the first damage or the digest of its content. */
+/** Checks the pages of a file. Returns the first problem found, or the content digest if the file is intact. */
 export function checkAndDigest(
   path: string,
   extensions: readonly Extension[],
@@ -30,7 +30,7 @@ export function checkAndDigest(
 
 type SchemaRow = [rowid: bigint, type: string, name: string];
 
-/** Writes a copy without free pages to `path`. The rows of all tables, including the schema table, keep their rowids. */
+/** Writes a compacted copy to `path`. Rowids are preserved in all tables, including the schema table. */
 export function vacuumInto(database: Database.Database, path: string): void {
   createPrivateFile(path);
   database.prepare("VACUUM INTO ?").run(path);

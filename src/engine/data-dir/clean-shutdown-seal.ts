@@ -1,8 +1,8 @@
 /**
- * Detects that another program changed the database file (docs/decisions/divergence.md).
+ * Detects whether another program has modified the database file (docs/decisions/divergence.md).
  *
- *   main.db.seal      size and time of the file after a clean shutdown; removed before the node writes again
- *   main.db.changed   the file was found changed, and was not replaced since
+ *   main.db.seal      the file's size and mtime after a clean shutdown; removed before the node resumes writing
+ *   main.db.changed   marks a file that was found to be modified and has not been replaced since
  */
 
 import { randomInt } from "node:crypto";
@@ -63,7 +63,7 @@ export class FileSeal {
     const text = this.#read(SEAL_SUFFIX);
     const seal = parse(text ?? "");
     if (changed !== null) {
-      // The marker's existence is enough, because its content may be missing.
+      // The marker counts even if it is empty, because there may have been no space to write its content.
       const { what, state } = parse(changed) ?? {};
       const words = typeof what === "string" ? what : "the change was detected earlier";
       return { kind: "changed", what: words, state: toState(state) ?? toState(seal?.["state"]) };
@@ -120,7 +120,7 @@ export class FileSeal {
     }
   }
 
-  /** Durably accepts the file as it is. */
+  /** Accepts the file in its current state, and records that decision durably. */
   forget(): void {
     this.#remove(CHANGED_SUFFIX);
     this.#remove(SEAL_SUFFIX);
@@ -128,8 +128,8 @@ export class FileSeal {
 
   /**
    * Closes the database and seals the file.
-   * @returns the reason that the file could not be sealed, or null if it was sealed
-   * @throws FileChanged if another program has written to it
+   * @returns the reason why the file could not be sealed, or null on success
+   * @throws FileChanged if another program has written to the file
    */
   close(
     engine: Pick<WriterEngine, "emptyWal" | "detectChange" | "state" | "close">,
@@ -137,7 +137,7 @@ export class FileSeal {
     this.onStep("empty the WAL");
     const isEmpty = engine.emptyWal();
     this.checkSameFile();
-    // Later writes change the file's time; `engine.detectChange` detects earlier ones.
+    // Later writes will change the modification time, and `engine.detectChange` catches earlier writes.
     this.onStep("mark");
     const marked = isEmpty ? this.#mark() : null;
     this.onStep("check");
@@ -177,10 +177,12 @@ export class FileSeal {
   #difference(bytes: string, modifiedNs: string): string | null {
     const facts = this.#facts();
     if (facts === null) return "it does not exist";
-    if (String(facts.bytes) !== bytes) return `it has ${facts.bytes} bytes instead of ${bytes}`;
+    if (String(facts.bytes) !== bytes)
+      return `its size is ${facts.bytes} bytes instead of ${bytes}`;
     for (const suffix of ["-wal", "-journal"]) {
       const size = fileSize(this.#path + suffix);
-      if (size > 0) return `${this.#path}${suffix} has ${size} bytes, but the node left it empty`;
+      if (size > 0)
+        return `${this.#path}${suffix} contains ${size} bytes, but the node left it empty`;
     }
     if (String(facts.modifiedNs) === modifiedNs) return null;
     return `it was last written at ${time(facts.modifiedNs)}, but the node had left its modification time at ${time(modifiedNs)}`;
@@ -208,7 +210,8 @@ export class FileSeal {
       const file = openSync(part, "w", PRIVATE_FILE);
       try {
         const bytes = Buffer.from(`${text}\n`);
-        if (writeSync(file, bytes) !== bytes.length) throw new Error(`no room for ${part}`);
+        if (writeSync(file, bytes) !== bytes.length)
+          throw new Error(`not enough disk space to write ${part}`);
         this.onStep(`sync ${suffix}`);
         fsyncSync(file);
       } finally {
@@ -256,7 +259,7 @@ function parse(text: string): { readonly [name: string]: unknown } | null {
   }
 }
 
-/** Whether a value is an integer stored as text. Text is used because nanoseconds exceed the range of a number. */
+/** Whether a value is an integer stored as text. Nanosecond timestamps are too large to store exactly as numbers. */
 function isNumber(given: unknown): given is string {
   return typeof given === "string" && /^[0-9]{1,20}$/.test(given);
 }

@@ -1,7 +1,7 @@
 /**
  * Measures the free space of a data directory, and maintains its `reserve` file (docs/decisions/full-disks.md).
  * The writer releases half of the reserve to execute a deletion. The node releases the rest if a committed entry does not fit,
- * or if it cannot start otherwise.
+ * or if it would otherwise be unable to start.
  */
 
 import { randomBytes } from "node:crypto";
@@ -12,11 +12,11 @@ import type { DataDisk, DiskUsage } from "../../ports/environment.ts";
 import { fileSize, PRIVATE_FILE } from "../../std/files.ts";
 
 const MIB = 1024 * 1024;
-/** The maximum reserve. Half of it is enough for the writer's page cache, which is all that a COMMIT adds to the WAL. */
+/** The maximum reserve size. Half of this holds the writer's page cache, which is the most that a COMMIT adds to the WAL. */
 const RESERVE_BYTES_MAX = 32 * MIB;
 /** The space that the WAL and the log's tail need at their usual sizes. */
 const WORKING_BYTES = 192 * MIB;
-/** Below this fraction of the minimum there is no room for the WAL, so even free pages cannot be used. */
+/** Below this fraction of the minimum free space, the WAL cannot grow, so even free pages cannot be reused. */
 const EXHAUSTED_PART = 1 / 8;
 const DISK_FULL = /\b(ENOSPC|EDQUOT|SQLITE_FULL|SQLITE_IOERR_SHMSIZE|disk is full)\b/;
 
@@ -62,7 +62,7 @@ export class DiskReserve implements DataDisk {
       return;
     const filling = { isCancelled: false };
     this.#filling = filling;
-    // After a failure, the next measurement shows what is still missing.
+    // If refilling fails, the next measurement will reveal the shortfall.
     const ended = (): void => {
       this.#filling = null;
     };
@@ -103,7 +103,7 @@ export class DiskReserve implements DataDisk {
     }
   }
 
-  /** Whether a deletion needs the reserve. With so little free space, the reserve is not refilled in the meantime. */
+  /** Whether a deletion needs the reserve. While free space is this low, the reserve is not refilled. */
   isNeeded({ freeBytes }: DiskUsage): boolean {
     return freeBytes < this.#bytes;
   }
@@ -126,7 +126,7 @@ export class DiskReserve implements DataDisk {
   }
 }
 
-/** Whether an error means that the disk is full. Wrapped errors and errors from child processes show this only in their text. */
+/** Whether an error indicates a full disk. For wrapped errors and errors from child processes, only the message reveals this. */
 function isDiskFull(error: unknown): boolean {
   return (
     error instanceof Error &&

@@ -6,7 +6,10 @@ import type { PreparedStatement } from "../statement/prepared-statement.ts";
 import { beginsNextRow, rowByRowTargets } from "../statement/row-by-row.ts";
 import type { SchemaFacts } from "../statement/schema-facts.ts";
 
-/** Rejects inserts whose result could differ from SQLite. The statement may fire `triggers`. @throws BalsaError REFUSED */
+/**
+ * Rejects inserts that could behave differently than in SQLite. `triggers` lists the triggers that may fire. @throws
+ * BalsaError REFUSED
+ */
 export function refuseBufferedRows(
   prepared: PreparedStatement,
   facts: SchemaFacts,
@@ -25,7 +28,7 @@ export function refuseBufferedRows(
   }
 }
 
-/** Whether the statement is an insert to which Balsa adds a trigger or RETURNING, and which otherwise has no trigger. */
+/** Whether Balsa adds a trigger or a RETURNING clause to an insert that would otherwise fire no triggers. */
 export function isReordered(
   { shape, givesRowids }: PreparedStatement,
   facts: SchemaFacts,
@@ -42,7 +45,7 @@ function refused(table: string): BalsaError {
   return new BalsaError("REFUSED", message);
 }
 
-/** Whether SQLite would detect a missing parent before inserting the row. With Balsa's triggers, it does so afterward. */
+/** Whether SQLite would detect a missing parent before inserting the row. Balsa's triggers delay that check. */
 export function checksKeysFirst({ shape }: PreparedStatement, facts: SchemaFacts): boolean {
   const { insertTarget, names, text } = shape;
   if (insertTarget === null || facts.insertTriggerTables.has(insertTarget)) return false;

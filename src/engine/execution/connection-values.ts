@@ -15,7 +15,7 @@ export interface LastValues {
   changes: number | null;
 }
 
-/** A sentinel that indicates that a statement inserted nothing. No row is allowed to have this rowid. */
+/** A sentinel value meaning that a statement inserted nothing. No row may have this rowid. */
 const NO_ROWID = ROWID_MAX;
 
 /** The table never has more than one row. */
@@ -55,7 +55,7 @@ export class ConnectionValues {
     return Number(this.#values.get()?.[0]);
   }
 
-  /** Call it after running any statement other than an insert. */
+  /** Call this after running any statement other than an insert. */
   invalidate(): void {
     this.#native = null;
   }

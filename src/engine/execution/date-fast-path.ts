@@ -1,5 +1,5 @@
 /**
- * Fast path for the date functions that handles common timestamps, modifiers and formats.
+ * Fast path for the date functions, covering common timestamps, modifiers and formats.
  *
  * A statement may call these functions for millions of rows, and delegating to SQLite takes ten times as long.
  */

@@ -28,7 +28,7 @@ export const DATE_FUNCTIONS = Object.keys(TIME_ARGUMENTS) as readonly DateFuncti
 const ARGUMENTS_MAX = 100;
 
 /**
- * Replacements for the modifiers that use the time zone. They apply a zero shift, but affect a later "floor" as the originals do:
+ * Replacements for the time zone modifiers. They apply a zero offset, but have the same effect on a later "floor":
  * "floor" still corrects a date such as February 30 after "localtime", but not after "utc".
  */
 const NO_SHIFT: ReadonlyMap<string, string> = new Map([

@@ -28,7 +28,7 @@ export class DeterministicFunctions {
   /** An upper bound on the values of 'now' that logged writes have stored. */
   latestNowMs = 0;
 
-  /** Call it before each request. */
+  /** Call this before each request. */
   beginRequest(timeMs: number, seed: Uint8Array): void {
     this.dates.setNow(timeMs);
     this.#nowMs = timeMs;
@@ -37,19 +37,19 @@ export class DeterministicFunctions {
     this.beginStatement(0);
   }
 
-  /** Call it before each step of an interactive transaction. */
+  /** Call this before each step of an interactive transaction. */
   beginStep(timeMs: number): void {
     this.dates.setNow(timeMs);
     this.#nowMs = timeMs;
   }
 
-  /** Gives the statement its own random stream, which does not depend on how many values earlier statements consumed. */
+  /** Gives the statement its own random stream, which is independent of how many values earlier statements consumed. */
   beginStatement(index: number): void {
     this.#statement = index;
     this.#random = null;
   }
 
-  /** Call it when the request is about to be logged. @returns the seed to store in its entry */
+  /** Call this when the request is about to be logged. @returns the seed to store in its entry */
   logRequest(logTimeMs: number): Uint8Array {
     // The client of an optimistic transaction supplies its own time, which must not advance the time for other clients.
     const nowMs = Math.min(this.#nowMs, logTimeMs);

@@ -29,7 +29,7 @@ export function droppedTable({ verb, explain, text }: StatementShape): string | 
 
 export class DroppedTables {
   readonly #database: Database;
-  /** Tables that were dropped while other tables referred to them, and that have not been recreated. */
+  /** Dropped tables that other tables still reference and that have not been recreated. */
   readonly #parents = new Set<string>();
   #hasSchemaChanged = false;
 

@@ -1,8 +1,8 @@
 /**
  * Disables or defers foreign keys when a request or transaction asks for it, and checks them at the end.
  *
- * `PRAGMA foreign_keys = OFF` in a script or batch applies only to that request, which must not leave new orphaned rows. If a
- * connection has disabled them, each of its requests carries that flag, and nothing is checked (docs/decisions/connections.md).
+ * `PRAGMA foreign_keys = OFF` in a script or batch applies only to that request, which must not orphan any rows. If a
+ * connection has disabled foreign keys, its requests carry a flag, and nothing is checked (docs/decisions/connections.md).
  */
 
 import type { Database, Statement } from "better-sqlite3";
@@ -50,7 +50,7 @@ export class ForeignKeys {
   readonly #totalChanges: Statement<unknown[], bigint>;
   #isDeferring = false;
   #deferrals = 0;
-  /** Whether a key was deferrable at any point. Its violations may persist until COMMIT, even if it is no longer deferred. */
+  /** Whether any foreign key has been deferrable. Its violations may persist until COMMIT, even if it is no longer deferred. */
   #wasDeferrable = false;
   #hasUncounted = false;
   #hasWritten = false;
@@ -77,7 +77,7 @@ export class ForeignKeys {
     return this.#settings.epoch + this.#deferrals;
   }
 
-  /** Call it at the start of a request or transaction, and call `check` and `defer(false)` at the end. */
+  /** Call this at the start of a request or transaction, and call `check` and `defer(false)` at the end. */
   begin(): void {
     this.#wasDeferrable = false;
     this.#hasUncounted = false;
@@ -85,7 +85,7 @@ export class ForeignKeys {
     this.#violationsBefore = null;
   }
 
-  /** Call it before each request or transaction step. `isMixed` is true if only part of a script has foreign keys off. */
+  /** Call this before each request or transaction step. `isMixed` is true if foreign keys are off for only part of a script. */
   beginStep(connection: ConnectionState | undefined, isMixed: boolean): void {
     const { areKeysSuspended, current } = this.#settings;
     if (!(areKeysSuspended || isMixed) || !current.foreignKeys || connection?.keys === "off")
@@ -93,12 +93,15 @@ export class ForeignKeys {
     this.#violationsBefore ??= countViolations(this.#database);
   }
 
-  /** Records that DROP TABLE left orphans. SQLite has not counted them, yet decrements its count when they regain a parent. */
+  /**
+   * Records that DROP TABLE orphaned some rows. SQLite did not count these violations, but decrements its count when they
+   * are fixed.
+   */
   noteUncounted(): void {
     this.#hasUncounted = true;
   }
 
-  /** Call it before an INSERT, UPDATE or DELETE. */
+  /** Call this before an INSERT, UPDATE or DELETE. */
   noteWrite(): void {
     this.#hasWritten = true;
   }
@@ -108,7 +111,10 @@ export class ForeignKeys {
     this.#wasDeferrable = true;
   }
 
-  /** Sets `PRAGMA defer_foreign_keys`. OFF resets SQLite's violation count, so call it before a rollback restores the count. */
+  /**
+   * Sets `PRAGMA defer_foreign_keys`. OFF resets SQLite's violation count, so it must be set before a rollback restores the
+   * count.
+   */
   defer(isOn: boolean): void {
     if (isOn === this.#isDeferring) return;
     this.#isDeferring = isOn;
@@ -218,7 +224,7 @@ function countViolations(database: Database, where = "1"): Violations {
   return new Map(tables.all().map((table) => [table, countIn(table)]));
 }
 
-/** Throws if the number of violations has increased. It compares totals, because a request may rename tables. */
+/** Throws if the number of violations has increased. Only totals are compared, because a request may rename tables. */
 function checkNoNewViolations(before: Violations, after: Violations): void {
   const sum = (violations: Violations) =>
     [...violations.values()].reduce((all, one) => all + one, 0);

@@ -4,7 +4,7 @@
  * If a table contains such a row, SQLite picks random rowids for new rows, and these would differ between nodes. Unlike random(),
  * that source of randomness cannot be replaced. The row must not exist even briefly, so there are three checks:
  * - After a statement, Balsa checks the inserted rowid, or searches the table if several rows changed.
- * - If a statement could remove the row again, Balsa adds RETURNING to check the rowid of every written row.
+ * - If a statement could also delete the row, Balsa adds RETURNING to check the rowid of every written row.
  * - Temporary triggers guard tables that a statement changes indirectly, for example through a trigger.
  *
  * The triggers from stored-dates.ts are installed at the same time.
@@ -87,7 +87,7 @@ export class MaxRowidGuard {
     }
   }
 
-  /** Reloads the triggers on shadow tables if SQLite has omitted them. Call it before each client statement. */
+  /** Reloads the triggers on shadow tables if SQLite has omitted them. Call this before each client statement. */
   restoreTriggers(): void {
     if (!this.#hadShadowTables || this.#hasCanary()) return;
     this.#withoutDefensiveMode(() => this.#reloadSchema());
@@ -119,7 +119,7 @@ export class MaxRowidGuard {
     this.#reloadSchema();
   }
 
-  /** Adapts the triggers to the schema. Call it before each statement that changes rows. */
+  /** Adapts the triggers to the schema. Call this before each statement that changes rows. */
   update(facts: SchemaFacts): void {
     this.#isReported = false;
     if (facts === this.#facts) return;
@@ -137,7 +137,7 @@ export class MaxRowidGuard {
     this.#withoutDefensiveMode(() => this.#database.exec(changes.join(";")));
   }
 
-  /** Call it before ALTER TABLE, which cannot drop a column that a trigger uses. The next `update` restores the triggers. */
+  /** Call this before ALTER TABLE, which cannot drop a column that a trigger uses. The next `update` restores the triggers. */
   dropDateTriggers(facts: SchemaFacts): void {
     if (this.#hasTriggers) this.update({ ...facts, storedDates: new Map() });
   }
@@ -151,7 +151,7 @@ export class MaxRowidGuard {
   }
 
   /**
-   * Call it after a statement, with the number of rows it changed directly and the resulting last_insert_rowid().
+   * Call this after a statement, with the number of rows it changed directly and the resulting last_insert_rowid().
    *
    * @throws BalsaError REFUSED if the statement must be rolled back.
    */
@@ -230,7 +230,7 @@ export function checkWrittenRowid(rowid: unknown): void {
 }
 
 /**
- * Adds the rowid as the last result column of a multi-row insert that may remove or move one of its own rows, such as
+ * Adds the rowid as the last result column of a multi-row insert that may delete or move a row it has just inserted, such as
  * `REPLACE INTO t VALUES (9223372036854775807, 1), (NULL, 2), (7, 1)`. Returns null for other statements.
  */
 export function withRowids(shape: StatementShape, facts: SchemaFacts): string | null {

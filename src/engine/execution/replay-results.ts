@@ -12,7 +12,7 @@ import { splitRowids } from "../../wire/result-codec.ts";
 
 type Outcome = Extract<ExecuteOutcome, { kind: "answer" | "failure" }>;
 
-/** Length of a SHA-512 hash. Shorter content serves as its own checksum, which is faster. */
+/** Length of a SHA-512 hash. For speed, shorter content serves as its own checksum. */
 const HASH_BYTES = 64;
 const NOTHING = Buffer.alloc(0);
 const EMPTY_CONTENT = Buffer.of(0);
@@ -33,13 +33,13 @@ export function conflict(step: number): Failure {
   });
 }
 
-/** How far a replay's time may be from now. The time is set by the first attempt, possibly using another leader's clock. */
+/** Maximum age or skew of a replay's timestamp, which was set by the first attempt, possibly from another leader's clock. */
 const TIME_OLD_MS = 30_000;
 const TIME_AHEAD_MS = 5_000;
-/** Maximum duration of a replay. Other writes wait for it, so a slow replay would block them again on every step. */
+/** Maximum duration of a replay. Other writes must wait for a replay, so a slow one would block them at every step. */
 const REPLAY_MS_MAX = 200;
 
-/** Whether the replay's time is still acceptable. If it is not, the transaction function must be retried with a new time. */
+/** Whether the replay's timestamp is still acceptable. If not, the transaction function must be retried with a new timestamp. */
 export function isCurrent({ timeMs }: Replay, nowMs: number): boolean {
   return timeMs === 0 || (timeMs >= nowMs - TIME_OLD_MS && timeMs <= nowMs + TIME_AHEAD_MS);
 }

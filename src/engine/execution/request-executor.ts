@@ -187,7 +187,7 @@ export class RequestExecutor {
     return this.#isOpen;
   }
 
-  /** Call it after committing or rolling back the transaction. */
+  /** Call this after committing or rolling back the transaction. */
   transactionEnded(): void {
     this.#isOpen = false;
   }
@@ -290,7 +290,7 @@ export class RequestExecutor {
     const outcome = this.#runSteps(steps, progress, guarded, bounds.resultBytesMax);
     if (transaction !== null) endStep(transaction, steps.length, progress, outcome);
     if (outcome.kind === "done" || connection === undefined) return outcome;
-    // A request with foreign keys off is first tried with them on, so it can share a transaction. This rarely changes the result.
+    // A request that disables foreign keys is first tried with them on, so it can share a transaction. The result rarely differs.
     const isTrial =
       connection.keys === "off" && !needsKeys && this.keys.areOn && outcome.kind === "failure";
     if (isTrial && mayBeCausedByKeys(outcome.failure)) return { ...NEEDS_OWN_TRANSACTION, guarded };
@@ -436,7 +436,7 @@ export class RequestExecutor {
     return { kind: "done", result, digest, wrote, inspected, guarded };
   }
 
-  /** Determines which error to report. Call it before the rollback. `before` is total_changes() at the start of the request. */
+  /** Determines which error to report. Call this before the rollback. `before` is total_changes() at the start of the request. */
   #reasonOf(error: unknown, steps: readonly Step[], before: number): unknown {
     if (!isViolation(error)) return error;
     const refusal = this.#maxRowid.takeRefusal();
@@ -532,7 +532,7 @@ export class RequestExecutor {
     const usesKeys = !facts.plain && countsChanges(prepared);
     if (usesKeys) this.keys.noteWrite();
     if (progress.keys === "off" && this.keys.areOn) {
-      // An action can do more than change rows: it can fail, or fire a trigger that ends the transaction.
+      // A foreign key action can do more than change rows: it can fail, or fire a trigger that ends the transaction.
       const differs = usesKeys ? this.#useOf(prepared).keyActions : showsKeys(prepared);
       if (differs) throw keysNeededOff();
     }
@@ -658,7 +658,7 @@ export class RequestExecutor {
     return { changes: countsChanges(prepared) ? this.#values.changes : 0 };
   }
 
-  /** Returns the rows. If there is at most one row, it returns an array, which is faster than an iterator. */
+  /** Returns the rows. For queries with at most one row, an array is returned because it is faster than an iterator. */
   #rowsOf(prepared: PreparedStatement, args: readonly unknown[]): Iterable<SqliteValue[]> {
     const { statement } = prepared;
     const isSmall = prepared.class === "readonly" && givesOneRow(this.#database, prepared);
@@ -760,7 +760,10 @@ function dependsOnKeys(classified: ClassifiedStatement): boolean {
   return /^(insert|replace|update|delete)$/.test(shape.verb) || columnChangeOf(shape) !== null;
 }
 
-/** Whether foreign keys may have caused the error. SQLite qualifies a missing table only for a key, trigger or view. */
+/**
+ * Whether foreign keys may have caused the error. SQLite adds the schema to a missing table's name only for a key, trigger
+ * or view.
+ */
 function isForeignKeyError(error: unknown): boolean {
   return (
     error instanceof Error &&
@@ -768,7 +771,10 @@ function isForeignKeyError(error: unknown): boolean {
   );
 }
 
-/** Whether a request might succeed with foreign keys off. No action has run, so they cannot have caused a duplicate key. */
+/**
+ * Whether a request might succeed with foreign keys off. No foreign key action has run, so none can have caused a duplicate
+ * key.
+ */
 function mayBeCausedByKeys({ code }: Failure): boolean {
   return code !== "SQLITE_CONSTRAINT_UNIQUE" && code !== "SQLITE_CONSTRAINT_PRIMARYKEY";
 }

@@ -50,7 +50,7 @@ export interface Broken {
 
 export interface RequestBounds {
   readonly limits: Limits;
-  /** Maximum total result size of a request that writes. `limits.resultBytes` limits the rows of each statement. */
+  /** Maximum total result size of a write request. `limits.resultBytes` applies separately to each statement's rows. */
   readonly resultBytesMax: number;
 }
 
@@ -60,7 +60,10 @@ export interface TransactionProgress extends LastValues {
   statement: number;
   /** See `RequestProgress.isRowidLost`. */
   isRowidLost?: boolean;
-  /** Whether the schema changed. Rolling back such a change leaves the connection in a different state from a new one. */
+  /**
+   * Whether the schema has changed. After such a change is rolled back, the connection's state differs from that of a new
+   * connection.
+   */
   changedSchema: boolean;
   /** Whether the transaction is optimistic. If so, it is rolled back after each step, so sessions must not be flushed into it. */
   readonly isRepeated: boolean;
@@ -68,7 +71,7 @@ export interface TransactionProgress extends LastValues {
   readonly isBatch: boolean;
 }
 
-/** State of the request that is executing. */
+/** State of the currently executing request. */
 export interface RequestProgress extends LastValues {
   /** Zero-based index of the current statement. */
   index: number;
@@ -129,7 +132,7 @@ export function resultTooLarge(bytesMax: number): BalsaError {
   return limitExceeded("resultBytes", bytesMax, "the result", advice);
 }
 
-/** A request that writes must not also return rows that may differ between nodes. */
+/** A write request must not return rows that may differ between nodes. */
 export function readsNodeState(): BalsaError {
   return new BalsaError(
     "REFUSED",

@@ -16,7 +16,7 @@ export class SeededRandom {
     // The IV consists of the block counter, which starts at 0, followed by the nonce.
     const start = Buffer.alloc(16);
     start.writeUInt32LE(statement, 12);
-    // An entry has no seed if the leader did not need one. A follower that does need one will report divergence.
+    // An entry has no seed if the leader did not use random values. A follower that does use them will report divergence.
     this.#cipher = createCipheriv("chacha20", Buffer.concat([seed], SEED_BYTES), start);
   }
 

@@ -1,7 +1,7 @@
 /**
  * Fast path for a single INSERT, UPDATE or DELETE that has been executed before.
  *
- * The statement must change only the table that it names. The result is byte-for-byte identical to the result from
+ * The statement must change only its target table. The result is byte-for-byte identical to the result from
  * request-executor.ts, which also handles the fast path's errors.
  */
 
@@ -83,7 +83,7 @@ export class SingleWriteFastPath {
     transaction: TransactionProgress | null,
   ): Done {
     const { changes, lastInsertRowid } = runWith(statement, this.#batch.values);
-    // If a statement inserts nothing, SQLite still returns the rowid of an earlier request.
+    // If a statement inserts nothing, SQLite still returns the rowid from an earlier request.
     const inserted = plain?.inserts === true && changes > 0;
     const found = inserted ? (lastInsertRowid as number) : 0;
     const isExact = found >= 0 && found <= Number.MAX_SAFE_INTEGER;
@@ -101,7 +101,7 @@ export class SingleWriteFastPath {
   }
 }
 
-/** Passes the values as separate arguments where possible, because they bind faster than an array. */
+/** Passes the values as separate arguments where possible, which is faster than binding an array. */
 function runWith(statement: Statement<unknown[]>, values: readonly SqliteValue[]): RunResult {
   switch (values.length) {
     case 0:

@@ -51,13 +51,16 @@ export class StoredDateGuard {
     }
   }
 
-  /** Call it immediately before executing a statement. */
+  /** Call this immediately before executing a statement. */
   begin(): void {
     this.#found = null;
     if (this.#dates.clockUsers.size > 0) this.#dates.clockUsers.clear();
   }
 
-  /** Call it after a statement, passing the schema from before it ran. @throws SqlError if the statement must be rolled back */
+  /**
+   * Call this after a statement, passing the schema as it was before the statement ran. @throws SqlError if the statement must
+   * be rolled back
+   */
   check(prepared: PreparedStatement, facts: SchemaFacts): void {
     if (this.#found !== null) throw this.#found;
     if (this.#dates.clockUsers.size === 0) return;
@@ -91,7 +94,7 @@ function nonDeterministic(name: string, place: Place): SqlError {
   return new SqlError("SQLITE_ERROR", `non-deterministic use of ${name}() in ${PLACES[place]}`);
 }
 
-/** Call it after a schema change. @throws SqlError where SQLite would reject its built-in CURRENT_TIMESTAMP */
+/** Call this after a schema change. @throws SqlError where SQLite would reject its built-in CURRENT_TIMESTAMP */
 export function refuseStoredCurrentTime({ currentTimeIn }: SchemaFacts): void {
   if (currentTimeIn === null) return;
   throw new SqlError("SQLITE_ERROR", `non-deterministic functions prohibited in ${currentTimeIn}`);

@@ -74,7 +74,7 @@ export interface TransactionExecutorParts {
   readonly functions: DeterministicFunctions;
   /** The limits that apply to interactive transactions. */
   readonly limits: Limits;
-  /** Writes pending session changes to SQLite's transaction. Call it outside savepoints, whose rollback would undo them. */
+  /** Writes pending session changes to SQLite's transaction. Call this outside savepoints, whose rollback would undo them. */
   readonly flush: () => void;
 }
 
@@ -92,7 +92,10 @@ interface Open extends TransactionProgress {
 /** Size of a recorded step, excluding its batch. */
 const STEP_BYTES = 32;
 const NESTED_MAX = 100;
-/** Above this size of steps and results, a transaction waits for earlier writes to commit, as that commit reruns its steps. */
+/**
+ * Once its steps and results exceed this size, a transaction waits for earlier writes to commit, because that commit reruns
+ * its steps.
+ */
 const EARLY_BYTES_MAX = 64 * 1024;
 const EMPTY = Buffer.alloc(0);
 const DONE: RunOutcome = { kind: "answer", result: EMPTY, index: 0 };
@@ -185,7 +188,7 @@ export class TransactionExecutor {
   /** Executes a step of the interactive transaction on the leader. */
   continue(step: StepAction, timeMs: number): StepOutcome {
     const context = this.#context;
-    // The begin was rejected, but the client rolled back before it received that response.
+    // The begin step was rejected, but the client rolled back before receiving the rejection.
     if (context === null && step.kind === "rollback") return DONE;
     invariant(context !== null, `${step.kind}: a transaction is open`);
     switch (step.kind) {
@@ -415,7 +418,10 @@ export class TransactionExecutor {
     return { ...ending, digest: crc32(result), result, failed };
   }
 
-  /** Runs one statement of a batch. Followers skip statements that Balsa rejected, as that may depend on the leader's limits. */
+  /**
+   * Runs one statement of a batch. Followers skip statements that Balsa rejected, because a rejection may depend on the
+   * leader's limits.
+   */
   #runOne(
     batch: BoundBatch,
     batchBytes: number,
@@ -536,7 +542,10 @@ export class TransactionExecutor {
     if (levels.includes(true)) this.#requests.schemaUndone();
   }
 
-  /** Rolls back after an error. After a schema change the result is `broken`, as sessions flushed for ANALYZE are undone too. */
+  /**
+   * Rolls back after an error. If the schema changed, the result is `broken`, because the rollback also undoes any session
+   * changes that were flushed for ANALYZE.
+   */
   #abandon(error: unknown): Failed | Broken {
     const failure = toStatementFailure(error, 0);
     const isBroken = this.#current().levels.includes(true);

@@ -38,7 +38,7 @@ export async function checkExtensions(
   return known;
 }
 
-/** @throws BalsaError INVALID_ARGUMENT if two extensions define the same name, as one would silently override the other */
+/** @throws BalsaError INVALID_ARGUMENT if two extensions define the same name, because one would silently override the other */
 export function checkDistinctNames(known: readonly KnownExtension[]): void {
   for (const kind of ["functions", "collations", "modules"] as const) {
     const owners = new Map<string, string>();
@@ -46,7 +46,7 @@ export function checkDistinctNames(known: readonly KnownExtension[]): void {
       for (const one of names) {
         const other = owners.get(one);
         if (other !== undefined) {
-          const what = `${one} is among the ${kind} of both ${other} and ${name}`;
+          const what = `${other} and ${name} both define a ${kind.slice(0, -1)} named ${one}`;
           throw new BalsaError("INVALID_ARGUMENT", `extensions: ${what}; use only one of them`);
         }
         owners.set(one, name);
@@ -91,7 +91,7 @@ function inspectInChild(
   });
 }
 
-/** Runs the check in the child process. It never returns. */
+/** Runs the check in the child process, and never returns. */
 export function runExtensionCheck({ extensions }: ChildArguments): never {
   const channel = new ChildChannel(() => undefined);
   try {

@@ -15,7 +15,7 @@ export function readExtensions(given: readonly ExtensionOptions[]): Extension[] 
   extensions.forEach(({ name, path }, at) => {
     const before = extensions[at - 1];
     if (before?.name !== name) return;
-    throw invalid(`two extensions are called ${name}: ${before.path} and ${path}; rename one file`);
+    throw invalid(`two extensions are named ${name}: ${before.path} and ${path}; rename one file`);
   });
   return extensions;
 }
@@ -54,12 +54,12 @@ function checkUnchanged({ name, path, sha256 }: Extension): void {
   );
 }
 
-/** `@types/better-sqlite3` lacks the second argument. */
+/** `@types/better-sqlite3` does not declare the second argument. */
 interface WithEntry {
   loadExtension(path: string, entry: string): void;
 }
 
-/** Loads extensions into a new connection. Call it before applying settings. @throws Error if an extension fails to load */
+/** Loads extensions into a new connection. Call this before applying settings. @throws Error if an extension fails to load */
 export function loadExtensions(database: Database, extensions: readonly Extension[]): void {
   if (extensions.length === 0) return;
   for (const extension of extensions) {

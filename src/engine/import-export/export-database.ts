@@ -40,7 +40,7 @@ export async function copyStopped(
       throw new BalsaError(
         "UNAVAILABLE",
         `${path} is out of date: the node was stopped before a copy from another node replaced it. ` +
-          "Start the node once to complete this",
+          "Start the node once to complete the replacement",
       );
     }
     const found = new FileSeal(path).check();
@@ -58,8 +58,8 @@ export async function copyStopped(
 }
 
 /**
- * Removes Balsa's tables from a copy of a database. The file is then rebuilt, because any page that was once free may hold
- * token hashes and stored results. This needs disk space for a second copy.
+ * Removes Balsa's tables from a copy of a database. The file is then rebuilt, because previously freed pages may contain
+ * token hashes and stored results. This requires disk space for a second copy.
  *
  * @throws BalsaError INTERNAL if the result is damaged
  */
@@ -80,7 +80,7 @@ export function makePlain(path: string, extensions: readonly Extension[] = []): 
   }
 }
 
-/** Removes Balsa's tables from a copy that is too damaged to be rebuilt. Its free pages may still hold their content. */
+/** Removes Balsa's tables from a copy that is too damaged to be rebuilt. Their content may remain in free pages. */
 export function makePlainInPlace(path: string): void {
   withDatabaseFile(path, {}, (database) => {
     database.pragma("journal_mode = DELETE");

@@ -60,7 +60,7 @@ export async function copySeed(
     for (;;) {
       if (signal.aborted) throw new BalsaError("CANCELLED", "the import was interrupted");
       const { bytesRead } = await source.read(buffer, 0, buffer.length, done);
-      // The file may grow as fast as it is read.
+      // Stop at the original size, because the file could be growing as fast as it is being read.
       if (bytesRead === 0 || done > before.size) break;
       const chunk = buffer.subarray(0, bytesRead);
       digest.update(chunk);
@@ -177,7 +177,7 @@ function checkSchema(database: Database.Database, undeclared: UndeclaredNames | 
     const module = VIRTUAL.exec(sql)?.[1];
     if (module !== undefined && !known.has(module.toLowerCase())) {
       throw new Error(
-        `${name} is a virtual table of the module ${module}, which Balsa does not have; load extensions with --extension`,
+        `${name} is a virtual table that uses the module ${module}, which is not available; load extensions with --extension`,
       );
     }
     for (const statement of splitStatements(sql)) {
@@ -255,7 +255,7 @@ function refuseQuotedText(
   }
 }
 
-/** Returns statements that run the triggers of a view. */
+/** Returns statements that fire a view's triggers. */
 function writesOf(name: string, columns: readonly string[]): string[] {
   const view = `main.${quoteName(name)}`;
   const same = columns.map(quoteName).map((column) => `${column} = ${column}`);
@@ -266,7 +266,7 @@ function writesOf(name: string, columns: readonly string[]): string[] {
   ];
 }
 
-/** Rejects tables that contain the largest rowid, after which SQLite chooses random rowids (max-rowid.ts). */
+/** Rejects tables that contain the largest possible rowid, which makes SQLite choose random rowids (max-rowid.ts). */
 function refuseLargestRowid(database: Database.Database, { rowidTables }: SchemaFacts): void {
   for (const [table, { rowid }] of rowidTables) {
     if (rowid === undefined) continue;

@@ -1,7 +1,7 @@
 /**
  * Replays log entries on a copy of a database, using the same code as a node's writer.
  *
- * It compares each entry's effects with the leader's digest, and the whole content with every content digest in the log.
+ * Each entry's effects are checked against the leader's digest, and the database against every content digest in the log.
  */
 
 import Database from "better-sqlite3";
@@ -18,14 +18,14 @@ import { StateMachine } from "../state-machine/state-machine.ts";
 /** The WAL size that triggers a checkpoint. */
 const WAL_BYTES_MAX = 64 * 1024 * 1024;
 
-/** The error for a replay whose results differ from the cluster's. Its code is INTERNAL. */
+/** Thrown when a replay produces different results than the cluster did. Its code is INTERNAL. */
 export class ReplayDiffers extends BalsaError {
   constructor(message: string) {
     super("INTERNAL", message);
   }
 }
 
-/** The error for an entry that a newer build wrote. An older copy of the database would not help. */
+/** Builds the error for an entry written by a newer build. Starting from an older copy of the database would not help. */
 export function unknownEntryError(index: LogIndex, detail: string): BalsaError {
   const message = `cannot replay log entry ${index}: ${detail}, or restore only up to --index ${index - 1}`;
   return new BalsaError("PROTOCOL", message);
@@ -46,7 +46,7 @@ export class LogReplay {
     this.#engine = new StateMachine({ path, extensions });
   }
 
-  /** The last entry that the database contains. */
+  /** The last entry that has been applied to the database. */
   get at(): EntryId {
     const { appliedIndex: index, appliedTerm: term } = this.#engine.state;
     return { index, term };
@@ -62,14 +62,14 @@ export class LogReplay {
     return this.#engine.state.settings;
   }
 
-  /** The last entry at which the whole content matched a logged digest, or null if no digest was compared. */
+  /** The last entry at which the database matched a logged content digest, or null if no digest has been compared. */
   get checkedIndex(): LogIndex | null {
     return this.#checkedIndex;
   }
 
   /**
-   * Applies the next entries. @returns the first entry whose effects differ, which is not applied, or null if there is none
-   * @throws ReplayDiffers if the whole content differs from the logged digest
+   * Applies the next entries. @returns the first entry whose effects differ (it is not applied), or null if all match
+   * @throws ReplayDiffers if the database does not match a logged content digest
    */
   apply(entries: readonly Entry[]): DigestMismatch | null {
     let done = 0;

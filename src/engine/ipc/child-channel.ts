@@ -1,7 +1,7 @@
 /**
  * A child's end of the pipe to its node.
  *
- * The channel is blocking: a child's main thread either waits for frames or works, and never returns to the event loop.
+ * The channel is blocking: a child's main thread is either waiting for frames or working, and never returns to the event loop.
  * Responses are buffered and written together. If the main thread is busy for too long, the watchdog thread writes them.
  */
 
@@ -26,12 +26,12 @@ export const LOCK = 0;
 export const HELD_BYTES = 1;
 
 const OUTBOX_BYTES = 256 * 1024;
-/** Larger parts are written without a copy. */
+/** Larger parts are written without being copied. */
 const COPY_BYTES_MAX = 32 * 1024;
 /** Up to this size, a loop copies faster than `set`. */
 const LOOP_BYTES_MAX = 24;
 const READ_BYTES = 128 * 1024;
-/** With less room than this left, a new read buffer is allocated. */
+/** A new read buffer is allocated when less than this much free space remains. */
 const READ_BYTES_MIN = 32 * 1024;
 /**
  * Responses are buffered for at most this long while there is more work to do.
@@ -55,7 +55,7 @@ export class ChildChannel {
     this.#parser = parseFrames(take);
   }
 
-  /** Makes the process exit with its node, even during a query. This is idempotent. */
+  /** Makes the process exit when its node does, even during a query. This is idempotent. */
   startWatchdog(): void {
     if (this.#hasWatchdog) return;
     this.#hasWatchdog = true;
@@ -130,7 +130,7 @@ export class ChildChannel {
     this.#unlock();
   }
 
-  /** Flushes the outbox if it has been buffered for long enough. */
+  /** Flushes the outbox if its contents have been waiting long enough. */
   flushIfDue(nowMs = performance.now(), holdMs = HOLD_MS_MAX): void {
     if (Atomics.load(this.#outbox.control, HELD_BYTES) === 0) return;
     if (nowMs - this.#heldSinceMs >= holdMs) this.flush();

@@ -20,13 +20,13 @@ export interface ChildOptions {
 
 export interface ChildEvents {
   readonly frame: TakeFrame;
-  /** This is the last event. It is emitted even if the process never started. */
+  /** Always the last event, which is emitted even if the process never started. */
   exited(reason: string): void;
 }
 
 /** The heap is limited so that a runaway query kills its own process before the host runs out of memory. */
 const V8_FLAGS = ["--max-semi-space-size=8", "--max-old-space-size=1024", "--stack-size=984"];
-/** How much of the end of standard error is kept to explain an exit. */
+/** How many trailing bytes of standard error are kept to explain why the process exited. */
 const STDERR_BYTES_KEPT = 4_096;
 
 export class EngineProcess {
@@ -73,7 +73,7 @@ export class EngineProcess {
     }
   }
 
-  /** Assigns the process its role, which can be done only once. If it has already exited, `exited` follows. */
+  /** Assigns the process its role. This can be done only once. If the process has already exited, `exited` is emitted. */
   become(given: ChildArguments, events: ChildEvents): void {
     invariant(this.#events === null, `the process is already a ${this.#role}`);
     this.#events = events;
@@ -97,14 +97,14 @@ export class EngineProcess {
     this.#watchdog.write(POKE);
   }
 
-  /** Sends SIGKILL. @param why the reason to report for the exit, unless there is already one */
+  /** Sends SIGKILL. @param why the exit reason to report, unless a reason has already been recorded */
   kill(why: string): void {
     if (this.#ended) return;
     this.#why ??= why;
     this.#process?.kill("SIGKILL");
   }
 
-  /** Sets the reason for an exit that the process has announced. */
+  /** Records the reason when the process announces that it is about to exit. */
   expectExit(why: string): void {
     this.#why = why;
   }
@@ -121,7 +121,7 @@ export class EngineProcess {
     child.on("error", (error) => this.#failed(error));
     // Wait for "close" rather than "exit", because the pipe may still contain responses.
     child.once("close", (code, signal) => this.#closed(code, signal));
-    // `stdio` is undefined if too many files are open, in which case "error" follows.
+    // `stdio` is undefined if too many files are open, in which case an "error" event follows.
     const stdio = (child.stdio ?? []) as unknown as readonly [
       null?,
       null?,

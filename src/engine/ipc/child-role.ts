@@ -1,7 +1,7 @@
 /**
  * Waits in a child process until the node assigns its role.
  *
- * The program is already loaded at that point, so a process that was kept in reserve starts immediately.
+ * The program is already loaded at that point, so a spare process can start working immediately.
  * No watchdog is needed yet, because the read from the pipe ends if the node exits.
  */
 
@@ -11,7 +11,7 @@ import { PIPE_FD } from "./child-channel.ts";
 import { BECOME, FRAME_HEADER_BYTES } from "./frames.ts";
 import { type ChildArguments, decodeJson } from "./pipe-messages.ts";
 
-/** Blocks until the first frame arrives. It reads nothing beyond that frame, because the rest belongs to the channel. */
+/** Blocks until the first frame arrives. Any later bytes are left unread for the channel. */
 export function awaitRole(): ChildArguments {
   // A terminal or supervisor signals the whole process group, but the node decides when its children exit.
   for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"]) process.on(signal, () => undefined);
@@ -28,7 +28,7 @@ function setOomScore(score: number): void {
   try {
     writeFileSync("/proc/self/oom_score_adj", String(score));
   } catch {
-    // This is not Linux, or it is a sandbox, so the kernel chooses by size.
+    // The score cannot be set outside Linux or in a sandbox, so leave the choice to the kernel.
   }
 }
 

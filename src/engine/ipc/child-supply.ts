@@ -1,7 +1,7 @@
 /**
- * Starts child processes, and keeps one in reserve (docs/decisions/processes.md).
+ * Starts child processes, and keeps a spare one in reserve (docs/decisions/processes.md).
  *
- * The reserve has already loaded its program and can assume any role within milliseconds. A cold start takes 100 ms or more.
+ * The spare has already loaded its program and can assume any role within milliseconds. A cold start takes 100 ms or more.
  */
 
 import type { Logger } from "../../ports/environment.ts";
@@ -19,7 +19,7 @@ export interface ChildSupplyOptions {
   readonly logger: Logger;
 }
 
-/** The delay before starting a new reserve, because the host is busy right after the previous one was used. */
+/** The delay before starting a new spare, because the host is usually busy right after a spare has been used. */
 const REFILL_MS = 250;
 const REFILL_MS_MAX = 30_000;
 
@@ -42,7 +42,7 @@ export class ChildSupply {
     return this.#reserve?.pid ?? 0;
   }
 
-  /** Returns a process with this role. If it cannot start, `exited` follows. */
+  /** Returns a process with the given role. If the process fails to start, `exited` is emitted. */
   take(role: ChildRole, events: ChildEvents): EngineProcess {
     const child = this.#reserve ?? this.#spawn();
     this.#reserve = null;
@@ -52,14 +52,14 @@ export class ChildSupply {
     return child;
   }
 
-  /** Starts a process for one task, without using the reserve. */
+  /** Starts a process for a single task, without using the spare. */
   run(task: SnapshotTask, events: ChildEvents): EngineProcess {
     const child = this.#spawn();
     child.become({ ...this.#options.given, role: "snapshot", task }, events);
     return child;
   }
 
-  /** Stops the reserve process, and does not start another. */
+  /** Stops the spare process without replacing it. */
   close(done: () => void): void {
     this.#closed = true;
     if (this.#timer !== null) clearTimeout(this.#timer);

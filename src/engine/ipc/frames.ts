@@ -12,7 +12,7 @@ import { Buffer } from "node:buffer";
 import { FrameParser } from "../../std/frame-parser.ts";
 
 export const FRAME_HEADER_BYTES = 9;
-/** The frame type that responds to a poke, once the child has flushed its responses. The id is its memory use in KiB. */
+/** The frame type that a child sends after flushing its responses on a poke. The id field holds its memory use in KiB. */
 export const POKED = 0;
 /** The type of the first frame sent to a child, which assigns its role. */
 export const BECOME = 0;
@@ -52,12 +52,12 @@ export class FrameBatch {
   #full: Uint8Array[] = [];
   /** A buffer that is shared by many small batches, because each new buffer costs an off-heap allocation. */
   #current: Uint8Array = new Uint8Array(0);
-  /** The bytes of `#current` before this offset have been handed out. */
+  /** The bytes of `#current` before this offset have already been queued for writing. */
   #sealed = 0;
   #used = 0;
   #bytes = 0;
 
-  /** The number of bytes that have not been taken yet. */
+  /** The number of bytes added since the last call to `take`. */
   get bytes(): number {
     return this.#bytes;
   }

@@ -24,9 +24,9 @@ import { MessageWriter } from "../../wire/message-writer.ts";
  * - `execute` is answered by `executed`, `apply` by `applied`, `commit` by `committed`.
  * - `checkpoint` is answered by one of these:
  *   `checkpointed` with the entry up to which the file is complete; `pinned` with the bytes of WAL that readers hold back;
- *   `copying` if it shall be requested again. Their id is 1, or 0 if the writer started the checkpoint itself.
- * - `configure`, `settle`, `limitSpace` and `checkFile` have no answer. `spaceUsed` follows `ready` and `checkFile`.
- * - After `changed`, the writer only answers `close`.
+ *   `copying` if the request should be repeated. Their id is 1, or 0 if the writer started the checkpoint itself.
+ * - `configure`, `settle`, `limitSpace` and `checkFile` have no response. `spaceUsed` follows `ready` and `checkFile`.
+ * - After `changed`, the writer responds only to `close`.
  * - `copierFailed` is sent once, if the background checkpointer fails.
  */
 export const TO_WRITER = {
@@ -84,14 +84,14 @@ export const FROM_READER = {
   sync: 6,
   fault: 7,
   closed: 8,
-  /** The chunks that follow come from a snapshot that ends at this log entry. */
+  /** The chunks that follow come from a snapshot taken at this log entry. */
   snapshot: 9,
 } as const;
 
 /** Frames from a snapshot process to the node. The process sends one of them and then exits. */
 export const FROM_SNAPSHOT = { done: 1, fault: 2 } as const;
 
-/** Frames between the node and the process that reads the whole content. */
+/** Frames between the node and the digest process. */
 export const TO_DIGEST = { open: 1 } as const;
 export const FROM_DIGEST = {
   ready: 1,
@@ -113,13 +113,13 @@ export type SnapshotTask =
   | { readonly kind: "seed"; readonly to: string }
   /** Copies the database without its free pages, and responds with its last applied entry. */
   | { readonly kind: "compact"; readonly to: string }
-  /** Reads the whole content; see digest-main.ts. */
+  /** Computes the content digest (see digest-main.ts). */
   | { readonly kind: "digest"; readonly deep: boolean }
   /** Checks the database, which no other process may have open, and responds with its last applied entry. */
   | { readonly kind: "inspect" }
-  /** Checks the copy at `path`, reads its whole content, and responds with a CopyCheck. */
+  /** Checks the copy at `path`, computes its content digest, and responds with a CopyCheck. */
   | { readonly kind: "checkCopy"; readonly path: string }
-  /** Compares the file at `path` with its description, and syncs it. */
+  /** Verifies the file at `path` against the expected values, and syncs it. */
   | { readonly kind: "check"; readonly path: string; readonly expected: SnapshotFacts };
 
 export interface SnapshotFacts extends EntryId {
@@ -133,7 +133,7 @@ export interface ChildArguments {
   /** The data directory. */
   readonly dir: string;
   readonly limits: Limits;
-  /** This node's engine version. A writer stops executing if the cluster uses a different one. */
+  /** This node's engine version. A writer stops executing requests if the cluster uses a different version. */
   readonly engineVersion?: string | undefined;
   /** See StateMachineOptions. */
   readonly engine?: string | undefined;
@@ -232,7 +232,7 @@ export function decodeJob(id: number, payload: Uint8Array): ExecuteJob {
   const context = WriteContextCodec.read(reader, reader.uint32());
   // Extend the object in place, because a spread or Object.assign is slow in V8.
   const job: { seed: Uint8Array; id?: number; action?: WriteAction } = context;
-  // Copy the seed, because a transaction keeps it after the pipe has reused its buffer.
+  // Copy the seed, because a transaction still needs it after the pipe's buffer has been reused.
   if (kind !== "batch") job.seed = Buffer.from(job.seed);
   job.id = id;
   job.action = decodeAction(kind, payload.subarray(reader.pos));
@@ -381,7 +381,7 @@ export function decodeApplied(bytes: Uint8Array): {
 
 // --- numbers ----------------------------------------------------------------------------------------------------
 
-/** Encodes the number of chunks allowed, which starts a `query` frame and makes up a `fetch` frame. */
+/** Encodes a chunk credit, which is the first field of a `query` frame and the entire payload of a `fetch` frame. */
 export function encodeCount(count: number): Uint8Array {
   const bytes = new Uint8Array(4);
   putU32(bytes, 0, count);

@@ -22,7 +22,7 @@ export interface EngineSpace {
 /** The writer's engine. Any error that it throws terminates the process, with the error's message as the reason. */
 export interface WriterEngine {
   readonly state: EngineState;
-  /** The space guard, which is absent if there is no disk to watch. */
+  /** The space guard, which is absent if there is no disk to monitor. */
   readonly space?: EngineSpace;
   execute(job: ExecuteJob, delayMs?: () => number): ExecuteOutcome;
   apply(entries: readonly Entry[]): {
@@ -32,12 +32,12 @@ export interface WriterEngine {
   /** Commits the open transaction. `committed` is called while no transaction is open. */
   commit(last: EntryId, committed?: () => void): void;
   configure(configuration: Configuration): void;
-  /** Applies later entries under this verdict. */
+  /** Sets the majority verdict that governs subsequent entries. */
   settle(verdict: Verdict): void;
   /** Returns the size of the WAL and of its uncheckpointed part. Both are 0 while a transaction is open. */
   walSize(): { readonly all: number; readonly uncopied: number };
   /**
-   * Checkpoints without waiting for readers, or returns null in a transaction. `complete` means that the file has all
+   * Checkpoints without waiting for readers. Returns null during a transaction. `complete` means that the file contains all
    * applied data.
    */
   checkpoint(): { readonly complete: boolean } | null;
@@ -59,11 +59,11 @@ export interface ReaderEngine {
   /** The last log entry in the snapshot of the most recently started query. */
   readonly appliedIndex: number;
   start(statement: Uint8Array): ResultChunk;
-  /** @param step a batch to execute in the snapshot that an empty statement has opened */
+  /** @param step a batch to execute in the snapshot that was opened by an empty statement */
   next(step?: Uint8Array): ResultChunk;
   /** Stops an unfinished query, and releases its snapshot unless the snapshot is held. */
   stop(): void;
-  /** Makes all queries until `release` share one snapshot, which the first of them opens. */
+  /** Makes all queries share one snapshot until `release` is called. The first query opens the snapshot. */
   hold(): void;
   /** Releases the held snapshot. This is idempotent. */
   release(): void;

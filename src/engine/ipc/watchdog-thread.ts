@@ -1,8 +1,8 @@
 /**
- * The watchdog thread of a child process, which blocks reading the watchdog pipe.
+ * The watchdog thread of a child process, which blocks on a read from the watchdog pipe.
  *
  * End of file means that the node has exited, so the process kills itself, even during an endless query.
- * A byte is a poke, sent when the main thread has been busy for a long time. This thread then flushes the outbox,
+ * The node sends a byte (a "poke") when the main thread has been busy for a long time. This thread then flushes the outbox,
  * and sends a frame with the process's memory use.
  */
 

@@ -30,7 +30,7 @@ import { prepareQuery, ReadSnapshot, writes } from "./read-snapshot.ts";
 export interface ReadExecutorOptions {
   readonly path: string;
   readonly limits?: Limits;
-  /** A chunk ends with the row that brings it to this many bytes. Defaults to 64 KiB. */
+  /** A chunk ends as soon as it reaches this size in bytes. Defaults to 64 KiB. */
   readonly chunkBytes?: number;
   /** Extensions to load into the connection. None are loaded by default. */
   readonly extensions?: readonly Extension[];
@@ -43,7 +43,7 @@ export interface ReadChunk {
 }
 
 const CHUNK_BYTES = 64 * 1024;
-/** A chunk also ends with the first row after this time, so that the rows of a slow query arrive steadily. */
+/** A chunk also ends at the first row after this much time, so that a slow query delivers its rows steadily. */
 const CHUNK_MS = 250;
 const BUSY_TIMEOUT_MS = 1000;
 
@@ -160,7 +160,10 @@ export class ReadExecutor {
     this.#begin.run();
   }
 
-  /** Shares one snapshot among all queries until `release`. Acquiring and releasing one costs as much as three point reads. */
+  /**
+   * Shares one snapshot among all queries until `release`. Acquiring and releasing a snapshot costs as much as three point
+   * reads.
+   */
   hold(): void {
     if (!this.#database.inTransaction) this.#begin.run();
     this.#isHeld = true;

@@ -7,7 +7,7 @@ import type { QuerySink, ReaderLimits, RunningQuery } from "../../ports/engine.t
 export interface QueryOwner {
   fetched(query: PooledQuery): void;
   stepped(query: PooledQuery, batch: Uint8Array): void;
-  /** The query is no longer held. */
+  /** Called when the client stops applying backpressure to the query. */
   released(query: PooledQuery): void;
   cancelled(query: PooledQuery): void;
 }
@@ -29,7 +29,7 @@ export class PooledQuery implements RunningQuery {
   isWaiting = false;
   /** True if the query may have crashed a reader, in which case it runs in isolation. */
   alone = false;
-  /** The number of readers that died or were killed while they had this query. */
+  /** The number of readers that died or were killed while this query was assigned to them. */
   attempts = 0;
 
   constructor(

@@ -6,7 +6,7 @@ import type { PooledQuery } from "./pooled-query.ts";
 export class QueryQueue {
   /** The users' queues, in round-robin order. */
   readonly #queues = new Map<string, UserQueue>();
-  /** A fast path for the common case that there has been only one user so far. */
+  /** A fast path for the common case where only one user has sent queries so far. */
   #only: UserQueue | null = null;
   readonly #readersOf: (user: string) => number;
 
@@ -37,7 +37,7 @@ export class QueryQueue {
     }
   }
 
-  /** Returns the next query of the user that occupies the fewest readers, without removing it from the queue. */
+  /** Returns the next query from the user occupying the fewest readers, without removing it from the queue. */
   first(): PooledQuery | null {
     if (this.#only !== null) return this.#only.first();
     let best: PooledQuery | null = null;
@@ -66,7 +66,7 @@ export class QueryQueue {
     this.#queueOf(query.user).remove(query);
   }
 
-  /** Moves a query that is no longer held to the end of the queue. */
+  /** Moves a query to the back of the queue once its client has stopped applying backpressure. */
   rejoin(query: PooledQuery): void {
     this.#queueOf(query.user).rejoin(query);
   }
@@ -90,7 +90,7 @@ export class QueryQueue {
   }
 }
 
-/** The queries of one user. Queries whose clients are applying backpressure are skipped. */
+/** A single user's queries. Queries whose clients are applying backpressure are skipped. */
 class UserQueue {
   readonly #queue = new CancellableQueue<PooledQuery>(({ ended }) => ended);
   readonly #held = new Set<PooledQuery>();
@@ -110,7 +110,7 @@ class UserQueue {
     this.#queue.unshift(queries);
   }
 
-  /** Returns the next query that is not held, without removing it from the queue. */
+  /** Returns the next query that is not under backpressure, without removing it from the queue. */
   first(): PooledQuery | null {
     for (let query = this.#queue.first(); query !== undefined; query = this.#queue.first()) {
       if (!query.isHeld) return query;
@@ -132,7 +132,7 @@ class UserQueue {
     if (!this.#held.delete(query)) this.#queue.cancelled();
   }
 
-  /** Moves a query that is no longer held to the end of the queue. */
+  /** Moves a query to the back of the queue once its client has stopped applying backpressure. */
   rejoin(query: PooledQuery): void {
     if (this.#held.delete(query)) this.#queue.push(query);
   }

@@ -1,7 +1,7 @@
 /**
  * The node's side of one reader process.
  *
- * The process executes its queries in order. This class tracks them, and how long the first one has been running.
+ * The process executes its queries in order. This class tracks those queries and how long the first has been running.
  */
 
 import { invariant } from "../../std/invariant.ts";
@@ -18,14 +18,14 @@ import {
 } from "../ipc/pipe-messages.ts";
 import type { PooledQuery } from "./pooled-query.ts";
 
-/** Maximum queries in the pipe or in the process. This is enough to keep the process from ever waiting for the node. */
+/** Maximum number of queries in flight. This is enough to ensure that the process never has to wait for the node. */
 const IN_FLIGHT_MAX = 64;
 /**
- * Maximum queries from one turn that go to the same reader even if another is idle, because a wake-up costs more than they
- * do.
+ * Up to this many queries from one event loop turn go to the same reader even if another is idle, because waking a
+ * reader costs more than running them.
  */
 const TOGETHER_MAX = 32;
-/** Maximum chunks of one stream that the process may compute in advance. */
+/** Maximum number of chunks that the process may prefetch for a stream. */
 const AHEAD_MAX = 4;
 /** How long a cancelled query may keep running. */
 const CANCEL_MS_MAX = 100;
@@ -34,7 +34,7 @@ const MEMORY_MS = 25;
 
 interface SentQuery {
   readonly id: number;
-  /** The query, or null if it was cancelled or moved to another reader. The process still sends a response for it. */
+  /** The query, or null if it was cancelled or moved to another reader. The process sends a response either way. */
   query: PooledQuery | null;
   /** Maximum execution time. */
   deadlineMs: number;
@@ -44,7 +44,7 @@ interface SentQuery {
 
 export interface ReaderEvents {
   ready(): void;
-  /** A query has ended, or a chunk was received. */
+  /** Called when a query has ended or a chunk has been received. */
   progressed(): void;
   /** Reports the process's memory use in bytes during a long query. */
   memoryUsed(reader: ReaderClient, bytes: number): void;
@@ -64,7 +64,7 @@ export class ReaderClient {
   /** True if the first query has delivered a chunk and is not done yet. */
   isStreaming = false;
   #streamSinceMs = 0;
-  /** The last log entry in the snapshot from which the process sends chunks. */
+  /** The last log entry in the snapshot that the process is currently reading. */
   #appliedIndex = 0;
   /** The first query's execution time up to `#runningSinceMs`. For a stream, it is counted from the last chunk. */
   #ranMs = 0;
@@ -73,7 +73,7 @@ export class ReaderClient {
   #idleSinceMs = 0;
   /** True if the process has no buffered responses, which means that it is executing the first query. */
   #isFlushed = false;
-  /** True if the first query is slow, in which case the reader accepts no others. */
+  /** True if the first query is slow, in which case the reader accepts no further queries. */
   isStalled = false;
   /** True if the first query was past its deadline at the last check. */
   isOverdue = false;
@@ -101,7 +101,7 @@ export class ReaderClient {
     return this.#sent[0]?.query ?? null;
   }
 
-  /** The running query, followed by the queries behind it. */
+  /** The running query, followed by those queued behind it. */
   get queries(): PooledQuery[] {
     return this.#sent.flatMap(({ query }) => query ?? []);
   }
@@ -144,7 +144,7 @@ export class ReaderClient {
     else this.#child?.send(TO_READER.query, id, encodeCount(ahead), query.statement);
   }
 
-  /** Requests as many more chunks of a stream as its client allows. */
+  /** Requests further chunks of a stream, up to the number that its client allows. */
   fetch(query: PooledQuery): void {
     const first = this.#sent[0];
     if (first?.query === query && this.isStreaming) this.#refill(first, query);
@@ -175,7 +175,7 @@ export class ReaderClient {
     return true;
   }
 
-  /** Cancels all queries but the first, and returns them for other readers. */
+  /** Cancels all queries except the first, and returns them so that they can be reassigned to other readers. */
   takeBackWaiting(): PooledQuery[] {
     const queries = this.#sent.slice(1).flatMap(({ query }) => query ?? []);
     for (const query of queries) this.cancel(query);
@@ -209,7 +209,7 @@ export class ReaderClient {
     return this.#sent.length === 0 ? nowMs - this.#idleSinceMs : 0;
   }
 
-  /** Asks a silent process to flush its buffered responses, and then polls its memory use. */
+  /** Asks an unresponsive process to flush its buffered responses, and then polls its memory use. */
   pokeIfSilent(nowMs: number, afterMs: number): void {
     if (this.isPaused) return;
     const silentMs = nowMs - this.#receivedAtMs;
@@ -291,10 +291,10 @@ export class ReaderClient {
   #receiveChunk(id: number, payload: Uint8Array, nowMs: number): void {
     const first = this.#sent[0];
     invariant(first?.id === id, `a chunk of query ${id}, which is not running`);
-    // A chunk like this is never buffered.
+    // The process never buffers a chunk of an unfinished query.
     this.#isFlushed = true;
     first.ahead -= 1;
-    // The statements of a read-only transaction share its deadline. A stream has the whole deadline for each chunk.
+    // The statements in a read-only transaction share one deadline. A stream's deadline restarts with each chunk.
     const isStream = first.query !== null && first.query.statement.length > 0;
     this.#ranMs = isStream ? 0 : this.#ranMs + nowMs - this.#runningSinceMs;
     if (isStream) this.isOverdue = false;

@@ -1,8 +1,8 @@
 /**
  * The main loop of a reader process, which executes queries in order, one at a time.
  *
- * A query with several chunks occupies the process until it ends, because the connection stays on that query's snapshot.
- * An error in a query is sent as its response. Any other error terminates the process.
+ * A multi-chunk query occupies the process until it finishes, because the connection stays on that query's snapshot.
+ * A query error is sent as the query's response. Any other error terminates the process.
  */
 
 import { toFailure } from "../../model/errors.ts";
@@ -19,7 +19,7 @@ import {
 import type { ReaderEngine, ResultChunk } from "../ipc/process-engines.ts";
 
 /**
- * After a query that takes this long, the node may have moved the next ones elsewhere, so the reader checks before
+ * If a query takes this long, the node may have reassigned the queries behind it, so the reader checks with the node before
  * continuing.
  */
 const SLOW_MS = 5;
@@ -61,7 +61,7 @@ class ReaderLoop {
   #queue: Query[] = [];
   #running: Query | null = null;
   #mayContinue = true;
-  /** The number of queries that will still use the open snapshot. */
+  /** The number of remaining queries that will use the open snapshot. */
   #snapshotUses = 0;
   /** The applied index that was last sent to the node. */
   #appliedIndex = 0;
@@ -153,7 +153,7 @@ class ReaderLoop {
     this.#channel.send(FROM_READER.dropped, id);
   }
 
-  /** Runs a query to completion. @returns whether it took more than one chunk */
+  /** Runs a query to completion. @returns whether it produced more than one chunk */
   #run(query: Query): boolean {
     let chunk = this.#step(query, "start");
     if (chunk === null || chunk.done) return false;

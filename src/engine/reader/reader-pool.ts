@@ -3,10 +3,10 @@
  *
  * - Short queries are sent in batches to the least busy reader.
  * - A long query gets a reader to itself, and the queries behind it move to another reader.
- * - A query that ignores its deadline or its cancellation is stopped by killing its reader.
+ * - A query that overruns its deadline or keeps running after cancellation is stopped by killing its reader.
  * - If queries are waiting and no reader is free, another process is started, up to `readersMax`.
- *   After that, a stream that is old, or whose client is slow, loses its reader.
- * - Users take turns. If a user has to wait, a reader is reclaimed from a user that occupies more of them.
+ *   At that limit, readers are reclaimed from old streams and from streams with slow clients.
+ * - Users are served round-robin. If a user has to wait, a reader is reclaimed from a user who occupies more readers.
  */
 
 import { availableParallelism } from "node:os";
@@ -36,7 +36,7 @@ export interface ReaderPoolOptions {
   readonly readersMax: number;
   /** Maximum number of queries per user that may wait for a reader. Further queries fail with OVERLOADED. */
   readonly waitingMax: number;
-  /** A stream that reaches this age loses its reader if other queries need one. */
+  /** A stream that reaches this age is aborted if other queries are waiting for a reader. */
   readonly snapshotMsMax: number;
   /** Maximum memory that a reader may use while it executes a query. */
   readonly memoryBytes: number;
@@ -45,19 +45,19 @@ export interface ReaderPoolOptions {
 
 /** The interval between checks while queries are running. */
 const TICK_MS = 5;
-/** Other queries do not wait behind a query that has run for this long. */
+/** Once a query has run this long, the queries behind it are moved to other readers. */
 const LONG_MS = 10;
 /** Another reader is started once queries have waited for this long. */
 const GROW_MS = 50;
-/** A slow client's stream keeps its reader for this long if other queries need one. */
+/** How long a slow client's stream may keep its reader while other queries are waiting. */
 const PAUSED_MS_MAX = 1_000;
-/** Reads wait for this long before a reader is reclaimed from a user that has more than its share. */
+/** How long reads wait before a reader is reclaimed from a user who has more than a fair share. */
 const RECLAIM_MS = 1_000;
-/** An additional reader exits after being idle for this long. */
+/** Readers beyond the minimum exit after being idle for this long. */
 const IDLE_MS_MAX = 30_000;
 const RESTART_MS_MAX = 5_000;
 const CLOSE_MS_MAX = 1_000;
-/** A query fails once this many readers have died while they had it. */
+/** A query fails once this many readers have died while it was assigned to them. */
 const ATTEMPTS_MAX = 3;
 /** Waiting queries fail after this many consecutive failures to start a reader. */
 const FAILED_STARTS_MAX = 3;
@@ -99,7 +99,7 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
 
   /**
    * Stops all processes before the database file is replaced, and then calls `done`.
-   * Queries wait for the next `start`, except that those that have already returned rows fail.
+   * Queries that have already returned rows fail. All others wait for the next `start`.
    */
   suspend(done: () => void): void {
     this.#onSuspended = done;
@@ -113,7 +113,7 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
     setImmediate(() => this.#notifyIfEmpty());
   }
 
-  /** Ends all streams, because their snapshots keep the WAL from being reset. */
+  /** Aborts all streams, because their snapshots prevent the WAL from being reset. */
   releaseSnapshots(): void {
     for (const reader of this.#readers) {
       if (!reader.isStreaming) continue;
@@ -237,7 +237,7 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
     this.#notifyIfEmpty();
   }
 
-  /** Moves the queries behind a long one to other readers. */
+  /** Moves the queries that are waiting behind a long-running query to other readers. */
   redistribute(reader: ReaderClient): void {
     const queries = reader.takeBackWaiting();
     if (!reader.isCertain) for (const query of queries) query.alone = true;
@@ -277,7 +277,7 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
     this.#tickTimer ??= setTimeout(() => this.#tick(), TICK_MS).unref();
   }
 
-  /** Picks the least busy reader. It prefers the oldest readers, so that additional ones become idle and exit. */
+  /** Picks the least busy reader. The oldest readers are preferred, so that surplus readers become idle and exit. */
   #leastBusy(query: PooledQuery): ReaderClient | null {
     let best: ReaderClient | null = null;
     for (const reader of this.#readers) {
@@ -333,7 +333,7 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
 
   // --- processes --------------------------------------------------------------------------------------------------
 
-  /** Kills a reader because of its running query. Its other queries are retried elsewhere. */
+  /** Kills a reader in order to stop its running query. Its other queries are retried on other readers. */
   #stop(reader: ReaderClient, cause: "memory" | "deadline", why: string): void {
     this.restarts.add(cause);
     this.#options.supply.logger.warn({ pid: reader.pid, why }, "killing a reader process");
@@ -400,7 +400,7 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
     }
   }
 
-  /** Starts a reader if queries have waited long enough. If the pool is at its maximum, ends a paused stream instead. */
+  /** Starts a reader if queries have waited long enough. If the pool is at its maximum size, aborts a paused stream instead. */
   #grow(user: string): void {
     const nowMs = performance.now();
     if (nowMs - this.#pressedSinceMs < GROW_MS || this.#failedStarts > 0) return;
@@ -417,7 +417,7 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
     if (isUseful || readers.every((reader) => reader.isOccupied)) this.#startReader();
   }
 
-  /** Ends the stream that has been waiting longest for its client, if it has waited too long. */
+  /** Aborts the stream that has been waiting longest for its client, provided that it has exceeded the time limit. */
   #endPausedStream(nowMs: number): void {
     let longest: ReaderClient | null = null;
     for (const reader of this.#readers) {
@@ -440,7 +440,10 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
     this.#endStream(old, tooOld(why, { snapshotMsMax: String(snapshotMsMax) }));
   }
 
-  /** Ends a query of the user that occupies the most readers, if it has at least two more than the waiting `user`. */
+  /**
+   * Aborts one query belonging to the user who occupies the most readers, if that user has at least two more readers than
+   * the waiting `user`.
+   */
   #reclaimFor(user: string, nowMs: number): void {
     const readers = [...this.#readers];
     if (nowMs - this.#pressedSinceMs < RECLAIM_MS || !readers.every(({ isOccupied }) => isOccupied))

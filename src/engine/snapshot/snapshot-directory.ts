@@ -17,7 +17,7 @@ import { CHANGED_SUFFIX, SEAL_SUFFIX } from "../data-dir/clean-shutdown-seal.ts"
 import { takeWriterLock } from "../data-dir/writer-lock.ts";
 
 const LOCK_MS_MAX = 10_000;
-/** The age at which a partly fetched snapshot is deleted. */
+/** The age at which a partially fetched snapshot is deleted. */
 const INCOMING_MS_MAX = 3_600_000;
 
 export class SnapshotDirectory {
@@ -59,7 +59,7 @@ export class SnapshotDirectory {
     return join(this.path, `outgoing-${number}.db`);
   }
 
-  /** Creates the snapshot directory if it is missing. It never recreates a missing data directory, which would be incomplete. */
+  /** Creates the snapshot directory if needed. A missing data directory is never recreated, because it would be incomplete. */
   async create(): Promise<void> {
     try {
       await mkdir(this.path, PRIVATE_DIRECTORY);
@@ -71,7 +71,7 @@ export class SnapshotDirectory {
   /**
    * Finishes an interrupted installation and deletes obsolete files. Call this before the first writer starts.
    *
-   * @param base the last entry that the log has dropped
+   * @param base the last entry that was compacted from the log
    * @param holds whether an entry is `base` or in the log
    * @returns whether the database was replaced
    */
@@ -111,7 +111,7 @@ export class SnapshotDirectory {
 
   /**
    * Replaces the database with a snapshot. No process may have the database open.
-   * The log already durably starts after the snapshot, so `recover` can finish the job after a crash.
+   * The log has already been durably reset to follow the snapshot, so `recover` can finish the job after a crash.
    */
   async install(mark: EntryId): Promise<void> {
     await this.#replaceBy(this.ready(mark));

@@ -1,7 +1,7 @@
 /**
- * A node's snapshot files: copies for other nodes, and the snapshot that it fetches.
+ * Manages a node's snapshot files: the copies that it serves to other nodes, and the snapshot that it is fetching.
  *
- * Child processes copy and check whole files; this class reads and writes pieces of them.
+ * Child processes copy and check entire files, while this class reads and writes individual chunks.
  */
 
 import { constants } from "node:fs";
@@ -46,7 +46,7 @@ const COPIES_MAX = 2;
 const DIGESTS_MAX = 2;
 /** The free space that must remain after making a copy. */
 const RESERVE_BYTES = 64 * 1024 * 1024;
-/** For a database smaller than this, it is not worth making a copy to avoid transferring identical pages. */
+/** Below this size, it is not worth copying the local database to avoid transferring identical pages. */
 const SEED_BYTES_MIN = 1024 * 1024;
 const HASHES_IN_CHUNK_BYTES = PAGES_IN_CHUNK * PAGE_HASH_BYTES;
 
@@ -57,7 +57,7 @@ interface Copy {
   readonly file: FileHandle;
   readonly hashes: FileHandle;
   users: number;
-  /** True if the database has been replaced since the copy was made, possibly because it had wrong values. */
+  /** True if the database has been replaced since the copy was made, possibly because it contained incorrect data. */
   isStale: boolean;
   expiry: NodeJS.Timeout | null;
 }
@@ -91,7 +91,7 @@ export class ProcessSnapshotFiles implements SnapshotFiles, Compactor, CopyCheck
   async #offer(atLeast: LogIndex, id: string | null): Promise<OutgoingSnapshot> {
     const current = [...this.#copies].filter(({ isStale }) => !isStale);
     for (const copy of current) {
-      // Prefer the copy that the receiver has already partly fetched.
+      // Prefer the copy that the receiver has already partially fetched.
       if (copy.manifest.id === id && copy.manifest.index >= atLeast) return this.#use(copy);
     }
     for (const copy of current) if (copy.manifest.index >= atLeast) return this.#use(copy);
@@ -188,7 +188,7 @@ export class ProcessSnapshotFiles implements SnapshotFiles, Compactor, CopyCheck
     return this.#begun;
   }
 
-  /** Reads the manifest of a snapshot that was partly fetched before a restart. */
+  /** Reads the manifest of a snapshot that was partially fetched before a restart. */
   async load(): Promise<void> {
     const { directory } = this.#options;
     try {
@@ -289,7 +289,7 @@ export class ProcessSnapshotFiles implements SnapshotFiles, Compactor, CopyCheck
 
   // --- comparing ----------------------------------------------------------------------------------------------
 
-  /** Whether the whole content is currently being read. */
+  /** Whether a content digest is currently being computed. */
   get isDigesting(): boolean {
     return this.#digests > 0;
   }

@@ -35,7 +35,10 @@ import { decodeSettings } from "../state-machine/cluster-settings.ts";
 
 /** The number of SQLite pages copied per event loop turn. */
 const COPY_PAGES = 4_096;
-/** The free space that must remain after a compact copy. It is small, because such copies are made when the disk is full. */
+/**
+ * The free space that must remain after making a compacted copy. It is small, because such copies are made when the disk is
+ * full.
+ */
 const RESERVE_BYTES = 4 * 1024 * 1024;
 
 /** Executes the task and exits. @param path the path of the node's database */
@@ -79,7 +82,7 @@ interface CopiedState extends EntryId {
   readonly timeMs?: number;
 }
 
-/** Copies all pages of one snapshot while the writer continues. */
+/** Copies all pages from a consistent snapshot without blocking the writer. */
 export async function copyDatabase(path: string, to: string): Promise<CopiedState> {
   createPrivateFile(to);
   const database = new Database(path, { readonly: true });
@@ -201,7 +204,7 @@ function firstDamage(database: Database.Database): string | undefined {
 
 /** Checks the database. @returns the last applied entry @throws Error if the database is damaged */
 export function inspectDatabase(path: string, extensions: readonly Extension[] = []): EntryId {
-  // Constraints and indexes may use functions of extensions.
+  // Constraints and indexes may call extension functions.
   return withDatabaseFile(path, { extensions }, (database) => {
     const [damage] = findDamage(database, "quick_check");
     if (damage !== undefined) throw new Error(`the database is damaged: ${damage}`);

@@ -21,7 +21,7 @@ import { invariant } from "../../std/invariant.ts";
 import { packageVersion } from "../../std/package-version.ts";
 import { EngineFault, toStatementFailure } from "../engine-fault.ts";
 
-/** The version of Balsa's executor. CONTRIBUTING.md says when to raise it. */
+/** The version of Balsa's executor. CONTRIBUTING.md explains when to increment it. */
 const ENGINE = 1;
 
 /**
@@ -62,7 +62,7 @@ export class ActiveSettings {
     this.#database.pragma("foreign_keys = OFF");
   }
 
-  /** Restores the cluster's foreign key setting. Call it after each transaction. */
+  /** Restores the cluster's foreign key setting. Call this after each transaction. */
   resumeKeys(): void {
     if (!this.#isSuspended) return;
     this.#isSuspended = false;

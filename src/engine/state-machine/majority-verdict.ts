@@ -1,7 +1,7 @@
 /**
  * Tracks entries that are applied under a majority verdict (docs/decisions/divergence.md).
  *
- * If an entry's effects on its leader differ from its effects on a majority of the nodes, a later entry, the verdict, records the
+ * If an entry has different effects on its leader than on a majority of the nodes, a later entry (the verdict) records the
  * majority's result. From the disputed entry up to the verdict, only the verdict's digest is checked.
  */
 
@@ -49,7 +49,10 @@ export class VerdictState {
     return index === verdict.index ? null : this.check(verdict, index);
   }
 
-  /** Returns null if this node applied the disputed entry in line with the verdict, or otherwise a mismatch for entry `at`. */
+  /**
+   * Returns null if this node's result for the disputed entry matches the verdict. Otherwise, returns a mismatch for entry
+   * `at`.
+   */
   check(verdict: LoggedVerdict, at: LogIndex): DigestMismatch | null {
     const { applied } = this;
     const { index, digest } = verdict;
@@ -64,7 +67,7 @@ function isSame(one: EntryEffect, other: EntryEffect): boolean {
   return one.digest === other.digest && (one.digest !== 0 || one.detail === other.detail);
 }
 
-/** Returns null if the entry's effects match the verdict. `difference` is null if they matched the original leader's. */
+/** Returns null if the entry's effects match the verdict. `difference` is null if they matched those on the original leader. */
 export function compare(
   verdict: Verdict,
   difference: DigestMismatch | null,

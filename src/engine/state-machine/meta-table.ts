@@ -75,7 +75,7 @@ export class MetaTable {
   /** The configuration to store with the next commit. */
   #configuration: string | null = null;
 
-  /** The tables must exist: see `prepareFile`. */
+  /** The tables must already exist (see `prepareFile`). */
   constructor(database: Database) {
     this.#select = database
       .prepare<unknown[], MetaRow>(
@@ -99,7 +99,7 @@ export class MetaTable {
   }
 
   /**
-   * Takes over the file by incrementing the epoch, which makes any earlier writer stop. If the disk is full, the epoch is left
+   * Takes over the file by incrementing the epoch, which fences off any earlier writer. If the disk is full, the epoch is left
    * unchanged so that the node can still start. This is safe because nothing can be written and writer.lock excludes others.
    *
    * RETURNING is avoided because better-sqlite3 does not report a COMMIT that fails after returning a row. @throws SQLite's error
@@ -156,7 +156,7 @@ export class MetaTable {
     }
   }
 
-  /** Call it outside a transaction. @throws FileChanged if another program has written to the file */
+  /** Call this outside a transaction. @throws FileChanged if another program has written to the file */
   checkUnchanged(): void {
     if (this.#version.get() !== this.#opened) throw new FileChanged(WRITTEN);
   }

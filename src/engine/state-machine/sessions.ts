@@ -23,7 +23,10 @@ import { MessageWriter } from "../../wire/message-writer.ts";
 export interface SessionLimits {
   /** Milliseconds of log time after which an idle session expires. Defaults to 1 hour. */
   readonly ttlMs: number;
-  /** Maximum number of sessions. At the limit, the user with the most sessions loses the stalest one. Defaults to 10,000. */
+  /**
+   * Maximum number of sessions. At the limit, the least recently used session of the user with the most sessions is evicted.
+   * Defaults to 10,000.
+   */
   readonly sessions: number;
   /** Maximum bytes of unacknowledged results per session. Defaults to 16 MiB. */
   readonly rememberedBytes: number;
@@ -49,10 +52,13 @@ interface Block {
   readonly session: Session;
   /** The sequence number of the block's first result, which is its key in the table. */
   readonly first: number;
-  /** The highest sequence number in the block. Acknowledging it acknowledges the whole block. */
+  /** The highest sequence number in the block. Acknowledging this number acknowledges the entire block. */
   last: number;
   bytes: number;
-  /** A log index that covers all of the block's results, or 0 if one of them has not been logged yet. It is not persisted. */
+  /**
+   * A log index at or after all of the block's results, or 0 if any result has not been logged yet. This field is not
+   * persisted.
+   */
   index: number;
   /** Results that have not been encoded yet. */
   sequences: number[];
@@ -317,7 +323,7 @@ export class Sessions {
     }
   }
 
-  /** Call it after the flushed changes have been committed. */
+  /** Call this after the flushed changes have been committed. */
   committed(): void {
     for (const session of this.#dirty) session.isDirty = false;
     for (const block of this.#closed) block.encoded = null;
@@ -349,9 +355,9 @@ export class Sessions {
     const ahead = sequence - acknowledgedThrough;
     if (ahead > remembered) {
       const what = `the number of unacknowledged writes (${ahead})`;
-      throw limitExceeded("remembered", remembered, what, "wait for answers before sending more");
+      throw limitExceeded("remembered", remembered, what, "wait for responses before sending more");
     }
-    // The oldest pending write is always executed, because the client cannot acknowledge anything until it completes.
+    // The oldest pending write is always executed, because the client cannot acknowledge anything until that write completes.
     if (session.bytes < rememberedBytes || ahead === 1) return;
     let { bytes } = session;
     for (const [each, block] of session.answers) {
@@ -404,7 +410,7 @@ export class Sessions {
   #removeOldest(canRemove: (session: Session) => boolean): void {
     let oldest: Session | null = null;
     for (const session of this.#sessions.values()) {
-      // The order of sessions with the same time differs between nodes, so choose the lowest ID.
+      // Sessions with the same timestamp may be ordered differently on each node, so choose the lowest ID.
       if (oldest !== null && session.usedMs > oldest.usedMs) break;
       if (canRemove(session) && (oldest === null || session.id < oldest.id)) oldest = session;
     }
@@ -413,7 +419,10 @@ export class Sessions {
   }
 }
 
-/** Returns the user with the highest total weight, and their average. Ties are broken by name, so that all nodes agree. */
+/**
+ * Returns the user with the highest total weight, and that user's average weight. Ties are broken by name, so that all nodes
+ * agree.
+ */
 function heaviestOwner(
   sessions: Iterable<Session>,
   weigh: (session: Session) => number,

@@ -13,14 +13,17 @@ import { fileSize } from "../../std/files.ts";
 import { DiskReserve } from "../data-dir/disk-reserve.ts";
 
 const MIB = 1024 * 1024;
-/** A measurement stays valid this long for each `AMPLE_BYTES` of remaining space. Far less data can be written in that time. */
+/**
+ * A measurement remains valid for this long per `AMPLE_BYTES` of free space. Far less data than that can be written in this
+ * time.
+ */
 const VALID_MS = 20;
 const VALID_MS_MAX = 250;
 const AMPLE_BYTES = 64 * MIB;
 /** When disk space is low, a WAL file larger than this is truncated. */
 const TIGHT_WAL_BYTES = 4 * MIB;
 const SMALL_COMMIT_BYTES = 256 * 1024;
-const DELETE_FIX = "DELETE and DROP still work, and make space";
+const DELETE_FIX = "DELETE and DROP still work and can free up space";
 const DROP_FIX =
   "This deletion adds more data than it removes, as triggers and full-text indexes can: " +
   "first free up space in another table, or DROP a table or trigger that you do not need";
@@ -60,7 +63,7 @@ export class SpaceGuard {
     return Number((this.#pages.get() ?? 0n) - (this.#freePages.get() ?? 0n)) * this.#pageBytes;
   }
 
-  /** Whether there is so much space left that a write can run without a savepoint. */
+  /** Whether there is enough free space for a write to run without a savepoint. */
   isAmple(): boolean {
     if (this.#isStale()) this.#measure();
     return this.#wasAmple();
@@ -100,7 +103,7 @@ export class SpaceGuard {
     if (this.#disk !== null && exceeds(this.#disk.capacityBytes, used)) {
       throw noSpace("the leader's disk is full", fix);
     }
-    // Other nodes need the space twice, in the WAL and in the file. The local measurement already includes the WAL.
+    // Other nodes need twice the space, once in the WAL and once in the file. The local measurement already includes the WAL.
     if (exceeds(limit.bytes, used + (used - before))) throw noSpace(limit.reason, fix);
   }
 

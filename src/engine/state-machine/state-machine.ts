@@ -82,7 +82,7 @@ export interface Applied {
   readonly mismatch: DigestMismatch | null;
 }
 
-/** Describes an entry whose effects differed from its effects on the leader. */
+/** Describes an entry that had different effects on this node than on the leader. */
 interface Difference {
   readonly mismatch: DigestMismatch;
   /** Stores the entry's result. It is null if the entry was only partly applied and must be rolled back. */
@@ -127,7 +127,7 @@ export class StateMachine {
   #configuration: Configuration | null = null;
   /** The open transaction contains requests that are not in the log yet. */
   #leading = false;
-  /** Whether this writer produced the last SQL in the log, in which case the log already names its engine. */
+  /** Whether this writer produced the most recent SQL entry, in which case its engine is already recorded in the log. */
   #isEngineLogged = false;
   /** The reason that the open transaction was lost, or null if it is intact. */
   #broken: string | null = null;
@@ -198,7 +198,7 @@ export class StateMachine {
     }
   }
 
-  /** Rechecks the role and token, which may be revoked while a request waits, but never during an open transaction. */
+  /** Rechecks the role and token, which may be revoked while a request is waiting, but never during an open transaction. */
   #denial({ user, token, action, timeMs }: ExecuteJob): Failure | null {
     if (user === ANONYMOUS || this.#on.transactions.isOpen) return null;
     const needed = action.kind === "setting" ? "admin" : "write";
@@ -277,7 +277,10 @@ export class StateMachine {
     return { kind: "proposal", payload, result, warning };
   }
 
-  /** Returns the response to a duplicate or to a write that its session rejects, or null if the write must be executed. */
+  /**
+   * Returns the response for a duplicate write or a write that fails the session checks, or null if the write must be
+   * executed.
+   */
   #deduplicate(context: WriteContext): ExecuteOutcome | null {
     invariant(!this.#on.transactions.isOpen, "an open transaction excludes other writes");
     if (context.session === 0) return null;
@@ -519,7 +522,10 @@ export class StateMachine {
     return known ?? this.#finishStep(this.#on.transactions.begin(context, batch, isEarly));
   }
 
-  /** Logs an entry that makes every node reject a late commit. The transaction has not committed, as it has no stored result. */
+  /**
+   * Logs an entry that makes every node reject a late commit. The transaction has no stored result, so it cannot have
+   * committed.
+   */
   #resolveTransaction(context: WriteContext): ExecuteOutcome {
     if (context.session === 0) {
       const message = "only the outcome of a write with a session can be requested";
@@ -617,7 +623,10 @@ export class StateMachine {
     }
   }
 
-  /** Returns the reason this node would have rejected a write that the leader accepted, which means they have diverged. */
+  /**
+   * Returns the reason why this node would have rejected a write that the leader accepted. Any such reason indicates
+   * divergence.
+   */
   #admissionProblem(command: Command): string | null {
     try {
       const known = this.#on.sessions.admit(command);
@@ -664,7 +673,7 @@ export class StateMachine {
   }
 }
 
-/** Builds a command field by field, because object spreads are slow in V8 and took a sixth of the writer's time. */
+/** Builds a command field by field, because object spreads are slow in V8 and accounted for a sixth of the writer's time. */
 function commandOf(
   context: WriteContext,
   digest: number,
@@ -691,7 +700,7 @@ function unknownEntry({ index }: Entry, detail: string): Difference {
   return { mismatch: { index, expected: 0, found: 0, detail, isUnknown: true }, keep: null };
 }
 
-/** Batches are decoded only when they run, so an unknown value inside one first appears as a failed statement. */
+/** Batches are decoded only when they run, so an unknown value in a batch first shows up as a failed statement. */
 function undecodableBatch(entry: Entry, action: LoggedAction): Difference | null {
   try {
     if (action.kind === "batch") decodeBatch(action.batch);

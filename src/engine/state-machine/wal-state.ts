@@ -39,7 +39,7 @@ export class WalState {
   /** Inodes of the files that the connection has open, in the order of `SUFFIXES`. */
   readonly #inodes: readonly (bigint | undefined)[];
 
-  /** The connection must have read the database already, which opens the WAL. */
+  /** The connection must already have read from the database, so that the WAL is open. */
   constructor(database: Database, path: string) {
     const prepare = (mode: string) =>
       database.prepare<unknown[], CheckpointRow>(`PRAGMA main.wal_checkpoint(${mode})`).raw(true);

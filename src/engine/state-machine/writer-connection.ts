@@ -32,7 +32,7 @@ const PRAGMAS = [
   "journal_size_limit = 134217728",
   "foreign_keys = ON",
   "trusted_schema = ON",
-  // Large sorts and savepoints use files in the data directory, so that memory stays bounded.
+  // Large sorts and savepoints spill to files in the data directory, so that memory use stays bounded.
   "temp_store = FILE",
 ];
 

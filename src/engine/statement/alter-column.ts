@@ -34,7 +34,7 @@ interface SchemaRow {
 /** Constraints that libSQL does not allow a statement to add or remove, indexed by keyword. */
 const FIXED = { primary: "PRIMARY KEY", unique: "UNIQUE", as: "GENERATED" };
 
-/** A value has survived conversion to the new type if one of these expressions reproduces the original. */
+/** Conversion to the new type is lossless if one of these expressions reproduces the original value. */
 const ORIGINALS: readonly ((column: string) => string)[] = [
   (column) => column,
   (column) => `CAST(${column} AS TEXT)`,
@@ -163,7 +163,7 @@ function itemsOf(text: string, tokens: readonly Token[]): Token[][] {
   return items;
 }
 
-/** Whether the text has this keyword outside of parentheses. */
+/** Whether the text contains this keyword outside parentheses. */
 function hasWord(text: string, word: string): boolean {
   let depth = 0;
   return tokenize(text).some((token) => {

@@ -1,7 +1,7 @@
 /**
  * Rejects writes that read FTS5's internal index tables, which differ between nodes.
  *
- * An index's structure record starts with a counter that depends on the connection's history. Reads may still return it.
+ * An index's structure record starts with a counter that depends on the connection's history. Reads are still allowed.
  */
 
 import type { Database } from "better-sqlite3";

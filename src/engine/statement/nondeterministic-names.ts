@@ -70,15 +70,15 @@ export function checkSchemaDeclared(database: Database, undeclared: UndeclaredNa
 function findUndeclared(shape: StatementShape, undeclared: UndeclaredNames): string | null {
   for (const [name, extension] of undeclared.functions) {
     const isOperator = OPERATORS.includes(name) && shape.names.has(name);
-    if (isOperator || shape.functions.has(name)) return `${name}() of the extension ${extension}`;
+    if (isOperator || shape.functions.has(name)) return `${name}() from the extension ${extension}`;
   }
   for (const [name, extension] of undeclared.collations) {
-    if (shape.collations.has(name)) return `the collation ${name} of the extension ${extension}`;
+    if (shape.collations.has(name)) return `the collation ${name} from the extension ${extension}`;
   }
   for (const [name, extension] of undeclared.modules) {
     // SQLite also accepts a string as a table name.
     if (!shape.names.has(name) && !shape.strings.has(name)) continue;
-    return `the virtual table ${name} of the extension ${extension}`;
+    return `the virtual table ${name} from the extension ${extension}`;
   }
   const tokenizer = foreignTokenizer(shape);
   if (tokenizer === null) return null;

@@ -131,7 +131,10 @@ export function pragmaText(pragma: Pragma): string {
   return `${target}(${isNumber ? value : quoteText(value)})`;
 }
 
-/** Returns a reader's text for a pragma. Cluster settings are read from the file, since they are not set on its connection. */
+/**
+ * Returns the text that a reader compiles for a pragma. Cluster settings are read from the file, because they are not
+ * applied to reader connections.
+ */
 export function readerPragmaText(pragma: Pragma): string {
   const { name, value } = pragma;
   if (name === LIBSQL_PRAGMA) {

@@ -25,7 +25,7 @@ export interface ClassifiedStatement {
 }
 
 export interface PreparedStatement extends ClassifiedStatement {
-  /** For a statement without rows, run() returns the rowid as a number, which is exact only for safe integers. */
+  /** For a statement that returns no rows, run() reports the rowid as a number, which is exact only for safe integers. */
   readonly statement: Statement<unknown[], SqliteValue[]>;
   /** The statement's class, based on its text and SQLite's `readonly` flag. */
   readonly class: Exclude<StatementClass, "sqlite" | "switch" | "ignored">;
@@ -94,7 +94,7 @@ export class StatementCache {
     this.#clockUses = clockUses;
   }
 
-  /** Empties the cache. Call it after a schema change, which may change the result columns. */
+  /** Empties the cache. Call this after a schema change, which may change the result columns. */
   clear(): void {
     this.#statements.clear();
   }
@@ -182,7 +182,8 @@ export class StatementCache {
       opensFts5Index: null,
       wasUsed: false,
     };
-    // With statistics, the query plan can depend on the current time. A cached plan could visit rows in a different order.
+    // If the database has statistics, the plan can depend on the current time, so a cached plan could visit rows in another
+    // order.
     const isDated = this.#clockUses() > clockUses;
     if (text.length <= KEEP_TEXT && !isDated) this.#keep(text, prepared);
     return prepared;
@@ -222,7 +223,7 @@ export class SchemaWatch {
     this.#database = database;
   }
 
-  /** Whether the schema has changed since the last call. Call it before each use of a cached statement. */
+  /** Whether the schema has changed since the last call. Call this before each use of a cached statement. */
   hasChanged(): boolean {
     const version = this.#version.get();
     if (version === this.#known) return false;

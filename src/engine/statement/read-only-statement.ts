@@ -1,4 +1,4 @@
-/** Checks and rewrites the text of a read, both for a node's readers and for an embedding app that reads the file directly. */
+/** Checks and rewrites read-only SQL, both for a node's readers and for an embedding app that reads the file directly. */
 
 import { anyName, isOperator, onlyStatement, tokenize, wordOf } from "../../model/tokenizer.ts";
 import { ROWID_NAMES } from "../content/table-reader.ts";

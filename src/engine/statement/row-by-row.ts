@@ -2,7 +2,7 @@
  * Detects multi-row inserts that call last_insert_rowid(). In SQLite, each row sees the rowid of the previous row.
  *
  * If the table has an INSERT trigger, SQLite evaluates all rows up front instead. Balsa's own triggers (max-rowid.ts) must not
- * have that effect, so a table that a trigger fills row by row gets different guards, and the remaining cases are rejected.
+ * have that effect, so tables that a trigger fills row by row are guarded differently, and all other cases are rejected.
  */
 
 import { anyName, isOperator, type Token, wordOf } from "../../model/tokenizer.ts";

@@ -1,7 +1,7 @@
 /**
  * Facts about the schema that determine how a write is executed.
  *
- * They are derived only from the schema's text, so they are the same on every node. In case of doubt, they err on the side of
+ * They are derived only from the schema's text, so they are the same on every node. When in doubt, they err on the side of
  * caution.
  */
 
@@ -32,11 +32,11 @@ export interface SchemaFacts extends Fts5IndexFacts {
    * match across nodes only if every request, including reads, runs in a savepoint.
    */
   readonly needsSavepoint: boolean;
-  /** Some foreign key may be violated until COMMIT. */
+  /** Whether any foreign key may remain violated until COMMIT. */
   readonly deferrable: boolean;
-  /** A trigger, view or default uses last_insert_rowid() or changes(). */
+  /** Whether any trigger, view or default uses last_insert_rowid() or changes(). */
   readonly usesConnectionState: boolean;
-  /** A constraint or trigger may resolve a conflict by FAIL. */
+  /** Whether any constraint or trigger may resolve a conflict with FAIL. */
   readonly mayFail: boolean;
   /** Ordinary tables with a rowid. */
   readonly rowidTables: ReadonlyMap<string, RowidColumns>;
@@ -52,7 +52,7 @@ export interface SchemaFacts extends Fts5IndexFacts {
   readonly rowByRowWriters: ReadonlyMap<string, readonly string[]>;
   /** Tables with an INSERT trigger in the schema. */
   readonly insertTriggerTables: ReadonlySet<string>;
-  /** Some table or trigger resolves conflicts with REPLACE. */
+  /** Whether any table or trigger resolves conflicts with REPLACE. */
   readonly replaces: boolean;
   /** Tables in which virtual tables store their rows. */
   readonly shadowTables: ReadonlySet<string>;
@@ -63,9 +63,12 @@ export interface SchemaFacts extends Fts5IndexFacts {
   readonly mistakenTable: string | null;
   /** The name of an object that puts an index, trigger or foreign key on a shadow table. */
   readonly overShadowTable: string | null;
-  /** There are no triggers, foreign keys, virtual tables or stored dates, so a statement affects only the table it names. */
+  /**
+   * True if there are no triggers, foreign keys, virtual tables or stored dates, so a statement affects only its target
+   * table.
+   */
   readonly plain: boolean;
-  /** Some trigger sends a full-text command that may change connection state. */
+  /** Whether any trigger sends a full-text command that may change connection state. */
   readonly sendsFtsCommand: boolean;
   /** Tables with a date function in an index, a generated column or a CHECK (see stored-dates.ts). */
   readonly storedDates: ReadonlyMap<string, DatedTable>;
@@ -126,7 +129,7 @@ export class SchemaReader {
     this.#columns = database.prepare("SELECT name, type, pk FROM pragma_table_xinfo(?, 'main')");
   }
 
-  /** Call it when the schema may have changed. Set `onlyAdded` if objects have only been added. */
+  /** Call this when the schema may have changed. Set `onlyAdded` if objects have only been added. */
   invalidate(onlyAdded = false): void {
     this.#facts = null;
     if (!onlyAdded) this.#last = 0n;
@@ -265,7 +268,10 @@ function findRowByRow(
   return { rowByRowTables, rowByRowWriters, insertTriggerTables, replaces };
 }
 
-/** Lists the shadow tables. SQLite recognizes them by the name of a virtual table before the last underscore. */
+/**
+ * Lists the shadow tables. SQLite treats a table as a shadow table if the part before its last underscore names a virtual
+ * table.
+ */
 function shadowTables(objects: readonly SchemaObject[]): string[] {
   const virtual = new Set(objects.flatMap(({ module, name }) => (module === null ? [] : [name])));
   if (virtual.size === 0) return [];
@@ -324,7 +330,7 @@ export function findFts5Indexes(objects: readonly SchemaObject[]): Fts5IndexFact
   );
   if (found.size === 0) return NO_FTS5_INDEXES;
   const views = viewsByMention(objects);
-  // The loop also visits the views that it adds, and so finds views over views.
+  // The loop also visits the views that it adds, so it finds nested views too.
   for (const name of found) for (const view of views.get(name) ?? []) found.add(view);
   const over = objects.find(
     ({ module, mentions }) => module !== null && intersects(mentions, found),

@@ -53,7 +53,7 @@ export interface PermanentScript {
  */
 export function withoutTemporary(script: readonly SplitStatement[]): PermanentScript {
   const unchanged = { statements: script, drops: [] };
-  // A single statement could only create a table that is never used.
+  // A single-statement script could never use the temporary table that it creates.
   if (script.length === 1) return unchanged;
   /** Maps the kind and name of each object to the statement that drops it. */
   const open = new Map<string, string>();

@@ -22,7 +22,10 @@ export interface Instruction {
   readonly p5: bigint;
 }
 
-/** Returns the general-purpose bytecode. Parameters are bound to NULL, because other values may select a partial index. */
+/**
+ * Returns the bytecode that works for any parameters. They are bound to NULL, because other values may select a partial
+ * index.
+ */
 export function programOf(database: Database, prepared: PreparedStatement): Instruction[] {
   const { text, parameters, pragma } = prepared.shape;
   invariant(pragma === null, "EXPLAIN of a PRAGMA may execute it");
@@ -153,7 +156,7 @@ export function isAtomic(database: Database, prepared: PreparedStatement): boole
 
 // --- state of the connection ------------------------------------------------------------------------------------------
 
-/** The connection state that a statement and its triggers depend on. Flags are true in case of doubt. */
+/** The connection state that a statement and its triggers depend on. When in doubt, a flag is set to true. */
 export interface ConnectionUse {
   /** Whether the statement may call last_insert_rowid() before it has inserted a row. */
   readonly rowid: boolean;

@@ -89,7 +89,7 @@ export function rowidRule(
     return plain && !names.has("conflict") ? "inserts" : "ask";
   }
   if (verb === "create") return names.has("virtual") ? "ask" : "keeps";
-  // A virtual table may insert into its shadow tables for any change.
+  // Any change may cause a virtual table to insert into its shadow tables.
   if (facts.needsSavepoint && (COUNTED_VERBS.has(verb) || verb === "with")) return "ask";
   return verb === "with" && (names.has("insert") || names.has("replace")) ? "ask" : "keeps";
 }

@@ -16,7 +16,7 @@ import {
 export interface ParameterList {
   /** The highest index, which is the number of values to bind. */
   readonly count: number;
-  /** Parameter names without their prefix, at position index − 1. A plain `?` or an unused index is null. */
+  /** Parameter names without their prefix, stored at index − 1. The entry is null for a plain `?` or an unused index. */
   readonly names: readonly (string | null)[];
   /** Whether every parameter is a plain `?`, so that the values can be bound unchanged. */
   readonly plain: boolean;

@@ -29,7 +29,7 @@ export interface StoredExpressions {
 const DATES: ReadonlySet<string> = new Set(DATE_FUNCTIONS);
 const CURRENT: ReadonlySet<string> = new Set(["current_date", "current_time", "current_timestamp"]);
 
-/** Returns the name of the date function variant that reports clock use in the given place. */
+/** Returns the name of the date function variant that reports clock use in the given context. */
 export function storedName(place: Place, name: string): string {
   return `balsa_${place}_${name}`;
 }

@@ -1,4 +1,4 @@
-/** Rejects uses of virtual tables that SQLite accepts but that would make nodes diverge or stop. */
+/** Rejects uses of virtual tables that SQLite accepts but that would make nodes diverge or halt. */
 
 import { BalsaError } from "../../model/errors.ts";
 import type { SchemaFacts } from "./schema-facts.ts";

@@ -1,5 +1,5 @@
 /**
- * Copies the WAL into the database file over a second connection, while the writer continues.
+ * Copies the WAL into the database file using a second connection, without blocking the writer.
  * Only the writer's own checkpoint proves that the file is complete.
  */
 
@@ -66,7 +66,10 @@ export class WalCopy {
     }
   }
 
-  /** Closes the connection. The writer's connection must still be open, because closing the last connection would checkpoint. */
+  /**
+   * Closes the connection. The writer's connection must still be open, because closing the last connection triggers a
+   * checkpoint.
+   */
   close(): void {
     const database = this.#database;
     this.#copy = null;

@@ -1,7 +1,7 @@
 /**
  * The writer's side of the checkpointer thread, which copies the WAL in the background.
  *
- * The thread starts when it is first needed. Both sides communicate through shared memory,
+ * The thread starts when it is first needed. The two sides communicate through shared memory,
  * because the writer never returns to an event loop.
  */
 
@@ -50,9 +50,9 @@ export interface Copier {
 export interface WalCopierParts {
   /** The path of the database. */
   readonly path: string;
-  /** @throws FileChanged if the files were replaced while the writer has them open */
+  /** @throws FileChanged if the files were replaced while the writer had them open */
   checkSameFiles(): void;
-  /** A replacement for the built thread, used in tests. */
+  /** Overrides the thread's entry point in tests. */
   readonly program?: URL;
 }
 

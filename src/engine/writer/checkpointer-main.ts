@@ -1,6 +1,6 @@
 /**
  * The thread in the writer process that copies the WAL into the database file on request.
- * It reports errors to the writer, which can copy the WAL itself.
+ * It reports errors to the writer, which then falls back to copying the WAL itself.
  */
 
 import { workerData } from "node:worker_threads";

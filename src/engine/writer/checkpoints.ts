@@ -1,5 +1,5 @@
 /**
- * Decides when the writer checkpoints, and when the background checkpointer copies (docs/decisions/latency-and-memory.md).
+ * Schedules the writer's checkpoints and the background copy passes (docs/decisions/latency-and-memory.md).
  * Only the writer's own checkpoint, made between two transactions, counts as a real checkpoint.
  */
 
@@ -9,19 +9,22 @@ import type { WriterEngine } from "../ipc/process-engines.ts";
 import { WAL_FRAME_BYTES, type WalSize } from "../state-machine/wal-state.ts";
 import type { Copier } from "./checkpointer-client.ts";
 
-/** These attempts are enough to wait out short reads that pin the WAL, but not long ones. */
+/** This many attempts are enough to outlast short reads that pin the WAL, but not long ones. */
 const ATTEMPTS = 3;
 const PAUSE_MS = 1;
-/** If the last checkpoint is old enough, a busy writer checkpoints at this fraction of the maximum, for a shorter stall. */
+/**
+ * If the last checkpoint is old enough, a busy writer checkpoints at this fraction of the maximum WAL size to shorten the
+ * stall.
+ */
 const EARLY_PART = 1 / 8;
 const EARLY_PACE_MS = 2_000;
 /** The minimum interval between checkpoints when disk space is tight. Readers may cause every attempt to fail. */
 const TIGHT_PACE_MS = 50;
-/** The background copy starts at this fraction of the maximum. More passes would mean more syncs. */
+/** Background copying starts at this fraction of the maximum WAL size. Starting earlier would require more syncs. */
 const COPY_PART = 1 / 16;
-/** With no more than this fraction left to copy, the writer's own checkpoint is short. */
+/** If at most this fraction remains to be copied, the writer's own checkpoint will be quick. */
 const SHORT_PART = 1 / 64;
-/** Maximum background passes before a due checkpoint, if the writer keeps adding pages. */
+/** Maximum number of background passes that may delay a due checkpoint while the writer keeps adding pages. */
 const PASSES_MAX = 2;
 /** After a failure, the writer copies the WAL itself for this long. */
 const ALONE_MS = 60_000;
@@ -45,7 +48,7 @@ export interface CheckpointsParts {
 export class Checkpoints {
   readonly #parts: CheckpointsParts;
   readonly #nowMs: () => number;
-  /** The writer pauses to checkpoint once this many bytes are uncopied. */
+  /** The writer pauses to checkpoint once this many bytes are waiting to be copied. */
   #boundBytes: number;
   #attemptedAtMs: number;
   /** The WAL size at the last attempt (0 after a reset), and its size when it was last read. */
@@ -114,7 +117,7 @@ export class Checkpoints {
     return this.#nowMs() - this.#attemptedAtMs >= EARLY_PACE_MS;
   }
 
-  /** Whether little is left to copy, apart from the pages that readers are pinning. */
+  /** Whether only a small part of the WAL remains to be copied, not counting pages that readers are pinning. */
   #isShort({ uncopied }: WalSize): boolean {
     return uncopied <= this.#heldBytes + this.#part(SHORT_PART);
   }
@@ -172,7 +175,7 @@ export class Checkpoints {
     this.#attemptedAtBytes = all;
     this.#heldBytes = uncopied;
     this.#passes = 0;
-    // If readers pin the rest, the next attempt waits for more pages.
+    // If readers are pinning the remaining pages, postpone the next attempt until more pages have been written.
     this.#boundBytes = Math.max(walBytesMax, uncopied + walBytesMax / 2);
     if (complete !== true) {
       return channel.send(FROM_WRITER.pinned, id, encodeJson({ bytes: uncopied }));

@@ -33,9 +33,9 @@ import {
   TO_WRITER,
 } from "../ipc/pipe-messages.ts";
 
-/** A busy writer that has been silent for this long is asked to flush its buffered responses. */
+/** A busy writer that has sent nothing for this long is asked to flush its buffered responses. */
 const POKE_MS = 5;
-/** A busy writer's memory use is polled once per this many silent intervals. */
+/** A busy writer's memory use is polled each time this many intervals pass without a frame. */
 const MEMORY_POKES = 5;
 /** How long the writer must be idle after a commit before it checkpoints. */
 const IDLE_MS = 100;
@@ -44,13 +44,13 @@ const CLOSE_MS_MAX = 5_000;
 const RETRY_MS = 500;
 /** The delay before the next checkpoint while the WAL is being copied in the background. */
 const COPYING_MS = 50;
-/** The interval between checks for changes by another program. Each transaction checks as well. */
+/** The interval between checks for external changes to the file. Every transaction also performs this check. */
 const CHECK_MS = 1_000;
 /** The id of a requested checkpoint. Checkpoints that the writer starts itself have id 0. */
 const REQUESTED = 1;
 
 export interface WriterClientEvents extends WriterEvents {
-  /** Readers kept a checkpoint from copying this many bytes of the WAL. */
+  /** Called when readers have prevented a checkpoint from copying this many bytes of the WAL. */
   pinned(bytes: number): void;
   /** The background checkpointer has failed, so the writer is copying the WAL itself. Called once. */
   copierFailed(why: string): void;
@@ -135,7 +135,7 @@ export class WriterClient implements Writer {
     this.#child?.send(TO_WRITER.limitSpace, 0, encodeJson(limit));
   }
 
-  /** Requests a checkpoint; `checkpointed` or `pinned` follows. */
+  /** Requests a checkpoint, which results in a `checkpointed` or `pinned` event. */
   checkpoint(): void {
     if (this.#state !== "open") return;
     this.#dirty = false;
@@ -171,7 +171,7 @@ export class WriterClient implements Writer {
     this.#silentIntervals = 0;
     switch (type) {
       case FROM_WRITER.ready:
-        // The WAL may contain pages of an earlier writer.
+        // The WAL may contain pages from an earlier writer.
         this.#dirty = true;
         this.#armIdle(IDLE_MS);
         return this.#ready(decodeJson(payload));

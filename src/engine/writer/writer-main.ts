@@ -39,7 +39,7 @@ import { Checkpoints } from "./checkpoints.ts";
 
 /**
  * After this much work without a COMMIT, further writes are returned to the node. A replacement writer must redo all
- * uncommitted work, and reads and settings have to wait until the COMMIT.
+ * uncommitted work, and reads and setting changes have to wait for the COMMIT.
  */
 const UNCOMMITTED_MS_MAX = 1_000;
 /** A write that finishes within this delay uses its log time as its commit time, which keeps its entry small. */
@@ -111,7 +111,7 @@ export function runWriter(given: ChildArguments, parts: WriterParts): never {
   }
 }
 
-/** Reads the state from the seal if possible, so that the changed database is not opened. */
+/** Reads the state from the seal if possible, to avoid opening the modified database. */
 function changedState({ what, state }: FileCheck & { kind: "changed" }, parts: WriterParts) {
   if (state !== null) return { ...state, changed: what };
   const engine = parts.open();
@@ -120,7 +120,7 @@ function changedState({ what, state }: FileCheck & { kind: "changed" }, parts: W
   return found;
 }
 
-/** Holds the lock of a changed file until the node closes the writer. */
+/** Holds the lock on a modified file until the node closes the writer. */
 function awaitClose(
   channel: ChildChannel,
   takeCalls: () => readonly Call[],

@@ -50,7 +50,7 @@ describe("a cluster with extensions", () => {
     await expect(db.prepare("INSERT INTO t(n) VALUES (wild_times(1))").run()).rejects.toMatchObject(
       {
         code: "REFUSED",
-        message: expect.stringMatching(/wild_times\(\) of the extension wild/),
+        message: expect.stringMatching(/wild_times\(\) from the extension wild/),
       },
     );
     const read = "SELECT wild_times(twice) AS x FROM t WHERE times(n) = 40";

@@ -196,7 +196,7 @@ describe("rejected imports", () => {
     raw.prepare("INSERT INTO sqlite_schema VALUES ('table', 'odd', 'odd', 0, ?)").run(odd);
     raw.close();
     const module = await balsa("import", file, ...nodes(1));
-    expect(module.err).toMatch(/odd is a virtual table of the module spellfix1/);
+    expect(module.err).toMatch(/odd is a virtual table that uses the module spellfix1/);
   });
 
   test("balsa import rejects corrupt files, open files and non-empty directories", async () => {

@@ -57,7 +57,7 @@ describe("node startup", () => {
   test("a node does not start if two extensions define the same function", async () => {
     const twin = compileExtension(dir, "twin");
     await expect(check([{ path: good }, { path: twin }])).rejects.toThrow(
-      "times is among the functions of both good and twin; use only one of them",
+      "good and twin both define a function named times; use only one of them",
     );
   });
 
