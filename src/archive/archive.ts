@@ -5,7 +5,7 @@
  *   <cluster id>/base/<index>-<digest>-<node>/manifest.json  base copies (base-copy.ts)
  *   <cluster id>/base/fork-<index>-<node>.json  fork markers: a second cluster has the same id
  *
- * Log folders are named after the digits of `last`, so each holds about a thousand names at most. Fork markers sort after the
+ * Log folders are named after the digits of `last`, so each holds at most about a thousand entries. Fork markers sort after the
  * base copies, so the listing that checks the newest copy also finds them.
  */
 
@@ -188,7 +188,10 @@ export class Archive {
     }
   }
 
-  /** Runs `read` and reports its errors as damage, except for possibly transient errors from steps wrapped in `outside`. */
+  /**
+   * Runs `read` and reports its errors as corruption, except for errors from steps wrapped in `outside`, which may be
+   * transient.
+   */
   async #read<T>(
     key: string,
     read: (outside: <U>(step: Promise<U>) => Promise<U>) => Promise<T>,

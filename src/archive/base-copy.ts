@@ -30,7 +30,7 @@ export interface MissingEntries {
   readonly reason: string;
 }
 
-/** Describes a base copy. Its engine applies to the entries after the copy until an entry names a different engine. */
+/** Describes a base copy. Its engine applies to subsequent entries until an entry specifies a different engine. */
 export interface BaseManifest extends EngineIdentity {
   readonly balsa: "base";
   readonly version: number;
@@ -91,7 +91,7 @@ export function baseFolder({
   return `${indexText(index)}-${sha256.slice(0, DIGEST_DIGITS)}-${node}`;
 }
 
-/** Whether the node that made a copy has since replaced its database, possibly because it had diverged from the majority. */
+/** Whether the node that made a copy has since replaced its database, for example after diverging from the majority. */
 export function isReplaced(
   copy: BaseManifest,
   later: Pick<BaseManifest, "node" | "originIndex">,

@@ -25,7 +25,10 @@ export interface ListedCopies {
   readonly indexes: readonly LogIndex[];
   /** One message per damaged or unreadable copy. */
   readonly damaged: readonly string[];
-  /** Copies whose manifest could not be downloaded. They may be intact, so a caller that needs one rethrows its error. */
+  /**
+   * Copies whose manifests could not be downloaded. They may be intact, so a caller that needs such a copy rethrows the
+   * error.
+   */
   readonly unreadable: readonly { readonly index: LogIndex; readonly error: Error }[];
   readonly forks: readonly ForkMark[];
   /** The last key of any copy, including one that is still being uploaded. Null if there are no copies. */
@@ -144,7 +147,7 @@ function emptyProblem(archive: Archive, object: StoredLog): string | null {
 }
 
 /**
- * Computes what can be restored from the names and sizes of the objects. Downloads only the manifests and the end of each part.
+ * Computes what can be restored from the objects' names and sizes. Downloads only the manifests and the end of each range.
  * @param until ignore later entries and copies
  */
 export async function readCoverage(
@@ -181,8 +184,8 @@ export async function readCoverage(
 }
 
 /**
- * Finds the last commit time in a part. Searches backward, because the last objects may hold only untimed entries, such as
- * no-ops.
+ * Finds the last commit time in a range. Searches backward, because the last objects may only hold entries without a
+ * timestamp, such as no-ops.
  */
 async function lastTimeOf(
   archive: Archive,
@@ -207,8 +210,8 @@ async function lastTimeOf(
 }
 
 /**
- * Returns the earliest time that a copy can restore. A copy made before any write has no log time, so its creation time is
- * used.
+ * Returns the earliest time that can be restored from a copy. A copy made before the first write has no log time, so its
+ * creation time is used instead.
  */
 export function timeOfCopy({ timeMs, madeAtMs }: BaseManifest): number {
   return timeMs || madeAtMs;
@@ -226,7 +229,7 @@ export function forkText({ index, node, address }: ForkMark): string {
 }
 
 /**
- * Plans a restore from the newest usable base copy before the target. An older copy would need the same log entries and more.
+ * Plans a restore from the newest usable base copy before the target. An older copy would only require more log entries.
  *
  * @throws BalsaError INVALID_ARGUMENT if the target is outside the archive; REFUSED if objects are missing or damaged
  */
@@ -280,7 +283,7 @@ function noCopy(
   const begins =
     first === undefined
       ? `the archive of cluster ${cluster} has no complete copy of the database`
-      : `the archive begins later, with entry ${first.index} of ${formatTime(timeOfCopy(first))}`;
+      : `the archive begins later, with entry ${first.index} (${formatTime(timeOfCopy(first))})`;
   const isTooEarly =
     manifests[0]?.index === oldest
       ? !isAtOrBefore(manifests[0], target)
@@ -291,7 +294,7 @@ function noCopy(
 
 function endsBeforeTarget(index: LogIndex, timeMs: number): BalsaError {
   const message =
-    `the archive ends with entry ${index} of ${formatTime(timeMs)}, before the restore target, so later writes could be ` +
+    `the archive ends with entry ${index} (${formatTime(timeMs)}), before the restore target, so later writes could be ` +
     "missing. To restore everything in the archive, use --latest, or openArchive() without at and index";
   return new BalsaError("INVALID_ARGUMENT", message);
 }

@@ -21,7 +21,7 @@ class LoggedEngines {
     this.#base = base;
   }
 
-  /** Yields the first SQL entry and every later entry that names its engine. Pass all entries, in order. */
+  /** Yields the first SQL entry and every later entry that specifies its engine. All entries must be passed, in order. */
   *read(entries: readonly Entry[]): Generator<{ index: LogIndex; engine: EngineIdentity }> {
     for (const { index, kind, payload } of entries) {
       if (kind !== "command") continue;
@@ -49,7 +49,7 @@ export class LeaderEngines {
   }
 }
 
-/** Returns the names of the extensions that restoring the copy requires but `engine` lacks. */
+/** Returns the names of the extensions that are required to restore the copy but are missing from `engine`. */
 export function missingExtensions(
   base: EngineIdentity,
   engine: Pick<EngineIdentity, "extensions">,
@@ -86,7 +86,7 @@ export class EngineGuard {
   readonly #logged: LoggedEngines;
   readonly #own: EngineIdentity;
   readonly #isAllowed: boolean;
-  /** Describes the first entry that was admitted despite a different engine, if any. */
+  /** Describes the first entry that was allowed despite an engine mismatch, if any. */
   warning: string | null = null;
 
   constructor(base: EngineIdentity, own: EngineIdentity, isAllowed: boolean) {

@@ -37,7 +37,7 @@ export function decodeEngine(text: string): EngineIdentity {
   return JSON.parse(text) as EngineIdentity;
 }
 
-/** Describes each difference between two engines, such as `x64 musl instead of x64 glibc`. Empty if they replay identically. */
+/** Describes each difference between two engines, such as `x64 musl instead of x64 glibc`. Empty if they are equivalent. */
 export function engineDifferences(recorded: EngineIdentity, actual: EngineIdentity): string[] {
   const pairs = [
     [recorded.engineVersion, actual.engineVersion],

@@ -54,7 +54,7 @@ export interface LogObjectHeader {
   readonly last: LogIndex;
   /** Term of the entry before the first one. */
   readonly previousTerm: Term;
-  /** Log time of the last entry that has one, in milliseconds since the epoch; 0 if no entry has a time. */
+  /** The latest log time in the object, in milliseconds since the epoch, or 0 if no entry has a timestamp. */
   readonly timeMs: number;
 }
 
@@ -100,7 +100,7 @@ export class LogObjectWriter {
     return this.#last;
   }
 
-  /** How many more entries fit; 0 if the object is full. */
+  /** The number of entries that can still be added, or 0 if the object is full. */
   get room(): number {
     if (this.#last === 0) return LOG_OBJECT_ENTRIES_MAX;
     if (this.#payloadBytes >= LOG_OBJECT_BYTES) return 0;

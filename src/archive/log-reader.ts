@@ -13,7 +13,7 @@ import { LOG_OBJECT_ENTRIES_MAX, type LogObject } from "./log-object.ts";
 
 /**
  * Maps the digest of a log object, or the folder of a base copy, to the reason it is unusable.
- * Reads add to it; plans avoid it.
+ * The map is filled in during reads, and the planner avoids the objects listed in it.
  */
 export type KnownDamage = Map<string, string>;
 
@@ -40,7 +40,7 @@ const PARALLEL_MAX = 64;
 /** Maximum compressed bytes in flight, which bounds memory use. */
 const PARALLEL_BYTES = 16 * 1024 * 1024;
 
-/** Reads a log object. If it is damaged, records that in `damage` and returns null. @throws a store error */
+/** Reads a log object. If the object is damaged, adds it to `damage` and returns null. @throws a store error */
 export async function readUsableLog(
   archive: Archive,
   damage: KnownDamage,
@@ -57,8 +57,8 @@ export async function readUsableLog(
 }
 
 /**
- * Yields the entries after `after`, at least up to `limit.until`. Stops early at the first entry that no usable object
- * contains.
+ * Yields the entries after `after`, at least up to `limit.until`. Stops early at the first entry that is not in any
+ * usable object.
  *
  * @throws BalsaError REFUSED if objects contradict each other; otherwise a store error
  */
@@ -160,7 +160,7 @@ async function* fetchObjects(
   while (fetching.length > 0) yield* takeFirst();
 }
 
-/** Remembers the most recent entries, as far back as a later object can overlap. */
+/** Remembers the most recent entries, going back far enough to cover any overlap with a later object. */
 class SeenEntries {
   readonly #after: EntryId;
   /** The first entry whose checksum is known. */

@@ -94,7 +94,7 @@ export function planCoverage<Base extends PlannedBase>(
   return { parts, gaps };
 }
 
-/** Returns the gaps before a base copy. Only the entries that the copy declares as missing get a reason. */
+/** Returns the gaps before a base copy. A gap only has a reason if the copy declares its entries as missing. */
 function gapsBefore({ index: last, missing }: PlannedBase, first: LogIndex): ArchiveGap[] {
   if (missing === null || missing.first > last) return [{ first, last, reason: null }];
   if (missing.first <= first) return [{ first, last, reason: missing.reason }];

@@ -65,8 +65,8 @@ export interface Restored extends Moment {
   /** The last entry at which all stored values matched a majority-confirmed digest, or null if there was no such check. */
   readonly verifiedIndex: LogIndex | null;
   /**
-   * Whether the base copy matches the digest computed by the node that made it. This cannot reveal values already wrong on that
-   * node.
+   * Whether the base copy matches the digest computed by the node that made it. This check cannot detect values that were
+   * already wrong on that node.
    */
   readonly matchesManifest: boolean;
   /** Whether the database has damaged pages, which is possible only with `keepDamaged`. */
@@ -112,7 +112,7 @@ export async function restoreDatabase(
   }
 }
 
-/** The state of the search for a base copy that has the cluster's values. */
+/** The state of the search for a base copy whose values match the cluster's. */
 interface Search {
   avoidsSuspect: boolean;
   hasAvoided: boolean;
@@ -124,7 +124,7 @@ interface Search {
 function suspicionOf({ base, copies: { manifests } }: RestorePlan): string | null {
   const next = manifests.find(({ index }) => index > base.index);
   if (next === undefined || !isReplaced(base, next)) return null;
-  return `the copy of entry ${base.index} may have wrong values: node ${base.node} later replaced its database`;
+  return `the copy at entry ${base.index} may have wrong values: node ${base.node} later replaced its database`;
 }
 
 async function restoreFromAny(
@@ -229,16 +229,16 @@ async function replayPlan(attempt: Attempt, copy: FetchedCopy): Promise<Restored
     const isDamaged = copy.kind === "damagedPages";
     return { index: at.index, timeMs, ...end, plan, ...checks, isDamaged, warnings, settings };
   } catch (error) {
-    // Try an older copy, unless a content check has confirmed this one: then an older copy would fail in the same way.
+    // Try an older copy, unless a content check has confirmed this one, in which case an older copy would fail in the same way.
     if (error instanceof ReplayDiffers && replay?.checkedIndex === null) {
       const { index, node } = plan.base;
       attempt.search.differs ??= error;
-      const problem = `node ${node}'s copy of entry ${index} produces results that differ from the cluster's`;
+      const problem = `node ${node}'s copy at entry ${index} produces results that differ from the cluster's`;
       damage.set(baseFolder(plan.base), problem);
       return null;
     }
     if (!(error instanceof EngineFault)) throw error;
-    const message = `the log cannot be replayed on the copy of entry ${plan.base.index}: ${error.message}`;
+    const message = `the log cannot be replayed on the copy at entry ${plan.base.index}: ${error.message}`;
     throw new BalsaError("INTERNAL", message, { cause: error });
   } finally {
     replay?.close();
@@ -254,7 +254,7 @@ async function replayLog(
   const { archive, damage, plan, options } = attempt;
   const { base } = plan;
   if (replay.at.index !== base.index || replay.at.term !== base.term) {
-    const message = `the copy of entry ${base.index} holds entry ${replay.at.index}`;
+    const message = `the copy at entry ${base.index} holds entry ${replay.at.index}`;
     throw new BalsaError("INTERNAL", message);
   }
   const { target, events } = options;
@@ -282,7 +282,7 @@ function firstAfter(entries: readonly Entry[], limitMs: number): Moment | null {
   return null;
 }
 
-/** Applies entries. If an entry's effects differ from the leader's, the majority's logged verdict decides. */
+/** Applies entries. If an entry's effects differ from those on the leader, the majority's result in the log is authoritative. */
 async function applyAll(
   attempt: Attempt,
   replay: LogReplay,

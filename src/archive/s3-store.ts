@@ -10,7 +10,7 @@ import { ObjectMissing, type ObjectStore, type StoredObject } from "./store.ts";
 /** Timeout for a request, including fetching credentials and all retries. Objects are at most a few MiB. */
 const REQUEST_MS_MAX = 120_000;
 const ATTEMPTS_MAX = 4;
-/** A restore fetches 64 objects at once. */
+/** A restore fetches 64 objects concurrently. */
 const AGENT = { keepAlive: true, maxSockets: 128 };
 /** Timeouts for connecting and for an idle socket, per attempt. */
 const HTTP = {
@@ -101,7 +101,7 @@ export class S3Store implements ObjectStore {
   readonly name: string;
   readonly #options: S3StoreOptions;
   readonly #credentials: ArchiveCredentials | undefined;
-  /** Loading the SDK blocks the thread, so it starts before the node does. Programs that use no bucket never load it. */
+  /** Loading the SDK blocks the thread, so it is loaded before the node starts. It is never loaded unless a bucket is used. */
   readonly #sdk = import("@aws-sdk/client-s3");
   #client: Sdk.S3Client | null = null;
   /** The first client's request handler. Later clients reuse it to keep its connections. */

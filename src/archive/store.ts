@@ -14,7 +14,7 @@ export interface ObjectStore {
   readonly name: string;
   /**
    * Stores an object atomically and durably. A key is only ever rewritten with the same content.
-   * @param mayCreateRoot allow creating the key's top folder. Otherwise a directory store fails if that folder is missing.
+   * @param mayCreateRoot whether to create the key's top-level folder. If false, a directory store fails when it is missing.
    * @returns the version that listings will report
    */
   put(key: string, content: Uint8Array, mayCreateRoot?: boolean): Promise<string>;

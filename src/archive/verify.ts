@@ -1,4 +1,7 @@
-/** Verifies an archive by reading every object and planning around any damage. The log is not replayed. */
+/**
+ * Verifies an archive by reading every object and working out what can be restored despite any damage. Does not replay the
+ * log.
+ */
 
 import { BalsaError } from "../model/errors.ts";
 import type { LogIndex } from "../raft/entry.ts";
@@ -18,7 +21,7 @@ export interface VerifyOptions extends Omit<CopyTarget, "fetched"> {
 export interface Verification extends ArchiveCoverage {
   /** Copies whose stored values match the digest in their manifest. */
   readonly verified: readonly LogIndex[];
-  /** Copies that need a different engine, so only their checksums could be compared. */
+  /** Copies that require a different engine, so only their checksums could be compared. */
   readonly unverified: readonly LogIndex[];
   /** Ranges between an engine change and the next base copy, which no single engine can restore. */
   readonly mixed: readonly EntryRange[];

@@ -3,7 +3,7 @@
 import type { Value } from "../model/value.ts";
 
 /** Control characters would break the table or the terminal. */
-// biome-ignore lint/suspicious/noControlCharactersInRegex: the pattern finds them
+// biome-ignore lint/suspicious/noControlCharactersInRegex: the pattern is meant to match control characters
 const CONTROL = /[\u0000-\u001f\u007f-\u009f]/g;
 
 /** Formats a value like an SQL literal, except that text is unquoted and its control characters are escaped. */

@@ -42,7 +42,7 @@ export async function chooseArchive(
   const ids = archives.map((one) => one.cluster).join(", ");
   const what =
     found === undefined
-      ? `there is no archive of cluster ${cluster}`
+      ? `there is no archive for cluster ${cluster}`
       : "there are several clusters";
   const message = `${what}: choose one of ${ids} with --cluster; balsa archive list shows their times`;
   throw new CliError(EXIT.usage, message);

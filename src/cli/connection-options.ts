@@ -67,7 +67,7 @@ function applyUrl(command: Command): void {
     return new CliError(EXIT.usage, `${name} and ${other} differ: remove one of them`);
   };
   const { tls, token, ...options } = toConnectOptions(url);
-  // Validate the values, except for TLS, which flags may still complete.
+  // Validate everything except the TLS options, because flags may still supply the missing values.
   resolveConnectOptions(options);
   const { discover, connectTimeoutMs, silenceMs, limits } = options;
   const parts: { readonly [option: string]: unknown } = {

@@ -5,7 +5,7 @@ import { decodeUtf8 } from "../std/utf8.ts";
 import { CliError, EXIT } from "./result.ts";
 
 export interface CsvRecord {
-  /** The line on which the record starts, counted from 1. */
+  /** The 1-based number of the line on which the record starts. */
   readonly line: number;
   readonly fields: readonly string[];
 }

@@ -41,12 +41,12 @@ async function removeDatabase(path: string): Promise<void> {
   await removeLeftovers(path);
 }
 
-/** SQLite would apply the WAL or journal of a replaced file to the new one. */
+/** Removes a replaced database's WAL and journal, which SQLite would otherwise apply to the new file. */
 async function removeLeftovers(path: string): Promise<void> {
   for (const suffix of ["-wal", "-shm", "-journal"]) await rm(path + suffix, { force: true });
 }
 
-/** Has `write` create a database under a temporary name, and renames it to `path` once it is complete. */
+/** Calls `write` to create a database under a temporary name, and renames the file to `path` once it is complete. */
 export function createDatabaseFile<T>(
   path: string,
   mayOverwrite: boolean,

@@ -9,8 +9,8 @@ export function healthText({ problems, canLose }: Health): string {
   const critical = problems.filter(({ severity }) => severity === "critical").length;
   const survives =
     canLose > 0
-      ? `the cluster survives the loss of ${count(canLose, "more node")}`
-      : "the cluster has a single voter, and stops if that node fails";
+      ? `the cluster can survive the loss of ${count(canLose, "more node")}`
+      : "the cluster has a single voter, and will stop if that node fails";
   if (problems.length === 0) return `${survives}\n`;
   const warnings = count(problems.length - critical, "warning");
   const verdict =

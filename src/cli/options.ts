@@ -11,7 +11,7 @@ import { CliError, EXIT } from "./result.ts";
 export const DAY_MS = 86_400_000;
 export const MIB = 1024 * 1024;
 
-/** Creates `--accept-changed-file`. It has no environment variable, because it must apply to a single start only. */
+/** Creates the `--accept-changed-file` option. It has no environment variable, because it must only apply to one run. */
 export function acceptOption(): Option {
   return new Option(
     "--accept-changed-file",

@@ -1,6 +1,6 @@
 /**
- * Statements that have to wait for later rows of an SQL file. They are spooled to a temporary SQL file, because there can be as
- * many as in the original. If the command stops early, the user can load that file.
+ * Statements that depend on later rows in an SQL file. They are spooled to a temporary SQL file, because they may make up
+ * most of the input. If the command stops early, the user can load the temporary file.
  */
 
 import { appendFileSync, mkdtempSync, rmSync } from "node:fs";

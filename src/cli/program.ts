@@ -51,7 +51,7 @@ const COMMANDS: { readonly [heading: string]: Commands } = {
     restore: ["restore any point in time from an archive", () => import("./commands/restore.ts")],
   },
   "Operate a cluster:": {
-    status: ["show role, log position and size of each node", () => import("./commands/status.ts")],
+    status: ["show each node's role, log position and size", () => import("./commands/status.ts")],
     activity: [
       "list running statements and open transactions",
       () => import("./commands/activity.ts"),
@@ -184,7 +184,7 @@ function newProgram({ out, err }: Streams, isJson: boolean): Command {
         writeErr: isJson ? () => {} : (text) => err(hideSecrets(text)),
       })
       .showHelpAfterError(
-        "Run balsa --help for the commands, balsa COMMAND --help for its options.",
+        "Run balsa --help to list the commands, or balsa COMMAND --help for a command's options.",
       )
       .addHelpText("after", HELP_END)
   );

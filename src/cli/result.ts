@@ -60,8 +60,8 @@ export const PROGRAM = process.argv[1]?.includes("/node_modules/") ? "npx balsa"
 const NO_CLUSTER: ReadonlySet<string> = new Set(["UNAVAILABLE", "NO_LEADER", "PROTOCOL"]);
 
 /**
- * Rethrows an error from a local operation, so that an UNAVAILABLE such as a locked directory is not reported as an unreachable
- * cluster.
+ * Rethrows an error from a local operation, so that a local UNAVAILABLE error (a locked directory, for example) is not
+ * reported as an unreachable cluster.
  */
 export function failLocally(error: unknown): never {
   if (!(error instanceof BalsaError)) throw error;

@@ -28,7 +28,7 @@ export function onStopSignals(stop: (why: string) => void, abandon: () => void):
 }
 
 /**
- * Aborted with the write error when stdout is closed, as by `| head`. Commands with unbounded output stop at that point, and
+ * Aborted with the write error when stdout is closed, e.g. by `| head`. Commands with unbounded output stop at that point, and
  * all others finish their work.
  */
 export const outputEnd = new AbortController();
@@ -65,7 +65,7 @@ export async function withInterrupt<T>(
   }
 }
 
-/** Processes signals that arrived while SQLite blocked the thread. @throws Interrupted if there was one */
+/** Processes signals that arrived while SQLite was blocking the thread. @throws Interrupted if a signal arrived */
 export async function checkInterrupt(signal: AbortSignal): Promise<void> {
   await new Promise((resolve) => setImmediate(resolve));
   if (signal.aborted) throw new Interrupted();

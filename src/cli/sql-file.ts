@@ -19,7 +19,7 @@ export interface FileStatement {
   readonly effect: StatementEffect;
   /** The statement's number in the file, starting at 1. */
   readonly number: number;
-  /** The line on which the statement starts, counted from 1. */
+  /** The 1-based number of the line on which the statement starts. */
   readonly line: number;
   /** Byte offset of the end of the statement. */
   readonly endByte: number;
@@ -86,7 +86,7 @@ export async function* readStatements(
       at = end;
     }
     text = text.slice(at);
-    // An incomplete statement is scanned again from its start, so wait until the text has doubled.
+    // An incomplete statement is rescanned from the beginning, so wait until the text has doubled in length.
     enough = Math.max(PIECE_CHARACTERS, 2 * text.length);
   };
   const decode = (piece?: Uint8Array): string => {

@@ -53,7 +53,7 @@ export function padded(cell: string, width: number, align: "left" | "right" = "l
 const CLUSTER = /\p{RI}{2}|.(?:\u200d.|\p{M}|\p{EMod}|[\u1160-\u11ff])*/gsu;
 const clusterWidths = new Map<string, number>();
 
-/** Counts terminal columns. string-width is slow to load and to call, so ASCII skips it and its results are cached. */
+/** Returns the display width. string-width is slow to load and call, so it is skipped for ASCII and its results are cached. */
 function displayWidth(text: string): number {
   if (/^[ -~]*$/.test(text)) return text.length;
   let total = 0;

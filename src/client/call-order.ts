@@ -1,4 +1,4 @@
-/** Orders the concurrent calls of one SQLite connection. See docs/decisions/connections.md for the guarantees. */
+/** Orders concurrent calls on a single SQLite connection. See docs/decisions/connections.md for the guarantees. */
 
 import { nextTick, nextTurn, queueMicrotask, setImmediate } from "../std/timers.ts";
 import { withResolvers } from "../std/with-resolvers.ts";
@@ -29,7 +29,7 @@ interface Turn {
 
 export class CallOrder {
   readonly #writes = new Pending();
-  /** Writes that were issued while no transaction was open, and so cannot be waiting for one. */
+  /** Writes that were issued while no transaction was open, and therefore cannot be blocked by a transaction. */
   readonly #unblockedWrites = new Pending();
   /** Writes that have not been sent yet. Once they are sent, the session preserves their order. */
   readonly #unsentWrites = new Pending();
@@ -42,8 +42,8 @@ export class CallOrder {
   #running = 0;
 
   /**
-   * Executes a pragma. Later calls wait for it, plus one event loop turn so that a query builder can release the connection
-   * that sent it.
+   * Executes a pragma. Later calls wait for it and for one more event loop turn, so that a query builder can release the
+   * connection that sent it.
    */
   async pragma(execute: () => Promise<void>): Promise<void> {
     while (this.#pragma !== null) await this.#pragma;
@@ -109,7 +109,7 @@ export class CallOrder {
     }
   }
 
-  /** Sends a read. An open transaction may be waiting for the read, so it waits for as few writes as possible. */
+  /** Sends a read. The read waits for as few writes as possible, because an open transaction may be waiting for it. */
   #read<T>(turn: Turn, send: () => Promise<T>): Promise<T> {
     const { ended } = this.#transactions === 0 ? this.#writes : this.#unblockedWrites;
     const ofTurn = isInTransaction() ? null : turn.writes.ended;
@@ -144,7 +144,7 @@ export class CallOrder {
 /** The queue position of a connection's first statement. */
 export interface IssuePlace {
   readonly ready: Promise<void>;
-  /** Call it when the statement is issued. */
+  /** Must be called when the statement is issued. */
   readonly onIssued: () => void;
 }
 

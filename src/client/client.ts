@@ -39,7 +39,7 @@ import {
 import { isInTransaction, refuseInside, warnInside } from "./transaction/transaction-scope.ts";
 import { Turns } from "./transaction/turns.ts";
 
-/** Maximum attempts without backoff. This is enough to try an outdated leader and then follow its hint. */
+/** Maximum number of attempts without backoff. This is enough to try a former leader and then follow its redirect. */
 const IMMEDIATE_ATTEMPTS_MAX = 3;
 
 /** How often `close` checks whether all work has finished. Polling adds no overhead to the calls. */
@@ -164,7 +164,7 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
     return this.#submit(new CommitCall(this, termsOf(batch, options), batch));
   }
 
-  /** Queries the outcome of a write by its sequence number. If it was not applied, it never will be. */
+  /** Looks up the outcome of a write by its sequence number. A write that has not been applied by then never will be. */
   resolveTransaction(numbered: NumberedCall, terms: CallerTerms): Promise<ExecuteResponse> {
     return this.#submit(new ResolveTransactionCall(numbered, termsOf(NOTHING, terms))).promise;
   }
@@ -427,7 +427,7 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
     );
   }
 
-  /** Stops treating the node that rejected the call as the leader and, for a read, avoids that node on the next attempt. */
+  /** Stops treating the node that rejected the call as the leader. A read also avoids that node on its next attempt. */
   #doubt(call: Call, failure: Failure, from: string): void {
     this.#router.refuted(from, call.epoch, failure.facts["leader"]);
     if (call.readConsistency === null) return;
@@ -467,7 +467,7 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
     for (const call of calls) this.#dispatch(call);
   };
 
-  // --- events of the router, the write queue and the deadlines ---------------------------------------------------
+  // --- events from the router, the write queue and the deadline timer --------------------------------------------
 
   leaderFound(): void {
     this.#unpark();
@@ -529,7 +529,7 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
     call.fail(this.#withdraw(call, () => cancelledError(call)));
   }
 
-  /** Removes a call that has no response and returns its error, which depends on whether the call was sent. */
+  /** Removes an unanswered call and returns its error, which depends on whether the call was sent. */
   #withdraw(call: Call, makeError: () => BalsaError): BalsaError {
     if (call.connection?.drop(call) === true) {
       call.attempts += 1;
@@ -547,7 +547,7 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
   // --- closing -------------------------------------------------------------------------------------------------
 
   /**
-   * Checks that the client accepts a call.
+   * Checks that the client can accept a call.
    *
    * @throws BalsaError CLOSED after `close`, unless the call is part of a running operation
    * @throws BalsaError CANCELLED if the call is part of an operation that began before `interrupt`
@@ -628,7 +628,7 @@ function ruleFor(call: Call, { code }: Failure): RetryRule {
   if (code !== "NO_SPACE") return isBalsaCode(code) ? RETRY[code] : "never";
   const now = performance.now();
   call.noSpaceAt ??= now;
-  // Stop retrying well before the deadline, because an attempt cut off by it would have an unknown outcome.
+  // Stop retrying well before the deadline, because an attempt that is cut short would have an unknown outcome.
   const endsAt = Math.min(call.noSpaceAt + NO_SPACE_RETRY_MS, call.deadline - call.deadlineMs / 2);
   return now < endsAt ? RETRY[code] : "never";
 }

@@ -30,7 +30,7 @@ interface History {
 /** A value of `PRAGMA foreign_keys` that a fork has shared. The values form a linked list from oldest to newest. */
 interface SharedKeys {
   readonly keys: ConnectionKeys;
-  /** The number of the fork that shared the value. */
+  /** The sequence number of the fork that shared the value. */
   readonly fork: number;
   next: SharedKeys | null;
 }

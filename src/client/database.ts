@@ -30,7 +30,7 @@ import { type ConnectTarget, toConnectOptions } from "./url.ts";
 
 /** The result of one statement in a batch. */
 export interface BatchStatementResult<R extends object = Row> extends StatementResult<R> {
-  /** Log index at which the batch took effect; the same for all its statements. */
+  /** The log index at which the batch took effect. It is the same for all statements in the batch. */
   readonly index: number;
   /** Why this statement failed, in a batch with `onError: "continue"`. */
   readonly error?: BalsaError | SqlError;
@@ -274,7 +274,7 @@ export class Database {
   }
 
   /**
-   * The highest log index in any response to this client. Pass it as `atLeast` to another client's session read to make that
+   * The highest log index that this client has received. Pass it as `atLeast` to another client's session read to make that
    * read see everything this client has seen.
    */
   get seenIndex(): number {

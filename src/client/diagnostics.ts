@@ -126,12 +126,12 @@ export function hasSubscribers(): boolean {
   return starts.hasSubscribers || ends.hasSubscribers || retries.hasSubscribers;
 }
 
-/** Whether to publish a call with these options: there are subscribers, and it is not part of another published call. */
+/** Whether to publish a call with these options. True if there are subscribers and no enclosing call is already published. */
 export function shouldObserve(options: Observable): boolean {
   return hasSubscribers() && options.observed === undefined;
 }
 
-/** Runs a call and publishes it if necessary. The options passed to `run` then refer to the published message. */
+/** Runs a call and publishes it if necessary. In that case, the options passed to `run` include the call's message. */
 export function observe<O extends Observable, T>(
   options: O,
   method: CallMethod,
@@ -155,7 +155,7 @@ export function observeIterator<O extends Observable, I extends AsyncIterator<un
   return observed.observeIterator(open({ ...options, observed }));
 }
 
-/** A published call. The requests that it makes refer to it and are not published separately. */
+/** A call that is reported to subscribers. Its internal requests are attributed to it instead of being reported separately. */
 export class ObservedCall implements CallMessage {
   readonly method: CallMethod;
   readonly sql: string;

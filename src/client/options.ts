@@ -41,8 +41,8 @@ export interface CallOptions {
    */
   readonly integers?: IntegerMode | undefined;
   /**
-   * Returns rows as arrays of values in column order instead of objects, as `statement.raw()` does. Needed when two
-   * columns of a join have the same name. Default false.
+   * Returns rows as arrays of values in column order instead of objects, as `statement.raw()` does. Use this when two
+   * columns in a join have the same name. Default false.
    */
   readonly raw?: boolean | undefined;
   /**
@@ -160,7 +160,7 @@ export interface ResolvedCallOptions {
   /** Undefined if the caller did not choose a mode, which means pessimistic. */
   readonly locking: Locking | undefined;
   readonly retries: number;
-  /** Sent with each write, and stored in its log entry; undefined if none is set. */
+  /** Options that are sent with each write and stored in its log entry, or undefined if none are set. */
   readonly writeOptions: WriteOptions | undefined;
   /** HOST:PORT of the libSQL client on whose behalf a node makes the call. */
   readonly clientAddress?: string | undefined;
@@ -170,7 +170,7 @@ export interface ResolvedCallOptions {
     | undefined;
   /** Undefined unless the caller emulates a SQLite connection. */
   readonly tracker?: ConnectionTracker | undefined;
-  /** The published call that this one is part of. */
+  /** The enclosing call, if it is being reported to diagnostics subscribers. */
   readonly observed?: ObservedCall | undefined;
 }
 

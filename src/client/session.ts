@@ -1,8 +1,8 @@
 /**
  * Assigns the sequence numbers that make a session's writes idempotent, and tracks which writes have been acknowledged.
  *
- * A write whose outcome stays unknown (deadline passed, call cancelled) counts as acknowledged. Nodes then refuse a
- * late duplicate of it, so that it is applied at most once, and a lost response does not block the window.
+ * A write whose outcome remains unknown after a timeout or cancellation counts as acknowledged. Nodes then reject any
+ * late duplicate, so the write is applied at most once and a lost response does not block the window.
  */
 
 import { invariant } from "../std/invariant.ts";

@@ -56,11 +56,14 @@ export class SqlConnection {
   #open: HeldTransaction | null = null;
   /** Whether the transaction began with IMMEDIATE but has not executed anything, so that no node has opened it yet. */
   #isUnopened = false;
-  /** Why the last COMMIT failed. As in SQLite, the transaction then lasts until ROLLBACK, but it rejects other statements. */
+  /** Why the last COMMIT failed. As in SQLite, the transaction then stays open until ROLLBACK, but rejects other statements. */
   #commitFailure: { readonly error: unknown } | null = null;
   readonly #tracker: ConnectionTracker;
   #hasSetKeys = false;
-  /** The savepoint stack if the transaction was started by SAVEPOINT, otherwise null. Emptying it ends the transaction. */
+  /**
+   * The savepoint stack if SAVEPOINT started the transaction, or null otherwise. The transaction ends when the stack is
+   * empty.
+   */
   #savepoints: Savepoints | null = null;
 
   /** @param options apply to the connection's transactions */
@@ -207,7 +210,7 @@ export class SqlConnection {
     return new BalsaError("TRANSACTION_ABORTED", message, { cause: this.#commitFailure?.error });
   }
 
-  /** Makes later statements wait. */
+  /** Makes later statements wait until the change is complete. */
   #waitFor(change: Promise<unknown>): void {
     const transition = Promise.allSettled([change]).then(() => {
       if (this.#transition === transition) this.#transition = null;

@@ -1,4 +1,4 @@
-/** Prepared statements with async versions of better-sqlite3's methods. Nodes keep no state for them between executions. */
+/** Prepared statements with async versions of better-sqlite3's methods. Nodes keep no statement state between executions. */
 
 import { BalsaError } from "../model/errors.ts";
 import type { ColumnDefinition, ExecResult, RunResult, StatementResult } from "../model/result.ts";
@@ -31,7 +31,7 @@ export interface RowIterator<R> extends AsyncIterableIterator<R> {
   readonly columns: readonly string[];
   /** The declared column types, as in `QueryResult`. Available once the first row has arrived. */
   readonly types: readonly (string | null)[];
-  /** Which node serves the rows and how fresh they are. Null before the first row, for a write, and in a transaction. */
+  /** Which node is serving the rows and how fresh they are. Null before the first row, for a write, and in a transaction. */
   readonly served: Served | null;
 }
 
@@ -294,7 +294,7 @@ export function decodeResults(
     return decodeBatchResult(response.result, options.integers, options.raw, response.rowidBefore);
   } catch (error) {
     if (!(error instanceof BalsaError)) throw error;
-    // The write was applied; only its result cannot be returned in the requested form.
+    // The write was applied, but its result cannot be returned in the requested form.
     const { code, message, facts } = error;
     throw new BalsaError(code, message, { outcome: "applied", facts, cause: error });
   }

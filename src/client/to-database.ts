@@ -14,7 +14,7 @@ export type DatabaseOrUrl = Database | string | URL | undefined;
 export function toDatabase(given: DatabaseOrUrl | null, example: string): Database {
   if (isUrl(given)) return connect(given);
   if (typeof given?.with === "function") return given;
-  const message = `a URL or a client from connect() is needed, as in ${example}`;
+  const message = `a URL or a client from connect() is required, as in ${example}`;
   throw new BalsaError("INVALID_ARGUMENT", message);
 }
 

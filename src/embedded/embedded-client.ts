@@ -19,7 +19,7 @@ import type { LocalFile } from "./local-file.ts";
 type Limits = Pick<CallOptions, "deadlineMs" | "signal">;
 
 const DEADLINE_MS = 10_000;
-/** Minimum time to wait for a write, regardless of its deadline or signal. Giving up makes `local` fail for every caller. */
+/** Minimum time to wait for a write, regardless of its deadline or signal, because a timeout makes all `local` reads fail. */
 const WAIT_MS_MIN = 1_000;
 
 /** Waits for log entries to be applied to an embedded node's database file. */

@@ -121,8 +121,8 @@ export class EmbeddedNode {
   readonly db: Database;
   /**
    * Synchronous reads of this node's database file.
-   * Reads see every completed write made through `db`, and fail with UNAVAILABLE if the node has not been able to apply
-   * one. Writes from other clients become visible shortly after they commit; use `await barrier()` to wait for them.
+   * Reads see every completed write made through `db`, and fail with UNAVAILABLE if the node has been unable to apply such a
+   * write. Writes from other clients become visible shortly after they commit; use `await barrier()` to wait for them.
    */
   readonly local: LocalDatabase;
   /**

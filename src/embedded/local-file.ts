@@ -53,7 +53,7 @@ export class LocalFile {
   #checkAtMs = 0;
   #inTransaction = false;
   #closed = false;
-  /** Reads fail until this log index is applied. 0 if the file is up to date. */
+  /** Reads fail until this log index has been applied. The value is 0 if the file is up to date. */
   #requiredIndex = 0;
 
   /**

@@ -32,7 +32,7 @@ import { SqlStream } from "./sql-stream.ts";
 /** Maximum result size per statement. Clients should page through larger results. */
 const RESULT_BYTES_MAX = 16 * 1024 * 1024;
 
-/** Idle clients are closed after this long, since their token may have been revoked. Far longer than any request. */
+/** Idle clients are closed after this long, since their token may have been revoked. No request takes nearly this long. */
 const CLIENT_IDLE_MS = 3_600_000;
 
 /** HTTP status codes for errors that end the stream. */

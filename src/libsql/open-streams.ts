@@ -1,4 +1,4 @@
-/** Idle streams awaiting their next request, keyed by the baton issued to the client. */
+/** Idle streams awaiting their next request, keyed by the baton (continuation token) issued to the client. */
 
 import { randomBytes } from "node:crypto";
 import { CONNECTION_KEYS, type ConnectionState } from "../model/connection.ts";
@@ -13,7 +13,7 @@ const STREAMS_MAX = 1_000;
 const IDLE_MS_MAX = 10_000;
 /** Prefix of a baton that encodes the stream's entire state, so that any node can continue the stream. */
 const FRESH = "new.";
-/** Prefix of the baton of a stream whose only server-side state is stored SQL. */
+/** Baton prefix for a stream whose only server-side state is stored SQL. */
 const TEXTS = "sql.";
 
 /** Decodes the state from a fresh stream's baton. Returns undefined for any other baton. */
@@ -29,7 +29,7 @@ export function stateOf(baton: string | null): ConnectionState | undefined {
   };
 }
 
-/** Returns the id of the node that holds a baton's stream, or 0 if no node does. */
+/** Returns the id of the node that holds a baton's stream, or 0 if the stream is not tied to a node. */
 export function nodeOf(baton: string | null): number {
   return Number(/@(\d{1,15})$/.exec(baton ?? "")?.[1] ?? 0);
 }

@@ -8,7 +8,7 @@ import { limitExceeded } from "../model/limits.ts";
 
 /** Maximum total size, in characters of JSON. */
 const TOTAL_MAX = 128 * 1024 * 1024;
-/** Requests whose results fit in this size are never rejected. */
+/** Requests whose results do not exceed this size are never rejected. */
 const SMALL = 32 * 1024;
 
 /** Counts an encoded result against the limit and returns it. @throws BalsaError LIMIT_EXCEEDED */

@@ -52,7 +52,7 @@ export interface SqlStreamParts {
   readonly user: string;
   /** False if the user lacks the write role, which makes all transactions read-only. */
   readonly canWrite: boolean;
-  /** The state of the stream that this one continues. */
+  /** The state of the previous stream, if this stream is a continuation. */
   readonly state?: ConnectionState | undefined;
 }
 
@@ -201,8 +201,8 @@ export class SqlStream {
   }
 
   /**
-   * Reports the user's last `PRAGMA foreign_keys` value if this stream has not set one, so that callers can save and restore
-   * it.
+   * Reports the user's last `PRAGMA foreign_keys` value if the pragma has not been set on this stream, so that callers can save
+   * and restore it.
    */
   async #withUsersKeys(sql: string, result: Result): Promise<Result> {
     if (!readsKeys(sql) || this.state.keys !== "unknown") return result;
@@ -326,7 +326,7 @@ export class SqlStream {
 }
 
 /**
- * Creates the error for a SAVEPOINT on a closing stream. Some clients do not know that it begins a transaction, and their later
+ * Creates the error for a SAVEPOINT on a closing stream. Some clients do not treat SAVEPOINT as starting a transaction, so later
  * writes would autocommit on new streams.
  */
 function lostSavepoint(): BalsaError {

@@ -14,10 +14,10 @@ const MAIN = new URL(IS_SOURCE ? "./thread-main.ts" : "./thread-main.js", import
 const MEMORY_MIB_MAX = 512;
 /** Any additional users share the existing threads. */
 const THREADS_MAX = 8;
-/** How long a thread gets to shut down before it is terminated. */
+/** How long to wait for a thread to shut down before terminating it. */
 const CLOSE_MS_MAX = 2_000;
 
-/** Isolates users in separate threads, so that one who exhausts a thread's memory does not fail other users' requests. */
+/** Isolates users in separate threads, so that one user exhausting a thread's memory does not affect other users' requests. */
 export class LibsqlThreads implements HttpHandler {
   readonly #data: LibsqlThreadData;
   readonly #threads: LibsqlThread[] = [];
@@ -111,7 +111,7 @@ class LibsqlThread {
     });
     thread.on("exit", () => {
       this.#thread = null;
-      const message = `the thread for libSQL requests has ended: ${reason}; a write may have taken effect`;
+      const message = `the thread for libSQL requests has exited: ${reason}; a write may have taken effect`;
       for (const resolve of this.#pending.values()) resolve(refusal(500, "INTERNAL", message));
       this.#pending.clear();
     });

@@ -2,7 +2,7 @@
  * Entry point "balsa/migrate": applies each migration atomically and exactly once.
  *
  * A migration and the row that records it are sent as one script, and therefore form one log entry. If two application
- * instances run the same migration, the second script finds that row and fails. No lock is needed, so none can be left held.
+ * instances run the same migration, the second script finds that row and fails. No lock is needed, so there are no stale locks.
  */
 
 import type { Database, Transaction } from "../client/index.ts";
@@ -87,7 +87,7 @@ async function applyPending(
     done.push(next.name);
     onApplied(next.name);
   }
-  // With `node.db`, this waits until the node also has the migrations applied by other instances.
+  // With `node.db`, this waits until the local node has also caught up with migrations that other instances applied.
   await db.ready({ deadlineMs });
   return done;
 }

@@ -7,7 +7,7 @@ import { readCommitTime } from "../wire/log-codec.ts";
 
 /** The reporting threshold, which is several times the normal skew between log time and the majority's clocks. */
 const AHEAD_MS_MAX = 5_000;
-/** Maximum number of trailing entries without a timestamp, such as election no-ops, to skip. */
+/** Maximum number of trailing entries to skip because they have no timestamp, such as election no-ops. */
 const SKIPPED_MAX = 16;
 
 interface CheckedNode {

@@ -113,7 +113,7 @@ export class NodeProcess {
       {
         stdio: ["pipe", "ignore", output],
         env: { ...ownEnvironment(), ...NO_TLS, ...env },
-        // Ctrl-C then reaches only the parent, which stops its nodes.
+        // Detach the node so that Ctrl-C reaches only the parent, which then stops its nodes.
         detached: true,
       },
     );

@@ -155,7 +155,7 @@ export async function serveNode(
   return { node, address, stop: () => stopInOrder(served, server, logger) };
 }
 
-/** Logs leader and role changes, and when the node becomes available again. The node itself logs why it was unavailable. */
+/** Logs leader changes, role changes and recovery from unavailability. The node itself logs why it was unavailable. */
 function logChanges(node: RunningNode, logger: Logger): void {
   let leadership: string | null = null;
   let wasServing = true;

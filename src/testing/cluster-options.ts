@@ -30,7 +30,7 @@ export interface TestClusterOptions {
 
 export interface TestConnectOptions extends Partial<ConnectOptions> {
   /**
-   * Runs the function of every transaction that has `retries` twice, discarding the first run as if it had conflicted. This
+   * If a transaction has `retries`, runs its function twice and discards the first run as if it had conflicted. This
    * exposes functions with side effects. Default false.
    */
   readonly repeatTransactions?: boolean | undefined;
@@ -83,6 +83,6 @@ export function checkStart(options: TestClusterOptions): number {
 export function checkSlow(options: SlowOptions): void {
   const { delayMs, stallChance } = parseStrictOptions("slow", SLOW_OPTIONS, options);
   if (delayMs === undefined && stallChance === undefined) {
-    throw invalid("delayMs", "or stallChance is needed, as in slow({ delayMs: 50 })");
+    throw invalid("delayMs", "or stallChance is required, as in slow({ delayMs: 50 })");
   }
 }

@@ -25,13 +25,13 @@ export class ClusterView {
     this.#members = nodes.filter(({ id }) => ids.includes(id));
   }
 
-  /** The leader, if all running members follow it. */
+  /** The leader, if all running members are following it. */
   get followedLeader(): NodeStatus | null {
     const follows = (node: NodeProcess) => this.#statusOf(node)?.leader === this.leader?.id;
     return this.#members.filter(isUp).every(follows) ? this.leader : null;
   }
 
-  /** The leader, if all running members follow it and it reports them as connected. */
+  /** The leader, if all running members are following it and it reports them as connected. */
   get connectedLeader(): NodeStatus | null {
     const leader = this.followedLeader;
     const isConnected = ({ id }: NodeProcess) => {

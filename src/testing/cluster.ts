@@ -82,7 +82,7 @@ export class TestCluster {
   /** The most recent membership change. Changes run one at a time. */
   #changing: Promise<unknown> = Promise.resolve();
   #isStopped = false;
-  /** Whether the last partition separates two nodes. */
+  /** Whether the most recent partition separates the two nodes. */
   #isApart: (from: number, to: number) => boolean = () => false;
   readonly #clients = new Set<Database>();
   /** Clients used by the cluster's own methods, keyed by their endpoints. */
@@ -106,13 +106,13 @@ export class TestCluster {
   }
 
   /**
-   * Starts the nodes, and resolves when all of them follow a leader.
+   * Starts the nodes, and resolves when all of them are following a leader.
    *
    * @example
    * await using cluster = await TestCluster.start({ nodes: 3 });
    * await cluster.connect().exec("CREATE TABLE city (name TEXT)");
    * @throws BalsaError INVALID_ARGUMENT if an option is invalid
-   * @throws Error with the nodes' logs if a node cannot start or 60 s pass. The cluster is stopped in that case.
+   * @throws Error with the nodes' logs if a node cannot start or startup takes over 60 s. The cluster is then stopped.
    */
   static async start(options: TestClusterOptions = {}): Promise<TestCluster> {
     const count = checkStart(options);
@@ -137,7 +137,7 @@ export class TestCluster {
     return cluster;
   }
 
-  /** Waits for the cluster to form. That requires every node, so it fails immediately if one exits or rejects its peers. */
+  /** Waits for the cluster to form. All nodes are required, so this fails immediately if a node exits or rejects its peers. */
   async #formed(): Promise<void> {
     const failure = await this.until("no leader was elected", START_MS_MAX, async () => {
       const ended = this.nodes.find(({ pid }) => pid === null);
@@ -308,7 +308,7 @@ export class TestCluster {
     });
   }
 
-  /** The nodes that `remove` has not removed. */
+  /** The nodes that have not been removed. */
   get #present(): NodeProcess[] {
     return this.nodes.filter(({ id }) => !this.#removed.has(id));
   }
@@ -388,7 +388,7 @@ export class TestCluster {
   }
 
   /**
-   * Waits until all running members that can reach the leader follow it, and returns the leader.
+   * Waits until all running members that can reach the leader are following it, and returns the leader.
    *
    * @throws Error with the nodes' logs after `limitMs` (default 30,000), or immediately if no node could start
    * @example
@@ -431,7 +431,7 @@ export class TestCluster {
     return new ClusterView(await this.status(), this.#present, this.#setup.network);
   }
 
-  /** Waits until each of the given nodes serves reads and has applied all previously acknowledged writes. */
+  /** Waits until each of the given nodes is serving reads and has applied all previously acknowledged writes. */
   async #served(nodes: readonly NodeProcess[]): Promise<void> {
     const serves = async ({ id, endpoint }: NodeProcess) => {
       const probe = this.#ownClient([endpoint]).prepare("SELECT 1");
@@ -531,7 +531,7 @@ export class TestCluster {
 
   #links(method: string): Network {
     if (this.#setup.network !== null) return this.#setup.network;
-    throw new Error(`${method}() needs a cluster that was started without directConnections`);
+    throw new Error(`${method}() requires a cluster that was started without directConnections`);
   }
 
   #check(id: number): void {

@@ -1,7 +1,7 @@
 /**
  * A TCP proxy between two processes that can be cut, slowed down or reset.
  *
- * Bytes that a cut holds back are delivered when the link is healed, like retransmitted packets, unless the connection is reset.
+ * Bytes held back during a cut are delivered when the link is healed, like retransmitted packets, unless the connection is reset.
  */
 
 import { once } from "node:events";
@@ -191,7 +191,7 @@ class Connection {
 
 function reset(socket: Socket): void {
   if (socket.destroyed) return;
-  // Node cannot reset a socket that is connecting or shutting down. The latter would never close, keeping the thread alive.
+  // Node cannot reset a socket that is connecting or shutting down. A reset during shutdown would hang and keep the thread alive.
   if (socket.connecting || (socket.writableEnded && !socket.writableFinished)) socket.destroy();
   else socket.resetAndDestroy();
 }

@@ -110,7 +110,7 @@ export class Network {
     return all.filter(({ from, to }) => from !== to && holds(from, to));
   }
 
-  /** Whether neither direction between two nodes is cut. */
+  /** Whether the links between two nodes are intact in both directions. */
   connects(one: number, other: number): boolean {
     return !this.#cuts.has(`${one} ${other}`) && !this.#cuts.has(`${other} ${one}`);
   }
@@ -138,7 +138,7 @@ export class Network {
     await this.#request(links, { kind: "reset" });
   }
 
-  /** Accepts or refuses connections to a node. Refusing them simulates the host of a process that has exited. */
+  /** Accepts or refuses connections to a node. Refusing them simulates a host on which the process has exited. */
   async listening(id: number, isListening: boolean): Promise<void> {
     const inward = this.links((_, to) => to === id);
     await this.#request(inward, { kind: isListening ? "accept" : "refuse" });

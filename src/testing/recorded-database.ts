@@ -28,12 +28,12 @@ export interface Operation {
   readonly node: number;
 }
 
-/** Maximum number of operations in a recording. That many use about 100 MB. */
+/** Maximum number of operations in a recording. A full recording uses about 100 MB. */
 const OPERATIONS_MAX = 500_000;
 
 export class Recording {
   readonly operations: Operation[] = [];
-  /** Whether operations are missing because there were too many. */
+  /** Whether operations were dropped because the limit was reached. */
   isFull = false;
 
   add(operation: Omit<Operation, "returnedAt">): void {
@@ -202,7 +202,7 @@ function recordedStatement<R extends object>(
         const isFirst = invokedAt === 0;
         if (isFirst) invokedAt = tick();
         const result = await rows.next();
-        // A write reports no index here.
+        // For a write, `served` is null, so there is no index to record.
         if (isFirst && rows.served !== null) {
           add(given, invokedAt, rows.served.index, rows.served.node);
         }

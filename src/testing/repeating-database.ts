@@ -48,7 +48,7 @@ class RepeatingDatabase extends Database {
     const runTwice = async (tx: Transaction): Promise<T> => {
       if (isRepeated) return run(tx);
       isRepeated = true;
-      // A conflict discards errors too.
+      // Ignore errors from the first run, as a real conflict would.
       await Promise.allSettled([(async () => run(tx))()]);
       const message = "the transaction is being rerun because repeatTransactions is enabled";
       throw new BalsaError("TRANSACTION_ABORTED", message, { facts: { reason: "conflict" } });

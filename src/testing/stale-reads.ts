@@ -53,7 +53,7 @@ export function findViolations(operations: readonly Operation[]): Violation[] {
   const returned = operations.toSorted((a, b) => a.returnedAt - b.returnedAt);
   const violations: Violation[] = [];
   let next = 0;
-  /** The finished write and the finished operation of any kind with the highest log index. */
+  /** The completed write with the highest log index, and the completed operation of any kind with the highest index. */
   let write: Operation | null = null;
   let any: Operation | null = null;
   for (const late of operations.toSorted((a, b) => a.invokedAt - b.invokedAt)) {

@@ -6,7 +6,7 @@ import { NodeProcess, type NodeProcessOptions } from "../server/node-process.ts"
 import { tlsFlags, writeCertificates } from "../tls/certificate-files.ts";
 import type { Network } from "./network.ts";
 
-/** What all nodes of a cluster have in common. */
+/** The settings shared by all nodes in a cluster. */
 export interface NodeSetup {
   /** Contains the data, logs and certificates of all nodes. */
   readonly dir: string;
@@ -95,7 +95,7 @@ export function hasFailed(node: NodeProcess): boolean {
 }
 
 /**
- * Unsets all `BALSA_` variables. If it inherited `BALSA_ARCHIVE` from an app's .env file, a test would write to the real
+ * Unsets all `BALSA_` variables. A test that inherited `BALSA_ARCHIVE` from an app's .env file would write to the real
  * backup.
  */
 function withoutSettings(): NodeJS.ProcessEnv {

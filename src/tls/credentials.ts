@@ -79,7 +79,7 @@ export class TlsCredentials {
     return context;
   }
 
-  /** Returns credentials with a different token that share the loaded files with this object. */
+  /** Returns credentials that use a different token but share this object's loaded files. */
   withToken(token: string | null): ChannelTls {
     const own = this;
     return {

@@ -1,6 +1,6 @@
 /** Translates TLS errors into messages that explain what is wrong with a certificate and how to fix it. */
 
-const UNKNOWN_CA = "it comes from an unknown CA";
+const UNKNOWN_CA = "it was issued by an unknown CA";
 
 /** Each pattern matches both OpenSSL's message and Node's error code. */
 const REASONS: readonly [pattern: RegExp, reason: string][] = [
@@ -42,5 +42,5 @@ export function explainConnection(error: string): string | null {
   const reason = REASONS.find(([pattern]) => pattern.test(error))?.[1];
   if (reason === undefined) return null;
   const advice = reason === UNKNOWN_CA ? "; --tls-ca must be the cluster's CA" : "";
-  return `the node's certificate is not accepted: ${reason}${advice}`;
+  return `the node's certificate was rejected: ${reason}${advice}`;
 }

@@ -84,7 +84,7 @@ export function refusalOf(
         ? "this node accepts only TLS connections: start the connecting node with --tls-cert, --tls-key and --tls-ca"
         : "this node accepts only TLS connections: connect with the tls option or --tls-ca";
     case "bad certificate":
-      return `the presented certificate is not accepted: ${identity.reason}`;
+      return `the presented certificate was rejected: ${identity.reason}`;
     case "no certificate":
       return endpoint === "node" ? `no certificate was sent, and ${ONLY_NODES}` : null;
     case "client": {

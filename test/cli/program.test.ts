@@ -197,7 +197,7 @@ test.each<[string[], string, RegExp]>([
   [["sql"], "USAGE", /^missing required argument/],
   [["restore"], "USAGE", /^specify the point/],
   [["export", "/nonexistent/a.db"], "FAILED", /^the directory \/nonexistent does not exist/],
-  [["status", "--endpoints", "127.0.0.1:1"], "UNAVAILABLE", /^no node answers/],
+  [["status", "--endpoints", "127.0.0.1:1"], "UNAVAILABLE", /^no node is responding/],
   [
     ["sql", "SELECT 1", "--endpoints", "127.0.0.1:1", "--deadline-ms", "20"],
     "DEADLINE_EXCEEDED",
@@ -277,7 +277,7 @@ describe("without a cluster", () => {
     const { status, out, err } = await run("status", ...absent);
     expect(status).toBe(EXIT.noCluster);
     expect(out).toMatch(/-\s+127.0.0.1:1\s+no answer: UNAVAILABLE/);
-    expect(err).toBe("balsa: no node answers at 127.0.0.1:1\n");
+    expect(err).toBe("balsa: no node is responding at 127.0.0.1:1\n");
   });
 
   test("balsa status --json includes the error for an unreachable node", async () => {

@@ -100,7 +100,7 @@ test.each(SITUATIONS)(
     const codes = health.problems.map(({ code }) => code).join(" ");
     const exitCode = healthExitCode(health);
     expect([codes, health.canLose, exitCode]).toEqual(expected);
-    const isReassuring = /survives|single voter/.test(healthText(health));
+    const isReassuring = /can survive|single voter/.test(healthText(health));
     expect(isReassuring).toBe(exitCode === 0 || exitCode === 4);
   },
 );

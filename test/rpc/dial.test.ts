@@ -53,7 +53,7 @@ test("a node does not connect to a peer that presents another node's certificate
 
 test("a node does not connect to a peer whose certificate is from an unknown CA", async () => {
   const stranger = tlsOf(2, false, join(dir, "other"));
-  expect(await dial(2, tlsOf(1), stranger)).toMatch(/not accepted: it comes from an unknown CA/);
+  expect(await dial(2, tlsOf(1), stranger)).toMatch(/rejected: it was issued by an unknown CA/);
 });
 
 test("a node connects without TLS only if its operator allows it", async () => {

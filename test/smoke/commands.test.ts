@@ -147,7 +147,7 @@ describe("one cluster", () => {
       const done = await balsa("archive", command, archive);
       expect(done).toMatchObject({ code: 0, out: expect.stringMatching(out) });
     }
-    await succeeds("the same as on one running node", "archive", "drill", archive);
+    await succeeds("match those on a running node", "archive", "drill", archive);
   });
 
   test("balsa migrate creates, dry-runs, applies and lists a migration", async () => {
@@ -255,7 +255,7 @@ describe("one cluster", () => {
       return members.find(({ id }) => id === 4)?.caughtUp || null;
     });
     await succeeds("node 4 is a voter\n", "member", "promote", "--id", "4");
-    await succeeds("node 4 leads\n", "transfer", "--to", "4", "--deadline-ms", "20000");
+    await succeeds("node 4 is now the leader\n", "transfer", "--to", "4", "--deadline-ms", "20000");
     await succeeds(/^node 4 was removed from the cluster/, "member", "remove", "--id", "4");
     await node.prints(/no longer a member as of log entry \d+/);
     const { members } = JSON.parse((await run("member", "list", "--json")).out);
@@ -293,16 +293,16 @@ test("balsa cluster reports an election, shows how to restart a killed node and 
   const rows = [...cluster.out.matchAll(/^\d {5}127\.0\.0\.1:\d+ +(\d+) /gm)];
   const pids = rows.map((row) => Number(row[1]));
   expect(pids).toHaveLength(3);
-  await cluster.prints(/^-- node \d leads in term \d+$/m);
+  await cluster.prints(/^-- node \d is the leader in term \d+$/m);
   // On a slow machine there may have been two elections.
-  const leader = Number([...cluster.out.matchAll(/^-- node (\d) leads/gm)].at(-1)?.[1]);
+  const leader = Number([...cluster.out.matchAll(/^-- node (\d) is the leader/gm)].at(-1)?.[1]);
 
   process.kill(pids[leader - 1] ?? 0, "SIGKILL");
   await cluster.prints(
-    new RegExp(`^-- node ${leader} has exited \\(SIGKILL\\): 2 of 3 nodes run`, "m"),
+    new RegExp(`^-- node ${leader} has exited \\(SIGKILL\\): 2 of 3 nodes are running`, "m"),
   );
   const others = [1, 2, 3].filter((id) => id !== leader).join("|");
-  await cluster.prints(new RegExp(`has exited[\\s\\S]*^-- node (${others}) leads`, "m"));
+  await cluster.prints(new RegExp(`has exited[\\s\\S]*^-- node (${others}) is the leader`, "m"));
   const endpoints = [0, 1, 2].map((at) => `127.0.0.1:${port + at}`).join(",");
   // On a slow machine, the new leader may lose another election, which briefly makes the status 3.
   await vi.waitFor(async () => {

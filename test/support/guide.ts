@@ -190,7 +190,7 @@ class Session {
   async #killLeaderDuring(command: Command): Promise<void> {
     await command.prints("\n");
     const printed = this.#cluster?.stdout ?? "";
-    const leader = [...printed.matchAll(/^-- node (\d) leads/gm)].at(-1)?.[1];
+    const leader = [...printed.matchAll(/^-- node (\d) is the leader/gm)].at(-1)?.[1];
     const pid = new RegExp(`^${leader} +\\S+ +(\\d+)`, "m").exec(printed)?.[1];
     if (pid === undefined) throw new Error(`balsa cluster has not printed a leader:\n${printed}`);
     if (!command.isRunning) throw command.error("ended before the leader was killed");

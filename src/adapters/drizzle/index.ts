@@ -165,7 +165,7 @@ interface Parts<T extends Tables> {
   readonly dialect: SQLiteAsyncDialect;
   readonly schema: RelationalSchemaConfig<ExtractTablesWithRelations<T>> | undefined;
   readonly logger: Logger;
-  /** Shared by all queries, because on SQLite a Drizzle instance uses a single connection. */
+  /** Shared by all queries, because Drizzle uses a single connection with SQLite. */
   readonly tracker: ConnectionTracker;
   /** Rounds integers beyond 2^53 as better-sqlite3 does, unless the client has `integers: "bigint"`. */
   readonly toRow: <R extends object>(row: R) => R;

@@ -74,7 +74,7 @@ const Sqlite = SqliteClient as Omit<typeof Knex.Client, "prototype"> &
  */
 export function knexClient(database: DatabaseOrUrl): typeof Knex.Client {
   const db = toDatabase(database, 'knexClient("balsa://127.0.0.1:4001")');
-  // Shared by all queries, because on SQLite Knex's pool has a single connection.
+  // Shared by all queries, because Knex's pool has a single connection with SQLite.
   const tracker = new ConnectionTracker();
   // Always fetch bigints, because any query can set `safeIntegers`.
   const exact = db.integers === "auto" ? db.with({ integers: "bigint" }) : db;

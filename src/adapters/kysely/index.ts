@@ -99,7 +99,7 @@ const send = (sql: string) => async (connection: DatabaseConnection) => {
 
 class BalsaDriver implements Driver {
   readonly #database: Database;
-  /** Shared by all queries, because on SQLite a Kysely instance uses a single connection. */
+  /** Shared by all queries, because Kysely uses a single connection with SQLite. */
   readonly #tracker = new ConnectionTracker();
   readonly #queue = new IssueQueue();
   readonly commitTransaction = send("commit");

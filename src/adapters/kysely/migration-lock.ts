@@ -6,7 +6,7 @@ import { BalsaError } from "../../model/errors.ts";
 import { quoteName } from "../../model/tokenizer.ts";
 import { clearTimeout, setInterval, sleep } from "../../std/timers.ts";
 
-/** How long a crashed process keeps the lock. Must exceed the longest time that another write can delay a renewal. */
+/** How long the lock outlives a crashed process. Must exceed the longest time for which another write can delay a renewal. */
 const LEASE_SECONDS = 60;
 const RENEW_MS = 10_000;
 const POLL_MS = 200;

@@ -48,7 +48,7 @@ export function callAttributes(
   if (captureValues) {
     const texts = new Set(statements.map(({ sql }) => sql));
     attributes["db.query.text"] = [...texts].join("; ").slice(0, CAPTURED_LENGTH_MAX);
-    // The semantic conventions do not record parameters for batches.
+    // The semantic conventions specify that parameters are not recorded for batches.
     for (const [key, value] of Object.entries((statements.length === 1 && first.args) || [])) {
       attributes[`db.query.parameter.${key}`] = formatValue(value);
     }

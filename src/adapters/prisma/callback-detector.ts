@@ -1,7 +1,7 @@
 /**
- * Detects queries through the outer client that would deadlock with the `$transaction` callback they come from.
+ * Detects queries on the outer client that would deadlock with the `$transaction` callback that issued them.
  *
- * The async context shows which callbacks started a query, and V8's async stack trace shows whether they await it.
+ * The async context shows which callbacks started a query, and V8's async stack trace shows whether they are awaiting it.
  * If Prisma renames its private method, nothing is detected. See docs/decisions/adapters.md.
  */
 
@@ -19,9 +19,9 @@ const ADVICE = "use the tx passed to the callback";
 /** The callback of an interactive transaction. */
 interface Callback {
   isOpen: boolean;
-  /** Whether it has started a write or a transaction through the outer client, which is now blocked. */
+  /** Whether the callback has started a write or transaction on the outer client that is now blocked. */
   hasBlockedWrite: boolean;
-  /** The event loop turn of its most recent write through the outer client. */
+  /** The event loop turn of the callback's most recent write on the outer client. */
   writeTurn: object | null;
 }
 
@@ -42,13 +42,13 @@ export class CallbackDetector {
   /**
    * Begins a transaction. The caller must return the result to Prisma without awaiting anything else.
    *
-   * @throws BalsaError NESTED_CALL if the callback of an open transaction awaits the calling code
+   * @throws BalsaError NESTED_CALL if the callback of an open transaction is awaiting the calling code
    */
   async start<T extends object>(begin: () => Promise<T>): Promise<T> {
     this.checkWrite();
     const hasCallback = awaitedByMethod()[0] === ENGINE_METHOD;
     const enclosing = openCallbacks();
-    // As with Prisma's own adapter, the reads of this turn do not wait for a transaction that is queued behind another.
+    // As with Prisma's own adapter, reads issued in this turn do not wait for a transaction that is queued behind another one.
     if (this.hasOpen) await nextTurn();
     const transaction = await begin();
     if (!hasCallback) return transaction;
@@ -59,7 +59,7 @@ export class CallbackDetector {
     return transaction;
   }
 
-  /** Forgets a transaction. Warns if it timed out while blocking its own write, because Prisma's error gives no cause. */
+  /** Stops tracking a transaction. Warns if it timed out while blocking its own write, because Prisma's error gives no cause. */
   end(transaction: object): void {
     const callback = this.#open.get(transaction);
     if (callback === undefined) return;
@@ -72,7 +72,7 @@ export class CallbackDetector {
     process.emitWarning(message, { type: "BalsaWarning", code: "BALSA_WRITE_OUTSIDE_TRANSACTION" });
   }
 
-  /** @throws BalsaError NESTED_CALL if the callback of an open transaction awaits the calling code */
+  /** @throws BalsaError NESTED_CALL if the callback of an open transaction is awaiting the calling code */
   checkWrite(turn?: object): void {
     const callback = this.#caller();
     if (callback === undefined) return;
@@ -102,7 +102,7 @@ export class CallbackDetector {
     throw new BalsaError("NESTED_CALL", message);
   }
 
-  /** The innermost open callback of this client that started the running code. */
+  /** Returns this client's innermost open callback that started the running code. */
   #caller(): Callback | undefined {
     return openCallbacks().find((callback) => [...this.#open.values()].includes(callback));
   }
@@ -112,7 +112,7 @@ function openCallbacks(): Callback[] {
   return context.getStore()?.filter(({ isOpen }) => isOpen) ?? [];
 }
 
-/** Counts the `$transaction` callbacks, of any client, that await the calling code. */
+/** Counts the `$transaction` callbacks, across all clients, that are awaiting the calling code. */
 function countAwaitingCallbacks(): number {
   return awaitedByMethod().filter((name) => name !== ENGINE_METHOD).length;
 }
@@ -137,7 +137,7 @@ function passToCallback(callbacks: readonly Callback[]): void {
   nextTick(() => stop());
 }
 
-/** Returns the name of the function that each METHOD frame on the async stack awaits, innermost first. */
+/** Returns the name of the function that each METHOD frame on the async stack is awaiting, innermost first. */
 function awaitedByMethod(): (string | null)[] {
   const names = callSites().map((site) => site.getFunctionName());
   return names.filter((_name, at) => names[at + 1] === METHOD);

@@ -187,7 +187,7 @@ class PrismaTransaction extends Queryable {
   }
 }
 
-/** Executes a statement outside a transaction. @throws BalsaError REFUSED if the statement begins one */
+/** Executes a statement outside a transaction. @throws BalsaError REFUSED if the statement would begin a transaction */
 async function executeAutocommit(
   connection: SqlConnection,
   sql: string,

@@ -173,7 +173,8 @@ export class Database extends EventEmitter {
   }
 
   /**
-   * Makes each call wait for all earlier calls, including those their callbacks make. Applies within `run`, or from now on.
+   * Makes each call wait for all earlier calls, including calls made by their callbacks. Applies within `run` if it is given, and
+   * to all later calls otherwise.
    *
    * @example
    * const db = new Database("app.db");
@@ -187,7 +188,8 @@ export class Database extends EventEmitter {
   }
 
   /**
-   * Turns off serialized mode within `run`, or from now on. Statements still execute one at a time.
+   * Turns off serialized mode within `run` if it is given, and for all later calls otherwise. Statements still execute one at a
+   * time.
    *
    * @example
    * const db = new Database("app.db").serialize();

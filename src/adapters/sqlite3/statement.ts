@@ -36,7 +36,7 @@ export class Statement extends EventEmitter {
   declare changes: number;
   readonly #owner: StatementOwner;
   readonly #parsed: ParsedStatement;
-  /** Calls queued until the scheduler admits the statement; null afterwards. */
+  /** Calls that are queued until the scheduler admits the statement, or null once it has been admitted. */
   #queued: Work[] | null = [];
   /** The error that all further calls fail with. */
   #failure: Error | null = null;
@@ -49,7 +49,7 @@ export class Statement extends EventEmitter {
   /**
    * Use `db.prepare` to create an instance.
    *
-   * @param prepared its arguments; if given, the statement is compiled immediately
+   * @param prepared the arguments to `db.prepare`; if given, the statement is compiled immediately
    * @internal
    */
   constructor(owner: StatementOwner, sql: string, prepared?: unknown[]) {

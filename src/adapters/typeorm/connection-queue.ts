@@ -33,10 +33,10 @@ export class ConnectionQueue<Owner> {
   readonly #waiting: Waiter<Owner>[] = [];
   /** The open transaction. */
   #holder: Ticket<Owner> | null = null;
-  /** The number of statements in progress. If there is a holder, they all belong to it. */
+  /** The number of statements in progress. If a transaction is open, they all belong to it. */
   #running = 0;
   #idleTimer: NodeJS.Timeout | undefined;
-  /** Whether the holder has been idle for too long, probably because it is deadlocked with a queued call. */
+  /** Whether the open transaction has been idle for too long, probably because it is deadlocked with a queued call. */
   #isStalled = false;
 
   constructor(connection: SqlConnection) {

@@ -1,4 +1,4 @@
-/** The passive half of an archiver, which every node runs: it follows the archive and works out what can be restored. */
+/** The passive half of an archiver, which runs on every node. It monitors the archive and determines what can be restored. */
 
 import type { LocalStatus } from "../../ports/node-service.ts";
 import type { LogIndex, Term } from "../../raft/entry.ts";
@@ -52,7 +52,7 @@ export class ArchiveMonitor {
     return this.hasNewEngine ? (this.view.copies.base?.index ?? 0) : this.view.coverage.end;
   }
 
-  /** The last entry of this node's history that is known to be restorable. */
+  /** The last entry in this node's history that is known to be restorable. */
   get restorable(): LogIndex {
     if (this.situation.kind !== "continuing" || this.store.unverified > 0) return 0;
     const { agreed, copies } = this.view;
@@ -63,7 +63,7 @@ export class ArchiveMonitor {
     );
   }
 
-  /** Whether new entries cannot be restored until there is a new base copy. */
+  /** Whether a new base copy is required before new entries can be restored. */
   get awaitsCopy(): boolean {
     return this.situation.kind === "needsCopy" || this.hasNewEngine;
   }
@@ -102,7 +102,7 @@ export class ArchiveMonitor {
   }
 
   /**
-   * Distinguishes an emptied directory from a mount point whose disk is missing, where no new archive may be started.
+   * Distinguishes an emptied directory from a mount point whose disk is missing. A new archive must not be started in the latter.
    * @returns whether this node has seen a base copy in the archive before
    */
   async #checkVolume(depth: ReadDepth): Promise<boolean> {
@@ -143,7 +143,7 @@ export class ArchiveMonitor {
   }
 
   /**
-   * Whether the node has applied an entry from the current leader, which proves that both have the same platform and
+   * Whether the node has applied an entry from the current leader, which proves that both nodes have the same platform and
    * extensions.
    */
   followsLeader(status: LocalStatus): boolean {

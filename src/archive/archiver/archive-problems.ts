@@ -14,11 +14,11 @@ const COPY_AGE_MS_MAX = 48 * HOUR_MS;
 const FORK_FIX =
   "stop the cloned cluster; then remove the fork markers, or run balsa recover if the archive holds the clone's writes";
 
-/** Describes a fork to the cluster whose history the archive still matches. */
+/** Returns the fork message for the cluster whose history still matches the archive. */
 export function forkMarkerText(forks: readonly ForkMark[]): string {
   const marks = forks.map(({ address }) => address).join(", ");
   return (
-    "a second cluster with this cluster's id has used the archive, so a restore refuses the latest writes. Stop the " +
+    "a second cluster with this cluster's id has used the archive, so restoring the latest writes is blocked. Stop the " +
     `cloned cluster; if this cluster is the original, then remove ${marks}`
   );
 }
@@ -66,7 +66,7 @@ export function archiveProblems(
     found.push(problem("ARCHIVE_FORKED", `on node ${node}, ${forkMarkerText(forks)}`, FORK_FIX));
   }
   if (lagMs >= intervalMs + BEHIND_MS) {
-    const message = `a write on node ${node} has been waiting for the archive for ${Math.round(lagMs / 1_000)} s`;
+    const message = `a write on node ${node} has been waiting to be archived for ${Math.round(lagMs / 1_000)} s`;
     const fix =
       "fix any other archive problems; if there are none, the store is hanging or too slow";
     found.push(problem("ARCHIVE_BEHIND", message, fix));

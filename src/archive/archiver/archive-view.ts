@@ -1,7 +1,7 @@
 /**
  * A node's view of the newest part of its archive: the newest complete base copy and the log after it.
  *
- * Each read replaces what was known about the listed range, so deleted objects are detected. New objects are compared with the
+ * Each read replaces the cached listing for its range, so deleted objects are detected. New objects are compared with the
  * node's log to detect a second cluster with the same id.
  */
 
@@ -14,14 +14,14 @@ import { type ArchiveGap, EntryRanges, planCoverage } from "../planner.ts";
 import { entryChecksum, hasSameEntries, type ReadableLog } from "./node-log.ts";
 
 /**
- * How much a read lists. `tail`: the log since the last read. `copies`: the tail, the newest base copy and fork markers. `all`:
- * the same, but with the whole log after that copy.
+ * How much a read lists. `tail` lists the log since the last read. `copies` adds the newest base copy and the fork markers.
+ * `all` also lists the entire log after that copy.
  */
 export type ReadDepth = "tail" | "copies" | "all";
 
 /**
- * The outcome of a read. `differs`: the archive conflicts with the node's log after `agreed`. `extended`: another node has
- * uploaded something.
+ * The outcome of a read. `differs` means that the archive conflicts with the node's log after `agreed`, and `extended` means
+ * that another node has uploaded new objects.
  */
 export type ReadResult = "same" | "extended" | "differs";
 
@@ -54,15 +54,15 @@ export class ArchiveView {
   objects = 0;
   /** The archive matches the node's log up to this entry; 0 if unknown. */
   agreed: LogIndex = 0;
-  /** The last listed object that was compared with the log or predates it. */
+  /** The last listed object that has been compared with the log or is older than the log. */
   #compared: LogRange | null = null;
-  /** Digests of this node's uploads since the last read. They need no comparison. */
+  /** Digests of this node's uploads since the last read, which do not need to be compared. */
   readonly #own = new Set<string>();
   /** Digests of overlapping objects that were compared out of order. */
   readonly #overlapping = new Set<string>();
   /**
-   * First entry of the object that ends at `agreed`. The log is kept from here so that a restarted node can compare that
-   * object.
+   * The first entry in the object that ends at `agreed`. The log is retained from this entry so that a restarted node can
+   * compare that object.
    */
   agreedFrom: LogIndex = 1;
 
@@ -191,7 +191,7 @@ export class ArchiveView {
     }
     this.#ranges = ranges;
     this.#own.clear();
-    // After a loss, the objects that were compared may be replaced by different ones.
+    // If objects were lost, those that were compared earlier may have been replaced by different objects.
     const isListed = compared !== null && compared.last <= this.coverage.end;
     this.#compared = isListed ? compared : null;
     if (after === base.index) this.objects = objects;

@@ -1,4 +1,4 @@
-/** The active half of an archiver: it decides when this node should lead the uploads, and uploads log objects and base copies. */
+/** The active half of an archiver. It decides when it is this node's turn to upload, and uploads log objects and base copies. */
 
 import type { LocalStatus } from "../../ports/node-service.ts";
 import { messageOf } from "../../std/error-message.ts";
@@ -18,14 +18,14 @@ import { collectEntries } from "./node-log.ts";
 import { removeExpired } from "./retention.ts";
 
 /**
- * `ranked`: the node waits for the nodes ranked before it.
- * `takeover`: they have failed to upload, so it acts as the first node.
+ * In the `ranked` state, the node defers to the higher-ranked nodes.
+ * In the `takeover` state, those nodes have failed to upload, so this node acts as the first-ranked node.
  */
 type Duty = { readonly kind: "ranked" } | { readonly kind: "takeover"; readonly untilMs: number };
 
-/** Extra time that each node waits, beyond the node ranked before it, before it makes an urgently needed base copy. */
+/** How much longer each node waits than the node ranked before it, before making an urgently needed base copy. */
 const URGENT_COPY_TAKEOVER_MS = 60_000;
-/** The corresponding delay for the daily base copy. */
+/** The per-rank delay before a node makes the daily base copy. */
 const COPY_TAKEOVER_MS = 3_600_000;
 /** How long a takeover lasts before the node defers to the first-ranked node again. */
 const DUTY_MS = 600_000;
@@ -46,7 +46,7 @@ export class ArchiveWriter {
   /** Whether expired objects are being removed in the background. */
   isRemoving = false;
 
-  /** @param onCopyUploaded called when a base copy is ready for its manifest */
+  /** @param onCopyUploaded called when all pieces of a base copy have been uploaded and its manifest can be published */
   constructor(
     parts: ArchiverParts,
     lifecycle: Lifecycle,
@@ -66,7 +66,7 @@ export class ArchiveWriter {
 
   // --- log --------------------------------------------------------------------------------------------------------
 
-  /** @param isRetry the last round failed; only a successful upload can show that the store works again */
+  /** @param isRetry whether the last round failed, in which case only a successful upload shows that the store has recovered */
   isUploadDue(isRetry: boolean): boolean {
     const { environment, intervalMs, log, status } = this.#parts;
     const { view, situation, age } = this.monitor;
@@ -85,7 +85,7 @@ export class ArchiveWriter {
     return this.#duty.kind === "takeover" && nowMs < this.#duty.untilMs;
   }
 
-  /** Uploads the entries that the archive lacks, including those whose objects were lost. */
+  /** Uploads the entries that are missing from the archive, including entries whose objects were lost. */
   async uploadLog(): Promise<void> {
     const { environment, intervalMs, status } = this.#parts;
     const { view, situation, age, log } = this.monitor;
@@ -98,7 +98,7 @@ export class ArchiveWriter {
     const applied = appliedOf(status());
     for (let { end } = view.coverage; end < applied; { end } = view.coverage) {
       await turn();
-      // This node cannot continue from here, so a full read must decide what happens next.
+      // This node cannot append at this point, so list the whole archive to decide what to do next.
       if (view.agreed < end || log.firstIndex() > end + 1) return this.refresh("all");
       const range = { first: end + 1, last: Math.min(applied, view.gapEndAfter(end)) };
       const writer = await collectEntries(log, view.archive.cluster, range, turn);
@@ -128,7 +128,7 @@ export class ArchiveWriter {
       return nowMs - situation.sinceMs >= situation.waitMs + rank * URGENT_COPY_TAKEOVER_MS;
     }
     if (situation.kind !== "continuing" || view.agreed === 0) return false;
-    // Only checking another copy can show that this node's database has been repaired.
+    // The only way to confirm that this node's database has been repaired is to make and check another copy.
     if (this.bases.failure?.isDamage) return true;
     // Other nodes cannot know that this node has replaced its database, so there is no point in waiting for them.
     if (isDue && this.#isReplaced(view.copies.base)) return true;
@@ -162,7 +162,7 @@ export class ArchiveWriter {
       if (situation.kind === "forked" || isObsolete) {
         await view.archive.removeIncomplete(copy.node);
       } else {
-        // The manifest either waits until the log is archived up to the copy, or declares the missing entries.
+        // Publish the manifest once the log is archived up to the copy, or else record the missing entries in it.
         const isReached = view.coverage.end >= copy.index;
         const missing = !isReached && situation.kind === "needsCopy" ? situation.missing : null;
         if (!isReached && missing === null) return;

@@ -18,7 +18,7 @@ export interface ArchiverParts {
   status(): LocalStatus;
   /** Returns the log index at which this node last fetched its database from another node, or 0 if it never did. */
   originIndex(): LogIndex;
-  /** Maximum time an entry waits before it is uploaded. */
+  /** Maximum delay before an entry is uploaded. */
   readonly intervalMs: number;
   /** Maximum payload bytes of unarchived entries that the log retains. */
   readonly holdBytes: number;
@@ -50,7 +50,7 @@ export function timingOf({ intervalMs }: ArchiverParts) {
   const clamp = (min: number, ms: number, max: number) => Math.max(min, Math.min(max, ms));
   return {
     tickMs: clamp(20, intervalMs / 10, 1_000),
-    /** Extra time that each node waits, beyond the node ranked before it, before it uploads pending entries. */
+    /** How much longer each node waits than the node ranked before it, before uploading pending entries. */
     takeoverMs: clamp(10_000, 3 * intervalMs, 30_000),
     /** Time between checks for missing objects on the first-ranked node. */
     checkMs: clamp(3_000, 30 * intervalMs, 300_000),

@@ -2,7 +2,7 @@
  * Continuously uploads a node's log and base copies of its database to the cluster's archive.
  *
  * Every node with an archive runs an archiver, which works in rounds: `ArchiveMonitor` reads the archive, and `ArchiveWriter`
- * adds what is missing. The first follower uploads promptly; the other nodes step in only when work is overdue
+ * uploads anything that is missing. The first follower uploads promptly; the other nodes step in only when work is overdue
  * (docs/decisions/archive.md). Concurrent uploads are harmless, because a committed entry is identical on all nodes.
  */
 
@@ -41,7 +41,7 @@ export interface ArchiveState {
 
 /** Minimum time between rounds triggered by `archived`. Calls that arrive in between share the next round. */
 const DEMAND_MS_MIN = 200;
-/** How often to check whether the entries that calls are waiting for have been applied. */
+/** How often to check whether the entries requested by pending calls have been applied. */
 const DEMAND_TICK_MS = 20;
 /** Objects per page of an S3 listing. */
 const PAGE_OBJECTS = 1_000;
@@ -50,7 +50,7 @@ const DEMANDED_PAGE_MS = 1_000;
 const REGULAR_PAGE_MS = 30_000;
 /** Time limit for the final upload during shutdown. */
 const FLUSH_MS_MAX = 4_000;
-/** How long a round may spend verifying objects before it makes way for the next upload. */
+/** How long a round may spend verifying objects before yielding to the next upload. */
 const VERIFY_MS_MAX = 1_000;
 
 const NO_BASE = "the archive has no complete copy of the database yet";
@@ -161,7 +161,8 @@ export class Archiver {
     const { appliedIndex } = this.#parts.status();
     if (monitor?.situation.kind === "forked") return foreignHistoryText(monitor.situation.index);
     if (this.#failure !== null) return `the archive cannot be written: ${this.#failure.message}`;
-    if (appliedIndex < index) return `this node has applied the log up to entry ${appliedIndex}`;
+    if (appliedIndex < index)
+      return `this node has only applied the log up to entry ${appliedIndex}`;
     if (monitor === undefined || monitor.situation.kind === "unread")
       return "the archive has not been read yet";
     const { situation, awaitsCopy, view, store } = monitor;
@@ -278,7 +279,7 @@ export class Archiver {
     // Yield first, so that calls that arrive together share this round.
     await this.#lifecycle.turn();
     const resolveCalls = isDemanded ? this.#calls.select() : null;
-    // Damage invalidates the listing. Each object is reported as damaged only once, so the loop ends.
+    // Finding a damaged object invalidates the listing. Each object is reported only once, so the loop terminates.
     do {
       if (depth !== null) await writer.refresh(depth);
       if (isDemanded || writer.isUploadDue(isRetry)) await writer.uploadLog();
@@ -316,7 +317,7 @@ export class Archiver {
     if (isDemanded || hasProblem || pollsMarker || hasCopyWork) {
       return sinceMs >= pages * DEMANDED_PAGE_MS ? "all" : "copies";
     }
-    // While the first-ranked node uploads continuously, no other node does, so a listing would show nothing new.
+    // While the first-ranked node is uploading continuously, no other node uploads, so a listing would show nothing new.
     const isContinuous =
       rank === 0 && nowMs - writer.uploadedAtMs < Math.min(2 * intervalMs, 30_000);
     return writer.isUploadDue(false) && !isContinuous ? "tail" : null;

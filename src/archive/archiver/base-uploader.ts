@@ -53,7 +53,7 @@ export class BaseUploader {
     this.upload = { kind: "idle" };
   }
 
-  /** Clears the last failure once no copy is needed, unless the failure was a damaged database. */
+  /** Clears the last failure once a copy is no longer needed, unless the failure was caused by a damaged database. */
   clearFailure(): void {
     if (!this.failure?.isDamage) this.failure = null;
   }
@@ -72,7 +72,7 @@ export class BaseUploader {
     } catch (error) {
       if (!this.#isStopped()) {
         this.#recordFailure(error, startedAtMs);
-        // Free the space for log objects in case the disk is full. If this fails, the next copy cleans up.
+        // If the disk is full, this frees up space for log objects. If the cleanup fails, the next copy retries it.
         await archive.removeIncomplete(status.id).catch(() => undefined);
       }
       this.upload = { kind: "idle" };

@@ -1,4 +1,4 @@
-/** What a node remembers about its archive across restarts, in a JSON file in the data directory. */
+/** Stores a node's archive state in a JSON file in the data directory, so that it survives restarts. */
 
 import { readFileSync, renameSync, writeFileSync } from "node:fs";
 import type { Term } from "../../raft/entry.ts";
@@ -11,11 +11,11 @@ interface Checkpoint {
 }
 
 interface Contents {
-  /** The volume on which each archive was seen, by archive name; null for a bucket. */
+  /** The volume on which each archive was found, keyed by archive name. The value is null for a bucket. */
   readonly volumes?: Readonly<Record<string, string | null>>;
   /**
    * The cluster's engine, and the term in which it last changed.
-   * No manifest shows a change that was reverted before the next copy.
+   * This is needed because a change that is reverted before the next copy does not appear in any manifest.
    */
   readonly engine?: { readonly cluster: string; readonly identity: string; readonly term: Term };
   readonly checkpoint?: Checkpoint;

@@ -25,7 +25,7 @@ export class PendingAge {
   }
 
   archived(index: LogIndex): void {
-    // After a loss, `index` moves backward and the entries after it count as new.
+    // If objects were lost, `index` moves backward and the entries after it count as new.
     this.#archived = index;
     this.#marks = this.#marks.filter((mark) => mark.index > index);
   }

@@ -29,7 +29,7 @@ function firstToKeep(bases: readonly BaseManifest[], keepMs: number): BaseManife
     first += 1;
   }
   const kept = bases[first];
-  // If that copy is more recent, the objects before it are still within the period, even if they currently look damaged.
+  // If that copy is more recent, the objects before it are still within the retention period, even if they look damaged.
   return kept !== undefined && timeOfCopy(kept) <= oldestMs ? kept : null;
 }
 

@@ -10,14 +10,14 @@ export type Situation =
   | { readonly kind: "unread" }
   /** The node can append to the archive, or has nothing to add. */
   | { readonly kind: "continuing" }
-  /** The archive has no complete copy, or the node's log begins after its end. */
+  /** The archive has no complete copy, or the node's log begins after the end of the archive. */
   | {
       readonly kind: "needsCopy";
       /** The entries that a new copy must declare as missing. */
       readonly missing: MissingEntries;
       /** Describes the loss. Null if the archive is new or another node may still fill the gap. */
       readonly loss: string | null;
-      /** When another node last added anything, or when this state began. */
+      /** When another node last uploaded an object, or when this state began. */
       readonly sinceMs: number;
       /** How long to wait for other nodes to fill the gap. */
       readonly waitMs: number;
@@ -30,7 +30,7 @@ export type Situation =
 export interface Observation {
   readonly view: ArchiveView;
   readonly found: ReadResult;
-  /** Must be taken after the read; otherwise the archive could appear to be ahead of the node. */
+  /** Must be captured after the read; otherwise, the archive could appear to be ahead of the node. */
   readonly status: LocalStatus;
   /** The first entry in the node's log. */
   readonly firstIndex: LogIndex;
@@ -39,9 +39,9 @@ export interface Observation {
   readonly nowMs: number;
 }
 
-/** A leader whose log lacks archived entries for this long has a different history; it has not merely been deposed. */
+/** If a leader's log is missing archived entries for this long, its history has diverged; it has not merely been deposed. */
 const AHEAD_MS_MAX = 30_000;
-/** Entries that this node lacks are considered lost if no other node uploads anything for this long. */
+/** Entries that this node does not have are considered lost if no other node uploads anything for this long. */
 const GAP_MS = 120_000;
 
 export function nextSituation(before: Situation, observation: Observation): Situation {
@@ -76,11 +76,11 @@ export function nextSituation(before: Situation, observation: Observation): Situ
   return { kind: "needsCopy", missing: { first: end + 1, reason }, loss, sinceMs, waitMs };
 }
 
-/** Describes a fork to the cluster whose history the archive no longer matches. */
+/** Returns the fork message for the cluster whose history no longer matches the archive. */
 export function foreignHistoryText(index: LogIndex): string {
   return (
     `the archive's history differs from this cluster's from entry ${index} or later: a copy of a data directory was ` +
-    "started with the same archive. This node has stopped archiving. If this cluster is the right one, stop its nodes, " +
+    "started with the same archive. This node has stopped archiving. If this is the cluster you want to keep, stop its nodes, " +
     "run balsa recover on one of them, and add the others again; the cluster then starts a new archive"
   );
 }

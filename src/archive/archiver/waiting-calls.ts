@@ -53,7 +53,7 @@ export class WaitingCalls {
     });
   }
 
-  /** Captures the current calls. The returned function resolves those whose entry is archived; later calls keep waiting. */
+  /** Captures the current calls. The returned function resolves any of them whose entry is archived; later calls keep waiting. */
   select(): (archived: LogIndex) => void {
     const selected = [...this.#calls];
     return (archived) => {

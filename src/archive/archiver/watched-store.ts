@@ -1,8 +1,8 @@
 /**
  * A store wrapper that detects objects overwritten after their upload, and lists damaged objects as empty.
  *
- * An object counts as intact only at a version that this node wrote or verified, or that a manifest records. Listings queue all
- * other objects for `verify`. A checkpoint in the data directory saves a restarted node from reading the log objects again.
+ * An object counts as intact only if this node wrote or verified its current version, or a manifest records it. Listings queue
+ * all other objects for `verify`. A checkpoint in the data directory saves a restarted node from reading the log objects again.
  */
 
 import { hash } from "node:crypto";
@@ -29,7 +29,7 @@ export class WatchedStore implements Omit<ObjectStore, "folders"> {
   readonly #damaged = new Set<string>();
   #from: LogIndex = 0;
 
-  /** @param onDamage called for each damaged object, which earlier listings have reported as intact */
+  /** @param onDamage called for each damaged object that earlier listings reported as intact */
   constructor(parts: ArchiverParts, onDamage: () => void) {
     this.#onDamage = onDamage;
     this.name = parts.store.name;
@@ -89,7 +89,7 @@ export class WatchedStore implements Omit<ObjectStore, "folders"> {
 
   /**
    * Verifies the queued objects that a restore from `base` needs, for as long as `mayContinue` returns true.
-   * @throws an error of the store
+   * @throws a store error
    */
   async verify(base: BaseManifest | null, mayContinue: () => boolean): Promise<void> {
     for (const key of this.#unverified) {

@@ -34,9 +34,9 @@ const WAIT_MS = 120_000;
 
 export function defineDrill(command: Command, output: Output, finish: Finish): void {
   command
-    .description("restore a node to a scratch directory, and compare it with the running cluster")
+    .description("restore a node to a scratch directory and compare it with the running cluster")
     .argument("[url]", URL_TEXT);
-  connectionOptions(command, "for receiving more data from the cluster", 600_000);
+  connectionOptions(command, "between messages from the cluster", 600_000);
   command
     .option("--scratch <dir>", "directory with space for three copies of the database", tmpdir())
     .option(
@@ -88,7 +88,7 @@ async function drill(
       return EXIT.failed;
     }
     output.out(
-      `restored in ${tookMs} ms; all stored values are the same as on one running node at entry ${index}\n`,
+      `restored in ${tookMs} ms; all stored values match those on a running node at entry ${index}\n`,
     );
     return EXIT.ok;
   } finally {

@@ -97,15 +97,15 @@ function firstTime({ bases: [first] }: ArchiveCoverage["parts"][number]): string
 function statusText({ cluster }: Archive, coverage: ArchiveCoverage): string {
   const { parts, gaps, damaged, forks } = coverage;
   const ranges = parts.map((part) => {
-    const to = `entry ${part.last} of ${formatTime(part.lastTimeMs)}`;
-    return { ...part, text: `can be restored: entry ${part.first} of ${firstTime(part)} to ${to}` };
+    const to = `entry ${part.last} (${formatTime(part.lastTimeMs)})`;
+    return { ...part, text: `can be restored: entry ${part.first} (${firstTime(part)}) to ${to}` };
   });
   const holes = gaps.map((gap) => ({ ...gap, text: gapText(gap, coverage) }));
   const lines = [
     ...(parts.length === 0 ? ["nothing can be restored: no complete copy of the database"] : []),
     ...[...ranges, ...holes].sort((one, other) => one.first - other.first).map(({ text }) => text),
     ...damaged.map((problem) => `damaged: ${problem}`),
-    ...forks.map((fork) => `fork: ${forkText(fork)}; restoring them needs --accept-fork`),
+    ...forks.map((fork) => `fork: ${forkText(fork)}; restoring them requires --accept-fork`),
   ];
   if (damaged.length > 0 && gaps.length === 0 && parts.length > 0) {
     lines.push("a restore skips damaged objects");
@@ -194,12 +194,12 @@ function checkedLines(found: Verification, extensions: readonly Extension[]): st
   }
   for (const [text, indexes] of engines) {
     lines.push(
-      `replaying the log after ${copiesText(indexes)} needs another engine: this program has ${text}`,
+      `replaying the log after ${copiesText(indexes)} requires a different engine: this program has ${text}`,
     );
   }
   if (unverified.length > 0) {
     lines.push(
-      `stored values were not compared in ${copiesText(unverified)}: that needs the cluster's engine`,
+      `stored values were not compared in ${copiesText(unverified)}: that requires the cluster's engine`,
     );
   }
   if (verified.length > 0)
@@ -212,7 +212,7 @@ function checkedLines(found: Verification, extensions: readonly Extension[]): st
 }
 
 function copiesText(indexes: readonly number[]): string {
-  if (indexes.length === 1) return `the copy of entry ${indexes[0]}`;
+  if (indexes.length === 1) return `the copy at entry ${indexes[0]}`;
   return `${indexes.length} copies, from entry ${indexes[0]} to entry ${indexes.at(-1)}`;
 }
 

@@ -19,7 +19,7 @@ export function define(blob: Command, output: Output): void {
   blob.description("write, read, list and remove large values (docs/SQL.md)");
   const add = (name: string, description: string): Command =>
     connectionOptions(blob.command(name).description(description), "for each request", 10_000);
-  add("put", "store a file as a blob; replaces a blob of the same name")
+  add("put", "store a file as a blob; replaces any blob with the same name")
     .argument("<name>", "name of the blob")
     .argument("<file>", "file to read, or - for standard input")
     .option("--type <type>", "media type, such as image/png")

@@ -35,7 +35,7 @@ List every name and address by which a node is reached, joined by +.
 
 balsa cert --renew renews all certificates in the directory, keeping their ids, names and CA.
 Nodes and clients reload changed files automatically.
-Copy to node 1: ca.pem, node-1.pem and node-1.key. Keep ca.key away from the nodes: it can issue certificates for any identity.`;
+Copy to node 1: ca.pem, node-1.pem and node-1.key. Do not copy ca.key to the nodes: it can issue certificates for any identity.`;
 
 export function define(command: Command, output: Output): void {
   command
@@ -49,7 +49,7 @@ export function define(command: Command, output: Output): void {
     )
     .option(
       "--days <n>",
-      "validity of the certificates in days; the CA is valid for ten years",
+      "certificate lifetime in days; the CA is valid for ten years",
       parseInteger(1, 3_650),
       365,
     )
@@ -86,7 +86,7 @@ async function makeCertificates(options: CertOptions, output: Output): Promise<v
       : `Used the existing CA in ${dir}.\n`,
   );
   output.err(
-    "Each certificate's key is stored next to it (.key). Keep ca.key away from the nodes.\n",
+    "Each certificate's key is stored next to it (.key). Do not copy ca.key to the nodes.\n",
   );
 }
 

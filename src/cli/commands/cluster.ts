@@ -44,12 +44,12 @@ interface ClusterOptions {
 
 const HOST = "127.0.0.1";
 const CERTIFICATE_DAYS = 365;
-/** The default log level and its help text. A terminal gets fewer lines, so that the node table stays visible. */
+/** The default log level and its help text. Less is logged on a terminal, so that the node table stays visible. */
 const DEFAULT_LOG_LEVEL = [
   process.stderr.isTTY === true ? "warn" : "info",
   "warn on a terminal, otherwise info",
 ] as const;
-/** How long the nodes get to shut down cleanly. */
+/** How long to wait for the nodes to shut down cleanly. */
 const STOP_MS_MAX = 10_000;
 
 export function define(command: Command, output: Output, finish: Finish): void {
@@ -86,7 +86,7 @@ export function define(command: Command, output: Output, finish: Finish): void {
 async function runCluster(options: ClusterOptions, output: Output): Promise<ExitCode> {
   const ports = Array.from({ length: options.nodes }, (_, at) => options.port + at);
   for (const port of ports) {
-    const advice = "stop the program that uses it, or choose other ports with --port";
+    const advice = "stop the program that is using it, or choose other ports with --port";
     await checkFree({ host: HOST, port }, advice);
   }
   for (const at of ports.keys()) prepareDirectory(join(options.dir, `${at + 1}`));
@@ -173,7 +173,7 @@ class Cluster {
     // All nodes report the same election; show it once.
     if (event?.event === "leader" && event.leader !== 0 && event.term > this.#newestTerm) {
       this.#newestTerm = event.term;
-      this.#report(`node ${event.leader} leads in term ${event.term}`);
+      this.#report(`node ${event.leader} is the leader in term ${event.term}`);
       this.#reportReady();
     }
   }
@@ -202,8 +202,11 @@ class Cluster {
       if (isLast) this.#status = EXIT.failed;
       const count = this.#nodes.length;
       const running = await this.#countRunning();
-      const quorum = running > count / 2 ? "the cluster still works" : "too few to accept writes";
-      this.#report(`node ${id} has exited (${how}): ${running} of ${count} nodes run, ${quorum}`);
+      const quorum =
+        running > count / 2 ? "so the cluster still works" : "too few to accept writes";
+      this.#report(
+        `node ${id} has exited (${how}): ${running} of ${count} nodes are running, ${quorum}`,
+      );
       if (!isLast) this.#report(`to restart it, run: ${commandLine(serveCommand(options))}`);
     }
     if (!isLast) return;

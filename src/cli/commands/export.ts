@@ -52,7 +52,7 @@ export function define(command: Command, output: Output): void {
     )
     .argument("<file>", "file to create")
     .option("--force", "replace an existing file");
-  connectionOptions(command, "for receiving more data from the node", 600_000);
+  connectionOptions(command, "between messages from the node", 600_000);
   command
     .option("--node <id>", "node to copy from (default: a follower)", parseId)
     .option("--stale", "copy even if the node has no leader; the data may be stale")

@@ -101,7 +101,7 @@ const REQUEST: PartSize = {
   statements: DEFAULT_LIMITS.statements - 1,
   bytes: DEFAULT_LIMITS.requestBytes - 4 * 1024,
 };
-/** The batch size for larger files. It is small because other writes wait while a request runs. */
+/** The batch size for files that do not fit in one request. It is small because each request blocks other writes. */
 const PART: PartSize = { statements: 2_000, bytes: 1024 * 1024 };
 /** A deferred foreign key violation fails the whole batch, which is then bisected down to this many rows. */
 const BISECT_ROWS_MIN = 50;
@@ -114,7 +114,7 @@ const BEGIN = /^begin\b/i;
 const END = /^(commit|end|rollback(\s+transaction)?$)/i;
 
 const ORPHANS =
-  "foreign keys refer to missing rows, or to each other in more rows than fit into one request. " +
+  "foreign keys refer to missing rows, or to each other across more rows than fit in one request. " +
   "To load them anyway, begin the file with PRAGMA foreign_keys = OFF";
 
 class Load {
@@ -126,7 +126,7 @@ class Load {
   readonly #db: Database;
   readonly #internals: DumpInternals;
   readonly #postponed = new PostponedStatements();
-  /** The current file, and its first statement that has been neither executed nor postponed. */
+  /** The current file, and the first statement in it that has not been executed or postponed. */
   #file: string;
   #next = 1;
   #defersKeys = false;
@@ -340,7 +340,7 @@ function groupsOf(
   return groups;
 }
 
-/** Groups statements into batches. The first is limited by `first`, and the rest by PART. */
+/** Groups statements into batches. `first` limits the size of the first batch, and PART limits the others. */
 async function* partsOf(
   statements: AsyncIterable<FileStatement>,
   first: PartSize,

@@ -99,7 +99,7 @@ function startText(start: StartReport): string {
   const cut =
     cutBytes === 0
       ? ""
-      : `; it would remove ${cutBytes} bytes of an incomplete write, never acknowledged`;
+      : `; it would remove ${cutBytes} bytes of an incomplete write that was never acknowledged`;
   const marker = removesMarker
     ? "; it would clear the failed-write marker, because the machine has since been restarted"
     : "";
@@ -113,7 +113,7 @@ function withLog<T>(dir: string, run: (path: string) => T): T {
     const message = `${dir} is not the data directory of a node: ${path} does not exist`;
     throw new CliError(EXIT.failed, message);
   }
-  // Without a lock file, no node has run here, and this read-only command must not create one.
+  // If there is no lock file, no node has run here, and this read-only command must not create the file.
   const lock = existsSync(join(dir, "node.lock")) ? takeLock(dir) : null;
   try {
     return run(path);
@@ -126,7 +126,7 @@ function takeLock(dir: string): DirectoryLock {
   try {
     return DirectoryLock.take(dir);
   } catch (error) {
-    const message = `${messageOf(error)}. Stop the node first: its log cannot be read while it runs`;
+    const message = `${messageOf(error)}. Stop the node first: its log cannot be read while it is running`;
     throw new CliError(EXIT.failed, message, error);
   }
 }

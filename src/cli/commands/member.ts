@@ -37,7 +37,7 @@ export function define(member: Command, output: Output): void {
     .addOption(id())
     .requiredOption(
       "--address <host:port>",
-      "address of the node for clients and other nodes",
+      "address that clients and other nodes use to reach the node",
       parseHostPort,
     )
     .option("--learner", "add it as a permanent non-voting replica")
@@ -115,7 +115,7 @@ async function untilVoter(
     const { members, lastIndex } = await admin.leader();
     const member = members.find((one) => one.id === id);
     if (member === undefined) {
-      throw new CliError(EXIT.failed, `node ${id} was removed before it had caught up`);
+      throw new CliError(EXIT.failed, `node ${id} was removed before it caught up`);
     }
     if (member.role === "voter") return;
     if (member.matchIndex > furthest) deadline = Date.now() + deadlineMs;
@@ -159,7 +159,7 @@ async function removeMember(options: MemberOptions, output: Output): Promise<voi
 }
 
 /**
- * Formats the confirmation of a removal. If another node is down, it warns that the wrong one may have been removed.
+ * Formats the confirmation of a removal. If another node is down, warns that the wrong node may have been removed.
  *
  * @param others the statuses of the remaining nodes
  */

@@ -58,8 +58,11 @@ export function define(migrations: Command, output: Output): void {
     });
   connectionOptions(add("up", "apply all pending migrations"), "for each migration", 60_000)
     .option(...from)
-    .option("--dry-run", "run them and roll back; blocks other writes while it runs")
-    .option("--record-only", "record them as applied without running them")
+    .option(
+      "--dry-run",
+      "run the migrations and roll them back; blocks other writes until it finishes",
+    )
+    .option("--record-only", "record the migrations as applied without running them")
     .action(async (options: UpOptions) => {
       await applyPending(options, output);
     });
@@ -98,7 +101,7 @@ function folderOf({ dir, from }: MigrateOptions): string {
   const [tool = "", folder = TOOLS[tool], ...rest] = from;
   if (Object.hasOwn(TOOLS, tool) && folder !== undefined && rest.length === 0) return folder;
   const message =
-    "--from takes drizzle or prisma, optionally followed by a directory: --from drizzle ./drizzle";
+    "--from accepts drizzle or prisma, optionally followed by a directory: --from drizzle ./drizzle";
   throw new CliError(EXIT.usage, message);
 }
 

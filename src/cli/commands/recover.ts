@@ -34,6 +34,6 @@ async function recover(options: RecoverOptions, output: Output): Promise<void> {
   output.out(
     `node ${id} is the only member of the new cluster ${clusterId}, with all log entries up to ${lastIndex}.\n` +
       `Start it as before or with --peers ${id}=HOST:PORT, then add nodes with balsa member add.\n` +
-      "Keep the other nodes from starting with their old directories, and restart your apps.\n",
+      "Do not start the other nodes with their old directories, and restart your apps.\n",
   );
 }

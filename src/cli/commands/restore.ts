@@ -65,7 +65,7 @@ export function define(command: Command, output: Output, finish: Finish): void {
     .option("--latest", "everything that was archived")
     .option(
       "--node <id=dir>",
-      "instead of the file: id and data directory of a node of a new cluster; repeat the option for each node",
+      "restore to a new cluster instead of a file: a node's id and data directory; repeat the option for each node",
       parseDirectories,
     )
     .option("--plan", "only show what would be read")
@@ -156,7 +156,7 @@ interface Task extends AcceptedRisks {
 }
 
 /**
- * Creates the data directories of a new cluster. The import checks are skipped, because a cluster already accepted this
+ * Creates the data directories of a new cluster. The import checks are skipped, because a cluster has already accepted this
  * database.
  */
 export async function restoreCluster(
@@ -227,7 +227,7 @@ function showPlan(
     return EXIT.ok;
   }
   output.out(
-    `copy of the database: entry ${index} of ${at}, ${bytes} bytes, made with ${engineVersion}\n`,
+    `copy of the database: entry ${index} (${at}), ${bytes} bytes, made with ${engineVersion}\n`,
   );
   output.out(
     `log: at most ${logObjects} objects with ${logBytes} bytes, up to entry ${lastIndex}\n`,
@@ -250,7 +250,7 @@ function report(
   }
   output.out(`${what} as of entry ${index}, committed at ${time}\n`);
   if (next !== null) {
-    output.out(`first write not included: entry ${next.index} of ${formatTime(next.timeMs)}\n`);
+    output.out(`first write not included: entry ${next.index} (${formatTime(next.timeMs)})\n`);
   }
   output.out(`${comparisonText(restored)}\n`);
   const first = (verifiedIndex ?? plan.base.index) + 1;

@@ -51,10 +51,10 @@ type Tuning = { readonly [name in keyof NodeOptions]?: IntegerOption };
 const TIMES = {
   heartbeatMs: ["interval between the leader's heartbeats", 100, 10, 10_000],
   electionMs: ["time without a leader before an election", 500, 30, 600_000],
-  readDeadlineMs: ["execution time limit of a read", 10_000, 1, DAY_MS],
-  writeDeadlineMs: ["execution time limit of a write", 30_000, 1, DAY_MS],
-  transactionIdleMs: ["time limit between two requests of a transaction", 30_000, 1, DAY_MS],
-  transactionTotalMs: ["time limit of a transaction", 120_000, 1, DAY_MS],
+  readDeadlineMs: ["execution time limit for a read", 10_000, 1, DAY_MS],
+  writeDeadlineMs: ["execution time limit for a write", 30_000, 1, DAY_MS],
+  transactionIdleMs: ["maximum idle time between requests in a transaction", 30_000, 1, DAY_MS],
+  transactionTotalMs: ["total time limit for a transaction", 120_000, 1, DAY_MS],
   snapshotMsMax: [
     "maximum time a streamed read may pin the WAL or delay other reads",
     60_000,
@@ -75,7 +75,12 @@ const RESOURCES = {
   readersMax: ["maximum number of reader processes", 4, 1, 64],
   snapshotBytesMax: ["WAL size at which long reads are cancelled", 256 * MIB, MIB, 2 ** 40],
   logTailEntries: ["log entries kept for nodes that were offline", 100_000, 1, 10_000_000],
-  logTailBytes: ["maximum total size of those entries", 64 * MIB, 4096, 2 ** 40],
+  logTailBytes: [
+    "maximum total size of the log entries kept for offline nodes",
+    64 * MIB,
+    4096,
+    2 ** 40,
+  ],
   logHoldBytes: ["maximum log bytes kept for slow followers", 1024 * MIB, 4096, 2 ** 40],
   minFreeBytes: ["free disk space below which writes are rejected", 64 * MIB, 0, 2 ** 40],
   archiveKeepDays: ["days of history to keep in the archive; 0 keeps everything", 0, 0, 36_500],
@@ -83,16 +88,16 @@ const RESOURCES = {
 } satisfies Tuning;
 
 const LIMITS: { readonly [name in keyof Limits]: string } = {
-  requestBytes: "bytes of a request's statements and parameters",
-  valueBytes: "bytes of one text or blob value",
-  statementBytes: "bytes of one statement or script",
+  requestBytes: "total size of a request's statements and parameters, in bytes",
+  valueBytes: "size of a text or blob value, in bytes",
+  statementBytes: "size of a statement or script, in bytes",
   statements: "statements in one batch or script",
-  parameters: "parameters of one statement",
-  resultBytes: "bytes of rows that a write returns",
+  parameters: "parameters in one statement",
+  resultBytes: "size of the rows returned by a write, in bytes",
   pendingWrites: "pending writes on this node",
   pendingReads: "pending reads on this node",
-  pendingBytes: "bytes of pending writes, and of pending reads, on this node",
-  memoryBytes: "memory of a process that executes requests",
+  pendingBytes: "size of the pending writes on this node, in bytes; also applies to reads",
+  memoryBytes: "memory used by each process that executes requests",
 };
 
 /** The options as parsed by commander. Numeric options have the same names as in `NodeOptions` and `Limits`. */
@@ -150,7 +155,7 @@ export function define(command: Command, output: Output, finish: Finish): void {
       "--insecure",
       "accept connections without TLS, even from other machines (env: BALSA_INSECURE=1)",
     )
-    .option("--until-eof", "stop at the end of standard input, for example when the parent exits")
+    .option("--until-eof", "stop when standard input closes, for example when the parent exits")
     .addOption(extensionOption())
     .addOption(autoVacuumOption())
     .addOption(acceptOption())
@@ -220,7 +225,7 @@ export function completeOptions(command: Command, output: Pick<Output, "err">): 
     `${missing.join(", ")} ${missing.length === 1 ? "is" : "are"} missing. Because ${given[0]} is set, there are no defaults: ` +
     "a node needs --id, --dir, --listen, and either --peers with the initial members of a new cluster " +
     "(such as 1=127.0.0.1:4001), or --join to be added to a running cluster.\n" +
-    `For a development node with another port or directory, run: ${PROGRAM} cluster --nodes 1 --port PORT --dir DIR`;
+    `For a development node with a different port or directory, run: ${PROGRAM} cluster --nodes 1 --port PORT --dir DIR`;
   throw new CliError(EXIT.usage, message);
 }
 

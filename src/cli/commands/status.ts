@@ -54,7 +54,7 @@ async function showStatus(options: StatusOptions, output: Output, command: Comma
   return healthExitCode(status);
 }
 
-/** Drops unreachable default endpoints that belong to no member, since the defaults are only a guess. */
+/** Drops unreachable default endpoints that do not belong to a member, since the defaults are only a guess. */
 function withoutUnusedPorts(cluster: ClusterStatus): ClusterStatus {
   const members = cluster.nodes.flatMap(({ status }) => status?.members ?? []);
   if (members.length === 0) return cluster;
@@ -81,7 +81,7 @@ function reportNoAnswer(
       : undefined;
   const hint = refusals.length > 0 ? tlsHint : startHint(command);
   output.error(
-    new CliError(EXIT.noCluster, `no node answers at ${options.endpoints.join(", ")}`),
+    new CliError(EXIT.noCluster, `no node is responding at ${options.endpoints.join(", ")}`),
     hint,
   );
 }
@@ -97,7 +97,7 @@ export function backupText({ nodes }: ClusterStatus): string {
   return `continuous backup: up to log entry ${best.archivedIndex}${age}\n`;
 }
 
-/** Describes the cluster's engine version, and any nodes that run a different one. */
+/** Describes the cluster's engine version, and lists any nodes that are running a different version. */
 export function engineText(cluster: ClusterStatus): string {
   const { engineVersion = "" } = newestOf(cluster) ?? {};
   if (engineVersion === "") return "";
@@ -159,7 +159,7 @@ function formatBytes(bytes: number): string {
   return mib < 1 ? `${(bytes / 1024).toFixed(0)} KiB` : `${mib.toFixed(1)} MiB`;
 }
 
-/** Hides the fields that `balsa member list` shows, as JSON omits undefined properties. */
+/** Hides the fields that `balsa member list` shows. This works because JSON omits undefined properties. */
 const WITHOUT_MEMBERS = { members: undefined, configurationIndex: undefined };
 
 /** Formats the status as JSON. Unreachable nodes have only `endpoint` and `error`. */

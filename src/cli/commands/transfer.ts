@@ -11,6 +11,6 @@ export function define(command: Command, output: Output): void {
     .option("--to <id>", "id of the new leader (default: the most up-to-date voter)", parseId)
     .action(async (options) => {
       const leader = await withAdmin(options, (admin) => admin.transferLeadership(options.to ?? 0));
-      output.out(`node ${leader} leads\n`);
+      output.out(`node ${leader} is now the leader\n`);
     });
 }

@@ -22,7 +22,7 @@ const POLL_MS = 200;
 /** Timeout for finding the leader and for transferring leadership. */
 const LEADER_MS_MAX = 10_000;
 
-/** A leader abandons a transfer after two seconds, and a successor with a busy disk can take longer, so transfers are retried. */
+/** Transfers are retried because a leader gives up after two seconds, and a successor with a busy disk can take longer. */
 const TRANSFERS_MAX = 10;
 
 export function define(command: Command, output: Output, finish: Finish): void {

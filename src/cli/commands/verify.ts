@@ -19,9 +19,9 @@ interface VerifyOptions extends ConnectionOptions {
 
 export function define(command: Command, output: Output, finish: Finish): void {
   command.description(
-    "compare the contents of all nodes at one log index, table by table, while the cluster stays online",
+    "compare the contents of all nodes at the same log index, table by table, while the cluster stays online",
   );
-  connectionOptions(command, "for finding the leader, and for more data from a node", 30_000);
+  connectionOptions(command, "for finding the leader, and between messages from a node", 30_000);
   command
     .option("--deep", "also check each database file for damage (PRAGMA integrity_check)")
     .option("--json", "print the result as JSON")

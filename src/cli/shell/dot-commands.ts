@@ -25,7 +25,7 @@ export interface ShellState {
   readonly signal: AbortSignal;
   /** A database handle that uses the selected consistency and is cancelled by Ctrl-C. */
   readonly db: Database;
-  /** A database handle that only a second Ctrl-C cancels, so that a write's outcome is still known after the first. */
+  /** A database handle that is only cancelled by a second Ctrl-C, so that the first does not leave a write's outcome unknown. */
   readonly writeDb: Database;
   readonly output: Output;
   /** Whether the input comes from a terminal. */
@@ -170,7 +170,7 @@ export const DOT_COMMANDS: readonly DotCommand[] = [
   },
   {
     names: [".status"],
-    help: "show role, log position and size of each node",
+    help: "show each node's role, log position and size",
     run: async ({ db, output }) => output.out(formatNodes((await db.status()).nodes)),
   },
   {
@@ -226,7 +226,7 @@ async function runImport(shell: ShellState, given: readonly string[]): Promise<v
   const skipAt = given.indexOf("--skip");
   const skipped = skipAt < 0 ? 0 : Number(given[skipAt + 1]);
   if (!Number.isInteger(skipped) || skipped < 0)
-    throw new CliError(EXIT.usage, "--skip needs a number of lines");
+    throw new CliError(EXIT.usage, "--skip requires a number of lines");
   // Ignore --csv, which sqlite3 needs because it supports other formats too.
   const [file, table] = given.filter((word, at) => {
     return word !== "--csv" && (skipAt < 0 || (at !== skipAt && at !== skipAt + 1));

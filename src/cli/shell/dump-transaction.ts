@@ -24,7 +24,7 @@ export class DumpTransaction {
   /** A handle that runs statements outside the connection's transaction. */
   readonly #db: Database;
   readonly #output: Output;
-  /** Tables written by the open transaction. Null if none is open, or if it can no longer be split. */
+  /** Tables written by the open transaction, or null if there is no open transaction or it can no longer be split. */
   #written: Set<string> | null = null;
   /** Tables written by the parts already committed. */
   readonly #committed = new Set<string>();
@@ -87,7 +87,7 @@ export class DumpTransaction {
       await this.#connection.query("COMMIT");
     } catch (error) {
       if (!(error instanceof SqlError)) throw error;
-      const why = `the transaction is too large for one commit, and a part of it fails with ${errorText(error)}`;
+      const why = `the transaction is too large for one commit, and part of it failed with ${errorText(error)}`;
       throw new CliError(EXIT.failed, `${why}. Use balsa load`);
     }
     await this.#connection.query("BEGIN");

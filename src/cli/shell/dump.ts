@@ -56,7 +56,7 @@ function terminated(sql: string): string {
   return [`${sql};\n`, `${sql}\n;\n`].find(isComplete) ?? `${sql}*/;\n`;
 }
 
-/** Dumps the counters of AUTOINCREMENT tables only, because without such a table the target has no sqlite_sequence. */
+/** Dumps the counters of AUTOINCREMENT tables only, because sqlite_sequence does not exist unless there is such a table. */
 async function dumpSequences(
   tx: Transaction,
   tables: readonly SchemaObject[],

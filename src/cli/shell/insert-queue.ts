@@ -38,7 +38,7 @@ const STATEMENTS_MAX = 2_000;
 const BYTES_MAX = 1024 * 1024;
 /** Statements that cannot be batched, because they return rows or read values that a failed request changes. */
 const UNBATCHABLE = /\b(returning|last_insert_rowid|changes)\b/i;
-/** Error codes after which the request had no effect, and a smaller one may succeed. */
+/** Error codes indicating that the request had no effect and that a smaller request may succeed. */
 const STATEMENT_ERRORS: ReadonlySet<string> = new Set([
   "REFUSED",
   "LIMIT_EXCEEDED",

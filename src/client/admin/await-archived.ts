@@ -1,4 +1,4 @@
-/** Waits until the archive of a cluster contains a log entry. */
+/** Waits until a cluster's archive contains a given log entry. */
 
 import { BalsaError } from "../../model/errors.ts";
 import { performance, setTimeout } from "../../std/timers.ts";

@@ -45,7 +45,7 @@ export interface MemberChange {
 }
 
 const STEP_KINDS = MEMBER_STEP_KIND_VALUES.filter((kind) => kind !== null);
-/** Added to a call's timeout, because the node's own error has more detail. */
+/** Grace period added to a call's timeout, so that the node's more detailed error arrives first. */
 const ANSWER_MS = 500;
 /** Delay between attempts to find the leader. */
 const PAUSE_MS = 100;
@@ -189,9 +189,9 @@ export class ClusterAdmin {
   /**
    * Sets the cluster's engine version. From then on, only nodes with that version can become leader.
    *
-   * @param options `version` defaults to the new version that the voters run. Every voter must run it, or only a majority if
-   *   `majority` is set.
-   * @throws BalsaError REFUSED if too few voters run the version; DEADLINE_EXCEEDED if the change does not commit in time
+   * @param options `version` defaults to the new version that the voters are running. All voters must be running it, or a
+   *   majority if `majority` is set.
+   * @throws BalsaError REFUSED if too few voters are running the version; DEADLINE_EXCEEDED if the change does not commit in time
    * @example
    * const { before, version } = await admin.upgrade();
    */
@@ -353,7 +353,7 @@ export class ClusterAdmin {
   async cancel(id: string): Promise<Pick<Activity, "kind" | "client">> {
     const node = Number(/^(\d+)-[0-9a-z]+-\d+$/.exec(id)?.[1]);
     if (Number.isNaN(node)) {
-      const message = `"${id}" is not the id of a request, such as 1-mjn4x0c2-7; see balsa activity`;
+      const message = `"${id}" is not a request id such as 1-mjn4x0c2-7; see balsa activity`;
       throw new BalsaError("INVALID_ARGUMENT", message);
     }
     const route = (await this.#routesById()).get(node);

@@ -61,7 +61,7 @@ export async function readContents(options: ReadContentsOptions): Promise<NodeCo
       signal?.addEventListener("abort", cancel, { once: true });
       try {
         if (signal?.aborted === true) cancel();
-        // Slow preparations must not block writes.
+        // Prepare the nodes first, because this can be slow and must not block writes.
         await Promise.all(nodes.map((node) => node.prepare()));
         if (onProgress !== undefined) await reportProgress(db, nodes, onProgress);
         const indexes = await openAtOnce(db, nodes);
@@ -70,7 +70,7 @@ export async function readContents(options: ReadContentsOptions): Promise<NodeCo
         }
         const all = indexes.map((index, at) => `node ${members[at]?.id} at ${index}`).join(", ");
         if (attempt < ATTEMPTS_MAX) continue;
-        throw new Error(`the nodes could not be read at one log index (${all}); try again`);
+        throw new Error(`the nodes could not be read at the same log index (${all}); try again`);
       } finally {
         signal?.removeEventListener("abort", cancel);
         cancel();

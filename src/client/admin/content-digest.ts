@@ -1,4 +1,4 @@
-/** Computes a digest of one node's whole content, table by table, as of a snapshot that the caller triggers. */
+/** Computes a table-by-table digest of one node's database, from a snapshot that is taken when the caller requests it. */
 
 import type { Client, ClientDuplexStream } from "@grpc/grpc-js";
 import { BalsaError } from "../../model/errors.ts";
@@ -30,7 +30,7 @@ export interface NodeContent {
   /** The content reflects exactly the log entries up to this index. */
   readonly index: number;
   readonly tables: readonly TableDigest[];
-  /** Findings of SQLite's integrity check, if requested. */
+  /** Problems found by SQLite's integrity check, if it was requested. */
   readonly damage: readonly string[];
 }
 

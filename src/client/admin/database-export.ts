@@ -13,7 +13,7 @@ import { SilenceTimer } from "./silence-timer.ts";
 import type { NodeRoute } from "./survey.ts";
 
 export interface ExportOptions extends SecurityOptions, NodeRoute {
-  /** Exports the node's current file, even if it cannot confirm that it is up to date. */
+  /** Exports the node's current file, even if the node cannot confirm that the file is up to date. */
   readonly stale: boolean;
   /** Maximum time to wait for data, in milliseconds. It includes the time that the node needs to copy the file. */
   readonly silenceMs: number;
@@ -81,7 +81,7 @@ async function receive(
     silence.restart();
   }
   if (facts === null || received !== facts.bytes || digest.digest("hex") !== facts.digest) {
-    const message = `the copy arrived incomplete or altered: ${received} of ${facts?.bytes ?? "?"} bytes`;
+    const message = `the received copy is incomplete or corrupt: ${received} of ${facts?.bytes ?? "?"} bytes`;
     throw new BalsaError("PROTOCOL", message);
   }
   const { node, index, bytes } = facts;

@@ -1,6 +1,6 @@
 /**
  * Determines a cluster's health from the problems that its nodes report and from comparing their statuses. `db.status()` and
- * `balsa status` pass in the statuses of all nodes, while a node's metrics use only its own.
+ * `balsa status` pass in the statuses of all nodes, while a node's metrics use only that node's status.
  */
 
 import type { BalsaError } from "../../model/errors.ts";
@@ -15,7 +15,7 @@ export interface Health {
   readonly canLose: number;
 }
 
-/** The part of a node's status on which health depends. */
+/** The fields of a node's status that determine its health. */
 type Answer = Omit<StatusResponse, "version" | "pid" | "archiveProblem"> & {
   readonly pid?: number;
 };
@@ -36,10 +36,10 @@ const DISABLING: readonly string[] = [
   "DISK_STALLED",
   "CERTIFICATE_INVALID",
 ] satisfies ProblemCode[];
-/** Errors that show that a process is running at the endpoint. */
+/** Error codes that prove that a process is running at the endpoint. */
 const REFUSALS: readonly string[] = ["UNAUTHENTICATED", "PERMISSION_DENIED", "PROTOCOL"];
 
-/** Computes the cluster's health. A member in neither list was not queried, so only the other nodes' view of it counts. */
+/** Computes the cluster's health. Members in neither list were not queried, and are assessed from the other nodes' reports. */
 export function healthOf(answers: readonly Answer[], silences: readonly Silence[]): Health {
   const mixed = mixedClusters(answers, silences);
   const cluster = mixed === null ? ofMembers(answers, silences) : { problems: [mixed], canLose: 0 };
@@ -168,7 +168,7 @@ function ofMember(member: MemberStatus, own: Answer | undefined, view: Answer): 
   const unstored = isLeader ? view.lastIndex - member.matchIndex : 0;
   if (unstored > BEHIND_ENTRIES || member.stuck) return behind(`is ${unstored} log entries behind`);
   if (own === undefined) return null;
-  // One node of each disconnected pair counts as lost, because they may be unable to form a majority without the leader.
+  // Count one node in each disconnected pair as lost, because the pair may be unable to form a majority if the leader fails.
   const isReached = ({ id }: MemberStatus) =>
     view.members.some((one) => one.id === id && one.connected);
   const cut = own.members.find(
@@ -200,7 +200,7 @@ function noLeader(answers: readonly Answer[], silences: readonly Silence[]): Pro
       const message = `the new cluster cannot form yet, although all ${present} nodes are responding`;
       return problem("NO_LEADER", message, "fix the other problems first");
     }
-    const message = `the new cluster forms once all ${voters.length} nodes reach each other; ${present} responded`;
+    const message = `the new cluster will form once all ${voters.length} nodes reach each other; ${present} responded`;
     const fix = "start all nodes with the same --peers, and fix the problems that they report";
     return problem("NO_LEADER", message, fix);
   }
@@ -208,7 +208,7 @@ function noLeader(answers: readonly Answer[], silences: readonly Silence[]): Pro
   const count = `${present} of ${voters.length} voters responded, ${needed} are needed`;
   const fix =
     present < needed
-      ? "start the missing nodes; if they are lost for good, see balsa recover --help"
+      ? "start the missing nodes; if they are permanently lost, see balsa recover --help"
       : answers.some(isDisabled)
         ? "fix the other problems first"
         : "an election takes a few seconds; if this persists, check the network between the nodes";
@@ -220,7 +220,7 @@ function unevenArchiving(answers: readonly Answer[], view: Answer): Problem[] {
   const without = members.filter(({ archive }) => archive === undefined);
   if (without.length === members.length) return [];
   return without.map(({ id }) => {
-    const message = `node ${id} runs without an archive, while other nodes have one`;
+    const message = `node ${id} is running without an archive, although other nodes have one`;
     return problem("ARCHIVE_NOT_ON_ALL_NODES", message, "restart it with the same --archive URL");
   });
 }

@@ -1,4 +1,4 @@
-/** A timeout for streaming administrative calls, which may run for any length of time while messages arrive. */
+/** An idle timeout for streaming administrative calls, which may run indefinitely as long as messages keep arriving. */
 
 import { BalsaError, toError } from "../../model/errors.ts";
 import { clearTimeout, setTimeout } from "../../std/timers.ts";

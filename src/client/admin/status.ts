@@ -30,7 +30,7 @@ export interface ClusterStatus extends Health {
 
 export interface SeenCluster {
   readonly id: string;
-  /** Address of one of its nodes. */
+  /** The address of one of the cluster's nodes. */
   readonly address: string;
 }
 

@@ -21,7 +21,7 @@ export interface NodeRoute {
   readonly cluster?: string | undefined;
 }
 
-/** Extra time for a node to respond at its own address after no other node could relay the request. */
+/** Extra time allowed for a direct response from a node when no other node could relay the request. */
 const DIRECT_MS = 500;
 
 /** If the only endpoint is silent for this long, it is queried again, because a load balancer may have chosen a hung node. */
@@ -151,7 +151,7 @@ export interface Survey {
   readonly endpoints: readonly string[];
   /** Additional addresses at which nodes were seen before. */
   readonly known: Iterable<string>;
-  /** What earlier surveys have seen. */
+  /** The clusters that earlier surveys found behind each load balancer. */
   readonly pools: Pools;
   /** Whether to also query the members listed in the responses. */
   readonly discover: boolean;
@@ -234,7 +234,7 @@ async function askTwice(endpoint: string, ask: Survey["ask"]): Promise<EndpointS
   return answer;
 }
 
-/** Returns the member's first response. Two requests go through the load balancer, because one may reach a partitioned node. */
+/** Returns the member's first response. Sends two requests through the load balancer, in case one reaches a partitioned node. */
 async function askBehind(
   balancer: EndpointStatus,
   { id, address }: MemberStatus,

@@ -75,7 +75,7 @@ function iteratorOf(source: unknown): Pieces {
   throw notBytes("the source", source);
 }
 
-/** Reads the source until it ends or `stop` is aborted, even if the source is idle at that time. */
+/** Reads the source until it ends or `stop` is aborted. An abort takes effect even while the source is idle. */
 async function* stoppable(pieces: Pieces, stop: AbortSignal): AsyncGenerator<Uint8Array, void> {
   let isOver = false;
   try {

@@ -7,7 +7,7 @@ const KEPT_SECONDS = 60;
 
 /**
  * Triggers maintain each content record's state, no matter which statement changes the rows: `writing` until a row of db_blob
- * references it, `stored` while one does, and `removed` afterwards. `keep_until` is in log time, and is NULL while the content
+ * references it, `stored` while it is referenced, then `removed`. `keep_until` is in log time, and is NULL while the content
  * is stored. The view is written so that older versions of SQLite can read the schema.
  *
  * UPDATE OR REPLACE does not fire delete triggers, so db_blob_renamed marks the content that a rename displaces. After UPDATE

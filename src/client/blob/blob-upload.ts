@@ -1,5 +1,5 @@
 /**
- * Uploads a blob by creating a content record and writing a few chunks at a time, to be published at the end. A failed upload
+ * Uploads a blob by creating a content record and writing a few chunks at a time; it is published at the end. A failed upload
  * is discarded immediately or, if no leader can be reached, when it expires.
  */
 
@@ -156,7 +156,7 @@ export class StagedBlob {
     );
     const [discarded, found] = results;
     if (discarded?.changes !== 1) {
-      // It was published; its row shows whether it has been replaced since.
+      // The blob was published. Its row shows whether it has been replaced since then.
       if (found === undefined || found.rows.length === 0) throw cause;
       return { results: [found], index };
     }
@@ -297,5 +297,5 @@ export function cancelled(cause: unknown): BalsaError {
 }
 
 function ignore(): void {
-  // A later sweep removes what is left.
+  // A later sweep removes any remaining data.
 }

@@ -271,14 +271,14 @@ export class BlobStore {
     );
   }
 
-  /** Publishes everything that `run` does through its store as a single call. */
+  /** Reports all operations that `run` performs on its store to diagnostics subscribers as a single call. */
   #observe<T>(method: CallMethod, run: (store: BlobStore) => Promise<T>): Promise<T> {
     return observe(this.#options, method, [], (options) =>
       run(new BlobStore(this.#client, options)),
     );
   }
 
-  /** Starts a background sweep unless one is running. If it fails, the next sweep picks up its work. */
+  /** Starts a background sweep unless one is already running. If the sweep fails, the next one finishes the job. */
   #sweepSoon(): void {
     const client = this.#client;
     if (sweeping.has(client)) return;

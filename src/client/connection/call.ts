@@ -21,7 +21,7 @@ export interface CallOwner {
   abandon(call: Call): void;
   /** The call's deadline was moved. */
   rescheduled(call: Call): void;
-  /** The caller has observed this log index, so its session reads must not see an older state. */
+  /** The caller has observed this log index, so its session reads must not return older data. */
   saw(index: number): void;
 }
 
@@ -100,11 +100,11 @@ export abstract class Call implements Carried {
   /** Links in the list of pending calls. */
   earlier: Call | null = null;
   later: Call | null = null;
-  /** The router's epoch when the call was sent. */
+  /** The router's epoch at the time the call was sent. */
   epoch = 0;
   attempts = 0;
   settled = false;
-  /** The outcome of an earlier attempt is unknown. */
+  /** Whether the outcome of an earlier attempt is unknown. */
   uncertain = false;
   /** Why the last attempt failed. */
   lastFailure: Failure | null = null;

@@ -31,7 +31,7 @@ export const STREAM_OPTIONS = {
   "grpc.max_send_message_length": -1,
 };
 
-/** Options with which a node detects a dead connection to another node. */
+/** Keepalive options that let a node detect a dead connection to a peer. */
 export const KEEPALIVE_OPTIONS = {
   "grpc.keepalive_time_ms": 5_000,
   "grpc.keepalive_timeout_ms": 5_000,

@@ -44,13 +44,13 @@ import { FATAL_CODES } from "./retry.ts";
 /** Maximum frame size. A request that is larger than this gets a frame of its own. */
 const FRAME_BYTES = 900 * 1024;
 
-/** Maximum frames written to the stream but not yet accepted by the socket. Further requests are batched into a larger frame. */
+/** Maximum number of frames that the socket has not accepted yet. Further requests are batched into a larger frame. */
 const FRAMES_IN_FLIGHT_MAX = 2;
 
 /**
  * Minimum number of responses delivered per event loop turn; a turn delivers this many or half of the pending requests,
  * whichever is more. Follow-up requests are sent before the remaining responses are delivered, so the node and the client work
- * in parallel. Smaller groups cost more than they gain.
+ * in parallel. With smaller groups, the overhead would outweigh the benefit.
  */
 const READS_MIN = 32;
 const WRITES_MIN = 128;
@@ -77,7 +77,7 @@ const ID_MAX = 0xffff_ffff;
 
 export class Connection {
   readonly address: string;
-  /** Null until the node has responded, or if its cluster has not formed yet. */
+  /** Null if the node has not responded yet or its cluster has not formed yet. */
   clusterId: string | null = null;
   /** ID of the node that serves the stream, or 0 until it has responded. */
   node = 0;
@@ -112,7 +112,7 @@ export class Connection {
   /** Number of responses to deliver per turn, or 0 if no turn is scheduled. */
   #groupSize = 0;
 
-  /** When the node last sent anything, or received a request while none was pending. */
+  /** When the node last sent a message, or when it was last sent a request after being idle. */
   lastHeardAt = 0;
   /** Like `lastHeardAt`, but ignores status responses, which even a leader without a majority can send. */
   lastServedAt = 0;
@@ -236,9 +236,9 @@ export class Connection {
   }
 
   /**
-   * Requests the status along the route of the stream, and reports the first conclusive answer.
-   * A load balancer may pass the request to a node that cannot relay it, so it gets two or three copies. The number is random
-   * because a fixed sequence of calls can stay in step with round robin, and reach the same useless node on every attempt.
+   * Requests the status over the same route as the stream, and reports the first conclusive response.
+   * A load balancer may pick a node that cannot relay the request, so two or three copies are sent. The number is random
+   * because a fixed sequence of calls could fall into step with round-robin balancing and hit the same node on every attempt.
    */
   probe(timeoutMs: number, answer: Answer<StatusResponse>): void {
     let pending = this.isIndirect ? 2 + Math.round(Math.random()) : 1;

@@ -6,7 +6,7 @@
 import { clearTimeout, performance, setTimeout } from "../../std/timers.ts";
 import type { Call } from "./call.ts";
 
-/** How often pending calls are checked when no deadline is nearer. */
+/** How often pending calls are checked, unless a deadline expires sooner. */
 const TICK_MS = 250;
 
 export interface DeadlinesOwner {

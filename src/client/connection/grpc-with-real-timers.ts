@@ -42,7 +42,7 @@ function load(path: string, loaded: Map<string, object>): object {
   loaded.set(path, exports);
   const standard = modules.createRequire(path);
   const require = (name: string): unknown => {
-    // Callers pass the standard class to either copy.
+    // Callers pass instances of the standard Metadata class to both copies.
     if (name === "./metadata") return { Metadata };
     const isOwn = name.startsWith(".") && !name.endsWith(".json");
     return isOwn ? load(standard.resolve(name), loaded) : standard(name);

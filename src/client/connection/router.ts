@@ -33,7 +33,7 @@ const BATCHED_READS_MAX = 32;
 /** Maximum consecutive leader hints to follow before probing all nodes, because outdated hints can form a cycle. */
 const HINTS_IN_A_ROW_MAX = 3;
 
-/** How long a connection to a discovered leader may take before another node is asked to relay one. */
+/** How long to wait for a direct connection to a discovered leader before asking another node to act as a relay. */
 const RELAY_AFTER_MS = 250;
 
 /**
@@ -44,10 +44,10 @@ const DOUBT_MS = 50;
 /** Backoff before reconnecting to a node. */
 const RECONNECT_MS_MIN = 50;
 const RECONNECT_MS_MAX = 500;
-/** Maximum backoff, behind a load balancer, for an advertised address that has never responded. */
+/** Maximum backoff for an advertised address that has never responded, when the client is behind a load balancer. */
 const RECONNECT_MS_HIDDEN = 30_000;
 
-/** After the first endpoint responds, how long calls wait for the others, in case they belong to a different cluster. */
+/** How long calls wait for the remaining endpoints after the first one responds, in case they belong to another cluster. */
 const GREETINGS_MS_MAX = 100;
 
 /** Maximum number of known nodes. A cluster has far fewer, so a longer list indicates a bug. */
@@ -58,7 +58,7 @@ export interface RouterOwner {
   leaderFound(): void;
   /** Reads that are waiting for any node can now be sent. */
   nodeReady(): void;
-  /** Whether any calls are pending. Sent calls count too, because a node cut off from the leader holds reads for a while. */
+  /** Whether any calls are pending. This includes calls already sent, because a partitioned node holds reads for a while. */
   isWaiting(): boolean;
   /** None of the endpoints is a usable node of this cluster, so waiting calls must fail. */
   hopeless(error: BalsaError): void;
@@ -73,7 +73,7 @@ export interface Member {
   retryAt: number;
   lastError: BalsaError | null;
   lastFailedAt: number;
-  /** The other node that this member reported as the leader during the current search. */
+  /** The leader that this member reported during the current search, unless the member reported itself. */
   namedLeader: Pick<StatusResponse, "leader" | "leaderAddress"> | null;
   /** Whether the member has responded as a node of this client's cluster. */
   isOwn: boolean;
@@ -125,7 +125,7 @@ export class Router implements ConnectionOwner {
     return this.#epoch;
   }
 
-  /** The error to report if the endpoints belong to two different clusters, otherwise null. */
+  /** The error to report if the endpoints belong to two different clusters, or null if they do not. */
   get conflict(): BalsaError | null {
     return this.#conflict;
   }
@@ -166,7 +166,7 @@ export class Router implements ConnectionOwner {
     return this.#leader.connection ?? this.#open(this.#leader, performance.now());
   }
 
-  /** Routes linearizable and session reads to the leader, which needs only one round trip, or else to any node. */
+  /** Routes linearizable and session reads to the leader, which needs only one round trip, or to any node as a fallback. */
   forRead(avoided: ReadonlySet<string> | null): Connection | null {
     const leader = this.#leader;
     if (leader?.connection?.isReady === true && avoided?.has(leader.address) !== true) {
@@ -195,7 +195,7 @@ export class Router implements ConnectionOwner {
     return connection;
   }
 
-  /** Opens connections to the nodes that have none. */
+  /** Opens a connection to each node that is not connected. */
   #reopen(): void {
     const now = performance.now();
     if (now < this.#reopenAt) return;
@@ -215,7 +215,7 @@ export class Router implements ConnectionOwner {
     if (this.#hintsInARow >= HINTS_IN_A_ROW_MAX) return;
     const member = this.#memberAt(hint);
     if (performance.now() < member.retryAt) return;
-    // An address that drops packets would cost the whole connect timeout.
+    // An address that drops packets would block the call for the entire connect timeout.
     if ((isIndirect || member.lastError !== null) && member.connection?.isReady !== true) return;
     this.#hintsInARow += 1;
     this.#adopt(member, 0);
@@ -250,7 +250,7 @@ export class Router implements ConnectionOwner {
     this.#retire(connection, new BalsaError("UNAVAILABLE", text));
   }
 
-  /** The leader has served a request. */
+  /** Records that the leader has served a request. */
   confirmed(): void {
     this.#hintsInARow = 0;
   }
@@ -288,7 +288,7 @@ export class Router implements ConnectionOwner {
     if (connection?.isReady !== true) return;
     member.probing = true;
     const heardAt = connection.lastHeardAt;
-    // A busy node has until its silence limit, not just PROBE_TIMEOUT_MS.
+    // Give a busy node until its silence limit to respond, rather than just PROBE_TIMEOUT_MS.
     const timeoutMs = Math.max(PROBE_TIMEOUT_MS, heardAt + this.#options.silenceMs - now);
     connection.probe(timeoutMs, (error, status) => {
       if (this.#closed || member.connection !== connection) return;
@@ -300,7 +300,7 @@ export class Router implements ConnectionOwner {
       // A timer that fires this late means that this process was suspended, not the node.
       const wasSuspended = performance.now() - now > 2 * timeoutMs;
       if (wasSuspended || connection.lastHeardAt !== heardAt) return;
-      // The node has sent nothing since the probe: treat it as failed.
+      // The node has sent nothing since the probe, so treat it as failed.
       connection.close(
         error !== null && FATAL_CODES.has(error.code) ? error : silentError(member.address),
       );
@@ -337,7 +337,7 @@ export class Router implements ConnectionOwner {
     const via = able[this.#relays % able.length];
     if (via === undefined) return;
     const former = this.#relay;
-    // A connection to an earlier leader may hang.
+    // A connection to a former leader may hang.
     const isCurrent = able.some((one) => one.namedLeader?.leader === former?.namedLeader?.leader);
     if (former !== null && isCurrent) {
       if (former.connection !== null) return this.#probe(former, now);
@@ -386,7 +386,7 @@ export class Router implements ConnectionOwner {
     this.#owner.leaderFound();
   }
 
-  /** Closes the connection to a former leader that is not responding to its pending requests. */
+  /** Closes the connection to a former leader that is not answering the pending requests. */
   #leave(connection: Connection): void {
     const silentMs = performance.now() - connection.lastServedAt;
     if (connection.outstanding === 0 || silentMs < this.#doubtAfterMs) return;
@@ -425,8 +425,8 @@ export class Router implements ConnectionOwner {
   }
 
   /**
-   * Explains why no leader is reachable, including each failed node's error. Null if one is reachable or nothing has failed
-   * yet.
+   * Explains why no leader is reachable, including each failed node's error. Returns null if the leader is reachable or
+   * nothing has failed yet.
    */
   unavailableError(): BalsaError | null {
     const errors: BalsaError[] = [];
@@ -535,7 +535,7 @@ export class Router implements ConnectionOwner {
     this.#greeted([member.address]);
   }
 
-  /** Whether a node belongs to another cluster. The first node to respond pins the cluster, so data from two is never mixed. */
+  /** Whether a node belongs to another cluster. The first node to respond pins the cluster, so clusters are never mixed. */
   #isForeign(cluster: SeenCluster): boolean {
     if (cluster.id === "") return false;
     this.#cluster ??= cluster;

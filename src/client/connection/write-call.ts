@@ -1,4 +1,4 @@
-/** Pending writes and requests for a session. */
+/** Pending writes, and requests to open a session. */
 
 import type { BalsaError, SqlError } from "../../model/errors.ts";
 import type { ExecuteResponse } from "../../wire/generated/messages.ts";

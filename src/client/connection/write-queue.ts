@@ -23,7 +23,7 @@ export class WriteQueue {
     this.#owner = owner;
   }
 
-  /** Assigns a sequence number to the write as soon as there is a session with room in its window. */
+  /** Assigns a sequence number to the write as soon as a session is open and its window is not full. */
   add(call: NumberedCall): void {
     if (this.#waiting.size === 0 && this.#number(call)) return;
     this.#waiting.add(call);
@@ -50,7 +50,7 @@ export class WriteQueue {
     }
   }
 
-  /** Moves a write from an expired session to a new one. Returns false if it cannot move because it may have been applied. */
+  /** Moves a write from an expired session to a new one. Returns false instead if the write may already have been applied. */
   sessionExpired(call: NumberedCall): boolean {
     const expired = call.session;
     if (expired === this.#session) this.#session = null;
@@ -68,7 +68,7 @@ export class WriteQueue {
     this.#pump();
   }
 
-  /** Handles a timeout while opening the session by retrying for the writes that still have time. */
+  /** Handles a timeout while opening the session. Retries on behalf of the writes whose deadlines have not expired. */
   openOverdue(): void {
     this.#isOpening = false;
     this.#ensureSession();

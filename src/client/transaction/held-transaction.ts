@@ -60,7 +60,7 @@ export class HeldTransaction {
     }
   }
 
-  /** Commits. If that fails, the transaction is rolled back, but its client must still send ROLLBACK. */
+  /** Commits the transaction. If the commit fails, the transaction is rolled back, but the client must still send ROLLBACK. */
   async commit(): Promise<void> {
     if (this.#failure !== null) {
       await this.rollback();

@@ -1,5 +1,5 @@
 /**
- * The steps of an optimistic transaction. No node keeps it open. Instead, each request replays all steps from the beginning,
+ * The steps of an optimistic transaction, which is never held open on a node. Each request replays all steps from the beginning,
  * with a checksum of every result that the function has seen. The leader executes the steps, compares the checksums and, except
  * for the commit, rolls back.
  */
@@ -104,7 +104,7 @@ export class OptimisticSteps implements TransactionSteps {
 
   async #sendAll(): Promise<void> {
     try {
-      // Steps that the function starts together are sent together.
+      // Send steps that the function starts concurrently in a single request.
       await null;
       while (this.#steps.some(({ kind }, at) => kind === "run" && at >= this.#answered)) {
         if (this.#steps.length > STEPS_MAX || this.#bytes > BYTES_MAX) throw tooLong();
@@ -123,7 +123,7 @@ export class OptimisticSteps implements TransactionSteps {
     }
   }
 
-  /** Waits for a turn at the first contended new step. Returns null if there is none. */
+  /** Queues behind other transactions at the first new step that is contended. Returns null if no new step is contended. */
   #nextTurn(): ReturnType<Turns["take"]> {
     for (const { batch } of this.#steps.slice(this.#answered)) {
       const turn = this.#parts.turns.take(batch);
@@ -178,7 +178,7 @@ export class OptimisticSteps implements TransactionSteps {
   }
 
   /**
-   * Rejects the steps one at a time. The function usually stops at the first, which would leave the other rejections unhandled.
+   * Rejects the steps one at a time. The function usually stops at the first error, which would leave the others unhandled.
    */
   async #rejectInTurn(steps: readonly Step[], error: BalsaError | SqlError): Promise<void> {
     for (const step of steps) {

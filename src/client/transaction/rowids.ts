@@ -1,4 +1,4 @@
-/** The rowids of inserted rows in an optimistic transaction, until its commit makes them final. */
+/** Tracks the provisional rowids of rows inserted by an optimistic transaction until it commits. */
 
 import { inspect } from "node:util";
 import type { StatementResult } from "../../model/result.ts";
@@ -6,7 +6,7 @@ import type { IntegerMode } from "../../model/value.ts";
 import type { Rowid } from "../../wire/result-codec.ts";
 import { toInteger } from "../../wire/value-codec.ts";
 
-/** Values of last_insert_rowid() after a step. Another transaction may change them, unless the function has read one. */
+/** Values of last_insert_rowid() after a step. Another transaction may change them, unless the function has read any of them. */
 export class StepRowids {
   #values: readonly Rowid[] = [];
   #isRead = false;
@@ -21,7 +21,7 @@ export class StepRowids {
     return this.#values.at(-1) ?? 0;
   }
 
-  /** @returns false if the function has read other values */
+  /** @returns false if the function has already read different values */
   update(values: readonly Rowid[]): boolean {
     if (this.#isRead) return values.every((value, at) => value === this.#values[at]);
     this.#values = values;

@@ -73,7 +73,7 @@ async function runAttempts<T>(
       else if (reason === "needsWriter") conflicts = CONFLICTS_MAX;
       else if (reason === "DEADLINE_EXCEEDED") {
         if (!isOptimistic) throw error;
-        // Slow statements take less time if they are not repeated for each step.
+        // Fall back to pessimistic locking, so that slow statements are not replayed for each step.
         conflicts = CONFLICTS_MAX;
       }
       publishRetry(options.call.observed, "transaction", error);
@@ -92,7 +92,7 @@ function unlessInterrupted<T>(client: Client, run: Run<T>): Run<T> {
 }
 
 /**
- * Abort reasons that are not retried. A failing statement would fail again, and the other conditions do not clear on their own.
+ * Abort reasons that are not retried. A failed statement would fail again, and the other conditions do not clear by themselves.
  */
 const FINAL_REASONS: ReadonlySet<string> = new Set(["statement", "CLOSED", "OVERLOADED"]);
 

@@ -56,7 +56,7 @@ export class Savepoints {
     const at = this.#names.lastIndexOf(name);
     if (at < 0) throw withSql(new SqlError("SQLITE_ERROR", `no such savepoint: ${name}`), sql);
     const ended = this.#end(at, isRelease ? "release" : "rollbackTo");
-    // In SQL a savepoint stays open when it is rolled back.
+    // In SQL, a savepoint stays open after a rollback to it.
     await Promise.all(isRelease ? [ended] : [ended, this.#open(name)]);
   }
 

@@ -19,7 +19,7 @@ import { type Served, servedOf } from "../connection/served.ts";
 import { NumberedCall, WriteCall } from "../connection/write-call.ts";
 
 export interface BeginTerms extends CallTerms {
-  /** The fields of the request that are the same in each attempt. */
+  /** The request fields that are the same for every attempt. */
   readonly request: Omit<
     BeginRequest,
     "session" | "sequence" | "acknowledgedThrough" | "timeoutMs"
@@ -179,7 +179,7 @@ export class ReplayCall extends StepCall {
   }
 }
 
-/** Queries the outcome of a write by its sequence number. If it was not applied, it never will be. */
+/** Looks up the outcome of a write by its sequence number. A write that has not been applied by then never will be. */
 export class ResolveTransactionCall extends WriteCall {
   override readonly keepsNumber = true;
 
@@ -204,12 +204,12 @@ const FINAL: ReadonlySet<string> = new Set([
   "NO_SPACE",
 ]);
 
-/** Maps the error of a transaction that the node ended without applying anything. */
+/** Converts the error for a transaction that the node ended without applying any changes. */
 export function abortedBy(error: BalsaError | SqlError): BalsaError {
   if (error instanceof BalsaError) {
     const { code, facts } = error;
     if (code.startsWith("TRANSACTION_") || FINAL.has(code)) return error;
-    // No node could serve the transaction before the deadline, which is reported as for any other call.
+    // No node could serve the transaction before the deadline. Report this in the same way as for any other call.
     if (facts["last"] !== undefined) return error;
     const message = `the transaction was rolled back: ${error.message}; it can be retried`;
     const why = { reason: code, ...facts };

@@ -1,5 +1,5 @@
 /**
- * Detects calls on `db` inside `db.transaction`, at any depth. Such a write would deadlock with the transaction, and such a
+ * Detects calls on `db` inside `db.transaction`, at any depth. A write on `db` would deadlock with the transaction, and a
  * read would miss the transaction's writes.
  */
 
@@ -16,7 +16,7 @@ interface Scope {
 
 const scopes = new AsyncLocalStorage<Scope>();
 
-/** Runs the function of a transaction of this client. */
+/** Runs a transaction callback in a scope that belongs to the given client. */
 export async function runInScope<T>(client: object, run: () => Promise<T>): Promise<T> {
   const scope: Scope = { client, isOpen: true, outer: scopes.getStore() };
   try {
@@ -38,7 +38,7 @@ export function enableScopes(): void {
  * Reserves a scope for a transaction that is still beginning. It covers the calling code and everything that this code awaits
  * or starts from now on.
  *
- * @returns a function to call inside the transaction, which places the reserved scope inside it too
+ * @returns a function to call inside the transaction, which moves the reserved scope into the transaction's scope
  */
 export function reserveScope(): () => void {
   const scope: Scope = { client: null, isOpen: false, outer: scopes.getStore() };
@@ -49,7 +49,7 @@ export function reserveScope(): () => void {
   };
 }
 
-/** Whether the caller is inside the function of an open read-write transaction of this client. */
+/** Whether the caller is running inside the callback of one of this client's open read-write transactions. */
 function isInside(client: object): boolean {
   for (let scope = scopes.getStore(); scope !== undefined; scope = scope.outer) {
     if (scope.client === client && scope.isOpen) return true;
@@ -57,18 +57,18 @@ function isInside(client: object): boolean {
   return false;
 }
 
-/** Whether the caller is inside the function of any client's open transaction. */
+/** Whether the caller is running inside the callback of an open transaction on any client. */
 export function isInTransaction(): boolean {
   const scope = scopes.getStore();
   return (scope?.client === null ? scope.outer : scope)?.isOpen === true;
 }
 
-/** @throws BalsaError NESTED_CALL inside a transaction of this client */
+/** @throws BalsaError NESTED_CALL if called inside one of this client's transactions */
 export function refuseInside(client: object, what: string): void {
   if (!isInside(client)) return;
   const message =
     `${what} inside db.transaction would cause a deadlock, because it waits for the transaction to end: ` +
-    "use the tx that the function receives";
+    "use the tx passed to the function";
   throw new BalsaError("NESTED_CALL", message);
 }
 

@@ -1,4 +1,4 @@
-/** A statement of an interactive transaction, with the methods of `Statement`. */
+/** A statement in an interactive transaction, with the same methods as `Statement`. */
 
 import { BalsaError } from "../../model/errors.ts";
 import type { ColumnDefinition, RunResult, StatementResult } from "../../model/result.ts";

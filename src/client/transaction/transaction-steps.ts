@@ -19,7 +19,7 @@ export interface TransactionSteps {
   readonly served: Served;
   /** Executes a step; steps take effect in call order. `batch` is an encoded balsa.v1.Batch for "run" and empty otherwise. */
   step(kind: InnerStepKind, batch: Uint8Array): Promise<StepResponse>;
-  /** Rolls back. Resolves if everything that the steps have read is confirmed to be committed, and rejects otherwise. */
+  /** Rolls back. Resolves if all data that the steps have read is confirmed as committed, and rejects otherwise. */
   rollback(): Promise<void>;
 }
 

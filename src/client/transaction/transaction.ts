@@ -38,7 +38,7 @@ export interface Shared<S extends TransactionSteps = TransactionSteps> {
 }
 
 /**
- * The transaction passed to the function of `db.transaction`. It is used like the database, but its writes take effect
+ * The transaction passed to the `db.transaction` callback. It is used like the database, but its writes take effect
  * atomically when the function returns. A failed statement has no effect, and the transaction continues unless the error
  * propagates out of the function.
  */
@@ -56,7 +56,7 @@ export class Transaction {
     this.#observed = observed;
   }
 
-  /** Which node runs the transaction and how fresh its reads are. `node` is 0 while no node has the transaction open. */
+  /** Which node is running the transaction and how fresh its reads are. `node` is 0 until a node has opened the transaction. */
   get served(): Served {
     return this.#shared.steps.served;
   }
@@ -252,7 +252,7 @@ export class Transaction {
     if (client.interruption !== interruption)
       throw new BalsaError("CANCELLED", client.interruption?.message ?? "");
     if (!this.#isNesting) return;
-    const message = "a nested transaction is open: use the tx that its function receives";
+    const message = "a nested transaction is open: use the tx passed to its function";
     throw new BalsaError("INVALID_ARGUMENT", message);
   }
 

@@ -1,6 +1,6 @@
 /**
  * Makes optimistic transactions take turns at a step that recently caused a conflict, such as a read of a hot row. Otherwise,
- * many of them would be retried for each one that commits. This only coordinates the transactions of one client, so other
+ * many transactions would be retried for every commit. This only coordinates the transactions of one client, so other
  * clients can still conflict.
  */
 
@@ -8,7 +8,7 @@ import { asBuffer } from "../../std/bytes.ts";
 import { clearTimeout, performance, setTimeout } from "../../std/timers.ts";
 import { splitBatch } from "../../wire/statement-codec.ts";
 
-/** A step stays contended this long after its last conflict. */
+/** How long a step is considered contended after its last conflict. */
 const CONTENDED_MS = 1_000;
 const STEPS_MAX = 1_000;
 /** Maximum wait for a turn. After that, a transaction proceeds and risks a conflict, because its predecessor may be idle. */

@@ -25,7 +25,7 @@ export function parseLogRecord(line: string): LogRecord | null {
 export function textFormatter(
   hiddenFields: readonly string[] = [],
 ): (record: LogRecord | string) => string {
-  // Loaded on demand, because most commands and all nodes that log JSON do not need it.
+  // Loaded on demand, because it is not needed by most commands or by nodes that log JSON.
   const require = createRequire(import.meta.url);
   const pretty: { prettyFactory: typeof prettyFactory } = require("pino-pretty");
   return pretty.prettyFactory({

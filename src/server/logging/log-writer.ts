@@ -55,7 +55,7 @@ export class LogWriter {
     });
   }
 
-  /** Restarts a destination that is idle or stopped by an error, so that it emits `drain` or `error`. */
+  /** Restarts a destination that is idle or has stopped after an error, so that it emits `drain` or `error`. */
   #resume(): void {
     this.write("");
   }

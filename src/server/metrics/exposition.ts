@@ -1,6 +1,6 @@
 /**
  * Renders a node's metrics for Prometheus with prom-client.
- * The counters and histograms are our own (std/metrics.ts), because they are updated on the hot path without allocating.
+ * Counters and histograms use our own implementation (std/metrics.ts), because updates on the hot path must not allocate.
  */
 
 import { BUCKET_BOUNDS_MS } from "../../std/metrics.ts";

@@ -38,7 +38,7 @@ test("archived() fails with the reason for an invalid or future index, or when t
   await expect(db.archived(1e9, { deadlineMs: 600 })).rejects.toMatchObject({
     code: "DEADLINE_EXCEEDED",
     outcome: "applied",
-    message: expect.stringMatching(/entry 1000000000 .* has applied the log up to entry \d+$/),
+    message: expect.stringMatching(/entry 1000000000 .* has only applied the log up to entry \d+$/),
   });
   const other = await TestCluster.start({ nodes: 1 });
   try {

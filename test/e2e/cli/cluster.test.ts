@@ -34,7 +34,7 @@ async function pidsOf(cluster: RunningCommand): Promise<number[]> {
 }
 
 async function leaderOf(cluster: RunningCommand): Promise<number> {
-  const match = await cluster.prints(/^-- node (\d) leads in term \d+$/m);
+  const match = await cluster.prints(/^-- node (\d) is the leader in term \d+$/m);
   return Number(match[1]);
 }
 
@@ -70,7 +70,9 @@ describe("a cluster", () => {
     const [first = 0, second = 0] = await pidsOf(cluster);
     await cluster.prints(/^-- the cluster is ready$/m);
     process.kill(first, "SIGKILL");
-    await cluster.prints(/-- node 1 has exited .*: 2 of 3 nodes run, the cluster still works/);
+    await cluster.prints(
+      /-- node 1 has exited .*: 2 of 3 nodes are running, so the cluster still works/,
+    );
     // The printed command works from any directory.
     const [, shown] = await cluster.prints(/-- to restart it, run: balsa serve --id 1 --dir (\S+)/);
     expect(shown).toBe(join(dir, "1"));
@@ -87,7 +89,9 @@ describe("a cluster", () => {
     ]);
     await restarted.prints(/event=listening|"event":"listening"/);
     process.kill(second, "SIGKILL");
-    await cluster.prints(/-- node 2 has exited .*: 2 of 3 nodes run, the cluster still works/);
+    await cluster.prints(
+      /-- node 2 has exited .*: 2 of 3 nodes are running, so the cluster still works/,
+    );
   });
 
   test("the nodes exit when balsa cluster is killed", async () => {

@@ -182,7 +182,7 @@ test("balsa cluster loads extensions from both the flag and the environment vari
   try {
     const dir = ["--dir", join(home, "dev"), "--nodes", "1", "--port", `${port}`];
     const command = new RunningCommand(["cluster", ...dir]);
-    await command.prints(/node 1 leads in term/);
+    await command.prints(/node 1 is the leader in term/);
     const sql = "SELECT times(4) AS a, wild_times(5) AS b";
     const asked = await balsa("sql", sql, "--json", "--endpoints", `127.0.0.1:${port}`);
     expect(asked.out.trim()).toBe('{"a":8,"b":10}');

@@ -38,8 +38,8 @@ type Result = RegExp | typeof SERVED;
 type Expected = { readonly [caller: string]: Result };
 
 const PLAIN = /accepts only TLS connections/;
-const UNKNOWN = /not accepted: it comes from an unknown CA; use one that .*--tls-cert/;
-const EXPIRED = /not accepted: it has expired/;
+const UNKNOWN = /rejected: it was issued by an unknown CA; use one that .*--tls-cert/;
+const EXPIRED = /rejected: it has expired/;
 const NONE = /credentials are missing/;
 const REMOVED = /the token is unknown, was removed or has expired/;
 const NO_USER = /there is no user stranger/;
@@ -238,7 +238,7 @@ describe("a node with certificates", () => {
 
   test("a client that does not trust the node's CA gets an error, and the node logs it", async () => {
     const caller = { tls: { ca: (await createAuthority("stranger", 1)).cert } };
-    const unknown = /node's certificate is not accepted: .*unknown CA/;
+    const unknown = /node's certificate was rejected: .*unknown CA/;
     expect(await askRead(address, caller)).toMatch(unknown);
     expect(await askStatus(address, caller)).toMatch(unknown);
     await logged("the client may not accept this node's certificate");

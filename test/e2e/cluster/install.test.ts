@@ -187,7 +187,7 @@ test("on Node 24, npm 12 installs the package, the README's example runs, and a 
   const port = await freePorts(3);
   const argv = ["cluster", "--dir", join(app, "data"), "--port", `${port}`];
   const cluster = new RunningCommand(argv, "ignore", { node, main });
-  await cluster.prints(/^-- node \d leads/m);
+  await cluster.prints(/^-- node \d is the leader/m);
 
   const readme = readFileSync(join(app, "node_modules/balsa/README.md"), "utf8");
   const example = /```ts\n(\/\/ example.mjs.*?)```/s.exec(readme)?.[1] ?? "";

@@ -114,7 +114,7 @@ describe("nodes configured with the StatefulSet's environment variables", {
   const survivesLoss = () =>
     expect
       .poll(() => execute(1, MAIN, "status"), { timeout: 60_000, interval: 200 })
-      .toContain("the cluster survives the loss of 1 more node");
+      .toContain("the cluster can survive the loss of 1 more node");
 
   beforeAll(async () => {
     const set = manifests.find(({ kind }) => kind === "StatefulSet") as StatefulSet;
