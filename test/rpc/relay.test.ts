@@ -155,13 +155,9 @@ test("a client whose load balancer routes to two clusters reports the problem an
 test("a change is not applied to another cluster that went unnoticed during leader discovery", async () => {
   const foreign = await outsider({ clusterId: "d".repeat(32) });
   leader.become({ members: leader.current.members.slice(0, 1) });
-  let chosen = leader;
-  const admin = await adminBehind(() => chosen);
-  const status = leader.status.bind(leader);
-  leader.status = () => {
-    chosen = foreign;
-    return status();
-  };
+  const balancer = await balancerOfCalls((path) => (path.endsWith("/Status") ? leader : foreign));
+  const admin = new ClusterAdmin({ endpoints: [balancer], deadlineMs: 50_000 });
+  closeLater(async () => admin.close());
   await expect(admin.addUser("app", "admin")).rejects.toMatchObject({ code: "WRONG_CLUSTER" });
   expect(foreign.settings).toEqual([]);
 });
@@ -177,11 +173,12 @@ test.each([
 });
 
 /** Starts a load balancer that chooses a node for each call, as nginx does. Returns its address. */
-async function balancerOfCalls(choose: () => FakeNode): Promise<string> {
+async function balancerOfCalls(choose: (path: string) => FakeNode): Promise<string> {
   const ignore = () => {};
   const sessions: ClientHttp2Session[] = [];
   const balancer = createHttp2Server().on("stream", (call, headers) => {
-    const session = connectHttp2(`http://${choose().current.address}`).on("error", ignore);
+    const { address } = choose(headers[":path"] ?? "").current;
+    const session = connectHttp2(`http://${address}`).on("error", ignore);
     sessions.push(session);
     const next = session.request(headers);
     next.on("response", (response) => {

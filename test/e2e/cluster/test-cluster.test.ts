@@ -97,7 +97,7 @@ test("start(), partition(), cut() and slow() reject invalid options instead of s
   await expect(slow({ stallChance: 2 })).rejects.toThrow('"stallChance" must be a number from 0');
   await expect(cluster.cut({ form: 1 } as object)).rejects.toThrow('did you mean "from"?');
   const flat = [1, 2] as unknown as number[][];
-  await expect(cluster.partition(flat)).rejects.toThrow("as in [[1], [2, 3]], and not [ 1, 2 ]");
+  await expect(cluster.partition(flat)).rejects.toThrow("as in [[1], [2, 3]], not [ 1, 2 ]");
 });
 
 test("start() reports the node's error and leaves no files behind when a node cannot start", async () => {

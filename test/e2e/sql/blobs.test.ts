@@ -199,12 +199,12 @@ describe("a blob", () => {
     expect(joined).toMatchObject({ name: "Rex", type: "image/png" });
     expect(bytes.equals(joined?.["data"] as Uint8Array)).toBe(true);
     const names: string[] = [];
-    for await (const { name, size } of db.blob.list({ prefix: "model/" }))
+    for await (const { name, size } of db.blob.list({ prefix: "sql/" }))
       names.push(`${name} ${size}`);
     expect(names).toEqual([`sql/1 ${bytes.length}`, "sql/2 0"]);
     await db.exec("UPDATE db_blob SET name = 'sql/3' WHERE name = 'sql/2'");
     expect((await db.blob.read("sql/3"))?.length).toBe(0);
-    await db.exec("DELETE FROM db_blob WHERE name GLOB 'model/*'");
+    await db.exec("DELETE FROM db_blob WHERE name GLOB 'sql/*'");
     expect(await db.prepare("SELECT picture FROM pet").get()).toEqual({ picture: null });
     await letTimePass();
     await db.blob.sweep();
