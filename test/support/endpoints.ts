@@ -187,7 +187,7 @@ export const askSnapshot: Ask = async (address, { tls } = {}) => {
   );
   const reason = answer.kind === "refusal" ? answer.refusal.reason : "";
   // A refusal because of the missing cluster id shows that the endpoint has read the request.
-  return reason === "" || /cluster/.test(reason) ? SERVED : reason;
+  return reason === "" || /belongs to cluster/.test(reason) ? SERVED : reason;
 };
 
 async function firstFrame(
