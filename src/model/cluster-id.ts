@@ -5,7 +5,7 @@
 
 const HALF = 16;
 
-/** Derives the id of a cluster's successor. `random` must have at least 16 hex digits. */
+/** Derives the id of the cluster that replaces `before`. `random` must have at least 16 hex digits. */
 export function successorId(before: string, random: string): string {
   return before.slice(HALF) + random.slice(0, HALF);
 }

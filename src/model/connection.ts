@@ -1,4 +1,4 @@
-/** The state of a caller's SQLite connection, which its client sends with each request (docs/decisions/connections.md). */
+/** The state of a caller's SQLite connection, which the client sends with each request (docs/decisions/connections.md). */
 
 import { BalsaError } from "./errors.ts";
 

@@ -21,7 +21,7 @@ const CANDIDATE = /^[\s;]*(?:begin|commit|end|rollback|pragma|--|\/\*)/i;
 const TRANSACTION =
   /^(?:begin(?: (deferred|immediate|exclusive|readonly))?|commit|end|rollback)(?: transaction(?: (?!to$)([^ ?]+))?)?$/;
 
-/** Classifies a statement. A malformed statement, or a text with several statements, is `none` and is left to the node. */
+/** Classifies a statement. Malformed or multi-statement SQL is classified as `none` and left for the node to handle. */
 export function controlOf(sql: string): Control {
   const statement = candidateOf(sql);
   if (statement === null) return NONE;

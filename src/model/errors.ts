@@ -13,7 +13,7 @@ export const BALSA_CODES = {
   INVALID_ARGUMENT:
     "the request is invalid: an unsupported value, wrong parameters, an unknown option",
   REFUSED:
-    "the statement or the change of the cluster is not allowed; the message gives the reason and an alternative",
+    "the statement or cluster change is not allowed; the message gives the reason and an alternative",
   UNAUTHENTICATED: "the node does not accept the credentials, or none were sent",
   PERMISSION_DENIED: "the user's role does not allow the request",
   LIMIT_EXCEEDED:
@@ -37,7 +37,7 @@ export const BALSA_CODES = {
   TRANSACTION_ABORTED:
     "the transaction was rolled back before its commit, because the leader or the connection was lost. It can be retried",
   NESTED_CALL:
-    "a write through the client inside its own transaction would wait for that transaction; use its tx instead",
+    "a write through the client would deadlock with the enclosing transaction; use tx instead",
   CLOSED: "the client or the node is closed",
   PROTOCOL:
     "the other side is not a Balsa node, runs an incompatible version, or failed the TLS handshake",
@@ -45,7 +45,7 @@ export const BALSA_CODES = {
   NOT_SERVING:
     "the node cannot serve requests because its data has diverged or its disk is full; try another node",
   FILE_CHANGED:
-    "another program changed the database file, and no other node has a copy; the message gives the next step",
+    "another program changed the database file, and no other node has a copy; the message explains what to do",
   INTERNAL: "a bug in Balsa",
 } as const;
 
@@ -108,7 +108,7 @@ export class SqlError extends Error {
   readonly code: string;
   /** The zero-based position of the failed statement in the request. */
   readonly statementIndex: number;
-  /** The text of the failed statement, without parameter values. Undefined if it was a transaction's commit that failed. */
+  /** The text of the failed statement, without parameter values. Undefined if the error occurred at commit. */
   readonly sql: string | undefined;
 
   readonly #facts: Facts;

@@ -8,7 +8,7 @@ export interface ExtensionOptions {
   readonly sha256?: string;
   /** The name of the C entry point. By default, SQLite derives it from the file name. */
   readonly entry?: string;
-  /** Whether its functions return the same result for the same arguments on every node. If not, only reads may use them. */
+  /** Whether the extension's functions are deterministic across nodes. If they are not, they can only be used in reads. */
   readonly deterministic?: boolean;
 }
 

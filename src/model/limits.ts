@@ -3,25 +3,25 @@
 import { BalsaError, type BalsaErrorOptions } from "./errors.ts";
 
 export interface Limits {
-  /** Maximum total bytes of one request's statements and parameters. It must be below 8 MiB, the largest log entry. */
+  /** Maximum total size of a request's statements and parameters, in bytes. It must be below the 8 MiB log entry limit. */
   readonly requestBytes: number;
-  /** Maximum bytes in one text or blob value. */
+  /** Maximum size of a single text or blob value, in bytes. */
   readonly valueBytes: number;
-  /** Maximum bytes in the text of one statement or script. */
+  /** Maximum size of a statement's or script's SQL text, in bytes. */
   readonly statementBytes: number;
   /** Maximum number of statements in one batch or script. */
   readonly statements: number;
   /** Maximum number of parameters in one statement. It cannot exceed SQLite's own limit of 32,766. */
   readonly parameters: number;
-  /** Maximum bytes of rows returned by one write, or collected by one call to `all`. */
+  /** Maximum total size, in bytes, of the rows returned by one write or collected by one call to `all`. */
   readonly resultBytes: number;
   /** Maximum number of pending writes on a node. Further writes fail with OVERLOADED. */
   readonly pendingWrites: number;
   /** Maximum number of pending reads on a node. Further reads fail with OVERLOADED. */
   readonly pendingReads: number;
-  /** Maximum total bytes of a node's pending requests. */
+  /** Maximum total size of a node's pending requests, in bytes. */
   readonly pendingBytes: number;
-  /** Maximum memory for a process that executes a read, or a write on the leader. Applying log entries has no limit. */
+  /** Maximum memory for a process while it executes a read, or a write on the leader. It does not apply to log replay. */
   readonly memoryBytes: number;
 }
 
@@ -83,7 +83,7 @@ export function checkStatementText(
 ): void {
   const bytes = Buffer.byteLength(sql);
   if (bytes <= bytesMax) return;
-  const advice = "pass values as parameters, and split a long script into several";
+  const advice = "pass values as parameters, and split a long script into shorter scripts";
   throw limitExceeded("statementBytes", bytesMax, `the statement (${bytes} bytes)`, advice, {
     statementIndex,
   });
@@ -92,5 +92,5 @@ export function checkStatementText(
 /** The size in bytes of the seed for a write's random values. */
 export const SEED_BYTES = 32;
 
-/** The database size limit that applies while no disk is known to restrict it. */
+/** The database size limit that applies as long as no disk is known to be low on space. */
 export const NO_SPACE_LIMIT = { bytes: Number.MAX_SAFE_INTEGER, reason: "" };

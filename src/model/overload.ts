@@ -1,4 +1,4 @@
-/** The limits that can cause OVERLOADED, and the only constructor of that error. */
+/** The limits that can cause an OVERLOADED error, and the only function that creates that error. */
 
 import { type Failure, failure, type Outcome } from "./errors.ts";
 
@@ -14,7 +14,7 @@ const LIMITS = {
   forwardedBytes: ["bytes of writes that a follower has forwarded to the leader", LATER],
   rememberedBytes: ["bytes of results that the session has not acknowledged", LATER],
   readersMax: [
-    "reader processes, of which this user occupied more than its share, so the read was stopped",
+    "reader processes; the read was stopped because this user exceeded their share",
     "run fewer long reads concurrently",
   ],
   streamReads: ["open reads on one connection", "finish some of them, then try again"],
@@ -23,7 +23,7 @@ const LIMITS = {
     "finish some of them, then try again",
   ],
   callMemoryBytes: [
-    "bytes held on the node by the calls of all users",
+    "bytes held on the node by all users' calls",
     "send fewer large requests concurrently, and read the responses",
   ],
   httpRequests: ["pending HTTP requests", LATER],

@@ -1,8 +1,8 @@
 /**
  * The catalogue of operational problems. `balsa status`, its exit status, the metrics and the alerts are built from it.
  *
- * Each part of a node reports its problems through a `problems()` method, which `Node.problems()` calls.
- * The method computes them from the part's current state, so a problem disappears with its cause.
+ * Each component of a node reports its problems through a `problems()` method, which `Node.problems()` calls.
+ * Problems are computed from the component's current state, so they disappear as soon as their cause is resolved.
  */
 
 import type { Problem } from "../wire/generated/messages.ts";

@@ -35,12 +35,12 @@ export interface ColumnDefinition {
   readonly type: string | null;
 }
 
-/** The total changes of a script, and the result of each of its statements. */
+/** The total number of rows changed by a script, and the result of each of its statements. */
 export interface ExecResult extends RunResult {
   readonly results: readonly StatementResult[];
 }
 
-/** Creates the result of a statement that returns and changes nothing. It is not shared, because callers may modify it. */
+/** Creates an empty statement result. A new object is returned each time, because callers may modify it. */
 export function emptyResult<R extends object>(): StatementResult<R> {
   return { columns: [], types: [], rows: [], changes: 0, lastInsertRowid: 0 };
 }

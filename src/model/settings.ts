@@ -10,10 +10,10 @@ export interface ClusterSettings {
   readonly foreignKeys: boolean;
   /** Whether a trigger may fire itself, and REPLACE fires delete triggers. */
   readonly recursiveTriggers: boolean;
-  /** The engine version that a node needs in order to lead. If it is null, none has been set yet and any node may lead. */
+  /** The engine version that a node must be running to become leader. If null, none has been set and any node may lead. */
   readonly engineVersion: string | null;
   readonly users: Users;
-  /** Users whose last `PRAGMA foreign_keys` through libSQL was OFF (docs/decisions/connections.md). */
+  /** Users who last set `PRAGMA foreign_keys` to OFF through libSQL (docs/decisions/connections.md). */
   readonly libsqlKeysOff?: readonly string[];
 }
 
@@ -42,7 +42,7 @@ export const ENGINE_VERSION = "engine_version";
 /** A setting name prefix. It is followed by a user name, which is empty in a cluster without users. */
 export const LIBSQL_KEYS = "libsql_foreign_keys.";
 
-/** Lists the switches that differ from their defaults, such as "foreign_keys off". */
+/** Lists the on/off settings that differ from their defaults, such as "foreign_keys off". */
 export function changedSwitches(settings: ClusterSettings): string[] {
   return (Object.keys(SWITCHES) as SwitchName[]).flatMap((name) => {
     const isOn = settings[SWITCHES[name]];
@@ -54,7 +54,7 @@ export function isSwitch(name: string): name is SwitchName {
   return Object.hasOwn(SWITCHES, name);
 }
 
-/** Changes one setting. @returns the new settings, or an error message if this build does not know the setting or value */
+/** Changes one setting. @returns the new settings, or an error message if this build does not recognize the name or value */
 export function withSetting(
   settings: ClusterSettings,
   { name, value }: Setting,
@@ -86,7 +86,7 @@ export function withSetting(
 /** Explains why a leader with a different engine version does not execute requests. */
 export function otherEngineText(own: string, cluster: string): string {
   return (
-    `this node runs engine version ${own}, but the cluster runs ${cluster}; it leads only until another node can, ` +
-    "and executes nothing; see balsa upgrade"
+    `this node runs engine version ${own}, but the cluster runs ${cluster}; it remains the leader only ` +
+    "until another node can take over, and does not execute requests; see balsa upgrade"
   );
 }

@@ -36,7 +36,7 @@ const AFTER_TERM = /^(?:[,)?]|ASC|DESC|COLLATE|NULLS|ORDER|ROWS|RANGE|GROUPS)$/;
 /** Caches each template's analysis. A template literal passes the same frozen array on every call. */
 const known = new WeakMap<TemplateStringsArray, readonly Place[]>();
 
-/** Adds the value to `args`, and returns its text. */
+/** Appends the value to `args`, and returns the SQL text to insert in its place. */
 function textOf(value: TemplateValue | undefined, place: Place, number: number, args: BindValue[]) {
   if (value instanceof SqlFragment) {
     for (const arg of value.args) args.push(arg);
@@ -106,7 +106,9 @@ function findPlaces(strings: readonly (string | undefined)[]): Place[] {
   });
   if (!indexAt.has(text.length - 1)) throw invalid("the template ends inside quotes or a comment");
   if (tokens.filter(({ kind }) => kind === "parameter").length > places.length) {
-    throw invalid("the template has a parameter such as ? or :name: interpolate its value instead");
+    throw invalid(
+      "the template contains a parameter such as ? or :name: interpolate its value instead",
+    );
   }
   return places;
 }

@@ -13,7 +13,7 @@ export type TokenKind =
   | "parameter"
   | "operator"
   | "semicolon"
-  /** An unclosed quote or an unknown character, which SQLite refuses. */
+  /** An unclosed quote or an unknown character, which SQLite rejects. */
   | "illegal";
 
 /** A token. Whitespace and comments do not produce tokens. */
@@ -58,7 +58,7 @@ function skipTrivia(text: string, at: number): number {
   }
 }
 
-/** Tokenizes a text, which does not have to be valid SQL. */
+/** Tokenizes a string, which does not have to be valid SQL. */
 export function tokenize(text: string): Token[] {
   const tokens: Token[] = [];
   for (let at = skipTrivia(text, 0); at < text.length; ) {
@@ -159,7 +159,7 @@ export function wordOf(text: string, token: Token | undefined): string {
   return token?.kind === "word" ? nameOf(text, token) : "";
 }
 
-/** Returns the name in a word, quoted identifier or string, all of which SQLite accepts as names, or else an empty string. */
+/** Returns the name in a word, quoted identifier or string, all of which SQLite accepts as names. Returns "" for other tokens. */
 export function anyName(text: string, token: Token | undefined): string {
   return nameAt(text, token) ?? "";
 }
@@ -202,12 +202,12 @@ export function scriptStatements(text: string): SplitStatement[] {
 export function onlyStatement(text: string): SplitStatement {
   const [first, second] = scriptStatements(text);
   if (first === undefined) {
-    const what = text.trim() === "" ? "is empty" : "has only comments";
+    const what = text.trim() === "" ? "is empty" : "contains only comments";
     throw new BalsaError("INVALID_ARGUMENT", `the statement ${what}`);
   }
   if (second === undefined) return first;
   const message =
-    "the text has more than one statement; send them one by one, as a batch, or as a script, such as with exec()";
+    "the text contains more than one statement; send them one by one, as a batch, or as a script, such as with exec()";
   throw new BalsaError("INVALID_ARGUMENT", message);
 }
 

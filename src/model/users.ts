@@ -6,7 +6,7 @@ import { type Failure, failure } from "./errors.ts";
 export const ROLES = ["read", "write", "admin"] as const;
 export type Role = (typeof ROLES)[number];
 
-/** The built-in administrator, which needs no entry. A new certificate for it can always be issued with the CA key. */
+/** The built-in administrator, which always exists. A new certificate for this user can be issued at any time with the CA key. */
 export const FIRST_ADMIN = "admin";
 
 /** The user of a node's own requests, and of callers that needed no credentials. It is stored, so it must not change. */
@@ -62,12 +62,12 @@ export function userOfToken({ tokens }: Users, sha256: string, nowMs: number): s
   return token.user;
 }
 
-/** Builds the setting that adds a user or changes its role. A null role removes the user and its tokens. */
+/** Builds the setting change that adds a user or changes their role. A null role removes the user and their tokens. */
 export function userSetting(user: string, role: Role | null) {
   return { name: USER_SETTING + user, value: role ?? "" };
 }
 
-/** Builds the setting that adds a token, or removes it if `token` is null. */
+/** Builds the setting change that adds a token, or removes the token if `token` is null. */
 export function tokenSetting(sha256: string, token: TokenRecord | null) {
   const value = token === null ? "" : `${token.user} ${token.expiresMs}`;
   return { name: TOKEN_SETTING + sha256, value };
@@ -95,7 +95,7 @@ function withUser(users: Users, user: string, role: string): Users | string {
     return `"${user}" is not a valid user name; use ${rule}`;
   }
   if (!isRole(role)) return `"${role}" is not a role; the roles are ${ROLES.join(", ")}`;
-  if (user === FIRST_ADMIN) return `${user} always exists, and is an administrator`;
+  if (user === FIRST_ADMIN) return `${user} always exists and is always an administrator`;
   if (Object.keys(others).length >= USERS_MAX)
     return `the limit of ${USERS_MAX} users has been reached; remove one first`;
   return { ...users, roles: { ...others, [user]: role } };
@@ -106,7 +106,7 @@ function withToken(users: Users, sha256: string, value: string): Users | string 
   if (value === "") return { ...users, tokens: others };
   const [user = "", expires = ""] = value.split(" ");
   if (!/^[0-9a-f]{64}$/.test(sha256) || !/^\d{1,15}$/.test(expires)) {
-    return "a token needs its SHA-256 and its expiry time";
+    return "a token requires a SHA-256 hash and an expiry time";
   }
   if (roleOf(users, user) === null) return `there is no user ${user}: add it with balsa user add`;
   if (Object.keys(others).length >= TOKENS_MAX) {

@@ -27,5 +27,5 @@ export type Args = readonly BindValue[] | { readonly [name: string]: BindValue }
 /** A result row, keyed by column name. If a name occurs twice, the last value wins, as in better-sqlite3. */
 export type Row = { [column: string]: Value };
 
-/** How an INTEGER is returned. Beyond 2^53, `auto` (the default) switches from number to bigint, and `number` fails. */
+/** How an INTEGER is returned. Beyond 2^53, `auto` (the default) switches from number to bigint, and `number` throws. */
 export type IntegerMode = "auto" | "number" | "bigint";

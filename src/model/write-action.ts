@@ -29,7 +29,7 @@ export function batchBytes(action: WriteAction): number {
   return "batch" in action ? action.batch.length : 0;
 }
 
-/** Returns the options with foreign keys off. Such a write runs in its own SQLite transaction, and checks the keys at the end. */
+/** Returns the options with foreign keys off. Such a write runs in its own SQLite transaction and is checked at the end. */
 export function withoutForeignKeys(options: WriteOptions | undefined): WriteOptions {
   return { ...options, foreignKeys: false };
 }

@@ -92,7 +92,7 @@ export class NodeActivity {
     }
     for (const request of proposals.requests()) {
       const whole = request.transaction ?? request;
-      // A failed step may also be waiting for a majority while its transaction stays open.
+      // A failed step may also be waiting for a majority while its transaction is still open.
       if (!found.has(whole)) found.set(whole, { state: "committing", blocks: 0, blockedBy: null });
     }
     return found;

@@ -35,7 +35,7 @@ export interface NodeOptions {
   readonly readersMax?: number;
   /** How long a streamed read may hold its snapshot. Default 60,000, minimum 100. */
   readonly snapshotMsMax?: number;
-  /** Maximum bytes of WAL that streamed reads may pin. Default 256 MiB, minimum 1 MiB. */
+  /** Maximum amount of WAL, in bytes, that streamed reads may pin. Default 256 MiB, minimum 1 MiB. */
   readonly snapshotBytesMax?: number;
   /** Maximum execution time of a read. Default 10,000. */
   readonly readDeadlineMs?: number;
@@ -48,7 +48,7 @@ export interface NodeOptions {
   readonly logTailEntries?: number;
   /** Maximum payload size of the retained log entries. Default 64 MiB, range 4 KiB to 1 TiB. */
   readonly logTailBytes?: number;
-  /** Maximum bytes of log that the leader retains for lagging followers. Default 1 GiB, range 4 KiB to 1 TiB. */
+  /** Maximum log size, in bytes, that the leader retains for lagging followers. Default 1 GiB, range 4 KiB to 1 TiB. */
   readonly logHoldBytes?: number;
   /** Interval between corruption checks of the sealed log segments. Default 3,600,000; 0 disables the checks. */
   readonly scrubIntervalMs?: number;
@@ -57,15 +57,15 @@ export interface NodeOptions {
   /** Whether the application reads this node's file directly, in which case entries are applied promptly. Default false. */
   readonly isReadLocally?: boolean;
   /**
-   * Minimum free disk space. Below it, this node rejects writes and becomes leader only if no other node can.
-   * Default 64 MiB, maximum 1 TiB. With 0, this happens only when the disk is completely full.
+   * Minimum free disk space. Below this threshold, the node rejects writes and becomes leader only if no other node can.
+   * Default 64 MiB, maximum 1 TiB. If set to 0, writes are rejected only when the disk is completely full.
    */
   readonly minFreeBytes?: number;
   /** Destination for continuous backups: `file:///DIR` or `s3://BUCKET/PREFIX`. Archiving is off by default. */
   readonly archive?: string;
   /** Maximum delay before a write is uploaded to the archive. Default 10,000, minimum 100. */
   readonly archiveIntervalMs?: number;
-  /** Maximum bytes of log that are retained while waiting to be archived. Default 4 GiB, range 4 KiB to 1 TiB. */
+  /** Maximum log size, in bytes, that is retained for the archive. Default 4 GiB, range 4 KiB to 1 TiB. */
   readonly archiveHoldBytes?: number;
   /** Point-in-time recovery window in days. Older archive data is deleted. The default of 0 keeps everything. */
   readonly archiveKeepDays?: number;
@@ -94,7 +94,7 @@ export interface NodeConfig extends Required<Omit<NodeOptions, Converted>> {
   };
 }
 
-/** The options that `NodeConfig` omits or holds in another form. */
+/** The options that `NodeConfig` omits or stores in a different form. */
 type Converted =
   | "join"
   | "limits"
@@ -208,6 +208,6 @@ export interface NodeParts {
   readonly archiveHold?: () => LogHold | null;
   /** Called during shutdown, after the node has stopped applying entries. The log stays readable until `done` is called. */
   readonly beforeLogCloses?: (done: () => void) => void;
-  /** Returns the problems of components outside the node, such as the archiver. */
+  /** Returns problems reported by components outside the node, such as the archiver. */
   readonly problems?: () => Problem[];
 }

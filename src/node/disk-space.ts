@@ -1,7 +1,7 @@
 /**
  * Handles a full, stalled or missing disk, and a writer process that cannot start (docs/decisions/full-disks.md).
  * The leader limits the database to what a majority can store. If its own disk is full, it transfers leadership to a follower
- * with space. A follower with a full disk leaves elections to the others. Voting, reads and deletions continue to work.
+ * with free space. A follower with a full disk avoids starting elections. Voting, reads and deletions continue to work.
  * Normal operation resumes as soon as the cause is resolved.
  */
 
@@ -32,7 +32,7 @@ export interface DiskSpaceParts {
   readonly disk: DataDisk | undefined;
   readonly raft: Pick<RaftLoop, "status" | "progress" | "step">;
   isConnected(peer: NodeId): boolean;
-  /** Whether this peer runs the cluster's engine version. */
+  /** Whether this peer is running the cluster's engine version. */
   runsClusterVersion(peer: NodeId): boolean;
   /** Passes a changed limit to the writer. */
   limit(limit: SpaceLimit): void;
@@ -42,10 +42,13 @@ export interface DiskSpaceParts {
 
 const CHECK_MS = 250;
 const TIGHT_CHECK_MS = 100;
-/** The disk counts as full once usable space falls below the first multiple of the minimum, until it recovers to the second. */
+/**
+ * The disk is considered full from when usable space drops below the first multiple of the minimum until it reaches the
+ * second.
+ */
 const FULL_FACTOR = 1.125;
 const RECOVERY_FACTOR = 1.25;
-/** Warn below this multiple, where a write may be rejected even though a log segment is freed a moment later. */
+/** Below this multiple, a warning is reported, since a write may be rejected just before a log segment is freed. */
 const WARNING_FACTOR = 1.5;
 /** When free space is below this multiple, log entries are no longer retained for the archive. */
 const NEARLY_LOW_FACTOR = 4;
@@ -77,7 +80,7 @@ export class DiskSpace {
     };
   }
 
-  /** Whether this node is short of space or has no writer, so that another node should be the leader. */
+  /** Whether this node is low on space or its writer is down, in which case another node should be the leader. */
   get isLow(): boolean {
     return this.#isFull || this.#parts.log.isFull || this.#writerFailure !== null;
   }
@@ -128,7 +131,7 @@ export class DiskSpace {
     return problems;
   }
 
-  /** Describes how to recover from a lost directory. Readmitting an empty node requires a majority of the other voters. */
+  /** Describes how to recover from a lost data directory. An empty node can only be readmitted by a majority of the voters. */
   #afterLoss(): string {
     const { id, raft } = this.#parts;
     const { configuration } = raft.status();
@@ -159,7 +162,7 @@ export class DiskSpace {
     this.#isFull =
       usage?.capacityBytes === 0 || this.#isBelow(this.#isFull ? RECOVERY_FACTOR : FULL_FACTOR);
     if (log.isFull) {
-      // Until the log stalls, its active segment has space for deletions.
+      // Until the log stalls, its active segment still has enough space to record deletions.
       if (raft.status().isStalled) disk?.releaseReserve();
     } else if (usage !== null && usage.missingBytes > 0 && this.#writerFailure === null) {
       disk?.fillReserve(usage);
@@ -195,7 +198,7 @@ export class DiskSpace {
     this.#update();
   }
 
-  /** Returns the error to reject all writes with, or null if the writer should decide for each write. */
+  /** Returns the error with which to reject all writes, or null if the writer should decide case by case. */
   refusal(): Failure | null {
     const why = this.#writerFailure;
     if (why?.code !== "NO_SPACE") return why;
@@ -224,7 +227,7 @@ export class DiskSpace {
     return freeBytes - missingBytes + this.#freePageBytes() < factor * this.#parts.minFreeBytes;
   }
 
-  /** Returns the size of the file's free pages. It is negative while the WAL holds pages that will make the file grow. */
+  /** Returns the total size of the file's free pages. The result is negative while the WAL has pages that will grow the file. */
   #freePageBytes(): number {
     const fileBytes = this.#usage?.fileBytes ?? 0;
     return fileBytes - (this.#usedBytes ?? fileBytes);
@@ -247,7 +250,7 @@ export class DiskSpace {
   /** Logs state changes and retries the leadership transfer if necessary. */
   #update(): void {
     const { logger, dir, disk } = this.#parts;
-    // The entry that the writer failed on may be committed, and nothing can be deleted before it is applied.
+    // The entry that the writer failed on may already be committed, and no data can be deleted until it has been applied.
     if (this.#writerFailure?.code === "NO_SPACE") disk?.releaseReserve();
     this.#updateLimit();
     const isLow = this.isLow;
@@ -275,8 +278,8 @@ export class DiskSpace {
   }
 
   /**
-   * Returns the largest size that enough followers can store to form a majority. Followers also track this limit, so that it
-   * applies to their first writes as leader.
+   * Returns the largest database size that a majority of the nodes can store. Followers also track this limit, so that it
+   * applies immediately if they become leader.
    */
   #majorityLimit(): SpaceLimit {
     const { id, raft, isConnected } = this.#parts;

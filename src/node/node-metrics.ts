@@ -112,6 +112,6 @@ export class NodeMetrics {
 
 export interface NodeGauges {
   readonly pending: AdmissionControl["pending"];
-  /** This node's clock minus the majority's (or the leader's, on a follower), or NaN if the offset is unknown. */
+  /** How far this node's clock is ahead of the majority's (or the leader's, on a follower), or NaN if unknown. */
   readonly clockOffsetMs: number;
 }

@@ -85,7 +85,7 @@ function membersOf({ config, raft, peers, progress, stuck, phase }: NodeState): 
       address: peers.addressOf(id) ?? "",
       role: isIn ? "voter" : isVoter(configuration, id) ? "leaving" : "learner",
       awaitsVote: records.find((record) => record.id === id)?.awaitsVote === true,
-      // While a new cluster is forming, count peers as connected even though they are not formed yet.
+      // While a new cluster is forming, count peers as connected even though they have not reached the `formed` phase.
       connected:
         id === config.id || (phase === "waiting" ? peers.view(id) !== null : peers.isConnected(id)),
       matchIndex: peer?.matchIndex ?? 0,
@@ -134,7 +134,7 @@ export class ReplicaLag {
     this.receivedAtMs = nowMs;
     const { leaderCommit } = message;
     if (leaderCommit > applied) this.#behind ??= { index: leaderCommit, atMs: nowMs };
-    // Until the leader knows how much of the log this node has, it sends an index below its actual commit index.
+    // Until the leader knows how far this node's log extends, it sends an index below its actual commit index.
     else if (leaderCommit === applied) this.#caughtUpAtMs = nowMs;
   }
 

@@ -104,7 +104,7 @@ export class Node implements NodeService {
   #leadership: string | null = null;
   /** Why this node is not serving, or null if it is. */
   #unavailableReason: string | null = null;
-  /** Why this node has left Raft until its next start, or null if it has not. */
+  /** Why this node has stopped participating in Raft until it is restarted, or null if it is still participating. */
   #withdrawnReason: string | null = null;
   #halted = false;
   #stopped = false;

@@ -30,8 +30,8 @@ export function waitingText({
   if (missing.length === 0 || (isFormed && missing.length * 2 < voters.length)) return null;
   const names = missing.map((peer) => `node ${peer.id} at ${peer.address}`).join(" and ");
   const why = isFormed
-    ? `a leader needs ${Math.floor(voters.length / 2) + 1} of the ${voters.length} voters`
-    : "a new cluster forms when all its peers are running";
+    ? `an election requires ${Math.floor(voters.length / 2) + 1} of the ${voters.length} voters`
+    : "a new cluster forms once all of its peers are running";
   return `waiting for ${names}: ${why}`;
 }
 
@@ -54,7 +54,7 @@ export function notLeader(
   return failure("NOT_LEADER", message, "not-applied", facts);
 }
 
-/** Returns the reason that this node cannot be vacuumed, or null if it can. A node applies no entries during a vacuum. */
+/** Returns the reason why this node cannot be vacuumed, or null if it can. No entries are applied during a vacuum. */
 export function refuseVacuum({ id, role, configuration }: RaftStatus): Failure | null {
   if (isSingleton(configuration, id)) {
     const remedy =

@@ -20,7 +20,7 @@ export type ExecuteOutcome =
       /** A warning for the node to log. */
       readonly warning?: string;
     }
-  /** There is nothing to log, because the request only read, or was a duplicate write that gets its original result. */
+  /** There is nothing to log, because the request was read-only or was a duplicate write that receives its original result. */
   | { readonly kind: "answer"; readonly result: Uint8Array; readonly index: number }
   /** The result of an unfinished optimistic transaction. It may still change, so it does not wait for Raft. */
   | { readonly kind: "provisional"; readonly result: Uint8Array }
@@ -42,15 +42,18 @@ export interface EngineState {
   /** The configuration as of `appliedIndex` or a later committed entry, or null for the founding configuration. */
   readonly configuration: Configuration | null;
   readonly settings: ClusterSettings;
-  /** The index at which the file was copied from another node. This node did not compute earlier effects itself. */
+  /** The index at which the file was copied from another node. This node did not apply the earlier entries itself. */
   readonly originIndex: LogIndex;
-  /** The last verdict under which entries were applied, or null if there was none. */
+  /** The most recent verdict that was used to apply entries, or null if there was none. */
   readonly settled: Verdict | null;
-  /** Set if another program changed the file, which the writer then avoids. The other fields describe its earlier state. */
+  /**
+   * Set if another program changed the file, in which case the writer leaves it alone. The other fields describe its prior
+   * state.
+   */
   readonly changed?: string;
 }
 
-/** Result of comparing the database file with the seal that the node wrote when it closed it. */
+/** The result of comparing the database file with the seal that the node recorded at shutdown. */
 export type FileCheck =
   /** The node did not shut down cleanly, so there is no seal. */
   | { readonly kind: "unsealed" }
@@ -84,9 +87,9 @@ export interface DigestMismatch {
   readonly isUnknown?: boolean;
 }
 
-/** A limit on what a leader may store, in addition to the limit of its own disk, which the writer measures itself. */
+/** An additional limit on how much the leader may store. The writer determines the local disk's limit itself. */
 export interface SpaceLimit {
-  /** Maximum bytes of used pages in the database. If it is 0, only deletions are possible. */
+  /** Maximum total size of the database pages in use, in bytes. If it is 0, only deletions are possible. */
   readonly bytes: number;
   /** The reason to give in the error, such as "the disk of node 2 is full". */
   readonly reason: string;
@@ -97,14 +100,17 @@ export interface WriterEvents {
   ready(state: EngineState): void;
   /** Reports the outcome of a job. Outcomes arrive in the order of the `execute` calls. */
   executed(id: number, outcome: ExecuteOutcome): void;
-  /** SQLite has committed the entries of one `apply` up to `last`. After a mismatch, it commits only the earlier entries. */
+  /**
+   * SQLite has committed the entries from one `apply` call, up to `last`. After a mismatch, only earlier entries are
+   * committed.
+   */
   applied(last: EntryId, mismatch: DigestMismatch | null): void;
   committed(last: EntryId): void;
-  /** The settings changed. Called before the commit that stores them. */
+  /** The settings have changed. Called before the commit that stores them. */
   settings(settings: ClusterSettings): void;
-  /** The database file durably holds everything up to `index`, even without its WAL. */
+  /** All entries up to `index` are durable in the main database file, even without the WAL. */
   checkpointed(index: LogIndex): void;
-  /** Another program wrote to the file. Pending requests were not executed, and neither will any later ones be. */
+  /** Another program wrote to the file. Pending requests were not executed, and later requests will not be executed either. */
   changed(what: string): void;
   /** Reports the process's memory use in bytes. Called periodically during a long request. */
   memoryUsed(bytes: number): void;
@@ -114,18 +120,18 @@ export interface WriterEvents {
   exited(reason: string): void;
 }
 
-/** One writer process. It responds to calls in order, and is in follower mode until the first `execute`. */
+/** A single writer process. It responds to calls in order, and is in follower mode until the first `execute`. */
 export interface Writer {
   /** In leader mode, executes the job in the open transaction, opening one if necessary. */
   execute(job: ExecuteJob): void;
   /** In follower mode, applies and commits entries as one transaction. Must not be called while a leader transaction is open. */
   apply(entries: readonly Entry[]): void;
   /**
-   * In leader mode, commits the open transaction, which holds the log up to `last`. An open interactive transaction stays
-   * open, because its steps, which were all short, are executed again.
+   * In leader mode, commits the open transaction, which contains the log entries up to `last`. An open interactive transaction
+   * stays open, because its steps (which were all short) are re-executed.
    */
   commit(last: EntryId): void;
-  /** In follower mode, makes the writer apply the entries that this verdict covers without comparing their digests. */
+  /** In follower mode, makes the writer skip the digest comparison for the entries covered by this verdict. */
   settle(verdict: Verdict): void;
   /** Stores the configuration with the next commit. */
   configure(configuration: Configuration): void;
@@ -148,9 +154,9 @@ export interface RunningQuery {
   fetch(chunks: number): void;
   /** Runs an encoded balsa.v1.Batch in the query's snapshot. The response is a single chunk. */
   step?(batch: Uint8Array): void;
-  /** Applies or releases backpressure from the client's connection. A held query does not start. */
+  /** Applies or releases backpressure from the client's connection. A query does not start while backpressure is applied. */
   hold?(isHeld: boolean): void;
-  /** Ends the query. The sink is not called again. */
+  /** Cancels the query. The sink is not called again. */
   cancel(): void;
 }
 
@@ -162,16 +168,16 @@ export interface ReaderLimits {
   readonly deadlineMs: number;
   /** How many chunks may be sent before the first fetch, or Infinity for no limit. */
   readonly window: number;
-  /** Whether the query starts out held (see `hold`). Defaults to false. */
+  /** Whether backpressure is applied from the start (see `hold`). Defaults to false. */
   readonly isHeld?: boolean;
-  /** The user whose share of the readers the query counts towards. */
+  /** The user whose share of the reader processes is charged for the query. */
   readonly user?: string | undefined;
 }
 
 /** A query that is still waiting for a reader or occupying one. */
 export interface UnfinishedQuery {
   readonly sink: QuerySink;
-  /** An `idle` query keeps its reader until its client continues. */
+  /** An `idle` query keeps its reader until the client fetches more rows or sends another step. */
   readonly state: "waiting" | "running" | "idle";
   /** The number of queries that are waiting for a reader while this query occupies one. */
   readonly blocks: number;
@@ -195,9 +201,9 @@ export interface Engine {
   openWriter(events: WriterEvents): Writer;
   /** The readers, which can be used once a writer has become ready. */
   readonly readers: Readers;
-  /** Durably replaces the database with this fetched snapshot. No writer may be open, and readers wait. */
+  /** Durably replaces the database with the fetched snapshot. No writer may be open, and readers are blocked in the meantime. */
   install(mark: EntryId, done: (error: Error | null) => void): void;
-  /** Like `install`, but keeps the log, which must durably hold this entry. After a crash, the next startup completes it. */
+  /** Like `install`, but keeps the log, in which this entry must be durable. After a crash, the swap is completed at startup. */
   exchange(mark: EntryId, done: (error: Error | null) => void): void;
   /** Encoding of verdicts in the log. */
   readonly verdicts: VerdictCodec;

@@ -35,19 +35,19 @@ export interface DiskUsage {
   readonly freeBytes: number;
   /** The size of the database file, including its free pages. */
   readonly fileBytes: number;
-  /** The part of the reserve that has been released or has not been written yet. */
+  /** The amount of reserved disk space that has been released or has not been allocated yet. */
   readonly missingBytes: number;
-  /** Maximum bytes of used pages in the database. If it is 0, only deletions are possible. */
+  /** Maximum total size of the database pages in use, in bytes. If it is 0, only deletions are possible. */
   readonly capacityBytes: number;
   /** True if space is so low that the WAL and the log must be kept short. */
   readonly isTight: boolean;
 }
 
-/** The disk of a data directory, with a reserve for deletions (docs/decisions/full-disks.md). */
+/** The disk that holds a data directory, with space reserved for deletions (docs/decisions/full-disks.md). */
 export interface DataDisk {
   /** Measures disk usage. @returns null if usage is unknown or the check is disabled */
   measure(): DiskUsage | null;
-  /** Restores the reserve in the background, if there is space for it. */
+  /** Reallocates the reserved space in the background, if enough space is free. */
   fillReserve(usage: DiskUsage): void;
   releaseReserve(): void;
 }

@@ -8,7 +8,7 @@ export type { Phase };
 
 export interface Identity {
   readonly nodeId: NodeId;
-  /** 32 random hex digits that are generated with the directory, and therefore change when a node loses its disk. */
+  /** 32 random hex digits that are generated when the data directory is created, and so change if a node loses its disk. */
   readonly incarnation: string;
   /** The cluster id as 32 hex digits, or empty while the node is blank. */
   readonly clusterId: string;
@@ -20,7 +20,7 @@ export interface Identity {
   readonly phase: Phase;
   /** The initial voters in ascending order, or empty while the node is blank. */
   readonly members: readonly NodeId[];
-  /** The node votes only once it has committed this entry. It is 0 for a founding member. */
+  /** The node does not vote until it has committed this log index, which is 0 for a founding member. */
   readonly votesFrom: LogIndex;
   /** The hex SHA-256 of the file that the cluster was started from (balsa import), or null if there was none. */
   readonly seed: string | null;
@@ -43,7 +43,7 @@ export interface Log extends LogReader {
   compactTo(index: LogIndex, done: () => void): void;
   /** Drops all entries, even those after `base`, so that the next entry follows `base`. `done` runs once this is durable. */
   restart(base: EntryId, done: () => void): void;
-  /** Returns the first index of the longest tail that has at most this many entries and payload bytes. */
+  /** Returns the first index of the longest log suffix that stays within both limits. */
   tailFrom(entries: number, bytes: number): LogIndex;
   /** Durably replaces the identity. */
   setIdentity(identity: Identity, done: () => void): void;
@@ -63,7 +63,7 @@ export interface Log extends LogReader {
   close(done: () => void): void;
 }
 
-/** A request to retain the entries starting at `from`, up to this many payload bytes. */
+/** A request to retain the entries starting at `from`, up to a limit on their total payload size. */
 export interface LogHold {
   readonly from: LogIndex;
   readonly bytes: number;

@@ -1,4 +1,4 @@
-/** The interface that a running node offers to the RPC services. */
+/** The interface that a running node exposes to the RPC services. */
 
 import type { Failure } from "../model/errors.ts";
 import type { Users } from "../model/users.ts";
@@ -81,7 +81,7 @@ export interface RunningTransaction {
 
 export interface ServedBy {
   readonly node: NodeId;
-  /** The last log entry in the snapshot that was read. */
+  /** The index of the last log entry included in the snapshot that was read. */
   readonly index: number;
   readonly lagMs: number;
 }
@@ -115,15 +115,15 @@ export type LocalStatus = Omit<
   "version" | "pid" | "problems" | "archiveProblem" | "archive"
 >;
 
-/** A running node. Sinks are always called asynchronously, and only once, except that `chunk` repeats until done. */
+/** A running node. Sinks are always called asynchronously and only once, except for `chunk`, which is called for each chunk. */
 export interface NodeService {
-  /** Executes a write. `cancel` withdraws it if it has not started; otherwise it completes and its response is dropped. */
+  /** Executes a write. `cancel` withdraws a write that has not started; otherwise the write completes without a response. */
   execute(call: ExecuteCall, sink: ExecuteSink): { cancel(): void };
   /** Begins an interactive transaction, which holds the writer exclusively until it ends. */
   begin(call: BeginCall, sink: BeginSink): RunningTransaction;
   query(call: QueryCall, sink: QueryCallSink): RunningQuery;
   /**
-   * Returns the failure that another request would get because too many are pending, or null if the node is not overloaded.
+   * Returns the failure that a new request would receive if too many are pending, or null if the node is not overloaded.
    * This check is cheap, and returns the same object for as long as the overload lasts.
    */
   overloaded(kind: "write" | "read", user: string): Failure | null;
@@ -147,10 +147,10 @@ export interface NodeService {
   transferLeadership(call: TransferLeadershipRequest, sink: TransferSink): void;
   /** Sets the cluster's engine version. */
   upgrade(call: UpgradeCall, sink: UpgradeSink): void;
-  /** Changes a setting of the whole cluster. */
+  /** Changes a cluster-wide setting. */
   set(call: SetCall, sink: ExecuteSink): void;
-  /** Returns the free space in this node's database to the file system. The leader refuses this call. */
+  /** Releases the free space in this node's database back to the file system. The leader refuses this call. */
   vacuum(sink: VacuumSink): void;
-  /** Reports each change of the leader or of `unavailableReason`. @returns a function that unsubscribes */
+  /** Calls `changed` whenever the leader or `unavailableReason` changes. @returns a function that unsubscribes */
   watch(changed: (status: LocalStatus) => void): () => void;
 }

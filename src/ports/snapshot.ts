@@ -3,7 +3,7 @@
 import type { Configuration, EntryId, LogIndex, NodeId } from "../raft/entry.ts";
 import type { LocalStatus } from "./node-service.ts";
 
-/** Describes a database file as of one entry, with checksums of its parts. */
+/** Describes a database file as of a given log entry, including a checksum for each chunk. */
 export interface SnapshotManifest extends EntryId {
   /** The hex SHA-256 of all the other fields. */
   readonly id: string;
@@ -19,7 +19,7 @@ export interface SnapshotManifest extends EntryId {
 
 export type Completion<T> = (error: Error | null, value: T | null) => void;
 
-/** A copy of the database that does not change while a node fetches it. */
+/** A copy of the database that stays unchanged while another node is fetching it. */
 export interface OutgoingSnapshot {
   readonly manifest: SnapshotManifest;
   read(offset: number, bytes: number, done: Completion<Uint8Array>): void;
@@ -40,7 +40,7 @@ export interface IncomingSnapshot {
   abandon(): void;
 }
 
-/** Hex SHA-256 digests of the whole content of a database. */
+/** Hex SHA-256 digests of a database's entire contents. */
 export interface ContentDigests {
   /** The digest of the user data, which is the same for a plain copy of the file. Null if some of the data is unreadable. */
   readonly content: string | null;
@@ -48,7 +48,7 @@ export interface ContentDigests {
   readonly all: string;
 }
 
-/** The digests of a node's database, with the index of the last log entry that the database contained. */
+/** The digests of a node's database, with the index of the last log entry that had been applied to it. */
 export interface SnapshotDigests extends ContentDigests {
   readonly index: LogIndex;
 }
@@ -76,14 +76,14 @@ export interface RunningDigest {
 }
 
 export interface SnapshotFiles {
-  /** Provides the copy with this id if it still exists. Otherwise makes one as of `atLeast` or later, which may be slow. */
+  /** Provides the copy with this id if it still exists. Otherwise creates a new copy at `atLeast` or later, which may be slow. */
   offer(atLeast: LogIndex, id: string | null, done: Completion<OutgoingSnapshot>): void;
-  /** Id of a partly fetched snapshot, or null if there is none. */
+  /** Returns the id of a partially fetched snapshot, or null if there is none. */
   begun(): string | null;
   /** Starts receiving a snapshot. Only one can be received at a time. */
   receive(manifest: SnapshotManifest, done: Completion<IncomingSnapshot>): void;
   /**
-   * Reads the whole content, table by table. With `deep`, it also runs SQLite's integrity check. Reading blocks WAL
+   * Reads the entire database, table by table. With `deep`, it also runs SQLite's integrity check. Reading blocks WAL
    * checkpoints, so it fails if the WAL grows to `walBytesMax`, which defaults to 4 GiB.
    */
   digest(deep: boolean, events: DigestEvents, walBytesMax?: number): RunningDigest;
@@ -106,7 +106,7 @@ export interface CopyChecker {
   checkCopy(id: string, done: Completion<CopyCheck>): void;
 }
 
-/** Reads the whole content of a node's database while the node keeps running. */
+/** Reads a node's entire database while the node keeps running. */
 export type ContentReader = Pick<SnapshotFiles, "digest">;
 
 /** Copies this node's database without its free pages. `Engine.exchange` can then replace the database with the copy. */

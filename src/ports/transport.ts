@@ -11,7 +11,7 @@ import type {
   Taken,
 } from "../wire/generated/messages.ts";
 
-/** The part of a hello that the node provides; the transport adds the rest. */
+/** The fields of a hello message that the node provides; the transport adds the rest. */
 export type PeerHello = Omit<Hello, "version" | "to" | "host" | "engine" | "extensions" | "run">;
 
 export interface FormRequest extends Form {
@@ -21,7 +21,7 @@ export interface FormRequest extends Form {
 /** The state of the sender's disk. */
 export type DiskFacts = Pick<RaftMessages, "lowSpace" | "logWrites" | "capacityBytes">;
 
-/** Facts about the sender, sent with each frame. */
+/** Information about the sender that is included in each frame. */
 export interface MessageFacts extends DiskFacts {
   /** The sender's wall clock. */
   readonly clockMs: number;
@@ -30,14 +30,14 @@ export interface MessageFacts extends DiskFacts {
 }
 
 export interface TransportEvents {
-  /** A peer has said hello. `route` is the address that this node dialed, or undefined if the peer initiated the connection. */
+  /** Called when a peer's hello arrives. `route` is the dialed address, or undefined if the peer initiated the connection. */
   hello(peer: PeerHello, route?: string): void;
   messages(from: NodeId, messages: readonly Message[], about: MessageFacts): void;
   form(from: NodeId, request: FormRequest): void;
   formResult(from: NodeId, answer: FormResult): void;
   finding(from: NodeId, finding: Finding, incarnation: string): void;
   /**
-   * An established connection to or from this peer has closed. `crashed` means that the peer did not send a goodbye.
+   * Called when an established connection to or from this peer closes. `crashed` means that it sent no goodbye message.
    * Called once for each connection.
    */
   disconnected(peer: NodeId, how: "crashed" | "goodbye"): void;
@@ -45,21 +45,21 @@ export interface TransportEvents {
   unreachable(peer: NodeId, how: "refused" | "other"): void;
   /** Whether this peer should replace an already connected process that has the same id and the given `incarnation`. */
   outranks(peer: PeerHello, incarnation: string): boolean;
-  /** A peer has refused this process, because another running process with the same id is connected to it. */
+  /** Called when a peer refuses this process because it is already connected to another process with the same id. */
   taken(from: NodeId, holder: Taken): void;
   /**
    * A peer with a revoked certificate is being refused.
-   * @returns the index of the entry that removed the peer, which is sent to it, or 0 if it belongs to another cluster
+   * @returns the index of the entry that removed the peer (to be sent to the peer), or 0 if the peer belongs to another cluster
    */
   revoked(peer: PeerHello): LogIndex;
   /** A peer has refused this node, because the entry at `index` removed it from the cluster. */
   removed(from: NodeId, index: LogIndex): void;
 }
 
-/** Sends messages on a best-effort basis, so they may be lost, duplicated or reordered. Full queues drop new messages. */
+/** Sends messages on a best-effort basis: they may be lost, duplicated or reordered, and are dropped if a queue is full. */
 export interface Transport {
   start(events: TransportEvents, hello: () => PeerHello): void;
-  /** Keeps a connection to each of these peers. Their addresses, HOST:PORT, are tried in turn. */
+  /** Maintains a connection to each of these peers. Each peer's HOST:PORT addresses are tried in turn. */
   setPeers(peers: ReadonlyMap<NodeId, readonly string[]>): void;
   /** Closes and refuses connections whose certificate names one of these nodes. Replaces the previous list. */
   revoke(ids: readonly NodeId[]): void;
@@ -67,6 +67,6 @@ export interface Transport {
   sendForm(to: NodeId, request: FormRequest): void;
   sendFormResult(to: NodeId, answer: FormResult): void;
   sendFinding(to: NodeId, finding: Finding): void;
-  /** Sends a goodbye to each peer and closes the connections. */
+  /** Sends a goodbye message to each peer and closes the connections. */
   stop(done: () => void): void;
 }

@@ -1,5 +1,5 @@
 /**
- * Tracks the open connections of gRPC clients and closes those that have gone silent. gRPC pings every client and ends the
+ * Tracks open gRPC client connections and closes those that have stopped responding. gRPC pings every client and ends the
  * session if there is no reply, but with TLS, Node.js may leave the socket open forever.
  */
 

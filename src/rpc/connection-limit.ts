@@ -11,7 +11,7 @@ export function connectionsMax(openFilesMax = ownLimit()): number {
   return Math.max(openFilesMax - RESERVE, Math.floor(openFilesMax / 2));
 }
 
-/** The limit to assume if the process has no limit or cannot determine it. */
+/** The limit to assume if the process has no limit or the limit cannot be determined. */
 const UNLIMITED = 65_536;
 
 /** Returns `ulimit -n`, which Node raises to the hard limit at startup. */

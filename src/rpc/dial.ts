@@ -69,7 +69,7 @@ function report(socket: Socket, event: "connect" | "secureConnect", events: Dial
     isOver = true;
     events.connected(socket);
   });
-  // This listener is never removed, because the connection's owner only attaches its own a moment later.
+  // This listener is never removed, because the connection's owner does not attach its own listener until later.
   socket.on("error", (error) => {
     if (!isOver) events.failed(error);
     isOver = true;

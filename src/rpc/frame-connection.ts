@@ -55,7 +55,7 @@ export class FrameConnection<Frame> {
     socket.resume();
   }
 
-  /** `host:port` of the other end. */
+  /** The `host:port` of the remote end. */
   get remote(): string {
     return `${this.#socket.remoteAddress ?? "?"}:${this.#socket.remotePort ?? 0}`;
   }

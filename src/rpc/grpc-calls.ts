@@ -7,7 +7,7 @@ import type { LocalStatus } from "../ports/node-service.ts";
 import type { Method } from "../wire/codec.ts";
 import { same, toGrpc } from "../wire/status.ts";
 
-/** Defines a grpc-js service whose messages are raw bytes. The handlers decode them so that they can reject malformed ones. */
+/** Defines a grpc-js service whose messages are raw bytes. Handlers do their own decoding so they can reject malformed input. */
 export function serviceOf(methods: {
   readonly [name: string]: Omit<Method<unknown, unknown>, "request" | "response">;
 }): ServiceDefinition {
@@ -68,7 +68,7 @@ export function remainingMs(timeoutMs: number, deadline: Date | number): number 
   return timeoutMs === 0 ? leftMs : Math.min(timeoutMs, leftMs);
 }
 
-/** Builds the failure for a call that this node can neither serve nor relay. The `relay` fact marks it as retryable elsewhere. */
+/** Builds the failure for a call that this node can neither serve nor relay. `facts.relay` marks it as retryable elsewhere. */
 export function notRelayed(
   { id, address }: Pick<LocalStatus, "id" | "address">,
   message: string,

@@ -1,7 +1,7 @@
 /**
  * Listens on the node's single port and detects each connection's protocol from its first bytes, with or without TLS. HTTP/2
  * goes to gRPC, HTTP/1 goes to the HTTP service, and magic numbers identify peer and snapshot connections. Any other connection
- * receives a line of text.
+ * receives a one-line plain text reply.
  */
 
 import { createServer, type Server, type Socket } from "node:net";
@@ -215,7 +215,7 @@ export class Listener {
     const endpoint = found === "peer" || found === "snapshot" ? "node" : "client";
     let refusal = tls == null ? null : refusalOf(endpoint, identityOf(socket), tls.allowsPlain);
     if (found === "tls" && tls == null)
-      refusal = "it uses TLS, and this node has no certificates (--tls-cert)";
+      refusal = "it uses TLS, but this node has no certificates (--tls-cert)";
     if (refusal !== null) {
       this.#log.write(
         "warn",
@@ -235,7 +235,7 @@ export class Listener {
     socket.pause();
     const refusal = this.#refusalOf(socket, found);
     if (refusal !== null && found !== "tls" && found !== "other") {
-      // The connection counts as a client until it has read the reason.
+      // The connection counts toward the client limit until the client has read the reason.
       if (!this.#admit(socket)) return;
       socket.unshift(seen);
       refuseConnection(socket, found, refusal);

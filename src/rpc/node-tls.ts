@@ -57,7 +57,7 @@ export class NodeTls {
     this.#served = this.credentials.context;
     this.#server = createServer({
       ...this.credentials.contextOptions,
-      // Clients may connect without a certificate; identity.ts decides whether to allow that.
+      // Clients may connect without a certificate; identity.ts decides whether they are allowed in.
       requestCert: true,
       rejectUnauthorized: false,
       // HTTP/1.1 is preferred because HTTP clients such as Prometheus offer both protocols, and h2 serves only gRPC.
@@ -122,7 +122,7 @@ export class NodeTls {
   }
 
   /**
-   * Tracks a connection so that it is closed if the CA of its remote end is removed.
+   * Tracks a connection so that it can be closed if the CA that signed the remote certificate is removed.
    *
    * @param context the secure context that the handshake started with
    * @returns false if the CA was removed during the handshake
@@ -149,7 +149,7 @@ export class NodeTls {
     this.#checkedPerCall.add(socket);
   }
 
-  /** Closes all non-exempt incoming and outgoing connections that use this node id's certificate. */
+  /** Closes all non-exempt incoming and outgoing connections that use the given node's certificate. */
   closeNode(id: number): void {
     for (const [secure, { subjectAltName }] of this.#certified) {
       if (this.#checkedPerCall.has(secure)) continue;
@@ -159,8 +159,8 @@ export class NodeTls {
   }
 
   /**
-   * Closes connections whose CA is no longer trusted. Those using an intermediate CA are also closed, and verified on
-   * reconnect.
+   * Closes connections whose CA is no longer trusted. Connections that use an intermediate CA are also closed, and are
+   * verified again when they reconnect.
    */
   #closeUntrusted(): void {
     for (const [secure, certificate] of this.#certified) {

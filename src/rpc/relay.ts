@@ -41,12 +41,16 @@ import type { NodeTls } from "./node-tls.ts";
 
 /** A route is `leader`, a node id, or two ids, in which case the call goes through the first node to the second. */
 const ROUTE = /^(?:leader|[1-9]\d{0,14}(?:,[1-9]\d{0,14})?)$/;
-/** The default HTTP/2 window, which is how much the other node can send while the client is not reading. */
+/** The default HTTP/2 window size, which limits how much the other node can send while the client is not reading. */
 const WINDOW_BYTES = 64 * 1024;
-/** How long a channel without calls stays open. */
+/** How long an idle channel stays open. */
 const IDLE_MS = 5_000;
 
-const STOPPING = failure("UNAVAILABLE", "the node that relays the call is stopping", "unknown");
+const STOPPING = failure(
+  "UNAVAILABLE",
+  "the node that is relaying the call is stopping",
+  "unknown",
+);
 
 type AnyMethod = Omit<Method<unknown, unknown>, "request" | "response">;
 type StreamCall = ServerDuplexStream<Buffer, Buffer>;
@@ -104,7 +108,7 @@ export class Relay {
     return Object.fromEntries(entries);
   }
 
-  /** Ends all streams, so that their clients connect to another node. Unary calls may finish. */
+  /** Ends all streams, so that their clients connect to another node. Unary calls are allowed to finish. */
   close(): void {
     this.#isClosed = true;
     for (const stop of this.#streams) stop();
@@ -152,7 +156,7 @@ export class Relay {
     const own = this.#parts.node.status();
     if (own.clusterId === "" || own.clusterId === meant) return null;
     const message = `node ${own.id} at ${own.address} belongs to cluster ${own.clusterId}, not to ${meant}`;
-    // This node has taken over a member's address, which does not mean that the client's endpoints are wrong.
+    // This node has taken over a member's address, so the client's endpoints are not necessarily wrong.
     if (metadata.get(RELAYED_FOR_KEY).length > 0) return failure("UNAVAILABLE", message);
     const facts = { cluster: own.clusterId, address: own.address };
     const advice = "all nodes behind an endpoint must belong to the same cluster";

@@ -55,7 +55,7 @@ const NO_COMPRESSION = {
   "grpc-message": "compressed requests are not supported: disable compression in the client",
 };
 
-/** Services whose requests contain only names, with the maximum number of bytes per call. */
+/** Services whose requests contain only names, each with its maximum size per call in bytes. */
 const SMALL_CALLS = [
   { prefix: "/grpc.health.", bytesMax: 1024 },
   { prefix: "/grpc.reflection.", bytesMax: 16 * 1024 },
@@ -94,7 +94,7 @@ export interface RunningServer {
   connections(): number;
   /**
    * Refuses new requests, gives pending ones `graceMs` (default 2,000) to finish, and then closes all connections. Peer
-   * connections are closed last. Stop the transport first so that it can send its goodbye.
+   * connections are closed last. Stop the transport first so that it can send its goodbye messages.
    */
   stop(graceMs?: number): Promise<void>;
 }

@@ -1,4 +1,4 @@
-/** Adapts an operation whose callback receives either an error or a value to a promise. */
+/** Converts a callback-based operation, which yields either an error or a value, into a promise. */
 export function completed<T>(
   start: (done: (error: Error | null, value: T | null) => void) => void,
 ): Promise<T> {

@@ -25,7 +25,7 @@ export function mayBeFaked(): boolean {
 
 const areReal = !areFake(timers);
 
-/** A fallback timer for when fakes were installed before this file loaded. No fake replaces the prototype of `scheduler`. */
+/** A fallback timer, used if fake timers were installed before this file was loaded. No fake patches `scheduler`'s prototype. */
 class SchedulerTimer {
   readonly #run: () => void;
   readonly #delayMs: number;

@@ -1,4 +1,4 @@
-/** The message for data in a format that this build does not know. */
+/** The error message for data in a format that this build does not recognize. */
 
 /** @param what the unknown part, such as `format version 3` */
 export function upgradeAdvice(what: string): string {

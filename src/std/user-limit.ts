@@ -1,6 +1,6 @@
 /**
  * A resource limit shared between users.
- * A single user may consume the entire limit. Once it is reached, users that consume at most an eighth of the limit are
+ * A single user may consume the entire limit. Once it is reached, users who are using at most an eighth of the limit are
  * still admitted, until the total reaches twice the limit.
  */
 export class UserLimit {

@@ -3,7 +3,7 @@
 import { MessageWriter } from "./message-writer.ts";
 import { type ResponseBody, responseSize, writeResponse } from "./sql-codec.ts";
 
-/** Maximum frame size. A response that exceeds it is sent in a frame of its own. */
+/** Maximum frame size. A larger response is sent in a separate frame. */
 const FRAME_BYTES = 900_000;
 /** Bounds on the initial size of a frame's buffer, which depends on the size of the previous frame. */
 const CAPACITY_MIN = 512;

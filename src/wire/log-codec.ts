@@ -9,14 +9,14 @@ import { COMMAND } from "./generated/tags.ts";
 import { malformed } from "./message-reader.ts";
 import { MessageWriter } from "./message-writer.ts";
 
-/** The `Command.version` of entries without a newer required field. See "Required fields" in CONTRIBUTING.md. */
+/** The `Command.version` of entries that use no newer required fields. See "Required fields" in CONTRIBUTING.md. */
 const COMMAND_VERSION_BASE = 2;
 /** The highest `Command.version` that this build can apply. */
 const COMMAND_VERSION_MAX = 2;
 
 export type LoggedAction = Command["action"];
 
-/** Actions that a node proposes without its writer process. Their log time is 0. */
+/** Actions that a node proposes without involving its writer process. Their log time is 0. */
 export type NodeAction = Extract<LoggedAction, { readonly kind: "content" | "verdict" }>;
 
 const writer = new MessageWriter();
@@ -61,7 +61,7 @@ export function decodeNodeAction(payload: Uint8Array): NodeAction | null {
   return action.kind === "verdict" || action.kind === "content" ? action : null;
 }
 
-/** Returns the log time at which the leader committed the command, in Unix milliseconds. It never decreases along the log. */
+/** Returns the log time at which the leader committed the command, in Unix milliseconds. These times never decrease. */
 export function commitTimeOf({ timeMs, commitMs = timeMs }: Command): number {
   return commitMs;
 }

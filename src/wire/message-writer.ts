@@ -15,7 +15,7 @@ const START_BYTES = 16 * 1024;
 /** A string of up to this many UTF-16 code units always has a one-byte length prefix (3 × 42 = 126). */
 const SHORT_STRING = 42;
 
-/** For strings up to this length, reserve the worst-case size, because measuring the UTF-8 costs as much as writing it. */
+/** For strings up to this length, reserve the worst-case size, because computing the UTF-8 length is as slow as encoding. */
 const MIDDLE_STRING = 127;
 
 /** Messages up to this size are returned as views, and the next message starts after them. Longer messages are copied. */

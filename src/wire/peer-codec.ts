@@ -30,7 +30,7 @@ type ControlMessage =
 export type PeerMessage =
   | ControlMessage
   | { readonly kind: "raft"; readonly raft: RaftBatch }
-  /** A frame from a newer version, which is skipped. */
+  /** A frame type from a newer version. Such frames are skipped. */
   | { readonly kind?: never };
 
 type Content<K> = Extract<ControlMessage, { kind: K }> extends infer M ? M[K & keyof M] : never;
@@ -51,7 +51,7 @@ export interface RaftFrame {
   readonly count: number;
 }
 
-/** Encodes messages into frames of about `bytesMax`. */
+/** Encodes messages into frames of about `bytesMax` bytes each. */
 export function encodeRaftFrames(
   messages: readonly Message[],
   facts: SenderFacts,

@@ -166,7 +166,7 @@ function payloadBytes(message: Message): number {
 }
 
 /**
- * Writes the fields of RaftMessages, adding messages from index `from` until they reach `bytesMax`.
+ * Writes the fields of RaftMessages, adding messages from index `from` until their total size reaches `bytesMax`.
  * @returns the number of messages written, which is at least one even if that message exceeds the limit
  */
 export function writeRaftBatch(

@@ -52,7 +52,7 @@ export class BatchResultWriter {
     this.#writer.start();
   }
 
-  /** Removes the results that follow the first `length` bytes. */
+  /** Discards everything written after the first `length` bytes. */
   truncate(length: number): void {
     this.#writer.truncate(length);
   }
@@ -95,7 +95,7 @@ const PLAIN_BUFFER_BYTES = 8 * 1024;
 let plainBuffer = Buffer.allocUnsafeSlow(PLAIN_BUFFER_BYTES);
 let plainBegin = 0;
 
-/** Encodes the result of a single statement without rows, as BatchResultWriter does. */
+/** Encodes the result of a single statement that returns no rows, in the same format as BatchResultWriter. */
 export function encodePlainResult(changes: number, rowid: Rowid | null): Buffer {
   if (plainBuffer.length - plainBegin < PLAIN_BYTES_MAX) {
     plainBuffer = Buffer.allocUnsafeSlow(PLAIN_BUFFER_BYTES);
@@ -135,7 +135,7 @@ function putExact(tag: number, value: bigint, from: number): number {
   return at;
 }
 
-/** The response to an outcome query for a transaction that was not applied and never will be. */
+/** The response to an outcome lookup when the transaction was not applied and never will be. */
 export const NOT_APPLIED: Uint8Array = Uint8Array.of(BATCH_RESULT.notApplied, 1);
 
 export function isNotApplied(result: Uint8Array): boolean {

@@ -15,7 +15,7 @@ export const SNAPSHOT_VERSION = 2;
 /** Maximum frame size, which must accommodate the manifest of a very large database. */
 export const SNAPSHOT_FRAME_BYTES_MAX: number = 16 * SNAPSHOT_CHUNK_BYTES;
 
-/** The body of a frame, with the configuration of a manifest decoded. */
+/** The body of a frame. If it is a manifest, its configuration has been decoded. */
 export type SnapshotMessage =
   | Exclude<SnapshotFrame["body"], { readonly kind: "manifest" }>
   | { readonly kind: "manifest"; readonly manifest: SnapshotManifest };

@@ -10,7 +10,7 @@ import { MessageWriter } from "./message-writer.ts";
 
 export type RequestBody = Request["body"];
 
-/** The body of a balsa.v1.Response, with a failure decoded. */
+/** The body of a balsa.v1.Response. If it is a failure, the failure has been decoded. */
 export type ResponseBody =
   | Exclude<Response["body"], { readonly kind: "failure" }>
   | { readonly kind: "failure"; readonly failure: Failure };
@@ -21,7 +21,7 @@ export interface ServerResponse {
   readonly body: ResponseBody;
 }
 
-/** The `lagMs` of a node that has not been up to date since its start. */
+/** The `lagMs` value for a node that has never caught up since it started. */
 export const LAG_NEVER: number = Number.MAX_SAFE_INTEGER;
 
 /** Converts a node's lag to the `lagMs` field. A negative input means that the lag is unknown. */
@@ -81,7 +81,7 @@ export class ClientFrameReader {
   }
 }
 
-/** Writes one response of a frame. */
+/** Appends one response to a frame. */
 export function writeResponse(target: MessageWriter, id: number, body: ResponseBody): void {
   const atLeast = encodedBytes(body);
   const begin = target.beginMessage(SERVER_FRAME.responses, atLeast);

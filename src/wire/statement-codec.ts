@@ -211,7 +211,7 @@ function writeArgs(args: Args, valueBytesMax: number): void {
   }
 }
 
-/** Array.isArray does not narrow a readonly array away from an object. */
+/** A custom type guard is needed because Array.isArray does not narrow readonly arrays. */
 function isPositional(args: Args): args is readonly BindValue[] {
   return Array.isArray(args);
 }

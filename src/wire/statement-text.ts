@@ -10,7 +10,7 @@ import { decodeBatch, peekBatch, peekStatement } from "./statement-codec.ts";
 const LENGTH_MAX = 1_000;
 
 /**
- * Returns a request's redacted SQL, using the latest statement for an optimistic transaction.
+ * Returns a request's redacted SQL. For an optimistic transaction, this is the latest statement.
  * The result is null if there is no statement or it cannot be redacted safely.
  */
 export function textOf({ kind, bytes }: EncodedSql): string | null {
@@ -40,7 +40,7 @@ export function withoutValues(sql: string, length = LENGTH_MAX): string {
   let text = "";
   let end = 0;
   for (const token of tokenize(start)) {
-    // After an unclosed quote, literals can no longer be told apart from the rest of the text.
+    // After an unclosed quote, literals can no longer be distinguished from the rest of the text.
     if (token.kind === "illegal" && !isCut) return "";
     const isValue = ["string", "blob", "number", "illegal"].includes(token.kind);
     if (text !== "" && token.start > end) text += " ";

@@ -15,16 +15,16 @@ import { isError } from "../std/error-message.ts";
 import { explainConnection } from "../tls/explain.ts";
 import { decodeFailure, encodeFailure } from "./failure-codec.ts";
 
-/** Key of the trailing metadata with the encoded balsa.v1.Failure. */
+/** The trailing metadata key that holds the encoded balsa.v1.Failure. */
 export const FAILURE_KEY = "balsa-failure-bin";
 
 /**
  * Metadata key for a cluster id. In a request, it identifies the intended cluster. In a stream's initial metadata, it identifies
- * the node's cluster once that has formed.
+ * the node's cluster, once the cluster has been formed.
  */
 export const CLUSTER_ID_KEY = "balsa-cluster-id";
 
-/** Key of a stream's initial metadata that holds the node's advertised HOST:PORT. */
+/** The key in a stream's initial metadata that holds the node's advertised HOST:PORT. */
 export const ADDRESS_KEY = "balsa-address";
 
 /**
@@ -36,7 +36,7 @@ export const NODE_KEY = "balsa-node";
 /** Metadata key for the original client's HOST:PORT in a relayed call. */
 export const RELAYED_FOR_KEY = "balsa-relayed-for";
 
-/** Builds the metadata that directs a call to a specific node and cluster. An omitted value matches any. */
+/** Builds the metadata that directs a call to a specific node and cluster. An omitted value acts as a wildcard. */
 export function metadataFor(node?: number | string, cluster?: string): Metadata {
   const metadata = new Metadata();
   if (node !== undefined) metadata.set(NODE_KEY, String(node));

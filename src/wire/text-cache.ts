@@ -15,7 +15,7 @@ interface Known {
 
 export class TextCache {
   readonly #slots: (Known | undefined)[] = new Array<Known | undefined>(SLOTS).fill(undefined);
-  /** The most recent hit, which is often the next one too. */
+  /** The most recently returned entry, which is often requested again next. */
   #last: Known = { bytes: new Uint8Array(0), text: "" };
 
   /** Decodes the UTF-8 bytes in source[start .. end). */

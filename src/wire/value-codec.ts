@@ -146,7 +146,7 @@ export function readValue(reader: MessageReader, integers: IntegerMode): Value {
   return value;
 }
 
-/** Copies a blob into a Buffer, as better-sqlite3 does. It bypasses Node's pool so that its `buffer` holds only these bytes. */
+/** Copies a blob into a Buffer, as better-sqlite3 does. Node's pool is bypassed so that `.buffer` holds only these bytes. */
 function copyBlob(bytes: Uint8Array): Buffer {
   const blob = Buffer.allocUnsafeSlow(bytes.length);
   blob.set(bytes);

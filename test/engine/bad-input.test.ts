@@ -28,8 +28,8 @@ describe("statements", () => {
     ["an unknown function", { sql: "SELECT nosuch(1)" }, "SQLITE_ERROR", /no such function/],
     ["a double-quoted string", { sql: 'SELECT "x"' }, "SQLITE_ERROR", /no such column/],
     ["empty SQL", { sql: "" }, "INVALID_ARGUMENT", /the statement is empty/],
-    ["only a comment", { sql: "-- hello" }, "INVALID_ARGUMENT", /has only comments/],
-    ["only a semicolon", { sql: ";" }, "INVALID_ARGUMENT", /has only comments/],
+    ["only a comment", { sql: "-- hello" }, "INVALID_ARGUMENT", /contains only comments/],
+    ["only a semicolon", { sql: ";" }, "INVALID_ARGUMENT", /contains only comments/],
     ["two statements", { sql: "SELECT 1; SELECT 2" }, "INVALID_ARGUMENT", /such as with exec\(\)/],
     ["a NUL character", { sql: "SELECT 1\0; DROP TABLE t" }, "INVALID_ARGUMENT", /NUL character/],
     [

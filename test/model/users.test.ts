@@ -96,7 +96,7 @@ describe("tokens", () => {
   test.each(["app", "app x", "app -1", "app 1e3"])(
     "the malformed token setting %j is rejected",
     (value) => {
-      expect(() => apply(user, { name: `token.${HASH}`, value })).toThrow(/needs its SHA-256/);
+      expect(() => apply(user, { name: `token.${HASH}`, value })).toThrow(/requires a SHA-256/);
     },
   );
 });

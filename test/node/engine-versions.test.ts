@@ -235,7 +235,7 @@ describe("a node's engine version", () => {
       hello(2, "b");
       hello(3, "b");
       expect(upgrade("", false)).toMatch(
-        /REFUSED not every voter runs b: node 1 runs a, node 2 runs b, node 3 runs b; .*--majority/,
+        /REFUSED not every voter is running b: node 1 runs a, node 2 runs b, node 3 runs b; .*--majority/,
       );
       expect(upgrade("", true)).toBe("a to b");
       peers.gone(3);
@@ -243,7 +243,7 @@ describe("a node's engine version", () => {
         /REFUSED a majority of the voters must run.*node 3 is not connected/,
       );
       hello(3, "c");
-      expect(upgrade("", true)).toMatch(/REFUSED voters run several versions/);
+      expect(upgrade("", true)).toMatch(/REFUSED the voters are running different versions/);
     });
 
     it("an upgrade changes nothing if all voters are already running the cluster's engine version", () => {

@@ -333,7 +333,10 @@ describe("forming a cluster", () => {
 
     it.each([
       ["cd".repeat(32), /the file with SHA-256 (cd)+.*the file with SHA-256 (ab)+/],
-      [null, /starts from an empty database, but this node from the file with SHA-256 (ab)+/],
+      [
+        null,
+        /starts from an empty database, but this node starts from the file with SHA-256 (ab)+/,
+      ],
     ])(
       "no cluster forms if one founder's database hash is %j, and the error shows both databases",
       (other, message) => {
@@ -343,7 +346,7 @@ describe("forming a cluster", () => {
         clock.advance(3_000);
         expect(phases()).toEqual(["blank", "blank", "blank"]);
         expect(first.unavailable).toMatch(message);
-        expect(odd.unavailable).toMatch(/all founders or none were prepared by balsa import/);
+        expect(odd.unavailable).toMatch(/all founding nodes were prepared by balsa import/);
         // The node stays blank even if a peer proposes a cluster.
         const request = { clusterId: "c".repeat(32), phase: "forming", members: MEMBERS } as const;
         odd.formation.form(1, request);

@@ -24,9 +24,9 @@ const JITTER_MS = 10;
 
 export class Failover {
   readonly #parts: FailoverParts;
-  /** The leader that is presumed dead. A refused connection confirms this. */
+  /** The leader that is presumed dead. A refused connection confirms that its process is gone. */
   #dead: NodeId = NO_NODE;
-  /** The term of that leader. */
+  /** The term of the leader that is presumed dead. */
   #deadTerm = 0;
   #timer: Timer | null = null;
 
@@ -77,7 +77,7 @@ export class Failover {
     });
   }
 
-  /** Whether this node's vote may already have elected a new leader, which a campaign would depose. */
+  /** Whether this node's vote may already have elected a new leader, in which case campaigning would depose that leader. */
   #hasVotedForOther(): boolean {
     const { currentTerm, votedFor } = this.#parts.raft.status();
     return currentTerm > this.#deadTerm && votedFor !== NO_NODE && votedFor !== this.#parts.id;

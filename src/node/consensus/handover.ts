@@ -20,7 +20,7 @@ export interface HandoverParts {
   notLeader(): Failure;
   /** Whether this peer's disk has free space. */
   hasSpace(peer: NodeId): boolean;
-  /** Whether this peer runs the cluster's engine version. */
+  /** Whether this peer is running the cluster's engine version. */
   runsClusterVersion(peer: NodeId): boolean;
 }
 
@@ -46,7 +46,7 @@ export function bestSuccessor(
   return best?.id ?? NO_NODE;
 }
 
-/** Draining and the election normally take tens of milliseconds. This limit keeps a slow disk from delaying shutdown. */
+/** Draining and the election normally take tens of milliseconds. This limit prevents a slow disk from delaying shutdown. */
 const HANDOVER_MS_MAX = 1_000;
 /** A requested transfer starts after this long even if a statement is still running, so that clients cannot block it. */
 const DRAIN_MS_MAX = 1_000;

@@ -10,7 +10,7 @@ import type { Message } from "../../raft/message.ts";
 type Terms = Pick<Log, "firstIndex" | "lastIndex" | "term">;
 
 /**
- * Compares only entries that both nodes have committed, so the message may be of any term and any age.
+ * Compares only entries that both nodes have committed, so the message's term and age do not matter.
  *
  * @param committed the index up to which this node's entries are committed and stored
  * @returns an index at which the two logs differ, or 0 if the message reveals no conflict
@@ -22,7 +22,7 @@ export function conflictIndex(message: Message, log: Terms, committed: LogIndex)
   }
   if (message.kind !== "AppendEntries") return 0;
   const { prevLogIndex, prevLogTerm, entries, leaderCommit } = message;
-  // If the last common entry matches, so do all before it.
+  // If the last common entry matches, all earlier entries match too.
   const index = Math.min(committed, leaderCommit, prevLogIndex + entries.length);
   if (index < prevLogIndex) return 0;
   const term = entries[index - prevLogIndex - 1]?.term ?? prevLogTerm;
@@ -40,6 +40,6 @@ export function conflictReason(leader: number, index: LogIndex): string {
 function differs(log: Terms, index: LogIndex, term: number): boolean {
   if (index > log.lastIndex()) return false;
   const dropped = log.firstIndex() - 1;
-  // Terms never decrease along a log.
+  // Terms never decrease from one log entry to the next.
   return index < dropped ? term > log.term(dropped) : term !== log.term(index);
 }

@@ -45,7 +45,7 @@ export interface RaftEvents {
   broken(error: unknown): void;
 }
 
-/** Delay before a new commit index is broadcast to followers, if no entry has carried it to them by then. */
+/** Delay before a new commit index is broadcast to followers, unless it has been piggybacked on an entry by then. */
 const COMMIT_BROADCAST_MS = 2;
 /** More than this many rounds of effects without new input indicates a bug. */
 const ROUNDS_MAX = 1000;
@@ -122,7 +122,7 @@ export class RaftLoop {
     this.#broadcast?.cancel();
   }
 
-  /** Performs effects once per turn, so that everything from one turn is stored and sent together. */
+  /** Performs effects once per event loop turn, so that the entries and messages from that turn are batched. */
   #schedule(): void {
     if (this.#scheduled || this.#stopped || this.#raft === null) return;
     this.#scheduled = true;
@@ -145,7 +145,7 @@ export class RaftLoop {
     }
   }
 
-  /** Schedules a commit broadcast. A single timer is reused, since the next entry usually carries the index before it fires. */
+  /** Schedules a commit broadcast. One timer is reused, since the index is usually sent with the next entry instead. */
   #planBroadcast(): void {
     if (this.#stopped || this.#raft?.needsCommitBroadcast() !== true) {
       this.#commitUnsentSinceMs = null;

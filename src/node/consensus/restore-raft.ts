@@ -14,23 +14,23 @@ export function tickMs(config: NodeConfig): number {
   return config.heartbeatMs / TICKS_PER_HEARTBEAT;
 }
 
-/** Whether the log contains this entry, or the entry is the last one that was truncated. */
+/** Whether this entry is in the log or is the most recently truncated entry. */
 export function holdsEntry(log: Log, { index, term }: EntryId): boolean {
   const isKnown = index >= log.firstIndex() - 1 && index <= log.lastIndex();
   return isKnown && log.term(index) === term;
 }
 
-/** @throws Error when the database has applied an entry that the log does not hold. */
+/** @throws Error if the database has applied an entry that is not in the log */
 export function demandMatchingLog(log: Log, { appliedIndex, appliedTerm }: EngineState): void {
   if (holdsEntry(log, { index: appliedIndex, term: appliedTerm })) return;
   throw new Error(
     `the database file is at log index ${appliedIndex} of term ${appliedTerm}, but the log ` +
-      `holds entries up to ${log.lastIndex()}: they do not belong together. Restore the node's entire ` +
+      `holds entries up to ${log.lastIndex()}: the two do not belong together. Restore the node's entire ` +
       "directory or, if a majority of the nodes is intact, empty it so that the leader readmits the node",
   );
 }
 
-/** @throws Error when the database has applied an entry that the log does not hold. */
+/** @throws Error if the database has applied an entry that is not in the log */
 export function restoreRaft(
   config: NodeConfig,
   { members, votesFrom }: Identity,

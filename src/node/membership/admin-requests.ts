@@ -33,7 +33,7 @@ export interface AdminRequestsParts {
   readonly handover: Handover;
   readonly versions: EngineVersions;
   readonly writes: Pick<Writes, "set">;
-  /** Returns the error to reject operator requests with if this node is not serving or not the leader, and null otherwise. */
+  /** Returns the error for operator requests if this node is not serving or is not the leader, and null otherwise. */
   refusal(): Failure | null;
 }
 

@@ -2,8 +2,8 @@
  * Determines which nodes may become leader during a rolling upgrade (docs/decisions/settings-and-upgrades.md).
  * The cluster's engine version is stored in the database and raised by a logged command. A node with a different version votes
  * and applies entries, but does not campaign while a node with the cluster's version could lead. If it is elected anyway, it
- * executes no requests and transfers leadership as soon as possible. It raises the version itself only if no other node could
- * ever lead.
+ * executes no requests and transfers leadership as soon as possible. It raises the cluster's version itself only if no other
+ * node is able to lead.
  */
 
 import type { Failure } from "../../model/errors.ts";
@@ -34,10 +34,10 @@ export interface EngineVersionsParts {
 }
 
 /**
- * A node with a different version campaigns after this many election timeouts without a leader. The next four use the same unit.
+ * A node with a different version campaigns after this long without a leader. These delays are all in election timeouts.
  */
 const CAMPAIGN_AFTER = 4;
-/** How long to wait for a leader with the cluster's version before raising it, without and with a possible successor. */
+/** How long to wait before raising the cluster's version. The longer delay applies if another node might take over. */
 const RAISE_AFTER = 10;
 const RAISE_DESPITE_SUCCESSOR_AFTER = 24;
 /** How long a new leader waits for the first responses from its followers. */
@@ -48,7 +48,7 @@ const RAISE_MS_MAX = 10_000;
 
 export class EngineVersions {
   readonly #parts: EngineVersionsParts;
-  /** The cluster's version as this node has applied it, or null if none has been set. */
+  /** The cluster's version according to this node's database, or null if none has been set. */
   #cluster: string | null = null;
   #isEligible = true;
   /** When this node started waiting for a leader with the cluster's version, or null if it is not waiting. */
@@ -69,13 +69,17 @@ export class EngineVersions {
     this.#cluster = version;
     const { logger, engineVersion: own } = this.#parts;
     const facts = { cluster: version, own };
-    if (this.#hasClusterVersion) logger.info(facts, "this node runs the cluster's engine version");
+    if (this.#hasClusterVersion)
+      logger.info(facts, "this node is running the cluster's engine version");
     else
-      logger.warn(facts, "the cluster runs a different engine version, so this node will not lead");
+      logger.warn(
+        facts,
+        "the cluster is running a different engine version, so this node will not lead",
+      );
     this.sweep();
   }
 
-  /** Whether `peer` runs the cluster's version. */
+  /** Whether `peer` is running the cluster's version. */
   runsClusterVersion(peer: NodeId): boolean {
     return this.#cluster === null || this.#versionOf(peer) === this.#cluster;
   }
@@ -120,13 +124,13 @@ export class EngineVersions {
     this.sweep();
   }
 
-  /** Sets the initial version once all voters have reported theirs, because older builds could not apply that entry. */
+  /** Sets the initial cluster version once every voter has reported a version, because older builds cannot apply the entry. */
   #setFirst({ voters, outgoing }: Configuration): void {
     const isKnown = [...voters, ...outgoing].every((id) => this.#versionOf(id) !== null);
     if (isKnown) this.#raise();
   }
 
-  /** Hands over or raises the version when this leader's version differs from the cluster's. `waited` is in election timeouts. */
+  /** Transfers leadership or raises the cluster's version if this leader's differs. `waited` is measured in election timeouts. */
   #leadWithOtherVersion(nowMs: number, waited: number): void {
     const { electionMs, engineVersion: own, handOver } = this.#parts;
     const to = this.#successor();
@@ -138,7 +142,7 @@ export class EngineVersions {
     handOver(to);
   }
 
-  /** Picks the least recently tried node, because a node that is reachable from here may still be unable to reach a majority. */
+  /** Picks the least recently tried node, because a node that is reachable from this one may be unable to reach a majority. */
   #successor(): NodeId {
     const { raft } = this.#parts;
     const status = raft.status();
@@ -191,8 +195,8 @@ export class EngineVersions {
   }
 
   /**
-   * Returns the single new version that voters are running, or the cluster's version if there is none. Fails if there are
-   * several.
+   * Returns the new version that the voters are running, or the cluster's version if none has been upgraded. Fails if they are
+   * running more than one new version.
    */
   #candidate(): string | Failure {
     const others = new Set(
@@ -205,16 +209,19 @@ export class EngineVersions {
     if (first === null)
       return failure("REFUSED", `no voter has reported its version: ${this.#list()}`);
     if (second === undefined) return first;
-    return failure("REFUSED", `voters run several versions: ${this.#list()}; choose one with --to`);
+    return failure(
+      "REFUSED",
+      `the voters are running different versions: ${this.#list()}; choose one with --to`,
+    );
   }
 
   #upgradeProblem(version: string, majority: boolean): Failure | null {
     const isMet = this.#voters().every((id) => this.#connectedVersion(id) === version);
     if (isMet || (majority && this.#isMajority(version))) return null;
-    const lacking = majority ? "a majority of the voters must run" : "not every voter runs";
+    const lacking = majority ? "a majority of the voters must run" : "not every voter is running";
     const remedy = majority
       ? "restart more voters with that version first"
-      : "restart the others with that version first, or pass --majority if a majority already runs it";
+      : "restart the others with that version first, or pass --majority if a majority is already running it";
     return failure("REFUSED", `${lacking} ${version}: ${this.#list()}; ${remedy}`);
   }
 
@@ -251,7 +258,7 @@ export class EngineVersions {
     return this.#isConnected(id) ? this.#versionOf(id) : null;
   }
 
-  /** True if all voters run this version. Disconnected ones count with their last known version. */
+  /** Whether all voters are running this version. For disconnected voters, the last known version is used. */
   #isUnanimous(version: string): boolean {
     return this.#voters().every((id) => this.#versionOf(id) === version);
   }

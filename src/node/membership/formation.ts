@@ -1,9 +1,9 @@
 /**
  * Bootstraps a new cluster from blank nodes (docs/decisions/membership.md).
- * When all listed peers are blank, the node with the lowest id proposes a cluster id. Each peer stores it as `forming` and
- * acknowledges it. After the last acknowledgment, the proposer becomes `formed` and notifies the others.
- * Only formed nodes vote. A blank node that connects to a formed one is either new or has lost its disk, so it waits until the
- * cluster admits it.
+ * When all listed peers are `blank`, the node with the lowest id proposes a cluster id. Each peer stores the id, enters the
+ * `forming` phase and acknowledges. Once all have done so, the proposer enters the `formed` phase and notifies the others.
+ * Only `formed` nodes vote. A `blank` node that finds an existing cluster is either new or has lost its disk, so it waits to be
+ * admitted.
  */
 
 import type { Environment, Logger, Timer } from "../../ports/environment.ts";
@@ -16,15 +16,15 @@ import type { Admission, FormResult, Taken } from "../../wire/generated/messages
 export interface FormationParts {
   readonly environment: Environment;
   readonly logger: Logger;
-  /** The founding members, or empty if the node is waiting to be added to a cluster. */
+  /** The founding members, or an empty list if the node is waiting to be added to a cluster. */
   readonly members: readonly NodeId[];
   identity(): Identity;
   store(identity: Identity, done: () => void): void;
   readonly transport: Pick<Transport, "sendForm" | "sendFormResult">;
   configuration(): Configuration;
-  /** Called once, when this node is formed and Raft can start. */
+  /** Called once, when this node has entered the `formed` phase and Raft can start. */
   formed(): void;
-  /** Sets the reason that this node cannot participate in the cluster. Null clears it. */
+  /** Sets the reason why this node cannot participate in the cluster. Pass null to clear it. */
   setUnavailable(reason: string | null): void;
   readonly log: Pick<Log, "distrust">;
 }
@@ -94,7 +94,7 @@ export class Formation {
     }
   }
 
-  /** Handles this node's admission to the cluster. The node votes once it has the committed entries up to `votesFrom`. */
+  /** Handles this node's admission to the cluster. The node starts voting once it has committed the log up to `votesFrom`. */
   #admitted(from: NodeId, request: FormRequest, { incarnation, votesFrom }: Admission): void {
     const identity = this.#parts.identity();
     const { clusterId, members } = request;
@@ -107,14 +107,14 @@ export class Formation {
     );
   }
 
-  /** Requests a node's identity again. */
+  /** Asks a peer to resend its identity. */
   ask(peer: NodeId): void {
     const { clusterId, phase, members } = this.#parts.identity();
     if (phase !== "formed") return;
     this.#parts.transport.sendForm(peer, { clusterId, phase, members });
   }
 
-  /** Requests the identity and the configuration of every known peer. */
+  /** Asks every known peer for its identity and configuration. */
   askAll(): void {
     for (const peer of this.#peers.keys()) this.ask(peer);
   }
@@ -126,8 +126,8 @@ export class Formation {
   }
 
   /**
-   * Handles a report that another running process has this node's id. If the incarnation also matches, one of the two directories
-   * is a copy. This node's log may then lack entries that the other process has acknowledged, so it must never be used.
+   * Handles a report that another process is using this node's id. If the incarnation also matches, one data directory is a copy
+   * of the other. This node's log may then lack entries that the other process has acknowledged, so the log must never be used.
    */
   taken({ address, incarnation }: Taken): void {
     const identity = this.#parts.identity();
@@ -136,7 +136,7 @@ export class Formation {
     if (incarnation !== identity.incarnation) {
       const remedy = "Stop it, or start it with an unused id and --join";
       return this.#reportOtherCluster(
-        `${what} is refused. ${remedy}. If the other process goes away, this one will replace it`,
+        `${what} is refused. ${remedy}. If the other process exits, this one will replace it`,
       );
     }
     const remedy =
@@ -151,15 +151,15 @@ export class Formation {
     const { clusterId, phase, seed } = this.#parts.identity();
     const peerSeed = peer.seed || null;
     const sender = `node ${peer.id} at ${peer.address}`;
-    // The first two messages omit the peer's name so that they are logged only once, rather than once per peer.
+    // The first two messages omit the peer's id so that they are logged only once, rather than once per peer.
     if (phase === "blank" && peer.phase === "formed" && seed !== null) {
       this.#parts.setUnavailable(
-        "this node's directory was prepared by balsa import, but the other nodes belong to the formed cluster " +
+        "this node's directory was prepared by balsa import, but the other nodes belong to the existing cluster " +
           `${peer.clusterId}: an imported file can only seed a new cluster. To join this one, start with an empty directory`,
       );
     } else if (phase === "blank" && peer.phase === "formed") {
       this.#parts.setUnavailable(
-        `this node's directory is empty, and the other nodes belong to the formed cluster ${peer.clusterId}: waiting ` +
+        `this node's directory is empty, and the other nodes belong to the existing cluster ${peer.clusterId}: waiting ` +
           "for the leader to admit this node, which is automatic for an existing member and otherwise requires balsa member add",
       );
     } else if (
@@ -177,26 +177,26 @@ export class Formation {
       );
     } else if (this.#mayForm && peer.phase !== "formed" && !membersAgree) {
       this.#parts.setUnavailable(
-        `${sender} was started with --peers ${peer.members.join(",")}, but this node with ` +
+        `${sender} was started with --peers ${peer.members.join(",")}, but this node was started with ` +
           `${this.#parts.members.join(",")}: a cluster forms only when all lists agree`,
       );
     } else if (this.#mayForm && peer.phase !== "formed" && peerSeed !== seed) {
       this.#parts.setUnavailable(
-        `${sender} starts from ${describeSeed(peerSeed)}, but this node from ${describeSeed(seed)}: a cluster forms only when ` +
-          "either all founders or none were prepared by balsa import from the same file. Stop the node that differs, " +
-          "empty its directory, and prepare it like the others",
+        `${sender} starts from ${describeSeed(peerSeed)}, but this node starts from ${describeSeed(seed)}: a cluster ` +
+          "forms only if all founding nodes were prepared by balsa import from the same file, or none were. Stop the node " +
+          "that differs, empty its directory, and prepare it like the others",
       );
     }
   }
 
-  /** Reports a conflicting node. If a leader is known, this is only logged as a warning. */
+  /** Reports a conflict with another node. If a leader is known, the conflict is only logged as a warning. */
   #reportOtherCluster(text: string): void {
     if (this.#hasLeader) return this.#parts.logger.warn({}, text);
     this.#hasMetOtherCluster = true;
     this.#parts.setUnavailable(text);
   }
 
-  /** Called when a leader becomes known, or is lost. */
+  /** Called when this node learns of a leader or loses its leader. */
   leaderChanged(isKnown: boolean): void {
     this.#hasLeader = isKnown;
     if (!isKnown || !this.#hasMetOtherCluster) return;
@@ -225,7 +225,7 @@ export class Formation {
     return phase === "blank" || phase === "forming";
   }
 
-  /** Whether this node has seen another formed cluster, in which case it must never form a new one. */
+  /** Whether this node has seen another existing cluster, in which case it must never form a new one. */
   get #knowsOtherCluster(): boolean {
     const { clusterId } = this.#parts.identity();
     const views = [...this.#peers.values()];
@@ -251,7 +251,7 @@ export class Formation {
     this.#send(behind, identity);
   }
 
-  /** Notifies the peers that are still forming that this node has formed. */
+  /** Notifies peers that are still in the `forming` phase that the cluster has been formed. */
   #notifyForming(others: readonly NodeId[]): void {
     const identity = this.#parts.identity();
     const behind = others.filter((id) => {
@@ -261,7 +261,7 @@ export class Formation {
     this.#send(behind, identity);
   }
 
-  /** Sends this node's identity and resends it until it is acknowledged. */
+  /** Sends this node's identity to the given peers, retrying until they acknowledge it. */
   #send(peers: readonly NodeId[], { clusterId, phase, members }: Identity): void {
     if (peers.length === 0 || phase === "blank" || phase === "lost") return;
     const request = { clusterId, phase, members };
@@ -287,7 +287,7 @@ export class Formation {
   #announce(): void {
     if (this.#announced) return;
     this.#announced = true;
-    // Peers still have the old phase from the hello, so a leader would otherwise assume that this node had lost its disk.
+    // Peers still have the old phase from this node's hello message, which a leader would mistake for a lost disk.
     for (const peer of this.#peers.keys()) this.#answer(peer);
     this.#parts.setUnavailable(null);
     this.#parts.formed();

@@ -31,7 +31,7 @@ export interface MembershipParts {
   readonly driver: Pick<WriterDriver, "configure">;
   identity(): Identity;
   notLeader(): Failure;
-  /** Sets the reason that this node is not serving. Null clears it. */
+  /** Sets the reason why this node is not serving. Pass null to clear it. */
   setUnavailable(reason: string | null): void;
 }
 
@@ -44,11 +44,11 @@ interface Pending {
   proposed: LogIndex | null;
 }
 
-/** Interval at which an admission or removal notice is resent until the node acts on it. */
+/** Interval at which an admission or removal notice is resent until the recipient acts on it. */
 const NOTIFY_MS = 500;
-/** Minimum interval between automatic change proposals. */
+/** Minimum interval between automatically proposed membership changes. */
 const RETRY_MS = 300;
-/** After a member has been unresponsive for this many election timeouts, another directory may take its place. */
+/** A member can be replaced by a node with a new data directory once it has not responded for this many election timeouts. */
 const SILENT_ELECTIONS = 6;
 
 export class Membership {
@@ -61,9 +61,9 @@ export class Membership {
   #configuration: Configuration | null = null;
   /** Once this entry is committed, a majority has durably recorded that the configuration is in effect. */
   #confirmedAt: LogIndex = 0;
-  /** Whether this node is absent from the latest configuration it has. */
+  /** Whether this node is missing from its own latest configuration. */
   #isOut = false;
-  /** The index at which this node was removed, or 0 if it is a member. Only a configuration at least as new can readmit it. */
+  /** The index at which this node was removed, or 0 if it is a member. Older configurations cannot readmit the node. */
   #removedAt: LogIndex = 0;
 
   constructor(parts: MembershipParts) {
@@ -83,7 +83,7 @@ export class Membership {
       this.#parts.peers.configure(configuration);
       this.#parts.driver.configure(configuration);
     }
-    // A new node is also absent from the configurations that it replays from before it joined.
+    // A new node is also missing from the old configurations that it replays, since they predate its joining.
     const isBack = this.isRemoved && !this.#isOut && configuration.index >= this.#removedAt;
     if (this.#isOut && commitIndex >= this.#parts.identity().votesFrom) {
       if (!this.isRemoved) this.#setRemoved(configuration.index, removedText(configuration.index));
@@ -92,7 +92,7 @@ export class Membership {
     if (isNew || this.#pending !== null) this.sweep();
   }
 
-  /** Handles a peer's report that this node was removed at `index`. It is ignored if this node already has that configuration. */
+  /** Handles a report that this node was removed at `index`, unless this node has already received that configuration. */
   removed(index: LogIndex): void {
     if (this.isRemoved || index <= (this.#configuration?.index ?? 0)) return;
     this.#setRemoved(index, removedText(index));
@@ -205,7 +205,7 @@ export class Membership {
     for (const id of this.#parts.peers.formerMembers(clusterId)) this.#dismiss(id, status, nowMs);
   }
 
-  /** Notifies a node that was removed or replaced while offline. Otherwise it would keep following or campaigning forever. */
+  /** Notifies a node that was removed or replaced while offline, which would otherwise keep following or campaigning forever. */
   #dismiss(id: NodeId, { configuration }: RaftStatus, nowMs: number): void {
     if (!this.#isDue(id, nowMs)) return;
     const { clusterId, votesFrom } = this.#parts.identity();
@@ -245,15 +245,15 @@ export class Membership {
     peers.silent = new Set(silent.map(([id]) => id));
   }
 
-  /** Whether the peer holds no usable data from this cluster. */
+  /** Whether the peer has no usable data from this cluster. */
   #isOutside({ phase, clusterId }: PeerView): boolean {
     const own = this.#parts.identity().clusterId;
     return phase === "blank" || (phase === "lost" && (clusterId === "" || clusterId === own));
   }
 
-  /** Demotes a node that has lost its votes and acknowledged entries to a learner until it has caught up. */
+  /** Demotes a node that has lost its persistent Raft state to a learner until it has caught up. */
   #readmit(id: NodeId, { address, incarnation }: PeerView, nowMs: number): void {
-    // A second process with this id must not replace a member that still acknowledges entries.
+    // A second process with the same id must not replace a member that is still acknowledging entries.
     if (!this.#parts.peers.silent.has(id)) return;
     const { configuration } = this.#parts.raft.status();
     const awaitsVote = isVoter(configuration, id) || this.#recordOf(id)?.awaitsVote === true;
@@ -262,7 +262,7 @@ export class Membership {
       id,
       record: { address, incarnation, awaitsVote },
     };
-    // The other voters must still have a majority.
+    // The remaining voters must still be able to form a majority.
     if (this.#quorumProblemOf([step]) !== null) return;
     this.#propose(
       [step],
@@ -275,7 +275,7 @@ export class Membership {
     if (!this.#isDue(id, nowMs)) return;
     const { clusterId, members } = this.#parts.identity();
     const { commitIndex } = this.#parts.raft.status();
-    // The node's id may have been a voter before this entry. From this entry on, the configuration lists it as a learner.
+    // This id may have belonged to a voter before this entry, but from here on the configuration lists it as a learner.
     const admission = { incarnation, votesFrom: commitIndex };
     this.#parts.logger.info({ id, votesFrom: commitIndex }, "admitting a node");
     this.#parts.transport.sendForm(id, { clusterId, phase: "formed", members, admission });
@@ -295,7 +295,7 @@ export class Membership {
     this.#propose([step], nowMs, "a learner has caught up: promoting it to a voter");
   }
 
-  /** A voter that lags far behind delays every commit that needs it (trap C8). */
+  /** A learner must catch up before promotion, since a lagging voter delays every commit that depends on it (trap C8). */
   #isCaughtUp(id: NodeId): boolean {
     return this.#parts.raft.progress().find((peer) => peer.id === id)?.isCaughtUp === true;
   }
@@ -327,7 +327,7 @@ export class Membership {
       this.#resolve(pending, failure("LEADERSHIP_LOST", message, outcome));
     } else if (this.#parts.environment.monotonicMs() >= pending.deadlineAtMs) {
       const why =
-        proposed === null ? this.#absent(pending.call) : "the change is not committed yet";
+        proposed === null ? this.#absent(pending.call) : "the change has not been committed yet";
       const message = `the deadline passed: ${why}`;
       this.#resolve(pending, failure("DEADLINE_EXCEEDED", message, outcome));
     } else if (proposed === null) this.#begin(pending);

@@ -1,6 +1,6 @@
 /**
  * Detects when a node from another cluster is running at a member's address.
- * If `balsa recover` created that cluster from this one, this node stops serving, because its writes would be lost.
+ * If `balsa recover` created the other cluster to replace this one, this node stops serving, because its writes would be lost.
  */
 
 import { isSuccessor } from "../../model/cluster-id.ts";
@@ -10,10 +10,10 @@ import type { NodeId } from "../../raft/entry.ts";
 
 export interface OtherClustersParts {
   readonly id: NodeId;
-  /** Returns null until this node's cluster is formed. */
+  /** Returns null until this node's cluster has been formed. */
   clusterId(): string | null;
   isMember(id: NodeId): boolean;
-  /** Returns false until Raft has started. Before then, `isMember` reflects the founders, which may have been removed. */
+  /** Returns false until Raft has started. Until then, `isMember` is based on the founding members and may be out of date. */
   knowsMembers(): boolean;
   /** Called when `unavailableReason` has changed. */
   changed(): void;
@@ -21,9 +21,9 @@ export interface OtherClustersParts {
 
 export class OtherClusters {
   readonly #parts: OtherClustersParts;
-  /** The last hello from each foreign node. A successor is kept after it disconnects, because it may still accept writes. */
+  /** The last hello from each node of another cluster. Nodes of a successor cluster are kept even after they disconnect. */
   readonly #foreign = new Map<NodeId, PeerHello>();
-  /** Why this node is not serving, or null if this cluster has no successor. */
+  /** Why this node is not serving, or null if this cluster has not been replaced. */
   unavailableReason: string | null = null;
 
   constructor(parts: OtherClustersParts) {
@@ -39,7 +39,7 @@ export class OtherClusters {
     this.sweep();
   }
 
-  /** Forgets non-members and checks for a successor cluster. Called when Raft starts and periodically after that. */
+  /** Discards the entries for non-members and checks for a successor cluster. Called when Raft starts, and then periodically. */
   sweep(): void {
     const { knowsMembers, isMember } = this.#parts;
     if (!knowsMembers()) return;

@@ -9,7 +9,7 @@ import type { Configuration, LogIndex, NodeId } from "../../raft/entry.ts";
 import { isMember, memberIds } from "../../raft/quorum.ts";
 import type { FormResult } from "../../wire/generated/messages.ts";
 
-/** A connected peer, as of its last hello. */
+/** The state of a connected peer, as reported in its last hello message. */
 export interface PeerView {
   readonly phase: Phase;
   readonly clusterId: string;
@@ -20,7 +20,7 @@ export interface PeerView {
 export interface PeerDirectoryOptions {
   readonly id: NodeId;
   readonly advertise: string;
-  /** HOST:PORT by id, from this node's options. */
+  /** The HOST:PORT of each peer, keyed by id, as configured in this node's options. */
   readonly peers: ReadonlyMap<NodeId, string>;
 }
 
@@ -31,16 +31,16 @@ export class PeerDirectory {
   /** Each peer's last known incarnation. It is kept after a disconnect, to detect a disk that was replaced in the meantime. */
   readonly #incarnations = new Map<NodeId, string>();
   /**
-   * The index from which each incarnation may vote. It is keyed by id first, because a peer could claim another's incarnation.
+   * The log index from which each incarnation may vote. The outer key is the node id, because incarnations can be spoofed.
    */
   readonly #admittedAt = new Map<NodeId, Map<string, LogIndex>>();
-  /** The highest admission index for each id. */
+  /** The highest log index at which each node id was admitted to the cluster. */
   readonly #latest = new Map<NodeId, LogIndex>();
   /** Each peer's per-request memory limit. Like the next three maps, it is kept after a disconnect. */
   readonly #memoryBytes = new Map<NodeId, number>();
   /** The address that each node advertises to clients. */
   readonly #addresses = new Map<NodeId, string>();
-  /** Maps each dialed address to the address that the node there advertises. The two differ behind a proxy. */
+  /** Maps each dialed address to the address advertised by the node that answered. The two differ behind a proxy. */
   readonly #advertisedAt = new Map<string, string>();
   readonly #engineVersions = new Map<NodeId, string | null>();
   /** Nodes that an operator is adding. The transport connects to them before they become members. */
@@ -50,7 +50,7 @@ export class PeerDirectory {
   #configuration: Configuration | null = null;
   #dialed: string | null = null;
 
-  /** `setPeers` is called with the addresses of all nodes to connect to whenever they change. */
+  /** `setPeers` is called whenever the set of addresses to connect to changes. */
   constructor(
     options: PeerDirectoryOptions,
     setPeers: (peers: ReadonlyMap<NodeId, readonly string[]>) => void,
@@ -61,7 +61,7 @@ export class PeerDirectory {
   }
 
   /**
-   * Records a peer's hello. `route` is the dialed address and is omitted for an incoming connection.
+   * Records a peer's hello message. `route` is the dialed address and is omitted for an incoming connection.
    * @returns true if the peer's incarnation has changed
    */
   hello(peer: PeerHello, route?: string): boolean {
@@ -78,7 +78,7 @@ export class PeerDirectory {
     return before !== undefined && before !== incarnation;
   }
 
-  /** Updates the phase, which may have changed since the hello. */
+  /** Updates a peer's phase, which may have changed since its hello message. */
   formResult(peer: NodeId, { phase, clusterId, votesFrom }: FormResult): void {
     const view = this.#views.get(peer);
     if (view === undefined) return;
@@ -86,7 +86,7 @@ export class PeerDirectory {
     this.#setAdmission(peer, view.incarnation, votesFrom);
   }
 
-  /** Marks a peer as formed because it has sent a Raft message. */
+  /** Sets a peer's phase to `formed`, because only nodes in that phase send Raft messages. */
   takesPart(peer: NodeId, incarnation: string, clusterId: string): void {
     const view = this.#views.get(peer);
     if (view === undefined || view.phase === "formed" || view.incarnation !== incarnation) return;
@@ -98,7 +98,7 @@ export class PeerDirectory {
     this.#dial();
   }
 
-  /** Returns a peer's state, or null if it is not connected or its directory was replaced. */
+  /** Returns a peer's state, or null if the peer is not connected or its data directory has been replaced. */
   view(peer: NodeId): PeerView | null {
     const view = this.#views.get(peer);
     if (view === undefined || (view.phase === "formed" && this.#isReplaced(peer, view)))
@@ -106,7 +106,7 @@ export class PeerDirectory {
     return view;
   }
 
-  /** Returns the connected nodes of this cluster that are no longer members or whose directory was replaced. */
+  /** Returns the connected nodes from this cluster that are no longer members or whose data directory has been replaced. */
   formerMembers(clusterId: string): NodeId[] {
     if (this.#configuration === null) return [];
     const members = memberIds(this.#configuration);
@@ -119,12 +119,12 @@ export class PeerDirectory {
     return former.map(([id]) => id);
   }
 
-  /** Whether the peer is formed, connected and responsive. */
+  /** Whether the peer has joined the cluster and is connected and responsive. */
   isConnected(peer: NodeId): boolean {
     return this.view(peer)?.phase === "formed" && !this.silent.has(peer);
   }
 
-  /** Returns false for senders from another cluster and for directories that have been replaced (trap A12). */
+  /** Returns false if the sender belongs to another cluster or is running on a replaced data directory (trap A12). */
   admits(peer: NodeId, incarnation: string, { clusterId }: Identity): boolean {
     const its = this.#views.get(peer)?.clusterId ?? "";
     if (its !== "" && its !== clusterId) return false;
@@ -132,8 +132,8 @@ export class PeerDirectory {
   }
 
   /**
-   * Whether the configuration has this id, which TLS ties to the peer's certificate, and the directory, if given,
-   * was not replaced. False until Raft has started: the founders may have been removed since.
+   * Whether this id is in the configuration and the incarnation, if given, has not been replaced. TLS ties the id to the
+   * peer's certificate. Always false until Raft has started, because founding members may since have been removed.
    */
   isMember(peer: NodeId, incarnation?: string): boolean {
     if (this.#configuration === null || !isMember(this.#configuration, peer)) return false;
@@ -142,7 +142,7 @@ export class PeerDirectory {
 
   /**
    * Whether a process may displace a connected process that has the same id and the incarnation `other`.
-   * A replaced directory yields to its successor, and an empty directory yields to a member's.
+   * A replacement data directory takes precedence over the old one, and a member's directory over an empty one.
    */
   outranks({ id, phase, incarnation, votesFrom }: PeerHello, other: string): boolean {
     const isReplaced = this.#isReplaced(id, { incarnation }, votesFrom);
@@ -154,9 +154,9 @@ export class PeerDirectory {
   }
 
   /**
-   * Whether this directory has been replaced. If two directories share an id, the one that was admitted later wins.
-   * This node's configuration may be out of date. A successor to the directory it lists was admitted after that configuration,
-   * whereas a predecessor was admitted before it.
+   * Whether this data directory has been replaced. If two directories share a node id, the one admitted later wins.
+   * This node's configuration may be out of date, so a directory that is not listed in it counts as the replacement if it was
+   * admitted after that configuration, and as replaced if it was admitted before.
    */
   #isReplaced(
     peer: NodeId,
@@ -171,7 +171,7 @@ export class PeerDirectory {
     return expected !== null && !isNamed && votesFrom <= index;
   }
 
-  /** True if this node knows when the cluster admitted this directory. */
+  /** Whether this node knows the log index at which this incarnation was admitted to the cluster. */
   knowsAdmission(peer: NodeId, incarnation: string): boolean {
     return this.#admittedAt.get(peer)?.has(incarnation) === true;
   }
@@ -187,14 +187,14 @@ export class PeerDirectory {
     return this.#engineVersions.get(id) ?? null;
   }
 
-  /** Returns the per-request memory limit. It is the lowest of all members, so that each can apply what the leader executes. */
+  /** Returns the lowest per-request memory limit of all members, so that every member can apply the leader's writes. */
   leastMemoryBytes(own: number): number {
     const members = this.#configuration === null ? [] : memberIds(this.#configuration);
     const limits = members.map((id) => this.#memoryBytes.get(id) ?? Number.POSITIVE_INFINITY);
     return Math.min(own, ...limits);
   }
 
-  /** Returns a node's address for clients, or null if it is unknown. */
+  /** Returns the address that a node advertises to clients, or null if it is unknown. */
   addressOf(id: NodeId): string | null {
     const record = this.#configuration?.records.find((one) => one.id === id);
     return (this.#addresses.get(id) ?? record?.address ?? this.#options.peers.get(id)) || null;
@@ -218,7 +218,7 @@ export class PeerDirectory {
     return proven === undefined ? routes : [proven];
   }
 
-  /** Returns a peer's new address if this node can reach it only there, or null if the peer has not moved. */
+  /** Returns a peer's new address if the old one no longer works, or null if the peer has not moved. */
   movedTo(id: NodeId): string | null {
     const record = this.#configuration?.records.find((one) => one.id === id)?.address;
     const own = this.#addresses.get(id);
@@ -236,7 +236,7 @@ export class PeerDirectory {
 
   invite(id: NodeId, address: string): void {
     this.#invited.set(id, address);
-    // A removed node with this id may have had a different address.
+    // A previously removed node with the same id may have had a different address.
     if (!this.#views.has(id)) this.#addresses.delete(id);
     this.#dial();
   }
@@ -255,7 +255,7 @@ export class PeerDirectory {
       configuration === null ? this.#options.peers.keys() : memberIds(configuration),
     );
     for (const id of this.#invited.keys()) ids.add(id);
-    // This node or the peer may be lagging and not yet know whether the peer is a voter.
+    // Either node may be lagging, and so may not know yet whether the peer is a voter.
     for (const [id, view] of this.#views) if (view.phase === "formed") ids.add(id);
     ids.delete(this.#options.id);
     const routes = [...ids].map((id) => [id, this.#routesTo(id)] as const);

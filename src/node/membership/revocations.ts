@@ -25,7 +25,7 @@ export class Revocations {
     this.#parts = parts;
   }
 
-  /** Records a peer's view of the members. This node may have missed that a removed id was re-added and is now the leader. */
+  /** Records a peer's member list, since this node may not know that a removed node was re-added and is now the leader. */
   peerReported(current: CurrentMembers): void {
     if (current.index > this.#reported.index) this.#reported = current;
   }

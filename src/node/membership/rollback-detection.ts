@@ -1,8 +1,8 @@
 /**
- * Detects a node that runs on an older copy of its directory, such as a restored VM snapshot (docs/decisions/membership.md).
- * Every frame carries the sender's count of durable log writes, and every hello repeats the highest known counts.
- * A crash never loses a durable write, so a node whose count is lower than one that a member has seen must be a copy.
- * Such a node leaves Raft immediately, but discards its log only after a majority has continued without it.
+ * Detects a node running on an old copy of its data directory, such as a restored VM snapshot (docs/decisions/membership.md).
+ * Every frame includes the sender's count of durable log writes, and every hello includes the highest count known for each node.
+ * A crash never loses a durable write, so a node whose count is lower than a member has previously seen must be a copy.
+ * Such a node leaves Raft immediately, but discards its log only once the remaining nodes have shown that they have a quorum.
  */
 
 import type { Logger } from "../../ports/environment.ts";
@@ -21,14 +21,14 @@ export interface RollbackDetectionParts {
   readonly log: Pick<Log, "identity" | "writes" | "distrust">;
   readonly raft: Pick<RaftLoop, "status">;
   readonly peers: Pick<PeerDirectory, "isMember">;
-  /** Stops Raft and all serving until the next start. */
+  /** Stops Raft and stops serving requests until the node is restarted. */
   withdraw(reason: string): void;
 }
 
-/** A hello that has no effect until its sender is known to be a member. */
+/** A hello message that is not acted on until its sender is known to be a member. */
 interface PendingHello {
   readonly peer: PeerHello;
-  /** The peer's evidence that this node is an older copy, or null if it has none. */
+  /** The peer's evidence that this node is running on an old copy, or null if there is no such evidence. */
   readonly claim: string | null;
   isLogged: boolean;
 }
@@ -40,9 +40,9 @@ export class RollbackDetection {
   readonly #parts: RollbackDetectionParts;
   readonly #known = new Map<NodeId, KnownLog>();
   readonly #pending = new Map<NodeId, PendingHello>();
-  /** The first such claim from a member, or null if there is none. */
+  /** The first evidence from a member that this node is running on an old copy, or null if there is none. */
   #proof: string | null = null;
-  /** The current series of heartbeats since the proof. */
+  /** The current unbroken series of heartbeats received since `#proof` was set. */
   #heartbeats = { term: 0, firstMs: 0, lastMs: 0 };
 
   constructor(parts: RollbackDetectionParts) {
@@ -67,7 +67,7 @@ export class RollbackDetection {
 
   hello(peer: PeerHello): void {
     const before = this.#pending.get(peer.id);
-    // Keep the earlier claim: this node's count keeps growing, so a repeated claim might no longer be detected.
+    // Keep the earlier claim, because this node's write count keeps growing and a later comparison might miss the rollback.
     if (before?.claim && before.peer.incarnation === peer.incarnation) return;
     this.#pending.delete(peer.id);
     if (peer.clusterId !== this.#parts.log.identity.clusterId) return;
@@ -75,7 +75,7 @@ export class RollbackDetection {
     this.sweep();
   }
 
-  /** Processes pending hellos from members. Called when Raft starts and the members become known, and periodically after that. */
+  /** Processes pending hello messages from members. Called when Raft starts, and then periodically. */
   sweep(): void {
     for (const { peer, claim } of this.#pending.values()) {
       if (!this.#parts.peers.isMember(peer.id, peer.incarnation)) continue;
@@ -86,7 +86,7 @@ export class RollbackDetection {
   }
 
   /**
-   * Whether to drop Raft messages from a non-member that claims this node is a copy. The sender may be a recently added member.
+   * Whether to drop Raft messages from an apparent non-member (possibly just added) that claims this node is a copy.
    */
   ignores(peer: NodeId): boolean {
     const pending = this.#pending.get(peer);
@@ -100,7 +100,7 @@ export class RollbackDetection {
   }
 
   /**
-   * Handles messages from members after this node has withdrawn. A stable leader proves that a majority exists without this node.
+   * Handles messages from members after this node has left Raft. A stable leader proves that the others have a quorum.
    */
   received({ kind, term }: Message, nowMs: number): void {
     if (this.#proof === null || kind !== "Heartbeat") return;
@@ -127,7 +127,7 @@ export class RollbackDetection {
   #withdraw(claim: string, { id, address }: PeerHello): void {
     this.#proof = claim;
     this.#parts.withdraw(
-      `${claim}. The node keeps its log until the others have a leader without it. If it was restored, empty its ` +
+      `${claim}. The node keeps its log until the remaining nodes have a stable leader. If it was restored, empty its ` +
         `directory. Otherwise stop node ${id} at ${address}, which may be a copy, and restart this node`,
     );
   }

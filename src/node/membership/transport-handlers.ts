@@ -1,6 +1,7 @@
 /**
  * Dispatches peer messages to the components that handle them.
- * It drops messages from other clusters and from replaced directories. While there is a leader, it also ignores non-members.
+ * Messages from other clusters and from replaced data directories are dropped, as are those from non-members while there is a
+ * leader.
  */
 
 import type { Identity } from "../../ports/log.ts";
@@ -25,7 +26,7 @@ export interface TransportHandlersParts {
   readonly failover: Failover;
   readonly raft: Pick<RaftLoop, "status" | "step" | "isStarted">;
   identity(): Identity;
-  /** Returns this node if it is the leader, or a leader that was active within the last election timeout, or else NO_NODE. */
+  /** Returns this node's id if it is the leader, the id of a leader heard from within the election timeout, or NO_NODE. */
   liveLeader(): NodeId;
   /** Called before Raft receives the messages. */
   received(from: NodeId, messages: readonly Message[], facts: MessageFacts): void;
@@ -50,7 +51,7 @@ export function transportHandlers(parts: TransportHandlersParts): TransportEvent
     messages: (from, messages, facts) => {
       const identity = parts.identity();
       if (!peers.admits(from, facts.incarnation, identity)) {
-        // The cluster may have admitted this directory, and the notification may have been lost.
+        // The sender may have been admitted to the cluster even though this node never received the notification.
         if (!peers.knowsAdmission(from, facts.incarnation)) formation.ask(from);
         return;
       }
@@ -82,8 +83,8 @@ export function transportHandlers(parts: TransportHandlersParts): TransportEvent
     },
     outranks: (peer, incarnation) => peers.outranks(peer, incarnation),
     taken: (from, holder) => {
-      // This report can invalidate the log, so a formed node accepts it only from members, which repeat it on every connection
-      // attempt.
+      // This report can invalidate the log, so once the node has joined a cluster, it accepts the report only from members.
+      // They repeat it on every connection attempt.
       if (parts.identity().phase !== "formed" || peers.isMember(from)) formation.taken(holder);
     },
     revoked: ({ clusterId }) => {

@@ -25,12 +25,12 @@ export interface ReadGateParts {
     demand(index: LogIndex): void;
     /** Requests that all committed entries be applied promptly, because the reads of a new round will need them. */
     demandCommitted(): void;
-    /** Records that a stale read used the applied state, since more such reads may follow. */
+    /** Records that a stale read was served, since more are likely to follow. */
     recordStaleRead(): void;
   };
 }
 
-/** A read that waits at the gate. */
+/** A read that is waiting at the gate. */
 export interface Waiter {
   /** Lets the read proceed. `lagMs` is the maximum age of the data, or -1 if it is unknown. */
   admit(lagMs: number): void;
@@ -47,14 +47,14 @@ interface Round {
   waiters: Waiter[];
 }
 
-/** Reads that wait until an index is applied. */
+/** Reads that are waiting for an index to be applied. */
 interface IndexGroup {
   readonly index: LogIndex;
   readonly startedAtMs: number;
   waiters: Waiter[];
 }
 
-/** Maximum concurrent rounds. Each round costs every node a message, so additional reads wait and share the next one. */
+/** Maximum concurrent read index rounds. Each costs a message per node, so additional reads wait and share the next round. */
 const ROUNDS_MAX = 2;
 /** An unanswered round is retried after this long, in case its messages were lost. */
 const ROUND_MS_MAX = 300;
@@ -88,7 +88,7 @@ export class ReadGate {
       case "linearizable":
         return this.barrier(waiter);
       case "session":
-        // The session's index does not show how fresh the node is.
+        // The session's index says nothing about how up to date the node is.
         return this.#awaitIndex(call.atLeast, Number.NEGATIVE_INFINITY, [waiter]);
       case "stale":
         return this.#admitStale(call.maxStalenessMs, waiter);
@@ -103,7 +103,7 @@ export class ReadGate {
     else this.barrier(waiter);
   }
 
-  /** Admits the waiter once everything acknowledged before this call is known to be committed, and applied here. */
+  /** Admits the waiter once all previously acknowledged writes are known to be committed and have been applied locally. */
   barrier(waiter: Waiter): void {
     this.#gathering.push(waiter);
     this.#schedule();
@@ -178,7 +178,7 @@ export class ReadGate {
     if (this.#gathering.length > 0) this.#schedule();
   }
 
-  /** Moves the reads of these rounds to a new round after the leader was lost. */
+  /** Moves the reads from these rounds into a new round after the leader has been lost. */
   readsDropped(contexts: readonly number[]): void {
     for (const context of contexts) this.#retry(context);
   }
@@ -214,7 +214,7 @@ export class ReadGate {
   }
 
   /**
-   * Rejects reads that need unapplied entries while applying is paused, since another node may be able to serve them.
+   * While entries are not being applied, rejects the reads that need them, since another node may be able to serve those reads.
    * Passing null ends the pause.
    */
   applyPaused(why: Failure | null): void {
@@ -287,7 +287,7 @@ function lagOf(ageMs: number): number {
   return Number.isFinite(ageMs) ? ageMs : -1;
 }
 
-/** Reports the cause in the same `last` fact that a client sets when it gives up. */
+/** Reports the cause in `facts.last`, the same field that a client sets when it stops retrying. */
 const NO_LEADER: Facts = { last: "NO_LEADER" };
 
 /** Rejects the waiters whose deadline has passed and returns the rest. */
@@ -302,7 +302,7 @@ function expire(
     if (waiter.cancelled) continue;
     if (waiter.deadlineAtMs > nowMs) kept.push(waiter);
     else {
-      const message = `the deadline passed waiting for ${awaited}`;
+      const message = `the deadline passed while waiting for ${awaited}`;
       waiter.refuse(failure("DEADLINE_EXCEEDED", message, "not-applied", facts));
     }
   }

@@ -42,7 +42,7 @@ interface Step {
 }
 
 const EMPTY = new Uint8Array(0);
-/** Overhead counted for each request on top of the size of its batch. */
+/** The overhead, in bytes, that is added to the size of each request's batch. */
 const REQUEST_BYTES = 64;
 
 export class ReadTransaction implements RunningTransaction, Waiter, QuerySink, Listable {
@@ -69,7 +69,7 @@ export class ReadTransaction implements RunningTransaction, Waiter, QuerySink, L
     this.#parts = parts;
   }
 
-  /** Counts the transaction as pending until it ends. Returns the error to reject it with, or null if it is admitted. */
+  /** Counts the transaction as pending until it ends. Returns an error if it is rejected, or null if it is admitted. */
   enter(): Failure | null {
     return this.#parts.admission.enterRead(REQUEST_BYTES, this.#parts.user);
   }
@@ -125,7 +125,7 @@ export class ReadTransaction implements RunningTransaction, Waiter, QuerySink, L
     };
   }
 
-  /** The first chunk reports that the snapshot is held; each later one answers a step. */
+  /** The first chunk confirms that the snapshot is open, and each later chunk is the response to a step. */
   chunk(bytes: Uint8Array, _done: boolean, index: LogIndex): void {
     if (this.#state === "ended") return;
     if (index < this.#admittedIndex) return this.#abort(REPLACED);

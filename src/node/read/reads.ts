@@ -1,4 +1,4 @@
-/** Entry point for reads. It applies their limits, waits at the read gate, and passes them to a reader process. */
+/** Entry point for reads. Each read is checked against the limits, waits at the read gate, and then runs in a reader process. */
 
 import type { Failure } from "../../model/errors.ts";
 import { failure } from "../../model/errors.ts";

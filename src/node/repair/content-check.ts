@@ -4,7 +4,7 @@
  * 1. The leader pauses writes, logs the start of the check, and takes a snapshot of its database.
  * 2. Each follower takes a snapshot of its own database just before it applies that entry.
  * 3. Each node reads its snapshot in a separate process and sends the digest to the voters.
- * 4. A node whose digest differs from the majority's fetches the database from one of those nodes (divergence-repair.ts).
+ * 4. A node whose digest differs from the majority's fetches the database from a node in that majority (divergence-repair.ts).
  * 5. The leader logs the digest, so that a restored copy can be compared with it.
  *
  * The state of a check is not persisted, so a node that restarts skips the current check.
@@ -36,12 +36,12 @@ export interface ContentCheckParts {
   readonly transport: Pick<Transport, "sendFinding">;
   /** If undefined, this node does not participate in checks. */
   readonly contentReader: ContentReader | undefined;
-  /** Interval between the checks that this node starts as leader. With 0, it never starts one. */
+  /** Interval between the checks that this node starts as leader, or 0 to disable them. */
   readonly contentCheckMs: number;
   clusterId(): string;
   readonly raft: Pick<RaftLoop, "status" | "propose">;
   readonly writes: Pick<Writes, "begin">;
-  /** Whether this node is accepting writes and all voters run the same version. */
+  /** Whether this node is accepting writes and all voters are running the same version. */
   mayBegin(): boolean;
   /** Resumes applying the entries that `admit` held back. */
   resumeApplying(): void;
@@ -49,7 +49,7 @@ export interface ContentCheckParts {
   differs(at: EntryId, sources: readonly NodeId[]): void;
 }
 
-/** Time limit for taking a snapshot, during which the leader pauses writes and followers pause applying. */
+/** Time limit for taking a snapshot. In the meantime, the leader pauses writes and followers stop applying entries. */
 const HOLD_MS_MAX = 2_000;
 /** A check is abandoned if the WAL grows by this much while it runs, because a large WAL slows reads and fills the disk. */
 const WAL_BYTES_MAX = 1024 ** 3;
@@ -81,9 +81,9 @@ export class ContentCheck {
   /** The entry that began the last check. */
   #at: EntryId = { index: 0, term: 0 };
   #reading: RunningDigest | null = null;
-  /** Resumes writing or applying once the snapshot has been taken. It is null if nothing is paused. */
+  /** Resumes normal operation once the snapshot has been taken. Null if nothing is paused. */
   #release: (() => void) | null = null;
-  /** Whether this follower has paused applying while it takes its snapshot. */
+  /** Whether this follower has stopped applying entries while it takes its snapshot. */
   #isHeld = false;
   /** The most recently computed digests, which may belong to an earlier check. Read them through `#own`. */
   #digests: SnapshotDigests | null = null;
@@ -91,14 +91,14 @@ export class ContentCheck {
   #askedAtMs = 0;
   /** Whether a majority has the same content as this node. */
   #isConfirmed = false;
-  /** The last check whose digest is in the log. */
+  /** The index of the most recent check whose digest has been logged. */
   #logged: LogIndex = 0;
 
   constructor(parts: ContentCheckParts) {
     this.#parts = parts;
   }
 
-  /** This node's digests for the current check: only those taken just before its entry can be compared with other nodes'. */
+  /** This node's digests for the current check. They are comparable only if they were taken just before the check's entry. */
   get #own(): SnapshotDigests | null {
     return this.#digests?.index === this.#at.index - 1 ? this.#digests : null;
   }
@@ -145,7 +145,7 @@ export class ContentCheck {
           this.#began(result.last);
           digest.open();
         },
-        // Also called when `release` ends it.
+        // This is also called when `release` ends the transaction.
         failed: () => {
           if (this.#release !== null) digest.cancel();
         },

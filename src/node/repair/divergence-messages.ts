@@ -90,7 +90,7 @@ const NEW_MACHINE =
 
 const HALTS = {
   alone: {
-    reason: "there is no other voter to ask",
+    reason: "there is no other voter to compare with",
     remedy:
       "Create a new cluster from a backup (balsa import) or from this node's database (balsa export --dir)",
   },

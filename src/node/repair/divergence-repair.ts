@@ -47,7 +47,7 @@ export interface DivergenceRepairParts {
   stopServing(): void;
   /** Replaces the database with a copy from one of these nodes, at index `atLeast` or later. */
   restore(sources: readonly NodeId[], atLeast: LogIndex): void;
-  /** Sets the reason that this node is not serving. Null clears it. */
+  /** Sets the reason why this node is not serving. Pass null to clear it. */
   setUnavailable(reason: string | null): void;
   halt(error: Error): void;
 }
@@ -89,14 +89,14 @@ interface UnknownEntry extends DivergenceBase {
 
 type Divergence = DigestDivergence | ExternalChange | UnknownEntry;
 
-/** The detail text of a finding whose sender has no result because its database file was changed. */
+/** The detail text that a node reports when it has no result because its database file was modified externally. */
 export const CHANGED = "changed from outside";
 
 /** Interval between queries to the other voters. The slower interval applies once the divergence has lasted for LONG_MS. */
 const ASK_MS = 200;
 const ASK_SLOWLY_MS = 2_000;
 const LONG_MS = 5_000;
-/** This node may stand in after this many election timeouts without a leader. Healthy nodes campaign within two. */
+/** This node may act as a stand-in leader after this many election timeouts without one. Healthy nodes campaign within two. */
 const STAND_IN_AFTER_ELECTIONS = 3;
 /** Stop waiting for a verdict after this long without new log entries. */
 const VERDICT_MS_MAX = 5_000;
@@ -105,7 +105,7 @@ const SCAN_BYTES_MAX = 4 * 1024 * 1024;
 /** A machine that diverges this many times within an hour is considered faulty, and another restore would not help. */
 const RESTORES_MAX = 3;
 const RESTORES_WITHIN_MS = 3_600_000;
-/** How long to wait after an external change for other nodes to detect one too, in case all files were changed together. */
+/** How long to wait for other nodes to detect an external change too, in case all database files were modified together. */
 const NOTICE_MS = 2_500;
 
 export class DivergenceRepair {
@@ -117,7 +117,7 @@ export class DivergenceRepair {
   #lastVerdict: Verdict | null = null;
   /** The term in which this node has proposed a verdict. */
   #proposedIn = 0;
-  /** The entry of the last verdict that was applied. */
+  /** The log index of the most recently applied verdict. */
   #tried: LogIndex = 0;
   #restores: { readonly atMs: number; readonly index: LogIndex }[] = [];
 
@@ -169,7 +169,7 @@ export class DivergenceRepair {
       return this.#begin(unknown, messages.unknownEntry(index, detail));
     }
     const facts = { index, expected, found, detail };
-    logger.error(facts, "the effects of a log entry differ from its leader's");
+    logger.error(facts, "the effects of a log entry differ from those on the leader");
     const effect = { digest: found, detail };
     const digest = this.#digestDivergence({ index, term: log.term(index) }, effect);
     this.#begin(digest, messages.diverged(index, detail));
@@ -319,8 +319,8 @@ export class DivergenceRepair {
   }
 
   /**
-   * Lets this node become leader, without serving, while there is no other leader, because the others may need entries that only
-   * this node has. `isNeeded` is false if a healthy node can lead.
+   * Lets this node become leader, without serving requests, if there is no other leader. The other nodes may need entries that
+   * only this node has. `isNeeded` is false if a healthy node can lead.
    */
   #standIn(divergence: Divergence, isNeeded: boolean): void {
     const { environment, electionMs, raft } = this.#parts;
@@ -396,7 +396,7 @@ export class DivergenceRepair {
     } else if (this.#isLong(digest)) this.#reportWaiting(digest, findings.size);
   }
 
-  /** As long as the log is growing, it may still deliver a verdict that the other nodes applied long ago. */
+  /** As long as the log is growing, this node may still receive a verdict that the other nodes applied long ago. */
   #mayReceiveVerdict(digest: DigestDivergence): boolean {
     const { environment, driver } = this.#parts;
     const nowMs = environment.monotonicMs();
@@ -414,7 +414,7 @@ export class DivergenceRepair {
     setUnavailable(`${reason}; ${count} of ${voters} voters have answered`);
   }
 
-  /** Handles a majority that agrees with this node. Whichever node of that majority is the leader logs the digest. */
+  /** Handles the case where a majority agrees with this node. The digest is logged once a node in that majority is the leader. */
   #logVerdict(digest: DigestDivergence, found: EntryEffect): void {
     const { logger, setUnavailable, raft, verdicts } = this.#parts;
     const { index } = digest;
@@ -432,11 +432,11 @@ export class DivergenceRepair {
     logger.warn({ index, at: result.last.index }, "logging the majority's digest");
   }
 
-  /** Applies a verdict on this entry if the log contains one. Returns true if the writer has resumed with it. */
+  /** Applies the verdict for this entry, if the log contains one. Returns true if the writer was resumed. */
   #applyVerdict(digest: DigestDivergence): boolean {
     const { driver, logger } = this.#parts;
     const verdict = this.#scan(digest);
-    // If this node has already failed to match that verdict, fall back to querying the other voters.
+    // If this node's result has already failed to match the verdict, fall back to querying the other voters.
     if (verdict === null || verdict.at === this.#tried) return false;
     this.#tried = verdict.at;
     logger.warn({ ...verdict }, "applying the majority's digest for this entry from the log");
@@ -466,7 +466,10 @@ export class DivergenceRepair {
     return null;
   }
 
-  /** Whether a verdict is already in the log. One proposed by an earlier leader commits with this leader's first entry. */
+  /**
+   * Whether a verdict is already in the log. A verdict from an earlier term is committed along with this leader's first
+   * entry.
+   */
   #isLogged(index: LogIndex): boolean {
     const { log } = this.#parts;
     for (let from = index + 1; from <= log.lastIndex(); ) {
@@ -479,7 +482,7 @@ export class DivergenceRepair {
 
   // --- restoring and halting --------------------------------------------------------------------------------------
 
-  /** Restores the database from the nodes that found `key`. */
+  /** Restores the database from one of the nodes that reported `key`. */
   #restoreFrom(digest: DigestDivergence, key: FindingKey): void {
     const agreeing = [...this.#findingsOf(digest)].filter(([, found]) => found === key);
     const sources = agreeing.map(([id]) => id);
@@ -507,7 +510,7 @@ export class DivergenceRepair {
     if (this.#current === null) return;
     const { environment, logger } = this.#parts;
     this.#restores.push({ atMs: environment.monotonicMs(), index: mark.index });
-    logger.info({ ...mark }, "this node's database is repaired");
+    logger.info({ ...mark }, "this node's database has been repaired");
     this.#recover();
   }
 

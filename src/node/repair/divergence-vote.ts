@@ -1,4 +1,4 @@
-/** Tallies the voters' findings for a log entry and determines whether a majority agrees. */
+/** Tallies the results that the voters report for a log entry and determines whether a majority agrees. */
 
 import type { EntryEffect } from "../../ports/engine.ts";
 import type { Configuration, NodeId } from "../../raft/entry.ts";
@@ -10,14 +10,14 @@ export type FindingKey = string;
 
 /** The effects match those recorded in the entry. */
 export const AS_LOGGED: FindingKey = "as logged";
-/** The node no longer knows the entry's effects, so it does not count toward any finding. */
+/** The node no longer has a record of the entry's effects, so its vote is not counted. */
 export const UNKNOWN: FindingKey = "unknown";
 
 export type Vote =
   | { readonly kind: "majority"; readonly key: FindingKey }
   /** The outcome depends on voters that have not answered yet. */
   | { readonly kind: "open" }
-  /** A majority has become impossible. */
+  /** A majority can no longer be reached. */
   | { readonly kind: "none" };
 
 /** Returns the comparison key for an effect. If there is no digest, the detail text is used instead. */
@@ -40,12 +40,12 @@ export function keyOfPeer(finding: Finding): FindingKey | null {
   }
 }
 
-/** Counts voters only, in both halves of a joint configuration. */
+/** Counts only the results from voters, including both halves of a joint configuration. */
 export function countVotes(
   configuration: Configuration,
   findings: ReadonlyMap<NodeId, FindingKey>,
 ): Vote {
-  // The voters that have not answered could all report a finding that has not been seen yet.
+  // The remaining voters could all report a result that has not been seen yet.
   const keys = new Set<FindingKey>([...findings.values(), "another"]);
   keys.delete(UNKNOWN);
   let isOpen = false;

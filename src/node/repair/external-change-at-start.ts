@@ -21,7 +21,7 @@ export interface FileAtStartParts {
     inspectFile(): Promise<EntryId>;
     acceptFile(): void;
   };
-  /** Whether the log contains this entry, or the entry is the last one that was truncated. */
+  /** Whether this entry is in the log or is the most recently truncated entry. */
   holds(mark: EntryId): boolean;
 }
 

@@ -28,7 +28,7 @@ export interface CompactionParts {
   archiveHold?(): LogHold | null;
 }
 
-/** Truncation costs a write, so the log may grow to this multiple of the tail size before it is truncated. */
+/** Truncation requires a disk write, so the log is allowed to grow to this multiple of the tail size first. */
 const SLACK = 1.125;
 
 const TIGHT_TAIL = { tailEntries: 10_000, tailBytes: 2 * 1024 * 1024 };
@@ -47,7 +47,7 @@ export class Compaction {
     this.#checkpoint = Math.max(this.#checkpoint, index);
   }
 
-  /** The database was replaced by a file that holds everything up to `index`. */
+  /** Called when the database has been replaced by a file that contains all entries up to `index`. */
   replaced(index: LogIndex): void {
     this.#checkpoint = index;
   }
@@ -86,13 +86,13 @@ export class Compaction {
     return Math.max(hold.from - 1, Math.min(wanted, limitIndex));
   }
 
-  /** Keeps the entries that reachable followers still need, within `holdBytes`. */
+  /** Retains the entries that reachable followers still need, up to a total of `holdBytes`. */
   #keepForFollowers(wanted: LogIndex, base: LogIndex): LogIndex {
     const { log, limits, raft } = this.#parts;
     let index = wanted;
     for (const peer of raft.progress()) {
       if (!peer.isReachable) continue;
-      // A follower that is fetching a snapshot needs the entries after it, and the snapshot's index is not known here.
+      // A follower that is fetching a snapshot will need the subsequent entries, but the snapshot's index is unknown here.
       index = Math.min(index, peer.state === "snapshot" ? base : peer.matchIndex);
     }
     if (index === wanted) return wanted;

@@ -1,7 +1,7 @@
 /**
  * Fetches a snapshot from another node and replaces this node's database with it.
- * During catch-up, this node needs entries that the others have truncated, so its log restarts after the snapshot.
- * During a repair of a diverged database, the log is kept, and the files are swapped once it contains the snapshot's entry.
+ * During catch-up, the other nodes have truncated entries that this node needs, so its log is reset to the snapshot.
+ * During a repair, the log is kept, and the files are swapped once the log has reached the snapshot's index.
  * The steps are ordered so that a crash at any point is safe (docs/decisions/snapshots.md).
  */
 
@@ -71,8 +71,8 @@ export class SnapshotRestore {
   // --- catch-up ---------------------------------------------------------------------------------------------------
 
   /**
-   * Fetches a snapshot for Raft, which repeats the request for as long as it needs one. Catch-up takes priority over a repair,
-   * which depends on the same entries.
+   * Fetches a snapshot for Raft, which repeats the request until it is satisfied. Catch-up takes priority over a repair,
+   * because the repair depends on the same entries.
    */
   catchUp({ from: leader, index }: SnapshotRequest): void {
     if (this.#stopped || this.#isReplacing || this.#fetching?.purpose === "catchUp") return;
@@ -103,7 +103,7 @@ export class SnapshotRestore {
 
   // --- repair -----------------------------------------------------------------------------------------------------
 
-  /** Replaces the database with a copy from one of these nodes, trying them in order. */
+  /** Replaces the database with a copy from one of the given nodes, which are tried in order. */
   repair(sources: readonly NodeId[], atLeast: LogIndex): void {
     if (this.#isReplacing) return;
     if (this.#fetching?.purpose === "repair") this.#cancelFetch();
@@ -159,7 +159,7 @@ export class SnapshotRestore {
         this.#fetching = null;
         this.#attempts += 1;
         this.#notBeforeMs = environment.monotonicMs() + RETRY_MS;
-        logger.warn({ source, reason }, "fetching a snapshot failed");
+        logger.warn({ source, reason }, "failed to fetch a snapshot");
       },
     });
     this.#fetching = { purpose, cancel: () => running.cancel() };

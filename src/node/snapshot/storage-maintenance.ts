@@ -34,14 +34,14 @@ export interface StorageMaintenanceParts {
   replaced(mark: EntryId): void;
   /** Returns the reason that this node cannot be vacuumed now, or null if it can. */
   refuseVacuum(): Failure | null;
-  /** Reports that applying is paused for this reason, so the node must not become leader. Null ends the pause. */
+  /** Pauses the application of log entries and prevents this node from becoming leader. Pass null to resume. */
   pause(why: Failure | null): void;
   broken(error: Error): void;
 }
 
 /** Compaction takes about a millisecond, so it runs only on every fifth sweep. */
 const SWEEPS_PER_COMPACTION = 5;
-/** A fetched snapshot may still be installed this many sweeps after Raft's last request. */
+/** A fetched snapshot may still be installed up to this many sweeps after Raft last requested it. */
 const SWEEPS_BEHIND = 50;
 
 export class StorageMaintenance {

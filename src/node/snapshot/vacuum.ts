@@ -1,5 +1,5 @@
 /**
- * Releases the free space in this node's database by replacing the file with a compact copy. The log keeps replicating.
+ * Reclaims free space in this node's database by replacing the file with a compacted copy. Log replication continues.
  * No entries are applied between the start of the copy and the swap, so that reads never go back in time.
  */
 
@@ -19,7 +19,7 @@ export interface VacuumParts {
   readonly driver: Pick<WriterDriver, "suspend" | "resume">;
   /** Returns the reason that the database cannot be replaced now, or null if it can. */
   refusal(): Failure | null;
-  /** Reports that applying is paused for this reason, so the node must not become leader. Null ends the pause. */
+  /** Pauses the application of log entries and prevents this node from becoming leader. Pass null to resume. */
   pause(why: Failure | null): void;
   replaced(mark: EntryId): void;
   broken(error: Error): void;
@@ -43,7 +43,8 @@ export class Vacuum {
     const { compactor, refusal, driver, pause, engine, logger } = this.#parts;
     const why = this.#isInProgress ? failure("REFUSED", IN_PROGRESS) : refusal();
     if (why !== null) return sink.failed(why);
-    if (compactor === undefined) return sink.failed(failure("REFUSED", "this node has no files"));
+    if (compactor === undefined)
+      return sink.failed(failure("REFUSED", "this node has no database files"));
     const before = engine.readers.databaseBytes();
     this.#isInProgress = true;
     logger.info({ bytes: before }, "compacting the database");
@@ -77,7 +78,7 @@ export class Vacuum {
       replaced(mark);
       this.#end();
       const after = engine.readers.databaseBytes();
-      logger.info({ ...mark, before, after }, "the database is compacted");
+      logger.info({ ...mark, before, after }, "the database has been compacted");
       sink.done(before, after);
     });
   }

@@ -44,7 +44,7 @@ export class LogClock {
     this.#parts = parts;
   }
 
-  /** Records the peer's wall clock at the time it sent a message (0 if unknown). Latency makes the clock appear to be behind. */
+  /** Records the peer's wall clock time when it sent a message (0 if unknown). Latency makes that clock appear to be behind. */
   peerReported(peer: NodeId, clockMs: number, nowMs: number): void {
     if (clockMs <= 0) return;
     const offset = clockMs - nowMs;
@@ -58,7 +58,7 @@ export class LogClock {
     }
   }
 
-  /** Reports members with skewed clocks. Only the leader does this, because only it receives the time from every member. */
+  /** Reports members with skewed clocks. Only the leader can do this, because no other node hears from every member. */
   problems(nowMs: number): Problem[] {
     const { id, raft, environment } = this.#parts;
     const { role, configuration } = raft.status();
@@ -89,7 +89,8 @@ export class LogClock {
   }
 
   /**
-   * Returns this node's clock minus the majority's (or the leader's, on a follower) in milliseconds, or NaN if it is unknown.
+   * Returns how many milliseconds this node's clock is ahead of the majority's (or the leader's, on a follower), or NaN if
+   * unknown.
    * Message latency makes the other clock appear to be behind.
    */
   offsetMs(nowMs: number): number {
@@ -100,7 +101,7 @@ export class LogClock {
   }
 
   /**
-   * Returns the offset of the latest time that a majority of clocks have reached. A minority of wrong clocks cannot advance it.
+   * Returns the offset of the latest time that a majority of clocks have reached, which a faulty minority cannot advance.
    */
   #majority(ownMs: number, nowMs: number): number {
     const { id, raft } = this.#parts;

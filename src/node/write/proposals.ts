@@ -1,6 +1,6 @@
 /**
  * Proposes executed writes to Raft, and answers each one when its entry is committed.
- * A result that only read from the writer's open transaction is held until every entry it may have seen is committed.
+ * If a request only read data in the writer, its result is held back until every entry it may have seen is committed.
  */
 
 import { type Failure, failure } from "../../model/errors.ts";
@@ -29,7 +29,7 @@ type Answer =
   | { readonly kind: "result"; readonly bytes: Uint8Array; readonly index: number }
   | { readonly kind: "failure"; readonly failure: Failure };
 
-/** An answer that is held until the entry `at` is committed. */
+/** A response that is held back until the entry `at` is committed. */
 interface PendingAnswer {
   readonly at: EntryId;
   /** For a `write`, `at` is the request's own entry. For a `read`, it is the last entry that the request may have seen. */
@@ -141,7 +141,7 @@ export class Proposals {
     if (this.#orphans.length > 0) this.#resolveOrphans(commitIndex, termAt);
   }
 
-  /** Resolves orphans whose index is committed. The term at that index shows whether their entry survived. */
+  /** Resolves orphaned writes whose index is committed. The term at that index shows whether the write's entry survived. */
   #resolveOrphans(commitIndex: LogIndex, termAt: (index: LogIndex) => Term | null): void {
     const unresolved: Orphan[] = [];
     for (const orphan of this.#orphans) {

@@ -1,7 +1,7 @@
 /**
  * An interactive transaction on the leader. It passes its steps to the writer in order.
- * The transaction is aborted if it is idle or open for too long, or if its client or the writer process goes away.
- * It can no longer be aborted once the writer has received the commit, whose response reports the outcome.
+ * The transaction is aborted if it is idle or open for too long, if its client disconnects, or if the writer process exits.
+ * Once the writer has received the commit, the transaction can no longer be aborted, and the response reports the outcome.
  */
 
 import { type Failure, failure } from "../../model/errors.ts";
@@ -253,7 +253,7 @@ function idleTimeout(idleMs: number): Failure {
 
 function totalTimeout(totalMs: number): Failure {
   const limit = "totalMs, at most --transaction-total-ms";
-  const message = `the transaction was rolled back: it was open for ${totalMs} ms (${limit}); split it into shorter ones`;
+  const message = `the transaction was rolled back: it was open for ${totalMs} ms (${limit}); split it into shorter transactions`;
   const facts = { limit: "totalMs", value: `${totalMs}` };
   return failure("TRANSACTION_TIMEOUT", message, "not-applied", facts);
 }

@@ -133,7 +133,7 @@ export class Writes {
   }
 }
 
-/** Caps a requested duration at `max`. Zero requests the maximum. */
+/** Caps a requested duration at `max`. A value of zero selects the maximum. */
 function capped(requested: number, max: number): number {
   return requested > 0 ? Math.min(requested, max) : max;
 }

@@ -25,7 +25,7 @@ export class ExclusiveWriter {
   #holder: HoldingTransaction | null = null;
   /** Whether SQLite has committed the writes that precede the transaction. `blocking` means that a step is waiting for them. */
   #prefix: "committed" | "uncommitted" | "blocking" = "committed";
-  /** Whether the last request had its own SQLite transaction, in which case a COMMIT must follow it. */
+  /** Whether the last request ran in its own SQLite transaction, in which case a COMMIT must follow. */
   #hadOwnTransaction = false;
 
   get holder(): HoldingTransaction | null {
@@ -75,7 +75,7 @@ export class ExclusiveWriter {
     const first = waiting.first();
     const isBegin = first?.call.action.kind === "begin";
     if (first?.stage === "waiting" && (isBegin || first.needsOwnTransaction)) {
-      // Starting early only helps if the `begin` carries a first step. The content check relies on an empty `begin` waiting.
+      // Starting early only helps if the `begin` includes a first step. An empty `begin` must wait, as the content check expects.
       const mustBeClean =
         first.needsOwnTransaction || isCommitDue || batchBytes(first.call.action) === 0;
       if (!isClean && mustBeClean) return undefined;
@@ -92,7 +92,7 @@ export class ExclusiveWriter {
     if (blocked !== undefined && blocked.deadlineAtMs <= nowMs) this.#holder?.abort(queueTimeout());
   }
 
-  /** Releases the writer if this failure left no transaction open in it. */
+  /** Releases the writer if it no longer has an open transaction after this failure. */
   failed({ call, transaction }: WriteRequest, { kind, failure: error }: FailedOutcome): void {
     const hasEnded = call.action.kind === "begin" || kind === "broken";
     if (!hasEnded || transaction === null || !this.release(transaction)) return;
@@ -111,14 +111,14 @@ export class ExclusiveWriter {
     this.#holder?.abort(aborted(reason));
   }
 
-  /** Fails the transaction without a rollback, because its writer or the leadership is gone. */
+  /** Fails the transaction without a rollback, because the writer has exited or the node has lost leadership. */
   lose(reason: string): void {
     const holder = this.#holder;
     if (holder !== null && this.release(holder)) holder.fail(aborted(reason));
   }
 }
 
-/** Builds the error for a transaction that a failed statement rolled back. Clients do not retry it, as it would fail again. */
+/** Builds the error for a transaction rolled back by a failed statement. Clients do not retry, since it would fail again. */
 function rolledBackByStatement({ code, message, statementIndex }: Failure): Failure {
   const text = `the transaction was rolled back by a statement that failed: ${message}`;
   return failure("TRANSACTION_ABORTED", text, "not-applied", {

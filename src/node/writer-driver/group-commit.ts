@@ -3,8 +3,8 @@
 import type { Environment } from "../../ports/environment.ts";
 
 /**
- * How long to delay a COMMIT that nothing is waiting for, so that a sequential client's next write can join it.
- * Committing each write separately would account for a third of its latency.
+ * How long to delay a COMMIT when nothing is waiting for it, so that it can include a sequential client's next write.
+ * Otherwise, the COMMIT would account for a third of each write's latency.
  */
 const DELAY_MS = 3;
 /** A COMMIT is forced after this much time or this many requests. Otherwise it is sent when no request is in flight. */
@@ -43,8 +43,8 @@ export class GroupCommit {
   }
 
   /**
-   * Delays the COMMIT if the group is still young, and calls `onExpired` when the delay is over. Returns true if it did.
-   * The delay is longer while a transaction holds the writer (`isHeld`), because a COMMIT forces its steps to be re-executed.
+   * Delays the COMMIT if the group was opened recently, and calls `onExpired` afterwards. Returns true if it was delayed.
+   * The delay is longer while a transaction holds the writer (`isHeld`), because a COMMIT forces that transaction to rerun.
    */
   delay(environment: Environment, isHeld: boolean, onExpired: () => void): boolean {
     const delayMs = isHeld ? OPEN_MS_MAX : DELAY_MS;

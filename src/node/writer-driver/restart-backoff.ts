@@ -17,7 +17,7 @@ const DELAY_MS_MIN = 1_000;
 const DELAY_MS_MAX = 30_000;
 /** Maximum delay during a resource shortage. It is short because the shortage can end at any moment. */
 const SHORTAGE_DELAY_MS_MAX = 4_000;
-/** Matches a full disk, or a process that could not be spawned or could not open its files. */
+/** Matches errors that indicate a full disk, or a process that could not be spawned or could not open its files. */
 const SHORTAGE = /\b(NO_SPACE|SQLITE_FULL|EMFILE|ENFILE)\b|\bspawn .*\b(EAGAIN|ENOMEM)\b/;
 /** Matches other errors that a full disk can cause, for example in the WAL index or when a file is created. */
 const POSSIBLE_SHORTAGE = /\bSQLITE_(IOERR|CANTOPEN)/;
@@ -50,7 +50,7 @@ export class RestartBackoff {
   }
 
   /**
-   * Classifies an exit and returns the action to take. A `Failure` means a restart with backoff, and gives the reason.
+   * Classifies an exit and returns the action to take. A `Failure` means a restart with backoff and explains why.
    * The requests that were executing are retried one at a time, so that a second crash identifies the culprit.
    */
   exited({ reason, executing, isLowOnSpace, nextIndex }: WriterExit): Failure | "restart" | "halt" {

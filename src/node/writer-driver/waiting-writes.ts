@@ -1,4 +1,4 @@
-/** The queue of requests that are waiting for the writer. Settings, including changes to users, take priority. */
+/** The queue of requests that are waiting for the writer. Changes to settings and users take priority. */
 
 import { type Failure, failure } from "../../model/errors.ts";
 import { CancellableQueue, type Deque } from "../../std/deque.ts";

@@ -46,7 +46,7 @@ export class WriteRequest implements Listable {
   startedAtMs = 0;
   /** Whether the request must run in its own SQLite transaction. */
   needsOwnTransaction: boolean;
-  /** How many writer processes crashed or ran out of memory with this request in flight. If any did, it runs alone. */
+  /** How many writer processes crashed or ran out of memory with this request in flight. If nonzero, the request runs alone. */
   crashes = 0;
   /** Whether the request was cancelled during execution, in which case its effects must not be proposed. */
   isDiscarded = false;
@@ -96,7 +96,7 @@ export class WriteRequest implements Listable {
     return { ...facts, sql, cancel: (error) => this.#owner.cancelled(this, error) };
   }
 
-  /** Builds the job for the writer process. The log time and the random seed make its result the same on every node. */
+  /** Builds the job for the writer process. The log time and the random seed ensure the same result on every node. */
   toJob(timeMs: number, seed: ExecuteJob["seed"]): ExecuteJob {
     const { id, call } = this;
     // A batch needs its own transaction only in order to disable foreign keys.

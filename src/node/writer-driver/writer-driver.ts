@@ -45,7 +45,7 @@ export interface WriterDriverEvents {
   spaceUsed(bytes: number): void;
   /** The writer process is being replaced. */
   restarted(cause: WriterRestart): void;
-  /** The writer is down for this reason and will be restarted after a backoff. Called with null once it has recovered. */
+  /** The writer is down and will be restarted after a backoff. Called again with null once the writer has recovered. */
   paused(reason: Failure | null): void;
   /** An unrecoverable error occurred, and the node must halt. */
   broken(error: Error): void;
@@ -127,27 +127,27 @@ export class WriterDriver {
     writer?.kill();
   }
 
-  /** Starts a writer after `suspend`. If the new database ends at an earlier index, `stored`, reads wait for it to catch up. */
+  /** Starts a writer after `suspend`. If the new database is at an earlier index (`stored`), reads wait for it to catch up. */
   resume(stored = this.applied): void {
     this.#shared.applied = Math.min(this.applied, stored);
     if (this.#onStopped !== null) return this.#onStopped();
     this.#open();
   }
 
-  /** Stores the configuration in the database. Must be called before the configuration's entry is applied. */
+  /** Stores the configuration in the database. Must be called before the corresponding log entry is applied. */
   configure(configuration: Configuration): void {
     this.#configuration = configuration;
     this.#storeConfiguration();
   }
 
-  /** Limits the size of the database for all requests that are executed from now on. */
+  /** Sets the database size limit for all subsequent requests. */
   limitSpace(limit: SpaceLimit): void {
     this.#spaceLimit = limit;
     const { kind, writer } = this.#shared.state;
     if (kind !== "starting") writer?.limitSpace(limit);
   }
 
-  /** Resumes after a divergence. The entries that the verdict covers are checked against the majority's digest. */
+  /** Resumes after a divergence. Entries covered by the verdict are checked against the majority's digest. */
   applyVerdict(verdict: Verdict): void {
     this.#shared.state.writer?.settle(verdict);
     if (this.#shared.state.kind === "halted") this.#enter("following");
@@ -192,7 +192,7 @@ export class WriterDriver {
     this.#pump();
   }
 
-  /** On a leader, demands all committed entries, because the reads that are being confirmed will need them. */
+  /** On the leader, expedites the commit of all Raft-committed entries, because reads awaiting confirmation will need them. */
   demandCommitted(): void {
     if (this.leader.isElected) this.demand(this.#shared.applicable);
   }

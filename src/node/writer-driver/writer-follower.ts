@@ -13,7 +13,7 @@ export interface WriterFollowerParts {
   readonly environment: Environment;
   /** Whether the application reads this node's database file directly. The node cannot observe such reads. */
   readonly isReadLocally: boolean;
-  /** Returns how many of these entries can be applied now. If it holds any back, it calls `applicable` again later. */
+  /** Returns how many of these entries can be applied now. If any are held back, `applicable` is called again later. */
   admit(entries: readonly Entry[]): number;
   readonly events: { broken(error: Error): void };
 }
@@ -21,7 +21,7 @@ export interface WriterFollowerParts {
 /** Maximum entries and payload bytes that a follower applies per SQLite transaction. */
 const BATCH_ENTRIES_MAX = 4_096;
 const BATCH_BYTES_MAX = 4 * 1024 * 1024;
-/** Minimum interval between throttled batches. The shorter one applies while this node serves stale reads. */
+/** Minimum interval between throttled batches. The shorter interval applies while this node is serving stale reads. */
 const THROTTLE_MS = 25;
 const THROTTLE_WITH_READS_MS = 5;
 /** How long the shorter interval stays in effect after a stale read. */
@@ -33,7 +33,7 @@ export class WriterFollower {
   readonly #parts: WriterFollowerParts;
   readonly #shared: SharedState;
   readonly #pump: () => void;
-  /** When the batch in progress was sent, or null if there is none. */
+  /** The time at which the current batch was sent, or null if no batch is in progress. */
   #applyingSinceMs: number | null = null;
   #throttle: Timer | null = null;
   #staleReadAtMs = Number.NEGATIVE_INFINITY;

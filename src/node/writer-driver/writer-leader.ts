@@ -52,11 +52,11 @@ interface Driver {
 type Handover = { readonly kind: "none" | "drained" } | { readonly kind: "draining"; done(): void };
 
 const DEADLINE_CHECK_INTERVAL_MS = 50;
-/** A request may run at least this long, even if its deadline passed while it was queued. */
+/** A request is allowed to run for at least this long, even if its deadline passed while it was queued. */
 const RUN_MS_MIN = 250;
-/** How long a setting waits before it preempts an open transaction. It waits twice as long for a running statement. */
+/** How long a setting change waits before preempting an open transaction. The wait is doubled for a running statement. */
 const SETTING_WAIT_MS = 2_000;
-/** A request that blocks others is logged only after this long. Below that, timeouts are caused by a long queue instead. */
+/** A blocking request is logged only after this long. If it has run for less, the timeouts are due to a long queue. */
 const LOG_HOLDER_AFTER_MS = 1_000;
 const CANCELLED = "a write was cancelled";
 const MAY_APPLY = "The write may still be applied";
@@ -77,14 +77,14 @@ export class WriterLeader {
   #noop: EntryId | null = null;
   #handover: Handover = { kind: "none" };
   #lastProposed: EntryId = { index: 0, term: 0 };
-  /** The last write that this leader proposed. Other entries, such as configurations, do not change the data. */
+  /** The last write that this leader proposed. Other entries, such as configuration changes, do not modify the data. */
   #lastWritten: LogIndex = 0;
   /** The log time of the last request. It never decreases. */
   #timeMs = 0;
   /** When the first request in `executing` started to run. */
   #headSinceMs = 0;
   #deadlineCheck: Timer | null = null;
-  /** The setting at the front of the queue, and when it got there. */
+  /** The setting change at the front of the queue, and the time at which it reached the front. */
   #nextSetting: { readonly id: number; readonly sinceMs: number } | null = null;
   #loggedHolderId: string | null = null;
 
@@ -122,7 +122,7 @@ export class WriterLeader {
     return this.#shared.state.kind === "leading";
   }
 
-  /** Lists the queued and executing requests. A transaction's step is listed as the transaction. */
+  /** Lists the queued and executing requests. For a transaction step, the transaction itself is listed. */
   requests(): Listable[] {
     const all = [...this.executing.toArray(), ...this.#waiting.toArray()];
     return all.map((request) => request.transaction ?? request).filter(({ isOver }) => !isOver);
@@ -151,7 +151,7 @@ export class WriterLeader {
     for (const request of this.#waiting.drain()) request.fail(error);
   }
 
-  /** Reports that the open transaction has queued another step. */
+  /** Signals that the open transaction has queued another step. */
   stepQueued(): void {
     if (this.#exclusive.isHeld) this.#driver.pump();
   }
@@ -166,7 +166,7 @@ export class WriterLeader {
   /**
    * Cancels a queued or executing request.
    * Without `error`, the caller has gone away, and an executing request is stopped only if it runs for a long time.
-   * With `error`, the request fails immediately. The writer is replaced when it reaches the request, so earlier ones complete.
+   * With `error`, the request fails immediately. Earlier requests still complete before the writer is replaced.
    */
   cancel(request: WriteRequest, error?: Failure): void {
     if (request.stage === "waiting") return this.#waiting.withdraw(request, error);
@@ -199,7 +199,7 @@ export class WriterLeader {
     this.#handover = { kind: "none" };
   }
 
-  /** Ends the leadership. Returns the requests to reject, and whether the writer can continue as a follower. */
+  /** Steps down as leader. Returns the requests to reject, and whether the writer can continue as a follower. */
   stepDown(keepWaiting: boolean): { wasClean: boolean; rejected: WriteRequest[] } {
     this.#noop = null;
     if (this.#isLeading && this.#canCommit()) this.#commit();
@@ -219,7 +219,7 @@ export class WriterLeader {
     this.#timeMs = Math.max(this.#timeMs, timeMs);
   }
 
-  /** Requeues the executing requests for the next writer. Transactions are aborted, except the one that `keptBegin` starts. */
+  /** Requeues the executing requests for the next writer. Aborts all transactions except the one started by `keptBegin`. */
   requeue(keptBegin?: WriteRequest): void {
     this.#exclusive.lose(WRITER_EXITED);
     const requests = this.executing.drain().filter((request) => {
@@ -275,7 +275,7 @@ export class WriterLeader {
     this.#exclusive.committed();
   }
 
-  /** Delays the COMMIT so that more writes can join it, unless something is waiting for it. Returns true if it was delayed. */
+  /** Delays the COMMIT so that it can include more writes, unless something is waiting for it. Returns true if delayed. */
   #delayCommit(): boolean {
     const { isHeld, isBlocked } = this.#exclusive;
     const { demanded, committing } = this.#shared;
@@ -286,7 +286,7 @@ export class WriterLeader {
     return this.#group.delay(this.#parts.environment, isHeld, this.#driver.pump);
   }
 
-  /** Adds committed entries that have no request, such as configurations, to the next COMMIT. */
+  /** Includes committed entries that have no associated request, such as configuration changes, in the next COMMIT. */
   #includeOtherEntries(): void {
     const { applicable } = this.#shared;
     if (this.#noop === null || applicable <= this.#lastProposed.index) return;
@@ -438,7 +438,7 @@ export class WriterLeader {
     return { ...error, message, facts: { blockedBy: id } };
   }
 
-  /** Frees the writer for a setting that has waited too long, so that a user cannot block their own removal. */
+  /** Frees the writer for a setting change that has waited too long, so that a user cannot block their own removal. */
   #preemptForSetting(nowMs: number): void {
     const next = this.#waiting.first();
     if (!this.#isLeading || !next?.isSetting) return;
@@ -447,7 +447,7 @@ export class WriterLeader {
     if (waitedMs < SETTING_WAIT_MS) return;
     const reason = "an administrative call needed the writer";
     const isBusy = this.executing.first()?.isSetting === false;
-    // Interrupted statements are re-executed after the setting.
+    // Interrupted statements are re-executed after the setting has been changed.
     if (isBusy && waitedMs >= 2 * SETTING_WAIT_MS) this.#driver.replaceWriter("deadline", reason);
     else this.#exclusive.abort(reason);
   }
@@ -458,7 +458,7 @@ export class WriterLeader {
     const limitBytes = this.#parts.memoryBytes();
     if (!this.#isLeading || head === undefined || bytes <= limitBytes) return;
     head.crashes += 1;
-    // Earlier requests may have used the memory, so retry once in a new process. A transaction's step cannot be retried.
+    // Earlier requests may account for the memory use, so retry once in a new process. Transaction steps cannot be retried.
     if (head.crashes > 1 || head.transaction !== null) {
       const subject = `the process that executed the write (${bytes} bytes of memory)`;
       const error = toFailure(limitExceeded("memoryBytes", limitBytes, subject, "split the write"));

@@ -8,7 +8,7 @@ import type { LogIndex } from "../../raft/entry.ts";
  * - `starting`: it is opening the database.
  * - `following`: it applies committed entries.
  * - `leading`: it executes requests.
- * - `halted`: it receives no more work, because it diverged, another program changed the file, or the node is stopping.
+ * - `halted`: it receives no more work, because the data diverged, the file was changed externally, or the node is stopping.
  */
 export type RunningKind = "starting" | "following" | "leading" | "halted";
 

@@ -1,6 +1,6 @@
 /**
  * Access control for gRPC and HTTP: authenticates the caller and checks that the user's role permits the call. A node without
- * TLS cannot identify callers, so it serves all of them.
+ * TLS cannot identify callers, so it allows all calls.
  */
 
 import type { IncomingMessage } from "node:http";
@@ -41,7 +41,7 @@ const REQUIRED_ROLES: { readonly [path: string]: Role | null } = {
   [SQL_METHODS.openSession.path]: "write",
   [CLUSTER_METHODS.status.path]: "read",
   [CLUSTER_METHODS.slowStatements.path]: "read",
-  // Only administrators see and cancel the requests of other users.
+  // Only administrators can see and cancel other users' requests.
   [CLUSTER_METHODS.activity.path]: "read",
   [CLUSTER_METHODS.cancelActivity.path]: "read",
   [CLUSTER_METHODS.archive.path]: "write",
@@ -86,7 +86,7 @@ const REFUSAL_MS_MAX = 5_000;
 const REFUSAL_MS_MIN = 250;
 /** Timeout for catching up with the leader before refusing a call, since a token may be newer than this node's data. */
 const CATCH_UP_MS = 1_000;
-/** Maximum number of delayed refusals. Further calls are refused immediately, without rechecking their credentials. */
+/** Maximum number of delayed rejections. Further calls are rejected immediately, without rechecking their credentials. */
 const WAITING_MAX = 1_000;
 /** How often open calls are checked for expired tokens. Any change to the users also triggers an immediate check. */
 const SWEEP_MS = 500;
@@ -140,7 +140,7 @@ export class Access {
     this.#stopWatching();
   }
 
-  /** Registers a new connection. If credentials are required, it counts as a stranger until it authenticates. */
+  /** Registers a new connection. If credentials are required, it is tracked in `strangers` until it authenticates. */
   connected(socket: Socket): void {
     if (this.#parts.tls?.allowsPlain !== false) return;
     const remote = remoteOf(socket);
@@ -150,7 +150,7 @@ export class Access {
   }
 
   /**
-   * Closes an unauthenticated connection or, failing that, a connection of the user with the most connections.
+   * Closes an unauthenticated connection or, failing that, a connection belonging to the user who has the most.
    * @returns false if no connection could be closed
    */
   makeRoom(): boolean {
@@ -199,7 +199,7 @@ export class Access {
         },
         onReceiveMessage: (message) => listener.onReceiveMessage(message),
         onReceiveHalfClose: () => {
-          // A unary method starts at this point. Aborting it later would leave its outcome unknown, so stop tracking it.
+          // A unary handler starts at this point. Aborting the call later would leave its outcome unknown, so stop tracking it.
           if (stream !== null && !responseStream) {
             this.#check(stream);
             this.#calls.delete(stream);
@@ -219,7 +219,7 @@ export class Access {
     return this.#memory.meter({ stream, user: () => this.#connections.get(remote)?.user, end });
   }
 
-  /** Returns the function through which a method accounts for the memory that it holds for a call. */
+  /** Returns the function that a handler uses to account for the memory it holds for a call. */
   chargeOf({ metadata }: { readonly metadata: Metadata }): Charge {
     return this.#charges.get(metadata) ?? NO_CHARGE;
   }
@@ -333,7 +333,7 @@ export class Access {
     );
   }
 
-  /** Builds a refusal that the leader has not confirmed. It must be retryable if this node may not know the credentials yet. */
+  /** Builds a rejection that the leader has not confirmed. It must be retryable if this node's user list may be stale. */
   #unconfirmed(credentials: Credentials, why: Failure): Failure {
     if (credentials.kind === "none") return why;
     if (this.#parts.node.isRemoved) return this.#removed();
@@ -392,7 +392,7 @@ export class Access {
 
   #sweep(): void {
     for (const call of this.#calls) this.#check(call);
-    // Revoked connections become strangers, so they stay open just long enough to deliver the reason.
+    // Revoked connections are treated as unauthenticated, so they stay open just long enough to deliver the reason.
     const isRevoked = ({ credentials, isAdmin }: UserConnection) => {
       const now = this.#callerOf(credentials);
       return "role" in now ? isAdmin && now.role !== "admin" : now.code === "UNAUTHENTICATED";
@@ -412,7 +412,7 @@ export class Access {
   }
 }
 
-/** Determines the client address of a call. Only nodes, and callers that needed no credentials, may specify another client. */
+/** Determines a call's client address. Only nodes and callers that need no credentials may act for another client. */
 function originOf(
   { user }: Caller,
   credentials: Credentials,

@@ -1,4 +1,4 @@
-/** Logs refused and administrative calls with `audit: true`. Refusals are rate-limited so that they cannot fill the disk. */
+/** Logs rejected and administrative calls with `audit: true`. Rejections are rate-limited so that they cannot fill the disk. */
 
 import type { Logger } from "../../ports/environment.ts";
 

@@ -15,7 +15,7 @@ const CALL_BYTES = 16 * 1024;
 /** Delay before the stream is reset, so that the error can reach the client. */
 const RESET_MS = 100;
 
-/** Charges bytes to a call, which aborts it if the limit is exceeded. A negative number releases bytes. */
+/** Charges bytes to a call and aborts the call if the limit is exceeded. A negative number releases bytes. */
 export type Charge = (bytes: number) => void;
 
 export interface MeteredCall {

@@ -23,12 +23,12 @@ export function credentialsOf(
   const token = BEARER.exec(authorization ?? "")?.[1];
   if (token !== undefined) {
     const client = delegatedBy(token);
-    // Unless it comes from a node, a delegation is treated as an unknown token.
+    // A delegated credential that does not come from a node is treated as an unknown token.
     if (identity.kind === "node" && client) return { kind: "delegated", node: identity.id, client };
     return { kind: "token", sha256: hashToken(token) };
   }
   if (identity.kind === "node") return { kind: "node", id: identity.id };
-  // Certificates that were not issued by Balsa may not identify a user.
+  // A certificate that was not issued by Balsa might not identify a user.
   if (identity.kind !== "client" || identity.name === null) return { kind: "none" };
   return { kind: "certificate", user: identity.name };
 }

@@ -1,16 +1,16 @@
-/** Tracks unauthenticated connections ("strangers"). They are limited in size and lifetime, and are evicted first. */
+/** Tracks unauthenticated connections ("strangers"). Their traffic and lifetime are limited, and they are evicted first. */
 
 import type { Socket } from "node:net";
 
-/** Maximum bytes a stranger may send, which is enough for many health checks or for a client's first calls. */
+/** Maximum bytes that an unauthenticated client may send. This is enough for many health checks or a client's first calls. */
 const BYTES_MAX = 64 * 1024;
-/** Maximum open calls per stranger. Opening a call costs the client a few bytes but costs the node kilobytes. */
+/** Maximum open calls per unauthenticated connection. A call costs the client a few bytes but costs the node kilobytes. */
 const CALLS_MAX = 32;
 /** A connection is closed after this many refused calls, because refusing them also takes time. */
 const REFUSED_MAX = 128;
 /** Above this limit, the oldest connection is closed. Legitimate clients authenticate almost immediately. */
 const CONNECTIONS_MAX = 512;
-/** This exceeds the maximum delay of a refusal, so that the client still receives the reason. */
+/** The lifetime exceeds the maximum rejection delay, so that the client still receives the reason. */
 const LIFETIME_MS = 10_000;
 /** Byte counts are polled at this interval because HTTP/2 reads from its socket without emitting events. */
 const SWEEP_MS = 50;
@@ -57,7 +57,7 @@ export class Strangers {
     return this.#open.has(remote);
   }
 
-  /** Counts a call until it closes. @returns false if the connection is a stranger and has too many open calls */
+  /** Counts a call until it closes. @returns false if the connection is unauthenticated and has too many open calls */
   admitsCall(remote: string, call: Pick<StrangerSocket, "once">): boolean {
     const stranger = this.#open.get(remote);
     if (stranger === undefined) return true;
@@ -73,14 +73,14 @@ export class Strangers {
     return true;
   }
 
-  /** Marks the connection from this `HOST:PORT` as authenticated. @returns its socket, if it was a stranger until now */
+  /** Marks the connection from this `HOST:PORT` as authenticated. @returns its socket, unless it was already authenticated */
   authenticated(remote: string): StrangerSocket | undefined {
     const socket = this.#open.get(remote)?.socket;
     this.#open.delete(remote);
     return socket;
   }
 
-  /** Closes the oldest stranger to make room for another connection. @returns false if there are no strangers */
+  /** Closes the oldest unauthenticated connection to make room for a new one. @returns false if there is none */
   closeOldest(): boolean {
     const [oldest] = this.#open.keys();
     if (oldest !== undefined) this.#close(oldest);

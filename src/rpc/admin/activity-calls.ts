@@ -15,7 +15,7 @@ import type {
 import { textOf } from "../../wire/statement-text.ts";
 import type { Access, Caller } from "../access/access.ts";
 
-/** Maximum requests per response, because the SQL of each one is tokenized on the node's main thread. */
+/** Maximum number of requests per response. It is limited because their SQL is tokenized on the node's main thread. */
 const LISTED_MAX = 200;
 
 type Node = Pick<NodeService, "activity" | "status">;

@@ -42,7 +42,7 @@ export async function serveExport(
   }
 }
 
-/** Returns a log index that the database file has reached and that covers every write acknowledged so far. */
+/** Returns a log index that has been applied to the database file and covers every write acknowledged so far. */
 export function currentIndex(
   node: Pick<NodeService, "query">,
   timeoutMs = READ_MS_MAX,

@@ -72,7 +72,7 @@ export class HandledRequests {
       const { status, body } = await this.#answerTo(request, path);
       const length = Buffer.byteLength(body);
       this.#endWithin(socket, IDLE_MS_MAX);
-      // Discard the rest of a refused body, because closing the connection now could lose the response.
+      // Drain the rest of a rejected request's body, because closing the connection now could cause the response to be lost.
       request.resume();
       response.writeHead(status, {
         "Content-Type": "application/json",
@@ -144,7 +144,7 @@ export class HandledRequests {
     return this.#parts.handler.refusal(503, why.code, why.message);
   }
 
-  /** Resolves with the body, or with a refusal. */
+  /** Resolves with the request body, or with an error response. */
   #receive(
     request: IncomingMessage,
     received: { user: string; bytes: number },
@@ -162,12 +162,12 @@ export class HandledRequests {
       request.on("data", (part: Buffer) => {
         length += part.length;
         if (length > BODY_BYTES_MAX) {
-          const message = `the request has more than ${BODY_BYTES_MAX} bytes: split it into several`;
+          const message = `the request exceeds ${BODY_BYTES_MAX} bytes: split it into smaller requests`;
           return refuse(413, "LIMIT_EXCEEDED", message);
         }
         const bytes = parsedBytes(part);
         if (received.bytes + bytes > PENDING_BYTES_MAX) {
-          const message = "the request has too many JSON values: split it into several";
+          const message = "the request has too many JSON values: split it into smaller requests";
           return refuse(413, "LIMIT_EXCEEDED", message);
         }
         if (this.#byteShares.isExceeded(received.user, bytes)) {

@@ -15,14 +15,14 @@ export interface HealthCheck {
 
 /** Timeout for the read that checks whether there is a leader. */
 const READ_MS = 2_000;
-/** The roles of a node that is not part of a running cluster. */
+/** The roles that a node can have while it is not part of a running cluster. */
 const OUTSIDE: readonly LocalStatus["role"][] = ["blank", "forming", "halted"];
 const PREVENTS_READS: readonly string[] = [
   "NOT_SERVING",
   "CERTIFICATE_INVALID",
 ] satisfies ProblemCode[];
 
-/** Whether this node can serve at least stale reads. A full disk or an old backup does not prevent that. */
+/** Whether this node can serve at least stale reads, which is still possible with a full disk or an outdated backup. */
 export function isServing(node: Pick<NodeService, "status" | "problems">): boolean {
   if (OUTSIDE.includes(node.status().role)) return false;
   return !node.problems().some(({ code }) => PREVENTS_READS.includes(code));

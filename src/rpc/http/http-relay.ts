@@ -12,7 +12,7 @@ import type { HttpAnswer, HttpHandler, HttpRequest } from "./http-handler.ts";
 
 /** Timeout for the other node's response. No transaction lasts longer than this. */
 const ANSWER_MS_MAX = 60_000;
-/** Idle connections are closed before the other node closes them. */
+/** This node closes idle connections before the other node would. */
 const AGENT_OPTIONS = { keepAlive: true, timeout: 5_000 };
 
 export interface HttpRelayParts {

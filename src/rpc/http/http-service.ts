@@ -14,14 +14,14 @@ import { HandledRequests } from "./handled-requests.ts";
 import { type HealthCheck, HealthChecks } from "./health-checks.ts";
 import type { HttpHandler } from "./http-handler.ts";
 
-/** Above this number the oldest connection is closed, so that slow clients cannot block monitoring. */
+/** Above this many connections, the oldest is closed, so that slow clients cannot block monitoring. */
 const CONNECTIONS_MAX = 64;
 /** Maximum time from the first byte of a request to the last byte of its response. */
 const CONNECTION_MS_MAX = 10_000;
 /** Maximum pending requests per connection. Clients rarely pipeline, and Node imposes no limit of its own. */
 const PIPELINED_MAX = 32;
 const HEAD_BYTES_MAX = 8 * 1024;
-/** Idle timeout for the connections of other protocols. Clients such as `fetch` reuse a connection until it expires. */
+/** Idle timeout for connections that use other protocols. Clients such as `fetch` reuse a connection until it times out. */
 const KEEP_ALIVE_MS = 60_000;
 
 interface Answer {

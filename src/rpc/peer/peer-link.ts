@@ -102,14 +102,14 @@ type State =
       readonly sinceMs: number;
     };
 
-/** Maximum size of a batch of messages in one frame, so that no message is delayed for long by others. */
+/** Maximum size of a batch of messages in one frame, so that large batches do not hold up other messages. */
 const BATCH_BYTES = 900_000;
 /** Maximum bytes queued while connecting to a peer. This is enough for votes and cluster formation, but not for a backlog. */
 const HELD_BYTES_MAX = 64 * 1024;
 const PINGS_UNANSWERED_MAX = 3;
 /** Grace period before an unreachable peer is logged, because the nodes of a cluster start at different times. */
 const STARTING_MS = 10_000;
-/** A connection that lasted this long resets the backoff. */
+/** The backoff is reset once a connection has lasted this long. */
 const GOOD_AFTER_MS = 1000;
 
 export class PeerLink {
@@ -194,7 +194,7 @@ export class PeerLink {
     this.nudge();
   }
 
-  /** Stops reconnecting. Returns the open connection, if any, so that the caller can send a goodbye. */
+  /** Stops reconnecting. Returns the open connection, if any, so that the caller can send a goodbye message. */
   stop(): PeerConnection | null {
     const state = this.#state;
     this.#state = { kind: "stopped" };
@@ -251,7 +251,7 @@ export class PeerLink {
     const giveUp = (): void => {
       if (this.#state === state) this.#fail("other", `no hello within ${timing.helloMs} ms`);
     };
-    // After this process is paused, timers fire before pending data is read, so give the hello a chance to be read first.
+    // If this process was suspended, timers fire before pending data is read, so allow the hello to be read first.
     const timer = setTimeout(() => setImmediate(giveUp), timing.helloMs);
     const dialing = dialNode(peer, this.#addresses[this.#at] as Address, tls, {
       failed: (error) => {
@@ -354,7 +354,7 @@ export class PeerLink {
     this.#parts.events.established(hello, route);
   }
 
-  /** Pings the peer. It counts timer ticks instead of elapsed time, so that a pause of this process is not blamed on the peer. */
+  /** Pings the peer. Timer ticks are counted instead of elapsed time, so that a local pause is not blamed on the peer. */
   #ping(): void {
     if (this.#state.kind !== "established") return;
     const { connection } = this.#state;

@@ -1,7 +1,7 @@
 /**
  * The TCP transport between nodes (see ports/transport.ts). Each node opens a connection to every peer for its outgoing
  * messages, and both ends start by sending a hello. Delivery is best effort: messages that exceed a limit are dropped and
- * counted. If several processes use the same id, the first one keeps it for as long as it responds.
+ * counted. If several processes use the same id, the first process keeps the id for as long as it remains responsive.
  */
 
 import { randomBytes } from "node:crypto";
@@ -401,8 +401,8 @@ export class PeerTransport implements Transport {
   }
 
   /**
-   * Decides whether a process may use its id, which is the case if no other process holds the id or the holder has a lower
-   * rank. Otherwise the holder is pinged: `claimant` is refused if the holder replies, and admitted if the holder's connection
+   * Decides whether a process may use its id, which it may if no other process holds the id or if it outranks the holder.
+   * Otherwise the holder is pinged: `claimant` is refused if the holder replies, and admitted if the holder's connection
    * ends. This also covers a peer that reconnects after dropping its old connection. `claimant` is null for an outgoing
    * connection.
    */
@@ -440,7 +440,7 @@ export class PeerTransport implements Transport {
 
   #awaitAnswer(incoming: Incoming): void {
     incoming.timer = setTimeout(() => {
-      this.#ended(incoming, "crashed", "no answer to a ping");
+      this.#ended(incoming, "crashed", "no reply to a ping");
     }, ANSWER_PINGS * this.#timing.pingMs);
   }
 
@@ -455,7 +455,7 @@ export class PeerTransport implements Transport {
       this.#refused.set(id, run);
       const what = `refused a second process with the id ${id}: node ${id} is already running at ${address}`;
       const facts = { remote: claimant.connection.remote, address: from };
-      this.#options.logger.warn(facts, `${what}. Stop the second one, or give it an id of its own`);
+      this.#options.logger.warn(facts, `${what}. Stop the second one, or give it a different id`);
     }
     this.#refuse(claimant, encodePeerFrame("taken", { address, incarnation }));
   }

@@ -42,7 +42,7 @@ const REQUESTS_MAX = 64;
 const BEHIND_MS_MAX = 3_000;
 const KEEP_ALIVE_MS = 1_000;
 const RETRY_MS = 50;
-/** Time allowed for the receiver to read a refusal. */
+/** Time allowed for the receiver to read the reason for a refusal. */
 const FINISH_MS = 2_000;
 
 export class SnapshotSource {

@@ -1,5 +1,5 @@
 /**
- * The server end of a client's stream (Sql.Connect), which bounds all pending work. It stops reading when too many requests are
+ * The server side of a client stream (Sql.Connect), which limits pending work. It stops reading when too many requests are
  * pending, and stops fetching rows from the node when the client reads too slowly. Open reads that are waiting for the client
  * never pause the stream, because a Fetch or Cancel must always get through.
  */
@@ -85,7 +85,7 @@ interface QueryOwner {
 class StreamQuery implements QueryCallSink {
   readonly id: number;
   running: RunningQuery | null = null;
-  /** Number of further chunks that the client will accept, or Infinity if it set no window. */
+  /** Number of additional chunks that the client will accept, or Infinity if it did not set a window. */
   credit: number;
   /** Number of chunks requested from the node that have not arrived yet. */
   granted: number;
@@ -138,7 +138,7 @@ export class ConnectStream implements QueryOwner {
   /** Total size of `#answers` and of the frames that the socket has not accepted yet. */
   #answerBytes = 0;
   #flushing = false;
-  /** Set while the client is reading too slowly, during which no rows are fetched and no requests are read. */
+  /** Set while the client is reading too slowly. In the meantime, no rows are fetched and no requests are read. */
   #congested = false;
   #paused = false;
   /** Number of requests refused since the stream was last throttled. */
@@ -184,7 +184,7 @@ export class ConnectStream implements QueryOwner {
     // nginx holds headers back until a message follows.
     if (call.metadata.get(NODE_KEY).length > 0) call.write(Buffer.alloc(0));
     call.on("data", (bytes: Buffer) => this.#receive(bytes));
-    // When a client disconnects, `end` comes first, and `cancelled` right after it.
+    // When a client disconnects, `end` is emitted first, immediately followed by `cancelled`.
     call.on("end", () => setImmediate(() => this.#halfClose()));
     call.on("cancelled", () => this.#abandon());
     call.on("error", () => this.#abandon());

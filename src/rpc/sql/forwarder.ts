@@ -31,7 +31,7 @@ import { ForwardedRead } from "./forwarded-read.ts";
 const NO_BATCH = new Uint8Array(0);
 /** Time limit for the leader to confirm a new connection. */
 const CONNECT_MS = 5_000;
-/** Time a former leader is given to respond, since it may still know the outcome of its writes. */
+/** How long to wait for a former leader to respond, since it may still know the outcome of its writes. */
 const DEPOSED_MS = 300;
 /** Extra time added to a write's deadline, because the leader's own timeout error is more detailed. */
 const GRACE_MS = 500;
@@ -115,7 +115,7 @@ export class Forwarder {
     return this.#bytes.isExceeded(user, bytes) ? this.#tooManyBytes : null;
   }
 
-  /** Records the leader's address, which is empty if unknown. Writes pending on an unresponsive former leader fail soon after. */
+  /** Records the leader's address (empty if unknown). Writes sent to an unresponsive former leader fail shortly afterwards. */
   leads(address: string): void {
     if (address === "" || address === this.#leader) return;
     this.#leader = address;
@@ -209,7 +209,7 @@ export class Forwarder {
   }
 }
 
-/** A forwarded write that is awaiting its response. It is a single object because thousands may be pending under overload. */
+/** A forwarded write awaiting its response. All state is kept in one object, because thousands may be pending under overload. */
 class ForwardedWrite implements Carried, RunningWrite {
   id = 0;
   connection: Carrier | null = null;

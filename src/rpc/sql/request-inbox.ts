@@ -31,7 +31,7 @@ export class TurnBudget {
 
 export interface InboxOwner {
   begin(request: Request): void;
-  /** Whether more requests may start. After returning false, the owner must call `resume` later. */
+  /** Whether more requests may start. If it returns false, the owner must call `resume` later. */
   mayBegin(): boolean;
   /** Called when all received requests have started. */
   emptied(): void;
@@ -101,7 +101,7 @@ export class RequestInbox {
 }
 
 /**
- * Copies a small part of a frame, so that a waiting request does not retain the whole frame while counting only its own bytes.
+ * Copies a small slice of a frame, so that a waiting request does not retain more memory than it is charged for.
  */
 export function detached(part: Uint8Array): Uint8Array {
   // Copying gains nothing for frames up to 8 KiB, because the copy would retain a slab of Node's buffer pool.

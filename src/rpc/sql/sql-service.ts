@@ -124,7 +124,7 @@ export class SqlService {
         },
       },
     );
-    // grpc-js emits this after every call.
+    // grpc-js emits this event at the end of every call.
     call.on("cancelled", () => {
       if (!settled) running.cancel();
     });

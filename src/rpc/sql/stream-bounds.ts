@@ -5,17 +5,17 @@ export interface StreamBounds {
   readonly writes: number;
   /** Maximum total size of the pending writes. Defaults to 16 MiB. */
   readonly writeBytes: number;
-  /** Maximum chunks of rows requested from the node but not yet sent to the client. Defaults to 512. */
+  /** Maximum number of row chunks requested from the node but not yet sent to the client. Defaults to 512. */
   readonly chunks: number;
-  /** Maximum bytes of unread responses before the stream stops fetching rows. Defaults to 2 MiB. */
+  /** Maximum total size of unread responses before the stream stops fetching rows. Defaults to 2 MiB. */
   readonly answerBytes: number;
-  /** Maximum open reads per stream, including those awaiting a Fetch. More fail with OVERLOADED. Defaults to 20,000. */
+  /** Maximum open reads per stream, including idle ones. Further reads fail with OVERLOADED. Defaults to 20,000. */
   readonly openQueries: number;
-  /** Maximum open or queued interactive transactions per stream. More fail with OVERLOADED. Defaults to 1,000. */
+  /** Maximum open or queued interactive transactions per stream. Any more fail with OVERLOADED. Defaults to 1,000. */
   readonly transactions: number;
-  /** Refusals per second, across all streams, above which the refused streams are throttled. Defaults to 50,000. */
+  /** The rate of rejected requests, across all streams, above which the affected streams are throttled. Defaults to 50,000. */
   readonly refusalsPerSecond: number;
-  /** Maximum pause of a throttled stream in milliseconds, kept short because it may contain a Cancel. Defaults to 500. */
+  /** Maximum time a throttled stream is paused, in milliseconds. It is short because a Cancel may be waiting. Defaults to 500. */
   readonly restMs: number;
 }
 

@@ -80,7 +80,7 @@ export class WriteGate {
     this.#parts = parts;
   }
 
-  /** Returns a failure if too many forwarded writes are pending to accept this one, or null otherwise. */
+  /** Returns a failure if this write cannot be accepted because too many forwarded writes are pending, or null otherwise. */
   overloaded({ noForward, action, user }: GatedWrite): Failure | null {
     return noForward ? null : this.#parts.forwarder.full(batchBytes(action), user);
   }

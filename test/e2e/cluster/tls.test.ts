@@ -33,7 +33,7 @@ test("a client that uses TLS with a plaintext node gets an error, and the node l
     );
     await logged(
       cluster.node(1),
-      /refused a connection: it uses TLS, and this node has no certificates/,
+      /refused a connection: it uses TLS, but this node has no certificates/,
     );
   } finally {
     await cluster.stop();

@@ -53,7 +53,7 @@ describe("a cluster whose nodes are replaced by newer ones", () => {
     await write(1);
     const refused = await balsa("upgrade", ...endpoints);
     expect(refused.code).toBe(1);
-    expect(refused.err).toContain(`not every voter runs ${NEW}`);
+    expect(refused.err).toContain(`not every voter is running ${NEW}`);
     expect(refused.err).toContain(`node ${old} runs ${OLD}`);
     expect(refused.err).toContain("--majority");
     const transfer = await balsa("transfer", "--to", `${first}`, ...endpoints);
