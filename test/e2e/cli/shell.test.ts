@@ -322,7 +322,9 @@ test("a dump may contain statistics and sequences, but not virtual tables", asyn
   expect(done).toEqual({
     code: 1,
     out: "8\n",
-    err: expect.stringMatching(/^Skipped the query planner statistics.*\nbalsa: line 12: the dump creates virtual/),
+    err: expect.stringMatching(
+      /^Skipped the query planner statistics.*\nbalsa: line 12: the dump creates virtual/,
+    ),
   });
 });
 
