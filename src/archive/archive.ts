@@ -24,6 +24,7 @@ import {
   type LogObject,
   type LogRange,
   logObjectName,
+  NewerFormat,
   parseLogObjectName,
 } from "./log-object.ts";
 import { ObjectMissing, type ObjectStore, type StoredObject } from "./store.ts";
@@ -190,7 +191,7 @@ export class Archive {
 
   /**
    * Runs `read` and reports its errors as corruption, except for errors from steps wrapped in `outside`, which may be
-   * transient.
+   * transient. A newer format is reported like a store error, so that callers neither skip nor replace the object.
    */
   async #read<T>(
     key: string,
@@ -206,9 +207,11 @@ export class Archive {
       );
     } catch (error) {
       if (isTransient) throw error;
-      throw new ArchiveDamaged(`${this.#store.name}/${key} cannot be used: ${messageOf(error)}`, {
-        cause: error,
-      });
+      const address = `${this.#store.name}/${key}`;
+      if (error instanceof NewerFormat) {
+        throw new Error(`a newer version of Balsa is needed to read ${address} (${error.message})`);
+      }
+      throw new ArchiveDamaged(`${address} cannot be used: ${messageOf(error)}`, { cause: error });
     }
   }
 }

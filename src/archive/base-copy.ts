@@ -9,12 +9,12 @@ import { createHash } from "node:crypto";
 import { promisify } from "node:util";
 import { gunzip, gzip } from "node:zlib";
 import * as v from "valibot";
+import { withCurrentKeys } from "../model/settings.ts";
 import type { OutgoingSnapshot } from "../ports/snapshot.ts";
 import type { LogIndex, NodeId, Term } from "../raft/entry.ts";
 import { completed } from "../std/completed.ts";
-import { upgradeAdvice } from "../std/upgrade-advice.ts";
 import type { EngineIdentity } from "./engine-identity.ts";
-import { indexText } from "./log-object.ts";
+import { indexText, NewerFormat } from "./log-object.ts";
 
 const VERSION = 1;
 const PIECE_BYTES = 8 * 1024 * 1024;
@@ -147,21 +147,19 @@ function checksumOf(manifest: BaseManifest): string {
   return createHash("sha256").update(JSON.stringify(manifest)).digest("hex");
 }
 
-/** Parses a manifest. @throws Error if it is damaged, belongs to a different folder, or has an unknown version */
+/** Parses a manifest. @throws NewerFormat, or Error if it is damaged or belongs to a different folder */
 export function decodeManifest(cluster: string, folder: string, content: Buffer): BaseManifest {
   const stored = JSON.parse(content.toString()) as BaseManifest & { readonly checksum: string };
   const { checksum, ...manifest } = stored;
   if (checksum !== checksumOf(manifest)) throw new Error("its content is damaged");
-  if (manifest.version !== VERSION) {
-    throw new Error(upgradeAdvice(`format version ${manifest.version}`));
-  }
+  if (manifest.version !== VERSION) throw new NewerFormat(`format version ${manifest.version}`);
   const [issue] = v.safeParse(MANIFEST, manifest, { abortEarly: true }).issues ?? [];
   if (issue !== undefined)
     throw new Error(`its field ${v.getDotPath(issue)} is missing or invalid`);
   if (manifest.cluster !== cluster || baseFolder(manifest) !== folder) {
     throw new Error(`it describes a different copy, from cluster ${manifest.cluster}`);
   }
-  return manifest;
+  return withCurrentKeys(manifest);
 }
 
 /** Decompresses a piece. @throws Error if it does not match its digest in the manifest */

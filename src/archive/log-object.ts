@@ -39,6 +39,9 @@ const STEP_BYTES = 1024 * 1024;
 /** Smaller objects are decompressed synchronously, which is faster than using the thread pool. */
 const SMALL_BYTES = 32 * 1024;
 
+/** Thrown when an object is intact but has a format version that this build cannot read. The message names the version. */
+export class NewerFormat extends Error {}
+
 /** The fields encoded in a log object's name. */
 export interface LogRange {
   readonly first: LogIndex;
@@ -160,7 +163,7 @@ function lastTimeOf(entries: readonly Entry[]): number {
   return 0;
 }
 
-/** Parses a log object. @throws Error if it is damaged, has an unknown version, or does not match its name */
+/** Parses a log object. @throws NewerFormat, or Error if it is damaged or does not match its name */
 export async function decodeLogObject(
   cluster: string,
   range: LogRange,
@@ -177,9 +180,7 @@ export async function decodeLogObject(
     throw new Error("its content is damaged");
   }
   const header = JSON.parse(line.toString()) as LogObjectHeader;
-  if (header.version !== VERSION) {
-    throw new Error(upgradeAdvice(`format version ${header.version}`));
-  }
+  if (header.version !== VERSION) throw new NewerFormat(`format version ${header.version}`);
   const { first, last } = header;
   if (header.cluster !== cluster || first !== range.first || last !== range.last) {
     throw new Error(`it holds entries ${first} to ${last} of cluster ${header.cluster}`);

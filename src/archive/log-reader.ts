@@ -9,7 +9,7 @@ import { BalsaError } from "../model/errors.ts";
 import type { Entry, EntryId, LogIndex, Term } from "../raft/entry.ts";
 import { checksum } from "../std/crc.ts";
 import { type Archive, ArchiveDamaged, type StoredLog } from "./archive.ts";
-import { LOG_OBJECT_ENTRIES_MAX, type LogObject } from "./log-object.ts";
+import { LOG_OBJECT_ENTRIES_MAX, type LogObject, type LogRange } from "./log-object.ts";
 
 /**
  * Maps the digest of a log object, or the folder of a base copy, to the reason it is unusable.
@@ -44,7 +44,7 @@ const PARALLEL_BYTES = 16 * 1024 * 1024;
 export async function readUsableLog(
   archive: Archive,
   damage: KnownDamage,
-  range: StoredLog,
+  range: LogRange,
 ): Promise<LogObject | null> {
   if (damage.has(range.digest)) return null;
   try {

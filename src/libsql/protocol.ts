@@ -130,7 +130,8 @@ function tasksIn(from: JsonObject, name: keyof typeof EXAMPLES): readonly JsonOb
   const tasks = from[name];
   if (tasks === undefined) throw invalid(`${name} is missing, as in ${EXAMPLES[name]}`);
   if (!Array.isArray(tasks) || tasks.length <= TASKS_MAX) return parse(OBJECTS, tasks, name);
-  throw limitExceeded(name, TASKS_MAX, `the request (${tasks.length} ${name})`, "split it");
+  const size = tasks.length;
+  throw limitExceeded(name, TASKS_MAX, `the request (${size} ${name})`, "split it", { size });
 }
 
 /** Parses the body of an HTTP request. @throws BalsaError INVALID_ARGUMENT */

@@ -61,16 +61,17 @@ export async function rememberCluster(dataDir: string, log: Log): Promise<void> 
   if (log.identity.phase !== "blank" || newest === undefined) return;
   const aside = join(dataDir, `log.damaged-${newest}`);
   await setDatabaseAside(dataDir, aside);
-  const identity: Identity = { ...log.identity, clusterId: clusterOf(aside), phase: "lost" };
+  const clusterId = clusterOf(aside) ?? log.identity.clusterId;
+  const identity: Identity = { ...log.identity, clusterId, phase: "lost" };
   await new Promise<void>((resolve) => log.setIdentity(identity, resolve));
 }
 
-/** Reads the cluster id of a log. @returns an empty string if it cannot be read */
-function clusterOf(directory: string): string {
+/** Reads the cluster id of a log. @returns null if it cannot be read */
+function clusterOf(directory: string): string | null {
   try {
-    return loadIdentity(new FsDisk(), directory)?.identity.clusterId ?? "";
+    return loadIdentity(new FsDisk(), directory)?.identity.clusterId || null;
   } catch {
-    return "";
+    return null;
   }
 }
 

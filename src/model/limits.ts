@@ -50,29 +50,32 @@ export const DEFAULT_LIMITS: Limits = {
 
 /**
  * Creates a LIMIT_EXCEEDED error with the limit's name and value in its message and its facts.
- * `subject` names what is too large, with the measured size if it is known: "the request (9000 bytes)".
+ * `subject` names what is too large, with the measured size if it is known: "the request (9000 bytes)". Pass that number as
+ * `size` too, to include it in the facts.
  */
 export function limitExceeded(
   limit: string,
   value: number,
   subject: string,
   advice: string,
-  options: BalsaErrorOptions = {},
+  { size, ...options }: BalsaErrorOptions & { readonly size?: number } = {},
 ): BalsaError {
   const message = `${subject} exceeds the ${limit} limit of ${value}; ${advice}`;
-  const facts = { limit, value: String(value), ...options.facts };
+  const measured = size === undefined ? {} : { size: String(size) };
+  const facts = { limit, value: String(value), ...measured, ...options.facts };
   return new BalsaError("LIMIT_EXCEEDED", message, { ...options, facts });
 }
 
-export function requestTooLarge(bytes: number, bytesMax: number): BalsaError {
+export function requestTooLarge(size: number, bytesMax: number): BalsaError {
   const advice = "split it into several requests, or split a large value over several rows";
-  return limitExceeded("requestBytes", bytesMax, `the request (${bytes} bytes)`, advice);
+  return limitExceeded("requestBytes", bytesMax, `the request (${size} bytes)`, advice, { size });
 }
 
 /** @throws BalsaError LIMIT_EXCEEDED */
 export function checkStatementCount(count: number, countMax: number): void {
   if (count <= countMax) return;
-  throw limitExceeded("statements", countMax, `the request (${count} statements)`, "split it");
+  const subject = `the request (${count} statements)`;
+  throw limitExceeded("statements", countMax, subject, "split it", { size: count });
 }
 
 /** @throws BalsaError LIMIT_EXCEEDED */
@@ -86,6 +89,7 @@ export function checkStatementText(
   const advice = "pass values as parameters, and split a long script into shorter scripts";
   throw limitExceeded("statementBytes", bytesMax, `the statement (${bytes} bytes)`, advice, {
     statementIndex,
+    size: bytes,
   });
 }
 

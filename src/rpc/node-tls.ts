@@ -33,7 +33,7 @@ export class NodeTls {
   /** Addresses of the nodes that did not use TLS on the most recent connection. */
   readonly plainNodes = new Set<string>();
   readonly #id: number;
-  readonly #host: string;
+  readonly #host: string | null;
   readonly #logger: Logger;
   readonly #server: Server;
   /** Pending handshakes, keyed by the client's address and port because a TLS socket does not expose its underlying socket. */
@@ -50,7 +50,7 @@ export class NodeTls {
   /** @throws BalsaError INVALID_ARGUMENT if the files are unusable or belong to another node */
   constructor({ id, files, host, allowsPlain, logger }: NodeTlsOptions) {
     this.#id = id;
-    this.#host = host ?? "";
+    this.#host = host ?? null;
     this.allowsPlain = allowsPlain;
     this.#logger = logger;
     this.credentials = new TlsCredentials(files, { node: id, host });

@@ -103,6 +103,7 @@ export function checkSize(bytes: number, bytesMax: number, name: string | number
   const facts = { parameter: String(name) };
   throw limitExceeded("valueBytes", bytesMax, `parameter ${name} (${bytes} bytes)`, advice, {
     facts,
+    size: bytes,
   });
 }
 

@@ -71,6 +71,16 @@ describe("log records", () => {
     );
   });
 
+  test("fields are printed unchanged unless they are hidden", () => {
+    const fields = { pid: 7, name: "t", literal: "a\\nb", newline: "a\nb" };
+    const record = { level: "info", time: 1, msg: "hm", node: 1 };
+    const format = textFormatter(["node"]);
+    expect(format(record)).toBe("[00:00:00.001] INFO: hm\n");
+    expect(format({ ...record, ...fields })).toBe(
+      `[00:00:00.001] INFO: hm ${JSON.stringify(fields)}\n`,
+    );
+  });
+
   test.each(["", "plain", "{", '{"level":30,"time":1}', '{"level":"info"}', "{}", "null"])(
     "%j is not parsed as a log record",
     (line) => expect(parseLogRecord(line)).toBeNull(),

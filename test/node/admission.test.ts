@@ -37,7 +37,7 @@ test("pending bytes are limited separately for reads and for writes, and each re
   const admission = new AdmissionControl(limits);
   expect(admission.enterWrite(61)).toMatchObject({
     code: "LIMIT_EXCEEDED",
-    facts: { limit: "requestBytes", value: "60" },
+    facts: { limit: "requestBytes", value: "60", size: "61" },
   });
   admission.leaveWrite(61);
   expect(admission.enterWrite(60)).toBeNull();

@@ -283,6 +283,19 @@ describe("the end of a connection", () => {
     });
   });
 
+  test("a node that reaches a peer with another protocol version asks for an upgrade", async () => {
+    const [listener, newer] = [await bindListener(), await bindListener()];
+    const hello = { ...helloOf(2), ...ownPlatform(), version: PEER_VERSION + 1, to: 1 };
+    newer.open({
+      http2: (socket) => socket.destroy(),
+      peer: (socket) => socket.resume().write(encodePeerFrame("hello", hello)),
+    });
+    const info = vi.fn();
+    const peers = new Map([[2, formatAddress(newer.address)]]);
+    startPeerNode({ id: 1, listener, peers, logger: { ...SILENT, info } });
+    await eventually(() => expect(JSON.stringify(info.mock.calls)).toContain("upgrade Balsa"));
+  });
+
   test("an idle connection stays open as long as its pings are answered", async () => {
     const listener = await bindListener();
     const other = await bindListener();

@@ -10,6 +10,7 @@ import type { Archive, ForkMark } from "../archive.ts";
 import { type BaseManifest, baseFolder } from "../base-copy.ts";
 import { listCopies, requireReadable } from "../coverage.ts";
 import { LOG_OBJECT_ENTRIES_MAX, type LogRange } from "../log-object.ts";
+import { readUsableLog } from "../log-reader.ts";
 import { type ArchiveGap, EntryRanges, planCoverage } from "../planner.ts";
 import { entryChecksum, hasSameEntries, type ReadableLog } from "./node-log.ts";
 
@@ -159,7 +160,7 @@ export class ArchiveView {
 
   /** Lists the log objects with entries after `after`. @returns false if any of them differs from the node's log */
   async #readLog(base: BaseManifest, after: LogIndex): Promise<boolean> {
-    const { log, applied, turn } = this.#parts;
+    const { log, applied } = this.#parts;
     const ranges = new EntryRanges();
     for (const { first, last } of this.#ranges) {
       if (first <= after) ranges.add({ first, last: Math.min(last, after) });
@@ -182,7 +183,7 @@ export class ArchiveView {
       if (!isSame || !isNew || object.last > applied()) continue;
       if (this.#own.has(object.digest)) this.#agree(object);
       else if (object.first >= log.firstIndex()) {
-        isSame = await hasSameEntries(log, this.archive.cluster, object, turn);
+        isSame = await this.#matchesLog(object);
         // This node's own later uploads say nothing about whether this object matches.
         if (!isSame) this.agreed = Math.min(this.agreed, object.first - 1);
         else this.#agree(object);
@@ -200,17 +201,26 @@ export class ArchiveView {
 
   /** Compares overlapping objects, which may have arrived after later objects were compared. @returns false if any differs */
   async #compareLate(objects: readonly LogRange[], comparedTo: LogIndex): Promise<boolean> {
-    const { log, turn } = this.#parts;
+    const { log } = this.#parts;
     for (const object of objects) {
       const { first, last, digest } = object;
       if (last >= comparedTo || first < log.firstIndex() || this.#overlapping.has(digest)) continue;
-      if (!(await hasSameEntries(log, this.archive.cluster, object, turn))) {
+      if (!(await this.#matchesLog(object))) {
         this.agreed = Math.min(this.agreed, first - 1);
         return false;
       }
       this.#overlapping.add(digest);
     }
     return true;
+  }
+
+  /** Compares an object with the node's log. @throws a store error, or an error if the object has a newer format */
+  async #matchesLog(object: LogRange): Promise<boolean> {
+    const { log, turn } = this.#parts;
+    if (await hasSameEntries(log, this.archive.cluster, object, turn)) return true;
+    // The same entries have a different digest in a newer format, which must not be mistaken for a fork.
+    await readUsableLog(this.archive, new Map(), object);
+    return false;
   }
 
   #agree({ first, last }: LogRange): void {

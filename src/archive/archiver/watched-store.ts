@@ -11,7 +11,7 @@ import type { LogIndex } from "../../raft/entry.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { isLost } from "../archive.ts";
 import { type BaseManifest, baseFolder, decodePiece } from "../base-copy.ts";
-import { decodeLogObject, indexText, parseLogObjectName } from "../log-object.ts";
+import { decodeLogObject, indexText, NewerFormat, parseLogObjectName } from "../log-object.ts";
 import type { ObjectStore, StoredObject } from "../store.ts";
 import type { ArchiverParts } from "./archiver-parts.ts";
 
@@ -117,6 +117,8 @@ export class WatchedStore implements Omit<ObjectStore, "folders"> {
         if (range === null) await decodePiece(base, piece, content);
         else await decodeLogObject(base.cluster, range, content);
       } catch (error) {
+        // The object matches its digest, so it is intact.
+        if (error instanceof NewerFormat) return void this.#unverified.delete(key);
         const facts = { archive: this.name, key, error: messageOf(error) };
         logger.error(facts, "an archived object is damaged; it will be replaced");
         this.#damaged.add(key);

@@ -162,7 +162,8 @@ async function reportProgress(
 export interface ComparedTable {
   readonly name: string;
   readonly same: boolean;
-  readonly nodes: readonly (TableDigest & { readonly id: number })[];
+  /** `hash` is null if the node does not have the table. */
+  readonly nodes: readonly (Omit<TableDigest, "hash"> & { id: number; hash: string | null })[];
   /** IDs of the nodes that differ from the majority. Empty if there is no majority. */
   readonly odd: readonly number[];
 }
@@ -173,9 +174,9 @@ export function compareContents(contents: readonly NodeContent[]): ComparedTable
   return names.map((name) => {
     const nodes = contents.map(({ node: id, tables }) => {
       const found = tables.find((table) => table.name === name);
-      return { id, name, rows: found?.rows ?? 0, hash: found?.hash ?? "" };
+      return { id, name, rows: found?.rows ?? 0, hash: found?.hash ?? null };
     });
-    const counts = new Map<string, number>();
+    const counts = new Map<string | null, number>();
     for (const { hash } of nodes) counts.set(hash, (counts.get(hash) ?? 0) + 1);
     const majority = [...counts].find(([, count]) => count * 2 > nodes.length)?.[0];
     const odd = majority === undefined ? [] : nodes.filter(({ hash }) => hash !== majority);
@@ -187,7 +188,7 @@ export function compareContents(contents: readonly NodeContent[]): ComparedTable
 export function differenceText({ name, nodes, odd }: ComparedTable): string {
   const where = odd.length === 0 ? "" : ` on node ${odd.join(", ")}`;
   const each = nodes.map(({ id, rows, hash }) => {
-    if (hash === "") return `node ${id}: none`;
+    if (hash === null) return `node ${id}: none`;
     if (hash.startsWith("unreadable")) return `node ${id}: ${hash}`;
     return `node ${id}: ${rows} rows, ${hash.slice(0, 12)}`;
   });

@@ -345,5 +345,5 @@ function checkText(option: string, text: unknown, min: number, max: number): voi
 
 function tooLarge({ name, size }: BlobRow, maxBytes: number): BalsaError {
   const advice = "use createReadStream(), or raise maxBytes";
-  return limitExceeded("maxBytes", maxBytes, `blob "${name}" (${size} bytes)`, advice);
+  return limitExceeded("maxBytes", maxBytes, `blob "${name}" (${size} bytes)`, advice, { size });
 }

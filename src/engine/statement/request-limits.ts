@@ -51,12 +51,8 @@ export function checkRequest(batch: BoundBatch, batchBytes: number, limits: Limi
 export function checkParameters(count: number, limits: Limits): void {
   if (count <= limits.parameters) return;
   const advice = "bind a JSON array, and read it with json_each(?)";
-  throw limitExceeded(
-    "parameters",
-    limits.parameters,
-    `the statement (${count} parameters)`,
-    advice,
-  );
+  const subject = `the statement (${count} parameters)`;
+  throw limitExceeded("parameters", limits.parameters, subject, advice, { size: count });
 }
 
 /** Checks the size of a statement and its values. `index` is its position in the request. @throws BalsaError LIMIT_EXCEEDED. */
@@ -69,6 +65,7 @@ export function checkStatement({ sql, args }: BoundStatement, limits: Limits, in
     const advice = "split it over several rows";
     throw limitExceeded("valueBytes", limits.valueBytes, `a value (${bytes} bytes)`, advice, {
       statementIndex: index,
+      size: bytes,
     });
   }
 }

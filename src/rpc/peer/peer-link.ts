@@ -317,8 +317,9 @@ export class PeerLink {
     const { peer } = this.#parts;
     if (hello.version !== PEER_VERSION || hello.id !== peer) {
       const who = `node ${hello.id} with protocol version ${hello.version}`;
+      const advice = hello.version === PEER_VERSION ? "" : "; upgrade Balsa on the older node";
       this.#reject(
-        `expected node ${peer} with protocol version ${PEER_VERSION}, but reached ${who}`,
+        `expected node ${peer} with protocol version ${PEER_VERSION}, but reached ${who}${advice}`,
       );
       return;
     }

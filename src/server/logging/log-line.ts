@@ -32,8 +32,12 @@ export function textFormatter(
     colorize: false,
     singleLine: true,
     translateTime: "UTC:HH:MM:ss.l",
-    errorLikeObjectKeys: [],
-    ignore: hiddenFields.join(","),
+    // The fields are formatted here, because pino-pretty unescapes backslashes and treats `pid` and `name` as the logger's own.
+    include: "time,level",
+    messageFormat: ({ time: _time, level: _level, msg = "", ...fields }) => {
+      for (const name of hiddenFields) delete fields[name];
+      return Object.keys(fields).length === 0 ? `${msg}` : `${msg} ${JSON.stringify(fields)}`;
+    },
   });
 }
 
