@@ -222,3 +222,22 @@ test.each([
     await eventually(() => expect(choose).toHaveBeenCalledTimes(copies));
   },
 );
+
+test("a refused probe is repeated until its timeout, but only while requests are pending", async () => {
+  const removed = await outsider({ id: 4, leader: 0, role: "follower" });
+  removed.isRemoved = true;
+  const choose = vi.fn(() => follower);
+  const owner = { connectionReady: vi.fn(), connectionLost: () => {} };
+  const connection = new Connection(await balancerOfCalls(choose), owner, 50_000);
+  closeLater(async () => connection.close(new BalsaError("CLOSED", "the test has ended")));
+  connection.open("leader");
+  await eventually(() => expect(owner.connectionReady).toHaveBeenCalled());
+  const probe = (timeoutMs: number) =>
+    new Promise((resolve) => connection.probe(timeoutMs, (error, own) => resolve(error ?? own)));
+  choose.mockReturnValue(removed);
+  expect(await probe(50_000)).toMatchObject({ facts: { relay: "4" } });
+  vi.spyOn(connection, "outstanding", "get").mockReturnValue(1);
+  expect(await probe(50)).toBeInstanceOf(BalsaError);
+  choose.mockClear().mockImplementation(() => (choose.mock.calls.length > 6 ? follower : removed));
+  expect(await probe(50_000)).toMatchObject({ id: 1, role: "leader" });
+});

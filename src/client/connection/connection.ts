@@ -39,7 +39,7 @@ import {
 } from "../../wire/status.ts";
 import { ANSWER_MS_MAX, type Carried } from "./call.ts";
 import { callUnary, openChannel, STREAM_OPTIONS } from "./channel.ts";
-import { FATAL_CODES } from "./retry.ts";
+import { FATAL_CODES, pauseMs } from "./retry.ts";
 
 /** Maximum frame size. A request that is larger than this gets a frame of its own. */
 const FRAME_BYTES = 900 * 1024;
@@ -239,19 +239,25 @@ export class Connection {
    * Requests the status over the same route as the stream, and reports the first conclusive response.
    * A load balancer may pick a node that cannot relay the request, so two or three copies are sent. The number is random
    * because a fixed sequence of calls could fall into step with round-robin balancing and hit the same node on every attempt.
+   * A refusal to relay says nothing about the stream's node, so while requests are pending, a refused copy is sent again until
+   * the timeout. An idle stream fails immediately instead, because it is cheap to replace.
    */
   probe(timeoutMs: number, answer: Answer<StatusResponse>): void {
     let pending = this.isIndirect ? 2 + Math.round(Math.random()) : 1;
+    const untilMs = performance.now() + timeoutMs;
+    const send = (leftMs: number) =>
+      this.#callCluster(CLUSTER_METHODS.status, {}, leftMs, answered, this.#route);
     const answered: Answer<StatusResponse> = (error, status) => {
+      const leftMs = untilMs - performance.now();
+      if (error?.facts["relay"] !== undefined && this.outstanding > 0 && leftMs > 0)
+        return void setTimeout(() => pending > 0 && copies.push(send(leftMs)), pauseMs(0));
       pending -= 1;
       if (pending < 0 || (pending > 0 && error !== null && !FATAL_CODES.has(error.code))) return;
       pending = 0;
       for (const copy of copies) copy?.cancel();
       answer(error, status);
     };
-    const copies = Array.from({ length: pending }, () =>
-      this.#callCluster(CLUSTER_METHODS.status, {}, timeoutMs, answered, this.#route),
-    );
+    const copies = Array.from({ length: pending }, () => send(timeoutMs));
   }
 
   /** Waits until the archive contains all log entries up to `index`. The callback is invoked as for `status`. */
