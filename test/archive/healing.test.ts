@@ -149,6 +149,48 @@ test("a node uploads new entries while it verifies a slow archive, and archived(
   expect(events).toHaveLength(22);
 });
 
+test("the reported index and lag cover only verified objects", async () => {
+  await begin();
+  const node = cluster.node(1);
+  LOSSES["a byte of a log object"]();
+  node.restart();
+  const states: object[] = [];
+  node.store.fault = (operation, stage) => {
+    if (stage === "after" || !/^get .*log/.test(operation)) return;
+    cluster.nowMs += 100;
+    states.push(node.archiver.state);
+  };
+  await cluster.pass(500);
+  expect(states).toMatchObject([
+    { archivedIndex: 1, lagMs: 100 },
+    { archivedIndex: 2, lagMs: 200 },
+    { archivedIndex: 0 },
+  ]);
+  expect(node.archiver.state).toEqual({ lagMs: 0, archivedIndex: 4, gaps: 0 });
+});
+
+test.each([
+  ["an object that stays unreadable is replaced by a new base copy", "object", 2],
+  ["an outage of the whole store during verification causes no new base copy", "store", 1],
+])("%s", async (_title, failing, copies) => {
+  await begin();
+  const node = cluster.node(1);
+  node.compact();
+  node.restart();
+  let outageEndMs: number | undefined;
+  node.store.fault = (operation) => {
+    const isObject = /^get .*0003-0+3-/.test(operation);
+    if (isObject) outageEndMs ??= cluster.nowMs + 10_000;
+    if (failing === "object" ? isObject : cluster.nowMs < (outageEndMs ?? 0))
+      throw new Error("permission denied");
+  };
+  const index = cluster.write("INSERT INTO t VALUES (1)");
+  await cluster.pass(12_000);
+  await node.archiver.archived(index, 1_000);
+  expect(await cluster.bases()).toHaveLength(copies);
+  await expectLatestRestores();
+});
+
 test.each(["a byte of a piece", "the end of a log object"] as const)(
   "after the loss of %s, a node that has never listed the object replaces it",
   async (loss) => {

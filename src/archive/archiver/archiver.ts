@@ -31,9 +31,9 @@ import { WaitingCalls } from "./waiting-calls.ts";
 
 /** The archiver's progress, as reported in the node's status and metrics. */
 export interface ArchiveState {
-  /** Age of the oldest entry that is not known to be archived, or 0 if there is none. */
+  /** Age of the oldest entry that is not known to be archived and intact, or 0 if there is none. */
   readonly lagMs: number;
-  /** The last entry that can be restored, or 0 if there is none or it is not yet known. */
+  /** The last entry that can be restored from verified objects, or 0 if there is none or it is not yet known. */
   readonly archivedIndex: LogIndex;
   /** Number of gaps declared by base copies or found after the newest copy. Null until the archive has been read. */
   readonly gaps: number | null;
@@ -181,10 +181,13 @@ export class Archiver {
   get state(): ArchiveState {
     const monitor = this.#writer?.monitor;
     const lagMs = monitor?.age.ageMs(this.#parts.environment.monotonicMs()) ?? 0;
-    if (monitor === undefined || monitor.situation.kind === "unread")
+    if (monitor === undefined || monitor.listedAtMs === null)
       return { lagMs, archivedIndex: 0, gaps: null };
     const { copies, coverage } = monitor.view;
-    return { lagMs, archivedIndex: monitor.replayable, gaps: copies.gaps + coverage.gaps.length };
+    const { index, ageMs } = monitor.store.backlog(copies.base);
+    const gaps = copies.gaps + coverage.gaps.length;
+    const archivedIndex = Math.min(monitor.replayable, index);
+    return { lagMs: Math.max(lagMs, ageMs), archivedIndex, gaps };
   }
 
   problems(): Problem[] {

@@ -19,13 +19,22 @@ import type { ArchiverParts } from "./archiver-parts.ts";
 const WATCHED = /\/(\d{16})-.*\.gz$/;
 /** The checkpoint is saved once it is out of date by this many objects. */
 const CHECKPOINT_OBJECTS = 16;
+/**
+ * An object counts as lost after this many failed downloads. An outage of the whole store adds only one, because each retry
+ * begins by listing the archive and downloading a manifest.
+ */
+const FAILURES_MAX = 5;
+
+type Queued = { readonly sinceMs: number; failures: number };
+
+const pieceOf = (key: string) => Number.parseInt(posix.basename(key), 10) - 1;
 
 export class WatchedStore implements Omit<ObjectStore, "folders"> {
   readonly name: string;
   readonly #parts: ArchiverParts;
   readonly #onDamage: () => void;
   readonly #versions = new Map<string, string>();
-  readonly #unverified = new Set<string>();
+  readonly #unverified = new Map<string, Queued>();
   readonly #damaged = new Set<string>();
   #from: LogIndex = 0;
 
@@ -39,6 +48,18 @@ export class WatchedStore implements Omit<ObjectStore, "folders"> {
   /** Number of listed objects that are waiting for `verify`. */
   get unverified(): number {
     return this.#unverified.size;
+  }
+
+  /** Returns the last entry that a restore from `base` reaches before it needs a queued object, and the longest wait so far. */
+  backlog(base: BaseManifest | null) {
+    const backlog = { index: Number.POSITIVE_INFINITY, ageMs: 0 };
+    for (const [key, { sinceMs }] of this.#unverified) {
+      if (base === null || !this.#needsDownload(key, base)) continue;
+      const range = parseLogObjectName(posix.basename(key));
+      backlog.index = Math.min(backlog.index, range ? Math.max(base.index, range.first - 1) : 0);
+      backlog.ageMs = Math.max(backlog.ageMs, this.#parts.environment.monotonicMs() - sinceMs);
+    }
+    return backlog;
   }
 
   /**
@@ -61,7 +82,7 @@ export class WatchedStore implements Omit<ObjectStore, "folders"> {
   }
 
   async *list(prefix: string, after = ""): AsyncGenerator<StoredObject> {
-    const { store, known } = this.#parts;
+    const { environment, store, known } = this.#parts;
     const { checkpoint } = known.read();
     const ignoreLimitLog = after.endsWith(`/${indexText(this.#from)}~`);
     const keys: string[] = [];
@@ -73,7 +94,7 @@ export class WatchedStore implements Omit<ObjectStore, "folders"> {
       if (this.#isWatched(key) && this.#versions.get(key) !== version) {
         this.#versions.set(key, version);
         this.#damaged.delete(key);
-        this.#unverified.add(key);
+        this.#unverified.set(key, { sinceMs: environment.monotonicMs(), failures: 0 });
       }
       const count = keys.push(key);
       digest = hash("sha256", `${digest} ${key} ${version}`);
@@ -92,38 +113,39 @@ export class WatchedStore implements Omit<ObjectStore, "folders"> {
    * @throws a store error
    */
   async verify(base: BaseManifest | null, mayContinue: () => boolean): Promise<void> {
-    for (const key of this.#unverified) {
-      const isNeeded =
-        base !== null && (key.includes("/log/") || key.includes(`/${baseFolder(base)}/`));
-      if (!isNeeded) this.#forget(key);
-      else if (mayContinue()) await this.#verifyObject(key, base);
+    for (const [key, queued] of this.#unverified) {
+      if (base === null || !this.#needsDownload(key, base)) this.#forget(key);
+      else if (mayContinue()) await this.#verifyObject(key, base, queued);
       else return;
     }
   }
 
+  /** Whether a restore from `base` needs the object, and the manifest does not record its current version. */
+  #needsDownload(key: string, base: BaseManifest): boolean {
+    if (!key.includes(`/${baseFolder(base)}/`)) return key.includes("/log/");
+    return base.pieceVersions?.[pieceOf(key)] !== this.#versions.get(key);
+  }
+
   /** Checks a log object against the digest in its name, or a piece against the manifest. */
-  async #verifyObject(key: string, base: BaseManifest): Promise<void> {
+  async #verifyObject(key: string, base: BaseManifest, queued: Queued): Promise<void> {
     const { store, logger } = this.#parts;
-    const name = posix.basename(key);
-    const range = parseLogObjectName(name);
-    const piece = Number.parseInt(name, 10) - 1;
+    const range = parseLogObjectName(posix.basename(key));
     const version = this.#versions.get(key);
-    if (range !== null || base.pieceVersions?.[piece] !== version) {
-      const content = await store.get(key).catch((error: unknown) => {
-        if (isLost(error)) return Buffer.alloc(0);
-        throw error;
-      });
-      try {
-        if (range === null) await decodePiece(base, piece, content);
-        else await decodeLogObject(base.cluster, range, content);
-      } catch (error) {
-        // The object matches its digest, so it is intact.
-        if (error instanceof NewerFormat) return void this.#unverified.delete(key);
-        const facts = { archive: this.name, key, error: messageOf(error) };
-        logger.error(facts, "an archived object is damaged; it will be replaced");
-        this.#damaged.add(key);
-        this.#onDamage();
-      }
+    const content = await store.get(key).catch((error: unknown) => {
+      queued.failures += 1;
+      if (isLost(error) || queued.failures >= FAILURES_MAX) return Buffer.alloc(0);
+      throw error;
+    });
+    try {
+      if (range === null) await decodePiece(base, pieceOf(key), content);
+      else await decodeLogObject(base.cluster, range, content);
+    } catch (error) {
+      // The object matches its digest, so it is intact.
+      if (error instanceof NewerFormat) return void this.#unverified.delete(key);
+      const facts = { archive: this.name, key, error: messageOf(error) };
+      logger.error(facts, "an archived object is damaged; it will be replaced");
+      this.#damaged.add(key);
+      this.#onDamage();
     }
     // A concurrent listing may have queued a newer version.
     if (this.#versions.get(key) === version) this.#unverified.delete(key);
