@@ -28,6 +28,13 @@ interface Turn {
 }
 
 export class CallOrder {
+  /** Whether the transaction that the caller is beginning runs application code. If not, reads treat it as a write. */
+  hasCallback = () => true;
+  /**
+   * Set by an adapter that detects deadlocks, so that reads can also wait for the writes that a transaction blocks. Returns what
+   * the caller's read must wait for, or null if an open transaction is known to await the read.
+   */
+  guardRead: ((writes: Promise<unknown>) => Promise<unknown> | null) | null = null;
   readonly #writes = new Pending();
   /** Writes that were issued while no transaction was open, and therefore cannot be blocked by a transaction. */
   readonly #unblockedWrites = new Pending();
@@ -57,7 +64,7 @@ export class CallOrder {
 
   /** @param prepare is called after earlier pragmas and before later ones, and returns the function that sends the call */
   async run<T>(kind: CallKind, prepare: () => () => Promise<T>): Promise<T> {
-    const turn = this.currentTurn();
+    const turn = this.#currentTurn();
     while (this.#pragma !== null) await this.#pragma;
     this.#running += 1;
     if (kind === "transaction") this.#transactions += 1;
@@ -67,7 +74,7 @@ export class CallOrder {
       if (kind === "read") turn.reads.add(result);
       if (isWrite) turn.writes.add(result);
       if (kind === "transaction") this.#allTransactions.add(result);
-      if (kind === "write") {
+      if (kind === "write" || (isWrite && !this.hasCallback())) {
         this.#writes.add(result);
         if (this.#transactions === 0) this.#unblockedWrites.add(result);
       }
@@ -109,11 +116,13 @@ export class CallOrder {
     }
   }
 
-  /** Sends a read. The read waits for as few writes as possible, because an open transaction may be waiting for it. */
+  /** Sends a read. Without `guardRead`, it waits for as few writes as possible, because a transaction may be awaiting it. */
   #read<T>(turn: Turn, send: () => Promise<T>): Promise<T> {
     const { ended } = this.#transactions === 0 ? this.#writes : this.#unblockedWrites;
-    const ofTurn = isInTransaction() ? null : turn.writes.ended;
-    return ended === null && ofTurn === null ? send() : Promise.all([ended, ofTurn]).then(send);
+    let blocked: Promise<unknown> | null = isInTransaction() ? null : turn.writes.ended;
+    if (this.guardRead !== null && this.#transactions > 0 && (blocked ?? this.#writes.ended))
+      blocked = this.guardRead(Promise.all([blocked, this.#writes.ended]));
+    return ended === null && blocked === null ? send() : Promise.all([ended, blocked]).then(send);
   }
 
   #write<T>(turn: Turn, kind: CallKind, run: () => Promise<T>): Promise<T> {
@@ -128,7 +137,7 @@ export class CallOrder {
     return result;
   }
 
-  currentTurn(): Turn {
+  #currentTurn(): Turn {
     if (this.#turn !== null) return this.#turn;
     this.#turn = { reads: new Pending(), writes: new Pending() };
     // A `nextTick` callback scheduled from a microtask runs after all microtasks.

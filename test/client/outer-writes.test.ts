@@ -9,17 +9,22 @@ import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest"
 import { BalsaDialect } from "../../src/adapters/kysely/index.ts";
 import { PrismaBalsa } from "../../src/adapters/prisma/index.ts";
 import { connect } from "../../src/client/index.ts";
-import { nextTurn } from "../../src/std/timers.ts";
+import { nextTurn, performance } from "../../src/std/timers.ts";
 import { gate } from "../support/gate.ts";
 import { ReplayCluster } from "./replay-cluster.ts";
 
 const WRITE = "DELETE FROM t";
 
 let cluster: ReplayCluster;
+/** The clock that measures how long a transaction has been idle. */
+let now: number;
 
 beforeEach(async () => {
   cluster = new ReplayCluster();
   await cluster.start(1);
+  now = Math.ceil(performance.now());
+  const clock = vi.spyOn(performance, "now").mockImplementation(() => now);
+  return () => clock.mockRestore();
 });
 afterEach(() => cluster.stop());
 
@@ -48,7 +53,7 @@ async function kysely(): Promise<Orm> {
 }
 
 /** Calls the adapter as Prisma's client does. */
-async function prisma(): Promise<Orm> {
+async function prisma() {
   const adapter = await new PrismaBalsa({ endpoints: cluster.endpoints }).connect();
   onTestFinished(() => adapter.dispose());
   const start = async () => {
@@ -69,7 +74,7 @@ async function prisma(): Promise<Orm> {
     await null;
     return await adapter.executeRaw({ sql: text, args: [], argTypes: [] });
   }
-  return { send, transaction: _transactionWithCallback };
+  return { send, transaction: _transactionWithCallback, startWithoutCallback: start };
 }
 
 const ORMS = [
@@ -159,61 +164,80 @@ test("Prisma accepts an outer write or transaction that the callback does not aw
   expect(cluster.executed).toEqual([WRITE]);
 });
 
-test("a Prisma read waits for a write from the same tick while another request has a transaction open", async () => {
-  const orm = await prisma();
-  const [entered, sent] = [gate(), gate()];
-  const other = orm.transaction(async () => {
-    entered.open();
-    await sent.opened;
-  });
-  await entered.opened;
-  const node = cluster.node(0);
+/** Holds all writes, as an open transaction would, until `release` is called. `order` lists the reads and the released writes. */
+function holdWrites() {
+  const released = gate();
   const order: string[] = [];
-  node.script = (request, stream) => {
+  cluster.node(0).script = (request, stream) => {
     const { kind } = request.body;
     if (kind === "query") order.push("read");
     if (kind !== "execute") return cluster.serveTransactions(request, stream);
-    // If the read had not waited, it would arrive in this frame or an earlier one.
-    setImmediate(() => {
+    void released.opened.then(nextTurn).then(() => {
       order.push("write");
       stream.fail(request.id, "REFUSED");
     });
     return true;
   };
-  await Promise.allSettled([orm.send(WRITE), orm.send("SELECT 1")]);
-  sent.open();
-  await other;
-  expect(order).toEqual(["write", "read"]);
-});
+  return { order, release: released.open };
+}
 
-test.each([
-  ["directly", <T>(read: Promise<T>) => read],
-  ["indirectly", indirectly],
-])(
-  "a read that Prisma's callback awaits %s does not wait for another request's write",
-  async (_how, wrap) => {
+/** Issues a write and, in a later turn, a read, as Prisma's batching does. The callback is not seen to await either call. */
+async function writeThenRead(orm: Orm) {
+  const write = indirectly(orm.send(WRITE));
+  await nextTurn();
+  const read = indirectly(orm.send("SELECT 1"));
+  await nextTurn();
+  return { read, done: Promise.allSettled([write, read]) };
+}
+
+const ORIGINS = [
+  ["another request", (orm: Orm) => outsideTransactions(writeThenRead, orm), 4000],
+  ["a task that the callback started", writeThenRead, 1000],
+] as const;
+
+test.each(ORIGINS)(
+  "a Prisma read from %s waits for an earlier write that a transaction blocks",
+  async (_origin, issue) => {
     const orm = await prisma();
-    await orm.send(WRITE);
-    const node = cluster.node(0);
-    const held: (() => void)[] = [];
-    node.script = (request, stream) => {
-      if (request.body.kind !== "execute") return cluster.serveTransactions(request, stream);
-      held.push(() => stream.fail(request.id, "REFUSED"));
-      return true;
-    };
-    const shared = gate();
-    const write = shared.opened.then(() => orm.send(WRITE)).catch(() => {});
+    const { order, release } = holdWrites();
+    let done: Promise<unknown> | undefined;
     await orm.transaction(async () => {
-      await nextTurn();
-      shared.open();
-      await shared.opened;
-      await wrap(orm.send("SELECT 1"));
+      ({ done } = await issue(orm));
+      // This read is awaited, so it overtakes the write. If the first read had not waited, it would have arrived by now.
+      await orm.send("SELECT 2");
     });
-    await expect.poll(() => held).toHaveLength(1);
-    held[0]?.();
-    await write;
+    release();
+    await done;
+    expect(order).toEqual(["read", "write", "read"]);
   },
 );
+
+test.each(ORIGINS)(
+  "a waiting Prisma read from %s fails if the transaction stays idle",
+  async (_origin, issue, idleMs) => {
+    const orm = await prisma();
+    const { release } = holdWrites();
+    await orm.transaction(async () => {
+      const { read, done } = await issue(orm);
+      now += idleMs;
+      const stalled = { code: "NESTED_CALL", message: expect.stringContaining("idle") };
+      await expect(read).rejects.toMatchObject(stalled);
+      release();
+      await done;
+    });
+  },
+);
+
+test("a Prisma read waits for an earlier transaction that has no callback", async () => {
+  const orm = await prisma();
+  const { order } = holdWrites();
+  const transaction = await orm.startWithoutCallback();
+  const read = orm.send("SELECT 1");
+  await (await prisma()).send("SELECT 2");
+  expect(order).toEqual(["read"]);
+  await transaction.commit();
+  await read;
+});
 
 test.each(ORMS)(
   "%s rejects an outer write even if another client's transaction is nested in between",
@@ -232,16 +256,6 @@ test("Prisma accepts an outer write from another client's transaction that the c
     await indirectly(other.transaction(async () => void (await orm.send(WRITE))));
   });
   expect(cluster.executed).toEqual([WRITE]);
-});
-
-test("an indirectly awaited read in Prisma's callback fails if it follows the callback's own outer write", async () => {
-  const orm = await prisma();
-  await orm.transaction(async () => {
-    const write = orm.send(WRITE);
-    await expect(indirectly(orm.send("SELECT 1"))).rejects.toMatchObject({ code: "NESTED_CALL" });
-    await indirectly(write);
-    await indirectly(orm.send("SELECT 1"));
-  });
 });
 
 test("a read through Prisma does not wait for a transaction that is queued behind another", async () => {

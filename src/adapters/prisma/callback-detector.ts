@@ -2,27 +2,39 @@
  * Detects queries on the outer client that would deadlock with the `$transaction` callback that issued them.
  *
  * The async context shows which callbacks started a query, and V8's async stack trace shows whether they are awaiting it.
- * If Prisma renames its private method, nothing is detected. See docs/decisions/adapters.md.
+ * If Prisma renames its private method, a deadlock is only detected once the transaction is idle.
+ * See docs/decisions/adapters.md.
  */
 
 import { AsyncLocalStorage } from "node:async_hooks";
 import { promiseHooks } from "node:v8";
+import { routeOf } from "../../client/sql-text.ts";
 import { BalsaError } from "../../model/errors.ts";
-import { nextTick, nextTurn } from "../../std/timers.ts";
+import { clearTimeout, nextTick, nextTurn, performance, setInterval } from "../../std/timers.ts";
 
 /** Prisma's private method that awaits ENGINE_METHOD to start a transaction, then calls and awaits the callback. */
 const METHOD = "_transactionWithCallback";
 const ENGINE_METHOD = "transaction";
 const FRAMES_MAX = 200;
 const ADVICE = "use the tx passed to the callback";
+const STALLED =
+  "a read through prisma is waiting for an earlier write, which is blocked by an idle prisma.$transaction: " +
+  `if the transaction is awaiting this read, ${ADVICE}; otherwise, move slow work out of the transaction`;
+/**
+ * How long a transaction may stay idle while a read is waiting: a read that its own callback started, or any other read. The
+ * second limit is just below Prisma's default transaction timeout.
+ */
+const IDLE_MS = { own: 1000, other: 4000 };
+const POLL_MS = 100;
+
+/** `idleSince` is when the transaction's last statement finished, or Infinity while a statement is running. */
+type Transaction = { readonly idleSince: number };
 
 /** The callback of an interactive transaction. */
 interface Callback {
   isOpen: boolean;
   /** Whether the callback has started a write or transaction on the outer client that is now blocked. */
   hasBlockedWrite: boolean;
-  /** The event loop turn of the callback's most recent write on the outer client. */
-  writeTurn: object | null;
 }
 
 /** The callbacks that started the running code, innermost first. They may belong to different Prisma clients. */
@@ -30,37 +42,36 @@ const context = new AsyncLocalStorage<readonly Callback[]>();
 // Before Node 24, promises created before the first use of the storage all share one context.
 context.run([], () => {});
 
-/** Tracks the interactive transactions of one Prisma client. */
-export class CallbackDetector {
-  /** The callbacks of open transactions, by transaction. */
-  readonly #open = new Map<object, Callback>();
+/** Whether the calling code is starting an interactive transaction, as opposed to a batch or a nested write. */
+export const hasCallback = (): boolean => awaitedByMethod()[0] === ENGINE_METHOD;
 
-  get hasOpen(): boolean {
-    return this.#open.size > 0;
-  }
+/** Tracks the transactions of one Prisma client. */
+export class CallbackDetector {
+  /** The callbacks of open transactions, by transaction. A transaction without a callback has a placeholder. */
+  readonly #open = new Map<Transaction, Callback>();
 
   /**
    * Begins a transaction. The caller must return the result to Prisma without awaiting anything else.
    *
    * @throws BalsaError NESTED_CALL if the callback of an open transaction is awaiting the calling code
    */
-  async start<T extends object>(begin: () => Promise<T>): Promise<T> {
+  async start<T extends Transaction>(begin: () => Promise<T>): Promise<T> {
     this.checkWrite();
-    const hasCallback = awaitedByMethod()[0] === ENGINE_METHOD;
+    const isInteractive = hasCallback();
     const enclosing = openCallbacks();
-    // As with Prisma's own adapter, reads issued in this turn do not wait for a transaction that is queued behind another one.
-    if (this.hasOpen) await nextTurn();
+    // As with Prisma's own adapter, reads from this turn do not wait for a callback queued behind another transaction.
+    if (isInteractive && this.#open.size > 0) await nextTurn();
     const transaction = await begin();
-    if (!hasCallback) return transaction;
-    await nextTurn();
-    const callback = { isOpen: true, hasBlockedWrite: false, writeTurn: null };
+    const callback = { isOpen: true, hasBlockedWrite: false };
     this.#open.set(transaction, callback);
+    if (!isInteractive) return transaction;
+    await nextTurn();
     passToCallback([callback, ...enclosing]);
     return transaction;
   }
 
   /** Stops tracking a transaction. Warns if it timed out while blocking its own write, because Prisma's error gives no cause. */
-  end(transaction: object): void {
+  end(transaction: Transaction): void {
     const callback = this.#open.get(transaction);
     if (callback === undefined) return;
     this.#open.delete(transaction);
@@ -72,34 +83,35 @@ export class CallbackDetector {
     process.emitWarning(message, { type: "BalsaWarning", code: "BALSA_WRITE_OUTSIDE_TRANSACTION" });
   }
 
-  /** @throws BalsaError NESTED_CALL if the callback of an open transaction is awaiting the calling code */
-  checkWrite(turn?: object): void {
-    const callback = this.#caller();
-    if (callback === undefined) return;
-    // The context alone is not enough: it also covers unawaited writes, and batches that Prisma sends for other requests.
-    if (countAwaitingCallbacks() > openCallbacks().indexOf(callback)) {
+  /** @throws BalsaError NESTED_CALL if an open callback is awaiting a write, or a new transaction (no `sql`) */
+  checkWrite(sql?: string): void {
+    const callback = this.#open.size > 0 ? this.#caller() : undefined;
+    if (callback === undefined || (sql !== undefined && routeOf(sql) === "read")) return;
+    if (isAwaitedBy(callback)) {
       const message =
         "a write through prisma inside prisma.$transaction would deadlock, " +
         `because it waits for the transaction to end: ${ADVICE}`;
       throw new BalsaError("NESTED_CALL", message);
     }
     callback.hasBlockedWrite = true;
-    if (turn !== undefined) callback.writeTurn = turn;
   }
 
   /**
-   * Returns whether a read comes from a callback, and therefore must not wait for the writes that the transaction blocks.
-   *
-   * @throws BalsaError NESTED_CALL if the read could either deadlock or miss a write that the same code has just issued
+   * Makes a read wait for earlier writes, unless a callback is known to await the read. The returned promise rejects with
+   * NESTED_CALL if a transaction stays idle, because its callback may be awaiting the read in a way that the stack does not show.
    */
-  isCallbackRead(turn: object): boolean {
-    if (countAwaitingCallbacks() > 0) return true;
-    const callback = this.#caller();
-    if (callback?.writeTurn !== turn) return callback !== undefined;
-    const message =
-      "a read through prisma inside prisma.$transaction could deadlock, because it waits for the preceding write " +
-      `through prisma, which waits for the transaction to end: ${ADVICE}, or write after the transaction`;
-    throw new BalsaError("NESTED_CALL", message);
+  guardRead(writes: Promise<unknown>): Promise<unknown> | null {
+    const caller = this.#caller();
+    if (caller !== undefined && isAwaitedBy(caller)) return null;
+    return new Promise((resolve, reject) => {
+      const timer = setInterval(() => {
+        for (const [{ idleSince }, callback] of this.#open) {
+          if (performance.now() - idleSince >= IDLE_MS[callback === caller ? "own" : "other"])
+            reject(new BalsaError("NESTED_CALL", STALLED));
+        }
+      }, POLL_MS);
+      writes.finally(() => clearTimeout(timer)).then(resolve, reject);
+    });
   }
 
   /** Returns this client's innermost open callback that started the running code. */
@@ -112,9 +124,13 @@ function openCallbacks(): Callback[] {
   return context.getStore()?.filter(({ isOpen }) => isOpen) ?? [];
 }
 
-/** Counts the `$transaction` callbacks, across all clients, that are awaiting the calling code. */
-function countAwaitingCallbacks(): number {
-  return awaitedByMethod().filter((name) => name !== ENGINE_METHOD).length;
+/**
+ * Whether an open callback is awaiting the calling code. The context alone is not enough: it also covers unawaited calls, and
+ * batches that Prisma sends for other requests.
+ */
+function isAwaitedBy(callback: Callback): boolean {
+  const awaiting = awaitedByMethod().filter((name) => name !== ENGINE_METHOD);
+  return awaiting.length > openCallbacks().indexOf(callback);
 }
 
 /**

@@ -3,15 +3,14 @@
 import { ConnectionTracker } from "../../client/connection-tracker.ts";
 import { type ConnectOptions, connect, type Database } from "../../client/index.ts";
 import { SqlConnection } from "../../client/sql-connection.ts";
-import { routeOf } from "../../client/sql-text.ts";
-import { runInScope } from "../../client/transaction/transaction-scope.ts";
 import { type ConnectTarget, toConnectOptions } from "../../client/url.ts";
 import { BalsaError } from "../../model/errors.ts";
 import { DEFAULT_LIMITS } from "../../model/limits.ts";
 import { checkNames } from "../../model/option-names.ts";
 import type { StatementResult } from "../../model/result.ts";
 import type { BindValue, Value } from "../../model/value.ts";
-import { CallbackDetector } from "./callback-detector.ts";
+import { performance } from "../../std/timers.ts";
+import { CallbackDetector, hasCallback } from "./callback-detector.ts";
 import { toPrismaError } from "./errors.ts";
 import {
   type ResultSet,
@@ -107,13 +106,11 @@ class PrismaConnection extends Queryable {
   constructor(db: Database, format: TimestampFormat) {
     const tracker = new ConnectionTracker();
     const callbacks = new CallbackDetector();
+    tracker.order.hasCallback = hasCallback;
+    tracker.order.guardRead = (writes) => callbacks.guardRead(writes);
     super((sql, args) => {
-      const execute = () => executeAutocommit(new SqlConnection(db, { tracker }), sql, args);
-      if (!callbacks.hasOpen) return execute();
-      const turn = tracker.order.currentTurn();
-      if (routeOf(sql) !== "read") callbacks.checkWrite(turn);
-      else if (callbacks.isCallbackRead(turn)) return runInScope(callbacks, execute);
-      return execute();
+      callbacks.checkWrite(sql);
+      return executeAutocommit(new SqlConnection(db, { tracker }), sql, args);
     }, format);
     this.#callbacks = callbacks;
     this.#db = db;
@@ -150,11 +147,15 @@ class PrismaConnection extends Queryable {
 class PrismaTransaction extends Queryable {
   /** Makes Prisma call `commit` and `rollback` instead of sending them as SQL. */
   readonly options = { usePhantomQuery: true };
+  idleSince = performance.now();
   readonly #connection: SqlConnection;
   readonly #callbacks: CallbackDetector;
 
   constructor(connection: SqlConnection, format: TimestampFormat, callbacks: CallbackDetector) {
-    super((sql, args) => connection.queryRaw(sql, args), format);
+    super((sql, args) => {
+      this.idleSince = Infinity;
+      return connection.queryRaw(sql, args).finally(() => (this.idleSince = performance.now()));
+    }, format);
     this.#connection = connection;
     this.#callbacks = callbacks;
   }

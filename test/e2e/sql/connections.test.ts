@@ -410,15 +410,13 @@ describe("the order of calls that are not awaited", () => {
   });
 
   it("a read inside a transaction does not wait for a write that is blocked by the transaction", async () => {
-    const prisma = await new PrismaBalsa({ endpoints: cluster.endpoints }).connect();
-    onTestFinished(() => prisma.dispose());
-    const query = (text: string) => ({ sql: text, args: [], argTypes: [] });
-    const transaction = await prisma.startTransaction();
-    await transaction.executeRaw(query(append("a")));
-    const blocked = prisma.executeRaw(query(append("b")));
+    const kysely = newKysely();
+    const transaction = await kysely.startTransaction().execute();
+    await sql.raw(append("a")).execute(transaction);
+    const blocked = sql.raw(append("b")).execute(kysely);
     await nextTurn();
-    await prisma.queryRaw(query("SELECT * FROM post"));
-    await transaction.commit();
+    await sql`SELECT * FROM post`.execute(kysely);
+    await transaction.commit().execute();
     await blocked;
     expect(await seen()).toEqual([..."ab"]);
   });
