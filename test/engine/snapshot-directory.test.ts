@@ -137,7 +137,7 @@ describe("a snapshot", () => {
   );
 
   test.each(STEPS)(
-    'an installation is finished even if the next startup also crashes before the step "%s"',
+    'a snapshot installation completes even if the next startup also crashes before the step "%s"',
     async (at) => {
       const { dir, directory } = await prepared();
       const crash = (step: string): void => {

@@ -84,7 +84,7 @@ export class WatchedStore implements Omit<ObjectStore, "folders"> {
   async *list(prefix: string, after = ""): AsyncGenerator<StoredObject> {
     const { environment, store, known } = this.#parts;
     const { checkpoint } = known.read();
-    const ignoreLimitLog = after.endsWith(`/${indexText(this.#from)}~`);
+    const isFullListing = after.endsWith(`/${indexText(this.#from)}~`);
     const keys: string[] = [];
     let digest = "0";
     // The longest run of intact objects at the start of the listing.
@@ -105,7 +105,7 @@ export class WatchedStore implements Omit<ObjectStore, "folders"> {
       yield this.#damaged.has(key) ? { ...object, bytes: 0 } : object;
     }
     const isOutdated = Math.abs(intact.count - (checkpoint?.count ?? 0)) >= CHECKPOINT_OBJECTS;
-    if (ignoreLimitLog && isOutdated) known.update({ checkpoint: intact });
+    if (isFullListing && isOutdated) known.update({ checkpoint: intact });
   }
 
   /**

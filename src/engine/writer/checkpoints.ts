@@ -1,6 +1,6 @@
 /**
  * Schedules the writer's checkpoints and the background copy passes (docs/decisions/latency-and-memory.md).
- * Only the writer's own checkpoint, made between two transactions, counts as a real checkpoint.
+ * Only the writer's own checkpoint, made between two transactions, proves that the database file is complete.
  */
 
 import { EngineFault } from "../engine-fault.ts";

@@ -60,7 +60,8 @@ test("the example's tests detect and explain a stale read that is introduced int
   const text = readFileSync(path, "utf8");
   const [before = "", after = ""] = text.split(/(?=export async function findOrder)/);
   const guide = readFileSync(join(ROOT, "docs/guides/testing.md"), "utf8");
-  const [, stale = "", fresh = ""] = /write `(.*)` instead of `(.*)`/.exec(guide) ?? [];
+  const [, fresh = "no such sentence", stale = ""] =
+    /replace `(.*?)` with `(.*?)`/.exec(guide) ?? [];
   expect(after).toContain(fresh);
   writeFileSync(path, before + after.replace(fresh, stale));
   const { status, output } = await run("npm", ["test"]);
