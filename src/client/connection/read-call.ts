@@ -118,8 +118,8 @@ abstract class ValueRead<T> extends ReadCall {
   readonly promise: Promise<T>;
   readonly #resultBytesMax: number;
   #resultBytes = 0;
-  #resolve: (value: T) => void = () => {};
-  #reject: (error: BalsaError | SqlError) => void = () => {};
+  #resolve!: (value: T) => void;
+  #reject!: (error: BalsaError | SqlError) => void;
 
   constructor(owner: CallOwner, terms: ReadTerms, resultBytesMax: number) {
     super(owner, terms);

@@ -37,8 +37,8 @@ export class WriteCall extends NumberedCall {
   readonly promise: Promise<ExecuteResponse>;
   readonly #batch: Uint8Array;
   readonly #remedy: Remedy | null;
-  #resolve: (response: ExecuteResponse | Promise<ExecuteResponse>) => void = () => {};
-  #reject: (error: BalsaError | SqlError) => void = () => {};
+  #resolve!: (response: ExecuteResponse | Promise<ExecuteResponse>) => void;
+  #reject!: (error: BalsaError | SqlError) => void;
 
   constructor(owner: CallOwner, terms: CallTerms, batch: Uint8Array, remedy: Remedy | null = null) {
     super(owner, terms);

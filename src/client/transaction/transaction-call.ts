@@ -41,8 +41,8 @@ export class TransactionBeginCall extends NumberedCall {
   /** Set once the transaction is open. */
   served: Served = { node: 0, index: 0, lagMs: null };
   isOpen = false;
-  #resolve: (result: Uint8Array) => void = () => {};
-  #reject: (error: BalsaError | SqlError) => void = () => {};
+  #resolve!: (result: Uint8Array) => void;
+  #reject!: (error: BalsaError | SqlError) => void;
 
   constructor(owner: CallOwner, terms: BeginTerms) {
     super(owner, terms);
@@ -99,8 +99,8 @@ abstract class StepCall extends Call {
   readonly kind = "step";
   readonly promise: Promise<ExecuteResponse>;
   protected readonly batch: Uint8Array;
-  #resolve: (response: ExecuteResponse) => void = () => {};
-  #reject: (error: BalsaError | SqlError) => void = () => {};
+  #resolve!: (response: ExecuteResponse) => void;
+  #reject!: (error: BalsaError | SqlError) => void;
 
   constructor(owner: CallOwner, terms: CallTerms, batch: Uint8Array) {
     super(owner, terms);
