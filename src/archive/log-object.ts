@@ -16,7 +16,8 @@
 import { createHash, type Hash } from "node:crypto";
 import { promisify } from "node:util";
 import { gunzip, gunzipSync, gzip } from "node:zlib";
-import type { Entry, EntryKind, LogIndex, Term } from "../raft/entry.ts";
+import type { Entry, LogIndex, Term } from "../raft/entry.ts";
+import { KIND_CODES, KINDS_BY_CODE } from "../std/entry-kind-codes.ts";
 import { upgradeAdvice } from "../std/upgrade-advice.ts";
 import { readCommitTime } from "../wire/log-codec.ts";
 
@@ -29,8 +30,6 @@ const VERSION = 1;
 const ENTRY_HEADER_BYTES = 11;
 const DIGEST_DIGITS = 32;
 const LINE_FEED = 10;
-const KIND_CODES: Record<EntryKind, number> = { command: 1, noop: 2, configuration: 3 };
-const KINDS: readonly (EntryKind | undefined)[] = [undefined, "command", "noop", "configuration"];
 
 const compress = promisify<Uint8Array, { level: number }, Buffer>(gzip);
 const decompress = promisify<Uint8Array, { chunkSize: number }, Buffer>(gunzip);
@@ -192,7 +191,7 @@ function readEntries(bytes: Buffer, from: number, { first, last }: LogObjectHead
   const entries: Entry[] = [];
   let at = from;
   for (let index = first; index <= last; index += 1) {
-    const kind = KINDS[bytes[at + 4] ?? 0];
+    const kind = KINDS_BY_CODE[bytes[at + 4] ?? 0];
     if (kind === undefined) throw new Error(upgradeAdvice(`entry ${index} has an unknown kind`));
     const payloadAt = at + ENTRY_HEADER_BYTES;
     const end = payloadAt + bytes.readUInt32LE(at);

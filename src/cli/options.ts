@@ -74,11 +74,13 @@ export function shellWord(text: string): string {
   return /^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;
 }
 
+function invalidValue(text: string, expected: string): InvalidArgumentError {
+  return new InvalidArgumentError(`Expected ${expected}, but got "${text}".`);
+}
+
 /** Parses `HOST:PORT`. */
 export function parseHostPort(text: string): string {
-  const wrong = new InvalidArgumentError(
-    `"${text}" is not HOST:PORT, such as 127.0.0.1:4001, or [::1]:4001 for IPv6.`,
-  );
+  const wrong = invalidValue(text, "HOST:PORT, such as 127.0.0.1:4001 or [::1]:4001");
   try {
     const address = parseAddress(text.trim());
     if (address.port === 0) throw wrong;
@@ -100,7 +102,7 @@ export function parsePeers(text: string): Map<number, string> {
   for (const part of text.split(",")) {
     const [id, address, ...rest] = part.split("=");
     if (id === undefined || address === undefined || rest.length > 0) {
-      throw new InvalidArgumentError(`"${part}" is not ID=HOST:PORT, such as 1=127.0.0.1:4001.`);
+      throw invalidValue(part, "ID=HOST:PORT, such as 1=127.0.0.1:4001");
     }
     const number = parseId(id.trim());
     if (peers.has(number)) throw new InvalidArgumentError(`Node ${number} is listed twice.`);
@@ -119,9 +121,7 @@ export function parseDirectories(
   before: ReadonlyMap<number, string> | undefined,
 ): Map<number, string> {
   const at = text.indexOf("=");
-  if (at < 1 || at === text.length - 1) {
-    throw new InvalidArgumentError(`"${text}" is not ID=DIR, such as 1=data/node1.`);
-  }
+  if (at < 1 || at === text.length - 1) throw invalidValue(text, "ID=DIR, such as 1=data/node1");
   const directories = new Map(before);
   const [id, dir] = [parseId(text.slice(0, at).trim()), text.slice(at + 1)];
   if (directories.has(id)) throw new InvalidArgumentError(`Node ${id} is listed twice.`);
@@ -145,20 +145,14 @@ export function parseExtensions(
 function parseExtension(text: string): ExtensionOptions {
   const mark = text.lastIndexOf("#");
   const path = mark < 0 ? text : text.slice(0, mark);
-  if (path === "") {
-    throw new InvalidArgumentError(`"${text}" does not name a file, such as /usr/lib/vec0.so.`);
-  }
+  if (path === "") throw invalidValue(text, "a file path, such as /usr/lib/vec0.so");
   let found: ExtensionOptions = { path };
   for (const word of mark < 0 ? [] : text.slice(mark + 1).split(",")) {
     const [key, value = ""] = word.split("=", 2);
     if (word === "deterministic") found = { ...found, deterministic: true };
     else if (key === "sha256" && /^[0-9a-f]{64}$/i.test(value)) found = { ...found, sha256: value };
     else if (key === "entry" && /^\w+$/.test(value)) found = { ...found, entry: value };
-    else {
-      throw new InvalidArgumentError(
-        `"${word}" is not allowed after the # of an extension; use deterministic, sha256=HEX (64 digits) or entry=NAME.`,
-      );
-    }
+    else throw invalidValue(word, "deterministic, sha256=HEX (64 digits) or entry=NAME after #");
   }
   return found;
 }

@@ -191,7 +191,7 @@ function newProgram({ out, err }: Streams, isJson: boolean): Command {
 }
 
 function usageError({ code, message }: CommanderError): CliError {
-  const text = code === "commander.help" ? "a command is missing: see --help" : message;
+  const text = code === "commander.help" ? "no command specified; see --help" : message;
   return new CliError(EXIT.usage, text.replace(/^error: /, ""));
 }
 

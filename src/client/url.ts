@@ -86,15 +86,14 @@ function parseUrl(url: unknown): Options {
   }
   const match = FORM.exec(text);
   if (match === null) throw badUrl(`must begin with balsa://, as in ${EXAMPLE}; ${HOW_TLS}`);
-  if (text.includes("#")) throw badUrl('cannot contain "#"; in a value, write %23');
+  if (text.includes("#")) throw badUrl('cannot contain "#"; encode it as %23');
   const [, userInfo, hosts = "", path = "", query = ""] = match;
   const token = userInfo === undefined ? undefined : tokenOf(userInfo);
   const endpoints = hosts.split(",").map((host, at) => {
     const address = toAddress(host);
     if (address !== null) return address;
-    const forms =
-      "HOST or HOST:PORT, with an IPv6 address in brackets, and a token as in balsa://:TOKEN@HOST";
-    throw badUrl(`has an invalid host at position ${at + 1}: write ${forms}`);
+    const advice = "Put IPv6 addresses in brackets. To pass a token, use balsa://:TOKEN@HOST";
+    throw badUrl(`has an invalid host at position ${at + 1}: expected HOST[:PORT]. ${advice}`);
   });
   if (path !== "" && path !== "/") {
     throw badUrl('cannot have a path, because a cluster has one database; parameters follow a "?"');
@@ -109,7 +108,7 @@ function tokenOf(userInfo: string): string {
   const problem = /^[^:]+:/.test(userInfo)
     ? "has a user name, but the token alone identifies the user"
     : 'has no valid token before the "@"';
-  throw badUrl(`${problem}: write balsa://:TOKEN@HOST, with a token from balsa user token`);
+  throw badUrl(`${problem}: use balsa://:TOKEN@HOST, and run balsa user token to create a token`);
 }
 
 function parseQuery(query: string): Options {

@@ -62,6 +62,7 @@
 
 import type { EntryId, EntryKind, HardState } from "../raft/entry.ts";
 import { checksum } from "../std/crc.ts";
+import { KIND_CODES, KINDS_BY_CODE } from "../std/entry-kind-codes.ts";
 import { applyMask } from "./torn.ts";
 
 export const FORMAT_VERSION = 1;
@@ -81,9 +82,6 @@ const RECORD_CRC_AT = 28;
 const TWO_32 = 0x1_0000_0000;
 
 export const RecordType = { Entry: 1, HardState: 2, Base: 3, Restart: 4 } as const;
-
-const KIND_CODES: Record<EntryKind, number> = { command: 1, noop: 2, configuration: 3 };
-const KINDS: readonly (EntryKind | undefined)[] = [undefined, "command", "noop", "configuration"];
 
 export interface SegmentHeader {
   readonly number: number;
@@ -294,7 +292,7 @@ export function readRecord(source: Buffer, at: number, limit: number): RecordVie
   if (end > limit || source[at + 7] !== RECORD_MARK) return null;
   return {
     type: source[at + 4] as number,
-    kind: KINDS[source[at + 5] as number],
+    kind: KINDS_BY_CODE[source[at + 5] as number],
     mask: source[at + 6] as number,
     index: readU64(source, at + 8),
     term: readU64(source, at + 16),

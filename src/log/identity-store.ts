@@ -48,7 +48,7 @@ const NO_SEED = "0".repeat(64);
 export function encodeIdentity(identity: Identity, sequence: number): Buffer {
   const { nodeId, incarnation, clusterId, phase, members } = identity;
   invariant(HEX_32.test(incarnation), "an incarnation is 32 hex digits");
-  invariant(clusterId === "" || HEX_32.test(clusterId), "a cluster id is 32 hex digits");
+  invariant(clusterId === null || HEX_32.test(clusterId), "a cluster id is 32 hex digits");
   invariant(clusterId !== NO_CLUSTER, "a cluster id of zeros");
   invariant(members.length <= MEMBERS_MAX, `a cluster of more than ${MEMBERS_MAX} first members`);
   const bytes = Buffer.alloc(META_BYTES);
@@ -58,7 +58,7 @@ export function encodeIdentity(identity: Identity, sequence: number): Buffer {
   bytes.writeBigUInt64LE(BigInt(sequence), 16);
   bytes.writeBigUInt64LE(BigInt(nodeId), 24);
   bytes.write(incarnation, 32, "hex");
-  bytes.write(clusterId, 48, "hex");
+  bytes.write(clusterId ?? NO_CLUSTER, 48, "hex");
   bytes[64] = PHASES.indexOf(phase);
   for (const [at, member] of members.entries()) {
     bytes.writeBigUInt64LE(BigInt(member), MEMBERS_AT + 8 * at);
@@ -93,7 +93,7 @@ export function decodeIdentity(bytes: Buffer, path: string): StoredIdentity | nu
   const identity: Identity = {
     nodeId: Number(bytes.readBigUInt64LE(24)),
     incarnation: bytes.toString("hex", 32, 48),
-    clusterId: clusterId === NO_CLUSTER ? "" : clusterId,
+    clusterId: clusterId === NO_CLUSTER ? null : clusterId,
     phase,
     members: Array.from({ length: count }, (_, at) =>
       Number(bytes.readBigUInt64LE(MEMBERS_AT + 8 * at)),

@@ -8,6 +8,7 @@ import { join } from "node:path";
 import type { Identity } from "../ports/log.ts";
 import type { Entry } from "../raft/entry.ts";
 import { checksum } from "../std/crc.ts";
+import { upgradeAdvice } from "../std/upgrade-advice.ts";
 import { ChainCheck } from "./chain.ts";
 import { type Disk, readFileNow } from "./disk.ts";
 import { LogCorruptionError, LogUntrustedError } from "./errors.ts";
@@ -273,8 +274,10 @@ export function* readEntries(
       loaded = { number, content, segmentId: decodeSegmentHeader(content, 0).segmentId };
     }
     const record = readRecord(loaded.content, at, loaded.content.length);
-    if (record?.kind === undefined) continue;
+    if (record === null) continue;
     const { payloadAt, payloadBytes, mask, kind, term } = record;
+    if (kind === undefined)
+      throw new Error(`cannot read entry ${index}: ${upgradeAdvice("unknown kind")}`);
     const payload = Uint8Array.from(loaded.content.subarray(payloadAt, payloadAt + payloadBytes));
     if (mask !== 0) applyMask(payload, maskOf(loaded.segmentId, mask));
     yield { index, term, kind, payload };

@@ -119,7 +119,7 @@ function newIdentity(nodeId: NodeId, random: () => number): Identity {
   return {
     nodeId,
     incarnation,
-    clusterId: "",
+    clusterId: null,
     phase: "blank",
     members: [],
     votesFrom: 0,

@@ -69,7 +69,7 @@ export async function rememberCluster(dataDir: string, log: Log): Promise<void> 
 /** Reads the cluster id of a log. @returns null if it cannot be read */
 function clusterOf(directory: string): string | null {
   try {
-    return loadIdentity(new FsDisk(), directory)?.identity.clusterId || null;
+    return loadIdentity(new FsDisk(), directory)?.identity.clusterId ?? null;
   } catch {
     return null;
   }

@@ -29,7 +29,7 @@ export function controlOf(sql: string): Control {
   if (pragma !== null) return keysOf(pragma);
   const { text, tokens } = statement;
   const words = tokens.map(
-    (token) => wordOf(text, token) || (nameAt(text, token) === null ? "?" : "name"),
+    (token) => wordOf(text, token) ?? (nameAt(text, token) === null ? "?" : "name"),
   );
   const found = TRANSACTION.exec(words.join(" "));
   if (found === null) return NONE;

@@ -154,17 +154,12 @@ export function quoteText(text: string): string {
   return `'${text.replaceAll("'", "''")}'`;
 }
 
-/** Returns an unquoted word in lower case, or an empty string for any other token. */
-export function wordOf(text: string, token: Token | undefined): string {
-  return token?.kind === "word" ? nameOf(text, token) : "";
+/** Returns an unquoted word in lower case, or null for any other token. */
+export function wordOf(text: string, token: Token | undefined): string | null {
+  return token?.kind === "word" ? nameOf(text, token) : null;
 }
 
-/** Returns the name in a word, quoted identifier or string, all of which SQLite accepts as names. Returns "" for other tokens. */
-export function anyName(text: string, token: Token | undefined): string {
-  return nameAt(text, token) ?? "";
-}
-
-/** Like `anyName`, but returns null for other tokens, because a name can be empty. */
+/** Returns the name in a word, quoted identifier or string, or null for other tokens. SQLite accepts an empty name. */
 export function nameAt(text: string, token: Token | undefined): string | null {
   const isName = token?.kind === "word" || token?.kind === "quoted" || token?.kind === "string";
   return isName ? nameOf(text, token) : null;

@@ -45,7 +45,7 @@ export function describeNode(state: NodeState): LocalStatus {
     lagMs,
     databaseBytes,
     // The id can still change while the cluster is forming, and clients pin the first id they see.
-    clusterId: identity.phase === "forming" ? "" : identity.clusterId,
+    clusterId: identity.phase === "forming" ? "" : (identity.clusterId ?? ""),
     address: config.advertise,
     members: membersOf(state),
     configurationIndex: raft.configuration.index,
@@ -66,8 +66,7 @@ export function helloOf(config: NodeConfig, identity: Identity, known: KnownLogs
   const { id, members, advertise, engineVersion, limits } = config;
   const { clusterId, phase, incarnation, seed, votesFrom } = identity;
   return {
-    ...{ id, clusterId, phase, members, incarnation, votesFrom, engineVersion, known },
-    seed: seed ?? "",
+    ...{ id, clusterId, phase, members, incarnation, seed, votesFrom, engineVersion, known },
     address: advertise,
     memoryBytes: limits.memoryBytes,
   };

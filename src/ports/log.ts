@@ -10,8 +10,8 @@ export interface Identity {
   readonly nodeId: NodeId;
   /** 32 random hex digits that are generated when the data directory is created, and so change if a node loses its disk. */
   readonly incarnation: string;
-  /** The cluster id as 32 hex digits, or empty while the node is blank. */
-  readonly clusterId: string;
+  /** The cluster id as 32 hex digits, or null if the node does not know it yet. */
+  readonly clusterId: string | null;
   /**
    * A `blank` node has never belonged to a cluster. A `forming` node knows the cluster's id and members, but may not vote
    * yet. A `formed` node participates fully. A `lost` node belonged to a cluster, but its log is damaged or gone; like a

@@ -10,9 +10,12 @@ import type {
   RaftMessages,
   Taken,
 } from "../wire/generated/messages.ts";
+import type { Identity } from "./log.ts";
 
 /** The fields of a hello message that the node provides; the transport adds the rest. */
-export type PeerHello = Omit<Hello, "version" | "to" | "host" | "engine" | "extensions" | "run">;
+export type PeerHello = Omit<Hello, TransportField | NullableField> & Pick<Identity, NullableField>;
+type TransportField = "version" | "to" | "host" | "engine" | "extensions" | "run";
+type NullableField = "clusterId" | "seed";
 
 export interface FormRequest extends Form {
   readonly phase: "forming" | "formed";

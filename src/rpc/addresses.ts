@@ -22,7 +22,7 @@ export function parseAddress(text: string): Address {
   const host = groups?.["v6"] ?? groups?.["name"];
   const port = Number(groups?.["port"]);
   if (host === undefined || port > 65_535) {
-    const message = `"${text}" is not HOST:PORT, such as 127.0.0.1:4001, or [::1]:4001 for IPv6`;
+    const message = `invalid address "${text}": expected HOST:PORT, such as 127.0.0.1:4001 or [::1]:4001`;
     throw new BalsaError("INVALID_ARGUMENT", message, { facts: { address: text } });
   }
   return { host, port };

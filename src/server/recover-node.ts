@@ -51,8 +51,8 @@ async function recover(dir: string, acceptChangedFile: boolean): Promise<Recover
   if (id === 0) throw new BalsaError("INVALID_ARGUMENT", `${dir} has no node id`);
   const log = openLog({ dir: join(dir, "log"), nodeId: id });
   try {
-    const { phase } = log.identity;
-    if (phase !== "formed") {
+    const { phase, clusterId: previousId } = log.identity;
+    if (phase !== "formed" || previousId === null) {
       const message = `node ${id} has no cluster data to recover: its state is ${phase}`;
       throw new BalsaError("INVALID_ARGUMENT", message);
     }
@@ -80,7 +80,7 @@ async function recover(dir: string, acceptChangedFile: boolean): Promise<Recover
     } finally {
       engine.close();
     }
-    const clusterId = successorId(log.identity.clusterId, randomBytes(8).toString("hex"));
+    const clusterId = successorId(previousId, randomBytes(8).toString("hex"));
     const identity: Identity = { ...log.identity, clusterId, members: [id], votesFrom: 0 };
     await durably(log, (done) => log.setIdentity(identity, done));
     return { id, clusterId, lastIndex };
@@ -92,7 +92,7 @@ async function recover(dir: string, acceptChangedFile: boolean): Promise<Recover
 function fileChangedError(dir: string, what: string): BalsaError {
   return new BalsaError(
     "FILE_CHANGED",
-    `${dir}/main.db was changed from outside: ${what}. Choose another node or restore the original file. To ` +
+    `${dir}/main.db was modified externally: ${what}. Choose another node or restore the original file. To ` +
       "accept the modified file, add --accept-changed-file",
   );
 }

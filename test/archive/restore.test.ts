@@ -567,7 +567,7 @@ describe("a base copy from a diverged node", () => {
     );
   }
 
-  test("a restore does not report a copy as verified, and falls back to an older one if a content check fails", async () => {
+  test("a restore reports only what a content check verified, and falls back to an older copy if the check fails", async () => {
     expect(await cluster.restore(latest)).toMatchObject({
       plan: { base: { index: copied } },
       verifiedIndex: null,

@@ -23,13 +23,13 @@ describe("addresses", () => {
     "%j is rejected as an address, and the error shows a valid example",
     (text) => {
       expect(() => parseHostPort(text)).toThrow(InvalidArgumentError);
-      expect(() => parseHostPort(text)).toThrow(/is not HOST:PORT, such as 127.0.0.1:4001/);
+      expect(() => parseHostPort(text)).toThrow(/Expected HOST:PORT, such as 127.0.0.1:4001/);
     },
   );
 
   test("the error for an invalid endpoint list names the invalid address", () => {
     expect(parseEndpoints("a:1, b:2")).toEqual(["a:1", "b:2"]);
-    expect(() => parseEndpoints("a:1,,b:2")).toThrow(/"" is not HOST:PORT/);
+    expect(() => parseEndpoints("a:1,,b:2")).toThrow(/Expected HOST:PORT, .* but got ""/);
   });
 });
 
@@ -43,12 +43,12 @@ describe("members", () => {
   });
 
   test.each([
-    ["a:1", /"a:1" is not ID=HOST:PORT/],
-    ["1=a:1=2", /is not ID=HOST:PORT/],
+    ["a:1", /Expected ID=HOST:PORT, .* but got "a:1"/],
+    ["1=a:1=2", /Expected ID=HOST:PORT/],
     ["0=a:1", /"0" is not a whole number from 1/],
     ["1=a:1,1=b:2", /Node 1 is listed twice/],
     ["1=a:1,2=a:1", /a:1 is assigned to two nodes/],
-    ["1=a:1,", /"" is not ID=HOST:PORT/],
+    ["1=a:1,", /Expected ID=HOST:PORT, .* but got ""/],
   ])("%s is rejected as a list of peers", (text, message) => {
     expect(() => parsePeers(text)).toThrow(message);
   });

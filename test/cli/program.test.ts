@@ -97,7 +97,10 @@ describe("usage errors", () => {
     [["backup"], /balsa export FILE .* balsa serve --archive/],
     [["load", "-v", "dump.sql"], /unknown option '-v'/],
     [["status", "--jsn"], /unknown option '--jsn'[\s\S]*Did you mean --json/],
-    [["status", "--endpoints", "here"], /'--endpoints <list>' .*"here" is not HOST:PORT/],
+    [
+      ["status", "--endpoints", "here"],
+      /'--endpoints <list>' .*Expected HOST:PORT, .* but got "here"/,
+    ],
     [["status", "extra"], /too many arguments/],
     [["sql"], /missing required argument 'sql'/],
     [["sql", "SELECT 1", "--consistency", "strong"], /linearizable, session, stale/],
@@ -140,8 +143,8 @@ describe("usage errors", () => {
 
   test.each([
     ["--id", "zero", /"zero" is not a whole number from 1/],
-    ["--listen", "127.0.0.1", /"127.0.0.1" is not HOST:PORT/],
-    ["--listen", "127.0.0.1:0", /"127.0.0.1:0" is not HOST:PORT/],
+    ["--listen", "127.0.0.1", /Expected HOST:PORT, .* but got "127.0.0.1"/],
+    ["--listen", "127.0.0.1:0", /Expected HOST:PORT, .* but got "127.0.0.1:0"/],
     ["--peers", "1=a:1,1=b:1", /Node 1 is listed twice/],
     ["--heartbeat-ms", "5", /from 10 to 10000/],
     ["--max-request-bytes", "much", /"much" is not a whole number/],

@@ -79,7 +79,7 @@ test.each<[string | undefined, RegExp]>([
   ["balsa://", /invalid host at position 1/],
   ["balsa://a,,b", /invalid host at position 2/],
   ["balsa://a:0", /invalid host/],
-  ["balsa://::1", /IPv6 address in brackets/],
+  ["balsa://::1", /IPv6 addresses in brackets/],
   ["balsa://a/app", /cannot have a path/],
   ["balsa://a#?tls.ca=ca", /cannot contain "#"/],
   ["balsa://a?sslmode=require", /unknown parameter "sslmode".*tls\.ca=FILE/],

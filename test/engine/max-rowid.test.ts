@@ -67,6 +67,13 @@ describe("a statement that temporarily stores the largest rowid", () => {
     expectSameOnFollowers(leader);
   });
 
+  test("storing the largest rowid in a column with an empty name is rejected", () => {
+    const leader = leaderWithSchema(
+      'CREATE TABLE t ("" INTEGER PRIMARY KEY); INSERT INTO t VALUES (1)',
+    );
+    expect(leader.fail(`UPDATE t SET "" = ${MAX}`)).toMatchObject(REFUSED);
+  });
+
   test.each([
     ["an ordinary table", "CREATE TABLE v (id INTEGER PRIMARY KEY, x)", "id"],
     ["a table without a primary key", "CREATE TABLE v (x)", "oid"],

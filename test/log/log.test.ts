@@ -267,7 +267,7 @@ describe("the identity", () => {
     const bench = new Bench();
     const log = bench.open();
     const { identity } = log;
-    expect(identity).toMatchObject({ nodeId: 1, clusterId: "", phase: "blank", members: [] });
+    expect(identity).toMatchObject({ nodeId: 1, clusterId: null, phase: "blank", members: [] });
     expect(identity.incarnation).toMatch(/^[0-9a-f]{32}$/);
     expect(bench.open().identity).toEqual(identity);
     let isDone = false;

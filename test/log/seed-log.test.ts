@@ -20,7 +20,7 @@ test("an imported database's log is empty, starts after the import entry, and st
   await seedLog(dir, 3, SEED, { index: 1, term: 1 });
   const log = openLog({ dir: join(dir, "log"), nodeId: 3 });
   expect([log.firstIndex(), log.lastIndex(), log.term(1)]).toEqual([2, 1, 1]);
-  expect(log.identity).toMatchObject({ phase: "blank", clusterId: "", members: [], seed: SEED });
+  expect(log.identity).toMatchObject({ phase: "blank", clusterId: null, members: [], seed: SEED });
   expect(log.hardState).toEqual({ currentTerm: 1, votedFor: 0, commitIndex: 1 });
   const entry = { index: 2, term: 2, kind: "noop", payload: new Uint8Array(0) } as const;
   await new Promise<void>((resolve) => log.append(null, [entry], resolve));

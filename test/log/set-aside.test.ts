@@ -92,7 +92,7 @@ test("a database without a log is set aside, and its node does not form a new cl
   expect(setLoneDatabaseAside(dir)).toBe(join(dir, "log.damaged-1"));
   await withLog(async (log) => {
     await rememberCluster(dir, log);
-    expect(log.identity).toMatchObject({ phase: "lost", clusterId: "" });
+    expect(log.identity).toMatchObject({ phase: "lost", clusterId: null });
   });
   expect(read("log.damaged-1/main.db")).toBe("old");
   writeDatabase("empty");

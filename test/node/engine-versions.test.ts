@@ -57,7 +57,7 @@ describe("a node's engine version", () => {
 
   function hello(id: number, engineVersion: string): void {
     const who = { id, clusterId: "c", phase: "formed" as const, members: MEMBERS };
-    const rest = { incarnation: `${id}`, seed: "", votesFrom: 0, address: `n${id}:1` };
+    const rest = { incarnation: `${id}`, seed: null, votesFrom: 0, address: `n${id}:1` };
     peers.hello({ ...who, ...rest, engineVersion });
   }
 

@@ -158,7 +158,7 @@ export class FakeLog implements Log {
   readonly identity = {
     nodeId: 1,
     incarnation: "0".repeat(32),
-    clusterId: "",
+    clusterId: null,
     phase: "blank" as const,
     members: [],
     votesFrom: 0,

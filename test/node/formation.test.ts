@@ -32,7 +32,7 @@ describe("forming a cluster", () => {
     return {
       nodeId: id,
       incarnation: `${id}`,
-      clusterId: "",
+      clusterId: null,
       phase: "blank",
       members: [],
       votesFrom: 0,
@@ -94,7 +94,7 @@ describe("forming a cluster", () => {
 
   function hello(id: NodeId, members: readonly NodeId[] = MEMBERS) {
     const { clusterId, phase, incarnation, seed, votesFrom } = peers.get(id)!.identity;
-    const who = { id, clusterId, phase, incarnation, members, seed: seed ?? "", votesFrom };
+    const who = { id, clusterId, phase, incarnation, members, seed, votesFrom };
     return { ...who, address: `n${id}`, engineVersion: "" };
   }
 
@@ -159,7 +159,7 @@ describe("forming a cluster", () => {
         phase: "formed",
         incarnation: "5",
       } as const;
-      const rest = { seed: "", votesFrom: 0, address: "n5", engineVersion: "" };
+      const rest = { seed: null, votesFrom: 0, address: "n5", engineVersion: "" };
       if (met) peer.formation.hello({ ...other, ...rest, members: MEMBERS });
     }
     clock.advance(5_000);
@@ -274,7 +274,7 @@ describe("forming a cluster", () => {
       clock.advance(1_000);
     };
     admit("first life");
-    expect(peer.identity).toMatchObject({ phase: "blank", clusterId: "" });
+    expect(peer.identity).toMatchObject({ phase: "blank", clusterId: null });
     expect(peer.formed).toBe(0);
     admit("second life");
     expect(peer.identity).toMatchObject({ ...request, votesFrom: 77 });
@@ -361,7 +361,7 @@ describe("forming a cluster", () => {
       stop(3);
       const late = start(3, seeded(3));
       expect(late.unavailable).toMatch(/prepared by balsa import.*empty directory/);
-      const { clusterId } = peers.get(1)!.identity;
+      const clusterId = peers.get(1)!.identity.clusterId!;
       const admission = { incarnation: "3", votesFrom: 5 };
       late.formation.form(1, { clusterId, phase: "formed", members: MEMBERS, admission });
       clock.advance(1_000);

@@ -101,7 +101,7 @@ beforeEach(() => {
 });
 
 function sendHello(id: number, phase: Phase, given: Partial<PeerHello> = {}): void {
-  const clusterId = phase === "blank" ? "" : CLUSTER;
+  const clusterId = phase === "blank" ? null : CLUSTER;
   const incarnation = `disk of ${id}`;
   const hello = {
     id,
@@ -109,7 +109,7 @@ function sendHello(id: number, phase: Phase, given: Partial<PeerHello> = {}): vo
     phase,
     members: [1, 2, 3],
     incarnation,
-    seed: "",
+    seed: null,
     votesFrom: 0,
     engineVersion: "",
     address: `h${id}:1`,
@@ -529,7 +529,7 @@ test("a new configuration is stored in the database and determines which peers a
 
 test("a member's new address is written to the configuration exactly once", () => {
   const moved = { id: 3, clusterId: CLUSTER, phase: "formed", incarnation: "disk of 3" } as const;
-  const rest = { members: [1, 2, 3], seed: "", votesFrom: 0, engineVersion: "" };
+  const rest = { members: [1, 2, 3], seed: null, votesFrom: 0, engineVersion: "" };
   peers.hello({ ...moved, ...rest, address: "new:1" }, "new:1");
   membership.sweep();
   const kept = { address: "new:1", incarnation: "disk of 3", awaitsVote: false };

@@ -32,7 +32,7 @@ test("a node stops serving if balsa recover was run on a member, until that memb
   const others = meeting(SUCCESSOR);
   others.gone(1);
   expect(others.unavailableReason).toMatch(/balsa recover has replaced this cluster/);
-  others.reached({ id: 1, clusterId: "", phase: "blank" } as PeerHello);
+  others.reached({ id: 1, clusterId: null, phase: "blank" } as PeerHello);
   expect([others.unavailableReason, others.problems()]).toEqual([null, []]);
 });
 

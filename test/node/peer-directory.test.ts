@@ -32,7 +32,7 @@ function hello(id: number, incarnation: string, given: Partial<PeerHello> = {}):
     phase: "formed",
     clusterId: CLUSTER,
     members: [1, 2, 3],
-    seed: "",
+    seed: null,
     votesFrom: 0,
     engineVersion: "engine 1",
   } as const;
@@ -69,7 +69,7 @@ test("a request's memory limit is the lowest limit among all members, including 
 test("messages from another cluster's nodes are dropped", () => {
   directory.hello(hello(2, "x", { clusterId: "d".repeat(32) }));
   expect(directory.admits(2, "x", own)).toBe(false);
-  directory.hello(hello(2, "x", { clusterId: "", phase: "blank" }));
+  directory.hello(hello(2, "x", { clusterId: null, phase: "blank" }));
   expect(directory.admits(2, "x", own)).toBe(true);
 });
 
@@ -162,7 +162,7 @@ test("A12: a lagging node accepts an incarnation that was admitted after the lat
   directory.hello(hello(2, "old", { votesFrom: 5 }));
   directory.hello(hello(2, "unknown", { votesFrom: 9 }));
   expect(directory.admits(2, "unknown", own)).toBe(false);
-  directory.hello(hello(2, "new", { phase: "blank", clusterId: "" }));
+  directory.hello(hello(2, "new", { phase: "blank", clusterId: null }));
   expect(directory.admits(2, "new", own)).toBe(false);
   directory.formResult(2, { clusterId: CLUSTER, phase: "formed", removedAt: 0, votesFrom: 12 });
   expect(directory.admits(2, "new", own)).toBe(true);
@@ -172,7 +172,7 @@ test("A12: a lagging node accepts an incarnation that was admitted after the lat
 
 test("A12: an incarnation listed in the configuration is accepted even if its admission was never received", () => {
   directory.hello(hello(2, "first", { votesFrom: 5 }));
-  directory.hello(hello(2, "second", { phase: "blank", clusterId: "" }));
+  directory.hello(hello(2, "second", { phase: "blank", clusterId: null }));
   expect(directory.admits(2, "second", own)).toBe(false);
   directory.configure({ ...votersOnly([1, 2, 3]), records: [record(2, "second")], index: 9 });
   expect(directory.admits(2, "second", own)).toBe(true);
@@ -197,7 +197,7 @@ test("A12: a node asks a peer with an unknown incarnation for proof of admission
   } as unknown as Parameters<typeof transportHandlers>[0]);
   directory.configure({ ...votersOnly([1, 2, 3]), records: [record(2, "old")], index: 9 });
   directory.hello(hello(2, "old", { votesFrom: 5 }));
-  directory.hello(hello(2, "new", { phase: "blank", clusterId: "" }));
+  directory.hello(hello(2, "new", { phase: "blank", clusterId: null }));
   const send = (incarnation: string) =>
     events.messages(2, [heartbeat({ term: 5 })], { clockMs: 0, lowSpace: false, incarnation });
   send("new");
@@ -224,7 +224,7 @@ test("A12: if neither of two incarnations is on record, the more recently admitt
 });
 
 test("a peer that sends Raft messages is considered initialized, regardless of the phase in its hello", () => {
-  directory.hello(hello(2, "a", { phase: "blank", clusterId: "" }));
+  directory.hello(hello(2, "a", { phase: "blank", clusterId: null }));
   directory.takesPart(2, "b", CLUSTER);
   expect(directory.view(2)).toMatchObject({ phase: "blank" });
   directory.takesPart(2, "a", CLUSTER);
@@ -252,13 +252,13 @@ describe("two processes with the same id", () => {
     directory.hello(hello(2, "member"));
     expect(outranks({}, "member")).toBe(false);
     expect(outranks({ votesFrom: 1e9 }, "member")).toBe(false);
-    expect(outranks({ phase: "blank", clusterId: "" }, "member")).toBe(false);
+    expect(outranks({ phase: "blank", clusterId: null }, "member")).toBe(false);
   });
 
   test("a member with its original directory takes precedence over a node with the same id and an empty directory", () => {
-    directory.hello(hello(2, "empty", { phase: "blank", clusterId: "" }));
+    directory.hello(hello(2, "empty", { phase: "blank", clusterId: null }));
     expect(outranks({}, "empty")).toBe(true);
-    expect(outranks({ phase: "blank", clusterId: "" }, "empty")).toBe(false);
+    expect(outranks({ phase: "blank", clusterId: null }, "empty")).toBe(false);
   });
 
   test("a node whose directory has been replaced gives up its id to its successor", () => {

@@ -26,7 +26,7 @@ describe("an address", () => {
     "a b:1",
     "host:1 ",
   ])("the address %j is rejected with an example of the correct format", (text) => {
-    expect(() => parseAddress(text)).toThrow(/is not HOST:PORT, such as 127.0.0.1:4001/);
+    expect(() => parseAddress(text)).toThrow(/expected HOST:PORT, such as 127.0.0.1:4001/);
   });
 });
 

@@ -53,7 +53,7 @@ test("a membership change reaches the node with all its steps and returns the ne
 test.each([
   [{ kind: "demote", id: 4 }, /unknown step kind "demote"/],
   [{ kind: "remove", id: 0 }, /0 is not a valid node id/],
-  [{ kind: "add", id: 4, address: "here" }, /not HOST:PORT/],
+  [{ kind: "add", id: 4, address: "here" }, /expected HOST:PORT/],
 ])("the invalid membership step %j is rejected", async (step, message) => {
   const change = admin.changeMembers({ steps: [step as { kind: "add"; id: number }] });
   await expect(change).rejects.toMatchObject({

@@ -89,7 +89,7 @@ export interface PeerNode {
   hello: PeerHello;
 }
 
-export function helloOf(id: NodeId): PeerHello {
+export function helloOf(id: NodeId): PeerHello & { clusterId: string; seed: string } {
   return {
     id,
     clusterId: "c".repeat(32),

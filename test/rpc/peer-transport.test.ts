@@ -603,7 +603,7 @@ describe("a peer's send queue", () => {
 
   test("an invalid peer address is rejected when the transport is created", () => {
     const peers = new Map([[2, "nowhere"]]);
-    expect(() => new PeerTransport({ id: 1, peers, logger: SILENT })).toThrow(/not HOST:PORT/);
+    expect(() => new PeerTransport({ id: 1, peers, logger: SILENT })).toThrow(/expected HOST:PORT/);
   });
 });
 

@@ -10,7 +10,7 @@ import type { Configuration, NodeId } from "../../src/raft/entry.ts";
 export class FaultAtlas {
   readonly #lost = new Set<NodeId>();
   readonly #suspect = new Set<NodeId>();
-  /** Nodes whose database was changed from outside. */
+  /** Nodes whose database was modified externally. */
   readonly #changedData = new Set<NodeId>();
 
   /** Returns whether the node has lost its log and has not been readmitted yet. */

@@ -43,8 +43,8 @@ export interface Host {
   joins: boolean;
   /** How many times the database was modified externally. */
   dataChanges: number;
-  /** The cluster id of a log that was set aside, or null if there is none. */
-  clusterId: string | null;
+  /** The cluster id of a log that was set aside: null if that log had none, and undefined if there is no such log. */
+  clusterId: string | null | undefined;
 }
 
 /** A running node as the checkers see it. */

@@ -122,7 +122,7 @@ export class World {
       rollbackWitness: null,
       incarnation: "",
       dataChanges: 0,
-      clusterId: null,
+      clusterId: undefined,
       engineVersion: FIRST_ENGINE,
       joins: id > this.#options.founders,
     };
@@ -206,7 +206,7 @@ export class World {
       return;
     }
     const { clusterId } = host;
-    if (clusterId === null || log.identity.phase !== "blank") {
+    if (clusterId === undefined || log.identity.phase !== "blank") {
       return this.#run(host, log, environment, label);
     }
     // As in openNode, a node whose log was set aside records its cluster id before doing anything else.
@@ -222,7 +222,8 @@ export class World {
     this.coverage.add("logs set aside");
     this.note(host, `sets its log aside: ${error.message}`);
     const { disk } = host.faults;
-    host.clusterId = clusterOn(disk) ?? host.clusterId ?? "";
+    const stored = clusterOn(disk);
+    host.clusterId = stored === undefined ? (host.clusterId ?? null) : stored;
     disk.wipe();
     host.store.wipe();
     this.#lost(host);
@@ -339,7 +340,7 @@ export class World {
     this.note(host, "new disk");
     host.faults.disk.wipe();
     host.store.wipe();
-    host.clusterId = null;
+    host.clusterId = undefined;
     // Without --join, a single founder would bootstrap a second cluster.
     if (this.#founders.length === 1) host.joins = true;
     this.#lost(host);
@@ -368,7 +369,7 @@ export class World {
   /** Modifies the node's database externally. Returns false if that is not possible right now. */
   changeData(host: Host): boolean {
     if (!host.store.changeData()) return false;
-    this.note(host, "the database was changed from outside");
+    this.note(host, "the database was modified externally");
     this.atlas.dataChanged(host.id);
     return true;
   }
@@ -517,11 +518,11 @@ export class World {
   }
 }
 
-/** Returns the cluster id stored on the disk, or null if it is unreadable. */
-function clusterOn(disk: SimulatedDisk): string | null {
+/** Returns the cluster id stored on the disk, null if there is none, or undefined if the identity is unreadable. */
+function clusterOn(disk: SimulatedDisk): string | null | undefined {
   try {
-    return loadIdentity(disk, "log")?.identity.clusterId ?? null;
+    return loadIdentity(disk, "log")?.identity.clusterId;
   } catch {
-    return null;
+    return undefined;
   }
 }

@@ -283,6 +283,7 @@ describe("one cluster", () => {
     const { flags } = await startNew(5);
     const added = await balsa("member", "add", ...flags, ...endpoints, "--endpoints", one.endpoint);
     expect(added).toMatchObject({ code: 0, out: "node 5 is a voter\n" });
+    expect(added.err).toContain("list all members in the first node's --peers");
   });
 });
 

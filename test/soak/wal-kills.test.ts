@@ -132,7 +132,9 @@ it("no acknowledged write is lost when writers and nodes are killed during backg
   await cluster.caughtUp();
   expect(new Set(await cluster.contents()).size).toBe(1);
   for (const id of cluster.ids) {
-    expect(cluster.logOf(id)).not.toMatch(/from outside|mismatch|background checkpointing failed/);
+    expect(cluster.logOf(id)).not.toMatch(
+      /modified externally|mismatch|background checkpointing failed/,
+    );
     expect(walOf(id)).toBe(0);
     expectIntegrity(id);
   }

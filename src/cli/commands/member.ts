@@ -50,6 +50,8 @@ export function define(member: Command, output: Output): void {
     .action((options) => removeMember(options, output));
 }
 
+const UPDATE_PEERS =
+  "warning: list all members in the first node's --peers, or it will form a second cluster if it loses its disk\n";
 const POLL_MS = 200;
 const MEMBER_PROBLEMS = ["NO_SPARE_VOTER", "NODE_UNREACHABLE"];
 
@@ -95,7 +97,9 @@ async function addMember(options: AddOptions, output: Output): Promise<void> {
   const { id, address, learner = false } = options;
   return withAdmin(options, async (admin) => {
     output.err(`adding node ${id} at ${address} as a learner\n`);
+    const { members } = await admin.leader();
     await admin.changeMembers({ steps: [{ kind: "add", id, address, learner }] });
+    if (members.length === 1) output.err(UPDATE_PEERS);
     if (learner) return output.out(`node ${id} is a learner\n`);
     await untilVoter(admin, options, output);
     output.out(`node ${id} is a voter\n`);

@@ -54,7 +54,7 @@ export async function* readContent(
       options,
     );
     // The error is thrown later, when the read is awaited.
-    read.catch(ignore);
+    read.catch(() => {});
     return read;
   };
   let from = Math.floor(start / chunkBytes);
@@ -110,8 +110,4 @@ function hasAllChunks(
     const length = Math.min(chunkBytes, size - part * chunkBytes);
     return part === from + at && types.isUint8Array(data) && data.length === length;
   });
-}
-
-function ignore(): void {
-  // The error is reported when the read is awaited.
 }

@@ -220,13 +220,14 @@ class Upload {
   async fill(source: BlobSource): Promise<Content> {
     const { signal } = this.#options;
     const abort = (): void => this.#stop.abort(cancelled(signal?.reason));
-    const forget = signal === undefined ? ignore : onAbort(signal, abort);
+    const forget = signal === undefined ? () => {} : onAbort(signal, abort);
     try {
       if (signal?.aborted === true) abort();
       await this.#send(source);
     } catch (error) {
       // This is not awaited, because the upload expires anyway if no leader can be reached.
-      discard(this.#client, this.#content, this.#options).catch(ignore);
+      // If this fails, a later sweep removes the remaining data.
+      discard(this.#client, this.#content, this.#options).catch(() => {});
       throw error;
     } finally {
       forget();
@@ -294,8 +295,4 @@ function gone(name: string): BalsaError {
 
 export function cancelled(cause: unknown): BalsaError {
   return new BalsaError("CANCELLED", "the call was cancelled", { cause });
-}
-
-function ignore(): void {
-  // A later sweep removes any remaining data.
 }

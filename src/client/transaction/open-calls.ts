@@ -6,7 +6,7 @@ export class OpenCalls {
 
   track<T>(run: () => Promise<T>): Promise<T> {
     const promise: Promise<T> = run().finally(() => this.#open.delete(promise));
-    if (this.#isOver) promise.catch(ignore);
+    if (this.#isOver) promise.catch(() => {});
     else this.#open.add(promise);
     return promise;
   }
@@ -17,8 +17,6 @@ export class OpenCalls {
    */
   end(): void {
     this.#isOver = true;
-    for (const promise of this.#open) promise.catch(ignore);
+    for (const promise of this.#open) promise.catch(() => {});
   }
 }
-
-function ignore(): void {}

@@ -1,7 +1,7 @@
 /** Builds SQL that reads a table's rows exactly as they are stored, in key order, starting from any key. */
 
 import type { Database } from "better-sqlite3";
-import { anyName, quoteName, tokenize, wordOf } from "../../model/tokenizer.ts";
+import { nameAt, quoteName, tokenize, wordOf } from "../../model/tokenizer.ts";
 
 /** A stored value: INTEGER as bigint, REAL as number, BLOB as bytes, TEXT as a string or as its bytes. */
 export type StoredValue =
@@ -52,10 +52,10 @@ const RESULT_COLUMNS_MAX = 2_000;
 const LARGE_MARK = "a large value: ";
 
 /** Returns the module name from CREATE VIRTUAL TABLE, in lower case. */
-export function moduleOf(sql: string): string {
+export function moduleOf(sql: string): string | null {
   const tokens = tokenize(sql);
   const using = tokens.findIndex((token) => wordOf(sql, token) === "using");
-  return anyName(sql, tokens[using + 1]) ?? "";
+  return nameAt(sql, tokens[using + 1]);
 }
 
 /** Returns the names of all tables with stored rows, including shadow tables but excluding `balsa_meta`. */

@@ -6,7 +6,7 @@
  */
 
 import type { Database } from "better-sqlite3";
-import { anyName, foldCase, isOperator, tokenize, wordOf } from "../../model/tokenizer.ts";
+import { foldCase, isOperator, nameAt, tokenize, wordOf } from "../../model/tokenizer.ts";
 import type { StatementShape } from "../statement/statement-shape.ts";
 
 /** A table with a foreign key that references another table. */
@@ -24,7 +24,7 @@ export function droppedTable({ verb, explain, text }: StatementShape): string | 
   const tokens = tokenize(text).filter(({ kind }) => kind !== "semicolon");
   if (wordOf(text, tokens[1]) !== "table") return null;
   const at = wordOf(text, tokens[2]) === "if" && tokens.length > 4 ? 4 : 2;
-  return anyName(text, tokens[isOperator(text, tokens[at + 1], ".") ? at + 2 : at]);
+  return nameAt(text, tokens[isOperator(text, tokens[at + 1], ".") ? at + 2 : at]);
 }
 
 export class DroppedTables {
@@ -125,7 +125,7 @@ export class DroppedTables {
 function withoutParent(sql: string, parent: string): string {
   const tokens = tokenize(sql);
   return tokens.reduceRight((text, token, at) => {
-    const isParent = wordOf(sql, tokens[at - 1]) === "references" && anyName(sql, token) === parent;
+    const isParent = wordOf(sql, tokens[at - 1]) === "references" && nameAt(sql, token) === parent;
     return isParent ? `${text.slice(0, token.start)} balsa_none ${text.slice(token.end)}` : text;
   }, sql);
 }

@@ -15,8 +15,9 @@
 
 import type { Database, Statement } from "better-sqlite3";
 import { BalsaError } from "../../model/errors.ts";
-import { isOperator, quoteName, type Token, tokenize, wordOf } from "../../model/tokenizer.ts";
+import { quoteName, type Token, tokenize, wordOf } from "../../model/tokenizer.ts";
 import { ROWID_NAMES } from "../content/table-reader.ts";
+import { beginsNextRow } from "../statement/row-by-row.ts";
 import type { RowidColumns, SchemaFacts } from "../statement/schema-facts.ts";
 import type { StatementShape } from "../statement/statement-shape.ts";
 import { type GuardTrigger, storedDateTriggers } from "./stored-dates.ts";
@@ -242,15 +243,15 @@ export function withRowids(shape: StatementShape, facts: SchemaFacts): string | 
   const words = tokens.map((token) => wordOf(text, token));
   const replaces = words.some((word, at) => word === "replace" && words[at + 1] === "into");
   const mayRemove = replaces || assignsRowid(shape, facts);
-  if (rowid === undefined || !mayRemove || insertsOneRow(text, tokens, words)) return null;
+  if (rowid === undefined || !mayRemove || insertsOneRow(text, tokens)) return null;
   const end = tokens.at(-1)?.end ?? 0;
   return `${text.slice(0, end)}${words.includes("returning") ? "," : " RETURNING"} ${rowid}`;
 }
 
 /** Whether the statement has a single one-row VALUES clause and no SELECT. */
-function insertsOneRow(text: string, tokens: readonly Token[], words: readonly string[]): boolean {
+function insertsOneRow(text: string, tokens: readonly Token[]): boolean {
+  const words = tokens.map((token) => wordOf(text, token));
   const values = words.indexOf("values");
   if (values < 0 || words.includes("select") || words.lastIndexOf("values") > values) return false;
-  const isAt = (at: number, sign: string) => isOperator(text, tokens[at], sign);
-  return !tokens.some((_, at) => isAt(at, ")") && isAt(at + 1, ",") && isAt(at + 2, "("));
+  return !tokens.some((_, at) => beginsNextRow(text, tokens, at));
 }

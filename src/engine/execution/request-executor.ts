@@ -45,13 +45,12 @@ import {
   onlyDefines,
   type RowidRule,
   rowidRule,
-  SCHEMA_VERBS,
   sendsFtsCommand,
   usesConnectionState,
   walksSchema,
   withoutRows,
 } from "../statement/statement-rules.ts";
-import { shapeOf } from "../statement/statement-shape.ts";
+import { COUNTED_VERBS, SCHEMA_VERBS, shapeOf } from "../statement/statement-shape.ts";
 import { refuseOverShadowTable } from "../statement/virtual-tables.ts";
 import { checksKeysFirst, isReordered, refuseBufferedRows } from "./buffered-inserts.ts";
 import { ConnectionValues } from "./connection-values.ts";
@@ -757,7 +756,7 @@ function dependsOnKeys(classified: ClassifiedStatement): boolean {
   if (showsKeys(classified)) return policy !== "switch";
   if (shape.verb === "alter" && shape.names.has("references")) return true;
   if (shape.verb === "with") return shape.target !== null || shape.names.has("delete");
-  return /^(insert|replace|update|delete)$/.test(shape.verb) || columnChangeOf(shape) !== null;
+  return COUNTED_VERBS.has(shape.verb) || columnChangeOf(shape) !== null;
 }
 
 /**

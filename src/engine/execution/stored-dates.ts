@@ -14,7 +14,7 @@ import type { SqliteValue } from "../../wire/value-codec.ts";
 import type { PreparedStatement } from "../statement/prepared-statement.ts";
 import type { SchemaFacts } from "../statement/schema-facts.ts";
 import { programOf } from "../statement/statement-program.ts";
-import { SCHEMA_VERBS } from "../statement/statement-rules.ts";
+import { SCHEMA_VERBS } from "../statement/statement-shape.ts";
 import { PLACES, type Place, storedName } from "../statement/stored-expressions.ts";
 import { DATE_FUNCTIONS, type DateFunctions } from "./date-functions.ts";
 

@@ -47,7 +47,7 @@ export async function copyStopped(
     if (found.kind === "changed" && !acceptsChangedFile) {
       throw new BalsaError(
         "FILE_CHANGED",
-        `${path} was changed from outside: ${found.what}. Copy another node's database, or ` +
+        `${path} was modified externally: ${found.what}. Copy another node's database, or ` +
           "copy this one as it is with --accept-changed-file",
       );
     }

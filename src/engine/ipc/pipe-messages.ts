@@ -11,8 +11,9 @@ import type { Limits } from "../../model/limits.ts";
 import type { AutoVacuum, Setting } from "../../model/settings.ts";
 import type { WriteAction } from "../../model/write-action.ts";
 import type { DigestMismatch, ExecuteJob, ExecuteOutcome } from "../../ports/engine.ts";
-import type { Entry, EntryId, EntryKind } from "../../raft/entry.ts";
+import type { Entry, EntryId } from "../../raft/entry.ts";
 import { asBuffer } from "../../std/bytes.ts";
+import { KIND_CODES, KINDS_BY_CODE } from "../../std/entry-kind-codes.ts";
 import { unreachable } from "../../std/invariant.ts";
 import { WriteContextCodec } from "../../wire/generated/codecs.ts";
 import { MessageReader } from "../../wire/message-reader.ts";
@@ -151,12 +152,6 @@ export interface ChildArguments {
 }
 
 const EMPTY = new Uint8Array(0);
-const KINDS: readonly EntryKind[] = ["command", "noop", "configuration"];
-const KIND_NUMBER: { readonly [kind in EntryKind]: number } = {
-  command: 0,
-  noop: 1,
-  configuration: 2,
-};
 
 // Scratch space for little-endian numbers. Creating a DataView per message would cost 10 % of the node's CPU time.
 const float = new Float64Array(1);
@@ -326,7 +321,7 @@ export function encodeEntries(entries: readonly Entry[]): Uint8Array {
   for (const { index, term, kind, payload } of entries) {
     putF64(bytes, at, index);
     putF64(bytes, at + 8, term);
-    bytes[at + 16] = KIND_NUMBER[kind];
+    bytes[at + 16] = KIND_CODES[kind];
     putU32(bytes, at + 17, payload.length);
     bytes.set(payload, at + ENTRY_HEAD_BYTES);
     at += ENTRY_HEAD_BYTES + payload.length;
@@ -343,7 +338,7 @@ export function decodeEntries(bytes: Uint8Array): readonly Entry[] {
     entries.push({
       index: getF64(bytes, offset),
       term: getF64(bytes, offset + 8),
-      kind: KINDS[bytes[offset + 16] ?? 0] ?? "command",
+      kind: KINDS_BY_CODE[bytes[offset + 16] ?? 0] ?? "command",
       payload: bytes.subarray(start, end),
     });
     offset = end;

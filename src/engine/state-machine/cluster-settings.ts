@@ -120,7 +120,7 @@ export class ActiveSettings {
 
   #applyPragma(name: SwitchName): void {
     // Inside a transaction, SQLite ignores `PRAGMA foreign_keys` without an error.
-    invariant(!this.#database.inTransaction, "a switch changes between transactions");
+    invariant(!this.#database.inTransaction, "settings cannot change in a transaction");
     this.#epoch += 1;
     const isOn = this.#current[SWITCHES[name]];
     this.#database.pragma(`${name} = ${isOn ? "ON" : "OFF"}`);

@@ -172,7 +172,7 @@ export class Sessions {
     }
     for (const [id, first] of this.#selectBlocks.all()) {
       const session = this.#sessions.get(Number(id));
-      invariant(session !== undefined, "stored answers belong to a session");
+      invariant(session !== undefined, "stored answers must belong to a session");
       const block = this.#restore(session, this.#readBlock([id, first]), appliedIndex);
       block.encoded = null;
       block.isStored = true;
@@ -189,7 +189,7 @@ export class Sessions {
       block ??= newBlock(session, sequence);
       this.#count(block, sequence, result);
     }
-    invariant(block !== null, "a block has answers");
+    invariant(block !== null, "a block must not be empty");
     return Object.assign(block, { encoded, index });
   }
 
@@ -414,7 +414,7 @@ export class Sessions {
       if (oldest !== null && session.usedMs > oldest.usedMs) break;
       if (canRemove(session) && (oldest === null || session.id < oldest.id)) oldest = session;
     }
-    invariant(oldest !== null, "a session can be removed");
+    invariant(oldest !== null, "there must be a session to evict");
     this.#remove(oldest);
   }
 }

@@ -282,7 +282,7 @@ export class StateMachine {
    * executed.
    */
   #deduplicate(context: WriteContext): ExecuteOutcome | null {
-    invariant(!this.#on.transactions.isOpen, "an open transaction excludes other writes");
+    invariant(!this.#on.transactions.isOpen, "writes must wait for the open transaction");
     if (context.session === 0) return null;
     try {
       const known = this.#on.sessions.admit(context);
@@ -297,7 +297,7 @@ export class StateMachine {
    * before an interactive transaction resumes, which is the only time when a checkpoint is possible.
    */
   commit(last: EntryId, committed = (): void => {}): void {
-    invariant(last.index >= this.#applied.index, "commit goes forward");
+    invariant(last.index >= this.#applied.index, "the applied index must not decrease");
     const interrupted = this.#on.transactions.interrupt();
     this.#begin();
     this.#on.sessions.logged(last.index);
@@ -322,7 +322,7 @@ export class StateMachine {
 
   /** Applies entries on a follower in a single transaction. Entries covered by a verdict are committed one at a time. */
   apply(entries: readonly Entry[]): Applied {
-    invariant(!this.#leading, "no leader's transaction is open");
+    invariant(!this.#leading, "entries must not be applied during a leader transaction");
     this.#on.requests.keys.user = null;
     // Every leader starts its term by applying an entry, so the engine is logged again after each election.
     this.#isEngineLogged = false;
@@ -448,7 +448,7 @@ export class StateMachine {
     if (this.#broken !== null) throw new EngineFault(`the transaction was lost: ${this.#broken}`);
     if (this.#on.requests.isOpen || this.#on.database.inTransaction) return;
     // If SQLite had ended the transaction, the state in memory would be wrong.
-    invariant(!this.#leading, "a leader's transaction ends by commit");
+    invariant(!this.#leading, "the leader transaction must stay open until it is committed");
     this.#on.meta.begin(this.#applied.index);
   }
 

@@ -7,9 +7,9 @@
 import type { Database } from "better-sqlite3";
 import { BalsaError, SqlError } from "../../model/errors.ts";
 import {
-  anyName,
   foldCase,
   isOperator,
+  nameAt,
   quoteName,
   type Token,
   tokenize,
@@ -49,13 +49,14 @@ const LOSS =
 export function columnChangeOf({ verb, explain, text }: StatementShape): ColumnChange | null {
   if (verb !== "alter" || explain) return null;
   const all = tokenize(text);
-  const hasSchema = anyName(text, all[2]) === "main" && isOperator(text, all[3], ".");
-  const [table, alter, keyword, column, to, ...rest] = all.slice(hasSchema ? 4 : 2);
+  const hasSchema = nameAt(text, all[2]) === "main" && isOperator(text, all[3], ".");
+  const [first, alter, keyword, second, to, ...rest] = all.slice(hasSchema ? 4 : 2);
+  const [table, column] = [nameAt(text, first), nameAt(text, second)];
   const words = [all[1], alter, keyword, to].map((token) => wordOf(text, token));
   if (words.join() !== "table,alter,column,to" || rest[0] === undefined) return null;
   if (itemsOf(text, rest)[0]?.at(-1) !== rest.at(-1)) return null;
   const definition = text.slice(rest[0].start);
-  return { table: anyName(text, table), column: anyName(text, column), definition };
+  return table === null || column === null ? null : { table, column, definition };
 }
 
 /**
@@ -128,7 +129,7 @@ function withDefinition(sql: string, position: number, change: ColumnChange): st
     throw new SqlError("SQLITE_ERROR", `no such column: "${column}"`);
   }
   const [name] = tokenize(definition);
-  if (anyName(definition, name) !== column) {
+  if (nameAt(definition, name) !== column) {
     throw new BalsaError("REFUSED", `ALTER COLUMN cannot rename ${column}: use RENAME COLUMN`);
   }
   const before = sql.slice(first.start, last.end);

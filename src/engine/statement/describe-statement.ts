@@ -21,7 +21,8 @@ export function describedStatement({ text, tokens }: SplitStatement): SplitState
 
 /** Whether Balsa or its client handles the statement without compiling it. Such a statement has no columns. */
 export function isExecutedByBalsa(shape: StatementShape): boolean {
-  return (CONTROL_VERBS.has(shape.verb) && !shape.explain) || columnChangeOf(shape) !== null;
+  const isControl = shape.verb !== null && CONTROL_VERBS.has(shape.verb) && !shape.explain;
+  return isControl || columnChangeOf(shape) !== null;
 }
 
 /** Builds a constant query that returns one row per column. */

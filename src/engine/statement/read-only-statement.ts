@@ -1,6 +1,6 @@
 /** Checks and rewrites read-only SQL, both for a node's readers and for an embedding app that reads the file directly. */
 
-import { anyName, isOperator, onlyStatement, tokenize, wordOf } from "../../model/tokenizer.ts";
+import { isOperator, nameAt, onlyStatement, tokenize, wordOf } from "../../model/tokenizer.ts";
 import { ROWID_NAMES } from "../content/table-reader.ts";
 import { pragmaText, readerPragmaText, SHOWN_TABLE_LIST } from "./pragmas.ts";
 import { classify, SCHEMA_TABLES, TEMP_SCHEMA_TABLES } from "./statement-policy.ts";
@@ -64,14 +64,14 @@ function schemaText(shape: StatementShape): string {
   let rest = "";
   let end = head?.end ?? 0;
   for (const [at, token] of tokens.entries()) {
-    const name = anyName(text, token);
-    if (!LISTS.includes(name)) continue;
+    const name = nameAt(text, token);
+    if (name === null || !LISTS.includes(name)) continue;
     const schema = isOperator(text, tokens[at - 1], ".") ? tokens[at - 2] : undefined;
     const isCall = name === TABLE_LIST && isOperator(text, tokens[at + 1], "(");
     const last = isCall ? tokens[at + 2] : token;
     // With an argument, the list contains only the named table.
     if (isCall ? !isOperator(text, last, ")") : name === TABLE_LIST && names.has("arg")) continue;
-    const isTemp = anyName(text, schema) === "temp" && SCHEMA_TABLES.includes(name);
+    const isTemp = nameAt(text, schema) === "temp" && SCHEMA_TABLES.includes(name);
     const shown = isTemp ? "sqlite_temp_schema" : name;
     shadowed.add(shown);
     if (schema === undefined && !isCall) continue;

@@ -5,20 +5,20 @@
  * have that effect, so tables that a trigger fills row by row are guarded differently, and all other cases are rejected.
  */
 
-import { anyName, isOperator, type Token, wordOf } from "../../model/tokenizer.ts";
+import { isOperator, nameAt, type Token, wordOf } from "../../model/tokenizer.ts";
 
 /** Returns the tables that a statement or trigger body fills row by row. */
 export function rowByRowTargets(text: string, tokens: readonly Token[]): string[] {
-  const statements: string[][] = [[]];
+  const statements: (string | null)[][] = [[]];
   for (const [at, token] of tokens.entries()) {
     const isNextRow = beginsNextRow(text, tokens, at);
     if (token.kind === "semicolon") statements.push([]);
     else if (isOperator(text, tokens[at + 1], ".")) continue;
-    else statements.at(-1)?.push(isNextRow ? "union" : anyName(text, token));
+    else statements.at(-1)?.push(isNextRow ? "union" : nameAt(text, token));
   }
   return statements.flatMap((all) => {
     const into = all.indexOf("into");
-    const [table, ...words] = all.slice(into + 1).filter((word) => word !== "");
+    const [table, ...words] = all.slice(into + 1).filter((word) => word !== null);
     if (into < 0 || table === undefined || !words.includes("last_insert_rowid")) return [];
     const hasRows =
       words.includes("union") || (words.includes("from") && !words.includes("values"));
@@ -34,7 +34,7 @@ export function rowByRowTargets(text: string, tokens: readonly Token[]): string[
 export function insertTriggerTable(text: string, tokens: readonly Token[]): string | null {
   const on = tokens.findIndex((token) => wordOf(text, token) === "on");
   if (wordOf(text, tokens[on - 1]) !== "insert") return null;
-  return anyName(text, tokens[isOperator(text, tokens[on + 2], ".") ? on + 3 : on + 1]);
+  return nameAt(text, tokens[isOperator(text, tokens[on + 2], ".") ? on + 3 : on + 1]);
 }
 
 /** Whether the tokens at this position are the `), (` between two rows of VALUES. */

@@ -7,7 +7,6 @@
 
 import type { Database, Statement } from "better-sqlite3";
 import {
-  anyName,
   foldCase,
   isOperator,
   nameAt,
@@ -404,28 +403,29 @@ const NOT_STORED: StoredExpressions = { dates: [], currentTimeIn: null };
 
 export function schemaObject([type, name, sql]: SchemaRow): SchemaObject {
   const tokens = tokenize(sql);
-  const words = tokens.map((token) => anyName(sql, token));
-  const names = new Set(words);
+  const words = tokens.map((token) => nameAt(sql, token));
+  const names = new Set(words.filter((word) => word !== null));
   const has = (...some: readonly string[]) => some.some((each) => names.has(each));
   const follows = (first: string, second: string) =>
     words.some((word, at) => word === first && words[at + 1] === second);
   const isVirtual = type === "table" && words[1] === "virtual";
   const isPlainTable = type === "table" && !isVirtual;
   const isIndex = type === "index";
-  const on = tokens.findIndex((token) => isIndex && wordOf(sql, token) === "on");
+  const after = (word: string) => tokens.findIndex((token) => wordOf(sql, token) === word) + 1;
+  const end = tokens.findLastIndex((token) => isOperator(sql, token, ")"));
   return {
     type,
     name: foldCase(name),
-    table: isIndex ? anyName(sql, tokens[on + 1]) : foldCase(name),
+    table: (isIndex ? nameAt(sql, tokens[after("on")]) : null) ?? foldCase(name),
     stored:
       isIndex || isPlainTable
         ? storedExpressions(isIndex ? "index" : "table", sql, tokens)
         : NOT_STORED,
     mentions: isPlainTable || isIndex ? NO_NAMES : names,
     changedTables: isVirtual || type === "view" ? NO_NAMES : changedTables(type, sql, tokens),
-    module: isVirtual ? moduleOf(tokens, words) : null,
+    module: isVirtual ? nameAt(sql, tokens[after("using")]) : null,
     hasOwnContent: !isVirtual || !hasOption(sql, tokens, "content"),
-    hasRowids: isPlainTable && !optionsOf(sql, tokens, words).includes("without"),
+    hasRowids: isPlainTable && !words.includes("without", end + 1),
     references: has("references"),
     changesItself:
       isPlainTable &&
@@ -445,7 +445,8 @@ export function schemaObject([type, name, sql]: SchemaRow): SchemaObject {
 /** Collects the tables that an object changes or belongs to. The result may include other words, such as SET. */
 function changedTables(type: string, sql: string, tokens: readonly Token[]): ReadonlySet<string> {
   const names = new Set<string>();
-  const before = type === "table" ? ["references"] : ["on", "into", "update", "delete"];
+  const before: (string | null)[] =
+    type === "table" ? ["references"] : ["on", "into", "update", "delete"];
   for (const [at, token] of tokens.entries()) {
     if (!before.includes(wordOf(sql, token))) continue;
     const next = wordOf(sql, tokens[at + 1]);
@@ -459,22 +460,6 @@ function changedTables(type: string, sql: string, tokens: readonly Token[]): Rea
 
 function hasOption(sql: string, tokens: readonly Token[], name: string): boolean {
   return tokens.some((token, at) => {
-    return anyName(sql, token) === name && isOperator(sql, tokens[at + 1], "=");
+    return nameAt(sql, token) === name && isOperator(sql, tokens[at + 1], "=");
   });
-}
-
-/** Returns the word after the USING keyword, ignoring any quoted name that is spelled "using". */
-function moduleOf(tokens: readonly Token[], words: readonly string[]): string {
-  const using = words.findIndex((word, at) => word === "using" && tokens[at]?.kind === "word");
-  return words[using + 1] ?? "";
-}
-
-/** Returns the words that follow a table's column list. */
-function optionsOf(
-  sql: string,
-  tokens: readonly Token[],
-  words: readonly string[],
-): readonly string[] {
-  const end = tokens.findLastIndex((token) => isOperator(sql, token, ")"));
-  return words.slice(end + 1);
 }

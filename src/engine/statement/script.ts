@@ -78,8 +78,8 @@ export function withoutTemporary(script: readonly SplitStatement[]): PermanentSc
 }
 
 interface Definition {
-  readonly verb: string;
-  readonly kind: string;
+  readonly verb: string | null;
+  readonly kind: string | null;
   readonly isTemporary: boolean;
   /** The name of a table or view. It is null for other objects and for temporary objects with a schema-qualified name. */
   readonly name: { readonly name: string; readonly text: string } | null;
@@ -93,7 +93,7 @@ interface Definition {
 function definitionOf({ text, tokens }: SplitStatement): Definition {
   const wordAt = (at: number) => wordOf(text, tokens[at]);
   const verb = wordAt(0);
-  const isTemporary = verb === "create" && /^temp(orary)?$/.test(wordAt(1));
+  const isTemporary = verb === "create" && (wordAt(1) === "temp" || wordAt(1) === "temporary");
   const kind = wordAt(isTemporary ? 2 : 1);
   let at = isTemporary ? 3 : 2;
   if (wordAt(at) === "if") at += wordAt(at + 1) === "not" ? 3 : 2;

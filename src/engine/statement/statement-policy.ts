@@ -8,7 +8,12 @@ import { BalsaError } from "../../model/errors.ts";
 import { ROWID_NAMES } from "../content/table-reader.ts";
 import { refuseUndeclared, type UndeclaredNames } from "./nondeterministic-names.ts";
 import { checkPragmaTable, classifyPragma, isNodePragmaTable } from "./pragmas.ts";
-import type { StatementShape } from "./statement-shape.ts";
+import {
+  COUNTED_VERBS,
+  DEFINING_VERBS,
+  SCHEMA_VERBS,
+  type StatementShape,
+} from "./statement-shape.ts";
 
 /** A `read` runs on one node. A `write` runs on every node, so it must be deterministic. */
 export type PolicyMode = "read" | "write";
@@ -46,10 +51,7 @@ const REFUSED_VERBS: { readonly [verb: string]: string } = {
 };
 
 /** The first words of statements that write. Unknown words are left for SQLite to reject. */
-const WRITING_VERBS = new Set([
-  ...["alter", "analyze", "create", "delete", "drop"],
-  ...["insert", "reindex", "replace", "update"],
-]);
+const WRITING_VERBS = new Set([...SCHEMA_VERBS, ...COUNTED_VERBS]);
 
 /** Functions whose results are specific to one node or connection, each mapped to an explanation or an alternative. */
 const NODE_FUNCTIONS: { readonly [name: string]: string } = {
@@ -99,11 +101,12 @@ export function classify(
   mode: PolicyMode,
   undeclared: UndeclaredNames | null = null,
 ): StatementClass {
-  if (Object.hasOwn(REFUSED_VERBS, shape.verb)) throw refused(`${REFUSED_VERBS[shape.verb]}`);
+  const { verb } = shape;
+  if (verb !== null && Object.hasOwn(REFUSED_VERBS, verb)) throw refused(`${REFUSED_VERBS[verb]}`);
   refuseReservedNames(shape);
   refuseOldFullText(shape);
-  if (mode === "read" && WRITING_VERBS.has(shape.verb) && !shape.explain) {
-    throw new DoesNotRead(shape.verb.toUpperCase());
+  if (mode === "read" && verb !== null && WRITING_VERBS.has(verb) && !shape.explain) {
+    throw new DoesNotRead(verb.toUpperCase());
   }
   if (shape.temporary && mode === "write" && !onlySelects(shape)) {
     throw refused(
@@ -148,9 +151,6 @@ function refuseOldFullText({ verb, names, strings }: StatementShape): void {
       "use FTS5",
   );
 }
-
-/** The first words of statements that define or remove an object. */
-const DEFINING_VERBS = new Set(["alter", "create", "drop"]);
 
 function refuseReservedNames({ verb, names, functions, strings }: StatementShape): void {
   // SQLite accepts names in single quotes too.

@@ -9,7 +9,7 @@ import { foldCase } from "../../model/tokenizer.ts";
 import { invariant } from "../../std/invariant.ts";
 import type { BoundArgs } from "../../wire/statement-codec.ts";
 import { bindArguments, type PreparedStatement } from "./prepared-statement.ts";
-import type { ParameterList } from "./statement-shape.ts";
+import { COUNTED_VERBS, type ParameterList } from "./statement-shape.ts";
 
 /** A row of EXPLAIN. */
 export interface Instruction {
@@ -101,7 +101,7 @@ const SHORT = new Set([
 export function isShort(database: Database, prepared: PreparedStatement): boolean {
   if (prepared.isShort !== null) return prepared.isShort;
   const { verb, explain } = prepared.shape;
-  const isKnown = !explain && /^(select|insert|replace|update|delete)$/.test(verb);
+  const isKnown = !explain && (verb === "select" || COUNTED_VERBS.has(verb));
   const program = isKnown ? programOf(database, prepared) : [];
   // The remaining instructions only load constants and look up the sequence of an AUTOINCREMENT table.
   const end = program.findIndex(({ opcode }) => opcode === "Transaction");
@@ -178,12 +178,12 @@ export function connectionUseOf(database: Database, prepared: PreparedStatement)
   const setsRowid = ({ opcode, p1, p5 }: Instruction) =>
     opcode === "Insert" ? (p5 & LAST_ROWID) !== 0n : opcode === "VUpdate" && p1 !== 0n;
   // The first instruction of a trigger contains the trigger's name.
-  const names = programs.slice(1).map(([first]) => first?.p4?.slice("-- TRIGGER ".length) ?? "");
+  const names = programs.slice(1).map(([first]) => first?.p4?.match(/^-- TRIGGER (.*)/s)?.[1]);
   return {
     rowid: callsBefore(programs, "last_insert_rowid(0)", setsRowid),
     changes: callsBefore(programs, "changes(0)", ({ opcode }) => opcode === "ResetCount"),
-    keyActions: names.includes(""),
-    triggers: names.filter((name) => name !== "").map(foldCase),
+    keyActions: names.includes(undefined),
+    triggers: names.filter((name) => name !== undefined).map(foldCase),
   };
 }
 

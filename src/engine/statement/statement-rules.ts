@@ -2,10 +2,8 @@
 
 import type { ClassifiedStatement, PreparedStatement } from "./prepared-statement.ts";
 import type { SchemaFacts } from "./schema-facts.ts";
+import { COUNTED_VERBS } from "./statement-shape.ts";
 
-export const SCHEMA_VERBS = new Set(["create", "drop", "alter", "analyze", "reindex"]);
-/** Verbs for which better-sqlite3 returns the number of changed rows. */
-const COUNTED_VERBS = new Set(["insert", "replace", "update", "delete"]);
 const STATE_FUNCTIONS = ["last_insert_rowid", "changes"];
 
 /** Whether the statement processes every table in the schema. */

@@ -3,7 +3,6 @@
 import { SqlError } from "../../model/errors.ts";
 import { type Pragma, parsePragma } from "../../model/pragma.ts";
 import {
-  anyName,
   isOperator,
   nameAt,
   nameOf,
@@ -22,11 +21,16 @@ export interface ParameterList {
   readonly plain: boolean;
 }
 
+export const DEFINING_VERBS = new Set<string | null>(["alter", "create", "drop"]);
+export const SCHEMA_VERBS = new Set([...DEFINING_VERBS, "analyze", "reindex"]);
+/** Verbs for which better-sqlite3 returns the number of changed rows. */
+export const COUNTED_VERBS = new Set<string | null>(["insert", "replace", "update", "delete"]);
+
 /** A summary of a statement's text. All names are lowercase. */
 export interface StatementShape {
   readonly text: string;
   /** The first word of the statement, skipping any EXPLAIN prefix. */
-  readonly verb: string;
+  readonly verb: string | null;
   readonly explain: boolean;
   readonly pragma: Pragma | null;
   readonly parameters: ParameterList;
@@ -35,7 +39,7 @@ export interface StatementShape {
   /** Names that are followed by a parenthesis. */
   readonly functions: ReadonlySet<string>;
   /** Names after COLLATE. */
-  readonly collations: ReadonlySet<string>;
+  readonly collations: ReadonlySet<string | null>;
   /** String literals, which SQLite also accepts as names. */
   readonly strings: ReadonlySet<string>;
   /** Whether the statement uses the temp schema. */
@@ -48,7 +52,7 @@ export interface StatementShape {
   /** Columns assigned in a SET clause. The set may also contain other names from that clause. */
   readonly assigned: ReadonlySet<string>;
   /** Tables in `x IN name`, which reads all columns. */
-  readonly wholeTables: ReadonlySet<string>;
+  readonly wholeTables: ReadonlySet<string | null>;
   /** Whether the statement uses `*` to select all columns. */
   readonly allColumns: boolean;
   /** Whether it sends a full-text command that may change connection state: INSERT INTO f(f) or INSERT INTO f(f, rank). */
@@ -60,13 +64,13 @@ export function shapeOf({ text, tokens }: SplitStatement): StatementShape {
   const names = new Set<string>();
   const functions = new Set<string>();
   const strings = new Set<string>();
-  const collations = new Set<string>();
+  const collations = new Set<string | null>();
   tokens.forEach((token, index) => {
     if (token.kind === "word" || token.kind === "quoted") {
       const name = nameOf(text, token);
       names.add(name);
       if (isOperator(text, tokens[index + 1], "(")) functions.add(name);
-      if (name === "collate") collations.add(anyName(text, tokens[index + 1]));
+      if (name === "collate") collations.add(nameAt(text, tokens[index + 1]));
     } else if (token.kind === "string") strings.add(nameOf(text, token));
     else if (token.kind === "illegal") {
       const found = text.slice(token.start, token.end);
@@ -90,7 +94,7 @@ export function shapeOf({ text, tokens }: SplitStatement): StatementShape {
     collations,
     strings,
     temporary: isTemporary(text, tokens, at),
-    createsIndex: verb === "create" && ["index", "unique"].includes(wordAt(at + 1)),
+    createsIndex: verb === "create" && (wordAt(at + 1) === "index" || wordAt(at + 1) === "unique"),
     insertTarget,
     target: insertTarget ?? updateTargetOf(text, tokens, at),
     assigned: assignedIn(text, tokens),
@@ -101,7 +105,9 @@ export function shapeOf({ text, tokens }: SplitStatement): StatementShape {
 }
 
 /** Keywords that precede the name of a table, view, index or trigger. */
-const BEFORE_OBJECT = /^(analyze|exists|from|index|into|join|reindex|table|trigger|update|view)$/;
+const BEFORE_OBJECT = new Set<string | null>(
+  "analyze exists from index into join reindex table trigger update view".split(" "),
+);
 
 /** Detects CREATE TEMP, ANALYZE temp and objects qualified with `temp.`, but not columns of a table or alias named temp. */
 function isTemporary(text: string, tokens: readonly Token[], at: number): boolean {
@@ -110,12 +116,12 @@ function isTemporary(text: string, tokens: readonly Token[], at: number): boolea
     const second = wordOf(text, tokens[at + 1]);
     if (second === "temp" || second === "temporary") return true;
   }
-  if (verb === "analyze" && anyName(text, tokens[at + 1]) === "temp") return true;
+  if (verb === "analyze" && nameAt(text, tokens[at + 1]) === "temp") return true;
   return tokens.some((token, index) => {
-    if (anyName(text, token) !== "temp" || !isOperator(text, tokens[index + 1], ".")) return false;
-    if (anyName(text, tokens[index + 2]).startsWith("sqlite_")) return true;
+    if (nameAt(text, token) !== "temp" || !isOperator(text, tokens[index + 1], ".")) return false;
+    if (nameAt(text, tokens[index + 2])?.startsWith("sqlite_")) return true;
     const isComparison = wordOf(text, tokens[index - 2]) === "distinct";
-    return !isComparison && BEFORE_OBJECT.test(wordOf(text, tokens[index - 1]));
+    return !isComparison && BEFORE_OBJECT.has(wordOf(text, tokens[index - 1]));
   });
 }
 
@@ -148,7 +154,7 @@ function updateTargetOf(text: string, tokens: readonly Token[], at: number): str
   return nameAt(text, tokens[position]);
 }
 
-const AFTER_SET = new Set(["where", "from", "returning", "order", "limit", "on"]);
+const AFTER_SET = new Set<string | null>(["where", "from", "returning", "order", "limit", "on"]);
 
 /** Collects the names in all SET clauses (an upsert may have several), except for parenthesized names, which belong to values. */
 function assignedIn(text: string, tokens: readonly Token[]): ReadonlySet<string> {
@@ -156,24 +162,24 @@ function assignedIn(text: string, tokens: readonly Token[]): ReadonlySet<string>
   let depth = 0;
   let isInSet = false;
   for (const token of tokens) {
-    const word = depth === 0 ? wordOf(text, token) : "";
+    const word = depth === 0 ? wordOf(text, token) : null;
+    const name = isInSet ? nameAt(text, token) : null;
     if (isOperator(text, token, "(")) depth += 1;
     else if (isOperator(text, token, ")")) depth -= 1;
     else if (word === "set") isInSet = true;
     else if (AFTER_SET.has(word)) isInSet = false;
-    else if (isInSet) names.add(anyName(text, token));
+    else if (name !== null) names.add(name);
   }
-  names.delete("");
   return names;
 }
 
 /** Collects the tables used in `x IN name` and `x IN schema.name`. */
-function wholeTables(text: string, tokens: readonly Token[]): ReadonlySet<string> {
-  const names = new Set<string>();
+function wholeTables(text: string, tokens: readonly Token[]): ReadonlySet<string | null> {
+  const names = new Set<string | null>();
   tokens.forEach((token, index) => {
     if (wordOf(text, token) !== "in") return;
     const at = isOperator(text, tokens[index + 2], ".") ? index + 3 : index + 1;
-    names.add(anyName(text, tokens[at]));
+    names.add(nameAt(text, tokens[at]));
   });
   return names;
 }
@@ -186,25 +192,25 @@ export function sendsFtsCommand(text: string, tokens: readonly Token[]): boolean
   return tokens.some((token, index) => {
     if (wordOf(text, token) !== "into") return false;
     const table = isOperator(text, tokens[index + 2], ".") ? index + 3 : index + 1;
-    const own = anyName(text, tokens[table]);
+    const own = nameAt(text, tokens[table]);
     // INTO t AS name (…)
     const at = wordOf(text, tokens[table + 1]) === "as" ? table + 2 : table;
     if (!isOperator(text, tokens[at + 1], "(")) return false;
     // Stop at the end of the name list. Otherwise, text with many open parentheses would take quadratic time.
-    const names: string[] = [];
-    for (let next = at + 2; anyName(text, tokens[next]) !== ""; next += 2) {
-      names.push(anyName(text, tokens[next]));
+    const names: (string | null)[] = [];
+    for (let next = at + 2; nameAt(text, tokens[next]) !== null; next += 2) {
+      names.push(nameAt(text, tokens[next]));
       if (!isOperator(text, tokens[next + 1], ",")) break;
     }
     if (!names.includes(own)) return false;
     // Skip the list and the following `VALUES (` or `SELECT`.
     const values = at + 2 * names.length + 3;
-    const isDelete = [values, values + 1].some((one) => anyName(text, tokens[one]) === "delete");
+    const isDelete = [values, values + 1].some((one) => nameAt(text, tokens[one]) === "delete");
     return names[0] !== own || !isDelete;
   });
 }
 
-const BEFORE_STAR = new Set(["select", "all", "distinct", "returning"]);
+const BEFORE_STAR = new Set<string | null>(["select", "all", "distinct", "returning"]);
 
 function isColumnsStar(text: string, tokens: readonly Token[], index: number): boolean {
   if (!isOperator(text, tokens[index], "*")) return false;

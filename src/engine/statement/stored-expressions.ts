@@ -27,7 +27,7 @@ export interface StoredExpressions {
 }
 
 const DATES: ReadonlySet<string> = new Set(DATE_FUNCTIONS);
-const CURRENT: ReadonlySet<string> = new Set(["current_date", "current_time", "current_timestamp"]);
+const CURRENT = new Set<string | null>(["current_date", "current_time", "current_timestamp"]);
 
 /** Returns the name of the date function variant that reports clock use in the given context. */
 export function storedName(place: Place, name: string): string {
@@ -81,7 +81,7 @@ function closingOf(sql: string, tokens: readonly Token[], open: number): number 
   return tokens.length;
 }
 
-function isCall(sql: string, tokens: readonly Token[], at: number, names: ReadonlySet<string>) {
+function isCall(sql: string, tokens: readonly Token[], at: number, names: ReadonlySet<unknown>) {
   return isOperator(sql, tokens[at + 1], "(") && names.has(nameOf(sql, tokens[at] as Token));
 }
 

@@ -32,7 +32,7 @@ export interface FormationParts {
 /** A peer's state as of its last message. */
 interface PeerView {
   readonly phase: Phase;
-  readonly clusterId: string;
+  readonly clusterId: string | null;
   /** Whether the peer has the same founding members and the same initial database. */
   readonly agrees: boolean;
 }
@@ -67,7 +67,7 @@ export class Formation {
     const mine = this.#parts.members;
     const membersAgree =
       peer.members.length === mine.length && peer.members.every((id, at) => id === mine[at]);
-    const agrees = membersAgree && (peer.seed || null) === this.#parts.identity().seed;
+    const agrees = membersAgree && peer.seed === this.#parts.identity().seed;
     this.#peers.set(peer.id, { phase: peer.phase, clusterId: peer.clusterId, agrees });
     this.#explain(peer, membersAgree);
     this.#advance();
@@ -98,7 +98,7 @@ export class Formation {
   #admitted(from: NodeId, request: FormRequest, { incarnation, votesFrom }: Admission): void {
     const identity = this.#parts.identity();
     const { clusterId, members } = request;
-    const isOther = identity.clusterId !== "" && identity.clusterId !== clusterId;
+    const isOther = identity.clusterId !== null && identity.clusterId !== clusterId;
     if (incarnation !== identity.incarnation || identity.phase === "forming" || isOther) return;
     // This node was seeded with a database that does not belong to this cluster.
     if (identity.phase === "blank" && identity.seed !== null) return;
@@ -110,7 +110,7 @@ export class Formation {
   /** Asks a peer to resend its identity. */
   ask(peer: NodeId): void {
     const { clusterId, phase, members } = this.#parts.identity();
-    if (phase !== "formed") return;
+    if (clusterId === null || phase !== "formed") return;
     this.#parts.transport.sendForm(peer, { clusterId, phase, members });
   }
 
@@ -149,7 +149,6 @@ export class Formation {
   /** Reports why this node cannot join the peer's cluster and how to fix the problem. */
   #explain(peer: PeerHello, membersAgree: boolean): void {
     const { clusterId, phase, seed } = this.#parts.identity();
-    const peerSeed = peer.seed || null;
     const sender = `node ${peer.id} at ${peer.address}`;
     // The first two messages omit the peer's id so that they are logged only once, rather than once per peer.
     if (phase === "blank" && peer.phase === "formed" && seed !== null) {
@@ -165,12 +164,12 @@ export class Formation {
     } else if (
       phase === "lost" &&
       peer.phase === "formed" &&
-      ["", peer.clusterId].includes(clusterId)
+      [null, peer.clusterId].includes(clusterId)
     ) {
       this.#parts.setUnavailable(
         "this node's log was set aside: waiting for the leader to readmit the node",
       );
-    } else if (phase === "formed" && peer.clusterId !== "" && peer.clusterId !== clusterId) {
+    } else if (phase === "formed" && peer.clusterId !== null && peer.clusterId !== clusterId) {
       this.#reportOtherCluster(
         `WRONG_CLUSTER: this directory belongs to cluster ${clusterId}, but ${sender} belongs to ${peer.clusterId}. ` +
           "Check --dir and --peers on both nodes",
@@ -180,9 +179,9 @@ export class Formation {
         `${sender} was started with --peers ${peer.members.join(",")}, but this node was started with ` +
           `${this.#parts.members.join(",")}: a cluster forms only when all lists agree`,
       );
-    } else if (this.#mayForm && peer.phase !== "formed" && peerSeed !== seed) {
+    } else if (this.#mayForm && peer.phase !== "formed" && peer.seed !== seed) {
       this.#parts.setUnavailable(
-        `${sender} starts from ${describeSeed(peerSeed)}, but this node starts from ${describeSeed(seed)}: a cluster ` +
+        `${sender} starts from ${describeSeed(peer.seed)}, but this node starts from ${describeSeed(seed)}: a cluster ` +
           "forms only if all founding nodes were prepared by balsa import from the same file, or none were. Stop the node " +
           "that differs, empty its directory, and prepare it like the others",
       );
@@ -263,7 +262,7 @@ export class Formation {
 
   /** Sends this node's identity to the given peers, retrying until they acknowledge it. */
   #send(peers: readonly NodeId[], { clusterId, phase, members }: Identity): void {
-    if (peers.length === 0 || phase === "blank" || phase === "lost") return;
+    if (peers.length === 0 || clusterId === null || phase === "blank" || phase === "lost") return;
     const request = { clusterId, phase, members };
     for (const peer of peers) this.#parts.transport.sendForm(peer, request);
     this.#timer ??= this.#parts.environment.after(REPEAT_MS, () => {
@@ -295,6 +294,7 @@ export class Formation {
 
   #answer(to: NodeId): void {
     const { clusterId, phase, votesFrom } = this.#parts.identity();
+    if (clusterId === null) return;
     const configuration = this.#parts.configuration();
     const current = { index: configuration.index, ids: memberIds(configuration) };
     this.#parts.transport.sendFormResult(to, {

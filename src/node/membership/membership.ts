@@ -14,6 +14,7 @@ import type { RaftStatus } from "../../raft/effect.ts";
 import type { Configuration, LogIndex, MemberRecord, NodeId } from "../../raft/entry.ts";
 import { type ChangeStep, changeConfiguration, isJoint } from "../../raft/membership.ts";
 import { isLearner, isVoter, memberIds } from "../../raft/quorum.ts";
+import { invariant } from "../../std/invariant.ts";
 import type { ChangeMembersRequest, MemberStep } from "../../wire/generated/messages.ts";
 import type { RaftLoop } from "../consensus/raft-loop.ts";
 import { removedText } from "../unavailable-errors.ts";
@@ -209,6 +210,7 @@ export class Membership {
   #dismiss(id: NodeId, { configuration }: RaftStatus, nowMs: number): void {
     if (!this.#isDue(id, nowMs)) return;
     const { clusterId, votesFrom } = this.#parts.identity();
+    invariant(clusterId !== null, "a leader must have a cluster id");
     const removedAt = configuration.index;
     this.#parts.transport.sendFormResult(id, { clusterId, phase: "formed", removedAt, votesFrom });
   }
@@ -248,7 +250,7 @@ export class Membership {
   /** Whether the peer has no usable data from this cluster. */
   #isOutside({ phase, clusterId }: PeerView): boolean {
     const own = this.#parts.identity().clusterId;
-    return phase === "blank" || (phase === "lost" && (clusterId === "" || clusterId === own));
+    return phase === "blank" || (phase === "lost" && (clusterId === null || clusterId === own));
   }
 
   /** Demotes a node that has lost its persistent Raft state to a learner until it has caught up. */
@@ -274,6 +276,7 @@ export class Membership {
   #admit(id: NodeId, { incarnation }: PeerView, nowMs: number): void {
     if (!this.#isDue(id, nowMs)) return;
     const { clusterId, members } = this.#parts.identity();
+    invariant(clusterId !== null, "a leader must have a cluster id");
     const { commitIndex } = this.#parts.raft.status();
     // This id may have belonged to a voter before this entry, but from here on the configuration lists it as a learner.
     const admission = { incarnation, votesFrom: commitIndex };

@@ -61,7 +61,8 @@ export class OtherClusters {
 
   #isSuccessor(peer: PeerHello | undefined): boolean {
     const own = this.#parts.clusterId();
-    return peer !== undefined && own !== null && isSuccessor(peer.clusterId, own);
+    const other = peer?.clusterId ?? null;
+    return other !== null && own !== null && isSuccessor(other, own);
   }
 
   problems(): Problem[] {

@@ -12,7 +12,7 @@ import type { FormResult } from "../../wire/generated/messages.ts";
 /** The state of a connected peer, as reported in its last hello message. */
 export interface PeerView {
   readonly phase: Phase;
-  readonly clusterId: string;
+  readonly clusterId: string | null;
   readonly incarnation: string;
   readonly address: string;
 }
@@ -87,7 +87,7 @@ export class PeerDirectory {
   }
 
   /** Sets a peer's phase to `formed`, because only nodes in that phase send Raft messages. */
-  takesPart(peer: NodeId, incarnation: string, clusterId: string): void {
+  takesPart(peer: NodeId, incarnation: string, clusterId: string | null): void {
     const view = this.#views.get(peer);
     if (view === undefined || view.phase === "formed" || view.incarnation !== incarnation) return;
     this.#views.set(peer, { ...view, phase: "formed", clusterId });
@@ -107,7 +107,7 @@ export class PeerDirectory {
   }
 
   /** Returns the connected nodes from this cluster that are no longer members or whose data directory has been replaced. */
-  formerMembers(clusterId: string): NodeId[] {
+  formerMembers(clusterId: string | null): NodeId[] {
     if (this.#configuration === null) return [];
     const members = memberIds(this.#configuration);
     const formed = [...this.#views].filter(
@@ -126,8 +126,8 @@ export class PeerDirectory {
 
   /** Returns false if the sender belongs to another cluster or is running on a replaced data directory (trap A12). */
   admits(peer: NodeId, incarnation: string, { clusterId }: Identity): boolean {
-    const its = this.#views.get(peer)?.clusterId ?? "";
-    if (its !== "" && its !== clusterId) return false;
+    const its = this.#views.get(peer)?.clusterId ?? null;
+    if (its !== null && its !== clusterId) return false;
     return !this.#isReplaced(peer, { incarnation });
   }
 
@@ -197,7 +197,7 @@ export class PeerDirectory {
   /** Returns the address that a node advertises to clients, or null if it is unknown. */
   addressOf(id: NodeId): string | null {
     const record = this.#configuration?.records.find((one) => one.id === id);
-    return (this.#addresses.get(id) ?? record?.address ?? this.#options.peers.get(id)) || null;
+    return this.#addresses.get(id) ?? record?.address ?? this.#options.peers.get(id) ?? null;
   }
 
   /** Returns the address that this node uses to reach a peer, or null if it is unknown. */
@@ -211,9 +211,9 @@ export class PeerDirectory {
    */
   #routesTo(id: NodeId): readonly string[] {
     const record = this.#configuration?.records.find((one) => one.id === id)?.address;
-    const advertised = this.#addresses.get(id) ?? record ?? "";
+    const advertised = this.#addresses.get(id) ?? record;
     const given = this.#options.peers.get(id) ?? this.#invited.get(id) ?? record ?? advertised;
-    const routes = [...new Set([given, advertised])].filter((route) => route !== "");
+    const routes = [...new Set([given, advertised])].filter((route) => route !== undefined);
     const proven = routes.find((route) => this.#advertisedAt.get(route) === advertised);
     return proven === undefined ? routes : [proven];
   }

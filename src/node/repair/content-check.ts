@@ -38,7 +38,7 @@ export interface ContentCheckParts {
   readonly contentReader: ContentReader | undefined;
   /** Interval between the checks that this node starts as leader, or 0 to disable them. */
   readonly contentCheckMs: number;
-  clusterId(): string;
+  clusterId(): string | null;
   readonly raft: Pick<RaftLoop, "status" | "propose">;
   readonly writes: Pick<Writes, "begin">;
   /** Whether this node is accepting writes and all voters are running the same version. */
@@ -128,7 +128,7 @@ export class ContentCheck {
   /** Returns the time of the next check. It is derived from the cluster id, so that clusters on one machine are staggered. */
   #nextAfter(delayMs: number): number {
     const { environment, contentCheckMs: intervalMs, clusterId } = this.#parts;
-    const offsetMs = (Number.parseInt(clusterId().slice(0, 8), 16) / 2 ** 32) * intervalMs;
+    const offsetMs = (Number.parseInt(clusterId()?.slice(0, 8) ?? "0", 16) / 2 ** 32) * intervalMs;
     const sinceMs = (environment.wallMs() + delayMs - offsetMs) % intervalMs;
     return environment.monotonicMs() + delayMs + intervalMs - sinceMs;
   }

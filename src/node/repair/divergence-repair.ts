@@ -89,7 +89,7 @@ interface UnknownEntry extends DivergenceBase {
 
 type Divergence = DigestDivergence | ExternalChange | UnknownEntry;
 
-/** The detail text that a node reports when it has no result because its database file was modified externally. */
+/** The detail that a node reports if its database file was modified externally. Peers compare this text, so never change it. */
 export const CHANGED = "changed from outside";
 
 /** Interval between queries to the other voters. The slower interval applies once the divergence has lasted for LONG_MS. */

@@ -33,11 +33,11 @@ export async function checkFileAtStart(
   const { id, identity, logger, engine } = parts;
   const found = engine.checkFile();
   if (found.kind === "unreadable") {
-    logger.warn({ why: found.why }, "cannot determine whether main.db was changed from outside");
+    logger.warn({ why: found.why }, "cannot determine whether main.db was modified externally");
   }
   if (found.kind !== "changed") return;
   const { what, state } = found;
-  logger.error({ what }, "main.db was changed from outside");
+  logger.error({ what }, "main.db was modified externally");
   if (isAccepted) return accept(parts, what);
   const { members, phase } = identity;
   const voters = voterIds(state?.configuration ?? votersOnly(members));
@@ -63,7 +63,7 @@ async function accept({ engine, logger, holds }: FileAtStartParts, what: string)
 function notAccepted(what: string, why: string): BalsaError {
   return new BalsaError(
     "FILE_CHANGED",
-    `main.db was changed from outside: ${what}. It cannot be accepted as it is: ${why}. Restore the original file. ` +
+    `main.db was modified externally: ${what}. It cannot be accepted as it is: ${why}. Restore the original file. ` +
       "Alternatively, if a majority of the nodes is intact, empty the directory so that the leader readmits the node, or " +
       "create a new cluster from a backup (balsa import)",
   );

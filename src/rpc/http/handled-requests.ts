@@ -4,6 +4,7 @@ import { isUtf8 } from "node:buffer";
 import type { IncomingHttpHeaders, IncomingMessage, ServerResponse } from "node:http";
 import type { Socket } from "node:net";
 import type { Failure } from "../../model/errors.ts";
+import { limitExceeded } from "../../model/limits.ts";
 import { overloaded } from "../../model/overload.ts";
 import { ANONYMOUS } from "../../model/users.ts";
 import type { Monitor } from "../../ports/monitor.ts";
@@ -159,16 +160,16 @@ export class HandledRequests {
       };
       const refuse = (status: number, code: string, message: string) =>
         stop(handler.refusal(status, code, message));
+      const tooLarge = (limit: string, value: number, subject: string) => {
+        const { code, message } = limitExceeded(limit, value, subject, "split the request");
+        refuse(413, code, message);
+      };
       request.on("data", (part: Buffer) => {
         length += part.length;
-        if (length > BODY_BYTES_MAX) {
-          const message = `the request exceeds ${BODY_BYTES_MAX} bytes: split it into smaller requests`;
-          return refuse(413, "LIMIT_EXCEEDED", message);
-        }
+        if (length > BODY_BYTES_MAX) return tooLarge("httpBodyBytes", BODY_BYTES_MAX, "the body");
         const bytes = parsedBytes(part);
         if (received.bytes + bytes > PENDING_BYTES_MAX) {
-          const message = "the request has too many JSON values: split it into smaller requests";
-          return refuse(413, "LIMIT_EXCEEDED", message);
+          return tooLarge("httpBytes", PENDING_BYTES_MAX, "the size of the parsed JSON");
         }
         if (this.#byteShares.isExceeded(received.user, bytes)) {
           return stop(this.#overloaded(TOO_MANY_BYTES));

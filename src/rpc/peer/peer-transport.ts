@@ -283,6 +283,8 @@ export class PeerTransport implements Transport {
     if (hello === undefined) return encodePeerFrame("goodbye", {});
     return encodePeerFrame("hello", {
       ...hello,
+      clusterId: hello.clusterId ?? "",
+      seed: hello.seed ?? "",
       ...this.#platform,
       version: PEER_VERSION,
       to,
@@ -509,8 +511,9 @@ export class PeerTransport implements Transport {
 }
 
 function toPeerHello(hello: Hello): PeerHello {
-  const { id, clusterId, phase, members, incarnation, seed, votesFrom } = hello;
+  const { id, phase, members, incarnation, votesFrom } = hello;
   const { address, engineVersion, memoryBytes = 0, known } = hello;
+  const [clusterId, seed] = [hello.clusterId || null, hello.seed || null];
   const runs = { engineVersion, memoryBytes, known };
   return { id, clusterId, phase, members, incarnation, seed, votesFrom, address, ...runs };
 }

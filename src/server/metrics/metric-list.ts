@@ -233,7 +233,7 @@ export const METRICS: readonly Metric[] = [
   },
   gauge(
     "nodejs_eventloop_lag_seconds",
-    "Longest event loop delay since the previous scrape.",
+    "Longest recent event loop delay. Each delay is reported for at least a minute.",
     ({ eventLoopLagMs }) => eventLoopLagMs / 1_000,
   ),
 ];

@@ -17,6 +17,7 @@ import { ProcessUsageReader } from "./process-usage.ts";
 import { SlowStatements } from "./slow-statements.ts";
 
 const EVENT_LOOP_SAMPLE_MS = 20;
+const EVENT_LOOP_WINDOW_MS = 60_000;
 
 export interface NodeMonitorParts {
   readonly dir: string;
@@ -32,6 +33,7 @@ export class NodeMonitor implements Monitor {
   readonly #slow = new SlowStatements();
   readonly #overloads = new EventCounter(NODE_OVERLOAD_LIMITS);
   readonly #eventLoop = monitorEventLoopDelay({ resolution: EVENT_LOOP_SAMPLE_MS });
+  #previousWindow = { endMs: Number.NEGATIVE_INFINITY, delayNs: 0 };
   #leaderChanges = 0;
   #leadership: string | null = null;
 
@@ -86,15 +88,22 @@ export class NodeMonitor implements Monitor {
       archive: node.archiver?.state ?? null,
       certificateExpiresMs: this.#parts.certificateExpiresMs(),
       processes,
-      eventLoopLagMs: this.#takeEventLoopLagMs(),
+      eventLoopLagMs: this.#eventLoopLagMs(),
     };
   }
 
-  /** Returns the longest delay since the previous call. The samples include the sampling interval itself. */
-  #takeEventLoopLagMs(): number {
-    const lagMs = Math.max(0, this.#eventLoop.max / 1e6 - EVENT_LOOP_SAMPLE_MS);
-    this.#eventLoop.reset();
-    return lagMs;
+  /**
+   * Returns the longest delay in the current and the previous window, so that one scraper cannot hide a delay from another.
+   * The samples include the sampling interval itself.
+   */
+  #eventLoopLagMs(): number {
+    const nowMs = this.#parts.node.metrics.nowMs();
+    if (nowMs - this.#previousWindow.endMs >= EVENT_LOOP_WINDOW_MS) {
+      this.#previousWindow = { endMs: nowMs, delayNs: this.#eventLoop.max };
+      this.#eventLoop.reset();
+    }
+    const delayNs = Math.max(this.#previousWindow.delayNs, this.#eventLoop.max);
+    return Math.max(0, delayNs / 1e6 - EVENT_LOOP_SAMPLE_MS);
   }
 }
 

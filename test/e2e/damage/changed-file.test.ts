@@ -28,7 +28,7 @@ const BUILT = new URL("../../../dist/embedded/index.js", import.meta.url);
 const { openNode } = (await import(BUILT.href)) as typeof import("../../../src/embedded/index.ts");
 
 const WAIT_MS = 40_000;
-const MESSAGE = "changed from outside";
+const MESSAGE = "modified externally";
 const TAKEN = "the database was replaced by a snapshot";
 const ACCEPT = "--accept-changed-file";
 
