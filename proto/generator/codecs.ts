@@ -19,7 +19,10 @@ import {
 } from "./schema.ts";
 
 /** The value that each of these enums uses for an unknown number. All other enums reject unknown numbers as malformed. */
-const FALLBACKS: { readonly [name: string]: string } = { Outcome: "unknown" };
+const FALLBACKS: { readonly [name: string]: string } = {
+  Outcome: "unknown",
+  LogEntryKind: "unknown",
+};
 
 const DEFAULTS: { readonly [type: string]: string } = {
   bool: "false",

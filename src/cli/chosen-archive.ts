@@ -7,7 +7,7 @@ import { CliError, EXIT, failLocally } from "./result.ts";
 
 /** The `--cluster` option as parsed by commander. */
 export interface ClusterOption {
-  readonly cluster?: string;
+  readonly cluster?: string | undefined;
 }
 
 export function clusterOption(): Option {

@@ -429,7 +429,7 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
 
   /** Stops treating the node that rejected the call as the leader. A read also avoids that node on its next attempt. */
   #doubt(call: Call, failure: Failure, from: string): void {
-    this.#router.refuted(from, call.epoch, failure.facts["leader"]);
+    this.#router.refuted(from, call.epoch, failure.facts["leader"] || undefined);
     if (call.readConsistency === null) return;
     call.avoided ??= new Set();
     call.avoided.add(from);

@@ -17,10 +17,10 @@ export type CallMethod =
 export interface CallMessage {
   readonly method: CallMethod;
   /**
-   * The first 4,000 characters of the SQL, with literals replaced by `?` and comments removed. Empty for transactions and
+   * The first 4,000 characters of the SQL, with literals replaced by `?` and comments removed. Null for transactions and
    * blobs.
    */
-  readonly sql: string;
+  readonly sql: string | null;
   /** The transaction that the call belongs to. */
   readonly transaction: CallMessage | undefined;
   /** The HOST:PORT that the call was last sent to, or undefined if it has not been sent. */
@@ -158,7 +158,7 @@ export function observeIterator<O extends Observable, I extends AsyncIterator<un
 /** A call that is reported to subscribers. Its internal requests are attributed to it instead of being reported separately. */
 export class ObservedCall implements CallMessage {
   readonly method: CallMethod;
-  readonly sql: string;
+  readonly sql: string | null;
   readonly transaction: ObservedCall | undefined;
   address: string | undefined;
   retries = 0;
@@ -179,7 +179,7 @@ export class ObservedCall implements CallMessage {
     this.#statements = Array.isArray(statements)
       ? statements.filter((statement) => typeof statement?.sql === "string")
       : [];
-    this.sql = textOf(this.#statements);
+    this.sql = textOf(this.#statements) || null;
     this.transaction = transaction;
   }
 
@@ -293,7 +293,7 @@ export class LeaderChanges {
 
   /** @param term undefined if the leader is known only from the hint in a rejected request */
   note(leader: string | undefined, term?: number): void {
-    if (leader === undefined || leader === "" || (term !== undefined && term <= this.#term)) return;
+    if (leader === undefined || (term !== undefined && term <= this.#term)) return;
     const previous = this.#leader;
     this.#leader = leader;
     this.#term = term ?? this.#term;

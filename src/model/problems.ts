@@ -70,3 +70,8 @@ export function runbookOf(code: ProblemCode): string {
   const anchor = PROBLEMS[code].title.toLowerCase().replaceAll(/[^\w -]/g, "");
   return `docs/operating/runbooks.md#${anchor.replaceAll(" ", "-")}`;
 }
+
+/** Names a node in a message, with its address if it is known. */
+export function nodeName({ id, address }: { id: number; address?: string | undefined }): string {
+  return address === undefined ? `node ${id}` : `node ${id} at ${address}`;
+}

@@ -38,19 +38,19 @@ export function describeNode(state: NodeState): LocalStatus {
     role: roleOf(state),
     term: raft.currentTerm,
     leader: raft.leader,
-    leaderAddress: peers.addressOf(raft.leader) ?? "",
+    leaderAddress: peers.addressOf(raft.leader) ?? undefined,
     lastIndex: raft.lastIndex,
     commitIndex: raft.commitIndex,
     appliedIndex,
     lagMs,
     databaseBytes,
     // The id can still change while the cluster is forming, and clients pin the first id they see.
-    clusterId: identity.phase === "forming" ? "" : (identity.clusterId ?? ""),
+    clusterId: identity.phase === "forming" ? undefined : (identity.clusterId ?? undefined),
     address: config.advertise,
     members: membersOf(state),
     configurationIndex: raft.configuration.index,
-    unavailableReason: unavailableReason ?? "",
-    engineVersion: settings.engineVersion ?? "",
+    unavailableReason: unavailableReason ?? undefined,
+    engineVersion: settings.engineVersion ?? undefined,
     ownEngineVersion: config.engineVersion,
     settings: changedSwitches(settings),
   };
@@ -81,7 +81,7 @@ function membersOf({ config, raft, peers, progress, stuck, phase }: NodeState): 
     const isIn = phase === "waiting" || voters.includes(id);
     return {
       id,
-      address: peers.addressOf(id) ?? "",
+      address: peers.addressOf(id) ?? undefined,
       role: isIn ? "voter" : isVoter(configuration, id) ? "leaving" : "learner",
       awaitsVote: records.find((record) => record.id === id)?.awaitsVote === true,
       // While a new cluster is forming, count peers as connected even though they have not reached the `formed` phase.
@@ -90,7 +90,7 @@ function membersOf({ config, raft, peers, progress, stuck, phase }: NodeState): 
       matchIndex: peer?.matchIndex ?? 0,
       caughtUp: peer?.isCaughtUp === true,
       stuck: stuck.has(id),
-      engineVersion: id === config.id ? config.engineVersion : (peers.versionOf(id) ?? ""),
+      engineVersion: id === config.id ? config.engineVersion : (peers.versionOf(id) ?? undefined),
     };
   });
 }

@@ -2,6 +2,7 @@
 
 import type { Failure } from "../model/errors.ts";
 import { failure } from "../model/errors.ts";
+import { nodeName } from "../model/problems.ts";
 import type { LocalStatus } from "../ports/node-service.ts";
 import type { RaftStatus } from "../raft/effect.ts";
 import { type LogIndex, NO_NODE, type NodeId } from "../raft/entry.ts";
@@ -13,22 +14,17 @@ export function notReady(reason: string | null, status: LocalStatus): Failure {
 }
 
 /** Describes the missing nodes that prevent an election, or returns null if there are none. */
-export function waitingText({
-  id,
-  address,
-  clusterId,
-  leader,
-  members,
-}: LocalStatus): string | null {
+export function waitingText(status: LocalStatus): string | null {
+  const { id, address, clusterId, leader, members } = status;
   if (leader !== NO_NODE) return null;
-  const isFormed = clusterId !== "";
+  const isFormed = clusterId !== undefined;
   const voters = members.filter(({ role }) => role === "voter");
   if (!isFormed && voters.length === 0) {
     return `waiting to be added to a cluster: run balsa member add --id ${id} --address ${address}`;
   }
   const missing = voters.filter(({ connected }) => !connected);
   if (missing.length === 0 || (isFormed && missing.length * 2 < voters.length)) return null;
-  const names = missing.map((peer) => `node ${peer.id} at ${peer.address}`).join(" and ");
+  const names = missing.map(nodeName).join(" and ");
   const why = isFormed
     ? `an election requires ${Math.floor(voters.length / 2) + 1} of the ${voters.length} voters`
     : "a new cluster forms once all of its peers are running";
@@ -48,9 +44,9 @@ export function notLeader(
   if (leader === NO_NODE || leader === id) {
     return failure("NO_LEADER", "this node currently has no known leader");
   }
-  const address = addressOf(leader) ?? "";
-  const facts = { leader: address, leaderId: String(leader) };
-  const message = `this node is not the leader; the leader is node ${leader} at ${address}`;
+  const address = addressOf(leader) ?? undefined;
+  const facts = { ...(address && { leader: address }), leaderId: String(leader) };
+  const message = `this node is not the leader; the leader is ${nodeName({ id: leader, address })}`;
   return failure("NOT_LEADER", message, "not-applied", facts);
 }
 

@@ -102,8 +102,8 @@ export type ChangeSink = AdminSink<[configurationIndex: number]>;
 export type TransferSink = AdminSink<[leader: NodeId]>;
 /** Receives the size of the database in bytes, before and after the vacuum. */
 export type VacuumSink = AdminSink<[before: number, after: number]>;
-/** Receives the cluster's new and previous engine versions. `before` is empty if no version was set. */
-export type UpgradeSink = AdminSink<[version: string, before: string]>;
+/** Receives the cluster's new and previous engine versions. `before` is undefined if no version was set. */
+export type UpgradeSink = AdminSink<[version: string, before: string | undefined]>;
 
 export interface UpgradeCall extends UpgradeEngineRequest, Sender {}
 

@@ -15,6 +15,8 @@ export interface AppendEntries extends Envelope {
   readonly prevLogIndex: LogIndex;
   readonly prevLogTerm: Term;
   readonly entries: readonly Entry[];
+  /** Set by the decoder if it dropped the entries, because this build does not know the kind of one of them. */
+  readonly hasUnknownEntry?: true;
   readonly leaderCommit: LogIndex;
 }
 

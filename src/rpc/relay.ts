@@ -139,7 +139,7 @@ export class Relay {
       return notRelayed(own, `node ${own.id} was removed from the cluster`);
     }
     const member = own.members.find(({ id }) => id === to);
-    if (member === undefined || member.address === "") {
+    if (member?.address === undefined) {
       return notRelayed(own, `node ${own.id} has no address for node ${to}`);
     }
     // Status calls are always relayed, because a node that has halted or not yet joined can still report its status.
@@ -154,7 +154,7 @@ export class Relay {
     const [meant] = metadata.get(CLUSTER_ID_KEY);
     if (meant === undefined) return null;
     const own = this.#parts.node.status();
-    if (own.clusterId === "" || own.clusterId === meant) return null;
+    if (own.clusterId === undefined || own.clusterId === meant) return null;
     const message = `node ${own.id} at ${own.address} belongs to cluster ${own.clusterId}, not to ${meant}`;
     // This node has taken over a member's address, so the client's endpoints are not necessarily wrong.
     if (metadata.get(RELAYED_FOR_KEY).length > 0) return failure("UNAVAILABLE", message);

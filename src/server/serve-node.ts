@@ -166,7 +166,7 @@ function logChanges(node: RunningNode, logger: Logger): void {
       const event: NodeEvent = { event: "leader", leader: status.leader, term: status.term };
       logger.info({ ...event, role: status.role }, "leadership");
     }
-    const isServing = status.unavailableReason === "";
+    const isServing = status.unavailableReason === undefined;
     if (isServing && !wasServing) logger.info({}, "serving again");
     wasServing = isServing;
   });

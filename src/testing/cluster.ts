@@ -144,7 +144,7 @@ export class TestCluster {
       if (ended !== undefined) return `node ${ended.id} could not start: ${await ended.exited}`;
       const view = await this.#view();
       const reasons = view.status.nodes.map(({ status: node }) => {
-        return node?.clusterId === "" ? node.unavailableReason || null : null;
+        return node?.clusterId === undefined ? (node?.unavailableReason ?? null) : null;
       });
       if (!reasons.includes(null)) return `the nodes cannot form a cluster: ${reasons[0]}`;
       return view.followedLeader === null ? null : true;

@@ -32,7 +32,7 @@ export class Requests {
   async end(isOverdue: boolean): Promise<boolean> {
     const isIdle = () => ![...this.#clients].some((client) => client.isWaiting());
     const wasIdle = isIdle();
-    const requests = (await this.#admin.activity()).requests.filter(({ client }) => client !== "");
+    const requests = (await this.#admin.activity()).requests.filter(({ client }) => client);
     const isDone = wasIdle && isIdle() && requests.length === 0;
     // Interrupt even when idle, because a transaction's function can be suspended with no request in flight.
     if (isDone || isOverdue) for (const client of this.#clients) client.interrupt(INTERRUPTED);

@@ -38,9 +38,10 @@ function fromFields(fields: RaftMessage): Message {
   switch (fields.kind) {
     case "appendEntries": {
       const { entries, commit: leaderCommit } = fields;
-      const [prevLogIndex, prevLogTerm] = [index, logTerm];
-      const kind = "AppendEntries";
-      return { kind, from, to, term, prevLogIndex, prevLogTerm, entries, leaderCommit };
+      const [kind, prevLogIndex, prevLogTerm] = ["AppendEntries" as const, index, logTerm];
+      const message = { kind, from, to, term, prevLogIndex, prevLogTerm, entries, leaderCommit };
+      if (entries.every((entry) => entry.kind !== "unknown")) return message as Message;
+      return { ...message, entries: NO_ENTRIES, hasUnknownEntry: true };
     }
     case "appendEntriesResult": {
       const { hintIndex, hintTerm } = fields;

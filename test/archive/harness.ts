@@ -188,10 +188,10 @@ export class ArchivingNode {
       term: this.#cluster.term,
       members,
       clusterId: CLUSTER,
-      unavailableReason: "",
+      unavailableReason: undefined,
       appliedIndex: this.applied,
       lastIndex: this.id === leader ? writer.log.length : this.applied,
-      engineVersion: "",
+      engineVersion: undefined,
     } as unknown as LocalStatus;
   }
 }

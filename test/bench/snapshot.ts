@@ -108,7 +108,12 @@ async function main(): Promise<void> {
       (await opened(engine)).kill();
     }
     fill(join(dirs[0], "main.db"), Number(values.mib));
-    const facts = { role: "follower", clusterId: "c", appliedIndex: 9, unavailableReason: "" };
+    const facts = {
+      role: "follower",
+      clusterId: "c",
+      appliedIndex: 9,
+      unavailableReason: undefined,
+    };
     const status = (id: number) => () => ({ id, ...facts }) as LocalStatus;
     const source = new SnapshotTransfer({ id: 1, addressOf: () => null, logger });
     source.start(from.snapshots, status(1));

@@ -37,7 +37,7 @@ test("balsa status does not mark an old-version node as unable to lead while it 
 
 test("balsa status --json prints a null lag for a node that has not caught up since it started", () => {
   const nodes = [LAG_NEVER, 7].map((lagMs) => {
-    const status = { id: 1, lagMs, members: [] as const, clusterId: "" } as unknown as NodeStatus;
+    const status = { id: 1, lagMs, members: [] as const } as unknown as NodeStatus;
     return { endpoint: "", status, error: null };
   });
   const printed = JSON.parse(formatJson({ leader: null, nodes, problems: [], canLose: 0 }));

@@ -32,7 +32,7 @@ function collect<Name extends keyof ChannelMessages>(name: Name): ChannelMessage
 }
 
 const lines = (calls: readonly CallMessage[]) =>
-  calls.map(({ method, sql }) => `${method} ${sql}`.trim());
+  calls.map(({ method, sql }) => `${method} ${sql ?? ""}`.trim());
 
 test("each call is published once when it starts and once when it ends, with its values redacted", async () => {
   const [starts, ends] = [collect("balsa:call:start"), collect("balsa:call:end")];

@@ -34,7 +34,7 @@ function assess({ size = 3, nodes = {}, members: changes = {} }: Situation) {
   const shared = {
     ...log,
     clusterId: "a",
-    unavailableReason: "",
+    unavailableReason: undefined,
     leader: 1,
     leaderAddress: "n1:1",
     members,
@@ -113,7 +113,7 @@ test("the health report for a cluster without a majority suggests balsa recover"
 });
 
 test("the health report does not blame the network when the nodes of a new cluster reject each other's connections", () => {
-  const blank = { role: "blank", leader: 0, clusterId: "" } as const;
+  const blank = { role: "blank", leader: 0, clusterId: undefined } as const;
   const text = (third: Partial<NodeStatus>) =>
     healthText(assess({ nodes: { 1: blank, 2: blank, 3: { ...blank, ...third } } }));
   expect(text({})).toContain("once all 3 nodes reach each other");
@@ -127,7 +127,12 @@ test("the health report warns that writes may fail when all disks are full", () 
 test("a member does not count as healthy if another node answers at its address", () => {
   const members = [1, 2].map((id) => ({ id, address: "n:1", role: "voter", connected: true }));
   const own = { id: 1, address: "n:1", role: "leader", term: 1, leader: 1, clusterId: "a" };
-  const status = { ...own, members, problems: [], unavailableReason: "" } as unknown as NodeStatus;
+  const status = {
+    ...own,
+    members,
+    problems: [],
+    unavailableReason: undefined,
+  } as unknown as NodeStatus;
   const { problems } = summarize([{ endpoint: "n:1", status, error: null }], ["n:1"]);
   expect(problems.map(({ message }) => message).join()).toMatch(
     /1 of 2 voters.*node 1 responded at that address/,

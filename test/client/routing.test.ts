@@ -79,7 +79,7 @@ test("a client whose only endpoint is cut off from the leader finds it through t
     ...{ id, address, role: "voter" as const, awaitsVote: false, connected: id === cutOff.id },
     ...{ matchIndex: 0, caughtUp: false, stuck: false, engineVersion: "" },
   }));
-  cutOff.statusOverrides = { leader: 0, leaderAddress: "", members };
+  cutOff.statusOverrides = { leader: 0, leaderAddress: undefined, members };
   // A partitioned node holds a read for a while before refusing it.
   cutOff.script = ({ id }, stream) => {
     void until(() => leader.streams.size === 1).then(() => stream.fail(id, "NO_LEADER"));

@@ -213,10 +213,10 @@ describe("a node's engine version", () => {
       expect(raised).toHaveLength(2);
     });
 
-    function upgrade(version: string, majority: boolean): string {
+    function upgrade(version: string | undefined, majority: boolean): string {
       let answer = "";
       const sink = {
-        done: (now: string, before: string) => {
+        done: (now: string, before: string | undefined) => {
           answer = `${before} to ${now}`;
         },
         failed: ({ code, message }: { code: string; message: string }) => {
@@ -234,16 +234,16 @@ describe("a node's engine version", () => {
       versions.applied("a");
       hello(2, "b");
       hello(3, "b");
-      expect(upgrade("", false)).toMatch(
+      expect(upgrade(undefined, false)).toMatch(
         /REFUSED not every voter is running b: node 1 runs a, node 2 runs b, node 3 runs b; .*--majority/,
       );
-      expect(upgrade("", true)).toBe("a to b");
+      expect(upgrade(undefined, true)).toBe("a to b");
       peers.gone(3);
       expect(upgrade("b", true)).toMatch(
         /REFUSED a majority of the voters must run.*node 3 is not connected/,
       );
       hello(3, "c");
-      expect(upgrade("", true)).toMatch(/REFUSED the voters are running different versions/);
+      expect(upgrade(undefined, true)).toMatch(/REFUSED the voters are running different versions/);
     });
 
     it("an upgrade changes nothing if all voters are already running the cluster's engine version", () => {
@@ -251,7 +251,7 @@ describe("a node's engine version", () => {
       versions.applied("a");
       hello(2, "a");
       hello(3, "a");
-      expect(upgrade("", false)).toBe("a to a");
+      expect(upgrade(undefined, false)).toBe("a to a");
       expect(raised).toEqual([]);
     });
   });

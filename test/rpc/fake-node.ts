@@ -74,7 +74,7 @@ const STATUS: LocalStatus = {
     },
   ],
   configurationIndex: 7,
-  unavailableReason: "",
+  unavailableReason: undefined,
   engineVersion: "engine 1",
   ownEngineVersion: "engine 1",
   settings: ["foreign_keys off"],
@@ -258,7 +258,7 @@ export class FakeNode implements NodeService {
 
   problems(): Problem[] {
     const { id, unavailableReason } = this.current;
-    if (unavailableReason === "") return this.reported;
+    if (unavailableReason === undefined) return this.reported;
     return [notServingProblem(id, unavailableReason), ...this.reported];
   }
 

@@ -54,7 +54,7 @@ describe("a write sent to a follower", () => {
     expect(response.result.results[0]).toMatchObject({ last_insert_rowid: 7 });
     const [seen] = leader.executes;
     expect(seen).toMatchObject({ session: 3, sequence: 8, acknowledgedThrough: 7, user: "" });
-    expect(seen?.action).toEqual({ kind: "batch", batch: expect.anything() });
+    expect(seen?.action).toMatchObject({ kind: "batch", isCall: false });
     expect(decode("Batch", batchOf(seen))).toEqual(BATCH);
     expect(seen?.timeoutMs).toBeGreaterThan(5_000);
     expect(seen?.timeoutMs).toBeLessThanOrEqual(9_000);
@@ -85,7 +85,7 @@ describe("a write sent to a follower", () => {
 
   test("a deposed leader forwards a write with its remaining deadline", async () => {
     const { leader, leading, follower, client } = await pair({ writeTimeoutMs: 7_000 });
-    follower.become({ role: "leader", leaderAddress: "" });
+    follower.become({ role: "leader", leaderAddress: undefined });
     for (const request of [{ timeout_ms: 9_000 }, {}]) {
       expect((await execute(client, request)).index).toBeGreaterThan(0);
     }

@@ -103,7 +103,7 @@ describe("health checks", () => {
     expect(status).toBe(503);
     expect(text).toMatch(/^\[-\]serving failed: .*\n\[\+\]caught_up ok\n$/);
     expect(text).not.toContain("secret");
-    node.become({ unavailableReason: "", role: "blank" });
+    node.become({ unavailableReason: undefined, role: "blank" });
     expect((await fetchText(address, "/readyz")).status).toBe(503);
   });
 

@@ -163,7 +163,7 @@ test("a change is not applied to another cluster that went unnoticed during lead
 });
 
 test.each([
-  ["blank", { clusterId: "", role: "blank" }],
+  ["blank", { clusterId: undefined, role: "blank" }],
   ["removed", { unavailableReason: "removed", role: "follower" }],
 ] as const)("status ignores a %s node behind a load balancer", async (_name, state) => {
   const next = [await outsider({ id: 4, leader: 0, ...state })];

@@ -69,7 +69,7 @@ describe("health", () => {
         });
       };
       await expectLast("SERVING");
-      node.become({ leader: 0, leaderAddress: "" });
+      node.become({ leader: 0, leaderAddress: undefined });
       await expectLast("NOT_SERVING");
       node.become({ leader: 2 });
       await expectLast("SERVING");

@@ -130,7 +130,13 @@ afterEach(async () => {
 });
 
 function statusOf(id: number, changes: Partial<LocalStatus>): LocalStatus {
-  const base = { id, role: "follower", clusterId: "c", appliedIndex: 70, unavailableReason: "" };
+  const base = {
+    id,
+    role: "follower",
+    clusterId: "c",
+    appliedIndex: 70,
+    unavailableReason: undefined,
+  };
   return { ...base, ...changes } as LocalStatus;
 }
 

@@ -236,8 +236,8 @@ class Simulation {
       if (content.blobs !== null) this.#blobs.check(id, content.blobs.rows);
       const lost = content.blobs?.lost ?? 0;
       demand(lost === 0, "every blob content has a valid state", () => `${lost} on node ${id}`);
-      const trouble = life?.node.status().unavailableReason ?? "it does not run";
-      demand(trouble === "", "all serve in the end", () => `node ${id}: ${trouble}`);
+      const trouble = life ? life.node.status().unavailableReason : "it does not run";
+      demand(trouble === undefined, "all serve in the end", () => `node ${id}: ${trouble}`);
       return { id, digest: content.digest };
     });
     const first = contents[0]?.digest;

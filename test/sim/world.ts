@@ -135,7 +135,7 @@ export class World {
       if (view !== undefined) this.guard(() => this.referee.sent(view, message));
     };
     network.hasWithdrawn = (id) =>
-      this.host(id).life?.node.status().unavailableReason.includes("is an older copy") === true;
+      this.host(id).life?.node.status().unavailableReason?.includes("is an older copy") === true;
     network.onGreeted = (from, to) => {
       const { rollbackWitness, life } = this.host(to);
       if (rollbackWitness !== from || life === null) return;
@@ -500,7 +500,8 @@ export class World {
     const { life, paused, store } = this.host(from);
     if (life === null || paused || !this.network.connects(from, to)) return null;
     // A copy of a changed database would exceed the damage that the cluster can survive.
-    const mayGive = life.node.status().unavailableReason === "" && !this.atlas.isDataChanged(from);
+    const mayGive =
+      life.node.status().unavailableReason === undefined && !this.atlas.isDataChanged(from);
     return mayGive ? store : null;
   }
 

@@ -8,7 +8,7 @@ const hex = (text: string) => Buffer.from(text, "hex");
 
 test("a decoded message is a plain object that has every field", () => {
   const decoded = codecs.UpgradeEngineRequestCodec.decode(hex(""));
-  expect(decoded).toStrictEqual({ version: "", majority: false, timeoutMs: 0 });
+  expect(decoded).toStrictEqual({ version: undefined, majority: false, timeoutMs: 0 });
 });
 
 test("default values are omitted except in optional fields", () => {

@@ -37,14 +37,14 @@ export function callAttributes(
     const name = call.method.startsWith("blob.") ? call.method : call.method.toUpperCase();
     return { name, attributes: { ...attributes, "db.operation.name": name } };
   }
-  let summary = summaryOf(call.sql);
+  let summary = summaryOf(call.sql ?? "");
   if (statements.length > 1) {
     summary = `BATCH ${summary}`.trim();
     attributes["db.operation.name"] = "BATCH";
     attributes["db.operation.batch.size"] = statements.length;
   }
   if (summary !== "") attributes["db.query.summary"] = summary;
-  if (call.sql !== "") attributes["db.query.text"] = call.sql;
+  if (call.sql !== null) attributes["db.query.text"] = call.sql;
   if (captureValues) {
     const texts = new Set(statements.map(({ sql }) => sql));
     attributes["db.query.text"] = [...texts].join("; ").slice(0, CAPTURED_LENGTH_MAX);

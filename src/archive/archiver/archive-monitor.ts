@@ -136,7 +136,8 @@ export class ArchiveMonitor {
   /** Records the cluster's engine in the data directory, so that a change is remembered across restarts. */
   noteEngine(status: LocalStatus): void {
     const { engineVersion, term } = status;
-    if (this.#noted?.engineVersion === engineVersion || !this.followsLeader(status)) return;
+    const isNoted = this.#noted !== null && this.#noted.engineVersion === engineVersion;
+    if (isNoted || !this.followsLeader(status)) return;
     const engine = encodeEngine(this.#clusterEngine(status));
     const { cluster } = this.view.archive;
     this.#noted = { engineVersion, term: this.#parts.known.noteEngine(cluster, engine, term) };
@@ -156,7 +157,7 @@ export class ArchiveMonitor {
 
   #clusterEngine({ engineVersion }: LocalStatus): EngineIdentity {
     const { engine } = this.#parts;
-    return { ...engine, engineVersion: engineVersion || engine.engineVersion };
+    return { ...engine, engineVersion: engineVersion ?? engine.engineVersion };
   }
 
   #readEntries(...range: Parameters<ReadableLog["entries"]>) {

@@ -39,7 +39,7 @@ export function define(command: Command, output: Output, finish: Finish): void {
 function rowOf(request: Activity): string[] {
   const { id, kind, state, ageMs, blocks, user, client, sql, hidden } = request;
   const blocked = `${blocks} ${kind.startsWith("read") ? "read" : "write"}${blocks === 1 ? "" : "s"}`;
-  const text = (value: string) => (hidden ? "(hidden)" : cellText(value) || "-");
+  const text = (value = "-") => (hidden ? "(hidden)" : cellText(value));
   const age = `${(ageMs / 1_000).toFixed(1)} s`;
   return [id, kind, state, age, text(user), text(client), blocks === 0 ? "-" : blocked, text(sql)];
 }

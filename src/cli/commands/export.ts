@@ -133,7 +133,7 @@ async function chooseNode(options: ExportOptions): Promise<{ route: NodeRoute; a
   if (found != null) return { route: routeTo(nodes, found), address: found.address };
   const states = nodes.map(({ endpoint, status, error }) => {
     if (status === null) return `${endpoint}: ${error.message}`;
-    return `node ${status.id} at ${endpoint}: ${status.unavailableReason || status.role}`;
+    return `node ${status.id} at ${endpoint}: ${status.unavailableReason ?? status.role}`;
   });
   const which = node === undefined ? "no node can be copied" : `node ${node} cannot be copied`;
   throw new CliError(EXIT.noCluster, `${which}: ${states.join("; ")}`);
@@ -144,7 +144,7 @@ function pick(
   nodes: readonly EndpointStatus[],
   id: number | undefined,
 ): EndpointStatus | undefined {
-  const serving = nodes.filter(({ status }) => status !== null && status.unavailableReason === "");
+  const serving = nodes.filter(({ status }) => status && status.unavailableReason === undefined);
   if (id !== undefined) return serving.find(({ status }) => status?.id === id);
   const followers = serving.filter(({ status }) => status?.role === "follower");
   followers.sort((a, b) => (b.status?.appliedIndex ?? 0) - (a.status?.appliedIndex ?? 0));

@@ -85,7 +85,7 @@ function rowOf(member: MemberStatus, leader: NodeStatus): string[] {
   const leads = id === leader.id ? `${role}, leader` : role;
   return [
     `${id}`,
-    address === "" ? "?" : address,
+    address ?? "?",
     awaitsVote ? `${leads}, becomes voter` : leads,
     connected ? "yes" : "no",
     `${matchIndex}`,

@@ -73,7 +73,7 @@ function greeting({ nodes, leader }: ClusterStatus, command: Command): string {
   const user = caller?.user
     ? `as ${caller.user}, with the role ${caller.role}`
     : "anonymously, with full access";
-  return `Balsa ${version}, cluster ${clusterId || "not formed yet"}: ${size}, ${leads}\nConnected ${user}\n`;
+  return `Balsa ${version}, cluster ${clusterId ?? "not formed yet"}: ${size}, ${leads}\nConnected ${user}\n`;
 }
 
 async function runInput(shell: Shell): Promise<ExitCode> {

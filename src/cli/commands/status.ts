@@ -99,11 +99,11 @@ export function backupText({ nodes }: ClusterStatus): string {
 
 /** Describes the cluster's engine version, and lists any nodes that are running a different version. */
 export function engineText(cluster: ClusterStatus): string {
-  const { engineVersion = "" } = newestOf(cluster) ?? {};
-  if (engineVersion === "") return "";
+  const engineVersion = newestOf(cluster)?.engineVersion;
+  if (engineVersion === undefined) return "";
   const lines = cluster.nodes.map(({ status }) => {
-    const { id = 0, ownEngineVersion: own = "" } = status ?? {};
-    if (own === "" || own === engineVersion) return "";
+    if (status === null || status.ownEngineVersion === engineVersion) return "";
+    const { id, ownEngineVersion: own } = status;
     // During an upgrade, the old leader remains leader until another node takes over.
     return `node ${id} runs ${own}${id === cluster.leader?.id ? "" : ", and cannot become leader"}\n`;
   });
@@ -143,7 +143,7 @@ function rowOf({ endpoint, status, error }: EndpointStatus): string[] {
   return [
     `${status.id}`,
     status.address || endpoint,
-    status.unavailableReason === "" ? status.role : `${status.role} (not serving)`,
+    status.unavailableReason === undefined ? status.role : `${status.role} (not serving)`,
     `${status.term}`,
     `${status.lastIndex}`,
     `${status.commitIndex}`,

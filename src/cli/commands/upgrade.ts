@@ -19,9 +19,9 @@ export function define(command: Command, output: Output): void {
       "proceed if a majority is running the new version; the other nodes cannot become leader",
     )
     .action(async (options) => {
-      const { to: version = "", majority = false } = options;
+      const { to: version, majority = false } = options;
       const now = await withAdmin(options, (admin) => admin.upgrade({ version, majority }));
-      const was = now.before === now.version ? "unchanged" : `before: ${now.before || "none"}`;
+      const was = now.before === now.version ? "unchanged" : `before: ${now.before ?? "none"}`;
       output.out(`engine version ${now.version} (${was})\n`);
     });
 }

@@ -125,7 +125,8 @@ async function untilCaughtUp(
   for (;;) {
     const status = (await admin.status()).nodes.find((node) => node.status?.id === id)?.status;
     if (status != null && status.appliedIndex >= commitIndex) return;
-    if (wait === "if available" && status?.unavailableReason !== "") return;
+    if (wait === "if available" && (status == null || status.unavailableReason !== undefined))
+      return;
     if (Date.now() >= deadline) {
       throw new CliError(
         EXIT.failed,

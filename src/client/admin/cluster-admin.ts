@@ -119,7 +119,7 @@ export class ClusterAdmin {
     const [known, pools] = [this.#learnt, this.#pools];
     const answers = await survey({ endpoints, known, pools, discover: true, ask });
     const named = answers.flatMap(({ status }) => status?.members ?? []);
-    for (const { address } of named) if (address !== "") this.#learnt.add(address);
+    for (const { address } of named) if (address !== undefined) this.#learnt.add(address);
     return summarize(answers, endpoints);
   }
 
@@ -200,8 +200,8 @@ export class ClusterAdmin {
       readonly version?: string | undefined;
       readonly majority?: boolean | undefined;
     } = {},
-  ): Promise<{ readonly version: string; readonly before: string }> {
-    const { version = "", majority = false } = options;
+  ): Promise<{ readonly version: string; readonly before?: string | undefined }> {
+    const { version, majority = false } = options;
     return this.#ask(CLUSTER_METHODS.upgradeEngine, { version, majority });
   }
 
@@ -350,7 +350,7 @@ export class ClusterAdmin {
    * await admin.cancel("1-mjn4x0c2-7");
    * @throws BalsaError REFUSED if the request has finished or is committing, PERMISSION_DENIED, INVALID_ARGUMENT, UNAVAILABLE
    */
-  async cancel(id: string): Promise<Pick<Activity, "kind" | "client">> {
+  async cancel(id: string): Promise<Pick<Activity, "kind"> & { readonly client: string }> {
     const node = Number(/^(\d+)-[0-9a-z]+-\d+$/.exec(id)?.[1]);
     if (Number.isNaN(node)) {
       const message = `"${id}" is not a request id such as 1-mjn4x0c2-7; see balsa activity`;

@@ -4,7 +4,7 @@
  */
 
 import type { BalsaError } from "../../model/errors.ts";
-import { type Problem, type ProblemCode, problem } from "../../model/problems.ts";
+import { nodeName, type Problem, type ProblemCode, problem } from "../../model/problems.ts";
 import type { MemberStatus, StatusResponse } from "../../wire/generated/messages.ts";
 import { LAG_NEVER } from "../../wire/sql-codec.ts";
 
@@ -57,7 +57,7 @@ export function healthOf(answers: readonly Answer[], silences: readonly Silence[
 function mixedClusters(answers: readonly Answer[], silences: readonly Silence[]): Problem | null {
   const clusters = new Map<string, Set<string>>();
   for (const { clusterId, address } of answers) {
-    if (clusterId === "") continue;
+    if (clusterId === undefined) continue;
     clusters.set(clusterId, (clusters.get(clusterId) ?? new Set<string>()).add(address));
   }
   const foreign = silences.find(({ error }) => error.code === "WRONG_CLUSTER");
@@ -87,7 +87,7 @@ function ofSilence({ endpoint, error }: Silence, answers: readonly Answer[]): Pr
   if (error.code === "WRONG_CLUSTER") return [];
   const there = answers.flatMap(({ members }) => members).filter((one) => one.address === endpoint);
   const member = there.find((one) => !answers.some(({ id }) => id === one.id)) ?? there[0];
-  const name = member === undefined ? endpoint : nameOf(member);
+  const name = member === undefined ? endpoint : nodeName(member);
   const why = error.message.replace(`${endpoint}: `, "");
   if (REFUSALS.includes(error.code)) {
     const fix = "correct the node's certificate, or the TLS options and credentials of this client";
@@ -149,7 +149,7 @@ function leaderView(answers: readonly Answer[], silences: readonly Silence[]): A
 
 /** Returns a member's problem, if any. `own` is the status that the member itself reported. */
 function ofMember(member: MemberStatus, own: Answer | undefined, view: Answer): Problem | null {
-  const name = nameOf(member);
+  const name = nodeName(member);
   const isLeader = view.role === "leader";
   if (!member.connected || (isLeader && own?.leader === 0)) {
     const message = `${name} is not connected to ${isLeader ? "the leader, " : ""}node ${view.id}`;
@@ -175,7 +175,7 @@ function ofMember(member: MemberStatus, own: Answer | undefined, view: Answer): 
     (one) => !one.connected && one.role === "voter" && one.id < own.id && isReached(one),
   );
   if (cut !== undefined && member.role === "voter") {
-    const message = `${name} is not connected to ${nameOf(cut)}`;
+    const message = `${name} is not connected to ${nodeName(cut)}`;
     return problem("NODE_UNREACHABLE", message, "check the network and --peers of both nodes");
   }
   if (own.lagMs === LAG_NEVER) {
@@ -195,7 +195,7 @@ function noLeader(answers: readonly Answer[], silences: readonly Silence[]): Pro
   const { members } = answers.find((one) => one.members.length > 0) ?? first;
   const voters = members.filter(({ role }) => role === "voter");
   const present = voters.filter((voter) => answers.some(({ id }) => id === voter.id)).length;
-  if (answers.every(({ clusterId }) => clusterId === "")) {
+  if (answers.every(({ clusterId }) => clusterId === undefined)) {
     if (present === voters.length && answers.some(isDisabled)) {
       const message = `the new cluster cannot form yet, although all ${present} nodes are responding`;
       return problem("NO_LEADER", message, "fix the other problems first");
@@ -226,15 +226,11 @@ function unevenArchiving(answers: readonly Answer[], view: Answer): Problem[] {
 }
 
 function isDisabled({ unavailableReason, problems }: Answer): boolean {
-  return unavailableReason !== "" || problems.some(({ code }) => DISABLING.includes(code));
+  return unavailableReason !== undefined || problems.some(({ code }) => DISABLING.includes(code));
 }
 
-function isAmong(silences: readonly Silence[], address: string): boolean {
+function isAmong(silences: readonly Silence[], address: string | undefined): boolean {
   return silences.some(({ endpoint }) => endpoint === address);
-}
-
-function nameOf({ id, address }: MemberStatus): string {
-  return `node ${id} at ${address}`;
 }
 
 function majorityOf(voters: number): number {

@@ -6,7 +6,7 @@ import { type Health, healthOf } from "./health.ts";
 
 /**
  * One node's view of itself and of the cluster. `role` is `leader`, `follower`, `candidate`, `forming`, `blank` or
- * `halted`; `leader` is 0 if unknown; `unavailableReason` is empty if the node is serving.
+ * `halted`; `leader` is 0 if unknown; `unavailableReason` is absent if the node is serving.
  */
 export type NodeStatus = StatusResponse;
 
@@ -55,14 +55,14 @@ export function ofOneCluster(
   );
   if (mixed?.error != null) throw mixed.error;
   const seen = nodes.flatMap(({ endpoint, status }) => {
-    const isKnown = status !== null && status.clusterId !== "" && endpoints.includes(endpoint);
-    return isKnown ? [{ id: status.clusterId, address: endpoint }] : [];
+    const id = status?.clusterId;
+    return id !== undefined && endpoints.includes(endpoint) ? [{ id, address: endpoint }] : [];
   });
   const [own] = seen;
   if (own === undefined) return nodes;
   const other = seen.find(({ id }) => id !== own.id);
   if (other !== undefined) throw twoClusters(own, other);
-  return nodes.filter(({ status }) => status === null || ["", own.id].includes(status.clusterId));
+  return nodes.filter(({ status }) => (status?.clusterId ?? own.id) === own.id);
 }
 
 /** The error for an address that used to belong to the client's cluster and now belongs to another. */
@@ -86,7 +86,7 @@ export function summarize(
   endpoints: readonly string[],
 ): ClusterStatus {
   const answered = new Map<string, number>();
-  const idOf = new Map<string, number>();
+  const idOf = new Map<string | undefined, number>();
   for (const { endpoint, status } of answers) {
     if (status === null) continue;
     if (endpoints.includes(endpoint)) answered.set(endpoint, status.id);

@@ -127,9 +127,9 @@ export class Pools {
   readonly #seen = new Map<string, Map<string, string>>();
 
   note({ endpoint, status, error }: EndpointStatus): void {
-    const cluster = status?.clusterId ?? error?.facts["cluster"] ?? "";
-    const address = status?.address ?? error?.facts["address"] ?? "";
-    if (cluster === "" || address === endpoint) return;
+    const cluster = status?.clusterId ?? error?.facts["cluster"];
+    const address = status?.address ?? error?.facts["address"];
+    if (cluster === undefined || address === undefined || address === endpoint) return;
     const clusters = this.#seen.get(endpoint) ?? new Map<string, string>();
     if (clusters.size < 2) this.#seen.set(endpoint, clusters.set(cluster, address));
   }
@@ -189,14 +189,13 @@ async function askAll({ endpoints, known, discover, ask }: Survey): Promise<Endp
   const isNew = (address: string) => !answers.some(({ endpoint }) => endpoint === address);
   for (;;) {
     const members = answers.flatMap(({ status }) => status?.members ?? []);
-    const byAddress = new Map(members.map((member) => [member.address, member]));
-    byAddress.delete("");
+    const ids = new Map(members.flatMap(({ id, address }) => (address ? [[address, id]] : [])));
     const asked =
       balancer === undefined
-        ? [...new Set([...direct.keys(), ...byAddress.keys()])].filter(isNew).map(askAt)
-        : [...byAddress.values()]
-            .filter(({ id, address }) => isNew(address) && !answers.some(isOf(id)))
-            .map((member) => askBehind(balancer, member, askAt(member.address), ask));
+        ? [...new Set([...direct.keys(), ...ids.keys()])].filter(isNew).map(askAt)
+        : [...ids]
+            .filter(([address, id]) => isNew(address) && !answers.some(isOf(id)))
+            .map(([address, id]) => askBehind(balancer, { id, address }, askAt(address), ask));
     if (asked.length === 0) return answers;
     answers.push(...(await Promise.all(asked)));
   }
@@ -206,7 +205,7 @@ async function askAll({ endpoints, known, discover, ask }: Survey): Promise<Endp
 function isOutsider({ endpoint, status, error }: EndpointStatus, { node }: NodeRoute): boolean {
   if (status === null) return isNotRelayed(error) && error.facts["address"] !== endpoint;
   if (status.address === endpoint || status.id === node) return false;
-  return status.clusterId === "" || status.unavailableReason !== "";
+  return status.clusterId === undefined || status.unavailableReason !== undefined;
 }
 
 async function askPastOutsiders(
@@ -237,12 +236,12 @@ async function askTwice(endpoint: string, ask: Survey["ask"]): Promise<EndpointS
 /** Returns the member's first response. Sends two requests through the load balancer, in case one reaches a partitioned node. */
 async function askBehind(
   balancer: EndpointStatus,
-  { id, address }: MemberStatus,
+  { id, address }: { readonly id: number; readonly address: string },
   direct: Promise<EndpointStatus>,
   ask: Survey["ask"],
 ): Promise<EndpointStatus> {
   const via = balancer.endpoint;
-  const route = { endpoint: via, node: id, cluster: balancer.status?.clusterId || undefined };
+  const route = { endpoint: via, node: id, cluster: balancer.status?.clusterId };
   const relay = async (): Promise<EndpointStatus> => {
     const answer = { ...(await askPastOutsiders(ask(route), route, ask)), endpoint: address, via };
     if (answer.status === null || answer.status.id === id) return answer;
@@ -250,7 +249,7 @@ async function askBehind(
     return { ...answer, status: null, error: new BalsaError("UNAVAILABLE", message) };
   };
   const relayed = [relay(), relay()] as const;
-  const clusters = ["", route.cluster];
+  const clusters = [undefined, route.cluster];
   let timer: NodeJS.Timeout | undefined;
   const answer = await new Promise<EndpointStatus>((resolve) => {
     const take = (one: EndpointStatus) => {
@@ -277,5 +276,7 @@ export function routeTo(
 ): NodeRoute {
   const answer = answers.find(isOf(id)) ?? answers.find(({ endpoint }) => endpoint === address);
   const cluster = answers.find(({ status }) => status?.clusterId)?.status?.clusterId;
-  return { endpoint: answer?.via ?? answer?.endpoint ?? address, node: id, cluster };
+  // If the member's address is unknown, another node may be able to relay the call.
+  const fallback = address ?? (answers[0] as EndpointStatus).endpoint;
+  return { endpoint: answer?.via ?? answer?.endpoint ?? fallback, node: id, cluster };
 }

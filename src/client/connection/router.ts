@@ -314,7 +314,7 @@ export class Router implements ConnectionOwner {
       return;
     }
     // The connection may have been opened before the node joined a cluster.
-    if (!this.#admit(member, connection, status.clusterId || null)) return;
+    if (!this.#admit(member, connection, status.clusterId ?? null)) return;
     this.learn(status);
     if (status.role === "leader") {
       const isNews = this.#leader === null || status.term > this.#leaderTerm;
@@ -351,7 +351,8 @@ export class Router implements ConnectionOwner {
 
   #namesHiddenLeader({ namedLeader }: Member, now: number): boolean {
     if (namedLeader === null || this.#readyAt(namedLeader.leader) !== undefined) return false;
-    const direct = this.#members.get(namedLeader.leaderAddress);
+    const { leaderAddress } = namedLeader;
+    const direct = leaderAddress === undefined ? undefined : this.#members.get(leaderAddress);
     if (direct === undefined || direct.lastError !== null) return true;
     if (this.#options.endpoints.includes(direct.address)) return false;
     return now - this.#searchStartedAt > RELAY_AFTER_MS;
@@ -364,7 +365,8 @@ export class Router implements ConnectionOwner {
 
   /** Adds the members listed in a node's status. */
   learn(status: StatusResponse): void {
-    if (this.#isForeign({ id: status.clusterId, address: status.address })) return;
+    const { clusterId: id } = status;
+    if (id !== undefined && this.#isForeign({ id, address: status.address })) return;
     this.#leaderChanges.note(status.leaderAddress, status.term);
     for (const { address } of status.members) if (this.#mayUse(address)) this.#memberAt(address);
   }
@@ -537,7 +539,6 @@ export class Router implements ConnectionOwner {
 
   /** Whether a node belongs to another cluster. The first node to respond pins the cluster, so clusters are never mixed. */
   #isForeign(cluster: SeenCluster): boolean {
-    if (cluster.id === "") return false;
     this.#cluster ??= cluster;
     return cluster.id !== this.#cluster.id;
   }
@@ -566,7 +567,8 @@ export class Router implements ConnectionOwner {
   }
 
   /** Whether a discovered address may be used. */
-  #mayUse(address: string): boolean {
+  #mayUse(address: string | undefined): address is string {
+    if (address === undefined) return false;
     return this.#members.has(address) || (this.#options.discover && isAddress(address));
   }
 

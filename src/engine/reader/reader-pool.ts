@@ -70,7 +70,7 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
   #pressedSinceMs = 0;
   #state: "new" | "open" | "suspended" | "closed" = "new";
   #failedStarts = 0;
-  #lastExit = "";
+  #lastExit: string | null = null;
   #tickTimer: NodeJS.Timeout | null = null;
   #restartTimer: NodeJS.Timeout | null = null;
   #idleTimer: NodeJS.Timeout | null = null;

@@ -1,6 +1,7 @@
-/** Inspects peer messages before Raft receives them, to track lag, disk space and clocks and to detect log conflicts. */
+/** Inspects peer messages before Raft receives them, to track lag, disk space and clocks and to detect unusable entries. */
 
 import type { NodeId } from "../../raft/entry.ts";
+import { upgradeAdvice } from "../../std/upgrade-advice.ts";
 import type { NodeParts } from "../config.ts";
 import type { DiskSpace } from "../disk-space.ts";
 import type { PeerDirectory } from "../membership/peer-directory.ts";
@@ -13,7 +14,7 @@ import { conflictIndex, conflictReason } from "./history-conflict.ts";
 import type { RaftLoop } from "./raft-loop.ts";
 
 export interface IncomingMessagesParts {
-  readonly raft: Pick<RaftLoop, "isStarted">;
+  readonly raft: Pick<RaftLoop, "isStarted" | "status">;
   readonly peers: Pick<PeerDirectory, "isMember">;
   readonly rollbacks: Pick<RollbackDetection, "received">;
   readonly disk: Pick<DiskSpace, "peerReported">;
@@ -41,6 +42,9 @@ export function incomingMessages(
     for (const one of messages) {
       const conflict = conflictIndex(one, log, committed);
       if (conflict > 0) return parts.withdraw(conflictReason(from, conflict));
+      // A deposed leader's entry may never be committed, and Raft ignores its messages.
+      if ("hasUnknownEntry" in one && one.term >= raft.status().currentTerm)
+        return parts.withdraw(`cannot store a log entry: ${upgradeAdvice("an unknown kind")}`);
       lag.received(one, driver.applied, nowMs);
     }
   };

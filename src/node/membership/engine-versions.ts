@@ -175,11 +175,11 @@ export class EngineVersions {
   /** Sets the cluster's engine version. Must be called on the leader. */
   upgrade({ version, majority, timeoutMs, user, token }: UpgradeCall, sink: UpgradeSink): void {
     const { environment, writes, logger } = this.#parts;
-    const chosen = version === "" ? this.#candidate() : version;
+    const chosen = version ?? this.#candidate();
     if (typeof chosen !== "string") return environment.defer(() => sink.failed(chosen));
     const problem = this.#upgradeProblem(chosen, majority);
     if (problem !== null) return environment.defer(() => sink.failed(problem));
-    const before = this.#cluster ?? "";
+    const before = this.#cluster ?? undefined;
     if (chosen === before) return environment.defer(() => sink.done(chosen, before));
     logger.info(
       { from: before, to: chosen },

@@ -48,7 +48,7 @@ export function cancelActivity(
     const { message } = permissionDenied(user, "admin");
     throw new BalsaError("PERMISSION_DENIED", `${id} belongs to another user: ${message}`);
   }
-  if (request.cancel === null) {
+  if (request.cancel === null || request.client === null) {
     const why =
       request.sql === null || request.client === null
         ? "only client statements and transactions can be cancelled"
@@ -60,7 +60,7 @@ export function cancelActivity(
   const effect = request.kind.startsWith("read") ? "" : "; none of its changes were applied";
   const message = `the ${what} was cancelled${by} with balsa cancel${effect}`;
   request.cancel(failure("CANCELLED", message, "not-applied", { activity: id }));
-  const client = request.client ?? "";
+  const { client } = request;
   audit.cancelled({ user, activity: id, owner: request.user, client });
   return { kind: request.kind, client };
 }
@@ -71,21 +71,12 @@ function maySee({ user, role }: Caller, request: ActiveRequest): boolean {
 
 function shown(request: ActiveRequest, node: number, caller: Caller): Activity {
   const { kind, state, ageMs, blocks, blockedBy, user, client, sql } = request;
-  const visible = {
-    id: request.id(),
-    node,
-    kind,
-    state,
-    ageMs,
-    blocks,
-    blockedBy: blockedBy ?? "",
+  const visible = { id: request.id(), node, kind, state, ageMs, blocks };
+  const hidden = !maySee(caller, request);
+  const details = {
+    user: user === ANONYMOUS ? undefined : user,
+    client: client ?? undefined,
+    sql: (sql && textOf(sql)) || undefined,
   };
-  if (!maySee(caller, request)) return { ...visible, hidden: true, user: "", client: "", sql: "" };
-  return {
-    ...visible,
-    hidden: false,
-    user,
-    client: client ?? "",
-    sql: (sql && textOf(sql)) ?? "",
-  };
+  return { ...visible, ...(hidden ? {} : details), blockedBy: blockedBy ?? undefined, hidden };
 }

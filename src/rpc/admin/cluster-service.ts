@@ -2,7 +2,7 @@
 
 import type { UntypedServiceImplementation } from "@grpc/grpc-js";
 import { BalsaError } from "../../model/errors.ts";
-import { NO_USERS, type Users } from "../../model/users.ts";
+import { ANONYMOUS, NO_USERS, type Users } from "../../model/users.ts";
 import type { Monitor } from "../../ports/monitor.ts";
 import type { NodeService } from "../../ports/node-service.ts";
 import type { SnapshotFiles } from "../../ports/snapshot.ts";
@@ -62,7 +62,9 @@ export function clusterService(parts: ClusterServiceParts): UntypedServiceImplem
       const own = { lagMs: lagOnWire(status.lagMs), version, pid: process.pid };
       const problems = node.problems();
       const shown = { ...status, ...own, problems, ...archiveFacts(archiver, problems) };
-      callback(null, StatusResponseCodec.encode({ ...shown, caller: access.callerOf(call) }));
+      const { user, role } = access.callerOf(call);
+      const caller = { user: user === ANONYMOUS ? undefined : user, role };
+      callback(null, StatusResponseCodec.encode({ ...shown, caller }));
     },
     slowStatements: (_call: UnaryCall, callback: UnaryCallback) => {
       callback(null, SlowStatementsResponseCodec.encode({ statements: monitor.slowStatements() }));
@@ -133,10 +135,10 @@ function unary<R, T>(
 }
 
 function archiveFacts(archiver: ServedArchiver | null, problems: readonly Problem[]) {
-  if (archiver === null) return { archiveProblem: "" };
+  if (archiver === null) return {};
   const { archivedIndex, lagMs } = archiver.state;
   const own = problems.filter(({ code }) => code.startsWith("ARCHIVE_"));
-  const archiveProblem = own.map(({ message }) => message).join("; ");
+  const archiveProblem = own.map(({ message }) => message).join("; ") || undefined;
   return { archiveProblem, archive: { archivedIndex, lagMs: Math.ceil(lagMs) } };
 }
 

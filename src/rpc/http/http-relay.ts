@@ -33,9 +33,9 @@ export class HttpRelay {
   /** Resolves with the other node's response, or with null if the request never reached that node. Never rejects. */
   async answer(id: number, { path, body, caller }: HttpRequest): Promise<HttpAnswer | null> {
     const { handler, node, tls } = this.#parts;
-    const member = node.status().members.find((one) => one.id === id);
-    if (member?.connected !== true) return null;
-    const credentials = tls?.credentialsFor(member.address) ?? null;
+    const { connected, address } = node.status().members.find((one) => one.id === id) ?? {};
+    if (!connected || address === undefined) return null;
+    const credentials = tls?.credentialsFor(address) ?? null;
     const headers = { [RELAYED_FOR_KEY]: caller.clientAddress ?? "" };
     const secure = credentials !== null && {
       protocol: "https:",
@@ -49,7 +49,7 @@ export class HttpRelay {
     const signal = AbortSignal.timeout(ANSWER_MS_MAX);
     try {
       const response = await new Promise<IncomingMessage>((resolve, reject) => {
-        const target = { ...parseAddress(member.address), method: "POST", path };
+        const target = { ...parseAddress(address), method: "POST", path };
         const options = { ...target, headers, signal, agent: this.#plain, ...secure };
         request(options, resolve).on("error", reject).end(body);
       });

@@ -3,6 +3,7 @@
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from "node:http";
 import type { Socket } from "node:net";
 import { TLSSocket } from "node:tls";
+import { nodeName } from "../../model/problems.ts";
 import type { Logger } from "../../ports/environment.ts";
 import type { Monitor } from "../../ports/monitor.ts";
 import type { NodeService } from "../../ports/node-service.ts";
@@ -194,7 +195,7 @@ function respond(response: ServerResponse, { status, body }: Answer): void {
 
 function roleText(node: NodeService): string {
   const { id, role, leader, leaderAddress } = node.status();
-  const known = leader === 0 ? "unknown" : `node ${leader} at ${leaderAddress}`;
+  const known = leader === 0 ? "unknown" : nodeName({ id: leader, address: leaderAddress });
   return `node    ${id}\nrole    ${role}\nleader  ${known}\n`;
 }
 

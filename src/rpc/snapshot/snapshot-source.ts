@@ -187,9 +187,9 @@ export class SnapshotSource {
 function refuse(want: GetSnapshot, status: LocalStatus): string | null {
   if (want.version !== SNAPSHOT_VERSION) return `it uses protocol version ${SNAPSHOT_VERSION}`;
   if (want.to !== status.id) return `it is node ${status.id}`;
-  if (want.clusterId !== status.clusterId) return `it belongs to cluster ${status.clusterId}`;
-  if (status.unavailableReason !== "") return `it is not serving: ${status.unavailableReason}`;
-  const { role } = status;
+  const { role, clusterId, unavailableReason } = status;
+  if (want.clusterId !== clusterId) return `it belongs to cluster ${clusterId ?? "(none)"}`;
+  if (unavailableReason !== undefined) return `it is not serving: ${unavailableReason}`;
   const ready = role === "leader" || role === "follower" || role === "candidate";
   return ready ? null : `it is ${role}`;
 }

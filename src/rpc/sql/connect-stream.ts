@@ -178,7 +178,7 @@ export class ConnectStream implements QueryOwner {
     // Send the headers immediately, so that the client can confirm that the stream is open before sending a write.
     const { id, address, clusterId } = this.#parts.node.status();
     const metadata = metadataFor(id);
-    metadata.set(CLUSTER_ID_KEY, clusterId);
+    if (clusterId !== undefined) metadata.set(CLUSTER_ID_KEY, clusterId);
     metadata.set(ADDRESS_KEY, address);
     call.sendMetadata(metadata);
     // nginx holds headers back until a message follows.

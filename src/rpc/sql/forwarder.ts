@@ -115,9 +115,9 @@ export class Forwarder {
     return this.#bytes.isExceeded(user, bytes) ? this.#tooManyBytes : null;
   }
 
-  /** Records the leader's address (empty if unknown). Writes sent to an unresponsive former leader fail shortly afterwards. */
-  leads(address: string): void {
-    if (address === "" || address === this.#leader) return;
+  /** Records the leader's address, if known. Writes sent to an unresponsive former leader fail shortly afterwards. */
+  leads(address: string | undefined): void {
+    if (address === undefined || address === this.#leader) return;
     this.#leader = address;
     for (const connection of this.#connections.values()) {
       const leader = connection.address;

@@ -131,7 +131,7 @@ export class WriteGate {
   #leaderFor(failure: Failure): string | null {
     if (failure.code !== "NOT_LEADER" || failure.outcome !== "not-applied") return null;
     const { leaderAddress, address } = this.#parts.node.status();
-    const leader = leaderAddress || failure.facts["leader"] || null;
+    const leader = leaderAddress ?? (failure.facts["leader"] || null);
     return leader === address ? null : leader;
   }
 }

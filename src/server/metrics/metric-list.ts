@@ -69,7 +69,7 @@ export const METRICS: readonly Metric[] = [
     Number(status.role === "leader"),
   ),
   gauge("balsa_is_serving", "Whether the node can serve requests.", ({ status }) =>
-    Number(status.unavailableReason === ""),
+    Number(status.unavailableReason === undefined),
   ),
   gauge("balsa_raft_term", "Current Raft term.", ({ status }) => status.term),
   {

@@ -63,7 +63,7 @@ function StatusResponse$encode(m,w,q){
     w.uint32(24).uint64(m.term)
   if(m.leader)
     w.uint32(32).uint64(m.leader)
-  if(m.leaderAddress)
+  if(m.leaderAddress!==undefined)
     w.uint32(42).string(m.leaderAddress)
   if(m.lastIndex)
     w.uint32(48).uint64(m.lastIndex)
@@ -75,7 +75,7 @@ function StatusResponse$encode(m,w,q){
     w.uint32(72).uint64(m.lagMs)
   if(m.databaseBytes)
     w.uint32(80).uint64(m.databaseBytes)
-  if(m.clusterId)
+  if(m.clusterId!==undefined)
     w.uint32(90).string(m.clusterId)
   if(m.version)
     w.uint32(98).string(m.version)
@@ -85,13 +85,13 @@ function StatusResponse$encode(m,w,q){
     for(var i=0;i<m.members.length;++i)
       MemberStatus$encode(m.members[i],w.uint32(114).fork(),q+1).ldelim()
   }
-  if(m.unavailableReason)
+  if(m.unavailableReason!==undefined)
     w.uint32(122).string(m.unavailableReason)
   if(m.pid)
     w.uint32(128).uint64(m.pid)
   if(m.configurationIndex)
     w.uint32(136).uint64(m.configurationIndex)
-  if(m.engineVersion)
+  if(m.engineVersion!==undefined)
     w.uint32(146).string(m.engineVersion)
   if(m.ownEngineVersion)
     w.uint32(154).string(m.ownEngineVersion)
@@ -103,7 +103,7 @@ function StatusResponse$encode(m,w,q){
     for(var i=0;i<m.problems.length;++i)
       Problem$encode(m.problems[i],w.uint32(170).fork(),q+1).ldelim()
   }
-  if(m.archiveProblem)
+  if(m.archiveProblem!==undefined)
     w.uint32(178).string(m.archiveProblem)
   if(m.archive!==undefined)
     ArchiveProgress$encode(m.archive,w.uint32(186).fork(),q+1).ldelim()
@@ -125,7 +125,7 @@ function StatusResponse$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={id:0,role:undefined,term:0,leader:0,leaderAddress:"",lastIndex:0,commitIndex:0,appliedIndex:0,lagMs:0,databaseBytes:0,clusterId:"",version:"",address:"",members:[],unavailableReason:"",pid:0,configurationIndex:0,engineVersion:"",ownEngineVersion:"",settings:[],problems:[],archiveProblem:"",archive:undefined,caller:undefined}
+  m={id:0,role:undefined,term:0,leader:0,leaderAddress:undefined,lastIndex:0,commitIndex:0,appliedIndex:0,lagMs:0,databaseBytes:0,clusterId:undefined,version:"",address:"",members:[],unavailableReason:undefined,pid:0,configurationIndex:0,engineVersion:undefined,ownEngineVersion:"",settings:[],problems:[],archiveProblem:undefined,archive:undefined,caller:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -251,7 +251,7 @@ function StatusCaller$encode(m,w,q){
   if(q===undefined)q=0
   if(q>util.recursionLimit)
     throw Error("max depth exceeded")
-  if(m.user)
+  if(m.user!==undefined)
     w.uint32(10).string(m.user)
   if(m.role)
     w.uint32(18).string(m.role)
@@ -271,7 +271,7 @@ function StatusCaller$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={user:"",role:""}
+  m={user:undefined,role:""}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -423,7 +423,7 @@ function MemberStatus$encode(m,w,q){
     throw Error("max depth exceeded")
   if(m.id)
     w.uint32(8).uint64(m.id)
-  if(m.address)
+  if(m.address!==undefined)
     w.uint32(18).string(m.address)
   if(m.role!==undefined)
     w.uint32(24).uint32(tags.MEMBER_ROLE_VALUES.indexOf(m.role))
@@ -435,7 +435,7 @@ function MemberStatus$encode(m,w,q){
     w.uint32(48).uint64(m.matchIndex)
   if(m.caughtUp)
     w.uint32(56).bool(m.caughtUp)
-  if(m.engineVersion)
+  if(m.engineVersion!==undefined)
     w.uint32(66).string(m.engineVersion)
   if(m.stuck)
     w.uint32(72).bool(m.stuck)
@@ -455,7 +455,7 @@ function MemberStatus$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={id:0,address:"",role:undefined,awaitsVote:false,connected:false,matchIndex:0,caughtUp:false,engineVersion:"",stuck:false}
+  m={id:0,address:undefined,role:undefined,awaitsVote:false,connected:false,matchIndex:0,caughtUp:false,engineVersion:undefined,stuck:false}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -865,7 +865,7 @@ function UpgradeEngineRequest$encode(m,w,q){
   if(q===undefined)q=0
   if(q>util.recursionLimit)
     throw Error("max depth exceeded")
-  if(m.version)
+  if(m.version!==undefined)
     w.uint32(10).string(m.version)
   if(m.majority)
     w.uint32(16).bool(m.majority)
@@ -887,7 +887,7 @@ function UpgradeEngineRequest$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={version:"",majority:false,timeoutMs:0}
+  m={version:undefined,majority:false,timeoutMs:0}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -923,7 +923,7 @@ function UpgradeEngineResponse$encode(m,w,q){
     throw Error("max depth exceeded")
   if(m.version)
     w.uint32(10).string(m.version)
-  if(m.before)
+  if(m.before!==undefined)
     w.uint32(18).string(m.before)
   return w
 }
@@ -941,7 +941,7 @@ function UpgradeEngineResponse$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={version:"",before:""}
+  m={version:"",before:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -1723,15 +1723,15 @@ function Activity$encode(m,w,q){
     w.uint32(32).uint32(tags.ACTIVITY_STATE_VALUES.indexOf(m.state))
   if(m.ageMs)
     w.uint32(40).uint64(m.ageMs)
-  if(m.user)
+  if(m.user!==undefined)
     w.uint32(50).string(m.user)
-  if(m.client)
+  if(m.client!==undefined)
     w.uint32(58).string(m.client)
-  if(m.sql)
+  if(m.sql!==undefined)
     w.uint32(66).string(m.sql)
   if(m.blocks)
     w.uint32(72).uint64(m.blocks)
-  if(m.blockedBy)
+  if(m.blockedBy!==undefined)
     w.uint32(82).string(m.blockedBy)
   if(m.hidden)
     w.uint32(88).bool(m.hidden)
@@ -1751,7 +1751,7 @@ function Activity$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={id:"",node:0,kind:undefined,state:undefined,ageMs:0,user:"",client:"",sql:"",blocks:0,blockedBy:"",hidden:false}
+  m={id:"",node:0,kind:undefined,state:undefined,ageMs:0,user:undefined,client:undefined,sql:undefined,blocks:0,blockedBy:undefined,hidden:false}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -5395,7 +5395,7 @@ function LogEntry$decode(r,l,e,n){
         break
       }
       case 24:{
-        m.kind=tags.LOG_ENTRY_KIND_VALUES[r.uint64()]??unknownValue("LogEntryKind")
+        m.kind=tags.LOG_ENTRY_KIND_VALUES[r.uint64()]??"unknown"
         break
       }
       case 34:{
@@ -5510,7 +5510,7 @@ function GetSnapshot$encode(m,w,q){
     throw Error("max depth exceeded")
   if(m.version)
     w.uint32(8).uint32(m.version)
-  if(m.clusterId)
+  if(m.clusterId!==undefined)
     w.uint32(18).string(m.clusterId)
   if(m.from)
     w.uint32(24).uint64(m.from)
@@ -5536,7 +5536,7 @@ function GetSnapshot$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={version:0,clusterId:"",from:0,to:0,atLeast:0,begun:""}
+  m={version:0,clusterId:undefined,from:0,to:0,atLeast:0,begun:""}
   while(r.pos<c){
     var t=r.tag()
     switch(t){

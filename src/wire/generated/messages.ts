@@ -36,7 +36,7 @@ export type FindingKind = "notYet" | "agrees" | "differs" | "unknown" | "content
 
 export type RaftMessageKind = "appendEntries" | "appendEntriesResult" | "heartbeat" | "heartbeatResult" | "requestVote" | "requestVoteResult" | "readIndex" | "readIndexResult" | "timeoutNow" | "installSnapshot";
 
-export type LogEntryKind = "command" | "noop" | "configuration";
+export type LogEntryKind = "command" | "noop" | "configuration" | "unknown";
 
 export interface StatusRequest {}
 
@@ -46,32 +46,34 @@ export interface StatusResponse {
   readonly term: number;
   /** 0 if unknown */
   readonly leader: number;
-  readonly leaderAddress: string;
+  /** absent if unknown */
+  readonly leaderAddress?: string | undefined;
   readonly lastIndex: number;
   readonly commitIndex: number;
   readonly appliedIndex: number;
   /** age of the node's data, or 2^53 - 1 if unknown */
   readonly lagMs: number;
   readonly databaseBytes: number;
-  readonly clusterId: string;
+  /** absent until the node belongs to a cluster */
+  readonly clusterId?: string | undefined;
   readonly version: string;
   readonly address: string;
   readonly members: readonly MemberStatus[];
-  /** why the node is not serving requests, or empty if it is */
-  readonly unavailableReason: string;
+  /** why the node is not serving requests; absent if it is */
+  readonly unavailableReason?: string | undefined;
   readonly pid: number;
   /** log index of the last membership change, or 0 if there is none */
   readonly configurationIndex: number;
-  /** the cluster's version as applied by this node, or empty if none is set */
-  readonly engineVersion: string;
+  /** the cluster's version as applied by this node; absent if none is set */
+  readonly engineVersion?: string | undefined;
   /** this node's version, which must match the cluster's for the node to lead */
   readonly ownEngineVersion: string;
   /** cluster settings that differ from their defaults, such as "foreign_keys off" */
   readonly settings: readonly string[];
   /** the problems that this node currently detects */
   readonly problems: readonly Problem[];
-  /** messages describing any archive problems, or empty if there are none */
-  readonly archiveProblem: string;
+  /** messages describing the archive problems; absent if there are none */
+  readonly archiveProblem?: string | undefined;
   /** absent if the node has no archive */
   readonly archive?: ArchiveProgress | undefined;
   /** the caller of this request */
@@ -80,8 +82,8 @@ export interface StatusResponse {
 
 /** The caller's identity as authenticated by the node. */
 export interface StatusCaller {
-  /** empty if the caller is a node or did not need credentials */
-  readonly user: string;
+  /** absent if the caller is a node or did not need credentials */
+  readonly user?: string | undefined;
   /** read, write or admin */
   readonly role: string;
 }
@@ -110,8 +112,8 @@ export interface Problem {
 /** A member of the cluster, as one node sees it. */
 export interface MemberStatus {
   readonly id: number;
-  /** HOST:PORT for clients, or empty if unknown */
-  readonly address: string;
+  /** HOST:PORT for clients; absent if unknown */
+  readonly address?: string | undefined;
   readonly role: MemberRole;
   /** a learner that becomes a voter when it has caught up */
   readonly awaitsVote: boolean;
@@ -121,8 +123,8 @@ export interface MemberStatus {
   readonly matchIndex: number;
   /** whether this learner is ready for promotion (reported only by the leader) */
   readonly caughtUp: boolean;
-  /** last known version of the member */
-  readonly engineVersion: string;
+  /** last known version of the member; absent if unknown */
+  readonly engineVersion?: string | undefined;
   /** Whether the member is behind and has made no progress for five seconds (reported only by the leader). */
   readonly stuck: boolean;
 }
@@ -169,8 +171,8 @@ export interface VacuumResponse {
 }
 
 export interface UpgradeEngineRequest {
-  /** if empty, the version that the voters run is used */
-  readonly version: string;
+  /** if absent, the version that the voters run is used */
+  readonly version?: string | undefined;
   /** requires only a majority of the voters to run this version */
   readonly majority: boolean;
   /** 0 selects the default of 10,000 */
@@ -180,8 +182,8 @@ export interface UpgradeEngineRequest {
 export interface UpgradeEngineResponse {
   /** the cluster's new version */
   readonly version: string;
-  /** the previous version, or empty if none was set */
-  readonly before: string;
+  /** the previous version; absent if none was set */
+  readonly before?: string | undefined;
 }
 
 export interface SetSettingRequest {
@@ -276,17 +278,17 @@ export interface Activity {
   readonly state: ActivityState;
   /** time since the request reached the node */
   readonly ageMs: number;
-  /** empty if the request did not need credentials */
-  readonly user: string;
-  /** the client's HOST:PORT, or empty for the node's internal requests */
-  readonly client: string;
-  /** the SQL with ? in place of all values; a transaction shows its latest statement */
-  readonly sql: string;
+  /** absent if the request did not need credentials */
+  readonly user?: string | undefined;
+  /** the client's HOST:PORT; absent for the node's internal requests */
+  readonly client?: string | undefined;
+  /** the SQL, if any, with ? in place of all values; a transaction shows its latest statement */
+  readonly sql?: string | undefined;
   /** Number of writes waiting for this request or, for a read, number of reads waiting for any reader process. */
   readonly blocks: number;
   /** id of the request that holds the writer, if this request is waiting for it */
-  readonly blockedBy: string;
-  /** Whether user, client and sql are redacted, since only administrators can see them for other users. */
+  readonly blockedBy?: string | undefined;
+  /** Whether user, client and sql are omitted, since only administrators can see them for other users. */
   readonly hidden: boolean;
 }
 
@@ -822,7 +824,7 @@ export interface SnapshotFrame {
 export interface GetSnapshot {
   /** the snapshot protocol version */
   readonly version: number;
-  readonly clusterId: string;
+  readonly clusterId?: string | undefined;
   /** id of the receiver */
   readonly from: number;
   /** id of the source */

@@ -111,4 +111,4 @@ export const OUTCOME_VALUES = ["notApplied", "applied", "unknown"] as const;
 export const PHASE_VALUES = [null, "blank", "forming", "formed", "lost"] as const;
 export const FINDING_KIND_VALUES = [null, "notYet", "agrees", "differs", "unknown", "content"] as const;
 export const RAFT_MESSAGE_KIND_VALUES = [null, "appendEntries", "appendEntriesResult", "heartbeat", "heartbeatResult", "requestVote", "requestVoteResult", "readIndex", "readIndexResult", "timeoutNow", "installSnapshot"] as const;
-export const LOG_ENTRY_KIND_VALUES = ["command", "noop", "configuration"] as const;
+export const LOG_ENTRY_KIND_VALUES = ["command", "noop", "configuration", "unknown"] as const;

@@ -127,7 +127,9 @@ test("reads and forwarded writes on a follower are listed with their user", asyn
   const insert = near.prepare("INSERT INTO t VALUES (?)");
   const endless = near.prepare(`INSERT INTO t ${ENDLESS} max(i) FROM n`);
   const results = [insert.run(1), endless.run(), insert.run(2)].map(errorOf);
-  const write = await cancel(({ sql, state }) => sql.includes("RECURSIVE") && state === "running");
+  const write = await cancel(
+    ({ sql, state }) => /RECURSIVE/.test(sql ?? "") && state === "running",
+  );
   expect(write).toMatchObject({
     kind: "write",
     user: "ana",
@@ -148,7 +150,7 @@ test.each([`${ENDLESS} max(i) FROM n`, `INSERT INTO t ${ENDLESS} max(i) FROM n`]
     const answer = new Promise((resolve) => call.on("response", (body) => resolve(text(body))));
     const port = new Promise((resolve) => call.on("finish", () => resolve(call.socket?.localPort)));
     call.end(JSON.stringify({ stmt: { sql } }));
-    const found = await cancel((one) => one.user === "eva" && one.sql.includes("RECURSIVE"));
+    const found = await cancel((one) => one.user === "eva" && /RECURSIVE/.test(one.sql ?? ""));
     expect(found.client).toBe(`127.0.0.1:${await port}`);
 
     expect(await answer).toContain("CANCELLED");
@@ -167,12 +169,13 @@ test("a user can see and cancel only their own requests", async () => {
       { ...HELD, readOnly: true },
     ),
   );
-  const { id } = await listed(({ kind, sql }) => kind === "readTransaction" && sql !== "");
+  const { id } = await listed(({ kind, sql }) => kind === "readTransaction" && sql !== undefined);
   const adminOf = (token: string) =>
     new ClusterAdmin({ endpoints: cluster.endpoints, tls: { ca }, token });
   const [ana, eva] = [adminOf(tokens.ana), adminOf(tokens.eva)];
-  const hidden = { id, hidden: true, user: "", client: "", sql: "" };
-  expect((await eva.activity()).requests).toContainEqual(expect.objectContaining(hidden));
+  const hidden = (await eva.activity()).requests.find((one) => one.id === id);
+  expect(hidden?.hidden).toBe(true);
+  expect([hidden?.user, hidden?.client, hidden?.sql]).toEqual([undefined, undefined, undefined]);
   await expect(eva.cancel(id)).rejects.toMatchObject({ code: "PERMISSION_DENIED" });
   const own = { id, user: "ana", sql: "SELECT a FROM t" };
   expect((await ana.activity()).requests).toContainEqual(expect.objectContaining(own));
@@ -194,7 +197,7 @@ test("a cancelled optimistic transaction is not retried", async () => {
     { locking: "optimistic", retries: 3 },
   );
   const ended = errorOf(transaction);
-  await cancel(({ sql }) => sql.includes("RECURSIVE"));
+  await cancel(({ sql }) => /RECURSIVE/.test(sql ?? ""));
   expect(await ended).toMatchObject(CANCELLED);
   expect([runs, await takeRows()]).toEqual([1, []]);
 });

@@ -133,7 +133,7 @@ describe("a second process with the id of a healthy node", () => {
 
 it("forged hello messages do not demote a node or cause a leader change", async () => {
   const before = await cluster.admin.leader();
-  const { clusterId } = before;
+  const { clusterId = "" } = before;
   for (let round = 0; round < FORGED_ROUNDS; round += 1) {
     for (const node of cluster.nodes) {
       for (const id of [1, 2, 3]) {

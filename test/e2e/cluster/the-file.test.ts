@@ -67,8 +67,10 @@ describe("main.db", () => {
     }
     await db.exec("INSERT INTO shown VALUES (3)");
     await cluster.caughtUp();
-    const troubles = (await cluster.status()).nodes.map(({ status }) => status?.unavailableReason);
-    expect(troubles).toEqual(["", "", ""]);
+    const serving = (await cluster.status()).nodes.map(
+      ({ status }) => status && !status.unavailableReason,
+    );
+    expect(serving).toEqual([true, true, true]);
   });
 
   it("the main.db of a stopped node is a complete SQLite database, including FTS tables, R*Trees and blobs", async () => {
@@ -104,7 +106,9 @@ describe("main.db", () => {
     for (const node of cluster.nodes) node.start();
     await cluster.ready();
     expect(await db.prepare("SELECT sum(n) AS n FROM shown").get()).toEqual({ n: 6 });
-    const troubles = (await cluster.status()).nodes.map(({ status }) => status?.unavailableReason);
-    expect(troubles).toEqual(["", "", ""]);
+    const serving = (await cluster.status()).nodes.map(
+      ({ status }) => status && !status.unavailableReason,
+    );
+    expect(serving).toEqual([true, true, true]);
   });
 });

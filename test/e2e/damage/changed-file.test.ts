@@ -87,7 +87,7 @@ async function healed(node: NodeProcess, times = 1): Promise<void> {
   await until(isTaken, `node ${node.id} took no other database`);
   await cluster.until(`node ${node.id} does not serve`, WAIT_MS, async () => {
     const status = await statusOf(node);
-    return (status?.unavailableReason === "" && status.leader > 0) || null;
+    return (status != null && status.unavailableReason === undefined && status.leader > 0) || null;
   });
 }
 
@@ -96,7 +96,8 @@ async function minds(node: NodeProcess): Promise<boolean> {
   node.start();
   await cluster.ready();
   await cluster.caughtUp();
-  return newLogOf(node).includes(MESSAGE) || (await statusOf(node))?.unavailableReason !== "";
+  const status = await statusOf(node);
+  return newLogOf(node).includes(MESSAGE) || !status || status.unavailableReason !== undefined;
 }
 
 /** Stops all nodes and checks that their files have the same content. */

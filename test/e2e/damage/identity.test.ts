@@ -46,7 +46,7 @@ describe("an incorrect data directory", () => {
     const status = await statusWhere(
       cluster,
       wiped.id,
-      ({ unavailableReason }) => unavailableReason !== "",
+      ({ unavailableReason }) => unavailableReason !== undefined,
     );
     expect(status.role).toBe("blank");
     expect(status.unavailableReason).toContain("empty");
@@ -115,7 +115,7 @@ describe("an incorrect data directory", () => {
       const status = await statusWhere(
         cluster,
         node.id,
-        ({ unavailableReason }) => unavailableReason !== "",
+        ({ unavailableReason }) => unavailableReason !== undefined,
       );
       expect(status.unavailableReason).toMatch(/its directory was replaced/);
       const db = cluster.connect();
@@ -168,7 +168,7 @@ describe("an incorrect data directory", () => {
       cpSync(foreign.node(2).dir, mine.dir, { recursive: true });
       mine.start();
       const status = await statusWhere(cluster, 2, ({ unavailableReason }) =>
-        unavailableReason.includes("WRONG_CLUSTER"),
+        /WRONG_CLUSTER/.test(unavailableReason ?? ""),
       );
       expect(status.unavailableReason).toContain(before);
       expect(status.leader).toBe(0);

@@ -36,7 +36,7 @@ describe("a node whose data differs", () => {
       await cluster.until(`node ${id} did not heal`, WAIT_MS, async () => {
         const status = await statusOf(id);
         const isUp = status !== null && status.appliedIndex === status.commitIndex;
-        return (isUp && status.unavailableReason === "" && status.leader > 0) || null;
+        return (isUp && status.unavailableReason === undefined && status.leader > 0) || null;
       });
     }
   }

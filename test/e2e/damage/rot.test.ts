@@ -80,7 +80,9 @@ function foundBy(node: NodeProcess): boolean {
 async function heals(running: TestCluster, damaged: NodeProcess): Promise<void> {
   await running.until("the node did not heal", 60_000, async () => {
     const { nodes } = await running.status();
-    const all = nodes.every(({ status }) => status?.unavailableReason === "" && status.leader > 0);
+    const all = nodes.every(
+      ({ status }) => status != null && status.unavailableReason === undefined && status.leader > 0,
+    );
     return (
       (all && damaged.logTail(10_000).includes("the database was replaced by a snapshot")) || null
     );

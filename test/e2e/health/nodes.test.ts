@@ -38,7 +38,7 @@ async function addOldNodes(cluster: TestCluster): Promise<void> {
   for (const id of [2, 3]) {
     await cluster.until(`node ${id} still serves`, 30_000, async () => {
       const { nodes } = await cluster.connectTo(id).status();
-      return nodes[0]?.status?.unavailableReason.includes("balsa recover") || null;
+      return nodes[0]?.status?.unavailableReason?.includes("balsa recover") || null;
     });
   }
   const write = cluster.connectTo(2).exec("INSERT INTO t VALUES (1)", { deadlineMs: 1_000 });

@@ -39,7 +39,7 @@ test.for([
   const { cluster, node, index } = await startWithEntry("command", hex);
   const status = await cluster.until("the node did not ask for an upgrade", 60_000, async () => {
     const found = (await cluster.status()).nodes[0]?.status;
-    return found && ADVICE.test(found.unavailableReason) ? found : null;
+    return found && ADVICE.test(found.unavailableReason ?? "") ? found : null;
   });
   expect(status.appliedIndex).toBe(index - 1);
   const metrics = await (await fetch(`http://${node.endpoint}/metrics`)).text();

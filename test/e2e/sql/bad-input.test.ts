@@ -201,7 +201,11 @@ describe("bad input", () => {
   it("invalid input does not trigger an election or make the nodes diverge", async () => {
     await cluster.caughtUp();
     const { nodes } = await cluster.status();
-    expect(nodes.map(({ status }) => status?.unavailableReason)).toEqual(["", "", ""]);
+    expect(nodes.map(({ status }) => status && !status.unavailableReason)).toEqual([
+      true,
+      true,
+      true,
+    ]);
     expect(new Set(nodes.map(({ status }) => status?.term)).size).toBe(1);
   });
 });

@@ -103,7 +103,7 @@ describe("a cluster whose clients send hostile requests", () => {
     await db.exec("INSERT INTO t VALUES (2)");
     await cluster.caughtUp();
     const nodes = (await cluster.status()).nodes.map(({ status }) => status);
-    expect(nodes.map((status) => status?.unavailableReason)).toEqual(["", "", ""]);
+    expect(nodes.map((status) => status && !status.unavailableReason)).toEqual([true, true, true]);
     expect(cluster.nodes.map(({ pid }) => pid)).toEqual(pids);
   });
 });

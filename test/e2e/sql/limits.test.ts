@@ -202,8 +202,10 @@ describe("request limits", () => {
     const goOn = BEYOND.length - 3;
     expect(await db.prepare("SELECT count(*) AS n FROM t").get()).toEqual({ n: 2 * goOn });
     await cluster.caughtUp();
-    const troubles = (await cluster.status()).nodes.map(({ status }) => status?.unavailableReason);
-    expect(troubles).toEqual(["", "", ""]);
+    const serving = (await cluster.status()).nodes.map(
+      ({ status }) => status && !status.unavailableReason,
+    );
+    expect(serving).toEqual([true, true, true]);
   });
 });
 

@@ -284,8 +284,10 @@ describe("a transaction", () => {
       [{ n: 4 }],
     ]);
     await cluster.caughtUp(30_000);
-    const states = (await cluster.status()).nodes.map(({ status }) => status?.unavailableReason);
-    expect(states).toEqual(["", "", ""]);
+    const states = (await cluster.status()).nodes.map(
+      ({ status }) => status && !status.unavailableReason,
+    );
+    expect(states).toEqual([true, true, true]);
     const texts: unknown[] = [];
     for (const endpoint of cluster.endpoints) {
       const one = cluster.connect({ endpoints: [endpoint], discover: false });

@@ -31,7 +31,7 @@ function ask({ world, random }: Strike, version: string): void {
   const leader = world.running.find(({ view }) => view.raft?.status().role === "leader");
   if (leader === undefined) return;
   const call = {
-    version: random.chance(0.5) ? version : "",
+    version: random.chance(0.5) ? version : undefined,
     majority: random.chance(0.7),
     timeoutMs: TIMEOUT_MS,
     user: "",
