@@ -64,7 +64,7 @@ export function isPlainWrite(prepared: PreparedStatement, facts: SchemaFacts): b
   const { plain } = shape.parameters;
   const isCounted = COUNTED_VERBS.has(shape.verb) && !shape.explain && prepared.columns === null;
   if (prepared.class !== "replicated" || !isCounted || !plain) return false;
-  if (!facts.plain || sendsFtsCommand(prepared, facts)) return false;
+  if (!facts.plain || facts.deferrable || sendsFtsCommand(prepared, facts)) return false;
   if (facts.usesConnectionState || usesConnectionState(prepared)) return false;
   return rowidRule(prepared, facts) !== "ask";
 }
