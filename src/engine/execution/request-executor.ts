@@ -169,6 +169,7 @@ export class RequestExecutor {
       withRowids: (shape) =>
         shape.insertTarget === null ? null : withRowids(shape, this.#schema.facts),
       clockUses: () => parts.functions.dates.clockUses,
+      epoch: () => this.keys.epoch,
     });
     this.#storedDates = new StoredDateGuard(database, parts.functions.dates);
     this.#schema = new SchemaReader(database);

@@ -65,6 +65,8 @@ export interface StatementCacheOptions {
   readonly withRowids?: (shape: StatementShape) => string | null;
   /** Returns how many times the current time has been used. By default, it always returns 0. */
   readonly clockUses?: () => number;
+  /** Returns a number that changes with every pragma that affects compilation. By default, it always returns 0. */
+  readonly epoch?: () => number;
 }
 
 export class StatementCache {
@@ -74,7 +76,10 @@ export class StatementCache {
   readonly #undeclared: UndeclaredNames | null;
   readonly #withRowids: (shape: StatementShape) => string | null;
   readonly #clockUses: () => number;
+  readonly #epoch: () => number;
   readonly #statements = new Map<string, PreparedStatement>();
+  /** The epoch in which the cached statements were compiled. */
+  #compiledIn = 0;
 
   constructor(
     database: Database,
@@ -84,6 +89,7 @@ export class StatementCache {
       undeclared = null,
       withRowids = () => null,
       clockUses = () => 0,
+      epoch = () => 0,
     }: StatementCacheOptions = {},
   ) {
     this.#database = database;
@@ -92,6 +98,7 @@ export class StatementCache {
     this.#undeclared = undeclared;
     this.#withRowids = withRowids;
     this.#clockUses = clockUses;
+    this.#epoch = epoch;
   }
 
   /** Empties the cache. Call this after a schema change, which may change the result columns. */
@@ -101,6 +108,12 @@ export class StatementCache {
 
   /** Returns the cached statement, or null if the text is not in the cache. */
   known(text: string): PreparedStatement | null {
+    // After a pragma, a statement may no longer compile. It must then fail in `prepare`, as on a node that never cached it.
+    const epoch = this.#epoch();
+    if (epoch !== this.#compiledIn) {
+      this.#compiledIn = epoch;
+      this.clear();
+    }
     const known = this.#statements.get(text);
     if (known === undefined) return null;
     known.wasUsed = true;
