@@ -135,7 +135,7 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
 
   /** Begins a transaction. `batch` is its first step and may be empty. The caller must always call `endTransaction`. */
   begin(
-    { call: options, foreignKeys, tracked: _, ...fields }: ResolvedTransactionOptions,
+    { call: options, foreignKeys, tracked: _, attempts: __, ...fields }: ResolvedTransactionOptions,
     batch: Uint8Array,
   ): TransactionBeginCall {
     const writeOptions = foreignKeys

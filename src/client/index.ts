@@ -59,6 +59,11 @@ export type {
 export { Query, type SqlTag } from "./query.ts";
 export { type QueryResult, type RowIterator, Statement } from "./statement.ts";
 export type { DatabaseOrUrl } from "./to-database.ts";
+export {
+  type OptimisticOptions,
+  optimistically,
+  type TransactionOf,
+} from "./transaction/optimistically.ts";
 export { Transaction } from "./transaction/transaction.ts";
 export { TransactionStatement } from "./transaction/transaction-statement.ts";
 export type { ConnectTarget } from "./url.ts";

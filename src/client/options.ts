@@ -186,6 +186,27 @@ export function withKeysOff(): CallOptions {
   return trackedBy(new ConnectionTracker({ rowid: null, changes: null, keys: "off" }));
 }
 
+/** The retry state of a transaction. */
+export interface Attempts {
+  /** The number of retries that have been granted. */
+  retried: number;
+  conflicts: number;
+  /** False if the function is known to have had an effect that a rollback does not undo. */
+  mayRetry: boolean;
+}
+
+const ATTEMPTS = Symbol("attempts");
+
+/** Returns options that make `db.transaction` run a single attempt. The caller must retry if `attempts.retried` increases. */
+export function attemptOf(attempts: Attempts): TransactionOptions {
+  return { [ATTEMPTS]: attempts } as TransactionOptions;
+}
+
+/** Returns the state that was passed to `attemptOf`, if any. */
+export function attemptsIn(options: TransactionOptions): Attempts | undefined {
+  return (options as { [ATTEMPTS]?: Attempts })[ATTEMPTS];
+}
+
 /** Transaction options with defaults applied. */
 export interface ResolvedTransactionOptions {
   readonly call: ResolvedCallOptions;
@@ -195,6 +216,8 @@ export interface ResolvedTransactionOptions {
   readonly foreignKeys: boolean;
   /** Set while the transaction runs on an emulated SQLite connection. */
   readonly tracked?: TrackedCall;
+  /** Set if the caller performs the retries; see `attemptOf`. */
+  readonly attempts?: Attempts | undefined;
 }
 
 /** Client options with defaults applied. */
@@ -345,7 +368,13 @@ export function resolveTransactionOptions(
     totalMs: integerIn("totalMs", totalMs, 1, DAY_MS),
     readOnly,
     foreignKeys,
+    attempts: attemptsIn(options),
   };
+}
+
+/** Validates transaction options before their client is known. @throws BalsaError INVALID_ARGUMENT */
+export function checkTransactionOptions(options: TransactionOptions): void {
+  resolveTransactionOptions(CALL_DEFAULTS, options);
 }
 
 export function mergeCallOptions(

@@ -14,9 +14,10 @@ import type { Args, Row, Value } from "../model/value.ts";
 import { nextTurn } from "../std/timers.ts";
 import { ConnectionTracker } from "./connection-tracker.ts";
 import type { Database } from "./database.ts";
-import { type TransactionOptions, trackedBy } from "./options.ts";
+import { type Attempts, attemptsIn, type TransactionOptions, trackedBy } from "./options.ts";
 import { routeOf } from "./sql-text.ts";
 import { HeldTransaction } from "./transaction/held-transaction.ts";
+import { takeOptimisticOptions } from "./transaction/optimistically.ts";
 import { opensSavepoint, Savepoints } from "./transaction/savepoints.ts";
 import type { Transaction } from "./transaction/transaction.ts";
 
@@ -58,6 +59,8 @@ export class SqlConnection {
   #isUnopened = false;
   /** Why the last COMMIT failed. As in SQLite, the transaction then stays open until ROLLBACK, but rejects other statements. */
   #commitFailure: { readonly error: unknown } | null = null;
+  /** The retry state of the last transaction, if `optimistically` began it. */
+  #attempts: Attempts | undefined;
   readonly #tracker: ConnectionTracker;
   #hasSetKeys = false;
   /**
@@ -106,6 +109,11 @@ export class SqlConnection {
   /** Calls a function. During a transaction, writes through `db` in the function are rejected because they would deadlock. */
   enter<T>(run: () => T): T {
     return this.#open === null ? run() : this.#open.enter(run);
+  }
+
+  /** Prevents `optimistically` from rerunning the transaction, because its callback has written outside of it. */
+  preventRetry(): void {
+    if (this.#attempts !== undefined) this.#attempts.mayRetry = false;
   }
 
   /** Called when the query builder releases the connection. Rolls back any open transaction, which would block other writes. */
@@ -273,8 +281,9 @@ export class SqlConnection {
   }): Promise<void> {
     if (this.#open !== null) throw refused("cannot start a transaction within a transaction");
     this.#commitFailure = null;
-    // The statements cannot be replayed, so the transaction must not be retried.
-    const options = { ...this.#options, retries: 0 };
+    // Only `optimistically` can rerun the code that sends the statements.
+    const options = { ...this.#options, ...(takeOptimisticOptions() ?? { retries: 0 }) };
+    this.#attempts = attemptsIn(options);
     if (isReadOnly) options.readOnly = true;
     if (isImmediate) options.locking = "pessimistic";
     // Resume in a later turn, so that a read outside this connection does not wait for a transaction that is awaiting it.

@@ -42,9 +42,10 @@ class RepeatingDatabase extends Database {
     options: TransactionOptions = {},
   ): Promise<T> {
     checkFunction(run);
-    const { retries } = resolveTransactionOptions(this.#options, options).call;
+    const { call, attempts } = resolveTransactionOptions(this.#options, options);
+    const { retries } = call;
     if (retries === 0) return super.transaction(run, options);
-    let isRepeated = false;
+    let isRepeated = attempts !== undefined && attempts.retried > 0;
     const runTwice = async (tx: Transaction): Promise<T> => {
       if (isRepeated) return run(tx);
       isRepeated = true;

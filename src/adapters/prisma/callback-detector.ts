@@ -28,7 +28,7 @@ const IDLE_MS = { own: 1000, other: 4000 };
 const POLL_MS = 100;
 
 /** `idleSince` is when the transaction's last statement finished, or Infinity while a statement is running. */
-type Transaction = { readonly idleSince: number };
+type Transaction = { readonly idleSince: number; preventRetry(): void };
 
 /** The callback of an interactive transaction. */
 interface Callback {
@@ -76,7 +76,9 @@ export class CallbackDetector {
     if (callback === undefined) return;
     this.#open.delete(transaction);
     callback.isOpen = false;
-    if (!callback.hasBlockedWrite || awaitedByMethod().length > 0) return;
+    if (!callback.hasBlockedWrite) return;
+    transaction.preventRetry();
+    if (awaitedByMethod().length > 0) return;
     const message =
       "prisma.$transaction expired while a write through prisma in its callback was waiting for it to end, " +
       `which is a deadlock if the callback awaits that write: ${ADVICE}`;

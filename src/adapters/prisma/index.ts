@@ -160,6 +160,10 @@ class PrismaTransaction extends Queryable {
     this.#callbacks = callbacks;
   }
 
+  preventRetry(): void {
+    this.#connection.preventRetry();
+  }
+
   commit(): Promise<void> {
     this.#callbacks.end(this);
     return this.#send("COMMIT");

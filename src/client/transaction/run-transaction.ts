@@ -50,12 +50,13 @@ async function runAttempts<T>(
   options: ResolvedTransactionOptions,
 ): Promise<T> {
   const { locking, retries } = options.call;
-  const canChoose = !options.readOnly && options.foreignKeys;
+  const mayBeOptimistic = locking === "optimistic" && !options.readOnly && options.foreignKeys;
   const guarded = unlessInterrupted(client, run);
-  let conflicts = canChoose && locking === "optimistic" ? 0 : CONFLICTS_MAX;
-  for (let left = retries; ; left -= 1) {
+  const attempts = options.attempts ?? { retried: 0, conflicts: 0, mayRetry: true };
+  for (;;) {
+    const left = retries - attempts.retried;
     const isLastRetry = left === 0 && retries > 0;
-    const isOptimistic = !isLastRetry && conflicts < CONFLICTS_MAX;
+    const isOptimistic = mayBeOptimistic && !isLastRetry && attempts.conflicts < CONFLICTS_MAX;
     options.tracked?.restart();
     try {
       const result = await (isOptimistic ? runOptimistic : runHeld)(client, guarded, options);
@@ -65,18 +66,20 @@ async function runAttempts<T>(
     } catch (error) {
       if (!(error instanceof BalsaError) || error.code !== "TRANSACTION_ABORTED") throw error;
       const { reason = "" } = error.facts;
-      if (left === 0 || FINAL_REASONS.has(reason)) throw error;
+      if (left <= 0 || !attempts.mayRetry || FINAL_REASONS.has(reason)) throw error;
       if (options.call.signal?.aborted === true) {
         throw new BalsaError("CANCELLED", "the call was cancelled", { cause: error });
       }
-      if (reason === "conflict") conflicts += 1;
-      else if (reason === "needsWriter") conflicts = CONFLICTS_MAX;
+      if (reason === "conflict") attempts.conflicts += 1;
+      else if (reason === "needsWriter") attempts.conflicts = CONFLICTS_MAX;
       else if (reason === "DEADLINE_EXCEEDED") {
         if (!isOptimistic) throw error;
         // Fall back to pessimistic locking, so that slow statements are not replayed for each step.
-        conflicts = CONFLICTS_MAX;
+        attempts.conflicts = CONFLICTS_MAX;
       }
       publishRetry(options.call.observed, "transaction", error);
+      attempts.retried += 1;
+      if (options.attempts !== undefined) throw error;
     }
   }
 }

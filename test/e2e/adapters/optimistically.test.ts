@@ -1,0 +1,304 @@
+/** Tests `optimistically` with each tool on a cluster. The test of docs/guides/prisma.md uses the real Prisma client. */
+
+import { AsyncResource } from "node:async_hooks";
+import Sqlite from "better-sqlite3";
+import knex, { type Knex } from "knex";
+import { Kysely, type Transaction as KyselyTransaction, SqliteDialect, sql } from "kysely";
+import type { EntityManager } from "typeorm";
+import {
+  afterAll,
+  beforeAll,
+  beforeEach,
+  describe,
+  expect,
+  expectTypeOf,
+  it,
+  onTestFinished,
+  vi,
+} from "vitest";
+import { knexClient } from "../../../src/adapters/knex/index.ts";
+import { BalsaDialect } from "../../../src/adapters/kysely/index.ts";
+import { PrismaBalsa } from "../../../src/adapters/prisma/index.ts";
+import { BalsaDataSource } from "../../../src/adapters/typeorm/index.ts";
+import {
+  BalsaError,
+  type Database,
+  type OptimisticOptions,
+  optimistically,
+} from "../../../src/client/index.ts";
+import { TestCluster } from "../../../src/testing/cluster.ts";
+
+let cluster: TestCluster;
+/** An unrelated client. */
+let other: Database;
+
+beforeAll(async () => {
+  cluster = await TestCluster.start();
+  await cluster.ready();
+  other = cluster.connect();
+  await other.exec("CREATE TABLE counter (n INTEGER); CREATE TABLE note (id INTEGER PRIMARY KEY)");
+});
+afterAll(() => cluster.stop());
+beforeEach(() =>
+  other.exec("DELETE FROM counter; DELETE FROM note; INSERT INTO counter VALUES (0)"),
+);
+
+/** Executes a statement and returns its rows. */
+type Send = (text: string) => Promise<unknown>;
+
+interface Tool {
+  optimistically<T>(run: (send: Send) => Promise<T>, options?: OptimisticOptions): Promise<T>;
+  /** Runs the tool's own transaction. */
+  transaction(run: (send: Send) => Promise<unknown>): Promise<unknown>;
+  /** Sends a statement through the outer client. */
+  readonly send: Send;
+}
+
+function openKysely(database = cluster.connect()) {
+  const db = new Kysely<{ note: { id?: number } }>({ dialect: new BalsaDialect({ database }) });
+  onTestFinished(() => db.destroy());
+  return db;
+}
+
+function openKnex() {
+  const k = knex({ client: knexClient(cluster.connect()) });
+  onTestFinished(() => k.destroy());
+  return k;
+}
+
+function kysely(database?: Database): Tool {
+  const db = openKysely(database);
+  const on = (target: typeof db) => async (text: string) =>
+    (await sql.raw(text).execute(target)).rows;
+  return {
+    optimistically: (run, options) => optimistically(db, (trx) => run(on(trx)), options),
+    transaction: (run) => db.transaction().execute((trx) => run(on(trx))),
+    send: on(db),
+  };
+}
+
+function onKnex(): Tool {
+  const k = openKnex();
+  const on = (target: Knex) => async (text: string) => target.raw(text);
+  return {
+    optimistically: (run, options) => optimistically(k, (trx) => run(on(trx)), options),
+    transaction: (run) => k.transaction((trx) => run(on(trx))),
+    send: on(k),
+  };
+}
+
+async function typeorm(): Promise<Tool> {
+  const source = await new BalsaDataSource({ endpoints: cluster.endpoints }).initialize();
+  onTestFinished(() => source.destroy());
+  const on = (manager: EntityManager) => (text: string) => manager.query(text);
+  return {
+    optimistically: (run, options) => optimistically(source, (tx) => run(on(tx)), options),
+    transaction: (run) => source.transaction((tx) => run(on(tx))),
+    send: on(source.manager),
+  };
+}
+
+/** Calls the adapter as Prisma's client does. */
+async function prisma(): Promise<Tool> {
+  const adapter = await new PrismaBalsa({ endpoints: cluster.endpoints }).connect();
+  onTestFinished(() => adapter.dispose());
+  const on = (target: Pick<typeof adapter, "queryRaw">) => async (text: string) => {
+    await null;
+    const { rows } = await target.queryRaw({ sql: text, args: [], argTypes: [] });
+    return rows.map(([n]) => ({ n: Number(n) }));
+  };
+  const start = async () => {
+    await null;
+    return await adapter.startTransaction();
+  };
+  const engine = { transaction: async () => await start() };
+  async function _transactionWithCallback(run: (send: Send) => Promise<unknown>) {
+    const tx = await engine.transaction();
+    try {
+      const result = await run(on(tx));
+      await tx.commit();
+      return result;
+    } catch (error) {
+      await tx.rollback().catch(() => {});
+      throw error;
+    }
+  }
+  const client = { $transaction: _transactionWithCallback };
+  return {
+    optimistically: (run, options) => optimistically(client, run, options),
+    transaction: client.$transaction,
+    send: on(adapter),
+  };
+}
+
+const RETRIES = { retries: 3 };
+const counter = async () => (await other.prepare("SELECT n FROM counter").get())?.["n"];
+const interfere = () => other.exec("UPDATE counter SET n = n + 100");
+
+async function read(send: Send): Promise<number> {
+  const [{ n }] = (await send("SELECT n FROM counter")) as [{ n: number }];
+  return n;
+}
+
+/** Returns a callback that increments the counter, and whose first run conflicts between its read and `afterRead`. */
+function conflicting(
+  afterRead = (send: Send, n: number) => send(`UPDATE counter SET n = ${n + 1}`),
+) {
+  return vi.fn(async (send: Send) => {
+    const n = await read(send);
+    if (n === 0) await interfere();
+    await afterRead(send, n);
+    return n;
+  });
+}
+
+describe.each([
+  ["Kysely", kysely],
+  ["Knex", onKnex],
+  ["Prisma", prisma],
+  ["TypeORM", typeorm],
+])("with %s", (_name, open) => {
+  it("another client can write during the transaction, and the conflict reruns the callback", async () => {
+    const tool = await open();
+    expect(await tool.optimistically(conflicting(), RETRIES)).toBe(100);
+    expect(await counter()).toBe(101);
+  });
+
+  it("a conflict is reported if no retries are allowed", async () => {
+    const run = conflicting();
+    await expect((await open()).optimistically(run)).rejects.toThrow("another client");
+    expect(run).toHaveBeenCalledOnce();
+    expect(await counter()).toBe(100);
+  });
+
+  it.each([
+    ["swallows", () => {}],
+    ["replaces", () => Promise.reject(new Error("could not save"))],
+  ])("a callback that %s the conflict error is rerun", async (_verb, onError) => {
+    const run = conflicting((send, n) => send(`UPDATE counter SET n = ${n + 1}`).catch(onError));
+    await (await open()).optimistically(run, RETRIES);
+    expect(await counter()).toBe(101);
+  });
+
+  it("the callback's error is thrown only if it is based on current data", async () => {
+    const run = conflicting((_send, n) => Promise.reject(new Error(`saw ${n}`)));
+    await expect((await open()).optimistically(run, RETRIES)).rejects.toThrow("saw 100");
+    expect(run).toHaveBeenCalledTimes(2);
+  });
+
+  it("an abort of some other transaction does not rerun the callback", async () => {
+    const run = vi.fn(() => kysely().optimistically(conflicting()));
+    await expect((await open()).optimistically(run, RETRIES)).rejects.toThrow("another client");
+    expect(run).toHaveBeenCalledOnce();
+  });
+
+  it("concurrent increments of one row all commit exactly once", async () => {
+    const tool = await open();
+    const increment = async (send: Send) =>
+      send(`UPDATE counter SET n = ${(await read(send)) + 1}`);
+    await Promise.all(
+      Array.from({ length: 20 }, () => tool.optimistically(increment, { retries: 1 })),
+    );
+    expect(await counter()).toBe(20);
+  });
+
+  it("a transaction that changes the schema is rerun with pessimistic locking", async () => {
+    const run = vi.fn((send: Send) => send("CREATE TABLE extra (a)"));
+    await (await open()).optimistically(run, RETRIES);
+    expect(run).toHaveBeenCalledTimes(2);
+    await other.exec("DROP TABLE extra");
+  });
+
+  it("a later transaction that inherits the callback's async context is pessimistic", async () => {
+    const tool = await open();
+    let later: () => Promise<unknown> = async () => {};
+    await tool.optimistically(async () => {
+      // An optimistic transaction cannot change the schema.
+      later = AsyncResource.bind(() => tool.transaction((send) => send("CREATE TABLE extra (a)")));
+    });
+    await later();
+    await other.exec("DROP TABLE extra");
+  });
+});
+
+it.each([
+  ["Kysely", kysely],
+  ["Knex", onKnex],
+  ["Prisma", prisma],
+])("a write through the outer %s client fails inside the callback", async (_name, open) => {
+  const tool = await open();
+  const run = async () => await tool.send("INSERT INTO note DEFAULT VALUES");
+  await expect(tool.optimistically(run, RETRIES)).rejects.toMatchObject({ code: "NESTED_CALL" });
+});
+
+it("a callback that has started a write through the outer Prisma client is not rerun", async () => {
+  const tool = await prisma();
+  const writes: Promise<unknown>[] = [];
+  const run = conflicting(async (send) => {
+    writes.push(tool.send("INSERT INTO note DEFAULT VALUES"));
+    await send("UPDATE counter SET n = 1");
+  });
+  await expect(tool.optimistically(run, RETRIES)).rejects.toMatchObject({ code: "P2034" });
+  expect(await Promise.all(writes)).toHaveLength(1);
+});
+
+it("a transaction that has committed is not rerun, whatever its callback throws afterwards", async () => {
+  const db = openKysely();
+  const run = vi.fn(async (trx: KyselyTransaction<{ note: { id?: number } }>) => {
+    await sql`UPDATE counter SET n = n + 1`.execute(trx);
+    await sql`COMMIT`.execute(trx);
+    await sql`BEGIN`.execute(trx);
+    throw new BalsaError("TRANSACTION_ABORTED", "lost", { facts: { reason: "conflict" } });
+  });
+  await expect(optimistically(db, run, RETRIES)).rejects.toThrow("lost");
+  expect(await counter()).toBe(1);
+});
+
+it("a conflict inside a nested Knex transaction reruns the whole callback", async () => {
+  const run = conflicting();
+  const outer = async (trx: Knex.Transaction) => {
+    await trx("note").insert({});
+    await trx.transaction((inner) => run(async (text) => inner.raw(text))).catch(() => {});
+  };
+  await optimistically(openKnex(), outer, RETRIES);
+  expect(await counter()).toBe(101);
+  expect(await other.prepare("SELECT id FROM note").all()).toEqual([{ id: 1 }]);
+});
+
+it("concurrent Kysely inserts return the ids that their rows have after the commit", async () => {
+  const db = openKysely();
+  const insert = () =>
+    optimistically(
+      db,
+      (trx) => trx.insertInto("note").defaultValues().executeTakeFirstOrThrow(),
+      RETRIES,
+    );
+  expectTypeOf(insert).returns.resolves.toHaveProperty("insertId");
+  const results = await Promise.all(Array.from({ length: 20 }, insert));
+  const ids = results.map(({ insertId }) => Number(insertId)).sort((a, b) => a - b);
+  expect(ids).toEqual((await other.prepare("SELECT id FROM note").raw().all()).flat());
+});
+
+it("the client's retries apply by default, and repeatTransactions runs the callback twice", async () => {
+  const run = vi.fn((send: Send) => send("UPDATE counter SET n = n + 1"));
+  await kysely(cluster.connect({ retries: 1, repeatTransactions: true })).optimistically(run);
+  expect(run).toHaveBeenCalledTimes(2);
+  expect(await counter()).toBe(1);
+});
+
+it("the callback does not run if the client or an option is invalid", async () => {
+  const run = vi.fn(async () => {});
+  const local = new Kysely({ dialect: new SqliteDialect({ database: new Sqlite(":memory:") }) });
+  const k = openKnex();
+  for (const call of [
+    () => optimistically(local, run),
+    () => optimistically(other, run),
+    () => optimistically(undefined as never, run),
+    () => k.transaction((trx) => optimistically(trx, run)),
+    () => optimistically(k, run, { retries: -1 }),
+    () => optimistically(k, run, { locking: "pessimistic" } as never),
+  ]) {
+    await expect(call()).rejects.toMatchObject({ code: "INVALID_ARGUMENT" });
+  }
+  expect(run).not.toHaveBeenCalled();
+});
