@@ -102,6 +102,11 @@ export class SqlConnection {
     return this.#open !== null;
   }
 
+  /** Whether `optimistically` began the last transaction. */
+  get isRetriable(): boolean {
+    return this.#attempts !== undefined;
+  }
+
   get isInTransaction(): boolean {
     return this.#open !== null || this.#commitFailure !== null;
   }

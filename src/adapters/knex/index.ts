@@ -12,6 +12,7 @@ import { ConnectionTracker } from "../../client/connection-tracker.ts";
 import type { Database } from "../../client/index.ts";
 import { SqlConnection, type SqlConnectionOptions } from "../../client/sql-connection.ts";
 import { type DatabaseOrUrl, toDatabase } from "../../client/to-database.ts";
+import { withRowid } from "../../client/transaction/rowids.ts";
 import { opensSavepoint } from "../../client/transaction/savepoints.ts";
 import { controlOf } from "../../model/control-statement.ts";
 import { BalsaError } from "../../model/errors.ts";
@@ -25,7 +26,11 @@ interface Query {
   /** Set by the query's `.options()`. */
   readonly options?: { readonly safeIntegers?: boolean };
   response?: unknown;
-  context?: { readonly lastID: number | bigint; readonly changes: number };
+  readonly returning?: unknown;
+  readonly output?: unknown;
+  context?: { readonly changes: number };
+  /** The result of an insert without `returning`. */
+  ids?: unknown[];
 }
 
 /** A connection, on which Knex stores the ID of the open transaction. */
@@ -50,6 +55,7 @@ interface Transactor {
 interface SqliteMembers {
   /** Whether this client belongs to an open transaction. */
   readonly transacting?: boolean;
+  processResponse(query: Query, runner: unknown): unknown;
 }
 
 const Sqlite = SqliteClient as Omit<typeof Knex.Client, "prototype"> &
@@ -126,11 +132,21 @@ export function knexClient(database: DatabaseOrUrl): typeof Knex.Client {
       if (query.method === "raw" && connection.__knexTxId === undefined) rejectRawBegin(query.sql);
       const send = () => connection.query(query.sql, toValues(query.bindings));
       const result = await inOrder(connection, send).catch(throwAsSqliteError);
-      const { columns, rows, changes, lastInsertRowid } = result;
-      const written = toRow(query, { changes, lastInsertRowid });
-      query.response = columns.length > 0 ? rows.map((row) => toRow(query, row)) : written;
-      query.context = { lastID: written.lastInsertRowid, changes };
+      const { columns, rows, changes } = result;
+      const toId = (id: number | bigint) => toRow(query, { id }).id;
+      query.response =
+        columns.length > 0
+          ? rows.map((row) => toRow(query, row))
+          : withRowid({ changes }, "lastInsertRowid", result, toId);
+      query.context = withRowid({ changes }, "lastID", result, toId);
+      if (query.method === "insert" && !query.returning && !query.output)
+        query.ids = withRowid([], "0", result, toId);
       return query;
+    }
+
+    /** Knex's implementation would read the rowid of every insert, which causes conflicts in optimistic transactions. */
+    override processResponse(query: Query, runner: unknown): unknown {
+      return query.ids ?? super.processResponse(query, runner);
     }
 
     _stream(connection: SqlConnection, query: Query, stream: Duplex): Promise<void> {

@@ -17,10 +17,12 @@ import { ConnectionTracker } from "../../client/connection-tracker.ts";
 import type { Database, Row } from "../../client/index.ts";
 import { SqlConnection } from "../../client/sql-connection.ts";
 import { type DatabaseOrUrl, toDatabase } from "../../client/to-database.ts";
+import { withRowid } from "../../client/transaction/rowids.ts";
 import { enableScopes, reserveScope } from "../../client/transaction/transaction-scope.ts";
 import { BalsaError } from "../../model/errors.ts";
 import { checkNames } from "../../model/option-names.ts";
 import { quoteName } from "../../model/tokenizer.ts";
+import { enableLazyInsertId } from "./lazy-insert-id.ts";
 import { MigrationLock } from "./migration-lock.ts";
 
 /** Options for `BalsaDialect`. */
@@ -177,12 +179,14 @@ class Connection implements DatabaseConnection {
 
   async executeQuery<R>({ sql, parameters }: CompiledQuery): Promise<QueryResult<R>> {
     this.#onIssued();
-    const { columns, rows, changes, lastInsertRowid } = await this.#connection
+    const result = await this.#connection
       .query(sql, parameters.map(toParameter))
       .catch(throwAsSqliteError);
+    if (this.#connection.isRetriable) enableLazyInsertId();
+    const { columns, rows, changes } = result;
     // Kysely expects numAffectedRows and insertId only from statements that return no rows.
     if (columns.length > 0) return { rows: rows.map(this.#toRow) as R[] };
-    return { rows: [], numAffectedRows: BigInt(changes), insertId: BigInt(lastInsertRowid) };
+    return withRowid({ rows: [], numAffectedRows: BigInt(changes) }, "insertId", result, BigInt);
   }
 
   async *streamQuery<R>(

@@ -50,7 +50,23 @@ export class StepRowids {
   }
 }
 
+/** Sets a property to the result's `lastInsertRowid`. A provisional rowid is not read until that property is. */
+export function withRowid<T extends object>(
+  target: T,
+  key: string,
+  result: Pick<StatementResult, "lastInsertRowid">,
+  convert: (rowid: Rowid) => Rowid,
+): T {
+  const get = () => convert(result.lastInsertRowid);
+  if (!(inspect.custom in result)) return Object.assign(target, { [key]: get() });
+  const set = (value: unknown) => Object.defineProperty(target, key, { value, writable: true });
+  return Object.defineProperties(target, {
+    [key]: { get, set, enumerable: true, configurable: true },
+    [inspect.custom]: { value: withValues },
+  });
+}
+
 /** Makes `console.log` print the rowid instead of `[Getter]`. */
 function withValues(this: object): object {
-  return { ...this };
+  return Array.isArray(this) ? [...this] : { ...this };
 }

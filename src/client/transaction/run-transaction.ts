@@ -210,6 +210,8 @@ async function commitAll(
     throw shared.ended ?? error;
   });
   const commit = client.commit(batch, options);
+  // The next transaction need not wait for Raft, because the leader executes its step after this commit.
+  steps.close();
   try {
     steps.committed((await outcomeOf(client, commit, commit, options)).result);
   } finally {

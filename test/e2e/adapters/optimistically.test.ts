@@ -267,16 +267,49 @@ it("a conflict inside a nested Knex transaction reruns the whole callback", asyn
 
 it("concurrent Kysely inserts return the ids that their rows have after the commit", async () => {
   const db = openKysely();
-  const insert = () =>
-    optimistically(
-      db,
-      (trx) => trx.insertInto("note").defaultValues().executeTakeFirstOrThrow(),
-      RETRIES,
-    );
-  expectTypeOf(insert).returns.resolves.toHaveProperty("insertId");
-  const results = await Promise.all(Array.from({ length: 20 }, insert));
-  const ids = results.map(({ insertId }) => Number(insertId)).sort((a, b) => a - b);
+  const insertId = async (trx: typeof db) =>
+    (await trx.insertInto("note").defaultValues().executeTakeFirstOrThrow()).insertId;
+  const insert = () => optimistically(db, insertId, RETRIES);
+  expectTypeOf(insert).returns.resolves.toEqualTypeOf<bigint | undefined>();
+  const ids = (await Promise.all(Array.from({ length: 20 }, insert)))
+    .map(Number)
+    .sort((a, b) => a - b);
   expect(ids).toEqual((await other.prepare("SELECT id FROM note").raw().all()).flat());
+});
+
+describe.each([
+  [
+    "Kysely",
+    (use: (id: () => unknown) => Promise<unknown>) =>
+      optimistically(openKysely(), async (trx) => {
+        const result = await trx.insertInto("note").defaultValues().executeTakeFirstOrThrow();
+        await use(() => Number(result.insertId));
+        return result;
+      }).then(({ insertId }) => Number(insertId)),
+  ],
+  [
+    "Knex",
+    (use: (id: () => unknown) => Promise<unknown>) =>
+      optimistically(openKnex(), async (trx) => {
+        const ids = await trx("note").insert({});
+        await use(() => ids[0]);
+        return ids;
+      }).then((ids) => ids.pop()),
+  ],
+])("a %s insert that another client's insert overtakes", (_name, insert) => {
+  const overtake = () => other.exec("INSERT INTO note DEFAULT VALUES");
+
+  it("commits with the next id if the callback has not read its id", async () => {
+    expect(await insert(overtake)).toBe(2);
+  });
+
+  it("conflicts if the callback has read its id", async () => {
+    const inserted = insert(async (id) => {
+      expect(id()).toBe(1);
+      await overtake();
+    });
+    await expect(inserted).rejects.toMatchObject({ code: "TRANSACTION_ABORTED" });
+  });
 });
 
 it("the client's retries apply by default, and repeatTransactions runs the callback twice", async () => {
