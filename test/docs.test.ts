@@ -212,7 +212,7 @@ describe("docs/API.md", () => {
     const rows = [
       ...page.matchAll(/^\| `(\w+)` \| \w+ \| (\d[^|]*) \| ([^|]+) \| (\d[^|]*) \|$/gm),
     ];
-    expect(rows.length).toBe(19);
+    expect(rows.length).toBe(20);
     for (const [, name = "", byDefault = "", from = "", to = ""] of rows) {
       expect(check(name, amountOf(byDefault)), name).toEqual(checkOptions(base, "test"));
       const least = { "3 heartbeats": 300, "`readersMin`": 1 }[from] ?? amountOf(from);

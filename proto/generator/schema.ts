@@ -23,6 +23,11 @@ const HAND_WRITTEN: ReadonlySet<string> = new Set([
   "StatementResult",
   "BatchResult",
   "StoredAnswers",
+  "ProcedureCall",
+  "ProcedureValue",
+  "ProcedureList",
+  "ProcedureObject",
+  "ProcedureProperty",
 ]);
 
 /** Reads balsa/v1/*.proto below `directory`. Lazy fields become `bytes`, which have the same wire format. */

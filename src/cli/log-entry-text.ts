@@ -39,8 +39,11 @@ function commandText({ timeMs, session, sequence, user, action }: Command): stri
       const { statements, script } = decodeBatch(action.batch);
       return `${time} ${owner}${script ? " script" : ""}\n${statements.map(statementText).join("")}`;
     }
-    case "transaction":
-      return `${time} ${owner} transaction\n${statementsOf(action).map(statementText).join("")}`;
+    case "transaction": {
+      const what =
+        action.procedure === undefined ? "transaction" : `procedure ${cellText(action.procedure)}`;
+      return `${time} ${owner} ${what}\n${statementsOf(action).map(statementText).join("")}`;
+    }
     case "openSession":
       return `${time} opens a session\n`;
     case "resolveTransaction":
@@ -125,7 +128,16 @@ function detailJson({ kind, payload }: Entry): string {
   if (kind === "configuration")
     return `,"change":${JSON.stringify(knownChange(payload), recordReplacer)}`;
   const { timeMs, user, session, sequence, acknowledgedThrough, action } = decodeCommand(payload);
-  const context = { timeMs, user, session, sequence, acknowledgedThrough, action: action.kind };
+  const procedure = action.kind === "transaction" ? action.procedure : undefined;
+  const context = {
+    timeMs,
+    user,
+    session,
+    sequence,
+    acknowledgedThrough,
+    action: action.kind,
+    procedure,
+  };
   const facts = `,${JSON.stringify(context).slice(1, -1)}`;
   switch (action.kind) {
     case "batch": {

@@ -25,6 +25,11 @@ export function autoVacuumOption(): Option {
     .choices(AUTO_VACUUM);
 }
 
+export function proceduresOption(): Option {
+  const what = "module whose exported functions clients can call as transactions";
+  return new Option("--procedures <file>", what).env("BALSA_PROCEDURES");
+}
+
 export function extensionOption(): Option {
   const what =
     "SQLite extension to load: FILE[#deterministic,sha256=HEX,entry=NAME]; can be repeated";

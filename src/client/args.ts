@@ -1,7 +1,4 @@
-/**
- * Normalizes the ways to pass parameters: `run(1, "a")`, `run([1, "a"])` and `run({ id: 1 })`. The encoder checks their types
- * and sizes.
- */
+/** The types of statement parameters, and the check that `exec` receives none. */
 
 import { BalsaError } from "../model/errors.ts";
 import { tokenize } from "../model/tokenizer.ts";
@@ -12,24 +9,6 @@ export type Given<N = never> = readonly (BindValue | Args | (N & Named<N>))[];
 
 /** Named parameters typed as an interface. An interface has no index signature, so it is not assignable to `Args`. */
 type Named<N> = object & { readonly [name in keyof N]: BindValue };
-
-export function toArgs(given: readonly unknown[]): Args {
-  const [first] = given;
-  if (given.length === 1 && typeof first === "object" && first !== null) {
-    if (Array.isArray(first) || isNamed(first)) return first as Args;
-  }
-  return given as readonly BindValue[];
-}
-
-/** Whether the value is a plain object from any realm (Jest has its own). Dates, blobs and other instances are not. */
-function isNamed(value: object): boolean {
-  const prototype: unknown = Object.getPrototypeOf(value);
-  return (
-    prototype === Object.prototype ||
-    prototype === null ||
-    Object.getPrototypeOf(prototype) === null
-  );
-}
 
 /**
  * Validates the arguments of `exec`.

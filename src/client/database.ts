@@ -22,6 +22,7 @@ import {
   resolveTransactionOptions,
   type TransactionOptions,
 } from "./options.ts";
+import { type Procedures, proceduresOf } from "./procedures.ts";
 import { type SqlTag, tagOf } from "./query.ts";
 import { decodeResults, Statement, toExecResult } from "./statement.ts";
 import { runTransaction } from "./transaction/run-transaction.ts";
@@ -203,6 +204,21 @@ export class Database {
         runTransaction(this.#client, run, { ...resolved, call }),
       );
     });
+  }
+
+  /**
+   * Returns the procedures that the nodes have loaded with `--procedures` (docs/guides/procedures.md). Each call runs as one
+   * transaction on the leader, takes one round trip, and takes effect exactly once. The type argument is not checked at runtime.
+   *
+   * @throws BalsaError PROCEDURE_FAILED with the error's message if the procedure throws; NO_SUCH_PROCEDURE; INVALID_ARGUMENT if
+   *   an argument or the result has an unsupported type; or the same errors as `Statement.run`
+   * @example
+   * // Usually: typeof import("./procedures.ts")
+   * type Module = { rename(tx: ProcedureTransaction, id: number, name: string): number };
+   * const changes = await db.procedures<Module>().rename(id, "Faro");
+   */
+  procedures<Module>(): Procedures<Module> {
+    return proceduresOf<Module>(this.#client, this.#options);
   }
 
   /**

@@ -8,7 +8,7 @@ import { withoutValues } from "../wire/statement-text.ts";
 
 /** The method that the application or an adapter called. */
 export type CallMethod =
-  | ("run" | "get" | "all" | "query" | "iterate" | "exec" | "batch" | "transaction")
+  | ("run" | "get" | "all" | "query" | "iterate" | "exec" | "batch" | "transaction" | "procedure")
   | `blob.${"write" | "stage" | "publish" | "discard" | "delete" | "sweep"}`
   | `blob.${"read" | "createReadStream" | "stat" | "list"}`
   | `local.${"get" | "all" | "iterate"}`;
@@ -17,8 +17,8 @@ export type CallMethod =
 export interface CallMessage {
   readonly method: CallMethod;
   /**
-   * The first 4,000 characters of the SQL, with literals replaced by `?` and comments removed. Null for transactions and
-   * blobs.
+   * The first 4,000 characters of the SQL, with literals replaced by `?` and comments removed. Empty for transactions and
+   * blobs, and `CALL name` for procedures.
    */
   readonly sql: string | null;
   /** The transaction that the call belongs to. */

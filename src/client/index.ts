@@ -1,6 +1,7 @@
 /** The "balsa" entry point: the client and its types. */
 
 export { type BalsaCode, BalsaError, type Facts, type Outcome, SqlError } from "../model/errors.ts";
+export type { ProcedureStatement, ProcedureTransaction } from "../model/procedure.ts";
 export type { ColumnDefinition, ExecResult, RunResult, StatementResult } from "../model/result.ts";
 export type { Consistency, OnError, StatementInput } from "../model/statement.ts";
 export type { TemplateValue } from "../model/template.ts";
@@ -56,6 +57,7 @@ export type {
   SecurityOptions,
   TransactionOptions,
 } from "./options.ts";
+export type { Procedures } from "./procedures.ts";
 export { Query, type SqlTag } from "./query.ts";
 export { type QueryResult, type RowIterator, Statement } from "./statement.ts";
 export type { DatabaseOrUrl } from "./to-database.ts";

@@ -1,11 +1,12 @@
 /** Prepared statements with async versions of better-sqlite3's methods. Nodes keep no statement state between executions. */
 
+import { toArgs } from "../model/args.ts";
 import { BalsaError } from "../model/errors.ts";
 import type { ColumnDefinition, ExecResult, RunResult, StatementResult } from "../model/result.ts";
 import type { Row, Value } from "../model/value.ts";
 import { type DecodedResult, decodeBatchResult } from "../wire/result-codec.ts";
 import { encodeBatch, encodeStatement, withConnection } from "../wire/statement-codec.ts";
-import { type Given, toArgs } from "./args.ts";
+import type { Given } from "./args.ts";
 import type { Client, WriteResponse } from "./client.ts";
 import type { Served } from "./connection/served.ts";
 import { observe, observeIterator, shouldObserve } from "./diagnostics.ts";

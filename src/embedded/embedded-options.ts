@@ -39,6 +39,8 @@ function hasAddresses(peers: object): boolean {
   return v.is(v.array(STRING), types.isMap(peers) ? [...peers.values()] : Object.values(peers));
 }
 
+const PATH = v.pipe(STRING, v.nonEmpty("must be the path of a file"));
+
 const OPTIONS = {
   ...NODE_OPTIONS,
   listen: STRING,
@@ -53,6 +55,8 @@ const OPTIONS = {
   extensions: v.optional(
     withMessage(v.array(v.object({ path: STRING })), "must be a list of { path }"),
   ),
+  procedures: v.optional(PATH),
+  watchProcedures: v.optional(BOOLEAN),
   acceptChangedFile: v.optional(BOOLEAN),
   engineVersion: v.optional(STRING),
   logLevel: v.optional(oneOf(LOG_LEVELS)),

@@ -1,8 +1,9 @@
 /** Synchronous, in-process reads of the node's database file, as fast as using better-sqlite3 directly. */
 
 import { types } from "node:util";
-import { type Given, toArgs } from "../client/args.ts";
+import type { Given } from "../client/args.ts";
 import { type CallMethod, hasSubscribers, ObservedCall } from "../client/diagnostics.ts";
+import { toArgs } from "../model/args.ts";
 import { BalsaError, withSql } from "../model/errors.ts";
 import type { ColumnDefinition } from "../model/result.ts";
 import { refuseArguments, SqlFragment, type TemplateValue } from "../model/template.ts";

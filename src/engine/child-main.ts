@@ -6,6 +6,12 @@ import { FileSeal } from "./data-dir/clean-shutdown-seal.ts";
 import { takeWriterLock } from "./data-dir/writer-lock.ts";
 import { runExtensionCheck } from "./extension/extension-check.ts";
 import { awaitRole } from "./ipc/child-role.ts";
+import { runProcedureCheck } from "./procedure/procedure-check.ts";
+import {
+  importRecorded,
+  type LoadedProcedures,
+  NO_PROCEDURES,
+} from "./procedure/procedure-module.ts";
 import { ReadExecutor } from "./query/read-executor.ts";
 import { runReader } from "./reader/reader-main.ts";
 import { runSnapshotTask } from "./snapshot/snapshot-main.ts";
@@ -20,9 +26,17 @@ const path = join(given.dir, "main.db");
 switch (given.role) {
   case "writer": {
     const seal = new FileSeal(path);
-    runWriter(given, {
+    const { procedures: code } = given;
+    let procedures: LoadedProcedures = NO_PROCEDURES;
+    const loadProcedures =
+      code &&
+      (async () => {
+        procedures = await importRecorded(code);
+      });
+    await runWriter(given, {
+      loadProcedures,
       takeLock: (onSlow) => takeWriterLock(given.dir, given.lockWaitMs, onSlow),
-      open: () => new StateMachine({ ...given, path }),
+      open: () => new StateMachine({ ...given, path, procedures: () => procedures }),
       seal,
       copier: (engine) => {
         const checkSameFiles = (): void => {
@@ -42,6 +56,9 @@ switch (given.role) {
     break;
   case "extensions":
     runExtensionCheck(given);
+    break;
+  case "procedures":
+    await runProcedureCheck(given);
     break;
   default:
     unreachable(given.role);

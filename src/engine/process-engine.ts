@@ -53,6 +53,8 @@ export interface ProcessEngineOptions {
   readonly reserve?: boolean;
   /** Extensions to load in every process that opens the database. None are loaded by default. */
   readonly extensions?: readonly KnownExtension[];
+  /** Returns the procedure code for a new writer. There are no procedures by default. */
+  readonly procedures?: ChildSupplyOptions["procedures"];
   /** Overrides the command that starts child processes in tests. */
   readonly command?: readonly string[];
 }
@@ -212,6 +214,7 @@ export class ProcessEngine implements Engine, Compactor {
       changed: (what) => events.changed(what),
       memoryUsed: (bytes) => events.memoryUsed(bytes),
       spaceUsed: (bytes) => events.spaceUsed(bytes),
+      proceduresLoaded: () => events.proceduresLoaded?.(),
       copierFailed: (why) => {
         this.#logger.warn(
           { why },
@@ -267,5 +270,5 @@ function supplyOptions(options: ProcessEngineOptions): ChildSupplyOptions {
     extensions: options.extensions ?? [],
   };
   const reserve = options.reserve ?? true;
-  return { given, reserve, logger, command };
+  return { given, reserve, logger, command, procedures: options.procedures };
 }

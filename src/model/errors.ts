@@ -33,6 +33,9 @@ export const BALSA_CODES = {
   SEQUENCE_EXPIRED: "a late duplicate of a write whose response was already acknowledged",
   SNAPSHOT_TOO_OLD: "a streamed read held its snapshot for too long",
   NO_SUCH_BLOB: "there is no blob with that name or id, or it was removed during the operation",
+  NO_SUCH_PROCEDURE: "the leader has no procedure with that name; the message gives the reason",
+  PROCEDURE_FAILED:
+    "the procedure threw an error and was rolled back; facts.name and facts.code come from that error",
   TRANSACTION_TIMEOUT: "the transaction was open or idle for too long, and was rolled back",
   TRANSACTION_ABORTED:
     "the transaction was rolled back before its commit, because the leader or the connection was lost. It can be retried",

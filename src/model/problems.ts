@@ -33,6 +33,8 @@ export const PROBLEMS = {
 
   // Requests.
   WRITER_BLOCKED: { severity: "critical", title: "Writes are blocked" },
+  PROCEDURES_NOT_LOADED: { severity: "critical", title: "A node cannot load its procedures" },
+  PROCEDURES_DIFFER: { severity: "warning", title: "Nodes have different procedures" },
 
   // Continuous backup.
   ARCHIVE_NOT_ON_ALL_NODES: { severity: "warning", title: "Only some nodes have an archive" },

@@ -5,8 +5,8 @@ import type { Setting } from "./settings.ts";
 
 /** The action that the writer process executes. */
 export type WriteAction =
-  /** Executes `batch`, an encoded balsa.v1.Batch. */
-  | { readonly kind: "batch"; readonly batch: Uint8Array }
+  /** Executes `batch`, an encoded balsa.v1.Batch. `isCall` tells the node that it is a procedure call. */
+  | { readonly kind: "batch"; readonly batch: Uint8Array; readonly isCall?: boolean }
   | { readonly kind: "openSession" }
   /** Changes a setting. This runs between transactions. */
   | { readonly kind: "setting"; readonly setting: Setting }

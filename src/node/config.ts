@@ -41,6 +41,8 @@ export interface NodeOptions {
   readonly readDeadlineMs?: number;
   /** Maximum execution time of a write on the leader. Default 30,000. */
   readonly writeDeadlineMs?: number;
+  /** Maximum execution time of a procedure call, during which all other writes wait. Default 2,000. */
+  readonly procedureDeadlineMs?: number;
   /** Maximum idle time and total duration of an interactive transaction. The defaults are 30,000 and 120,000. */
   readonly transactionIdleMs?: number;
   readonly transactionTotalMs?: number;
@@ -137,6 +139,7 @@ export const NODE_OPTIONS = {
   snapshotBytesMax: v.optional(integer(MIB, TIB), 256 * MIB),
   readDeadlineMs: v.optional(integer(1, DAY_MS), 10_000),
   writeDeadlineMs: v.optional(integer(1, DAY_MS), 30_000),
+  procedureDeadlineMs: v.optional(integer(1, DAY_MS), 2_000),
   transactionIdleMs: v.optional(integer(1, DAY_MS), 30_000),
   transactionTotalMs: v.optional(integer(1, DAY_MS), 120_000),
   logTailEntries: v.optional(integer(1, 10_000_000), 100_000),
@@ -210,4 +213,6 @@ export interface NodeParts {
   readonly beforeLogCloses?: (done: () => void) => void;
   /** Returns problems reported by components outside the node, such as the archiver. */
   readonly problems?: () => Problem[];
+  /** Returns the version of this node's procedures, or null if it has none. */
+  readonly proceduresVersion?: () => string | null;
 }

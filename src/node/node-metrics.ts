@@ -23,6 +23,7 @@ const WRITER_RESTARTS = [
   "cancel",
   "memory",
   "crash",
+  "reload",
 ] as const;
 export type WriterRestart = (typeof WRITER_RESTARTS)[number];
 

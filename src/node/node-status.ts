@@ -28,6 +28,7 @@ export interface NodeState {
   readonly stuck: Pick<StuckFollowers, "has">;
   readonly unavailableReason: string | null;
   readonly settings: ClusterSettings;
+  readonly proceduresVersion: string | null;
 }
 
 export function describeNode(state: NodeState): LocalStatus {
@@ -53,6 +54,7 @@ export function describeNode(state: NodeState): LocalStatus {
     engineVersion: settings.engineVersion ?? undefined,
     ownEngineVersion: config.engineVersion,
     settings: changedSwitches(settings),
+    proceduresVersion: state.proceduresVersion ?? undefined,
   };
 }
 

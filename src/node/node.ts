@@ -1,7 +1,6 @@
 /** A cluster node. It creates and connects the components described in README.md and implements `NodeService`. */
 
-import type { Failure } from "../model/errors.ts";
-import { failure } from "../model/errors.ts";
+import { type Failure, failure } from "../model/errors.ts";
 import type { Problem } from "../model/problems.ts";
 import { type ClusterSettings, DEFAULT_SETTINGS } from "../model/settings.ts";
 import type { Users } from "../model/users.ts";
@@ -57,6 +56,7 @@ const SWEEP_MS = 100;
 export class Node implements NodeService {
   /** Called when the node halts on a fatal error, such as a violated invariant or a disk failure. Set it before start(). */
   onHalt: (error: Error) => void = () => {};
+  readonly reloadWriter = (): void => this.#driver.reload();
 
   readonly metrics: NodeMetrics;
   readonly activity: NodeActivity;
@@ -184,7 +184,6 @@ export class Node implements NodeService {
 
   #createWriterDriver(): WriterDriver {
     const { log, engine, environment, logger } = this.#parts;
-    const { writeDeadlineMs, isReadLocally, limits } = this.#config;
     return new WriterDriver({
       engine,
       log,
@@ -192,11 +191,12 @@ export class Node implements NodeService {
       logger,
       proposals: this.#proposals,
       clock: this.#clock,
-      writeDeadlineMs,
-      isReadLocally,
+      writeDeadlineMs: this.#config.writeDeadlineMs,
+      procedureDeadlineMs: this.#config.procedureDeadlineMs,
+      isReadLocally: this.#config.isReadLocally,
       admit: (entries) => this.#contentCheck.admit(entries),
       isLowOnSpace: () => this.#disk.isLow,
-      memoryBytes: () => this.#peers.leastMemoryBytes(limits.memoryBytes),
+      memoryBytes: () => this.#peers.leastMemoryBytes(this.#config.limits.memoryBytes),
       idOf: (request) => this.activity.idOf(request),
       events: {
         applied: (index) => {
@@ -648,15 +648,15 @@ export class Node implements NodeService {
   // --- status -----------------------------------------------------------------------------------------------------
 
   status(): LocalStatus {
-    const nowMs = this.#parts.environment.monotonicMs();
     const raft = this.#raft.status();
     return describeNode({
+      proceduresVersion: this.#parts.proceduresVersion?.() ?? null,
       config: this.#config,
       identity: this.#identity,
       raft: this.#withdrawnReason === null ? raft : { ...raft, role: "follower", leader: NO_NODE },
       phase: this.#halted ? "halted" : this.#raft.isStarted ? "running" : "waiting",
       appliedIndex: this.#driver.applied,
-      lagMs: this.#leadingTerm !== null ? 0 : this.#lag.lagMs(nowMs),
+      lagMs: this.#leadingTerm ? 0 : this.#lag.lagMs(this.#parts.environment.monotonicMs()),
       databaseBytes: this.#parts.engine.readers.databaseBytes(),
       peers: this.#peers,
       progress: this.#raft.progress(),

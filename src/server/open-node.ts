@@ -36,6 +36,7 @@ import { messageOf } from "../std/error-message.ts";
 import type { Histogram } from "../std/metrics.ts";
 import { demandLocalDisk } from "./local-disk.ts";
 import { LogTimeCheck } from "./log-time-check.ts";
+import { ProcedureFile } from "./procedure-file.ts";
 
 /** An idle writer process uses about 90 MiB. */
 const MEMORY_BYTES_MIN = 128 * 1024 * 1024;
@@ -43,6 +44,10 @@ const MEMORY_BYTES_MIN = 128 * 1024 * 1024;
 export interface ArchivingNodeOptions extends NodeOptions {
   /** Provides the credentials for an S3 archive. Defaults to the AWS SDK's provider chain, which supports IAM roles. */
   readonly archiveCredentials?: ArchiveCredentials;
+  /** The path of the module whose exported functions clients can call (docs/guides/procedures.md). There is none by default. */
+  readonly procedures?: string;
+  /** Whether to reload the procedures when their files change, for development. Default false. */
+  readonly watchProcedures?: boolean;
 }
 
 export interface RunningNode extends NodeService, Pick<Node, "metrics" | "gauges"> {
@@ -84,12 +89,15 @@ export async function openNode(
   const lock = await reserve.withSpace(() => DirectoryLock.take(config.dir));
   try {
     const extensions = await checkExtensions(config.extensions, parts);
+    const { procedures: path } = options;
+    const procedures = path === undefined ? null : new ProcedureFile(config.id, path, parts.logger);
+    await procedures?.load();
     const disk = new FsDisk();
     const log = await reserve.withSpace(() =>
       openTrustedLog(config, disk, options.join === true, parts.logger),
     );
     const build = { ...ownEngine(extensions), engineVersion: config.engineVersion };
-    const engine = createEngine(config, extensions, build, parts.logger);
+    const engine = createEngine(config, { extensions, procedures }, build, parts.logger);
     const dropped = log.firstIndex() - 1;
     const holds = (mark: EntryId) => holdsEntry(log, mark);
     await reserve.withSpace(() =>
@@ -111,15 +119,18 @@ export async function openNode(
     const problems = () => [
       ...(archiver?.problems() ?? []),
       ...logTime.problems(node),
+      ...(procedures?.problems() ?? []),
       ...(parts.problems?.() ?? []),
     ];
-    const outside = { contentReader: files, problems, ...hooksOf(archiver) };
+    const proceduresVersion = () => procedures?.version ?? null;
+    const outside = { contentReader: files, problems, proceduresVersion, ...hooksOf(archiver) };
     const node: Node = new Node(config, { ...own, ...rest, ...outside, disk: reserve });
     snapshots.start(engine.snapshots, () => node.status());
     // Keep the original method, because `stop` below overwrites it.
     const stopNode = node.stop.bind(node);
     const stop = () =>
       new Promise<void>((resolve) => {
+        procedures?.close();
         stopNode(() => {
           snapshots.stop(() => engine.close(() => resolve(lock.release())));
         });
@@ -131,6 +142,7 @@ export async function openNode(
     reserve.beforeStart();
     node.start();
     archiver?.start();
+    if (options.watchProcedures === true) void procedures?.watch(node.reloadWriter);
     const running = { stop, engine, archiver, logSyncs: disk.syncs };
     return Object.assign(node, running) as unknown as RunningNode;
   } catch (error) {
@@ -148,7 +160,10 @@ function hooksOf(archiver: Archiver | null) {
 
 function createEngine(
   config: NodeConfig,
-  extensions: readonly KnownExtension[],
+  {
+    extensions,
+    procedures,
+  }: { extensions: readonly KnownExtension[]; procedures: ProcedureFile | null },
   engine: EngineIdentity,
   logger: Logger,
 ): ProcessEngine {
@@ -160,6 +175,7 @@ function createEngine(
     snapshotBytesMax: config.snapshotBytesMax,
     limits: config.limits,
     extensions,
+    procedures: () => procedures?.code,
     engineVersion: config.engineVersion,
     engine: encodeEngine(engine),
     autoVacuum: config.autoVacuum,

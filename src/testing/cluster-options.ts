@@ -16,6 +16,8 @@ export interface TestClusterOptions {
   readonly nodes?: number | undefined;
   /** Additional flags for `balsa serve`. */
   readonly args?: readonly string[] | undefined;
+  /** The path of the procedure module that the nodes load, as with `balsa serve --procedures`. */
+  readonly procedures?: string | undefined;
   readonly env?: NodeJS.ProcessEnv | undefined;
   /** Encrypts all connections, with certificates in the subdirectory `certs`. Default false. */
   readonly tls?: boolean | undefined;
@@ -62,6 +64,7 @@ const START_OPTIONS = {
   args: v.optional(
     withMessage(v.array(STRING), 'must be a list of strings, as in ["--log-format", "json"]'),
   ),
+  procedures: v.optional(STRING),
   env: v.optional(v.unknown()),
   tls: v.optional(BOOLEAN),
   directConnections: v.optional(BOOLEAN),

@@ -7,7 +7,7 @@
 
 import { mkdtempSync } from "node:fs";
 import { tmpdir } from "node:os";
-import { join } from "node:path";
+import { join, resolve } from "node:path";
 import { inspect } from "node:util";
 import { compareContents, differenceText, readContents } from "../client/admin/compare-nodes.ts";
 import {
@@ -116,7 +116,9 @@ export class TestCluster {
    */
   static async start(options: TestClusterOptions = {}): Promise<TestCluster> {
     const count = checkStart(options);
-    const { args = [], env = {}, tls = false, directConnections = false } = options;
+    const { procedures, env = {}, tls = false, directConnections = false } = options;
+    const args = [...(options.args ?? [])];
+    if (procedures !== undefined) args.push("--procedures", resolve(procedures));
     const dir = options.dir ?? mkdtempSync(join(tmpdir(), "balsa-test-"));
     const port = await freePorts(count);
     const ids = Array.from({ length: count }, (_, at) => at + 1);
@@ -143,6 +145,8 @@ export class TestCluster {
       const ended = this.nodes.find(({ pid }) => pid === null);
       if (ended !== undefined) return `node ${ended.id} could not start: ${await ended.exited}`;
       const view = await this.#view();
+      const broken = view.status.problems.find(({ code }) => code === "PROCEDURES_NOT_LOADED");
+      if (broken !== undefined) return broken.message;
       const reasons = view.status.nodes.map(({ status: node }) => {
         return node?.clusterId === undefined ? (node?.unavailableReason ?? null) : null;
       });

@@ -6,12 +6,13 @@
  */
 
 import { inspect } from "node:util";
-import { type Given, toArgs } from "../client/args.ts";
+import type { Given } from "../client/args.ts";
 import type { Database, RowIterator, Statement, Transaction } from "../client/index.ts";
 import { type SqlTag, tagOf } from "../client/query.ts";
 import { routeOf } from "../client/sql-text.ts";
 import { checkFunction } from "../client/transaction/transaction.ts";
 import type { TransactionStatement } from "../client/transaction/transaction-statement.ts";
+import { toArgs } from "../model/args.ts";
 import { performance } from "../std/timers.ts";
 
 /** A successful operation. Failed operations are not recorded because they may or may not have taken effect. */
@@ -54,7 +55,7 @@ export function recordingOf(db: Database): Recording | undefined {
 
 /**
  * Wraps a client so that its operations are recorded for `assertNoStaleReads`. Pass the result to your service instead of `db`.
- * At most 500,000 operations are recorded, and blob operations are not included.
+ * At most 500,000 operations are recorded, and blob operations and procedure calls are not included.
  *
  * @example
  * const db = record(cluster.connect());

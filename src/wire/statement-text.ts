@@ -3,6 +3,7 @@
 import { BalsaError } from "../model/errors.ts";
 import { splitStatements, tokenize } from "../model/tokenizer.ts";
 import type { EncodedSql } from "../ports/activity.ts";
+import { decodeCall, isCall } from "./procedure-codec.ts";
 import { decodeReplay } from "./replay-codec.ts";
 import { decodeBatch, peekBatch, peekStatement } from "./statement-codec.ts";
 
@@ -16,6 +17,7 @@ const LENGTH_MAX = 1_000;
 export function textOf({ kind, bytes }: EncodedSql): string | null {
   try {
     if (kind === "statement") return withoutValues(peekStatement(bytes)) || null;
+    if (isCall(bytes)) return withoutValues(`CALL ${decodeCall(bytes).name}`) || null;
     const step = decodeReplay(bytes)?.steps.findLast(({ batch }) => batch.length > 0);
     const { sql, count } = peekBatch(step?.batch ?? bytes);
     const text = withoutValues(sql) || null;

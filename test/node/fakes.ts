@@ -267,6 +267,7 @@ export function makeDriver(
     proposals: { propose, respond() {}, ...fakes },
     clock: { timeMs: () => environment.wallMs(), ...fakes },
     writeDeadlineMs: 30_000,
+    procedureDeadlineMs: 2_000,
     isReadLocally: false,
     admit: (entries) => entries.length,
     isLowOnSpace: fakes.isLowOnSpace ?? (() => false),

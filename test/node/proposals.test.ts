@@ -1,6 +1,7 @@
 import { beforeEach, describe, expect, it } from "vitest";
 import { failure } from "../../src/model/errors.ts";
 import { NodeMetrics } from "../../src/node/node-metrics.ts";
+import type { Waiter } from "../../src/node/read/read-gate.ts";
 import { Proposals } from "../../src/node/write/proposals.ts";
 import type { WriteRequest } from "../../src/node/writer-driver/write-request.ts";
 import type { RaftStatus } from "../../src/raft/effect.ts";
@@ -12,18 +13,21 @@ const bytes = Uint8Array.of(7);
 const unique = failure("INTERNAL", "stands for an SQL error");
 
 /** The id that Raft assigns to the next proposal. */
-let next: EntryId;
+let next: EntryId = { index: 0, term: 0 };
 let proposals: Proposals;
+/** The requests that are waiting for a majority to confirm the leadership. */
+let confirming: Waiter[];
 
 beforeEach(() => {
+  confirming = [];
   proposals = new Proposals({
     raft: {
       propose: () => ({ kind: "accepted", first: next, last: next }),
-      status: () => ({ commitIndex: 0 }) as RaftStatus,
+      status: () => ({ commitIndex: 0, lastIndex: next.index }) as RaftStatus,
     },
     metrics: new NodeMetrics(new Clock().environment),
     notLeader: () => expect.fail("Raft accepts each proposal"),
-    barrier: () => expect.fail("an entry is pending, so no round is needed"),
+    barrier: (waiter) => confirming.push(waiter),
   });
 });
 
@@ -50,9 +54,29 @@ describe("responses that wait for Raft", () => {
     const [write, error] = [request(), request()];
     propose({ index: 3, term: 1 }, write.request);
     fail({ index: 3, term: 1 }, error.request);
+    proposals.committed(2, () => 1);
     expect(error.answer).toBeNull();
+    propose({ index: 4, term: 1 }, request().request);
+    proposals.committed(4, () => 1);
+    expect([error.answer, confirming]).toEqual([unique, []]);
+  });
+
+  it("an unlogged response needs confirmed leadership if only entries from before its request are committed", () => {
+    const error = request();
+    propose({ index: 3, term: 1 }, request().request);
+    fail({ index: 3, term: 1 }, error.request);
+    // The acknowledgements may have been delayed until after a new leader committed other writes.
     proposals.committed(3, () => 1);
-    expect(error.answer).toEqual(unique);
+    expect([error.answer, confirming.length]).toEqual([null, 1]);
+  });
+
+  it("a refusal waits for Raft if it comes from a procedure, which may have read uncommitted data", () => {
+    const batch = request();
+    const call = request(1_000, { kind: "batch", batch: bytes, isCall: true });
+    const refusal = { kind: "failure", failure: failure("REFUSED", "") } as const;
+    for (const each of [batch, call])
+      proposals.respond(each.request, refusal, { index: 3, term: 1 });
+    expect([batch.answer, call.answer]).toEqual([refusal.failure, null]);
   });
 
   it("D6: a deposed leader's write is applied if the entry committed at its index has the same term", () => {

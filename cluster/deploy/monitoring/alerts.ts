@@ -27,6 +27,8 @@ const SEEN_FROM_OUTSIDE: { readonly [code in ProblemCode]?: string | null } = {
   CLIENTS_REFUSED: null,
   ARCHIVE_NOT_ON_ALL_NODES:
     "(balsa_raft_term unless balsa_archive_lag_seconds) and on (job) balsa_archive_lag_seconds",
+  PROCEDURES_DIFFER:
+    "balsa_procedures_version != on (job) group_left max by (job) (balsa_procedures_version)",
 };
 
 /** Problems that a node reports only after five seconds. */

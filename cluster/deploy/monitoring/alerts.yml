@@ -101,6 +101,24 @@ groups:
           description: "`balsa status` shows the details and how to fix the problem."
           runbook_url: "docs/operating/runbooks.md#writes-are-blocked"
 
+      - alert: BalsaProceduresNotLoaded
+        expr: "balsa_problem{code=\"PROCEDURES_NOT_LOADED\"} > 0"
+        for: 5s
+        labels: { severity: critical }
+        annotations:
+          summary: "A node cannot load its procedures (reported by {{ $labels.instance }})"
+          description: "`balsa status` shows the details and how to fix the problem."
+          runbook_url: "docs/operating/runbooks.md#a-node-cannot-load-its-procedures"
+
+      - alert: BalsaProceduresDiffer
+        expr: "balsa_procedures_version != on (job) group_left max by (job) (balsa_procedures_version)"
+        for: 5s
+        labels: { severity: warning }
+        annotations:
+          summary: "Nodes have different procedures (reported by {{ $labels.instance }})"
+          description: "`balsa status` shows the details and how to fix the problem."
+          runbook_url: "docs/operating/runbooks.md#nodes-have-different-procedures"
+
       - alert: BalsaArchiveNotOnAllNodes
         expr: "(balsa_raft_term unless balsa_archive_lag_seconds) and on (job) balsa_archive_lag_seconds"
         for: 5s

@@ -12,8 +12,8 @@ const SUMMARY_LENGTH_MAX = 255;
 const CAPTURED_LENGTH_MAX = 4_000;
 
 const OPERATION = /^(?:select|insert|update|delete|replace)$/i;
-/** Keywords that precede a table name. */
-const BEFORE_TARGET = /^(?:from|join|into|update)$/i;
+/** Keywords that precede the name of a table or procedure. */
+const BEFORE_TARGET = /^(?:from|join|into|update|call)$/i;
 /** The object types in CREATE, DROP and ALTER statements. */
 const SCHEMA_OBJECT = /^(?:table|index|view|trigger)$/i;
 /** Keywords that can appear just before the name, as in UPDATE OR IGNORE. */
@@ -59,6 +59,8 @@ export function callAttributes(
 function formatValue(value: unknown): string {
   if (ArrayBuffer.isView(value)) return `<${value.byteLength} bytes>`;
   if (types.isDate(value)) return String(value.toJSON());
+  // String() throws for a procedure argument without a prototype.
+  if (typeof value === "object" && value !== null && !(value instanceof Real)) return "<object>";
   return String(value instanceof Real ? value.value : value).slice(0, CAPTURED_LENGTH_MAX);
 }
 

@@ -24,6 +24,7 @@ import {
   formatExtension,
   logLevelOption,
   parseInteger,
+  proceduresOption,
 } from "../options.ts";
 import { EXIT, type ExitCode, type Finish, type Output, PROGRAM } from "../result.ts";
 import { onStopSignals } from "../shutdown.ts";
@@ -37,6 +38,7 @@ interface ClusterOptions {
   readonly port: number;
   readonly logLevel: string;
   readonly extension?: readonly ExtensionOptions[];
+  readonly procedures?: string;
   readonly autoVacuum?: string;
   readonly acceptChangedFile?: boolean;
   readonly tls?: boolean;
@@ -74,6 +76,7 @@ export function define(command: Command, output: Output, finish: Finish): void {
     )
     .option("--tls", "encrypt connections, with new certificates in DIR/certs")
     .addOption(extensionOption())
+    .addOption(proceduresOption())
     .addOption(autoVacuumOption())
     .addOption(acceptOption())
     .addOption(logLevelOption().default(...DEFAULT_LOG_LEVEL))
@@ -112,6 +115,8 @@ class Cluster {
   readonly #logLevel: string;
   readonly #endpoints: readonly string[];
   readonly #listening = new Set<number>();
+  /** The version of the procedures that each node has loaded. */
+  readonly #procedures = new Map<number, string>();
   #announced = false;
   #ready = false;
   #stopping = false;
@@ -128,6 +133,9 @@ class Cluster {
     const peers = new Map(this.#endpoints.map((endpoint, at) => [at + 1, endpoint]));
     const given = options.extension ?? [];
     const extensions = given.flatMap((one) => ["--extension", formatExtension(one)]);
+    const { procedures: file } = options;
+    const procedures =
+      file === undefined ? [] : ["--procedures", resolve(file), "--watch-procedures"];
     this.#nodes = this.#endpoints.map((endpoint, at) => {
       const id = at + 1;
       const dir = join(options.dir, `${id}`);
@@ -135,7 +143,7 @@ class Cluster {
       const vacuum = autoVacuum === undefined ? [] : ["--auto-vacuum", autoVacuum];
       const accept = options.acceptChangedFile === true ? ["--accept-changed-file"] : [];
       const tls = this.#certificates === null ? [] : tlsFlags(this.#certificates, `node-${id}`);
-      const args = [...extensions, ...vacuum, ...accept, ...tls];
+      const args = [...extensions, ...procedures, ...vacuum, ...accept, ...tls];
       const log = (line: string) => this.#onLine(id, line);
       return new NodeProcess({ id, endpoint, dir, log, peers, args });
     });
@@ -170,12 +178,21 @@ class Cluster {
     }
     const event = record === null ? null : toNodeEvent(record);
     if (event?.event === "listening") this.#onListening(id);
+    if (event?.event === "procedures") this.#onProcedures(id, event.version);
     // All nodes report the same election; show it once.
     if (event?.event === "leader" && event.leader !== 0 && event.term > this.#newestTerm) {
       this.#newestTerm = event.term;
       this.#report(`node ${event.leader} is the leader in term ${event.term}`);
       this.#reportReady();
     }
+  }
+
+  /** Reports a version of the procedures once all running nodes have loaded it. */
+  #onProcedures(id: number, version: string): void {
+    this.#procedures.set(id, version);
+    const running = this.#nodes.filter(({ pid }) => pid !== null);
+    if (running.some((node) => this.#procedures.get(node.id) !== version)) return;
+    this.#report(`the nodes have loaded version ${version} of the procedures`);
   }
 
   #onListening(id: number): void {

@@ -28,6 +28,7 @@ import {
   parseId,
   parseInteger,
   parsePeers,
+  proceduresOption,
   type TlsFlags,
   tlsOf,
   tlsOptions,
@@ -53,6 +54,7 @@ const TIMES = {
   electionMs: ["time without a leader before an election", 500, 30, 600_000],
   readDeadlineMs: ["execution time limit for a read", 10_000, 1, DAY_MS],
   writeDeadlineMs: ["execution time limit for a write", 30_000, 1, DAY_MS],
+  procedureDeadlineMs: ["execution time limit for a procedure call", 2_000, 1, DAY_MS],
   transactionIdleMs: ["maximum idle time between requests in a transaction", 30_000, 1, DAY_MS],
   transactionTotalMs: ["total time limit for a transaction", 120_000, 1, DAY_MS],
   snapshotMsMax: [
@@ -119,6 +121,8 @@ interface ServeOptions
   readonly logLevel: LogLevel;
   readonly logFormat: LogFormat;
   readonly extension?: readonly ExtensionOptions[];
+  readonly procedures?: string;
+  readonly watchProcedures?: boolean;
 }
 
 export function define(command: Command, output: Output, finish: Finish): void {
@@ -157,6 +161,8 @@ export function define(command: Command, output: Output, finish: Finish): void {
     )
     .option("--until-eof", "stop when standard input closes, for example when the parent exits")
     .addOption(extensionOption())
+    .addOption(proceduresOption())
+    .option("--watch-procedures", "reload the procedures when their files change, for development")
     .addOption(autoVacuumOption())
     .addOption(acceptOption())
     .addOption(logLevelOption())
@@ -189,11 +195,17 @@ export function define(command: Command, output: Output, finish: Finish): void {
 
 const DEVELOPMENT = { id: 1, dir: join("balsa-data", "single"), listen: "127.0.0.1:4001" };
 /** Options that do not affect the node's identity. */
-const NEUTRAL: ReadonlySet<string> = new Set(["logLevel", "logFormat", "untilEof"]);
+const NEUTRAL: ReadonlySet<string> = new Set([
+  "logLevel",
+  "logFormat",
+  "untilEof",
+  "procedures",
+  "watchProcedures",
+]);
 
 const HELP_END = `
 Without any configuration, it starts a single development node on ${DEVELOPMENT.listen}, with its data in ${DEVELOPMENT.dir}.
-If any option other than the logging options is set, it requires --id, --dir, --listen, and --peers or --join.`;
+If any option other than those for logging and procedures is set, it requires --id, --dir, --listen, and --peers or --join.`;
 
 /**
  * Fills in the development defaults, but only if the node has no configuration at all. A node that has lost part of its
@@ -314,6 +326,8 @@ function nodeOptions(options: ServeOptions): Omit<NodeOptions, "advertise"> {
     "acceptChangedFile",
     "contentCheckHours",
     "engineVersion",
+    "procedures",
+    "watchProcedures",
   ];
   return {
     id: options.id,

@@ -103,7 +103,7 @@ function ofSilence({ endpoint, error }: Silence, answers: readonly Answer[]): Pr
 function ofMembers(answers: readonly Answer[], silences: readonly Silence[]): Health {
   const view = leaderView(answers, silences);
   if (view === undefined) return { problems: [noLeader(answers, silences)], canLose: 0 };
-  const problems = unevenArchiving(answers, view);
+  const problems = [...unevenArchiving(answers, view), ...unevenProcedures(answers, view)];
   let [voters, working, unknown] = [0, 0, 0];
   for (const member of view.members) {
     const own = answers.find(({ id }) => id === member.id);
@@ -223,6 +223,14 @@ function unevenArchiving(answers: readonly Answer[], view: Answer): Problem[] {
     const message = `node ${id} is running without an archive, although other nodes have one`;
     return problem("ARCHIVE_NOT_ON_ALL_NODES", message, "restart it with the same --archive URL");
   });
+}
+
+function unevenProcedures(answers: readonly Answer[], view: Answer): Problem[] {
+  const members = answers.filter(({ id }) => view.members.some((member) => member.id === id));
+  if (new Set(members.map(({ proceduresVersion }) => proceduresVersion)).size <= 1) return [];
+  const versions = members.map((one) => `node ${one.id} has ${one.proceduresVersion ?? "none"}`);
+  const message = `calls depend on which node is the leader, because the procedures differ: ${versions.join(", ")}`;
+  return [problem("PROCEDURES_DIFFER", message, "restart all nodes with the same --procedures")];
 }
 
 function isDisabled({ unavailableReason, problems }: Answer): boolean {

@@ -2,6 +2,7 @@
 
 import type { BalsaError, SqlError } from "../../model/errors.ts";
 import type { ExecuteResponse } from "../../wire/generated/messages.ts";
+import { asResent, isCall } from "../../wire/procedure-codec.ts";
 import type { RequestBody, ResponseBody } from "../../wire/sql-codec.ts";
 import { statementAt } from "../../wire/statement-text.ts";
 import type { Session } from "../session.ts";
@@ -61,7 +62,7 @@ export class WriteCall extends NumberedCall {
   protected executeBody(now: number): Extract<RequestBody, { kind: "execute" }> {
     return {
       kind: "execute",
-      batch: this.#batch,
+      batch: this.uncertain && isCall(this.#batch) ? asResent(this.#batch) : this.#batch,
       session: this.session?.id ?? 0,
       sequence: this.sequence,
       acknowledgedThrough: this.session?.acknowledgedThrough ?? 0,

@@ -1,10 +1,11 @@
 /** A statement in an interactive transaction, with the same methods as `Statement`. */
 
+import { toArgs } from "../../model/args.ts";
 import { BalsaError } from "../../model/errors.ts";
 import type { ColumnDefinition, RunResult, StatementResult } from "../../model/result.ts";
 import type { StatementInput } from "../../model/statement.ts";
 import type { Row, Value } from "../../model/value.ts";
-import { type Given, toArgs } from "../args.ts";
+import type { Given } from "../args.ts";
 import type { CallMethod } from "../diagnostics.ts";
 import { routeOf } from "../sql-text.ts";
 import { iterateResult, type RowIterator } from "../statement.ts";

@@ -66,6 +66,7 @@ import {
 import { checkWrittenRowid, MaxRowidGuard, ROWID_MAX, withRowids } from "./max-rowid.ts";
 import {
   type Broken,
+  changesSchemaInProcedure,
   type Done,
   digestOfEffects,
   explain,
@@ -247,6 +248,8 @@ export class RequestExecutor {
     try {
       checkRequest(batch, batchBytes, bounds.limits);
       steps = this.#classify(batch, bounds.limits);
+      if (transaction?.isProcedure === true && steps.some(hasSchemaVerb))
+        throw changesSchemaInProcedure();
       if (transaction === null && steps.some(switchesKeys)) steps = this.#withKeys(batch, steps);
       const libsqlKeys = transaction === null ? libsqlKeysOf(batch, steps) : null;
       if (libsqlKeys !== null) return { ...NOTHING_DONE, libsqlKeys };
@@ -646,7 +649,7 @@ export class RequestExecutor {
   #runRows(
     prepared: PreparedStatement,
     args: readonly unknown[],
-    { resultBytes }: RequestProgress,
+    { resultBytes, transaction }: RequestProgress,
   ): { readonly changes: number } {
     const columns = prepared.columns ?? [];
     this.#writer.beginResult(prepared.header);
@@ -654,6 +657,7 @@ export class RequestExecutor {
       if (prepared.givesRowids) checkWrittenRowid(row.pop());
       if (columns.length > 0) this.#writer.row(row);
       if (this.#writer.length > resultBytes) throw resultTooLarge(resultBytes);
+      if (transaction?.isOneRowEnough === true && prepared.class === "readonly") break;
     }
     return { changes: countsChanges(prepared) ? this.#values.changes : 0 };
   }
@@ -741,6 +745,10 @@ function libsqlKeysOf({ connection }: BoundBatch, steps: readonly Step[]): strin
 
 function showsKeys({ shape }: ClassifiedStatement): boolean {
   return shape.pragma?.name === "foreign_keys";
+}
+
+function hasSchemaVerb({ classified }: Step): boolean {
+  return SCHEMA_VERBS.has(classified.shape.verb);
 }
 
 function switchesKeys({ classified }: Step): boolean {

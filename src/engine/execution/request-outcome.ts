@@ -69,6 +69,10 @@ export interface TransactionProgress extends LastValues {
   readonly isRepeated: boolean;
   /** Whether the transaction is a batch that continues on error. */
   readonly isBatch: boolean;
+  /** Whether the transaction is a procedure call, which must not change the schema. */
+  readonly isProcedure: boolean;
+  /** Whether a read in the current step may stop after its first row. Reads are not logged, so followers never set this. */
+  isOneRowEnough: boolean;
 }
 
 /** State of the currently executing request. */
@@ -139,6 +143,12 @@ export function readsNodeState(): BalsaError {
     "EXPLAIN, and PRAGMAs and tables that describe a single node, are not allowed in a request that " +
       "writes; send them in a separate request",
   );
+}
+
+export function changesSchemaInProcedure(): BalsaError {
+  const message =
+    "CREATE, DROP, ALTER, ANALYZE and REINDEX are not allowed in a procedure; use a migration or db.exec()";
+  return new BalsaError("REFUSED", message);
 }
 
 /** Converts an error raised by one of Balsa's triggers (max-rowid.ts) to REFUSED. */

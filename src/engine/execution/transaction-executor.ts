@@ -2,7 +2,7 @@
  * Executes multi-step transactions inside the open SQLite transaction.
  *
  * The leader executes each step of an interactive transaction as the client sends it, and records the step for the log.
- * Followers replay the recorded steps. A batch that continues on error works the same way, but without client round trips.
+ * Followers replay the recorded steps. Procedures and batches that continue on error work the same way, without round trips.
  * A failed step is rolled back, leaving the connection in the same state on every node.
  */
 
@@ -21,9 +21,15 @@ import type {
   TransactionAction,
   WriteContext,
 } from "../../wire/generated/messages.ts";
+import type { ProcedureCall } from "../../wire/procedure-codec.ts";
 import { BatchResultWriter } from "../../wire/result-codec.ts";
 import { type BoundBatch, decodeBatch } from "../../wire/statement-codec.ts";
 import { EngineFault, toStatementFailure } from "../engine-fault.ts";
+import {
+  type ProcedureFunction,
+  ProcedureRun,
+  type ProcedureSteps,
+} from "../procedure/procedure-run.ts";
 import type { DeterministicFunctions } from "./deterministic-functions.ts";
 import { conflict, isCurrent, NEEDS_WRITER, ReplayResults } from "./replay-results.ts";
 import { NeedsSavepoint, type RequestExecutor } from "./request-executor.ts";
@@ -264,15 +270,20 @@ export class TransactionExecutor {
     return { kind: "answer", result: outcome.result, index: 0 };
   }
 
-  /** Commits the transaction. See `TransactionAction` for `nowMs` and `result`. */
-  #commit(context: WriteContext, nowMs = 0, result: Uint8Array = EMPTY): StepOutcome {
+  /** Commits the transaction. See `TransactionAction` for the other parameters. */
+  #commit(
+    context: WriteContext,
+    nowMs = 0,
+    result: Uint8Array = EMPTY,
+    procedure?: string,
+  ): StepOutcome {
     const { steps } = this.#current();
     this.#context = null;
     const ending = this.#finish();
     if (ending.kind !== "done") return { kind: ending.kind, failure: ending.failure };
     if (!ending.wrote) return { kind: "answer", result, index: 0 };
     const { digest } = ending;
-    return { kind: "committed", context, digest, transaction: { steps, nowMs, result } };
+    return { kind: "committed", context, digest, transaction: { steps, nowMs, result, procedure } };
   }
 
   /**
@@ -311,6 +322,35 @@ export class TransactionExecutor {
     this.#rollback();
     return replay.end === "open" ? { kind: "provisional", result } : DONE;
   }
+
+  /** Runs a procedure on the leader. Its statements are recorded like the steps of an interactive transaction. */
+  call(context: WriteContext, call: ProcedureCall, procedure: ProcedureFunction): StepOutcome {
+    const { limits, functions } = this.#parts;
+    return this.#runWhole(() => {
+      functions.beginRequest(context.timeMs, context.seed);
+      this.#begin("procedure");
+      const open = this.#current();
+      const outcome = new ProcedureRun(call, this.#procedureSteps, limits).run(procedure);
+      if (outcome.kind === "broken") return outcome;
+      // If the result of a resent call were not stored, a delayed earlier attempt could still write.
+      open.wrote ||= call.isResent;
+      if (outcome.kind === "failure" || open.bytes + outcome.result.length > limits.requestBytes) {
+        this.#rollback();
+        return outcome.kind === "failure"
+          ? outcome
+          : { kind: "failure", failure: tooLarge(limits) };
+      }
+      return this.#commit(context, 0, outcome.result, call.name);
+    });
+  }
+
+  readonly #procedureSteps: ProcedureSteps = {
+    run: (batch, isOneRowEnough) => {
+      this.#current().isOneRowEnough = isOneRowEnough;
+      return this.#run(batch);
+    },
+    nest: (kind) => this.#control(kind),
+  };
 
   #control(kind: keyof typeof NESTED): RunOutcome {
     const failure = this.#nest(kind);
@@ -460,7 +500,7 @@ export class TransactionExecutor {
     }
   }
 
-  #begin(kind: "held" | "optimistic" | "batch" = "held"): void {
+  #begin(kind: "held" | "optimistic" | "batch" | "procedure" = "held"): void {
     invariant(this.#open === null, "one transaction at a time");
     this.#savepoint.run();
     this.#requests.keys.begin();
@@ -471,6 +511,8 @@ export class TransactionExecutor {
       changedSchema: false,
       isRepeated: kind === "optimistic",
       isBatch: kind === "batch",
+      isProcedure: kind === "procedure",
+      isOneRowEnough: false,
       wrote: false,
       inspected: false,
       digest: 0,
@@ -582,7 +624,7 @@ export class TransactionExecutor {
 
   #keep(open: Open, step: LoggedStep, digest: number): void {
     open.steps.push(step);
-    open.bytes += STEP_BYTES + (step.kind === "run" ? step.batch.length : 0);
+    open.bytes += STEP_BYTES + (step.kind === "run" ? step.batch.length + step.failed.length : 0);
     open.digest = crc32(String(digest), open.digest);
   }
 }

@@ -12,6 +12,8 @@ import type { ChildArguments, ChildRole, SnapshotTask } from "./pipe-messages.ts
 export interface ChildSupplyOptions {
   /** The arguments that all children receive. */
   readonly given: Omit<ChildArguments, "role" | "task">;
+  /** Returns the procedure code for a new writer. */
+  readonly procedures?: (() => ChildArguments["procedures"]) | undefined;
   /** Whether to keep a process in reserve. */
   readonly reserve: boolean;
   /** The program and its initial arguments. Defaults to Node.js with the built entry point. */
@@ -46,7 +48,8 @@ export class ChildSupply {
   take(role: ChildRole, events: ChildEvents): EngineProcess {
     const child = this.#reserve ?? this.#spawn();
     this.#reserve = null;
-    child.become({ ...this.#options.given, role }, events);
+    const procedures = role === "writer" ? this.#options.procedures?.() : undefined;
+    child.become({ ...this.#options.given, role, procedures }, events);
     this.#refill(this.#delayMs);
     this.#delayMs = REFILL_MS;
     return child;

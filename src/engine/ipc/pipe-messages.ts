@@ -18,6 +18,7 @@ import { unreachable } from "../../std/invariant.ts";
 import { WriteContextCodec } from "../../wire/generated/codecs.ts";
 import { MessageReader } from "../../wire/message-reader.ts";
 import { MessageWriter } from "../../wire/message-writer.ts";
+import type { ProcedureCode } from "../procedure/procedure-module.ts";
 
 /**
  * Frames between the node and the writer. Responses arrive in the same order as the requests.
@@ -28,6 +29,7 @@ import { MessageWriter } from "../../wire/message-writer.ts";
  *   `copying` if the request should be repeated. Their id is 1, or 0 if the writer started the checkpoint itself.
  * - `configure`, `settle`, `limitSpace` and `checkFile` have no response. `spaceUsed` follows `ready` and `checkFile`.
  * - After `changed`, the writer responds only to `close`.
+ * - `proceduresLoaded` is sent once, before the response to the first procedure call.
  * - `copierFailed` is sent once, if the background checkpointer fails.
  */
 export const TO_WRITER = {
@@ -55,6 +57,7 @@ export const FROM_WRITER = {
   copying: 11,
   copierFailed: 12,
   spaceUsed: 13,
+  proceduresLoaded: 14,
 } as const;
 
 /** The first byte of the response to a step in a read-only transaction. A BatchResult or a Failure follows. */
@@ -104,7 +107,7 @@ export const FROM_DIGEST = {
   fault: 7,
 } as const;
 
-export type ChildRole = "writer" | "reader" | "snapshot" | "extensions";
+export type ChildRole = "writer" | "reader" | "snapshot" | "extensions" | "procedures";
 
 /** The task of a snapshot process. */
 export type SnapshotTask =
@@ -147,6 +150,8 @@ export interface ChildArguments {
   /** The WAL size that forces a checkpoint. */
   readonly walBytesMax: number;
   readonly extensions: readonly KnownExtension[];
+  /** The procedure code, which only a writer and the `procedures` role receive. */
+  readonly procedures?: ProcedureCode | undefined;
   /** The task, if the role is `snapshot`. */
   readonly task?: SnapshotTask;
 }

@@ -42,6 +42,13 @@ import {
   encodeCommand,
   type LoggedAction,
 } from "../../wire/log-codec.ts";
+import {
+  callNotAlone,
+  containsCall,
+  decodeCall,
+  isCall,
+  type ProcedureCall,
+} from "../../wire/procedure-codec.ts";
 import { decodeReplay } from "../../wire/replay-codec.ts";
 import { NOT_APPLIED, SETTING_DONE } from "../../wire/result-codec.ts";
 import { type BoundBatch, decodeBatch } from "../../wire/statement-codec.ts";
@@ -50,6 +57,11 @@ import { NO_SEED } from "../execution/deterministic-functions.ts";
 import { type Done, describe, type RequestOutcome } from "../execution/request-outcome.ts";
 import type { StepOutcome } from "../execution/transaction-executor.ts";
 import type { EngineSpace } from "../ipc/process-engines.ts";
+import {
+  findProcedure,
+  type LoadedProcedures,
+  NO_PROCEDURES,
+} from "../procedure/procedure-module.ts";
 import { checkRequest, UNBOUNDED } from "../statement/request-limits.ts";
 import { digestOfSetting } from "./cluster-settings.ts";
 import { compare, VerdictState } from "./majority-verdict.ts";
@@ -74,6 +86,8 @@ export interface StateMachineOptions {
   readonly preparedStatements?: number;
   /** Extensions to load into the connection. None are loaded by default. */
   readonly extensions?: readonly KnownExtension[];
+  /** Returns the procedures, which only a leader needs. There are none by default. */
+  readonly procedures?: () => LoadedProcedures;
 }
 
 export interface Applied {
@@ -214,6 +228,7 @@ export class StateMachine {
   }
 
   #executeBatch(context: WriteContext, batch: Uint8Array): ExecuteOutcome {
+    if (isCall(batch)) return this.#executeCall(context, batch);
     let replay: Replay | null;
     try {
       replay = decodeReplay(batch);
@@ -237,6 +252,18 @@ export class StateMachine {
     if (!wrote) return { kind: "answer", result, index: 0 };
     const action: LoggedAction = { kind: "batch", batch, failed };
     return this.#propose(this.#executedCommand(context, digest, action), result);
+  }
+
+  #executeCall(context: WriteContext, batch: Uint8Array): ExecuteOutcome {
+    let call: ProcedureCall;
+    try {
+      call = decodeCall(batch);
+    } catch (error) {
+      return { kind: "failure", failure: toStatementFailure(error, 0) };
+    }
+    const found = findProcedure(this.#options.procedures?.() ?? NO_PROCEDURES, call.name);
+    if (typeof found !== "function") return { kind: "failure", failure: found };
+    return this.#finishStep(this.#on.transactions.call(context, call, found));
   }
 
   /** Builds the log entry for SQL that was just executed. */
@@ -503,6 +530,7 @@ export class StateMachine {
     let batch: BoundBatch;
     try {
       batch = decodeBatch(encoded);
+      if (expected === null && containsCall(encoded)) throw callNotAlone();
       if (batch.onError === "continue") checkRequest(batch, length, limits);
     } catch (error) {
       return { kind: "failure", failure: toStatementFailure(error, 0), guarded: false };

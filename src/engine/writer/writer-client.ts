@@ -204,6 +204,8 @@ export class WriterClient implements Writer {
         return this.#events.copierFailed(decodeText(payload));
       case FROM_WRITER.spaceUsed:
         return this.#events.spaceUsed(decodeJson(payload) as number);
+      case FROM_WRITER.proceduresLoaded:
+        return this.#events.proceduresLoaded?.();
       case FROM_WRITER.changed:
         this.#changed();
         return this.#events.changed(decodeText(payload));

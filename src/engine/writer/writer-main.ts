@@ -16,6 +16,7 @@ import type {
 } from "../../ports/engine.ts";
 import { invariant } from "../../std/invariant.ts";
 import { decodeConfiguration } from "../../wire/configuration-codec.ts";
+import { isCall } from "../../wire/procedure-codec.ts";
 import type { FileSeal } from "../data-dir/clean-shutdown-seal.ts";
 import { FileChanged } from "../engine-fault.ts";
 import { ChildChannel } from "../ipc/child-channel.ts";
@@ -63,9 +64,11 @@ export interface WriterParts {
   readonly seal: Seal;
   /** Creates the background checkpointer. If this is absent, the writer copies the WAL itself. */
   copier?(engine: WriterEngine): Copier;
+  /** Loads the procedures. It is called before the first procedure call, so a follower never runs their code. */
+  readonly loadProcedures?: (() => Promise<void>) | undefined;
 }
 
-export function runWriter(given: ChildArguments, parts: WriterParts): never {
+export async function runWriter(given: ChildArguments, parts: WriterParts): Promise<never> {
   const calls: Call[] = [];
   const channel = new ChildChannel((type, id, payload) => calls.push({ type, id, payload }));
   const takeCalls = (): Call[] => {
@@ -93,8 +96,18 @@ export function runWriter(given: ChildArguments, parts: WriterParts): never {
     channel.startWatchdog();
     copier = parts.copier?.(engine) ?? null;
     loop = new WriterLoop(given, channel, { engine, seal: parts.seal, copier });
+    let { loadProcedures } = parts;
     for (;;) {
-      for (const call of takeCalls()) loop.run(call);
+      for (const call of takeCalls()) {
+        if (loadProcedures !== undefined && callsProcedure(call)) {
+          channel.flush();
+          await loadProcedures();
+          loadProcedures = undefined;
+          channel.send(FROM_WRITER.proceduresLoaded, 0);
+          channel.flush();
+        }
+        loop.run(call);
+      }
       // The engine copies any part of a call that it needs to keep.
       channel.reuse();
       invariant(lock !== null, "the writer's lock is held");
@@ -109,6 +122,12 @@ export function runWriter(given: ChildArguments, parts: WriterParts): never {
     }
     return channel.end(FROM_WRITER.fault, 0, Buffer.from(describe(error)));
   }
+}
+
+function callsProcedure({ type, id, payload }: Call): boolean {
+  if (type !== TO_WRITER.execute) return false;
+  const { action } = decodeJob(id, payload);
+  return action.kind === "batch" && isCall(action.batch);
 }
 
 /** Reads the state from the seal if possible, to avoid opening the modified database. */

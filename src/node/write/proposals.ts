@@ -37,6 +37,8 @@ interface PendingAnswer {
   readonly request: WriteRequest;
   readonly answer: Answer;
   readonly sinceMs: number;
+  /** For a `read`, the end of the log when it was executed. Only the commit of a later entry proves that this node still led. */
+  readonly lastIndex?: LogIndex;
 }
 
 /** A write that this node proposed before it lost leadership. */
@@ -105,7 +107,7 @@ export class Proposals {
 
   /** Answers a request that produced no log entry. `seen` is the last entry that was proposed before it. */
   respond(request: WriteRequest, outcome: UnloggedOutcome, seen: EntryId): void {
-    const { raft, metrics, barrier } = this.#parts;
+    const { raft, metrics } = this.#parts;
     const answer: Answer =
       outcome.kind === "answer"
         ? // Index 0 marks a duplicate of a write that is not committed yet, so its entry is at or before `seen`.
@@ -114,13 +116,18 @@ export class Proposals {
     const isImmediate =
       outcome.kind === "answer"
         ? request.isProvisional
-        : DATA_INDEPENDENT.has(outcome.failure.code);
+        : // Any error of a procedure may depend on the data that it has read.
+          DATA_INDEPENDENT.has(outcome.failure.code) && !request.isCall;
     if (isImmediate) return deliver(request, answer);
-    if (seen.index > raft.status().commitIndex) {
-      const sinceMs = metrics.nowMs();
-      return this.#pending.push({ at: seen, kind: "read", request, answer, sinceMs });
-    }
-    barrier({
+    const { commitIndex, lastIndex } = raft.status();
+    if (seen.index <= commitIndex) return this.#confirmLeadership(request, answer);
+    const sinceMs = metrics.nowMs();
+    this.#pending.push({ at: seen, kind: "read", request, answer, sinceMs, lastIndex });
+  }
+
+  /** Delivers an answer without a log entry, once no other leader can have committed a write that the request missed. */
+  #confirmLeadership(request: WriteRequest, answer: Answer): void {
+    this.#parts.barrier({
       deadlineAtMs: request.deadlineAtMs,
       cancelled: false,
       admit: () => deliver(request, answer),
@@ -136,7 +143,8 @@ export class Proposals {
       if (first === undefined || first.at.index > commitIndex) break;
       this.#pending.shift();
       if (first.kind === "write") metrics.commits.observe(metrics.nowMs() - first.sinceMs);
-      deliver(first.request, first.answer);
+      if (commitIndex > (first.lastIndex ?? 0)) deliver(first.request, first.answer);
+      else this.#confirmLeadership(first.request, first.answer);
     }
     if (this.#orphans.length > 0) this.#resolveOrphans(commitIndex, termAt);
   }

@@ -77,6 +77,11 @@ export class WriteRequest implements Listable {
     return this.call.action.kind === "setting";
   }
 
+  get isCall(): boolean {
+    const { action } = this.call;
+    return action.kind === "batch" && action.isCall === true;
+  }
+
   /** Whether this is an intermediate step of a transaction. Only the final step has to wait for Raft. */
   get isProvisional(): boolean {
     const { kind } = this.call.action;

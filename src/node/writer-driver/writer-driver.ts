@@ -134,6 +134,13 @@ export class WriterDriver {
     this.#open();
   }
 
+  /** Replaces a working writer to load new procedures. In any other state, the writer executes no requests. */
+  reload(): void {
+    const { kind } = this.#shared.state;
+    const isWorking = kind === "starting" || kind === "following" || kind === "leading";
+    if (isWorking) this.#replace("reload", "the procedures have changed");
+  }
+
   /** Stores the configuration in the database. Must be called before the corresponding log entry is applied. */
   configure(configuration: Configuration): void {
     this.#configuration = configuration;
@@ -246,6 +253,7 @@ export class WriterDriver {
       }),
       memoryUsed: ifCurrent((bytes) => this.leader.checkMemory(bytes)),
       spaceUsed: ifCurrent((bytes) => events.spaceUsed(bytes)),
+      proceduresLoaded: ifCurrent(() => this.leader.proceduresLoaded()),
       exited: ifCurrent((reason) => this.#exited(reason)),
     });
     this.#shared.state = { kind: "starting", writer };
@@ -302,7 +310,8 @@ export class WriterDriver {
 
   /** Kills the writer and starts a new one, which re-executes the requests that were not proposed. */
   #replace(cause: WriterRestart, reason: string, keptBegin?: WriteRequest): void {
-    this.#parts.logger.warn({ reason, applied: this.applied }, "replacing the writer process");
+    const level = cause === "reload" ? "info" : "warn";
+    this.#parts.logger[level]({ reason, applied: this.applied }, "replacing the writer process");
     this.#parts.events.restarted(cause);
     const { writer } = this.#shared.state;
     this.leader.requeue(keptBegin);

@@ -34,6 +34,7 @@ export interface WriterLeaderParts {
   readonly proposals: Pick<Proposals, "propose" | "respond">;
   readonly clock: Pick<LogClock, "timeMs">;
   readonly writeDeadlineMs: number;
+  readonly procedureDeadlineMs: number;
   /** Returns the maximum memory that the writer process may use while it executes a request. */
   memoryBytes(): number;
   /** Returns the request's ID in `balsa activity`. */
@@ -87,6 +88,8 @@ export class WriterLeader {
   /** The setting change at the front of the queue, and the time at which it reached the front. */
   #nextSetting: { readonly id: number; readonly sinceMs: number } | null = null;
   #loggedHolderId: string | null = null;
+  /** Whether the writer has loaded its procedures. The time that this takes does not count against the first call. */
+  #hasProcedures = false;
 
   constructor(parts: WriterLeaderParts, shared: SharedState, driver: Driver) {
     this.#parts = parts;
@@ -215,12 +218,18 @@ export class WriterLeader {
     this.#noop = null;
   }
 
+  proceduresLoaded(): void {
+    this.#hasProcedures = true;
+    this.#headSinceMs = this.#clock.nowMs();
+  }
+
   advanceTime(timeMs: number): void {
     this.#timeMs = Math.max(this.#timeMs, timeMs);
   }
 
   /** Requeues the executing requests for the next writer. Aborts all transactions except the one started by `keptBegin`. */
   requeue(keptBegin?: WriteRequest): void {
+    this.#hasProcedures = false;
     this.#exclusive.lose(WRITER_EXITED);
     const requests = this.executing.drain().filter((request) => {
       if (request === keptBegin) return true;
@@ -383,7 +392,7 @@ export class WriterLeader {
   }
 
   #checkDeadlines(): void {
-    const { environment, writeDeadlineMs } = this.#parts;
+    const { environment, writeDeadlineMs, procedureDeadlineMs } = this.#parts;
     const nowMs = environment.monotonicMs();
     this.#waiting.expire(nowMs, () => this.#explainTimeout());
     this.#exclusive.expire(nowMs);
@@ -392,9 +401,13 @@ export class WriterLeader {
     if (head === undefined || !this.#isLeading) return;
     if (head.isDiscarded) return this.#restartWriter("cancel", CANCELLED);
     const ranMs = nowMs - this.#headSinceMs;
-    if (ranMs >= writeDeadlineMs || (nowMs >= head.deadlineAtMs && ranMs >= RUN_MS_MIN)) {
-      const limit = `the node's limit is ${writeDeadlineMs} ms (writeDeadlineMs, balsa serve --write-deadline-ms)`;
-      const message = `the write was stopped after ${Math.round(ranMs)} ms; ${limit}`;
+    const [what, limitMs] =
+      head.isCall && this.#hasProcedures
+        ? ["procedure", procedureDeadlineMs]
+        : ["write", writeDeadlineMs];
+    if (ranMs >= limitMs || (nowMs >= head.deadlineAtMs && ranMs >= RUN_MS_MIN)) {
+      const limit = `the node's limit is ${limitMs} ms (${what}DeadlineMs, balsa serve --${what}-deadline-ms)`;
+      const message = `the ${what} was stopped after ${Math.round(ranMs)} ms; ${limit}`;
       head.fail(failure("DEADLINE_EXCEEDED", message));
       this.executing.shift();
       return this.#restartWriter("deadline", "a write exceeded its deadline");

@@ -8,6 +8,7 @@ import { type Limits, requestTooLarge } from "../../model/limits.ts";
 import { batchBytes } from "../../model/write-action.ts";
 import type { ExecuteSink, ForwardRead, NodeService } from "../../ports/node-service.ts";
 import type { ExecuteRequest, OpenSessionRequest } from "../../wire/generated/messages.ts";
+import { isCall } from "../../wire/procedure-codec.ts";
 import type { Caller } from "../access/access.ts";
 import type { ForwardedCall, Forwarder, RunningWrite } from "./forwarder.ts";
 import { detached } from "./request-inbox.ts";
@@ -32,7 +33,7 @@ export function toWrite(
     action:
       request.resolveTransaction === true
         ? { kind: "resolveTransaction" }
-        : { kind: "batch", batch: detached(request.batch) },
+        : { kind: "batch", batch: detached(request.batch), isCall: isCall(request.batch) },
     session: request.session,
     sequence: request.sequence,
     acknowledgedThrough: request.acknowledgedThrough,

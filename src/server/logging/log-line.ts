@@ -44,10 +44,12 @@ export function textFormatter(
 /** The log record fields that `balsa cluster` reacts to. `leader` is 0 if no leader is known. */
 export type NodeEvent =
   | { readonly event: "listening" }
+  | { readonly event: "procedures"; readonly version: string }
   | { readonly event: "leader"; readonly leader: number; readonly term: number };
 
-export function toNodeEvent({ event, leader, term }: LogRecord): NodeEvent | null {
+export function toNodeEvent({ event, leader, term, version }: LogRecord): NodeEvent | null {
   if (event === "listening") return { event };
+  if (event === "procedures" && typeof version === "string") return { event, version };
   if (event !== "leader" || typeof leader !== "number" || typeof term !== "number") return null;
   return { event, leader, term };
 }

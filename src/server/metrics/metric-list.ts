@@ -71,6 +71,11 @@ export const METRICS: readonly Metric[] = [
   gauge("balsa_is_serving", "Whether the node can serve requests.", ({ status }) =>
     Number(status.unavailableReason === undefined),
   ),
+  gauge(
+    "balsa_procedures_version",
+    "Hash of the node's procedures as a number, or 0 if it has none.",
+    ({ status }) => Number.parseInt(status.proceduresVersion ?? "0", 16),
+  ),
   gauge("balsa_raft_term", "Current Raft term.", ({ status }) => status.term),
   {
     ...counter("balsa_leader_changes_total", "Number of leader changes seen by the node."),

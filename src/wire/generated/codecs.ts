@@ -109,6 +109,8 @@ function StatusResponse$encode(m,w,q){
     ArchiveProgress$encode(m.archive,w.uint32(186).fork(),q+1).ldelim()
   if(m.caller!==undefined)
     StatusCaller$encode(m.caller,w.uint32(194).fork(),q+1).ldelim()
+  if(m.proceduresVersion!==undefined)
+    w.uint32(202).string(m.proceduresVersion)
   return w
 }
 function StatusResponse$decode(r,l,e,n){
@@ -125,7 +127,7 @@ function StatusResponse$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={id:0,role:undefined,term:0,leader:0,leaderAddress:undefined,lastIndex:0,commitIndex:0,appliedIndex:0,lagMs:0,databaseBytes:0,clusterId:undefined,version:"",address:"",members:[],unavailableReason:undefined,pid:0,configurationIndex:0,engineVersion:undefined,ownEngineVersion:"",settings:[],problems:[],archiveProblem:undefined,archive:undefined,caller:undefined}
+  m={id:0,role:undefined,term:0,leader:0,leaderAddress:"",lastIndex:0,commitIndex:0,appliedIndex:0,lagMs:0,databaseBytes:0,clusterId:"",version:"",address:"",members:[],unavailableReason:"",pid:0,configurationIndex:0,engineVersion:"",ownEngineVersion:"",settings:[],problems:[],archiveProblem:"",archive:undefined,caller:undefined,proceduresVersion:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -229,6 +231,10 @@ function StatusResponse$decode(r,l,e,n){
       }
       case 194:{
         m.caller=StatusCaller$decode(r,r.uint64(),undefined,n+1)
+        break
+      }
+      case 202:{
+        m.proceduresVersion=r.string()
         break
       }
       default:
@@ -2587,6 +2593,8 @@ function TransactionAction$encode(m,w,q){
     w.uint32(16).uint64(m.nowMs)
   if(true)
     w.uint32(26).bytes(m.result)
+  if(m.procedure!==undefined)
+    w.uint32(34).string(m.procedure)
   return w
 }
 function TransactionAction$decode(r,l,e,n){
@@ -2603,7 +2611,7 @@ function TransactionAction$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={steps:[],nowMs:0,result:NO_BYTES}
+  m={steps:[],nowMs:0,result:NO_BYTES,procedure:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -2619,6 +2627,10 @@ function TransactionAction$decode(r,l,e,n){
       }
       case 26:{
         m.result=r.bytes()
+        break
+      }
+      case 34:{
+        m.procedure=r.string()
         break
       }
       default:

@@ -78,6 +78,8 @@ export interface StatusResponse {
   readonly archive?: ArchiveProgress | undefined;
   /** the caller of this request */
   readonly caller?: StatusCaller | undefined;
+  /** a hash of the node's procedure code; absent if it has none */
+  readonly proceduresVersion?: string | undefined;
 }
 
 /** The caller's identity as authenticated by the node. */
@@ -413,6 +415,8 @@ export interface TransactionAction {
   readonly nowMs: number;
   /** Encoded balsa.v1.BatchResult: the response to the commit */
   readonly result: Uint8Array;
+  /** the procedure that executed the steps; only for display */
+  readonly procedure?: string | undefined;
 }
 
 export interface LoggedStep {

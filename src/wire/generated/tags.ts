@@ -1,7 +1,7 @@
 // Code generated from proto/ by `npm run generate`. DO NOT EDIT.
 
 // The tag of each field: its number × 8 + its wire type.
-export const STATUS_RESPONSE = { id: 8, role: 16, term: 24, leader: 32, leaderAddress: 42, lastIndex: 48, commitIndex: 56, appliedIndex: 64, lagMs: 72, databaseBytes: 80, clusterId: 90, version: 98, address: 106, members: 114, unavailableReason: 122, pid: 128, configurationIndex: 136, engineVersion: 146, ownEngineVersion: 154, settings: 162, problems: 170, archiveProblem: 178, archive: 186, caller: 194 } as const;
+export const STATUS_RESPONSE = { id: 8, role: 16, term: 24, leader: 32, leaderAddress: 42, lastIndex: 48, commitIndex: 56, appliedIndex: 64, lagMs: 72, databaseBytes: 80, clusterId: 90, version: 98, address: 106, members: 114, unavailableReason: 122, pid: 128, configurationIndex: 136, engineVersion: 146, ownEngineVersion: 154, settings: 162, problems: 170, archiveProblem: 178, archive: 186, caller: 194, proceduresVersion: 202 } as const;
 export const STATUS_CALLER = { user: 10, role: 18 } as const;
 export const ARCHIVE_PROGRESS = { archivedIndex: 8, lagMs: 16 } as const;
 export const PROBLEM = { code: 10, severity: 16, message: 26, fix: 34, runbook: 42 } as const;
@@ -35,7 +35,7 @@ export const BATCH_ACTION = { batch: 10, failed: 18 } as const;
 export const SETTING = { name: 10, value: 18 } as const;
 export const LOGGED_CONTENT = { index: 8, digest: 18 } as const;
 export const LOGGED_VERDICT = { index: 8, digest: 21, detail: 26 } as const;
-export const TRANSACTION_ACTION = { steps: 10, nowMs: 16, result: 26 } as const;
+export const TRANSACTION_ACTION = { steps: 10, nowMs: 16, result: 26, procedure: 34 } as const;
 export const LOGGED_STEP = { kind: 8, batch: 18, statement: 24, failed: 34, timeMs: 40 } as const;
 export const FAILED_STATEMENT = { index: 8, code: 18, message: 26, savepoint: 32 } as const;
 export const STORED_ANSWERS = { sequences: 8, results: 18 } as const;
@@ -43,7 +43,12 @@ export const VALUE = { integer: 8, real: 17, text: 26, blob: 34 } as const;
 export const STATEMENT = { sql: 10, args: 18, named: 26, connection: 34 } as const;
 export const STATEMENT_NAMED_ENTRY = { key: 10, value: 18 } as const;
 export const CONNECTION_STATE = { lastInsertRowid: 8, changes: 16, keys: 24 } as const;
-export const BATCH = { statements: 10, script: 16, onError: 24, replay: 34, connection: 42 } as const;
+export const BATCH = { statements: 10, script: 16, onError: 24, replay: 34, connection: 42, call: 50, resent: 56 } as const;
+export const PROCEDURE_CALL = { name: 10, args: 18 } as const;
+export const PROCEDURE_VALUE = { undefined: 8, boolean: 16, number: 25, bigint: 32, text: 42, blob: 50, date: 57, list: 66, object: 74 } as const;
+export const PROCEDURE_LIST = { values: 10 } as const;
+export const PROCEDURE_OBJECT = { properties: 10 } as const;
+export const PROCEDURE_PROPERTY = { name: 10, value: 18 } as const;
 export const WRITE_OPTIONS = { foreignKeys: 8 } as const;
 export const REPLAY = { timeMs: 8, seed: 18, steps: 34, end: 40 } as const;
 export const REPLAY_STEP = { kind: 8, batch: 18, checksum: 26, rowids: 32 } as const;
@@ -52,7 +57,7 @@ export const REPLAY_ANSWER = { result: 10, checksum: 18, failure: 26 } as const;
 export const ROWIDS = { rowids: 8 } as const;
 export const ROW = { values: 10 } as const;
 export const STATEMENT_RESULT = { columns: 10, rows: 18, changes: 24, lastInsertRowid: 32, failure: 42, types: 50 } as const;
-export const BATCH_RESULT = { results: 10, notApplied: 16, replay: 26 } as const;
+export const BATCH_RESULT = { results: 10, notApplied: 16, replay: 26, returned: 34 } as const;
 export const EXECUTE_REQUEST = { batch: 10, session: 16, sequence: 24, acknowledgedThrough: 32, timeoutMs: 40, noForward: 48, resolveTransaction: 56, writeOptions: 74 } as const;
 export const EXECUTE_RESPONSE = { result: 10, index: 16 } as const;
 export const OPEN_SESSION_REQUEST = { timeoutMs: 8, noForward: 16 } as const;

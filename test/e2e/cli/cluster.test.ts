@@ -5,6 +5,7 @@ import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join, relative } from "node:path";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
+import { connect } from "../../../src/client/index.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { freePorts } from "../../../src/testing/free-ports.ts";
 import { balsa, isAlive, killAll, RunningCommand, until } from "../../cli/command.ts";
@@ -104,6 +105,22 @@ describe("a cluster", () => {
 });
 
 describe("a cluster that cannot start", () => {
+  test("balsa cluster reloads its procedures, and keeps the old ones after a syntax error", async () => {
+    const edit = (text: string) => writeFileSync(join(dir, "imported.mjs"), text);
+    writeFileSync(join(dir, "procedures.mjs"), 'export * from "./imported.mjs";');
+    edit("export const edition = () => 1;");
+    const cluster = startCluster("--nodes", "1", "--procedures", join(dir, "procedures.mjs"));
+    await cluster.prints(/^-- the nodes have loaded version \w{12} of the procedures$/m);
+    await using db = connect(`balsa://127.0.0.1:${port}?deadlineMs=60000`);
+    const { edition } = db.procedures<{ edition(): number }>();
+    expect(await edition()).toBe(1);
+    edit("export const edition = (");
+    await expect.poll(() => cluster.err).toMatch(/cannot load its procedures .*SyntaxError/);
+    expect(await edition()).toBe(1);
+    edit("export const edition = () => 2;");
+    await expect.poll(edition).toBe(2);
+  });
+
   test("balsa cluster reports a port that is in use and starts no nodes", async () => {
     const server = createServer();
     await new Promise<void>((resolve) => server.listen(port + 1, "127.0.0.1", resolve));

@@ -1,0 +1,107 @@
+/**
+ * Loads the procedure module in a child process.
+ *
+ * When a node starts, a separate process imports the module and records its code. Writers import that recording, so they run the
+ * same code even after the files have changed (docs/decisions/procedures.md).
+ */
+
+import { writeSync } from "node:fs";
+import { register } from "node:module";
+import { MessageChannel, receiveMessageOnPort } from "node:worker_threads";
+import { type Failure, failure } from "../../model/errors.ts";
+import { isReservedName } from "../../model/procedure.ts";
+import { messageOf } from "../../std/error-message.ts";
+import type { HooksData, ModuleRecording } from "./module-hooks.ts";
+import {
+  detectAsynchronousWork,
+  type ProcedureFunction,
+  refuseRunningCall,
+} from "./procedure-run.ts";
+
+/** The code that a node gives to its writers, or the reason why it has none. */
+export type ProcedureCode =
+  | { readonly kind: "recorded"; readonly url: string; readonly recording: ModuleRecording }
+  | { readonly kind: "missing"; readonly reason: string };
+
+/** The procedures by name, or the reason why there are none. */
+export type LoadedProcedures = ReadonlyMap<string, ProcedureFunction> | string;
+
+export const NO_PROCEDURES = "the leader was started without --procedures";
+const NAME_SHOWN_MAX = 200;
+
+export function findProcedure(
+  procedures: LoadedProcedures,
+  name: string,
+): ProcedureFunction | Failure {
+  const found = typeof procedures === "string" ? undefined : procedures.get(name);
+  if (found !== undefined) return found;
+  const reason =
+    typeof procedures === "string" ? procedures : "the leader's module exports no such function";
+  const procedure = name.slice(0, NAME_SHOWN_MAX);
+  const message = `cannot call ${procedure}: ${reason}`;
+  return failure("NO_SUCH_PROCEDURE", message, "not-applied", { procedure });
+}
+
+/** Imports the module from disk. @throws whatever the module throws */
+export async function recordProcedures(url: string): Promise<ModuleRecording> {
+  const { port1, port2: port } = new MessageChannel();
+  await importProcedures(url, { kind: "record", port });
+  const recording: ModuleRecording[number][] = [];
+  for (let next = receiveMessageOnPort(port1); next; next = receiveMessageOnPort(port1)) {
+    recording.push(next.message);
+  }
+  return recording;
+}
+
+/** Imports the recorded code in the writer. */
+export async function importRecorded(code: ProcedureCode): Promise<LoadedProcedures> {
+  if (code.kind === "missing") return code.reason;
+  try {
+    const procedures = await importProcedures(code.url, { ...code, kind: "replay" });
+    detectAsynchronousWork();
+    return procedures;
+  } catch (error) {
+    return `the leader cannot load its procedures: ${messageOf(error)}`;
+  }
+}
+
+async function importProcedures(url: string, data: HooksData): Promise<LoadedProcedures> {
+  adaptProcess();
+  const transferList = data.kind === "record" ? [data.port] : [];
+  register(new URL("./module-hooks.js", import.meta.url), { data, transferList });
+  // Check the name first, because `import()` would call an exported `then`.
+  const wrapper = `export * as exported from ${JSON.stringify(url)}`;
+  const { exported } = await import(`data:text/javascript,${encodeURIComponent(wrapper)}`);
+  const isCommonJs = typeof exported.default === "object";
+  const procedures = new Map<string, ProcedureFunction>();
+  for (const [name, value] of Object.entries({
+    ...(isCommonJs && exported.default),
+    ...exported,
+  })) {
+    if (typeof value !== "function") continue;
+    if (isReservedName(name)) throw new Error(`a procedure cannot be named ${name}; rename it`);
+    procedures.set(name, value as ProcedureFunction);
+  }
+  if (procedures.size === 0) throw new Error("the module exports no functions");
+  return procedures;
+}
+
+/** Replaces the parts of `process` that depend on the event loop. */
+function adaptProcess(): void {
+  // A real exit would wait forever for the watchdog thread.
+  process.exit = () => {
+    refuseRunningCall("called process.exit(); throw an error instead");
+    throw new Error("process.exit() is not allowed in procedures");
+  };
+  // The node logs what its children write to standard error.
+  const write = (chunk: string | Uint8Array): boolean => {
+    try {
+      writeSync(2, Buffer.from(chunk));
+    } catch {
+      // Losing a log line is better than failing the call.
+    }
+    return true;
+  };
+  process.stdout.write = write;
+  process.stderr.write = write;
+}

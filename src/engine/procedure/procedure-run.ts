@@ -1,0 +1,293 @@
+/**
+ * Runs a procedure's function, and provides the `tx` through which it executes statements.
+ *
+ * The function can catch SQLite's errors. Any other error is recorded here before it is thrown, and fails the call regardless of
+ * what the function does next.
+ */
+
+import { createHook } from "node:async_hooks";
+import { toArgs } from "../../model/args.ts";
+import { BalsaError, type Failure, failure, toError, toFailure } from "../../model/errors.ts";
+import type { Limits } from "../../model/limits.ts";
+import type { ProcedureStatement, ProcedureTransaction } from "../../model/procedure.ts";
+import type { Value } from "../../model/value.ts";
+import type { ExecuteOutcome } from "../../ports/engine.ts";
+import { decodeArguments, encodeReturned, type ProcedureCall } from "../../wire/procedure-codec.ts";
+import { type DecodedResult, decodeBatchResult } from "../../wire/result-codec.ts";
+import { encodeBatch, encodeScript } from "../../wire/statement-codec.ts";
+import { EngineFault } from "../engine-fault.ts";
+import { isSqlite } from "../execution/request-outcome.ts";
+
+export type ProcedureFunction = (tx: ProcedureTransaction, ...args: unknown[]) => unknown;
+
+type Outcome = Extract<ExecuteOutcome, { kind: "answer" | "failure" | "broken" }>;
+
+/** The open transaction in which a procedure runs. */
+export interface ProcedureSteps {
+  /** Executes an encoded balsa.v1.Batch. If `isOneRowEnough`, a read stops after its first row. */
+  run(batch: Uint8Array, isOneRowEnough: boolean): Outcome;
+  nest(kind: "savepoint" | "release" | "rollbackTo"): Outcome;
+}
+
+type State =
+  | { readonly kind: "idle" | "returned" }
+  /** A step has started. The state remains if the stack overflows in the middle of the step. */
+  | { readonly kind: "stepping" }
+  | { readonly kind: "failed"; readonly outcome: Exclude<Outcome, { kind: "answer" }> }
+  /** A step threw an error that is meant for the executor or ends the process. */
+  | { readonly kind: "interrupted"; readonly error: unknown };
+
+const IDLE: State = { kind: "idle" };
+const STEPPING: State = { kind: "stepping" };
+const RETURNED: State = { kind: "returned" };
+/** Maximum length of each text that is copied from a thrown error. */
+const TEXT_MAX = 4_000;
+/** The errors that `tx` has thrown for SQLite. They reach the caller unchanged, unlike errors that a procedure creates. */
+const sqliteErrors = new WeakMap<object, Failure>();
+
+let running: ProcedureRun | null = null;
+
+const ASYNCHRONOUS: ReadonlyMap<string, string> = new Map([
+  ["PROMISE", "a promise"],
+  ["Timeout", "a timer"],
+  ["Immediate", "a timer"],
+]);
+/** Detects work that would silently never run, because the writer does not return to the event loop. */
+const asynchronousWork = createHook({
+  init(_id, type) {
+    const what = ASYNCHRONOUS.get(type);
+    if (what === undefined) return;
+    running?.refuse(`created ${what}; procedures must be synchronous, so remove async and await`);
+  },
+});
+
+/** Makes calls fail if they create promises or timers. This slows down all promises, so only the writer process enables it. */
+export function detectAsynchronousWork(): void {
+  asynchronousWork.enable();
+}
+
+/** Fails the running call, if there is one. @param problem completes the sentence "procedure NAME …" */
+export function refuseRunningCall(problem: string): void {
+  running?.refuse(problem);
+}
+
+export class ProcedureRun {
+  readonly limits: Limits;
+  readonly #call: ProcedureCall;
+  readonly #steps: ProcedureSteps;
+  #state: State = IDLE;
+
+  constructor(call: ProcedureCall, steps: ProcedureSteps, limits: Limits) {
+    this.#call = call;
+    this.#steps = steps;
+    this.limits = limits;
+  }
+
+  /**
+   * Calls the function and encodes its result. The caller must commit or roll back.
+   *
+   * @throws whatever a step threw, such as NeedsSavepoint or EngineFault
+   */
+  run(procedure: ProcedureFunction): Outcome {
+    let outcome: Outcome;
+    running = this;
+    try {
+      outcome = this.#invoke(procedure);
+    } catch (error) {
+      outcome = { kind: "failure", failure: thrownFailure(this.#call.name, error) };
+    }
+    running = null;
+    const state = this.#state;
+    this.#state = RETURNED;
+    if (state.kind === "interrupted") throw state.error;
+    if (state.kind === "stepping") throw new EngineFault("a procedure interrupted a statement");
+    return state.kind === "failed" ? state.outcome : outcome;
+  }
+
+  #invoke(procedure: ProcedureFunction): Outcome {
+    const args = this.check(() => decodeArguments(this.#call));
+    const value = this.#synchronous(procedure(this.#transaction(), ...args));
+    const bytesMax = Math.min(this.limits.requestBytes, this.limits.resultBytes);
+    const result = this.check(() => encodeReturned(this.#call.name, value, bytesMax));
+    return { kind: "answer", result, index: 0 };
+  }
+
+  #transaction(): ProcedureTransaction {
+    return {
+      prepare: <R>(sql: string) => new RunStatement<R>(this, sql),
+      exec: (sql) => void this.execute(() => encodeScript(sql, this.limits), false),
+      savepoint: (run) => this.#savepoint(run),
+    };
+  }
+
+  #savepoint<T>(run: () => T): T {
+    this.#step(() => this.#steps.nest("savepoint"));
+    let value: T;
+    try {
+      value = this.#synchronous(run());
+    } catch (error) {
+      this.#step(() => this.#steps.nest("rollbackTo"));
+      throw error;
+    }
+    this.#step(() => this.#steps.nest("release"));
+    return value;
+  }
+
+  #synchronous<T>(value: T): T {
+    if (value instanceof Promise) this.refuse("returned a promise; procedures must be synchronous");
+    return value;
+  }
+
+  /** Executes a batch. @returns an encoded balsa.v1.BatchResult */
+  execute(encode: () => Uint8Array, isOneRowEnough: boolean): Uint8Array {
+    const batch = this.check(encode);
+    return this.#step(() => this.#steps.run(batch, isOneRowEnough));
+  }
+
+  #step(run: () => Outcome): Uint8Array {
+    if (this.#state !== IDLE) throw this.#unusable();
+    this.#state = STEPPING;
+    let outcome: Outcome;
+    try {
+      outcome = run();
+    } catch (error) {
+      this.#state = { kind: "interrupted", error };
+      throw this.#unusable();
+    }
+    if (outcome.kind === "answer") {
+      this.#state = IDLE;
+      return outcome.result;
+    }
+    const isCatchable = outcome.kind === "failure" && isSqlite(outcome.failure);
+    this.#state = isCatchable ? IDLE : { kind: "failed", outcome };
+    const error = toError(outcome.failure);
+    if (isCatchable) sqliteErrors.set(error, outcome.failure);
+    throw error;
+  }
+
+  /** Calls a function whose BalsaError must fail the call. */
+  check<T>(run: () => T): T {
+    try {
+      return run();
+    } catch (error) {
+      if (error instanceof BalsaError) this.#fail(toFailure(error));
+      throw error;
+    }
+  }
+
+  refuse(problem: string): void {
+    const { name: procedure } = this.#call;
+    this.#fail(
+      failure("REFUSED", `procedure ${procedure} ${problem}`, "not-applied", { procedure }),
+    );
+  }
+
+  #fail(reason: Failure): void {
+    if (this.#state !== IDLE) return;
+    this.#state = { kind: "failed", outcome: { kind: "failure", failure: reason } };
+  }
+
+  #unusable(): Error {
+    if (this.#state.kind === "failed") return toError(this.#state.outcome.failure);
+    if (this.#state !== RETURNED)
+      return new BalsaError("TRANSACTION_ABORTED", "the call was interrupted");
+    const problem =
+      "used a tx or a statement from an earlier call; prepare statements in each call";
+    refuseRunningCall(problem);
+    return new BalsaError("REFUSED", `a procedure ${problem}`);
+  }
+}
+
+class RunStatement<R> implements ProcedureStatement<R> {
+  readonly #run: ProcedureRun;
+  readonly #sql: string;
+  #mode: "object" | "pluck" | "raw" = "object";
+  #integers: "auto" | "bigint" = "auto";
+
+  constructor(run: ProcedureRun, sql: string) {
+    this.#run = run;
+    this.#sql = sql;
+  }
+
+  run(...args: readonly unknown[]): ReturnType<ProcedureStatement["run"]> {
+    const { changes, lastInsertRowid } = this.#execute(args, false);
+    return { changes, lastInsertRowid };
+  }
+
+  get(...args: readonly unknown[]): R | undefined {
+    return this.#rows(args, true)[0];
+  }
+
+  all(...args: readonly unknown[]): R[] {
+    return this.#rows(args, false);
+  }
+
+  iterate(...args: readonly unknown[]): IterableIterator<R> {
+    return this.#rows(args, false).values();
+  }
+
+  pluck<V>(isOn = true): ProcedureStatement<V> {
+    return this.#switch("pluck", isOn);
+  }
+
+  raw<V>(isOn = true): ProcedureStatement<V> {
+    return this.#switch("raw", isOn);
+  }
+
+  safeIntegers(isOn = true): this {
+    this.#integers = isOn ? "bigint" : "auto";
+    return this;
+  }
+
+  #switch<V>(mode: "pluck" | "raw", isOn: boolean): ProcedureStatement<V> {
+    if (isOn) this.#mode = mode;
+    else if (this.#mode === mode) this.#mode = "object";
+    return this as ProcedureStatement<unknown> as ProcedureStatement<V>;
+  }
+
+  #rows(args: readonly unknown[], isOneRowEnough: boolean): R[] {
+    const { columns, rows } = this.#execute(args, isOneRowEnough);
+    if (columns.length === 0) {
+      const problem = "read rows from a statement that returns none; use run(), or add RETURNING";
+      this.#run.refuse(problem);
+      throw new BalsaError("REFUSED", `a procedure ${problem}`);
+    }
+    // The caller declares the type of the rows; it is not checked.
+    if (this.#mode !== "pluck") return rows as R[];
+    return (rows as readonly object[] as Value[][]).map(([first]) => first as R);
+  }
+
+  #execute(args: readonly unknown[], isOneRowEnough: boolean): DecodedResult {
+    const encode = () => encodeBatch([{ sql: this.#sql, args: toArgs(args) }], this.#run.limits);
+    const result = this.#run.execute(encode, isOneRowEnough);
+    return decodeBatchResult(result, this.#integers, this.#mode !== "object")[0] as DecodedResult;
+  }
+}
+
+/** Describes whatever a procedure threw. */
+function thrownFailure(procedure: string, error: unknown): Failure {
+  const facts: { [name: string]: string } = { procedure };
+  let message = "the procedure threw a value that cannot be converted to a string";
+  try {
+    const fields: { readonly [name: string]: unknown } = Object(error);
+    const location = locationOf(fields["stack"]);
+    if (location !== null) facts["location"] = location.slice(0, TEXT_MAX);
+    const known = sqliteErrors.get(fields);
+    if (known !== undefined) return { ...known, facts };
+    message = String(fields["message"] ?? error).slice(0, TEXT_MAX);
+    for (const name of ["name", "code"]) {
+      if (fields[name] !== undefined) facts[name] = String(fields[name]).slice(0, TEXT_MAX);
+    }
+  } catch {
+    // A getter or toString() threw, so report what is known so far.
+  }
+  return failure("PROCEDURE_FAILED", message, "not-applied", facts);
+}
+
+const OWN_CODE = new URL("../../", import.meta.url).pathname;
+
+/** Returns the innermost stack frame outside Balsa. */
+function locationOf(stack: unknown): string | null {
+  const frames = typeof stack === "string" ? (stack.match(/(?<=^ {4}at ).*/gm) ?? []) : [];
+  return frames.find((frame) => !frame.includes(OWN_CODE)) ?? null;
+}

@@ -1,0 +1,307 @@
+/** Procedures on real nodes: loading and pinning their code, runaway code, and faults during calls. */
+
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { dirname, join } from "node:path";
+import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import {
+  BalsaError,
+  type CallMessage,
+  type Database,
+  type ProcedureTransaction,
+  subscribe,
+} from "../../../src/client/index.ts";
+import { removeDirectory } from "../../../src/std/files.ts";
+import { TestCluster } from "../../../src/testing/cluster.ts";
+import { randomOf } from "../../support/random.ts";
+
+const CLIENT = new URL("../../../dist/client/index.js", import.meta.url).href;
+const FILES = {
+  "procedures.mjs": `
+    import { Real, SqlError } from "${CLIENT}";
+    import dependency from "dependency";
+    import { edition } from "./edition.mjs";
+    const add = (tx, id, amount) => tx.prepare("UPDATE account SET balance = balance + ? WHERE id = ?").run(amount, id);
+    export function transfer(tx, id, from, to, amount) {
+      if (tx.prepare("SELECT balance FROM account WHERE id = ?").pluck().get(from) < amount) return null;
+      add(tx, from, -amount);
+      add(tx, to, amount);
+      return tx.prepare("INSERT INTO transfer VALUES (?, ?, ?, ?)").run(id, from, to, amount).lastInsertRowid;
+    }
+    export const count = (tx) => tx.prepare("SELECT count(*) FROM transfer").pluck().get();
+    export const echo = (tx, ...args) => args;
+    export const editions = () => [edition, dependency];
+    export function classes(tx) {
+      try {
+        tx.exec("nonsense");
+      } catch (error) {
+        return [error instanceof SqlError, tx.prepare("SELECT typeof(?)").pluck().get(new Real(1))];
+      }
+    }
+    const FAULTS = {
+      throws() { throw Object.assign(new RangeError("insufficient funds"), { code: "FUNDS" }); },
+      loops() { for (;;); },
+      crashes() { process.kill(process.pid, "SIGKILL"); },
+      exits() { process.exit(0); },
+      recurses: (tx) => 1 + FAULTS.recurses(tx, tx.prepare("SELECT 1").get()),
+      async awaits(tx) { await null; add(tx, 0, 1); },
+      forgets(tx) { FAULTS.awaits(tx); },
+      schedules(tx) { setTimeout(() => add(tx, 0, 1)); },
+    };
+    export function misbehave(tx, fault) {
+      add(tx, 0, 1);
+      return FAULTS[fault](tx);
+    }
+    export function print() {
+      console.log("printed by a procedure");
+    }`,
+  "edition.mjs": "export const edition = 1;",
+  "node_modules/dependency/index.js": 'module.exports = require("./inner.js");',
+  "node_modules/dependency/inner.js": 'module.exports = require("./edition.json");',
+  "node_modules/dependency/edition.json": "1",
+};
+
+interface Module {
+  transfer(tx: ProcedureTransaction, ...args: [string, number, number, number]): number | null;
+  count(tx: ProcedureTransaction): number;
+  echo(tx: ProcedureTransaction, ...args: unknown[]): unknown[];
+  editions(): number[];
+  classes(): unknown;
+  misbehave(tx: ProcedureTransaction, fault: string): void;
+  print(): void;
+  unknown(): void;
+}
+
+const ACCOUNTS = 4;
+const BALANCE = 1_000;
+const dir = mkdtempSync(join(tmpdir(), "balsa-procedures-"));
+let cluster: TestCluster;
+let db: Database;
+
+function write(files: { readonly [name: string]: string }): void {
+  for (const [name, text] of Object.entries(files)) {
+    mkdirSync(dirname(join(dir, name)), { recursive: true });
+    writeFileSync(join(dir, name), text);
+  }
+}
+
+const call = () => db.procedures<Module>();
+const total = async () => (await db.prepare("SELECT sum(balance) FROM account").raw().get())?.[0];
+
+beforeAll(async () => {
+  write(FILES);
+  cluster = await TestCluster.start({
+    procedures: join(dir, "procedures.mjs"),
+    args: ["--procedure-deadline-ms", "5000"],
+  });
+  db = cluster.connect({ deadlineMs: 60_000 });
+  await db.exec(`
+    CREATE TABLE account (id INTEGER PRIMARY KEY, balance INTEGER NOT NULL CHECK (balance >= 0));
+    CREATE TABLE transfer (id TEXT, source, target, amount);
+    INSERT INTO account SELECT key, ${BALANCE} FROM json_each('[${Array(ACCOUNTS).fill(0)}]');
+  `);
+});
+
+afterAll(async () => {
+  await cluster?.stop();
+  removeDirectory(dir);
+});
+
+describe("calls", () => {
+  test("arguments and results survive the round trip", async () => {
+    const args = [undefined, 2n ** 60n, { at: new Date(5), bytes: [Buffer.of(1)] }];
+    expect(await call().echo(...args)).toStrictEqual(args);
+  });
+
+  test("the module can use the classes of the client library", async () => {
+    expect(await call().classes()).toEqual([true, "real"]);
+  });
+
+  test("awaiting or printing the procedures object calls nothing", async () => {
+    const procedures = await Promise.resolve(call());
+    expect([`${procedures}`, JSON.stringify(procedures)]).toEqual(["[object Object]", "{}"]);
+  });
+
+  test("an unknown name is rejected", async () => {
+    await expect(call().unknown()).rejects.toMatchObject({ code: "NO_SUCH_PROCEDURE" });
+  });
+
+  test("a call inside a transaction is rejected instead of causing a deadlock", async () => {
+    await expect(db.transaction(() => call().count())).rejects.toMatchObject({
+      code: "NESTED_CALL",
+    });
+  });
+
+  test("subscribers see the name of the procedure", async () => {
+    const calls: CallMessage[] = [];
+    const unsubscribe = subscribe("balsa:call:end", (message) => calls.push(message));
+    await call().echo("secret").finally(unsubscribe);
+    expect(calls).toMatchObject([{ method: "procedure", sql: "CALL echo" }]);
+  });
+
+  test("console output goes to the leader's log", async () => {
+    await call().print();
+    await cluster.until("nothing was logged", 30_000, async () => {
+      return cluster.logTail(50).includes("printed by a procedure") || null;
+    });
+  });
+
+  test.for<[string, RegExp]>([
+    ["throws", /^PROCEDURE_FAILED insufficient funds$/],
+    ["loops", /^DEADLINE_EXCEEDED the procedure was stopped .*--procedure-deadline-ms/],
+    ["crashes", /^PROCESS_CRASHED/],
+    ["exits", /^REFUSED .*process\.exit/],
+    // The result depends on whether the stack overflows in the procedure or in a statement.
+    ["recurses", /^(PROCEDURE_FAILED|PROCESS_CRASHED) .*call stack/],
+    ["awaits", /^REFUSED .*must be synchronous/],
+    ["forgets", /^REFUSED .*created a promise/],
+    ["schedules", /^REFUSED .*created a timer/],
+  ])("a procedure that %s fails and changes nothing", async ([fault, expected]) => {
+    const error: BalsaError = await call()
+      .misbehave(fault)
+      .catch((reason) => reason);
+    expect(`${error.code} ${error.message}`).toMatch(expected);
+    expect(await call().count()).toBe(0);
+    expect(await total()).toBe(ACCOUNTS * BALANCE);
+  });
+});
+
+describe("faults", () => {
+  test("no transfer is lost or repeated during kills, pauses and partitions", {
+    timeout: 240_000,
+  }, async () => {
+    const random = randomOf(1);
+    /** The result of each call: the rowid of its transfer, or null if it must not have taken effect. */
+    const results = new Map<string, number | null>();
+    let newest = 0;
+    let isOver = false;
+    const work = async (client: number) => {
+      const own = cluster.connect({ deadlineMs: 120_000, silenceMs: 500 }).procedures<Module>();
+      for (let count = 0; !isOver; count += 1) {
+        const id = `${client}.${count}`;
+        const [from = 0, to = 0] = [random(), random()].map((one) => Math.floor(one * ACCOUNTS));
+        const acknowledged = newest;
+        try {
+          // A call that only reads must see every transfer that was acknowledged before it began.
+          if (count % 5 === 0) expect(await own.count()).toBeGreaterThanOrEqual(acknowledged);
+          results.set(id, await own.transfer(id, from, to, Math.ceil(random() * BALANCE)));
+          newest = Math.max(newest, results.get(id) ?? 0);
+        } catch (error) {
+          // A call that was running while its leader was paused can exceed the time limit.
+          if (!(error instanceof BalsaError) || !/procedure was stopped/.test(error.message))
+            throw error;
+          if (error.outcome === "not-applied") results.set(id, null);
+          else unknown.add(id);
+        }
+      }
+    };
+    const unknown = new Set<string>();
+    const workers = Promise.all(Array.from({ length: 8 }, (_, client) => work(client)));
+    const progress = () => {
+      const goal = newest + 100;
+      const reached = cluster.until(
+        "the transfers stalled",
+        60_000,
+        async () => newest >= goal || null,
+      );
+      return Promise.race([reached, workers]);
+    };
+    const others = (id: number) => [1, 2, 3].filter((other) => other !== id);
+    try {
+      for (const fault of ["kill", "pause", "partition", "kill", "pause", "partition"]) {
+        const leader = await cluster.ready();
+        await progress();
+        if (fault === "kill") await leader.kill();
+        else if (fault === "pause") leader.signal("SIGSTOP");
+        else await cluster.partition([[leader.id], others(leader.id)]);
+        await progress();
+        leader.start();
+        leader.signal("SIGCONT");
+        await cluster.heal();
+      }
+    } finally {
+      isOver = true;
+    }
+    await workers;
+    type Transfer = { rowid: number; id: string; source: number; target: number; amount: number };
+    const transfers = await db.prepare<Transfer>("SELECT rowid, * FROM transfer").all();
+    const stored = transfers
+      .filter(({ id }) => !unknown.has(id))
+      .map(({ id, rowid }) => `${id} ${rowid}`);
+    const reported = [...results].flatMap(([id, rowid]) =>
+      rowid === null ? [] : [`${id} ${rowid}`],
+    );
+    expect(stored.sort()).toEqual(reported.sort());
+    const balances = Array.from({ length: ACCOUNTS }, (_, id) =>
+      transfers.reduce(
+        (sum, one) => sum + one.amount * (Number(one.target === id) - Number(one.source === id)),
+        BALANCE,
+      ),
+    );
+    expect((await db.prepare("SELECT balance FROM account").raw().all()).flat()).toEqual(balances);
+    await cluster.ready();
+    await cluster.assertIdentical();
+  });
+});
+
+describe("deployments", () => {
+  const problems = async () =>
+    (await cluster.status()).problems.filter(({ code }) => code.startsWith("PROCEDURES"));
+
+  async function restartAndLead(id: number): Promise<void> {
+    await cluster.node(id).stop();
+    cluster.node(id).start();
+    await lead(id);
+  }
+
+  async function lead(id: number): Promise<void> {
+    await cluster.until(`node ${id} did not become the leader`, 60_000, async () => {
+      if ((await cluster.ready()).id === id) return true;
+      return cluster.admin.transferLeadership(id).then(
+        () => null,
+        () => null,
+      );
+    });
+  }
+
+  test("a new writer runs the code that its node loaded, even after the files have changed", async () => {
+    write({
+      "edition.mjs": "export const edition = 2;",
+      "node_modules/dependency/edition.json": "2",
+    });
+    write({ "node_modules/dependency/inner.js": "module.exports = 2;" });
+    rmSync(join(dir, "procedures.mjs"));
+    await expect(call().misbehave("crashes")).rejects.toMatchObject({ code: "PROCESS_CRASHED" });
+    expect(await call().editions()).toEqual([1, 1]);
+  });
+
+  test("the status reports a node whose module differs only in a dependency", async () => {
+    write({ ...FILES, "node_modules/dependency/edition.json": "2" });
+    expect(await problems()).toEqual([]);
+    await restartAndLead(1);
+    expect(await call().editions()).toEqual([1, 2]);
+    expect(await problems()).toMatchObject([{ code: "PROCEDURES_DIFFER" }]);
+  });
+
+  test("a node with a broken module reports it, and still applies and serves other writes", async () => {
+    write({ "edition.mjs": 'throw new Error("bad edition"); export const edition = 0;' });
+    await restartAndLead(1);
+    expect((await problems())[0]).toMatchObject({ code: "PROCEDURES_NOT_LOADED" });
+    await expect(call().count()).rejects.toThrow(/^cannot call count: node 1 .*bad edition/);
+    await db.exec("DELETE FROM transfer");
+    await lead(2);
+    expect(await call().transfer("last", 0, 0, 0)).toBe(1);
+    await cluster.assertIdentical();
+  });
+
+  test.for<[string, string, RegExp]>([
+    ["exports then", "export function then() {}", /cannot be named then/],
+    ["exports no functions", "export const a = 1;", /exports no functions/],
+    ["never finishes loading", "for (;;);", /took longer than/],
+  ])("a test cluster does not start with a module that %s", async ([, text, message]) => {
+    write({ "bad.mjs": text });
+    await expect(TestCluster.start({ nodes: 1, procedures: join(dir, "bad.mjs") })).rejects.toThrow(
+      message,
+    );
+  });
+});
