@@ -16,26 +16,19 @@ import { printPeers } from "./peers.ts";
 import { loadAverage } from "./processes.ts";
 import { readers, readLinearizable, readSession, readStale } from "./read-metrics.ts";
 import { reset } from "./reset-metric.ts";
+import { service } from "./service/service-metric.ts";
 import { type Settings, settingsOf, USAGE } from "./settings.ts";
 import { growthOfNodes, growthOfRows, load, memory } from "./size-metrics.ts";
-import { transaction } from "./transaction-metric.ts";
-import {
-  mixed,
-  unaryWrite,
-  write,
-  writeBatch,
-  writeInstances,
-  writeRandom,
-} from "./write-metrics.ts";
+import { unaryWrite, write, writeBatch, writeInstances } from "./write-metrics.ts";
 
 type Metric = (bed: Bed) => Promise<void>;
 type Print = (figure: object) => void;
 
 /** Each metric uses a separate cluster; "growth" uses several. */
 const METRICS: { readonly [name: string]: (settings: Settings, print: Print) => Promise<void> } = {
+  service: (settings) => service(settings.service),
   write: alone(write),
   writeInstances: alone(writeInstances),
-  writeRandom: alone(writeRandom),
   writeBatch: alone(writeBatch),
   unaryWrite: alone(unaryWrite),
   http: alone(http),
@@ -44,8 +37,6 @@ const METRICS: { readonly [name: string]: (settings: Settings, print: Print) => 
   readStale: alone(readStale),
   readLocal,
   readers: alone(readers, ["--readers-min", "2"]),
-  mixed: alone(mixed),
-  transaction: alone(transaction),
   halfLoad: alone(halfLoad),
   failover,
   catchUp: alone(catchUp),
@@ -103,7 +94,7 @@ async function main(): Promise<void> {
     process.exitCode = 2;
     return;
   }
-  if (settings.against !== "") {
+  if (settings.against !== "" && !settings.metrics.includes("service")) {
     console.log(`\n${table(await compareBuilds(settings))}\nload average ${loadAverage()}`);
     return;
   }
@@ -122,7 +113,7 @@ async function main(): Promise<void> {
     await METRICS[name]?.(settings, print);
     await printPeers(settings, name, rates, print);
   }
-  console.log(`\n${table(figures)}\nload average ${loadAverage()}`);
+  if (figures.length > 0) console.log(`\n${table(figures)}\nload average ${loadAverage()}`);
 }
 
 await main();

@@ -7,6 +7,7 @@ export interface Figure {
   readonly p50Ms: number;
   readonly p99Ms: number;
   readonly failures: number;
+  readonly firstError?: string;
 }
 
 export type CallOf = (caller: number, turn: number) => Promise<unknown>;
@@ -17,14 +18,16 @@ export async function closedLoop(callers: number, seconds: number, call: CallOf)
   const startedAt = performance.now();
   const end = startedAt + seconds * 1_000;
   let failures = 0;
+  let firstError: string | null = null;
   const loop = async (caller: number) => {
     for (let turn = 0; performance.now() < end; turn += 1) {
       const began = performance.now();
       try {
         await call(caller, turn);
         latencies.push(performance.now() - began);
-      } catch {
+      } catch (error) {
         failures += 1;
+        firstError ??= String(error);
       }
     }
   };
@@ -36,6 +39,7 @@ export async function closedLoop(callers: number, seconds: number, call: CallOf)
     p50Ms: rounded(quantile(latencies, 0.5)),
     p99Ms: rounded(quantile(latencies, 0.99)),
     failures,
+    ...(firstError === null ? {} : { firstError }),
   };
 }
 

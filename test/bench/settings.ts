@@ -1,6 +1,7 @@
 /** The command-line options of the benchmark. */
 
 import { parseArgs } from "node:util";
+import { CONDITIONS, type Condition, WORKLOADS, type Workload } from "./service/comparisons.ts";
 
 /** How a leader is lost: killed, suspended, stopped cleanly, or cut off from all others. */
 const ENDS = ["SIGKILL", "SIGSTOP", "stop", "cable"] as const;
@@ -32,6 +33,22 @@ export interface Settings {
   /** Turns of each build in that comparison. */
   readonly pairs: number;
   readonly rounds: number;
+  readonly service: ServiceSettings;
+}
+
+/** The options of the `service` metric, which has its own defaults. */
+export interface ServiceSettings {
+  readonly conditions: readonly Condition[];
+  /** Null selects the default workloads of each condition. */
+  readonly workloads: readonly Workload[] | null;
+  readonly callers: readonly number[];
+  readonly warmup: number;
+  readonly window: number;
+  readonly rounds: number;
+  readonly mib: number;
+  readonly withPostgres: boolean;
+  readonly against: string | null;
+  readonly json: string | null;
 }
 
 export const USAGE = `node --import tsx test/bench/main.ts [--metric NAME,NAME] [options]
@@ -48,7 +65,20 @@ export const USAGE = `node --import tsx test/bench/main.ts [--metric NAME,NAME] 
   --peers DIR      directory of run.py: measures etcd and dqlite in the same hour (write, readLinearizable)
   --against DIR    another built checkout: compares the rates of writes and reads of both builds, instead of --metric
   --pairs 5        pairs of new clusters (--against)
-  --rounds 40      turns of each cluster (--against)`;
+  --rounds 40      turns of each cluster (--against)
+
+Options of --metric service:
+  --conditions LIST  default ${Object.keys(CONDITIONS)}
+  --workloads LIST   ${WORKLOADS.slice(0, 7)},
+                     ${WORKLOADS.slice(7)}
+  --callers LIST     default 1,16,64
+  --warmup 3         seconds of load before each workload, and twice as many at the start
+  --window 1         seconds of a turn
+  --rounds 3         turns of each system; the median is printed
+  --mib 5120         size of the large database
+  --against DIR      also measures another built checkout
+  --no-postgres      leaves out PostgreSQL
+  --json FILE        also writes the results to a file`;
 
 /** @throws RangeError or TypeError for invalid options. */
 export function settingsOf(args: readonly string[]): Settings {
@@ -56,38 +86,55 @@ export function settingsOf(args: readonly string[]): Settings {
     args: [...args],
     options: {
       metric: { type: "string", default: "" },
-      warmup: { type: "string", default: "15" },
-      window: { type: "string", default: "10" },
+      warmup: { type: "string" },
+      window: { type: "string" },
       windows: { type: "string", default: "3" },
-      callers: { type: "string", default: "1,16,64,256" },
+      callers: { type: "string" },
       how: { type: "string", default: ENDS.join(",") },
       trials: { type: "string", default: "10" },
       rows: { type: "string", default: "10000000" },
       entries: { type: "string", default: "100000" },
-      mib: { type: "string", default: "1024" },
+      mib: { type: "string" },
       tls: { type: "boolean", default: false },
       peers: { type: "string", default: "" },
       against: { type: "string", default: "" },
       pairs: { type: "string", default: "5" },
-      rounds: { type: "string", default: "40" },
+      rounds: { type: "string" },
+      conditions: { type: "string", default: Object.keys(CONDITIONS).join() },
+      workloads: { type: "string" },
+      "no-postgres": { type: "boolean", default: false },
+      json: { type: "string" },
     },
   });
   return {
     metrics: values.metric.split(",").filter((name) => name !== ""),
-    warmup: positive("warmup", values.warmup),
-    window: positive("window", values.window),
+    warmup: positive("warmup", values.warmup ?? "15"),
+    window: positive("window", values.window ?? "10"),
     windows: positive("windows", values.windows),
-    callers: values.callers.split(",").map((text) => positive("callers", text)),
-    how: values.how.split(",").map(endOf),
+    callers: (values.callers ?? "1,16,64,256").split(",").map((text) => positive("callers", text)),
+    how: listOf("how", values.how, ENDS),
     trials: positive("trials", values.trials),
     rows: positive("rows", values.rows),
     entries: positive("entries", values.entries),
-    mib: positive("mib", values.mib),
+    mib: positive("mib", values.mib ?? "1024"),
     tls: values.tls,
     peers: values.peers,
     against: values.against,
     pairs: positive("pairs", values.pairs),
-    rounds: positive("rounds", values.rounds),
+    rounds: positive("rounds", values.rounds ?? "40"),
+    service: {
+      conditions: listOf("conditions", values.conditions, Object.keys(CONDITIONS) as Condition[]),
+      workloads:
+        values.workloads === undefined ? null : listOf("workloads", values.workloads, WORKLOADS),
+      callers: (values.callers ?? "1,16,64").split(",").map((text) => positive("callers", text)),
+      warmup: positive("warmup", values.warmup ?? "3"),
+      window: positive("window", values.window ?? "1"),
+      rounds: positive("rounds", values.rounds ?? "3"),
+      mib: positive("mib", values.mib ?? "5120"),
+      withPostgres: !values["no-postgres"],
+      against: values.against || null,
+      json: values.json ?? null,
+    },
   };
 }
 
@@ -97,8 +144,10 @@ function positive(name: string, text: string): number {
   return value;
 }
 
-function endOf(name: string): End {
-  const end = ENDS.find((each) => each === name);
-  if (end === undefined) throw new RangeError(`--how takes ${ENDS.join(", ")}, not "${name}"`);
-  return end;
+function listOf<Name extends string>(option: string, text: string, names: readonly Name[]): Name[] {
+  return text.split(",").map((given) => {
+    const name = names.find((each) => each === given);
+    if (name !== undefined) return name;
+    throw new RangeError(`--${option} takes ${names.join(", ")}, not "${given}"`);
+  });
 }

@@ -1,17 +1,13 @@
-/** Metrics of writes: single rows from one client and from eight, random keys, batches, and without our client. */
+/** Metrics of writes: single rows from one client and from eight, batches, and without our client. */
 
 import { Client, credentials, type ServiceError } from "@grpc/grpc-js";
-import type { Database } from "../../src/client/index.ts";
 import { ExecuteRequestCodec, ExecuteResponseCodec } from "../../src/wire/generated/codecs.ts";
 import { encodeBatch } from "../../src/wire/statement-codec.ts";
 import { type Bed, INSERT, TEXT } from "./bed.ts";
 import { closedLoop, windows } from "./measure.ts";
 
 const INSTANCES = 8;
-const LARGE_TABLE_ROWS = 1_000_000;
 const BATCH_ROWS = 100;
-/** Random keys, few of which exist already. */
-const KEYS = 2 ** 50;
 
 /** 100-byte rows under ascending keys, each acknowledged by itself, from one client. */
 export async function write(bed: Bed): Promise<void> {
@@ -36,22 +32,6 @@ export async function writeInstances(bed: Bed): Promise<void> {
   for (const callers of bed.settings.callers.filter((count) => count >= INSTANCES)) {
     const figure = await windows(bed.settings, callers, call, meter);
     bed.print({ metric: "writeInstances", clients: callers, instances: INSTANCES, ...figure });
-  }
-}
-
-/** Random keys in a table of a million rows. */
-export async function writeRandom(bed: Bed): Promise<void> {
-  await bed.db.exec("CREATE TABLE random (id INTEGER PRIMARY KEY, value TEXT)");
-  const sql = `WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 10000)
-    INSERT OR IGNORE INTO random SELECT abs(random()) % ${KEYS}, '${TEXT}' FROM n`;
-  for (let rows = 0; rows < LARGE_TABLE_ROWS; rows += 10_000) await bed.db.exec(sql);
-  const insert = bed.db.prepare("INSERT INTO random VALUES (?, ?)");
-  const call = () => insert.run(Math.floor(Math.random() * KEYS), TEXT);
-  await closedLoop(64, bed.settings.warmup, call);
-  const meter = await bed.meter();
-  for (const callers of bed.settings.callers) {
-    const figure = await windows(bed.settings, callers, call, meter);
-    bed.print({ metric: "writeRandom", clients: callers, rows: LARGE_TABLE_ROWS, ...figure });
   }
 }
 
@@ -104,25 +84,4 @@ export async function unaryWrite(bed: Bed): Promise<void> {
   } finally {
     client.close();
   }
-}
-
-/** Nine reads by key for a write, linearizable, through all nodes. */
-export async function mixed(bed: Bed): Promise<void> {
-  await bed.fill(10_000);
-  const insert = bed.db.prepare(INSERT);
-  const get = linearizable(bed.db);
-  const call = (caller: number, turn: number): Promise<unknown> => {
-    if ((caller + turn) % 10 === 0) return insert.run(bed.key(), TEXT);
-    return get.get(((caller * 7919 + turn) % 10_000) + 1);
-  };
-  await closedLoop(64, bed.settings.warmup, call);
-  const meter = await bed.meter();
-  for (const callers of bed.settings.callers) {
-    const figure = await windows(bed.settings, callers, call, meter);
-    bed.print({ metric: "mixed", clients: callers, readPercent: 90, ...figure });
-  }
-}
-
-function linearizable(db: Database): ReturnType<Database["prepare"]> {
-  return db.with({ consistency: "linearizable" }).prepare("SELECT value FROM bench WHERE id = ?");
 }

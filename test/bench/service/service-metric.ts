@@ -1,0 +1,62 @@
+/** Compares Balsa with PostgreSQL on the work that services do. docs/PERFORMANCE.md describes the method. */
+
+import { writeFileSync } from "node:fs";
+import { cpus, release, totalmem, type } from "node:os";
+import { resolve } from "node:path";
+import type { ServiceSettings } from "../settings.ts";
+import type { Condition } from "./comparisons.ts";
+import { Delay } from "./delay.ts";
+import { scratchDirectory } from "./machine.ts";
+import { findPostgres } from "./postgres.ts";
+import { BALSA, markdownOf, POSTGRES, PREVIOUS, type Report } from "./report.ts";
+import { System } from "./system-client.ts";
+import type { SystemSpec } from "./system-main.ts";
+import { Trial } from "./trial.ts";
+import { datasetOfSize, SMALL } from "./workloads.ts";
+
+export async function service(settings: ServiceSettings): Promise<void> {
+  const postgres = settings.withPostgres ? findPostgres() : null;
+  if (postgres === null && settings.withPostgres) {
+    console.error("PostgreSQL was not found, so only Balsa is measured.");
+    console.error(
+      "Install it with `apt-get install postgresql`, or add the directory of initdb to the PATH.",
+    );
+  }
+  const memory = `${Math.round(totalmem() / 1e9)} GB of memory`;
+  const machine = `${cpus().length} cores (${cpus()[0]?.model}), ${memory}, ${type()} ${release()}, Node ${process.versions.node}`;
+  const reports: Report[] = [];
+  console.log(`${machine}\n`);
+  for (const condition of settings.conditions) {
+    const report = await measure(settings, condition, postgres);
+    reports.push(report);
+    console.log(markdownOf(report));
+    if (report.errors.length > 0) process.exitCode = 1;
+    const all = { date: new Date().toISOString(), machine, settings, reports };
+    if (settings.json !== null) writeFileSync(settings.json, `${JSON.stringify(all, null, 2)}\n`);
+  }
+}
+
+async function measure(
+  settings: ServiceSettings,
+  condition: Condition,
+  postgres: string | null,
+): Promise<Report> {
+  const { dir: scratch, remove } = scratchDirectory();
+  const delay =
+    condition === "network" || condition === "disk" ? new Delay(condition, scratch) : null;
+  const data = condition === "large" ? datasetOfSize(settings.mib) : SMALL;
+  const start = (name: string, kind: SystemSpec["kind"], home: string | null) =>
+    home === null
+      ? []
+      : [new System(name, { kind, home: resolve(home), scratch, data }, delay?.env ?? {})];
+  const systems = [
+    ...start(BALSA, "balsa", resolve(import.meta.dirname, "../../..")),
+    ...start(POSTGRES, "postgres", postgres),
+    ...start(PREVIOUS, "balsa", settings.against),
+  ];
+  const trial = new Trial(settings, condition, systems);
+  await trial.run(delay).catch((error: unknown) => trial.report.errors.push(String(error)));
+  await Promise.all(systems.map((system) => system.stop()));
+  await remove();
+  return trial.report;
+}
