@@ -57,6 +57,11 @@ export async function becomesIdle(limitMs: number): Promise<boolean> {
   return false;
 }
 
+export async function readIntoCache(dir: string): Promise<void> {
+  // A file may be deleted before it is read.
+  await run("sh", ["-c", 'find "$0" -type f -size +2048 -exec cat {} + > /dev/null || true', dir]);
+}
+
 /** Describes the size of a directory's large files, and how much of them is in the page cache. */
 export async function cacheUse(dir: string): Promise<string> {
   const fincore = ["fincore", "--bytes", "--noheadings", "--raw", "--output", "SIZE,RES"];

@@ -1,4 +1,4 @@
-/** Measures all systems under one condition. They take the load in short turns, because a machine's speed drifts within seconds. */
+/** Measures all systems under one condition. They take short turns, because the speed of a machine drifts within seconds. */
 
 import { type Figure, median } from "../measure.ts";
 import type { ServiceSettings } from "../settings.ts";
@@ -11,7 +11,7 @@ import {
   type Workload,
 } from "./comparisons.ts";
 import type { Delay } from "./delay.ts";
-import { becomesIdle, cacheUse } from "./machine.ts";
+import { becomesIdle, cacheUse, readIntoCache } from "./machine.ts";
 import { POSTGRES, type Report, type Result } from "./report.ts";
 import type { System } from "./system-client.ts";
 import type { Operation } from "./workloads.ts";
@@ -41,16 +41,17 @@ export class Trial {
     const { condition, notes } = this.report;
     this.#progress("loading the databases");
     await this.#started();
-    if (condition === "large") await this.#describeCache("at the start");
+    await this.#fillCache();
     this.#progress("warming up");
     await this.#warmUp(this.#lanesOf(["insert", "read"]));
-    if (delay !== null) notes.push(...(await delay.start(this.#systems, this.#settings.window / 2)));
+    if (delay !== null)
+      notes.push(...(await delay.start(this.#systems, this.#settings.window / 2)));
     const chosen = this.#settings.workloads ?? (condition === "base" ? WORKLOADS : SHORT_LIST);
     for (const group of GROUPS) {
       const workloads = group.filter((workload) => chosen.includes(workload));
       if (workloads.length > 0) await this.#measure(workloads);
     }
-    if (condition === "large") await this.#describeCache("at the end");
+    if (condition === "large") await this.#describeCache();
     const { busy, all } = this.#turns;
     if (busy > 0) notes.push(`The machine was not idle before ${busy} of ${all} turns.`);
     this.#progress("checking row counts and balances");
@@ -111,6 +112,7 @@ export class Trial {
       for (const system of this.#systems) await system.call("maintain");
       for (const lane of lanes) lane.rounds = [];
       for (let round = 0; round < rounds; round += 1) {
+        await this.#fillCache();
         for (const lane of round % 2 === 0 ? lanes : lanes.toReversed()) {
           this.#turns.all += 1;
           if (!(await becomesIdle(window * 1_000))) this.#turns.busy += 1;
@@ -152,11 +154,19 @@ export class Trial {
     this.#progress(`${workload} × ${callers}: ${rates.join(", ")}`);
   }
 
-  async #describeCache(when: string): Promise<void> {
+  /** Reads each leader's copy of a large database. Otherwise, chance would decide which system has to wait for the disk. */
+  async #fillCache(): Promise<void> {
+    if (this.report.condition !== "large") return;
+    const fill = async (system: System) =>
+      readIntoCache((await system.call("directories"))[0] ?? "");
+    await Promise.all(this.#systems.map(fill));
+  }
+
+  async #describeCache(): Promise<void> {
     for (const system of this.#systems) {
       const uses = await Promise.all((await system.call("directories")).map(cacheUse));
       this.report.notes.push(
-        `${system.name}'s copies in the page cache ${when}, leader first: ${uses.join(", ")}.`,
+        `${system.name}'s copies in the page cache at the end, leader first: ${uses.join(", ")}.`,
       );
     }
   }
