@@ -23,7 +23,8 @@ export async function service(settings: ServiceSettings): Promise<void> {
     );
   }
   const memory = `${Math.round(totalmem() / 1e9)} GB of memory`;
-  const machine = `${cpus().length} cores (${cpus()[0]?.model}), ${memory}, ${type()} ${release()}, Node ${process.versions.node}`;
+  const cores = `${cpus().length} cores (${cpus()[0]?.model})`;
+  const machine = `${cores}, ${memory}, ${type()} ${release()}, Node ${process.versions.node}`;
   const reports: Report[] = [];
   console.log(`${machine}\n`);
   for (const condition of settings.conditions) {
