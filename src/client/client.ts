@@ -22,7 +22,14 @@ import type { Call, CallerTerms, CallOwner, CallTerms, Carrier } from "./connect
 import { Connection } from "./connection/connection.ts";
 import { Deadlines, type DeadlinesOwner } from "./connection/deadlines.ts";
 import { cancelledError, closedError, deadlineError, refusalError } from "./connection/outcome.ts";
-import { AllRowsCall, FirstRowCall, type ReadTerms, RowStream } from "./connection/read-call.ts";
+import {
+  AllRowsCall,
+  FirstRowCall,
+  ReadCall,
+  type ReadTerms,
+  RowStream,
+} from "./connection/read-call.ts";
+import { ReadSpreader } from "./connection/read-spreader.ts";
 import { NO_SPACE_RETRY_MS, pauseMs, RETRY, type RetryRule } from "./connection/retry.ts";
 import { Router, type RouterOwner } from "./connection/router.ts";
 import { NumberedCall, OpenSessionCall, type Remedy, WriteCall } from "./connection/write-call.ts";
@@ -64,6 +71,7 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
   readonly requestLimits: Limits;
   readonly #pools = new Pools();
   readonly #router: Router;
+  readonly #spreader: ReadSpreader;
   readonly #deadlines: Deadlines;
   readonly #writes = new WriteQueue(this);
   readonly turns = new Turns();
@@ -85,6 +93,7 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
     this.options = options;
     this.requestLimits = { ...DEFAULT_LIMITS, ...options.limits };
     this.#router = new Router(this, options);
+    this.#spreader = new ReadSpreader(this.#router, (call) => this.#dispatch(call));
     this.#deadlines = new Deadlines(this, options.silenceMs);
     for (const observe of Client.observers) observe(this);
   }
@@ -214,6 +223,7 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
       maxStalenessMs: consistency === "stale" ? options.maxStalenessMs : 0,
       timeoutMs: 0,
       window: 0,
+      maxWaitMs: undefined,
     };
   }
 
@@ -311,7 +321,8 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
     const { readConsistency } = call;
     if (readConsistency === null) return this.#router.forWrite();
     if (readConsistency === "stale") return this.#router.forStaleRead(call.avoided);
-    return this.#router.forRead(call.avoided);
+    const routed = this.#router.forRead(call.avoided);
+    return call instanceof ReadCall ? this.#spreader.route(call, routed) : routed;
   }
 
   numbered(call: NumberedCall): void {
@@ -373,6 +384,7 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
 
   refused(call: Call, failure: Failure, from: string): void {
     if (call.settled) return;
+    if (call instanceof ReadCall && this.#spreader.refused(call, failure, from)) return;
     call.lastFailure = failure;
     call.attempts += 1;
     const rule = ruleFor(call, failure);
@@ -615,6 +627,7 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
       call.fail(this.#withdraw(call, () => closedError(call)));
     }
     this.#deadlines.close();
+    this.#spreader.close();
     await this.#router.close(closedError(null));
   }
 }

@@ -58,6 +58,8 @@ export class NodeMetrics {
   readonly commits = new Histogram();
   readonly writerRestarts = new EventCounter(WRITER_RESTARTS);
   digestMismatches = 0;
+  /** Reads that were returned to their clients because they waited too long. */
+  readsReturned = 0;
   readonly #clock: CachedClock;
 
   constructor(environment: Environment) {

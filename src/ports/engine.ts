@@ -194,6 +194,8 @@ export interface Readers {
   /** Decodes the chunk that was sent in response to a step. */
   readStep?(bytes: Uint8Array): StepAnswer;
   queries?(): UnfinishedQuery[];
+  /** Starts another reader if that would shorten the wait. Returns whether a reader is starting. */
+  grow?(): boolean;
   /** Returns the total size of the database file and its WAL in bytes. */
   databaseBytes(): number;
   close(done: () => void): void;

@@ -14,7 +14,7 @@ import { readLocal } from "./local-metric.ts";
 import { overload } from "./overload-metric.ts";
 import { printPeers } from "./peers.ts";
 import { loadAverage } from "./processes.ts";
-import { readers, readLinearizable, readSession, readStale } from "./read-metrics.ts";
+import { readers, readLinearizable, readSession, readSpread, readStale } from "./read-metrics.ts";
 import { reset } from "./reset-metric.ts";
 import { service } from "./service/service-metric.ts";
 import { type Settings, settingsOf, USAGE } from "./settings.ts";
@@ -35,6 +35,7 @@ const METRICS: { readonly [name: string]: (settings: Settings, print: Print) => 
   readLinearizable: alone(readLinearizable),
   readSession: alone(readSession),
   readStale: alone(readStale),
+  readSpread: alone(readSpread, ["--readers-max", "1"]),
   readLocal,
   readers: alone(readers, ["--readers-min", "2"]),
   halfLoad: alone(halfLoad),

@@ -2,7 +2,7 @@
 
 import type { Database } from "../../src/client/index.ts";
 import { type Bed, SELECT } from "./bed.ts";
-import { closedLoop, rounded, windows } from "./measure.ts";
+import { type CallOf, closedLoop, rounded, windows } from "./measure.ts";
 import { cpuUs, processesOf } from "./processes.ts";
 
 const ROWS = 10_000;
@@ -62,5 +62,32 @@ export async function readers(bed: Bed): Promise<void> {
     const all = used.reduce((sum, us) => sum + us, 0);
     const parts = used.map((us) => rounded(us / all)).sort((a, b) => b - a);
     bed.print({ metric: "readers", clients: callers, perSecond, parts });
+  }
+}
+
+const COUNT =
+  "WITH RECURSIVE c(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM c WHERE i < ?) SELECT count(*) FROM c";
+
+/** Linearizable reads from nodes with one reader each, by clients of the leader alone and by clients of all nodes. */
+export async function readSpread(bed: Bed): Promise<void> {
+  const { cluster, settings } = bed;
+  await bed.fill(ROWS);
+  const { id } = await cluster.leader();
+  const routes = { leader: () => cluster.connectTo(id), all: () => cluster.connect() };
+  const print = async (load: string, from: string, callers: number, call: CallOf) => {
+    await closedLoop(callers, settings.warmup, call);
+    bed.print({ metric: "readSpread", load, from, ...(await windows(settings, callers, call)) });
+  };
+  for (const [from, connect] of Object.entries(routes)) {
+    const one = connect().prepare(COUNT);
+    await print("16 callers in one client count to 20,000", from, 16, () => one.get(20_000));
+    const many = Array.from({ length: 8 }, () => connect().prepare(COUNT));
+    await print("8 clients count to 500,000", from, 8, async (at) => many[at]?.get(500_000));
+    const report = routes.leader().prepare(COUNT);
+    const seconds = settings.warmup + settings.windows * settings.window;
+    const reports = closedLoop(1, seconds, () => report.get(3_000_000));
+    const get = connect().prepare(SELECT);
+    await print("16 callers read by key during long reads", from, 16, (at) => get.get(at + 1));
+    await reports;
   }
 }

@@ -211,7 +211,7 @@ test("writes reach an unreachable leader through a follower", async () => {
   expect(cluster.nodes.map(writesAt)).toEqual([1, 0, 0]);
 });
 
-test("stale reads are spread across the nodes, while other reads go to the leader", async () => {
+test("stale reads are spread across the nodes, while other reads go to an idle leader", async () => {
   const db = open();
   const stale = db.with({ consistency: "stale", maxStalenessMs: 500 });
   await stale.prepare("SELECT 1").all();
@@ -226,6 +226,23 @@ test("stale reads are spread across the nodes, while other reads go to the leade
   for (let n = 0; n < 20; n += 1) await db.prepare("SELECT 1").all();
   const after = cluster.nodes.map((node) => node.of("query").length);
   expect(after.map((count, at) => count - (before[at] ?? 0))).toEqual([20, 0, 0]);
+});
+
+test("a read that a busy leader returns never moves to a follower that would ignore its wait limit", async () => {
+  const [leader, old, current] = [cluster.node(0), cluster.node(1), cluster.node(2)];
+  old.honorsMaxWait = false;
+  leader.script = ({ id, body }, stream) => {
+    if (body.kind !== "query") return false;
+    const handBack = () => stream.fail(id, "UNAVAILABLE", { facts: { waitedFor: "reader" } });
+    setTimeout(handBack, body.maxWaitMs);
+    return true;
+  };
+  const db = open(undefined, 100_000, 10_000);
+  await insert(db);
+  const results = await Promise.all(
+    Array.from({ length: 8 }, () => db.prepare("SELECT 1").query()),
+  );
+  expect(results.map(({ node }) => node)).toEqual(Array(8).fill(current.id));
 });
 
 test("stale reads continue while a node is down and return to that node once it recovers", async () => {

@@ -3,6 +3,7 @@ import type { Failure } from "../../src/model/errors.ts";
 import { failure } from "../../src/model/errors.ts";
 import type { Consistency } from "../../src/model/statement.ts";
 import { ReadGate, type Waiter } from "../../src/node/read/read-gate.ts";
+import type { RaftStatus } from "../../src/raft/effect.ts";
 import type { QueryRequest } from "../../src/wire/generated/messages.ts";
 import { Clock } from "./fakes.ts";
 
@@ -58,6 +59,7 @@ describe("the read gate", () => {
     gate = new ReadGate({
       environment: clock.environment,
       raft: {
+        status: () => ({ role: "follower" }) as RaftStatus,
         readIndex: (context) => {
           if (!leader) return "refused";
           contexts.push(context);

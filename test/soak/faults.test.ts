@@ -32,10 +32,11 @@ it.for(runs)(
   "results stay linearizable under these faults: $name",
   { timeout: 900_000 },
   async ({ faults }) => {
-    cluster = await FaultCluster.start();
-    const load = new Load(cluster, { seed });
+    cluster = await FaultCluster.start({ args: ["--readers-max", "1"] });
+    const load = new Load(cluster, { seed, occupiesLeader: true });
     const nemesis = new Nemesis(cluster, { seed });
     await load.start();
+    await expect.poll(() => load.spreadReads, { timeout: 120_000 }).toBeGreaterThan(0);
     for (const name of isSoak ? nemesis.draw(34) : faults) {
       await load.progress(isSoak ? 500 : 250);
       await nemesis.strike(name);
@@ -45,6 +46,7 @@ it.for(runs)(
     await load.readAll();
     const facts = [
       `seed ${seed}`,
+      `${load.spreadReads} reads of lists moved to followers`,
       ...nemesis.done,
       JSON.stringify(Object.fromEntries(load.failures)),
     ];

@@ -29,6 +29,8 @@ export interface LoadOptions {
   /** The relative frequency of each kind of operation. */
   readonly mix?: Mix;
   readonly seed?: number;
+  /** Whether to occupy one of the leader's readers part of the time. With `--readers-max 1`, reads then move to followers. */
+  readonly occupiesLeader?: boolean;
 }
 
 export interface LoadTarget {
@@ -65,6 +67,8 @@ const SQL = {
 /** A new list is started after this many appends, because the cost of reading a list grows with its length. */
 const APPENDS_PER_LIST = 60;
 
+const OCCUPIED_MS = 200;
+
 interface Start {
   readonly client: string;
   readonly key: string;
@@ -79,6 +83,10 @@ export class Load {
   readonly anomalies: string[] = [];
   /** The number of operations that have received a response. */
   answered = 0;
+  /** The number of reads that a client of all nodes received from a follower while the leader was occupied. */
+  spreadReads = 0;
+  /** The node whose reader is occupied, or null if there is none. */
+  #occupied: number | null = null;
   readonly #options: Required<LoadOptions>;
   readonly #random: () => number;
   readonly #databases: Database[] = [];
@@ -97,6 +105,7 @@ export class Load {
       deadlineMs: 2_500,
       mix: MIX,
       seed: 1,
+      occupiesLeader: false,
       ...options,
     };
     this.#random = randomOf(this.#options.seed);
@@ -113,6 +122,7 @@ export class Load {
     await this.#databases[0]?.exec(SCHEMA, { deadlineMs: 30_000 });
     this.#isOver = false;
     this.#loops = this.#databases.map((db, at) => this.#work(db, `c${at}`));
+    if (this.#options.occupiesLeader) this.#loops.push(this.#occupyLeader());
   }
 
   /** Waits for pending operations. The clients stay open, so that `start` can resume the load. */
@@ -158,6 +168,24 @@ export class Load {
       if (kind === "list") await this.#workOnList(db, client);
       else await this.#workOnCell(kind, db, client, seen);
       if (this.#options.paceMs > 0) await pause(this.#random() * this.#options.paceMs);
+    }
+  }
+
+  /** Repeatedly holds a read-only transaction open, which keeps a reader process to itself. */
+  async #occupyLeader(): Promise<void> {
+    const db = this.#databases[0] as Database;
+    while (!this.#isOver) {
+      const held = db.transaction(
+        async (tx) => {
+          await tx.prepare("SELECT 1").get();
+          this.#occupied = tx.served?.node ?? null;
+          await pause(OCCUPIED_MS);
+        },
+        { readOnly: true },
+      );
+      await held.catch(() => {});
+      this.#occupied = null;
+      await pause(4 * OCCUPIED_MS);
     }
   }
 
@@ -228,7 +256,10 @@ export class Load {
   async #readList(db: Database, start: Start): Promise<void> {
     const pending = this.lists.invoke({ ...start, kind: "read", input: null });
     await this.#settle(pending, async () => {
-      const row = await db.prepare<{ items: string }>(SQL.readList).get([start.key]);
+      const { rows, node } = await db.prepare<{ items: string }>(SQL.readList).query([start.key]);
+      const [row] = rows;
+      const hasAllNodes = this.#databases.indexOf(db) % 3 === 0;
+      if (hasAllNodes && (this.#occupied ?? node) !== node) this.spreadReads += 1;
       return { values: row === undefined ? [] : row.items.split(" ").map(Number) };
     });
   }

@@ -31,6 +31,7 @@ import {
   ADDRESS_KEY,
   CLUSTER_ID_KEY,
   connectionError,
+  MAX_WAIT_KEY,
   metadataFor,
   NODE_KEY,
   same,
@@ -83,6 +84,8 @@ export class Connection {
   node = 0;
   /** Whether the node advertises a different address, which suggests that this address is a load balancer. */
   isIndirect = false;
+  /** Whether the node returns a read that has waited longer than its `maxWaitMs`. */
+  honorsMaxWait = false;
   /** When the node first responded. */
   readyAt = 0;
   /** The nodes that the stream passes through; see `NODE_KEY`. */
@@ -133,6 +136,11 @@ export class Connection {
 
   get isReady(): boolean {
     return this.#state === "ready";
+  }
+
+  /** Whether the connection is ready and has not been retired. */
+  get isOpenForCalls(): boolean {
+    return this.isReady && this.#retiredBecause === null;
   }
 
   get isLost(): boolean {
@@ -189,6 +197,7 @@ export class Connection {
     this.node = Number(this.#route?.split(",").at(-1) ?? 0);
     this.isIndirect = metadata.get(ADDRESS_KEY).some((address) => address !== this.address);
     this.clusterId = metadata.get(CLUSTER_ID_KEY).join("") || null;
+    this.honorsMaxWait = metadata.get(MAX_WAIT_KEY).length > 0;
     this.#state = "ready";
     this.#stopConnectTimer();
     this.lastHeardAt = performance.now();

@@ -21,7 +21,7 @@ const WINDOW_CHUNKS = 8;
 const REFILL_CHUNKS = 4;
 
 export interface ReadTerms extends CallTerms {
-  /** The request's `timeoutMs` and `window` are set for each attempt. */
+  /** The request's `timeoutMs`, `window` and `maxWaitMs` are set for each attempt. */
   readonly request: Extract<RequestBody, { kind: "query" }>;
   readonly integers: IntegerMode;
   /** Whether rows are arrays of values. */
@@ -34,6 +34,10 @@ export abstract class ReadCall extends Call {
   protected readonly terms: ReadTerms;
   /** Set by the first response. */
   served: Served | null = null;
+  /** How long the current attempt may wait on its node, or undefined for no limit. */
+  maxWaitMs: number | undefined = undefined;
+  /** Whether the current attempt went to a follower because the leader is busy. */
+  isSpread = false;
   #columns: readonly string[] | null = null;
   #firstChunk: Uint8Array | null = null;
   #types: readonly (string | null)[] | null = null;
@@ -50,12 +54,18 @@ export abstract class ReadCall extends Call {
     return WINDOW_CHUNKS;
   }
 
+  /** Whether the read can start again on another node at any time. */
+  get isMovable(): boolean {
+    return true;
+  }
+
   override get readConsistency(): Consistency {
     return this.consistency;
   }
 
   body(now: number): RequestBody {
-    return { ...this.terms.request, timeoutMs: this.timeoutMs(now), window: this.window };
+    const { window, maxWaitMs } = this;
+    return { ...this.terms.request, timeoutMs: this.timeoutMs(now), window, maxWaitMs };
   }
 
   receive(response: ResponseBody): Receipt {
@@ -221,6 +231,11 @@ export class RowStream extends ReadCall implements AsyncIterableIterator<Row, un
   constructor(owner: CallOwner, terms: ReadTerms, start: (call: RowStream) => void) {
     super(owner, terms);
     this.#start = start;
+  }
+
+  /** A stream that has delivered rows cannot be restarted, so it would fail with its follower. */
+  override get isMovable(): boolean {
+    return false;
   }
 
   [Symbol.asyncIterator](): this {

@@ -157,6 +157,24 @@ export class Router implements ConnectionOwner {
     return this.#leader?.address ?? null;
   }
 
+  /** The leader's connection if it has one. Unlike `forWrite`, this never starts a search. */
+  get leaderConnection(): Connection | null {
+    return this.#leader?.connection ?? null;
+  }
+
+  /** Whether the leader is the only node that this client may use. */
+  get isOnlyNode(): boolean {
+    return this.#members.size === 1 && this.#relay === null;
+  }
+
+  /** Returns the connections to followers that can take over reads from the leader, and reopens any that are missing. */
+  followers(): Connection[] {
+    this.#reopen();
+    const leader = this.leaderConnection?.node;
+    const ready = this.#ready.flatMap(({ connection }) => connection ?? []);
+    return ready.filter(({ node, honorsMaxWait }) => honorsMaxWait && node !== leader);
+  }
+
   /** The leader's connection, or null while it is unknown. */
   forWrite(): Connection | null {
     if (this.#leader === null) {

@@ -19,8 +19,8 @@ import {
 import type { ReaderEngine, ResultChunk } from "../ipc/process-engines.ts";
 
 /**
- * If a query takes this long, the node may have reassigned the queries behind it, so the reader checks with the node before
- * continuing.
+ * After running queries for this long, the reader checks with the node before continuing, because the node may have reassigned or
+ * cancelled the remaining queries.
  */
 const SLOW_MS = 5;
 /** Responses are buffered for at most this long, so that the node can process them while the reader continues. */
@@ -106,20 +106,21 @@ class ReaderLoop {
     this.#channel.receive();
     const batch = this.#queue;
     let nowMs = performance.now();
+    let checkedAtMs = nowMs;
     for (let query = batch.shift(); query !== undefined; query = batch.shift()) {
       this.#channel.flushIfDue(nowMs, HOLD_MS_MAX);
       this.#holdSnapshot(batch.length + 1);
-      const startedAtMs = nowMs;
       this.#running = query;
       const streamed = this.#run(query);
       this.#running = null;
       nowMs = performance.now();
-      const slow = streamed || nowMs - startedAtMs > SLOW_MS;
+      const slow = streamed || nowMs - checkedAtMs > SLOW_MS;
       this.#snapshotUses -= 1;
       if (slow || this.#snapshotUses === 0) this.#releaseSnapshot();
       if (slow && batch.length > 0) {
         this.#waitForGo();
         nowMs = performance.now();
+        checkedAtMs = nowMs;
       }
     }
     this.#releaseSnapshot();

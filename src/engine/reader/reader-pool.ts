@@ -152,6 +152,18 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
     return [...sent, ...waiting.map(waits)];
   }
 
+  grow(): boolean {
+    if (this.#state !== "open" || this.#failedStarts > 0) return false;
+    const readers = [...this.#readers];
+    if (readers.some((reader) => !reader.isReady)) return true;
+    if (readers.length >= this.#options.readersMax) return false;
+    // Having more readers than CPUs does not make short queries faster.
+    const isUseful =
+      readers.length < availableParallelism() || readers.every((reader) => reader.isOccupied);
+    if (isUseful) this.#startReader();
+    return isUseful;
+  }
+
   databaseBytes(): number {
     return this.#options.databaseBytes();
   }
@@ -273,7 +285,7 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
       reader.send(query);
     }
     if (query === null) this.#pressedSinceMs = performance.now();
-    else this.#grow(query.user);
+    else this.#makeRoom(query.user);
     this.#tickTimer ??= setTimeout(() => this.#tick(), TICK_MS).unref();
   }
 
@@ -401,20 +413,13 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
   }
 
   /** Starts a reader if queries have waited long enough. If the pool is at its maximum size, aborts a paused stream instead. */
-  #grow(user: string): void {
+  #makeRoom(user: string): void {
     const nowMs = performance.now();
     if (nowMs - this.#pressedSinceMs < GROW_MS || this.#failedStarts > 0) return;
-    const readers = [...this.#readers];
-    if (readers.some((reader) => !reader.isReady)) return;
-    const { readersMax } = this.#options;
-    if (readers.length >= readersMax) {
-      this.#endPausedStream(nowMs);
-      this.#endOldStream(nowMs);
-      return this.#reclaimFor(user, nowMs);
-    }
-    // Having more readers than CPUs does not make short queries faster.
-    const isUseful = readers.length < availableParallelism();
-    if (isUseful || readers.every((reader) => reader.isOccupied)) this.#startReader();
+    if (this.grow() || this.#readers.size < this.#options.readersMax) return;
+    this.#endPausedStream(nowMs);
+    this.#endOldStream(nowMs);
+    this.#reclaimFor(user, nowMs);
   }
 
   /** Aborts the stream that has been waiting longest for its client, provided that it has exceeded the time limit. */

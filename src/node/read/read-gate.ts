@@ -15,7 +15,7 @@ import type { RaftLoop } from "../consensus/raft-loop.ts";
 
 export interface ReadGateParts {
   readonly environment: Environment;
-  readonly raft: Pick<RaftLoop, "readIndex">;
+  readonly raft: Pick<RaftLoop, "readIndex" | "status">;
   /** The writer driver. */
   readonly driver: {
     readonly readable: LogIndex;
@@ -81,6 +81,10 @@ export class ReadGate {
 
   constructor(parts: ReadGateParts) {
     this.#parts = parts;
+  }
+
+  get isOnLeader(): boolean {
+    return this.#parts.raft.status().role === "leader";
   }
 
   admit(call: QueryRequest, waiter: Waiter): void {

@@ -10,6 +10,7 @@ import type { AdmissionControl } from "../admission.ts";
 import type { Listable, RequestFacts } from "../listable.ts";
 import type { NodeMetrics } from "../node-metrics.ts";
 import type { ReadGate, Waiter } from "./read-gate.ts";
+import { type LimitedRead, WaitLimits } from "./wait-limits.ts";
 
 export interface ReadsParts {
   readonly id: NodeId;
@@ -17,7 +18,7 @@ export interface ReadsParts {
   readonly environment: Environment;
   readonly admission: AdmissionControl;
   readonly metrics: NodeMetrics;
-  readonly gate: Pick<ReadGate, "admit">;
+  readonly gate: Pick<ReadGate, "admit" | "waiters" | "isOnLeader">;
   readonly readers: Readers;
   readonly driver: { readonly applied: LogIndex };
   /** Returns the error to reject reads with, or null if this node is serving reads. */
@@ -26,9 +27,11 @@ export interface ReadsParts {
 
 export class Reads {
   readonly #parts: ReadsParts;
+  readonly #waitLimits: WaitLimits;
 
   constructor(parts: ReadsParts) {
     this.#parts = parts;
+    this.#waitLimits = new WaitLimits(parts);
   }
 
   query(call: QueryCall, sink: QueryCallSink): RunningQuery {
@@ -39,6 +42,7 @@ export class Reads {
     const isEmpty = call.statement.length === 0;
     const empty = isEmpty ? failure("INVALID_ARGUMENT", "the statement is empty") : null;
     const refusal = empty ?? refuseRead() ?? full;
+    if (query.hasWaitLimit) this.#waitLimits.watch();
     if (refusal === null) gate.admit(call, query);
     else environment.defer(() => query.refuse(refusal));
     return query;
@@ -53,7 +57,7 @@ export const REPLACED = failure(
 const CANCELLED = failure("CANCELLED", "the caller cancelled the read");
 
 /** A single read, which waits at the gate and then streams its rows from a reader process. */
-export class PendingQuery implements RunningQuery, Waiter, QuerySink, Listable {
+export class PendingQuery implements RunningQuery, Waiter, QuerySink, Listable, LimitedRead {
   readonly bytes: number;
   readonly deadlineAtMs: number;
   cancelled = false;
@@ -64,6 +68,7 @@ export class PendingQuery implements RunningQuery, Waiter, QuerySink, Listable {
   /** Number of chunks that the client can accept. Once the read has started, fetches go directly to the reader. */
   #window: number;
   #isHeld = false;
+  #waitedMs = 0;
   #running: RunningQuery | null = null;
   #lagMs = -1;
   #admittedIndex: LogIndex = 0;
@@ -96,6 +101,27 @@ export class PendingQuery implements RunningQuery, Waiter, QuerySink, Listable {
     this.cancelled = true;
     this.#running?.cancel();
     this.#end(CANCELLED);
+  }
+
+  get hasWaitLimit(): boolean {
+    return this.#call.maxWaitMs !== undefined;
+  }
+
+  addWait(ms: number): boolean {
+    // A read under backpressure is waiting for its own client.
+    if (this.#isHeld) return false;
+    this.#waitedMs += ms;
+    return this.#waitedMs > (this.#call.maxWaitMs ?? Number.POSITIVE_INFINITY);
+  }
+
+  /** Returns a waiting read to its client. The metrics do not count this as a failed request, since the client sends it again. */
+  handBack(why: Failure): void {
+    if (this.#ended) return;
+    this.cancelled = true;
+    this.#running?.cancel();
+    this.#leave();
+    this.#parts.metrics.readsReturned += 1;
+    this.#sink.failed(why);
   }
 
   describe(): RequestFacts {
@@ -162,10 +188,14 @@ export class PendingQuery implements RunningQuery, Waiter, QuerySink, Listable {
     this.#sink.failed(failure);
   }
 
-  #end(why: Failure | null): void {
+  #leave(): void {
     this.#ended = true;
-    const { admission, metrics } = this.#parts;
-    admission.leaveRead(this.bytes, this.#call.user);
+    this.#parts.admission.leaveRead(this.bytes, this.#call.user);
+  }
+
+  #end(why: Failure | null): void {
+    this.#leave();
+    const { metrics } = this.#parts;
     const { consistency, statement } = this.#call;
     metrics.read(this.deadlineAtMs - this.#deadlineMs, why, consistency, statement);
   }

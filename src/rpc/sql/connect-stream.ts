@@ -30,7 +30,14 @@ import type {
   StepRequest,
 } from "../../wire/generated/messages.ts";
 import { lagOnWire, type ResponseBody } from "../../wire/sql-codec.ts";
-import { ADDRESS_KEY, CLUSTER_ID_KEY, metadataFor, NODE_KEY, toGrpc } from "../../wire/status.ts";
+import {
+  ADDRESS_KEY,
+  CLUSTER_ID_KEY,
+  MAX_WAIT_KEY,
+  metadataFor,
+  NODE_KEY,
+  toGrpc,
+} from "../../wire/status.ts";
 import { type Access, ADDRESS_MAX, type Caller } from "../access/access.ts";
 import type { Charge } from "../access/call-memory.ts";
 import { holdOneMessage, PREFIX_BYTES } from "../grpc-calls.ts";
@@ -180,6 +187,7 @@ export class ConnectStream implements QueryOwner {
     const metadata = metadataFor(id);
     if (clusterId !== undefined) metadata.set(CLUSTER_ID_KEY, clusterId);
     metadata.set(ADDRESS_KEY, address);
+    metadata.set(MAX_WAIT_KEY, "1");
     call.sendMetadata(metadata);
     // nginx holds headers back until a message follows.
     if (call.metadata.get(NODE_KEY).length > 0) call.write(Buffer.alloc(0));
@@ -346,6 +354,7 @@ export class ConnectStream implements QueryOwner {
       maxStalenessMs: request.maxStalenessMs,
       timeoutMs: request.timeoutMs,
       window: first,
+      maxWaitMs: request.maxWaitMs,
       user: caller.user,
       clientAddress,
       forward: this.#forwardRead,

@@ -164,6 +164,13 @@ export const METRICS: readonly Metric[] = [
       [...overloads.entries()].map(([limit, value]) => ({ labels: { limit }, value })),
   },
   {
+    ...counter(
+      "balsa_reads_returned_total",
+      "Waiting reads returned so that another node is tried.",
+    ),
+    read: ({ requests }) => [{ value: requests.readsReturned }],
+  },
+  {
     ...family("gauge", "balsa_pending_requests", "Number of requests in progress."),
     read: ({ gauges: { pending } }) => [
       { labels: { kind: "write" }, value: pending.writes },

@@ -3457,6 +3457,8 @@ function QueryRequest$encode(m,w,q){
     w.uint32(40).uint32(m.timeoutMs)
   if(m.window)
     w.uint32(48).uint32(m.window)
+  if(m.maxWaitMs!==undefined)
+    w.uint32(56).uint32(m.maxWaitMs)
   return w
 }
 function QueryRequest$decode(r,l,e,n){
@@ -3473,7 +3475,7 @@ function QueryRequest$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={statement:NO_BYTES,consistency:"linearizable",atLeast:0,maxStalenessMs:0,timeoutMs:0,window:0}
+  m={statement:NO_BYTES,consistency:"linearizable",atLeast:0,maxStalenessMs:0,timeoutMs:0,window:0,maxWaitMs:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -3499,6 +3501,10 @@ function QueryRequest$decode(r,l,e,n){
       }
       case 48:{
         m.window=r.uint32()
+        break
+      }
+      case 56:{
+        m.maxWaitMs=r.uint32()
         break
       }
       default:

@@ -541,6 +541,8 @@ export interface QueryRequest {
   readonly timeoutMs: number;
   /** on Connect, the number of chunks that may be sent before a Fetch, or 0 for no limit */
   readonly window: number;
+  /** If the read waits longer than this for a reader process, or for fresh data on a follower, it fails with UNAVAILABLE and the fact "waitedFor". A node that supports this field sends "balsa-max-wait" in the initial metadata of Connect. */
+  readonly maxWaitMs?: number | undefined;
 }
 
 export interface QueryResponse {

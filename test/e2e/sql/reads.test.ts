@@ -71,12 +71,14 @@ describe("endless results", () => {
     const read = async (rows: AsyncIterable<unknown>) => {
       for await (const _ of rows);
     };
+    // A client of all nodes would move the waiting read to a follower.
+    const one = cluster.connectTo((await cluster.leader()).id);
     const streams = [1, 2].map(() =>
-      db.prepare(`SELECT n FROM (${ENDLESS}) WHERE n % 1000 = 0`).iterate(),
+      one.prepare(`SELECT n FROM (${ENDLESS}) WHERE n % 1000 = 0`).iterate(),
     );
     for (const rows of streams) await rows.next();
     const ended = Promise.race(streams.map(read)).catch((error: unknown) => error);
-    expect(await small(db.with({ deadlineMs: 60_000 }))).toEqual({ v: "one" });
+    expect(await small(one.with({ deadlineMs: 60_000 }))).toEqual({ v: "one" });
     expect(await ended).toMatchObject({ code: "SNAPSHOT_TOO_OLD" });
     for (const rows of streams) await rows.return?.();
   });
@@ -94,7 +96,8 @@ describe("endless results", () => {
     await once(child.stdout, "data");
     child.kill("SIGKILL");
     // Issue more concurrent reads than there are readers.
-    const all = await Promise.all(Array.from({ length: 20 }, () => small(db)));
+    const leader = cluster.connectTo((await cluster.leader()).id);
+    const all = await Promise.all(Array.from({ length: 20 }, () => small(leader)));
     expect(all).toEqual(all.map(() => ({ v: "one" })));
     const readers = pids().map((pid) => childrenOf(pid).length);
     for (const count of readers) expect(count).toBeLessThanOrEqual(2 + 3);
@@ -120,7 +123,8 @@ describe("a paused client", () => {
     });
     await once(child.stdout, "data");
     child.kill("SIGSTOP");
-    const all = await Promise.all(Array.from({ length: 20 }, () => small(db)));
+    const leader = cluster.connectTo((await cluster.leader()).id);
+    const all = await Promise.all(Array.from({ length: 20 }, () => small(leader)));
     expect(all).toEqual(all.map(() => ({ v: "one" })));
     expect(peakOf(pids())).toBeLessThan(before + 60);
     child.kill("SIGCONT");

@@ -137,7 +137,7 @@ const OVERLOAD: readonly Mutant[] = [
   {
     guards: ["P10"],
     effect: "a short burst of reads starts a process",
-    function: "ReaderPool.#grow",
+    function: "ReaderPool.#makeRoom",
     change: { begin: "this.#pressedSinceMs = 0;" },
     killedBy: ["engine/reader-pool"],
   },

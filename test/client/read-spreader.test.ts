@@ -1,0 +1,162 @@
+/** Tests when reads move to followers, using fake timers and fake connections. */
+
+import { afterEach, beforeEach, expect, test, vi } from "vitest";
+import type { CallOwner } from "../../src/client/connection/call.ts";
+import type { Connection } from "../../src/client/connection/connection.ts";
+import {
+  AllRowsCall,
+  type ReadCall,
+  type ReadTerms,
+  RowStream,
+} from "../../src/client/connection/read-call.ts";
+import { ReadSpreader } from "../../src/client/connection/read-spreader.ts";
+import type { Router } from "../../src/client/connection/router.ts";
+import { type Failure, failure } from "../../src/model/errors.ts";
+
+vi.mock("../../src/std/timers.ts", async (original) => ({
+  ...(await original<object>()),
+  performance: { now: () => Date.now() },
+  setTimeout: (run: () => void, delayMs: number) => setTimeout(run, delayMs),
+  clearTimeout: (timer: NodeJS.Timeout) => clearTimeout(timer),
+}));
+
+const BUSY = failure("UNAVAILABLE", "busy", "not-applied", { waitedFor: "reader" });
+const BEHIND = failure("UNAVAILABLE", "behind", "not-applied", { waitedFor: "data" });
+
+class FakeConnection {
+  readonly address: string;
+  readonly isOpenForCalls = true;
+  readonly calls = new Set<ReadCall>();
+  roundTripMs = 1;
+  status = { leader: 1, unavailableReason: "" };
+  probes = 0;
+
+  constructor(address: string) {
+    this.address = address;
+  }
+
+  get outstanding(): number {
+    return this.calls.size;
+  }
+
+  requests = () => [...this.calls];
+  drop = (call: ReadCall) => this.calls.delete(call);
+
+  probe(timeoutMs: number, answer: (error: null, status: object | null) => void): void {
+    this.probes += 1;
+    const status = this.roundTripMs < timeoutMs ? this.status : null;
+    setTimeout(() => answer(null, status), Math.min(this.roundTripMs, timeoutMs));
+  }
+}
+
+let leader: FakeConnection;
+let a: FakeConnection;
+let b: FakeConnection;
+let spreader: ReadSpreader;
+
+beforeEach(() => {
+  vi.useFakeTimers();
+  [leader, a, b] = [new FakeConnection("leader"), new FakeConnection("a"), new FakeConnection("b")];
+  const router = { leaderConnection: leader, isOnlyNode: false, followers: () => [a, b] };
+  spreader = new ReadSpreader(router as unknown as Router, send);
+});
+afterEach(() => void vi.useRealTimers());
+
+function send(call: ReadCall): ReadCall {
+  call.connection = spreader.route(call, leader as unknown as Connection);
+  nodeOf(call).calls.add(call);
+  return call;
+}
+
+const nodeOf = (call: ReadCall) => call.connection as unknown as FakeConnection;
+const termsOf = (deadlineMs: number) => ({ now: Date.now(), deadlineMs, request: {} }) as ReadTerms;
+const read = (deadlineMs = 10_000) =>
+  send(new AllRowsCall({} as CallOwner, termsOf(deadlineMs), 1_000));
+const fourReads = () => Array.from({ length: 4 }, () => nodeOf(read()).address).sort();
+
+function refuse(call: ReadCall, why: Failure): boolean {
+  nodeOf(call).drop(call);
+  return spreader.refused(call, why, nodeOf(call).address);
+}
+
+/** Makes the leader return a read, and waits for the responses to the first probes. */
+function makeLeaderBusy(waitMs = 1): void {
+  refuse(read(), BUSY);
+  vi.advanceTimersByTime(waitMs);
+}
+
+test("reads stay on the leader, and no node is probed, until the leader returns a read", () => {
+  expect(Array.from({ length: 100 }, () => nodeOf(read()))).toEqual(Array(100).fill(leader));
+  expect(a.probes + b.probes).toBe(0);
+  makeLeaderBusy();
+  expect(fourReads()).toEqual(["a", "a", "b", "b"]);
+});
+
+test("reads go back to the leader and the probes stop once the leader is no longer busy", () => {
+  makeLeaderBusy(1_000);
+  expect(nodeOf(read())).toBe(leader);
+  expect(vi.getTimerCount()).toBe(0);
+});
+
+test("streams and reads with a short deadline wait on a busy leader without a limit", () => {
+  makeLeaderBusy();
+  for (const call of [read(500), send(new RowStream({} as CallOwner, termsOf(10_000), () => {}))])
+    expect([nodeOf(call), call.maxWaitMs]).toEqual([leader, undefined]);
+});
+
+test.for<[string, Partial<FakeConnection>]>([
+  ["is silent", { roundTripMs: Number.POSITIVE_INFINITY }],
+  ["is far away", { roundTripMs: 60 }],
+  ["has no leader", { status: { leader: 0, unavailableReason: "" } }],
+  ["is not serving", { status: { leader: 1, unavailableReason: "diverged" } }],
+])("a follower that %s gets no reads", ([, fault]) => {
+  Object.assign(a, fault);
+  makeLeaderBusy(100);
+  expect(fourReads()).toEqual(["b", "b", "b", "b"]);
+});
+
+test("a client that is far from all nodes still uses the followers", () => {
+  for (const node of [leader, a, b]) node.roundTripMs = 100;
+  makeLeaderBusy(100);
+  expect(fourReads()).toEqual(["a", "a", "b", "b"]);
+});
+
+test("a slow read stays on a responsive follower, and moves once that follower falls silent", () => {
+  makeLeaderBusy();
+  const call = read();
+  const follower = nodeOf(call);
+  vi.advanceTimersByTime(5_000);
+  expect(nodeOf(call)).toBe(follower);
+  follower.roundTripMs = Number.POSITIVE_INFINITY;
+  vi.advanceTimersByTime(410);
+  expect([nodeOf(call), follower.outstanding]).toEqual([leader, 0]);
+});
+
+test.for([BUSY, BEHIND, failure("NOT_SERVING", "removed"), failure("INTERNAL", "disk error")])(
+  "a read that both followers reject with '$message' goes to the leader",
+  (why) => {
+    makeLeaderBusy();
+    const call = read();
+    expect([refuse(call, why), refuse(call, why)]).toEqual([true, true]);
+    expect(nodeOf(call)).toBe(leader);
+    expect(refuse(call, why)).toBe(why === BUSY);
+  },
+);
+
+test("a read that was cancelled or timed out on a follower is not sent again", () => {
+  makeLeaderBusy();
+  for (const code of ["CANCELLED", "DEADLINE_EXCEEDED"] as const)
+    expect(refuse(read(), failure(code, "stopped"))).toBe(false);
+});
+
+test("while all nodes are busy, a read backs off and then keeps its place on the leader", () => {
+  const call = read();
+  let attempts = 0;
+  for (; call.maxWaitMs !== undefined && attempts < 100; attempts += 1) {
+    vi.advanceTimersByTime(call.maxWaitMs);
+    refuse(call, BUSY);
+  }
+  expect(nodeOf(call)).toBe(leader);
+  expect(attempts).toBeLessThan(20);
+  expect(Date.now() - call.startedAt).toBeLessThanOrEqual(call.deadlineMs / 5);
+});
