@@ -6,7 +6,7 @@ import { resolve } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { pathToFileURL } from "node:url";
 import { checkProcedures } from "../engine/procedure/procedure-check.ts";
-import type { ProcedureCode } from "../engine/procedure/procedure-module.ts";
+import { NO_PROCEDURES, type ProcedureCode } from "../engine/procedure/procedure-module.ts";
 import { type Problem, problem } from "../model/problems.ts";
 import type { Logger } from "../ports/environment.ts";
 import type { NodeEvent } from "./logging/log-line.ts";
@@ -20,7 +20,7 @@ export class ProcedureFile {
   readonly #node: number;
   readonly #path: string;
   readonly #logger: Logger;
-  #code: ProcedureCode = { kind: "missing", reason: "" };
+  #code: ProcedureCode = { kind: "missing", reason: NO_PROCEDURES };
   #version: string | null = null;
   /** Why the last attempt to import the module failed, or null if it succeeded. */
   #error: string | null = null;

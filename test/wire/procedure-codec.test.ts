@@ -1,6 +1,7 @@
 /** Tests that the arguments and results of procedures arrive unchanged or are rejected. */
 
 import fc from "fast-check";
+import protobuf from "protobufjs";
 import { expect, test } from "vitest";
 import { BalsaError } from "../../src/model/errors.ts";
 import {
@@ -85,6 +86,19 @@ test("a corrupted call either decodes or throws a BalsaError", () => {
     }
   });
   fc.assert(property, { seed: 1, numRuns: 500 });
+});
+
+test("a call that a protobuf library has encoded is decoded", () => {
+  const schema = protobuf.loadSync(
+    new URL("../../proto/balsa/v1/sql.proto", import.meta.url).pathname,
+  );
+  const object = {
+    properties: [{ name: "to", value: { list: { values: [{ bigint: -1 }, {}] } } }],
+  };
+  const call = { name: "f", args: [{ number: 0 }, { boolean: false }, { object }] };
+  const batch = schema.lookupType("Batch").encode({ call, resent: true }).finish();
+  expect(decodeCall(batch)).toMatchObject({ name: "f", isResent: true });
+  expect(decode(batch)).toStrictEqual([0, false, { to: [-1n, null] }]);
 });
 
 test("operators see the name of a call but not its arguments", () => {

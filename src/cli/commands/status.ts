@@ -47,7 +47,9 @@ async function showStatus(options: StatusOptions, output: Output, command: Comma
   const isAnswered = status.nodes.some((node) => node.status !== null);
   output.out(options.json === true ? formatJson(status) : formatNodes(status.nodes));
   if (isAnswered && options.json !== true) {
-    output.out(engineText(status) + settingsText(status) + backupText(status));
+    output.out(
+      engineText(status) + proceduresText(status) + settingsText(status) + backupText(status),
+    );
     output.out(healthText(status));
   }
   if (!isAnswered) reportNoAnswer(status, options, output, command);
@@ -108,6 +110,12 @@ export function engineText(cluster: ClusterStatus): string {
     return `node ${id} runs ${own}${id === cluster.leader?.id ? "" : ", and cannot become leader"}\n`;
   });
   return `engine version ${engineVersion}\n${lines.join("")}`;
+}
+
+/** Lists the versions of the nodes' procedures. If there are several, a problem says which node has which. */
+function proceduresText({ nodes }: ClusterStatus): string {
+  const versions = new Set(nodes.flatMap(({ status }) => status?.proceduresVersion ?? []));
+  return versions.size === 0 ? "" : `procedures version ${[...versions].join(", ")}\n`;
 }
 
 /** Lists the settings that differ from their defaults. */

@@ -69,10 +69,16 @@ async function importProcedures(url: string, data: HooksData): Promise<LoadedPro
   adaptProcess();
   const transferList = data.kind === "record" ? [data.port] : [];
   register(new URL("./module-hooks.js", import.meta.url), { data, transferList });
-  // Check the name first, because `import()` would call an exported `then`.
+  // Importing the module directly would call an exported `then`.
   const wrapper = `export * as exported from ${JSON.stringify(url)}`;
   const { exported } = await import(`data:text/javascript,${encodeURIComponent(wrapper)}`);
-  const isCommonJs = typeof exported.default === "object";
+  // Node finds only some of a CommonJS module's exports by name. The default export has all of them.
+  const isCommonJs = Object.keys(exported).every(
+    (name) =>
+      name === "default" ||
+      name === "module.exports" ||
+      exported[name] === exported.default?.[name],
+  );
   const procedures = new Map<string, ProcedureFunction>();
   for (const [name, value] of Object.entries({
     ...(isCommonJs && exported.default),

@@ -90,6 +90,8 @@ export class WriterLeader {
   #loggedHolderId: string | null = null;
   /** Whether the writer has loaded its procedures. The time that this takes does not count against the first call. */
   #hasProcedures = false;
+  /** The call that had exceeded its time limit at the last check. */
+  #overdueCall: WriteRequest | null = null;
 
   constructor(parts: WriterLeaderParts, shared: SharedState, driver: Driver) {
     this.#parts = parts;
@@ -401,10 +403,12 @@ export class WriterLeader {
     if (head === undefined || !this.#isLeading) return;
     if (head.isDiscarded) return this.#restartWriter("cancel", CANCELLED);
     const ranMs = nowMs - this.#headSinceMs;
+    // A call gets one more interval, because its outcome may be waiting in the pipe if this process has been paused.
+    const isRunaway = this.#overdueCall === head;
+    const isOverdue = head.isCall && this.#hasProcedures && ranMs >= procedureDeadlineMs;
+    this.#overdueCall = isOverdue ? head : null;
     const [what, limitMs] =
-      head.isCall && this.#hasProcedures
-        ? ["procedure", procedureDeadlineMs]
-        : ["write", writeDeadlineMs];
+      isRunaway && isOverdue ? ["procedure", procedureDeadlineMs] : ["write", writeDeadlineMs];
     if (ranMs >= limitMs || (nowMs >= head.deadlineAtMs && ranMs >= RUN_MS_MIN)) {
       const limit = `the node's limit is ${limitMs} ms (${what}DeadlineMs, balsa serve --${what}-deadline-ms)`;
       const message = `the ${what} was stopped after ${Math.round(ranMs)} ms; ${limit}`;

@@ -65,6 +65,8 @@ test("no writes are lost or fail during a rolling upgrade from the previous rele
   };
 
   await awaitWrites();
+  const call = db.procedures<{ transfer(): void }>().transfer();
+  await expect(call).rejects.toMatchObject({ code: "NO_SUCH_PROCEDURE", outcome: "not-applied" });
   const leader = await cluster.leader();
   for (const node of cluster.nodes.filter(({ id }) => id !== leader.id)) await replace(node);
   const upgraded = await balsa("upgrade", "--majority", "--endpoints", endpoints.join());

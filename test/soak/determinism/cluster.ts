@@ -4,8 +4,10 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import Database from "better-sqlite3";
+import type { ProcedureFunction } from "../../../src/engine/procedure/procedure-run.ts";
 import { StateMachine } from "../../../src/engine/state-machine/state-machine.ts";
 import { DEFAULT_LIMITS } from "../../../src/model/limits.ts";
+import type { ProcedureTransaction } from "../../../src/model/procedure.ts";
 import type { AutoVacuum, Setting } from "../../../src/model/settings.ts";
 import type { StatementWithArgs } from "../../../src/model/statement.ts";
 import type { WriteAction } from "../../../src/model/write-action.ts";
@@ -13,9 +15,10 @@ import type { ExecuteJob, ExecuteOutcome } from "../../../src/ports/engine.ts";
 import type { Entry } from "../../../src/raft/entry.ts";
 import { OpenSessionResponseCodec } from "../../../src/wire/generated/codecs.ts";
 import { decodeCommand } from "../../../src/wire/log-codec.ts";
+import { encodeCall } from "../../../src/wire/procedure-codec.ts";
 import { encodeBatch, encodeScript, withConnection } from "../../../src/wire/statement-codec.ts";
 import { writeSeed } from "../../support/random.ts";
-import type { Coverage, Plan, Step } from "./plan.ts";
+import type { Coverage, Part, Plan, Step } from "./plan.ts";
 import { RandomChoices } from "./random-choices.ts";
 
 /** Thrown when a node's content or result differs from the leader's. */
@@ -65,6 +68,7 @@ export class Leader {
   readonly #coverage: Coverage;
   readonly #random: RandomChoices;
   readonly #autoVacuum: AutoVacuum;
+  readonly #procedures = new Map<string, ProcedureFunction>();
   #core: StateMachine;
   #term = 1;
   #committed = 0;
@@ -85,7 +89,11 @@ export class Leader {
   }
 
   #open(): StateMachine {
-    return new StateMachine({ path: this.path, autoVacuum: this.#autoVacuum });
+    return new StateMachine({
+      path: this.path,
+      autoVacuum: this.#autoVacuum,
+      procedures: () => this.#procedures,
+    });
   }
 
   /** Returns one result for a request. For a transaction, it returns one each for the begin, every part and the end. */
@@ -224,6 +232,22 @@ export class Leader {
     if (outcome.kind !== "broken") this.commit();
   }
 
+  /** Executes the statements of a request or transaction in a procedure that ignores their errors. */
+  callProcedure(step: Step): void {
+    if (step.kind !== "request" && step.kind !== "transaction") return;
+    const parts: readonly Part[] =
+      step.kind === "request" ? [{ ...step, kind: "run" }] : step.parts;
+    const commits = this.#random.chance(0.8);
+    this.#procedures.set("run", (tx) => {
+      runParts(tx, [...parts]);
+      if (!commits) throw new Error("rollback");
+    });
+    const job = this.#job({ kind: "batch", batch: encodeCall("run", [], Infinity), isCall: true });
+    const { kind } = this.#keep(this.#core.execute(job));
+    this.#coverage.add(`event: procedure ${kind === "proposal" ? "committed" : "rolled back"}`);
+    if (kind === "broken") this.#reopen();
+  }
+
   #act(action: WriteAction): ExecuteOutcome {
     const outcome = this.#core.execute(this.#job(action));
     this.#outcomes.push(outcome);
@@ -251,7 +275,7 @@ export class Leader {
   #onConnection(action: WriteAction): WriteAction {
     const id = this.#id;
     if (action.kind !== "batch" && action.kind !== "run") return action;
-    if (!this.hasConnections || id % 8 === 0) return action;
+    if (!this.hasConnections || "isCall" in action || id % 8 === 0) return action;
     const keys = action.kind === "batch" && id % 8 === 1 ? "off" : "default";
     const state = { rowid: BigInt(id), changes: id % 3, keys } as const;
     return { ...action, batch: withConnection(action.batch, "batch", state) };
@@ -319,6 +343,20 @@ export class Leader {
       at = Math.min(to, this.log.length);
     }
     this.#committed = this.log.length;
+  }
+}
+
+/** Consumes parts up to the end of the current nested transaction, and throws if that is a rollback. */
+function runParts(tx: ProcedureTransaction, parts: Part[]): void {
+  for (let part = parts.shift(); part !== undefined; part = parts.shift()) {
+    if (part.kind === "release") return;
+    if (part.kind === "rollbackTo") throw new Error("rollback");
+    try {
+      if (part.kind !== "run") tx.savepoint(() => runParts(tx, parts));
+      else for (const { sql, args = [] } of part.statements) tx.prepare(sql).run(args);
+    } catch {
+      // Continue with the next part.
+    }
   }
 }
 

@@ -190,6 +190,8 @@ const EVENT_KINDS = [
   "failed statement of a batch that continues",
   "transaction committed",
   "transaction rolled back",
+  "procedure committed",
+  "procedure rolled back",
   "failed step of a transaction",
   "nested transaction released",
   "nested transaction rolled back",

@@ -76,6 +76,7 @@ export function play(plan: Plan): RunReport {
     leader.hasConnections = true;
     try {
       for (const step of plan.steps) leader.play(step);
+      for (const step of plan.steps.slice(-20)) leader.callProcedure(step);
       leader.commit();
     } finally {
       leader.close();
