@@ -1,4 +1,4 @@
-/** The interface of procedures, which are functions that run as transactions in the leader's writer (docs/guides/procedures.md). */
+/** The interface of procedures: functions that run as transactions in the leader's writer (docs/guides/procedures.md). */
 
 import type { RunResult } from "./result.ts";
 import type { BindValue, Row, Value } from "./value.ts";

@@ -4,6 +4,7 @@ import { getEventListeners } from "node:events";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 import { connect, type Database, type Transaction } from "../../src/client/index.ts";
 import type { BalsaCode } from "../../src/model/errors.ts";
+import { decodeCall } from "../../src/wire/procedure-codec.ts";
 import { NOT_APPLIED } from "../../src/wire/result-codec.ts";
 import { type Body, FakeCluster, type FakeNode, type Script, until } from "./fake-cluster.ts";
 
@@ -62,6 +63,20 @@ test("a write whose response is lost is resent with the same sequence number and
   expect(cluster.executed).toHaveLength(2);
   const [, sent, again] = insertsSeen();
   expect(again).toEqual(sent);
+});
+
+test("a procedure call is marked as resent only after an attempt with an unknown outcome", async () => {
+  const isResent: boolean[] = [];
+  const stop = new AbortController();
+  leader.script = first(2, ({ body }, stream) => {
+    if (body.kind === "execute") isResent.push(decodeCall(body.batch).isResent);
+    if (isResent.length === 1) stream.drop();
+    else stop.abort();
+    return true;
+  });
+  const call = db.with({ signal: stop.signal }).procedures<{ claim(): void }>().claim();
+  await expect(call).rejects.toMatchObject({ code: "CANCELLED", outcome: "unknown" });
+  expect(isResent).toEqual([false, true]);
 });
 
 test("writes that are in flight when the connection breaks are each applied exactly once", async () => {

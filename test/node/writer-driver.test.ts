@@ -70,6 +70,18 @@ describe("the writer driver", () => {
     engine.writer.events.applied({ index: 1, term: 2 }, null);
   }
 
+  it("a procedure call is stopped at its own time limit, which starts when the procedures have been loaded", () => {
+    lead();
+    const call = request(1_000_000, { kind: "batch", batch: Uint8Array.of(1), isCall: true });
+    driver.leader.submit(call.request);
+    clock.advance(5_000);
+    engine.writer.events.proceduresLoaded?.();
+    clock.advance(2_000);
+    expect(call.answer).toBeNull();
+    clock.advance(200);
+    expect(call.answer).toMatchObject({ code: "DEADLINE_EXCEEDED", outcome: "not-applied" });
+  });
+
   it("a settings change overtakes queued writes and interrupts a statement that is hogging the writer", () => {
     lead();
     const { call } = request().request;

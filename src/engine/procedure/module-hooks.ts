@@ -1,5 +1,5 @@
 /**
- * Module loader hooks that record how a module graph was resolved and loaded, or replay such a recording without reading the disk.
+ * Module loader hooks that record how a module graph was resolved and loaded, or replay that recording instead of the files.
  * Node runs them on a separate thread.
  */
 
