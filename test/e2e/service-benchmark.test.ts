@@ -10,6 +10,7 @@ const bench = (args: string) => runTestProgram("bench", `${QUICK} ${args}`.split
 test("the service benchmark runs and verifies every workload", async () => {
   const output = await bench(`--conditions large --mib 4 --workloads ${WORKLOADS}`);
   expect(output.match(/^\| .* \| 2 \| [\d,]+ \|/gm)).toHaveLength(WORKLOADS.length);
+  expect(output).not.toContain("Balsa lacks");
 });
 
 test("the service benchmark's delays take effect", { tags: ["linux"] }, async () => {

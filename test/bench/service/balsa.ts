@@ -4,7 +4,7 @@ import { mkdirSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import Sqlite from "better-sqlite3";
 import { Kysely } from "kysely";
-import type { Row, TransactionOptions } from "../../../src/client/index.ts";
+import type { ProcedureTransaction, Row, TransactionOptions } from "../../../src/client/index.ts";
 import { run } from "./machine.ts";
 import {
   CREDIT,
@@ -32,17 +32,17 @@ export async function startBalsa(root: string, dir: string, data: Dataset): Prom
   const hasProcedures = "procedures" in Database.prototype;
 
   await seed(root, dir, data);
-  const args = [
-    "--read-deadline-ms",
-    `${DEADLINE_MS}`,
-    ...(hasProcedures ? ["--procedures", PROCEDURES] : []),
-  ];
-  const cluster = await TestCluster.start({ dir, args, directConnections: true });
+  const cluster = await TestCluster.start({
+    dir,
+    args: ["--read-deadline-ms", `${DEADLINE_MS}`],
+    directConnections: true,
+    ...(hasProcedures ? { procedures: PROCEDURES } : {}),
+  });
   const db = cluster.connect({ deadlineMs: DEADLINE_MS });
   const interactive = (options: TransactionOptions) => (from: number, to: number) =>
     db.transaction((tx) => transfer(sessionOf(tx), from, to), options);
   const procedures = hasProcedures
-    ? Database.prototype.procedures.call(db)
+    ? db.procedures<{ transfer(tx: ProcedureTransaction, from: number, to: number): void }>()
     : { transfer: interactive({}) };
   // Created on first use, because the dialect turns on async context tracking.
   let kysely: Kysely<Tables> | null = null;
