@@ -3,9 +3,12 @@
 import { MessageWriter } from "./message-writer.ts";
 import { type ResponseBody, responseSize, writeResponse } from "./sql-codec.ts";
 
-/** Maximum frame size. A larger response is sent in a separate frame. */
+/** Maximum size of a frame that holds several responses. */
 const FRAME_BYTES = 900_000;
-/** Bounds on the initial size of a frame's buffer, which depends on the size of the previous frame. */
+/**
+ * Bounds on the initial size of a frame's buffer, which depends on the size of the previous frame.
+ * A larger response gets its own frame, because growing the buffer would copy it again.
+ */
 const CAPACITY_MIN = 512;
 const CAPACITY_MAX = 64 * 1024;
 
@@ -21,11 +24,14 @@ export class AnswerFrames {
   /** Adds a response and returns its size in bytes. */
   add(id: number, body: ResponseBody): number {
     const size = responseSize(body);
-    if (this.#open !== null && this.#open.length + size > FRAME_BYTES) this.#close();
+    const isLarge = size > CAPACITY_MAX;
+    if (isLarge || (this.#open?.length ?? 0) + size > FRAME_BYTES) this.#close();
     this.#open ??= new MessageWriter(Buffer.allocUnsafe(Math.max(size, this.#capacity)));
     const before = this.#open.length;
     writeResponse(this.#open, id, body);
-    return this.#open.length - before;
+    const added = this.#open.length - before;
+    if (isLarge) this.#close();
+    return added;
   }
 
   /** Returns the frames built since the last call, in order. Their buffers are never modified afterwards. */

@@ -114,6 +114,27 @@ export class MessageReader {
     return (BigInt(high) << 32n) | BigInt(this.#low);
   }
 
+  /**
+   * Fast path for a nested message whose only field is `tag`, with an integer below 2^28.
+   * Returns -1 for any other message, which is left unread.
+   */
+  smallIntegerMessage(tag: number): number {
+    const buffer = this.#buffer;
+    const begin = this.pos;
+    const length = buffer[begin] ?? 0;
+    const last = begin + length;
+    if (length < 2 || length > 5 || last >= this.len || buffer[begin + 1] !== tag) return -1;
+    let value = buffer[last] as number;
+    if (value >= 0x80) return -1;
+    for (let at = last - 1; at > begin + 1; at--) {
+      const byte = buffer[at] as number;
+      if (byte < 0x80) return -1;
+      value = (value << 7) | (byte & 0x7f);
+    }
+    this.pos = last + 1;
+    return value;
+  }
+
   bigint64(): bigint {
     this.#varint();
     const high = this.#high | 0;
@@ -136,7 +157,7 @@ export class MessageReader {
   string(): string {
     const length = this.#length();
     const start = this.#advance(length);
-    if (length >= SHORT_TEXT) return this.#buffer.toString("utf8", start, start + length);
+    if (length >= SHORT_TEXT) return this.#buffer.toString(undefined, start, start + length);
     let text = "";
     for (let i = start; i < start + length; i++) {
       const byte = this.#buffer[i] ?? 0;

@@ -23,6 +23,9 @@ const SHORT_MESSAGE = 2 * 1024;
 
 const float64 = new Float64Array(1);
 const float64Bytes = new Uint8Array(float64.buffer);
+/** Splits a bigint into its low and high words, which is much faster than `Number()` or bigint arithmetic. */
+const int64 = new BigInt64Array(1);
+const int64Words = new Uint32Array(int64.buffer);
 
 export class MessageWriter {
   #buffer: Buffer;
@@ -95,6 +98,11 @@ export class MessageWriter {
 
   endMessage(begin: number, atLeast = 0): void {
     const length = this.#position - begin;
+    if (length < 0x80 && atLeast < 0x80) this.#buffer[begin - 1] = length;
+    else this.#endLongMessage(begin, length, atLeast);
+  }
+
+  #endLongMessage(begin: number, length: number, atLeast: number): void {
     const room = varintSize(atLeast);
     const more = varintSize(length) - room;
     if (more !== 0) {
@@ -146,15 +154,25 @@ export class MessageWriter {
 
   int64(value: number | bigint): this {
     this.#reserve(16);
-    const small = Number(value);
-    if (small >= 0 && small < TWO_32) this.#varint32(small);
-    else if (typeof value === "number") {
-      this.#varint64(value >>> 0, Math.floor(value / TWO_32) >>> 0);
-    } else {
-      const bits = BigInt.asUintN(64, value);
-      this.#varint64(Number(bits & 0xffff_ffffn), Number(bits >> 32n));
-    }
+    if (typeof value === "bigint") {
+      int64[0] = value;
+      this.#varint64(int64Words[0] as number, int64Words[1] as number);
+    } else if (value >= 0 && value < TWO_32) this.#varint32(value);
+    else this.#varint64(value >>> 0, Math.floor(value / TWO_32) >>> 0);
     return this;
+  }
+
+  /** Writes a nested message whose only field is an int64. Both tags must be one byte long. */
+  int64Message(tag: number, field: number, value: bigint): void {
+    this.#reserve(16);
+    const buffer = this.#buffer;
+    const begin = this.#position;
+    buffer[begin] = tag;
+    buffer[begin + 2] = field;
+    this.#position = begin + 3;
+    int64[0] = value;
+    this.#varint64(int64Words[0] as number, int64Words[1] as number);
+    buffer[begin + 1] = this.#position - begin - 2;
   }
 
   double(value: number): this {
@@ -221,11 +239,11 @@ export class MessageWriter {
 
   #varint32(value: number): void {
     let rest = value >>> 0;
-    while (rest >= 0x80) {
-      this.#buffer[this.#position++] = (rest & 0x7f) | 0x80;
-      rest >>>= 7;
-    }
-    this.#buffer[this.#position++] = rest;
+    const buffer = this.#buffer;
+    let at = this.#position;
+    for (; rest >= 0x80; rest >>>= 7) buffer[at++] = (rest & 0x7f) | 0x80;
+    buffer[at] = rest;
+    this.#position = at + 1;
   }
 
   #varint64(low: number, high: number): void {
@@ -240,8 +258,10 @@ export class MessageWriter {
   }
 
   #reserve(size: number): void {
-    const needed = this.#position + size;
-    if (needed <= this.#buffer.length) return;
+    if (this.#position + size > this.#buffer.length) this.#grow(this.#position + size);
+  }
+
+  #grow(needed: number): void {
     const begin = this.#begin;
     const grown = Buffer.allocUnsafeSlow(Math.max(needed, this.#buffer.length * 2));
     // Keep the same offsets, because open nested messages refer to them.

@@ -15,11 +15,15 @@ import { MessageWriter } from "./message-writer.ts";
 import { TextCache } from "./text-cache.ts";
 import { readValue, type SqliteValue, toInteger, writeSqliteValue } from "./value-codec.ts";
 
-export interface RowChunk {
+export interface RowChunk<R = readonly Value[]> {
   /** The column names, which are sent only in the first chunk of a query. */
   readonly columns: readonly string[];
-  readonly rows: readonly (readonly Value[])[];
+  readonly rows: readonly R[];
 }
+
+// These are used for every row, and local constants are faster than properties of an import.
+const { rows: ROWS } = ROW_CHUNK;
+const { values: VALUES } = ROW;
 
 const NO_COLUMNS = new Uint8Array(0);
 
@@ -170,7 +174,7 @@ export class RowChunkWriter {
 
 function writeRow(writer: MessageWriter, tag: number, values: readonly SqliteValue[]): void {
   const begin = writer.beginMessage(tag);
-  for (let i = 0; i < values.length; i++) writeSqliteValue(writer, ROW.values, values[i] ?? null);
+  for (let i = 0; i < values.length; i++) writeSqliteValue(writer, VALUES, values[i] ?? null);
   writer.endMessage(begin);
 }
 
@@ -233,13 +237,33 @@ function readStatementResult(
 /** Column names are interned so that V8 does not have to rehash them as property names. */
 const names = new TextCache();
 
+/** Decodes a chunk whose rows are arrays of values. */
 export function decodeRowChunk(bytes: Uint8Array, integers: IntegerMode): RowChunk {
+  return readChunk(bytes, integers, [], readRow);
+}
+
+/** Decodes a chunk whose rows are objects. `known` holds the columns of the query's first chunk, and is empty for that chunk. */
+export function decodeObjectChunk(
+  bytes: Uint8Array,
+  integers: IntegerMode,
+  known: readonly string[],
+): RowChunk<Row> {
+  return readChunk(bytes, integers, known, readObject);
+}
+
+function readChunk<R>(
+  bytes: Uint8Array,
+  integers: IntegerMode,
+  known: readonly string[],
+  read: (reader: MessageReader, integers: IntegerMode, columns: readonly string[]) => R,
+): RowChunk<R> {
   const reader = new MessageReader(bytes);
-  const columns: string[] = [];
-  const rows: Value[][] = [];
+  const own: string[] = [];
+  const columns = known.length > 0 ? known : own;
+  const rows: R[] = [];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (tag === ROW_CHUNK.columns) columns.push(reader.knownString(names));
-    else if (tag === ROW_CHUNK.rows) rows.push(readRow(reader, integers));
+    if (tag === ROWS) rows.push(read(reader, integers, columns));
+    else if (tag === ROW_CHUNK.columns) own.push(reader.knownString(names));
     else reader.skip(tag);
   }
   return { columns, rows };
@@ -263,11 +287,24 @@ function readRow(reader: MessageReader, integers: IntegerMode): Value[] {
   const outer = reader.enter();
   const values: Value[] = [];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (tag === ROW.values) values.push(readValue(reader, integers));
+    if (tag === VALUES) values.push(readValue(reader, integers));
     else reader.skip(tag);
   }
   reader.leave(outer);
   return values;
+}
+
+function readObject(reader: MessageReader, integers: IntegerMode, columns: readonly string[]): Row {
+  const outer = reader.enter();
+  const row: Row = {};
+  let at = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    if (tag !== VALUES || at === columns.length) reader.skip(tag);
+    else setCell(row, columns[at++] as string, readValue(reader, integers));
+  }
+  while (at < columns.length) setCell(row, columns[at++] as string, null);
+  reader.leave(outer);
+  return row;
 }
 
 /**
@@ -285,13 +322,13 @@ export function toRows(
 
 function toRow(columns: readonly string[], values: readonly Value[]): Row {
   const row: Row = {};
-  for (let i = 0; i < columns.length; i++) {
-    const column = columns[i] as string;
-    const value = values[i] ?? null;
-    if (column === "__proto__") defineCell(row, column, value);
-    else row[column] = value;
-  }
+  for (let i = 0; i < columns.length; i++) setCell(row, columns[i] as string, values[i] ?? null);
   return row;
+}
+
+function setCell(row: Row, column: string, value: Value): void {
+  if (column === "__proto__") defineCell(row, column, value);
+  else row[column] = value;
 }
 
 /** A column called __proto__ must not replace the row's prototype. */

@@ -109,9 +109,9 @@ export function checkSize(bytes: number, bytesMax: number, name: string | number
 
 /** Writes a value returned by SQLite. */
 export function writeSqliteValue(writer: MessageWriter, tag: number, value: SqliteValue): void {
+  if (typeof value === "bigint") return writer.int64Message(tag, INTEGER, value);
   const begin = writer.beginMessage(tag);
   if (typeof value === "string") writer.uint32(TEXT).string(value);
-  else if (typeof value === "bigint") writer.uint32(INTEGER).int64(value);
   else if (typeof value === "number") writer.uint32(REAL).double(value);
   else if (value !== null) writer.uint32(BLOB).bytes(value);
   writer.endMessage(begin);
@@ -134,6 +134,12 @@ export function readSqliteValue(reader: MessageReader): SqliteValue {
 
 /** Reads a nested Value for a caller. Blobs are copied. */
 export function readValue(reader: MessageReader, integers: IntegerMode): Value {
+  const small = reader.smallIntegerMessage(INTEGER);
+  if (small >= 0) return integers === "bigint" ? BigInt(small) : small;
+  return readAnyValue(reader, integers);
+}
+
+function readAnyValue(reader: MessageReader, integers: IntegerMode): Value {
   const outer = reader.enter();
   let value: Value = null;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {

@@ -41,14 +41,14 @@ test("a batched frame has the same bytes as the output of encodeServerFrame()", 
   );
 });
 
-test("a frame is at most 900,000 bytes unless it contains a single larger response", () => {
+test("small responses share frames of at most 900,000 bytes, and a large response gets its own", () => {
   const frames = new AnswerFrames();
-  const sizes = [400_000, 400_000, 200_000, 2_000_000, 10, 10];
+  const sizes = [10, 100_000, ...Array<number>(15).fill(60_000), 10];
   sizes.forEach((size, id) => {
     frames.add(id, { kind: "query", chunk: bytes(size), done: true, node: 1, index: 1, lagMs: 0 });
   });
-  const ids = frames.take().map((frame) => decodeServerFrame(frame).map(({ id }) => id));
-  expect(ids).toEqual([[0, 1], [2], [3], [4, 5]]);
+  const counts = frames.take().map((frame) => decodeServerFrame(frame).length);
+  expect(counts).toEqual([1, 1, 14, 2]);
 });
 
 test("a frame is not modified after it has been taken", () => {

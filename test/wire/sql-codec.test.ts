@@ -16,6 +16,7 @@ import {
 import {
   BatchResultWriter,
   decodeBatchResult,
+  decodeObjectChunk,
   decodeRowChunk,
   RowChunkWriter,
 } from "../../src/wire/result-codec.ts";
@@ -240,6 +241,33 @@ describe("results", () => {
     expect(decodeRowChunk(bytes, "auto").rows).toStrictEqual([[2n ** 53n], [-5]]);
     expect(decodeRowChunk(bytes, "bigint").rows).toStrictEqual([[2n ** 53n], [-5n]]);
     expect(() => decodeRowChunk(bytes, "number")).toThrow(/too large for a number/);
+  });
+
+  test("integers of every encoded length survive a round trip", () => {
+    const powers = Array.from({ length: 63 }, (_, bits) => 2n ** BigInt(bits));
+    const values = powers.flatMap((power) => [power - 1n, power, -power, -2n * power]);
+    const writer = new RowChunkWriter();
+    writer.start();
+    writer.row(values);
+    expect(decodeRowChunk(writer.finish(), "bigint").rows).toStrictEqual([values]);
+  });
+
+  test("rows of every chunk become objects in column order, and the last of two equal names wins", () => {
+    const columns = ["b", "__proto__", "a", "b"];
+    const writer = new RowChunkWriter();
+    for (const isFirst of [true, false]) {
+      writer.start(isFirst ? headerOf(columns) : undefined);
+      writer.row([1n, null, -0, "x"]);
+      const { rows } = decodeObjectChunk(writer.finish(), "auto", isFirst ? [] : columns);
+      expect(rows.map(Object.entries)).toStrictEqual([
+        [
+          ["b", "x"],
+          ["__proto__", null],
+          ["a", -0],
+        ],
+      ]);
+      expect(Object.getPrototypeOf(rows[0])).toBe(Object.prototype);
+    }
   });
 
   test("a column called __proto__ is decoded like any other", () => {

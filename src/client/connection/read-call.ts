@@ -6,10 +6,10 @@
 import { BalsaError, type SqlError } from "../../model/errors.ts";
 import { limitExceeded } from "../../model/limits.ts";
 import type { Consistency } from "../../model/statement.ts";
-import type { IntegerMode, Row, Value } from "../../model/value.ts";
+import type { IntegerMode, Row } from "../../model/value.ts";
 import { performance } from "../../std/timers.ts";
 import type { QueryResponse } from "../../wire/generated/messages.ts";
-import { decodeChunkTypes, decodeRowChunk, toRows } from "../../wire/result-codec.ts";
+import { decodeChunkTypes, decodeObjectChunk, decodeRowChunk } from "../../wire/result-codec.ts";
 import type { RequestBody, ResponseBody } from "../../wire/sql-codec.ts";
 import { peekStatement } from "../../wire/statement-codec.ts";
 import { answerOf } from "./answer.ts";
@@ -92,15 +92,15 @@ export abstract class ReadCall extends Call {
   }
 
   /** Decodes the rows of the next chunk. Throws INVALID_ARGUMENT for an integer that `integers` does not allow. */
-  protected decode(bytes: Uint8Array): { columns: readonly string[]; rows: Cells } {
-    const { columns, rows } = decodeRowChunk(bytes, this.terms.integers);
+  protected decode(bytes: Uint8Array): Row[] {
+    const { integers, raw } = this.terms;
+    const { columns, rows } = raw
+      ? decodeRowChunk(bytes, integers)
+      : decodeObjectChunk(bytes, integers, this.columns);
     this.#columns ??= columns;
     this.#firstChunk ??= bytes;
-    return { columns: this.#columns, rows };
-  }
-
-  protected toRows(columns: readonly string[], rows: Cells): Row[] {
-    return toRows(columns, rows, this.terms.raw);
+    // With `raw`, the caller declares that the rows are arrays.
+    return rows as readonly object[] as Row[];
   }
 
   /** Counts a consumed chunk, and requests more after every `REFILL_CHUNKS` chunks. */
@@ -121,8 +121,6 @@ export abstract class ReadCall extends Call {
   }
 }
 
-type Cells = readonly (readonly Value[])[];
-
 /** A read that resolves once, with either its first row or all rows. */
 abstract class ValueRead<T> extends ReadCall {
   readonly promise: Promise<T>;
@@ -141,7 +139,7 @@ abstract class ValueRead<T> extends ReadCall {
   }
 
   /** Collects a chunk's rows, and returns whether the result is complete. If it is not, more chunks have been requested. */
-  protected abstract gather(columns: readonly string[], rows: Cells, done: boolean): boolean;
+  protected abstract gather(rows: Row[], done: boolean): boolean;
 
   protected answer(value: T): void {
     this.#resolve(value);
@@ -155,8 +153,7 @@ abstract class ValueRead<T> extends ReadCall {
       return end;
     }
     try {
-      const { columns, rows } = this.decode(chunk);
-      if (!this.gather(columns, rows, done)) return "more";
+      if (!this.gather(this.decode(chunk), done)) return "more";
     } catch (error) {
       this.fail(toCallError(error));
     }
@@ -179,13 +176,12 @@ export class FirstRowCall extends ValueRead<Row | undefined> {
     return 1;
   }
 
-  protected gather(columns: readonly string[], rows: Cells, done: boolean): boolean {
-    const values = rows[0];
-    if (values === undefined && !done) {
+  protected gather(rows: Row[], done: boolean): boolean {
+    if (rows.length === 0 && !done) {
       this.connection?.fetch(this, 1);
       return false;
     }
-    this.answer(values === undefined ? undefined : this.toRows(columns, [values])[0]);
+    this.answer(rows[0]);
     return true;
   }
 }
@@ -194,10 +190,9 @@ export class FirstRowCall extends ValueRead<Row | undefined> {
 export class AllRowsCall extends ValueRead<Row[]> {
   #rows: Row[] = [];
 
-  protected gather(columns: readonly string[], rows: Cells, done: boolean): boolean {
-    const made = this.toRows(columns, rows);
-    if (this.#rows.length === 0) this.#rows = made;
-    else for (const row of made) this.#rows.push(row);
+  protected gather(rows: Row[], done: boolean): boolean {
+    if (this.#rows.length === 0) this.#rows = rows;
+    else for (const row of rows) this.#rows.push(row);
     if (done) this.answer(this.#rows);
     else this.consumed();
     return done;
@@ -308,20 +303,19 @@ export class RowStream extends ReadCall implements AsyncIterableIterator<Row, un
       }
       this.#at = 0;
       this.#rows = [];
-      const { columns, rows } = this.#decodeOrFail(chunk);
-      this.#rows = this.toRows(columns, rows);
+      this.#rows = this.#decodeOrFail(chunk);
       this.consumed();
     }
   }
 
-  #decodeOrFail(chunk: Uint8Array): { columns: readonly string[]; rows: Cells } {
+  #decodeOrFail(chunk: Uint8Array): Row[] {
     try {
       return this.decode(chunk);
     } catch (error) {
       const wasRunning = this.#state === "running";
       this.fail(error instanceof BalsaError ? error : unexpected(String(error)));
       if (wasRunning) this.owner.abandon(this);
-      return { columns: [], rows: [] };
+      return [];
     }
   }
 

@@ -4,6 +4,7 @@
  * The executor does not enforce deadlines; the node kills the process instead.
  */
 
+import { performance } from "node:perf_hooks";
 import Database from "better-sqlite3";
 import { BalsaError, SqlError } from "../../model/errors.ts";
 import type { Extension } from "../../model/extension.ts";
@@ -26,6 +27,7 @@ import { SEND_AS_WRITE } from "../statement/statement-policy.ts";
 import { givesOneRow } from "../statement/statement-program.ts";
 import { ConnectionFunctions } from "./connection-functions.ts";
 import { prepareQuery, ReadSnapshot, writes } from "./read-snapshot.ts";
+import { RowCallback } from "./row-callback.ts";
 
 export interface ReadExecutorOptions {
   readonly path: string;
@@ -45,7 +47,23 @@ export interface ReadChunk {
 const CHUNK_BYTES = 64 * 1024;
 /** A chunk also ends at the first row after this much time, so that a slow query delivers its rows steadily. */
 const CHUNK_MS = 250;
+/**
+ * If a query's last result fit in this many chunks, its first chunk may be that large. A result in a single chunk needs no flow
+ * control, and does not move the queries behind it to other readers.
+ */
+const MERGED_CHUNKS = 4;
+/** A query uses the row callback if it last returned at least this many rows. */
+const CALLBACK_ROWS_MIN = 16;
 const BUSY_TIMEOUT_MS = 1000;
+
+interface OpenQuery {
+  readonly prepared: PreparedStatement;
+  /** Yields each row or, with the row callback, a placeholder for each full chunk. */
+  readonly steps: Iterator<unknown>;
+  readonly usesCallback: boolean;
+  rows: number;
+  bytes: number;
+}
 
 /** Throws BalsaError and SqlError for failed queries. */
 export class ReadExecutor {
@@ -53,6 +71,7 @@ export class ReadExecutor {
   readonly #cache: StatementCache;
   readonly #schema: SchemaWatch;
   readonly #functions: ConnectionFunctions;
+  readonly #callback: RowCallback;
   readonly #limits: Limits;
   readonly #chunkBytes: number;
   readonly #writer = new RowChunkWriter();
@@ -60,7 +79,10 @@ export class ReadExecutor {
   readonly #end: Database.Statement;
   readonly #selectApplied: Database.Statement<[], number>;
   appliedIndex = 0;
-  #rows: Iterator<SqliteValue[]> | null = null;
+  #query: OpenQuery | null = null;
+  /** The size and the time at which the current chunk ends. */
+  #fullBytes = 0;
+  #dueAtMs = 0;
   #snapshot: ReadSnapshot | null = null;
   /** Whether the transaction started by `hold` is open. It is cached because querying SQLite would add 10% to each read. */
   #isHeld = false;
@@ -75,6 +97,7 @@ export class ReadExecutor {
     loadExtensions(this.#database, options.extensions ?? []);
     this.#database.defaultSafeIntegers(true);
     this.#functions = new ConnectionFunctions(this.#database);
+    this.#callback = new RowCallback(this.#database, (values) => this.#add(values));
     this.#database.exec(SHOWN_SCHEMA);
     this.#database.pragma("query_only = ON");
     this.#cache = new StatementCache(this.#database, "read");
@@ -89,7 +112,7 @@ export class ReadExecutor {
 
   /** Starts a query on a new snapshot. The previous query must have finished or been stopped. */
   start(statement: Uint8Array): ReadChunk {
-    invariant(this.#rows === null && this.#snapshot === null, "one query at a time");
+    invariant(this.#query === null && this.#snapshot === null, "one query at a time");
     try {
       if (statement.length === 0) return this.#openSnapshot();
       this.#renewStatements();
@@ -113,13 +136,19 @@ export class ReadExecutor {
   }
 
   #first(prepared: PreparedStatement, args: readonly unknown[]): ReadChunk {
-    const dueAtMs = performance.now() + CHUNK_MS;
-    const rows = prepared.statement.iterate(...args);
-    this.#rows = rows;
-    const first = rows.next();
+    const mergedBytes = MERGED_CHUNKS * this.#chunkBytes;
+    this.#fullBytes = prepared.lastBytes < mergedBytes ? mergedBytes : this.#chunkBytes;
+    this.#dueAtMs = performance.now() + CHUNK_MS;
+    const isLarge = this.#isHeld && prepared.lastRows >= CALLBACK_ROWS_MIN;
+    const calling = isLarge ? this.#callback.statementFor(prepared) : null;
+    const steps = (calling ?? prepared.statement).iterate(...args);
+    const query = { prepared, steps, usesCallback: calling !== null, rows: 0, bytes: 0 };
+    this.#query = query;
+    this.#writer.start(prepared.header);
+    const first = steps.next();
     // Without a held snapshot, the schema may have changed before the first row was read.
-    this.#writer.start(this.#isHeld ? prepared.header : encodeHeader(prepared.statement.columns()));
-    return this.#fill(rows, first, dueAtMs);
+    if (!this.#isHeld) this.#writer.start(encodeHeader(prepared.statement.columns()));
+    return this.#fill(query, first);
   }
 
   /** Fast path for queries with at most one row. It makes one native call, whereas an iterator makes four. */
@@ -127,7 +156,7 @@ export class ReadExecutor {
     const row = prepared.statement.get(...args);
     this.#writer.start(prepared.header);
     if (row !== undefined) this.#writer.row(row);
-    if (this.#writer.length >= this.#chunkBytes) this.#checkRow();
+    if (this.#writer.length >= this.#chunkBytes) this.#checkRow(this.#chunkBytes);
     return { bytes: this.#writer.finish(), done: true };
   }
 
@@ -137,12 +166,13 @@ export class ReadExecutor {
       invariant(this.#snapshot !== null, "a snapshot is held");
       return { bytes: this.#snapshot.run(step), done: false };
     }
-    const rows = this.#rows;
-    invariant(rows !== null, "a query is open");
+    const query = this.#query;
+    invariant(query !== null, "a query is open");
     try {
       this.#writer.start();
-      const dueAtMs = performance.now() + CHUNK_MS;
-      return this.#fill(rows, rows.next(), dueAtMs);
+      this.#fullBytes = this.#chunkBytes;
+      this.#dueAtMs = performance.now() + CHUNK_MS;
+      return this.#fill(query, query.steps.next());
     } catch (error) {
       throw this.#failed(error);
     }
@@ -150,8 +180,8 @@ export class ReadExecutor {
 
   /** Ends the open query, if any, and releases its snapshot unless `hold` is in effect. */
   stop(): void {
-    this.#rows?.return?.();
-    this.#rows = null;
+    this.#query?.steps.return?.();
+    this.#endQuery(Number.POSITIVE_INFINITY);
     if (this.#snapshot?.isOwn === true) this.#end.run();
     this.#snapshot = null;
     if (!this.#isHeld || this.#database.inTransaction) return;
@@ -204,28 +234,39 @@ export class ReadExecutor {
     return prepared;
   }
 
-  #fill(
-    rows: Iterator<SqliteValue[]>,
-    first: IteratorResult<SqliteValue[]>,
-    dueAtMs: number,
-  ): ReadChunk {
-    let { done, value } = first;
-    while (done !== true) {
-      this.#writer.row(value);
-      if (this.#writer.length >= this.#chunkBytes || performance.now() >= dueAtMs) {
-        this.#checkRow();
-        return { bytes: this.#writer.finish(), done: false };
-      }
-      ({ done, value } = rows.next());
+  #fill(query: OpenQuery, first: IteratorResult<unknown>): ReadChunk {
+    let step = first;
+    if (!query.usesCallback) {
+      while (step.done !== true && !this.#add(step.value as SqliteValue[]))
+        step = query.steps.next();
     }
-    this.#rows = null;
-    return { bytes: this.#writer.finish(), done: true };
+    const done = step.done === true;
+    query.bytes += this.#writer.length;
+    if (done) this.#endQuery(query.bytes);
+    else this.#checkRow(this.#fullBytes);
+    return { bytes: this.#writer.finish(), done };
+  }
+
+  /** Adds a row of the open query to the current chunk. @returns whether the chunk must end */
+  #add(values: readonly SqliteValue[]): boolean {
+    (this.#query as OpenQuery).rows += 1;
+    this.#writer.row(values);
+    return this.#writer.length >= this.#fullBytes || performance.now() >= this.#dueAtMs;
+  }
+
+  /** Forgets the open query, if any, and records the size of its result for its next execution. */
+  #endQuery(bytes: number): void {
+    const query = this.#query;
+    if (query === null) return;
+    query.prepared.lastRows = query.rows;
+    query.prepared.lastBytes = bytes;
+    this.#query = null;
   }
 
   /** Rejects an oversized row. Rows are never split, so a very large row would block the node for too long. */
-  #checkRow(): void {
+  #checkRow(chunkBytes: number): void {
     const { resultBytes } = this.#limits;
-    if (this.#writer.length <= resultBytes + this.#chunkBytes) return;
+    if (this.#writer.length <= resultBytes + chunkBytes) return;
     const advice = "select fewer columns, or use substr() to read part of a large value";
     throw limitExceeded("resultBytes", resultBytes, "a single row", advice);
   }

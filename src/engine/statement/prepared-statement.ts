@@ -45,6 +45,10 @@ export interface PreparedStatement extends ClassifiedStatement {
   } | null;
   /** Cached result of `givesOneRow` in statement-program.ts, or null if it has not been computed. */
   givesOneRow: boolean | null;
+  /** The number of rows that a reader produced when it last ran the query. */
+  lastRows: number;
+  /** The size of that result in bytes, or Infinity if the query did not finish. */
+  lastBytes: number;
   /** Cached result of `isShort` in statement-program.ts, or null if it has not been computed. */
   isShort: boolean | null;
   /** Whether the statement opens an FTS5 index table (fts5-index.ts), or null if that has not been checked. */
@@ -191,6 +195,8 @@ export class StatementCache {
       givesRowids: extended !== null,
       plain: null,
       givesOneRow: null,
+      lastRows: 0,
+      lastBytes: Number.POSITIVE_INFINITY,
       isShort: null,
       opensFts5Index: null,
       wasUsed: false,

@@ -33,6 +33,13 @@ export function programOf(database: Database, prepared: PreparedStatement): Inst
   return explain.all(...bindArguments(prepared, unknownValues(parameters)));
 }
 
+/** Returns the steps of the query plan for `text`, which must have the same parameters as `prepared`. */
+export function planOf(database: Database, prepared: PreparedStatement, text: string): string[] {
+  const explain = database.prepare<unknown[], { detail: string }>(`EXPLAIN QUERY PLAN ${text}`);
+  const args = bindArguments(prepared, unknownValues(prepared.shape.parameters));
+  return explain.all(...args).map(({ detail }) => detail);
+}
+
 function unknownValues({ names }: ParameterList): BoundArgs {
   return { kind: "positional", values: names.map(() => null) };
 }
