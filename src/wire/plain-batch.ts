@@ -3,9 +3,11 @@
  * All other batches are handled by decodeBatch.
  */
 
+import type { ConnectionState } from "../model/connection.ts";
 import { BalsaError } from "../model/errors.ts";
 import { BATCH, STATEMENT } from "./generated/tags.ts";
 import { MessageReader } from "./message-reader.ts";
+import { readConnection } from "./statement-codec.ts";
 import { TextCache } from "./text-cache.ts";
 import { readSqliteValue, type SqliteValue } from "./value-codec.ts";
 
@@ -15,8 +17,8 @@ export class PlainBatchReader {
   sql = "";
   /** The parameters of the most recent batch, ready for binding. The array is reused, and blobs are views of the input. */
   readonly values: SqliteValue[] = [];
-  /** Whether the most recent batch includes connection state, which this class does not decode. */
-  hasConnection = false;
+  /** The connection state of the most recent batch, or null if it has none. */
+  connection: ConnectionState | null = null;
 
   /** Decodes a batch. Returns false if it is malformed or not eligible for the fast path. */
   read(batch: Uint8Array): boolean {
@@ -41,10 +43,10 @@ export class PlainBatchReader {
     }
     if (this.values.length > count) this.values.length = count;
     reader.leave(outer);
-    this.hasConnection = !reader.done;
-    if (!this.hasConnection) return true;
+    this.connection = null;
+    if (reader.done) return true;
     if (reader.tag() !== BATCH.connection) return false;
-    reader.skip(BATCH.connection);
+    this.connection = reader.inside(readConnection);
     return reader.done;
   }
 }

@@ -110,7 +110,7 @@ export function withConnection(
   return Buffer.concat([bytes, writer.finish()]);
 }
 
-function readConnection(reader: MessageReader): ConnectionState {
+export function readConnection(reader: MessageReader): ConnectionState {
   let rowid: bigint | null = null;
   let changes: number | null = null;
   let keys: ConnectionState["keys"] = "default";

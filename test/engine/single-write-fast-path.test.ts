@@ -30,6 +30,7 @@ const SCHEMA = [
   "CREATE TABLE w (p, q, PRIMARY KEY (p, q)) WITHOUT ROWID",
   "CREATE TABLE s (i INTEGER PRIMARY KEY, t TEXT) STRICT",
   "CREATE INDEX ab ON a(v)",
+  "CREATE TABLE child (r REAL, n NUMERIC, parent REFERENCES a ON DELETE CASCADE, rowid TEXT)",
 ];
 const PLAIN = [
   "INSERT INTO a(k, v) VALUES (?, ?)",
@@ -44,6 +45,11 @@ const PLAIN = [
   "UPDATE OR REPLACE a SET k = ? WHERE k = ?",
   "UPDATE a SET id = id + ? WHERE k = ?",
   "DELETE FROM a WHERE k = ? OR v = ?",
+  "INSERT INTO a(k, v) VALUES (?, ?) RETURNING *",
+  "INSERT OR IGNORE INTO a(id, k) VALUES (?, ?) RETURNING k, a.id AS rowid",
+  "INSERT OR FAIL INTO b(x, r) VALUES (?, random() % ?) RETURNING r, oid",
+  "INSERT INTO child(r, parent) VALUES (?, ?)",
+  "INSERT INTO child(n, parent) VALUES (?, ?) RETURNING oid, parent, n",
 ];
 const VALUE = fc.oneof(
   { weight: 20, arbitrary: fc.integer({ min: 0, max: 9 }) },
@@ -96,7 +102,7 @@ class Executor {
   }
 
   get content(): unknown {
-    return ["a", "b", "w", "s"].map((table) =>
+    return ["a", "b", "w", "s", "child"].map((table) =>
       this.database.prepare(`SELECT * FROM ${table} ORDER BY 1, 2`).all(),
     );
   }
@@ -155,7 +161,7 @@ describe("the fast path and the full path", () => {
   test.each([
     ["a trigger", "CREATE TRIGGER tr AFTER INSERT ON a BEGIN INSERT INTO b(x) VALUES (9); END"],
     ["an FTS5 table", "CREATE VIRTUAL TABLE f USING fts5(text)"],
-    ["a foreign key", "CREATE TABLE c (a REFERENCES a(id) ON DELETE CASCADE)"],
+    ["a deferred foreign key", "CREATE TABLE c (a REFERENCES a DEFERRABLE INITIALLY DEFERRED)"],
     [
       "a default that depends on connection state",
       "CREATE TABLE d (x DEFAULT (last_insert_rowid()))",
@@ -176,7 +182,13 @@ describe("the fast path and the full path", () => {
   });
 
   test.each([
-    "INSERT INTO a(k, v) VALUES (?, ?) RETURNING id",
+    "INSERT INTO a(k, v) VALUES (?, ?) RETURNING json(v)",
+    "INSERT INTO a(k, v) VALUES (?, ?) RETURNING (SELECT k FROM a)",
+    "INSERT INTO a(k, v) VALUES (?, ?) RETURNING v, v",
+    "INSERT INTO a(k) VALUES (?), (?) RETURNING id",
+    "INSERT INTO w VALUES (?, ?) RETURNING p",
+    "UPDATE a SET v = ? WHERE id = ? RETURNING v",
+    "DELETE FROM a WHERE id = ? + ?",
     "INSERT INTO a(k, v) VALUES (?, ?) ON CONFLICT DO UPDATE SET v = 1",
     "INSERT INTO a(k, v) VALUES (?1, ?2)",
     "INSERT INTO a(k, v) VALUES (? + changes(), ?)",
@@ -190,6 +202,91 @@ describe("the fast path and the full path", () => {
     for (const k of [1, 2, 3]) executor.run(encodeBatch([{ sql, args: [k, k + 10] }]), false);
     expect(executor.plain).toBe(0);
     executor.close();
+  });
+
+  test.each(["", "STRICT"])(
+    "RETURNING yields the same values on both paths for every type of column %s",
+    (option) => {
+      const types = [
+        "REAL",
+        "INT",
+        "TEXT",
+        "BLOB",
+        "ANY",
+        ...(option === "" ? ["", "NUMERIC"] : []),
+      ];
+      const numbers = [0, -0, 1, 1.5, 1e18, 1e300, Infinity, 2 ** 47, 2n ** 53n + 1n, -(2n ** 63n)];
+      const texts = ["", "1", " 1.0", "1e3", "-0.0", "9007199254740993", "a\0b", "\ud800"];
+      const [short, long] = [new Executor(), new Executor()];
+      const run = (statement: StatementWithArgs) => {
+        const batch = encodeBatch([statement]);
+        const [outcome, expected] = [short.run(batch, false), long.run(batch, true)];
+        expect({ ...outcome, guarded: null }).toStrictEqual({ ...expected, guarded: null });
+      };
+      for (const [at, type] of types.entries()) {
+        const columns = `x ${type} CHECK (length(x) >= 0), id INTEGER PRIMARY KEY, y REAL DEFAULT 2, z ${type} UNIQUE`;
+        run({ sql: `CREATE TABLE t${at} (${columns}) ${option}` });
+        const sql = `INSERT INTO t${at} (x, z) VALUES (?, ?) RETURNING *`;
+        const before = short.plain;
+        for (const value of [null, Buffer.alloc(0), Buffer.of(49), ...numbers, ...texts]) {
+          run({ sql, args: [value, null] });
+          run({ sql, args: [null, value] });
+        }
+        expect(short.plain).toBeGreaterThan(before);
+      }
+      short.close();
+      long.close();
+    },
+  );
+
+  test("a foreign key or a trigger on another table does not disable the fast path", () => {
+    const executor = new Executor();
+    const run = (sql: string, ...args: number[]) =>
+      executor.run(encodeBatch([{ sql, args }]), false);
+    run("CREATE TRIGGER tr AFTER INSERT ON a BEGIN INSERT INTO b(x) VALUES (9); END");
+    run("INSERT INTO a(id) VALUES (1)");
+    const insert = "INSERT INTO child(parent) VALUES (?) RETURNING *";
+    for (const parent of [1, 1, 1]) run(insert, parent);
+    expect(executor.plain).toBe(2);
+    expect(run(insert, 2)).toMatchObject({
+      kind: "failure",
+      failure: { code: "SQLITE_CONSTRAINT_FOREIGNKEY" },
+    });
+    executor.close();
+  });
+
+  test("a statement leaves the fast path when foreign keys are turned on and give it an action", () => {
+    const leader = new TestLeader();
+    for (const sql of SCHEMA) leader.run(sql);
+    for (const id of [1, 2, 3]) leader.run("INSERT INTO a(id) VALUES (?)", [id]);
+    leader.run("INSERT INTO child(parent) VALUES (3)");
+    leader.set("foreign_keys", "off");
+    for (const id of [1, 2]) leader.run("DELETE FROM a WHERE id = ?", [id]);
+    leader.set("foreign_keys", "on");
+    leader.run("DELETE FROM a WHERE id = ?", [3]);
+    // This follower has not seen the statement before, and counts the deleted child row in its digest.
+    leader.reopen();
+    expect(leader.all("SELECT * FROM child")).toStrictEqual([]);
+  });
+
+  test("an insert whose RETURNING result is too large is undone", () => {
+    const leader = new TestLeader({ limits: { ...DEFAULT_LIMITS, resultBytes: 500 } });
+    leader.run("CREATE TABLE t (x)");
+    const [given, generated] = ["?", "zeroblob(?)"].map(
+      (value) => `INSERT INTO t VALUES (${value}) RETURNING x`,
+    ) as [string, string];
+    for (const sql of [given, generated, given, generated]) leader.run(sql, [1]);
+    const failure = { code: "LIMIT_EXCEEDED" };
+    expect(leader.batch([{ sql: given, args: ["x".repeat(600)] }])).toMatchObject({
+      kind: "failure",
+      failure,
+    });
+    expect(leader.batch([{ sql: generated, args: [600] }])).toMatchObject({
+      kind: "broken",
+      failure,
+    });
+    leader.reopen();
+    expect(leader.all("SELECT count(*) AS n FROM t")).toStrictEqual([{ n: 4 }]);
   });
 
   test("a write throws if the open transaction was rolled back instead of committed", () => {

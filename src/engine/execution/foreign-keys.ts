@@ -68,6 +68,11 @@ export class ForeignKeys {
     return this.#settings.current.foreignKeys && !this.#settings.areKeysSuspended;
   }
 
+  /** Whether the current request runs in its own transaction with foreign keys off. */
+  get areSuspended(): boolean {
+    return this.#settings.areKeysSuspended;
+  }
+
   get isDeferring(): boolean {
     return this.#isDeferring;
   }

@@ -180,7 +180,7 @@ export class RequestExecutor {
     this.#savepoint = database.prepare("SAVEPOINT balsa_request");
     this.#release = database.prepare("RELEASE balsa_request");
     this.#rollbackTo = database.prepare("ROLLBACK TO balsa_request");
-    this.#fastPath = new SingleWriteFastPath(database, this.#cache, this.#maxRowid);
+    this.#fastPath = new SingleWriteFastPath(database, this.#cache, this.#maxRowid, this.keys);
   }
 
   /** True if the transaction is known to be open because a request just ran in it. This is faster than querying SQLite. */
@@ -194,7 +194,7 @@ export class RequestExecutor {
   }
 
   /**
-   * Executes a single write on the fast path. Returns null without doing anything if the request does not qualify.
+   * Executes a single write on the fast path. Returns null without changing anything if the full path must execute it.
    *
    * @throws NeedsSavepoint if the caller must roll back the enclosing transaction
    */
@@ -207,26 +207,30 @@ export class RequestExecutor {
     const { known: facts } = this.#schema;
     const prepared = this.#fastPath.find(batch, limits, resultBytesMax, facts);
     if (prepared === null || facts === null || !this.#space.isAmple()) return null;
+    const { connection } = this.#fastPath;
+    // The full path decides whether such a step needs a transaction with foreign keys off.
+    if (transaction !== null && connection?.keys === "off" && this.keys.areOn) return null;
     this.#isOpen = false;
-    if (transaction !== null) {
-      if (transaction.statement > 0) this.#functions.beginStatement(transaction.statement);
-      transaction.statement += 1;
-    }
+    const number = transaction?.statement ?? 0;
+    if (number > 0) this.#functions.beginStatement(number);
     try {
-      const outcome = this.#fastPath.run(prepared, facts, transaction);
+      const outcome = this.#fastPath.run(prepared, resultBytesMax, transaction);
       this.#space.check(prepared.shape.verb === "delete");
+      if (transaction !== null) transaction.statement += 1;
       this.#isOpen = true;
       return outcome;
     } catch (error) {
       const outcome = this.#undo(error, { index: 0, changedSchema: false }, false);
+      if (outcome.kind === "broken")
+        return connection === null ? outcome : withValues(outcome, { rowid: null, changes: 0 });
+      if (!this.#fastPath.hasWritten) {
+        // Nothing has changed, so the full path can repeat the statement and report the error.
+        this.#functions.beginStatement(number);
+        return null;
+      }
       // Balsa rejected a row that SQLite had already written. Without a savepoint, only a new connection can discard it.
-      const isWritten = error instanceof BalsaError && outcome.kind === "failure";
-      if (isWritten && transaction !== null) throw new NeedsSavepoint();
-      if (isWritten) return { ...outcome, kind: "broken", exhausted: false };
-      if (transaction !== null) transaction.changes = 0;
-      return this.#fastPath.hasConnection
-        ? withValues(outcome, { rowid: null, changes: 0 })
-        : outcome;
+      if (transaction !== null) throw new NeedsSavepoint();
+      return { ...outcome, kind: "broken", exhausted: false };
     }
   }
 
@@ -545,7 +549,7 @@ export class RequestExecutor {
     // Triggers can also change additional rows, so this check may reject more than necessary.
     const changedOthers = forbidsActions && this.#values.totalChanges - before > changes;
     if (changedOthers && this.#useOf(prepared).keyActions) throw actionForbidden();
-    if (prepared.class === "replicated" && !changesSchema) this.#fastPath.learn(prepared, facts);
+    if (prepared.class === "replicated" && !changesSchema) prepared.wroteUnder = facts;
     if (changesSchema) {
       this.dropped.schemaChanged();
       this.#cache.clear();

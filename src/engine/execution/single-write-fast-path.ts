@@ -1,21 +1,33 @@
 /**
  * Fast path for a single INSERT, UPDATE or DELETE that has been executed before.
  *
- * The statement must change only its target table. The result is byte-for-byte identical to the result from
- * request-executor.ts, which also handles the fast path's errors.
+ * The statement must change only its target table, and must not be able to fail after its first change, so it needs no
+ * savepoint. The result is byte-for-byte identical to the result from request-executor.ts, which also handles errors.
  */
 
 import type { Database, RunResult, Statement } from "better-sqlite3";
+import type { ConnectionState } from "../../model/connection.ts";
 import type { Limits } from "../../model/limits.ts";
 import { PlainBatchReader } from "../../wire/plain-batch.ts";
-import { encodePlainResult } from "../../wire/result-codec.ts";
+import { BatchResultWriter, encodePlainResult, type Rowid } from "../../wire/result-codec.ts";
 import type { SqliteValue } from "../../wire/value-codec.ts";
-import type { PreparedStatement, StatementCache } from "../statement/prepared-statement.ts";
+import type {
+  FastPlan,
+  PreparedStatement,
+  StatementCache,
+} from "../statement/prepared-statement.ts";
+import { splitReturning } from "../statement/returning-clause.ts";
 import type { SchemaFacts } from "../statement/schema-facts.ts";
 import { isAtomic } from "../statement/statement-program.ts";
 import { isPlainWrite, rowidRule } from "../statement/statement-rules.ts";
+import type { ForeignKeys } from "./foreign-keys.ts";
 import { type MaxRowidGuard, ROWID_SUSPECT } from "./max-rowid.ts";
-import { type Done, digestOfEffects, type TransactionProgress } from "./request-outcome.ts";
+import {
+  type Done,
+  digestOfEffects,
+  resultTooLarge,
+  type TransactionProgress,
+} from "./request-outcome.ts";
 
 /** Maximum size of a result without rows. */
 const RESULT_BYTES_MAX = 32;
@@ -24,27 +36,29 @@ export class SingleWriteFastPath {
   readonly #database: Database;
   readonly #cache: StatementCache;
   readonly #maxRowid: MaxRowidGuard;
+  readonly #keys: ForeignKeys;
   readonly #lastRowid: Statement<unknown[], bigint>;
   readonly #batch = new PlainBatchReader();
+  readonly #writer = new BatchResultWriter();
+  /** Whether SQLite completed the statement in the most recent `run`. */
+  hasWritten = false;
 
-  constructor(database: Database, cache: StatementCache, maxRowid: MaxRowidGuard) {
+  constructor(
+    database: Database,
+    cache: StatementCache,
+    maxRowid: MaxRowidGuard,
+    keys: ForeignKeys,
+  ) {
     this.#database = database;
     this.#cache = cache;
     this.#maxRowid = maxRowid;
+    this.#keys = keys;
     this.#lastRowid = database.prepare<unknown[], bigint>("SELECT last_insert_rowid()").pluck(true);
   }
 
-  /** Records whether future requests that consist of just this statement may use the fast path under the current schema. */
-  learn(prepared: PreparedStatement, facts: SchemaFacts): void {
-    if (prepared.plain?.facts === facts) return;
-    const isPlain = isPlainWrite(prepared, facts);
-    const inserts = rowidRule(prepared, facts) === "inserts";
-    prepared.plain = { facts, isPlain, inserts, isAtomic: null };
-  }
-
-  /** Whether the most recently read batch includes connection state. */
-  get hasConnection(): boolean {
-    return this.#batch.hasConnection;
+  /** The connection state of the most recently read batch, or null if it has none. */
+  get connection(): ConnectionState | null {
+    return this.#batch.connection;
   }
 
   /** Returns the prepared statement if the encoded batch consists of a single cached statement. */
@@ -59,32 +73,52 @@ export class SingleWriteFastPath {
     resultBytesMax: number,
     facts: SchemaFacts | null,
   ): PreparedStatement | null {
-    if (facts === null) return null;
+    // While foreign keys are suspended, the full path counts orphaned rows.
+    if (facts === null || this.#keys.areSuspended) return null;
     const { length } = bytes;
     if (length > limits.statementBytes || length > limits.valueBytes) return null;
     if (length > limits.requestBytes || resultBytesMax < RESULT_BYTES_MAX) return null;
     const prepared = this.known(bytes);
-    if (prepared?.plain?.facts !== facts || !prepared.plain.isPlain) return null;
-    const { plain, shape } = prepared;
-    const { count } = shape.parameters;
-    plain.isAtomic ??= isAtomic(this.#database, prepared);
-    if (!plain.isAtomic) return null;
+    if (prepared?.wroteUnder !== facts) return null;
+    const { epoch } = this.#keys;
+    if (prepared.fastPlan?.facts !== facts || prepared.fastPlan.epoch !== epoch) {
+      prepared.fastPlan = this.#plan(prepared, facts, epoch);
+    }
+    if (prepared.fastPlan.write === null) return null;
+    // Undoing a write is expensive here, so leave it to the full path if its own values could make the result too large.
+    if ((prepared.columns?.length ?? 0) * length > resultBytesMax) return null;
+    const { count } = prepared.shape.parameters;
     return count === this.#batch.values.length && count <= limits.parameters ? prepared : null;
+  }
+
+  #plan(prepared: PreparedStatement, facts: SchemaFacts, epoch: number): FastPlan {
+    const inserts = rowidRule(prepared, facts) === "inserts";
+    const none = { facts, epoch, write: null, readBack: null, inserts };
+    if (!isPlainWrite(prepared, facts)) return none;
+    const parts =
+      prepared.columns === null
+        ? { write: prepared, readBack: null }
+        : splitReturning(this.#database, this.#cache, prepared, facts);
+    return parts !== null && isAtomic(this.#database, parts.write) ? { ...none, ...parts } : none;
   }
 
   /**
    * Executes the statement that `find` returned, as a step of `transaction` if one is given.
    *
-   * @throws SQLite's error, or BalsaError REFUSED, in which case the statement's changes may remain.
+   * @throws SQLite's error or BalsaError. If `hasWritten` is true, the statement's changes remain.
    */
   run(
-    { statement, shape, plain }: PreparedStatement,
-    facts: SchemaFacts,
+    { shape, header, fastPlan }: PreparedStatement,
+    resultBytesMax: number,
     transaction: TransactionProgress | null,
   ): Done {
+    const { facts, write, readBack, inserts } = fastPlan as FastPlan;
+    this.hasWritten = false;
+    const { statement } = write as PreparedStatement;
     const { changes, lastInsertRowid } = runWith(statement, this.#batch.values);
+    this.hasWritten = true;
     // If a statement inserts nothing, SQLite still returns the rowid from an earlier request.
-    const inserted = plain?.inserts === true && changes > 0;
+    const inserted = inserts && changes > 0;
     const found = inserted ? (lastInsertRowid as number) : 0;
     const isExact = found >= 0 && found <= Number.MAX_SAFE_INTEGER;
     const rowid = isExact ? found : (this.#lastRowid.get() ?? 0n);
@@ -92,12 +126,36 @@ export class SingleWriteFastPath {
       this.#maxRowid.check(shape, changes, BigInt(rowid), facts);
     }
     if (transaction !== null) {
+      this.#keys.noteWrite();
       if (inserted) transaction.rowid = BigInt(rowid);
       transaction.changes = changes;
     }
-    const result = encodePlainResult(changes, inserted ? rowid : (transaction?.rowid ?? null));
+    const lastRowid = inserted ? rowid : (transaction?.rowid ?? null);
+    const result =
+      readBack === null
+        ? encodePlainResult(changes, lastRowid)
+        : this.#encodeRow(
+            header,
+            inserted ? readBack.statement.get(rowid) : undefined,
+            changes,
+            lastRowid,
+          );
+    if (result.length > resultBytesMax) throw resultTooLarge(resultBytesMax);
     const digest = digestOfEffects(result, changes, 1);
     return { kind: "done", result, digest, wrote: true, inspected: false, guarded: false };
+  }
+
+  #encodeRow(
+    header: Uint8Array,
+    row: SqliteValue[] | undefined,
+    changes: number,
+    rowid: Rowid | null,
+  ): Buffer {
+    this.#writer.start();
+    this.#writer.beginResult(header);
+    if (row !== undefined) this.#writer.row(row);
+    this.#writer.endResult(changes, rowid);
+    return this.#writer.finish();
   }
 }
 

@@ -35,14 +35,10 @@ export interface PreparedStatement extends ClassifiedStatement {
   readonly header: Uint8Array;
   /** Whether Balsa has added the rowid as the last column of each row (max-rowid.ts). */
   readonly givesRowids: boolean;
-  /** Set by single-write-fast-path.ts, and valid until the schema changes. */
-  plain: {
-    readonly facts: SchemaFacts;
-    readonly isPlain: boolean;
-    readonly inserts: boolean;
-    /** See `isAtomic` in statement-program.ts. It is null until a second request uses the same text. */
-    isAtomic: boolean | null;
-  } | null;
+  /** The schema under which the statement last succeeded as a write, or null if it has not (single-write-fast-path.ts). */
+  wroteUnder: SchemaFacts | null;
+  /** How the fast path executes the statement. It is null until a second request uses the same text. */
+  fastPlan: FastPlan | null;
   /** Cached result of `givesOneRow` in statement-program.ts, or null if it has not been computed. */
   givesOneRow: boolean | null;
   /** The number of rows that a reader produced when it last ran the query. */
@@ -55,6 +51,18 @@ export interface PreparedStatement extends ClassifiedStatement {
   opensFts5Index: boolean | null;
   /** Whether the statement has been used since it was last considered for eviction. */
   wasUsed: boolean;
+}
+
+/** A plan is valid only for the schema and the pragmas (`ForeignKeys.epoch`) under which it was made. */
+export interface FastPlan {
+  readonly facts: SchemaFacts;
+  readonly epoch: number;
+  /** The statement without its RETURNING clause, or null if the fast path cannot execute it. */
+  readonly write: PreparedStatement | null;
+  /** Reads the columns of the RETURNING clause by rowid. It is null if there is no such clause. */
+  readonly readBack: PreparedStatement | null;
+  /** Whether the statement sets last_insert_rowid() when it changes a row. */
+  readonly inserts: boolean;
 }
 
 /** Longer statements are not cached, because they contain literal values and would flood the cache. */
@@ -193,7 +201,8 @@ export class StatementCache {
       columns,
       header: encodeHeader(definitions),
       givesRowids: extended !== null,
-      plain: null,
+      wroteUnder: null,
+      fastPlan: null,
       givesOneRow: null,
       lastRows: 0,
       lastBytes: Number.POSITIVE_INFINITY,

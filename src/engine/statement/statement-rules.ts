@@ -58,13 +58,17 @@ export function addsNoData(classified: ClassifiedStatement): boolean {
   return isRead(classified) || (verb === "with" && target === null);
 }
 
-/** Whether the statement's only effects are its row changes and its rowid. See also `isAtomic` in statement-program.ts. */
+/**
+ * Whether the statement is a write that needs no checks apart from those of its rowid. `isAtomic` in statement-program.ts also
+ * rules out triggers and foreign key actions.
+ */
 export function isPlainWrite(prepared: PreparedStatement, facts: SchemaFacts): boolean {
   const { shape } = prepared;
   const { plain } = shape.parameters;
-  const isCounted = COUNTED_VERBS.has(shape.verb) && !shape.explain && prepared.columns === null;
+  const isCounted = COUNTED_VERBS.has(shape.verb) && !shape.explain && !prepared.givesRowids;
   if (prepared.class !== "replicated" || !isCounted || !plain) return false;
-  if (!facts.plain || facts.deferrable || sendsFtsCommand(prepared, facts)) return false;
+  if (facts.needsSavepoint || facts.deferrable || facts.storedDates.size > 0) return false;
+  if (sendsFtsCommand(prepared, facts)) return false;
   if (facts.usesConnectionState || usesConnectionState(prepared)) return false;
   return rowidRule(prepared, facts) !== "ask";
 }

@@ -14,7 +14,7 @@ import { StatementMaker } from "../determinism/statements.ts";
 import { fixedStatement, fixedText } from "./fixed-functions.ts";
 import { HalfWayMaker } from "./half-way.ts";
 import { ReadingMaker } from "./readings.ts";
-import { addTraps } from "./traps.ts";
+import { addTraps, type TrapTable } from "./traps.ts";
 
 /** A `read` step runs on a reader after all earlier requests. */
 export type DifferentialStep =
@@ -123,7 +123,38 @@ export function makePlan(seed: number): DifferentialPlan {
       ])(),
     );
   }
+  for (const table of traps) {
+    const make = singleRowInserts(random, table);
+    steps.push(...random.list(8, () => requestStep(random, [make()])));
+    steps.push(
+      transactionStep(random, {
+        statements: { make },
+        changes,
+        mixtures: { make: () => [make()] },
+      }),
+    );
+  }
   return { seed, steps: steps.map((step) => fixed(step, schema.fts.length > 0)) };
+}
+
+/** Returns a generator of inserts that share their text and differ in their values, as the fast path requires. */
+function singleRowInserts(random: RandomChoices, { name, columns }: TrapTable): () => Made {
+  const clause = random.pick(["", "", " OR FAIL", " OR IGNORE", " OR REPLACE"]);
+  const into = `${name}(${columns.map((column) => column.name).join()})`;
+  const returning = random.pick([
+    "",
+    " RETURNING *",
+    " RETURNING *",
+    ` RETURNING ${random.pick(columns).name}`,
+  ]);
+  const sql = `INSERT${clause} INTO ${into} VALUES (${columns.map(() => "?").join()})${returning}`;
+  return () => {
+    const unique = random.between(5_000, 5_020);
+    const args = columns.map(({ fits }) =>
+      random.chance(0.1) ? random.pick(VALUES) : fits(unique),
+    );
+    return { statement: { sql, args }, covers: [] };
+  };
 }
 
 /** A script has no parameters. */
