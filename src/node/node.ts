@@ -570,6 +570,8 @@ export class Node implements NodeService {
 
   #leadershipChanged(status: RaftStatus): void {
     this.#failover.changed(status);
+    // This node may be elected next, so it applies its backlog during the election.
+    if (status.leader === NO_NODE) this.#driver.expedite();
     if (!this.#repair.isDiverged && !this.#membership.isRemoved) {
       this.#formation.leaderChanged(status.leader !== NO_NODE);
     }

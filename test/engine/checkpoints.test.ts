@@ -152,14 +152,15 @@ describe("a writer with a background checkpointer", () => {
 
   test("the writer keeps writing while the WAL is copied in the background", () => {
     const { bench, copier } = make();
-    bench.write(3.9);
+    bench.write(31.9);
     expect(copier.begun).toBe(0);
     bench.write(0.1);
     expect(copier.begun).toBe(1);
     for (let time = 0; time < 20; time += 1) bench.write(1);
     expect([copier.begun, copier.waited, bench.attempts]).toEqual([1, 0, 0]);
-    bench.passEnds(3);
-    bench.write(0.9);
+    bench.passEnds(0);
+    bench.restart();
+    bench.write(31.9);
     expect(copier.begun).toBe(1);
     bench.write(0.1);
     expect(copier.begun).toBe(2);
@@ -171,7 +172,7 @@ describe("a writer with a background checkpointer", () => {
 
   test("the writer checkpoints when a checkpoint is due and few pages remain to be copied", () => {
     const { bench, copier } = make();
-    bench.write(8);
+    bench.write(32);
     bench.nowMs = 2_000;
     bench.write(0);
     expect([copier.begun, bench.attempts]).toEqual([1, 0]);
@@ -188,14 +189,12 @@ describe("a writer with a background checkpointer", () => {
     expect([copier.begun, bench.attempts]).toEqual([2, 1]);
     // Passes that ran before the checkpoint was due do not count.
     bench.nowMs -= 60_000;
-    for (let time = 0; time < 5; time += 1) {
-      bench.write(4);
-      bench.passEnds(0);
-    }
+    bench.write(32);
+    bench.passEnds(0);
     bench.write(3);
     bench.nowMs += 2_000;
     bench.write(0);
-    expect([copier.begun, bench.attempts]).toEqual([8, 1]);
+    expect([copier.begun, bench.attempts]).toEqual([4, 1]);
   });
 
   test("the writer checkpoints after two background passes if they cannot catch up with its writes", () => {
@@ -223,18 +222,17 @@ describe("a writer with a background checkpointer", () => {
     expect(bench.attempts).toBe(1);
     bench.restart();
     bench.write(7);
+    expect([copier.begun, bench.attempts]).toEqual([1, 1]);
+    bench.write(1);
     bench.passEnds(0);
     bench.write(0);
-    expect(bench.attempts).toBe(1);
-    bench.write(1);
-    expect(bench.attempts).toBe(2);
-    expect(copier.begun).toBe(2);
+    expect([copier.begun, bench.attempts]).toEqual([2, 2]);
   });
 
   test("the writer waits for the background copy only when the WAL reaches its size limit", () => {
     const { bench, copier } = make();
-    bench.write(4);
-    bench.write(59.9);
+    bench.write(32);
+    bench.write(31.9);
     expect(copier.waited).toBe(0);
     copier.onWait = () => {
       bench.passEnds(60);
@@ -246,8 +244,8 @@ describe("a writer with a background checkpointer", () => {
 
   test("the writer fails if the background copy never finishes", () => {
     const { bench } = make();
-    bench.write(4);
-    expect(() => bench.write(60)).toThrow(EngineFault);
+    bench.write(32);
+    expect(() => bench.write(32)).toThrow(EngineFault);
   });
 
   test("after a background copy fails, the writer copies the WAL itself for a minute and reports only the first failure", () => {
@@ -255,7 +253,7 @@ describe("a writer with a background checkpointer", () => {
     const fail = (): void => {
       Object.assign(copier, { state: "failed", reason: "disk I/O error" });
     };
-    bench.write(4);
+    bench.write(32);
     fail();
     bench.nowMs = 2_000;
     bench.write(4);
@@ -267,7 +265,7 @@ describe("a writer with a background checkpointer", () => {
     expect(bench.events.length).toBe(3);
     bench.restart();
     bench.nowMs += 60_000;
-    bench.write(4);
+    bench.write(32);
     expect(copier.begun).toBe(2);
     fail();
     bench.checkpoints.request(REQUESTED);
@@ -290,9 +288,9 @@ describe("a writer with a background checkpointer", () => {
 
   test("a checkpoint reports the bytes pinned by readers instead of repeating the background copy", () => {
     const { bench, copier } = make();
-    bench.held = 5 * WAL_FRAME_BYTES * 256;
+    bench.held = 40 * WAL_FRAME_BYTES * 256;
     bench.write(bench.held / MIB);
-    copier.heldPages = 5 * 256;
+    copier.heldPages = 40 * 256;
     bench.passEnds(bench.held / MIB);
     for (let time = 0; time < 9; time += 1) bench.write(0.1);
     expect(copier.begun).toBe(1);

@@ -47,6 +47,7 @@ describe("the read gate", () => {
   let leader: boolean;
   let applied: number;
   let demanded: number[];
+  let overdue: number;
   let taken: number;
 
   beforeEach(() => {
@@ -56,6 +57,7 @@ describe("the read gate", () => {
     applied = 5;
     demanded = [];
     taken = 0;
+    overdue = 0;
     gate = new ReadGate({
       environment: clock.environment,
       raft: {
@@ -73,8 +75,9 @@ describe("the read gate", () => {
         isApplyingLongWrite: false,
         demand: (index) => demanded.push(index),
         demandCommitted: () => {},
-        recordStaleRead: () => {
-          taken += 1;
+        recordRead: (isStale) => {
+          if (isStale) taken += 1;
+          return overdue;
         },
       },
     });
@@ -91,6 +94,20 @@ describe("the read gate", () => {
     applied = 7;
     gate.applied(7);
     expect(waiting.lagMs).not.toBeNull();
+  });
+
+  it("a stale read waits for overdue entries, but only until the next sweep", () => {
+    const [first, second] = [waiter(), waiter()];
+    overdue = 6;
+    gate.admit(read("stale"), first);
+    expect(first.lagMs).toBeNull();
+    applied = 6;
+    gate.applied(6);
+    expect(first.lagMs).not.toBeNull();
+    overdue = 7;
+    gate.admit(read("stale"), second);
+    clock.advance(50);
+    expect(second.lagMs).not.toBeNull();
   });
 
   it("reads from the same event loop turn share a confirmation round, but a later read gets its own (B3)", () => {

@@ -211,6 +211,41 @@ describe("the writer driver", () => {
     expect(engine.writer.jobs).toHaveLength(2);
   });
 
+  /** Commits ten writes in Raft every 5 ms, starting at log index 2. */
+  function writeSteadily(count: number): void {
+    for (let at = 0; at < count; at += 1) {
+      driver.leader.submit(request().request);
+      engine.writer.proposal(at);
+      if (at % 10 < 9) continue;
+      driver.applicable(at + 2);
+      clock.advance(5);
+    }
+  }
+
+  it("without reads, a COMMIT follows after 100 ms of steady writes, and 10 ms after the last write", () => {
+    lead();
+    writeSteadily(220);
+    expect(engine.writer.commits).toEqual([{ index: 201, term: 2 }]);
+    clock.advance(5);
+    expect(engine.writer.commits.at(-1)).toEqual({ index: 221, term: 2 });
+  });
+
+  it("while reads arrive, steady writes do not lengthen the delay before a COMMIT", () => {
+    lead();
+    driver.recordRead(false);
+    writeSteadily(10);
+    expect(engine.writer.commits).toEqual([{ index: 11, term: 2 }]);
+  });
+
+  it("the first read after a period without reads triggers the COMMIT, and stale reads briefly wait for it", () => {
+    lead();
+    writeSteadily(20);
+    expect(driver.recordRead(true)).toBe(21);
+    expect(engine.writer.commits).toEqual([{ index: 21, term: 2 }]);
+    clock.advance(50);
+    expect(driver.recordRead(true)).toBe(0);
+  });
+
   it("a COMMIT is forced immediately when a read is waiting for it", () => {
     lead();
     driver.leader.submit(request().request);

@@ -3,43 +3,59 @@ import { WriterFollower } from "../../src/node/writer-driver/writer-follower.ts"
 import { SharedState } from "../../src/node/writer-driver/writer-state.ts";
 import { Clock, FakeLog } from "./fakes.ts";
 
-function setUp(isReadLocally: boolean) {
+function setUp(isReadLocally: boolean, entries = 1) {
   const clock = new Clock();
   const log = new FakeLog();
-  log.terms.push(1);
+  log.terms.push(...new Array<number>(entries).fill(1));
   const shared = new SharedState();
-  shared.applicable = 1;
+  shared.applicable = entries;
   let isDue = false;
   const events = { broken: (error: Error) => expect.fail(error.message) };
-  const parts = { log, environment: clock.environment, isReadLocally, admit: () => 1, events };
+  const parts = {
+    log,
+    environment: clock.environment,
+    isReadLocally,
+    admit: () => entries,
+    events,
+  };
   const follower = new WriterFollower(parts, shared, () => {
     isDue = true;
   });
-  /** Applies a batch and returns the milliseconds until the next batch is due, capped at 100. */
-  const throttleMs = (afterBatch = () => {}): number => {
+  /** Applies a batch and returns the milliseconds until the next batch is due, capped at 200. */
+  const throttleMs = (afterBatch = () => {}, batchMs = 0): number => {
     isDue = false;
     follower.catchUp(false);
+    clock.advance(batchMs);
     follower.endBatch();
     afterBatch();
-    let ms = 0;
-    for (; !isDue && ms < 100; ms += 1) clock.advance(1);
+    let ms = batchMs;
+    for (; !isDue && ms < 200; ms += 1) clock.advance(1);
     return ms;
   };
-  return { clock, follower, throttleMs };
+  return { clock, shared, follower, throttleMs };
 }
 
-it("a follower applies entries every 25 ms, or every 5 ms while stale reads are arriving", () => {
-  const { clock, follower, throttleMs } = setUp(false);
+it("a follower that serves reads applies entries every 25 ms, or every 5 ms while stale reads are arriving", () => {
+  const { clock, shared, follower, throttleMs } = setUp(false, 8);
+  shared.readUntilMs = Number.POSITIVE_INFINITY;
   expect(throttleMs()).toBe(25);
-  follower.recordStaleRead();
+  follower.recordStaleRead(clock.environment.monotonicMs());
   expect(throttleMs()).toBe(5);
   clock.advance(1_000);
   expect(throttleMs()).toBe(25);
 });
 
+it("a busy follower that serves no reads applies entries every 100 ms, or more often if its batches are slow", () => {
+  expect(setUp(false, 7).throttleMs()).toBe(25);
+  const { throttleMs } = setUp(false, 8);
+  expect(throttleMs()).toBe(100);
+  expect(throttleMs(() => {}, 40)).toBe(75);
+  expect(throttleMs()).toBe(100);
+});
+
 it("a stopped follower does not schedule another batch", () => {
   const { follower, throttleMs } = setUp(false);
-  expect(throttleMs(() => follower.stop())).toBe(100);
+  expect(throttleMs(() => follower.cancelThrottle())).toBe(200);
 });
 
 it("a follower always uses the short interval if the application reads its file directly", () => {

@@ -20,8 +20,11 @@ const EARLY_PART = 1 / 8;
 const EARLY_PACE_MS = 2_000;
 /** The minimum interval between checkpoints when disk space is tight. Readers may cause every attempt to fail. */
 const TIGHT_PACE_MS = 50;
-/** Background copying starts at this fraction of the maximum WAL size. Starting earlier would require more syncs. */
-const COPY_PART = 1 / 16;
+/**
+ * Background copying starts at this fraction of the maximum WAL size. A pass copies only the latest version of each page, so
+ * starting earlier would copy the same index pages more often.
+ */
+const COPY_PART = 1 / 2;
 /** If at most this fraction remains to be copied, the writer's own checkpoint will be quick. */
 const SHORT_PART = 1 / 64;
 /** Maximum number of background passes that may delay a due checkpoint while the writer keeps adding pages. */

@@ -25,8 +25,8 @@ export interface ReadGateParts {
     demand(index: LogIndex): void;
     /** Requests that all committed entries be applied promptly, because the reads of a new round will need them. */
     demandCommitted(): void;
-    /** Records that a stale read was served, since more are likely to follow. */
-    recordStaleRead(): void;
+    /** Records a read, since more are likely to follow. Returns an index that is overdue and about to be applied, or 0. */
+    recordRead(isStale: boolean): LogIndex;
   };
 }
 
@@ -51,6 +51,8 @@ interface Round {
 interface IndexGroup {
   readonly index: LogIndex;
   readonly startedAtMs: number;
+  /** Whether the next sweep admits the reads even if the index has not been applied. */
+  readonly isOptional?: true;
   waiters: Waiter[];
 }
 
@@ -88,6 +90,7 @@ export class ReadGate {
   }
 
   admit(call: QueryRequest, waiter: Waiter): void {
+    const overdue = this.#parts.driver.recordRead(call.consistency === "stale");
     switch (call.consistency) {
       case "linearizable":
         return this.barrier(waiter);
@@ -95,14 +98,17 @@ export class ReadGate {
         // The session's index says nothing about how up to date the node is.
         return this.#awaitIndex(call.atLeast, Number.NEGATIVE_INFINITY, [waiter]);
       case "stale":
-        return this.#admitStale(call.maxStalenessMs, waiter);
+        return this.#admitStale(call.maxStalenessMs, overdue, waiter);
     }
   }
 
-  #admitStale(maxStalenessMs: number, waiter: Waiter): void {
+  #admitStale(maxStalenessMs: number, overdue: LogIndex, waiter: Waiter): void {
     const ageMs = this.#ageMs();
-    this.#parts.driver.recordStaleRead();
-    if (maxStalenessMs === 0) waiter.admit(lagOf(ageMs));
+    if (maxStalenessMs === 0 && overdue > this.#parts.driver.readable) {
+      const startedAtMs = Number.NEGATIVE_INFINITY;
+      this.#applying.push({ index: overdue, startedAtMs, isOptional: true, waiters: [waiter] });
+      this.#sweepLater();
+    } else if (maxStalenessMs === 0) waiter.admit(lagOf(ageMs));
     else if (ageMs <= maxStalenessMs) waiter.admit(ageMs);
     else this.barrier(waiter);
   }
@@ -258,6 +264,7 @@ export class ReadGate {
       if (nowMs - round.startedAtMs > ROUND_MS_MAX) this.#retry(round.context);
     }
     for (const group of this.#applying) {
+      if (group.isOptional) this.#release(group.startedAtMs, group.waiters.splice(0));
       // Forward the reads to the leader, which has already executed the write.
       if (driver.isApplyingLongWrite) {
         for (const waiter of group.waiters) if (!waiter.cancelled) waiter.forward?.();

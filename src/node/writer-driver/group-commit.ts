@@ -1,6 +1,7 @@
 /** Group commit: decides when the leader commits its open SQLite transaction, so that many writes share one COMMIT. */
 
 import type { Environment } from "../../ports/environment.ts";
+import { BUSY_WRITES_MIN, type SharedState, UNREAD_TRANSACTION_MS } from "./writer-state.ts";
 
 /**
  * How long to delay a COMMIT when nothing is waiting for it, so that it can include a sequential client's next write.
@@ -12,10 +13,17 @@ const OPEN_MS_MAX = 10;
 const REQUESTS_MAX = 1_000;
 
 export class GroupCommit {
+  readonly #shared: Pick<SharedState, "readUntilMs">;
   #isOpen = false;
   #sinceMs = 0;
+  /** When a COMMIT first became possible after the last request, or null if it has not. */
+  #idleSinceMs: number | null = null;
   #requests = 0;
   #isDelayed = false;
+
+  constructor(shared: Pick<SharedState, "readUntilMs">) {
+    this.#shared = shared;
+  }
 
   get isOpen(): boolean {
     return this.#isOpen;
@@ -35,6 +43,7 @@ export class GroupCommit {
   }
 
   add(): void {
+    this.#idleSinceMs = null;
     this.#requests += 1;
   }
 
@@ -45,10 +54,14 @@ export class GroupCommit {
   /**
    * Delays the COMMIT if the group was opened recently, and calls `onExpired` afterwards. Returns true if it was delayed.
    * The delay is longer while a transaction holds the writer (`isHeld`), because a COMMIT forces that transaction to rerun.
+   * In a long group, the delay starts again after each request.
    */
   delay(environment: Environment, isHeld: boolean, onExpired: () => void): boolean {
-    const delayMs = isHeld ? OPEN_MS_MAX : DELAY_MS;
-    const remainingMs = this.#sinceMs + delayMs - environment.monotonicMs();
+    const nowMs = environment.monotonicMs();
+    this.#idleSinceMs ??= nowMs;
+    const isExtended = !isHeld && this.#isLong(nowMs) && !this.isDue(nowMs);
+    const fromMs = isExtended ? this.#idleSinceMs : this.#sinceMs;
+    const remainingMs = fromMs + (isHeld || isExtended ? OPEN_MS_MAX : DELAY_MS) - nowMs;
     if (remainingMs <= 0) return false;
     if (this.#isDelayed) return true;
     this.#isDelayed = true;
@@ -61,6 +74,12 @@ export class GroupCommit {
 
   /** Whether the group has reached its limit and must be committed before another request is executed. */
   isDue(nowMs: number): boolean {
-    return this.#requests >= REQUESTS_MAX || nowMs - this.#sinceMs >= OPEN_MS_MAX;
+    const openMsMax = this.#isLong(nowMs) ? UNREAD_TRANSACTION_MS : OPEN_MS_MAX;
+    return this.#requests >= REQUESTS_MAX || nowMs - this.#sinceMs >= openMsMax;
+  }
+
+  /** Whether the node is busy with writes and serves no reads. */
+  #isLong(nowMs: number): boolean {
+    return this.#requests >= BUSY_WRITES_MIN && nowMs >= this.#shared.readUntilMs;
   }
 }

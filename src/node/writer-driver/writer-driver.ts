@@ -51,6 +51,11 @@ export interface WriterDriverEvents {
   broken(error: Error): void;
 }
 
+/** How long SQLite transactions stay short after a read. */
+const READ_MEMORY_MS = 5_000;
+/** How long stale reads may be asked to wait for the entries that were deferred before reads resumed. */
+const OVERDUE_MS_MAX = 50;
+
 export class WriterDriver {
   /** Accepts write requests. They are queued until the writer is in the `leading` state. */
   readonly leader: WriterLeader;
@@ -64,10 +69,12 @@ export class WriterDriver {
   #configuration: Configuration | null = null;
   #storedConfiguration: LogIndex = 0;
   #spaceLimit: SpaceLimit | null = null;
+  #overdue = { index: 0, untilMs: Number.NEGATIVE_INFINITY };
 
   constructor(parts: WriterDriverParts) {
     const pump = () => this.#pump();
     this.#parts = parts;
+    if (parts.isReadLocally) this.#shared.readUntilMs = Number.POSITIVE_INFINITY;
     this.#backoff = new RestartBackoff(parts.environment, parts.events.paused);
     this.#follower = new WriterFollower(parts, this.#shared, pump);
     this.leader = new WriterLeader(parts, this.#shared, {
@@ -101,7 +108,7 @@ export class WriterDriver {
 
   /** Shuts the writer down, and calls `done` once the process has exited. */
   stop(done: () => void): void {
-    this.#follower.stop();
+    this.#follower.cancelThrottle();
     this.leader.stop();
     this.#backoff.cancel();
     const { kind, writer } = this.#shared.state;
@@ -204,8 +211,27 @@ export class WriterDriver {
     if (this.leader.isElected) this.demand(this.#shared.applicable);
   }
 
-  recordStaleRead(): void {
-    this.#follower.recordStaleRead();
+  /**
+   * Keeps SQLite transactions short, since more reads are likely to follow.
+   * @returns the last entry that was deferred for longer because there were no reads, or 0 if a stale read should not wait for it
+   */
+  recordRead(isStale: boolean): LogIndex {
+    const shared = this.#shared;
+    const nowMs = this.#parts.environment.monotonicMs();
+    const wasUnread = nowMs >= shared.readUntilMs;
+    shared.readUntilMs = Math.max(shared.readUntilMs, nowMs + READ_MEMORY_MS);
+    if (isStale) this.#follower.recordStaleRead(nowMs);
+    if (wasUnread) {
+      this.#overdue = { index: shared.applicable, untilMs: nowMs + OVERDUE_MS_MAX };
+      this.expedite();
+    }
+    return nowMs < this.#overdue.untilMs ? this.#overdue.index : 0;
+  }
+
+  /** Commits all deferred entries in SQLite as soon as possible. */
+  expedite(): void {
+    this.#follower.cancelThrottle();
+    this.demand(this.#shared.applicable);
   }
 
   // --- state transitions --------------------------------------------------------------------------------------------

@@ -6,7 +6,7 @@
 import type { Environment, Timer } from "../../ports/environment.ts";
 import type { Log } from "../../ports/log.ts";
 import type { Entry, LogIndex } from "../../raft/entry.ts";
-import type { SharedState } from "./writer-state.ts";
+import { BUSY_WRITES_MIN, type SharedState, UNREAD_TRANSACTION_MS } from "./writer-state.ts";
 
 export interface WriterFollowerParts {
   readonly log: Log;
@@ -24,6 +24,9 @@ const BATCH_BYTES_MAX = 4 * 1024 * 1024;
 /** Minimum interval between throttled batches. The shorter interval applies while this node is serving stale reads. */
 const THROTTLE_MS = 25;
 const THROTTLE_WITH_READS_MS = 5;
+/** Without reads, the interval grows until batches reach this size or duration. A new leader must first apply such a backlog. */
+const UNREAD_BATCH_BYTES = 192 * 1024;
+const UNREAD_BATCH_MS = 30;
 /** How long the shorter interval stays in effect after a stale read. */
 const RECENT_READ_MS = 1_000;
 /** Reads do not wait for a write that runs longer than this (docs/decisions/execute-then-replicate.md). */
@@ -36,6 +39,9 @@ export class WriterFollower {
   /** The time at which the current batch was sent, or null if no batch is in progress. */
   #applyingSinceMs: number | null = null;
   #throttle: Timer | null = null;
+  #intervalMs = THROTTLE_MS;
+  /** The size of the current batch, or null if the next batch may follow it immediately. */
+  #throttled: { readonly entries: number; readonly bytes: number } | null = null;
   #staleReadAtMs = Number.NEGATIVE_INFINITY;
   /** The upper bound of the most recent batch. */
   #batchEnd: LogIndex = 0;
@@ -66,23 +72,46 @@ export class WriterFollower {
 
   /** Records that no batch is in progress, because it was applied or the writer was replaced. */
   endBatch(): void {
+    const sinceMs = this.#applyingSinceMs;
     this.#applyingSinceMs = null;
+    if (sinceMs === null || this.#throttled === null) return;
+    const { environment, isReadLocally } = this.#parts;
+    const { entries, bytes } = this.#throttled;
+    const nowMs = environment.monotonicMs();
+    if (isReadLocally || nowMs - this.#staleReadAtMs < RECENT_READ_MS) {
+      this.#intervalMs = THROTTLE_WITH_READS_MS;
+    } else if (nowMs < this.#shared.readUntilMs || entries < BUSY_WRITES_MIN) {
+      this.#intervalMs = THROTTLE_MS;
+    } else {
+      const load = Math.max(bytes / UNREAD_BATCH_BYTES, (nowMs - sinceMs) / UNREAD_BATCH_MS);
+      const fittingMs = Math.min(this.#intervalMs / load, UNREAD_TRANSACTION_MS);
+      this.#intervalMs = Math.max(fittingMs, THROTTLE_MS);
+    }
+    const remainingMs = sinceMs + this.#intervalMs - nowMs;
+    if (remainingMs <= 0) return;
+    this.#throttle = environment.after(remainingMs, () => {
+      this.#throttle = null;
+      this.#pump();
+    });
   }
 
   writerCrashed(): void {
     this.#isolateThrough = this.#batchEnd;
   }
 
-  recordStaleRead(): void {
-    this.#staleReadAtMs = this.#parts.environment.monotonicMs();
+  recordStaleRead(nowMs: number): void {
+    this.#staleReadAtMs = nowMs;
   }
 
-  stop(): void {
+  /** Ends the current interval, so that the next batch is due immediately. */
+  cancelThrottle(): void {
     this.#throttle?.cancel();
+    this.#throttle = null;
+    this.#throttled = null;
   }
 
   #applyNext(isUrgent: boolean): void {
-    const { log, admit, environment, events, isReadLocally } = this.#parts;
+    const { log, admit, environment, events } = this.#parts;
     const from = this.#shared.applied + 1;
     const countMax = from <= this.#isolateThrough ? 1 : BATCH_ENTRIES_MAX;
     this.#batchEnd = Math.min(this.#shared.applicable, from + countMax - 1);
@@ -91,16 +120,11 @@ export class WriterFollower {
       const count = admit(entries);
       if (count === 0) return;
       this.#applyingSinceMs = environment.monotonicMs();
+      const bytes = entries.reduce((sum, { payload }) => sum + payload.length, 0);
+      this.#throttled = isUrgent ? null : { entries: count, bytes };
       this.#shared.state.writer?.apply(count < entries.length ? entries.slice(0, count) : entries);
     } catch (error) {
       return events.broken(error instanceof Error ? error : new Error(String(error)));
     }
-    if (isUrgent || this.#throttle !== null) return;
-    const isRead =
-      isReadLocally || environment.monotonicMs() - this.#staleReadAtMs < RECENT_READ_MS;
-    this.#throttle = environment.after(isRead ? THROTTLE_WITH_READS_MS : THROTTLE_MS, () => {
-      this.#throttle = null;
-      this.#pump();
-    });
   }
 }

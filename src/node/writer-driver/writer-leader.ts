@@ -68,7 +68,7 @@ export class WriterLeader {
   readonly executing = new Deque<WriteRequest>();
   readonly #waiting = new WaitingWrites();
   readonly #exclusive = new ExclusiveWriter();
-  readonly #group = new GroupCommit();
+  readonly #group: GroupCommit;
   readonly #parts: WriterLeaderParts;
   readonly #shared: SharedState;
   readonly #driver: Driver;
@@ -97,6 +97,7 @@ export class WriterLeader {
     this.#parts = parts;
     this.#shared = shared;
     this.#driver = driver;
+    this.#group = new GroupCommit(shared);
     this.#clock = new CachedClock(parts.environment);
   }
 

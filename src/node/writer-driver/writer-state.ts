@@ -21,6 +21,14 @@ export type WriterState =
   | { readonly kind: "exited"; readonly writer: null }
   | { readonly kind: RunningKind; readonly writer: Writer };
 
+/**
+ * While a node serves no reads, its SQLite transactions last up to this long. With random keys, most of a COMMIT's time goes into
+ * writing index pages, and a longer transaction writes each page for more rows.
+ */
+export const UNREAD_TRANSACTION_MS = 100;
+/** A transaction is lengthened only if the node handles at least this many writes at a time. With fewer, it saves little. */
+export const BUSY_WRITES_MIN = 8;
+
 export class SharedState {
   /** Only `WriterDriver` changes the state. */
   state: WriterState = { kind: "closed", writer: null };
@@ -32,4 +40,6 @@ export class SharedState {
   applicable: LogIndex = 0;
   /** The highest index that a read is waiting for. */
   demanded: LogIndex = 0;
+  /** Until this time, the node counts as serving reads. It is infinite if the application reads the file directly. */
+  readUntilMs = Number.NEGATIVE_INFINITY;
 }

@@ -81,9 +81,9 @@ async function begun(options: Partial<ProcessEngineOptions> = {}): Promise<Bench
 
 test("the WAL is copied while the writer is running an endless statement, but the checkpoint is not reported", async () => {
   const bench = await begun();
-  const index = await bench.fill(1_500_000);
+  const index = await bench.fill(2_500_000);
   bench.execute(`INSERT INTO t SELECT x + 1000, 1 FROM (${ENDLESS} SELECT x FROM c WHERE x < 0)`);
-  await until(() => bench.bytes > 1_500_000);
+  await until(() => bench.bytes > 2_500_000);
   expect(bench.one.checkpoints).not.toContain(index);
 });
 
@@ -150,7 +150,7 @@ test("a background checkpoint notices that main.db was replaced by another file"
   const path = join(bench.dir, "main.db");
   renameSync(path, `${path}.old`);
   writeFileSync(path, "");
-  await bench.fill(1_500_000);
+  await bench.fill(2_500_000);
   await until(() => bench.one.events.some(({ kind }) => kind === "changed"));
   expect(statSync(path).size).toBe(0);
   expect(existsSync(`${path}.changed`)).toBe(true);
