@@ -294,7 +294,7 @@ describe("the fast path and the full path", () => {
     leader.run("CREATE TABLE t (x)");
     for (const x of [1, 2, 3]) leader.run("INSERT INTO t VALUES (?)", [x]);
     leader.core.emptyWal();
-    expect(() => leader.run("INSERT INTO t VALUES (4)")).toThrow("ends by commit");
+    expect(() => leader.run("INSERT INTO t VALUES (4)")).toThrow("must stay open");
   });
 
   test("a rowid outside the safe integer range is returned exactly, and the largest rowid is rejected", () => {
