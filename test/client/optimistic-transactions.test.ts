@@ -1,8 +1,9 @@
 /** Tests what the client sends for optimistic transactions and when it reruns the function. */
 
-import { afterEach, beforeEach, expect, test } from "vitest";
+import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
 import { connect, type Database, type Transaction } from "../../src/client/index.ts";
 import { SqlConnection } from "../../src/client/sql-connection.ts";
+import { Turns } from "../../src/client/transaction/turns.ts";
 import { NOT_APPLIED } from "../../src/wire/result-codec.ts";
 import { gate } from "../support/gate.ts";
 import { writeSeed } from "../support/random.ts";
@@ -227,4 +228,18 @@ test("a nested transaction that was not awaited cannot continue after its parent
   await expect(outer).rejects.toThrow("not awaited");
   ended.open();
   await expect(late).rejects.toThrow("transaction has ended");
+});
+
+test("a transaction ends its turn at a contended step without waiting for the response to its commit", async () => {
+  const endTurn = vi.fn();
+  const take = vi.spyOn(Turns.prototype, "take").mockResolvedValue(endTurn);
+  onTestFinished(() => take.mockRestore());
+  const ended: number[] = [];
+  cluster.answer = () => {
+    ended.push(endTurn.mock.calls.length);
+    return false;
+  };
+  await db.transaction(insert, RETRIES);
+  expect(ends()).toEqual(["open", "commit"]);
+  expect(ended).toEqual([0, 1]);
 });
