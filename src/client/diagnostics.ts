@@ -17,7 +17,7 @@ export type CallMethod =
 export interface CallMessage {
   readonly method: CallMethod;
   /**
-   * The first 4,000 characters of the SQL, with literals replaced by `?` and comments removed. Empty for transactions and
+   * The first 4,000 characters of the SQL, with literals replaced by `?` and comments removed. Null for transactions and
    * blobs, and `CALL name` for procedures.
    */
   readonly sql: string | null;

@@ -28,7 +28,7 @@ class FakeConnection {
   readonly isOpenForCalls = true;
   readonly calls = new Set<ReadCall>();
   roundTripMs = 1;
-  status = { leader: 1, unavailableReason: "" };
+  status: { leader: number; unavailableReason?: string } = { leader: 1 };
   probes = 0;
 
   constructor(address: string) {
@@ -107,7 +107,7 @@ test("streams and reads with a short deadline wait on a busy leader without a li
 test.for<[string, Partial<FakeConnection>]>([
   ["is silent", { roundTripMs: Number.POSITIVE_INFINITY }],
   ["is far away", { roundTripMs: 60 }],
-  ["has no leader", { status: { leader: 0, unavailableReason: "" } }],
+  ["has no leader", { status: { leader: 0 } }],
   ["is not serving", { status: { leader: 1, unavailableReason: "diverged" } }],
 ])("a follower that %s gets no reads", ([, fault]) => {
   Object.assign(a, fault);

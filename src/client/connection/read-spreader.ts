@@ -128,7 +128,7 @@ export class ReadSpreader {
     for (const follower of followers) {
       follower.probe(PROBE_TIMEOUT_MS, (_error, status) => {
         if (status === null || !silent.delete(follower)) return;
-        const isServing = status.leader !== 0 && status.unavailableReason === "";
+        const isServing = status.leader !== 0 && status.unavailableReason === undefined;
         if (!isServing || performance.now() > nearUntil) this.#usableAt.delete(follower);
         else if (!this.#usableAt.has(follower)) this.#usableAt.set(follower, 0);
       });

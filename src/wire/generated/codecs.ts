@@ -127,7 +127,7 @@ function StatusResponse$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={id:0,role:undefined,term:0,leader:0,leaderAddress:"",lastIndex:0,commitIndex:0,appliedIndex:0,lagMs:0,databaseBytes:0,clusterId:"",version:"",address:"",members:[],unavailableReason:"",pid:0,configurationIndex:0,engineVersion:"",ownEngineVersion:"",settings:[],problems:[],archiveProblem:"",archive:undefined,caller:undefined,proceduresVersion:undefined}
+  m={id:0,role:undefined,term:0,leader:0,leaderAddress:undefined,lastIndex:0,commitIndex:0,appliedIndex:0,lagMs:0,databaseBytes:0,clusterId:undefined,version:"",address:"",members:[],unavailableReason:undefined,pid:0,configurationIndex:0,engineVersion:undefined,ownEngineVersion:"",settings:[],problems:[],archiveProblem:undefined,archive:undefined,caller:undefined,proceduresVersion:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
