@@ -109,9 +109,9 @@ export class Trial {
     const lanes = this.#lanesOf(workloads);
     await this.#warmUp(lanes);
     for (const callers of this.#settings.callers) {
-      for (const system of this.#systems) await system.call("maintain");
       for (const lane of lanes) lane.rounds = [];
       for (let round = 0; round < rounds; round += 1) {
+        for (const system of this.#systems) await system.call("maintain");
         await this.#fillCache();
         for (const lane of round % 2 === 0 ? lanes : lanes.toReversed()) {
           this.#turns.all += 1;
