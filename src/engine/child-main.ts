@@ -27,14 +27,16 @@ switch (given.role) {
   case "writer": {
     const seal = new FileSeal(path);
     const { procedures: code } = given;
-    let procedures: LoadedProcedures = NO_PROCEDURES;
-    const loadProcedures =
-      code &&
-      (async () => {
-        procedures = await importRecorded(code);
-      });
+    let procedures: LoadedProcedures = code?.kind === "missing" ? code.reason : NO_PROCEDURES;
+    const loadProcedures = async () => {
+      if (code?.kind !== "recorded") return null;
+      const loaded = await importRecorded(code);
+      const isFailed = typeof loaded === "string";
+      procedures = isFailed ? `the leader cannot load its procedures: ${loaded}` : loaded;
+      return isFailed ? loaded : null;
+    };
     await runWriter(given, {
-      loadProcedures,
+      loadProcedures: code && loadProcedures,
       takeLock: (onSlow) => takeWriterLock(given.dir, given.lockWaitMs, onSlow),
       open: () => new StateMachine({ ...given, path, procedures: () => procedures }),
       seal,

@@ -55,6 +55,8 @@ export interface ProcessEngineOptions {
   readonly extensions?: readonly KnownExtension[];
   /** Returns the procedure code for a new writer. There are no procedures by default. */
   readonly procedures?: ChildSupplyOptions["procedures"];
+  /** Called when a writer cannot import that code. */
+  readonly proceduresFailed?: (error: string) => void;
   /** Overrides the command that starts child processes in tests. */
   readonly command?: readonly string[];
 }
@@ -72,6 +74,7 @@ export class ProcessEngine implements Engine, Compactor {
   readonly #directory: SnapshotDirectory;
   readonly #seal: FileSeal;
   readonly #logger: Logger;
+  readonly #proceduresFailed: ProcessEngineOptions["proceduresFailed"];
   readonly #snapshots: ProcessSnapshotFiles;
   readonly #snapshotMsMax: number;
   readonly #snapshotBytesMax: number;
@@ -96,6 +99,7 @@ export class ProcessEngine implements Engine, Compactor {
     const path = join(options.dir, "main.db");
     this.#seal = new FileSeal(path);
     this.#logger = options.logger;
+    this.#proceduresFailed = options.proceduresFailed;
     const { pendingReads, memoryBytes } = options.limits ?? DEFAULT_LIMITS;
     this.#pool = new ReaderPool({
       supply: this.#supply,
@@ -214,7 +218,10 @@ export class ProcessEngine implements Engine, Compactor {
       changed: (what) => events.changed(what),
       memoryUsed: (bytes) => events.memoryUsed(bytes),
       spaceUsed: (bytes) => events.spaceUsed(bytes),
-      proceduresLoaded: () => events.proceduresLoaded?.(),
+      proceduresLoaded: (error) => {
+        if (error !== null) this.#proceduresFailed?.(error);
+        events.proceduresLoaded?.(error);
+      },
       copierFailed: (why) => {
         this.#logger.warn(
           { why },

@@ -1,4 +1,4 @@
-/** The interface of procedures: functions that run as transactions in the leader's writer (docs/guides/procedures.md). */
+/** Types for procedures, which run as transactions in the leader's writer (docs/guides/procedures.md). */
 
 import type { RunResult } from "./result.ts";
 import type { BindValue, Row, Value } from "./value.ts";

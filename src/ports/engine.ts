@@ -116,8 +116,8 @@ export interface WriterEvents {
   memoryUsed(bytes: number): void;
   /** Reports the total size of the database pages that hold data. Called about once a second. */
   spaceUsed(bytes: number): void;
-  /** The process has loaded its procedures, which it does just before its first call. */
-  proceduresLoaded?(): void;
+  /** The process has loaded its procedures or failed to, which it does just before its first call. */
+  proceduresLoaded?(error: string | null): void;
   /** The process has exited, and pending requests will get no response. This is the last event. */
   exited(reason: string): void;
 }

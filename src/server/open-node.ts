@@ -142,7 +142,7 @@ export async function openNode(
     reserve.beforeStart();
     node.start();
     archiver?.start();
-    if (options.watchProcedures === true) void procedures?.watch(node.reloadWriter);
+    void procedures?.maintain(options.watchProcedures === true, node.reloadWriter);
     const running = { stop, engine, archiver, logSyncs: disk.syncs };
     return Object.assign(node, running) as unknown as RunningNode;
   } catch (error) {
@@ -176,6 +176,7 @@ function createEngine(
     limits: config.limits,
     extensions,
     procedures: () => procedures?.code,
+    proceduresFailed: (error) => procedures?.writerFailed(error),
     engineVersion: config.engineVersion,
     engine: encodeEngine(engine),
     autoVacuum: config.autoVacuum,

@@ -75,11 +75,26 @@ describe("the writer driver", () => {
     const call = request(1_000_000, { kind: "batch", batch: Uint8Array.of(1), isCall: true });
     driver.leader.submit(call.request);
     clock.advance(5_000);
-    engine.writer.events.proceduresLoaded?.();
+    engine.writer.events.proceduresLoaded?.(null);
     clock.advance(2_000);
     expect(call.answer).toBeNull();
     clock.advance(200);
     expect(call.answer).toMatchObject({ code: "DEADLINE_EXCEEDED", outcome: "not-applied" });
+  });
+
+  it("a call that times out during the import of the procedures does not replace the writer", () => {
+    lead();
+    const { writer } = engine;
+    const call = request(1_000, { kind: "batch", batch: Uint8Array.of(1), isCall: true });
+    driver.leader.submit(call.request);
+    clock.advance(5_000);
+    expect(call.answer).toMatchObject({ code: "DEADLINE_EXCEEDED", outcome: "unknown" });
+    writer.events.proceduresLoaded?.(null);
+    clock.advance(1_000);
+    expect(engine.writer).toBe(writer);
+    // The procedure's own time limit still applies.
+    clock.advance(1_200);
+    expect(engine.writer).not.toBe(writer);
   });
 
   it("a settings change overtakes queued writes and interrupts a statement that is hogging the writer", () => {

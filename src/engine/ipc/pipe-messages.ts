@@ -29,7 +29,7 @@ import type { ProcedureCode } from "../procedure/procedure-module.ts";
  *   `copying` if the request should be repeated. Their id is 1, or 0 if the writer started the checkpoint itself.
  * - `configure`, `settle`, `limitSpace` and `checkFile` have no response. `spaceUsed` follows `ready` and `checkFile`.
  * - After `changed`, the writer responds only to `close`.
- * - `proceduresLoaded` is sent once, before the response to the first procedure call.
+ * - `proceduresLoaded` is sent once, before the response to the first procedure call. It contains the error or null.
  * - `copierFailed` is sent once, if the background checkpointer fails.
  */
 export const TO_WRITER = {

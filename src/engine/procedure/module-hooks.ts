@@ -1,5 +1,5 @@
 /**
- * Module loader hooks that record how a module graph was resolved and loaded, or replay that recording instead of the files.
+ * Module loader hooks that record how ES modules were loaded, or replay that recording instead of the files.
  * Node runs them on a separate thread.
  */
 
@@ -7,7 +7,7 @@ import { readFileSync } from "node:fs";
 import type { LoadHook, ResolveHook } from "node:module";
 import type { MessagePort } from "node:worker_threads";
 
-/** The result of one hook. A resolution has a `url`, and a loaded file has a `source`. */
+/** The result of one hook. A resolution has a `url`, and a loaded ES module has a `source`. */
 export interface HookResult {
   readonly url?: string;
   readonly format?: string | null | undefined;
@@ -40,7 +40,8 @@ export const load: LoadHook = (url, context, next) => {
   if (!url.startsWith("file:")) return next(url, context);
   return remember(url, async () => {
     const { format, source } = await next(url, context);
-    // Providing the source of a CommonJS file makes its `require` use these hooks too.
+    // Given the source of a CommonJS file, Node would replace its `require` with an incomplete imitation.
+    if (format?.startsWith("commonjs")) return { format: "commonjs" };
     const text = source ?? readFileSync(new URL(url));
     return { format, source: typeof text === "string" ? text : new TextDecoder().decode(text) };
   });

@@ -1,4 +1,4 @@
-/** Records the procedure module in a separate process, because importing it may crash or hang. */
+/** Imports the procedure module in a separate process, because importing it may crash or hang. */
 
 import { DEFAULT_LIMITS } from "../../model/limits.ts";
 import type { Logger } from "../../ports/environment.ts";
@@ -7,15 +7,15 @@ import { invariant } from "../../std/invariant.ts";
 import { ChildChannel } from "../ipc/child-channel.ts";
 import { EngineProcess } from "../ipc/child-process.ts";
 import { type ChildArguments, decodeJson, encodeJson } from "../ipc/pipe-messages.ts";
-import { type ProcedureCode, recordProcedures } from "./procedure-module.ts";
+import { importRecorded, type ProcedureCode, recordProcedures } from "./procedure-module.ts";
 
 /** Time limit for importing the module, including process startup. */
 const LOAD_MS_MAX = 10_000;
 /** The only frame that the child sends, which contains a ProcedureCode. */
 const DONE = 1;
 
-/** Imports the module at `url` and returns its code, or the reason why it cannot be used. */
-export function checkProcedures(url: string, logger: Logger): Promise<ProcedureCode> {
+/** Records an unread module or tries out recorded code. Returns the code, or the reason why it cannot be used. */
+export function checkProcedures(procedures: ProcedureCode, logger: Logger): Promise<ProcedureCode> {
   return new Promise((resolve) => {
     const child = new EngineProcess({ logger, dir: "" });
     const overdue = `importing it took longer than ${LOAD_MS_MAX} ms`;
@@ -27,7 +27,6 @@ export function checkProcedures(url: string, logger: Logger): Promise<ProcedureC
       walBytesMax: 0,
       extensions: [],
     };
-    const procedures: ProcedureCode = { kind: "recorded", url, recording: [] };
     let code: ProcedureCode | null = null;
     child.start();
     child.become(
@@ -47,14 +46,20 @@ export function checkProcedures(url: string, logger: Logger): Promise<ProcedureC
 
 /** Runs the check in the child process, and never returns. */
 export async function runProcedureCheck({ procedures }: ChildArguments): Promise<never> {
-  invariant(procedures?.kind === "recorded", "the check has a module to import");
+  invariant(procedures !== undefined, "the check has a module to import");
   const channel = new ChildChannel(() => undefined);
   channel.startWatchdog();
-  const code = await recordProcedures(procedures.url).then(
-    (recording): ProcedureCode => ({ ...procedures, recording }),
+  const code = await importCode(procedures).catch(
     (error): ProcedureCode => ({ kind: "missing", reason: explain(error) }),
   );
   return channel.end(DONE, 0, encodeJson(code));
+}
+
+async function importCode(code: ProcedureCode): Promise<ProcedureCode> {
+  if (code.kind === "missing") return code;
+  if (code.kind === "unread") return recordProcedures(code.url);
+  const procedures = await importRecorded(code);
+  return typeof procedures === "string" ? { kind: "missing", reason: procedures } : code;
 }
 
 function explain(error: unknown): string {

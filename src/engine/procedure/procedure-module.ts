@@ -1,26 +1,38 @@
 /**
  * Loads the procedure module in a child process.
  *
- * When a node starts, a separate process imports the module and records its code. Writers import that recording, so they run the
- * same code even after the files have changed (docs/decisions/procedures.md).
+ * When a node starts, a separate process imports the module and records its code. Writers replay the recorded ES modules,
+ * and refuse to run if a file that is loaded with `require` has changed (docs/decisions/procedures.md).
  */
 
 import { writeSync } from "node:fs";
-import { register } from "node:module";
+import { register, syncBuiltinESMExports } from "node:module";
+import { fileURLToPath } from "node:url";
 import { MessageChannel, receiveMessageOnPort } from "node:worker_threads";
 import { type Failure, failure } from "../../model/errors.ts";
 import { isReservedName } from "../../model/procedure.ts";
 import { messageOf } from "../../std/error-message.ts";
 import type { HooksData, ModuleRecording } from "./module-hooks.ts";
 import {
+  activeRun,
+  deferInRunningCall,
   detectAsynchronousWork,
   type ProcedureFunction,
   refuseRunningCall,
 } from "./procedure-run.ts";
+import { guardRequired, type RequiredFiles, recordRequired } from "./required-files.ts";
 
-/** The code that a node gives to its writers, or the reason why it has none. */
+export interface RecordedCode {
+  readonly kind: "recorded";
+  readonly url: string;
+  readonly recording: ModuleRecording;
+  readonly required: RequiredFiles;
+}
+
+/** The code that a node gives to its writers, a module that has yet to be recorded, or the reason why there is no code. */
 export type ProcedureCode =
-  | { readonly kind: "recorded"; readonly url: string; readonly recording: ModuleRecording }
+  | RecordedCode
+  | { readonly kind: "unread"; readonly url: string }
   | { readonly kind: "missing"; readonly reason: string };
 
 /** The procedures by name, or the reason why there are none. */
@@ -43,25 +55,38 @@ export function findProcedure(
 }
 
 /** Imports the module from disk. @throws whatever the module throws */
-export async function recordProcedures(url: string): Promise<ModuleRecording> {
+export async function recordProcedures(url: string): Promise<RecordedCode> {
+  const finish = recordRequired();
   const { port1, port2: port } = new MessageChannel();
   await importProcedures(url, { kind: "record", port });
   const recording: ModuleRecording[number][] = [];
   for (let next = receiveMessageOnPort(port1); next; next = receiveMessageOnPort(port1)) {
     recording.push(next.message);
   }
-  return recording;
+  const modules = recording.filter(([, { source }]) => source !== undefined);
+  const required = finish(modules.map(([file]) => fileURLToPath(file)));
+  return { kind: "recorded", url, recording, required };
 }
 
-/** Imports the recorded code in the writer. */
-export async function importRecorded(code: ProcedureCode): Promise<LoadedProcedures> {
-  if (code.kind === "missing") return code.reason;
+/** Imports the recorded code. A process can do this only once, because Node caches failed imports too. */
+export async function importRecorded(code: RecordedCode): Promise<LoadedProcedures> {
+  let importing: object | null = code;
+  let difference: string | null = null;
+  const reject = (problem: string): never => {
+    difference ??= problem;
+    activeRun()?.abandon(`cannot load its code: ${problem}`);
+    throw new Error(problem);
+  };
   try {
+    guardRequired(code.required, () => importing ?? activeRun(), reject);
     const procedures = await importProcedures(code.url, { ...code, kind: "replay" });
     detectAsynchronousWork();
-    return procedures;
+    // The module may have caught the error.
+    return difference ?? procedures;
   } catch (error) {
-    return `the leader cannot load its procedures: ${messageOf(error)}`;
+    return difference ?? messageOf(error);
+  } finally {
+    importing = null;
   }
 }
 
@@ -99,6 +124,15 @@ function adaptProcess(): void {
     refuseRunningCall("called process.exit(); throw an error instead");
     throw new Error("process.exit() is not allowed in procedures");
   };
+  const { nextTick } = process;
+  const { queueMicrotask } = globalThis;
+  process.nextTick = (callback, ...args) => {
+    if (!deferInRunningCall(() => callback(...args))) nextTick(callback, ...args);
+  };
+  globalThis.queueMicrotask = (callback) => {
+    if (!deferInRunningCall(callback)) queueMicrotask(callback);
+  };
+  syncBuiltinESMExports();
   // The node logs what its children write to standard error.
   const write = (chunk: string | Uint8Array): boolean => {
     try {

@@ -51,6 +51,7 @@ const ASYNCHRONOUS: ReadonlyMap<string, string> = new Map([
   ["PROMISE", "a promise"],
   ["Timeout", "a timer"],
   ["Immediate", "a timer"],
+  ["FSREQCALLBACK", "an asynchronous file operation"],
 ]);
 /** Detects work that would silently never run, because the writer does not return to the event loop. */
 const asynchronousWork = createHook({
@@ -71,16 +72,34 @@ export function refuseRunningCall(problem: string): void {
   running?.refuse(problem);
 }
 
+/** Returns the running call, or null if there is none or it is executing a statement. */
+export function activeRun(): ProcedureRun | null {
+  return running?.isStepping === false ? running : null;
+}
+
+/** Runs `callback` as soon as the running procedure has returned. @returns false if no procedure is running */
+export function deferInRunningCall(callback: () => void): boolean {
+  return activeRun()?.deferred.push(callback) !== undefined;
+}
+
 export class ProcedureRun {
+  /** The callbacks of `process.nextTick` and `queueMicrotask`. Streams need them, but they must not use `tx`. */
+  readonly deferred: (() => void)[] = [];
   readonly limits: Limits;
   readonly #call: ProcedureCall;
   readonly #steps: ProcedureSteps;
   #state: State = IDLE;
+  #hasReturned = false;
+  #abandoned: Failure | null = null;
 
   constructor(call: ProcedureCall, steps: ProcedureSteps, limits: Limits) {
     this.#call = call;
     this.#steps = steps;
     this.limits = limits;
+  }
+
+  get isStepping(): boolean {
+    return this.#state === STEPPING;
   }
 
   /**
@@ -96,9 +115,18 @@ export class ProcedureRun {
     } catch (error) {
       outcome = { kind: "failure", failure: thrownFailure(this.#call.name, error) };
     }
+    this.#hasReturned = true;
+    for (const callback of this.deferred) {
+      try {
+        callback();
+      } catch (error) {
+        if (outcome.kind === "answer") this.#fail(thrownFailure(this.#call.name, error));
+      }
+    }
     running = null;
     const state = this.#state;
     this.#state = RETURNED;
+    if (this.#abandoned !== null) return { kind: "broken", failure: this.#abandoned };
     if (state.kind === "interrupted") throw state.error;
     if (state.kind === "stepping") throw new EngineFault("a procedure interrupted a statement");
     return state.kind === "failed" ? state.outcome : outcome;
@@ -145,6 +173,7 @@ export class ProcedureRun {
   }
 
   #step(run: () => Outcome): Uint8Array {
+    if (this.#hasReturned) this.refuse("used tx after it returned; procedures must be synchronous");
     if (this.#state !== IDLE) throw this.#unusable();
     this.#state = STEPPING;
     let outcome: Outcome;
@@ -176,10 +205,18 @@ export class ProcedureRun {
   }
 
   refuse(problem: string): void {
+    this.#fail(this.#refusal(problem));
+  }
+
+  /** Fails the call and makes the node replace the writer, so that later calls cannot see what the module did about the error. */
+  abandon(problem: string): void {
+    this.#abandoned ??= this.#refusal(problem);
+    this.#fail(this.#abandoned);
+  }
+
+  #refusal(problem: string): Failure {
     const { name: procedure } = this.#call;
-    this.#fail(
-      failure("REFUSED", `procedure ${procedure} ${problem}`, "not-applied", { procedure }),
-    );
+    return failure("REFUSED", `procedure ${procedure} ${problem}`, "not-applied", { procedure });
   }
 
   #fail(reason: Failure): void {

@@ -205,7 +205,7 @@ export class WriterClient implements Writer {
       case FROM_WRITER.spaceUsed:
         return this.#events.spaceUsed(decodeJson(payload) as number);
       case FROM_WRITER.proceduresLoaded:
-        return this.#events.proceduresLoaded?.();
+        return this.#events.proceduresLoaded?.(decodeJson(payload));
       case FROM_WRITER.changed:
         this.#changed();
         return this.#events.changed(decodeText(payload));

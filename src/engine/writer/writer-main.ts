@@ -64,8 +64,8 @@ export interface WriterParts {
   readonly seal: Seal;
   /** Creates the background checkpointer. If this is absent, the writer copies the WAL itself. */
   copier?(engine: WriterEngine): Copier;
-  /** Loads the procedures. It is called before the first procedure call, so a follower never runs their code. */
-  readonly loadProcedures?: (() => Promise<void>) | undefined;
+  /** Loads the procedures just before the first call, so a follower never runs their code. Returns the error, if any. */
+  readonly loadProcedures?: (() => Promise<string | null>) | undefined;
 }
 
 export async function runWriter(given: ChildArguments, parts: WriterParts): Promise<never> {
@@ -101,9 +101,9 @@ export async function runWriter(given: ChildArguments, parts: WriterParts): Prom
       for (const call of takeCalls()) {
         if (loadProcedures !== undefined && callsProcedure(call)) {
           channel.flush();
-          await loadProcedures();
+          const error = await loadProcedures();
           loadProcedures = undefined;
-          channel.send(FROM_WRITER.proceduresLoaded, 0);
+          channel.send(FROM_WRITER.proceduresLoaded, 0, encodeJson(error));
           channel.flush();
         }
         loop.run(call);

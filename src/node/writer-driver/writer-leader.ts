@@ -90,6 +90,8 @@ export class WriterLeader {
   #loggedHolderId: string | null = null;
   /** Whether the writer has loaded its procedures. The time that this takes does not count against the first call. */
   #hasProcedures = false;
+  /** The call that waited for the import. */
+  #firstCall: WriteRequest | undefined;
   /** The call that had exceeded its time limit at the last check. */
   #overdueCall: WriteRequest | null = null;
 
@@ -223,6 +225,7 @@ export class WriterLeader {
 
   proceduresLoaded(): void {
     this.#hasProcedures = true;
+    this.#firstCall = this.executing.first();
     this.#headSinceMs = this.#clock.nowMs();
   }
 
@@ -410,9 +413,18 @@ export class WriterLeader {
     this.#overdueCall = isOverdue ? head : null;
     const [what, limitMs] =
       isRunaway && isOverdue ? ["procedure", procedureDeadlineMs] : ["write", writeDeadlineMs];
-    if (ranMs >= limitMs || (nowMs >= head.deadlineAtMs && ranMs >= RUN_MS_MIN)) {
+    const isImporting = head.isCall && !this.#hasProcedures;
+    let isExpired = nowMs >= head.deadlineAtMs && ranMs >= RUN_MS_MIN;
+    // Replacing the writer would discard the import, so callers with short deadlines could prevent it from ever completing.
+    if (isExpired && (isImporting || head === this.#firstCall)) {
+      const message = `the call timed out because the leader had to import its procedures. ${MAY_APPLY}`;
+      if (!head.isOver) head.fail(failure("DEADLINE_EXCEEDED", message, "unknown"));
+      isExpired = false;
+    }
+    if (ranMs >= limitMs || isExpired) {
       const limit = `the node's limit is ${limitMs} ms (${what}DeadlineMs, balsa serve --${what}-deadline-ms)`;
-      const message = `the ${what} was stopped after ${Math.round(ranMs)} ms; ${limit}`;
+      const subject = isImporting ? "import of the procedures" : what;
+      const message = `the ${subject} was stopped after ${Math.round(ranMs)} ms; ${limit}`;
       head.fail(failure("DEADLINE_EXCEEDED", message));
       this.executing.shift();
       return this.#restartWriter("deadline", "a write exceeded its deadline");

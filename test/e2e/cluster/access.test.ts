@@ -344,6 +344,21 @@ describe("three nodes with certificates", () => {
     expect((await cluster.status()).nodes.every(({ status }) => status !== null)).toBe(true);
   });
 
+  test("calling a procedure requires the write role, on the leader and through a follower", async () => {
+    const reader = await cluster.admin.addToken("reader");
+    const writer = await cluster.admin.addToken("writer");
+    for (const id of [(await cluster.ready()).id, await follower()]) {
+      const codeFor = (token: string) =>
+        as(token, id)
+          .procedures<{ run(): void }>()
+          .run()
+          .catch(({ code }) => code);
+      // The tokens reach a follower with a delay. This cluster has no procedures.
+      await expect.poll(() => codeFor(writer), { timeout: 30_000 }).toBe("NO_SUCH_PROCEDURE");
+      expect(await codeFor(reader)).toBe("PERMISSION_DENIED");
+    }
+  });
+
   test("a read-only user can describe a write statement without executing it", async () => {
     const { admin } = cluster;
     await admin.addUser("viewer", "read");

@@ -1,6 +1,6 @@
 /** Procedures on real nodes: loading and pinning their code, runaway code, and faults during calls. */
 
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { mkdirSync, mkdtempSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
@@ -19,7 +19,9 @@ const CLIENT = new URL("../../../dist/client/index.js", import.meta.url).href;
 const FILES = {
   "procedures.mjs": `
     import { Real, SqlError } from "${CLIENT}";
+    import { Writable } from "node:stream";
     import dependency from "dependency";
+    export { lazily, computed } from "./lazy.cjs";
     import { edition } from "./edition.mjs";
     const add = (tx, id, amount) => tx.prepare("UPDATE account SET balance = balance + ? WHERE id = ?").run(amount, id);
     export function transfer(tx, id, from, to, amount) {
@@ -46,6 +48,12 @@ const FILES = {
       recurses: (tx) => 1 + FAULTS.recurses(tx, tx.prepare("SELECT 1").get()),
       async awaits(tx) { await null; add(tx, 0, 1); },
       forgets(tx) { FAULTS.awaits(tx); },
+      ticks(tx) { process.nextTick(() => add(tx, 0, 1)); },
+      queues(tx) { queueMicrotask(() => { try { add(tx, 0, 1); } catch {} }); },
+      overflows(tx) {
+        // Executes a statement at every depth, starting where the stack is full.
+        try { FAULTS.overflows(tx); } catch { add(tx, 0, 1); }
+      },
       schedules(tx) { setTimeout(() => add(tx, 0, 1)); },
     };
     export function misbehave(tx, fault) {
@@ -53,9 +61,21 @@ const FILES = {
       return FAULTS[fault](tx);
     }
     export function print() {
-      console.log("printed by a procedure");
+      const stream = new Writable({ write: (chunk, _, done) => done() });
+      stream.end("text", () => console.log("printed by a procedure"));
     }`,
   "edition.mjs": "export const edition = 1;",
+  "lazy.cjs": `
+    let rate;
+    const optional = (load) => { try { return load(); } catch { return "absent"; } };
+    exports.lazily = () => [
+      require("node:path").sep,
+      typeof require.cache,
+      optional(() => require("./absent.cjs")),
+      (rate ??= optional(() => require("./rate.cjs"))),
+    ];
+    exports.computed = (tx, name) => optional(() => require(name));`,
+  "rate.cjs": "module.exports = 23;",
   "node_modules/dependency/index.js": 'module.exports = require("./inner.js");',
   "node_modules/dependency/inner.js": 'module.exports = require("./edition.json");',
   "node_modules/dependency/edition.json": "1",
@@ -67,6 +87,8 @@ interface Module {
   echo(tx: ProcedureTransaction, ...args: unknown[]): unknown[];
   editions(): number[];
   classes(): unknown;
+  lazily(): unknown[];
+  computed(tx: ProcedureTransaction, name: string): unknown;
   misbehave(tx: ProcedureTransaction, fault: string): void;
   print(): void;
   unknown(): void;
@@ -139,7 +161,16 @@ describe("calls", () => {
     expect(calls).toMatchObject([{ method: "procedure", sql: "CALL echo" }]);
   });
 
-  test("console output goes to the leader's log", async () => {
+  test("require works inside a function as it does in Node", async () => {
+    expect(await call().lazily()).toEqual(["/", "object", "absent", 23]);
+  });
+
+  test("requiring a file that the version does not cover fails the call, even if the error is caught", async () => {
+    write({ "new.cjs": "" });
+    await expect(call().computed("./new.cjs")).rejects.toThrow(/new\.cjs .* was not recorded/);
+  });
+
+  test("streams work, and console output goes to the leader's log", async () => {
     await call().print();
     await cluster.until("nothing was logged", 30_000, async () => {
       return cluster.logTail(50).includes("printed by a procedure") || null;
@@ -153,6 +184,9 @@ describe("calls", () => {
     ["exits", /^REFUSED .*process\.exit/],
     // The result depends on whether the stack overflows in the procedure or in a statement.
     ["recurses", /^(PROCEDURE_FAILED|PROCESS_CRASHED) .*call stack/],
+    ["overflows", /^PROCESS_CRASHED .*call stack/],
+    ["ticks", /^REFUSED .*used tx after it returned/],
+    ["queues", /^REFUSED .*used tx after it returned/],
     ["awaits", /^REFUSED .*must be synchronous/],
     ["forgets", /^REFUSED .*created a promise/],
     ["schedules", /^REFUSED .*created a timer/],
@@ -264,14 +298,34 @@ describe("deployments", () => {
     });
   }
 
-  test("a new writer runs the code that its node loaded, even after the files have changed", async () => {
-    write({
-      "edition.mjs": "export const edition = 2;",
-      "node_modules/dependency/edition.json": "2",
-    });
-    write({ "node_modules/dependency/inner.js": "module.exports = 2;" });
+  const crash = () =>
+    expect(call().misbehave("crashes")).rejects.toMatchObject({ code: "PROCESS_CRASHED" });
+  const eventually = <T>(get: () => Promise<T>) => expect.poll(get, { timeout: 60_000 });
+
+  test("calls fail and the status reports it while required files are missing, and both recover", async () => {
+    renameSync(join(dir, "node_modules"), join(dir, "away"));
+    // The call may be the writer's first, in which case it fails before it can crash.
+    await expect(call().misbehave("crashes")).rejects.toThrow();
+    await expect(call().editions()).rejects.toThrow(/index\.js has changed since the node started/);
+    expect(await problems()).toMatchObject([{ code: "PROCEDURES_NOT_LOADED" }]);
+    renameSync(join(dir, "away"), join(dir, "node_modules"));
+    await eventually(() => call().editions()).toEqual([1, 1]);
+    await eventually(problems).toEqual([]);
+  });
+
+  test("a file that changes before it is required fails the call, and the fallback is forgotten", async () => {
+    await crash();
+    await call().count();
+    write({ "rate.cjs": "module.exports = 24;" });
+    await expect(call().lazily()).rejects.toThrow(/^procedure lazily .*rate\.cjs has changed/);
+    write(FILES);
+    await eventually(() => call().lazily()).toContain(23);
+  });
+
+  test("a new writer runs the ES modules that its node loaded, even after the files have changed", async () => {
+    write({ "edition.mjs": "export const edition = 2;" });
     rmSync(join(dir, "procedures.mjs"));
-    await expect(call().misbehave("crashes")).rejects.toMatchObject({ code: "PROCESS_CRASHED" });
+    await crash();
     expect(await call().editions()).toEqual([1, 1]);
   });
 
