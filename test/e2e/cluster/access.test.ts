@@ -345,8 +345,10 @@ describe("three nodes with certificates", () => {
   });
 
   test("calling a procedure requires the write role, on the leader and through a follower", async () => {
-    const reader = await cluster.admin.addToken("reader");
-    const writer = await cluster.admin.addToken("writer");
+    await cluster.admin.addUser("onlooker", "read");
+    await cluster.admin.addUser("caller", "write");
+    const reader = await cluster.admin.addToken("onlooker");
+    const writer = await cluster.admin.addToken("caller");
     for (const id of [(await cluster.ready()).id, await follower()]) {
       const codeFor = (token: string) =>
         as(token, id)

@@ -306,7 +306,9 @@ describe("deployments", () => {
     renameSync(join(dir, "node_modules"), join(dir, "away"));
     // The call may be the writer's first, in which case it fails before it can crash.
     await expect(call().misbehave("crashes")).rejects.toThrow();
-    await expect(call().editions()).rejects.toThrow(/index\.js has changed since the node started/);
+    await expect(call().editions()).rejects.toThrow(
+      /dependency.* has changed since the node started/,
+    );
     expect(await problems()).toMatchObject([{ code: "PROCEDURES_NOT_LOADED" }]);
     renameSync(join(dir, "away"), join(dir, "node_modules"));
     await eventually(() => call().editions()).toEqual([1, 1]);
@@ -338,7 +340,7 @@ describe("deployments", () => {
   });
 
   test("a node with a broken module reports it, and still applies and serves other writes", async () => {
-    write({ "edition.mjs": 'throw new Error("bad edition"); export const edition = 0;' });
+    write({ ...FILES, "edition.mjs": 'throw new Error("bad edition"); export const edition = 0;' });
     await restartAndLead(1);
     expect((await problems())[0]).toMatchObject({ code: "PROCEDURES_NOT_LOADED" });
     await expect(call().count()).rejects.toThrow(/^cannot call count: node 1 .*bad edition/);
