@@ -58,7 +58,7 @@ export async function startBalsa(root: string, dir: string, data: Dataset): Prom
     ],
     transfers: {
       held: interactive({}),
-      optimistic: interactive(RETRYING),
+      optimistic: interactive({ ...RETRYING, locking: "optimistic" }),
       procedure: (from, to) => procedures.transfer(from, to),
       kysely(from, to) {
         kysely ??= new Kysely({ dialect: new BalsaDialect({ database: db }) });

@@ -43,12 +43,12 @@ export const COMPARISONS = {
   read: same("read"),
   batch: same("batch", "`batch`, against PL/pgSQL"),
   held: pair("held", "held", "interactive transfer"),
-  optimistic: pair("optimistic", "held", "interactive transfer with `retries`"),
+  optimistic: pair("optimistic", "held", "optimistic transfer"),
   heldHot: pair("heldHot", "heldHot", "interactive transfer, ten hot accounts"),
   optimisticHot: pair(
     "optimisticHot",
     "heldHot",
-    "interactive transfer with `retries`, ten hot accounts",
+    "optimistic transfer, ten hot accounts",
   ),
 };
 export type Workload = keyof typeof COMPARISONS;
