@@ -669,14 +669,12 @@ export class Node implements NodeService {
   }
 
   problems(): Problem[] {
-    const { id } = this.#config;
     if (this.#parts.log.missingFile !== null) return this.#disk.problems();
     const reason = this.#reason === this.#disk.unavailableReason ? null : this.#reason;
-    const nowMs = this.#parts.environment.monotonicMs();
     return [
-      ...(reason === null ? [] : [notServingProblem(id, reason)]),
+      ...(reason === null ? [] : [notServingProblem(this.#config.id, reason)]),
       ...this.#others.problems(),
-      ...this.#clock.problems(nowMs),
+      ...this.#clock.problems(this.#parts.environment.monotonicMs()),
       ...this.#disk.problems(),
       ...this.activity.problems(),
       ...(this.#parts.problems?.() ?? []),

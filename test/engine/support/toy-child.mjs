@@ -138,7 +138,7 @@ function openReader() {
 const given = awaitRole();
 if (given.role === "writer") {
   const takeLock = (onSlow) => takeWriterLock(given.dir, given.lockWaitMs, onSlow);
-  runWriter(given, { takeLock, open: openWriter, seal: NO_SEAL });
+  await runWriter(given, { takeLock, open: openWriter, seal: NO_SEAL });
 } else {
   if (process.argv.includes("--no-readers")) throw new Error("no luck");
   runReader(openReader);
