@@ -45,11 +45,7 @@ export const COMPARISONS = {
   held: pair("held", "held", "interactive transfer"),
   optimistic: pair("optimistic", "held", "optimistic transfer"),
   heldHot: pair("heldHot", "heldHot", "interactive transfer, ten hot accounts"),
-  optimisticHot: pair(
-    "optimisticHot",
-    "heldHot",
-    "optimistic transfer, ten hot accounts",
-  ),
+  optimisticHot: pair("optimisticHot", "heldHot", "optimistic transfer, ten hot accounts"),
 };
 export type Workload = keyof typeof COMPARISONS;
 export const WORKLOADS = Object.keys(COMPARISONS) as Workload[];
