@@ -15,15 +15,17 @@ const unique = failure("INTERNAL", "stands for an SQL error");
 /** The id that Raft assigns to the next proposal. */
 let next: EntryId = { index: 0, term: 0 };
 let proposals: Proposals;
+let leadership: Pick<RaftStatus, "role" | "currentTerm">;
 /** The requests that are waiting for a majority to confirm the leadership. */
 let confirming: Waiter[];
 
 beforeEach(() => {
   confirming = [];
+  leadership = { role: "leader", currentTerm: 1 };
   proposals = new Proposals({
     raft: {
       propose: () => ({ kind: "accepted", first: next, last: next }),
-      status: () => ({ commitIndex: 0, lastIndex: next.index }) as RaftStatus,
+      status: () => ({ ...leadership, commitIndex: 0, lastIndex: next.index }) as RaftStatus,
     },
     metrics: new NodeMetrics(new Clock().environment),
     notLeader: () => expect.fail("Raft accepts each proposal"),
@@ -69,6 +71,25 @@ describe("responses that wait for Raft", () => {
     proposals.committed(3, () => 1);
     expect([error.answer, confirming.length]).toEqual([null, 1]);
   });
+
+  it.each([
+    ["leader", 1, { code: unique.code }],
+    ["follower", 1, { code: "LEADERSHIP_LOST", outcome: "not-applied" }],
+    ["follower", 2, { code: "LEADERSHIP_LOST", outcome: "not-applied" }],
+    ["leader", 3, { code: "LEADERSHIP_LOST", outcome: "not-applied" }],
+  ] as const)(
+    "an unlogged response from term 1 needs the same leadership after the barrier: %s in term %i",
+    (role, currentTerm, expected) => {
+      const [atOnce, afterCommit] = [request(), request()];
+      fail({ index: 0, term: 1 }, atOnce.request);
+      propose({ index: 3, term: 1 }, request().request);
+      fail({ index: 3, term: 1 }, afterCommit.request);
+      proposals.committed(3, () => 1);
+      leadership = { role, currentTerm };
+      for (const waiter of confirming) waiter.admit(0);
+      expect([atOnce.answer, afterCommit.answer]).toMatchObject([expected, expected]);
+    },
+  );
 
   it("a refusal waits for Raft if it comes from a procedure, which may have read uncommitted data", () => {
     const batch = request();

@@ -120,17 +120,24 @@ export class Proposals {
           DATA_INDEPENDENT.has(outcome.failure.code) && !request.isCall;
     if (isImmediate) return deliver(request, answer);
     const { commitIndex, lastIndex } = raft.status();
-    if (seen.index <= commitIndex) return this.#confirmLeadership(request, answer);
+    if (seen.index <= commitIndex) return this.#confirmLeadership(request, answer, seen.term);
     const sinceMs = metrics.nowMs();
     this.#pending.push({ at: seen, kind: "read", request, answer, sinceMs, lastIndex });
   }
 
-  /** Delivers an answer without a log entry, once no other leader can have committed a write that the request missed. */
-  #confirmLeadership(request: WriteRequest, answer: Answer): void {
+  /**
+   * Delivers an answer without a log entry, once no other leader can have committed a write that the request missed.
+   * The barrier also admits waiters on a follower, so it proves this only if the node still leads in the request's `term`.
+   */
+  #confirmLeadership(request: WriteRequest, answer: Answer, term: Term): void {
     this.#parts.barrier({
       deadlineAtMs: request.deadlineAtMs,
       cancelled: false,
-      admit: () => deliver(request, answer),
+      admit: () => {
+        const { role, currentTerm } = this.#parts.raft.status();
+        if (role === "leader" && currentTerm === term) deliver(request, answer);
+        else request.fail(failure("LEADERSHIP_LOST", NOT_APPLIED));
+      },
       refuse: (error) => request.fail(error),
     });
   }
@@ -144,7 +151,7 @@ export class Proposals {
       this.#pending.shift();
       if (first.kind === "write") metrics.commits.observe(metrics.nowMs() - first.sinceMs);
       if (commitIndex > (first.lastIndex ?? 0)) deliver(first.request, first.answer);
-      else this.#confirmLeadership(first.request, first.answer);
+      else this.#confirmLeadership(first.request, first.answer, first.at.term);
     }
     if (this.#orphans.length > 0) this.#resolveOrphans(commitIndex, termAt);
   }
