@@ -269,6 +269,94 @@ describe("the fast path and the full path", () => {
     expect(leader.all("SELECT * FROM child")).toStrictEqual([]);
   });
 
+  test("an insert that is valid only with foreign keys off fails once they are on", () => {
+    const leader = new TestLeader();
+    leader.run("CREATE TABLE p (x)");
+    leader.run("CREATE TABLE c (x REFERENCES p (x))");
+    const inserts = ["INSERT INTO p VALUES (1) RETURNING x", "INSERT INTO c VALUES (1)"];
+    leader.set("foreign_keys", "off");
+    for (const sql of inserts) leader.run(sql);
+    leader.set("foreign_keys", "on");
+    for (const sql of inserts) expect(leader.fail(sql).message).toContain("foreign key mismatch");
+  });
+
+  const INSERT_X = "INSERT INTO x VALUES (1)";
+  const insertParent = (id: number) => ({ sql: "INSERT INTO p VALUES (?) RETURNING id", id });
+  test.each([
+    [
+      "writes while the schema has no foreign keys",
+      [
+        "PRAGMA defer_foreign_keys = ON",
+        "DROP TABLE p",
+        "CREATE TABLE p (id INTEGER PRIMARY KEY)",
+        "savepoint",
+        "DROP TABLE c",
+        INSERT_X,
+        INSERT_X,
+        "rollbackTo",
+      ],
+    ],
+    [
+      "inserts a parent after a rollback has restored a deferred violation",
+      [
+        "PRAGMA defer_foreign_keys = ON",
+        "INSERT INTO c VALUES (3)",
+        "savepoint",
+        "PRAGMA defer_foreign_keys = OFF",
+        "rollbackTo",
+        insertParent(2),
+        insertParent(3),
+        "PRAGMA defer_foreign_keys = ON",
+        "DELETE FROM c",
+      ],
+    ],
+    [
+      "defers foreign keys only after its writes",
+      [
+        "DROP TABLE p",
+        "CREATE TABLE p (id INTEGER PRIMARY KEY)",
+        "savepoint",
+        "DROP TABLE c",
+        INSERT_X,
+        INSERT_X,
+        "rollbackTo",
+        "PRAGMA defer_foreign_keys = ON",
+      ],
+    ],
+  ])("a follower can use the fast path to replay a transaction that %s", (_what, steps) => {
+    const leader = new TestLeader();
+    leader.run("CREATE TABLE p (id INTEGER PRIMARY KEY)");
+    leader.run("CREATE TABLE c (p REFERENCES p)");
+    leader.run("CREATE TABLE x (v)");
+    for (const table of ["p", "c"]) leader.run(`INSERT INTO ${table} VALUES (1)`);
+    leader.commit();
+    // The leader executes a held transaction on the full path.
+    leader.transact("begin");
+    for (const step of steps) {
+      if (step === "savepoint" || step === "rollbackTo") leader.transact(step);
+      else if (typeof step === "string") leader.step(step);
+      else leader.step(step.sql, [step.id]);
+    }
+    expect(leader.transact("commit").kind).toBe("proposal");
+    leader.commit();
+    expect(readFileContent(leader.follower(() => 1))).toStrictEqual(readFileContent(leader.path));
+  });
+
+  test("RETURNING yields the new row if the rowid has no name and the key is not its alias", () => {
+    const [short, long] = [new Executor(), new Executor()];
+    const sql = "INSERT INTO t (id) VALUES (?) RETURNING id";
+    for (const statement of [
+      { sql: "CREATE TABLE t (id INTEGER PRIMARY KEY DESC, rowid, oid, _rowid_)" },
+      ...[3, 10, 20].map((id) => ({ sql, args: [id] })),
+    ]) {
+      const batch = encodeBatch([statement]);
+      const [outcome, expected] = [short.run(batch, false), long.run(batch, true)];
+      expect({ ...outcome, guarded: null }).toStrictEqual({ ...expected, guarded: null });
+    }
+    short.close();
+    long.close();
+  });
+
   test("an insert whose RETURNING result is too large is undone", () => {
     const leader = new TestLeader({ limits: { ...DEFAULT_LIMITS, resultBytes: 500 } });
     leader.run("CREATE TABLE t (x)");

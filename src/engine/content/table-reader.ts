@@ -122,7 +122,10 @@ function primaryKey(database: Database, table: string, columns: readonly ColumnR
   }));
 }
 
-/** Returns a name for the rowid of a table with these columns, or undefined if the columns shadow every rowid name. */
+/**
+ * Returns a name for the rowid of a table with these columns. If they shadow every rowid name, returns the INTEGER PRIMARY KEY,
+ * or undefined if there is none. That includes a DESC key, which is not an alias of the rowid. Content digests depend on this.
+ */
 export function rowidName(
   columns: readonly Pick<ColumnRow, "name" | "type" | "pk">[],
 ): string | undefined {

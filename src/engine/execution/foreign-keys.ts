@@ -9,6 +9,7 @@ import type { Database, Statement } from "better-sqlite3";
 import type { ConnectionKeys, ConnectionState } from "../../model/connection.ts";
 import { BalsaError, SqlError } from "../../model/errors.ts";
 import type { ClusterSettings, Setting } from "../../model/settings.ts";
+import type { SchemaFacts } from "../statement/schema-facts.ts";
 
 const FOR_A_REQUEST =
   "send it in one script or batch with the statements that need it, which defers the checks to the end of that " +
@@ -73,6 +74,11 @@ export class ForeignKeys {
     return this.#settings.areKeysSuspended;
   }
 
+  /** Whether SQLite's count of deferred violations may be nonzero in the current transaction. */
+  get wasDeferrable(): boolean {
+    return this.#wasDeferrable;
+  }
+
   get isDeferring(): boolean {
     return this.#isDeferring;
   }
@@ -106,9 +112,9 @@ export class ForeignKeys {
     this.#hasUncounted = true;
   }
 
-  /** Call this before an INSERT, UPDATE or DELETE. */
-  noteWrite(): void {
-    this.#hasWritten = true;
+  /** Call this for each INSERT, UPDATE or DELETE. Writes under a plain schema cannot affect a foreign key, and are ignored. */
+  noteWrite(facts: SchemaFacts): void {
+    if (!facts.plain) this.#hasWritten = true;
   }
 
   /** Records that the schema has deferrable keys. */

@@ -210,6 +210,8 @@ export class RequestExecutor {
     const { connection } = this.#fastPath;
     // The full path decides whether such a step needs a transaction with foreign keys off.
     if (transaction !== null && connection?.keys === "off" && this.keys.areOn) return null;
+    // An insert into a parent table adjusts a nonzero count of deferred violations differently without its RETURNING clause.
+    if (transaction !== null && this.keys.wasDeferrable) return null;
     this.#isOpen = false;
     const number = transaction?.statement ?? 0;
     if (number > 0) this.#functions.beginStatement(number);
@@ -537,7 +539,7 @@ export class RequestExecutor {
     if (changesSchema || sendsFtsCommand(prepared, facts)) progress.changedSchema = true;
     if (prepared.class === "replicated") progress.wrote = true;
     const usesKeys = !facts.plain && countsChanges(prepared);
-    if (usesKeys) this.keys.noteWrite();
+    if (countsChanges(prepared)) this.keys.noteWrite(facts);
     if (progress.keys === "off" && this.keys.areOn) {
       // A foreign key action can do more than change rows: it can fail, or fire a trigger that ends the transaction.
       const differs = usesKeys ? this.#useOf(prepared).keyActions : showsKeys(prepared);
@@ -549,7 +551,7 @@ export class RequestExecutor {
     // Triggers can also change additional rows, so this check may reject more than necessary.
     const changedOthers = forbidsActions && this.#values.totalChanges - before > changes;
     if (changedOthers && this.#useOf(prepared).keyActions) throw actionForbidden();
-    if (prepared.class === "replicated" && !changesSchema) prepared.wroteUnder = facts;
+    if (prepared.class === "replicated" && !changesSchema) this.#fastPath.learn(prepared, facts);
     if (changesSchema) {
       this.dropped.schemaChanged();
       this.#cache.clear();

@@ -3,6 +3,7 @@
  *
  * The statement must change only its target table, and must not be able to fail after its first change, so it needs no
  * savepoint. The result is byte-for-byte identical to the result from request-executor.ts, which also handles errors.
+ * Nodes may take different paths for the same entry, so both paths must also leave the same state behind for later statements.
  */
 
 import type { Database, RunResult, Statement } from "better-sqlite3";
@@ -61,6 +62,20 @@ export class SingleWriteFastPath {
     return this.#batch.connection;
   }
 
+  /**
+   * Records that a write succeeded on the full path. This proves that it compiles only under the current schema and pragmas:
+   * with foreign keys on, a mismatched key can make an insert invalid, although it is valid without its RETURNING clause.
+   */
+  learn(prepared: PreparedStatement, facts: SchemaFacts): void {
+    if (this.#hasSucceeded(prepared, facts)) return;
+    prepared.wroteUnder = { facts, epoch: this.#keys.epoch };
+    prepared.fastPlan = null;
+  }
+
+  #hasSucceeded({ wroteUnder }: PreparedStatement, facts: SchemaFacts): boolean {
+    return wroteUnder?.facts === facts && wroteUnder.epoch === this.#keys.epoch;
+  }
+
   /** Returns the prepared statement if the encoded batch consists of a single cached statement. */
   known(bytes: Uint8Array): PreparedStatement | null {
     return this.#batch.read(bytes) ? this.#cache.known(this.#batch.sql) : null;
@@ -79,11 +94,8 @@ export class SingleWriteFastPath {
     if (length > limits.statementBytes || length > limits.valueBytes) return null;
     if (length > limits.requestBytes || resultBytesMax < RESULT_BYTES_MAX) return null;
     const prepared = this.known(bytes);
-    if (prepared?.wroteUnder !== facts) return null;
-    const { epoch } = this.#keys;
-    if (prepared.fastPlan?.facts !== facts || prepared.fastPlan.epoch !== epoch) {
-      prepared.fastPlan = this.#plan(prepared, facts, epoch);
-    }
+    if (prepared === null || !this.#hasSucceeded(prepared, facts)) return null;
+    prepared.fastPlan ??= this.#plan(prepared, facts);
     if (prepared.fastPlan.write === null) return null;
     // Undoing a write is expensive here, so leave it to the full path if its own values could make the result too large.
     if ((prepared.columns?.length ?? 0) * length > resultBytesMax) return null;
@@ -91,9 +103,9 @@ export class SingleWriteFastPath {
     return count === this.#batch.values.length && count <= limits.parameters ? prepared : null;
   }
 
-  #plan(prepared: PreparedStatement, facts: SchemaFacts, epoch: number): FastPlan {
+  #plan(prepared: PreparedStatement, facts: SchemaFacts): FastPlan {
     const inserts = rowidRule(prepared, facts) === "inserts";
-    const none = { facts, epoch, write: null, readBack: null, inserts };
+    const none = { facts, write: null, readBack: null, inserts };
     if (!isPlainWrite(prepared, facts)) return none;
     const parts =
       prepared.columns === null
@@ -126,7 +138,7 @@ export class SingleWriteFastPath {
       this.#maxRowid.check(shape, changes, BigInt(rowid), facts);
     }
     if (transaction !== null) {
-      this.#keys.noteWrite();
+      this.#keys.noteWrite(facts);
       if (inserted) transaction.rowid = BigInt(rowid);
       transaction.changes = changes;
     }

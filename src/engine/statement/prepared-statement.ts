@@ -35,8 +35,8 @@ export interface PreparedStatement extends ClassifiedStatement {
   readonly header: Uint8Array;
   /** Whether Balsa has added the rowid as the last column of each row (max-rowid.ts). */
   readonly givesRowids: boolean;
-  /** The schema under which the statement last succeeded as a write, or null if it has not (single-write-fast-path.ts). */
-  wroteUnder: SchemaFacts | null;
+  /** The schema and pragmas (`ForeignKeys.epoch`) under which the statement last succeeded as a write, or null if it has not. */
+  wroteUnder: { readonly facts: SchemaFacts; readonly epoch: number } | null;
   /** How the fast path executes the statement. It is null until a second request uses the same text. */
   fastPlan: FastPlan | null;
   /** Cached result of `givesOneRow` in statement-program.ts, or null if it has not been computed. */
@@ -53,10 +53,9 @@ export interface PreparedStatement extends ClassifiedStatement {
   wasUsed: boolean;
 }
 
-/** A plan is valid only for the schema and the pragmas (`ForeignKeys.epoch`) under which it was made. */
+/** A plan is valid only for the schema and the pragmas in `wroteUnder` (single-write-fast-path.ts). */
 export interface FastPlan {
   readonly facts: SchemaFacts;
-  readonly epoch: number;
   /** The statement without its RETURNING clause, or null if the fast path cannot execute it. */
   readonly write: PreparedStatement | null;
   /** Reads the columns of the RETURNING clause by rowid. It is null if there is no such clause. */

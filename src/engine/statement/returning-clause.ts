@@ -7,6 +7,7 @@
 
 import type { Database } from "better-sqlite3";
 import { isOperator, quoteName, tokenize, wordOf } from "../../model/tokenizer.ts";
+import { ROWID_NAMES } from "../content/table-reader.ts";
 import type { PreparedStatement, StatementCache } from "./prepared-statement.ts";
 import type { SchemaFacts } from "./schema-facts.ts";
 
@@ -27,6 +28,8 @@ export function splitReturning(
   const at = tokens.findIndex((token) => wordOf(text, token) === "returning");
   const keyword = tokens[at];
   if (insertTarget === null || rowid === undefined || keyword === undefined) return null;
+  // If columns shadow every name of the rowid, `rowid` is the primary key, which may not be its alias (see `rowidName`).
+  if (!ROWID_NAMES.includes(rowid)) return null;
   // An expression has no origin column, unless it is a subquery. Repeated columns could exceed SQLite's maximum row size.
   const origins = statement.columns().map(({ column }) => column);
   if (origins.includes(null) || new Set(origins).size < origins.length) return null;
