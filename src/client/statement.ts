@@ -5,7 +5,12 @@ import { BalsaError } from "../model/errors.ts";
 import type { ColumnDefinition, ExecResult, RunResult, StatementResult } from "../model/result.ts";
 import type { Row, Value } from "../model/value.ts";
 import { type DecodedResult, decodeBatchResult } from "../wire/result-codec.ts";
-import { encodeBatch, encodeStatement, withConnection } from "../wire/statement-codec.ts";
+import {
+  encodeBatch,
+  encodeStatement,
+  type WantedRows,
+  withConnection,
+} from "../wire/statement-codec.ts";
 import type { Given } from "./args.ts";
 import type { Client, WriteResponse } from "./client.ts";
 import type { Served } from "./connection/served.ts";
@@ -115,7 +120,9 @@ export class Statement<R extends object = Row> {
     // This method is not async because most reads take this path, and an extra promise would make it 10% slower.
     try {
       if (this.#isWrite("get")) return this.#firstWrittenRow(args);
-      const row = this.#read(args, (bytes) => this.#client.readFirst(bytes, this.#options));
+      const row = this.#read(args, "first", (bytes) =>
+        this.#client.readFirst(bytes, this.#options),
+      );
       // The caller declares the type of the row; it is not checked.
       return row as Promise<object | undefined> as Promise<R | undefined>;
     } catch (error) {
@@ -133,7 +140,11 @@ export class Statement<R extends object = Row> {
   async all<N>(...args: Given<N>): Promise<R[]> {
     if (shouldObserve(this.#options)) return await this.#observe("all", args);
     if (this.#isWrite("all")) return await this.#writtenRows(args);
-    const rows = await this.#read(args, (bytes) => this.#client.read(bytes, this.#options).promise);
+    const rows = await this.#read(
+      args,
+      "all",
+      (bytes) => this.#client.read(bytes, this.#options).promise,
+    );
     return rows as R[];
   }
 
@@ -153,7 +164,7 @@ export class Statement<R extends object = Row> {
       const result = decodeOnly(response, this.#options);
       return { ...result, rows: result.rows as unknown as R[], index, node: null, lagMs: null };
     }
-    return this.#read(args, async (bytes) => {
+    return this.#read(args, "all", async (bytes) => {
       const call = this.#client.read(bytes, this.#options);
       const rows = (await call.promise) as R[];
       if (call.served === null)
@@ -185,7 +196,7 @@ export class Statement<R extends object = Row> {
 
   #iterate<N>(args: Given<N>): RowIterator<R> {
     if (this.#isWrite("iterate")) return iterateResult(() => this.query(...args));
-    const bytes = this.#encode(args);
+    const bytes = this.#encode(args, "stream");
     const state = this.#options.tracker?.state;
     const statement = state === undefined ? bytes : withConnection(bytes, "statement", state);
     const rows = this.#client.stream(statement, this.#options);
@@ -214,8 +225,12 @@ export class Statement<R extends object = Row> {
     });
   }
 
-  #read<T>(args: readonly unknown[], send: (statement: Uint8Array) => Promise<T>): Promise<T> {
-    const bytes = this.#encode(args);
+  #read<T>(
+    args: readonly unknown[],
+    wanted: WantedRows,
+    send: (statement: Uint8Array) => Promise<T>,
+  ): Promise<T> {
+    const bytes = this.#encode(args, wanted);
     const { tracker } = this.#options;
     this.#client.checkOpen(this.#options);
     if (tracker === undefined) return send(bytes);
@@ -224,9 +239,9 @@ export class Statement<R extends object = Row> {
     });
   }
 
-  #encode(args: readonly unknown[]): Uint8Array {
+  #encode(args: readonly unknown[], wanted: WantedRows): Uint8Array {
     const statement = { sql: this.source, args: toArgs(args) };
-    return encodeStatement(statement, this.#client.requestLimits);
+    return encodeStatement(statement, this.#client.requestLimits, wanted);
   }
 
   #encodeWrite(args: readonly unknown[]): Uint8Array {

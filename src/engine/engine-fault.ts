@@ -7,6 +7,7 @@
 import Database from "better-sqlite3";
 import { BalsaError, type Failure, failure, SqlError, toFailure } from "../model/errors.ts";
 import { runbookOf } from "../model/problems.ts";
+import { isFault, primaryCode } from "../model/sqlite-codes.ts";
 
 /** An error that terminates the writer process. The next writer recovers from the database file and the log. */
 export class EngineFault extends Error {
@@ -22,33 +23,6 @@ export class EngineFault extends Error {
 
 /** Another program has written to the database file. */
 export class FileChanged extends EngineFault {}
-
-/**
- * Primary result codes that indicate a fault. All others are statement errors, including SQLITE_LOCKED: the connection has no
- * shared cache, so only the statement itself can cause it, for example by reading an R*Tree while a trigger writes to it.
- */
-const FAULTS: ReadonlyMap<string, number> = new Map([
-  ["PERM", 3],
-  ["BUSY", 5],
-  ["NOMEM", 7],
-  ["READONLY", 8],
-  ["INTERRUPT", 9],
-  ["IOERR", 10],
-  ["CORRUPT", 11],
-  ["FULL", 13],
-  ["CANTOPEN", 14],
-  ["PROTOCOL", 15],
-  ["MISUSE", 21],
-  ["NOLFS", 22],
-  ["NOTADB", 26],
-]);
-/** These codes are not faults, because a statement can cause them through the contents of a virtual table or sqlite_sequence. */
-const STATEMENT_ERRORS: ReadonlySet<string> = new Set([
-  "SQLITE_CORRUPT_VTAB",
-  "SQLITE_CORRUPT_SEQUENCE",
-]);
-/** The name that better-sqlite3 gives to an extended code it does not recognize. */
-const UNNAMED = /^UNKNOWN_SQLITE_ERROR_(\d+)$/;
 
 /**
  * Applies an entry, and returns SQLite's error message if the file is corrupt. The node treats corruption like any other
@@ -71,17 +45,6 @@ export function isSqliteError(error: unknown): error is Error & { readonly code:
 /** Whether the error is a constraint violation or was raised by a trigger. */
 export function isViolation(error: unknown): error is Error & { readonly code: string } {
   return isSqliteError(error) && primaryCode(error.code) === "CONSTRAINT";
-}
-
-/** Whether an SQLite error with this code is a fault. */
-export function isFault(code: string): boolean {
-  const unnamed = UNNAMED.exec(code);
-  if (unnamed !== null) return [...FAULTS.values()].includes(Number(unnamed[1]) & 0xff);
-  return FAULTS.has(primaryCode(code)) && !STATEMENT_ERRORS.has(code);
-}
-
-function primaryCode(code: string): string {
-  return code.split("_")[1] ?? "";
 }
 
 /** Returns the failure to report if disk space or memory ran out, or null for other errors. */

@@ -21,6 +21,7 @@ import {
   ON_ERROR_VALUES,
   STATEMENT,
   STATEMENT_NAMED_ENTRY,
+  STATEMENT_WANTED_VALUES,
 } from "./generated/tags.ts";
 import { MessageReader } from "./message-reader.ts";
 import { MessageWriter } from "./message-writer.ts";
@@ -32,10 +33,14 @@ export type BoundArgs =
   | { readonly kind: "positional"; readonly values: readonly SqliteValue[] }
   | { readonly kind: "named"; readonly values: { readonly [name: string]: SqliteValue } };
 
+/** How a client consumes the rows of a query. */
+export type WantedRows = (typeof STATEMENT_WANTED_VALUES)[number];
+
 export interface BoundStatement {
   readonly sql: string;
   readonly args: BoundArgs;
   readonly connection?: ConnectionState;
+  readonly wanted?: WantedRows;
 }
 
 export interface BoundBatch {
@@ -53,9 +58,12 @@ const texts = new TextCache();
 export function encodeStatement(
   statement: StatementWithArgs,
   limits: Limits = DEFAULT_LIMITS,
+  wanted: WantedRows = "stream",
 ): Buffer {
   writer.start();
   writeStatement(statement, limits);
+  if (wanted !== "stream")
+    writer.uint32(STATEMENT.wanted).uint32(STATEMENT_WANTED_VALUES.indexOf(wanted));
   checkRequest(limits);
   return writer.finish();
 }
@@ -239,10 +247,12 @@ function readStatement(reader: MessageReader): BoundStatement {
   const positional: SqliteValue[] = [];
   let named: { [name: string]: SqliteValue } | null = null;
   let connection: ConnectionState | undefined;
+  let wanted: WantedRows | undefined;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     if (tag === STATEMENT.sql) sql = reader.knownString(texts);
     else if (tag === STATEMENT.args) positional.push(readSqliteValue(reader));
     else if (tag === STATEMENT.connection) connection = reader.inside(readConnection);
+    else if (tag === STATEMENT.wanted) wanted = STATEMENT_WANTED_VALUES[reader.uint64()];
     else if (tag === STATEMENT.named) {
       // Use a null prototype, because a parameter may be named "constructor".
       named ??= Object.create(null) as { [name: string]: SqliteValue };
@@ -254,7 +264,8 @@ function readStatement(reader: MessageReader): BoundStatement {
   }
   const args: BoundArgs =
     named === null ? { kind: "positional", values: positional } : { kind: "named", values: named };
-  return connection === undefined ? { sql, args } : { sql, args, connection };
+  const statement = wanted === undefined ? { sql, args } : { sql, args, wanted };
+  return connection === undefined ? statement : { ...statement, connection };
 }
 
 function readNamed(reader: MessageReader, named: { [name: string]: SqliteValue }): void {

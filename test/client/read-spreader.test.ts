@@ -69,7 +69,8 @@ function send(call: ReadCall): ReadCall {
 }
 
 const nodeOf = (call: ReadCall) => call.connection as unknown as FakeConnection;
-const termsOf = (deadlineMs: number) => ({ now: Date.now(), deadlineMs, request: {} }) as ReadTerms;
+const termsOf = (deadlineMs: number) =>
+  ({ now: Date.now(), deadlineMs, request: { consistency: "session" } }) as ReadTerms;
 const read = (deadlineMs = 10_000) =>
   send(new AllRowsCall({} as CallOwner, termsOf(deadlineMs), 1_000));
 const fourReads = () => Array.from({ length: 4 }, () => nodeOf(read()).address).sort();
@@ -132,21 +133,46 @@ test("a slow read stays on a responsive follower, and moves once that follower f
   expect([nodeOf(call), follower.outstanding]).toEqual([leader, 0]);
 });
 
-test.for([BUSY, BEHIND, failure("NOT_SERVING", "removed"), failure("INTERNAL", "disk error")])(
-  "a read that both followers reject with '$message' goes to the leader",
-  (why) => {
-    makeLeaderBusy();
-    const call = read();
-    expect([refuse(call, why), refuse(call, why)]).toEqual([true, true]);
-    expect(nodeOf(call)).toBe(leader);
-    expect(refuse(call, why)).toBe(why === BUSY);
-  },
-);
-
-test("a read that was cancelled or timed out on a follower is not sent again", () => {
+test.for([
+  BUSY,
+  BEHIND,
+  failure("NOT_SERVING", "removed"),
+  failure("INTERNAL", "bug"),
+  failure("SQLITE_IOERR_READ", "disk error"),
+  failure("SQLITE_CORRUPT", "corrupt"),
+  failure("PROCESS_CRASHED", "crashed"),
+  failure("OVERLOADED", "full"),
+])("a read that both followers reject with '$message' goes to the leader", (why) => {
   makeLeaderBusy();
-  for (const code of ["CANCELLED", "DEADLINE_EXCEEDED"] as const)
-    expect(refuse(read(), failure(code, "stopped"))).toBe(false);
+  const call = read();
+  expect([refuse(call, why), refuse(call, why)]).toEqual([true, true]);
+  expect(nodeOf(call)).toBe(leader);
+  expect(refuse(call, why)).toBe(why === BUSY);
+});
+
+test.for<Failure["code"]>([
+  "SQLITE_ERROR",
+  "SQLITE_TOOBIG",
+  "LIMIT_EXCEEDED",
+  "REFUSED",
+  "INVALID_ARGUMENT",
+  "PERMISSION_DENIED",
+  "CANCELLED",
+  "DEADLINE_EXCEEDED",
+])("a read that fails with %s is not sent again, and its follower stays in use", (code) => {
+  makeLeaderBusy();
+  const call = read();
+  expect(refuse(call, failure(code, "failed"))).toBe(false);
+  expect(fourReads()).toEqual(["a", "a", "b", "b"]);
+});
+
+test("a session read is linearizable only while it is on a follower", () => {
+  makeLeaderBusy();
+  const call = read();
+  expect(call.body(Date.now())).toMatchObject({ consistency: "linearizable" });
+  refuse(call, BUSY);
+  refuse(call, BUSY);
+  expect(call.body(Date.now())).toMatchObject({ consistency: "session" });
 });
 
 test("while all nodes are busy, a read backs off and then keeps its place on the leader", () => {

@@ -4,6 +4,7 @@ import { afterEach, beforeEach, expect, test } from "vitest";
 import { BalsaError, connect, type Database } from "../../src/client/index.ts";
 import { RowChunkWriter } from "../../src/wire/result-codec.ts";
 import { LAG_NEVER } from "../../src/wire/sql-codec.ts";
+import { decodeStatement } from "../../src/wire/statement-codec.ts";
 import { headerOf } from "../support/header.ts";
 import { FakeCluster, until } from "./fake-cluster.ts";
 
@@ -69,6 +70,21 @@ test("get() cancels the query after the first chunk", async () => {
   await until(() => cluster.queries.size === 0);
   expect(cluster.nodes.flatMap((node) => node.of("query"))).toMatchObject([{ window: 1 }]);
   expect(cluster.nodes.flatMap((node) => node.of("cancel"))).toHaveLength(1);
+});
+
+test("get() ignores the other rows in the first chunk", async () => {
+  cluster.rows = [[1n], [2n ** 53n + 1n]];
+  expect(await db.with({ integers: "number" }).prepare("SELECT n FROM t").get()).toEqual({ n: 1 });
+});
+
+test("get(), all() and iterate() each report how they consume the rows", async () => {
+  const select = db.prepare("SELECT n FROM t");
+  await select.get();
+  await select.all();
+  await select.iterate().next();
+  const queries = cluster.nodes.flatMap((node) => node.of("query"));
+  const wanted = queries.map(({ statement }) => decodeStatement(statement).wanted);
+  expect(wanted.sort()).toEqual(["all", "first", undefined]);
 });
 
 test("integers are returned according to the integers option", async () => {

@@ -4,7 +4,7 @@ import { closeSync, openSync, readFileSync, writeSync } from "node:fs";
 import { createRequire } from "node:module";
 import { dirname, join } from "node:path";
 import { describe, expect, test } from "vitest";
-import { isFault } from "../../src/engine/engine-fault.ts";
+import { isFault } from "../../src/model/sqlite-codes.ts";
 import { openCore, TestLeader } from "./support/engine-harness.ts";
 
 const FAULTS = `

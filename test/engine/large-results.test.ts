@@ -9,7 +9,7 @@ import { StatementCache } from "../../src/engine/statement/prepared-statement.ts
 import { DEFAULT_LIMITS } from "../../src/model/limits.ts";
 import type { BindValue } from "../../src/model/value.ts";
 import { decodeRowChunk } from "../../src/wire/result-codec.ts";
-import { encodeStatement } from "../../src/wire/statement-codec.ts";
+import { encodeStatement, type WantedRows } from "../../src/wire/statement-codec.ts";
 import { openReader, readAll, TestLeader } from "./support/engine-harness.ts";
 
 const ODD_VALUES = `NULL, 9223372036854775807, -9223372036854775808, -1, 4294967296, 2.0, -0.0, 9e999, -9e999, '', 'é😀',
@@ -22,14 +22,21 @@ function filledLeader(): TestLeader {
       SELECT i, i * 37 % 11, i / 2.0, char(65 + i * 7 % 26 + i % 2 * 32) FROM n;
     CREATE INDEX by_k ON t (k);
     CREATE TABLE u (r INT, g REAL AS (r * 2)); INSERT INTO u VALUES (777);
+    CREATE TABLE p (r REAL, s, z); INSERT INTO p SELECT 2, id, k FROM t;
+    CREATE INDEX partial ON p (s, z) WHERE r = 2;
     CREATE VIEW mixed AS SELECT r FROM t UNION ALL SELECT id FROM t`);
   leader.commit();
   return leader;
 }
 
-function chunksOf(reader: ReadExecutor, sql: string, args: BindValue[] = []): Buffer[] {
+function chunksOf(
+  reader: ReadExecutor,
+  sql: string,
+  args: BindValue[] = [],
+  wanted: WantedRows = "all",
+): Buffer[] {
   reader.hold();
-  let chunk = reader.start(encodeStatement({ sql, args }));
+  let chunk = reader.start(encodeStatement({ sql, args }, DEFAULT_LIMITS, wanted));
   const chunks = [chunk.bytes];
   while (!chunk.done) {
     chunk = reader.next();
@@ -40,32 +47,61 @@ function chunksOf(reader: ReadExecutor, sql: string, args: BindValue[] = []): Bu
 
 const WITH_CALLBACK = [
   `SELECT ${ODD_VALUES} FROM t`,
-  "SELECT * FROM t WHERE id % 7 > 0 AND NOT EXISTS (SELECT 1 FROM u WHERE u.r = t.id) -- comment",
-  "SELECT * FROM t ORDER BY id DESC;",
+  "SELECT id, k, s FROM t WHERE id % 7 > 0 AND NOT EXISTS (SELECT 1 FROM u WHERE u.r = t.id) -- comment",
+  "SELECT id, r * 2 FROM t ORDER BY id DESC;",
+  "SELECT k FROM t UNION ALL SELECT '1' UNION ALL SELECT 2.0",
+  "SELECT s FROM t UNION ALL SELECT id FROM t",
+  "SELECT value FROM t, json_each('[1, 2.0]')",
   "SELECT id, s FROM t ORDER BY s, r DESC",
   "SELECT id FROM t WHERE k > 0 ORDER BY s DESC LIMIT 70 OFFSET 3",
-  "SELECT a.id, b.id, b.r AS __proto__ FROM t a LEFT JOIN t b ON b.k = a.id",
+  "SELECT a.id, b.id, b.s AS __proto__ FROM t a LEFT JOIN t b ON b.k = a.id",
   "SELECT DISTINCT k, s FROM t",
   "WITH x AS (SELECT id, sum(r), json_array(k) FROM t GROUP BY id) SELECT * FROM x ORDER BY 2 DESC",
 ];
 const WITHOUT_CALLBACK = [
+  "SELECT * FROM t",
+  "SELECT CAST(k AS REAL) FROM t",
   "SELECT r FROM t UNION ALL SELECT 1",
   "SELECT * FROM mixed",
   "SELECT g FROM t, u ORDER BY s",
-  "SELECT (SELECT 1 UNION ALL SELECT r FROM t) FROM t",
-  "SELECT r FROM t FULL JOIN u USING (r)",
-  "SELECT column1 FROM t, (VALUES (CAST(1 AS REAL)), (2))",
   "SELECT id FROM t WHERE (SELECT r FROM u LIMIT 1) > id + 690 OR id % 2",
   `SELECT ${"1, ".repeat(1000)} id FROM t`,
 ];
 
+/** Whether these columns have REAL affinity is up to SQLite. */
+const MIXED_AFFINITY = [
+  "SELECT (SELECT 1 UNION ALL SELECT r FROM t) FROM t",
+  "SELECT r FROM t FULL JOIN u USING (r)",
+  "SELECT column1 FROM t, (VALUES (CAST(1 AS REAL)), (2))",
+  "SELECT 1 UNION ALL SELECT r FROM t",
+  "SELECT k FROM t UNION SELECT r FROM t ORDER BY 1 DESC",
+];
+
 test("a repeated query returns the same bytes as its first execution", () => {
   const reader = openReader(filledLeader().path, 200);
-  for (const sql of [...WITH_CALLBACK, ...WITHOUT_CALLBACK]) {
+  for (const sql of [...WITH_CALLBACK, ...WITHOUT_CALLBACK, ...MIXED_AFFINITY]) {
     const run = () => Buffer.concat(chunksOf(reader, sql)).toString("hex");
     const first = run();
     expect(run(), sql).toBe(first);
   }
+});
+
+test("a REAL column keeps its type when a parameter selects a partial index", () => {
+  const reader = openReader(filledLeader().path);
+  const run = () =>
+    Buffer.concat(chunksOf(reader, "SELECT r, z FROM p WHERE r = ? ORDER BY z", [2]));
+  const first = run();
+  expect(run()).toStrictEqual(first);
+});
+
+test("a row that fails affects neither the first row nor the earlier chunks of a stream", () => {
+  const reader = openReader(filledLeader().path, 200);
+  const sql = "SELECT abs(-9223372036854775807 - (id = ?)) FROM t ORDER BY id LIMIT 40";
+  chunksOf(reader, sql, [0]);
+  const chunks = chunksOf(reader, sql, [2], "first");
+  expect(chunks.map((chunk) => decodeRowChunk(chunk, "auto").rows.length)).toStrictEqual([1]);
+  expect(reader.start(encodeStatement({ sql, args: [20] })).done).toBe(false);
+  expect(() => reader.next()).toThrow("integer overflow");
 });
 
 test("ordinary queries use the row callback, and queries that it could change do not", () => {

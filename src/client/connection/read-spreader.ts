@@ -6,7 +6,8 @@
  * leader.
  */
 
-import type { Failure } from "../../model/errors.ts";
+import { type BalsaCode, type Failure, isBalsaCode } from "../../model/errors.ts";
+import { isFault } from "../../model/sqlite-codes.ts";
 import { clearTimeout, performance, setTimeout } from "../../std/timers.ts";
 import type { Connection } from "./connection.ts";
 import { ReadCall } from "./read-call.ts";
@@ -29,6 +30,17 @@ const PROBE_TIMEOUT_MS = 1_000;
 const DEADLINE_SHARE = 0.2;
 /** Reads with a shorter deadline stay on the leader, because they could not recover from a silent follower in time. */
 const DEADLINE_MS_MIN = 1_000;
+
+/** Errors that are caused by the request, so that another node would return them too. */
+const REQUEST_ERRORS: ReadonlySet<BalsaCode> = new Set<BalsaCode>([
+  "INVALID_ARGUMENT",
+  "REFUSED",
+  "UNAUTHENTICATED",
+  "PERMISSION_DENIED",
+  "LIMIT_EXCEEDED",
+  "DEADLINE_EXCEEDED",
+  "CANCELLED",
+]);
 
 export class ReadSpreader {
   readonly #router: Router;
@@ -65,10 +77,10 @@ export class ReadSpreader {
     return routed;
   }
 
-  /** Resends a read that a node has returned, or that a follower has failed. Returns false for any other rejection. */
+  /** Resends a read that a node has returned, or that failed because of its follower. Returns false for any other rejection. */
   refused(call: ReadCall, { code, facts }: Failure, from: string): boolean {
     const isBusy = facts["waitedFor"] === "reader";
-    const isFinal = code === "CANCELLED" || code === "DEADLINE_EXCEEDED";
+    const isFinal = isBalsaCode(code) ? REQUEST_ERRORS.has(code) : !isFault(code);
     if (!isBusy && (isFinal || !call.isSpread)) return false;
     const now = performance.now();
     if (!call.isSpread) this.#leaderIsBusy(now, now - call.startedAt);

@@ -15,10 +15,11 @@
 import { createHash, type Hash } from "node:crypto";
 import Database from "better-sqlite3";
 import type { Extension } from "../../model/extension.ts";
+import { isFault } from "../../model/sqlite-codes.ts";
 import { quoteName, quoteText } from "../../model/tokenizer.ts";
 import type { ContentDigests } from "../../ports/snapshot.ts";
 import { withDatabaseFile } from "../database-file.ts";
-import { isFault, isSqliteError } from "../engine-fault.ts";
+import { isSqliteError } from "../engine-fault.ts";
 import { RowBytes } from "./row-encoder.ts";
 import { readRows } from "./row-reader.ts";
 import {

@@ -6,8 +6,9 @@
  */
 
 import type { Database, Statement } from "better-sqlite3";
+import { isFault } from "../../model/sqlite-codes.ts";
 import { quoteName, tokenize } from "../../model/tokenizer.ts";
-import { isFault, isSqliteError } from "../engine-fault.ts";
+import { isSqliteError } from "../engine-fault.ts";
 import { describeTable } from "./table-reader.ts";
 
 /** The check to run. `integrity_check` also compares the indexes with their tables. */

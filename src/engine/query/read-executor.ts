@@ -49,7 +49,7 @@ const CHUNK_BYTES = 64 * 1024;
 const CHUNK_MS = 250;
 /**
  * If a query's last result fit in this many chunks, its first chunk may be that large. A result in a single chunk needs no flow
- * control, and does not move the queries behind it to other readers.
+ * control, and does not move the queries behind it to other readers. Streams are excluded, because an error discards its chunk.
  */
 const MERGED_CHUNKS = 4;
 /** A query uses the row callback if it last returned at least this many rows. */
@@ -120,8 +120,10 @@ export class ReadExecutor {
       this.#functions.state = bound.connection;
       const prepared = this.#prepare(bound, statement.length);
       const args = bindArguments(prepared, bound.args);
-      const isSingle = this.#isHeld && givesOneRow(this.#database, prepared);
-      return isSingle ? this.#single(prepared, args) : this.#first(prepared, args);
+      const isSingle =
+        this.#isHeld && (bound.wanted === "first" || givesOneRow(this.#database, prepared));
+      if (isSingle) return this.#single(prepared, args);
+      return this.#first(prepared, args, bound.wanted === "all");
     } catch (error) {
       throw this.#failed(error);
     }
@@ -135,9 +137,9 @@ export class ReadExecutor {
     this.#isCurrent = this.#isHeld;
   }
 
-  #first(prepared: PreparedStatement, args: readonly unknown[]): ReadChunk {
+  #first(prepared: PreparedStatement, args: readonly unknown[], mayMerge: boolean): ReadChunk {
     const mergedBytes = MERGED_CHUNKS * this.#chunkBytes;
-    this.#fullBytes = prepared.lastBytes < mergedBytes ? mergedBytes : this.#chunkBytes;
+    this.#fullBytes = mayMerge && prepared.lastBytes < mergedBytes ? mergedBytes : this.#chunkBytes;
     this.#dueAtMs = performance.now() + CHUNK_MS;
     const isLarge = this.#isHeld && prepared.lastRows >= CALLBACK_ROWS_MIN;
     const calling = isLarge ? this.#callback.statementFor(prepared) : null;
@@ -151,7 +153,7 @@ export class ReadExecutor {
     return this.#fill(query, first);
   }
 
-  /** Fast path for queries with at most one row. It makes one native call, whereas an iterator makes four. */
+  /** Evaluates only the first row. This makes one native call, whereas an iterator makes four. */
   #single(prepared: PreparedStatement, args: readonly unknown[]): ReadChunk {
     const row = prepared.statement.get(...args);
     this.#writer.start(prepared.header);

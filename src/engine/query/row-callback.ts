@@ -15,15 +15,12 @@ const FUNCTION = "balsa_row";
 const SUBQUERY = "balsa_rows";
 
 /**
- * The query plan steps that are allowed in the subquery. SQLite converts integers to floats in a subquery's REAL columns, so
- * this excludes the steps that can put an integer there: compound queries, VALUES lists, right joins and virtual tables.
+ * Whether the outer query converts integers to floats, as it does for each column of the subquery that has REAL affinity. The
+ * query on its own can return integers in such a column, depending on its parameters and its plan.
  */
-const SAFE_STEP =
-  /^((SCAN|SEARCH) (?!.*(VIRTUAL TABLE|CONSTANT ROWS|VALUES CLAUSE))|USE TEMP B-TREE |(CORRELATED )?(SCALAR|LIST) SUBQUERY |CO-ROUTINE |MATERIALIZE |MULTI-INDEX OR|INDEX \d|(CREATE )?BLOOM FILTER)/;
-
-/** Whether an instruction may compute a generated REAL column. After a sort, SQLite 3.53 can return it as an integer. */
-function generatesReal({ opcode, p4 }: Instruction): boolean {
-  return opcode === "TypeCheck" || (opcode === "Affinity" && p4 === "E");
+function convertsToReal(program: readonly Instruction[]): boolean {
+  const opcodes = program.map(({ opcode }) => opcode);
+  return opcodes.includes("RealAffinity", opcodes.lastIndexOf("EndCoroutine") + 1);
 }
 
 export class RowCallback {
@@ -60,11 +57,10 @@ export class RowCallback {
       SELECT random() FROM ${SUBQUERY} WHERE ${FUNCTION}(${columns})`;
     try {
       const steps = planOf(this.#database, query, source);
-      if (!steps.every((step) => SAFE_STEP.test(step))) return null;
-      if (programOf(this.#database, query).some(generatesReal)) return null;
       // The query must run unchanged as a coroutine. Otherwise, the function could see rows before they are filtered or sorted.
       const expected = [`CO-ROUTINE ${SUBQUERY}`, ...steps, `SCAN ${SUBQUERY}`];
       if (planOf(this.#database, query, text).join("\n") !== expected.join("\n")) return null;
+      if (convertsToReal(programOf(this.#database, query, text))) return null;
       return this.#database.prepare(text).pluck(true);
     } catch (error) {
       // For example, the query has more columns than a function can have arguments.

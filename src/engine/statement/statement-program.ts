@@ -24,10 +24,14 @@ export interface Instruction {
 
 /**
  * Returns the bytecode that works for any parameters. They are bound to NULL, because other values may select a partial
- * index.
+ * index. `text` must have the same parameters as `prepared`.
  */
-export function programOf(database: Database, prepared: PreparedStatement): Instruction[] {
-  const { text, parameters, pragma } = prepared.shape;
+export function programOf(
+  database: Database,
+  prepared: PreparedStatement,
+  text = prepared.shape.text,
+): Instruction[] {
+  const { parameters, pragma } = prepared.shape;
   invariant(pragma === null, "EXPLAIN of a PRAGMA may execute it");
   const explain = database.prepare<unknown[], Instruction>(`EXPLAIN ${text}`);
   return explain.all(...bindArguments(prepared, unknownValues(parameters)));

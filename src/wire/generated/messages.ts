@@ -14,6 +14,9 @@ export type ActivityState = "waiting" | "running" | "idle" | "committing";
 
 export type DigestResponseKind = "ready" | "opened" | "progress" | "table" | "damage" | "done";
 
+/** How the client consumes the rows. */
+export type StatementWanted = "stream" | "first" | "all";
+
 export type ConnectionStateKeys = "default" | "off" | "unknown";
 
 /** What happens when a statement in a batch fails. */
