@@ -70,7 +70,7 @@ export abstract class ReadCall extends Call {
 
   body(now: number): RequestBody {
     const { window, maxWaitMs } = this;
-    // An error or a rolled-back transaction can reveal the leader's data without an index, so `atLeast` is not enough on a follower.
+    // An error can reveal the leader's data without an index, so `atLeast` is not enough on a follower.
     const consistency = this.isSpread ? "linearizable" : this.consistency;
     const timeoutMs = this.timeoutMs(now);
     return { ...this.terms.request, consistency, timeoutMs, window, maxWaitMs };
