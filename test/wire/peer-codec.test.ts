@@ -11,7 +11,6 @@ import {
   encodePeerFrame,
   encodeRaftFrames,
   PEER_MAGIC,
-  PEER_VERSION,
 } from "../../src/wire/peer-codec.ts";
 import { cases } from "../support/cases.ts";
 import { messageType } from "./schema.ts";
