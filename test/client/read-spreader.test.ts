@@ -69,10 +69,10 @@ function send(call: ReadCall): ReadCall {
 }
 
 const nodeOf = (call: ReadCall) => call.connection as unknown as FakeConnection;
-const termsOf = (deadlineMs: number) =>
-  ({ now: Date.now(), deadlineMs, request: { consistency: "session" } }) as ReadTerms;
-const read = (deadlineMs = 10_000) =>
-  send(new AllRowsCall({} as CallOwner, termsOf(deadlineMs), 1_000));
+const termsOf = (deadlineMs: number, atLeast = 0) =>
+  ({ now: Date.now(), deadlineMs, request: { consistency: "session", atLeast } }) as ReadTerms;
+const read = (deadlineMs = 10_000, atLeast = 7) =>
+  send(new AllRowsCall({ seenIndex: 7 } as CallOwner, termsOf(deadlineMs, atLeast), 1_000));
 const fourReads = () => Array.from({ length: 4 }, () => nodeOf(read()).address).sort();
 
 function refuse(call: ReadCall, why: Failure): boolean {
@@ -97,6 +97,11 @@ test("reads go back to the leader and the probes stop once the leader is no long
   makeLeaderBusy(1_000);
   expect(nodeOf(read())).toBe(leader);
   expect(vi.getTimerCount()).toBe(0);
+});
+
+test("a read stays on a busy leader if it waits for an index that the client has not seen", () => {
+  makeLeaderBusy();
+  expect(nodeOf(read(10_000, 8))).toBe(leader);
 });
 
 test("streams and reads with a short deadline wait on a busy leader without a limit", () => {

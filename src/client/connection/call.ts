@@ -23,6 +23,8 @@ export interface CallOwner {
   rescheduled(call: Call): void;
   /** The caller has observed this log index, so its session reads must not return older data. */
   saw(index: number): void;
+  /** The highest index that was passed to `saw`. */
+  readonly seenIndex: number;
 }
 
 /** Whether `more` responses follow, this was the `last` one, or the call has `enough` and the node should stop sending. */

@@ -59,9 +59,12 @@ export abstract class ReadCall extends Call {
     return WINDOW_CHUNKS;
   }
 
-  /** Whether the read can start again on another node at any time. */
+  /**
+   * Whether the read can start again on another node at any time. A moved read is linearizable, which satisfies `atLeast` only if
+   * that index is known to be committed.
+   */
   get isMovable(): boolean {
-    return true;
+    return this.terms.request.atLeast <= this.owner.seenIndex;
   }
 
   override get readConsistency(): Consistency {
