@@ -118,6 +118,7 @@ async function sendMany(
     abandon() {},
     rescheduled() {},
     saw() {},
+    seenIndex: 0,
   };
   for (let at = 0; at < count; at += 1) {
     const receive = (): Receipt => {
