@@ -14,15 +14,24 @@ import { openWriterConnection } from "../../src/engine/state-machine/writer-conn
 import { DEFAULT_LIMITS } from "../../src/model/limits.ts";
 import { DEFAULT_SETTINGS } from "../../src/model/settings.ts";
 import type { StatementWithArgs } from "../../src/model/statement.ts";
+import { encodeReplay } from "../../src/wire/replay-codec.ts";
 import {
   BatchResultWriter,
   decodeBatchResult,
   encodePlainResult,
 } from "../../src/wire/result-codec.ts";
-import { decodeBatch, encodeBatch } from "../../src/wire/statement-codec.ts";
+import { decodeBatch, encodeBatch, withConnection } from "../../src/wire/statement-codec.ts";
 import { cases } from "../support/cases.ts";
 import { writeSeed } from "../support/random.ts";
-import { freshPath, TestLeader } from "./support/engine-harness.ts";
+import {
+  expectSameOnFollowers,
+  failureOf,
+  freshPath,
+  leaderWithSchema,
+  NEW_CONNECTION,
+  openCore,
+  TestLeader,
+} from "./support/engine-harness.ts";
 
 const SCHEMA = [
   "CREATE TABLE a (id INTEGER PRIMARY KEY AUTOINCREMENT, k UNIQUE, v, at DEFAULT CURRENT_TIMESTAMP)",
@@ -278,6 +287,65 @@ describe("the fast path and the full path", () => {
     for (const sql of inserts) leader.run(sql);
     leader.set("foreign_keys", "on");
     for (const sql of inserts) expect(leader.fail(sql).message).toContain("foreign key mismatch");
+  });
+
+  test.each([
+    ["a transaction", true],
+    ["the cluster setting", false],
+  ])(
+    "a statement cached while %s disabled foreign keys fails as if it were new",
+    (_what, isSuspended) => {
+      const leader = leaderWithSchema("CREATE TABLE t (a REFERENCES missing); CREATE TABLE x (v)");
+      const stale = "INSERT INTO t VALUES (1) RETURNING *";
+      // The rollback keeps the statement out of the log, so only the leader caches it.
+      if (!isSuspended) leader.set("foreign_keys", "off");
+      leader.commit();
+      leader.transact("begin", isSuspended ? { writeOptions: { foreignKeys: false } } : {});
+      leader.step(stale);
+      leader.transact("rollback");
+      if (!isSuspended) leader.set("foreign_keys", "on");
+      leader.commit();
+      leader.transact("begin");
+      leader.step("INSERT INTO x VALUES ('first')");
+      expect(failureOf(leader.step(stale)).message).toContain("no such table: main.missing");
+      leader.step("INSERT INTO x VALUES (changes())");
+      expect(leader.transact("commit").kind).toBe("proposal");
+      expectSameOnFollowers(leader);
+    },
+  );
+
+  test('a new follower replays repeated inserts if the schema only mentions the word "deferred"', () => {
+    const leader = leaderWithSchema("CREATE TABLE job (v, deferred)");
+    for (const v of [1, 2, 3]) leader.run("INSERT INTO job (v) VALUES (?)", [v]);
+    leader.commit();
+    const path = freshPath();
+    // Restart the follower for each entry, so that it never has the statement cached.
+    for (const entry of leader.log) {
+      const follower = openCore({ path });
+      expect(follower.apply([entry]).mismatch).toBeNull();
+      follower.close();
+    }
+    expect(readFileContent(path)).toStrictEqual(readFileContent(leader.path));
+  });
+
+  test("INSERT OR ROLLBACK in an optimistic transaction reports the same rowid on both paths", () => {
+    const sql = "INSERT OR ROLLBACK INTO t VALUES (?)";
+    const none = Buffer.alloc(0);
+    const steps = ["INSERT INTO t VALUES (?)", sql].map((text) => ({
+      kind: "run" as const,
+      batch: withConnection(encodeBatch([{ sql: text, args: [7] }]), "batch", NEW_CONNECTION),
+      checksum: none,
+      rowids: [],
+    }));
+    const [cold, warm] = ["INSERT INTO t VALUES (? + 0)", sql].map((first) => {
+      const leader = leaderWithSchema("CREATE TABLE t (v UNIQUE)");
+      leader.run(first, [5]);
+      return failureOf(
+        leader.execute(encodeReplay({ steps, end: "commit", timeMs: 0, seed: none })),
+      );
+    });
+    expect(cold?.facts).toMatchObject({ lastInsertRowid: "2" });
+    expect(warm).toStrictEqual(cold);
   });
 
   const INSERT_X = "INSERT INTO x VALUES (1)";

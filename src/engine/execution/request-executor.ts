@@ -145,7 +145,7 @@ export class RequestExecutor {
   readonly #cache: StatementCache;
   readonly #schema: SchemaReader;
   readonly #values: ConnectionValues;
-  readonly #uses = new WeakMap<PreparedStatement, ConnectionUse & { readonly epoch: number }>();
+  readonly #uses = new WeakMap<PreparedStatement, ConnectionUse>();
   readonly #writer = new BatchResultWriter();
   readonly #savepoint: Statement;
   readonly #release: Statement;
@@ -223,8 +223,10 @@ export class RequestExecutor {
       return outcome;
     } catch (error) {
       const outcome = this.#undo(error, { index: 0, changedSchema: false }, false);
-      if (outcome.kind === "broken")
-        return connection === null ? outcome : withValues(outcome, { rowid: null, changes: 0 });
+      if (outcome.kind === "broken") {
+        const values = { rowid: null, ...transaction, changes: 0 };
+        return connection === null ? outcome : withValues(outcome, values);
+      }
       if (!this.#fastPath.hasWritten) {
         // Nothing has changed, so the full path can repeat the statement and report the error.
         this.#functions.beginStatement(number);
@@ -551,7 +553,7 @@ export class RequestExecutor {
     // Triggers can also change additional rows, so this check may reject more than necessary.
     const changedOthers = forbidsActions && this.#values.totalChanges - before > changes;
     if (changedOthers && this.#useOf(prepared).keyActions) throw actionForbidden();
-    if (prepared.class === "replicated" && !changesSchema) this.#fastPath.learn(prepared, facts);
+    if (prepared.class === "replicated" && !changesSchema) prepared.wroteUnder = facts;
     if (changesSchema) {
       this.dropped.schemaChanged();
       this.#cache.clear();
@@ -639,10 +641,7 @@ export class RequestExecutor {
   }
 
   #useOf(prepared: PreparedStatement): ConnectionUse {
-    const { epoch } = this.keys;
-    const known = this.#uses.get(prepared);
-    if (known?.epoch === epoch) return known;
-    const use = { ...connectionUseOf(this.#database, prepared), epoch };
+    const use = this.#uses.get(prepared) ?? connectionUseOf(this.#database, prepared);
     this.#uses.set(prepared, use);
     return use;
   }

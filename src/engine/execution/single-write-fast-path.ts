@@ -62,20 +62,6 @@ export class SingleWriteFastPath {
     return this.#batch.connection;
   }
 
-  /**
-   * Records that a write succeeded on the full path. This proves that it compiles only under the current schema and pragmas:
-   * with foreign keys on, a mismatched key can make an insert invalid, although it is valid without its RETURNING clause.
-   */
-  learn(prepared: PreparedStatement, facts: SchemaFacts): void {
-    if (this.#hasSucceeded(prepared, facts)) return;
-    prepared.wroteUnder = { facts, epoch: this.#keys.epoch };
-    prepared.fastPlan = null;
-  }
-
-  #hasSucceeded({ wroteUnder }: PreparedStatement, facts: SchemaFacts): boolean {
-    return wroteUnder?.facts === facts && wroteUnder.epoch === this.#keys.epoch;
-  }
-
   /** Returns the prepared statement if the encoded batch consists of a single cached statement. */
   known(bytes: Uint8Array): PreparedStatement | null {
     return this.#batch.read(bytes) ? this.#cache.known(this.#batch.sql) : null;
@@ -94,8 +80,8 @@ export class SingleWriteFastPath {
     if (length > limits.statementBytes || length > limits.valueBytes) return null;
     if (length > limits.requestBytes || resultBytesMax < RESULT_BYTES_MAX) return null;
     const prepared = this.known(bytes);
-    if (prepared === null || !this.#hasSucceeded(prepared, facts)) return null;
-    prepared.fastPlan ??= this.#plan(prepared, facts);
+    if (prepared?.wroteUnder !== facts) return null;
+    if (prepared.fastPlan?.facts !== facts) prepared.fastPlan = this.#plan(prepared, facts);
     if (prepared.fastPlan.write === null) return null;
     // Undoing a write is expensive here, so leave it to the full path if its own values could make the result too large.
     if ((prepared.columns?.length ?? 0) * length > resultBytesMax) return null;

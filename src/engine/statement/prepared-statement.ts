@@ -35,8 +35,8 @@ export interface PreparedStatement extends ClassifiedStatement {
   readonly header: Uint8Array;
   /** Whether Balsa has added the rowid as the last column of each row (max-rowid.ts). */
   readonly givesRowids: boolean;
-  /** The schema and pragmas (`ForeignKeys.epoch`) under which the statement last succeeded as a write, or null if it has not. */
-  wroteUnder: { readonly facts: SchemaFacts; readonly epoch: number } | null;
+  /** The schema under which the statement last succeeded as a write, or null if it has not (single-write-fast-path.ts). */
+  wroteUnder: SchemaFacts | null;
   /** How the fast path executes the statement. It is null until a second request uses the same text. */
   fastPlan: FastPlan | null;
   /** Cached result of `givesOneRow` in statement-program.ts, or null if it has not been computed. */
@@ -53,7 +53,7 @@ export interface PreparedStatement extends ClassifiedStatement {
   wasUsed: boolean;
 }
 
-/** A plan is valid only for the schema and the pragmas in `wroteUnder` (single-write-fast-path.ts). */
+/** A plan is valid only for the schema under which it was made. */
 export interface FastPlan {
   readonly facts: SchemaFacts;
   /** The statement without its RETURNING clause, or null if the fast path cannot execute it. */
