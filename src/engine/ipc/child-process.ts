@@ -111,7 +111,7 @@ export class EngineProcess {
 
   #spawn(): void {
     const { command, logger, dir } = this.#options;
-    const [program, ...first] = command ?? [process.execPath, ...V8_FLAGS, ENTRY];
+    const [program, ...first] = command ?? [process.execPath, ...V8_FLAGS, NO_REQUIRE_ESM, ENTRY];
     // Pipes 3 and 4 are socket pairs whose other ends close on exec, so no other child inherits them.
     const child = spawn(program ?? process.execPath, first, {
       stdio: ["ignore", "ignore", "pipe", "pipe", "pipe"],
@@ -193,6 +193,8 @@ const POKE = Uint8Array.of(1);
 
 /** Children run the built program even if the node runs from source. */
 const ENTRY = entryFor(import.meta.url);
+/** Procedures must not require ES modules. With this flag, packages that also ship CommonJS resolve to that instead. */
+const NO_REQUIRE_ESM = "--no-experimental-require-module";
 
 function entryFor(here: string): string {
   const base = here.endsWith(".ts")

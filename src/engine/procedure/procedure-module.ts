@@ -70,7 +70,7 @@ export async function recordProcedures(url: string): Promise<RecordedCode> {
 
 /** Imports the recorded code. A process can do this only once, because Node caches failed imports too. */
 export async function importRecorded(code: RecordedCode): Promise<LoadedProcedures> {
-  let importing: object | null = code;
+  let isImporting = true;
   let difference: string | null = null;
   const reject = (problem: string): never => {
     difference ??= problem;
@@ -78,7 +78,7 @@ export async function importRecorded(code: RecordedCode): Promise<LoadedProcedur
     throw new Error(problem);
   };
   try {
-    guardRequired(code.required, () => importing ?? activeRun(), reject);
+    guardRequired(code.required, () => isImporting || activeRun() !== null, reject);
     const procedures = await importProcedures(code.url, { ...code, kind: "replay" });
     detectAsynchronousWork();
     // The module may have caught the error.
@@ -86,7 +86,7 @@ export async function importRecorded(code: RecordedCode): Promise<LoadedProcedur
   } catch (error) {
     return difference ?? messageOf(error);
   } finally {
-    importing = null;
+    isImporting = false;
   }
 }
 

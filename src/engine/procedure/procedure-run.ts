@@ -57,10 +57,22 @@ const ASYNCHRONOUS: ReadonlyMap<string, string> = new Map([
 const asynchronousWork = createHook({
   init(_id, type) {
     const what = ASYNCHRONOUS.get(type);
-    if (what === undefined) return;
-    running?.refuse(`created ${what}; procedures must be synchronous, so remove async and await`);
+    if (what === undefined || running === null || isLoadingModule()) return;
+    running.refuse(`created ${what}; procedures must be synchronous, so remove async and await`);
   },
 });
+
+/**
+ * Whether the top-level code of a required or built-in module is running. That code is not given `tx`, so its asynchronous
+ * work is ignored, as it is during the import. Only the stack reveals that Node is loading a built-in module.
+ */
+function isLoadingModule(): boolean {
+  const { stackTraceLimit } = Error;
+  Reflect.set(Error, "stackTraceLimit", Number.POSITIVE_INFINITY);
+  const { stack } = new Error();
+  Reflect.set(Error, "stackTraceLimit", stackTraceLimit);
+  return /node:internal\/(modules\/cjs\/loader|bootstrap\/realm):/.test(String(stack));
+}
 
 /** Makes calls fail if they create promises or timers. This slows down all promises, so only the writer process enables it. */
 export function detectAsynchronousWork(): void {

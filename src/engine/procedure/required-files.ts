@@ -20,11 +20,15 @@ type Resolver = (
   options?: { readonly paths?: readonly string[] },
 ) => string;
 
-const loader = Module as unknown as { _resolveFilename: Resolver; _cache: object };
+const loader = Module as unknown as {
+  _resolveFilename: Resolver;
+  readonly prototype: { load(path: string): void };
+};
 
 // A match in a comment or a string is harmless, because the file is only hashed.
 const REQUIRES = /\brequire(?:\.resolve)?\s*\(\s*["'`]([^"'`\n]+)["'`]/g;
-const IMPORTS = /\b(?:from|import)\s*["']([^"'\n]+)["']/g;
+/** The syntax errors that result from compiling an ES module as CommonJS. */
+const MODULE_SYNTAX = /outside a module$|^Unexpected token 'export'$/;
 
 /** Returns the hash of a file, or null if it cannot be read. */
 export function hashOfFile(path: string): string | null {
@@ -52,6 +56,27 @@ function observeRequire(observe: (request: string, path: string | null) => void)
 }
 
 /**
+ * Calls `check` just before `require` reads a file, and `reject` if the file is an ES module.
+ * Child processes cannot require ES modules, because Node would load their imports without recording or replaying them.
+ */
+function observeLoad(check: (path: string) => void, reject: (problem: string) => never): void {
+  const { load } = loader.prototype;
+  loader.prototype.load = function (path) {
+    check(path);
+    try {
+      load.call(this, path);
+    } catch (error) {
+      const isModule =
+        error instanceof SyntaxError
+          ? MODULE_SYNTAX.test(error.message)
+          : Object(error).code === "ERR_REQUIRE_ESM";
+      if (isModule) reject(`${path} is an ES module; load it with import instead of require`);
+      throw error;
+    }
+  };
+}
+
+/**
  * Starts recording. The returned function takes the paths of the ES modules and finishes the recording.
  * It adds the files that are named in a `require` that has not run yet, such as one inside a function.
  */
@@ -62,20 +87,30 @@ export function recordRequired(): (modules: readonly string[]) => RequiredFiles 
     paths.set(request, path);
     if (path !== null && !hashes.has(path)) hashes.set(path, hashOfFile(path));
   });
+  let refusal: Error | null = null;
+  observeLoad(
+    () => undefined,
+    (problem) => {
+      refusal ??= new Error(problem);
+      throw refusal;
+    },
+  );
   return (modules) => {
-    for (const path of modules) resolveNamed(path, [REQUIRES]);
+    // The module may have caught the error.
+    if (refusal !== null) throw refusal;
+    for (const path of modules) resolveNamed(path);
     // The loop also visits the files that it adds.
     for (const path of hashes.keys()) {
-      if (!/\.(json|node)$/.test(path)) resolveNamed(path, [REQUIRES, IMPORTS]);
+      if (!/\.(json|node)$/.test(path)) resolveNamed(path);
     }
     return { paths: [...paths], hashes: [...hashes] };
   };
 }
 
-function resolveNamed(path: string, patterns: readonly RegExp[]): void {
+function resolveNamed(path: string): void {
   const source = readFileSync(path, "utf8");
   const { resolve } = createRequire(path);
-  for (const [, specifier = ""] of patterns.flatMap((pattern) => [...source.matchAll(pattern)])) {
+  for (const [, specifier = ""] of source.matchAll(REQUIRES)) {
     try {
       resolve(specifier);
     } catch {
@@ -85,33 +120,28 @@ function resolveNamed(path: string, patterns: readonly RegExp[]): void {
 }
 
 /**
- * Compares all files with the recording now, and again before a call loads a file. `reject` receives each difference.
- * `activity` identifies the running import or call, and returns null while Balsa's own code is running.
+ * Compares all files with the recording now, and each file again just before it is loaded. `reject` receives each difference.
+ * `isActive` returns true during the import or a call, and false while Balsa's own code is running.
  */
 export function guardRequired(
   recorded: RequiredFiles,
-  activity: () => object | null,
+  isActive: () => boolean,
   reject: (problem: string) => never,
 ): void {
   const paths = new Map(recorded.paths);
   const hashes = new Map(recorded.hashes);
-  const compare = (): void => {
-    for (const [path, expected] of hashes) {
-      if (hashOfFile(path) !== expected) reject(`${path} has changed since the node started`);
-    }
+  const compare = (path: string): void => {
+    if (!isActive() || hashOfFile(path) === hashes.get(path)) return;
+    reject(`${path} has changed since the node started`);
   };
-  let comparedIn = activity();
-  compare();
+  for (const path of hashes.keys()) compare(path);
+  observeLoad(compare, reject);
   observeRequire((request, path) => {
-    const current = activity();
-    if (current === null) return;
+    if (!isActive()) return;
     if (paths.has(request)) {
       if (paths.get(request) !== path) reject(`${request} has changed since the node started`);
     } else if (path === null || !hashes.has(path)) {
       reject(`${request} was not recorded when the node started; require it at the top level`);
     }
-    if (path === null || path in loader._cache || comparedIn === current) return;
-    comparedIn = current;
-    compare();
   });
 }

@@ -21,7 +21,7 @@ const FILES = {
     import { Real, SqlError } from "${CLIENT}";
     import { Writable } from "node:stream";
     import dependency from "dependency";
-    export { lazily, computed } from "./lazy.cjs";
+    export { lazily, computed, loads, modules, edits } from "./lazy.cjs";
     import { edition } from "./edition.mjs";
     const add = (tx, id, amount) => tx.prepare("UPDATE account SET balance = balance + ? WHERE id = ?").run(amount, id);
     export function transfer(tx, id, from, to, amount) {
@@ -74,7 +74,20 @@ const FILES = {
       optional(() => require("./absent.cjs")),
       (rate ??= optional(() => require("./rate.cjs"))),
     ];
-    exports.computed = (tx, name) => optional(() => require(name));`,
+    exports.computed = (tx, name) => optional(() => require(name));
+    exports.loads = () => [require("./promise.cjs"), new Headers({ a: "1" }).get("a"), require("dual")];
+    exports.modules = (tx, isTyped) => optional(() => isTyped ? require("./typed.mjs") : require("./untyped.js"));
+    exports.edits = () => {
+      require("./promise.cjs");
+      require("node:fs").writeFileSync(__dirname + "/rate.cjs", "module.exports = 24;");
+      return optional(() => require("./rate.cjs"));
+    };`,
+  "promise.cjs": "module.exports = typeof Promise.resolve();",
+  "typed.mjs": "export default 1;",
+  "untyped.js": 'export { sep } from "node:path";',
+  "node_modules/dual/package.json": '{"exports":{"module-sync":"./a.mjs","default":"./a.js"}}',
+  "node_modules/dual/a.mjs": "export default 1;",
+  "node_modules/dual/a.js": "module.exports = 1;",
   "rate.cjs": "module.exports = 23;",
   "node_modules/dependency/index.js": 'module.exports = require("./inner.js");',
   "node_modules/dependency/inner.js": 'module.exports = require("./edition.json");',
@@ -88,6 +101,9 @@ interface Module {
   editions(): number[];
   classes(): unknown;
   lazily(): unknown[];
+  loads(): unknown[];
+  modules(tx: ProcedureTransaction, isTyped: boolean): unknown;
+  edits(): unknown;
   computed(tx: ProcedureTransaction, name: string): unknown;
   misbehave(tx: ProcedureTransaction, fault: string): void;
   print(): void;
@@ -168,6 +184,15 @@ describe("calls", () => {
   test("requiring a file that the version does not cover fails the call, even if the error is caught", async () => {
     write({ "new.cjs": "" });
     await expect(call().computed("./new.cjs")).rejects.toThrow(/new\.cjs .* was not recorded/);
+  });
+
+  test("a call can load modules that create promises or have a module-sync export", async () => {
+    expect(await call().loads()).toEqual(["object", "1", 1]);
+  });
+
+  test("requiring an ES module fails the call, even if the error is caught", async () => {
+    await expect(call().modules(true)).rejects.toThrow(/typed\.mjs is an ES module/);
+    await expect(call().modules(false)).rejects.toThrow(/untyped\.js is an ES module/);
   });
 
   test("streams work, and console output goes to the leader's log", async () => {
@@ -307,7 +332,7 @@ describe("deployments", () => {
     // The call may be the writer's first, in which case it fails before it can crash.
     await expect(call().misbehave("crashes")).rejects.toThrow();
     await expect(call().editions()).rejects.toThrow(
-      /dependency.* has changed since the node started/,
+      /node_modules.* has changed since the node started/,
     );
     expect(await problems()).toMatchObject([{ code: "PROCEDURES_NOT_LOADED" }]);
     renameSync(join(dir, "away"), join(dir, "node_modules"));
@@ -320,6 +345,13 @@ describe("deployments", () => {
     await call().count();
     write({ "rate.cjs": "module.exports = 24;" });
     await expect(call().lazily()).rejects.toThrow(/^procedure lazily .*rate\.cjs has changed/);
+    write(FILES);
+    await eventually(() => call().lazily()).toContain(23);
+  });
+
+  test("a file that changes between two requires of one call fails the call", async () => {
+    await crash();
+    await expect(call().edits()).rejects.toThrow(/rate\.cjs has changed/);
     write(FILES);
     await eventually(() => call().lazily()).toContain(23);
   });
@@ -353,6 +385,13 @@ describe("deployments", () => {
   test.for<[string, string, RegExp]>([
     ["exports then", "export function then() {}", /cannot be named then/],
     ["exports no functions", "export const a = 1;", /exports no functions/],
+    [
+      "requires an ES module",
+      `import { createRequire } from "node:module";
+      try { createRequire(import.meta.url)("./untyped.js"); } catch {}
+      export function f() {}`,
+      /untyped\.js is an ES module/,
+    ],
     ["never finishes loading", "for (;;);", /took longer than/],
   ])("a test cluster does not start with a module that %s", async ([, text, message]) => {
     write({ "bad.mjs": text });
