@@ -17,6 +17,7 @@ import { type DecodedResult, decodeBatchResult } from "../../wire/result-codec.t
 import { encodeBatch, encodeScript } from "../../wire/statement-codec.ts";
 import { EngineFault } from "../engine-fault.ts";
 import { isSqlite } from "../execution/request-outcome.ts";
+import { isRequiring } from "./required-files.ts";
 
 export type ProcedureFunction = (tx: ProcedureTransaction, ...args: unknown[]) => unknown;
 
@@ -63,7 +64,7 @@ const asynchronousWork = createHook({
 });
 
 /**
- * Whether the top-level code of a required or built-in module is running. That code is not given `tx`, so its asynchronous
+ * Whether the top-level code of a required or built-in module is running. That code may not use `tx`, so its asynchronous
  * work is ignored, as it is during the import. Only the stack reveals that Node is loading a built-in module.
  */
 function isLoadingModule(): boolean {
@@ -89,9 +90,9 @@ export function activeRun(): ProcedureRun | null {
   return running?.isStepping === false ? running : null;
 }
 
-/** Runs `callback` as soon as the running procedure has returned. @returns false if no procedure is running */
+/** Runs `callback` as soon as the running procedure has returned. @returns false if the procedure's own code is not running */
 export function deferInRunningCall(callback: () => void): boolean {
-  return activeRun()?.deferred.push(callback) !== undefined;
+  return !isRequiring() && activeRun()?.deferred.push(callback) !== undefined;
 }
 
 export class ProcedureRun {
@@ -186,6 +187,8 @@ export class ProcedureRun {
 
   #step(run: () => Outcome): Uint8Array {
     if (this.#hasReturned) this.refuse("used tx after it returned; procedures must be synchronous");
+    if (isRequiring())
+      this.refuse("used tx in the top-level code of a required file; move that code to a function");
     if (this.#state !== IDLE) throw this.#unusable();
     this.#state = STEPPING;
     let outcome: Outcome;

@@ -27,8 +27,14 @@ const loader = Module as unknown as {
 
 // A match in a comment or a string is harmless, because the file is only hashed.
 const REQUIRES = /\brequire(?:\.resolve)?\s*\(\s*["'`]([^"'`\n]+)["'`]/g;
-/** The syntax errors that result from compiling an ES module as CommonJS. */
-const MODULE_SYNTAX = /outside a module$|^Unexpected token 'export'$/;
+
+/** The number of nested `require` calls that are loading a file. */
+let loading = 0;
+
+/** Whether the top-level code of a required file is running. */
+export function isRequiring(): boolean {
+  return loading > 0;
+}
 
 /** Returns the hash of a file, or null if it cannot be read. */
 export function hashOfFile(path: string): string | null {
@@ -56,22 +62,25 @@ function observeRequire(observe: (request: string, path: string | null) => void)
 }
 
 /**
- * Calls `check` just before `require` reads a file, and `reject` if the file is an ES module.
+ * Calls `check` just before `require` reads a file, and `reject` if the file is an ES module or has a syntax error.
  * Child processes cannot require ES modules, because Node would load their imports without recording or replaying them.
  */
 function observeLoad(check: (path: string) => void, reject: (problem: string) => never): void {
   const { load } = loader.prototype;
   loader.prototype.load = function (path) {
     check(path);
+    loading += 1;
     try {
       load.call(this, path);
     } catch (error) {
-      const isModule =
-        error instanceof SyntaxError
-          ? MODULE_SYNTAX.test(error.message)
-          : Object(error).code === "ERR_REQUIRE_ESM";
-      if (isModule) reject(`${path} is an ES module; load it with import instead of require`);
+      const advice = "load it with import instead of require";
+      // An ES module in a package without a type is compiled as CommonJS, which can cause almost any syntax error.
+      if (error instanceof SyntaxError)
+        reject(`cannot require ${path}: ${error.message}. If it is an ES module, ${advice}`);
+      if (Object(error).code === "ERR_REQUIRE_ESM") reject(`${path} is an ES module; ${advice}`);
       throw error;
+    } finally {
+      loading -= 1;
     }
   };
 }

@@ -21,7 +21,7 @@ const FILES = {
     import { Real, SqlError } from "${CLIENT}";
     import { Writable } from "node:stream";
     import dependency from "dependency";
-    export { lazily, computed, loads, modules, edits } from "./lazy.cjs";
+    export { lazily, computed, loads, modules, edits, shares } from "./lazy.cjs";
     import { edition } from "./edition.mjs";
     const add = (tx, id, amount) => tx.prepare("UPDATE account SET balance = balance + ? WHERE id = ?").run(amount, id);
     export function transfer(tx, id, from, to, amount) {
@@ -77,14 +77,17 @@ const FILES = {
     exports.computed = (tx, name) => optional(() => require(name));
     exports.loads = () => [require("./promise.cjs"), new Headers({ a: "1" }).get("a"), require("dual")];
     exports.modules = (tx, isTyped) => optional(() => isTyped ? require("./typed.mjs") : require("./untyped.js"));
+    exports.shares = (tx) => { exports.tx = tx; optional(() => require("./seed.cjs")); };
     exports.edits = () => {
       require("./promise.cjs");
       require("node:fs").writeFileSync(__dirname + "/rate.cjs", "module.exports = 24;");
       return optional(() => require("./rate.cjs"));
     };`,
-  "promise.cjs": "module.exports = typeof Promise.resolve();",
+  "promise.cjs":
+    "process.nextTick(() => setTimeout(() => {})); module.exports = typeof Promise.resolve();",
+  "seed.cjs": `(async () => { await require("./lazy.cjs").tx.exec("UPDATE account SET balance = 0"); })();`,
   "typed.mjs": "export default 1;",
-  "untyped.js": 'export { sep } from "node:path";',
+  "untyped.js": "const value = await 1; export { value };",
   "node_modules/dual/package.json": '{"exports":{"module-sync":"./a.mjs","default":"./a.js"}}',
   "node_modules/dual/a.mjs": "export default 1;",
   "node_modules/dual/a.js": "module.exports = 1;",
@@ -104,6 +107,7 @@ interface Module {
   loads(): unknown[];
   modules(tx: ProcedureTransaction, isTyped: boolean): unknown;
   edits(): unknown;
+  shares(): void;
   computed(tx: ProcedureTransaction, name: string): unknown;
   misbehave(tx: ProcedureTransaction, fault: string): void;
   print(): void;
@@ -192,7 +196,12 @@ describe("calls", () => {
 
   test("requiring an ES module fails the call, even if the error is caught", async () => {
     await expect(call().modules(true)).rejects.toThrow(/typed\.mjs is an ES module/);
-    await expect(call().modules(false)).rejects.toThrow(/untyped\.js is an ES module/);
+    await expect(call().modules(false)).rejects.toThrow(/untyped\.js: .* ES module/);
+  });
+
+  test("the top-level code of a required file cannot use the transaction", async () => {
+    await expect(call().shares()).rejects.toThrow(/used tx in the top-level code/);
+    expect(await total()).toBe(ACCOUNTS * BALANCE);
   });
 
   test("streams work, and console output goes to the leader's log", async () => {
@@ -390,7 +399,7 @@ describe("deployments", () => {
       `import { createRequire } from "node:module";
       try { createRequire(import.meta.url)("./untyped.js"); } catch {}
       export function f() {}`,
-      /untyped\.js is an ES module/,
+      /untyped\.js: .* ES module/,
     ],
     ["never finishes loading", "for (;;);", /took longer than/],
   ])("a test cluster does not start with a module that %s", async ([, text, message]) => {
