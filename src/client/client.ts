@@ -11,7 +11,7 @@ import type { Row } from "../model/value.ts";
 import { withoutForeignKeys } from "../model/write-action.ts";
 import { unreachable } from "../std/invariant.ts";
 import { clearTimeout, performance, setTimeout, sleep } from "../std/timers.ts";
-import type { ExecuteResponse, StepKind } from "../wire/generated/messages.ts";
+import type { ExecuteResponse, StepKind, Watch } from "../wire/generated/messages.ts";
 import { isNotApplied, type Rowid } from "../wire/result-codec.ts";
 import { encodeScript } from "../wire/statement-codec.ts";
 import { awaitArchived } from "./admin/await-archived.ts";
@@ -75,6 +75,8 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
   readonly #deadlines: Deadlines;
   readonly #writes = new WriteQueue(this);
   readonly turns = new Turns();
+  /** A function for each live query that ends it. */
+  readonly watches = new Set<() => void>();
   /** Calls that are waiting for a leader, or for any node to become available. */
   readonly #parked = new Set<Call>();
   /** Calls that are backing off before a retry. */
@@ -188,6 +190,18 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
   read(statement: Uint8Array, options: ResolvedCallOptions): AllRowsCall {
     const { resultBytes } = this.options.limits;
     return this.#submit(new AllRowsCall(this, this.#readTerms(statement, options), resultBytes));
+  }
+
+  /** Like `read`, for the calls of a live query. */
+  readWith<C extends AllRowsCall>(
+    Kind: new (...args: ConstructorParameters<typeof AllRowsCall>) => C,
+    statement: Uint8Array,
+    options: ResolvedCallOptions,
+    watch?: Watch,
+  ): C {
+    const terms = this.#readTerms(statement, options);
+    const request = { ...terms.request, watch };
+    return this.#submit(new Kind(this, { ...terms, request }, this.options.limits.resultBytes));
   }
 
   /** Executes an encoded balsa.v1.Statement as a read and returns the first row. */
@@ -616,6 +630,7 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
   /** Rejects new calls and waits up to `waitMs` for pending ones, then fails the rest with CLOSED and closes all connections. */
   async close(waitMs = 0): Promise<void> {
     this.#isClosing = true;
+    for (const end of this.watches) end();
     const deadline = performance.now() + waitMs;
     const isBusy = () => !this.#closed && this.#pendingRequests + this.#operations > 0;
     while (isBusy() && performance.now() < deadline) await sleep(CLOSE_POLL_MS);

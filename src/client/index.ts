@@ -69,3 +69,4 @@ export {
 export { Transaction } from "./transaction/transaction.ts";
 export { TransactionStatement } from "./transaction/transaction-statement.ts";
 export type { ConnectTarget } from "./url.ts";
+export type { WatchResult } from "./watch.ts";

@@ -1,9 +1,11 @@
 /** The statement and parameters that `db.sql` and `tx.sql` return. */
 
+import { BalsaError } from "../model/errors.ts";
 import type { ColumnDefinition, RunResult, StatementResult } from "../model/result.ts";
 import { refuseArguments, SqlFragment, type TemplateValue } from "../model/template.ts";
 import type { BindValue, Row, Value } from "../model/value.ts";
 import type { RowIterator } from "./statement.ts";
+import type { WatchResult } from "./watch.ts";
 
 /** The type of `db.sql` and `tx.sql`. `R` is the row type, which is not checked at runtime. */
 export type SqlTag = <R extends object = Row>(
@@ -18,6 +20,7 @@ interface Prepared<R> {
   all(args: readonly BindValue[]): Promise<R[]>;
   query(args: readonly BindValue[]): Promise<StatementResult<R & object>>;
   iterate(args: readonly BindValue[]): RowIterator<R>;
+  watch?(args: readonly BindValue[]): AsyncIterableIterator<WatchResult<R>>;
   columns(): Promise<ColumnDefinition[]>;
   raw(): Prepared<Value[]>;
 }
@@ -102,6 +105,19 @@ export class Query<R extends object = Row> extends SqlFragment implements Promis
    */
   iterate(...none: readonly never[]): RowIterator<R> {
     return this.#statement(none).iterate(this.args);
+  }
+
+  /**
+   * Yields the current result, and a new result whenever it changes; see `Statement.watch`.
+   *
+   * @throws the same errors as `Statement.watch`, and BalsaError REFUSED if the query belongs to a transaction
+   * @example
+   * for await (const { rows } of db.sql<City>`SELECT * FROM city`.watch()) console.log(rows);
+   */
+  watch(...none: readonly never[]): AsyncIterableIterator<WatchResult<R>> {
+    const results = this.#statement(none).watch?.(this.args);
+    if (results !== undefined) return results;
+    throw new BalsaError("REFUSED", "a transaction's query cannot be watched; use db.sql instead");
   }
 
   /**

@@ -17,6 +17,7 @@ import type { Served } from "./connection/served.ts";
 import { observe, observeIterator, shouldObserve } from "./diagnostics.ts";
 import { type CallOptions, type ResolvedCallOptions, resolveCallOptions } from "./options.ts";
 import { routeOf, type StatementRoute } from "./sql-text.ts";
+import { type WatchResult, watchQuery } from "./watch.ts";
 
 /** Result of any statement. */
 export interface QueryResult<R> extends RunResult {
@@ -201,6 +202,26 @@ export class Statement<R extends object = Row> {
     const statement = state === undefined ? bytes : withConnection(bytes, "statement", state);
     const rows = this.#client.stream(statement, this.#options);
     return rows as RowIterator<unknown> as RowIterator<R>;
+  }
+
+  /**
+   * Yields the query's current result, and a new result whenever it changes. Results never go back in time, and a slow consumer
+   * skips to the latest one. The watch ends when you leave the loop, call `return()` or close the database.
+   *
+   * @throws BalsaError REFUSED if the statement writes
+   * @throws the same errors as `all` during iteration, which end the watch; BalsaError CANCELLED if `signal` aborts;
+   *   LIMIT_EXCEEDED if the user has too many watches
+   * @example
+   * for await (const { rows } of db.prepare<City>("SELECT * FROM city WHERE country = ?").watch("PT")) console.log(rows);
+   */
+  watch<N>(...args: Given<N>): AsyncIterableIterator<WatchResult<R>> {
+    if (routeOf(this.source) !== "read") {
+      throw new BalsaError("REFUSED", "this statement writes, and only a query can be watched");
+    }
+    const statement = { sql: this.source, args: toArgs(args) };
+    const results = watchQuery(this.#client, statement, this.#options);
+    // The caller declares the type of the rows; it is not checked.
+    return results as AsyncIterableIterator<unknown> as AsyncIterableIterator<WatchResult<R>>;
   }
 
   /**

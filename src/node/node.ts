@@ -5,7 +5,6 @@ import type { Problem } from "../model/problems.ts";
 import { type ClusterSettings, DEFAULT_SETTINGS } from "../model/settings.ts";
 import type { Users } from "../model/users.ts";
 import type { EngineState } from "../ports/engine.ts";
-import type { Timer } from "../ports/environment.ts";
 import type { Identity } from "../ports/log.ts";
 import type { LocalStatus, NodeService } from "../ports/node-service.ts";
 import type { RaftStatus } from "../raft/effect.ts";
@@ -42,10 +41,12 @@ import {
 } from "./node-status.ts";
 import { CONFIRM_MS, ReadGate } from "./read/read-gate.ts";
 import { Reads } from "./read/reads.ts";
+import { Watches } from "./read/watches.ts";
 import { ContentCheck } from "./repair/content-check.ts";
 import { DivergenceRepair } from "./repair/divergence-repair.ts";
 import { StorageMaintenance } from "./snapshot/storage-maintenance.ts";
 import { LogClock } from "./time/log-clock.ts";
+import { PeriodicTimers } from "./time/periodic-timers.ts";
 import { notLeader, notReady, notServing, refuseVacuum } from "./unavailable-errors.ts";
 import { Proposals } from "./write/proposals.ts";
 import { Writes } from "./write/writes.ts";
@@ -75,6 +76,7 @@ export class Node implements NodeService {
   readonly #proposals: Proposals;
   readonly #reads: Reads;
   readonly #gate: ReadGate;
+  readonly #watches: Watches;
   // Members.
   readonly #peers: PeerDirectory;
   readonly #formation: Formation;
@@ -108,8 +110,7 @@ export class Node implements NodeService {
   #withdrawnReason: string | null = null;
   #halted = false;
   #stopped = false;
-  /** Periodic timers, keyed by their callback. */
-  readonly #timers = new Map<() => void, Timer>();
+  readonly #timers: PeriodicTimers;
 
   constructor(config: NodeConfig, parts: NodeParts) {
     const { log, engine, transport, environment, logger } = parts;
@@ -117,6 +118,7 @@ export class Node implements NodeService {
     this.#config = config;
     this.#parts = parts;
     this.#identity = log.identity;
+    this.#timers = new PeriodicTimers(environment);
     this.metrics = new NodeMetrics(environment);
     this.#admission = new AdmissionControl(config.limits);
     this.#peers = new PeerDirectory(config, (peers) => transport.setPeers(peers));
@@ -136,6 +138,7 @@ export class Node implements NodeService {
     });
     this.#driver = this.#createWriterDriver();
     this.#gate = new ReadGate({ environment, raft: this.#raft, driver: this.#driver });
+    const refuseRead = () => this.#refuseRead();
     this.#writes = new Writes({
       config,
       environment,
@@ -145,18 +148,16 @@ export class Node implements NodeService {
       gate: this.#gate,
       readers: engine.readers,
       refuseWrite: () => this.#refuseWrite(),
-      refuseRead: () => this.#refuseRead(),
+      refuseRead,
     });
+    const reading = { id, environment, gate: this.#gate, driver: this.#driver, refuseRead };
+    this.#watches = new Watches(reading);
     this.#reads = new Reads({
-      id,
+      ...reading,
       readDeadlineMs: config.readDeadlineMs,
-      environment,
       admission: this.#admission,
       metrics: this.metrics,
-      gate: this.#gate,
       readers: engine.readers,
-      driver: this.#driver,
-      refuseRead: () => this.#refuseRead(),
     });
     this.activity = this.#createActivity();
     this.#formation = this.#createFormation();
@@ -199,9 +200,10 @@ export class Node implements NodeService {
       memoryBytes: () => this.#peers.leastMemoryBytes(this.#config.limits.memoryBytes),
       idOf: (request) => this.activity.idOf(request),
       events: {
-        applied: (index) => {
+        applied: (index, tables) => {
           this.#lag.applied(index);
           this.#gate.applied(index);
+          this.#watches.applied(index, tables);
         },
         checkpointed: (index) => this.#storage.checkpointed(index),
         settings: (settings) => {
@@ -211,7 +213,10 @@ export class Node implements NodeService {
           if (settings.users !== before) this.#notify();
           this.#versions.applied(settings.engineVersion);
         },
-        opened: (state) => this.#repair.opened(state),
+        opened: (state) => {
+          this.#watches.applied(state.appliedIndex, null);
+          this.#repair.opened(state);
+        },
         diverged: (mismatch) => {
           if (mismatch.isUnknown !== true) this.metrics.digestMismatches += 1;
           this.#repair.diverged(mismatch);
@@ -507,9 +512,9 @@ export class Node implements NodeService {
       install: (snapshot) => this.#storage.install(snapshot),
       broken: (error) => this.#halt(toError(error)),
     });
-    this.#repeat(tickMs(this.#config), () => this.#raft.step({ kind: "tick" }));
-    this.#repeat(SWEEP_MS, () => this.#sweep());
-    this.#repeat(CONFIRM_MS, () => this.#gate.confirm());
+    this.#timers.repeat(tickMs(this.#config), () => this.#raft.step({ kind: "tick" }));
+    this.#timers.repeat(SWEEP_MS, () => this.#sweep());
+    this.#timers.repeat(CONFIRM_MS, () => this.#gate.confirm());
     if (!this.#repair.mayLead) this.#raft.step({ kind: "abstain", isAbstaining: true });
     this.#membership.changed(this.#raft.status());
     this.#revocations.sweep();
@@ -521,19 +526,11 @@ export class Node implements NodeService {
     this.#notify();
   }
 
-  /** Calls `run` periodically until the node stops. */
-  #repeat(intervalMs: number, run: () => void): void {
-    const timer = this.#parts.environment.after(intervalMs, () => {
-      this.#repeat(intervalMs, run);
-      run();
-    });
-    this.#timers.set(run, timer);
-  }
-
   #sweep(): void {
     const nowMs = this.#parts.environment.monotonicMs();
     this.#proposals.expire(nowMs);
     this.#stuck.observe(this.#raft.progress(), this.#raft.status().commitIndex, nowMs);
+    this.#watches.sweep();
     this.#storage.sweep();
     this.#membership.sweep();
     this.#revocations.sweep();
@@ -585,6 +582,7 @@ export class Node implements NodeService {
   readonly execute: NodeService["execute"] = (call, sink) => this.#writes.execute(call, sink);
   readonly begin: NodeService["begin"] = (call, sink) => this.#writes.begin(call, sink);
   readonly query: NodeService["query"] = (call, sink) => this.#reads.query(call, sink);
+  readonly awaitChange: NodeService["awaitChange"] = (call, sink) => this.#watches.add(call, sink);
 
   readonly changeMembers: NodeService["changeMembers"] = (call, sink) =>
     this.#admin.changeMembers(call, sink);
@@ -732,6 +730,7 @@ export class Node implements NodeService {
   #refuseAll(why: Failure): void {
     this.#failover.stop();
     this.#gate.abandon(why);
+    this.#watches.abandon(why);
     this.#driver.follow(why);
     this.#membership.stop(why);
     this.#proposals.abandon(why.code === "CLOSED" ? "CLOSED" : "NOT_SERVING", why.message);
@@ -771,7 +770,7 @@ export class Node implements NodeService {
     this.#storage.stop();
     this.#disk.stop();
     this.#formation.stop();
-    for (const timer of this.#timers.values()) timer.cancel();
+    this.#timers.cancel();
   }
 
   /** Transfers leadership, fails pending requests, disconnects from the peers, and closes the engine and the log. */

@@ -96,6 +96,8 @@ export interface SpaceLimit {
 }
 
 export interface WriterEvents {
+  /** The entries of the next `applied` or `committed` event changed no other tables than these. */
+  tablesWritten?(tables: readonly string[]): void;
   /** The process has locked and opened the file. */
   ready(state: EngineState): void;
   /** Reports the outcome of a job. Outcomes arrive in the order of the `execute` calls. */
@@ -139,6 +141,8 @@ export interface Writer {
   configure(configuration: Configuration): void;
   /** Sets the space limit for subsequent jobs. */
   limitSpace(limit: SpaceLimit): void;
+  /** Turns the `tablesWritten` event on or off. It is off in a new writer. */
+  reportTables?(isOn: boolean): void;
   /** Kills the process with SIGKILL. An `exited` event follows. */
   kill(): void;
   /** Rolls back the open transaction, checkpoints and closes the file. An `exited` event follows. */

@@ -14,6 +14,7 @@ import type {
   StepRequest,
   TransferLeadershipRequest,
   UpgradeEngineRequest,
+  Watch,
   WriteOptions,
 } from "../wire/generated/messages.ts";
 import type { ActiveRequest } from "./activity.ts";
@@ -116,12 +117,24 @@ export type LocalStatus = Omit<
 >;
 
 /** A running node. Sinks are always called asynchronously and only once, except for `chunk`, which is called for each chunk. */
+export interface WatchCall extends Watch {
+  readonly user: string;
+}
+
+export interface WatchSink {
+  /** A watched table may have changed, at or before `served.index`. */
+  changed(served: ServedBy): void;
+  failed(failure: Failure): void;
+}
+
 export interface NodeService {
   /** Executes a write. `cancel` withdraws a write that has not started; otherwise the write completes without a response. */
   execute(call: ExecuteCall, sink: ExecuteSink): { cancel(): void };
   /** Begins an interactive transaction, which holds the writer exclusively until it ends. */
   begin(call: BeginCall, sink: BeginSink): RunningTransaction;
   query(call: QueryCall, sink: QueryCallSink): RunningQuery;
+  /** Waits for the tables of a live query to change. The sink is called at most once, and never synchronously. */
+  awaitChange(call: WatchCall, sink: WatchSink): { cancel(): void };
   /**
    * Returns the failure that a new request would receive if too many are pending, or null if the node is not overloaded.
    * This check is cheap, and returns the same object for as long as the overload lasts.

@@ -293,6 +293,25 @@ export function decodeChunkTypes(bytes: Uint8Array): (string | null)[] {
   return types;
 }
 
+/** Appends the tables that a query reads to the output of `encodeHeader`. */
+export function withTables(header: Uint8Array, tables: readonly string[]): Uint8Array {
+  const writer = new MessageWriter().start();
+  writer.encoded(header);
+  for (const table of tables) writer.uint32(ROW_CHUNK.tables).string(table);
+  return writer.finish();
+}
+
+/** Decodes the tables in the first chunk of a watched query. */
+export function decodeChunkTables(bytes: Uint8Array): string[] {
+  const reader = new MessageReader(bytes);
+  const tables: string[] = [];
+  for (let tag = reader.tag(); tag !== 0 && tag !== ROW_CHUNK.rows; tag = reader.tag()) {
+    if (tag === ROW_CHUNK.tables) tables.push(reader.string());
+    else reader.skip(tag);
+  }
+  return tables;
+}
+
 function readRow(reader: MessageReader, integers: IntegerMode): Value[] {
   const outer = reader.enter();
   const values: Value[] = [];

@@ -36,6 +36,8 @@ import type {
   UpgradeCall,
   UpgradeSink,
   VacuumSink,
+  WatchCall,
+  WatchSink,
 } from "../../src/ports/node-service.ts";
 import { type Address, formatAddress } from "../../src/rpc/addresses.ts";
 import { type RunningServer, type ServerOptions, startServer } from "../../src/rpc/server.ts";
@@ -148,6 +150,14 @@ export class FakeNode implements NodeService {
         seen.cancelled = true;
       },
     };
+  }
+
+  /** The watches that have neither ended nor been cancelled. */
+  readonly watches = new Map<WatchCall, WatchSink>();
+
+  awaitChange(call: WatchCall, sink: WatchSink): { cancel(): void } {
+    this.watches.set(call, sink);
+    return { cancel: () => void this.watches.delete(call) };
   }
 
   isRemoved = false;

@@ -24,6 +24,7 @@ interface SqlOptions extends ConnectionOptions {
   readonly consistency: Consistency;
   readonly maxStalenessMs?: number;
   readonly json?: boolean;
+  readonly watch?: boolean;
 }
 
 export function define(command: Command, output: Output): void {
@@ -48,6 +49,10 @@ export function define(command: Command, output: Output): void {
       "--json",
       'print one JSON object for each row, and one for the changes of a write or script; a blob is {"base64":"…"}',
     )
+    .option(
+      "--watch",
+      'print the result of a query again whenever it changes; with --json, each result is one line, {"index":…,"rows":[…]}',
+    )
     .action((sql: string, options) => runSql(sql, options, output));
 }
 
@@ -59,10 +64,14 @@ async function runSql(argument: string, options: SqlOptions, output: Output): Pr
   if (kind === "nothing" && argument !== "-") {
     throw new CliError(EXIT.usage, "the argument contains no SQL statement");
   }
+  if (options.watch === true && (kind !== "read" || routeOf(sql) !== "read")) {
+    throw new CliError(EXIT.usage, "--watch requires a single query that does not write");
+  }
   const { consistency, maxStalenessMs } = options;
   await withDatabase(options, async (connected) => {
     const db = connected.with({ consistency, maxStalenessMs, raw: true });
-    if (kind === "script" || kind === "nothing") {
+    if (options.watch === true) await showChanges(db, sql, options, output);
+    else if (kind === "script" || kind === "nothing") {
       // A dump that turns foreign keys off may contain orphaned rows.
       const first = controlOf(splitStatements(sql)[0]?.text ?? "");
       const on = first.kind === "keys" && first.isOff ? db.with(withKeysOff()) : db;
@@ -107,6 +116,30 @@ function showResult(result: RunResult, options: SqlOptions, output: Output): voi
     output.out(`{"changes":${changes},"lastInsertRowid":${rowid},"index":${index}}\n`);
   } else {
     output.out(`ok: ${changes} ${changes === 1 ? "row" : "rows"} changed\n`);
+  }
+}
+
+/** Prints each result of a live query, until the process is interrupted or its output is closed. */
+async function showChanges(
+  db: Database,
+  sql: string,
+  options: SqlOptions,
+  output: Output,
+): Promise<void> {
+  const { signal } = outputEnd;
+  try {
+    for await (const { columns, rows, index } of db.prepare(sql).with({ signal }).raw().watch()) {
+      let text = "";
+      const out = (part: string): void => {
+        text += part;
+      };
+      printerOf(options, { ...output, out }).all(columns, rows);
+      const count = `${rows.length} ${rows.length === 1 ? "row" : "rows"}`;
+      if (options.json !== true) output.out(`-- ${count} at index ${index}\n${text}\n`);
+      else output.out(`{"index":${index},"rows":[${text.trimEnd().replaceAll("\n", ",")}]}\n`);
+    }
+  } catch (error) {
+    if (!signal.aborted) throw error;
   }
 }
 

@@ -51,6 +51,7 @@ import {
   withoutRows,
 } from "../statement/statement-rules.ts";
 import { COUNTED_VERBS, SCHEMA_VERBS, shapeOf } from "../statement/statement-shape.ts";
+import { WrittenTables } from "../statement/statement-tables.ts";
 import { refuseOverShadowTable } from "../statement/virtual-tables.ts";
 import { checksKeysFirst, isReordered, refuseBufferedRows } from "./buffered-inserts.ts";
 import { ConnectionValues } from "./connection-values.ts";
@@ -138,6 +139,7 @@ const ROWIDS_AT_END = 2n ** 32n;
 export class RequestExecutor {
   readonly keys: ForeignKeys;
   readonly dropped: DroppedTables;
+  readonly written: WrittenTables;
   readonly #database: Database;
   readonly #functions: DeterministicFunctions;
   readonly #flush: () => void;
@@ -177,6 +179,7 @@ export class RequestExecutor {
     this.#maxRowid = new MaxRowidGuard(database, this.#schema.facts);
     this.keys = new ForeignKeys(database, parts.settings);
     this.dropped = new DroppedTables(database);
+    this.written = new WrittenTables(database, () => this.keys.epoch);
     this.#savepoint = database.prepare("SAVEPOINT balsa_request");
     this.#release = database.prepare("RELEASE balsa_request");
     this.#rollbackTo = database.prepare("ROLLBACK TO balsa_request");
@@ -215,6 +218,7 @@ export class RequestExecutor {
     this.#isOpen = false;
     const number = transaction?.statement ?? 0;
     if (number > 0) this.#functions.beginStatement(number);
+    this.written.add(prepared);
     try {
       const outcome = this.#fastPath.run(prepared, resultBytesMax, transaction);
       this.#space.check(prepared.shape.verb === "delete");
@@ -539,7 +543,10 @@ export class RequestExecutor {
       prepared.class === "inspection" || readsFts5Index(this.#database, prepared, facts);
     if (inspects) progress.inspected = true;
     if (changesSchema || sendsFtsCommand(prepared, facts)) progress.changedSchema = true;
-    if (prepared.class === "replicated") progress.wrote = true;
+    if (prepared.class === "replicated") {
+      progress.wrote = true;
+      this.written.add(prepared);
+    }
     const usesKeys = !facts.plain && countsChanges(prepared);
     if (countsChanges(prepared)) this.keys.noteWrite(facts);
     if (progress.keys === "off" && this.keys.areOn) {

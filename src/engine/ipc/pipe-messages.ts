@@ -28,6 +28,7 @@ import type { ProcedureCode } from "../procedure/procedure-module.ts";
  *   `checkpointed` with the entry up to which the file is complete; `pinned` with the bytes of WAL that readers hold back;
  *   `copying` if the request should be repeated. Their id is 1, or 0 if the writer started the checkpoint itself.
  * - `configure`, `settle`, `limitSpace` and `checkFile` have no response. `spaceUsed` follows `ready` and `checkFile`.
+ * - `reportTables` has no response. While it is on, `tablesWritten` precedes `applied` and `committed` if the tables are known.
  * - After `changed`, the writer responds only to `close`.
  * - `proceduresLoaded` is sent once, before the response to the first procedure call. It contains the error or null.
  * - `copierFailed` is sent once, if the background checkpointer fails.
@@ -42,6 +43,7 @@ export const TO_WRITER = {
   settle: 7,
   checkFile: 8,
   limitSpace: 9,
+  reportTables: 10,
 } as const;
 export const FROM_WRITER = {
   ready: 1,
@@ -58,6 +60,7 @@ export const FROM_WRITER = {
   copierFailed: 12,
   spaceUsed: 13,
   proceduresLoaded: 14,
+  tablesWritten: 15,
 } as const;
 
 /** The first byte of the response to a step in a read-only transaction. A BatchResult or a Failure follows. */

@@ -10,7 +10,7 @@ import { BalsaError, SqlError } from "../../model/errors.ts";
 import type { Extension } from "../../model/extension.ts";
 import { DEFAULT_LIMITS, type Limits, limitExceeded } from "../../model/limits.ts";
 import { invariant } from "../../std/invariant.ts";
-import { encodeHeader, RowChunkWriter } from "../../wire/result-codec.ts";
+import { encodeHeader, RowChunkWriter, withTables } from "../../wire/result-codec.ts";
 import { type BoundStatement, decodeStatement } from "../../wire/statement-codec.ts";
 import type { SqliteValue } from "../../wire/value-codec.ts";
 import { isSqliteError } from "../engine-fault.ts";
@@ -25,6 +25,7 @@ import { SHOWN_SCHEMA } from "../statement/read-only-statement.ts";
 import { checkStatement } from "../statement/request-limits.ts";
 import { SEND_AS_WRITE } from "../statement/statement-policy.ts";
 import { givesOneRow } from "../statement/statement-program.ts";
+import { tablesOf } from "../statement/statement-tables.ts";
 import { ConnectionFunctions } from "./connection-functions.ts";
 import { prepareQuery, ReadSnapshot, writes } from "./read-snapshot.ts";
 import { RowCallback } from "./row-callback.ts";
@@ -120,6 +121,10 @@ export class ReadExecutor {
       this.#functions.state = bound.connection;
       const prepared = this.#prepare(bound, statement.length);
       const args = bindArguments(prepared, bound.args);
+      if (bound.wanted === "watched" && this.#isHeld) {
+        const header = withTables(prepared.header, tablesOf(this.#database, prepared) ?? []);
+        return this.#first(prepared, args, true, header);
+      }
       const isSingle =
         this.#isHeld && (bound.wanted === "first" || givesOneRow(this.#database, prepared));
       if (isSingle) return this.#single(prepared, args);
@@ -137,7 +142,12 @@ export class ReadExecutor {
     this.#isCurrent = this.#isHeld;
   }
 
-  #first(prepared: PreparedStatement, args: readonly unknown[], mayMerge: boolean): ReadChunk {
+  #first(
+    prepared: PreparedStatement,
+    args: readonly unknown[],
+    mayMerge: boolean,
+    header = prepared.header,
+  ): ReadChunk {
     const mergedBytes = MERGED_CHUNKS * this.#chunkBytes;
     this.#fullBytes = mayMerge && prepared.lastBytes < mergedBytes ? mergedBytes : this.#chunkBytes;
     this.#dueAtMs = performance.now() + CHUNK_MS;
@@ -146,7 +156,7 @@ export class ReadExecutor {
     const steps = (calling ?? prepared.statement).iterate(...args);
     const query = { prepared, steps, usesCallback: calling !== null, rows: 0, bytes: 0 };
     this.#query = query;
-    this.#writer.start(prepared.header);
+    this.#writer.start(header);
     const first = steps.next();
     // Without a held snapshot, the schema may have changed before the first row was read.
     if (!this.#isHeld) this.#writer.start(encodeHeader(prepared.statement.columns()));

@@ -336,6 +336,11 @@ export class StateMachine {
     this.#on.transactions.resume(interrupted);
   }
 
+  /** Returns the tables that may have changed since the last call, or null if any table may have. Call it after a commit. */
+  takeWrittenTables(): string[] | null {
+    return this.#on.requests.written.take();
+  }
+
   /** Stores the cluster membership in the file, because the log entries that contain it may be compacted. */
   configure(configuration: Configuration): void {
     this.#configuration = configuration;

@@ -65,7 +65,7 @@ export interface FastPlan {
 }
 
 /** Longer statements are not cached, because they contain literal values and would flood the cache. */
-const KEEP_TEXT = 16 * 1024;
+export const KEEP_TEXT = 16 * 1024;
 
 export interface StatementCacheOptions {
   /** Maximum number of cached statements. Defaults to 500. */

@@ -135,6 +135,11 @@ export class WriterClient implements Writer {
     this.#child?.send(TO_WRITER.limitSpace, 0, encodeJson(limit));
   }
 
+  reportTables(isOn: boolean): void {
+    if (this.#state !== "open") return;
+    this.#child?.send(TO_WRITER.reportTables, 0, encodeJson(isOn));
+  }
+
   /** Requests a checkpoint, which results in a `checkpointed` or `pinned` event. */
   checkpoint(): void {
     if (this.#state !== "open") return;
@@ -192,6 +197,8 @@ export class WriterClient implements Writer {
         this.#dirty = true;
         this.#countAnswer();
         return this.#events.committed(decodeEntryId(payload));
+      case FROM_WRITER.tablesWritten:
+        return this.#events.tablesWritten?.(decodeJson(payload));
       case FROM_WRITER.settings:
         return this.#events.settings(decodeJson(payload));
       case FROM_WRITER.checkpointed:

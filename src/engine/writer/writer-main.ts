@@ -169,6 +169,7 @@ class WriterLoop {
   #busyUntilMs = 0;
   /** True while a write is waiting for its own SQLite transaction. The writes behind it must not overtake it. */
   #isWriteWaiting = false;
+  #reportsTables = false;
 
   constructor(
     { walBytesMax }: ChildArguments,
@@ -197,6 +198,7 @@ class WriterLoop {
       case TO_WRITER.apply: {
         const { last, mismatch } = engine.apply(decodeEntries(payload));
         this.#sendSettings();
+        this.#sendTables();
         channel.send(FROM_WRITER.applied, 0, ...encodeApplied(last, mismatch));
         return this.#checkpoints.ifDue();
       }
@@ -206,6 +208,7 @@ class WriterLoop {
         this.#isWriteWaiting = false;
         return engine.commit(last, () => {
           this.#sendSettings();
+          this.#sendTables();
           channel.send(FROM_WRITER.committed, 0, encodeEntryId(last));
           this.#checkpoints.ifDue();
         });
@@ -223,6 +226,9 @@ class WriterLoop {
         return this.#sendSpaceUsed();
       case TO_WRITER.limitSpace:
         return engine.space?.setLimit(decodeJson(payload) as SpaceLimit);
+      case TO_WRITER.reportTables:
+        this.#reportsTables = decodeJson<boolean>(payload);
+        return;
       case TO_WRITER.close:
         this.isClosing = true;
         this.#copier?.stop(STOP_MS_MAX);
@@ -252,6 +258,11 @@ class WriterLoop {
   #sendSpaceUsed(): void {
     const bytes = this.#engine.space?.usedBytes();
     if (bytes !== undefined) this.#channel.send(FROM_WRITER.spaceUsed, 0, encodeJson(bytes));
+  }
+
+  #sendTables(): void {
+    const tables = this.#reportsTables ? this.#engine.takeWrittenTables?.() : null;
+    if (tables != null) this.#channel.send(FROM_WRITER.tablesWritten, 0, encodeJson(tables));
   }
 
   #sendSettings(): void {

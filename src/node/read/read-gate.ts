@@ -103,7 +103,7 @@ export class ReadGate {
   }
 
   #admitStale(maxStalenessMs: number, overdue: LogIndex, waiter: Waiter): void {
-    const ageMs = this.#ageMs();
+    const ageMs = this.ageMs();
     if (maxStalenessMs === 0 && overdue > this.#parts.driver.readable) {
       const startedAtMs = Number.NEGATIVE_INFINITY;
       this.#applying.push({ index: overdue, startedAtMs, isOptional: true, waiters: [waiter] });
@@ -127,7 +127,7 @@ export class ReadGate {
   }
 
   /** Returns the time since this node was last confirmed to be up to date, or Infinity if it never was. */
-  #ageMs(): number {
+  ageMs(): number {
     return this.#parts.environment.monotonicMs() - this.#confirmedAtMs;
   }
 
@@ -237,7 +237,7 @@ export class ReadGate {
 
   #release(startedAtMs: number, waiters: readonly Waiter[]): void {
     this.#confirmedAtMs = Math.max(this.#confirmedAtMs, startedAtMs);
-    const lagMs = lagOf(this.#ageMs());
+    const lagMs = lagOf(this.ageMs());
     for (const waiter of waiters) if (!waiter.cancelled) waiter.admit(lagMs);
   }
 

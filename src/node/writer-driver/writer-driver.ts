@@ -29,8 +29,8 @@ export interface WriterDriverParts extends WriterLeaderParts, WriterFollowerPart
 }
 
 export interface WriterDriverEvents {
-  /** SQLite has committed all entries up to this index. */
-  applied(index: LogIndex): void;
+  /** SQLite has committed all entries up to this index. `tables` lists what the new entries changed, if that is known. */
+  applied(index: LogIndex, tables: readonly string[] | null): void;
   /** All entries up to this index are durable in the main database file. */
   checkpointed(index: LogIndex): void;
   /** Reports the cluster settings that are stored in the database. */
@@ -69,6 +69,9 @@ export class WriterDriver {
   #configuration: Configuration | null = null;
   #storedConfiguration: LogIndex = 0;
   #spaceLimit: SpaceLimit | null = null;
+  #reportsTables = false;
+  /** The tables that the writer has reported for its next commit, or null if it has not. */
+  #tablesWritten: readonly string[] | null = null;
   #overdue = { index: 0, untilMs: Number.NEGATIVE_INFINITY };
 
   constructor(parts: WriterDriverParts) {
@@ -159,6 +162,14 @@ export class WriterDriver {
     this.#spaceLimit = limit;
     const { kind, writer } = this.#shared.state;
     if (kind !== "starting") writer?.limitSpace(limit);
+  }
+
+  /** Sets whether the writer determines which tables each commit changes. */
+  reportTables(isOn: boolean): void {
+    if (isOn === this.#reportsTables) return;
+    this.#reportsTables = isOn;
+    const { kind, writer } = this.#shared.state;
+    if (kind !== "starting") writer?.reportTables?.(isOn);
   }
 
   /** Resumes after a divergence. Entries covered by the verdict are checked against the majority's digest. */
@@ -271,6 +282,9 @@ export class WriterDriver {
       executed: ifCurrent((id, outcome) => this.leader.executed(id, outcome)),
       applied: ifCurrent((last, mismatch) => this.#batchApplied(last, mismatch)),
       committed: ifCurrent((last) => this.#advance(last.index)),
+      tablesWritten: ifCurrent((tables) => {
+        this.#tablesWritten = tables;
+      }),
       settings: ifCurrent((settings) => events.settings(settings)),
       checkpointed: ifCurrent((index) => events.checkpointed(index)),
       changed: ifCurrent((what) => {
@@ -292,6 +306,8 @@ export class WriterDriver {
     this.#storedConfiguration = database.configuration?.index ?? 0;
     this.#storeConfiguration();
     if (this.#spaceLimit !== null) this.limitSpace(this.#spaceLimit);
+    this.#tablesWritten = null;
+    if (this.#reportsTables) shared.state.writer?.reportTables?.(true);
     events.settings(database.settings);
     events.opened(database);
     this.#follower.endBatch();
@@ -303,7 +319,7 @@ export class WriterDriver {
     const onFirstReady = this.#onFirstReady;
     this.#onFirstReady = null;
     if (onFirstReady !== null) onFirstReady(database);
-    else if (hasAdvanced) events.applied(shared.applied);
+    else if (hasAdvanced) events.applied(shared.applied, null);
     this.#pump();
   }
 
@@ -325,11 +341,13 @@ export class WriterDriver {
 
   #advance(index: LogIndex): void {
     const shared = this.#shared;
+    const tables = this.#tablesWritten;
+    this.#tablesWritten = null;
     this.#backoff.reset();
     if (index > shared.applied) {
       shared.applied = index;
       shared.committing = Math.max(shared.committing, index);
-      this.#parts.events.applied(index);
+      this.#parts.events.applied(index, tables);
     }
     this.#pump();
   }

@@ -17,6 +17,7 @@ import type {
   QueryCall,
   QueryCallSink,
   ServedBy,
+  WatchSink,
 } from "../../ports/node-service.ts";
 import { IdTable } from "../../std/id-table.ts";
 import { unreachable } from "../../std/invariant.ts";
@@ -28,6 +29,7 @@ import type {
   QueryRequest,
   Request,
   StepRequest,
+  Watch,
 } from "../../wire/generated/messages.ts";
 import { lagOnWire, type ResponseBody } from "../../wire/sql-codec.ts";
 import {
@@ -54,6 +56,9 @@ const FLOOD = 64;
 const CHUNKS_AHEAD = 4;
 /** Number of chunks requested initially. Most reads fit in a single chunk. */
 const CHUNKS_FIRST = 1;
+
+const STOPPING = failure("UNAVAILABLE", "the node is stopping");
+const NO_ROWS = new Uint8Array(0);
 
 type Complete = (write: StreamWrite, body: ResponseBody) => void;
 
@@ -134,6 +139,7 @@ export class ConnectStream implements QueryOwner {
   readonly #parts: ConnectStreamParts;
   readonly #writes = new IdTable<StreamWrite>();
   readonly #queries = new IdTable<StreamQuery>();
+  readonly #watches = new Map<number, { cancel(): void }>();
   readonly #transactions: StreamTransactions;
   readonly #inbox: RequestInbox;
   readonly #forwardRead: ForwardRead;
@@ -202,6 +208,10 @@ export class ConnectStream implements QueryOwner {
   /** Refuses new requests, and ends the stream once the pending ones have finished. */
   drain(): void {
     this.#draining = true;
+    for (const id of this.#watches.keys()) {
+      this.#answer(id, { kind: "failure", failure: STOPPING });
+      this.#cancel(id);
+    }
     this.#endIfIdle();
   }
 
@@ -256,6 +266,7 @@ export class ConnectStream implements QueryOwner {
       case "step":
         return this.#step(id, body);
       case "query":
+        if (body.watch !== undefined) return this.#watch(id, body.watch);
         return this.#query(id, body, clientAddress);
       case "fetch": {
         const query = this.#queries.get(id);
@@ -273,11 +284,12 @@ export class ConnectStream implements QueryOwner {
 
   /** Returns false if the request was refused. @throws BalsaError PROTOCOL if the id is in use */
   #admit(id: number): boolean {
-    if (this.#writes.has(id) || this.#queries.has(id) || this.#transactions.has(id)) {
+    const isRead = this.#queries.has(id) || this.#watches.has(id);
+    if (isRead || this.#writes.has(id) || this.#transactions.has(id)) {
       throw new BalsaError("PROTOCOL", `request id ${id} is in use on this stream`);
     }
     if (!this.#draining) return true;
-    this.#answer(id, { kind: "failure", failure: failure("UNAVAILABLE", "the node is stopping") });
+    this.#answer(id, { kind: "failure", failure: STOPPING });
     return false;
   }
 
@@ -363,6 +375,27 @@ export class ConnectStream implements QueryOwner {
     if (this.#congested) query.running.hold?.(true);
   }
 
+  #watch(id: number, { tables, after }: Watch): void {
+    if (!this.#admit(id)) return;
+    const { node, caller } = this.#parts;
+    const end = (body: ResponseBody): void => {
+      this.#watches.delete(id);
+      this.#answer(id, body);
+    };
+    const sink: WatchSink = {
+      changed: (served) =>
+        end({
+          kind: "query",
+          chunk: NO_ROWS,
+          done: true,
+          ...served,
+          lagMs: lagOnWire(served.lagMs),
+        }),
+      failed: (failure) => end({ kind: "failure", failure }),
+    };
+    this.#watches.set(id, node.awaitChange({ tables, after, user: caller.user }, sink));
+  }
+
   /** Called by a `StreamQuery`. */
   chunk(query: StreamQuery, chunk: Uint8Array, done: boolean, served: ServedBy): void {
     const { id } = query;
@@ -408,6 +441,8 @@ export class ConnectStream implements QueryOwner {
       this.#forgetQuery(id, query);
       query.running?.cancel();
     }
+    this.#watches.get(id)?.cancel();
+    this.#watches.delete(id);
     this.#transactions.cancel(id);
     this.#endIfIdle();
   }
@@ -513,7 +548,7 @@ export class ConnectStream implements QueryOwner {
   #endIfIdle(): void {
     if (this.#over || !(this.#halfClosed || this.#draining) || !this.#inbox.isEmpty) return;
     if (this.#writes.size > 0 || this.#queries.size > 0 || !this.#answers.isEmpty) return;
-    if (this.#transactions.size > 0) return;
+    if (this.#transactions.size > 0 || this.#watches.size > 0) return;
     this.#over = true;
     this.#call.end();
     this.#parts.ended();
@@ -542,6 +577,8 @@ export class ConnectStream implements QueryOwner {
     this.#queries.clear();
     this.#answers.take();
     for (const one of running) one.running?.cancel();
+    for (const watch of this.#watches.values()) watch.cancel();
+    this.#watches.clear();
     this.#transactions.cancelAll();
     this.#parts.ended();
   }

@@ -147,6 +147,7 @@ export class SqlService {
           ...request,
           timeoutMs,
           window: CHUNKS_AHEAD,
+          watch: undefined,
           user: caller.user,
           clientAddress: caller.clientAddress,
           forward: this.#parts.gate.readForwarderOf(caller),

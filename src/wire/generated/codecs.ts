@@ -3459,6 +3459,8 @@ function QueryRequest$encode(m,w,q){
     w.uint32(48).uint32(m.window)
   if(m.maxWaitMs!==undefined)
     w.uint32(56).uint32(m.maxWaitMs)
+  if(m.watch!==undefined)
+    Watch$encode(m.watch,w.uint32(66).fork(),q+1).ldelim()
   return w
 }
 function QueryRequest$decode(r,l,e,n){
@@ -3475,7 +3477,7 @@ function QueryRequest$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={statement:NO_BYTES,consistency:"linearizable",atLeast:0,maxStalenessMs:0,timeoutMs:0,window:0,maxWaitMs:undefined}
+  m={statement:NO_BYTES,consistency:"linearizable",atLeast:0,maxStalenessMs:0,timeoutMs:0,window:0,maxWaitMs:undefined,watch:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -3505,6 +3507,64 @@ function QueryRequest$decode(r,l,e,n){
       }
       case 56:{
         m.maxWaitMs=r.uint32()
+        break
+      }
+      case 66:{
+        m.watch=Watch$decode(r,r.uint64(),undefined,n+1)
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const WatchCodec: Codec<messages.Watch> = new Codec(Watch$encode, Watch$decode);
+function Watch$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.tables!=null&&m.tables.length){
+    for(var i=0;i<m.tables.length;++i)
+      w.uint32(10).string(m.tables[i])
+  }
+  if(m.after)
+    w.uint32(16).uint64(m.after)
+  return w
+}
+function Watch$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={tables:[],after:0}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        if(!(m.tables&&m.tables.length))
+          m.tables=[]
+        m.tables.push(r.string())
+        break
+      }
+      case 16:{
+        m.after=r.uint64()
         break
       }
       default:

@@ -15,7 +15,7 @@ export type ActivityState = "waiting" | "running" | "idle" | "committing";
 export type DigestResponseKind = "ready" | "opened" | "progress" | "table" | "damage" | "done";
 
 /** How the client consumes the rows. */
-export type StatementWanted = "stream" | "first" | "all";
+export type StatementWanted = "stream" | "first" | "all" | "watched";
 
 export type ConnectionStateKeys = "default" | "off" | "unknown";
 
@@ -546,6 +546,16 @@ export interface QueryRequest {
   readonly window: number;
   /** If the read waits longer than this for a reader process, or for fresh data on a follower, it fails with UNAVAILABLE and the fact "waitedFor". A node that supports this field sends "balsa-max-wait" in the initial metadata of Connect. */
   readonly maxWaitMs?: number | undefined;
+  /** On Connect, waits for a change instead of running the statement, and ignores the other fields. The response has no rows, and its index includes the change. Version 0.1.0 ignores this field and runs the statement. */
+  readonly watch?: Watch | undefined;
+}
+
+/** Waits, until it is cancelled, for one of the tables to change after a log index. False alarms are possible. */
+export interface Watch {
+  /** copied from a RowChunk; an empty list matches every change */
+  readonly tables: readonly string[];
+  /** the index of the response that contained the RowChunk */
+  readonly after: number;
 }
 
 export interface QueryResponse {

@@ -1,0 +1,100 @@
+/** Finds the tables that statements read and write, for live queries (docs/decisions/live-queries.md). */
+
+import type { Database } from "better-sqlite3";
+import { isSqliteError } from "../engine-fault.ts";
+import { KEEP_TEXT, type PreparedStatement } from "./prepared-statement.ts";
+import { type Instruction, programOf } from "./statement-program.ts";
+import { COUNTED_VERBS } from "./statement-shape.ts";
+
+/** Beyond this many different statements in one commit, analyzing them would slow down the writer too much. */
+const STATEMENTS_MAX = 100;
+
+const TABLES_AT = `
+  SELECT tbl_name FROM json_each(?) LEFT JOIN main.sqlite_schema ON rootpage = value ORDER BY 1`;
+
+/** A schema change empties the statement caches, so an entry here never outlives its schema. */
+const analyzed = new WeakMap<PreparedStatement, readonly string[] | null>();
+
+/**
+ * Returns the tables that a query reads, or that a write changes, including through views, triggers and foreign key actions.
+ * Returns null if they cannot be determined.
+ */
+export function tablesOf(
+  database: Database,
+  prepared: PreparedStatement,
+): readonly string[] | null {
+  let tables = analyzed.get(prepared);
+  if (tables === undefined) {
+    tables = analyze(database, prepared);
+    analyzed.set(prepared, tables);
+  }
+  return tables;
+}
+
+function analyze(database: Database, prepared: PreparedStatement): readonly string[] | null {
+  if (!accessesOnlyRows(prepared)) return null;
+  const rootPage = prepared.class === "replicated" ? writtenPage : readPage;
+  try {
+    const pages = new Set(programOf(database, prepared).flatMap((step) => rootPage(step) ?? []));
+    const names = database.prepare<[string], string | null>(TABLES_AT).pluck(true);
+    const tables = names.all(`[${[...pages].join()}]`);
+    return tables.every((name) => name !== null) ? [...new Set(tables)] : null;
+  } catch (error) {
+    if (isSqliteError(error)) return null;
+    throw error;
+  }
+}
+
+function accessesOnlyRows({ shape: { verb, explain } }: PreparedStatement): boolean {
+  return !explain && (verb === "select" || verb === "with" || COUNTED_VERBS.has(verb));
+}
+
+/** Stands for a virtual table, which may access any other table. No table has this root page. */
+const UNKNOWN_PAGE = -1n;
+
+function readPage({ opcode, p2 }: Instruction): bigint | null {
+  if (opcode === "OpenRead" || opcode === "ReopenIdx") return p2;
+  return opcode === "VOpen" ? UNKNOWN_PAGE : null;
+}
+
+function writtenPage({ opcode, p1, p2 }: Instruction): bigint | null {
+  if (opcode === "OpenWrite") return p2;
+  if (opcode === "Clear") return p1;
+  return opcode === "VUpdate" ? UNKNOWN_PAGE : null;
+}
+
+/** Collects the writes of one connection. They are analyzed only on request, so this costs little unless a query is watched. */
+export class WrittenTables {
+  readonly #database: Database;
+  readonly #epoch: () => number;
+  /** The writes since the last call to `take`, or null if any table may have changed. */
+  #writes: Set<PreparedStatement> | null = null;
+  #takenIn = 0;
+
+  /** @param epoch returns a number that changes with every pragma that affects compilation */
+  constructor(database: Database, epoch: () => number) {
+    this.#database = database;
+    this.#epoch = epoch;
+  }
+
+  /** Records a write before it is executed. */
+  add(prepared: PreparedStatement): void {
+    const writes = this.#writes;
+    if (writes === null || writes.has(prepared)) return;
+    const isCheap = writes.size < STATEMENTS_MAX && prepared.shape.text.length <= KEEP_TEXT;
+    if (isCheap && accessesOnlyRows(prepared)) writes.add(prepared);
+    else this.#writes = null;
+  }
+
+  /** Returns the tables that may have changed since the last call, or null if any table may have. */
+  take(): string[] | null {
+    const writes = this.#writes;
+    const takenIn = this.#takenIn;
+    this.#writes = new Set();
+    this.#takenIn = this.#epoch();
+    // After a pragma, a write may compile without the foreign key actions or triggers that it ran with.
+    if (writes === null || takenIn !== this.#takenIn) return null;
+    const tables = [...writes].flatMap((prepared) => tablesOf(this.#database, prepared));
+    return tables.every((name) => name !== null) ? [...new Set(tables)] : null;
+  }
+}

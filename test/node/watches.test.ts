@@ -1,0 +1,95 @@
+import { describe, expect, test } from "vitest";
+import { Watches } from "../../src/node/read/watches.ts";
+
+function setUp() {
+  const deferred: (() => void)[] = [];
+  const state = { nowMs: 0, ageMs: 0, reportsTables: false, reads: 0 };
+  const watches = new Watches({
+    id: 1,
+    environment: { defer: (run) => void deferred.push(run), monotonicMs: () => state.nowMs },
+    gate: { ageMs: () => state.ageMs },
+    driver: {
+      reportTables: (isOn) => {
+        state.reportsTables = isOn;
+      },
+      recordRead: () => state.reads++,
+    },
+    refuseRead: () => null,
+  });
+  /** `events` receives the index of a change, or the code of a failure. */
+  const add = (tables: string[], after: number, user = "ana") => {
+    const events: (number | string)[] = [];
+    const { cancel } = watches.add(
+      { tables, after, user },
+      { changed: ({ index }) => events.push(index), failed: ({ code }) => events.push(code) },
+    );
+    for (const run of deferred.splice(0)) run();
+    return { events, cancel };
+  };
+  return { watches, state, add };
+}
+
+describe("watches", () => {
+  test("a watch is notified once, and only by a later change to one of its tables", () => {
+    const { watches, add } = setUp();
+    const { events } = add(["a", "b"], 5);
+    watches.applied(5, ["a"]);
+    watches.applied(6, ["c"]);
+    watches.applied(7, ["b", "a"]);
+    watches.applied(8, ["a"]);
+    expect(events).toEqual([7]);
+  });
+
+  test("a change between the read and the watch is reported immediately", () => {
+    const { watches, add } = setUp();
+    watches.applied(4, null);
+    watches.applied(6, ["a"]);
+    const found = [add(["a"], 5), add(["b"], 5), add(["b"], 3), add([], 5)];
+    expect(found.map(({ events }) => events)).toEqual([[6], [], [4], [6]]);
+  });
+
+  test("a change to unknown tables notifies every watch", () => {
+    const { watches, add } = setUp();
+    const found = [add(["a"], 5), add([], 5)];
+    watches.applied(6, null);
+    expect(found.map(({ events }) => events)).toEqual([[6], [6]]);
+  });
+
+  test("a change is not forgotten when a repair moves the database back", () => {
+    const { watches, add } = setUp();
+    watches.applied(9, ["a"]);
+    watches.applied(3, null);
+    expect(add(["a"], 5).events).toEqual([9]);
+  });
+
+  test("a node that cannot confirm that it is up to date rejects its watches", () => {
+    const { watches, state, add } = setUp();
+    const { events } = add(["a"], 5);
+    watches.sweep();
+    expect(events).toEqual([]);
+    state.ageMs = 5_000;
+    watches.sweep();
+    expect(events).toEqual(["UNAVAILABLE"]);
+  });
+
+  test("a waiting watch counts as a read, and the writer stops reporting tables after the last one", () => {
+    const { watches, state, add } = setUp();
+    const { cancel } = add(["a"], 5);
+    state.nowMs = 60_000;
+    watches.sweep();
+    expect(state).toMatchObject({ reportsTables: true, reads: 2 });
+    cancel();
+    state.nowMs = 120_000;
+    watches.sweep();
+    expect(state).toMatchObject({ reportsTables: false, reads: 2 });
+  });
+
+  test("each user has a separate limit", () => {
+    const { add } = setUp();
+    const [first] = Array.from({ length: 10_000 }, () => add(["a"], 5));
+    expect(add(["a"], 5).events).toEqual(["LIMIT_EXCEEDED"]);
+    expect(add(["a"], 5, "bo").events).toEqual([]);
+    first?.cancel();
+    expect(add(["a"], 5).events).toEqual([]);
+  });
+});
