@@ -19,6 +19,7 @@ const ENTRIES = [
   "src/adapters/drizzle/index.ts",
   "src/adapters/knex/index.ts",
   "src/adapters/kysely/index.ts",
+  "src/jobs/index.ts",
   "src/libsql/index.ts",
   "src/migrate/index.ts",
   "src/adapters/opentelemetry/index.ts",

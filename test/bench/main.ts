@@ -10,6 +10,7 @@ import { compareBuilds } from "./compare-builds.ts";
 import { catchUp, failover, restart } from "./fault-metrics.ts";
 import { halfLoad } from "./half-load-metric.ts";
 import { http } from "./http-metric.ts";
+import { jobs } from "./jobs-metric.ts";
 import { readLocal } from "./local-metric.ts";
 import { overload } from "./overload-metric.ts";
 import { printPeers } from "./peers.ts";
@@ -55,6 +56,7 @@ const METRICS: { readonly [name: string]: (settings: Settings, print: Print) => 
   archive,
   restore,
   reset,
+  jobs,
 };
 
 function alone(metric: Metric, args: readonly string[] = []) {

@@ -58,8 +58,8 @@ export const USAGE = `node --import tsx test/bench/main.ts [--metric NAME,NAME] 
   --callers LIST   default 1,16,64,256
   --how LIST       ways to lose the leader, default SIGKILL,SIGSTOP,stop,cable (failover)
   --trials 10      of each way to lose the leader (failover)
-  --rows 10000000  rows of the largest table (growth)
-  --entries 100000 entries that the follower misses (catchUp)
+  --rows 10000000  rows of the largest table (growth); the backlog, up to a million (jobs)
+  --entries 100000 entries that the follower misses (catchUp); maximum jobs per turn (jobs)
   --mib 1024       size of the database (restart, restore)
   --tls            encrypt all connections (not unaryWrite, overload)
   --peers DIR      directory of run.py: measures etcd and dqlite in the same hour (write, readLinearizable)

@@ -7,6 +7,7 @@ import Sqlite from "better-sqlite3";
 import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
 import { runProgram } from "../../src/cli/program.ts";
 import { readFileContent } from "../../src/engine/content/content-digest.ts";
+import { Jobs } from "../../src/jobs/index.ts";
 import { removeDirectory } from "../../src/std/files.ts";
 import { TestCluster } from "../../src/testing/cluster.ts";
 import { freePorts } from "../../src/testing/free-ports.ts";
@@ -212,6 +213,20 @@ describe("one cluster", () => {
     const numbers = "SELECT 1 AS n UNION ALL SELECT n + 1 FROM numbers WHERE n < 500000";
     await sql(`WITH RECURSIVE numbers AS (${numbers}) SELECT count(*) FROM numbers`);
     await succeeds(/ numbers WHERE n < \?\) SELECT count\(\*\) FROM numbers\n/, "status", "--slow");
+  });
+
+  test("balsa jobs lists, cancels and retries a job", async () => {
+    const jobs = new Jobs(cluster.connect());
+    await jobs.addMany("mail", [{ payload: 1, key: "first" }, { payload: 2 }]);
+    await succeeds("cancelled job 1\n", "jobs", "cancel", "1");
+    await succeeds(
+      /error\n +1 +mail +cancelled +0 +first\n$/,
+      "jobs",
+      "list",
+      "--state",
+      "cancelled",
+    );
+    await succeeds("requeued job 1\n", "jobs", "retry", "1");
   });
 
   test("balsa blob stores, lists, returns and removes a file", async () => {

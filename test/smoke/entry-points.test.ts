@@ -27,6 +27,10 @@ const PROGRAMS: Record<string, string> = {
     const { integer, sqliteTable } = await import("drizzle-orm/sqlite-core");
     const orm = entry.drizzle(url);
     return orm.select().from(sqliteTable("t", { n: integer() })).get().finally(() => orm.$client.close());`,
+  "balsa/jobs": `
+    const jobs = new entry.Jobs(db);
+    await jobs.add("echo", { n: 7 });
+    return new Promise((resolve) => jobs.work("echo", {}, (job) => resolve(job.payload))).finally(() => jobs.stop());`,
   "balsa/knex": `
     const k = (await import("knex")).default({ client: entry.knexClient(url) });
     return k("t").first().finally(() => k.destroy());`,

@@ -1,0 +1,201 @@
+/**
+ * The job tables and the statements that read and write them (docs/decisions/jobs.md).
+ *
+ * Times are milliseconds of log time. Searches name their index, because the distribution of states changes constantly.
+ */
+
+import type { Database, Transaction } from "../client/index.ts";
+import { messageOf } from "../std/error-message.ts";
+import { JOB_STATES } from "./job.ts";
+
+export const ATTEMPTS_DEFAULT = 20;
+/** Maximum size of a payload. The payloads that one statement claims must fit in its result. */
+export const PAYLOAD_BYTES_MAX = 128 * 1024;
+/** Maximum number of jobs that one request claims or reports. */
+export const BATCH_JOBS = 250;
+/** Maximum number of rows that one maintenance statement changes. */
+const MAINTENANCE_ROWS = 1_000;
+/** A job runs alone in its process after this many of its leases have expired in a row. */
+const LOSSES_TO_ISOLATE = 2;
+/** A job fails after this many of its leases have expired in a row. */
+const LOSSES_TO_FAIL = 5;
+
+const CLOCK = "CAST(round(unixepoch('subsec') * 1000) AS INTEGER)";
+/** A subquery is evaluated once per statement instead of once per row. */
+const NOW = `(SELECT ${CLOCK})`;
+const IS_SUSPECT = `(losses >= ${LOSSES_TO_ISOLATE})`;
+
+/** Ids are never reused and `claims` only grows, so the two together identify an attempt. */
+const JOB_TABLES = `
+CREATE TABLE IF NOT EXISTS db_job (
+  id INTEGER PRIMARY KEY AUTOINCREMENT,
+  name TEXT NOT NULL,
+  key TEXT,
+  state TEXT NOT NULL DEFAULT 'waiting' CHECK (${JOB_STATES.map((state) => `state = '${state}'`).join(" OR ")}),
+  priority INTEGER NOT NULL DEFAULT 0,
+  max_attempts INTEGER NOT NULL DEFAULT ${ATTEMPTS_DEFAULT},
+  failures INTEGER NOT NULL DEFAULT 0,
+  losses INTEGER NOT NULL DEFAULT 0,
+  claims INTEGER NOT NULL DEFAULT 0,
+  run_at INTEGER NOT NULL DEFAULT (${CLOCK}),
+  due_at INTEGER CHECK ((due_at IS NOT NULL) = (state IN ('delayed', 'running'))),
+  finished_at INTEGER,
+  progress REAL,
+  error TEXT,
+  payload TEXT NOT NULL DEFAULT 'null'
+    CHECK (json_valid(payload) AND length(CAST(payload AS BLOB)) <= ${PAYLOAD_BYTES_MAX})
+);
+CREATE UNIQUE INDEX IF NOT EXISTS db_job_key ON db_job(name, key) WHERE key IS NOT NULL;
+CREATE INDEX IF NOT EXISTS db_job_waiting ON db_job(name, ${IS_SUSPECT}, priority DESC, id) WHERE state = 'waiting';
+CREATE INDEX IF NOT EXISTS db_job_due ON db_job(name, state, due_at) WHERE due_at IS NOT NULL;
+CREATE INDEX IF NOT EXISTS db_job_finished ON db_job(name, state, finished_at) WHERE finished_at IS NOT NULL;
+CREATE TABLE IF NOT EXISTS db_job_schedule (
+  id TEXT PRIMARY KEY NOT NULL,
+  last_at INTEGER NOT NULL
+);
+`;
+
+export function isWithoutJobTables(error: unknown): boolean {
+  return /^no such (table|index): db_job/.test(messageOf(error));
+}
+
+export async function createJobTables(target: Database | Transaction): Promise<void> {
+  await target.exec(JOB_TABLES);
+}
+
+/** Calls `run`. If the tables do not exist, creates them and calls it again. */
+export async function withJobTables<T>(
+  target: Database | Transaction,
+  run: () => Promise<T>,
+): Promise<T> {
+  try {
+    return await run();
+  } catch (error) {
+    if (!isWithoutJobTables(error)) throw error;
+    await createJobTables(target);
+    return await run();
+  }
+}
+
+// --- adding and managing ---------------------------------------------------------------------------------------------
+
+/** :jobs is a JSON array of [key, priority, maxAttempts, runAt, delayMs, payload]. Ids increase in that order. */
+export const ADD = `INSERT INTO db_job(name, key, priority, max_attempts, run_at, state, due_at, payload)
+SELECT :name, value ->> 0, value ->> 1, value ->> 2, at, iif(at > ${NOW}, 'delayed', 'waiting'),
+  iif(at > ${NOW}, at, NULL), value ->> 5
+FROM (SELECT key AS position, value, coalesce(value ->> 3, ${NOW} + (value ->> 4)) AS at FROM json_each(:jobs))
+WHERE true ORDER BY position
+ON CONFLICT DO NOTHING RETURNING id, key`;
+
+export const FIND_KEYS = `SELECT db_job.id, db_job.key FROM json_each(:keys) CROSS JOIN db_job INDEXED BY db_job_key
+WHERE name = :name AND db_job.key = value`;
+
+const JOB_COLUMNS =
+  "id, name, payload, key, max_attempts AS maxAttempts, run_at AS runAt, failures";
+const INFO = `SELECT ${JOB_COLUMNS}, state, priority, progress, error, due_at AS dueAt, finished_at AS finishedAt FROM db_job`;
+
+export const GET = `${INFO} WHERE id = :id`;
+
+export const LIST = `${INFO} WHERE id < :before AND name = coalesce(:name, name) AND state = coalesce(:state, state)
+ORDER BY id DESC LIMIT :limit`;
+
+export const CANCEL = `UPDATE db_job SET state = 'cancelled', due_at = NULL, finished_at = ${NOW}
+WHERE id = :id AND state IN ('delayed', 'waiting', 'running')`;
+
+/** Increments `claims` so that the result of STATUS changes, which wakes the workers. */
+export const RETRY = `UPDATE db_job SET state = 'waiting', due_at = NULL, finished_at = NULL, failures = 0, losses = 0,
+  claims = claims + 1, progress = NULL
+WHERE id = :id AND state IN ('delayed', 'failed', 'cancelled')`;
+
+// --- working ---------------------------------------------------------------------------------------------------------
+
+const waiting = (isSuspect: string) => `FROM db_job INDEXED BY db_job_waiting
+  WHERE name = :name AND state = 'waiting' AND ${IS_SUSPECT} = ${isSuspect} ORDER BY priority DESC, id`;
+
+const due = (state: string) => `FROM db_job INDEXED BY db_job_due
+  WHERE name = :name AND state = '${state}' AND due_at IS NOT NULL`;
+
+const finished = (state: string) => `FROM db_job INDEXED BY db_job_finished
+  WHERE name = :name AND state = '${state}' AND finished_at IS NOT NULL`;
+
+const RETENTION = [
+  ["completed", ":keepCompletedMs"],
+  ["failed", ":keepFailedMs"],
+  ["cancelled", ":keepFailedMs"],
+] as const;
+
+export const CLAIM = `UPDATE db_job SET state = 'running', claims = claims + 1, due_at = ${NOW} + :leaseMs, progress = NULL
+WHERE id IN (SELECT id ${waiting(":isSuspect")} LIMIT :count)
+RETURNING ${JOB_COLUMNS}, priority, claims`;
+
+/** The fence for one attempt, and for a JSON array of [id, claims]. */
+const IS_HELD = "id = :id AND claims = :claims AND state = 'running'";
+const ARE_HELD = `id IN (SELECT value ->> 0 FROM json_each(:attempts)) AND state = 'running'
+  AND (+id, claims) IN (SELECT value ->> 0, value ->> 1 FROM json_each(:attempts))`;
+
+export const COMPLETE = `UPDATE db_job SET state = 'completed', due_at = NULL, finished_at = ${NOW} WHERE ${ARE_HELD}`;
+
+export const RELEASE = `UPDATE db_job SET state = 'waiting', due_at = NULL WHERE ${ARE_HELD}`;
+
+export const FAIL = `UPDATE db_job SET failures = failures + 1, losses = 0, error = :error,
+  state = iif(failures + 1 < max_attempts, 'delayed', 'failed'),
+  due_at = iif(failures + 1 < max_attempts, ${NOW} + :delayMs, NULL),
+  finished_at = iif(failures + 1 < max_attempts, NULL, ${NOW})
+WHERE ${IS_HELD}`;
+
+export const PROGRESS = `UPDATE db_job SET progress = :progress WHERE ${IS_HELD}`;
+
+export const RENEW = `UPDATE db_job SET due_at = ${NOW} + :leaseMs WHERE ${ARE_HELD}`;
+
+/** Returns the positions of the attempts that have lost their job. A handler may continue after completing its job. */
+export const LOST = `SELECT attempt.key AS position FROM json_each(:attempts) AS attempt WHERE NOT EXISTS (
+  SELECT 1 FROM db_job WHERE id = value ->> 0 AND claims = value ->> 1 AND state IN ('running', 'completed'))`;
+
+const LEASE_ERROR =
+  "the lease expired: the worker crashed, lost its connection, or blocked its event loop for longer than leaseMs";
+
+export const EXPIRE = `UPDATE db_job SET losses = losses + 1, due_at = NULL, error = '${LEASE_ERROR}',
+  state = iif(losses + 1 < ${LOSSES_TO_FAIL}, 'waiting', 'failed'),
+  finished_at = iif(losses + 1 < ${LOSSES_TO_FAIL}, NULL, ${NOW})
+WHERE id IN (SELECT id ${due("running")} AND due_at <= ${NOW} LIMIT ${MAINTENANCE_ROWS})`;
+
+export const PROMOTE = `UPDATE db_job SET state = 'waiting', due_at = NULL
+WHERE id IN (SELECT id ${due("delayed")} AND due_at <= ${NOW} ORDER BY due_at LIMIT ${MAINTENANCE_ROWS})`;
+
+const expired = RETENTION.map(([state, keepMs]) => {
+  return `SELECT id ${finished(state)} AND finished_at <= ${NOW} - ${keepMs}`;
+});
+
+export const PRUNE = `DELETE FROM db_job WHERE id IN (${expired.join(" UNION ALL ")} LIMIT ${MAINTENANCE_ROWS})`;
+
+/** Pruning is deferred by one lease, so that it deletes many jobs at once. */
+const dueTimes = [
+  ...["delayed", "running"].map((state) => `SELECT min(due_at) AS at ${due(state)}`),
+  ...RETENTION.map(([state, keepMs]) => {
+    return `SELECT min(finished_at) + ${keepMs} + :leaseMs ${finished(state)}`;
+  }),
+];
+
+/**
+ * What there is to do for one job name. A live query skips results that equal the previous one, so `next` and `suspect`
+ * identify the first job instead of being booleans.
+ */
+export const STATUS = `SELECT (SELECT id || '.' || claims ${waiting("0")} LIMIT 1) AS next,
+  (SELECT id || '.' || claims ${waiting("1")} LIMIT 1) AS suspect,
+  (SELECT min(at) FROM (${dueTimes.join(" UNION ALL ")})) AS dueAt`;
+
+export const LOG_TIME = `SELECT ${CLOCK} AS now`;
+
+// --- schedules -------------------------------------------------------------------------------------------------------
+
+export const REGISTER_SCHEDULE = `INSERT INTO db_job_schedule(id, last_at) VALUES (:id, ${NOW}) ON CONFLICT DO NOTHING`;
+
+/** True if the run at :runAt is due, and no other instance has advanced the schedule since :lastAt was read. */
+const IS_RUN_DUE = `id = :id AND last_at = :lastAt AND :runAt <= ${NOW}`;
+
+export const ADD_SCHEDULED = `INSERT INTO db_job(name, payload, priority, max_attempts, run_at)
+SELECT :name, :payload, :priority, :maxAttempts, :runAt FROM db_job_schedule WHERE ${IS_RUN_DUE}`;
+
+export const ADVANCE_SCHEDULE = `UPDATE db_job_schedule SET last_at = ${NOW} WHERE ${IS_RUN_DUE}`;
+
+export const READ_SCHEDULE = `SELECT last_at AS lastAt, ${CLOCK} AS now FROM db_job_schedule WHERE id = :id`;

@@ -1,0 +1,415 @@
+/**
+ * Runs the jobs of one name.
+ *
+ * A worker has at most one request in flight. Each of these rounds is an atomic batch that reports outcomes, renews leases,
+ * performs any maintenance that is due, and claims jobs for the free slots. Batches therefore grow with the load.
+ */
+
+import { inspect } from "node:util";
+import type { Database, StatementInput, Transaction } from "../client/index.ts";
+import { BalsaError } from "../model/errors.ts";
+import { checkNames } from "../model/option-names.ts";
+import { backoffMs } from "../std/backoff.ts";
+import { clearTimeout, nextTurn, performance, setTimeout } from "../std/timers.ts";
+import { Alarm, ERROR_PAUSE_MS } from "./alarm.ts";
+import type { Job, JobContext, JobHandler } from "./job.ts";
+import {
+  checkFunctionOption,
+  checkInteger,
+  checkText,
+  checkTransaction,
+  DAY_MS,
+  DURATION_MS_MAX,
+  invalid,
+  type WorkOptions,
+} from "./job-options.ts";
+import * as sql from "./job-tables.ts";
+
+const RENEWALS_PER_LEASE = 4;
+const PROGRESS_MS = 1_000;
+/** Keeps a round within the limit on statements per batch. */
+const PROGRESS_JOBS_MAX = 5_000;
+/** An idle worker reads log time at least this often, because local timers drift and stop while the machine is suspended. */
+const IDLE_MS_MAX = 60_000;
+const ERROR_LENGTH_MAX = 2_000;
+const NEVER = Number.POSITIVE_INFINITY;
+
+/** A row returned by CLAIM. */
+interface Claimed extends Omit<Job<string>, "attempt" | "runAt"> {
+  readonly runAt: number;
+  readonly failures: number;
+  readonly priority: number;
+  readonly claims: number;
+}
+
+/** The row returned by STATUS. */
+interface QueueStatus {
+  readonly next: string | null;
+  readonly suspect: string | null;
+  readonly dueAt: number | null;
+}
+
+type AttemptOutcome =
+  | { readonly kind: "completed" | "released" }
+  | { readonly kind: "failed"; readonly error: string; readonly delayMs: number };
+
+interface Attempt {
+  readonly id: number;
+  readonly claims: number;
+  readonly abort: AbortController;
+  /** Progress that has not been sent yet. */
+  progress: number | null;
+}
+
+/** All workers in this process. A crash affects them all, even if they use different clients. */
+const workers = new Set<Worker>();
+/** The worker that is running a job suspected of crashing its process, or is waiting to run one. The others claim nothing. */
+let isolating: Worker | null = null;
+
+export class Worker {
+  readonly #db: Database;
+  readonly #handler: JobHandler;
+  readonly #concurrency: number;
+  readonly #backoffMs: (attempt: number) => number;
+  /** The parameters of STATUS. */
+  readonly #queue: Readonly<
+    { name: string } & Record<"leaseMs" | "keepCompletedMs" | "keepFailedMs", number>
+  >;
+  readonly #alarm = new Alarm();
+  readonly #running = new Set<Attempt>();
+  /** Attempts that have ended, until the database has recorded their outcome. */
+  readonly #ended = new Map<Attempt, AttemptOutcome>();
+  /** The last attempt that ran in isolation. */
+  #suspect: Attempt | null = null;
+  #isClaiming = false;
+  #isStopping = false;
+  #graceTimer: NodeJS.Timeout | undefined;
+  #graceEndsAt = NEVER;
+
+  // These are cleared before a round is sent, so that its response cannot overwrite a newer result of the live query.
+  #hasNext = true;
+  #hasSuspect = false;
+  /** The log time at which maintenance is due. */
+  #dueAt = 0;
+
+  /** Log time minus the monotonic clock. It only decides when to send a round; the statements compare log time. */
+  #clockOffset = 0;
+  // These are times on the monotonic clock.
+  #renewAt = 0;
+  #pollAt = 0;
+
+  constructor(db: Database, name: string, options: WorkOptions, handler: JobHandler) {
+    const names = ["concurrency", "leaseMs", "backoffMs", "keepCompletedMs", "keepFailedMs"];
+    checkNames("work", options, names);
+    const { concurrency = 1, leaseMs = 20_000, backoffMs = defaultBackoffMs } = options;
+    const { keepCompletedMs = DAY_MS, keepFailedMs = 30 * DAY_MS } = options;
+    this.#db = db;
+    this.#handler = checkFunctionOption("handler", handler);
+    this.#concurrency = checkInteger("concurrency", concurrency, 1, 10_000);
+    this.#backoffMs = checkFunctionOption("backoffMs", backoffMs);
+    this.#queue = {
+      name: checkText("name", name),
+      leaseMs: checkInteger("leaseMs", leaseMs, 100, DAY_MS),
+      keepCompletedMs: checkInteger("keepCompletedMs", keepCompletedMs, 0, DURATION_MS_MAX),
+      keepFailedMs: checkInteger("keepFailedMs", keepFailedMs, 0, DURATION_MS_MAX),
+    };
+  }
+
+  /** Runs until `stop` is called and every outcome is recorded, or the grace period is over. Never rejects. */
+  async run(onError: (error: unknown) => void): Promise<void> {
+    const done = new AbortController();
+    workers.add(this);
+    void this.#watch(done.signal, onError);
+    while (!this.#isStopping || this.#isBusy) {
+      this.#updateIsolation();
+      const delayMs = this.#nextRoundAt() - performance.now();
+      if (delayMs > 0) {
+        await this.#alarm.sleep(delayMs);
+        continue;
+      }
+      try {
+        await this.#round();
+      } catch (error) {
+        onError(error);
+        // Jobs that could not be released restart when their leases expire.
+        if (performance.now() >= this.#graceEndsAt) break;
+        this.#pollAt = 0;
+        await this.#alarm.sleep(ERROR_PAUSE_MS);
+      }
+      if (isolating !== this) isolating?.wake();
+      // Lets handlers that finish immediately share the next round.
+      await nextTurn();
+    }
+    this.#releaseAll();
+    clearTimeout(this.#graceTimer);
+    done.abort();
+    workers.delete(this);
+    if (isolating === this) isolating = null;
+    for (const worker of workers) worker.wake();
+  }
+
+  /** Stops claiming jobs, and releases those that are still running after `graceMs`. */
+  stop(graceMs: number): void {
+    const endsAt = performance.now() + graceMs;
+    if (!workers.has(this) || endsAt >= this.#graceEndsAt) return;
+    this.#isStopping = true;
+    this.#graceEndsAt = endsAt;
+    clearTimeout(this.#graceTimer);
+    this.#graceTimer = setTimeout(() => this.#releaseAll(), graceMs);
+    this.wake();
+  }
+
+  wake(): void {
+    this.#alarm.wake();
+  }
+
+  get #isBusy(): boolean {
+    return this.#isClaiming || this.#running.size > 0 || this.#ended.size > 0;
+  }
+
+  /** Wakes the worker when its queue changes. While the live query fails, the worker polls instead. */
+  async #watch(signal: AbortSignal, onError: (error: unknown) => void): Promise<void> {
+    const status = this.#db.prepare<QueueStatus>(sql.STATUS).with({ signal });
+    const pause = new Alarm();
+    signal.addEventListener("abort", () => pause.wake());
+    let isReported = false;
+    while (!signal.aborted) {
+      try {
+        for await (const { rows } of status.watch(this.#queue)) {
+          isReported = false;
+          const latest = rows[0] as QueueStatus;
+          // Another process may have claimed the suspect for which this process is draining.
+          if (this.#hasSuspect && latest.suspect === null) this.#pollAt = 0;
+          this.#observe(latest);
+        }
+      } catch (error) {
+        if (signal.aborted) return;
+        if (!isReported && !sql.isWithoutJobTables(error)) {
+          isReported = true;
+          onError(error);
+        }
+      }
+      this.#pollAt = 0;
+      this.wake();
+      if (!signal.aborted) await pause.sleep(ERROR_PAUSE_MS);
+    }
+  }
+
+  #observe({ next, suspect, dueAt }: QueueStatus): void {
+    this.#hasNext ||= next !== null;
+    this.#hasSuspect ||= suspect !== null;
+    this.#dueAt = Math.min(this.#dueAt, dueAt ?? NEVER);
+    this.wake();
+  }
+
+  /** Reserves the process while a suspect is waiting or running. */
+  #updateIsolation(): void {
+    const isNeeded = (this.#hasSuspect && !this.#isStopping) || this.#isRunningSuspect;
+    if (isNeeded) isolating ??= this;
+    else if (isolating === this) {
+      isolating = null;
+      for (const worker of workers) worker.wake();
+    }
+  }
+
+  get #isRunningSuspect(): boolean {
+    const suspect = this.#suspect;
+    return suspect !== null && (this.#running.has(suspect) || this.#ended.has(suspect));
+  }
+
+  /** Returns how many jobs the next round may claim. */
+  #capacity(): number {
+    if (this.#isStopping) return 0;
+    if (isolating === null) return Math.min(this.#concurrency - this.#running.size, sql.BATCH_JOBS);
+    return isolating === this && ![...workers].some((worker) => worker.#isBusy) ? 1 : 0;
+  }
+
+  #nextRoundAt(): number {
+    const hasWork = isolating === this || this.#hasNext;
+    if (this.#ended.size > 0 || (hasWork && this.#capacity() > 0)) return 0;
+    const renewAt = this.#running.size > 0 ? this.#renewAt : NEVER;
+    return Math.min(renewAt, this.#pollAt, this.#dueAt - this.#clockOffset);
+  }
+
+  async #round(): Promise<void> {
+    const startedAt = performance.now();
+    const { name, leaseMs, ...retention } = this.#queue;
+    const ended = [...this.#ended].slice(0, sql.BATCH_JOBS);
+    const statements = outcomeStatements(ended);
+    const add = (sql: string, args: StatementInput["args"] = []) =>
+      statements.push({ sql, args }) - 1;
+
+    // Leases are renewed before any are expired, so a worker never expires its own.
+    const isDue = startedAt >= Math.min(this.#pollAt, this.#dueAt - this.#clockOffset);
+    const isRenewing = isDue || startedAt >= this.#renewAt;
+    const renewed = isRenewing ? [...this.#running, ...this.#ended.keys()] : [];
+    let lostAt = -1;
+    if (renewed.length > 0) {
+      const attempts = encodeAttempts(renewed);
+      add(sql.RENEW, { attempts, leaseMs });
+      lostAt = add(sql.LOST, { attempts });
+    }
+    const reporting = renewed
+      .filter(({ progress }) => progress !== null)
+      .slice(0, PROGRESS_JOBS_MAX);
+    for (const attempt of reporting) {
+      const { id, claims, progress } = attempt;
+      add(sql.PROGRESS, { id, claims, progress });
+      attempt.progress = null;
+    }
+    if (isDue) {
+      add(sql.EXPIRE, { name });
+      add(sql.PROMOTE, { name });
+      add(sql.PRUNE, { name, ...retention });
+    }
+    const count = this.#capacity();
+    const isSuspect = isolating === this;
+    const claimedAt = count > 0 ? add(sql.CLAIM, { name, leaseMs, count, isSuspect }) : -1;
+    const statusAt = add(sql.STATUS, this.#queue);
+    const timeAt = add(sql.LOG_TIME);
+
+    this.#hasNext = false;
+    this.#hasSuspect = false;
+    this.#dueAt = NEVER;
+    this.#pollAt = startedAt + IDLE_MS_MAX;
+    this.#isClaiming = count > 0;
+    const results = await sql
+      .withJobTables(this.#db, () => this.#db.batch<object>(statements))
+      .finally(() => {
+        this.#isClaiming = false;
+      });
+    const rowsAt = <R>(at: number) => (results[at]?.rows ?? []) as readonly R[];
+
+    for (const { now } of rowsAt<{ now: number }>(timeAt)) {
+      this.#clockOffset = now - performance.now();
+    }
+    for (const [attempt] of ended) this.#ended.delete(attempt);
+    if (isRenewing) {
+      const hasProgress = renewed.some(({ progress }) => progress !== null);
+      const intervalMs = Math.min(leaseMs / RENEWALS_PER_LEASE, hasProgress ? PROGRESS_MS : NEVER);
+      this.#renewAt = startedAt + intervalMs;
+    }
+    for (const { position } of rowsAt<{ position: number }>(lostAt)) {
+      const attempt = renewed[position] as Attempt;
+      if (this.#running.has(attempt)) attempt.abort.abort(lostError(attempt));
+    }
+    for (const status of rowsAt<QueueStatus>(statusAt)) this.#observe(status);
+    const claimed = [...rowsAt<Claimed>(claimedAt)];
+    for (const row of claimed.sort((a, b) => b.priority - a.priority || a.id - b.id)) {
+      const { id, claims } = row;
+      const attempt: Attempt = { id, claims, abort: new AbortController(), progress: null };
+      if (isSuspect) this.#suspect = attempt;
+      if (this.#isStopping) this.#ended.set(attempt, { kind: "released" });
+      else void this.#execute(attempt, row);
+    }
+  }
+
+  async #execute(attempt: Attempt, row: Claimed): Promise<void> {
+    this.#running.add(attempt);
+    let outcome: AttemptOutcome = { kind: "completed" };
+    try {
+      await this.#handler(jobOf(row), this.#contextOf(attempt));
+    } catch (error) {
+      outcome = this.#failure(error, row.failures + 1);
+    }
+    if (this.#running.delete(attempt)) this.#ended.set(attempt, outcome);
+    this.wake();
+  }
+
+  #contextOf(attempt: Attempt): JobContext {
+    return {
+      // Node creates the signal on first use, which takes longer than an empty job.
+      get signal() {
+        return attempt.abort.signal;
+      },
+      complete: async (tx: Transaction) => {
+        const statement = checkTransaction(tx).prepare(sql.COMPLETE);
+        const { changes } = await statement.run({ attempts: encodeAttempts([attempt]) });
+        if (changes === 0) throw lostError(attempt);
+      },
+      progress: (fraction) => {
+        if (typeof fraction !== "number" || !(fraction >= 0 && fraction <= 1)) {
+          throw invalid("progress", "must be a number from 0 to 1");
+        }
+        attempt.progress = fraction;
+        this.#renewAt = Math.min(this.#renewAt, performance.now() + PROGRESS_MS);
+        this.wake();
+      },
+    };
+  }
+
+  #failure(thrown: unknown, attempt: number): AttemptOutcome {
+    let error = describe(thrown);
+    let delayMs: number;
+    try {
+      const given = Math.min(Math.round(this.#backoffMs(attempt)), DURATION_MS_MAX);
+      delayMs = checkInteger("backoffMs", given, 0, DURATION_MS_MAX);
+    } catch (backoffError) {
+      error += `\nThe default backoff was used because of ${describe(backoffError)}`;
+      delayMs = Math.round(defaultBackoffMs(attempt));
+    }
+    return { kind: "failed", error, delayMs };
+  }
+
+  #releaseAll(): void {
+    const attempts = [...this.#running];
+    this.#running.clear();
+    for (const attempt of attempts) {
+      this.#ended.set(attempt, { kind: "released" });
+      attempt.abort.abort(new BalsaError("CANCELLED", "the worker is shutting down"));
+    }
+    this.wake();
+  }
+}
+
+function defaultBackoffMs(attempt: number): number {
+  return backoffMs(1_000, attempt - 1, 3_600_000) * (0.75 + Math.random() / 4);
+}
+
+function jobOf({ id, name, payload, key, failures, maxAttempts, runAt }: Claimed): Job {
+  const attempt = failures + 1;
+  return {
+    id,
+    name,
+    payload: JSON.parse(payload),
+    key,
+    attempt,
+    maxAttempts,
+    runAt: new Date(runAt),
+  };
+}
+
+/** Returns the stack and causes of an error. The round trip through UTF-8 replaces unpaired surrogates. */
+function describe(thrown: unknown): string {
+  const text = typeof thrown === "string" && thrown !== "" ? thrown : inspect(thrown);
+  return Buffer.from(text.slice(0, ERROR_LENGTH_MAX)).toString();
+}
+
+function lostError({ id }: Attempt): BalsaError {
+  const message = `this attempt no longer holds job ${id}: the job has finished or was cancelled, or its lease expired`;
+  return new BalsaError("CANCELLED", message, { facts: { job: `${id}` } });
+}
+
+function encodeAttempts(attempts: readonly Attempt[]): string {
+  return JSON.stringify(attempts.map(({ id, claims }) => [id, claims]));
+}
+
+/** The statements are fenced, so they can be sent again after an error. */
+function outcomeStatements(ended: readonly [Attempt, AttemptOutcome][]): StatementInput[] {
+  const statements: StatementInput[] = [];
+  const attempts = { completed: [] as Attempt[], released: [] as Attempt[] };
+  for (const [attempt, outcome] of ended) {
+    const { id, claims } = attempt;
+    if (outcome.kind === "failed") {
+      const { error, delayMs } = outcome;
+      statements.push({ sql: sql.FAIL, args: { id, claims, error, delayMs } });
+    } else attempts[outcome.kind].push(attempt);
+  }
+  for (const [text, some] of [
+    [sql.COMPLETE, attempts.completed],
+    [sql.RELEASE, attempts.released],
+  ] as const) {
+    if (some.length > 0) statements.push({ sql: text, args: { attempts: encodeAttempts(some) } });
+  }
+  return statements;
+}

@@ -1,0 +1,188 @@
+/** Tests the job queue on a real cluster, with worker processes that crash, pause and lose the leader. */
+
+import { type ChildProcess, fork } from "node:child_process";
+import { once } from "node:events";
+import { join } from "node:path";
+import { EntitySchema } from "typeorm";
+import { afterAll, afterEach, beforeAll, expect, test, vi } from "vitest";
+import { BalsaDataSource } from "../../../src/adapters/typeorm/index.ts";
+import type { Database } from "../../../src/client/index.ts";
+import { Jobs } from "../../../src/jobs/index.ts";
+import { TestCluster } from "../../../src/testing/cluster.ts";
+import { balsa } from "../../cli/command.ts";
+import { cases, seed } from "../../support/cases.ts";
+import { randomOf } from "../../support/random.ts";
+
+let cluster: TestCluster;
+let db: Database;
+let jobs: Jobs;
+const children = new Set<ChildProcess>();
+
+beforeAll(async () => {
+  cluster = await TestCluster.start();
+  db = cluster.connect({ deadlineMs: 60_000 });
+  jobs = new Jobs(db);
+  // The ledger has no unique constraint, so that a duplicate would be stored.
+  await db.exec("CREATE TABLE ledger (name TEXT, job INTEGER)");
+});
+
+afterEach(async () => {
+  await jobs.stop({ graceMs: 0 });
+  await Promise.all([...children].map(kill));
+});
+
+afterAll(() => cluster?.stop());
+
+const until = <T>(check: () => T) => vi.waitUntil(check, { interval: 20, timeout: 100_000 });
+
+function startWorker(name: string, leaseMs: number): ChildProcess {
+  const args = [cluster.url, name, `${leaseMs}`];
+  const child = fork(join(import.meta.dirname, "worker-main.js"), args, { execArgv: [] });
+  children.add(child);
+  return child.once("exit", () => children.delete(child));
+}
+
+async function kill(child: ChildProcess): Promise<void> {
+  const exited = once(child, "exit");
+  child.kill("SIGKILL");
+  await exited;
+}
+
+async function ledgerOf(name: string): Promise<unknown[]> {
+  const rows = await db.sql`SELECT job FROM ledger WHERE name = ${name} ORDER BY job`.all();
+  return rows.map(({ job }) => job);
+}
+
+async function isFinished(name: string): Promise<boolean> {
+  const unfinished = db.sql`SELECT 1 FROM db_job WHERE name = ${name} AND finished_at IS NULL`;
+  return (await unfinished.get()) === undefined;
+}
+
+test("a job is added only if its transaction commits, which also creates the tables", async () => {
+  expect(await jobs.list()).toEqual([]);
+  const rolledBack = db.transaction(async (tx) => {
+    await jobs.add("order", 1, { tx });
+    throw new Error("out of stock");
+  });
+  await expect(rolledBack).rejects.toThrow("out of stock");
+  for (const options of [{}, { locking: "optimistic", raw: true, integers: "bigint" }] as const) {
+    const added = await db.transaction((tx) => jobs.add("order", 2, { tx, key: "2" }), options);
+    expect(added).toEqual({ id: 1, added: !("raw" in options) });
+  }
+  const nested = db.transaction(() => jobs.add("order", 3));
+  await expect(nested).rejects.toMatchObject({ code: "NESTED_CALL" });
+  expect(await jobs.list()).toMatchObject([{ payload: 2, state: "waiting" }]);
+});
+
+test("an idle worker runs delayed and scheduled jobs, and jobs that are inserted with SQL", async () => {
+  const errors: Error[] = [];
+  const own = new Jobs(db, { onError: (error) => errors.push(error) });
+  const seen = new Set<unknown>();
+  own.work("idle", {}, ({ payload }) => seen.add(payload));
+  const { id } = await own.add("idle", "delayed", { delayMs: 200 });
+  await until(() => isFinished("idle"));
+  await db.exec(`INSERT INTO db_job (name, payload) VALUES ('idle', '"inserted"')`);
+  await until(() => seen.has("inserted"));
+  own.schedule("idle", "* * * * * *", { payload: "scheduled" });
+  await until(() => seen.has("scheduled"));
+  await own.stop();
+  const { runAt, finishedAt } = (await own.get(id)) ?? {};
+  expect(Number(finishedAt)).toBeGreaterThanOrEqual(Number(runAt));
+  expect(errors).toEqual([]);
+});
+
+test("TypeORM's synchronize keeps the job and blob tables", async () => {
+  const { id } = await jobs.add("kept", null);
+  await db.blob.write("kept", Buffer.of(1));
+  const town = new EntitySchema({ name: "town", columns: { id: { type: Number, primary: true } } });
+  const source = new BalsaDataSource(cluster.url, { entities: [town], synchronize: true });
+  await (await source.initialize()).destroy();
+  expect(await jobs.get(id)).toMatchObject({ name: "kept" });
+  expect(await db.sql`SELECT name FROM db_blob_value`.all()).toEqual([{ name: "kept" }]);
+});
+
+test("a job that crashes its worker fails, and the jobs that ran beside it complete", async () => {
+  // The other jobs are still running whenever they share a process with the first one.
+  const payloads = [{ crashes: true, workMs: 0 }, ...Array(3).fill({ workMs: 100 })];
+  const added = await jobs.addMany(
+    "crash",
+    payloads.map((payload) => ({ payload })),
+  );
+  const [culprit, ...others] = added.map(({ id }) => id);
+  await until(() => {
+    if (children.size === 0) startWorker("crash", 300);
+    return isFinished("crash");
+  });
+  expect(await ledgerOf("crash")).toEqual(others);
+  const run = (...args: string[]) =>
+    balsa("jobs", ...args, "--endpoints", cluster.endpoints.join());
+  const { out } = await run("list", "crash", "--state", "failed");
+  expect(out).toMatch(new RegExp(`error\\n *${culprit} +crash +failed .*worker crashed.*\\n$`));
+  expect(await run("cancel", `${culprit}`, "999")).toMatchObject({
+    code: 1,
+    err: expect.stringContaining(`cannot cancel job ${culprit} (failed), job 999 (not found)`),
+  });
+});
+
+test("ten workers write exactly one ledger row per job despite kills, pauses and leader changes", {
+  timeout: 600_000,
+}, async () => {
+  const random = randomOf(seed);
+  const ids: number[] = [];
+  const add = async (count: number) => {
+    const some = Array.from({ length: count }, () => {
+      return { payload: { workMs: 20 + random() * 200 }, maxAttempts: 1_000 };
+    });
+    ids.push(...(await jobs.addMany("ledger", some)).map(({ id }) => id));
+  };
+  /** Adds jobs until a worker starts one, and returns that worker and job. */
+  const nextStart = async () => {
+    const starts: { child: ChildProcess; id: number }[] = [];
+    for (const child of children) {
+      child.removeAllListeners("message").once("message", (id: number) => {
+        if (starts.length > 0) return;
+        child.kill("SIGSTOP");
+        starts.push({ child, id });
+      });
+    }
+    await add(30);
+    await until(async () => {
+      if (starts.length === 0 && (await isFinished("ledger"))) await add(5);
+      return starts.length > 0;
+    });
+    return starts[0] as (typeof starts)[0];
+  };
+  for (let count = 0; count < 10; count += 1) startWorker("ledger", 1_500);
+
+  const restarted = db.prepare("SELECT 1 FROM db_job WHERE name = 'ledger' AND claims > 1");
+  const faults = ["kill", "pause", "leader"] as const;
+  for (let round = 0; round < cases(90) || (await restarted.get()) === undefined; round += 1) {
+    const fault = faults[round < faults.length ? round : Math.floor(random() * faults.length)];
+    const { child, id } = await nextStart();
+    if (fault === "kill") {
+      await kill(child);
+      startWorker("ledger", 1_500);
+    } else if (fault === "pause") {
+      // The worker resumes its attempt after another worker has finished the job.
+      await until(async () => (await jobs.get(id))?.finishedAt);
+      child.kill("SIGCONT");
+    } else {
+      child.kill("SIGCONT");
+      const leader = await cluster.leader();
+      await leader.kill();
+      await add(10);
+      leader.start();
+      await cluster.ready();
+    }
+  }
+
+  await until(async () => {
+    // On a busy machine, a job can lose enough leases in a row to fail.
+    for (const { id } of await jobs.list({ name: "ledger", state: "failed" })) await jobs.retry(id);
+    const completed = await jobs.list({ name: "ledger", state: "completed", limit: ids.length });
+    return completed.length === ids.length;
+  });
+  expect(children.size).toBe(10);
+  expect(await ledgerOf("ledger")).toEqual(ids);
+  await cluster.assertIdentical();
+});

@@ -1,0 +1,283 @@
+/** Tests the job queue on a local database. See e2e/jobs/ for real clusters and worker processes. */
+
+import { once } from "node:events";
+import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
+import { type JobContext, type JobState, Jobs } from "../../src/jobs/index.ts";
+import * as sql from "../../src/jobs/job-tables.ts";
+import { LocalJobDatabase } from "./local-database.ts";
+
+const INVALID = { code: "INVALID_ARGUMENT" };
+
+let local: LocalJobDatabase;
+let jobs: Jobs;
+let errors: Error[];
+
+beforeEach(async () => {
+  local = new LocalJobDatabase();
+  errors = [];
+  jobs = new Jobs(local.db, { onError: (error) => errors.push(error) });
+  await jobs.createTables();
+});
+
+afterEach(async () => {
+  await jobs.stop({ graceMs: 0 });
+  expect(errors).toEqual([]);
+});
+
+const until = (check: () => unknown) => vi.waitUntil(check, { interval: 1, timeout: 30_000 });
+const reaches = (id: number, state: JobState) =>
+  until(async () => (await jobs.get(id))?.state === state);
+
+/** Starts a worker whose handlers run until the test finishes them. */
+function workManually(name: string, options = {}) {
+  const started: { id: number; context: JobContext; finish: (value?: unknown) => void }[] = [];
+  const runner = jobs.work(name, options, ({ id }, context) => {
+    return new Promise((finish) => started.push({ id, context, finish }));
+  });
+  const attempt = async (at: number) => (await until(() => started[at])) as (typeof started)[0];
+  return { started, runner, attempt };
+}
+
+/** Runs one round of a new worker, which performs the maintenance that is due. */
+const maintain = (name: string, options = {}) => jobs.work(name, options, () => {}).stop();
+
+describe("adding", () => {
+  const cyclic: { self?: object } = {};
+  cyclic.self = cyclic;
+  test.each([
+    ["undefined", undefined],
+    ["a Date", { at: new Date(0) }],
+    ["NaN", { n: Number.NaN }],
+    ["a bigint", 1n],
+    ["a Map", new Map()],
+    ["a Buffer", [Buffer.of(1)]],
+    ["a function", { run() {} }],
+    ["an undefined element", [undefined]],
+    ["a cycle", cyclic],
+    ["too much text", "é".repeat(70_000)],
+  ])("a payload with %s is rejected", async (_, payload) => {
+    await expect(jobs.add("a", payload)).rejects.toMatchObject({ facts: { option: "payload" } });
+  });
+
+  test.each([
+    { key: "" },
+    { key: "\ud800" },
+    { delay: 1 },
+    { priority: 0.5 },
+    { maxAttempts: 0 },
+    { runAt: new Date("x") },
+    { runAt: new Date(0), delayMs: 1 },
+    { tx: {} },
+  ])("the options %j are rejected", async (options) => {
+    await expect(jobs.add("a", 1, options as object)).rejects.toMatchObject(INVALID);
+  });
+
+  test("a payload is returned unchanged", async () => {
+    for (const payload of [null, "7", 0.1, { text: '"\0\ud800é', list: [2 ** 53, true, {}] }]) {
+      expect((await jobs.get((await jobs.add("a", payload)).id))?.payload).toEqual(payload);
+    }
+  });
+
+  test("addMany returns each job's id, and a key is unique per name", async () => {
+    const { id } = await jobs.add("a", "old", { key: "1" });
+    const keys = [undefined, "1", "2", undefined, "2"];
+    const results = await jobs.addMany(
+      "a",
+      keys.map((key, payload) => ({ key, payload })),
+    );
+    expect(results.map(({ added }) => added)).toEqual([true, false, true, true, false]);
+    const stored = await Promise.all(results.map((each) => jobs.get(each.id)));
+    expect(stored.map((job) => job?.payload)).toEqual([0, "old", 2, 3, 2]);
+    await jobs.cancel(id);
+    expect(await jobs.add("a", 1, { key: "1" })).toEqual({ id, added: false });
+    expect(await jobs.add("b", 1, { key: "1" })).toMatchObject({ added: true });
+  });
+});
+
+describe("working", () => {
+  test("jobs start by priority and then in order, and delays use log time", async () => {
+    await jobs.addMany(
+      "a",
+      [0, 5, 0].map((priority, payload) => ({ priority, payload })),
+    );
+    const { id } = await jobs.add("a", 3, { delayMs: 5_000, priority: 9 });
+    const order: unknown[] = [];
+    jobs.work("a", { concurrency: 2 }, ({ payload }) => order.push(payload));
+    await reaches(3, "completed");
+    expect(order).toEqual([1, 0, 2]);
+    local.nowMs += 5_000;
+    await maintain("a");
+    await reaches(id, "completed");
+  });
+
+  test("an idle worker wakes for new jobs, and claims and completes them in batches", async () => {
+    jobs.work("a", { concurrency: 100 }, () => {});
+    await until(() => local.batches === 1);
+    await jobs.addMany(
+      "a",
+      Array.from({ length: 300 }, () => ({ payload: null })),
+    );
+    await reaches(300, "completed");
+    expect(local.batches).toBeLessThan(10);
+  });
+
+  test("a job that always throws fails with its error, and can be retried", async () => {
+    const attempts: number[] = [];
+    jobs.work("a", { backoffMs: () => 0 }, ({ attempt }) => {
+      if (attempts.push(attempt) <= 3) throw new Error("no paper", { cause: "jam" });
+    });
+    const { id } = await jobs.add("a", 1, { maxAttempts: 3 });
+    await reaches(id, "failed");
+    expect((await jobs.get(id))?.error).toMatch(/^Error: no paper\n/);
+    expect(await jobs.retry(id)).toBe(true);
+    await reaches(id, "completed");
+    expect(attempts).toEqual([1, 2, 3, 1]);
+    expect([await jobs.retry(id), await jobs.cancel(id)]).toEqual([false, false]);
+  });
+
+  test("an invalid backoff falls back to the default", async () => {
+    jobs.work("a", { backoffMs: () => Number.NaN }, () => Promise.reject(null));
+    const { id } = await jobs.add("a", 1);
+    await reaches(id, "delayed");
+    expect((await jobs.get(id))?.error).toContain("backoffMs");
+  });
+
+  test("an attempt whose lease expired cannot affect the next attempt", async () => {
+    const { id } = await jobs.add("a", 1, { maxAttempts: 1 });
+    const paused = workManually("a");
+    const first = await paused.attempt(0);
+    local.nowMs += 20_000;
+    const second = await workManually("a").attempt(0);
+    await expect(first.context.complete(local.db)).rejects.toMatchObject({ code: "CANCELLED" });
+    first.finish(Promise.reject(new Error("late")));
+    await paused.runner.stop();
+    expect(await jobs.get(id)).toMatchObject({ state: "running", failures: 0 });
+    await second.context.complete(local.db);
+    expect(await jobs.get(id)).toMatchObject({ state: "completed" });
+  });
+
+  test("a running job renews its lease, reports progress, and is aborted by cancel", async () => {
+    const { id } = await jobs.add("a", 1);
+    const { context } = await workManually("a", { leaseMs: 100 }).attempt(0);
+    local.nowMs += 99;
+    context.progress(0.5);
+    await until(async () => (await jobs.get(id))?.progress === 0.5);
+    expect((await jobs.get(id))?.dueAt?.getTime()).toBe(local.nowMs + 100);
+    const aborted = once(context.signal, "abort");
+    expect(await jobs.cancel(id)).toBe(true);
+    await aborted;
+  });
+
+  test("a job that lost two leases runs alone in the process", async () => {
+    await jobs.add("other", 1);
+    const other = workManually("other", { concurrency: 5 });
+    const neighbour = await other.attempt(0);
+    await jobs.addMany("a", [{ payload: 2 }, { payload: 3 }, { payload: 4 }]);
+    local.sqlite.exec("UPDATE db_job SET losses = 2 WHERE id = 3");
+    const own = workManually("a", { concurrency: 5 });
+    // The first round claims the ordinary jobs, and discovers the suspect.
+    for (const at of [0, 1]) (await own.attempt(at)).finish();
+    await reaches(4, "completed");
+    expect(own.started).toHaveLength(2);
+    neighbour.finish();
+    const suspect = await own.attempt(2);
+    const { id } = await jobs.add("other", 5);
+    await maintain("other");
+    expect(local.sqlite.prepare("SELECT claims FROM db_job WHERE id = ?").pluck().get(id)).toBe(0);
+    suspect.finish();
+    await other.attempt(1);
+  });
+
+  test("stop waits for handlers, and releases those that exceed the grace period", async () => {
+    await jobs.addMany("a", [{ payload: 1 }, { payload: 2 }, { payload: 3 }]);
+    const { attempt } = workManually("a", { concurrency: 2 });
+    const [quick, slow] = [await attempt(0), await attempt(1)];
+    const stopped = jobs.stop({ graceMs: 60_000 });
+    quick.finish();
+    await reaches(1, "completed");
+    expect(slow.context.signal.aborted).toBe(false);
+    await Promise.all([stopped, jobs.stop({ graceMs: 0 })]);
+    expect(slow.context.signal.aborted).toBe(true);
+    expect(await jobs.list({ state: "waiting" })).toMatchObject([
+      { id: 3 },
+      { id: 2, failures: 0 },
+    ]);
+  });
+
+  test("a failure that is reported twice counts once", async () => {
+    const { id } = await jobs.add("a", 1);
+    const { finish } = await workManually("a").attempt(0);
+    local.afterBatch = () => {
+      local.afterBatch = () => {};
+      throw new Error("response lost");
+    };
+    finish(Promise.reject(new Error("once")));
+    await until(() => errors.pop());
+    await jobs.stop();
+    expect(await jobs.get(id)).toMatchObject({ state: "delayed", failures: 1 });
+  });
+
+  test("finished jobs are deleted after their retention period, and ids are not reused", async () => {
+    await jobs.cancel((await jobs.add("a", 1)).id);
+    await jobs.add("a", 2);
+    const worker = jobs.work("a", {}, () => {});
+    await reaches(2, "completed");
+    await worker.stop();
+    for (const ids of [[2, 1], [1], []]) {
+      await maintain("a", { keepCompletedMs: 10, keepFailedMs: 20 });
+      expect((await jobs.list()).map(({ id }) => id)).toEqual(ids);
+      local.nowMs += 10;
+    }
+    expect((await jobs.add("a", 3)).id).toBe(3);
+  });
+
+  test("no statement of a worker scans or sorts the table, even with skewed statistics", async () => {
+    await jobs.addMany("a", Array(200).fill({ payload: 1 }));
+    local.sqlite.exec("ANALYZE");
+    for (const [name, text] of Object.entries(sql)) {
+      if (typeof text !== "string" || name === "LIST" || name === "ADD") continue;
+      const args = Object.fromEntries([...text.matchAll(/:(\w+)/g)].map(([, arg]) => [arg, 1]));
+      const plan = local.sqlite.prepare(`EXPLAIN QUERY PLAN ${text}`).all(args);
+      expect.soft(JSON.stringify(plan), name).not.toMatch(/SCAN db_job\b|B-TREE|\(name=\?\)/);
+    }
+  });
+});
+
+describe("schedules", () => {
+  /** Runs three instances at the given log time, until the schedule has caught up. */
+  async function runAt(time: string, pattern: string): Promise<void> {
+    local.nowMs = Date.parse(time);
+    const instances = [1, 2, 3].map(() => new Jobs(local.db));
+    for (const each of instances) each.schedule("a", pattern, { timezone: "Europe/Lisbon" });
+    const lastAt = local.sqlite.prepare("SELECT last_at FROM db_job_schedule").pluck();
+    await until(() => lastAt.get() === local.nowMs);
+    await Promise.all(instances.map((each) => each.stop()));
+  }
+  const runs = async () => (await jobs.list()).map((job) => job.runAt.toISOString()).reverse();
+
+  test.each([
+    ["skipped", ["2027-03-27T01:30", "2027-03-28T01:00", "2027-03-29T00:30"]],
+    ["repeated", ["2027-10-30T00:30", "2027-10-31T00:30", "2027-11-01T01:30"]],
+  ])("a daily job in an hour that is %s by daylight saving time runs once", async (_, times) => {
+    const expected = times.map((time) => `${time}:00.000Z`);
+    for (const time of expected) await runAt(time, "30 1 * * *");
+    expect(await runs()).toEqual(expected.slice(1));
+  });
+
+  test("runs that were missed during downtime become one job", async () => {
+    for (const day of ["01", "09", "10"]) await runAt(`2027-01-${day}T12:00Z`, "0 6 * * *");
+    expect(await runs()).toEqual(["2027-01-02T06:00:00.000Z", "2027-01-10T06:00:00.000Z"]);
+  });
+
+  test.each([
+    ["61 * * * *", {}],
+    ["0 0 30 2 *", {}],
+    ["2999-01-01T00:00:00", {}],
+    ["@daily", { timezone: "Europe/Atlantis" }],
+    ["@daily", { payload: new Date(0) }],
+    ["@daily", { id: "taken" }],
+  ])("the schedule %s with %j is rejected", (pattern, options) => {
+    jobs.schedule("taken", "@yearly");
+    expect(() => jobs.schedule("a", pattern, options)).toThrow(expect.objectContaining(INVALID));
+  });
+});
