@@ -26,6 +26,7 @@ export interface WatchResult<R> extends Served {
 const REFRESH_MS = 30_000;
 /** The pause after a run, as a multiple of its duration. */
 const PAUSE_FACTOR = 4;
+const PAUSE_MS_MAX = 10_000;
 /** The polling interval on a node that runs version 0.1.0, which cannot wait for changes. */
 const POLL_MS = 250;
 
@@ -94,7 +95,10 @@ async function* results(
     after = Math.max(after, result.index);
     const endedAt = performance.now();
     // A single slow run is more likely to be caused by a failover than by an expensive query.
-    const pauseMs = PAUSE_FACTOR * Math.min(endedAt - startedAt, previousMs);
+    const pauseMs = Math.min(
+      PAUSE_FACTOR * Math.min(endedAt - startedAt, previousMs),
+      PAUSE_MS_MAX,
+    );
     previousMs = endedAt - startedAt;
     if (previous === null || !encoded.equals(previous)) yield result;
     previous = encoded;

@@ -20,6 +20,7 @@ import { reset } from "./reset-metric.ts";
 import { service } from "./service/service-metric.ts";
 import { type Settings, settingsOf, USAGE } from "./settings.ts";
 import { growthOfNodes, growthOfRows, load, memory } from "./size-metrics.ts";
+import { watch, writeWatched } from "./watch-metrics.ts";
 import { unaryWrite, write, writeBatch, writeInstances } from "./write-metrics.ts";
 
 type Metric = (bed: Bed) => Promise<void>;
@@ -38,6 +39,8 @@ const METRICS: { readonly [name: string]: (settings: Settings, print: Print) => 
   readStale: alone(readStale),
   readSpread: alone(readSpread, ["--readers-max", "1"]),
   readLocal,
+  watch: alone(watch),
+  writeWatched: alone(writeWatched),
   readers: alone(readers, ["--readers-min", "2"]),
   halfLoad: alone(halfLoad),
   failover,

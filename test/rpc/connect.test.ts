@@ -63,6 +63,28 @@ async function open(options: Partial<ServerOptions> = {}) {
   return { node, server, stream: new Stream(server) };
 }
 
+describe("watches", () => {
+  const watch = (id: number) => ({ id, query: { watch: { tables: ["t"], after: id } } });
+
+  test("a watch ends on the node when it is cancelled or its stream breaks", async () => {
+    const { node, stream } = await open();
+    stream.send(watch(1), watch(2), { id: 1, cancel: {} });
+    await eventually(() => expect([...node.watches.keys()]).toMatchObject([{ after: 2 }]));
+    stream.call.cancel();
+    await eventually(() => expect(node.watches.size).toBe(0));
+  });
+
+  test("a stopping node rejects its watches instead of waiting for them", async () => {
+    const { node, server, stream } = await open();
+    stream.send(watch(1));
+    await eventually(() => expect(node.watches.size).toBe(1));
+    await server.stop();
+    await eventually(() =>
+      expect(stream.of(1)).toMatchObject([{ failure: { code: "UNAVAILABLE" } }]),
+    );
+  });
+});
+
 describe("requests and responses", () => {
   test("responses on a stream are matched by id, in any order", async () => {
     const { node, stream } = await open();

@@ -1,7 +1,6 @@
 /** Finds the tables that statements read and write, for live queries (docs/decisions/live-queries.md). */
 
 import type { Database } from "better-sqlite3";
-import { isSqliteError } from "../engine-fault.ts";
 import { KEEP_TEXT, type PreparedStatement } from "./prepared-statement.ts";
 import { type Instruction, programOf } from "./statement-program.ts";
 import { COUNTED_VERBS } from "./statement-shape.ts";
@@ -39,9 +38,9 @@ function analyze(database: Database, prepared: PreparedStatement): readonly stri
     const names = database.prepare<[string], string | null>(TABLES_AT).pluck(true);
     const tables = names.all(`[${[...pages].join()}]`);
     return tables.every((name) => name !== null) ? [...new Set(tables)] : null;
-  } catch (error) {
-    if (isSqliteError(error)) return null;
-    throw error;
+  } catch {
+    // The statement itself has already compiled, and a failed analysis must not stop the writer.
+    return null;
   }
 }
 

@@ -24,7 +24,8 @@ export interface WatchesParts {
 
 /** Maximum number of watches that one user can have waiting on a node. */
 const WATCHES_MAX = 10_000;
-/** A watch with a longer list of tables, in characters, waits for any change instead. This bounds its memory. */
+/** A watch with more tables, or more characters in their names, waits for any change instead. This bounds its memory. */
+const TABLES_MAX = 16;
 const NAMES_LENGTH_MAX = 512;
 /** How long the writer keeps reporting tables after the last watch, whose client is probably running its query. */
 const LINGER_MS = 10_000;
@@ -65,7 +66,8 @@ export class Watches {
 
   add({ tables, after, user }: WatchCall, sink: WatchSink): { cancel(): void } {
     const { environment, refuseRead } = this.#parts;
-    const isListed = tables.length > 0 && tables.join().length <= NAMES_LENGTH_MAX;
+    const isListed =
+      tables.length > 0 && tables.length <= TABLES_MAX && tables.join().length <= NAMES_LENGTH_MAX;
     const watch = { keys: isListed ? [...new Set(tables)] : [ANY], after, user, sink };
     const count = this.#countByUser.get(user) ?? 0;
     const refusal = refuseRead() ?? (count >= WATCHES_MAX ? TOO_MANY : null);

@@ -315,6 +315,18 @@ describe("three nodes with certificates", () => {
     await expect(again).rejects.toMatchObject({ code: "UNAUTHENTICATED" });
   });
 
+  test("the watches of a removed user end on all nodes", async () => {
+    const { admin } = cluster;
+    await admin.addUser("watcher", "read");
+    const token = await admin.addToken("watcher");
+    await cluster.caughtUp();
+    const watches = cluster.nodes.map(({ id }) => as(token, id).prepare("SELECT 1").watch());
+    for (const watch of watches) await watch.next();
+    const ends = watches.map((watch) => watch.next().catch((error) => error.code));
+    await admin.removeUser("watcher");
+    expect(await Promise.all(ends)).toEqual(watches.map(() => "UNAUTHENTICATED"));
+  });
+
   test("an export is aborted when the token that started it is removed", async () => {
     const { admin } = cluster;
     const db = cluster.connect();

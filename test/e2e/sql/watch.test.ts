@@ -3,6 +3,7 @@
 import { isDeepStrictEqual } from "node:util";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { type Database, SqlError, type Statement, subscribe } from "../../../src/client/index.ts";
+import { RunningCommand } from "../../cli/command.ts";
 import { isSoak, seed } from "../../support/cases.ts";
 import { FaultCluster } from "../../support/cluster.ts";
 import { type FaultName, Nemesis } from "../../support/nemesis.ts";
@@ -86,6 +87,27 @@ describe("a watch", () => {
     await own.close({ deadlineMs: 600_000 });
     expect((await closed)?.done).toBe(true);
     await expect(query.watch().next()).rejects.toMatchObject({ code: "CLOSED" });
+  });
+
+  test("is printed by balsa sql --watch, one line of JSON for each result", async () => {
+    const { source } = await tableNamed("printed");
+    const endpoints = cluster.clients.endpoints().join();
+    const command = new RunningCommand([
+      "sql",
+      "--endpoints",
+      endpoints,
+      "--watch",
+      "--json",
+      source,
+    ]);
+    try {
+      await command.prints(/^{"index":\d+,"rows":\[\]}$/m);
+      await db.exec("INSERT INTO printed VALUES (1), (2)");
+      await command.prints(/^{"index":\d+,"rows":\[{"v":1},{"v":2}\]}$/m);
+    } finally {
+      command.child.kill("SIGINT");
+      await command.ended;
+    }
   });
 
   test("is refused for a write and in a transaction", async () => {
