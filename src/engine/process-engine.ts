@@ -210,6 +210,7 @@ export class ProcessEngine implements Engine, Compactor {
       executed: (id, outcome) => events.executed(id, outcome),
       applied: (last, mismatch) => events.applied(last, mismatch),
       committed: (last) => events.committed(last),
+      tablesWritten: (tables) => events.tablesWritten?.(tables),
       settings: (settings) => events.settings(settings),
       checkpointed: (index) => {
         this.#pinnedSinceMs = null;

@@ -45,6 +45,16 @@ describe("the tables of a statement", () => {
     expect(leader.core.takeWrittenTables()).toEqual(tables);
   });
 
+  test("a repeated write is reported when it takes the fast path", () => {
+    const leader = leaderWithSchema(SCHEMA);
+    leader.core.takeWrittenTables();
+    for (let id = 0; id < 5; id++) {
+      leader.run("INSERT INTO audit VALUES (?)", [id]);
+      leader.commit();
+      expect(leader.core.takeWrittenTables()).toEqual(["audit"]);
+    }
+  });
+
   test("a cascade is reported even if foreign keys are turned off before the report", () => {
     const leader = leaderWithSchema(SCHEMA);
     leader.core.takeWrittenTables();

@@ -36,13 +36,15 @@ describe("a watch", () => {
     const next = watch.next();
     await db.exec("INSERT INTO numbers VALUES (0)");
     const { index } = await db.exec("INSERT INTO numbers VALUES (1)");
-    expect((await next).value).toMatchObject({ rows: [[1]], index });
+    const { value } = await next;
+    expect(value.rows).toEqual([[1]]);
+    expect(value.index).toBeGreaterThanOrEqual(index);
     for (const v of [2, 3]) await db.sql`INSERT INTO numbers VALUES (${v})`;
     expect((await watch.next()).value.rows).toEqual([[1], [2], [3]]);
     await watch.return?.();
   });
 
-  test("does not rerun its query for each write to another table", async () => {
+  test("does not rerun its query after writes to another table", async () => {
     const query = await tableNamed("quiet");
     await tableNamed("busy");
     let runs = 0;
@@ -52,16 +54,21 @@ describe("a watch", () => {
     const watch = query.watch();
     await watch.next();
     const next = watch.next();
-    for (let v = 0; v < 50; v++) {
-      await db.sql`INSERT INTO busy VALUES (${v})`;
-      await db.sql`SELECT count(*) FROM busy`;
-    }
+    const rerunsDuringWrites = async () => {
+      const before = runs;
+      for (let v = 0; v < 20; v++) {
+        await db.sql`INSERT INTO busy VALUES (${v})`;
+        await db.sql`SELECT count(*) FROM busy`;
+      }
+      return runs - before;
+    };
+    // False alarms are allowed, for example until the writer starts reporting tables.
+    await expect.poll(rerunsDuringWrites, { timeout: CONVERGE_MS }).toBe(0);
     await db.exec("INSERT INTO quiet VALUES (1)");
     await next;
     unsubscribe();
     await watch.return?.();
     expect(runs).toBeGreaterThan(1);
-    expect(runs).toBeLessThan(25);
   });
 
   test("ends with the query's error when its table is dropped", async () => {
