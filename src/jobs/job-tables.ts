@@ -15,15 +15,15 @@ export const PAYLOAD_BYTES_MAX = 128 * 1024;
 export const BATCH_JOBS = 250;
 /** Maximum number of rows that one maintenance statement changes. */
 const MAINTENANCE_ROWS = 1_000;
-/** A job runs alone in its process after this many of its leases have expired in a row. */
-const LOSSES_TO_ISOLATE = 2;
+/** A job is suspected of crashing its worker after this many of its leases have expired in a row. */
+const LOSSES_TO_SUSPECT = 2;
 /** A job fails after this many of its leases have expired in a row. */
 const LOSSES_TO_FAIL = 5;
 
 const CLOCK = "CAST(round(unixepoch('subsec') * 1000) AS INTEGER)";
 /** A subquery is evaluated once per statement instead of once per row. */
 const NOW = `(SELECT ${CLOCK})`;
-const IS_SUSPECT = `(losses >= ${LOSSES_TO_ISOLATE})`;
+const IS_SUSPECT = `(losses >= ${LOSSES_TO_SUSPECT})`;
 
 /** Ids are never reused and `claims` only grows, so the two together identify an attempt. */
 const JOB_TABLES = `

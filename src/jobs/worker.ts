@@ -63,8 +63,11 @@ interface Attempt {
 
 /** All workers in this process. A crash affects them all, even if they use different clients. */
 const workers = new Set<Worker>();
-/** The worker that is running a job suspected of crashing its process, or is waiting to run one. The others claim nothing. */
-let isolating: Worker | null = null;
+/**
+ * The worker that is claiming or running a suspect: a job that has lost several leases, and may be crashing its process.
+ * A process runs one suspect at a time, so a faulty job stops harming the others once they have become suspects too.
+ */
+let suspectOwner: Worker | null = null;
 
 export class Worker {
   readonly #db: Database;
@@ -79,9 +82,8 @@ export class Worker {
   readonly #running = new Set<Attempt>();
   /** Attempts that have ended, until the database has recorded their outcome. */
   readonly #ended = new Map<Attempt, AttemptOutcome>();
-  /** The last attempt that ran in isolation. */
+  /** The attempt of the suspect that this worker runs, until its outcome is recorded. */
   #suspect: Attempt | null = null;
-  #isClaiming = false;
   #isStopping = false;
   #graceTimer: NodeJS.Timeout | undefined;
   #graceEndsAt = NEVER;
@@ -120,15 +122,14 @@ export class Worker {
     const done = new AbortController();
     workers.add(this);
     void this.#watch(done.signal, onError);
-    while (!this.#isStopping || this.#isBusy) {
-      this.#updateIsolation();
+    while (!this.#isStopping || this.#running.size + this.#ended.size > 0) {
       const delayMs = this.#nextRoundAt() - performance.now();
       if (delayMs > 0) {
         await this.#alarm.sleep(delayMs);
         continue;
       }
       try {
-        await this.#round();
+        await this.#round().finally(() => this.#passSuspectTurn());
       } catch (error) {
         onError(error);
         // Jobs that could not be released restart when their leases expire.
@@ -136,7 +137,6 @@ export class Worker {
         this.#pollAt = 0;
         await this.#alarm.sleep(ERROR_PAUSE_MS);
       }
-      if (isolating !== this) isolating?.wake();
       // Lets handlers that finish immediately share the next round.
       await nextTurn();
     }
@@ -144,8 +144,8 @@ export class Worker {
     clearTimeout(this.#graceTimer);
     done.abort();
     workers.delete(this);
-    if (isolating === this) isolating = null;
-    for (const worker of workers) worker.wake();
+    this.#suspect = null;
+    this.#passSuspectTurn();
   }
 
   /** Stops claiming jobs, and releases those that are still running after `graceMs`. */
@@ -163,10 +163,6 @@ export class Worker {
     this.#alarm.wake();
   }
 
-  get #isBusy(): boolean {
-    return this.#isClaiming || this.#running.size > 0 || this.#ended.size > 0;
-  }
-
   /** Wakes the worker when its queue changes. While the live query fails, the worker polls instead. */
   async #watch(signal: AbortSignal, onError: (error: unknown) => void): Promise<void> {
     const status = this.#db.prepare<QueueStatus>(sql.STATUS).with({ signal });
@@ -177,10 +173,7 @@ export class Worker {
       try {
         for await (const { rows } of status.watch(this.#queue)) {
           isReported = false;
-          const latest = rows[0] as QueueStatus;
-          // Another process may have claimed the suspect for which this process is draining.
-          if (this.#hasSuspect && latest.suspect === null) this.#pollAt = 0;
-          this.#observe(latest);
+          this.#observe(rows[0] as QueueStatus);
         }
       } catch (error) {
         if (signal.aborted) return;
@@ -202,30 +195,24 @@ export class Worker {
     this.wake();
   }
 
-  /** Reserves the process while a suspect is waiting or running. */
-  #updateIsolation(): void {
-    const isNeeded = (this.#hasSuspect && !this.#isStopping) || this.#isRunningSuspect;
-    if (isNeeded) isolating ??= this;
-    else if (isolating === this) {
-      isolating = null;
-      for (const worker of workers) worker.wake();
-    }
+  get #mayClaimSuspect(): boolean {
+    return this.#hasSuspect && suspectOwner === null;
   }
 
-  get #isRunningSuspect(): boolean {
-    const suspect = this.#suspect;
-    return suspect !== null && (this.#running.has(suspect) || this.#ended.has(suspect));
+  /** Lets the other workers in this process claim a suspect, unless this one is running one. */
+  #passSuspectTurn(): void {
+    if (suspectOwner !== this || this.#suspect !== null) return;
+    suspectOwner = null;
+    for (const worker of workers) worker.wake();
   }
 
   /** Returns how many jobs the next round may claim. */
   #capacity(): number {
-    if (this.#isStopping) return 0;
-    if (isolating === null) return Math.min(this.#concurrency - this.#running.size, sql.BATCH_JOBS);
-    return isolating === this && ![...workers].some((worker) => worker.#isBusy) ? 1 : 0;
+    return this.#isStopping ? 0 : Math.min(this.#concurrency - this.#running.size, sql.BATCH_JOBS);
   }
 
   #nextRoundAt(): number {
-    const hasWork = isolating === this || this.#hasNext;
+    const hasWork = this.#hasNext || this.#mayClaimSuspect;
     if (this.#ended.size > 0 || (hasWork && this.#capacity() > 0)) return 0;
     const renewAt = this.#running.size > 0 ? this.#renewAt : NEVER;
     return Math.min(renewAt, this.#pollAt, this.#dueAt - this.#clockOffset);
@@ -262,9 +249,13 @@ export class Worker {
       add(sql.PROMOTE, { name });
       add(sql.PRUNE, { name, ...retention });
     }
-    const count = this.#capacity();
-    const isSuspect = isolating === this;
-    const claimedAt = count > 0 ? add(sql.CLAIM, { name, leaseMs, count, isSuspect }) : -1;
+    const capacity = this.#capacity();
+    const claim = (count: number, isSuspect: boolean) =>
+      count > 0 ? add(sql.CLAIM, { name, leaseMs, count, isSuspect }) : -1;
+    const suspects = this.#mayClaimSuspect ? Math.min(capacity, 1) : 0;
+    if (suspects > 0) suspectOwner = this;
+    const suspectAt = claim(suspects, true);
+    const claimedAt = claim(capacity - suspects, false);
     const statusAt = add(sql.STATUS, this.#queue);
     const timeAt = add(sql.LOG_TIME);
 
@@ -272,18 +263,16 @@ export class Worker {
     this.#hasSuspect = false;
     this.#dueAt = NEVER;
     this.#pollAt = startedAt + IDLE_MS_MAX;
-    this.#isClaiming = count > 0;
-    const results = await sql
-      .withJobTables(this.#db, () => this.#db.batch<object>(statements))
-      .finally(() => {
-        this.#isClaiming = false;
-      });
+    const results = await sql.withJobTables(this.#db, () => this.#db.batch<object>(statements));
     const rowsAt = <R>(at: number) => (results[at]?.rows ?? []) as readonly R[];
 
     for (const { now } of rowsAt<{ now: number }>(timeAt)) {
       this.#clockOffset = now - performance.now();
     }
-    for (const [attempt] of ended) this.#ended.delete(attempt);
+    for (const [attempt] of ended) {
+      this.#ended.delete(attempt);
+      if (attempt === this.#suspect) this.#suspect = null;
+    }
     if (isRenewing) {
       const hasProgress = renewed.some(({ progress }) => progress !== null);
       const intervalMs = Math.min(leaseMs / RENEWALS_PER_LEASE, hasProgress ? PROGRESS_MS : NEVER);
@@ -294,14 +283,19 @@ export class Worker {
       if (this.#running.has(attempt)) attempt.abort.abort(lostError(attempt));
     }
     for (const status of rowsAt<QueueStatus>(statusAt)) this.#observe(status);
-    const claimed = [...rowsAt<Claimed>(claimedAt)];
-    for (const row of claimed.sort((a, b) => b.priority - a.priority || a.id - b.id)) {
-      const { id, claims } = row;
-      const attempt: Attempt = { id, claims, abort: new AbortController(), progress: null };
-      if (isSuspect) this.#suspect = attempt;
-      if (this.#isStopping) this.#ended.set(attempt, { kind: "released" });
-      else void this.#execute(attempt, row);
+    for (const row of rowsAt<Claimed>(suspectAt)) this.#suspect = this.#start(row);
+    const claimed = rowsAt<Claimed>(claimedAt);
+    for (const row of claimed.toSorted((a, b) => b.priority - a.priority || a.id - b.id)) {
+      this.#start(row);
     }
+  }
+
+  #start(row: Claimed): Attempt {
+    const { id, claims } = row;
+    const attempt: Attempt = { id, claims, abort: new AbortController(), progress: null };
+    if (this.#isStopping) this.#ended.set(attempt, { kind: "released" });
+    else void this.#execute(attempt, row);
+    return attempt;
   }
 
   async #execute(attempt: Attempt, row: Claimed): Promise<void> {

@@ -116,7 +116,6 @@ export type LocalStatus = Omit<
   "version" | "pid" | "problems" | "archiveProblem" | "archive"
 >;
 
-/** A running node. Sinks are always called asynchronously and only once, except for `chunk`, which is called for each chunk. */
 export interface WatchCall extends Watch {
   readonly user: string;
 }
@@ -127,6 +126,7 @@ export interface WatchSink {
   failed(failure: Failure): void;
 }
 
+/** A running node. Sinks are always called asynchronously and only once, except for `chunk`, which is called for each chunk. */
 export interface NodeService {
   /** Executes a write. `cancel` withdraws a write that has not started; otherwise the write completes without a response. */
   execute(call: ExecuteCall, sink: ExecuteSink): { cancel(): void };

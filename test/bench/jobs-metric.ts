@@ -17,6 +17,7 @@ import { SMALL } from "./service/workloads.ts";
 import type { Settings } from "./settings.ts";
 
 const BACKLOG = 1_000_000;
+const JOBS_MIN = 500;
 const JOBS_PER_SLOT = 100;
 const JOBS_PER_ADD = 5_000;
 const TURN_MS_MAX = 300_000;
@@ -58,14 +59,16 @@ export async function jobs(settings: Settings, print: (figure: object) => void):
 
 /** Alternates between the systems, and returns the median rates of each. The first turn is a warm-up. */
 async function compare(queues: readonly Queue[], concurrency: number, settings: Settings) {
-  const count = Math.min(settings.entries, concurrency * JOBS_PER_SLOT);
+  const count = Math.min(settings.entries, Math.max(JOBS_MIN, concurrency * JOBS_PER_SLOT));
   const systems = queues.map((queue) => ({ queue, adds: [] as number[], runs: [] as number[] }));
   for (let turn = 0; turn <= settings.windows; turn += 1) {
     for (const { queue, adds, runs } of systems) {
-      adds.push(await rateOf(count, () => fill(queue, count, 1)));
+      const startedAt = performance.now();
+      await fill(queue, count, 1);
+      adds.push(rateSince(startedAt, count));
       await queue.prepare();
       await becomesIdle(1_000);
-      runs.push(await rateOf(count, () => drain(queue, count, concurrency)));
+      runs.push(await drain(queue, count, concurrency));
     }
   }
   return systems.map(({ adds, runs }) => {
@@ -73,9 +76,7 @@ async function compare(queues: readonly Queue[], concurrency: number, settings: 
   });
 }
 
-async function rateOf(count: number, run: () => Promise<void>): Promise<number> {
-  const startedAt = performance.now();
-  await run();
+function rateSince(startedAt: number, count: number): number {
   return Math.round((count * 1_000) / (performance.now() - startedAt));
 }
 
@@ -85,15 +86,18 @@ async function fill(queue: Queue, count: number, priority: number): Promise<void
   }
 }
 
-async function drain(queue: Queue, count: number, concurrency: number): Promise<void> {
-  const { promise, resolve, reject } = withResolvers<void>();
+/** Returns the rate between the first and the last job, which excludes starting and stopping the worker. */
+async function drain(queue: Queue, count: number, concurrency: number): Promise<number> {
+  const { promise, resolve, reject } = withResolvers<number>();
   let left = count;
+  let startedAt = 0;
   const stop = await queue.work(concurrency, () => {
+    if (left === count) startedAt = performance.now();
     left -= 1;
-    if (left === 0) resolve();
+    if (left === 0) resolve(rateSince(startedAt, count - 1));
   });
   const timer = setTimeout(() => reject(new Error(`${left} jobs did not run`)), TURN_MS_MAX);
-  await promise.finally(() => clearTimeout(timer)).finally(stop);
+  return await promise.finally(() => clearTimeout(timer)).finally(stop);
 }
 
 async function startBalsa(): Promise<Queue> {

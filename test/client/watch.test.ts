@@ -1,10 +1,13 @@
 /** Tests how a live query reacts to the responses of scripted nodes. */
 
-import { afterEach, beforeEach, expect, test } from "vitest";
+import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { connect, type Database } from "../../src/client/index.ts";
+import { performance, setTimeout } from "../../src/std/timers.ts";
 import { RowChunkWriter, withTables } from "../../src/wire/result-codec.ts";
 import { headerOf } from "../support/header.ts";
 import { type Body, FakeCluster, type FakeStream } from "./fake-cluster.ts";
+
+vi.mock("../../src/std/timers.ts", { spy: true });
 
 type Step = (id: number, stream: FakeStream) => void;
 
@@ -76,6 +79,21 @@ test("a watch runs its query again after its wait was interrupted", async () => 
     [(id, stream) => stream.fail(id, "UNAVAILABLE")],
   );
   expect(values).toEqual([1, 2]);
+});
+
+test("a watch pauses after its query was slow twice in a row", async () => {
+  let nowMs = performance.now();
+  const clock = vi.spyOn(performance, "now").mockImplementation(() => nowMs);
+  const slow =
+    (step: Step): Step =>
+    (id, stream) => {
+      nowMs += 33;
+      step(id, stream);
+    };
+  const reads = [slow(row(5, 1n)), slow(row(6, 1n)), row(7, 2n)];
+  await run(reads, [changed(6), changed(7)]).finally(() => clock.mockRestore());
+  const delays = vi.mocked(setTimeout).mock.calls.map(([, delayMs]) => Math.round(Number(delayMs)));
+  expect(delays.filter((delayMs) => delayMs === 4 * 33)).toHaveLength(1);
 });
 
 test("a watch polls a node that runs the statement instead of waiting, as version 0.1.0 does", async () => {

@@ -168,24 +168,33 @@ describe("working", () => {
     await aborted;
   });
 
-  test("a job that lost two leases runs alone in the process", async () => {
-    await jobs.add("other", 1);
-    const other = workManually("other", { concurrency: 5 });
-    const neighbour = await other.attempt(0);
-    await jobs.addMany("a", [{ payload: 2 }, { payload: 3 }, { payload: 4 }]);
-    local.sqlite.exec("UPDATE db_job SET losses = 2 WHERE id = 3");
-    const own = workManually("a", { concurrency: 5 });
-    // The first round claims the ordinary jobs, and discovers the suspect.
-    for (const at of [0, 1]) (await own.attempt(at)).finish();
-    await reaches(4, "completed");
-    expect(own.started).toHaveLength(2);
-    neighbour.finish();
-    const suspect = await own.attempt(2);
-    const { id } = await jobs.add("other", 5);
-    await maintain("other");
-    expect(local.sqlite.prepare("SELECT claims FROM db_job WHERE id = ?").pluck().get(id)).toBe(0);
-    suspect.finish();
-    await other.attempt(1);
+  test("a process runs one job that lost two leases at a time, without delaying other jobs", async () => {
+    await jobs.addMany("a", [{ payload: 1 }, { payload: 2 }]);
+    await jobs.add("b", 3);
+    local.sqlite.exec("UPDATE db_job SET losses = 2");
+    const a = workManually("a", { concurrency: 5 });
+    const first = await a.attempt(0);
+    const b = workManually("b", { concurrency: 5 });
+    await jobs.add("a", 4);
+    await jobs.add("b", 5);
+    expect([first, await a.attempt(1), await b.attempt(0)].map(({ id }) => id)).toEqual([1, 4, 5]);
+    expect(await jobs.list({ state: "waiting" })).toMatchObject([{ id: 3 }, { id: 2 }]);
+    await jobs.cancel(2);
+    first.finish();
+    expect((await b.attempt(1)).id).toBe(3);
+  });
+
+  test("a job fails after five expired leases in a row", async () => {
+    const { id } = await jobs.add("a", 1);
+    const crash = local.sqlite.prepare("UPDATE db_job SET state = 'running', due_at = 0");
+    const states: unknown[] = [];
+    for (let loss = 0; loss < 5; loss++) {
+      crash.run();
+      await maintain("a");
+      states.push((await jobs.get(id))?.state);
+    }
+    expect(states).toEqual(["waiting", "waiting", "waiting", "waiting", "failed"]);
+    expect((await jobs.get(id))?.error).toContain("the worker crashed");
   });
 
   test("stop waits for handlers, and releases those that exceed the grace period", async () => {

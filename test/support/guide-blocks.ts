@@ -21,6 +21,7 @@ const MARKERS = {
   afterCtrlC: "after Ctrl-C",
   repeat: "repeat until it works",
   killLeader: "kill the leader while this runs",
+  keepsTables: "must keep the job and blob tables",
   server: "keeps running after TEXT",
 } as const;
 

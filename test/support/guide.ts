@@ -31,6 +31,10 @@ const REPEAT_MS_MAX = 120_000;
 const TSC = `"${ROOT}node_modules/.bin/tsc" --ignoreConfig --noEmit --strict --checkJs --skipLibCheck \
   --allowImportingTsExtensions --module nodenext --target esnext --types node`;
 const TSX = `"${ROOT}node_modules/.bin/tsx"`;
+const CLUSTER_URL = "balsa://127.0.0.1:4001,127.0.0.1:4002,127.0.0.1:4003";
+const STORE_JOB_AND_BLOB = `await jobs.add("kept", null); await db.blob.write("kept", Buffer.of(1))`;
+const FIND_JOB_AND_BLOB = `if (!(await db.blob.read("kept"))) throw new Error("the blob was deleted");
+  if ((await jobs.list({ name: "kept" })).length === 0) throw new Error("the job was deleted")`;
 
 /** Follows guides one at a time in a temporary directory that holds the packed package. */
 export class GuideRunner {
@@ -70,7 +74,7 @@ export class GuideRunner {
     writeFileSync(join(project, "package.json"), '{ "private": true, "type": "module" }');
     const terminal = new Terminal(`${project}.sh`, environmentOfUser(env));
     signal.addEventListener("abort", () => void terminal.stop("SIGKILL"));
-    const session = new Session(project, terminal, signal);
+    const session = new Session(project, this.#withPorts(CLUSTER_URL), terminal, signal);
     const local = blocks.map((block) => {
       return { ...block, text: this.#withPorts(block.text).replaceAll("PATH/TO", this.#dir) };
     });
@@ -112,12 +116,14 @@ function environmentOfUser(env: NodeJS.ProcessEnv): NodeJS.ProcessEnv {
 
 class Session {
   readonly #project: string;
+  readonly #url: string;
   readonly #terminal: Terminal;
   readonly #signal: AbortSignal;
   readonly #sources = new Set<string>();
   #cluster: Command | null = null;
 
-  constructor(project: string, terminal: Terminal, signal: AbortSignal) {
+  constructor(project: string, url: string, terminal: Terminal, signal: AbortSignal) {
+    this.#url = url;
     this.#project = project;
     this.#terminal = terminal;
     this.#signal = signal;
@@ -130,11 +136,13 @@ class Session {
     if ((kind === "file" || kind === "program") && markers.runBy === undefined) this.#save(block);
     if (!isFollowed(block) || (kind !== "commands" && kind !== "program")) return;
     if (markers.afterCtrlC !== undefined) await this.#terminal.stop("SIGINT");
+    if (markers.keepsTables !== undefined) await this.#withClient(STORE_JOB_AND_BLOB);
     const deadline = markers.repeat === undefined ? 0 : Date.now() + REPEAT_MS_MAX;
     for (;;) {
       try {
         const last = await this.#execute(block);
         if (next?.kind === "output" && isFollowed(next)) checkOutput(last, next);
+        if (markers.keepsTables !== undefined) await this.#withClient(FIND_JOB_AND_BLOB);
         return;
       } catch (error) {
         if (Date.now() < deadline && !this.#signal.aborted) continue;
@@ -158,6 +166,13 @@ class Session {
     const isProgram = /^(node|npx tsx) /.test(text) || text.startsWith(TSX);
     if (isProgram && command.stderr !== "") throw command.error("wrote to standard error");
     return command;
+  }
+
+  /** Runs statements in the project, with `db` and `jobs` connected to the guide's cluster. */
+  async #withClient(statements: string): Promise<void> {
+    const program = `import { connect } from "balsa"; import { Jobs } from "balsa/jobs";
+      const db = connect("${this.#url}"); const jobs = new Jobs(db); ${statements}; await db.close();`;
+    await this.run(`node --input-type=module -e '${program}'`);
   }
 
   #save({ name, text }: Block): void {

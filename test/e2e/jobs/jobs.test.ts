@@ -3,13 +3,11 @@
 import { type ChildProcess, fork } from "node:child_process";
 import { once } from "node:events";
 import { join } from "node:path";
-import { EntitySchema } from "typeorm";
-import { afterAll, afterEach, beforeAll, expect, test, vi } from "vitest";
-import { BalsaDataSource } from "../../../src/adapters/typeorm/index.ts";
+import { afterAll, afterEach, beforeAll, expect, onTestFinished, test, vi } from "vitest";
 import type { Database } from "../../../src/client/index.ts";
 import { Jobs } from "../../../src/jobs/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
-import { balsa } from "../../cli/command.ts";
+import { balsa, RunningCommand } from "../../cli/command.ts";
 import { cases, seed } from "../../support/cases.ts";
 import { randomOf } from "../../support/random.ts";
 
@@ -91,14 +89,22 @@ test("an idle worker runs delayed and scheduled jobs, and jobs that are inserted
   expect(errors).toEqual([]);
 });
 
-test("TypeORM's synchronize keeps the job and blob tables", async () => {
-  const { id } = await jobs.add("kept", null);
-  await db.blob.write("kept", Buffer.of(1));
-  const town = new EntitySchema({ name: "town", columns: { id: { type: Number, primary: true } } });
-  const source = new BalsaDataSource(cluster.url, { entities: [town], synchronize: true });
-  await (await source.initialize()).destroy();
-  expect(await jobs.get(id)).toMatchObject({ name: "kept" });
-  expect(await db.sql`SELECT name FROM db_blob_value`.all()).toEqual([{ name: "kept" }]);
+test("a job survives a dump and a load into a new cluster", async () => {
+  const { id } = await jobs.add("dumped", { order: 7 }, { key: "7" });
+  const pipe = async ({ endpoints }: TestCluster, input: string, ...args: string[]) => {
+    const command = new RunningCommand([...args, "--endpoints", endpoints.join()], "pipe");
+    command.child.stdin?.end(input);
+    expect((await command.ended).code, command.err).toBe(0);
+    return command.out;
+  };
+  const target = await TestCluster.start({ nodes: 1 });
+  onTestFinished(() => target.stop());
+  await pipe(target, await pipe(cluster, ".dump\n", "shell"), "load", "-");
+  const loaded = new Jobs(target.connect());
+  expect(await loaded.add("dumped", null, { key: "7" })).toEqual({ id, added: false });
+  const job = await new Promise((resolve) => loaded.work("dumped", {}, resolve));
+  await loaded.stop();
+  expect(job).toMatchObject({ id, payload: { order: 7 } });
 });
 
 test("a job that crashes its worker fails, and the jobs that ran beside it complete", async () => {

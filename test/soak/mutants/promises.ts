@@ -1,4 +1,4 @@
-/** Mutants that break the guarantees P1 to P19 in docs/SPEC.md. */
+/** Mutants that break the promises to a caller in docs/SPEC.md. */
 
 import type { Mutant } from "./mutation.ts";
 
@@ -205,4 +205,67 @@ const CLIENT: readonly Mutant[] = [
   },
 ];
 
-export const PROMISE_MUTANTS = [...WRITES, ...READS, ...OVERLOAD, ...TRANSACTIONS, ...CLIENT];
+const WATCHES: readonly Mutant[] = [
+  {
+    guards: ["P29"],
+    effect: "a write through a virtual table or a DELETE of all rows is not reported",
+    function: "writtenPage",
+    change: { begin: 'if (opcode !== "OpenWrite") return null;' },
+    killedBy: ["engine/statement-tables"],
+  },
+  {
+    guards: ["P29"],
+    effect: "a write on the fast path is not reported",
+    function: "RequestExecutor.runFast",
+    change: { call: "add" },
+    killedBy: ["engine/statement-tables"],
+  },
+  {
+    guards: ["P29"],
+    effect: "a change between the read and the wait is missed",
+    function: "Watches.add",
+    change: { call: "#check" },
+    killedBy: ["node/watches"],
+  },
+  {
+    guards: ["P29"],
+    effect: "a node that is cut off keeps its watches",
+    function: "Watches.sweep",
+    change: { call: "abandon" },
+    killedBy: ["node/watches"],
+  },
+  {
+    guards: ["P30"],
+    effect: "a watch accepts the result of a node that is behind",
+    function: "watch.ts results",
+    change: { call: "max", becomes: "0" },
+    killedBy: ["client/watch"],
+  },
+];
+
+const JOBS: readonly Mutant[] = [
+  {
+    guards: ["P33"],
+    effect: "an attempt that lost its job commits its transaction",
+    function: "Worker.#contextOf",
+    change: { call: "run", becomes: "{ changes: 1 }" },
+    killedBy: ["jobs/jobs: lease expired"],
+  },
+  {
+    guards: ["P34"],
+    effect: "suspects run together",
+    function: "Worker.#mayClaimSuspect",
+    change: { begin: "return this.#hasSuspect;" },
+    killedBy: ["jobs/jobs: two leases"],
+  },
+];
+
+export const PROMISE_MUTANTS = [
+  WRITES,
+  READS,
+  OVERLOAD,
+  TRANSACTIONS,
+  CLIENT,
+  WATCHES,
+  JOBS,
+].flat();
