@@ -1,4 +1,5 @@
-import { describe, expect, test } from "vitest";
+import { describe, expect, test, vi } from "vitest";
+import { SingleWriteFastPath } from "../../src/engine/execution/single-write-fast-path.ts";
 import type { ReadExecutor } from "../../src/engine/query/read-executor.ts";
 import { decodeChunkTables } from "../../src/wire/result-codec.ts";
 import { encodeStatement } from "../../src/wire/statement-codec.ts";
@@ -46,13 +47,15 @@ describe("the tables of a statement", () => {
   });
 
   test("a repeated write is reported when it takes the fast path", () => {
-    const leader = leaderWithSchema(SCHEMA);
+    const fast = vi.spyOn(SingleWriteFastPath.prototype, "run");
+    const leader = leaderWithSchema("CREATE TABLE audit (id INTEGER PRIMARY KEY)");
     leader.core.takeWrittenTables();
     for (let id = 0; id < 5; id++) {
       leader.run("INSERT INTO audit VALUES (?)", [id]);
       leader.commit();
       expect(leader.core.takeWrittenTables()).toEqual(["audit"]);
     }
+    expect(fast).toHaveBeenCalled();
   });
 
   test("a cascade is reported even if foreign keys are turned off before the report", () => {
