@@ -10,7 +10,8 @@ import { join } from "node:path";
 import pg from "pg";
 import { withResolvers } from "../../src/std/with-resolvers.ts";
 import { cachedPackages } from "../support/npm-packages.ts";
-import { median, rounded } from "./measure.ts";
+import { type Meter, rounded } from "./measure.ts";
+import { CpuMeter } from "./processes.ts";
 import { becomesIdle, scratchDirectory } from "./service/machine.ts";
 import { findPostgres, startPostgres } from "./service/postgres.ts";
 import { SMALL } from "./service/workloads.ts";
@@ -28,7 +29,13 @@ interface Queue {
   work(concurrency: number, handler: () => void): Promise<() => Promise<unknown>>;
   /** Waits for the replicas, and performs maintenance that should not happen during a turn. */
   prepare(): Promise<unknown>;
+  meter?(): Promise<Meter>;
   close(): Promise<unknown>;
+}
+
+interface Turn {
+  readonly perSecond: number;
+  readonly addsPerSecond: number;
 }
 
 export async function jobs(settings: Settings, print: (figure: object) => void): Promise<void> {
@@ -57,22 +64,25 @@ export async function jobs(settings: Settings, print: (figure: object) => void):
   }
 }
 
-/** Alternates between the systems, and returns the median rates of each. The first turn is a warm-up. */
+/** Alternates between the systems, and returns the median turn of each. The first turn is a warm-up. */
 async function compare(queues: readonly Queue[], concurrency: number, settings: Settings) {
   const count = Math.min(settings.entries, Math.max(JOBS_MIN, concurrency * JOBS_PER_SLOT));
-  const systems = queues.map((queue) => ({ queue, adds: [] as number[], runs: [] as number[] }));
+  const systems = queues.map((queue) => ({ queue, turns: [] as Turn[] }));
   for (let turn = 0; turn <= settings.windows; turn += 1) {
-    for (const { queue, adds, runs } of systems) {
+    for (const { queue, turns } of systems) {
       const startedAt = performance.now();
       await fill(queue, count, 1);
-      adds.push(rateSince(startedAt, count));
+      const addsPerSecond = rateSince(startedAt, count);
       await queue.prepare();
       await becomesIdle(1_000);
-      runs.push(await drain(queue, count, concurrency));
+      const meter = await queue.meter?.();
+      meter?.start();
+      const perSecond = await drain(queue, count, concurrency);
+      if (turn > 0) turns.push({ perSecond, addsPerSecond, ...meter?.stop(count) });
     }
   }
-  return systems.map(({ adds, runs }) => {
-    return { perSecond: median(runs.slice(1)), addsPerSecond: median(adds.slice(1)) };
+  return systems.map(({ turns }) => {
+    return turns.sort((a, b) => a.perSecond - b.perSecond)[Math.floor(turns.length / 2)];
   });
 }
 
@@ -110,6 +120,7 @@ async function startBalsa(): Promise<Queue> {
     add: (count, priority) => queue.addMany("empty", Array(count).fill({ payload: {}, priority })),
     work: async (concurrency, handler) => queue.work("empty", { concurrency }, handler).stop,
     prepare: () => cluster.caughtUp(TURN_MS_MAX),
+    meter: async () => new CpuMeter(cluster, (await cluster.leader()).id),
     close: () => cluster.stop(),
   };
 }
