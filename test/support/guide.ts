@@ -34,6 +34,7 @@ const TSX = `"${ROOT}node_modules/.bin/tsx"`;
 const CLUSTER_URL = "balsa://127.0.0.1:4001,127.0.0.1:4002,127.0.0.1:4003";
 const STORE_JOB_AND_BLOB = `await jobs.add("kept", null); await db.blob.write("kept", Buffer.of(1))`;
 const FIND_JOB_AND_BLOB = `if (!(await db.blob.read("kept"))) throw new Error("the blob was deleted");
+  await db.sql\`SELECT 1 FROM db_blob_value\`;
   if ((await jobs.list({ name: "kept" })).length === 0) throw new Error("the job was deleted")`;
 
 /** Follows guides one at a time in a temporary directory that holds the packed package. */

@@ -3,7 +3,9 @@
 import { type ChildProcess, fork } from "node:child_process";
 import { once } from "node:events";
 import { join } from "node:path";
+import { Kysely, type Migration, Migrator } from "kysely";
 import { afterAll, afterEach, beforeAll, expect, onTestFinished, test, vi } from "vitest";
+import { BalsaDialect } from "../../../src/adapters/kysely/index.ts";
 import type { Database } from "../../../src/client/index.ts";
 import { Jobs } from "../../../src/jobs/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
@@ -87,6 +89,21 @@ test("an idle worker runs delayed and scheduled jobs, and jobs that are inserted
   const { runAt, finishedAt } = (await own.get(id)) ?? {};
   expect(Number(finishedAt)).toBeGreaterThanOrEqual(Number(runAt));
   expect(errors).toEqual([]);
+});
+
+test("Kysely's Migrator keeps the job and blob tables", async () => {
+  const { id } = await jobs.add("kept", null);
+  await db.blob.write("kept", Buffer.of(1));
+  const kysely = new Kysely({ dialect: new BalsaDialect({ database: cluster.connect() }) });
+  const town: Migration = {
+    up: ({ schema }) => schema.createTable("town").addColumn("name", "text").execute(),
+  };
+  const provider = { getMigrations: async () => ({ town }) };
+  const migrated = await new Migrator({ db: kysely, provider }).migrateToLatest();
+  await kysely.destroy();
+  expect(migrated).toMatchObject({ results: [{ status: "Success" }] });
+  expect(await jobs.get(id)).toMatchObject({ name: "kept" });
+  expect(await db.blob.read("kept")).toEqual(Buffer.of(1));
 });
 
 test("a job survives a dump and a load into a new cluster", async () => {
