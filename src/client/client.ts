@@ -10,6 +10,7 @@ import { overloaded } from "../model/overload.ts";
 import type { Row } from "../model/value.ts";
 import { withoutForeignKeys } from "../model/write-action.ts";
 import { unreachable } from "../std/invariant.ts";
+import { Semaphore } from "../std/semaphore.ts";
 import { clearTimeout, performance, setTimeout, sleep } from "../std/timers.ts";
 import type { ExecuteResponse, StepKind, Watch } from "../wire/generated/messages.ts";
 import { isNotApplied, type Rowid } from "../wire/result-codec.ts";
@@ -32,6 +33,7 @@ import {
 import { ReadSpreader } from "./connection/read-spreader.ts";
 import { NO_SPACE_RETRY_MS, pauseMs, RETRY, type RetryRule } from "./connection/retry.ts";
 import { Router, type RouterOwner } from "./connection/router.ts";
+import { ChangeCall } from "./connection/watch-call.ts";
 import { NumberedCall, OpenSessionCall, type Remedy, WriteCall } from "./connection/write-call.ts";
 import { WriteQueue, type WriteQueueOwner } from "./connection/write-queue.ts";
 import { publishRetry } from "./diagnostics.ts";
@@ -51,6 +53,11 @@ const IMMEDIATE_ATTEMPTS_MAX = 3;
 
 /** How often `close` checks whether all work has finished. Polling adds no overhead to the calls. */
 const CLOSE_POLL_MS = 2;
+
+/** Maximum number of blob chunks in flight. */
+const BLOB_CHUNKS_MAX = 16;
+/** Maximum number of live queries that run at once. One write can wake thousands. */
+const WATCH_RUNS_MAX = 128;
 
 const NOTHING = new Uint8Array(0);
 /** Estimated memory use of a request, excluding its payload. */
@@ -77,6 +84,9 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
   readonly turns = new Turns();
   /** A function for each live query that ends it. */
   readonly watches = new Set<() => void>();
+  readonly watchRuns: Semaphore;
+  /** Shared by all uploads. An upload that is waiting does not read from its source. */
+  readonly blobChunks = new Semaphore(BLOB_CHUNKS_MAX);
   /** Calls that are waiting for a leader, or for any node to become available. */
   readonly #parked = new Set<Call>();
   /** Calls that are backing off before a retry. */
@@ -94,6 +104,8 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
   constructor(options: ClientOptions) {
     this.options = options;
     this.requestLimits = { ...DEFAULT_LIMITS, ...options.limits };
+    const share = Math.ceil(options.limits.pendingRequests / 2);
+    this.watchRuns = new Semaphore(Math.min(WATCH_RUNS_MAX, share));
     this.#router = new Router(this, options);
     this.#spreader = new ReadSpreader(this.#router, (call) => this.#dispatch(call));
     this.#deadlines = new Deadlines(this, options.silenceMs);
@@ -289,8 +301,10 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
       call.fail(refusal);
       return call;
     }
-    this.#pendingRequests += 1;
-    this.#pendingBytes += call.bytes;
+    if (isCounted(call)) {
+      this.#pendingRequests += 1;
+      this.#pendingBytes += call.bytes;
+    }
     this.#deadlines.add(call);
     if (isUnnumbered(call)) this.#writes.add(call);
     else this.#dispatch(call);
@@ -301,6 +315,7 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
     if (this.#closed) return closedError(null);
     if (this.#router.conflict !== null) return this.#router.conflict;
     if (call.signal?.aborted === true) return cancelledError(call);
+    if (!isCounted(call)) return null;
     const { pendingRequests, pendingBytes } = this.options.limits;
     if (this.#pendingRequests >= pendingRequests) {
       return toError(overloaded("client.pendingRequests", pendingRequests));
@@ -367,7 +382,7 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
   #settle(call: Call): void {
     if (call.settled) return;
     call.settled = true;
-    if (call.kind !== "open-session") {
+    if (isCounted(call)) {
       this.#pendingRequests -= 1;
       this.#pendingBytes -= call.bytes;
     }
@@ -645,6 +660,11 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
     this.#spreader.close();
     await this.#router.close(closedError(null));
   }
+}
+
+/** Whether the call counts toward the limits on pending requests. The nodes limit waiting live queries. */
+function isCounted(call: Call): boolean {
+  return call.kind !== "open-session" && !(call instanceof ChangeCall);
 }
 
 /** Whether the outcome of an earlier attempt is unknown. */

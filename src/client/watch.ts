@@ -1,12 +1,15 @@
 /** Live queries: a loop that runs a query and then waits for its tables to change (docs/decisions/live-queries.md). */
 
-import { BalsaError } from "../model/errors.ts";
+import { type BalsaCode, BalsaError, SqlError } from "../model/errors.ts";
+import { isFault } from "../model/sqlite-codes.ts";
 import type { StatementWithArgs } from "../model/statement.ts";
 import type { Row } from "../model/value.ts";
 import { clearTimeout, performance, setTimeout } from "../std/timers.ts";
+import { withResolvers } from "../std/with-resolvers.ts";
 import { decodeChunkTables } from "../wire/result-codec.ts";
 import { encodeStatement } from "../wire/statement-codec.ts";
 import type { Client } from "./client.ts";
+import { pauseMs as backoffMs } from "./connection/retry.ts";
 import type { Served } from "./connection/served.ts";
 import { ChangeCall, WatchedRowsCall } from "./connection/watch-call.ts";
 import { observe } from "./diagnostics.ts";
@@ -24,13 +27,27 @@ export interface WatchResult<R> extends Served {
 
 /** The query runs again after this long without a notification, because it may depend on something other than tables. */
 const REFRESH_MS = 30_000;
-/** The pause after a run, as a multiple of its duration. */
+/** The pause after a run, as a multiple of its cost. */
 const PAUSE_FACTOR = 4;
 const PAUSE_MS_MAX = 10_000;
+/** A shorter pause is not worth a request to measure the query's cost. */
+const SHORT_PAUSE_MS = 20;
+/** How long transient errors are retried. The watch then ends, so that an outage does not look like an unchanged result. */
+const OUTAGE_MS_MAX = 60_000;
+/** The polling interval while the user has too many watches on the node. */
+const LIMIT_POLL_MS = 1_000;
 /** The polling interval on a node that runs version 0.1.0, which cannot wait for changes. */
 const POLL_MS = 250;
 
-const POLL: StatementWithArgs = { sql: "SELECT 1", args: [] };
+const TRIVIAL: StatementWithArgs = { sql: "SELECT 1", args: [] };
+
+/** A call retries the other transient errors by itself, until its deadline. */
+const TRANSIENT_CODES: ReadonlySet<BalsaCode> = new Set<BalsaCode>([
+  "DEADLINE_EXCEEDED",
+  "OVERLOADED",
+  "NO_SPACE",
+  "SNAPSHOT_TOO_OLD",
+]);
 
 export function watchQuery(
   client: Client,
@@ -48,7 +65,7 @@ export function watchQuery(
     const unregister = signal === undefined ? null : onAbort(signal, end);
     client.watches.add(end);
     try {
-      yield* results(client, statement, bytes, { ...options, signal: stop.signal });
+      yield* new Watch(client, statement, bytes, { ...options, signal: stop.signal }).results();
     } catch (error) {
       if (!stop.signal.aborted) throw error;
       if (signal?.aborted !== true) return;
@@ -60,87 +77,185 @@ export function watchQuery(
   }
 
   const iterator = generate();
-  const finish = iterator.return.bind(iterator);
-  // A generator would queue `return` behind a pending `next`, which waits for a change that may never come.
-  iterator.return = (value) => {
-    end();
-    return finish(value);
-  };
+  // A generator would queue these calls behind a pending `next`, which waits for a change that may never come.
+  for (const name of ["return", "throw"] as const) {
+    const finish = iterator[name].bind(iterator);
+    iterator[name] = (value: undefined) => {
+      end();
+      return finish(value);
+    };
+  }
   return iterator;
 }
 
 type WatchOptions = ResolvedCallOptions & { readonly signal: AbortSignal };
 
-/** Yields each distinct result, and ends only by throwing. */
-async function* results(
-  client: Client,
-  statement: StatementWithArgs,
-  bytes: Uint8Array,
-  options: WatchOptions,
-): AsyncGenerator<WatchResult<Row>, never> {
-  const read = (given: ResolvedCallOptions) =>
-    observe(given, "query", [statement], async (observed) => {
-      const call = client.readWith(WatchedRowsCall, bytes, observed);
-      return await call.result();
-    });
-  let after = 0;
-  let previous: Buffer | null = null;
-  let previousMs = 0;
-  for (;;) {
-    const startedAt = performance.now();
-    let { result, encoded } = await read(options);
-    if (result.index < after) {
-      ({ result, encoded } = await read({ ...options, consistency: "session", atLeast: after }));
+interface Run {
+  readonly result: WatchResult<Row>;
+  readonly encoded: Buffer;
+  readonly durationMs: number;
+}
+
+/** The outcome of a wait. */
+interface Change {
+  /** The index that the next result must reflect, or 0 if there is none. */
+  readonly index: number;
+  /** Whether a node rejected the wait or was lost. */
+  readonly isInterrupted: boolean;
+}
+
+class Watch {
+  readonly #client: Client;
+  readonly #statement: StatementWithArgs;
+  readonly #bytes: Uint8Array;
+  readonly #options: WatchOptions;
+  /** The index that the next result must reflect. */
+  #after = 0;
+
+  constructor(
+    client: Client,
+    statement: StatementWithArgs,
+    bytes: Uint8Array,
+    options: WatchOptions,
+  ) {
+    this.#client = client;
+    this.#statement = statement;
+    this.#bytes = bytes;
+    this.#options = options;
+  }
+
+  /** Yields each distinct result, and ends only by throwing. */
+  async *results(): AsyncGenerator<WatchResult<Row>, never> {
+    let run = await this.#run(this.#options);
+    let previous: Omit<Run, "result"> | null = null;
+    for (;;) {
+      const { result, encoded, durationMs } = run;
+      const endedAt = performance.now();
+      this.#after = Math.max(this.#after, result.index);
+      // The wait starts before the result is consumed, so that watches reach the node's limit in the order of their creation.
+      const waiting = this.#nextChange(decodeChunkTables(encoded), previous === null);
+      waiting.catch(() => {});
+      if (previous === null || !encoded.equals(previous.encoded)) yield result;
+      const { index, isInterrupted } = await waiting;
+      this.#after = Math.max(this.#after, index);
+      // A single slow run is more likely to be caused by a failover than by an expensive query.
+      await this.#throttle(endedAt, Math.min(durationMs, previous?.durationMs ?? 0));
+      previous = { encoded, durationMs };
+      run = await this.#rerun(isInterrupted);
     }
-    after = Math.max(after, result.index);
-    const endedAt = performance.now();
-    // A single slow run is more likely to be caused by a failover than by an expensive query.
-    const pauseMs = Math.min(
-      PAUSE_FACTOR * Math.min(endedAt - startedAt, previousMs),
-      PAUSE_MS_MAX,
+  }
+
+  /**
+   * Runs the query again. When in doubt, it uses a linearizable read, whose rows or error are never older than the last result,
+   * and which fails on a node that is cut off.
+   */
+  async #rerun(isInDoubt: boolean): Promise<Run> {
+    const options = this.#options;
+    try {
+      const run = isInDoubt ? null : await this.#run(options);
+      if (run !== null && run.result.index >= this.#after) return run;
+    } catch (error) {
+      const mayBeOld = options.consistency === "stale" && !hasCode(error, "CANCELLED");
+      if (!mayBeOld && !isTransient(error)) throw error;
+    }
+    let failingSince: number | null = null;
+    for (;;) {
+      try {
+        return await this.#run({ ...options, consistency: "linearizable" });
+      } catch (error) {
+        failingSince ??= performance.now();
+        const failingMs = performance.now() - failingSince;
+        if (!isTransient(error) || failingMs >= OUTAGE_MS_MAX) throw error;
+        await pause(backoffMs(failingMs), options.signal);
+      }
+    }
+  }
+
+  #run(options: WatchOptions): Promise<Run> {
+    return this.#timed(() =>
+      observe(options, "query", [this.#statement], (observed) =>
+        this.#client.readWith(WatchedRowsCall, this.#bytes, observed).result(),
+      ),
     );
-    previousMs = endedAt - startedAt;
-    if (previous === null || !encoded.equals(previous)) yield result;
-    previous = encoded;
-    after = Math.max(after, await nextChange(client, decodeChunkTables(encoded), after, options));
-    await pause(endedAt + pauseMs - performance.now(), options.signal);
+  }
+
+  /** Starts a read once the client has a free slot, and measures its duration. */
+  async #timed(read: () => ReturnType<WatchedRowsCall["result"]>): Promise<Run> {
+    const { watchRuns } = this.#client;
+    const acquired = watchRuns.acquire();
+    try {
+      await untilAborted(acquired, this.#options.signal);
+      const startedAt = performance.now();
+      return { ...(await read()), durationMs: performance.now() - startedAt };
+    } finally {
+      void acquired.then(() => watchRuns.release());
+    }
+  }
+
+  /** Waits until the query should run again. Only a new watch fails at the node's limit; an established one polls instead. */
+  async #nextChange(tables: string[], isNew: boolean): Promise<Change> {
+    const { signal } = this.#options;
+    const call = this.#client.readWith(
+      ChangeCall,
+      encodeStatement(TRIVIAL, this.#client.requestLimits),
+      { ...this.#options, deadlineMs: REFRESH_MS },
+      { tables, after: this.#after },
+    );
+    try {
+      const rows = await call.promise;
+      if (rows.length > 0) await pause(POLL_MS, signal);
+      return { index: call.served?.index ?? 0, isInterrupted: false };
+    } catch (error) {
+      if (hasCode(error, "LIMIT_EXCEEDED") && !isNew) await pause(LIMIT_POLL_MS, signal);
+      else if (!isTransient(error)) throw error;
+      return { index: 0, isInterrupted: call.lastFailure !== null };
+    }
+  }
+
+  /** Pauses in proportion to the query's cost: its duration minus that of a trivial query, which has the same network and queue delays. */
+  async #throttle(endedAt: number, durationMs: number): Promise<void> {
+    const leftMs = (costMs: number) =>
+      endedAt + Math.min(PAUSE_FACTOR * costMs, PAUSE_MS_MAX) - performance.now();
+    let overheadMs = 0;
+    if (leftMs(durationMs) > SHORT_PAUSE_MS) {
+      const bytes = encodeStatement(TRIVIAL, this.#client.requestLimits);
+      const read = () => this.#client.readWith(WatchedRowsCall, bytes, this.#options).result();
+      overheadMs = await this.#timed(read).then(
+        (run) => run.durationMs,
+        () => 0,
+      );
+    }
+    await pause(leftMs(durationMs - overheadMs), this.#options.signal);
   }
 }
 
-/** Waits until the query should run again. Returns the index that its result must reflect, or 0 if there is none. */
-async function nextChange(
-  client: Client,
-  tables: string[],
-  after: number,
-  options: WatchOptions,
-): Promise<number> {
-  const poll = encodeStatement(POLL, client.requestLimits);
-  const call = client.readWith(
-    ChangeCall,
-    poll,
-    { ...options, deadlineMs: REFRESH_MS },
-    { tables, after },
-  );
-  try {
-    const rows = await call.promise;
-    if (rows.length > 0) await pause(POLL_MS, options.signal);
-    return call.served?.index ?? 0;
-  } catch (error) {
-    if (error instanceof BalsaError && error.code === "DEADLINE_EXCEEDED") return 0;
-    throw error;
-  }
+function hasCode(error: unknown, code: BalsaCode): boolean {
+  return error instanceof BalsaError && error.code === code;
+}
+
+/** Whether the error may be caused by the current state of the cluster or the client, rather than by the query. */
+function isTransient(error: unknown): boolean {
+  if (error instanceof SqlError) return isFault(error.code);
+  return error instanceof BalsaError && TRANSIENT_CODES.has(error.code);
 }
 
 /** Resolves after the delay, or as soon as the signal aborts. */
 async function pause(delayMs: number, signal: AbortSignal): Promise<void> {
-  if (delayMs < 1 || signal.aborted) return;
-  await new Promise<void>((resolve) => {
-    const finish = (): void => {
-      clearTimeout(timer);
-      unregister();
-      resolve();
-    };
-    const timer = setTimeout(finish, delayMs);
-    const unregister = onAbort(signal, finish);
+  if (delayMs < 1) return;
+  let timer: NodeJS.Timeout | undefined;
+  const elapsed = new Promise<void>((resolve) => {
+    timer = setTimeout(resolve, delayMs);
   });
+  await untilAborted(elapsed, signal);
+  clearTimeout(timer);
+}
+
+/** Resolves with the promise, or as soon as the signal aborts. */
+async function untilAborted(promise: Promise<void>, signal: AbortSignal): Promise<void> {
+  if (signal.aborted) return;
+  const { promise: first, resolve } = withResolvers<void>();
+  const unregister = onAbort(signal, resolve);
+  void promise.then(resolve);
+  await first;
+  unregister();
 }

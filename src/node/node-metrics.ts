@@ -115,6 +115,8 @@ export class NodeMetrics {
 
 export interface NodeGauges {
   readonly pending: AdmissionControl["pending"];
+  /** Live queries that are waiting for a change. */
+  readonly watches: number;
   /** How far this node's clock is ahead of the majority's (or the leader's, on a follower), or NaN if unknown. */
   readonly clockOffsetMs: number;
 }

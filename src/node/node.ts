@@ -699,8 +699,8 @@ export class Node implements NodeService {
 
   /** Returns the monitoring values that are not part of the status. */
   gauges(): NodeGauges {
-    const nowMs = this.#parts.environment.monotonicMs();
-    return { pending: this.#admission.pending, clockOffsetMs: this.#clock.offsetMs(nowMs) };
+    const clockOffsetMs = this.#clock.offsetMs(this.#parts.environment.monotonicMs());
+    return { pending: this.#admission.pending, watches: this.#watches.size, clockOffsetMs };
   }
 
   /** Returns the HOST:PORT that this node uses to reach a peer, or null if it is unknown. */

@@ -1,11 +1,13 @@
 /** Tests how a live query reacts to the responses of scripted nodes. */
 
+import { once } from "node:events";
+import { Readable } from "node:stream";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { connect, type Database } from "../../src/client/index.ts";
 import { performance, setTimeout } from "../../src/std/timers.ts";
 import { RowChunkWriter, withTables } from "../../src/wire/result-codec.ts";
 import { headerOf } from "../support/header.ts";
-import { type Body, FakeCluster, type FakeStream } from "./fake-cluster.ts";
+import { type Body, FakeCluster, type FakeStream, until } from "./fake-cluster.ts";
 
 vi.mock("../../src/std/timers.ts", { spy: true });
 
@@ -13,6 +15,7 @@ type Step = (id: number, stream: FakeStream) => void;
 
 let cluster: FakeCluster;
 let db: Database;
+let clock: { mockRestore(): void } | undefined;
 
 beforeEach(async () => {
   cluster = new FakeCluster();
@@ -21,6 +24,8 @@ beforeEach(async () => {
 });
 
 afterEach(async () => {
+  clock?.mockRestore();
+  vi.mocked(setTimeout).mockClear();
   await db.close();
   await cluster.stop();
 });
@@ -39,8 +44,28 @@ function row(index: number, value: bigint, tables = ["t"]): Step {
   return respond(index, writer.finish());
 }
 
-/** Responds to reads and to waits with the next step of their list. Returns the first two values and all requests. */
-async function run(reads: Step[], waits: Step[]) {
+function failure(code: Parameters<FakeStream["fail"]>[1]): Step {
+  return (id, stream) => stream.fail(id, code);
+}
+
+/** Stops the clock, and returns a step that advances it. */
+function slowly(durationMs: number, step: Step): Step {
+  const stopAt = (nowMs: number) => {
+    clock = vi.spyOn(performance, "now").mockReturnValue(nowMs);
+  };
+  stopAt(performance.now());
+  return (id, stream) => {
+    stopAt(performance.now() + durationMs);
+    step(id, stream);
+  };
+}
+
+function consistenciesOf(requests: Body<"query">[]): string[] {
+  return requests.filter(({ watch }) => watch === undefined).map(({ consistency }) => consistency);
+}
+
+/** Responds to reads and to waits with the next step of their list. Returns a list that receives the requests. */
+function script(reads: Step[], waits: Step[]) {
   const requests: Body<"query">[] = [];
   cluster.node(0).script = ({ id, body }, stream) => {
     if (body.kind !== "query") return false;
@@ -48,6 +73,12 @@ async function run(reads: Step[], waits: Step[]) {
     (body.watch === undefined ? reads : waits).shift()?.(id, stream);
     return true;
   };
+  return requests;
+}
+
+/** Runs a watch against a script. Returns the first two values and all requests. */
+async function run(reads: Step[], waits: Step[]) {
+  const requests = script(reads, waits);
   const values: unknown[] = [];
   for await (const { rows } of db.prepare("SELECT v FROM t").watch()) {
     if (values.push(rows[0]?.["v"]) === 2) break;
@@ -61,39 +92,76 @@ test("a watch waits from the index of its last read, and skips a result that has
     [changed(6), changed(8)],
   );
   expect(values).toEqual([1, 2]);
-  expect(requests.flatMap(({ watch }) => watch ?? [])).toEqual([
+  expect(requests.flatMap(({ watch }) => watch ?? []).slice(0, 2)).toEqual([
     { tables: ["t"], after: 5 },
     { tables: ["t"], after: 7 },
   ]);
 });
 
-test("a watch discards the result of a node that is behind, and repeats the read at the required index", async () => {
+test("a watch discards the result of a node that is behind, and repeats the read as a linearizable one", async () => {
   const { values, requests } = await run([row(5, 1n), row(4, 0n), row(6, 2n)], [changed(6)]);
   expect(values).toEqual([1, 2]);
-  expect(requests.at(-1)).toMatchObject({ consistency: "session", atLeast: 6 });
+  expect(consistenciesOf(requests)).toEqual(["stale", "stale", "linearizable"]);
 });
 
-test("a watch runs its query again after its wait was interrupted", async () => {
-  const { values } = await run(
-    [row(5, 1n), row(6, 2n)],
-    [(id, stream) => stream.fail(id, "UNAVAILABLE")],
-  );
+test("a watch makes a linearizable read after its wait was interrupted, so that it notices an outage", async () => {
+  const { values, requests } = await run([row(5, 1n), row(6, 2n)], [failure("UNAVAILABLE")]);
+  expect(consistenciesOf(requests)).toEqual(["stale", "linearizable"]);
   expect(values).toEqual([1, 2]);
 });
 
-test("a watch pauses after its query was slow twice in a row", async () => {
-  let nowMs = performance.now();
-  const clock = vi.spyOn(performance, "now").mockImplementation(() => nowMs);
-  const slow =
-    (step: Step): Step =>
-    (id, stream) => {
-      nowMs += 33;
-      step(id, stream);
+test("a stale watch ends with its query's error only if a linearizable read fails too", async () => {
+  const missing = failure("SQLITE_ERROR");
+  const { values, requests } = await run([row(5, 1n), missing, row(6, 2n)], [changed(6)]);
+  expect(values).toEqual([1, 2]);
+  expect(consistenciesOf(requests)).toEqual(["stale", "stale", "linearizable"]);
+  const dropped = run([row(5, 1n), missing, missing], [changed(6)]);
+  await expect(dropped).rejects.toMatchObject({ code: "SQLITE_ERROR" });
+});
+
+test("a watch leaves a follower that cannot catch up, even if the client cannot use the leader", async () => {
+  const followers = new FakeCluster();
+  await followers.start(2);
+  followers.lead(null);
+  const own = connect({ endpoints: followers.endpoints, discover: false, consistency: "session" });
+  let cutOff: unknown = null;
+  for (const node of followers.nodes) {
+    node.script = ({ id, body }, stream) => {
+      if (body.kind !== "query" || body.watch !== undefined) return true;
+      cutOff ??= node;
+      if (node !== cutOff) row(5, 1n)(id, stream);
+      else if (body.maxWaitMs !== undefined)
+        stream.fail(id, "UNAVAILABLE", { facts: { waitedFor: "data" } });
+      return true;
     };
-  const reads = [slow(row(5, 1n)), slow(row(6, 1n)), row(7, 2n)];
-  await run(reads, [changed(6), changed(7)]).finally(() => clock.mockRestore());
-  const delays = vi.mocked(setTimeout).mock.calls.map(([, delayMs]) => Math.round(Number(delayMs)));
-  expect(delays.filter((delayMs) => delayMs === 4 * 33)).toHaveLength(1);
+  }
+  try {
+    const { value } = await own.prepare("SELECT v FROM t").watch().next();
+    expect(value.rows).toEqual([{ v: 1 }]);
+  } finally {
+    await own.close();
+    followers.stop();
+  }
+});
+
+test("an established watch survives timeouts, and ends when they last for a minute", async () => {
+  const timeout = failure("DEADLINE_EXCEEDED");
+  const { values } = await run([row(5, 1n), timeout, timeout, timeout, row(6, 2n)], [changed(6)]);
+  expect(values).toEqual([1, 2]);
+  const slow = slowly(20_000, timeout);
+  const outage = run([row(5, 1n), slow, slow, slow, slow, slow, row(6, 2n)], [changed(6)]);
+  await expect(outage).rejects.toMatchObject({ code: "DEADLINE_EXCEEDED" });
+});
+
+test.each([
+  { query: "an expensive query", trivialMs: 0, pauses: [4 * 33] },
+  { query: "a cheap query on a slow network", trivialMs: 25, pauses: [4 * 8 - 25] },
+])("a watch pauses in proportion to the cost of $query", async ({ trivialMs, pauses }) => {
+  const [first, second] = [slowly(33, row(5, 1n)), slowly(33, row(6, 1n))];
+  const reads = [first, second, slowly(trivialMs, row(7, 1n)), row(7, 2n)];
+  await run(reads, [changed(6), changed(7)]);
+  const delays = vi.mocked(setTimeout).mock.calls.map(([, delayMs]) => Math.round(delayMs));
+  expect(delays).toEqual(expect.arrayContaining(pauses));
 });
 
 test("a watch polls a node that runs the statement instead of waiting, as version 0.1.0 does", async () => {
@@ -101,7 +169,48 @@ test("a watch polls a node that runs the statement instead of waiting, as versio
   expect(values).toEqual([1, 2]);
 });
 
-test("a watch ends with the node's error if the user has too many watches", async () => {
-  const refused = run([row(5, 1n)], [(id, stream) => stream.fail(id, "LIMIT_EXCEEDED")]);
+test("a new watch ends with the node's error if the user has too many watches", async () => {
+  const refused = run([row(5, 1n)], [failure("LIMIT_EXCEEDED")]);
   await expect(refused).rejects.toMatchObject({ code: "LIMIT_EXCEEDED" });
+});
+
+test("an established watch polls while newer watches have reached the limit", async () => {
+  const reads = [row(5, 1n), row(6, 1n), row(7, 2n)];
+  const { values } = await run(reads, [changed(6), failure("LIMIT_EXCEEDED")]);
+  expect(values).toEqual([1, 2]);
+});
+
+test("a watch ends when its stream is destroyed with an error while it is waiting", async () => {
+  script([row(5, 1n)], []);
+  const stream = Readable.from(db.prepare("SELECT v FROM t").watch());
+  await once(stream, "data");
+  await until(() => cluster.node(0).of("query").length === 2);
+  stream.on("error", () => {}).destroy(new Error("the destination closed"));
+  await until(() => stream.closed && cluster.node(0).of("cancel").length === 1);
+});
+
+test("many watches that are woken at once leave room for the client's other calls", async () => {
+  const own = connect({ endpoints: cluster.endpoints, limits: { pendingRequests: 4 } });
+  const held: (() => void)[] = [];
+  const hold =
+    (step: Step): Step =>
+    (id, stream) =>
+      held.push(() => step(id, stream));
+  const times = (count: number, step: Step) => Array.from({ length: count }, () => step);
+  const reruns = [...times(2, hold(row(6, 2n))), ...times(9, row(6, 2n))];
+  script([...times(10, row(5, 1n)), ...reruns], times(10, hold(changed(6))));
+  try {
+    const watches = Array.from({ length: 10 }, () => own.prepare("SELECT v FROM t").watch());
+    await Promise.all(watches.map((watch) => watch.next()));
+    const results = Promise.all(watches.map((watch) => watch.next()));
+    await until(() => held.length === 10);
+    for (const notify of held.splice(0)) notify();
+    await until(() => held.length === 2);
+    await own.prepare("SELECT v FROM t").all();
+    expect(cluster.node(0).of("query")).toHaveLength(10 + 10 + 2 + 1);
+    for (const finish of held) finish();
+    expect((await results).map(({ value }) => value.index)).toEqual(watches.map(() => 6));
+  } finally {
+    await own.close();
+  }
 });

@@ -9,6 +9,7 @@ function setUp() {
     environment: { defer: (run) => void deferred.push(run), monotonicMs: () => state.nowMs },
     gate: { ageMs: () => state.ageMs },
     driver: {
+      readable: 5,
       reportTables: (isOn) => {
         state.reportsTables = isOn;
       },
@@ -70,6 +71,17 @@ describe("watches", () => {
     state.ageMs = 5_000;
     watches.sweep();
     expect(events).toEqual(["UNAVAILABLE"]);
+  });
+
+  test("a watch is rejected if the node does not reach its index within a few seconds", () => {
+    const { watches, state, add } = setUp();
+    const found = [add(["a"], 5), add(["a"], 2 ** 50)];
+    watches.sweep();
+    expect(watches.size).toBe(2);
+    state.nowMs = 5_000;
+    watches.sweep();
+    expect(found.map(({ events }) => events)).toEqual([[], ["UNAVAILABLE"]]);
+    expect(watches.size).toBe(1);
   });
 
   test("a waiting watch counts as a read, and the writer stops reporting tables after the last one", () => {

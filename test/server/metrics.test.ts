@@ -29,7 +29,7 @@ function makeSources(): MetricSources {
     status: { ...status, members: [member, { ...member, id: 2, matchIndex: 9 }] },
     problems: [],
     requests: new NodeMetrics(clock.environment),
-    gauges: { pending: { writes: 1, reads: 2, bytes: 3 }, clockOffsetMs: -250 },
+    gauges: { pending: { writes: 1, reads: 2, bytes: 3 }, watches: 4, clockOffsetMs: -250 },
     leaderChanges: 4,
     readerRestarts: new EventCounter(["crash"]),
     overloads: new EventCounter(["pendingWrites"]),
@@ -76,6 +76,7 @@ test("the metrics output is valid Prometheus text", async () => {
     _count: 4,
   });
   expect(await valuesOf(sources, "balsa_clock_offset_seconds")).toEqual({ "": -0.25 });
+  expect(await valuesOf(sources, "balsa_waiting_watches")).toEqual({ "": 4 });
   expect(await valuesOf(sources, "balsa_peer_match_index")).toEqual({ "peer=2": 9 });
 });
 

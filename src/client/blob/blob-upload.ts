@@ -14,7 +14,6 @@ import { onAbort } from "../on-abort.ts";
 import type { ResolvedCallOptions } from "../options.ts";
 import { decodeResults } from "../statement.ts";
 import type { Transaction } from "../transaction/transaction.ts";
-import { roomOf } from "./blob-room.ts";
 import { type BlobSource, cut } from "./blob-source.ts";
 import {
   BEGIN_CONTENT,
@@ -239,7 +238,7 @@ class Upload {
   async #send(source: BlobSource): Promise<void> {
     let part = 0;
     for await (const data of cut(source, this.#chunkBytes, this.#stop.signal)) {
-      await roomOf(this.#client).enter();
+      await this.#client.blobChunks.acquire();
       this.#hash.update(data);
       this.#size += data.length;
       this.#put(part, data);
@@ -255,7 +254,7 @@ class Upload {
       .catch((error: unknown) => this.#stop.abort(error))
       .finally(() => {
         this.#inFlight.delete(written);
-        roomOf(this.#client).leave();
+        this.#client.blobChunks.release();
       });
     this.#inFlight.add(written);
   }

@@ -8,6 +8,9 @@ import type { Receipt } from "./call.ts";
 import { AllRowsCall } from "./read-call.ts";
 import type { Served } from "./served.ts";
 
+/** How long the first attempt of a run may wait on a node, which may be cut off. */
+const WAIT_MS = 250;
+
 /** Collects all rows, and also keeps them encoded so that they can be compared with the next result. */
 export class WatchedRowsCall extends AllRowsCall {
   #chunks: Uint8Array[] = [];
@@ -18,6 +21,12 @@ export class WatchedRowsCall extends AllRowsCall {
     const { columns, types } = this;
     const result = { columns, types, rows, ...(this.served as Served) };
     return { result, encoded: Buffer.concat(this.#chunks) };
+  }
+
+  /** Limits the wait on every node, so that another one is tried. The limit grows in case all nodes are slow. */
+  override body(now: number): RequestBody {
+    const maxWaitMs = this.maxWaitMs ?? Math.max(WAIT_MS, Math.ceil(now - this.startedAt));
+    return Object.assign(super.body(now), { maxWaitMs });
   }
 
   protected override take(response: QueryResponse): Receipt {
@@ -46,7 +55,7 @@ export class ChangeCall extends AllRowsCall {
     };
   }
 
-  /** Expires at the next deadline check. The query then runs again, and reports the error if the cluster is unavailable. */
+  /** Expires at the next deadline check. The query then runs again, which shows whether the cluster is available. */
   override restart(): boolean {
     this.deadline = performance.now();
     return super.restart();

@@ -15,6 +15,7 @@ export interface WatchesParts {
   readonly environment: Pick<Environment, "defer" | "monotonicMs">;
   readonly gate: { ageMs(): number };
   readonly driver: {
+    readonly readable: LogIndex;
     reportTables(isOn: boolean): void;
     recordRead(isStale: boolean): unknown;
   };
@@ -46,6 +47,7 @@ const ANY = null;
 interface Waiting {
   readonly keys: readonly (string | typeof ANY)[];
   readonly after: LogIndex;
+  readonly addedAtMs: number;
   readonly user: string;
   readonly sink: WatchSink;
 }
@@ -64,11 +66,17 @@ export class Watches {
     this.#parts = parts;
   }
 
+  /** The number of waiting watches. */
+  get size(): number {
+    return this.#waiting.size;
+  }
+
   add({ tables, after, user }: WatchCall, sink: WatchSink): { cancel(): void } {
     const { environment, refuseRead } = this.#parts;
     const isListed =
       tables.length > 0 && tables.length <= TABLES_MAX && tables.join().length <= NAMES_LENGTH_MAX;
-    const watch = { keys: isListed ? [...new Set(tables)] : [ANY], after, user, sink };
+    const keys = isListed ? [...new Set(tables)] : [ANY];
+    const watch = { keys, after, addedAtMs: environment.monotonicMs(), user, sink };
     const count = this.#countByUser.get(user) ?? 0;
     const refusal = refuseRead() ?? (count >= WATCHES_MAX ? TOO_MANY : null);
     this.#countByUser.set(user, count + 1);
@@ -88,12 +96,13 @@ export class Watches {
     if (tables === null) {
       this.#allChangedAt = at;
       if (this.#changedAt.size > 0) this.#changedAt.clear();
-      for (const watch of this.#waiting) this.#check(watch);
+      for (const watch of this.#waiting) if (at > watch.after) this.#notify(watch, at);
       return;
     }
     for (const key of [...tables, ANY]) {
       this.#changedAt.set(key, at);
-      for (const watch of this.#byTable.get(key) ?? []) this.#check(watch);
+      for (const watch of this.#byTable.get(key) ?? [])
+        if (at > watch.after) this.#notify(watch, at);
     }
   }
 
@@ -104,6 +113,7 @@ export class Watches {
       this.#keepActive();
       const refusal = refuseRead() ?? (gate.ageMs() > AGE_MS_MAX ? BEHIND : null);
       if (refusal !== null) this.abandon(refusal);
+      else this.#rejectAhead();
     } else if (environment.monotonicMs() - this.#watchedAtMs > LINGER_MS)
       driver.reportTables(false);
   }
@@ -111,6 +121,15 @@ export class Watches {
   /** Rejects all watches. */
   abandon(why: Failure): void {
     for (const watch of [...this.#waiting]) this.#fail(watch, why);
+  }
+
+  /** Rejects watches whose index this node should have reached by now. Every commit would visit them without ending them. */
+  #rejectAhead(): void {
+    const { environment, driver } = this.#parts;
+    const overdueAtMs = environment.monotonicMs() - AGE_MS_MAX;
+    const { readable } = driver;
+    for (const watch of this.#waiting)
+      if (watch.after > readable && watch.addedAtMs < overdueAtMs) this.#fail(watch, BEHIND);
   }
 
   /** A watch counts as a read, because a node without reads defers its SQLite commits. */
@@ -125,8 +144,11 @@ export class Watches {
     const index = Math.max(
       ...watch.keys.map((key) => this.#changedAt.get(key) ?? this.#allChangedAt),
     );
-    if (index <= watch.after || !this.#remove(watch)) return;
-    watch.sink.changed({ node: this.#parts.id, index, lagMs: -1 });
+    if (index > watch.after) this.#notify(watch, index);
+  }
+
+  #notify(watch: Waiting, index: LogIndex): void {
+    if (this.#remove(watch)) watch.sink.changed({ node: this.#parts.id, index, lagMs: -1 });
   }
 
   #fail(watch: Waiting, why: Failure): void {

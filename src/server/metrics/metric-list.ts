@@ -182,6 +182,11 @@ export const METRICS: readonly Metric[] = [
     "Total size of the requests in progress.",
     ({ gauges }) => gauges.pending.bytes,
   ),
+  gauge(
+    "balsa_waiting_watches",
+    "Number of live queries that are waiting for a change.",
+    ({ gauges }) => gauges.watches,
+  ),
   {
     ...counter("balsa_writer_restarts_total", "Writer process restarts, by reason."),
     read: ({ requests }) => byReason(requests.writerRestarts),
