@@ -6,6 +6,7 @@ import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { connect, type Database } from "../../src/client/index.ts";
 import { performance, setTimeout } from "../../src/std/timers.ts";
 import { RowChunkWriter, withTables } from "../../src/wire/result-codec.ts";
+import { peekStatement } from "../../src/wire/statement-codec.ts";
 import { headerOf } from "../support/header.ts";
 import { type Body, FakeCluster, type FakeStream, until } from "./fake-cluster.ts";
 
@@ -64,11 +65,15 @@ function consistenciesOf(requests: Body<"query">[]): string[] {
   return requests.filter(({ watch }) => watch === undefined).map(({ consistency }) => consistency);
 }
 
-/** Responds to reads and to waits with the next step of their list. Returns a list that receives the requests. */
-function script(reads: Step[], waits: Step[]) {
+/** Responds to reads and to waits with the next step of their list. Returns a list that receives those requests. */
+function script(reads: Step[], waits: Step[], trivial = row(0, 1n)) {
   const requests: Body<"query">[] = [];
   cluster.node(0).script = ({ id, body }, stream) => {
     if (body.kind !== "query") return false;
+    if (body.watch === undefined && peekStatement(body.statement) === "SELECT 1") {
+      trivial(id, stream);
+      return true;
+    }
     requests.push(body);
     (body.watch === undefined ? reads : waits).shift()?.(id, stream);
     return true;
@@ -77,8 +82,8 @@ function script(reads: Step[], waits: Step[]) {
 }
 
 /** Runs a watch against a script. Returns the first two values and all requests. */
-async function run(reads: Step[], waits: Step[]) {
-  const requests = script(reads, waits);
+async function run(reads: Step[], waits: Step[], trivial?: Step) {
+  const requests = script(reads, waits, trivial);
   const values: unknown[] = [];
   for await (const { rows } of db.prepare("SELECT v FROM t").watch()) {
     if (values.push(rows[0]?.["v"]) === 2) break;
@@ -148,20 +153,19 @@ test("an established watch survives timeouts, and ends when they last for a minu
   const timeout = failure("DEADLINE_EXCEEDED");
   const { values } = await run([row(5, 1n), timeout, timeout, timeout, row(6, 2n)], [changed(6)]);
   expect(values).toEqual([1, 2]);
-  const slow = slowly(20_000, timeout);
+  const slow = slowly(21_000, timeout);
   const outage = run([row(5, 1n), slow, slow, slow, slow, slow, row(6, 2n)], [changed(6)]);
   await expect(outage).rejects.toMatchObject({ code: "DEADLINE_EXCEEDED" });
 });
 
 test.each([
-  { query: "an expensive query", trivialMs: 0, pauses: [4 * 33] },
-  { query: "a cheap query on a slow network", trivialMs: 25, pauses: [4 * 8 - 25] },
-])("a watch pauses in proportion to the cost of $query", async ({ trivialMs, pauses }) => {
-  const [first, second] = [slowly(33, row(5, 1n)), slowly(33, row(6, 1n))];
-  const reads = [first, second, slowly(trivialMs, row(7, 1n)), row(7, 2n)];
-  await run(reads, [changed(6), changed(7)]);
+  { query: "an expensive query", trivialMs: 0, pauseMs: 4 * 33 },
+  { query: "a cheap query on a slow network", trivialMs: 25, pauseMs: 4 * (33 - 25) - 25 },
+])("a watch pauses in proportion to the cost of $query", async ({ trivialMs, pauseMs }) => {
+  const reads = [slowly(33, row(5, 1n)), slowly(33, row(6, 1n)), row(7, 2n)];
+  await run(reads, [changed(6), changed(7)], slowly(trivialMs, row(7, 1n)));
   const delays = vi.mocked(setTimeout).mock.calls.map(([, delayMs]) => Math.round(delayMs));
-  expect(delays).toEqual(expect.arrayContaining(pauses));
+  expect(delays).toContain(pauseMs);
 });
 
 test("a watch polls a node that runs the statement instead of waiting, as version 0.1.0 does", async () => {
