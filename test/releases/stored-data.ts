@@ -14,7 +14,7 @@ export const ROWS = "rows.json";
 
 /** Every kind of entry in the schema, where each action of a command counts as a kind. */
 export const ENTRY_KINDS: readonly string[] = [
-  ...LOG_ENTRY_KIND_VALUES.filter((kind) => kind !== "command"),
+  ...LOG_ENTRY_KIND_VALUES.filter((kind) => kind !== "command" && kind !== "unknown"),
   ...messageType("Command").oneofs["action"]!.oneof,
 ].sort();
 
