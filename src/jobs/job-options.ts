@@ -38,11 +38,11 @@ export interface AddJobOptions extends Omit<NewJob, "payload"> {
 export interface WorkOptions {
   /** Maximum number of jobs that this worker runs at once. Default 1. */
   readonly concurrency?: number | undefined;
-  /** How long a job stays with an unresponsive worker. Leases are renewed automatically. Default 20,000. */
+  /** Duration of a lease, which is renewed automatically. An unresponsive worker loses its job after 1.25 leases. Default 20,000. */
   readonly leaseMs?: number | undefined;
   /** Returns the delay after a failed attempt. By default it starts at about a second and doubles up to an hour. */
   readonly backoffMs?: ((attempt: number) => number) | undefined;
-  /** How long completed jobs are retained. Default one day. */
+  /** How long completed jobs are retained, to within a minute. Default one day. */
   readonly keepCompletedMs?: number | undefined;
   /** How long failed and cancelled jobs are retained. Default 30 days. */
   readonly keepFailedMs?: number | undefined;

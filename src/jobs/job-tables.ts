@@ -9,12 +9,13 @@ import { messageOf } from "../std/error-message.ts";
 import { JOB_STATES } from "./job.ts";
 
 export const ATTEMPTS_DEFAULT = 20;
-/** Maximum size of a payload. The payloads that one statement claims must fit in its result. */
 export const PAYLOAD_BYTES_MAX = 128 * 1024;
+/** Maximum size of the payloads in one claim. All workers of a client share its 16 MiB of unacknowledged results. */
+const CLAIM_BYTES_MAX = 4 * PAYLOAD_BYTES_MAX;
 /** Maximum number of jobs that one request claims or reports. */
 export const BATCH_JOBS = 250;
 /** Maximum number of rows that one maintenance statement changes. */
-const MAINTENANCE_ROWS = 1_000;
+export const MAINTENANCE_ROWS = 1_000;
 /** A job is suspected of crashing its worker after this many of its leases have expired in a row. */
 const LOSSES_TO_SUSPECT = 2;
 /** A job fails after this many of its leases have expired in a row. */
@@ -25,7 +26,7 @@ const CLOCK = "CAST(round(unixepoch('subsec') * 1000) AS INTEGER)";
 const NOW = `(SELECT ${CLOCK})`;
 const IS_SUSPECT = `(losses >= ${LOSSES_TO_SUSPECT})`;
 
-/** Ids are never reused and `claims` only grows, so the two together identify an attempt. */
+/** `token` is random for each claim, so it identifies an attempt even if a restore causes ids to be reused. */
 const JOB_TABLES = `
 CREATE TABLE IF NOT EXISTS db_job (
   id INTEGER PRIMARY KEY AUTOINCREMENT,
@@ -36,14 +37,16 @@ CREATE TABLE IF NOT EXISTS db_job (
   max_attempts INTEGER NOT NULL DEFAULT ${ATTEMPTS_DEFAULT},
   failures INTEGER NOT NULL DEFAULT 0,
   losses INTEGER NOT NULL DEFAULT 0,
-  claims INTEGER NOT NULL DEFAULT 0,
+  token INTEGER NOT NULL DEFAULT 0,
+  overdue INTEGER NOT NULL DEFAULT 0,
   run_at INTEGER NOT NULL DEFAULT (${CLOCK}),
   due_at INTEGER CHECK ((due_at IS NOT NULL) = (state IN ('delayed', 'running'))),
   finished_at INTEGER,
   progress REAL,
   error TEXT,
   payload TEXT NOT NULL DEFAULT 'null'
-    CHECK (json_valid(payload) AND length(CAST(payload AS BLOB)) <= ${PAYLOAD_BYTES_MAX})
+    CHECK (typeof(payload) = 'text' AND json_valid(payload) AND NOT instr(payload, char(0))
+      AND length(CAST(payload AS BLOB)) <= ${PAYLOAD_BYTES_MAX})
 );
 CREATE UNIQUE INDEX IF NOT EXISTS db_job_key ON db_job(name, key) WHERE key IS NOT NULL;
 CREATE INDEX IF NOT EXISTS db_job_waiting ON db_job(name, ${IS_SUSPECT}, priority DESC, id) WHERE state = 'waiting';
@@ -102,9 +105,9 @@ ORDER BY id DESC LIMIT :limit`;
 export const CANCEL = `UPDATE db_job SET state = 'cancelled', due_at = NULL, finished_at = ${NOW}
 WHERE id = :id AND state IN ('delayed', 'waiting', 'running')`;
 
-/** Increments `claims` so that the result of STATUS changes, which wakes the workers. */
+/** Changes `token` so that the result of STATUS changes, which wakes the workers. */
 export const RETRY = `UPDATE db_job SET state = 'waiting', due_at = NULL, finished_at = NULL, failures = 0, losses = 0,
-  claims = claims + 1, progress = NULL
+  token = token + 1, progress = NULL
 WHERE id = :id AND state IN ('delayed', 'failed', 'cancelled')`;
 
 // --- working ---------------------------------------------------------------------------------------------------------
@@ -124,20 +127,42 @@ const RETENTION = [
   ["cancelled", ":keepFailedMs"],
 ] as const;
 
-export const CLAIM = `UPDATE db_job SET state = 'running', claims = claims + 1, due_at = ${NOW} + :leaseMs, progress = NULL
-WHERE id IN (SELECT id ${waiting(":isSuspect")} LIMIT :count)
-RETURNING ${JOB_COLUMNS}, priority, claims`;
+export const CLAIM = `UPDATE db_job SET state = 'running', token = :token, due_at = ${NOW} + :leaseMs, overdue = 0,
+  progress = NULL
+WHERE id IN (SELECT id FROM (
+  SELECT id, sum(bytes) OVER (ROWS UNBOUNDED PRECEDING) AS total
+  FROM (SELECT id, octet_length(payload) AS bytes ${waiting(":isSuspect")} LIMIT :count)
+) WHERE total <= ${CLAIM_BYTES_MAX})
+RETURNING ${JOB_COLUMNS}, priority, token`;
 
-/** The fence for one attempt, and for a JSON array of [id, claims]. */
-const IS_HELD = "id = :id AND claims = :claims AND state = 'running'";
+/** The fence for one attempt, and for a JSON array of [id, token]. */
+const IS_HELD = "id = :id AND token = :token AND state = 'running'";
 const ARE_HELD = `id IN (SELECT value ->> 0 FROM json_each(:attempts)) AND state = 'running'
-  AND (+id, claims) IN (SELECT value ->> 0, value ->> 1 FROM json_each(:attempts))`;
+  AND (+id, token) IN (SELECT value ->> 0, value ->> 1 FROM json_each(:attempts))`;
 
-export const COMPLETE = `UPDATE db_job SET state = 'completed', due_at = NULL, finished_at = ${NOW} WHERE ${ARE_HELD}`;
+const SET_COMPLETED = `SET state = 'completed', due_at = NULL, progress = 1, finished_at = ${NOW}`;
 
-export const RELEASE = `UPDATE db_job SET state = 'waiting', due_at = NULL WHERE ${ARE_HELD}`;
+export const COMPLETE = `UPDATE db_job ${SET_COMPLETED} WHERE ${ARE_HELD}`;
 
-export const FAIL = `UPDATE db_job SET failures = failures + 1, losses = 0, error = :error,
+/**
+ * Completes a job in an ORM's transaction. ORMs differ in how they bind parameters and report changes, so this statement has no
+ * parameters, and violates a constraint unless the attempt holds the job.
+ */
+export function completeOrFail(id: number, token: number): string {
+  return `INSERT INTO db_job(id, name, state)
+VALUES (${id}, '', (SELECT 'completed' FROM db_job WHERE id = ${id} AND token = ${token} AND state = 'running'))
+ON CONFLICT (id) DO UPDATE ${SET_COMPLETED}`;
+}
+
+export const NOT_HELD = /NOT NULL constraint failed: db_job\.state/;
+
+export const RELEASE = `UPDATE db_job SET state = 'waiting', due_at = NULL, losses = 0 WHERE ${ARE_HELD}`;
+
+/** A handler can also throw after it has completed its job. */
+export const STORE_ERROR = `UPDATE db_job SET error = :error
+WHERE id = :id AND token = :token AND state IN ('running', 'completed')`;
+
+export const FAIL = `UPDATE db_job SET failures = failures + 1, losses = 0,
   state = iif(failures + 1 < max_attempts, 'delayed', 'failed'),
   due_at = iif(failures + 1 < max_attempts, ${NOW} + :delayMs, NULL),
   finished_at = iif(failures + 1 < max_attempts, NULL, ${NOW})
@@ -145,11 +170,11 @@ WHERE ${IS_HELD}`;
 
 export const PROGRESS = `UPDATE db_job SET progress = :progress WHERE ${IS_HELD}`;
 
-export const RENEW = `UPDATE db_job SET due_at = ${NOW} + :leaseMs WHERE ${ARE_HELD}`;
+export const RENEW = `UPDATE db_job SET due_at = ${NOW} + :leaseMs, overdue = 0 WHERE ${ARE_HELD}`;
 
 /** Returns the positions of the attempts that have lost their job. A handler may continue after completing its job. */
 export const LOST = `SELECT attempt.key AS position FROM json_each(:attempts) AS attempt WHERE NOT EXISTS (
-  SELECT 1 FROM db_job WHERE id = value ->> 0 AND claims = value ->> 1 AND state IN ('running', 'completed'))`;
+  SELECT 1 FROM db_job WHERE id = value ->> 0 AND token = value ->> 1 AND state IN ('running', 'completed'))`;
 
 const LEASE_ERROR =
   "the lease expired: the worker crashed, lost its connection, or blocked its event loop for longer than leaseMs";
@@ -157,7 +182,11 @@ const LEASE_ERROR =
 export const EXPIRE = `UPDATE db_job SET losses = losses + 1, due_at = NULL, error = '${LEASE_ERROR}',
   state = iif(losses + 1 < ${LOSSES_TO_FAIL}, 'waiting', 'failed'),
   finished_at = iif(losses + 1 < ${LOSSES_TO_FAIL}, NULL, ${NOW})
-WHERE id IN (SELECT id ${due("running")} AND due_at <= ${NOW} LIMIT ${MAINTENANCE_ROWS})`;
+WHERE id IN (SELECT id ${due("running")} AND due_at <= ${NOW} AND overdue LIMIT ${MAINTENANCE_ROWS})`;
+
+/** Extends an expired lease once, because an outage or a long transaction may have blocked its renewal. */
+export const MARK_OVERDUE = `UPDATE db_job SET overdue = 1, due_at = ${NOW} + :renewalMs
+WHERE id IN (SELECT id ${due("running")} AND due_at <= ${NOW} AND NOT overdue LIMIT ${MAINTENANCE_ROWS})`;
 
 export const PROMOTE = `UPDATE db_job SET state = 'waiting', due_at = NULL
 WHERE id IN (SELECT id ${due("delayed")} AND due_at <= ${NOW} ORDER BY due_at LIMIT ${MAINTENANCE_ROWS})`;
@@ -168,20 +197,14 @@ const expired = RETENTION.map(([state, keepMs]) => {
 
 export const PRUNE = `DELETE FROM db_job WHERE id IN (${expired.join(" UNION ALL ")} LIMIT ${MAINTENANCE_ROWS})`;
 
-/** Pruning is deferred by one lease, so that it deletes many jobs at once. */
-const dueTimes = [
-  ...["delayed", "running"].map((state) => `SELECT min(due_at) AS at ${due(state)}`),
-  ...RETENTION.map(([state, keepMs]) => {
-    return `SELECT min(finished_at) + ${keepMs} + :leaseMs ${finished(state)}`;
-  }),
-];
+const dueTimes = ["delayed", "running"].map((state) => `SELECT min(due_at) AS at ${due(state)}`);
 
 /**
  * What there is to do for one job name. A live query skips results that equal the previous one, so `next` and `suspect`
  * identify the first job instead of being booleans.
  */
-export const STATUS = `SELECT (SELECT id || '.' || claims ${waiting("0")} LIMIT 1) AS next,
-  (SELECT id || '.' || claims ${waiting("1")} LIMIT 1) AS suspect,
+export const STATUS = `SELECT (SELECT id || '.' || token ${waiting("0")} LIMIT 1) AS next,
+  (SELECT id || '.' || token ${waiting("1")} LIMIT 1) AS suspect,
   (SELECT min(at) FROM (${dueTimes.join(" UNION ALL ")})) AS dueAt`;
 
 export const LOG_TIME = `SELECT ${CLOCK} AS now`;

@@ -33,6 +33,7 @@ export interface JobContext {
   readonly signal: AbortSignal;
   /**
    * Completes the job as part of a transaction, so that the transaction's writes take effect exactly once.
+   * For an ORM's transaction, pass a function that executes the given SQL in it, such as `(sql) => trx.raw(sql)`.
    *
    * @throws BalsaError CANCELLED if the attempt no longer holds the job. Let the error propagate to roll back the transaction.
    * @example
@@ -43,9 +44,10 @@ export interface JobContext {
    *   });
    * });
    */
-  complete(tx: Transaction): Promise<void>;
+  complete(tx: Transaction | ((sql: string) => PromiseLike<unknown>)): Promise<void>;
   /**
    * Reports progress as a number from 0 to 1. The latest value is stored in the background, about once per second.
+   * Completing the job sets its progress to 1.
    *
    * @throws BalsaError INVALID_ARGUMENT if the number is out of range
    * @example

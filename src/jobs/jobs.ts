@@ -247,6 +247,7 @@ export class Jobs<Payloads extends object = Record<string, unknown>> {
   /**
    * Stops all workers and schedules of this object, and waits for running handlers. After `graceMs`, their signals abort and
    * their jobs return to the queue without losing an attempt. Call it before `db.close`.
+   * If the cluster is unreachable, returning the jobs can take up to the client's `deadlineMs` longer.
    *
    * @throws BalsaError INVALID_ARGUMENT if an option is invalid
    * @example

@@ -5,8 +5,9 @@
  * performs any maintenance that is due, and claims jobs for the free slots. Batches therefore grow with the load.
  */
 
+import { randomInt } from "node:crypto";
 import { inspect } from "node:util";
-import type { Database, StatementInput, Transaction } from "../client/index.ts";
+import type { Database, StatementInput } from "../client/index.ts";
 import { BalsaError } from "../model/errors.ts";
 import { checkNames } from "../model/option-names.ts";
 import { backoffMs } from "../std/backoff.ts";
@@ -31,6 +32,7 @@ const PROGRESS_MS = 1_000;
 const PROGRESS_JOBS_MAX = 5_000;
 /** An idle worker reads log time at least this often, because local timers drift and stop while the machine is suspended. */
 const IDLE_MS_MAX = 60_000;
+const PRUNE_INTERVAL_MS = 60_000;
 const ERROR_LENGTH_MAX = 2_000;
 const NEVER = Number.POSITIVE_INFINITY;
 
@@ -39,7 +41,7 @@ interface Claimed extends Omit<Job<string>, "attempt" | "runAt"> {
   readonly runAt: number;
   readonly failures: number;
   readonly priority: number;
-  readonly claims: number;
+  readonly token: number;
 }
 
 /** The row returned by STATUS. */
@@ -55,7 +57,7 @@ type AttemptOutcome =
 
 interface Attempt {
   readonly id: number;
-  readonly claims: number;
+  readonly token: number;
   readonly abort: AbortController;
   /** Progress that has not been sent yet. */
   progress: number | null;
@@ -74,7 +76,6 @@ export class Worker {
   readonly #handler: JobHandler;
   readonly #concurrency: number;
   readonly #backoffMs: (attempt: number) => number;
-  /** The parameters of STATUS. */
   readonly #queue: Readonly<
     { name: string } & Record<"leaseMs" | "keepCompletedMs" | "keepFailedMs", number>
   >;
@@ -122,6 +123,7 @@ export class Worker {
     const done = new AbortController();
     workers.add(this);
     void this.#watch(done.signal, onError);
+    void this.#prune(done.signal, onError);
     while (!this.#isStopping || this.#running.size + this.#ended.size > 0) {
       const delayMs = this.#nextRoundAt() - performance.now();
       if (delayMs > 0) {
@@ -171,7 +173,7 @@ export class Worker {
     let isReported = false;
     while (!signal.aborted) {
       try {
-        for await (const { rows } of status.watch(this.#queue)) {
+        for await (const { rows } of status.watch({ name: this.#queue.name })) {
           isReported = false;
           this.#observe(rows[0] as QueueStatus);
         }
@@ -185,6 +187,23 @@ export class Worker {
       this.#pollAt = 0;
       this.wake();
       if (!signal.aborted) await pause.sleep(ERROR_PAUSE_MS);
+    }
+  }
+
+  /** Deletes old jobs. This is not part of a round, so that a foreign key that prevents it cannot stop the queue. */
+  async #prune(signal: AbortSignal, onError: (error: unknown) => void): Promise<void> {
+    const { name, keepCompletedMs, keepFailedMs } = this.#queue;
+    const prune = this.#db.prepare(sql.PRUNE).with({ signal });
+    const pause = new Alarm();
+    signal.addEventListener("abort", () => pause.wake());
+    while (!signal.aborted) {
+      try {
+        const { changes } = await prune.run({ name, keepCompletedMs, keepFailedMs });
+        if (changes === sql.MAINTENANCE_ROWS) continue;
+      } catch (error) {
+        if (!signal.aborted && !sql.isWithoutJobTables(error)) onError(error);
+      }
+      if (!signal.aborted) await pause.sleep(PRUNE_INTERVAL_MS);
     }
   }
 
@@ -220,7 +239,8 @@ export class Worker {
 
   async #round(): Promise<void> {
     const startedAt = performance.now();
-    const { name, leaseMs, ...retention } = this.#queue;
+    const { name, leaseMs } = this.#queue;
+    const renewalMs = Math.ceil(leaseMs / RENEWALS_PER_LEASE);
     const ended = [...this.#ended].slice(0, sql.BATCH_JOBS);
     const statements = outcomeStatements(ended);
     const add = (sql: string, args: StatementInput["args"] = []) =>
@@ -240,23 +260,24 @@ export class Worker {
       .filter(({ progress }) => progress !== null)
       .slice(0, PROGRESS_JOBS_MAX);
     for (const attempt of reporting) {
-      const { id, claims, progress } = attempt;
-      add(sql.PROGRESS, { id, claims, progress });
+      const { id, token, progress } = attempt;
+      add(sql.PROGRESS, { id, token, progress });
       attempt.progress = null;
     }
     if (isDue) {
       add(sql.EXPIRE, { name });
+      add(sql.MARK_OVERDUE, { name, renewalMs });
       add(sql.PROMOTE, { name });
-      add(sql.PRUNE, { name, ...retention });
     }
     const capacity = this.#capacity();
+    const token = randomInt(2 ** 47);
     const claim = (count: number, isSuspect: boolean) =>
-      count > 0 ? add(sql.CLAIM, { name, leaseMs, count, isSuspect }) : -1;
+      count > 0 ? add(sql.CLAIM, { name, leaseMs, token, count, isSuspect }) : -1;
     const suspects = this.#mayClaimSuspect ? Math.min(capacity, 1) : 0;
     if (suspects > 0) suspectOwner = this;
     const suspectAt = claim(suspects, true);
     const claimedAt = claim(capacity - suspects, false);
-    const statusAt = add(sql.STATUS, this.#queue);
+    const statusAt = add(sql.STATUS, { name });
     const timeAt = add(sql.LOG_TIME);
 
     this.#hasNext = false;
@@ -275,7 +296,7 @@ export class Worker {
     }
     if (isRenewing) {
       const hasProgress = renewed.some(({ progress }) => progress !== null);
-      const intervalMs = Math.min(leaseMs / RENEWALS_PER_LEASE, hasProgress ? PROGRESS_MS : NEVER);
+      const intervalMs = Math.min(renewalMs, hasProgress ? PROGRESS_MS : NEVER);
       this.#renewAt = startedAt + intervalMs;
     }
     for (const { position } of rowsAt<{ position: number }>(lostAt)) {
@@ -291,8 +312,8 @@ export class Worker {
   }
 
   #start(row: Claimed): Attempt {
-    const { id, claims } = row;
-    const attempt: Attempt = { id, claims, abort: new AbortController(), progress: null };
+    const { id, token } = row;
+    const attempt: Attempt = { id, token, abort: new AbortController(), progress: null };
     if (this.#isStopping) this.#ended.set(attempt, { kind: "released" });
     else void this.#execute(attempt, row);
     return attempt;
@@ -316,7 +337,8 @@ export class Worker {
       get signal() {
         return attempt.abort.signal;
       },
-      complete: async (tx: Transaction) => {
+      complete: async (tx) => {
+        if (typeof tx === "function") return await completeThrough(tx, attempt);
         const statement = checkTransaction(tx).prepare(sql.COMPLETE);
         const { changes } = await statement.run({ attempts: encodeAttempts([attempt]) });
         if (changes === 0) throw lostError(attempt);
@@ -384,8 +406,17 @@ function lostError({ id }: Attempt): BalsaError {
   return new BalsaError("CANCELLED", message, { facts: { job: `${id}` } });
 }
 
+async function completeThrough(run: (sql: string) => unknown, attempt: Attempt): Promise<void> {
+  try {
+    await run(sql.completeOrFail(attempt.id, attempt.token));
+  } catch (error) {
+    // ORMs wrap the database's error in different ways.
+    throw sql.NOT_HELD.test(inspect(error)) ? lostError(attempt) : error;
+  }
+}
+
 function encodeAttempts(attempts: readonly Attempt[]): string {
-  return JSON.stringify(attempts.map(({ id, claims }) => [id, claims]));
+  return JSON.stringify(attempts.map(({ id, token }) => [id, token]));
 }
 
 /** The statements are fenced, so they can be sent again after an error. */
@@ -393,10 +424,13 @@ function outcomeStatements(ended: readonly [Attempt, AttemptOutcome][]): Stateme
   const statements: StatementInput[] = [];
   const attempts = { completed: [] as Attempt[], released: [] as Attempt[] };
   for (const [attempt, outcome] of ended) {
-    const { id, claims } = attempt;
+    const { id, token } = attempt;
     if (outcome.kind === "failed") {
       const { error, delayMs } = outcome;
-      statements.push({ sql: sql.FAIL, args: { id, claims, error, delayMs } });
+      statements.push(
+        { sql: sql.STORE_ERROR, args: { id, token, error } },
+        { sql: sql.FAIL, args: { id, token, delayMs } },
+      );
     } else attempts[outcome.kind].push(attempt);
   }
   for (const [text, some] of [

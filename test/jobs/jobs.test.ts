@@ -41,6 +41,8 @@ function workManually(name: string, options = {}) {
 /** Runs one round of a new worker, which performs the maintenance that is due. */
 const maintain = (name: string, options = {}) => jobs.work(name, options, () => {}).stop();
 
+const runSql = async (text: string) => local.sqlite.exec(text);
+
 describe("adding", () => {
   const cyclic: { self?: object } = {};
   cyclic.self = cyclic;
@@ -71,6 +73,14 @@ describe("adding", () => {
   ])("the options %j are rejected", async (options) => {
     await expect(jobs.add("a", 1, options as object)).rejects.toMatchObject(INVALID);
   });
+
+  test.each(["'{'", "'1' || char(0) || 'x'", "CAST('1' AS BLOB)"])(
+    "the payload %s cannot be inserted with SQL",
+    async (payload) => {
+      const insert = `INSERT INTO db_job (name, payload) VALUES ('a', ${payload})`;
+      await expect(runSql(insert)).rejects.toThrow("CHECK constraint failed");
+    },
+  );
 
   test("a payload is returned unchanged", async () => {
     for (const payload of [null, "7", 0.1, { text: '"\0\ud800é', list: [2 ** 53, true, {}] }]) {
@@ -147,13 +157,64 @@ describe("working", () => {
     const paused = workManually("a");
     const first = await paused.attempt(0);
     local.nowMs += 20_000;
+    await maintain("a");
+    local.nowMs += 5_000;
     const second = await workManually("a").attempt(0);
     await expect(first.context.complete(local.db)).rejects.toMatchObject({ code: "CANCELLED" });
+    await expect(first.context.complete(runSql)).rejects.toMatchObject({ code: "CANCELLED" });
     first.finish(Promise.reject(new Error("late")));
     await paused.runner.stop();
     expect(await jobs.get(id)).toMatchObject({ state: "running", failures: 0 });
     await second.context.complete(local.db);
     expect(await jobs.get(id)).toMatchObject({ state: "completed" });
+  });
+
+  test("a lease that expired while writes were blocked can still be renewed", async () => {
+    const { id } = await jobs.add("a", 1);
+    const { context } = await workManually("a", { leaseMs: 100 }).attempt(0);
+    for (const progress of [0.1, 0.2]) {
+      local.nowMs += 60_000;
+      await maintain("a");
+      context.progress(progress);
+      await until(async () => (await jobs.get(id))?.progress === progress);
+    }
+    expect(await jobs.get(id)).toMatchObject({ state: "running", error: null });
+  });
+
+  test("an attempt cannot complete another job that has reused its id", async () => {
+    await jobs.add("old", 1);
+    const { context } = await workManually("old").attempt(0);
+    local.sqlite.exec("DROP TABLE db_job");
+    await jobs.add("new", 1);
+    await workManually("new").attempt(0);
+    await expect(context.complete(local.db)).rejects.toMatchObject({ code: "CANCELLED" });
+  });
+
+  test("a job that is completed through SQL keeps an error that its handler throws afterwards", async () => {
+    const { id } = await jobs.add("a", 1);
+    jobs.work("a", {}, async (_job, { complete }) => {
+      await complete(runSql);
+      throw new Error("too late");
+    });
+    await until(async () => (await jobs.get(id))?.error?.includes("too late"));
+    expect(await jobs.list()).toMatchObject([{ name: "a", state: "completed", progress: 1 }]);
+  });
+
+  test("large payloads are claimed a few at a time, in order of priority", async () => {
+    const payload = "x".repeat(sql.PAYLOAD_BYTES_MAX - 2);
+    await jobs.addMany("a", [...Array(11).fill({ payload }), { payload, priority: 1 }]);
+    const { started, attempt } = workManually("a", { concurrency: 20 });
+    await attempt(11);
+    expect(local.batches).toBeGreaterThanOrEqual(1 + 3);
+    expect(started.slice(0, 5).map(({ id }) => id)).toEqual([12, 1, 2, 3, 4]);
+  });
+
+  test("a foreign key that prevents pruning is reported, and does not stop the queue", async () => {
+    await jobs.cancel((await jobs.add("a", 1)).id);
+    local.sqlite.exec("CREATE TABLE note (job REFERENCES db_job(id)); INSERT INTO note VALUES (1)");
+    jobs.work("a", { keepFailedMs: 0 }, () => {});
+    await reaches((await jobs.add("a", 2)).id, "completed");
+    expect(errors.splice(0)).toMatchObject([{ message: "FOREIGN KEY constraint failed" }]);
   });
 
   test("a running job renews its lease, reports progress, and is aborted by cancel", async () => {
@@ -186,11 +247,14 @@ describe("working", () => {
 
   test("a job fails after five expired leases in a row", async () => {
     const { id } = await jobs.add("a", 1);
-    const crash = local.sqlite.prepare("UPDATE db_job SET state = 'running', due_at = 0");
+    local.sqlite.exec("UPDATE db_job SET losses = 4");
+    const released = workManually("a");
+    await released.attempt(0);
+    await released.runner.stop({ graceMs: 0 });
     const states: unknown[] = [];
     for (let loss = 0; loss < 5; loss++) {
-      crash.run();
-      await maintain("a");
+      local.sqlite.exec("UPDATE db_job SET state = 'running', due_at = 0, overdue = 1");
+      local.sqlite.prepare(sql.EXPIRE).run({ name: "a" });
       states.push((await jobs.get(id))?.state);
     }
     expect(states).toEqual(["waiting", "waiting", "waiting", "waiting", "failed"]);

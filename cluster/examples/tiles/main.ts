@@ -56,7 +56,7 @@ for await (const { rows } of finished.watch()) {
 
 const tiles = await db.sql<Tile & { pixels: Uint8Array }>`SELECT * FROM tile`.all();
 const distinct = new Set(tiles.map(({ x, y }) => `${x},${y}`)).size;
-const restarted = await db.sql`SELECT id FROM db_job WHERE claims > 1`.all();
+const restarted = await db.sql`SELECT id FROM db_job WHERE losses > 0`.all();
 mkdirSync(dirname(file), { recursive: true });
 writeFileSync(file, toPng(tiles));
 console.log(`${restarted.length} jobs were restarted`);

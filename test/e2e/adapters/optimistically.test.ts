@@ -26,6 +26,7 @@ import {
   type OptimisticOptions,
   optimistically,
 } from "../../../src/client/index.ts";
+import { Jobs } from "../../../src/jobs/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 
 let cluster: TestCluster;
@@ -162,6 +163,23 @@ describe.each([
     const tool = await open();
     expect(await tool.optimistically(conflicting(), RETRIES)).toBe(100);
     expect(await counter()).toBe(101);
+  });
+
+  it("a job is completed in the tool's transaction, and completing it again rolls back", async () => {
+    const tool = await open();
+    const jobs = new Jobs(other);
+    onTestFinished(() => jobs.stop());
+    const { id } = await jobs.add("count", null);
+    jobs.work("count", {}, async (_job, { complete }) => {
+      const count = async (send: Send) => {
+        await send("UPDATE counter SET n = n + 1");
+        await complete(send);
+      };
+      await tool.optimistically(count, RETRIES);
+      await tool.transaction(count);
+    });
+    await expect.poll(async () => (await jobs.get(id))?.error).toContain("no longer holds");
+    expect([await counter(), (await jobs.get(id))?.state]).toEqual([1, "completed"]);
   });
 
   it("a conflict is reported if no retries are allowed", async () => {

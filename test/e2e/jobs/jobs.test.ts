@@ -177,7 +177,7 @@ test("ten workers write exactly one ledger row per job despite kills, pauses and
   };
   for (let count = 0; count < 10; count += 1) startWorker("ledger", 1_500);
 
-  const restarted = db.prepare("SELECT 1 FROM db_job WHERE name = 'ledger' AND claims > 1");
+  const restarted = db.prepare("SELECT 1 FROM db_job WHERE name = 'ledger' AND losses > 0");
   const faults = ["kill", "pause", "leader"] as const;
   for (let round = 0; round < cases(90) || (await restarted.get()) === undefined; round += 1) {
     const fault = faults[round < faults.length ? round : Math.floor(random() * faults.length)];
