@@ -210,7 +210,7 @@ export class Statement<R extends object = Row> {
    *
    * @throws BalsaError REFUSED if the statement writes
    * @throws the same errors as `all` during iteration, which end the watch. After the first result, timeouts and overload are
-   *   retried for a minute first. BalsaError CANCELLED if `signal` aborts; LIMIT_EXCEEDED if the user already has too many watches
+   *   retried for a minute first. BalsaError CANCELLED if `signal` aborts; LIMIT_EXCEEDED if the user has too many watches
    * @example
    * for await (const { rows } of db.prepare<City>("SELECT * FROM city WHERE country = ?").watch("PT")) console.log(rows);
    */

@@ -212,7 +212,7 @@ class Watch {
     }
   }
 
-  /** Pauses in proportion to the query's cost: its duration minus that of a trivial query, which has the same network and queue delays. */
+  /** Pauses in proportion to the query's cost: its duration minus that of a trivial query with the same delays. */
   async #throttle(endedAt: number, durationMs: number): Promise<void> {
     const leftMs = (costMs: number) =>
       endedAt + Math.min(PAUSE_FACTOR * costMs, PAUSE_MS_MAX) - performance.now();

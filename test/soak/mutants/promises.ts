@@ -237,7 +237,7 @@ const WATCHES: readonly Mutant[] = [
   {
     guards: ["P30"],
     effect: "a watch accepts the result of a node that is behind",
-    function: "watch.ts results",
+    function: "Watch.results",
     change: { call: "max", becomes: "0" },
     killedBy: ["client/watch"],
   },
