@@ -3,6 +3,7 @@
 import { BalsaError } from "../model/errors.ts";
 import type { LogIndex } from "../raft/entry.ts";
 import { isError } from "../std/error-message.ts";
+import type { ArchiveRangesResponse } from "../wire/generated/messages.ts";
 import { type Archive, ArchiveDamaged, type ForkMark, type StoredLog } from "./archive.ts";
 import { type BaseManifest, baseFolder, pieceName } from "./base-copy.ts";
 import { LOG_OBJECT_ENTRIES_MAX } from "./log-object.ts";
@@ -183,6 +184,21 @@ export async function readCoverage(
   }
 }
 
+/** Lists the archive, and returns the periods that can be restored and a description of each problem. */
+export async function readRanges(archive: Archive): Promise<Omit<ArchiveRangesResponse, "url">> {
+  const coverage = await readCoverage(archive);
+  const ranges = coverage.parts.map(({ first, last, bases: [base], lastTimeMs }) => {
+    const fromMs = base === undefined ? lastTimeMs : timeOfCopy(base);
+    return { fromIndex: first, toIndex: last, fromMs, toMs: Math.max(fromMs, lastTimeMs) };
+  });
+  const problems = [
+    ...coverage.gaps.map((gap) => gapText(gap, coverage)),
+    ...coverage.damaged.map((problem) => `damaged: ${problem}`),
+    ...coverage.forks.map((fork) => `fork: ${forkText(fork)}`),
+  ];
+  return { clusterId: archive.cluster, ranges, problems };
+}
+
 /**
  * Finds the last commit time in a range. Searches backward, because the last objects may only hold entries without a
  * timestamp, such as no-ops.
@@ -219,6 +235,14 @@ export function timeOfCopy({ timeMs, madeAtMs }: BaseManifest): number {
 
 export function formatTime(timeMs: number): string {
   return timeMs === 0 ? "an unknown time" : new Date(timeMs).toISOString();
+}
+
+export function gapText({ first, last, reason }: ArchiveGap, { parts }: ArchiveCoverage): string {
+  const why = reason ?? "objects were lost or damaged";
+  const to = parts.some((part) => part.first === last) ? last - 1 : last;
+  if (to < first)
+    return `missing: entry ${last}, whose result is in a copy of the database: ${why}`;
+  return `cannot be restored: entries ${first} to ${to}: ${why}`;
 }
 
 export function forkText({ index, node, address }: ForkMark): string {

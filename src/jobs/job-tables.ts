@@ -102,6 +102,8 @@ export const GET = `${INFO} WHERE id = :id`;
 export const LIST = `${INFO} WHERE id < :before AND name = coalesce(:name, name) AND state = coalesce(:state, state)
 ORDER BY id DESC LIMIT :limit`;
 
+export const COUNT = "SELECT name, state, count(*) AS count FROM db_job GROUP BY name, state";
+
 export const CANCEL = `UPDATE db_job SET state = 'cancelled', due_at = NULL, finished_at = ${NOW}
 WHERE id = :id AND state IN ('delayed', 'waiting', 'running')`;
 

@@ -28,6 +28,10 @@ const LIMITS = {
   ],
   httpRequests: ["pending HTTP requests", LATER],
   httpBytes: ["bytes of memory for pending HTTP requests", LATER],
+  consoleRequests: [
+    "pending requests from the web console",
+    "close some of its tabs, or try again later",
+  ],
   comparisons: ["concurrent comparisons of the nodes' content", LATER],
   archiveWaits: ["calls waiting for the archive", LATER],
   "client.pendingRequests": ["pending requests from this client", "wait for their responses"],

@@ -1,13 +1,15 @@
 /** The information that a node reports to operators in addition to its status. */
 
 import type { Failure } from "../model/errors.ts";
-import type { SlowStatement } from "../wire/generated/messages.ts";
+import type { NodeUsage, SlowStatement } from "../wire/generated/messages.ts";
 
 export interface Monitor {
   /** Returns the metrics in the Prometheus text format. */
   metrics(): Promise<string>;
   /** Returns up to 100 slow statements, slowest first. */
   slowStatements(): readonly SlowStatement[];
+  /** Returns the request counters and the disk space, without waiting for the disk. */
+  usage(): NodeUsage;
   /** Called for each failure that the node sends to a client. */
   sent(failure: Failure): void;
 }

@@ -21,7 +21,7 @@ import { ClientSockets, PING_MS, PING_MS_MAX } from "./client-sockets.ts";
 import { serviceOf } from "./grpc-calls.ts";
 import { addHealth } from "./grpc-health.ts";
 import { addReflection } from "./grpc-reflection.ts";
-import type { HttpHandler } from "./http/http-handler.ts";
+import type { HttpHandler, PageHandler } from "./http/http-handler.ts";
 import { HttpService } from "./http/http-service.ts";
 import { Listener } from "./listener.ts";
 import type { NodeTls } from "./node-tls.ts";
@@ -75,6 +75,8 @@ export interface ServerOptions {
   readonly logger: Logger;
   /** An optional handler for an additional protocol over HTTP/1. */
   readonly http?: HttpHandler;
+  /** Serves the web console. If absent, the node has none. */
+  readonly pages?: PageHandler;
   /** Host names that plaintext HTTP requests may use in addition to IP addresses and localhost. */
   readonly allowedHosts?: readonly string[];
   /** Used for incoming connections (unless `listen` is a listener) and for forwarding writes to the leader. */
@@ -128,7 +130,7 @@ export async function startServer(options: ServerOptions): Promise<RunningServer
   const injector = grpc.createConnectionInjector(ServerCredentials.createInsecure());
   const clients = new ClientSockets();
   const { http: handler = null, allowedHosts = [] } = options;
-  const http = new HttpService({ node, monitor, access, logger, handler, allowedHosts, tls });
+  const http = new HttpService({ ...options, access, handler, allowedHosts, tls });
   listener.open({
     http2: (socket) => {
       access.connected(socket);

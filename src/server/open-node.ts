@@ -54,7 +54,7 @@ export interface RunningNode extends NodeService, Pick<Node, "metrics" | "gauges
   readonly engine: Pick<ProcessEngine, "writerPid" | "readers">;
   readonly logSyncs: Histogram;
   /** Null if no archive is configured. */
-  readonly archiver: Pick<Archiver, "state" | "archived"> | null;
+  readonly archiver: Pick<Archiver, "state" | "archived" | "ranges"> | null;
   /** Returns the HOST:PORT that this node uses to reach the given node, if it is known. */
   routeTo(id: NodeId): string | null;
   /** Called when the node halts after a fatal error. The process should then exit. */
@@ -186,11 +186,11 @@ function createEngine(
 }
 
 function createArchiver(
-  { dir, archive: { intervalMs, holdBytes, keepMs } }: NodeConfig,
+  { dir, archive: { url, intervalMs, holdBytes, keepMs } }: NodeConfig,
   parts: Omit<ArchiverParts, "known" | "intervalMs" | "holdBytes" | "keepMs">,
 ): Archiver {
   const known = new KnownArchives(join(dir, "archives.json"));
-  return new Archiver({ ...parts, known, intervalMs, holdBytes, keepMs });
+  return new Archiver({ ...parts, known, intervalMs, holdBytes, keepMs }, url);
 }
 
 /**

@@ -4,6 +4,8 @@
  */
 
 import { statfs } from "node:fs/promises";
+import { ConsoleHttp } from "../console/console-http.ts";
+import { ConsoleThread } from "../console/thread-client.ts";
 import { LibsqlThreads } from "../libsql/thread-client.ts";
 import { BalsaError } from "../model/errors.ts";
 import type { Logger } from "../ports/environment.ts";
@@ -118,9 +120,12 @@ export async function serveNode(
     dir,
     node,
     roundTrips: () => transport.roundTrips(),
-    freeBytes: () =>
+    measureDisk: () =>
       statfs(dir)
-        .then(({ bavail, bsize }) => bavail * bsize)
+        .then(({ bavail, blocks, bsize }) => ({
+          freeBytes: bavail * bsize,
+          totalBytes: blocks * bsize,
+        }))
         .catch(() => null),
     certificateExpiresMs: () => tls?.credentials.expiresMs ?? null,
   });
@@ -135,6 +140,7 @@ export async function serveNode(
   });
   const server = await startServer({
     http,
+    pages: new ConsoleHttp(new ConsoleThread({ node: id, endpoints: [own], tls: files ?? null })),
     allowedHosts,
     archiver: node.archiver,
     listen: listener,

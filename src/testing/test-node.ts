@@ -2,8 +2,9 @@
 
 import { join } from "node:path";
 import { FIRST_ADMIN } from "../model/users.ts";
-import { NodeProcess, type NodeProcessOptions } from "../server/node-process.ts";
+import type { NodeProcess, NodeProcessOptions } from "../server/node-process.ts";
 import { tlsFlags, writeCertificates } from "../tls/certificate-files.ts";
+import { LinkedNode } from "./linked-node.ts";
 import type { Network } from "./network.ts";
 
 /** The settings shared by all nodes in a cluster. */
@@ -20,66 +21,39 @@ export interface NodeSetup {
   readonly network: Network | null;
 }
 
-const ENDING: readonly NodeJS.Signals[] = ["SIGKILL", "SIGTERM", "SIGINT"];
-
-/** A node whose links refuse connections while its process is not running. */
-export class TestNode extends NodeProcess {
-  readonly #network: Network | null;
+/** A node with its files in the test cluster's directory, which does not keep the test's process alive. */
+export class TestNode extends LinkedNode {
   /** Whether the last process exited on its own with an error. */
   hasFailed = false;
-  /** Whether the process has received SIGSTOP and no SIGCONT since. */
-  isPaused = false;
-  /** Whether the process has received a signal that terminates it. */
-  #isEnding = false;
   #hasOwnFlags = false;
 
   constructor(given: Pick<NodeProcessOptions, "id" | "endpoint" | "peers">, setup: NodeSetup) {
     const { dir, isTemporary, args, env, tls, network } = setup;
     const { id } = given;
-    const links = network?.environment(id, env["NODE_OPTIONS"], isTemporary ? dir : null) ?? {};
-    super({
+    const options = {
       ...given,
       dir: join(dir, `node${id}`),
       log: join(dir, `node${id}.log`),
       args: tls ? [...args, ...tlsFlags(join(dir, "certs"), `node-${id}`)] : args,
-      env: { ...withoutSettings(), ...env, ...links },
-    });
-    this.#network = network;
+      env: { ...withoutSettings(), ...env },
+    };
+    super(options, network, isTemporary ? dir : null);
   }
 
   override start(more: readonly string[] = []): void {
     if (this.pid !== null) return;
     super.start(more);
-    // The network is gone once the cluster has stopped.
-    const listening = (isListening: boolean) => {
-      this.#network?.listening(this.id, isListening).catch(() => undefined);
-    };
-    listening(true);
     this.hasFailed = false;
-    this.isPaused = false;
-    this.#isEnding = false;
     this.#hasOwnFlags = more.length > 0;
     void this.exited.then((how) => {
       this.hasFailed = /^(exit status [^0]|cannot start)/.test(how);
-      listening(false);
     });
     this.unref();
   }
 
-  override signal(signal: NodeJS.Signals): void {
-    super.signal(signal);
-    if (signal === "SIGSTOP" || signal === "SIGCONT") this.isPaused = signal === "SIGSTOP";
-    if (ENDING.includes(signal)) this.#isEnding = true;
-  }
-
-  /** Whether the process is running and is neither paused nor about to exit. */
-  get isUp(): boolean {
-    return this.pid !== null && !this.isPaused && !this.#isEnding;
-  }
-
   /** Returns the node to the state in which the cluster started it, restarting it only if necessary. */
   async restore(): Promise<void> {
-    if (this.#isEnding || this.#hasOwnFlags) await this.kill();
+    if (this.isEnding || this.#hasOwnFlags) await this.kill();
     if (this.isPaused) this.signal("SIGCONT");
     this.start();
   }

@@ -88,6 +88,11 @@ const ARROWS: { readonly [module: string]: Arrows } = {
     types: ["rpc", "tls"],
     packages: ["valibot"],
   },
+  console: {
+    values: ["std", "model", "tls", "wire", "client", "jobs", "rpc/addresses.ts", "rpc/http/allowed-hosts.ts"],
+    types: ["rpc", "testing"],
+    packages: ["csv-stringify", "valibot"],
+  },
   // This is the composition root, which assembles a node from its parts.
   server: {
     values: [
@@ -104,6 +109,7 @@ const ARROWS: { readonly [module: string]: Arrows } = {
       "rpc",
       "client",
       "libsql",
+      "console",
     ],
     types: [],
     packages: ["pino", "pino-pretty", "prom-client", "better-sqlite3"],

@@ -14,6 +14,9 @@ import type { LocalStatus } from "../../ports/node-service.ts";
 import type { LogIndex } from "../../raft/entry.ts";
 import { backoffMs } from "../../std/backoff.ts";
 import { messageOf } from "../../std/error-message.ts";
+import type { ArchiveRangesResponse } from "../../wire/generated/messages.ts";
+import { Archive } from "../archive.ts";
+import { readRanges } from "../coverage.ts";
 import { ArchiveMonitor } from "./archive-monitor.ts";
 import { archiveProblems, forkMarkerText } from "./archive-problems.ts";
 import type { ReadDepth } from "./archive-view.ts";
@@ -57,6 +60,7 @@ const NO_BASE = "the archive has no complete copy of the database yet";
 
 export class Archiver {
   readonly #parts: ArchiverParts;
+  readonly #url: string;
   readonly #lifecycle: Lifecycle;
   readonly #calls: WaitingCalls;
   /** The writer and its monitor are created once the node knows its cluster id. */
@@ -69,8 +73,12 @@ export class Archiver {
   readonly #notBeforeMs = { periodic: 0, demanded: 0 };
   #timer: Timer | null = null;
   #callTimer: Timer | null = null;
+  /** The listing in progress for `ranges`, which concurrent calls share. */
+  #listing: ReturnType<typeof readRanges> | null = null;
 
-  constructor(parts: ArchiverParts) {
+  /** @param url the URL that the store was opened from, if any */
+  constructor(parts: ArchiverParts, url: string | null = null) {
+    this.#url = url ?? parts.store.name;
     this.#parts = parts;
     this.#lifecycle = new Lifecycle(parts.environment);
     this.#calls = new WaitingCalls(parts.environment);
@@ -144,6 +152,21 @@ export class Archiver {
     const waiting = this.#calls.wait(index, timeoutMs, () => this.#explain(index));
     this.#serveCalls();
     return waiting;
+  }
+
+  /** Lists the whole archive, and returns the periods that can be restored. @throws BalsaError UNAVAILABLE */
+  async ranges(): Promise<ArchiveRangesResponse> {
+    const { store, status } = this.#parts;
+    const { clusterId } = status();
+    if (clusterId === undefined) throw new BalsaError("UNAVAILABLE", NO_BASE);
+    try {
+      this.#listing ??= readRanges(new Archive(store, clusterId));
+      return { ...(await this.#listing), url: this.#url };
+    } catch (error) {
+      throw new BalsaError("UNAVAILABLE", `the archive cannot be read: ${messageOf(error)}`);
+    } finally {
+      this.#listing = null;
+    }
   }
 
   #serveCalls(): void {

@@ -9,13 +9,14 @@ import {
   type ArchiveCoverage,
   forkText,
   formatTime,
+  gapText,
   listCopies,
   readCoverage,
   requireReadable,
   timeOfCopy,
 } from "../../archive/coverage.ts";
 import { engineDifferences, ownEngine } from "../../archive/engine-identity.ts";
-import type { ArchiveGap, EntryRange } from "../../archive/planner.ts";
+import type { EntryRange } from "../../archive/planner.ts";
 import { hasProblems, type Verification, verifyArchive } from "../../archive/verify.ts";
 import { readExtensions } from "../../engine/extension/extension-files.ts";
 import type { Extension, ExtensionOptions } from "../../model/extension.ts";
@@ -111,14 +112,6 @@ function statusText({ cluster }: Archive, coverage: ArchiveCoverage): string {
     lines.push("a restore skips damaged objects");
   }
   return `cluster ${cluster}\n${indented(lines)}`;
-}
-
-function gapText({ first, last, reason }: ArchiveGap, { parts }: ArchiveCoverage): string {
-  const why = reason ?? "objects were lost or damaged";
-  const to = parts.some((part) => part.first === last) ? last - 1 : last;
-  if (to < first)
-    return `missing: entry ${last}, whose result is in a copy of the database: ${why}`;
-  return `cannot be restored: entries ${first} to ${to}: ${why}`;
 }
 
 function indented(lines: readonly string[]): string {

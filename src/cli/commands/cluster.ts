@@ -1,11 +1,13 @@
 /**
  * `balsa cluster`: runs a development cluster in the foreground, with each node as a child process. It prints the nodes' logs
- * and reports elections and exits, but does not restart nodes.
+ * and reports elections and exits. It also serves the web console, whose buttons kill, pause, isolate and restart the nodes.
  */
 
 import { join, relative, resolve } from "node:path";
 import { type Command, Option } from "commander";
 import { formatUrl } from "../../client/url.ts";
+import { DevelopmentConsole } from "../../console/development-console.ts";
+import { NodeFaults } from "../../console/node-faults.ts";
 import type { ExtensionOptions } from "../../model/extension.ts";
 import { FIRST_ADMIN } from "../../model/users.ts";
 import { formatAddress, parseAddress } from "../../rpc/addresses.ts";
@@ -15,7 +17,10 @@ import {
   textFormatter,
   toNodeEvent,
 } from "../../server/logging/log-line.ts";
-import { NodeProcess, serveCommand } from "../../server/node-process.ts";
+import { type NodeProcess, serveCommand } from "../../server/node-process.ts";
+import { shellCommand } from "../../std/shell-command.ts";
+import { LinkedNode } from "../../testing/linked-node.ts";
+import { Network } from "../../testing/network.ts";
 import { certificateOf, tlsFlags, writeCertificates } from "../../tls/certificate-files.ts";
 import {
   acceptOption,
@@ -26,7 +31,7 @@ import {
   parseInteger,
   proceduresOption,
 } from "../options.ts";
-import { EXIT, type ExitCode, type Finish, type Output, PROGRAM } from "../result.ts";
+import { CliError, EXIT, type ExitCode, type Finish, type Output, PROGRAM } from "../result.ts";
 import { onStopSignals } from "../shutdown.ts";
 import { checkFree, isInUse, prepareDirectory } from "../start-checks.ts";
 import { formatTable } from "../table.ts";
@@ -42,9 +47,12 @@ interface ClusterOptions {
   readonly autoVacuum?: string;
   readonly acceptChangedFile?: boolean;
   readonly tls?: boolean;
+  readonly console: boolean;
+  readonly consolePort?: number;
 }
 
 const HOST = "127.0.0.1";
+const CONSOLE_PORT = 4000;
 const CERTIFICATE_DAYS = 365;
 /** The default log level and its help text. Less is logged on a terminal, so that the node table stays visible. */
 const DEFAULT_LOG_LEVEL = [
@@ -74,6 +82,18 @@ export function define(command: Command, output: Output, finish: Finish): void {
         .argParser(parseInteger(1, 65_527))
         .default(4001),
     )
+    .addOption(
+      new Option(
+        "--console-port <port>",
+        `port of the web console (default: ${CONSOLE_PORT}, or any free port if it is in use)`,
+      )
+        .env("BALSA_CONSOLE_PORT")
+        .argParser(parseInteger(0, 65_535)),
+    )
+    .option(
+      "--no-console",
+      "connect the nodes directly, without the console's proxies; for measurements",
+    )
     .option("--tls", "encrypt connections, with new certificates in DIR/certs")
     .addOption(extensionOption())
     .addOption(proceduresOption())
@@ -92,13 +112,36 @@ async function runCluster(options: ClusterOptions, output: Output): Promise<Exit
     const advice = "stop the program that is using it, or choose other ports with --port";
     await checkFree({ host: HOST, port }, advice);
   }
+  const consolePort = options.console ? await chooseConsolePort(options, ports) : null;
   for (const at of ports.keys()) prepareDirectory(join(options.dir, `${at + 1}`));
   if (options.tls === true) {
     const nodes = new Map(ports.map((_, at) => [at + 1, []]));
     const dir = certificatesOf(options);
     await writeCertificates({ dir, nodes, clients: [FIRST_ADMIN], days: CERTIFICATE_DAYS });
   }
-  return new Cluster(options, ports, output).run();
+  const network = consolePort === null ? null : new Network();
+  try {
+    for (const [at, port] of ports.entries()) await network?.add(at + 1, port);
+    const cluster = new Cluster(options, ports, network, output);
+    if (network !== null && consolePort !== null) await cluster.openConsole(network, consolePort);
+    return await cluster.run();
+  } finally {
+    await network?.close();
+  }
+}
+
+/** Returns the console's port, or 0 for any free port. */
+async function chooseConsolePort(
+  { consolePort }: ClusterOptions,
+  nodes: readonly number[],
+): Promise<number> {
+  const address = { host: HOST, port: consolePort ?? CONSOLE_PORT };
+  const isOfNode = nodes.includes(address.port);
+  if (consolePort === undefined) return isOfNode || (await isInUse(address)) ? 0 : address.port;
+  const advice = "choose another port with --console-port";
+  if (isOfNode) throw new CliError(EXIT.usage, `port ${consolePort} belongs to a node; ${advice}`);
+  await checkFree(address, advice);
+  return consolePort;
 }
 
 function certificatesOf({ dir }: ClusterOptions): string {
@@ -111,7 +154,9 @@ class Cluster {
   readonly #output: Output;
   /** Directory of the certificates; null without TLS. */
   readonly #certificates: string | null;
-  readonly #nodes: readonly NodeProcess[];
+  readonly #nodes: readonly LinkedNode[];
+  #faults: NodeFaults | null = null;
+  #console: DevelopmentConsole | null = null;
   readonly #logLevel: string;
   readonly #endpoints: readonly string[];
   readonly #listening = new Set<number>();
@@ -120,12 +165,18 @@ class Cluster {
   #announced = false;
   #ready = false;
   #stopping = false;
+  #isFinished = false;
   #newestTerm = 0;
   #status: ExitCode = EXIT.ok;
   #finished: (status: ExitCode) => void = () => {};
   #stopTimer: NodeJS.Timeout | undefined;
 
-  constructor(options: ClusterOptions, ports: readonly number[], output: Output) {
+  constructor(
+    options: ClusterOptions,
+    ports: readonly number[],
+    network: Network | null,
+    output: Output,
+  ) {
     this.#output = output;
     this.#logLevel = options.logLevel;
     this.#certificates = options.tls === true ? certificatesOf(options) : null;
@@ -145,8 +196,22 @@ class Cluster {
       const tls = this.#certificates === null ? [] : tlsFlags(this.#certificates, `node-${id}`);
       const args = [...extensions, ...procedures, ...vacuum, ...accept, ...tls];
       const log = (line: string) => this.#onLine(id, line);
-      return new NodeProcess({ id, endpoint, dir, log, peers, args });
+      return new LinkedNode({ id, endpoint, dir, log, peers, args }, network);
     });
+  }
+
+  async openConsole(network: Network, port: number): Promise<void> {
+    const faults = new NodeFaults({
+      nodes: this.#nodes,
+      network,
+      start: (node) => this.#start(node),
+      report: (text) => this.#report(text),
+    });
+    const dir = this.#certificates;
+    const tls = dir === null ? null : { ca: certificateOf(dir, `client-${FIRST_ADMIN}`).ca };
+    this.#faults = faults;
+    this.#console = new DevelopmentConsole({ endpoints: this.#endpoints, tls }, faults);
+    await this.#console.listen({ host: HOST, port });
   }
 
   /** Starts the nodes, and resolves when all of them have exited. */
@@ -155,20 +220,23 @@ class Cluster {
       for (const node of this.#nodes) node.signal("SIGKILL");
     };
     process.once("exit", killAll);
-    const stopListening = onStopSignals(() => this.#stop("stopping the nodes"), killAll);
+    const stopListening = onStopSignals(() => void this.#stop("stopping the nodes"), killAll);
     return new Promise<ExitCode>((resolve) => {
       this.#finished = resolve;
-      for (const node of this.#nodes) {
-        // The events that this command depends on are logged at info level.
-        const level = isShown("info", this.#logLevel) ? this.#logLevel : "info";
-        node.start(["--log-format", "json", "--log-level", level]);
-        void node.exited.then((how) => this.#onExit(node, how));
-      }
-    }).finally(() => {
+      for (const node of this.#nodes) this.#start(node);
+    }).finally(async () => {
+      await this.#console?.close();
       clearTimeout(this.#stopTimer);
       stopListening();
       process.off("exit", killAll);
     });
+  }
+
+  #start(node: NodeProcess): void {
+    // The events that this command depends on are logged at info level.
+    const level = isShown("info", this.#logLevel) ? this.#logLevel : "info";
+    node.start(["--log-format", "json", "--log-level", level]);
+    void node.exited.then((how) => this.#onExit(node, how));
   }
 
   #onLine(id: number, text: string): void {
@@ -211,10 +279,13 @@ class Cluster {
   }
 
   async #onExit({ id, options }: NodeProcess, how: string): Promise<void> {
-    const isLast = this.#nodes.every(({ pid }) => pid === null);
-    if (!this.#stopping && !this.#announced) {
+    // If the console stopped the last node, it must stay available to restart it.
+    const isIntended = !this.#stopping && this.#faults?.hasStopped(id) === true;
+    const isLast = !isIntended && this.#nodes.every(({ pid }) => pid === null);
+    this.#faults?.exited(id);
+    if (!this.#stopping && !this.#announced && !isIntended) {
       this.#status = EXIT.failed;
-      this.#stop(`node ${id} did not start (${how}); stopping the others`);
+      void this.#stop(`node ${id} did not start (${how}); stopping the others`);
     } else if (!this.#stopping) {
       if (isLast) this.#status = EXIT.failed;
       const count = this.#nodes.length;
@@ -224,9 +295,15 @@ class Cluster {
       this.#report(
         `node ${id} has exited (${how}): ${running} of ${count} nodes are running, ${quorum}`,
       );
-      if (!isLast) this.#report(`to restart it, run: ${commandLine(serveCommand(options))}`);
+      if (!isLast && !isIntended)
+        this.#report(`to restart it, run: ${commandLine(serveCommand(options))}`);
     }
-    if (!isLast) return;
+    if (isLast) this.#finish();
+  }
+
+  #finish(): void {
+    if (this.#isFinished) return;
+    this.#isFinished = true;
     this.#report("all nodes that this command started have stopped");
     this.#finished(this.#status);
   }
@@ -239,11 +316,14 @@ class Cluster {
     return (await Promise.all(running)).filter(Boolean).length;
   }
 
-  #stop(why: string): void {
+  async #stop(why: string): Promise<void> {
     if (this.#stopping) return;
     this.#stopping = true;
     this.#report(why);
-    for (const node of this.#nodes) node.signal("SIGTERM");
+    // The sample load needs the nodes to drop its table.
+    await this.#console?.close();
+    if (this.#nodes.every(({ pid }) => pid === null)) return this.#finish();
+    for (const node of this.#nodes) void node.stop();
     this.#stopTimer = setTimeout(() => {
       for (const node of this.#nodes.filter(({ pid }) => pid !== null)) {
         this.#report(`node ${node.id} did not stop in time; killing it`);
@@ -264,9 +344,14 @@ class Cluster {
     const dir = this.#certificates;
     const tls = dir === null ? undefined : certificateOf(resolve(dir), `client-${FIRST_ADMIN}`);
     const url = formatUrl(this.#endpoints, tls);
+    const page = this.#console === null ? [] : [`console   ${this.#console.url}`];
+    if (this.#console !== null && dir !== null) {
+      page.push(`sign in   ${commandLine(["user", "token", FIRST_ADMIN, "--url", url])}`);
+    }
     return [
       "",
       formatTable(columns, rows),
+      ...page,
       `url       ${url}`,
       `connect   connect("${url}")`,
       `query     ${commandLine(["sql", "SELECT sqlite_version()", "--url", url])}`,
@@ -284,8 +369,5 @@ function isShown(level: string, lowest: string): boolean {
 
 /** Formats a `balsa` command for pasting into a shell. */
 function commandLine(words: readonly string[]): string {
-  const quoted = words.map((word) => {
-    return /^[\w./:=,@-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`;
-  });
-  return [PROGRAM, ...quoted].join(" ");
+  return `${PROGRAM} ${shellCommand(words)}`;
 }

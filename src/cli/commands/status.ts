@@ -1,13 +1,9 @@
 /** `balsa status`: shows a cluster's nodes and problems, or its slowest statements, as a table or JSON. */
 
 import type { Command } from "commander";
+import { type ClusterStatement, slowestStatements } from "../../client/admin/slowest-statements.ts";
 import { summarize } from "../../client/admin/status.ts";
-import type {
-  ClusterStatus,
-  EndpointStatus,
-  NodeStatus,
-  SlowStatement,
-} from "../../client/index.ts";
+import type { ClusterStatus, EndpointStatus, NodeStatus } from "../../client/index.ts";
 import { LAG_NEVER } from "../../wire/sql-codec.ts";
 import { cellText } from "../cell.ts";
 import {
@@ -184,50 +180,19 @@ export function formatJson(cluster: ClusterStatus): string {
   return `${JSON.stringify({ healthy, problems, canLose, leader, nodes }, null, 2)}\n`;
 }
 
-/** A slow statement, with the nodes that reported it. */
-interface ClusterStatement extends SlowStatement {
-  readonly nodes: readonly number[];
-}
-
-const STATEMENTS_MAX = 100;
-
 const SLOW_COLUMNS = [right("SLOWEST"), right("MEAN"), right("COUNT"), "NODES", "STATEMENT"];
 
 async function showSlowStatements(options: StatusOptions, output: Output): Promise<ExitCode> {
   return withAdmin(options, async (admin) => {
-    const byText = new Map<string, ClusterStatement>();
-    let answers = 0;
-    const { nodes } = await admin.status();
-    const asked = nodes.map(({ status, error }) =>
-      status === null ? error : admin.slowStatements(status.id).catch((why: Error) => why),
-    );
-    for (const [at, statements] of (await Promise.all(asked)).entries()) {
-      const { endpoint, status } = nodes[at] ?? {};
-      if (statements instanceof Error) {
-        const message = `no slow statements from ${endpoint}: ${statements.message}`;
-        output.error(new CliError(EXIT.failed, message, statements));
-        continue;
-      }
-      answers += 1;
-      for (const one of statements) add(byText, one, status?.id ?? 0);
+    const { statements: shown, answers, missing } = await slowestStatements(admin);
+    for (const { endpoint, error } of missing) {
+      const message = `no slow statements from ${endpoint}: ${error.message}`;
+      output.error(new CliError(EXIT.failed, message, error));
     }
-    const slowest = [...byText.values()].sort((one, other) => other.slowestMs - one.slowestMs);
-    const shown = slowest.slice(0, STATEMENTS_MAX);
     if (options.json === true) output.out(`${JSON.stringify(shown, null, 2)}\n`);
     else if (shown.length > 0) output.out(formatTable(SLOW_COLUMNS, shown.map(slowRowOf)));
     else if (answers > 0) output.err("no statement has taken 10 ms or more\n");
     return answers > 0 ? EXIT.ok : EXIT.noCluster;
-  });
-}
-
-function add(byText: Map<string, ClusterStatement>, one: SlowStatement, node: number): void {
-  const known = byText.get(one.text);
-  byText.set(one.text, {
-    text: one.text,
-    count: one.count + (known?.count ?? 0),
-    totalMs: one.totalMs + (known?.totalMs ?? 0),
-    slowestMs: Math.max(one.slowestMs, known?.slowestMs ?? 0),
-    nodes: [...(known?.nodes ?? []), node],
   });
 }
 

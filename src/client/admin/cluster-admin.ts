@@ -8,6 +8,7 @@ import { createToken, hashToken } from "../../tls/token.ts";
 import type { Method } from "../../wire/codec.ts";
 import type {
   Activity,
+  ArchiveRangesResponse,
   MemberStatus,
   MemberStep,
   SlowStatement,
@@ -85,7 +86,7 @@ export interface ClusterActivity {
 export class ClusterAdmin {
   readonly #endpoints: readonly string[];
   readonly #deadlineMs: number;
-  readonly #calls: NodeCalls;
+  #calls: NodeCalls;
   /** Addresses of discovered members. They are kept because the configured endpoints may leave the cluster. */
   readonly #learnt = new Set<string>();
   readonly #pools = new Pools();
@@ -100,6 +101,13 @@ export class ClusterAdmin {
     this.#endpoints = client.endpoints;
     this.#deadlineMs = call.deadlineMs;
     this.#calls = new NodeCalls(client.tls);
+  }
+
+  /** Creates a client that makes its calls, and gets its credentials, through `calls`. @internal */
+  static through(calls: NodeCalls, options: ConnectOptions): ClusterAdmin {
+    const admin = new ClusterAdmin(options);
+    admin.#calls = calls;
+    return admin;
   }
 
   /**
@@ -310,6 +318,11 @@ export class ClusterAdmin {
     const timeoutMs = Math.min(this.#deadlineMs, STATUS_MS_MAX);
     const route = await this.#routeTo(id);
     return (await this.#call(route, CLUSTER_METHODS.slowStatements, {}, timeoutMs)).statements;
+  }
+
+  /** Makes a node list the continuous backup, and returns the periods that can be restored. @internal */
+  async archiveRanges(id: number): Promise<ArchiveRangesResponse> {
+    return this.#call(await this.#routeTo(id), CLUSTER_METHODS.archiveRanges, {}, this.#deadlineMs);
   }
 
   /**

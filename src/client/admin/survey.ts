@@ -5,7 +5,7 @@ import { BalsaError, toError } from "../../model/errors.ts";
 import { clearTimeout, setTimeout } from "../../std/timers.ts";
 import type { ChannelTls } from "../../tls/credentials.ts";
 import type { Method } from "../../wire/codec.ts";
-import type { MemberStatus } from "../../wire/generated/messages.ts";
+import type { MemberStatus, StatusRequest } from "../../wire/generated/messages.ts";
 import { CLUSTER_METHODS } from "../../wire/generated/methods.ts";
 import { fromGrpc, NODE_KEY, same } from "../../wire/status.ts";
 import { callUnary, openChannel } from "../connection/channel.ts";
@@ -87,10 +87,14 @@ export class NodeCalls {
     }
   }
 
-  async status(route: NodeRoute, timeoutMs: number): Promise<EndpointStatus> {
+  async status(
+    route: NodeRoute,
+    timeoutMs: number,
+    request: StatusRequest = {},
+  ): Promise<EndpointStatus> {
     const { endpoint } = route;
     try {
-      const status = await this.call(route, CLUSTER_METHODS.status, {}, timeoutMs);
+      const status = await this.call(route, CLUSTER_METHODS.status, request, timeoutMs);
       return { endpoint, status, error: null };
     } catch (error) {
       if (!(error instanceof BalsaError)) throw error;

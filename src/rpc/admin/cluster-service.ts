@@ -11,12 +11,12 @@ import type { Method } from "../../wire/codec.ts";
 import {
   ActivityResponseCodec,
   SlowStatementsResponseCodec,
-  StatusResponseCodec,
   UsersResponseCodec,
   VacuumResponseCodec,
 } from "../../wire/generated/codecs.ts";
 import type {
   ArchiveProgress,
+  ArchiveRangesResponse,
   ChangeMembersRequest,
   Problem,
 } from "../../wire/generated/messages.ts";
@@ -41,11 +41,13 @@ export interface ServedArchiver {
   readonly state: ArchiveProgress;
   /** Uploads the log immediately. Resolves when the archive contains all entries up to `index`. */
   archived(index: number, timeoutMs: number): Promise<void>;
+  /** Lists the archive, and returns the periods that can be restored. */
+  ranges(): Promise<ArchiveRangesResponse>;
 }
 
 export interface ClusterServiceParts {
   readonly node: NodeService;
-  readonly monitor: Pick<Monitor, "slowStatements">;
+  readonly monitor: Pick<Monitor, "slowStatements" | "usage">;
   readonly access: Pick<Access, "callerOf" | "audit">;
   /** Returns the node's snapshot files, or null if they are not available yet. */
   readonly files: () => SnapshotFiles | null;
@@ -57,15 +59,15 @@ export function clusterService(parts: ClusterServiceParts): UntypedServiceImplem
   const { node, monitor, access, files, archiver } = parts;
   const version = packageVersion("balsa");
   return {
-    status: (call: UnaryCall, callback: UnaryCallback) => {
+    status: unary(CLUSTER_METHODS.status, (request, call, { done }) => {
       const status = node.status();
       const own = { lagMs: lagOnWire(status.lagMs), version, pid: process.pid };
       const problems = node.problems();
       const shown = { ...status, ...own, problems, ...archiveFacts(archiver, problems) };
       const { user, role } = access.callerOf(call);
       const caller = { user: user === ANONYMOUS ? undefined : user, role };
-      callback(null, StatusResponseCodec.encode({ ...shown, caller }));
-    },
+      done({ ...shown, caller, usage: request.usage === true ? monitor.usage() : undefined });
+    }),
     slowStatements: (_call: UnaryCall, callback: UnaryCallback) => {
       callback(null, SlowStatementsResponseCodec.encode({ statements: monitor.slowStatements() }));
     },
@@ -100,6 +102,10 @@ export function clusterService(parts: ClusterServiceParts): UntypedServiceImplem
       if (archiver === null) throw new BalsaError("REFUSED", NO_ARCHIVE);
       const { index, timeoutMs } = withTimeout(request, call);
       archiver.archived(index, timeoutMs).then(() => done({}), failed);
+    }),
+    archiveRanges: unary(CLUSTER_METHODS.archiveRanges, (_request, _call, { done, failed }) => {
+      if (archiver === null) throw new BalsaError("REFUSED", NO_ARCHIVE);
+      archiver.ranges().then(done, failed);
     }),
     vacuum: (_call: UnaryCall, callback: UnaryCallback) => {
       node.vacuum({

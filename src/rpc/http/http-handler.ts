@@ -1,5 +1,7 @@
-/** Interface for serving an additional protocol on the node's port, through POST requests to its own paths. */
+/** Interfaces for serving web pages, and an additional protocol with POST requests to its own paths, on the node's port. */
 
+import type { IncomingMessage, ServerResponse } from "node:http";
+import type { Failure } from "../../model/errors.ts";
 import type { Caller } from "../access/access.ts";
 
 export interface HttpRequest {
@@ -23,5 +25,16 @@ export interface HttpHandler {
   answer(request: HttpRequest): Promise<HttpAnswer>;
   /** Formats an error response for a request that was refused before it reached the handler. */
   refusal(status: number, code: string, message: string): HttpAnswer;
+  close(): Promise<void>;
+}
+
+/** Serves requests from browsers. It enforces its own limits, and refuses requests from other websites. */
+export interface PageHandler {
+  has(request: IncomingMessage): boolean;
+  answer(
+    request: IncomingMessage,
+    response: ServerResponse,
+    authenticate: () => Promise<Caller | Failure>,
+  ): Promise<void>;
   close(): Promise<void>;
 }

@@ -13,7 +13,7 @@ import type { NodeTls } from "../node-tls.ts";
 import { isAllowedHost } from "./allowed-hosts.ts";
 import { HandledRequests } from "./handled-requests.ts";
 import { type HealthCheck, HealthChecks } from "./health-checks.ts";
-import type { HttpHandler } from "./http-handler.ts";
+import type { HttpHandler, PageHandler } from "./http-handler.ts";
 
 /** Above this many connections, the oldest is closed, so that slow clients cannot block monitoring. */
 const CONNECTIONS_MAX = 64;
@@ -32,6 +32,7 @@ interface Answer {
 
 const PATHS = `This is a Balsa node. It serves GET and HEAD requests for:
 /               its role and the current leader
+/console/       the web console
 /livez          the process is running
 /readyz         clients can use this node
 /readyz?leader  the cluster has a leader: a linearizable read succeeds
@@ -53,6 +54,8 @@ export interface HttpServiceParts {
   readonly logger: Logger;
   /** The handler for an additional protocol, or null if there is none. */
   readonly handler: HttpHandler | null;
+  /** Serves the web console. If absent, the node has none. */
+  readonly pages?: PageHandler | undefined;
   /** See `isAllowedHost`. */
   readonly allowedHosts: readonly string[];
   /** Used to relay requests to other nodes. */
@@ -107,6 +110,7 @@ export class HttpService {
   /** Waits up to `graceMs` for the protocol handler's pending requests to finish. */
   async close(graceMs: number): Promise<void> {
     this.#health.close();
+    await this.#parts.pages?.close();
     if (this.#handled === null) return;
     let timer: NodeJS.Timeout | undefined;
     const late = new Promise<void>((resolve) => {
@@ -125,6 +129,11 @@ export class HttpService {
     if (socket.destroyed) return;
     if (!(socket instanceof TLSSocket || isAllowedHost(headers.host, this.#parts.allowedHosts))) {
       return respond(response, UNKNOWN_HOST);
+    }
+    const { pages, access } = this.#parts;
+    if (pages?.has(request) === true) {
+      if (request.method === "POST" && !this.#isClient(socket)) return;
+      return pages.answer(request, response, () => access.http(request));
     }
     const isRead = request.method === "GET" || request.method === "HEAD";
     const path = pathOf(request);

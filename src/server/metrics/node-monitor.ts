@@ -7,8 +7,13 @@ import { healthOf } from "../../client/admin/health.ts";
 import type { Failure } from "../../model/errors.ts";
 import { NODE_OVERLOAD_LIMITS } from "../../model/overload.ts";
 import type { Monitor } from "../../ports/monitor.ts";
-import { EventCounter } from "../../std/metrics.ts";
-import type { SlowStatement } from "../../wire/generated/messages.ts";
+import { EventCounter, type Histogram } from "../../std/metrics.ts";
+import type {
+  DiskSize,
+  NodeUsage,
+  RequestTotals,
+  SlowStatement,
+} from "../../wire/generated/messages.ts";
 import { lagOnWire } from "../../wire/sql-codec.ts";
 import type { RunningNode } from "../open-node.ts";
 import { renderMetrics } from "./exposition.ts";
@@ -18,12 +23,14 @@ import { SlowStatements } from "./slow-statements.ts";
 
 const EVENT_LOOP_SAMPLE_MS = 20;
 const EVENT_LOOP_WINDOW_MS = 60_000;
+/** An older measurement of the disk is not reported. */
+const DISK_AGE_MS_MAX = 10_000;
 
 export interface NodeMonitorParts {
   readonly dir: string;
   readonly node: RunningNode;
   roundTrips(): MetricSources["roundTrips"];
-  freeBytes(): Promise<number | null>;
+  measureDisk(): Promise<DiskSize | null>;
   certificateExpiresMs(): number | null;
 }
 
@@ -36,6 +43,8 @@ export class NodeMonitor implements Monitor {
   #previousWindow = { endMs: Number.NEGATIVE_INFINITY, delayNs: 0 };
   #leaderChanges = 0;
   #leadership: string | null = null;
+  #disk = { atMs: Number.NEGATIVE_INFINITY, size: null as DiskSize | null };
+  #isMeasuring = false;
 
   constructor(parts: NodeMonitorParts) {
     this.#parts = parts;
@@ -58,19 +67,45 @@ export class NodeMonitor implements Monitor {
     return this.#slow.list();
   }
 
+  usage(): NodeUsage {
+    const { metrics } = this.#parts.node;
+    const { succeeded, failed, durations } = metrics;
+    const { write, transaction, ...reads } = durations;
+    const nowMs = metrics.nowMs();
+    void this.#measureDisk(nowMs);
+    return {
+      uptimeMs: Math.round(process.uptime() * 1_000),
+      writes: totalsOf(
+        succeeded.write + succeeded.transaction,
+        [failed.write, failed.transaction],
+        [write, transaction],
+      ),
+      reads: totalsOf(succeeded.read, [failed.read], Object.values(reads)),
+      disk: (nowMs - this.#disk.atMs < DISK_AGE_MS_MAX && this.#disk.size) || undefined,
+    };
+  }
+
+  /** Measures for the next call of `usage`, so that a stalled disk cannot delay the node's status. */
+  async #measureDisk(atMs: number): Promise<void> {
+    if (this.#isMeasuring) return;
+    this.#isMeasuring = true;
+    this.#disk = { atMs, size: await this.#parts.measureDisk() };
+    this.#isMeasuring = false;
+  }
+
   sent({ code, facts }: Failure): void {
     if (code === "OVERLOADED") this.#overloads.add(facts["limit"] ?? "unknown");
   }
 
   async #collect(): Promise<MetricSources> {
-    const { dir, node, roundTrips, freeBytes } = this.#parts;
+    const { dir, node, roundTrips, measureDisk } = this.#parts;
     const { engine, logSyncs } = node;
     const { pids, restarts: readerRestarts } = engine.readers;
-    const [processes, wal, log, free] = await Promise.all([
+    const [processes, wal, log, disk] = await Promise.all([
       this.#processes.read({ writer: engine.writerPid, readers: pids }),
       sizeOf(join(dir, "main.db-wal")),
       sizeOfFolder(join(dir, "log")),
-      freeBytes(),
+      measureDisk(),
     ]);
     const status = node.status();
     const own = { ...status, lagMs: lagOnWire(status.lagMs), problems: node.problems() };
@@ -84,7 +119,7 @@ export class NodeMonitor implements Monitor {
       overloads: this.#overloads,
       logSyncs,
       roundTrips: roundTrips(),
-      files: { wal, log, free },
+      files: { wal, log, free: disk?.freeBytes ?? null },
       archive: node.archiver?.state ?? null,
       certificateExpiresMs: this.#parts.certificateExpiresMs(),
       processes,
@@ -105,6 +140,20 @@ export class NodeMonitor implements Monitor {
     const delayNs = Math.max(this.#previousWindow.delayNs, this.#eventLoop.max);
     return Math.max(0, delayNs / 1e6 - EVENT_LOOP_SAMPLE_MS);
   }
+}
+
+function totalsOf(
+  succeeded: number,
+  failures: readonly EventCounter[],
+  durations: readonly Histogram[],
+): RequestTotals {
+  let failed = 0;
+  for (const counter of failures) for (const [, count] of counter.entries()) failed += count;
+  const buckets: number[] = [];
+  for (const { counts } of durations) {
+    for (const [at, count] of counts.entries()) buckets[at] = (buckets[at] ?? 0) + count;
+  }
+  return { succeeded, failed, buckets };
 }
 
 async function sizeOf(path: string): Promise<number | null> {

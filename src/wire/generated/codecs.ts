@@ -17,6 +17,8 @@ function StatusRequest$encode(m,w,q){
   if(q===undefined)q=0
   if(q>util.recursionLimit)
     throw Error("max depth exceeded")
+  if(m.usage!==undefined)
+    w.uint32(8).bool(m.usage)
   return w
 }
 function StatusRequest$decode(r,l,e,n){
@@ -33,10 +35,14 @@ function StatusRequest$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={}
+  m={usage:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
+      case 8:{
+        m.usage=r.bool()
+        break
+      }
       default:
       r.skipType(t&7,n)
       break
@@ -111,6 +117,8 @@ function StatusResponse$encode(m,w,q){
     StatusCaller$encode(m.caller,w.uint32(194).fork(),q+1).ldelim()
   if(m.proceduresVersion!==undefined)
     w.uint32(202).string(m.proceduresVersion)
+  if(m.usage!==undefined)
+    NodeUsage$encode(m.usage,w.uint32(210).fork(),q+1).ldelim()
   return w
 }
 function StatusResponse$decode(r,l,e,n){
@@ -127,7 +135,7 @@ function StatusResponse$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={id:0,role:undefined,term:0,leader:0,leaderAddress:undefined,lastIndex:0,commitIndex:0,appliedIndex:0,lagMs:0,databaseBytes:0,clusterId:undefined,version:"",address:"",members:[],unavailableReason:undefined,pid:0,configurationIndex:0,engineVersion:undefined,ownEngineVersion:"",settings:[],problems:[],archiveProblem:undefined,archive:undefined,caller:undefined,proceduresVersion:undefined}
+  m={id:0,role:undefined,term:0,leader:0,leaderAddress:undefined,lastIndex:0,commitIndex:0,appliedIndex:0,lagMs:0,databaseBytes:0,clusterId:undefined,version:"",address:"",members:[],unavailableReason:undefined,pid:0,configurationIndex:0,engineVersion:undefined,ownEngineVersion:"",settings:[],problems:[],archiveProblem:undefined,archive:undefined,caller:undefined,proceduresVersion:undefined,usage:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -237,6 +245,10 @@ function StatusResponse$decode(r,l,e,n){
         m.proceduresVersion=r.string()
         break
       }
+      case 210:{
+        m.usage=NodeUsage$decode(r,r.uint64(),undefined,n+1)
+        break
+      }
       default:
       r.skipType(t&7,n)
       break
@@ -249,6 +261,191 @@ function StatusResponse$decode(r,l,e,n){
   }
   if(m.role===undefined)
     throw missing("StatusResponse.role")
+  return m
+}
+
+export const NodeUsageCodec: Codec<messages.NodeUsage> = new Codec(NodeUsage$encode, NodeUsage$decode);
+function NodeUsage$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.uptimeMs)
+    w.uint32(8).uint64(m.uptimeMs)
+  if(m.writes!==undefined)
+    RequestTotals$encode(m.writes,w.uint32(18).fork(),q+1).ldelim()
+  if(m.reads!==undefined)
+    RequestTotals$encode(m.reads,w.uint32(26).fork(),q+1).ldelim()
+  if(m.disk!==undefined)
+    DiskSize$encode(m.disk,w.uint32(34).fork(),q+1).ldelim()
+  return w
+}
+function NodeUsage$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={uptimeMs:0,writes:undefined,reads:undefined,disk:undefined}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.uptimeMs=r.uint64()
+        break
+      }
+      case 18:{
+        m.writes=RequestTotals$decode(r,r.uint64(),undefined,n+1)
+        break
+      }
+      case 26:{
+        m.reads=RequestTotals$decode(r,r.uint64(),undefined,n+1)
+        break
+      }
+      case 34:{
+        m.disk=DiskSize$decode(r,r.uint64(),undefined,n+1)
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const RequestTotalsCodec: Codec<messages.RequestTotals> = new Codec(RequestTotals$encode, RequestTotals$decode);
+function RequestTotals$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.succeeded)
+    w.uint32(8).uint64(m.succeeded)
+  if(m.failed)
+    w.uint32(16).uint64(m.failed)
+  if(m.buckets!=null&&m.buckets.length){
+    w.uint32(26).fork()
+    for(var i=0;i<m.buckets.length;++i)
+      w.uint64(m.buckets[i])
+    w.ldelim()
+  }
+  return w
+}
+function RequestTotals$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={succeeded:0,failed:0,buckets:[]}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.succeeded=r.uint64()
+        break
+      }
+      case 16:{
+        m.failed=r.uint64()
+        break
+      }
+      case 26:case 24:{
+        if(!(m.buckets&&m.buckets.length))
+          m.buckets=[]
+        if((t&7)===2){
+          var c2=r.uint32()+r.pos
+          if(c2>r.len)
+            throw RangeError("index out of range")
+          r.len=c2
+          while(r.pos<c2)
+            m.buckets.push(r.uint64())
+          if(r.pos!==c2)
+            throw RangeError("index out of range")
+          r.len=c
+        }else
+          m.buckets.push(r.uint64())
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const DiskSizeCodec: Codec<messages.DiskSize> = new Codec(DiskSize$encode, DiskSize$decode);
+function DiskSize$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.freeBytes)
+    w.uint32(8).uint64(m.freeBytes)
+  if(m.totalBytes)
+    w.uint32(16).uint64(m.totalBytes)
+  return w
+}
+function DiskSize$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={freeBytes:0,totalBytes:0}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.freeBytes=r.uint64()
+        break
+      }
+      case 16:{
+        m.totalBytes=r.uint64()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
   return m
 }
 
@@ -1343,6 +1540,176 @@ function ArchiveResponse$decode(r,l,e,n){
   while(r.pos<c){
     var t=r.tag()
     switch(t){
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const ArchiveRangesRequestCodec: Codec<messages.ArchiveRangesRequest> = new Codec(ArchiveRangesRequest$encode, ArchiveRangesRequest$decode);
+function ArchiveRangesRequest$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  return w
+}
+function ArchiveRangesRequest$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const ArchiveRangesResponseCodec: Codec<messages.ArchiveRangesResponse> = new Codec(ArchiveRangesResponse$encode, ArchiveRangesResponse$decode);
+function ArchiveRangesResponse$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.url)
+    w.uint32(10).string(m.url)
+  if(m.clusterId)
+    w.uint32(18).string(m.clusterId)
+  if(m.ranges!=null&&m.ranges.length){
+    for(var i=0;i<m.ranges.length;++i)
+      RestorableRange$encode(m.ranges[i],w.uint32(26).fork(),q+1).ldelim()
+  }
+  if(m.problems!=null&&m.problems.length){
+    for(var i=0;i<m.problems.length;++i)
+      w.uint32(34).string(m.problems[i])
+  }
+  return w
+}
+function ArchiveRangesResponse$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={url:"",clusterId:"",ranges:[],problems:[]}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        m.url=r.string()
+        break
+      }
+      case 18:{
+        m.clusterId=r.string()
+        break
+      }
+      case 26:{
+        if(!(m.ranges&&m.ranges.length))
+          m.ranges=[]
+        m.ranges.push(RestorableRange$decode(r,r.uint64(),undefined,n+1))
+        break
+      }
+      case 34:{
+        if(!(m.problems&&m.problems.length))
+          m.problems=[]
+        m.problems.push(r.string())
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const RestorableRangeCodec: Codec<messages.RestorableRange> = new Codec(RestorableRange$encode, RestorableRange$decode);
+function RestorableRange$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.fromIndex)
+    w.uint32(8).uint64(m.fromIndex)
+  if(m.toIndex)
+    w.uint32(16).uint64(m.toIndex)
+  if(m.fromMs)
+    w.uint32(24).uint64(m.fromMs)
+  if(m.toMs)
+    w.uint32(32).uint64(m.toMs)
+  return w
+}
+function RestorableRange$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={fromIndex:0,toIndex:0,fromMs:0,toMs:0}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.fromIndex=r.uint64()
+        break
+      }
+      case 16:{
+        m.toIndex=r.uint64()
+        break
+      }
+      case 24:{
+        m.fromMs=r.uint64()
+        break
+      }
+      case 32:{
+        m.toMs=r.uint64()
+        break
+      }
       default:
       r.skipType(t&7,n)
       break

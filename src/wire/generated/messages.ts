@@ -41,7 +41,10 @@ export type RaftMessageKind = "appendEntries" | "appendEntriesResult" | "heartbe
 
 export type LogEntryKind = "command" | "noop" | "configuration" | "unknown";
 
-export interface StatusRequest {}
+export interface StatusRequest {
+  /** whether to include the node's request counters and disk space */
+  readonly usage?: boolean | undefined;
+}
 
 export interface StatusResponse {
   readonly id: number;
@@ -83,6 +86,30 @@ export interface StatusResponse {
   readonly caller?: StatusCaller | undefined;
   /** a hash of the node's procedure code; absent if it has none */
   readonly proceduresVersion?: string | undefined;
+  /** absent unless it was requested */
+  readonly usage?: NodeUsage | undefined;
+}
+
+/** A node's disk space, and the requests that it has completed since it started. */
+export interface NodeUsage {
+  readonly uptimeMs: number;
+  /** includes transactions */
+  readonly writes?: RequestTotals | undefined;
+  readonly reads?: RequestTotals | undefined;
+  /** absent if it has not been measured recently */
+  readonly disk?: DiskSize | undefined;
+}
+
+export interface RequestTotals {
+  readonly succeeded: number;
+  readonly failed: number;
+  /** requests by duration; bucket i ends at 0.25 * 2^i ms, and the last one has no end */
+  readonly buckets: readonly number[];
+}
+
+export interface DiskSize {
+  readonly freeBytes: number;
+  readonly totalBytes: number;
 }
 
 /** The caller's identity as authenticated by the node. */
@@ -230,6 +257,26 @@ export interface ArchiveRequest {
 }
 
 export interface ArchiveResponse {}
+
+export interface ArchiveRangesRequest {}
+
+export interface ArchiveRangesResponse {
+  /** the archive's location, which never contains credentials */
+  readonly url: string;
+  readonly clusterId: string;
+  /** oldest first */
+  readonly ranges: readonly RestorableRange[];
+  /** descriptions of gaps, damaged objects and forks */
+  readonly problems: readonly string[];
+}
+
+/** A period that can be restored. Times are Unix milliseconds. */
+export interface RestorableRange {
+  readonly fromIndex: number;
+  readonly toIndex: number;
+  readonly fromMs: number;
+  readonly toMs: number;
+}
 
 export interface ExportRequest {
   /** copy the data even if the node has no leader and may be behind */

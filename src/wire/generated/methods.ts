@@ -106,6 +106,14 @@ export const CLUSTER_METHODS = {
     request: codecs.ArchiveRequestCodec,
     response: codecs.ArchiveResponseCodec,
   },
+  /** Lists the continuous backup, and returns the periods that can be restored. */
+  archiveRanges: {
+    path: "/balsa.v1.Cluster/ArchiveRanges",
+    requestStream: false,
+    responseStream: false,
+    request: codecs.ArchiveRangesRequestCodec,
+    response: codecs.ArchiveRangesResponseCodec,
+  },
 } as const;
 
 export const SQL_METHODS = {

@@ -1,7 +1,11 @@
 // Code generated from proto/ by `npm run generate`. DO NOT EDIT.
 
 // The tag of each field: its number × 8 + its wire type.
-export const STATUS_RESPONSE = { id: 8, role: 16, term: 24, leader: 32, leaderAddress: 42, lastIndex: 48, commitIndex: 56, appliedIndex: 64, lagMs: 72, databaseBytes: 80, clusterId: 90, version: 98, address: 106, members: 114, unavailableReason: 122, pid: 128, configurationIndex: 136, engineVersion: 146, ownEngineVersion: 154, settings: 162, problems: 170, archiveProblem: 178, archive: 186, caller: 194, proceduresVersion: 202 } as const;
+export const STATUS_REQUEST = { usage: 8 } as const;
+export const STATUS_RESPONSE = { id: 8, role: 16, term: 24, leader: 32, leaderAddress: 42, lastIndex: 48, commitIndex: 56, appliedIndex: 64, lagMs: 72, databaseBytes: 80, clusterId: 90, version: 98, address: 106, members: 114, unavailableReason: 122, pid: 128, configurationIndex: 136, engineVersion: 146, ownEngineVersion: 154, settings: 162, problems: 170, archiveProblem: 178, archive: 186, caller: 194, proceduresVersion: 202, usage: 210 } as const;
+export const NODE_USAGE = { uptimeMs: 8, writes: 18, reads: 26, disk: 34 } as const;
+export const REQUEST_TOTALS = { succeeded: 8, failed: 16, buckets: 24 } as const;
+export const DISK_SIZE = { freeBytes: 8, totalBytes: 16 } as const;
 export const STATUS_CALLER = { user: 10, role: 18 } as const;
 export const ARCHIVE_PROGRESS = { archivedIndex: 8, lagMs: 16 } as const;
 export const PROBLEM = { code: 10, severity: 16, message: 26, fix: 34, runbook: 42 } as const;
@@ -19,6 +23,8 @@ export const USERS_RESPONSE = { users: 10, tokens: 18 } as const;
 export const USER = { name: 10, role: 18 } as const;
 export const USER_TOKEN = { sha256: 10, user: 18, expiresMs: 24 } as const;
 export const ARCHIVE_REQUEST = { index: 8, timeoutMs: 16 } as const;
+export const ARCHIVE_RANGES_RESPONSE = { url: 10, clusterId: 18, ranges: 26, problems: 34 } as const;
+export const RESTORABLE_RANGE = { fromIndex: 8, toIndex: 16, fromMs: 24, toMs: 32 } as const;
 export const EXPORT_REQUEST = { stale: 8 } as const;
 export const EXPORT_RESPONSE = { index: 8, term: 16, bytes: 24, digest: 34, node: 40, data: 50 } as const;
 export const SLOW_STATEMENTS_RESPONSE = { statements: 10 } as const;

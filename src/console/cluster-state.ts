@@ -1,0 +1,135 @@
+/** The console's endpoints that describe the cluster: its nodes, their activity and the backups. */
+
+import type { ClusterAdmin } from "../client/admin/cluster-admin.ts";
+import { slowestStatements } from "../client/admin/slowest-statements.ts";
+import type { ClusterStatus, NodeStatus } from "../client/admin/status.ts";
+import { BalsaError } from "../model/errors.ts";
+import { shellCommand } from "../std/shell-command.ts";
+import type { RequestTotals } from "../wire/generated/messages.ts";
+import { LAG_NEVER } from "../wire/sql-codec.ts";
+import type {
+  ConsoleActivity,
+  ConsoleBackups,
+  ConsoleCluster,
+  ConsoleNode,
+  ConsoleNodeState,
+} from "./protocol.ts";
+
+/** @param endpoints the addresses of nodes 1, 2 and so on, if they are known without asking a node */
+export function describeCluster(
+  cluster: ClusterStatus,
+  endpoints: readonly string[],
+): Omit<ConsoleCluster, "playground"> {
+  const statuses = cluster.nodes.flatMap(({ status }) => status ?? []);
+  const leader = statuses.find(({ id, role }) => id === cluster.leader?.id && role === "leader");
+  const [newest] = statuses.toSorted(
+    (one, other) => other.configurationIndex - one.configurationIndex,
+  );
+  const members = statuses.flatMap(({ members }) => members);
+  const nodes = cluster.nodes.map(({ endpoint, status, error }): ConsoleNode => {
+    const named = members.find(({ address }) => address === endpoint);
+    const id = status?.id ?? named?.id ?? (endpoints.indexOf(endpoint) + 1 || null);
+    return {
+      id,
+      address: status?.address || endpoint,
+      membership: newest?.members.find((member) => member.id === id)?.role ?? null,
+      state: status === null ? null : stateOf(status),
+      error: error?.message ?? null,
+    };
+  });
+  return {
+    atMs: Date.now(),
+    clusterId: (leader ?? newest)?.clusterId ?? null,
+    leader: leader === undefined ? null : { id: leader.id, term: leader.term },
+    canLose: cluster.canLose,
+    problems: [...cluster.problems],
+    nodes: nodes.sort(
+      (one, other) => (one.id ?? Number.MAX_VALUE) - (other.id ?? Number.MAX_VALUE),
+    ),
+  };
+}
+
+function stateOf(status: NodeStatus): ConsoleNodeState {
+  const { id, role, term, lastIndex, commitIndex, appliedIndex, databaseBytes, version, pid } =
+    status;
+  const { uptimeMs = 0, writes, reads, disk = null } = status.usage ?? {};
+  const copy = (totals: RequestTotals) => ({ ...totals, buckets: [...totals.buckets] });
+  return {
+    ...{ role, term, lastIndex, commitIndex, appliedIndex, databaseBytes, version, disk },
+    leader: status.leader || null,
+    connected: status.members
+      .filter((member) => member.connected && member.id !== id)
+      .map((member) => member.id),
+    lagMs: status.lagMs === LAG_NEVER ? null : status.lagMs,
+    unavailableReason: status.unavailableReason ?? null,
+    counters: writes && reads ? { pid, uptimeMs, writes: copy(writes), reads: copy(reads) } : null,
+  };
+}
+
+export async function activityOf(admin: ClusterAdmin): Promise<ConsoleActivity> {
+  const [{ requests, omitted, missing }, slow] = await Promise.all([
+    admin.activity(),
+    slowestStatements(admin),
+  ]);
+  return {
+    requests: requests.map(
+      ({ kind, user = null, client = null, sql = null, blockedBy = null, ...others }) => {
+        return {
+          ...others,
+          kind: kind === "readTransaction" ? "read-transaction" : kind,
+          user,
+          client,
+          sql,
+          blockedBy,
+        };
+      },
+    ),
+    omitted,
+    slow: slow.statements.map((statement) => ({ ...statement, nodes: [...statement.nodes] })),
+    missing: missing.map(({ node, error }) => ({ node, message: error.message })),
+  };
+}
+
+/** Makes a node list the archive, because only the nodes have its location and credentials. Null if there is no archive. */
+async function listArchive(admin: ClusterAdmin) {
+  const { nodes } = await admin.status();
+  const statuses = nodes.flatMap(({ status }) => status ?? []);
+  if (statuses.length === 0) throw nodes[0]?.error;
+  const archiving = statuses.filter(({ archive }) => archive !== undefined);
+  // Listing a large archive takes time that the leader needs for writes.
+  const node = archiving.find(({ role }) => role === "follower") ?? archiving[0];
+  if (node === undefined) return null;
+  const [furthest] = archiving
+    .flatMap(({ archive }) => archive ?? [])
+    .sort((one, other) => other.archivedIndex - one.archivedIndex || other.lagMs - one.lagMs);
+  return { ...(await admin.archiveRanges(node.id)), lagMs: furthest?.lagMs ?? 0 };
+}
+
+export async function backupsOf(admin: ClusterAdmin): Promise<ConsoleBackups> {
+  const found = await listArchive(admin);
+  if (found === null) return { kind: "none" };
+  const { url, ranges, lagMs, problems } = found;
+  return { kind: "archive", url, ranges: [...ranges], lagMs, problems: [...problems] };
+}
+
+/** @throws BalsaError REFUSED if the moment cannot be restored */
+export async function restoreCommand(admin: ClusterAdmin, atMs: number): Promise<string> {
+  const found = await listArchive(admin);
+  const time = new Date(atMs).toISOString();
+  if (found?.ranges.some(({ fromMs, toMs }) => fromMs <= atMs && atMs <= toMs) !== true) {
+    throw new BalsaError(
+      "REFUSED",
+      `the archive does not cover ${time}: choose a time in a restorable period`,
+    );
+  }
+  return shellCommand([
+    "balsa",
+    "restore",
+    found.url,
+    "restored.db",
+    "--cluster",
+    found.clusterId,
+    "--at",
+    time,
+  ]);
+}

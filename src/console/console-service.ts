@@ -1,0 +1,198 @@
+/** The console's endpoints: a JSON layer over the clients that the CLI uses. The nodes decide what each caller may do. */
+
+import * as v from "valibot";
+import type { Database } from "../client/index.ts";
+import { Jobs } from "../jobs/index.ts";
+import { JOB_STATES } from "../jobs/job.ts";
+import { BalsaError, failure, toError, toFailure } from "../model/errors.ts";
+import { CONSISTENCIES } from "../model/statement.ts";
+import { ANONYMOUS, permissionDenied } from "../model/users.ts";
+import { BOOLEAN, integer, oneOf, parseStrictOptions, STRING } from "../model/validation.ts";
+import { packageVersion } from "../std/package-version.ts";
+import type { CallerClients, ClientLease, ClientPool } from "./caller-clients.ts";
+import { activityOf, backupsOf, describeCluster, restoreCommand } from "./cluster-state.ts";
+import {
+  type AnswerPiece,
+  type ConsoleBackend,
+  type ConsoleCall,
+  type ConsoleCaller,
+  errorPiece,
+  jsonPiece,
+} from "./console-answer.ts";
+import type { ConsoleCalls, FaultAction, Playground } from "./protocol.ts";
+import { csvOf, jobsOf, planOf, rowsOf, runSql, schemaOf, watchSql } from "./sql-calls.ts";
+
+/** The failure buttons of `balsa cluster`. */
+export interface PlaygroundControls {
+  /** The addresses of nodes 1, 2 and so on. */
+  readonly endpoints: readonly string[];
+  state(): Playground;
+  fault(node: number, action: FaultAction): Promise<void>;
+  /** @param lease the clients that the load writes through, which it releases when it ends */
+  startLoad(lease: ClientLease): Promise<void>;
+  stopLoad(): void;
+}
+
+/** The process that serves the console. */
+export type ConsoleHost =
+  | { readonly node: number; readonly playground: null }
+  | { readonly node: null; readonly playground: PlaygroundControls };
+
+interface Context extends Pick<CallerClients, "admin" | "poller"> {
+  readonly caller: ConsoleCaller;
+  /** Its calls are cancelled when the request is aborted. */
+  readonly db: Database;
+  /** Validates the request's fields. @throws BalsaError INVALID_ARGUMENT */
+  fields<T extends v.ObjectEntries>(entries: T): ReturnType<typeof parseStrictOptions<T>>;
+}
+
+type Calls<Name extends keyof ConsoleCalls> = {
+  readonly [name in Name]: (context: Context) => Promise<ConsoleCalls[name]["response"]>;
+};
+
+const ID = integer(0, Number.MAX_SAFE_INTEGER);
+const ROWS = integer(1, 10_000);
+/** The last moment that a Date can represent. */
+const TIME = integer(0, 8.64e15);
+const QUERY = { sql: STRING, consistency: v.optional(oneOf(CONSISTENCIES), "linearizable") };
+const SQL = { ...QUERY, maxRows: v.optional(ROWS, 1_000) };
+const FAULTS: readonly FaultAction[] = ["kill", "restart", "pause", "resume", "isolate", "heal"];
+
+export class ConsoleService implements ConsoleBackend {
+  readonly #pool: ClientPool;
+  readonly #calls: ReadonlyMap<string, (context: Context) => Promise<unknown>>;
+
+  constructor(pool: ClientPool, host: ConsoleHost) {
+    this.#pool = pool;
+    const buttons = host.playground === null ? {} : playgroundCalls(host.playground, pool);
+    this.#calls = new Map(Object.entries({ ...commonCalls(host), ...buttons }));
+  }
+
+  async *answer(
+    { name, body, caller }: ConsoleCall,
+    signal: AbortSignal,
+  ): AsyncGenerator<AnswerPiece, void> {
+    const { clients, release } = this.#pool.lease(caller.delegation);
+    let hasStarted = false;
+    try {
+      const request = parseBody(body);
+      const { admin, poller } = clients;
+      const db = clients.database(caller.clientAddress).with({ signal });
+      const fields: Context["fields"] = (entries) => parseStrictOptions(name, entries, request);
+      for await (const piece of this.#pieces(name, { admin, poller, caller, db, fields })) {
+        hasStarted = true;
+        yield piece;
+      }
+    } catch (error) {
+      if (hasStarted) throw error;
+      yield errorPiece(toFailure(error));
+    } finally {
+      release();
+    }
+  }
+
+  close(): Promise<void> {
+    return this.#pool.close();
+  }
+
+  async *#pieces(name: string, context: Context): AsyncGenerator<AnswerPiece, void> {
+    const { db, fields } = context;
+    const call = this.#calls.get(name);
+    if (call !== undefined) yield jsonPiece(await call(context));
+    else if (name === "csv") {
+      for await (const text of csvOf(db, fields(QUERY)))
+        yield { status: 200, type: "text/csv", text };
+    } else if (name === "watch") {
+      for await (const event of watchSql(db, fields(SQL))) {
+        yield { status: 200, type: "application/x-ndjson", text: `${JSON.stringify(event)}\n` };
+      }
+    } else yield errorPiece(failure("REFUSED", "this console has no such endpoint"), 404);
+  }
+}
+
+function commonCalls({
+  node,
+  playground,
+}: ConsoleHost): Calls<Exclude<keyof ConsoleCalls, "fault" | "load">> {
+  const version = packageVersion("balsa");
+  return {
+    session: async ({ caller: { user, role } }) => {
+      return {
+        user: user === ANONYMOUS ? null : user,
+        role,
+        node,
+        hasPlayground: playground !== null,
+        version,
+      };
+    },
+    cluster: async ({ poller }) => {
+      const cluster = describeCluster(await poller.status(), playground?.endpoints ?? []);
+      return { ...cluster, playground: playground?.state() ?? null };
+    },
+    transfer: async ({ admin, fields }) => ({
+      leader: await admin.transferLeadership(fields({ to: ID }).to),
+    }),
+    sql: ({ db, fields }) => runSql(db, fields(SQL)),
+    plan: async ({ db, fields }) => ({ steps: await planOf(db, fields({ sql: STRING }).sql) }),
+    schema: async ({ db }) => ({ tables: await schemaOf(db) }),
+    rows: ({ db, fields }) => {
+      const orderBy = v.exactOptional(v.object({ column: STRING, descending: BOOLEAN }));
+      return rowsOf(db, fields({ table: STRING, offset: ID, limit: ROWS, orderBy }));
+    },
+    activity: ({ poller }) => activityOf(poller),
+    cancel: async ({ admin, fields }) => {
+      await admin.cancel(fields({ id: STRING }).id);
+      return {};
+    },
+    jobs: ({ db, fields }) => {
+      const state = v.exactOptional(oneOf(JOB_STATES));
+      return jobsOf(
+        db,
+        fields({ name: v.exactOptional(STRING), state, before: v.exactOptional(ID) }),
+      );
+    },
+    job: async ({ db, fields }) => {
+      const { id, action } = fields({ id: ID, action: oneOf(["retry", "cancel"] as const) });
+      return { changed: await new Jobs(db)[action](id) };
+    },
+    backups: ({ admin }) => backupsOf(admin),
+    "restore-command": async ({ admin, fields }) => ({
+      command: await restoreCommand(admin, fields({ atMs: TIME }).atMs),
+    }),
+  };
+}
+
+/** These are the only calls that no node can authorize, because they act on the nodes' processes. */
+function playgroundCalls(
+  playground: PlaygroundControls,
+  pool: ClientPool,
+): Calls<"fault" | "load"> {
+  const authorize = ({ user, role }: ConsoleCaller) => {
+    if (role !== "admin") throw toError(permissionDenied(user, "admin"));
+  };
+  return {
+    fault: async ({ caller, fields }) => {
+      authorize(caller);
+      const { node, action } = fields({ node: ID, action: oneOf(FAULTS) });
+      await playground.fault(node, action);
+      return playground.state();
+    },
+    load: async ({ caller, fields }) => {
+      authorize(caller);
+      if (fields({ running: BOOLEAN }).running)
+        await playground.startLoad(pool.lease(caller.delegation));
+      else playground.stopLoad();
+      return playground.state();
+    },
+  };
+}
+
+function parseBody(body: string): object {
+  try {
+    const value: unknown = JSON.parse(body);
+    if (typeof value === "object" && value !== null && !Array.isArray(value)) return value;
+  } catch {
+    // Reported below.
+  }
+  throw new BalsaError("INVALID_ARGUMENT", "the body must be a JSON object");
+}

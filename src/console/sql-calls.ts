@@ -1,0 +1,239 @@
+/** The console's endpoints that run SQL: the editor, live results, CSV downloads, the schema browser and the jobs. */
+
+import type { Database } from "../client/index.ts";
+import { withKeysOff } from "../client/options.ts";
+import { routeOf } from "../client/sql-text.ts";
+import { Jobs } from "../jobs/index.ts";
+import { JOB_STATES } from "../jobs/job.ts";
+import { COUNT, isWithoutJobTables } from "../jobs/job-tables.ts";
+import { controlOf } from "../model/control-statement.ts";
+import { BalsaError, SqlError, toFailure } from "../model/errors.ts";
+import type { StatementResult } from "../model/result.ts";
+import { splitStatements } from "../model/tokenizer.ts";
+import type { Value } from "../model/value.ts";
+import { consoleError } from "./console-answer.ts";
+import type {
+  ConsoleJobState,
+  ConsoleJobs,
+  JobsRequest,
+  PlanStep,
+  SchemaTable,
+  SqlRequest,
+  SqlResponse,
+  SqlResult,
+  TableRowsRequest,
+  WatchEvent,
+} from "./protocol.ts";
+import { BoundedRows, csvField, csvLines } from "./sql-values.ts";
+
+const ALIVE_MS = 15_000;
+/** The approximate number of characters in each piece of a CSV download. */
+const CSV_PIECE_LENGTH = 64 * 1024;
+const JOBS_MAX = 50;
+const PAYLOAD_LENGTH_MAX = 8_192;
+
+/** Returns a view whose rows are arrays, and whose numbers are always REAL values. */
+function exact(db: Database, { consistency }: Pick<SqlRequest, "consistency">): Database {
+  return db.with({ consistency, raw: true, integers: "bigint" });
+}
+
+/** Runs one statement, or a script as one atomic write, like `balsa sql`. */
+export async function runSql(given: Database, request: SqlRequest): Promise<SqlResponse> {
+  const { sql } = request;
+  const db = exact(given, request);
+  const bounded = new BoundedRows(request.maxRows);
+  const startedAt = performance.now();
+  const [first, ...others] = splitStatements(sql);
+  if (first === undefined)
+    throw new BalsaError("INVALID_ARGUMENT", "there is no SQL statement to run");
+  if (others.length === 0 && routeOf(sql) === "read") {
+    const source = db.prepare<Value[]>(sql).iterate();
+    const taken = await bounded.take(source);
+    const { node = null, lagMs = null, index = 0 } = source.served ?? {};
+    const results = [{ columns: columnsOf(source), ...taken, changes: 0 }];
+    return { results, node, lagMs, index, durationMs: performance.now() - startedAt };
+  }
+  // A dump that turns foreign keys off may contain orphaned rows.
+  const control = controlOf(first.text);
+  const isKeysOff = others.length > 0 && control.kind === "keys" && control.isOff;
+  const written = await (isKeysOff ? db.with(withKeysOff()) : db).exec(sql);
+  const durationMs = performance.now() - startedAt;
+  const results: SqlResult[] = [];
+  for (const result of written.results) {
+    const taken = await bounded.take(result.rows as readonly object[] as readonly Value[][]);
+    results.push({ columns: columnsOf(result), ...taken, changes: result.changes });
+  }
+  return { results, node: null, lagMs: null, index: written.index, durationMs };
+}
+
+function columnsOf({
+  columns,
+  types,
+}: Pick<StatementResult, "columns" | "types">): SqlResult["columns"] {
+  return columns.map((name, at) => ({ name, type: types[at] ?? null }));
+}
+
+/** Returns the only statement of `sql`. @throws BalsaError INVALID_ARGUMENT */
+function onlyStatement(sql: string, feature: string): string {
+  const [first, ...others] = splitStatements(sql);
+  if (first !== undefined && others.length === 0) return first.text;
+  throw new BalsaError("INVALID_ARGUMENT", `${feature} requires exactly one statement`);
+}
+
+/** Returns the only statement of `sql`, which must not write. @throws BalsaError INVALID_ARGUMENT */
+function onlyQuery(sql: string, feature: string): string {
+  const text = onlyStatement(sql, feature);
+  if (routeOf(text) === "read") return text;
+  throw new BalsaError("INVALID_ARGUMENT", `${feature} requires a query that does not write`);
+}
+
+export async function planOf(db: Database, sql: string): Promise<PlanStep[]> {
+  const query = onlyStatement(sql, "a query plan").replace(/^\s*explain(\s+query\s+plan)?\b/i, "");
+  const rows = await db
+    .prepare<PlanStep>(`EXPLAIN QUERY PLAN ${query}`)
+    .with({ consistency: "session" })
+    .all();
+  return rows.map(({ id, parent, detail }) => ({ id, parent, detail }));
+}
+
+/** Yields the results of a live query. An error before the first result is thrown, and a later one is the last event. */
+export async function* watchSql(
+  db: Database,
+  request: SqlRequest,
+): AsyncGenerator<WatchEvent, void> {
+  const watch = exact(db, request)
+    .prepare<Value[]>(onlyQuery(request.sql, "a live result"))
+    .watch();
+  const startedAt = performance.now();
+  let next = Promise.resolve(await watch.next());
+  const durationMs = performance.now() - startedAt;
+  let timer: NodeJS.Timeout | undefined;
+  try {
+    for (;;) {
+      const quiet = new Promise<null>((resolve) => {
+        timer = setTimeout(resolve, ALIVE_MS, null);
+      });
+      const found = await Promise.race([next, quiet]).finally(() => clearTimeout(timer));
+      if (found === null) yield { kind: "alive" };
+      else if (found.done === true) return;
+      else {
+        const { rows, node, lagMs, index } = found.value;
+        const taken = await new BoundedRows(request.maxRows).take(rows);
+        const results = [{ columns: columnsOf(found.value), ...taken, changes: 0 }];
+        yield { kind: "result", response: { results, node, lagMs, index, durationMs } };
+        next = watch.next();
+      }
+    }
+  } catch (error) {
+    yield { kind: "error", error: consoleError(toFailure(error)) };
+  } finally {
+    await watch.return?.();
+  }
+}
+
+/** Yields all rows of a query as CSV. */
+export async function* csvOf(db: Database, request: SqlRequest): AsyncGenerator<string, void> {
+  const source = exact(db, request)
+    .prepare<Value[]>(onlyQuery(request.sql, "a CSV download"))
+    .iterate();
+  const rows: (string | null)[][] = [];
+  let length = 0;
+  let hasHeader = false;
+  const piece = () => {
+    if (!hasHeader) rows.unshift([...source.columns]);
+    hasHeader = true;
+    length = 0;
+    return csvLines(rows.splice(0));
+  };
+  for await (const row of source) {
+    const fields = row.map(csvField);
+    rows.push(fields);
+    for (const field of fields) length += 1 + (field?.length ?? 0);
+    if (length >= CSV_PIECE_LENGTH) yield piece();
+  }
+  yield piece();
+}
+
+interface SchemaRow {
+  readonly type: "table" | "view" | "index" | "trigger";
+  readonly name: string;
+  readonly owner: string;
+  readonly sql: string;
+}
+
+const SCHEMA = `SELECT type, name, tbl_name AS owner, sql FROM sqlite_schema
+WHERE sql IS NOT NULL AND name NOT LIKE 'sqlite\\_%' ESCAPE '\\' ORDER BY name COLLATE NOCASE`;
+const COLUMNS =
+  'SELECT name, type, "notnull" AS required, pk FROM pragma_table_xinfo(?) WHERE hidden <> 1';
+
+export async function schemaOf(given: Database): Promise<SchemaTable[]> {
+  const db = given.with({ consistency: "session" });
+  const objects = await db.prepare<SchemaRow>(SCHEMA).all();
+  const describe = db.prepare<{ name: string; type: string; required: number; pk: number }>(
+    COLUMNS,
+  );
+  const tables = new Map<string, SchemaTable>();
+  for (const { type: kind, name, sql } of objects) {
+    if (kind !== "table" && kind !== "view") continue;
+    // Each table has its own query, because one broken view would make a join fail for all of them.
+    const found = await describe.all(name).catch((error: unknown) => {
+      if (error instanceof SqlError) return [];
+      throw error;
+    });
+    const columns = found.map(({ name, type, required, pk }) => ({
+      name,
+      type,
+      notNull: required > 0,
+      primaryKey: pk > 0,
+    }));
+    tables.set(name.toLowerCase(), { name, kind, sql, columns, related: [] });
+  }
+  for (const { type: kind, name, owner, sql } of objects) {
+    if (kind === "index" || kind === "trigger")
+      tables.get(owner.toLowerCase())?.related.push({ kind, name, sql });
+  }
+  return [...tables.values()];
+}
+
+export function rowsOf(
+  db: Database,
+  { table, offset, limit, orderBy }: TableRowsRequest,
+): Promise<SqlResponse> {
+  const quote = (name: string) => `"${name.replaceAll('"', '""')}"`;
+  // Without the table's name, SQLite could take an unknown column for a string.
+  const order =
+    orderBy &&
+    `ORDER BY ${quote(table)}.${quote(orderBy.column)} ${orderBy.descending ? "DESC" : "ASC"}`;
+  const sql = `SELECT * FROM ${quote(table)} ${order ?? ""} LIMIT ${limit + 1} OFFSET ${offset}`;
+  return runSql(db, { sql, maxRows: limit });
+}
+
+export async function jobsOf(db: Database, filter: JobsRequest): Promise<ConsoleJobs> {
+  const [rows, found] = await Promise.all([
+    db
+      .prepare<{ name: string; state: ConsoleJobState; count: number }>(COUNT)
+      .all()
+      .catch((error: unknown) => {
+        if (isWithoutJobTables(error)) return [];
+        throw error;
+      }),
+    new Jobs(db).list({ ...filter, limit: JOBS_MAX + 1 }),
+  ]);
+  const byName = new Map<string, Record<ConsoleJobState, number>>();
+  const none = Object.fromEntries(JOB_STATES.map((state) => [state, 0])) as Record<
+    ConsoleJobState,
+    number
+  >;
+  for (const { name, state, count } of rows)
+    byName.set(name, { ...(byName.get(name) ?? none), [state]: count });
+  const jobs = found.slice(0, JOBS_MAX).map((job) => {
+    const { id, name, state, key, failures, maxAttempts, progress, error } = job;
+    const json = JSON.stringify(job.payload);
+    const payload =
+      json.length > PAYLOAD_LENGTH_MAX ? `${json.slice(0, PAYLOAD_LENGTH_MAX)}…` : json;
+    const times = { runAtMs: job.runAt.getTime(), finishedAtMs: job.finishedAt?.getTime() ?? null };
+    return { id, name, state, key, payload, failures, maxAttempts, progress, error, ...times };
+  });
+  const counts = [...byName].map(([name, states]) => ({ name, states }));
+  return { counts, jobs, hasMore: found.length > JOBS_MAX };
+}

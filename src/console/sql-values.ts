@@ -1,0 +1,71 @@
+/** Encodes SQLite values for the console, as JSON and as CSV. Integers must have been read as bigints. */
+
+import { stringify } from "csv-stringify/sync";
+import type { Value } from "../model/value.ts";
+import type { ConsoleValue, SqlResult } from "./protocol.ts";
+
+/** Longer text and blobs are shortened. */
+const VALUE_BYTES_MAX = 8 * 1024;
+/** No row is added once a response has this many characters. */
+const RESPONSE_LENGTH_MAX = 4 * 1024 * 1024;
+
+/** Collects the rows of one response, up to a number of rows per result and a total size. */
+export class BoundedRows {
+  readonly #rowsMax: number;
+  #length = 0;
+
+  constructor(rowsMax = 1_000) {
+    this.#rowsMax = rowsMax;
+  }
+
+  /** Stops reading at the first row that does not fit. */
+  async take(
+    source: AsyncIterable<readonly Value[]> | Iterable<readonly Value[]>,
+  ): Promise<Pick<SqlResult, "rows" | "truncated">> {
+    const rows: ConsoleValue[][] = [];
+    for await (const row of source) {
+      if (rows.length === this.#rowsMax || this.#length >= RESPONSE_LENGTH_MAX)
+        return { rows, truncated: true };
+      const encoded = row.map(encodeValue);
+      this.#length += JSON.stringify(encoded).length;
+      rows.push(encoded);
+    }
+    return { rows, truncated: false };
+  }
+}
+
+function encodeValue(value: Value): ConsoleValue {
+  if (value === null) return null;
+  if (typeof value === "bigint") return { integer: `${value}` };
+  if (typeof value === "number") return { real: realText(value) };
+  const bytes = Buffer.byteLength(value);
+  const truncated = bytes > VALUE_BYTES_MAX;
+  if (typeof value !== "string")
+    return { blob: hexOf(value.subarray(0, VALUE_BYTES_MAX)), bytes, truncated };
+  if (!truncated) return value;
+  // `encodeInto` never splits a character.
+  const { read } = new TextEncoder().encodeInto(value, new Uint8Array(VALUE_BYTES_MAX));
+  return { text: value.slice(0, read), bytes, truncated };
+}
+
+/** Formats rows as CSV lines. Empty text is quoted to distinguish it from NULL. */
+export function csvLines(rows: (string | null)[][]): string {
+  return stringify(rows, { quoted_match: /^$|\r/ });
+}
+
+export function csvField(value: Value): string | null {
+  if (value === null || typeof value === "string") return value;
+  if (typeof value === "number") return realText(value);
+  return typeof value === "bigint" ? `${value}` : hexOf(value);
+}
+
+/** Formats a REAL with the shortest digits that identify it, and never like an integer. */
+function realText(value: number): string {
+  if (!Number.isFinite(value)) return value > 0 ? "Inf" : "-Inf";
+  const text = Object.is(value, -0) ? "-0" : `${value}`;
+  return /[.e]/.test(text) ? text : `${text}.0`;
+}
+
+function hexOf(bytes: Uint8Array): string {
+  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString("hex");
+}
