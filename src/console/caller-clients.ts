@@ -66,7 +66,7 @@ export interface ClientLease {
 }
 
 export class ClientPool {
-  readonly #endpoints: readonly string[];
+  readonly endpoints: readonly string[];
   readonly #credentials: TlsCredentials | null;
   /** Keyed by `ConsoleCaller.delegation`. */
   readonly #open = new Map<
@@ -75,7 +75,7 @@ export class ClientPool {
   >();
 
   constructor({ endpoints, tls }: ConsoleTarget) {
-    this.#endpoints = endpoints;
+    this.endpoints = endpoints;
     this.#credentials = tls === null ? null : new TlsCredentials(tls);
   }
 
@@ -83,7 +83,7 @@ export class ClientPool {
     // A caller without credentials connects without TLS. It must not use the certificate, which would make it an administrator.
     const tls = delegation === null ? null : (this.#credentials?.withToken(delegation) ?? null);
     const entry = this.#open.get(delegation) ?? {
-      clients: new CallerClients(this.#endpoints, tls),
+      clients: new CallerClients(this.endpoints, tls),
       leases: 0,
     };
     this.#open.set(delegation, entry);

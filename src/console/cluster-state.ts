@@ -2,7 +2,7 @@
 
 import type { ClusterAdmin } from "../client/admin/cluster-admin.ts";
 import { slowestStatements } from "../client/admin/slowest-statements.ts";
-import type { ClusterStatus, NodeStatus } from "../client/admin/status.ts";
+import { type ClusterStatus, type NodeStatus, summarize } from "../client/admin/status.ts";
 import { BalsaError } from "../model/errors.ts";
 import { shellCommand } from "../std/shell-command.ts";
 import type { RequestTotals } from "../wire/generated/messages.ts";
@@ -15,11 +15,16 @@ import type {
   ConsoleNodeState,
 } from "./protocol.ts";
 
-/** @param endpoints the addresses of nodes 1, 2 and so on, if they are known without asking a node */
+/**
+ * @param endpoints the addresses that the console was given
+ * @param isNumbered whether they belong to nodes 1, 2 and so on
+ */
 export function describeCluster(
-  cluster: ClusterStatus,
+  found: ClusterStatus,
   endpoints: readonly string[],
+  isNumbered: boolean,
 ): Omit<ConsoleCluster, "playground"> {
+  const cluster = withoutFormerMembers(found, endpoints);
   const statuses = cluster.nodes.flatMap(({ status }) => status ?? []);
   const leader = statuses.find(({ id, role }) => id === cluster.leader?.id && role === "leader");
   const [newest] = statuses.toSorted(
@@ -28,7 +33,7 @@ export function describeCluster(
   const members = statuses.flatMap(({ members }) => members);
   const nodes = cluster.nodes.map(({ endpoint, status, error }): ConsoleNode => {
     const named = members.find(({ address }) => address === endpoint);
-    const id = status?.id ?? named?.id ?? (endpoints.indexOf(endpoint) + 1 || null);
+    const id = status?.id ?? named?.id ?? ((isNumbered && endpoints.indexOf(endpoint) + 1) || null);
     return {
       id,
       address: status?.address || endpoint,
@@ -47,6 +52,22 @@ export function describeCluster(
       (one, other) => (one.id ?? Number.MAX_VALUE) - (other.id ?? Number.MAX_VALUE),
     ),
   };
+}
+
+/** A client remembers every node that it has seen, but a new `balsa status` would not ask a node that has been removed. */
+function withoutFormerMembers(cluster: ClusterStatus, endpoints: readonly string[]): ClusterStatus {
+  const leader = cluster.nodes.find(
+    ({ status }) => status?.role === "leader" && status.id === cluster.leader?.id,
+  );
+  const members = leader?.status?.members;
+  if (members === undefined) return cluster;
+  const used = cluster.nodes.filter(({ endpoint, status }) => {
+    return (
+      endpoints.includes(endpoint) ||
+      members.some(({ id, address }) => address === endpoint || id === status?.id)
+    );
+  });
+  return used.length === cluster.nodes.length ? cluster : summarize(used, endpoints);
 }
 
 function stateOf(status: NodeStatus): ConsoleNodeState {

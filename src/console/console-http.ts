@@ -31,7 +31,7 @@ const FILE_TYPES: ReadonlyMap<string, string> = new Map([
   ["txt", "text/plain"],
 ]);
 
-const SECURITY_HEADERS = new Map([
+const COMMON_HEADERS = new Map([
   [
     "Content-Security-Policy",
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; connect-src 'self'; " +
@@ -43,6 +43,8 @@ const SECURITY_HEADERS = new Map([
   ["X-Content-Type-Options", "nosniff"],
   ["Referrer-Policy", "same-origin"],
   ["Cache-Control", "no-store"],
+  // Without this, nginx holds back live results.
+  ["X-Accel-Buffering", "no"],
 ]);
 
 /** Twice the maximum size of a script, to allow for JSON's escapes. */
@@ -56,6 +58,10 @@ const NOT_FOUND = errorPiece(failure("REFUSED", "the console has no such file"),
 const CROSS_SITE = errorPiece(
   failure("REFUSED", "the console accepts only JSON requests from its own page"),
   403,
+);
+/** HTTP/1.0 cannot distinguish a download that broke off from a complete one. */
+const NO_CHUNKS = errorPiece(
+  failure("REFUSED", "a download requires HTTP/1.1: configure the proxy to use it"),
 );
 
 export class ConsoleHttp implements PageHandler {
@@ -83,12 +89,13 @@ export class ConsoleHttp implements PageHandler {
     authenticate: () => Promise<ConsoleCaller | Failure>,
   ): Promise<void> {
     const path = pathOf(request);
-    response.setHeaders(SECURITY_HEADERS);
+    response.setHeaders(COMMON_HEADERS);
     this.#awaitClient(request.socket);
     if (request.method === "GET" || request.method === "HEAD")
       return this.#sendFile(path, response);
     if (request.method !== "POST" || !path.startsWith(API)) return refuse(response, NOT_FOUND);
     if (!isFromOwnPage(request.headers)) return refuse(response, CROSS_SITE);
+    if (request.httpVersion === "1.0" && path === `${API}csv`) return refuse(response, NO_CHUNKS);
     const closed = new AbortController();
     response.once("close", () => closed.abort());
     const { signal } = closed;

@@ -24,8 +24,6 @@ import { csvOf, jobsOf, planOf, rowsOf, runSql, schemaOf, watchSql } from "./sql
 
 /** The failure buttons of `balsa cluster`. */
 export interface PlaygroundControls {
-  /** The addresses of nodes 1, 2 and so on. */
-  readonly endpoints: readonly string[];
   state(): Playground;
   fault(node: number, action: FaultAction): Promise<void>;
   /** @param lease the clients that the load writes through, which it releases when it ends */
@@ -65,7 +63,7 @@ export class ConsoleService implements ConsoleBackend {
   constructor(pool: ClientPool, host: ConsoleHost) {
     this.#pool = pool;
     const buttons = host.playground === null ? {} : playgroundCalls(host.playground, pool);
-    this.#calls = new Map(Object.entries({ ...commonCalls(host), ...buttons }));
+    this.#calls = new Map(Object.entries({ ...commonCalls(host, pool), ...buttons }));
   }
 
   async *answer(
@@ -110,10 +108,10 @@ export class ConsoleService implements ConsoleBackend {
   }
 }
 
-function commonCalls({
-  node,
-  playground,
-}: ConsoleHost): Calls<Exclude<keyof ConsoleCalls, "fault" | "load">> {
+function commonCalls(
+  { node, playground }: ConsoleHost,
+  { endpoints }: ClientPool,
+): Calls<Exclude<keyof ConsoleCalls, "fault" | "load">> {
   const version = packageVersion("balsa");
   return {
     session: async ({ caller: { user, role } }) => {
@@ -126,7 +124,7 @@ function commonCalls({
       };
     },
     cluster: async ({ poller }) => {
-      const cluster = describeCluster(await poller.status(), playground?.endpoints ?? []);
+      const cluster = describeCluster(await poller.status(), endpoints, playground !== null);
       return { ...cluster, playground: playground?.state() ?? null };
     },
     transfer: async ({ admin, fields }) => ({

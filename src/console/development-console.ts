@@ -44,7 +44,6 @@ export class DevelopmentConsole {
     this.#pool = new ClientPool(target);
     this.#faults = faults;
     const playground: PlaygroundControls = {
-      endpoints: target.endpoints,
       state: () => ({ nodes: faults.state(), load: this.#load?.state ?? NO_LOAD }),
       fault: (node, action) => faults.act(node, action),
       startLoad: (lease) => {
@@ -99,12 +98,14 @@ export class DevelopmentConsole {
     const { clients, release } = this.#pool.lease(token);
     try {
       const { nodes } = await clients.poller.status();
-      const refusal = nodes.find(({ error }) => error?.code === "UNAUTHENTICATED")?.error;
-      // The node with the latest data knows the current role.
-      const [newest] = nodes
-        .flatMap(({ status }) => status ?? [])
-        .sort((one, other) => other.appliedIndex - one.appliedIndex);
-      if (refusal != null && newest?.role !== "leader") {
+      const refusals = nodes.flatMap(({ error }) =>
+        error?.code === "UNAUTHENTICATED" ? error : [],
+      );
+      const answers = nodes.flatMap(({ status }) => status ?? []);
+      // An isolated node has outdated users, so the majority decides, and the node with the latest data provides the role.
+      const [newest] = answers.sort((one, other) => other.appliedIndex - one.appliedIndex);
+      const [refusal] = refusals;
+      if (refusal !== undefined && refusals.length >= answers.length) {
         this.#callers.delete(token);
         return failure("UNAUTHENTICATED", refusal.message);
       }

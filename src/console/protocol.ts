@@ -159,7 +159,7 @@ export interface ConsoleNodeState {
 export interface NodeCounters {
   pid: number;
   uptimeMs: number;
-  /** Includes transactions. */
+  /** Includes all transactions, even those that only read. */
   writes: RequestCounters;
   reads: RequestCounters;
 }
@@ -203,6 +203,7 @@ export interface SqlResponse {
   lagMs: number | null;
   /** The log index that a read saw or at which a write took effect. */
   index: number;
+  /** In a live result, the time until the first result. */
   durationMs: number;
 }
 

@@ -14,7 +14,10 @@ const WRITERS = 4;
 const PAUSE_MS = 15;
 const WRITE_DEADLINE_MS = 10_000;
 const CHECK_MS = 1_000;
-/** Each check looks for this many of the latest rows, so a row is checked again after a failover. Older rows are deleted. */
+/**
+ * Each check looks for this many of the latest rows, so a row is checked again after a failover. Older rows are deleted.
+ * Writing this many takes longer than a write's deadline, so no row is deleted before it has been checked.
+ */
 const KEPT_ROWS = 10_000;
 /** How long a pause is remembered. */
 const PAUSE_WINDOW_MS = 30_000;
@@ -113,9 +116,7 @@ export class LoadRun {
       if (!found.has(id) || id < oldest) this.#expected.delete(id);
     }
     this.#counts.checked = acknowledged;
-    // A slow write may have been acknowledged during the check, and its row must survive until the next one.
-    const keptFrom = Math.min(oldest, ...this.#expected);
-    if (keptFrom > 1) await this.#db.prepare(`DELETE FROM ${TABLE} WHERE id < ?`).run(keptFrom);
+    if (oldest > 1) await this.#db.prepare(`DELETE FROM ${TABLE} WHERE id < ?`).run(oldest);
   }
 }
 

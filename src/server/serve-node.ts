@@ -140,7 +140,9 @@ export async function serveNode(
   });
   const server = await startServer({
     http,
-    pages: new ConsoleHttp(new ConsoleThread({ node: id, endpoints: [own], tls: files ?? null })),
+    pages: new ConsoleHttp(
+      new ConsoleThread({ node: id, endpoints: [formatAddress(advertise)], tls: files ?? null }),
+    ),
     allowedHosts,
     archiver: node.archiver,
     listen: listener,

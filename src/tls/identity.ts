@@ -82,7 +82,7 @@ export function refusalOf(
       if (allowsPlain) return null;
       return endpoint === "node"
         ? "this node accepts only TLS connections: start the connecting node with --tls-cert, --tls-key and --tls-ca"
-        : "this node accepts only TLS connections: connect with the tls option or --tls-ca";
+        : "this node accepts only TLS connections: connect with the tls option or --tls-ca, or with https://";
     case "bad certificate":
       return `the presented certificate was rejected: ${identity.reason}`;
     case "no certificate":

@@ -7,6 +7,7 @@
 import { archive, restore } from "./archive-metrics.ts";
 import { Bed } from "./bed.ts";
 import { compareBuilds } from "./compare-builds.ts";
+import { openConsole } from "./console-metric.ts";
 import { catchUp, failover, restart } from "./fault-metrics.ts";
 import { halfLoad } from "./half-load-metric.ts";
 import { http } from "./http-metric.ts";
@@ -41,6 +42,7 @@ const METRICS: { readonly [name: string]: (settings: Settings, print: Print) => 
   readLocal,
   watch: alone(watch),
   writeWatched: alone(writeWatched),
+  console: alone(openConsole),
   readers: alone(readers, ["--readers-min", "2"]),
   halfLoad: alone(halfLoad),
   failover,

@@ -324,6 +324,7 @@ function rowChunk(number: number, bytes: number): Buffer {
 export const MONITOR: Monitor = {
   metrics: async () => "# no metrics\n",
   slowStatements: () => [{ text: "SELECT ?", count: 2, totalMs: 50, slowestMs: 30 }],
+  usage: () => ({ uptimeMs: 0 }),
   sent: () => {},
 };
 

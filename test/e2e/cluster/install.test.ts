@@ -18,6 +18,7 @@ import { afterAll, afterEach, beforeAll, expect, test } from "vitest";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { freePorts } from "../../../src/testing/free-ports.ts";
 import { killAll, RunningCommand } from "../../cli/command.ts";
+import { ConsoleClient } from "../../console/console-client.ts";
 import { installPackages, NODE_24, packBalsa } from "../../support/npm-packages.ts";
 
 const ROOT = new URL("../../..", import.meta.url).pathname;
@@ -64,6 +65,38 @@ test("the package contains every file that its documentation links to", () => {
   });
   expect(documents).toContain("README.md");
   expect(missing).toEqual([]);
+});
+
+test("a node of the packed package serves the console's page, its files and its API", async () => {
+  const root = unpack("console");
+  linkModules(dirname(root), "balsa");
+  const port = await freePorts(1);
+  const argv = [
+    "cluster",
+    "--nodes",
+    "1",
+    "--dir",
+    join(directory, "console", "data"),
+    "--port",
+    `${port}`,
+    "--console-port",
+    "0",
+  ];
+  const cluster = new RunningCommand(argv, "ignore", {
+    node: process.execPath,
+    main: join(root, "dist/cli/main.js"),
+  });
+  await cluster.prints(/^-- the cluster is ready$/m);
+  const url = `http://127.0.0.1:${port}/console/`;
+  const { results } = await new ConsoleClient(url).call("sql", { sql: "SELECT 'packed'" });
+  expect(results[0]?.rows).toEqual([["packed"]]);
+  const page = await (await fetch(url)).text();
+  const files = [...page.matchAll(/(?:src|href)="([^"#]+)"/g)].map(([, name = ""]) => name);
+  expect(files).toContainEqual(expect.stringMatching(/\.js$/));
+  for (const name of files)
+    expect((await fetch(new URL(name, url), { method: "HEAD" })).status, name).toBe(200);
+  cluster.child.kill("SIGTERM");
+  await cluster.ended;
 });
 
 const STRICTEST = [
