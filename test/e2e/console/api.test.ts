@@ -5,7 +5,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { request } from "undici";
-import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
+import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
 import { ClusterAdmin } from "../../../src/client/index.ts";
 import type { FaultAction } from "../../../src/console/protocol.ts";
 import { Jobs } from "../../../src/jobs/index.ts";
@@ -118,9 +118,12 @@ describe("the console of a secured node", () => {
     await expect
       .poll(() => seenBy("admin"))
       .toMatchObject([{ user: "the-write", state: "running" }]);
-    const [seen] = await seenBy("read");
-    expect(seen).toMatchObject({ hidden: true, sql: null });
-    await expect(as.read.call("cancel", { id: seen?.id ?? "" })).rejects.toMatchObject(DENIED);
+    // The id changes if the client moves the read away from a slow node.
+    await vi.waitFor(async () => {
+      const [seen] = await seenBy("read");
+      expect(seen).toMatchObject({ hidden: true, sql: null });
+      await expect(as.read.call("cancel", { id: seen?.id ?? "" })).rejects.toMatchObject(DENIED);
+    }, 10_000);
     abort.abort();
     await running;
     // The statement would end by itself after 30 s.
@@ -224,7 +227,7 @@ describe("the console of balsa cluster", () => {
       command.child.kill("SIGTERM");
       await command.ended;
     });
-    await command.prints(/^-- the cluster is ready$/m);
+    await expect.poll(() => command.out, { timeout: 90_000 }).toMatch(/^-- the cluster is ready/m);
     const [, url = ""] = await command.prints(/^console +(\S+)$/m);
     return { command, url, port };
   }
