@@ -28,7 +28,7 @@ export interface ImportLink {
 }
 
 export function sourceFile(path: string, text: string): SourceFile {
-  const program = parseAst(text, { lang: "ts" }) as unknown as SyntaxNode;
+  const program = parseAst(text, { lang: path.endsWith("x") ? "tsx" : "ts" }) as unknown as SyntaxNode;
   return { path, text, lines: text.split("\n"), program };
 }
 
@@ -39,7 +39,7 @@ export function readSourceFiles(root: string, folders: readonly string[]): Sourc
   const files: SourceFile[] = [];
   for (const folder of folders) {
     const names = readdirSync(join(root, folder), { recursive: true, encoding: "utf8" });
-    for (const name of names.filter((name) => name.endsWith(".ts")).sort()) {
+    for (const name of names.filter((name) => /\.tsx?$/.test(name)).sort()) {
       if (name.split(sep).some((part) => SKIPPED.includes(part))) continue;
       const path = relative(root, join(root, folder, name))
         .split(sep)

@@ -1,0 +1,87 @@
+/** Calls the console's server, as ../protocol.ts describes. */
+
+import type { ConsoleCalls, ConsoleError, ConsoleStreams, WatchEvent } from "../protocol.ts";
+
+type Calls = ConsoleCalls & ConsoleStreams;
+
+/** The token lasts as long as the tab. Unlike a cookie, it is never sent on behalf of another site. */
+export const TOKEN_KEY = "balsa.token";
+/** Dispatched on `window` when the server asks for a token. */
+export const UNAUTHENTICATED = "balsa:unauthenticated";
+
+export class CallError extends Error {
+  readonly facts: ConsoleError;
+
+  constructor(facts: ConsoleError) {
+    super(facts.message);
+    this.facts = facts;
+  }
+}
+
+async function post(name: keyof Calls, request: object, signal: AbortSignal | null) {
+  const token = sessionStorage.getItem(TOKEN_KEY);
+  const headers = new Headers({ "content-type": "application/json" });
+  if (token !== null) headers.set("authorization", `Bearer ${token}`);
+  const body = JSON.stringify(request);
+  const response = await fetch(`api/${name}`, { method: "POST", headers, body, signal });
+  if (response.ok) return response;
+  const error = new CallError((await response.json()).error);
+  if (response.status === 401) dispatchEvent(new CustomEvent(UNAUTHENTICATED, { detail: error }));
+  throw error;
+}
+
+/** Converts a failure without a response from Balsa, after which a change may or may not have been made. */
+function toCallError(error: unknown, canWrite = false): CallError {
+  if (error instanceof CallError) return error;
+  const isCancelled = error instanceof DOMException && error.name === "AbortError";
+  return new CallError({
+    code: isCancelled ? "CANCELLED" : "UNAVAILABLE",
+    message: isCancelled ? "The request was cancelled." : `No response from ${location.host}.`,
+    outcome: canWrite ? "unknown" : "not-applied",
+    statementIndex: null,
+  });
+}
+
+export async function call<Name extends keyof ConsoleCalls>(
+  name: Name,
+  request: Calls[Name]["request"],
+  signal: AbortSignal | null = null,
+): Promise<ConsoleCalls[Name]["response"]> {
+  try {
+    return await (await post(name, request, signal)).json();
+  } catch (error) {
+    throw toCallError(error, name === "sql" || name === "job");
+  }
+}
+
+/** Saves the file only if all of it has arrived. */
+export async function downloadCsv(request: Calls["csv"]["request"], signal: AbortSignal) {
+  try {
+    const href = URL.createObjectURL(await (await post("csv", request, signal)).blob());
+    Object.assign(document.createElement("a"), { href, download: "result.csv" }).click();
+    setTimeout(() => URL.revokeObjectURL(href), 60_000);
+  } catch (error) {
+    if (error instanceof CallError || signal.aborted) throw toCallError(error);
+    throw new Error("The download broke off before the last row, so no file was saved.");
+  }
+}
+
+/** Yields the results of a live query. It ends only by throwing. */
+export async function* watch(request: Calls["watch"]["request"], signal: AbortSignal) {
+  try {
+    const { body } = await post("watch", request, signal);
+    const reader = body?.pipeThrough(new TextDecoderStream()).getReader();
+    let pending = "";
+    for (let part = await reader?.read(); part?.done === false; part = await reader?.read()) {
+      const lines = (pending + part.value).split("\n");
+      pending = lines.pop() ?? "";
+      for (const event of lines.map((line): WatchEvent => JSON.parse(line))) {
+        if (event.kind === "error") throw new CallError(event.error);
+        if (event.kind === "result") yield event.response;
+      }
+    }
+    throw new Error("the stream has ended");
+  } catch (error) {
+    throw toCallError(error);
+  }
+}

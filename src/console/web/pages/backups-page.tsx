@@ -1,0 +1,173 @@
+/** The Backups page: the periods that the archive can restore, and the command for a chosen moment. It restores nothing itself. */
+
+import { useState } from "preact/hooks";
+import type { ConsoleBackups } from "../../protocol.ts";
+import { useCall, useRefusal } from "../hooks.ts";
+import { Copy } from "../ui/action.tsx";
+import { formatCount, formatDate, formatDuration } from "../ui/format.ts";
+import { Icon } from "../ui/icon.tsx";
+import { Await, Card, DataTable, Empty, Notice, PageTitle, Stat } from "../ui/layout.tsx";
+
+type Archive = Extract<ConsoleBackups, { kind: "archive" }>;
+type Span = Pick<Archive, "ranges"> & { fromMs: number; toMs: number };
+
+export function BackupsPage() {
+  const refusal = useRefusal("admin");
+  const backups = useCall("backups", refusal === null ? {} : null);
+  if (refusal !== null) {
+    return (
+      <>
+        <PageTitle title="Backups" />
+        <div class="card">
+          <Empty icon="lock" title="Only for admins">
+            {refusal}
+          </Empty>
+        </div>
+      </>
+    );
+  }
+  return (
+    <>
+      <PageTitle title="Backups">
+        <button type="button" class="button push" onClick={backups.reload}>
+          <Icon name="restart" />
+          Refresh
+        </button>
+      </PageTitle>
+      <Await of={backups}>
+        {(found) =>
+          found.kind === "archive" ? (
+            <ArchiveView {...found} />
+          ) : (
+            <div class="card">
+              <Empty icon="backups" title="No continuous backup">
+                Start the nodes with <code>balsa serve --archive URL</code> to be able to restore
+                any moment. <code>docs/guides/backups.md</code> explains how.
+              </Empty>
+            </div>
+          )
+        }
+      </Await>
+    </>
+  );
+}
+
+function ArchiveView({ url, ranges, lagMs, problems }: Archive) {
+  const fromMs = Math.min(...ranges.map((range) => range.fromMs));
+  const toMs = Math.max(...ranges.map((range) => range.toMs));
+  return (
+    <>
+      {problems.map((problem) => (
+        <Notice tone="warn">{problem}</Notice>
+      ))}
+      {ranges.length > 0 && (
+        <>
+          <dl class="card stats">
+            <Stat label="Earliest moment">{formatDate(fromMs)}</Stat>
+            <Stat label="Latest moment">{formatDate(toMs)}</Stat>
+            <Stat label="Archive">
+              {lagMs === 0 ? "Up to date" : `${formatDuration(lagMs)} behind`}
+            </Stat>
+          </dl>
+          <Restore ranges={ranges} fromMs={fromMs} toMs={toMs} />
+        </>
+      )}
+      <Card title="Restorable periods" tools={<code class="muted">{url}</code>}>
+        {ranges.length === 0 ? (
+          <Empty icon="backups" title="Nothing can be restored yet">
+            The first copy of the database is not complete.
+          </Empty>
+        ) : (
+          <DataTable columns={["From", "To", "#First log entry", "#Last log entry"]}>
+            {ranges.map((range) => (
+              <tr>
+                <td>{formatDate(range.fromMs)}</td>
+                <td>{formatDate(range.toMs)}</td>
+                <td class="number">{formatCount(range.fromIndex)}</td>
+                <td class="number">{formatCount(range.toIndex)}</td>
+              </tr>
+            ))}
+          </DataTable>
+        )}
+      </Card>
+    </>
+  );
+}
+
+function Restore({ ranges, fromMs, toMs }: Span) {
+  const [chosen, choose] = useState<number | null>(null);
+  // The command is requested only when the slider is released, because the server lists the archive for it.
+  const [dragged, drag] = useState<number | null>(null);
+  const atMs = chosen ?? toMs;
+  const restore = useCall("restore-command", Number.isNaN(atMs) ? null : { atMs });
+  return (
+    <Card title="Restore a moment">
+      <div class="stack padded">
+        <RangeBar ranges={ranges} fromMs={fromMs} toMs={toMs} />
+        <input
+          type="range"
+          aria-label="Position in the archive"
+          aria-valuetext={formatDate(atMs)}
+          min={fromMs}
+          max={toMs}
+          value={dragged ?? atMs}
+          onInput={(event) => drag(event.currentTarget.valueAsNumber)}
+          onChange={(event) => {
+            choose(event.currentTarget.valueAsNumber);
+            drag(null);
+          }}
+        />
+        <label class="row">
+          Moment
+          <input
+            class="field"
+            type="datetime-local"
+            step={0.001}
+            value={toLocalInput(dragged ?? atMs)}
+            onChange={(event) => choose(Date.parse(event.currentTarget.value))}
+          />
+          <span class="muted">{Intl.DateTimeFormat().resolvedOptions().timeZone}</span>
+        </label>
+        {Number.isNaN(atMs) ? (
+          <Notice tone="neutral">Enter a complete date and time.</Notice>
+        ) : (
+          <Await of={restore}>
+            {({ command }) => (
+              <>
+                <pre>{command}</pre>
+                <div class="row">
+                  <span class="muted">
+                    Run this in a terminal. It does not change the running cluster.
+                  </span>
+                  <Copy text={command} />
+                </div>
+              </>
+            )}
+          </Await>
+        )}
+      </div>
+    </Card>
+  );
+}
+
+function RangeBar({ ranges, fromMs, toMs }: Span) {
+  return (
+    <svg class="ranges" viewBox="0 0 1 1" preserveAspectRatio="none" aria-hidden="true">
+      {ranges.map((range) => {
+        const span = toMs - fromMs + 1;
+        return (
+          <rect
+            x={(range.fromMs - fromMs) / span}
+            width={(range.toMs - range.fromMs + 1) / span}
+            height={1}
+          />
+        );
+      })}
+    </svg>
+  );
+}
+
+function toLocalInput(ms: number): string | undefined {
+  if (Number.isNaN(ms)) return undefined;
+  return new Date(ms - new Date(ms).getTimezoneOffset() * 60_000).toISOString().slice(0, -1);
+}
