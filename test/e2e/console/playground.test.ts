@@ -1,0 +1,225 @@
+/** Tests the console of `balsa cluster` in Chromium. The command runs from the packed package, without the bundled libraries. */
+
+import { execFileSync } from "node:child_process";
+import { once } from "node:events";
+import { mkdirSync, mkdtempSync, readFileSync, symlinkSync } from "node:fs";
+import { createServer } from "node:http";
+import type { AddressInfo } from "node:net";
+import { tmpdir } from "node:os";
+import { dirname, join } from "node:path";
+import type { Browser, Page } from "playwright-core";
+import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test } from "vitest";
+import manifest from "../../../package.json" with { type: "json" };
+import { connect, type Database } from "../../../src/client/index.ts";
+import { removeDirectory } from "../../../src/std/files.ts";
+import { packBalsa } from "../../support/npm-packages.ts";
+import { violations } from "./accessibility.ts";
+import { launchChromium, openConsole, press, runSql, shownLeader, shows, startPlayground, typeSql, visit } from "./browser.ts";
+
+const numbers = (count: number) =>
+  `WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT ${count}) SELECT i FROM n`;
+
+describe("the console of balsa cluster", { tags: ["chromium"] }, () => {
+  let dir: string;
+  let browser: Browser;
+  let playground: Awaited<ReturnType<typeof startPlayground>>;
+  let db: Database;
+  let page: Page;
+  let faults: string[];
+
+  beforeAll(async () => {
+    dir = mkdtempSync(join(tmpdir(), "balsa-console-"));
+    execFileSync("tar", ["-xzf", packBalsa(dir)], { cwd: dir });
+    for (const name of Object.keys(manifest.dependencies)) {
+      const link = join(dir, "node_modules", name);
+      mkdirSync(dirname(link), { recursive: true });
+      symlinkSync(new URL(`../../../node_modules/${name}`, import.meta.url).pathname, link);
+    }
+    browser = await launchChromium();
+    playground = await startPlayground(join(dir, "data"), join(dir, "package/dist/cli/main.js"));
+    db = connect({ endpoints: playground.endpoints });
+  }, 120_000);
+
+  afterAll(async () => {
+    await Promise.all([browser?.close(), db?.close()]);
+    await playground?.stop();
+    await removeDirectory(dir);
+  });
+
+  beforeEach(async () => {
+    ({ page, faults } = await openConsole(browser, playground.url));
+  });
+
+  afterEach(async () => {
+    await page.close();
+    expect(faults).toEqual([]);
+  });
+
+  test("the package has the licenses of the bundled libraries", async () => {
+    const text = await (await fetch(`${playground.url}licenses.txt`)).text();
+    for (const name of ["preact", "uplot", "@codemirror/view"]) expect(text).toContain(`\n${name} `);
+  });
+
+  test("SQL runs with completion, and shows exact values, the node, the plan and errors", async () => {
+    await visit(page, "SQL");
+    await runSql(page, "CREATE TABLE city (name TEXT, size); INSERT INTO city VALUES (NULL, 9007199254740993)");
+    await shows(page, "Result", "2 statements succeeded, and changed 1 row.");
+    await expect.poll(async () => {
+      await typeSql(page, "SELECT * FROM cit");
+      await page.keyboard.press("Control+Space");
+      return page.getByRole("option", { name: "city" }).waitFor({ timeout: 2_000 });
+    }).toBeUndefined();
+    await page.getByRole("option", { name: "city" }).click();
+    await page.getByLabel("Consistency").selectOption("session");
+    const sent = page.waitForRequest("**/api/sql");
+    await press(page, "Run");
+    expect((await sent).postDataJSON()).toEqual({ sql: "SELECT * FROM city", consistency: "session" });
+    await shows(page, "Result", /Answered by node \d/);
+    expect(await page.getByRole("cell").allInnerTexts()).toEqual(["1", "NULL", "9007199254740993"]);
+    await press(page, "Explain");
+    await shows(page, "Query plan", "SCAN city");
+    await runSql(page, "SELECT * FROM nowhere");
+    expect(await page.getByRole("alert").innerText()).toContain("no such table: nowhere");
+  });
+
+  test("a live query follows writes, and a hidden tab makes no requests", async () => {
+    await db.exec("CREATE TABLE score (points); INSERT INTO score VALUES ('first')");
+    await page.clock.install();
+    await page.reload();
+    await visit(page, "SQL");
+    await typeSql(page, "SELECT * FROM score");
+    await page.getByLabel("Live").check();
+    await shows(page, "Result", "first");
+    await db.exec("UPDATE score SET points = 'second'");
+    await shows(page, "Result", "second");
+
+    const hide = (value: boolean) =>
+      page.evaluate(`Object.defineProperty(document, "hidden", { value: ${value}, configurable: true });
+        document.dispatchEvent(new Event("visibilitychange"))`);
+    const stopped = page.waitForEvent("requestfailed", (request) => request.url().endsWith("/watch"));
+    await hide(true);
+    await stopped;
+    await page.evaluate("calls = 0; send = fetch; fetch = (...args) => (calls++, send(...args)); 0");
+    await db.exec("UPDATE score SET points = 'third'");
+    await page.clock.runFor(60_000);
+    expect(await page.evaluate("calls")).toBe(0);
+    await hide(false);
+    await shows(page, "Result", "third");
+  });
+
+  test("a million rows and a huge value are visibly truncated, and the CSV has every row", async () => {
+    await visit(page, "SQL");
+    await runSql(page, numbers(1_000_000));
+    await shows(page, "Result", "The result is truncated after 1,000 rows.");
+    expect(await page.locator("tbody tr").count()).toBe(100);
+    await press(page, "Next");
+    await shows(page, "Result", "Rows 101–200 of more than 1,000");
+    const download = page.waitForEvent("download", { timeout: 100_000 });
+    await press(page, "Download CSV");
+    const lines = readFileSync(await (await download).path(), "utf8").trim().split(/\r?\n/);
+    expect([lines.length, lines[0], lines.at(-1)]).toEqual([1_000_001, "i", "1000000"]);
+
+    await runSql(page, "SELECT hex(zeroblob(1048576)) AS huge");
+    await press(page, "2 MiB");
+    expect(await page.getByRole("dialog").innerText()).toContain("only the start of 2 MiB");
+  });
+
+  test("a statement that never ends can be cancelled", async () => {
+    await visit(page, "SQL");
+    await runSql(page, `SELECT count(*) FROM (${numbers(-1)})`);
+    await press(page, "Cancel");
+    expect(await page.getByRole("alert").innerText()).toContain("CANCELLED");
+  });
+
+  test("the schema browser pages and sorts rows", async () => {
+    await db.exec(`CREATE TABLE number AS ${numbers(150)}`);
+    await visit(page, "Tables");
+    await press(page, "number");
+    await shows(page, "number", "Rows 1–100, and more follow");
+    await press(page, "Next");
+    await shows(page, "number", "Rows 101–150");
+    await press(page, "i");
+    await press(page, "i ↑");
+    await expect.poll(() => page.getByRole("cell").nth(1).innerText()).toBe("150");
+  });
+
+  test("markup in names, values and errors is shown as text, and injected scripts do not run", async () => {
+    const markup = "<img id=injected src=x onerror=alert(1)><script id=injected>alert(1)</script>";
+    page.on("dialog", () => faults.push("a script has run"));
+    const isText = async () => {
+      await page.getByText(markup).filter({ visible: true }).first().waitFor();
+      expect(await page.locator("#injected").count()).toBe(0);
+    };
+    await db.exec(`CREATE TABLE "${markup}" AS SELECT '${markup}' AS "${markup}"`);
+    await visit(page, "Tables");
+    await page.getByRole("cell", { name: markup }).waitFor();
+    await isText();
+    await visit(page, "SQL");
+    await runSql(page, `SELECT * FROM [missing ${markup}]`);
+    await page.getByRole("alert").waitFor();
+    await isText();
+
+    expect(faults).toEqual([]);
+    await page.evaluate(`document.body.insertAdjacentHTML("beforeend", "${markup}")`);
+    await expect.poll(() => faults.join()).toContain("Content Security Policy");
+    expect(faults.splice(0)).not.toContain("a script has run");
+  });
+
+  test("another site can neither run SQL, press a failure button nor frame the console", async () => {
+    const site = createServer((_, response) => response.end("<!doctype html><body>"));
+    await once(site.listen(0, "127.0.0.1"), "listening");
+    const other = await browser.newPage();
+    const sql = { sql: "CREATE TABLE attacked (a)" };
+    const attacks = [
+      [`${playground.url}api/sql`, sql],
+      [`http://${playground.endpoints[0]}/console/api/sql`, sql],
+      [`${playground.url}api/fault`, { node: 1, action: "kill" }],
+    ] as const;
+    for (const host of ["127.0.0.1", "localhost"]) {
+      await other.goto(`http://${host}:${(site.address() as AddressInfo).port}/`);
+      for (const [url, request] of attacks) {
+        for (const mode of ["cors", "no-cors"] as const) {
+          const init = { mode, method: "POST", headers: { "content-type": "application/json" }, body: JSON.stringify(request) };
+          await other.evaluate(([to, how]) => fetch(to, how).then(() => {}, () => {}), [url, init] as const);
+        }
+      }
+    }
+    await other.setContent(`<iframe src="${playground.url}"></iframe>`);
+    expect(other.frames()[1]?.url()).toMatch(/^chrome-error:/);
+    await other.close();
+    site.close();
+    expect(await db.sql`SELECT name FROM sqlite_schema WHERE name = 'attacked'`).toEqual([]);
+    await page.reload();
+    await page.getByRole("button", { name: "Kill node 1" }).waitFor();
+  });
+
+  test("after the leader is killed under load, the page shows the new leader and explains it", async () => {
+    const happened = (text: string) => shows(page, "What happened", text);
+    await press(page, "Start sample load");
+    await happened("The sample load started");
+    const old = await shownLeader(page);
+    await press(page, `Kill node ${old}`);
+    const leader = await shownLeader(page, old);
+    await happened(`Node ${old} went down`);
+    await happened(`Node ${leader} was elected leader`);
+    await happened("found none missing");
+    await shows(page, "Problems", new RegExp(`node ${old}`, "i"));
+    await press(page, "Stop sample load");
+    expect(await violations(page)).toEqual([]);
+    await press(page, `Restart node ${old}`);
+    await happened(`Node ${old} is back`);
+    await page.getByText("Healthy").waitFor();
+  });
+
+  test("a node can be paused and isolated, and leadership can be transferred", async () => {
+    const follower = ((await shownLeader(page)) % 3) + 1;
+    for (const action of ["Pause", "Resume", "Isolate", "Reconnect"]) {
+      await press(page, `${action} node ${follower}`);
+      await shows(page, "What happened", `Node ${follower} was ${action.toLowerCase()}`);
+    }
+    await page.getByText("Healthy").waitFor();
+    const old = await shownLeader(page);
+    await press(page, `Make leader (node ${(old % 3) + 1})`);
+    expect(await shownLeader(page, old)).toBe((old % 3) + 1);
+  });
+});
