@@ -102,6 +102,23 @@ const ARROWS: { readonly [module: string]: Arrows } = {
     types: ["rpc", "testing"],
     packages: ["csv-stringify", "valibot"],
   },
+  // The console's page runs in a browser. Its packages are bundled at build time.
+  "console/web": {
+    values: [],
+    types: ["console/protocol.ts"],
+    packages: [
+      "@codemirror/autocomplete",
+      "@codemirror/commands",
+      "@codemirror/lang-sql",
+      "@codemirror/language",
+      "@codemirror/state",
+      "@codemirror/view",
+      "@lezer/highlight",
+      "esbuild",
+      "preact",
+      "uplot",
+    ],
+  },
   // This is the composition root, which assembles a node from its parts.
   server: {
     values: [
@@ -205,6 +222,7 @@ export function typeNameClashes(files: readonly SourceFile[], generated: string)
 function moduleOf(path: string): string {
   const [top, own, ...rest] = path.split("/");
   if (top !== "src" || own === undefined || rest.length === 0) return "";
+  if (own === "console" && rest[0] === "web") return "console/web";
   return own === "adapters" ? `${own}/${rest[0]}` : own;
 }
 

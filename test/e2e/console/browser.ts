@@ -3,7 +3,10 @@
 import { execSync } from "node:child_process";
 import { type Browser, type BrowserContextOptions, chromium, type Page } from "playwright-core";
 import { freePorts } from "../../../src/testing/free-ports.ts";
-import { MAIN, RunningCommand } from "../../cli/command.ts";
+import { MAIN, RunningCommand, until } from "../../cli/command.ts";
+
+/** Long enough for a browser and three nodes on a busy machine. */
+const WAIT_MS_MAX = 90_000;
 
 export function launchChromium(): Promise<Browser> {
   const executablePath = execSync("command -v chromium", { encoding: "utf8" }).trim();
@@ -15,18 +18,27 @@ export async function startPlayground(dir: string, main = MAIN) {
   const port = await freePorts(3);
   const argv = ["cluster", "--dir", dir, "--port", `${port}`, "--console-port", "0"];
   const command = new RunningCommand(argv, "ignore", { node: process.execPath, main });
-  await command.prints(/the cluster is ready/);
-  const [url] = await command.prints(/http:\S+\/console\//);
   const stop = async () => {
     command.child.kill("SIGINT");
     await command.ended;
   };
+  const isReady = () => command.out.includes("the cluster is ready");
+  await until(isReady, () => command.out + command.err, WAIT_MS_MAX).catch(async (error) => {
+    await stop();
+    throw error;
+  });
+  const [url] = await command.prints(/http:\S+\/console\//);
   return { url, endpoints: [0, 1, 2].map((at) => `127.0.0.1:${port + at}`), stop };
 }
 
 /** `faults` collects uncaught errors, violations of the content security policy, and requests to other origins. */
-export async function openConsole(browser: Browser, url: string, options: BrowserContextOptions = {}) {
+export async function openConsole(
+  browser: Browser,
+  url: string,
+  options: BrowserContextOptions = {},
+) {
   const page = await browser.newPage({ ignoreHTTPSErrors: true, ...options });
+  page.setDefaultTimeout(WAIT_MS_MAX);
   const faults: string[] = [];
   page.on("pageerror", (error) => faults.push(error.message));
   page.on("console", (message) => {

@@ -14,7 +14,17 @@ import { connect, type Database } from "../../../src/client/index.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { packBalsa } from "../../support/npm-packages.ts";
 import { violations } from "./accessibility.ts";
-import { launchChromium, openConsole, press, runSql, shownLeader, shows, startPlayground, typeSql, visit } from "./browser.ts";
+import {
+  launchChromium,
+  openConsole,
+  press,
+  runSql,
+  shownLeader,
+  shows,
+  startPlayground,
+  typeSql,
+  visit,
+} from "./browser.ts";
 
 const numbers = (count: number) =>
   `WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT ${count}) SELECT i FROM n`;
@@ -38,7 +48,7 @@ describe("the console of balsa cluster", { tags: ["chromium"] }, () => {
     browser = await launchChromium();
     playground = await startPlayground(join(dir, "data"), join(dir, "package/dist/cli/main.js"));
     db = connect({ endpoints: playground.endpoints });
-  }, 120_000);
+  }, 240_000);
 
   afterAll(async () => {
     await Promise.all([browser?.close(), db?.close()]);
@@ -57,23 +67,32 @@ describe("the console of balsa cluster", { tags: ["chromium"] }, () => {
 
   test("the package has the licenses of the bundled libraries", async () => {
     const text = await (await fetch(`${playground.url}licenses.txt`)).text();
-    for (const name of ["preact", "uplot", "@codemirror/view"]) expect(text).toContain(`\n${name} `);
+    for (const name of ["preact", "uplot", "@codemirror/view"])
+      expect(text).toContain(`\n${name} `);
   });
 
   test("SQL runs with completion, and shows exact values, the node, the plan and errors", async () => {
     await visit(page, "SQL");
-    await runSql(page, "CREATE TABLE city (name TEXT, size); INSERT INTO city VALUES (NULL, 9007199254740993)");
+    await runSql(
+      page,
+      "CREATE TABLE city (name TEXT, size); INSERT INTO city VALUES (NULL, 9007199254740993)",
+    );
     await shows(page, "Result", "2 statements succeeded, and changed 1 row.");
-    await expect.poll(async () => {
-      await typeSql(page, "SELECT * FROM cit");
-      await page.keyboard.press("Control+Space");
-      return page.getByRole("option", { name: "city" }).waitFor({ timeout: 2_000 });
-    }).toBeUndefined();
+    await expect
+      .poll(async () => {
+        await typeSql(page, "SELECT * FROM cit");
+        await page.keyboard.press("Control+Space");
+        return page.getByRole("option", { name: "city" }).waitFor({ timeout: 2_000 });
+      })
+      .toBeUndefined();
     await page.getByRole("option", { name: "city" }).click();
     await page.getByLabel("Consistency").selectOption("session");
     const sent = page.waitForRequest("**/api/sql");
     await press(page, "Run");
-    expect((await sent).postDataJSON()).toEqual({ sql: "SELECT * FROM city", consistency: "session" });
+    expect((await sent).postDataJSON()).toEqual({
+      sql: "SELECT * FROM city",
+      consistency: "session",
+    });
     await shows(page, "Result", /Answered by node \d/);
     expect(await page.getByRole("cell").allInnerTexts()).toEqual(["1", "NULL", "9007199254740993"]);
     await press(page, "Explain");
@@ -96,10 +115,14 @@ describe("the console of balsa cluster", { tags: ["chromium"] }, () => {
     const hide = (value: boolean) =>
       page.evaluate(`Object.defineProperty(document, "hidden", { value: ${value}, configurable: true });
         document.dispatchEvent(new Event("visibilitychange"))`);
-    const stopped = page.waitForEvent("requestfailed", (request) => request.url().endsWith("/watch"));
+    const stopped = page.waitForEvent("requestfailed", (request) =>
+      request.url().endsWith("/watch"),
+    );
     await hide(true);
     await stopped;
-    await page.evaluate("calls = 0; send = fetch; fetch = (...args) => (calls++, send(...args)); 0");
+    await page.evaluate(
+      "calls = 0; send = fetch; fetch = (...args) => (calls++, send(...args)); 0",
+    );
     await db.exec("UPDATE score SET points = 'third'");
     await page.clock.runFor(60_000);
     expect(await page.evaluate("calls")).toBe(0);
@@ -116,7 +139,9 @@ describe("the console of balsa cluster", { tags: ["chromium"] }, () => {
     await shows(page, "Result", "Rows 101–200 of more than 1,000");
     const download = page.waitForEvent("download", { timeout: 100_000 });
     await press(page, "Download CSV");
-    const lines = readFileSync(await (await download).path(), "utf8").trim().split(/\r?\n/);
+    const lines = readFileSync(await (await download).path(), "utf8")
+      .trim()
+      .split(/\r?\n/);
     expect([lines.length, lines[0], lines.at(-1)]).toEqual([1_000_001, "i", "1000000"]);
 
     await runSql(page, "SELECT hex(zeroblob(1048576)) AS huge");
@@ -179,8 +204,20 @@ describe("the console of balsa cluster", { tags: ["chromium"] }, () => {
       await other.goto(`http://${host}:${(site.address() as AddressInfo).port}/`);
       for (const [url, request] of attacks) {
         for (const mode of ["cors", "no-cors"] as const) {
-          const init = { mode, method: "POST", headers: { "content-type": "application/json" }, body: JSON.stringify(request) };
-          await other.evaluate(([to, how]) => fetch(to, how).then(() => {}, () => {}), [url, init] as const);
+          const init = {
+            mode,
+            method: "POST",
+            headers: { "content-type": "application/json" },
+            body: JSON.stringify(request),
+          };
+          await other.evaluate(
+            ([to, how]) =>
+              fetch(to, how).then(
+                () => {},
+                () => {},
+              ),
+            [url, init] as const,
+          );
         }
       }
     }

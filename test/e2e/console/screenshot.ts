@@ -4,7 +4,14 @@ import { mkdtempSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { removeDirectory } from "../../../src/std/files.ts";
-import { launchChromium, openConsole, press, shownLeader, shows, startPlayground } from "./browser.ts";
+import {
+  launchChromium,
+  openConsole,
+  press,
+  shownLeader,
+  shows,
+  startPlayground,
+} from "./browser.ts";
 
 const PATH = "docs/images/failover.png";
 const BYTES_MAX = 200_000;

@@ -32,9 +32,15 @@ describe("the console of a secured node", { tags: ["chromium"] }, () => {
     db = cluster.connect();
     await db.exec("CREATE TABLE city (name TEXT); INSERT INTO city VALUES ('Lisboa'), (NULL)");
     jobs = new Jobs(db);
-    await jobs.addMany("mail", [1, 2].map(() => ({ payload: null, maxAttempts: 1 })));
+    await jobs.addMany(
+      "mail",
+      [1, 2].map(() => ({ payload: null, maxAttempts: 1 })),
+    );
     const worker = jobs.work("mail", {}, () => Promise.reject(new Error("<b>mailbox full</b>")));
-    await until(async () => (await jobs.get(2))?.state === "failed", () => "the jobs did not fail");
+    await until(
+      async () => (await jobs.get(2))?.state === "failed",
+      () => "the jobs did not fail",
+    );
     await worker.stop();
   }, 120_000);
 
@@ -68,11 +74,16 @@ describe("the console of a secured node", { tags: ["chromium"] }, () => {
   /** Opens a transaction, and returns a function that tries to commit it. */
   async function openTransaction(): Promise<() => Promise<unknown>> {
     const [opened, released] = [withResolvers<void>(), withResolvers<void>()];
-    const ended = db.transaction(async (tx) => {
-      await tx.sql`INSERT INTO city VALUES ('Atlantis')`.run();
-      opened.resolve();
-      await released.promise;
-    }, { idleMs: 30_000, totalMs: 60_000 }).catch((error) => error);
+    const ended = db
+      .transaction(
+        async (tx) => {
+          await tx.sql`INSERT INTO city VALUES ('Atlantis')`.run();
+          opened.resolve();
+          await released.promise;
+        },
+        { idleMs: 30_000, totalMs: 60_000 },
+      )
+      .catch((error) => error);
     await opened.promise;
     return () => {
       released.resolve();
@@ -136,10 +147,12 @@ describe("the console of a secured node", { tags: ["chromium"] }, () => {
     await signIn("admin");
     await visit(page, "Backups");
     const shown = page.locator("pre");
-    await expect.poll(async () => {
-      await press(page, "Refresh");
-      await shown.waitFor({ timeout: 3_000 });
-    }).toBeUndefined();
+    await expect
+      .poll(async () => {
+        await press(page, "Refresh");
+        await shown.waitFor({ timeout: 3_000 });
+      })
+      .toBeUndefined();
     const command = (await shown.innerText()).replace(/^(npx )?balsa/, `node ${MAIN}`);
     execSync(command, { cwd: dir, stdio: "pipe" });
     expect(readdirSync(dir)).toContainEqual(expect.stringMatching(/\.db$/));
@@ -154,7 +167,13 @@ describe("the console of a secured node", { tags: ["chromium"] }, () => {
     await signIn("admin");
     await visit(page, "SQL");
     await runSql(page, "SELECT name, 1, 'text' FROM city -- comment");
-    const pages = { Cluster: "Node 3", SQL: "Lisboa", Tables: "Lisboa", Jobs: "mailbox full", Backups: "balsa restore" };
+    const pages = {
+      Cluster: "Node 3",
+      SQL: "Lisboa",
+      Tables: "Lisboa",
+      Jobs: "mailbox full",
+      Backups: "balsa restore",
+    };
     for (const [name, text] of Object.entries(pages)) {
       await visit(page, name);
       await page.getByText(text).filter({ visible: true }).first().waitFor();

@@ -7,9 +7,9 @@ import { Card } from "../ui/layout.tsx";
 import { themeColor } from "../ui/theme.ts";
 import type { ChartPoint, ClusterHistory } from "./history.ts";
 
-type Line = { key: keyof ChartPoint; label: string; tone: "accent" | "warn" };
+type Line = { key: keyof ChartPoint; label: string; tone: "accent" | "second" };
 
-const HEIGHT = 150;
+const HEIGHT = 190;
 const SPAN_MS_MIN = 30_000;
 const FONT = "Inter, system-ui, sans-serif";
 

@@ -40,7 +40,7 @@ export function ClusterPage(props: { cluster: Loaded<ConsoleCluster>; history: C
                 history={history}
                 lines={[
                   { key: "writes", label: "Writes", tone: "accent" },
-                  { key: "reads", label: "Reads", tone: "warn" },
+                  { key: "reads", label: "Reads", tone: "second" },
                 ]}
               />
               <Chart
@@ -48,7 +48,7 @@ export function ClusterPage(props: { cluster: Loaded<ConsoleCluster>; history: C
                 history={history}
                 lines={[
                   { key: "median", label: "p50", tone: "accent" },
-                  { key: "p99", label: "p99", tone: "warn" },
+                  { key: "p99", label: "p99", tone: "second" },
                 ]}
               />
               <Problems problems={cluster.problems} />

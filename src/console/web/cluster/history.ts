@@ -21,6 +21,7 @@ export class ClusterHistory {
   /** Newest first. */
   events: { id: number; atMs: number; story: Story }[] = [];
   #previous: ConsoleCluster | null = null;
+  #clusterId: string | null = null;
   #leader: ConsoleCluster["leader"] = null;
   /** The writes that the sample load had made at the latest election, until it has checked them. */
   #unchecked: number | null = null;
@@ -29,7 +30,10 @@ export class ClusterHistory {
     const before = this.#previous;
     if (now === before) return;
     this.#previous = now;
-    const { atMs } = now;
+    const { atMs, clusterId } = now;
+    // Terms start again if the cluster is replaced.
+    if (clusterId !== null && clusterId !== this.#clusterId) this.#leader = null;
+    this.#clusterId = clusterId ?? this.#clusterId;
     const stories: Story[] = [];
     if (before !== null) {
       const isGap = atMs - before.atMs > GAP_MS;
@@ -114,7 +118,10 @@ function nodeChanges(before: ConsoleCluster, now: ConsoleCluster, node: ConsoleN
   const old = before.nodes.find(({ address }) => address === node.address);
   const name = nodeName(node);
   if (old === undefined) return [["neutral", `${name} joined`, node.address]];
-  if (node.state !== null && node.state.counters?.pid !== old.state?.counters?.pid) {
+  if (
+    node.state !== null &&
+    (old.state === null || node.state.counters?.pid !== old.state.counters?.pid)
+  ) {
     return [["good", `${name} is back`, "The leader sends it any writes that it has missed."]];
   }
   const isExplained = now.playground?.nodes.some(

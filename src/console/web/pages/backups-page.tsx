@@ -122,7 +122,7 @@ function Restore({ ranges, fromMs, toMs }: Span) {
           <input
             class="field"
             type="datetime-local"
- aria-label="Moment"
+            aria-label="Moment"
             step={0.001}
             value={toLocalInput(dragged ?? atMs)}
             onChange={(event) => choose(Date.parse(event.currentTarget.value))}

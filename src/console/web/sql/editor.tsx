@@ -17,17 +17,35 @@ const COLORS = HighlightStyle.define([
 ]);
 
 const THEME = EditorView.theme({
-  "&": { maxHeight: "40vh", fontSize: "13px" },
+  "&": { maxHeight: "40vh", fontSize: "13px", borderRadius: "11px 11px 0 0" },
   "&.cm-focused": { outline: "2px solid var(--accent)", outlineOffset: "-1px" },
   ".cm-scroller": { fontFamily: "var(--mono)", lineHeight: "1.6" },
   ".cm-content": { minHeight: "150px", padding: "10px 0", caretColor: "var(--text)" },
   ".cm-gutters": { background: "none", border: "0", color: "var(--muted)", padding: "0 6px" },
   ".cm-placeholder": { color: "var(--muted)" },
-  ".cm-tooltip": { background: "var(--surface)", border: "1px solid var(--line-strong)" },
+  ".cm-tooltip": {
+    borderRadius: "7px",
+    overflow: "hidden",
+    background: "var(--surface)",
+    border: "1px solid var(--line-strong)",
+  },
   ".cm-tooltip.cm-tooltip-autocomplete > ul > li": { padding: "3px 10px" },
   ".cm-tooltip-autocomplete ul li[aria-selected]": {
     background: "var(--accent)",
     color: "var(--on-accent)",
+  },
+});
+
+/** When Chromium itself replaces highlighted text, it adds a `style` attribute, which violates the CSP. */
+const REPLACE_SELECTION = EditorView.domEventHandlers({
+  beforeinput: ({ inputType, data }, view) => {
+    if (inputType !== "insertText" || data === null || view.state.selection.main.empty)
+      return false;
+    view.dispatch(view.state.replaceSelection(data), {
+      userEvent: "input.type",
+      scrollIntoView: true,
+    });
+    return true;
   },
 });
 
@@ -63,6 +81,7 @@ export function Editor(props: Props) {
       keymap.of([...defaultKeymap, ...historyKeymap]),
       [history(), lineNumbers(), bracketMatching(), closeBrackets(), EditorView.lineWrapping],
       [THEME, syntaxHighlighting(COLORS), language.of([]), autocompletion({ icons: false })],
+      REPLACE_SELECTION,
       placeholder("SELECT sqlite_version()"),
       EditorView.contentAttributes.of({ "aria-label": "SQL" }),
       EditorView.updateListener.of(({ state, docChanged, selectionSet }) => {

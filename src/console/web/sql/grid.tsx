@@ -7,7 +7,7 @@ import { Copy } from "../ui/action.tsx";
 import { formatBytes, formatCount } from "../ui/format.ts";
 import { Dialog, Notice, Scroll } from "../ui/layout.tsx";
 
-const CELL_CHARACTERS_MAX = 80;
+const CELL_CHARACTERS_MAX = 60;
 const PAGE_CELLS_MAX = 3_000;
 
 export function rowsPerPage(columns: number): number {
@@ -148,10 +148,15 @@ export function Pager(props: {
   return (
     <footer>
       <span class="muted">{props.children}</span>
-      <button type="button" class="button small push" disabled={!back} onClick={() => back?.()}>
+      <button
+        type="button"
+        class="button small push"
+        aria-disabled={!back}
+        onClick={() => back?.()}
+      >
         Previous
       </button>
-      <button type="button" class="button small" disabled={!next} onClick={() => next?.()}>
+      <button type="button" class="button small" aria-disabled={!next} onClick={() => next?.()}>
         Next
       </button>
     </footer>

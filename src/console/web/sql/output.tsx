@@ -84,7 +84,9 @@ function Results(props: { request: SqlRequest; response: SqlResponse; isLive: bo
         {node === null ? "Run by the leader" : `Answered by node ${node}`} in{" "}
         {formatDuration(durationMs)}
         {` · log entry ${formatCount(index)}`}
-        {lagMs ? ` · data up to ${formatDuration(lagMs)} old` : ""}
+        {lagMs && props.request.consistency !== "linearizable"
+          ? ` · data up to ${formatDuration(lagMs)} old`
+          : ""}
       </span>
       {withRows.length > 1 && (
         <select

@@ -25,14 +25,16 @@ export function Action({ label, subject, icon, warning, ...props }: Props) {
   const refusal = useRefusal(props.needs ?? "read");
   const notify = useContext(Notify);
   const name = subject === undefined ? label : `${label} ${subject}`;
-  const run = async () => {
+  const run = async (event: Event) => {
+    // Closing the dialog returns the focus to the button.
+    (event.target as Element).closest(".confirm")?.closest("dialog")?.close();
     setState("busy");
     const result = await props.run().catch((error: Error) => error);
     if (typeof result === "string" || result instanceof Error) notify(result);
     setState("idle");
   };
   // A busy button is not `disabled`, because it would lose the keyboard focus.
-  const press = () => state === "idle" && (warning ? setState("asking") : run());
+  const press = (event: Event) => state === "idle" && (warning ? setState("asking") : run(event));
   return (
     <>
       <button
@@ -48,9 +50,12 @@ export function Action({ label, subject, icon, warning, ...props }: Props) {
         {label}
       </button>
       {state === "asking" && (
-        <Dialog title={`${name}?`} onClose={() => setState("idle")}>
+        <Dialog
+          title={`${name}?`}
+          onClose={() => setState((old) => (old === "busy" ? old : "idle"))}
+        >
           <p>{warning}</p>
-          <button type="button" class="button primary push" onClick={run}>
+          <button type="button" class="button primary push confirm" onClick={run}>
             Confirm
           </button>
         </Dialog>
