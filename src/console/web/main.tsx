@@ -71,7 +71,7 @@ function SignIn({ connect }: { connect: () => Promise<unknown> }) {
         Sign in
       </button>
       <p class="muted">
-        An admin can create one with <code>balsa user token NAME</code>.
+        To create one, run <code>balsa user token NAME</code>.
       </p>
     </form>
   );

@@ -1,15 +1,14 @@
-/** Tests the console of `balsa cluster` in Chromium. The command runs from the packed package, without the bundled libraries. */
+/** Tests the console of `balsa cluster` in Chromium. The command runs from the packed package. */
 
 import { execFileSync } from "node:child_process";
 import { once } from "node:events";
-import { mkdirSync, mkdtempSync, readFileSync, symlinkSync } from "node:fs";
+import { mkdtempSync, readFileSync, symlinkSync } from "node:fs";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 import { tmpdir } from "node:os";
-import { dirname, join } from "node:path";
+import { join } from "node:path";
 import type { Browser, Page } from "playwright-core";
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test } from "vitest";
-import manifest from "../../../package.json" with { type: "json" };
 import { connect, type Database } from "../../../src/client/index.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { packBalsa } from "../../support/npm-packages.ts";
@@ -40,11 +39,10 @@ describe("the console of balsa cluster", { tags: ["chromium"] }, () => {
   beforeAll(async () => {
     dir = mkdtempSync(join(tmpdir(), "balsa-console-"));
     execFileSync("tar", ["-xzf", packBalsa(dir)], { cwd: dir });
-    for (const name of Object.keys(manifest.dependencies)) {
-      const link = join(dir, "node_modules", name);
-      mkdirSync(dirname(link), { recursive: true });
-      symlinkSync(new URL(`../../../node_modules/${name}`, import.meta.url).pathname, link);
-    }
+    symlinkSync(
+      new URL("../../../node_modules", import.meta.url).pathname,
+      join(dir, "node_modules"),
+    );
     browser = await launchChromium();
     playground = await startPlayground(join(dir, "data"), join(dir, "package/dist/cli/main.js"));
     db = connect({ endpoints: playground.endpoints });

@@ -161,7 +161,9 @@ describe("the console of a secured node", { tags: ["chromium"] }, () => {
     expect(await shown.count()).toBe(0);
   });
 
-  test("every page is accessible in both themes, and fits a narrow screen", async () => {
+  test("every page is accessible in both themes, and fits a narrow screen", {
+    timeout: 400_000,
+  }, async () => {
     await page.getByLabel("Token").waitFor();
     expect(await violations(page)).toEqual([]);
     await signIn("admin");

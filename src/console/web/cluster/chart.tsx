@@ -42,6 +42,9 @@ export function Chart(props: { title: string; lines: Line[]; history: ClusterHis
   }, [history.points]);
 
   const point = history.points.at(hovered ?? -1);
+  const isEmpty = !history.points.some((each) =>
+    lines.some(({ key }) => typeof each[key] === "number"),
+  );
   const legend = lines.map(({ key, label, tone }) => (
     <span class={`legend ${tone}`}>
       {label} <strong>{typeof point?.[key] === "number" ? formatShort(point[key]) : "–"}</strong>
@@ -50,6 +53,7 @@ export function Chart(props: { title: string; lines: Line[]; history: ClusterHis
   return (
     <Card title={title} class="chart" tools={<div class="row push">{legend}</div>}>
       <div ref={host} role="img" aria-label={`${title} over the last minutes`} />
+      {isEmpty && <p class="muted">No data yet</p>}
     </Card>
   );
 }
@@ -61,7 +65,8 @@ function options(
 ): uPlot.Options {
   const axis = { stroke: () => themeColor("muted"), font: `11px ${FONT}`, ticks: { show: false } };
   const grid = { stroke: () => themeColor("line"), width: 1 };
-  const compact = new Intl.NumberFormat("en", { notation: "compact" }).format;
+  const compact = new Intl.NumberFormat("en", { notation: "compact", maximumSignificantDigits: 3 })
+    .format;
   const series = lines.map(({ tone }, at) => ({
     stroke: () => themeColor(tone),
     fill: () => themeColor(tone).replace(")", at === 0 ? ", 0.12)" : ", 0)"),
@@ -92,7 +97,7 @@ function options(
         grid: { show: false },
         values: (_, times) => times.map(formatTime),
       },
-      { ...axis, size: 46, space: 24, grid, values: (_, values) => values.map(compact) },
+      { ...axis, size: 46, space: 32, grid, values: (_, values) => values.map(compact) },
     ],
     series: [{}, ...series],
     hooks: {

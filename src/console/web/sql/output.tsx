@@ -81,8 +81,8 @@ function Results(props: { request: SqlRequest; response: SqlResponse; isLive: bo
     <>
       {props.isLive && <Badge tone="good">Live</Badge>}
       <span class="muted" role={props.isLive ? undefined : "status"}>
-        {node === null ? "Run by the leader" : `Answered by node ${node}`} in{" "}
-        {formatDuration(durationMs)}
+        {node === null ? "Run by the leader" : `Answered by node ${node}`}
+        {!props.isLive && ` in ${formatDuration(durationMs)}`}
         {` · log entry ${formatCount(index)}`}
         {lagMs && props.request.consistency !== "linearizable"
           ? ` · data up to ${formatDuration(lagMs)} old`
