@@ -1,5 +1,6 @@
 /** The Activity page: the requests in progress, and the slowest statements. */
 
+import { useState } from "preact/hooks";
 import type { ConsoleActivity, ConsoleRequest } from "../../protocol.ts";
 import { call } from "../api.ts";
 import { useCall } from "../hooks.ts";
@@ -7,6 +8,7 @@ import { Action } from "../ui/action.tsx";
 import { formatCount, formatDuration, plural } from "../ui/format.ts";
 import { Await, Badge, Card, DataTable, Empty, Notice, PageTitle } from "../ui/layout.tsx";
 
+const SHORT_CHARACTERS_MAX = 140;
 const TONES = { waiting: "warn", running: "accent", idle: "neutral", committing: "good" } as const;
 
 export function ActivityPage() {
@@ -65,7 +67,11 @@ function RequestRow({ request, reload }: { request: ConsoleRequest; reload: () =
         {blockedBy !== null && <span class="muted"> for {blockedBy}</span>}
       </td>
       <td class="wide">
-        {request.hidden ? <i class="muted">Another user's request</i> : <code>{request.sql}</code>}
+        {request.hidden ? (
+          <i class="muted">Another user's request</i>
+        ) : (
+          <SqlText text={request.sql ?? ""} />
+        )}
       </td>
       <td class="number">{formatDuration(request.ageMs)}</td>
       <td class="number">{request.node}</td>
@@ -97,9 +103,9 @@ function SlowStatements({ slow }: Pick<ConsoleActivity, "slow">) {
       ) : (
         <DataTable columns={["Statement", "#Slowest", "#Mean", "#Count", "Nodes"]}>
           {slow.map(({ text, slowestMs, totalMs, count, nodes }) => (
-            <tr>
+            <tr key={text}>
               <td class="wide">
-                <code>{text}</code>
+                <SqlText text={text} />
               </td>
               <td class="number">{formatDuration(slowestMs)}</td>
               <td class="number">{formatDuration(totalMs / count)}</td>
@@ -110,5 +116,18 @@ function SlowStatements({ slow }: Pick<ConsoleActivity, "slow">) {
         </DataTable>
       )}
     </Card>
+  );
+}
+
+function SqlText({ text }: { text: string }) {
+  const [isOpen, setOpen] = useState(false);
+  if (text.length <= SHORT_CHARACTERS_MAX) return <code>{text}</code>;
+  return (
+    <>
+      <code>{isOpen ? text : `${text.slice(0, SHORT_CHARACTERS_MAX)}…`}</code>{" "}
+      <button type="button" class="link-button" onClick={() => setOpen(!isOpen)}>
+        {isOpen ? "less" : "more"}
+      </button>
+    </>
   );
 }

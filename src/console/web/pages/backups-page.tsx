@@ -103,7 +103,7 @@ function Restore({ ranges, fromMs, toMs }: Span) {
   return (
     <Card title="Restore a moment">
       <div class="stack padded">
-        <RangeBar ranges={ranges} fromMs={fromMs} toMs={toMs} />
+        {ranges.length > 1 && <RangeBar ranges={ranges} fromMs={fromMs} toMs={toMs} />}
         <input
           type="range"
           aria-label="Position in the archive"
@@ -151,6 +151,7 @@ function Restore({ ranges, fromMs, toMs }: Span) {
   );
 }
 
+/** Shows where the gaps are. */
 function RangeBar({ ranges, fromMs, toMs }: Span) {
   return (
     <svg class="ranges" viewBox="0 0 1 1" preserveAspectRatio="none" aria-hidden="true">

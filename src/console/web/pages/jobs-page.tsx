@@ -4,7 +4,7 @@ import { useRef, useState } from "preact/hooks";
 import type { ConsoleJob, ConsoleJobState, ConsoleJobs, JobsRequest } from "../../protocol.ts";
 import { call } from "../api.ts";
 import { useCall } from "../hooks.ts";
-import { Pager, usePages } from "../sql/grid.tsx";
+import { Pager, shorten, usePages } from "../sql/grid.tsx";
 import { Action } from "../ui/action.tsx";
 import { capitalize, formatCount, formatDate } from "../ui/format.ts";
 import {
@@ -160,7 +160,7 @@ function JobRow({ job, reload }: { job: ConsoleJob; reload: () => void }) {
       <td class="number">
         {job.failures} of {job.maxAttempts}
       </td>
-      <td class="wide">{error && error.length > 120 ? `${error.slice(0, 120)}…` : error}</td>
+      <td class="wide">{shorten(error ?? "")}</td>
       <td>{formatDate(job.finishedAtMs ?? job.runAtMs)}</td>
       <td>
         {state === "failed" || state === "cancelled" ? (

@@ -81,7 +81,7 @@ function textOf(value: ConsoleValue): string {
   return "text" in value ? value.text : "real" in value ? value.real : value.integer;
 }
 
-function shorten(text: string): string {
+export function shorten(text: string): string {
   const line = text.slice(0, CELL_CHARACTERS_MAX).replace(/[\n\r].*/s, "");
   return line === text ? text : `${line}…`;
 }
