@@ -53,7 +53,7 @@ export interface ConsoleCalls {
 /** Endpoints that stream their response. An error before the first byte is reported like that of any other endpoint. */
 export interface ConsoleStreams {
   /**
-   * Watches one query. The response is `application/x-ndjson`: one event per line, each ending in "\n". The stream continues until
+   * Watches one query. The response is `application/x-ndjson`: one event per line, each ending in "\n". It continues until
    * the request is aborted or an `error` event is sent. If it ends in any other way, the connection was lost.
    */
   watch: { request: SqlRequest; event: WatchEvent };
@@ -367,7 +367,7 @@ export interface SampleLoad {
   checked: number;
   /** Checked writes that were missing. */
   lost: number;
-  /** The longest time between two acknowledgements in the last 30 s, including the current wait. It shows how long a failover took. */
+  /** The longest wait for an acknowledgement in the last 30 s, including the current one. It shows how long a failover took. */
   longestPauseMs: number;
   /** The most recent error, until a write succeeds again. */
   error: string | null;

@@ -15,6 +15,7 @@ import { consoleError } from "./console-answer.ts";
 import type {
   ConsoleJobState,
   ConsoleJobs,
+  ConsoleStreams,
   JobsRequest,
   PlanStep,
   SchemaTable,
@@ -132,7 +133,10 @@ export async function* watchSql(
 }
 
 /** Yields all rows of a query as CSV. */
-export async function* csvOf(db: Database, request: SqlRequest): AsyncGenerator<string, void> {
+export async function* csvOf(
+  db: Database,
+  request: ConsoleStreams["csv"]["request"],
+): AsyncGenerator<string, void> {
   const source = exact(db, request)
     .prepare<Value[]>(onlyQuery(request.sql, "a CSV download"))
     .iterate();

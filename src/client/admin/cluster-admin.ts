@@ -320,7 +320,14 @@ export class ClusterAdmin {
     return (await this.#call(route, CLUSTER_METHODS.slowStatements, {}, timeoutMs)).statements;
   }
 
-  /** Makes a node list the continuous backup, and returns the periods that can be restored. @internal */
+  /**
+   * Makes a node list the continuous backup, and returns the periods that can be restored. Times are Unix milliseconds.
+   *
+   * @throws BalsaError REFUSED if the node is not a member or has no archive; UNAVAILABLE if it cannot read the archive
+   * @example
+   * const { ranges } = await admin.archiveRanges(2);
+   * for (const { fromMs, toMs } of ranges) console.log(new Date(fromMs), new Date(toMs));
+   */
   async archiveRanges(id: number): Promise<ArchiveRangesResponse> {
     return this.#call(await this.#routeTo(id), CLUSTER_METHODS.archiveRanges, {}, this.#deadlineMs);
   }
