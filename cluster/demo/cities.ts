@@ -2,7 +2,7 @@
 
 import { createRequire } from "node:module";
 import type { Database } from "balsa";
-import { grouped, say, seconds, watchCount } from "./show.ts";
+import { grouped, say, seconds, showProgress } from "./show.ts";
 
 interface City {
   readonly cityId: number;
@@ -74,12 +74,11 @@ export async function loadCities(db: Database): Promise<number> {
       loaded += slice.length;
     }
   };
-  const stopWatching = watchCount("cities", () => loaded, cities.length);
-  try {
-    await Promise.all(Array.from({ length: BATCHES_IN_FLIGHT }, work));
-  } finally {
-    stopWatching();
-  }
+  await showProgress(Promise.all(Array.from({ length: BATCHES_IN_FLIGHT }, work)), {
+    unit: "cities",
+    count: () => loaded,
+    fraction: () => loaded / cities.length,
+  });
   const took = performance.now() - start;
   const rate = grouped((loaded / took) * 1000);
   say(`${grouped(loaded)} cities in ${seconds(took)}, ${rate}/s, each with both indexes`);

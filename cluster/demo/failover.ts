@@ -1,15 +1,16 @@
 /**
  * `make demo` loads 135,233 cities into three nodes and kills the leader under load. It then checks that every node's file
- * contains every acknowledged row. The last line of output is the result as JSON.
+ * contains every acknowledged row. The report includes the result as one line of JSON.
  */
 
+import { setTimeout as sleep } from "node:timers/promises";
 import type { Database } from "balsa";
 import { leaderOf, TestCluster } from "balsa/testing";
 import { loadCities } from "./cities.ts";
 import { checkFiles, type FileCheck } from "./file-check.ts";
 import { LEDGER, Writers } from "./ledger.ts";
 import { runQueries } from "./queries.ts";
-import { grouped, say, seconds, step, watchCount } from "./show.ts";
+import { grouped, say, seconds, showProgress, step } from "./show.ts";
 
 const CITIES = 135_233;
 /** Lisbon's id in the data set. */
@@ -74,15 +75,13 @@ async function killTheLeader(
   await db.exec(LEDGER);
   const node = await cluster.leader();
   const writers = new Writers(db, WRITERS);
-  const stopWatching = watchCount("rows acknowledged", () => writers.count);
   writers.start();
-  await elapsed(BEFORE_KILL_MS);
+  await watchWriters(writers, BEFORE_KILL_MS);
   writers.resetGap();
-  say(`        kill -9 ${node.pid}: node ${node.id}, the leader`);
+  say(`kill -9 ${node.pid}: node ${node.id}, the leader`);
   node.signal("SIGKILL");
-  await elapsed(AFTER_KILL_MS);
+  await watchWriters(writers, AFTER_KILL_MS);
   await writers.stop();
-  stopWatching();
   const outageMs = Math.round(writers.gapMs);
   const now = leaderOf(await db.status());
   say(
@@ -96,8 +95,13 @@ async function killTheLeader(
   return { writers, outageMs };
 }
 
-function elapsed(ms: number): Promise<void> {
-  return new Promise((resolve) => setTimeout(resolve, ms));
+function watchWriters(writers: Writers, ms: number): Promise<void> {
+  const start = performance.now();
+  return showProgress(sleep(ms), {
+    unit: "rows acknowledged",
+    count: () => writers.count,
+    fraction: () => (performance.now() - start) / ms,
+  });
 }
 
 function report({ loaded, writers, outageMs, check }: Outcome): boolean {
@@ -126,6 +130,9 @@ for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"] as const) {
 
 try {
   process.exitCode = report(await demo()) ? 0 : 1;
+  process.stdout.write(
+    "\nTo kill a leader yourself, run `make cluster` and open the console address it prints.\n",
+  );
 } catch (error) {
   process.stderr.write(`demo failed: ${error instanceof Error ? error.message : String(error)}\n`);
   process.exitCode = 1;

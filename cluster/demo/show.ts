@@ -1,5 +1,7 @@
 /** Formats the demo's output. */
 
+import { Presets, SingleBar } from "cli-progress";
+
 const began = performance.now();
 
 export function step(number: number, what: string): void {
@@ -19,20 +21,41 @@ export function seconds(ms: number): string {
   return `${(ms / 1000).toFixed(1)} s`;
 }
 
-/** Prints a count and its rate every second. Returns a function that stops the printing. */
-export function watchCount(what: string, count: () => number, total?: number): () => void {
+interface Progress {
+  /** What is counted, in the plural. */
+  readonly unit: string;
+  readonly count: () => number;
+  /** The finished part of the work, from 0 to 1. */
+  readonly fraction: () => number;
+}
+
+/** Shows a count and its rate until `work` ends: as a progress bar on a terminal, and otherwise as one line per second. */
+export async function showProgress(
+  work: Promise<unknown>,
+  { unit, count, fraction }: Progress,
+): Promise<void> {
   const start = performance.now();
-  let before = count();
-  let beforeAt = start;
-  const timer = setInterval(() => {
-    const now = performance.now();
-    const rate = ((count() - before) / (now - beforeAt)) * 1000;
-    before = count();
-    beforeAt = now;
-    const of = total === undefined ? "" : ` of ${grouped(total)}`;
-    say(`${seconds(now - start).padStart(6)}  ${grouped(before)}${of} ${what}, ${grouped(rate)}/s`);
-  }, 1_000);
-  return () => clearInterval(timer);
+  const countAtStart = count();
+  const text = () => {
+    const ms = performance.now() - start;
+    const rate = ((count() - countAtStart) / ms) * 1000;
+    return `${seconds(ms).padStart(6)}  ${grouped(count())} ${unit}, ${grouped(rate)}/s`;
+  };
+  const stream = process.stdout;
+  // With `linewrap`, cli-progress truncates long lines itself instead of changing the terminal mode.
+  const options = { stream, format: "    {bar} {text}", barsize: 24, linewrap: true };
+  const isTerminal = stream.isTTY && process.env["TERM"] !== "dumb";
+  const bar = isTerminal ? new SingleBar(options, Presets.shades_classic) : null;
+  const update = () => bar?.update(Math.min(fraction(), 1), { text: text() });
+  bar?.start(1, 0, { text: "" });
+  const timer = bar === null ? setInterval(() => say(text()), 1_000) : setInterval(update, 100);
+  try {
+    await work;
+  } finally {
+    clearInterval(timer);
+    update();
+    bar?.stop();
+  }
 }
 
 /** Prints rows in aligned columns. */

@@ -39,5 +39,10 @@ test("the README's commands build the package and run the demo in a fresh copy o
 
   expect(await run(pack)).toBe("balsa-0.1.0.tgz\n");
   expect(existsSync(join(copy, "dist/cli/main.js"))).toBe(true);
-  expect(await run(demo)).toContain("135,233");
+  const output = await run(demo);
+  expect(output).toContain("135,233");
+  expect(output).toMatch(/`make cluster`.*console.*\n$/);
+  // Progress bars are drawn only on a terminal.
+  expect(output).toMatch(/^ +[\d.]+ s +[\d,]+ rows acknowledged/m);
+  expect(output).not.toContain("\x1b");
 });
