@@ -49,6 +49,7 @@ export interface ServiceSettings {
   readonly withPostgres: boolean;
   readonly against: string | null;
   readonly json: string | null;
+  readonly record: boolean;
 }
 
 export const USAGE = `node --import tsx test/bench/main.ts [--metric NAME,NAME] [options]
@@ -78,7 +79,8 @@ Options of --metric service:
   --mib 5120         size of the large database
   --against DIR      also measures another built checkout
   --no-postgres      leaves out PostgreSQL
-  --json FILE        also writes the results to a file`;
+  --json FILE        also writes the results to a file
+  --record           updates docs/benchmark.json, the chart and the tables in the documentation`;
 
 /** @throws RangeError or TypeError for invalid options. */
 export function settingsOf(args: readonly string[]): Settings {
@@ -104,8 +106,12 @@ export function settingsOf(args: readonly string[]): Settings {
       workloads: { type: "string" },
       "no-postgres": { type: "boolean", default: false },
       json: { type: "string" },
+      record: { type: "boolean", default: false },
     },
   });
+  if (values.record && (values.workloads !== undefined || values["no-postgres"])) {
+    throw new RangeError("--record needs a complete run; remove --workloads and --no-postgres");
+  }
   return {
     metrics: values.metric.split(",").filter((name) => name !== ""),
     warmup: positive("warmup", values.warmup ?? "15"),
@@ -134,6 +140,7 @@ export function settingsOf(args: readonly string[]): Settings {
       withPostgres: !values["no-postgres"],
       against: values.against || null,
       json: values.json ?? null,
+      record: values.record,
     },
   };
 }

@@ -33,42 +33,50 @@ export interface Report {
   readonly results: Result[];
 }
 
-export function markdownOf({ condition, versions, notes, errors, results }: Report): string {
+type Rate = Pick<Result, "workload" | "callers" | "system" | "perSecond">;
+
+/** A report in docs/benchmark.json. The chart and the tables need only the rates. */
+export interface RecordedReport extends Omit<Report, "results"> {
+  readonly date: string;
+  readonly machine: string;
+  readonly results: readonly Rate[];
+}
+
+/** Returns the lines of a Markdown table, or none if there are no results. */
+export function tableOf({ condition, results }: Report | RecordedReport): string[] {
   const rows = WORKLOADS.flatMap((workload) => {
     const own = results.filter((result) => result.workload === workload);
     return own.length === 0 ? [] : [cellsOf(workload, own, condition === "base")];
   });
+  if (rows.length === 0) return [];
   const header = Object.keys(rows[0] ?? {});
   const line = (cells: readonly string[]) => `| ${cells.join(" | ")} |`;
-  const table = [
+  return [
     line(header),
     `|${"---|".repeat(header.length)}`,
     ...rows.map((row) => line(Object.values(row))),
   ];
+}
+
+export function markdownOf(report: Report): string {
+  const { condition, versions, notes, errors } = report;
   const systems = Object.entries(versions).map(([name, version]) => `${name} ${version}`);
   const remarks = [
     `Operations per second; ${systems.join(", ")}.`,
     ...notes,
     ...errors.map((error) => `**Invalid:** ${error}`),
   ];
-  return [
-    `### ${CONDITIONS[condition]}`,
-    "",
-    ...(rows.length > 0 ? table : []),
-    "",
-    ...remarks,
-    "",
-  ].join("\n");
+  return [`### ${CONDITIONS[condition]}`, "", ...tableOf(report), "", ...remarks, ""].join("\n");
 }
 
 function cellsOf(
   workload: Workload,
-  results: readonly Result[],
+  results: readonly Rate[],
   hasTargets: boolean,
 ): Record<string, string> {
   const { title, targets } = COMPARISONS[workload];
   const of = (name: string) => results.filter(({ system }) => system === name);
-  const each = (text: (result: Result, at: number) => string) => of(BALSA).map(text).join(" / ");
+  const each = (text: (result: Rate, at: number) => string) => of(BALSA).map(text).join(" / ");
   const rates = (name: string) =>
     each((_, at) => of(name)[at]?.perSecond.toLocaleString("en") ?? "");
   const ratios = (name: string) =>

@@ -8,6 +8,7 @@ import type { Condition } from "./comparisons.ts";
 import { Delay } from "./delay.ts";
 import { scratchDirectory } from "./machine.ts";
 import { findPostgres } from "./postgres.ts";
+import { record } from "./recording.ts";
 import { BALSA, markdownOf, POSTGRES, PREVIOUS, type Report } from "./report.ts";
 import { System } from "./system-client.ts";
 import type { SystemSpec } from "./system-main.ts";
@@ -21,6 +22,7 @@ export async function service(settings: ServiceSettings): Promise<void> {
     console.error(
       "Install it with `apt-get install postgresql`, or add the directory of initdb to the PATH.",
     );
+    if (settings.record) throw new Error("--record needs PostgreSQL");
   }
   const memory = `${Math.round(totalmem() / 1e9)} GB of memory`;
   const cores = `${cpus().length} cores (${cpus()[0]?.model})`;
@@ -34,6 +36,9 @@ export async function service(settings: ServiceSettings): Promise<void> {
     if (report.errors.length > 0) process.exitCode = 1;
     const all = { date: new Date().toISOString(), machine, settings, reports };
     if (settings.json !== null) writeFileSync(settings.json, `${JSON.stringify(all, null, 2)}\n`);
+    if (!settings.record) continue;
+    record(report, machine);
+    console.error("Recorded. Check that the text of README.md and docs/PERFORMANCE.md still fits.");
   }
 }
 

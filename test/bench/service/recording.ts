@@ -1,0 +1,55 @@
+/** The recorded results of the service benchmark, and the chart and tables that are generated from them. */
+
+import { readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { chartOf } from "./chart.ts";
+import type { Condition } from "./comparisons.ts";
+import { POSTGRES, type RecordedReport, type Report, tableOf } from "./report.ts";
+
+const ROOT = join(import.meta.dirname, "../../..");
+const RESULTS = "docs/benchmark.json";
+const CHART = "docs/images/benchmark.svg";
+const PAGE = "docs/PERFORMANCE.md";
+
+export type Recording = Record<Condition, RecordedReport>;
+
+export function readRecording(root = ROOT): Recording {
+  return JSON.parse(readFileSync(join(root, RESULTS), "utf8"));
+}
+
+/** Returns the contents of each generated file by path. In the page, only the text between the markers is replaced. */
+export function filesOf(recording: Recording, root = ROOT): Record<string, string> {
+  let page = readFileSync(join(root, PAGE), "utf8");
+  for (const [condition, report] of Object.entries(recording)) {
+    const begin = `<!-- generated from benchmark.json: ${condition} -->`;
+    const place = new RegExp(`${begin}.*?(?=<!-- end -->)`, "s");
+    if (!place.test(page)) throw new Error(`${PAGE} lacks "${begin}" or its "<!-- end -->"`);
+    const source = `Recorded on ${report.date} with ${report.machine}, and PostgreSQL ${report.versions[POSTGRES]}.`;
+    const lines = [begin, "", ...tableOf(report), "", source, ...report.notes, "", ""];
+    page = page.replace(place, () => lines.join("\n"));
+  }
+  // Each result takes one line.
+  const json = JSON.stringify(recording, null, 2).replaceAll(/\{\s+"workload"[^}]*\}/g, (result) =>
+    result.replaceAll(/\s+/g, " "),
+  );
+  return { [RESULTS]: `${json}\n`, [CHART]: chartOf(recording.base), [PAGE]: page };
+}
+
+export function writeRecording(recording: Recording, root = ROOT): void {
+  for (const [path, text] of Object.entries(filesOf(recording, root))) {
+    writeFileSync(join(root, path), text);
+  }
+}
+
+/**
+ * Replaces the recorded results of the report's condition, and updates the chart and the tables.
+ *
+ * @throws Error if the report is invalid or incomplete; no file is changed
+ */
+export function record(report: Report, machine: string, root = ROOT): void {
+  const problem = report.versions[POSTGRES] ? report.errors[0] : "PostgreSQL did not run";
+  if (problem !== undefined) throw new Error(`the results were not recorded: ${problem}`);
+  const date = new Date().toISOString().slice(0, 10);
+  const recorded = { date, machine, ...report };
+  writeRecording({ ...readRecording(root), [report.condition]: recorded }, root);
+}
