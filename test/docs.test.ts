@@ -82,6 +82,15 @@ describe("links", () => {
     expect(broken).toEqual([]);
   });
 
+  test("docs/README.md lists every document", () => {
+    const links = read("docs/README.md").matchAll(/\]\(([^)#\s]+)/g);
+    const listed = ["README.md", ...[...links].map(([, to = ""]) => to)].map((to) =>
+      join("docs", to),
+    );
+    const forReaders = documents.filter((path) => /^(docs|cluster)\//.test(path));
+    expect(forReaders.filter((path) => !listed.includes(path))).toEqual([]);
+  });
+
   test("every problem in the catalogue has a runbook that mentions its code", () => {
     const sections = read("docs/operating/runbooks.md").split(/^## /m);
     const missing = Object.entries(PROBLEMS).filter(([code, { title }]) => {
@@ -102,6 +111,10 @@ describe("links", () => {
     });
     expect(broken).toEqual([]);
   });
+});
+
+test("the README has fewer than 150 lines", () => {
+  expect(read("README.md").trimEnd().split("\n").length).toBeLessThan(150);
 });
 
 describe("code blocks", () => {

@@ -154,10 +154,10 @@ describe("house rules", () => {
     expect(folders.filter((folder) => !hasStart(folder))).toEqual([]);
   });
 
-  test("the README explains every dependency", () => {
+  test("docs/ARCHITECTURE.md explains every dependency", () => {
     const declared = Object.keys(manifest.dependencies);
-    const readme = readFileSync(join(ROOT, "README.md"), "utf8");
-    expect(declared.filter((name) => !readme.includes(name))).toEqual([]);
+    const page = readFileSync(join(ROOT, "docs/ARCHITECTURE.md"), "utf8");
+    expect(declared.filter((name) => !page.includes(name))).toEqual([]);
   });
 });
 
