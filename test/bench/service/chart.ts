@@ -121,7 +121,7 @@ export function chartOf({ results, versions, machine, date }: RecordedReport): s
   const version = versions[POSTGRES]?.split(" ")[0];
   const title = `Throughput of three Balsa nodes and of PostgreSQL ${version} with two standbys`;
   const key =
-    "Bars are logarithmic, and the small figures are Balsa's operations per second. All servers and the client share one machine:";
+    "Bars are logarithmic; small figures are Balsa's operations per second. All servers and the client share one machine:";
   return [
     `<svg xmlns="http://www.w3.org/2000/svg" width="${WIDTH}" height="${height}" viewBox="0 0 ${WIDTH} ${height}">`,
     "<!-- Generated from docs/benchmark.json by `npm run bench-docs`. -->",
