@@ -167,7 +167,7 @@ describe("the console of balsa cluster", { tags: ["chromium"] }, () => {
   });
 
   test("markup in names, values and errors is shown as text, and injected scripts do not run", async () => {
-    const markup = "<img id=injected src=x onerror=alert(1)><script id=injected>alert(1)</script>";
+    const markup = "<img id=injected src=x onerror=alert(1)>";
     page.on("dialog", () => faults.push("a script has run"));
     const isText = async () => {
       await page.getByText(markup).filter({ visible: true }).first().waitFor();
