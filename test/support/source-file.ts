@@ -28,7 +28,9 @@ export interface ImportLink {
 }
 
 export function sourceFile(path: string, text: string): SourceFile {
-  const program = parseAst(text, { lang: path.endsWith("x") ? "tsx" : "ts" }) as unknown as SyntaxNode;
+  const program = parseAst(text, {
+    lang: path.endsWith("x") ? "tsx" : "ts",
+  }) as unknown as SyntaxNode;
   return { path, text, lines: text.split("\n"), program };
 }
 

@@ -10,7 +10,8 @@ const WAIT_MS_MAX = 90_000;
 
 export function launchChromium(): Promise<Browser> {
   const executablePath = execSync("command -v chromium", { encoding: "utf8" }).trim();
-  return chromium.launch({ executablePath });
+  // Subpixel text would have colored edges in a picture, and compresses badly.
+  return chromium.launch({ executablePath, args: ["--disable-lcd-text"] });
 }
 
 /** Starts `balsa cluster` on free ports. `url` is the address of its console. */
@@ -78,6 +79,6 @@ export async function runSql(page: Page, sql: string): Promise<void> {
 /** Waits until the page names a leader other than `except`, and returns its id. */
 export async function shownLeader(page: Page, except = 0): Promise<number> {
   const hasText = new RegExp(`^Node (?!${except})\\d term`);
-  const text = await page.getByRole("definition").filter({ hasText }).innerText();
-  return Number(text.split(" ")[1]);
+  const text = await page.getByRole("definition").filter({ hasText }).textContent();
+  return Number(text?.split(" ")[1]);
 }

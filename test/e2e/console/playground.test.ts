@@ -96,7 +96,7 @@ describe("the console of balsa cluster", { tags: ["chromium"] }, () => {
     await press(page, "Explain");
     await shows(page, "Query plan", "SCAN city");
     await runSql(page, "SELECT * FROM nowhere");
-    expect(await page.getByRole("alert").innerText()).toContain("no such table: nowhere");
+    expect(await page.getByRole("alert").textContent()).toContain("no such table: nowhere");
   });
 
   test("a live query follows writes, and a hidden tab makes no requests", async () => {
@@ -144,14 +144,14 @@ describe("the console of balsa cluster", { tags: ["chromium"] }, () => {
 
     await runSql(page, "SELECT hex(zeroblob(1048576)) AS huge");
     await press(page, "2 MiB");
-    expect(await page.getByRole("dialog").innerText()).toContain("only the start of 2 MiB");
+    expect(await page.getByRole("dialog").textContent()).toContain("only the start of 2 MiB");
   });
 
   test("a statement that never ends can be cancelled", async () => {
     await visit(page, "SQL");
     await runSql(page, `SELECT count(*) FROM (${numbers(-1)})`);
     await press(page, "Cancel");
-    expect(await page.getByRole("alert").innerText()).toContain("CANCELLED");
+    expect(await page.getByRole("alert").textContent()).toContain("CANCELLED");
   });
 
   test("the schema browser pages and sorts rows", async () => {
@@ -163,7 +163,7 @@ describe("the console of balsa cluster", { tags: ["chromium"] }, () => {
     await shows(page, "number", "Rows 101–150");
     await press(page, "i");
     await press(page, "i ↑");
-    await expect.poll(() => page.getByRole("cell").nth(1).innerText()).toBe("150");
+    await expect.poll(() => page.getByRole("cell").nth(1).textContent()).toBe("150");
   });
 
   test("markup in names, values and errors is shown as text, and injected scripts do not run", async () => {
@@ -243,7 +243,7 @@ describe("the console of balsa cluster", { tags: ["chromium"] }, () => {
     expect(await violations(page)).toEqual([]);
     await press(page, `Restart node ${old}`);
     await happened(`Node ${old} is back`);
-    await page.getByText("Healthy").waitFor();
+    await page.getByText("Healthy", { exact: true }).waitFor();
   });
 
   test("a node can be paused and isolated, and leadership can be transferred", async () => {
@@ -252,7 +252,7 @@ describe("the console of balsa cluster", { tags: ["chromium"] }, () => {
       await press(page, `${action} node ${follower}`);
       await shows(page, "What happened", `Node ${follower} was ${action.toLowerCase()}`);
     }
-    await page.getByText("Healthy").waitFor();
+    await page.getByText("Healthy", { exact: true }).waitFor();
     const old = await shownLeader(page);
     await press(page, `Make leader (node ${(old % 3) + 1})`);
     expect(await shownLeader(page, old)).toBe((old % 3) + 1);

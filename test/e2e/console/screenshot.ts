@@ -20,9 +20,12 @@ const dir = mkdtempSync(join(tmpdir(), "balsa-screenshot-"));
 const playground = await startPlayground(dir);
 try {
   await using browser = await launchChromium();
-  const screen = { viewport: { width: 1280, height: 780 }, deviceScaleFactor: 1.25 };
+  const screen = { viewport: { width: 1280, height: 780 } };
   const { page } = await openConsole(browser, playground.url, screen);
   await press(page, "Start sample load");
+  // Reloading leaves the warm-up out of the charts.
+  await page.waitForTimeout(15_000);
+  await page.reload();
   // The waits fill the charts before and after the election.
   await page.waitForTimeout(20_000);
   await press(page, `Kill node ${await shownLeader(page)}`);

@@ -93,7 +93,7 @@ describe("the console of a secured node", { tags: ["chromium"] }, () => {
 
   test("a wrong token is refused, and signing out or removing the user ends the session", async () => {
     await submit("wrong");
-    expect(await page.getByRole("alert").innerText()).toContain("UNAUTHENTICATED");
+    expect(await page.getByRole("alert").textContent()).toContain("UNAUTHENTICATED");
     await signIn("read");
     await press(page, "Sign out");
     await signIn("read", "leaver");
@@ -153,11 +153,11 @@ describe("the console of a secured node", { tags: ["chromium"] }, () => {
         await shown.waitFor({ timeout: 3_000 });
       })
       .toBeUndefined();
-    const command = (await shown.innerText()).replace(/^(npx )?balsa/, `node ${MAIN}`);
+    const command = (await shown.textContent())!.replace(/^(npx )?balsa/, `node ${MAIN}`);
     execSync(command, { cwd: dir, stdio: "pipe" });
     expect(readdirSync(dir)).toContainEqual(expect.stringMatching(/\.db$/));
     await page.getByLabel("Moment", { exact: true }).fill("2001-01-01T00:00");
-    expect(await page.getByRole("alert").innerText()).toContain("REFUSED");
+    expect(await page.getByRole("alert").textContent()).toContain("REFUSED");
     expect(await shown.count()).toBe(0);
   });
 

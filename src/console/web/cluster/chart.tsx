@@ -77,7 +77,7 @@ function options(
     width: 300,
     height: HEIGHT,
     ms: 1,
-    padding: [18, 16, 0, 0],
+    padding: [18, 26, 0, 0],
     legend: { show: false },
     cursor: { y: false, drag: { x: false, y: false }, points: { show: false } },
     scales: {

@@ -1,4 +1,4 @@
-/** The Backups page: the periods that the archive can restore, and the command for a chosen moment. It restores nothing itself. */
+/** The Backups page: the restorable periods, and the command for a chosen moment. It restores nothing itself. */
 
 import { useState } from "preact/hooks";
 import type { ConsoleBackups } from "../../protocol.ts";

@@ -11,8 +11,8 @@ export function plural(count: number, noun: string): string {
 }
 
 export function formatDuration(ms: number): string {
-  if (ms < 1_000) return `${ms < 10 ? Number(ms.toFixed(1)) : Math.round(ms)} ms`;
-  if (ms < 120_000) return `${(ms / 1_000).toFixed(1)} s`;
+  if (ms < 1_000) return `${ms < 10 ? Number(ms.toFixed(1)) : Math.round(ms)}\u00a0ms`;
+  if (ms < 120_000) return `${(ms / 1_000).toFixed(1)}\u00a0s`;
   return ms < 7_200_000 ? `${Math.round(ms / 60_000)} min` : `${formatCount(ms / 3_600_000)} h`;
 }
 
