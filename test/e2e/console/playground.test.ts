@@ -76,14 +76,14 @@ describe("the console of balsa cluster", { tags: ["chromium"] }, () => {
       "CREATE TABLE city (name TEXT, size); INSERT INTO city VALUES (NULL, 9007199254740993)",
     );
     await shows(page, "Result", "2 statements succeeded, and changed 1 row.");
-    await expect
-      .poll(async () => {
-        await typeSql(page, "SELECT * FROM cit");
-        await page.keyboard.press("Control+Space");
-        return page.getByRole("option", { name: "city" }).waitFor({ timeout: 2_000 });
-      })
-      .toBeUndefined();
-    await page.getByRole("option", { name: "city" }).click();
+    // Completion needs the new schema and CodeMirror's parse tree, which both arrive in the background.
+    const complete = async () => {
+      await typeSql(page, "SELECT * FROM cit");
+      await page.keyboard.press("Control+Space");
+      await page.getByRole("option", { name: "city" }).click({ timeout: 5_000 });
+      return page.getByRole("textbox", { name: "SQL" }).textContent();
+    };
+    await expect.poll(complete, { timeout: 90_000 }).toBe("SELECT * FROM city");
     await page.getByLabel("Consistency").selectOption("session");
     const sent = page.waitForRequest("**/api/sql");
     await press(page, "Run");
