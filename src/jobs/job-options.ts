@@ -38,7 +38,7 @@ export interface AddJobOptions extends Omit<NewJob, "payload"> {
 export interface WorkOptions {
   /** Maximum number of jobs that this worker runs at once. Default 1. */
   readonly concurrency?: number | undefined;
-  /** Duration of a lease, which is renewed automatically. An unresponsive worker loses its job after 1.25 leases. Default 20,000. */
+  /** An unresponsive worker loses its job after 1.25 leases. Leases are renewed automatically. Default 20,000. */
   readonly leaseMs?: number | undefined;
   /** Returns the delay after a failed attempt. By default it starts at about a second and doubles up to an hour. */
   readonly backoffMs?: ((attempt: number) => number) | undefined;

@@ -17,7 +17,7 @@ export const BATCH_JOBS = 250;
 /** Maximum number of rows that one maintenance statement changes. */
 export const MAINTENANCE_ROWS = 1_000;
 /** A job is suspected of crashing its worker after this many of its leases have expired in a row. */
-const LOSSES_TO_SUSPECT = 2;
+export const LOSSES_TO_SUSPECT = 2;
 /** A job fails after this many of its leases have expired in a row. */
 const LOSSES_TO_FAIL = 5;
 
@@ -33,13 +33,13 @@ CREATE TABLE IF NOT EXISTS db_job (
   name TEXT NOT NULL,
   key TEXT,
   state TEXT NOT NULL DEFAULT 'waiting' CHECK (${JOB_STATES.map((state) => `state = '${state}'`).join(" OR ")}),
-  priority INTEGER NOT NULL DEFAULT 0,
-  max_attempts INTEGER NOT NULL DEFAULT ${ATTEMPTS_DEFAULT},
+  priority INTEGER NOT NULL DEFAULT 0 CHECK (priority BETWEEN -1000000 AND 1000000),
+  max_attempts INTEGER NOT NULL DEFAULT ${ATTEMPTS_DEFAULT} CHECK (max_attempts BETWEEN 1 AND 1000000),
   failures INTEGER NOT NULL DEFAULT 0,
   losses INTEGER NOT NULL DEFAULT 0,
   token INTEGER NOT NULL DEFAULT 0,
   overdue INTEGER NOT NULL DEFAULT 0,
-  run_at INTEGER NOT NULL DEFAULT (${CLOCK}),
+  run_at INTEGER NOT NULL DEFAULT (${CLOCK}) CHECK (run_at BETWEEN -8.64e15 AND 8.64e15),
   due_at INTEGER CHECK ((due_at IS NOT NULL) = (state IN ('delayed', 'running'))),
   finished_at INTEGER,
   progress REAL,
@@ -135,7 +135,7 @@ WHERE id IN (SELECT id FROM (
   SELECT id, sum(bytes) OVER (ROWS UNBOUNDED PRECEDING) AS total
   FROM (SELECT id, octet_length(payload) AS bytes ${waiting(":isSuspect")} LIMIT :count)
 ) WHERE total <= ${CLAIM_BYTES_MAX})
-RETURNING ${JOB_COLUMNS}, priority, token`;
+RETURNING ${JOB_COLUMNS}, priority, token, losses`;
 
 /** The fence for one attempt, and for a JSON array of [id, token]. */
 const IS_HELD = "id = :id AND token = :token AND state = 'running'";

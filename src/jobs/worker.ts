@@ -41,6 +41,7 @@ interface Claimed extends Omit<Job<string>, "attempt" | "runAt"> {
   readonly runAt: number;
   readonly failures: number;
   readonly priority: number;
+  readonly losses: number;
   readonly token: number;
 }
 
@@ -58,6 +59,8 @@ type AttemptOutcome =
 interface Attempt {
   readonly id: number;
   readonly token: number;
+  /** The same as `Job.attempt`. */
+  readonly number: number;
   readonly abort: AbortController;
   /** Progress that has not been sent yet. */
   progress: number | null;
@@ -67,7 +70,7 @@ interface Attempt {
 const workers = new Set<Worker>();
 /**
  * The worker that is claiming or running a suspect: a job that has lost several leases, and may be crashing its process.
- * A process runs one suspect at a time, so a faulty job stops harming the others once they have become suspects too.
+ * Suspects take turns in a process, so a faulty job stops harming the others once they have become suspects too.
  */
 let suspectOwner: Worker | null = null;
 
@@ -83,7 +86,7 @@ export class Worker {
   readonly #running = new Set<Attempt>();
   /** Attempts that have ended, until the database has recorded their outcome. */
   readonly #ended = new Map<Attempt, AttemptOutcome>();
-  /** The attempt of the suspect that this worker runs, until its outcome is recorded. */
+  /** The attempt of the suspect that this worker runs, until its outcome is recorded or its turn is over. */
   #suspect: Attempt | null = null;
   #isStopping = false;
   #graceTimer: NodeJS.Timeout | undefined;
@@ -134,6 +137,7 @@ export class Worker {
         await this.#round().finally(() => this.#passSuspectTurn());
       } catch (error) {
         onError(error);
+        if (isConstraintError(error)) await this.#sendOutcomesSeparately();
         // Jobs that could not be released restart when their leases expire.
         if (performance.now() >= this.#graceEndsAt) break;
         this.#pollAt = 0;
@@ -304,16 +308,53 @@ export class Worker {
       if (this.#running.has(attempt)) attempt.abort.abort(lostError(attempt));
     }
     for (const status of rowsAt<QueueStatus>(statusAt)) this.#observe(status);
-    for (const row of rowsAt<Claimed>(suspectAt)) this.#suspect = this.#start(row);
+    for (const row of rowsAt<Claimed>(suspectAt)) this.#startSuspect(row);
     const claimed = rowsAt<Claimed>(claimedAt);
     for (const row of claimed.toSorted((a, b) => b.priority - a.priority || a.id - b.id)) {
       this.#start(row);
     }
   }
 
+  /** A turn lasts at most 1 s, 20 s and then 400 s, so a healthy long job delays the others little, and never indefinitely. */
+  #startSuspect(row: Claimed): void {
+    const attempt = this.#start(row);
+    this.#suspect = attempt;
+    const endTurn = () => {
+      if (this.#suspect !== attempt) return;
+      this.#suspect = null;
+      this.#passSuspectTurn();
+    };
+    setTimeout(endTurn, 1_000 * 20 ** (row.losses - sql.LOSSES_TO_SUSPECT)).unref();
+  }
+
+  /**
+   * Sends the outcomes separately, so that one that an application's trigger rejects cannot block every round.
+   * A rejected completion becomes a failure. Any other rejected outcome is dropped, which lets its lease expire.
+   */
+  async #sendOutcomesSeparately(): Promise<void> {
+    for (const [attempt, outcome] of [...this.#ended]) {
+      try {
+        await this.#db.batch(outcomeStatements([[attempt, outcome]]));
+      } catch (error) {
+        if (!isConstraintError(error)) return;
+        if (outcome.kind === "completed") {
+          this.#ended.set(attempt, this.#failure(error, attempt.number));
+          continue;
+        }
+      }
+      this.#ended.delete(attempt);
+    }
+  }
+
   #start(row: Claimed): Attempt {
     const { id, token } = row;
-    const attempt: Attempt = { id, token, abort: new AbortController(), progress: null };
+    const attempt: Attempt = {
+      id,
+      token,
+      number: row.failures + 1,
+      abort: new AbortController(),
+      progress: null,
+    };
     if (this.#isStopping) this.#ended.set(attempt, { kind: "released" });
     else void this.#execute(attempt, row);
     return attempt;
@@ -325,7 +366,7 @@ export class Worker {
     try {
       await this.#handler(jobOf(row), this.#contextOf(attempt));
     } catch (error) {
-      outcome = this.#failure(error, row.failures + 1);
+      outcome = this.#failure(error, attempt.number);
     }
     if (this.#running.delete(attempt)) this.#ended.set(attempt, outcome);
     this.wake();
@@ -399,6 +440,12 @@ function jobOf({ id, name, payload, key, failures, maxAttempts, runAt }: Claimed
 function describe(thrown: unknown): string {
   const text = typeof thrown === "string" && thrown !== "" ? thrown : inspect(thrown);
   return Buffer.from(text.slice(0, ERROR_LENGTH_MAX)).toString();
+}
+
+function isConstraintError(error: unknown): boolean {
+  return (
+    error instanceof Error && "code" in error && `${error.code}`.startsWith("SQLITE_CONSTRAINT")
+  );
 }
 
 function lostError({ id }: Attempt): BalsaError {

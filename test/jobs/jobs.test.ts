@@ -82,6 +82,14 @@ describe("adding", () => {
     },
   );
 
+  test.each(["priority", "max_attempts", "run_at"])(
+    "a huge %s cannot be inserted with SQL",
+    async (column) => {
+      const insert = `INSERT INTO db_job (name, ${column}) VALUES ('a', 1 << 60)`;
+      await expect(runSql(insert)).rejects.toThrow("CHECK constraint failed");
+    },
+  );
+
   test("a payload is returned unchanged", async () => {
     for (const payload of [null, "7", 0.1, { text: '"\0\ud800é', list: [2 ** 53, true, {}] }]) {
       expect((await jobs.get((await jobs.add("a", payload)).id))?.payload).toEqual(payload);
@@ -229,10 +237,10 @@ describe("working", () => {
     await aborted;
   });
 
-  test("a process runs one job that lost two leases at a time, without delaying other jobs", async () => {
+  test("a process starts one job that lost several leases at a time, without delaying other jobs", async () => {
     await jobs.addMany("a", [{ payload: 1 }, { payload: 2 }]);
     await jobs.add("b", 3);
-    local.sqlite.exec("UPDATE db_job SET losses = 2");
+    local.sqlite.exec("UPDATE db_job SET losses = 4");
     const a = workManually("a", { concurrency: 5 });
     const first = await a.attempt(0);
     const b = workManually("b", { concurrency: 5 });
@@ -243,6 +251,26 @@ describe("working", () => {
     await jobs.cancel(2);
     first.finish();
     expect((await b.attempt(1)).id).toBe(3);
+  });
+
+  test("a job that lost two leases and keeps running does not block others that did", async () => {
+    await jobs.addMany("a", [{ payload: 1 }, { payload: 2 }]);
+    local.sqlite.exec("UPDATE db_job SET losses = 2");
+    expect((await workManually("a", { concurrency: 2 }).attempt(1)).id).toBe(2);
+  });
+
+  test("a job whose completion a trigger rejects fails, and the others complete", async () => {
+    await jobs.addMany("a", Array(3).fill({ payload: 1, maxAttempts: 1 }));
+    local.sqlite.exec(`CREATE TRIGGER veto AFTER UPDATE ON db_job WHEN new.id = 1 AND new.state = 'completed'
+      BEGIN SELECT raise(ABORT, 'vetoed'); END`);
+    jobs.work("a", { concurrency: 2 }, () => {});
+    await reaches(3, "completed");
+    expect(await jobs.list()).toMatchObject([
+      { state: "completed" },
+      { state: "completed" },
+      { state: "failed", error: expect.stringContaining("vetoed") },
+    ]);
+    expect(errors.splice(0)).toMatchObject([{ message: "vetoed" }]);
   });
 
   test("a job fails after five expired leases in a row", async () => {
@@ -308,7 +336,7 @@ describe("working", () => {
     await jobs.addMany("a", Array(200).fill({ payload: 1 }));
     local.sqlite.exec("ANALYZE");
     for (const [name, text] of Object.entries(sql)) {
-      if (typeof text !== "string" || name === "LIST" || name === "ADD") continue;
+      if (typeof text !== "string" || ["LIST", "COUNT", "ADD"].includes(name)) continue;
       const args = Object.fromEntries([...text.matchAll(/:(\w+)/g)].map(([, arg]) => [arg, 1]));
       const plan = local.sqlite.prepare(`EXPLAIN QUERY PLAN ${text}`).all(args);
       expect.soft(JSON.stringify(plan), name).not.toMatch(/SCAN db_job\b|B-TREE|\(name=\?\)/);

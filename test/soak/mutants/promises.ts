@@ -256,7 +256,7 @@ const JOBS: readonly Mutant[] = [
     effect: "suspects run together",
     function: "Worker.#mayClaimSuspect",
     change: { begin: "return this.#hasSuspect;" },
-    killedBy: ["jobs/jobs: two leases"],
+    killedBy: ["jobs/jobs: several leases"],
   },
 ];
 
