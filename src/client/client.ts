@@ -537,19 +537,35 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
   }
 
   openSession(deadline: number, clientAddress: string | undefined): void {
-    const now = performance.now();
-    const deadlineMs = deadline - now;
-    const call = new OpenSessionCall(
-      this,
-      { now, deadlineMs, signal: undefined, clientAddress, bytes: CALL_BYTES },
-      {
-        opened: (id) => this.#writes.opened(id),
-        failed: (error) => {
-          if (performance.now() >= deadline && !this.#closed) this.#writes.openOverdue();
-          else this.#failUnnumbered(error);
-        },
+    this.#openSession(deadline - performance.now(), clientAddress, {
+      opened: (id) => this.#writes.opened(id),
+      failed: (error) => {
+        if (performance.now() >= deadline && !this.#closed) this.#writes.openOverdue();
+        else this.#failUnnumbered(error);
       },
+    });
+  }
+
+  /** Opens a session for `adoptSession`. This client does not use it. */
+  reserveSession(deadlineMs: number): Promise<number> {
+    return new Promise((opened, failed) =>
+      this.#openSession(deadlineMs, undefined, { opened, failed }),
     );
+  }
+
+  /** Makes a new client use a reserved session. If several clients adopt it and send the same write, it takes effect once. */
+  adoptSession(id: number): void {
+    this.#writes.opened(id);
+  }
+
+  #openSession(
+    deadlineMs: number,
+    clientAddress: string | undefined,
+    settle: ConstructorParameters<typeof OpenSessionCall>[2],
+  ): void {
+    const now = performance.now();
+    const terms = { now, deadlineMs, signal: undefined, clientAddress, bytes: CALL_BYTES };
+    const call = new OpenSessionCall(this, terms, settle);
     this.#deadlines.add(call);
     this.#dispatch(call);
   }

@@ -52,6 +52,26 @@ export class CallerClients {
     return new Database(this.#client, { ...this.#options, clientAddress });
   }
 
+  reserveSession(): Promise<number> {
+    return this.#client.reserveSession(DEADLINE_MS);
+  }
+
+  /** Runs a write in a reserved session, so that it takes effect once even if several nodes receive the request. */
+  async inSession<T>(
+    session: number,
+    clientAddress: string | undefined,
+    write: (db: Database) => Promise<T>,
+  ): Promise<T> {
+    const client = new Client(this.#client.options);
+    client.adoptSession(session);
+    try {
+      return await write(new Database(client, { ...this.#options, clientAddress }));
+    } finally {
+      this.#client.saw(client.seenIndex);
+      await client.close(0);
+    }
+  }
+
   async close(): Promise<void> {
     this.admin.close();
     await this.#client.close(0);

@@ -51,6 +51,12 @@ const COMMON_HEADERS = new Map([
 const BODY_BYTES_MAX = 2 * 1024 * 1024;
 /** Maximum number of requests whose response has not been sent completely, shared among the users. */
 const PENDING_MAX = 64;
+/** Streams have their own limit, because they stay open and hold on to results. A download counts as several. */
+const STREAMS_MAX = 32;
+const STREAM_WEIGHTS: ReadonlyMap<string, number> = new Map([
+  ["watch", 2],
+  ["csv", 4],
+]);
 /** How long a client may take to send a request or to read a piece of a response. It exceeds the keep-alive timeout. */
 const CLIENT_MS_MAX = 90_000;
 
@@ -67,6 +73,7 @@ const NO_CHUNKS = errorPiece(
 export class ConsoleHttp implements PageHandler {
   readonly #backend: ConsoleBackend;
   readonly #pending = new UserLimit(PENDING_MAX);
+  readonly #streams = new UserLimit(STREAMS_MAX);
   readonly #deadlines = new WeakMap<Socket, NodeJS.Timeout>();
   /** The files that exist. They are cached because anyone can request them. */
   readonly #files = new Map<string, Promise<Buffer | null>>();
@@ -96,22 +103,27 @@ export class ConsoleHttp implements PageHandler {
     if (request.method !== "POST" || !path.startsWith(API)) return refuse(response, NOT_FOUND);
     if (!isFromOwnPage(request.headers)) return refuse(response, CROSS_SITE);
     if (request.httpVersion === "1.0" && path === `${API}csv`) return refuse(response, NO_CHUNKS);
+    // Browsers never pipeline requests, and a queued response would not emit "close" when its connection ends.
+    if (response.socket === null) return void request.socket.destroy();
     const closed = new AbortController();
     response.once("close", () => closed.abort());
     const { signal } = closed;
     const caller = await authenticate();
     if (signal.aborted) return;
     if (!("role" in caller)) return refuse(response, errorPiece(caller));
-    if (this.#pending.isExceeded(caller.user, 1)) {
-      return refuse(response, errorPiece(overloaded("consoleRequests", PENDING_MAX)));
-    }
-    this.#pending.add(caller.user, 1);
-    signal.addEventListener("abort", () => this.#pending.add(caller.user, -1));
+    const name = path.slice(API.length);
+    const weight = STREAM_WEIGHTS.get(name) ?? 1;
+    const [limit, max] = STREAM_WEIGHTS.has(name)
+      ? [this.#streams, STREAMS_MAX / weight]
+      : [this.#pending, PENDING_MAX];
+    if (limit.isExceeded(caller.user, weight))
+      return refuse(response, errorPiece(overloaded("consoleRequests", max)));
+    limit.add(caller.user, weight);
+    signal.addEventListener("abort", () => limit.add(caller.user, -weight));
     try {
       const body = await receive(request);
       if (typeof body !== "string") return refuse(response, errorPiece(body));
-      const call = { name: path.slice(API.length), body, caller };
-      await this.#send(this.#backend.answer(call, signal), response, signal);
+      await this.#send(this.#backend.answer({ name, body, caller }, signal), response, signal);
     } catch {
       // The client has left, or the response broke off. Omitting the last chunk tells the client that it is incomplete.
       response.destroy();

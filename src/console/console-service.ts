@@ -20,7 +20,7 @@ import {
   jsonPiece,
 } from "./console-answer.ts";
 import type { ConsoleCalls, FaultAction, Playground } from "./protocol.ts";
-import { csvOf, jobsOf, planOf, rowsOf, runSql, schemaOf, watchSql } from "./sql-calls.ts";
+import { csvOf, isQuery, jobsOf, planOf, rowsOf, runSql, schemaOf, watchSql } from "./sql-calls.ts";
 
 /** The failure buttons of `balsa cluster`. */
 export interface PlaygroundControls {
@@ -37,6 +37,8 @@ export type ConsoleHost =
   | { readonly node: null; readonly playground: PlaygroundControls };
 
 interface Context extends Pick<CallerClients, "admin" | "poller"> {
+  readonly clients: CallerClients;
+  readonly signal: AbortSignal;
   readonly caller: ConsoleCaller;
   /** Its calls are cancelled when the request is aborted. */
   readonly db: Database;
@@ -49,11 +51,14 @@ type Calls<Name extends keyof ConsoleCalls> = {
 };
 
 const ID = integer(0, Number.MAX_SAFE_INTEGER);
+const SESSION = integer(1, Number.MAX_SAFE_INTEGER);
 const ROWS = integer(1, 10_000);
 /** The last moment that a Date can represent. */
 const TIME = integer(0, 8.64e15);
 const QUERY = { sql: STRING, consistency: v.optional(oneOf(CONSISTENCIES), "linearizable") };
 const SQL = { ...QUERY, maxRows: v.optional(ROWS, 1_000) };
+/** Limits how much of a response a node's main thread holds for a slow client. It never splits a character. */
+const SLICE = /.{1,32768}/gsu;
 const FAULTS: readonly FaultAction[] = ["kill", "restart", "pause", "resume", "isolate", "heal"];
 
 export class ConsoleService implements ConsoleBackend {
@@ -77,9 +82,10 @@ export class ConsoleService implements ConsoleBackend {
       const { admin, poller } = clients;
       const db = clients.database(caller.clientAddress).with({ signal });
       const fields: Context["fields"] = (entries) => parseStrictOptions(name, entries, request);
-      for await (const piece of this.#pieces(name, { admin, poller, caller, db, fields })) {
+      const context = { admin, poller, clients, signal, caller, db, fields };
+      for await (const piece of this.#pieces(name, context)) {
         hasStarted = true;
-        yield piece;
+        for (const [text] of piece.text.matchAll(SLICE)) yield { ...piece, text };
       }
     } catch (error) {
       if (hasStarted) throw error;
@@ -130,7 +136,14 @@ function commonCalls(
     transfer: async ({ admin, fields }) => ({
       leader: await admin.transferLeadership(fields({ to: ID }).to),
     }),
-    sql: ({ db, fields }) => runSql(db, fields(SQL)),
+    prepare: async ({ clients, fields }) =>
+      isQuery(fields({ sql: STRING }).sql) ? {} : { session: await clients.reserveSession() },
+    sql: ({ db, clients, caller, signal, fields }) => {
+      const { session, ...request } = fields({ ...SQL, session: v.exactOptional(SESSION) });
+      if (session === undefined) return runSql(db, request);
+      const write = (own: Database) => runSql(own.with({ signal }), request);
+      return clients.inSession(session, caller.clientAddress, write);
+    },
     plan: async ({ db, fields }) => ({ steps: await planOf(db, fields({ sql: STRING }).sql) }),
     schema: async ({ db }) => ({ tables: await schemaOf(db) }),
     rows: ({ db, fields }) => {

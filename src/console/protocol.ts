@@ -23,7 +23,12 @@ export interface ConsoleCalls {
   transfer: { request: { to: number }; response: { leader: number } };
 
   /** Runs one statement, or a script as one atomic write. Scripts and writes require the `write` role. */
-  sql: { request: SqlRequest; response: SqlResponse };
+  sql: { request: SqlRequest & { session?: number }; response: SqlResponse };
+  /**
+   * Returns a new session to pass to `sql`, unless the SQL only reads. Browsers resend a request if its connection breaks, and
+   * the session keeps that from repeating the write.
+   */
+  prepare: { request: { sql: string }; response: { session?: number } };
   /** Returns the query plan of one statement without running it. */
   plan: { request: { sql: string }; response: { steps: PlanStep[] } };
   /** Lists the tables and views by name. It reads from any node, and therefore works without a leader. */
@@ -176,7 +181,8 @@ export interface RequestCounters {
 /**
  * A SQLite value. A JSON string is always TEXT. Numbers are sent as text, which preserves 64-bit integers and distinguishes
  * `{ integer: "1" }` from `{ real: "1.0" }`. Infinite values are `{ real: "Inf" }` and `{ real: "-Inf" }`. A blob is hexadecimal.
- * Text and blobs over 8 KiB are shortened: `bytes` is the full size, and the CSV download has the full value.
+ * Text and blobs over 8 KiB are shortened, and smaller ones in very wide rows.
+ * `bytes` is the full size, and the CSV download has the full value.
  */
 export type ConsoleValue =
   | null
@@ -217,7 +223,7 @@ export interface SqlResult {
   changes: number;
 }
 
-/** `alive` is sent every 15 s, so that proxies keep the connection open. */
+/** `alive` is sent every 3 s, so that proxies keep the connection open and the page notices a server that hangs. */
 export type WatchEvent =
   | { kind: "result"; response: SqlResponse }
   | { kind: "alive" }

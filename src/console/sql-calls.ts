@@ -8,6 +8,7 @@ import { JOB_STATES } from "../jobs/job.ts";
 import { COUNT, isWithoutJobTables } from "../jobs/job-tables.ts";
 import { controlOf } from "../model/control-statement.ts";
 import { BalsaError, SqlError, toFailure } from "../model/errors.ts";
+import { limitExceeded } from "../model/limits.ts";
 import type { StatementResult } from "../model/result.ts";
 import { splitStatements } from "../model/tokenizer.ts";
 import type { Value } from "../model/value.ts";
@@ -27,15 +28,21 @@ import type {
 } from "./protocol.ts";
 import { BoundedRows, csvField, csvLines } from "./sql-values.ts";
 
-const ALIVE_MS = 15_000;
+const ALIVE_MS = 3_000;
 /** The approximate number of characters in each piece of a CSV download. */
 const CSV_PIECE_LENGTH = 64 * 1024;
+const CSV_ROW_LENGTH_MAX = 16 * 1024 * 1024;
 const JOBS_MAX = 50;
 const PAYLOAD_LENGTH_MAX = 8_192;
 
 /** Returns a view whose rows are arrays, and whose numbers are always REAL values. */
 function exact(db: Database, { consistency }: Pick<SqlRequest, "consistency">): Database {
   return db.with({ consistency, raw: true, integers: "bigint" });
+}
+
+/** Whether the SQL is a single query. Anything else runs as a write. */
+export function isQuery(sql: string): boolean {
+  return splitStatements(sql).length === 1 && routeOf(sql) === "read";
 }
 
 /** Runs one statement, or a script as one atomic write, like `balsa sql`. */
@@ -47,7 +54,7 @@ export async function runSql(given: Database, request: SqlRequest): Promise<SqlR
   const [first, ...others] = splitStatements(sql);
   if (first === undefined)
     throw new BalsaError("INVALID_ARGUMENT", "there is no SQL statement to run");
-  if (others.length === 0 && routeOf(sql) === "read") {
+  if (isQuery(sql)) {
     const source = db.prepare<Value[]>(sql).iterate();
     const taken = await bounded.take(source);
     const { node = null, lagMs = null, index = 0 } = source.served ?? {};
@@ -153,6 +160,8 @@ export async function* csvOf(
     const fields = row.map(csvField);
     rows.push(fields);
     for (const field of fields) length += 1 + (field?.length ?? 0);
+    if (length > CSV_ROW_LENGTH_MAX)
+      throw limitExceeded("csvRowLength", CSV_ROW_LENGTH_MAX, "a row", "select fewer columns");
     if (length >= CSV_PIECE_LENGTH) yield piece();
   }
   yield piece();

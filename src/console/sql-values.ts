@@ -6,6 +6,8 @@ import type { ConsoleValue, SqlResult } from "./protocol.ts";
 
 /** Longer text and blobs are shortened. */
 const VALUE_BYTES_MAX = 8 * 1024;
+/** The values of a wide row share this many bytes. */
+const ROW_BYTES_MAX = 32 * VALUE_BYTES_MAX;
 /** No row is added once a response has this many characters. */
 const RESPONSE_LENGTH_MAX = 4 * 1024 * 1024;
 
@@ -26,7 +28,8 @@ export class BoundedRows {
     for await (const row of source) {
       if (rows.length === this.#rowsMax || this.#length >= RESPONSE_LENGTH_MAX)
         return { rows, truncated: true };
-      const encoded = row.map(encodeValue);
+      const bytesMax = Math.min(VALUE_BYTES_MAX, Math.floor(ROW_BYTES_MAX / row.length));
+      const encoded = row.map((value) => encodeValue(value, bytesMax));
       this.#length += JSON.stringify(encoded).length;
       rows.push(encoded);
     }
@@ -34,17 +37,17 @@ export class BoundedRows {
   }
 }
 
-function encodeValue(value: Value): ConsoleValue {
+function encodeValue(value: Value, bytesMax: number): ConsoleValue {
   if (value === null) return null;
   if (typeof value === "bigint") return { integer: `${value}` };
   if (typeof value === "number") return { real: realText(value) };
   const bytes = Buffer.byteLength(value);
-  const truncated = bytes > VALUE_BYTES_MAX;
+  const truncated = bytes > bytesMax;
   if (typeof value !== "string")
-    return { blob: hexOf(value.subarray(0, VALUE_BYTES_MAX)), bytes, truncated };
+    return { blob: hexOf(value.subarray(0, bytesMax)), bytes, truncated };
   if (!truncated) return value;
   // `encodeInto` never splits a character.
-  const { read } = new TextEncoder().encodeInto(value, new Uint8Array(VALUE_BYTES_MAX));
+  const { read } = new TextEncoder().encodeInto(value, new Uint8Array(bytesMax));
   return { text: value.slice(0, read), bytes, truncated };
 }
 

@@ -2,7 +2,7 @@
 
 import { once } from "node:events";
 import { createServer, get, type IncomingMessage } from "node:http";
-import type { AddressInfo } from "node:net";
+import { type AddressInfo, connect } from "node:net";
 import { expect, onTestFinished, test } from "vitest";
 import { type ConsoleBackend, jsonPiece } from "../../src/console/console-answer.ts";
 import { ConsoleHttp } from "../../src/console/console-http.ts";
@@ -90,13 +90,36 @@ test("a response that breaks off fails in the client instead of looking complete
   await expect(body.text()).rejects.toThrow();
 });
 
-test("requests beyond the limit are refused until a pending one is aborted", async () => {
-  const { page } = await serve(async function* ({ name }, signal) {
+test.each([
+  ["sql", 64],
+  ["watch", 16],
+  ["csv", 8],
+])("%s requests beyond %i are refused until a pending one is aborted", async (name, count) => {
+  const { page } = await serve(async function* (_call, signal) {
     yield jsonPiece({});
-    if (name === "watch") await once(signal, "abort");
+    await once(signal, "abort");
   });
-  const open = await Promise.all(Array.from({ length: 64 }, () => page.post("watch", {})));
-  await expect(page.call("session", {})).rejects.toMatchObject({ code: "OVERLOADED" });
+  const open = await Promise.all(Array.from({ length: count }, () => page.post(name, {})));
+  const status = async () => {
+    const { statusCode, body } = await page.post(name, {});
+    body.on("error", () => {}).destroy();
+    return statusCode;
+  };
+  expect(await status()).toBe(503);
   for (const { body } of open) body.on("error", () => {}).destroy();
-  await expect.poll(() => page.call("session", {})).toEqual({});
+  await expect.poll(status).toBe(200);
+});
+
+test("pipelined requests close the connection, and none of them stays pending", async () => {
+  const signals: AbortSignal[] = [];
+  const { port } = await serve(async function* (_call, signal) {
+    signals.push(signal);
+    await once(signal, "abort");
+    yield jsonPiece({});
+  });
+  const headers = "Host: a\r\nContent-Type: application/json\r\nContent-Length: 2";
+  const socket = connect(port, "127.0.0.1").resume();
+  socket.write(`POST /console/api/watch HTTP/1.1\r\n${headers}\r\n\r\n{}`.repeat(3));
+  await once(socket, "close");
+  await expect.poll(() => signals.every(({ aborted }) => aborted)).toBe(true);
 });

@@ -552,6 +552,7 @@ test("a status response survives a round trip", () => {
     archive: { archivedIndex: 5, lagMs: 6 },
     caller: { user: "shop", role: "write" },
     problems: [{ code: "A", severity: "warning", message: "b", fix: "c", runbook: "d" }],
+    usage: undefined,
   };
   expect(StatusResponseCodec.decode(StatusResponseCodec.encode(status))).toStrictEqual(status);
   expect(() => StatusResponseCodec.decode(Buffer.from([0xff]))).toThrow(BalsaError);

@@ -1,6 +1,12 @@
 /** Calls the console's server, as ../protocol.ts describes. */
 
-import type { ConsoleCalls, ConsoleError, ConsoleStreams, WatchEvent } from "../protocol.ts";
+import type {
+  ConsoleCalls,
+  ConsoleError,
+  ConsoleStreams,
+  SqlRequest,
+  WatchEvent,
+} from "../protocol.ts";
 
 type Calls = ConsoleCalls & ConsoleStreams;
 
@@ -8,6 +14,9 @@ type Calls = ConsoleCalls & ConsoleStreams;
 export const TOKEN_KEY = "balsa.token";
 /** Dispatched on `window` when the server asks for a token. */
 export const UNAUTHENTICATED = "balsa:unauthenticated";
+
+/** A live query fails if the server sends nothing for this long. */
+const SILENCE_MS_MAX = 10_000;
 
 export class CallError extends Error {
   readonly facts: ConsoleError;
@@ -54,6 +63,12 @@ export async function call<Name extends keyof ConsoleCalls>(
   }
 }
 
+/** Runs a query, or a write exactly once. */
+export async function runSql(request: SqlRequest, signal: AbortSignal) {
+  const prepared = await call("prepare", { sql: request.sql }, signal);
+  return await call("sql", { ...request, ...prepared }, signal);
+}
+
 /** Saves the file only if all of it has arrived. */
 export async function downloadCsv(request: Calls["csv"]["request"], signal: AbortSignal) {
   try {
@@ -71,8 +86,12 @@ export async function* watch(request: Calls["watch"]["request"], signal: AbortSi
   try {
     const { body } = await post("watch", request, signal);
     const reader = body?.pipeThrough(new TextDecoderStream()).getReader();
+    const read = () => {
+      const timer = setTimeout(() => reader?.cancel(), SILENCE_MS_MAX);
+      return reader?.read().finally(() => clearTimeout(timer));
+    };
     let pending = "";
-    for (let part = await reader?.read(); part?.done === false; part = await reader?.read()) {
+    for (let part = await read(); part?.done === false; part = await read()) {
       const lines = (pending + part.value).split("\n");
       pending = lines.pop() ?? "";
       for (const event of lines.map((line): WatchEvent => JSON.parse(line))) {

@@ -66,6 +66,28 @@ describe("the console of a secured node", () => {
     await expect.poll(async () => (await as.read.call("cluster", {})).leader?.id).toBe(leader);
   });
 
+  test("a write that is resent to another node takes effect once", async () => {
+    const sql = "INSERT INTO t VALUES (random()) RETURNING a";
+    const token = await cluster.admin.addToken("the-write");
+    const other = ConsoleClient.of(cluster.node(2).endpoint, { token, dir: cluster.dir });
+    const request = { sql, ...(await as.write.call("prepare", { sql })) };
+    const { results } = await as.write.call("sql", request);
+    expect((await other.call("sql", request)).results).toEqual(results);
+    await expect(as.read.call("prepare", { sql })).rejects.toMatchObject(DENIED);
+    await expect(as.read.call("sql", request)).rejects.toMatchObject(DENIED);
+    expect(await as.read.call("prepare", { sql: "SELECT 1" })).toEqual({});
+  });
+
+  test("one wide row cannot exceed the size of a response or of a CSV line", async () => {
+    const wide = (length: number) =>
+      `WITH a(v) AS MATERIALIZED (SELECT printf('%.${length}c', char(1))) SELECT ${Array(1_000).fill("v")} FROM a`;
+    const response = await as.read.call("sql", { sql: wide(8_000) });
+    expect(JSON.stringify(response).length).toBeLessThan(2_000_000);
+    expect(response.results[0]?.rows[0]?.[0]).toMatchObject({ bytes: 8_000, truncated: true });
+    const { body } = await as.read.post("csv", { sql: wide(17_000) });
+    expect(await body.json()).toMatchObject({ error: { code: "LIMIT_EXCEEDED" } });
+  });
+
   test("a node has no failure endpoints, even for an administrator", async () => {
     await expect(as.admin.call("fault", { node: 2, action: "kill" })).rejects.toMatchObject({
       status: 404,

@@ -99,6 +99,36 @@ describe("the console of balsa cluster", { tags: ["chromium"] }, () => {
     expect(await page.getByRole("alert").textContent()).toContain("no such table: nowhere");
   });
 
+  test("a write runs once if its request is resent or its key is held down", async () => {
+    await db.exec("CREATE TABLE once (a)");
+    await page.route("**/api/sql", async (route) => {
+      await route.fetch();
+      await route.continue();
+    });
+    await visit(page, "SQL");
+    await typeSql(page, "INSERT INTO once VALUES (1) RETURNING 'inserted'");
+    await page.keyboard.down("Control");
+    await page.keyboard.down("Enter");
+    await shows(page, "Result", "inserted");
+    await page.keyboard.down("Enter");
+    await page.keyboard.up("Enter");
+    await page.keyboard.up("Control");
+    await page.unroute("**/api/sql");
+    await runSql(page, "SELECT 'rows: ' || count(*) FROM once");
+    await shows(page, "Result", "rows: 1");
+  });
+
+  test("a live query fails when its server falls silent", async () => {
+    await page.clock.install();
+    await page.reload();
+    await visit(page, "SQL");
+    await typeSql(page, "SELECT 'current'");
+    await page.getByLabel("Live").check();
+    await shows(page, "Result", "current");
+    await page.clock.fastForward(11_000);
+    await expect.poll(() => page.getByLabel("Live").isChecked()).toBe(false);
+  });
+
   test("a live query follows writes, and a hidden tab makes no requests", async () => {
     await db.exec("CREATE TABLE score (points); INSERT INTO score VALUES ('first')");
     await page.clock.install();

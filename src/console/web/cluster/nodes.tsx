@@ -20,6 +20,7 @@ function describe(cluster: ConsoleCluster, node: ConsoleNode): [string, Tone, Ic
   if (cluster.leader?.id === node.id) return ["Leader", "leader", "crown"];
   const { role } = node.state;
   if (role === "leader") return ["Former leader", "warn", null];
+  if (role === "blank") return ["Starting", "warn", null];
   if (role !== "follower") return [capitalize(role), role === "halted" ? "bad" : "warn", null];
   return [node.membership === "learner" ? "Learner" : "Follower", "accent", null];
 }

@@ -4,7 +4,7 @@ import { acceptCompletion, autocompletion, closeBrackets } from "@codemirror/aut
 import { defaultKeymap, history, historyKeymap } from "@codemirror/commands";
 import { SQLite, sql } from "@codemirror/lang-sql";
 import { bracketMatching, HighlightStyle, syntaxHighlighting } from "@codemirror/language";
-import { Compartment } from "@codemirror/state";
+import { Compartment, Prec } from "@codemirror/state";
 import { EditorView, keymap, lineNumbers, placeholder } from "@codemirror/view";
 import { tags } from "@lezer/highlight";
 import { useEffect, useLayoutEffect, useRef } from "preact/hooks";
@@ -59,6 +59,14 @@ interface Props {
   readonly onRun: () => void;
 }
 
+/** Holding the key down would run a write repeatedly. */
+const IGNORE_HELD_RUN_KEY = Prec.highest(
+  EditorView.domEventHandlers({
+    keydown: ({ repeat, key, ctrlKey, metaKey }) =>
+      repeat && key === "Enter" && (ctrlKey || metaKey),
+  }),
+);
+
 export function Editor(props: Props) {
   const host = useRef<HTMLDivElement>(null);
   const view = useRef<EditorView>(null);
@@ -73,6 +81,7 @@ export function Editor(props: Props) {
       return true;
     };
     const extensions = [
+      IGNORE_HELD_RUN_KEY,
       // Tab only accepts a completion. Otherwise it leaves the editor, which keyboard users rely on.
       keymap.of([
         { key: "Mod-Enter", run },
