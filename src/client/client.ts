@@ -555,7 +555,7 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
 
   /** Makes a new client use a reserved session. If several clients adopt it and send the same write, it takes effect once. */
   adoptSession(id: number): void {
-    this.#writes.opened(id);
+    this.#writes.adopt(id);
   }
 
   #openSession(

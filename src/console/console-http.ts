@@ -50,7 +50,7 @@ const COMMON_HEADERS = new Map([
 /** Twice the maximum size of a script, to allow for JSON's escapes. */
 const BODY_BYTES_MAX = 2 * 1024 * 1024;
 /** Maximum number of requests whose response has not been sent completely, shared among the users. */
-const PENDING_MAX = 64;
+const PENDING_MAX = 32;
 /** Streams have their own limit, because they stay open and hold on to results. A download counts as several. */
 const STREAMS_MAX = 32;
 const STREAM_WEIGHTS: ReadonlyMap<string, number> = new Map([

@@ -32,6 +32,7 @@ const ALIVE_MS = 3_000;
 /** The approximate number of characters in each piece of a CSV download. */
 const CSV_PIECE_LENGTH = 64 * 1024;
 const CSV_ROW_LENGTH_MAX = 16 * 1024 * 1024;
+const NAME_LENGTH_MAX = 200;
 const JOBS_MAX = 50;
 const PAYLOAD_LENGTH_MAX = 8_192;
 
@@ -78,7 +79,14 @@ function columnsOf({
   columns,
   types,
 }: Pick<StatementResult, "columns" | "types">): SqlResult["columns"] {
-  return columns.map((name, at) => ({ name, type: types[at] ?? null }));
+  return columns.map((name, at) => {
+    const type = types[at] ?? null;
+    return { name: shorten(name, NAME_LENGTH_MAX), type: type && shorten(type, NAME_LENGTH_MAX) };
+  });
+}
+
+function shorten(text: string, lengthMax: number): string {
+  return text.length > lengthMax ? `${text.slice(0, lengthMax)}…` : text;
 }
 
 /** Returns the only statement of `sql`. @throws BalsaError INVALID_ARGUMENT */
@@ -241,9 +249,7 @@ export async function jobsOf(db: Database, filter: JobsRequest): Promise<Console
     byName.set(name, { ...(byName.get(name) ?? none), [state]: count });
   const jobs = found.slice(0, JOBS_MAX).map((job) => {
     const { id, name, state, key, failures, maxAttempts, progress, error } = job;
-    const json = JSON.stringify(job.payload);
-    const payload =
-      json.length > PAYLOAD_LENGTH_MAX ? `${json.slice(0, PAYLOAD_LENGTH_MAX)}…` : json;
+    const payload = shorten(JSON.stringify(job.payload), PAYLOAD_LENGTH_MAX);
     const times = { runAtMs: job.runAt.getTime(), finishedAtMs: job.finishedAt?.getTime() ?? null };
     return { id, name, state, key, payload, failures, maxAttempts, progress, error, ...times };
   });

@@ -1,6 +1,5 @@
 /** Encodes SQLite values for the console, as JSON and as CSV. Integers must have been read as bigints. */
 
-import { stringify } from "csv-stringify/sync";
 import type { Value } from "../model/value.ts";
 import type { ConsoleValue, SqlResult } from "./protocol.ts";
 
@@ -53,7 +52,13 @@ function encodeValue(value: Value, bytesMax: number): ConsoleValue {
 
 /** Formats rows as CSV lines. Empty text is quoted to distinguish it from NULL. */
 export function csvLines(rows: (string | null)[][]): string {
-  return stringify(rows, { quoted_match: /^$|\r/ });
+  return rows.map((row) => `${row.map(quoted).join()}\n`).join("");
+}
+
+/** Escapes in slices. csv-stringify needs more than the thread's heap for a field with millions of quotes. */
+function quoted(field: string | null): string {
+  if (field === null || !/^$|[",\r\n]/.test(field)) return field ?? "";
+  return `"${field.replace(/.{1,32768}/gs, (slice) => slice.split('"').join('""'))}"`;
 }
 
 export function csvField(value: Value): string | null {

@@ -137,7 +137,7 @@ export class Worker {
         await this.#round().finally(() => this.#passSuspectTurn());
       } catch (error) {
         onError(error);
-        if (isConstraintError(error)) await this.#sendOutcomesSeparately();
+        if (isRejection(error)) await this.#sendOutcomesSeparately();
         // Jobs that could not be released restart when their leases expire.
         if (performance.now() >= this.#graceEndsAt) break;
         this.#pollAt = 0;
@@ -336,7 +336,7 @@ export class Worker {
       try {
         await this.#db.batch(outcomeStatements([[attempt, outcome]]));
       } catch (error) {
-        if (!isConstraintError(error)) return;
+        if (!isRejection(error)) return;
         if (outcome.kind === "completed") {
           this.#ended.set(attempt, this.#failure(error, attempt.number));
           continue;
@@ -442,10 +442,9 @@ function describe(thrown: unknown): string {
   return Buffer.from(text.slice(0, ERROR_LENGTH_MAX)).toString();
 }
 
-function isConstraintError(error: unknown): boolean {
-  return (
-    error instanceof Error && "code" in error && `${error.code}`.startsWith("SQLITE_CONSTRAINT")
-  );
+/** Whether the data caused the error, so that sending the same statements again would not help. */
+function isRejection(error: unknown): boolean {
+  return /^SQLITE_(CONSTRAINT|ERROR|MISMATCH|TOOBIG)/.test((error as { code?: string }).code ?? "");
 }
 
 function lostError({ id }: Attempt): BalsaError {

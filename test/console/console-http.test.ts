@@ -91,7 +91,7 @@ test("a response that breaks off fails in the client instead of looking complete
 });
 
 test.each([
-  ["sql", 64],
+  ["sql", 32],
   ["watch", 16],
   ["csv", 8],
 ])("%s requests beyond %i are refused until a pending one is aborted", async (name, count) => {

@@ -259,19 +259,25 @@ describe("working", () => {
     expect((await workManually("a", { concurrency: 2 }).attempt(1)).id).toBe(2);
   });
 
-  test("a job whose completion a trigger rejects fails, and the others complete", async () => {
-    await jobs.addMany("a", Array(3).fill({ payload: 1, maxAttempts: 1 }));
-    local.sqlite.exec(`CREATE TRIGGER veto AFTER UPDATE ON db_job WHEN new.id = 1 AND new.state = 'completed'
-      BEGIN SELECT raise(ABORT, 'vetoed'); END`);
-    jobs.work("a", { concurrency: 2 }, () => {});
-    await reaches(3, "completed");
-    expect(await jobs.list()).toMatchObject([
-      { state: "completed" },
-      { state: "completed" },
-      { state: "failed", error: expect.stringContaining("vetoed") },
-    ]);
-    expect(errors.splice(0)).toMatchObject([{ message: "vetoed" }]);
-  });
+  test.each([
+    ["raise(ABORT, 'vetoed')", "vetoed"],
+    ["json('{')", "malformed JSON"],
+  ])(
+    "a job whose completion a trigger rejects with %s fails, and the others complete",
+    async (veto, message) => {
+      await jobs.addMany("a", Array(3).fill({ payload: 1, maxAttempts: 1 }));
+      local.sqlite.exec(`CREATE TRIGGER veto AFTER UPDATE ON db_job WHEN new.id = 1 AND new.state = 'completed'
+      BEGIN SELECT ${veto}; END`);
+      jobs.work("a", { concurrency: 2 }, () => {});
+      await reaches(3, "completed");
+      expect(await jobs.list()).toMatchObject([
+        { state: "completed" },
+        { state: "completed" },
+        { state: "failed", error: expect.stringContaining(message) },
+      ]);
+      expect(errors.splice(0)).toMatchObject([{ message }]);
+    },
+  );
 
   test("a job fails after five expired leases in a row", async () => {
     const { id } = await jobs.add("a", 1);

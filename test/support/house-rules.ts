@@ -100,7 +100,7 @@ const ARROWS: { readonly [module: string]: Arrows } = {
       "rpc/http/allowed-hosts.ts",
     ],
     types: ["rpc", "testing"],
-    packages: ["csv-stringify", "valibot"],
+    packages: ["valibot"],
   },
   // The console's page runs in a browser. Its packages are bundled at build time.
   "console/web": {

@@ -17,6 +17,7 @@ export class WriteQueue {
   readonly #owner: WriteQueueOwner;
   #session: Session | null = null;
   #isOpening = false;
+  #isAdopted = false;
   readonly #waiting = new Set<NumberedCall>();
 
   constructor(owner: WriteQueueOwner) {
@@ -52,6 +53,7 @@ export class WriteQueue {
 
   /** Moves a write from an expired session to a new one. Returns false instead if the write may already have been applied. */
   sessionExpired(call: NumberedCall): boolean {
+    if (this.#isAdopted) return false;
     const expired = call.session;
     if (expired === this.#session) this.#session = null;
     // Beginning a transaction has no effect, so it is always safe to retry.
@@ -66,6 +68,12 @@ export class WriteQueue {
     this.#isOpening = false;
     this.#session = new Session(id);
     this.#pump();
+  }
+
+  /** Uses a session that other clients may use too. It is never replaced, because they may have applied the same write. */
+  adopt(id: number): void {
+    this.#isAdopted = true;
+    this.opened(id);
   }
 
   /** Handles a timeout while opening the session. Retries on behalf of the writes whose deadlines have not expired. */

@@ -18,6 +18,9 @@ export const UNAUTHENTICATED = "balsa:unauthenticated";
 /** A live query fails if the server sends nothing for this long. */
 const SILENCE_MS_MAX = 10_000;
 
+/** The errors that the SQL itself causes, so that no copy of the request can have succeeded. */
+const SQL_FAULT = /^(SQLITE_|REFUSED|INVALID_ARGUMENT|LIMIT_EXCEEDED)/;
+
 export class CallError extends Error {
   readonly facts: ConsoleError;
 
@@ -66,7 +69,12 @@ export async function call<Name extends keyof ConsoleCalls>(
 /** Runs a query, or a write exactly once. */
 export async function runSql(request: SqlRequest, signal: AbortSignal) {
   const prepared = await call("prepare", { sql: request.sql }, signal);
-  return await call("sql", { ...request, ...prepared }, signal);
+  return await call("sql", { ...request, ...prepared }, signal).catch(({ facts }: CallError) => {
+    const isCertain = prepared.session === undefined || SQL_FAULT.test(facts.code);
+    if (isCertain || facts.outcome !== "not-applied") throw new CallError(facts);
+    // The server knows only about its own copy of the request, and the browser may have sent another one before.
+    throw new CallError({ ...facts, outcome: "unknown", message: "The write was not confirmed." });
+  });
 }
 
 /** Saves the file only if all of it has arrived. */

@@ -73,6 +73,9 @@ describe("the console of a secured node", () => {
     const request = { sql, ...(await as.write.call("prepare", { sql })) };
     const { results } = await as.write.call("sql", request);
     expect((await other.call("sql", request)).results).toEqual(results);
+    await expect(other.call("sql", { sql, session: 1e9 })).rejects.toMatchObject({
+      code: "SESSION_EXPIRED",
+    });
     await expect(as.read.call("prepare", { sql })).rejects.toMatchObject(DENIED);
     await expect(as.read.call("sql", request)).rejects.toMatchObject(DENIED);
     expect(await as.read.call("prepare", { sql: "SELECT 1" })).toEqual({});
@@ -86,6 +89,19 @@ describe("the console of a secured node", () => {
     expect(response.results[0]?.rows[0]?.[0]).toMatchObject({ bytes: 8_000, truncated: true });
     const { body } = await as.read.post("csv", { sql: wide(17_000) });
     expect(await body.json()).toMatchObject({ error: { code: "LIMIT_EXCEEDED" } });
+  });
+
+  test("a download escapes its fields, even one with millions of quotes", async () => {
+    const download = async (sql: string) => (await as.read.post("csv", { sql })).body.text();
+    const fields = `'a,b' AS "x""y", '' AS e, NULL AS n, char(13) AS r, char(10) AS l`;
+    expect(await download(`SELECT ${fields}`)).toBe('"x""y",e,n,r,l\n"a,b","",,"\r","\n"\n');
+    const { length } = await download(`SELECT '€' || printf('%.16000000c', '"') AS a`);
+    expect(length).toBe(32_000_006);
+  });
+
+  test("a long column name is shortened", async () => {
+    const { results } = await as.read.call("sql", { sql: `SELECT 1 AS ${"a".repeat(1_000)}` });
+    expect(results[0]?.columns).toEqual([{ name: `${"a".repeat(200)}…`, type: null }]);
   });
 
   test("a node has no failure endpoints, even for an administrator", async () => {

@@ -118,6 +118,22 @@ describe("the console of balsa cluster", { tags: ["chromium"] }, () => {
     await shows(page, "Result", "rows: 1");
   });
 
+  test("a write whose resent request is refused has an unknown outcome", async () => {
+    await page.route("**/api/sql", async (route) => {
+      await route.fetch();
+      const error = {
+        code: "OVERLOADED",
+        message: "try again",
+        outcome: "not-applied",
+        statementIndex: null,
+      };
+      await route.fulfill({ status: 503, json: { error } });
+    });
+    await visit(page, "SQL");
+    await runSql(page, "CREATE TABLE resent (a)");
+    await expect.poll(() => page.getByRole("alert").textContent()).toMatch(/not confirmed.*may/s);
+  });
+
   test("a live query fails when its server falls silent", async () => {
     await page.clock.install();
     await page.reload();

@@ -92,7 +92,12 @@ export function SqlPage({ isShown }: { isShown: boolean }) {
       <div class="card">
         <Editor text={draft.text} schema={schema} onChange={onChange} onRun={onRun} />
         <footer>
-          <button type="button" class="button primary" disabled={isBlocked} onClick={onRun}>
+          <button
+            type="button"
+            class="button primary"
+            disabled={isBlocked}
+            onClick={({ detail: clicks }) => clicks < 2 && onRun()}
+          >
             <Icon name="play" />
             {draft.selected ? "Run selection" : "Run"}
           </button>
