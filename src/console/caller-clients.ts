@@ -31,6 +31,8 @@ export class CallerClients {
   readonly admin: ClusterAdmin;
   /** Like `admin`, but with a short deadline. */
   readonly poller: ClusterAdmin;
+  /** Like `poller`, but it never reuses a response. */
+  readonly verifier: ClusterAdmin;
   readonly #client: Client;
   readonly #options: ReturnType<typeof resolveConnectOptions>["call"];
 
@@ -39,6 +41,7 @@ export class CallerClients {
     const options = { endpoints, deadlineMs: DEADLINE_MS };
     this.admin = ClusterAdmin.through(calls, options);
     this.poller = ClusterAdmin.through(calls, { endpoints, deadlineMs: POLL_MS });
+    this.verifier = ClusterAdmin.through(new NodeCalls(tls), { endpoints, deadlineMs: POLL_MS });
     const { client, call } = resolveConnectOptions({
       ...options,
       limits: { resultBytes: RESULT_BYTES_MAX },
@@ -74,6 +77,7 @@ export class CallerClients {
 
   async close(): Promise<void> {
     this.admin.close();
+    this.verifier.close();
     await this.#client.close(0);
   }
 }

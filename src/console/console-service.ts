@@ -51,7 +51,7 @@ type Calls<Name extends keyof ConsoleCalls> = {
 };
 
 const ID = integer(0, Number.MAX_SAFE_INTEGER);
-const SESSION = integer(1, Number.MAX_SAFE_INTEGER);
+const SESSION = v.exactOptional(integer(1, Number.MAX_SAFE_INTEGER));
 const ROWS = integer(1, 10_000);
 /** The last moment that a Date can represent. */
 const TIME = integer(0, 8.64e15);
@@ -136,18 +136,18 @@ function commonCalls(
     transfer: async ({ admin, fields }) => ({
       leader: await admin.transferLeadership(fields({ to: ID }).to),
     }),
-    prepare: async ({ clients, fields }) =>
-      isQuery(fields({ sql: STRING }).sql) ? {} : { session: await clients.reserveSession() },
-    sql: ({ db, clients, caller, signal, fields }) => {
-      const { session, ...request } = fields({ ...SQL, session: v.exactOptional(SESSION) });
-      if (session === undefined) return runSql(db, request);
-      const write = (own: Database) => runSql(own.with({ signal }), request);
-      return clients.inSession(session, caller.clientAddress, write);
+    prepare: async ({ clients, fields }) => {
+      const { sql } = fields({ sql: v.exactOptional(STRING) });
+      return sql !== undefined && isQuery(sql) ? {} : { session: await clients.reserveSession() };
+    },
+    sql: (context) => {
+      const { session, ...request } = context.fields({ ...SQL, session: SESSION });
+      return inSession(context, session, (db) => runSql(db, request));
     },
     plan: async ({ db, fields }) => ({ steps: await planOf(db, fields({ sql: STRING }).sql) }),
     schema: async ({ db }) => ({ tables: await schemaOf(db) }),
     rows: ({ db, fields }) => {
-      const orderBy = v.exactOptional(v.object({ column: STRING, descending: BOOLEAN }));
+      const orderBy = v.exactOptional(v.object({ column: ID, descending: BOOLEAN }));
       return rowsOf(db, fields({ table: STRING, offset: ID, limit: ROWS, orderBy }));
     },
     activity: ({ poller }) => activityOf(poller),
@@ -162,15 +162,28 @@ function commonCalls(
         fields({ name: v.exactOptional(STRING), state, before: v.exactOptional(ID) }),
       );
     },
-    job: async ({ db, fields }) => {
-      const { id, action } = fields({ id: ID, action: oneOf(["retry", "cancel"] as const) });
-      return { changed: await new Jobs(db)[action](id) };
+    job: async (context) => {
+      const { id, action, session } = context.fields({
+        id: ID,
+        action: oneOf(["retry", "cancel"] as const),
+        session: SESSION,
+      });
+      return { changed: await inSession(context, session, (db) => new Jobs(db)[action](id)) };
     },
     backups: ({ admin }) => backupsOf(admin),
     "restore-command": async ({ admin, fields }) => ({
       command: await restoreCommand(admin, fields({ atMs: TIME }).atMs),
     }),
   };
+}
+
+function inSession<T>(
+  { db, clients, caller, signal }: Context,
+  session: number | undefined,
+  run: (db: Database) => Promise<T>,
+): Promise<T> {
+  if (session === undefined) return run(db);
+  return clients.inSession(session, caller.clientAddress, (own) => run(own.with({ signal })));
 }
 
 /** These are the only calls that no node can authorize, because they act on the nodes' processes. */

@@ -89,7 +89,11 @@ export class DevelopmentConsole {
   }
 
   /** Asks the nodes whose token this is. */
-  async #authenticate({ headers, socket }: IncomingMessage): Promise<ConsoleCaller | Failure> {
+  async #authenticate({
+    headers,
+    socket,
+    url = "",
+  }: IncomingMessage): Promise<ConsoleCaller | Failure> {
     const clientAddress = `${socket.remoteAddress}:${socket.remotePort}`;
     if (!this.#isSecured)
       return { user: ANONYMOUS, role: "admin", delegation: null, clientAddress };
@@ -97,7 +101,9 @@ export class DevelopmentConsole {
     if (!isToken(token)) return NO_TOKEN;
     const { clients, release } = this.#pool.lease(token);
     try {
-      const { nodes } = await clients.poller.status();
+      // No node checks the token again for a failure button, so a previous status is not enough.
+      const isButton = /^\/console\/api\/(fault|load)/.test(url);
+      const { nodes } = await (isButton ? clients.verifier : clients.poller).status();
       const refusals = nodes.flatMap(({ error }) =>
         error?.code === "UNAUTHENTICATED" ? error : [],
       );

@@ -25,10 +25,10 @@ export interface ConsoleCalls {
   /** Runs one statement, or a script as one atomic write. Scripts and writes require the `write` role. */
   sql: { request: SqlRequest & { session?: number }; response: SqlResponse };
   /**
-   * Returns a new session to pass to `sql`, unless the SQL only reads. Browsers resend a request if its connection breaks, and
+   * Returns a new session for `sql` or `job`, unless the SQL only reads. Browsers resend a request if its connection breaks, and
    * the session keeps that from repeating the write.
    */
-  prepare: { request: { sql: string }; response: { session?: number } };
+  prepare: { request: { sql?: string }; response: { session?: number } };
   /** Returns the query plan of one statement without running it. */
   plan: { request: { sql: string }; response: { steps: PlanStep[] } };
   /** Lists the tables and views by name. It reads from any node, and therefore works without a leader. */
@@ -42,7 +42,10 @@ export interface ConsoleCalls {
 
   jobs: { request: JobsRequest; response: ConsoleJobs };
   /** `changed` is false if the job's state does not allow the action. Requires the `write` role. */
-  job: { request: { id: number; action: "retry" | "cancel" }; response: { changed: boolean } };
+  job: {
+    request: { id: number; action: "retry" | "cancel"; session?: number };
+    response: { changed: boolean };
+  };
 
   /** Lists the archive, which can be slow, so do not poll it. Requires the `admin` role. */
   backups: { request: NoFields; response: ConsoleBackups };
@@ -253,8 +256,8 @@ export interface TableRowsRequest {
   offset: number;
   /** From 1 to 10,000. */
   limit: number;
-  /** By default, rows are in the order in which SQLite scans the table. */
-  orderBy?: { column: string; descending: boolean };
+  /** By default, rows are in the order in which SQLite scans the table. `column` is a position, starting at 0. */
+  orderBy?: { column: number; descending: boolean };
 }
 
 // Activity

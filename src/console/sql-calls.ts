@@ -8,7 +8,6 @@ import { JOB_STATES } from "../jobs/job.ts";
 import { COUNT, isWithoutJobTables } from "../jobs/job-tables.ts";
 import { controlOf } from "../model/control-statement.ts";
 import { BalsaError, SqlError, toFailure } from "../model/errors.ts";
-import { limitExceeded } from "../model/limits.ts";
 import type { StatementResult } from "../model/result.ts";
 import { splitStatements } from "../model/tokenizer.ts";
 import type { Value } from "../model/value.ts";
@@ -26,12 +25,11 @@ import type {
   TableRowsRequest,
   WatchEvent,
 } from "./protocol.ts";
-import { BoundedRows, csvField, csvLines } from "./sql-values.ts";
+import { BoundedRows, csvLine } from "./sql-values.ts";
 
 const ALIVE_MS = 3_000;
 /** The approximate number of characters in each piece of a CSV download. */
 const CSV_PIECE_LENGTH = 64 * 1024;
-const CSV_ROW_LENGTH_MAX = 16 * 1024 * 1024;
 const NAME_LENGTH_MAX = 200;
 const JOBS_MAX = 50;
 const PAYLOAD_LENGTH_MAX = 8_192;
@@ -155,24 +153,14 @@ export async function* csvOf(
   const source = exact(db, request)
     .prepare<Value[]>(onlyQuery(request.sql, "a CSV download"))
     .iterate();
-  const rows: (string | null)[][] = [];
-  let length = 0;
-  let hasHeader = false;
-  const piece = () => {
-    if (!hasHeader) rows.unshift([...source.columns]);
-    hasHeader = true;
-    length = 0;
-    return csvLines(rows.splice(0));
-  };
+  let piece: string | null = null;
   for await (const row of source) {
-    const fields = row.map(csvField);
-    rows.push(fields);
-    for (const field of fields) length += 1 + (field?.length ?? 0);
-    if (length > CSV_ROW_LENGTH_MAX)
-      throw limitExceeded("csvRowLength", CSV_ROW_LENGTH_MAX, "a row", "select fewer columns");
-    if (length >= CSV_PIECE_LENGTH) yield piece();
+    piece = (piece ?? csvLine(source.columns)) + csvLine(row);
+    if (piece.length < CSV_PIECE_LENGTH) continue;
+    yield piece;
+    piece = "";
   }
-  yield piece();
+  yield piece ?? csvLine(source.columns);
 }
 
 interface SchemaRow {
@@ -220,12 +208,10 @@ export function rowsOf(
   db: Database,
   { table, offset, limit, orderBy }: TableRowsRequest,
 ): Promise<SqlResponse> {
-  const quote = (name: string) => `"${name.replaceAll('"', '""')}"`;
-  // Without the table's name, SQLite could take an unknown column for a string.
-  const order =
-    orderBy &&
-    `ORDER BY ${quote(table)}.${quote(orderBy.column)} ${orderBy.descending ? "DESC" : "ASC"}`;
-  const sql = `SELECT * FROM ${quote(table)} ${order ?? ""} LIMIT ${limit + 1} OFFSET ${offset}`;
+  const order = orderBy
+    ? `ORDER BY ${orderBy.column + 1} ${orderBy.descending ? "DESC" : "ASC"}`
+    : "";
+  const sql = `SELECT * FROM "${table.replaceAll('"', '""')}" ${order} LIMIT ${limit + 1} OFFSET ${offset}`;
   return runSql(db, { sql, maxRows: limit });
 }
 

@@ -1,5 +1,6 @@
 /** Encodes SQLite values for the console, as JSON and as CSV. Integers must have been read as bigints. */
 
+import { limitExceeded } from "../model/limits.ts";
 import type { Value } from "../model/value.ts";
 import type { ConsoleValue, SqlResult } from "./protocol.ts";
 
@@ -9,6 +10,7 @@ const VALUE_BYTES_MAX = 8 * 1024;
 const ROW_BYTES_MAX = 32 * VALUE_BYTES_MAX;
 /** No row is added once a response has this many characters. */
 const RESPONSE_LENGTH_MAX = 4 * 1024 * 1024;
+const CSV_ROW_LENGTH_MAX = 16 * 1024 * 1024;
 
 /** Collects the rows of one response, up to a number of rows per result and a total size. */
 export class BoundedRows {
@@ -50,9 +52,12 @@ function encodeValue(value: Value, bytesMax: number): ConsoleValue {
   return { text: value.slice(0, read), bytes, truncated };
 }
 
-/** Formats rows as CSV lines. Empty text is quoted to distinguish it from NULL. */
-export function csvLines(rows: (string | null)[][]): string {
-  return rows.map((row) => `${row.map(quoted).join()}\n`).join("");
+/** Formats a row as CSV. Empty text is quoted to distinguish it from NULL. @throws BalsaError LIMIT_EXCEEDED */
+export function csvLine(row: readonly Value[]): string {
+  const fields = row.map(csvField);
+  if (fields.reduce((sum, field) => sum + (field?.length ?? 0), 0) > CSV_ROW_LENGTH_MAX)
+    throw limitExceeded("csvRowLength", CSV_ROW_LENGTH_MAX, "a row", "select fewer columns");
+  return `${fields.map(quoted).join()}\n`;
 }
 
 /** Escapes in slices. csv-stringify needs more than the thread's heap for a field with millions of quotes. */
@@ -61,7 +66,7 @@ function quoted(field: string | null): string {
   return `"${field.replace(/.{1,32768}/gs, (slice) => slice.split('"').join('""'))}"`;
 }
 
-export function csvField(value: Value): string | null {
+function csvField(value: Value): string | null {
   if (value === null || typeof value === "string") return value;
   if (typeof value === "number") return realText(value);
   return typeof value === "bigint" ? `${value}` : hexOf(value);

@@ -1,12 +1,6 @@
 /** Calls the console's server, as ../protocol.ts describes. */
 
-import type {
-  ConsoleCalls,
-  ConsoleError,
-  ConsoleStreams,
-  SqlRequest,
-  WatchEvent,
-} from "../protocol.ts";
+import type { ConsoleCalls, ConsoleError, ConsoleStreams, WatchEvent } from "../protocol.ts";
 
 type Calls = ConsoleCalls & ConsoleStreams;
 
@@ -18,8 +12,10 @@ export const UNAUTHENTICATED = "balsa:unauthenticated";
 /** A live query fails if the server sends nothing for this long. */
 const SILENCE_MS_MAX = 10_000;
 
-/** The errors that the SQL itself causes, so that no copy of the request can have succeeded. */
+/** The errors that the SQL itself causes. If an earlier copy of the request had succeeded, the SQL would not have run again. */
 const SQL_FAULT = /^(SQLITE_|REFUSED|INVALID_ARGUMENT|LIMIT_EXCEEDED)/;
+
+let pendingWrites = 0;
 
 export class CallError extends Error {
   readonly facts: ConsoleError;
@@ -37,9 +33,14 @@ async function post(name: keyof Calls, request: object, signal: AbortSignal | nu
   const body = JSON.stringify(request);
   const response = await fetch(`api/${name}`, { method: "POST", headers, body, signal });
   if (response.ok) return response;
-  const error = new CallError((await response.json()).error);
-  if (response.status === 401) dispatchEvent(new CustomEvent(UNAUTHENTICATED, { detail: error }));
-  throw error;
+  const facts: ConsoleError | undefined = (await response.json()).error;
+  if (facts?.outcome === undefined) throw new Error("the response is from a proxy");
+  if (response.status === 401 && token === sessionStorage.getItem(TOKEN_KEY)) {
+    // The sign-in form replaces the page that would report the outcome of a pending write.
+    const detail = new CallError(pendingWrites > 0 ? { ...facts, outcome: "unknown" } : facts);
+    dispatchEvent(new CustomEvent(UNAUTHENTICATED, { detail }));
+  }
+  throw new CallError(facts);
 }
 
 /** Converts a failure without a response from Balsa, after which a change may or may not have been made. */
@@ -66,15 +67,26 @@ export async function call<Name extends keyof ConsoleCalls>(
   }
 }
 
-/** Runs a query, or a write exactly once. */
-export async function runSql(request: SqlRequest, signal: AbortSignal) {
-  const prepared = await call("prepare", { sql: request.sql }, signal);
-  return await call("sql", { ...request, ...prepared }, signal).catch(({ facts }: CallError) => {
-    const isCertain = prepared.session === undefined || SQL_FAULT.test(facts.code);
-    if (isCertain || facts.outcome !== "not-applied") throw new CallError(facts);
-    // The server knows only about its own copy of the request, and the browser may have sent another one before.
-    throw new CallError({ ...facts, outcome: "unknown", message: "The write was not confirmed." });
-  });
+/** Like `call`, for a request that may write. The write takes effect once, even if the browser resends the request. */
+export async function callOnce<Name extends "sql" | "job">(
+  name: Name,
+  request: Calls[Name]["request"],
+  signal: AbortSignal | null = null,
+): Promise<ConsoleCalls[Name]["response"]> {
+  const { session } = await call("prepare", "sql" in request ? { sql: request.sql } : {}, signal);
+  if (session === undefined) return await call(name, request, signal);
+  pendingWrites += 1;
+  try {
+    return await call(name, { ...request, session }, signal);
+  } catch (error) {
+    const { facts } = error as CallError;
+    if (facts.outcome !== "not-applied" || SQL_FAULT.test(facts.code)) throw error;
+    // The server knows only about its own copy of the request.
+    const message = `The write was not confirmed. The last attempt failed: ${facts.message}`;
+    throw new CallError({ ...facts, outcome: "unknown", message });
+  } finally {
+    pendingWrites -= 1;
+  }
 }
 
 /** Saves the file only if all of it has arrived. */

@@ -81,6 +81,17 @@ describe("the console of a secured node", () => {
     expect(await as.read.call("prepare", { sql: "SELECT 1" })).toEqual({});
   });
 
+  test("a retry of a job that is resent takes effect once", async () => {
+    const jobs = new Jobs(cluster.connect());
+    const { id } = await jobs.add("resent", null, { delayMs: 60_000 });
+    const request = { id, action: "retry", ...(await as.write.call("prepare", {})) } as const;
+    await as.write.call("job", request);
+    await jobs.cancel(id);
+    expect(await as.write.call("job", request)).toEqual({ changed: true });
+    expect((await jobs.get(id))?.state).toBe("cancelled");
+    await cluster.connect().exec("DROP TABLE db_job; DROP TABLE db_job_schedule");
+  });
+
   test("one wide row cannot exceed the size of a response or of a CSV line", async () => {
     const wide = (length: number) =>
       `WITH a(v) AS MATERIALIZED (SELECT printf('%.${length}c', char(1))) SELECT ${Array(1_000).fill("v")} FROM a`;
@@ -194,7 +205,7 @@ describe("the console of a secured node", () => {
       ["t", 1],
       ['x"y', 1],
     ]);
-    const orderBy = { column: "id", descending: true };
+    const orderBy = { column: 0, descending: true };
     const { results } = await as.read.call("rows", { table: 'x"y', offset: 2, limit: 1, orderBy });
     expect(results).toMatchObject([{ rows: [[{ integer: "1" }]], truncated: false }]);
   });
@@ -331,6 +342,11 @@ describe("the console of balsa cluster", () => {
     }
     await expect(app.call("fault", kill)).rejects.toMatchObject(DENIED);
     await expect(app.call("load", { running: true })).rejects.toMatchObject(DENIED);
+    await admin.addUser("former", "admin");
+    const former = new ConsoleClient(url, await admin.addToken("former"));
+    await former.call("cluster", {});
+    await admin.removeUser("former");
+    await expect(former.call("fault", kill)).rejects.toMatchObject({ status: 401 });
     await page.call("fault", kill);
     await expect
       .poll(() => page.call("cluster", {}))

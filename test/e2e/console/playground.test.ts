@@ -118,21 +118,28 @@ describe("the console of balsa cluster", { tags: ["chromium"] }, () => {
     await shows(page, "Result", "rows: 1");
   });
 
-  test("a write whose resent request is refused has an unknown outcome", async () => {
-    await page.route("**/api/sql", async (route) => {
-      await route.fetch();
-      const error = {
-        code: "OVERLOADED",
-        message: "try again",
-        outcome: "not-applied",
-        statementIndex: null,
-      };
-      await route.fulfill({ status: 503, json: { error } });
-    });
-    await visit(page, "SQL");
-    await runSql(page, "CREATE TABLE resent (a)");
-    await expect.poll(() => page.getByRole("alert").textContent()).toMatch(/not confirmed.*may/s);
-  });
+  const refusal = {
+    code: "OVERLOADED",
+    message: "no",
+    outcome: "not-applied",
+    statementIndex: null,
+  };
+  test.each([
+    ["a node", 503, refusal],
+    ["a node that requires a token", 401, { ...refusal, code: "UNAUTHENTICATED" }],
+    ["a proxy", 504, { code: 504, message: "Gateway Timeout" }],
+  ])(
+    "a write that may have been resent has an unknown outcome if %s refuses it",
+    async (_, status, error) => {
+      await page.evaluate(`sessionStorage.setItem("balsa.token", "any")`);
+      await page.route("**/api/sql", (route) => route.fulfill({ status, json: { error } }));
+      await visit(page, "SQL");
+      await runSql(page, "CREATE TABLE resent (a)");
+      await expect
+        .poll(() => page.getByRole("alert").textContent())
+        .toContain("may have taken effect");
+    },
+  );
 
   test("a live query fails when its server falls silent", async () => {
     await page.clock.install();

@@ -2,7 +2,7 @@
 
 import { useRef, useState } from "preact/hooks";
 import type { ConsoleJob, ConsoleJobState, ConsoleJobs, JobsRequest } from "../../protocol.ts";
-import { call } from "../api.ts";
+import { callOnce } from "../api.ts";
 import { useCall } from "../hooks.ts";
 import { Pager, shorten, usePages } from "../sql/grid.tsx";
 import { Action } from "../ui/action.tsx";
@@ -123,7 +123,7 @@ function JobRow({ job, reload }: { job: ConsoleJob; reload: () => void }) {
   const [isOpen, setOpen] = useState(false);
   const { id, state, error, progress } = job;
   const change = async (action: "retry" | "cancel") => {
-    const { changed } = await call("job", { id, action }).finally(reload);
+    const { changed } = await callOnce("job", { id, action }).finally(reload);
     if (!changed)
       throw new Error(`Nothing changed, because the state of job ${id} no longer allows this.`);
     return action === "retry" ? `Job ${id} will run again.` : `Job ${id} was cancelled.`;

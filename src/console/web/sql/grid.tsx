@@ -19,7 +19,7 @@ interface Props {
   /** The number of rows before the first one. */
   readonly offset: number;
   readonly order?: TableRowsRequest["orderBy"];
-  readonly onSort?: (column: string) => void;
+  readonly onSort?: (column: number) => void;
 }
 
 export function Grid({ result: { columns, rows }, offset, order, onSort }: Props) {
@@ -36,8 +36,8 @@ export function Grid({ result: { columns, rows }, offset, order, onSort }: Props
       )),
     [rows, offset],
   );
-  const head = columns.map(({ name, type }) => {
-    const sort = order?.column !== name ? undefined : order.descending ? "descending" : "ascending";
+  const head = columns.map(({ name, type }, at) => {
+    const sort = order?.column !== at ? undefined : order.descending ? "descending" : "ascending";
     const label = (
       <>
         {shorten(name)}
@@ -48,7 +48,7 @@ export function Grid({ result: { columns, rows }, offset, order, onSort }: Props
     return (
       <th aria-sort={sort}>
         {onSort ? (
-          <button type="button" onClick={() => onSort(name)}>
+          <button type="button" onClick={() => onSort(at)}>
             {label}
           </button>
         ) : (

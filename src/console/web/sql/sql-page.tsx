@@ -2,7 +2,7 @@
 
 import { useEffect, useMemo, useRef, useState } from "preact/hooks";
 import type { SqlRequest } from "../../protocol.ts";
-import { call, runSql, watch } from "../api.ts";
+import { call, callOnce, watch } from "../api.ts";
 import { useCall, useIsVisible, useRefusal } from "../hooks.ts";
 import { Icon } from "../ui/icon.tsx";
 import { Badge, PageTitle } from "../ui/layout.tsx";
@@ -47,7 +47,7 @@ function useRunner(isShown: boolean, onFinish: () => void) {
     try {
       if (mode === "plan")
         setOutput({ kind: "plan", ...(await call("plan", { sql: request.sql }, signal)) });
-      else setOutput({ kind: "rows", request, response: await runSql(request, signal) });
+      else setOutput({ kind: "rows", request, response: await callOnce("sql", request, signal) });
     } catch (error) {
       setOutput({ kind: "error", error: error as Error });
     }

@@ -75,7 +75,7 @@ function TableRows({ table: { name, columns } }: { table: SchemaTable }) {
   const limit = rowsPerPage(columns.length);
   const rows = useCall("rows", { table: name, offset, limit, ...(orderBy && { orderBy }) });
   const result = rows.data?.results[0];
-  const sort = (column: string) => {
+  const sort = (column: number) => {
     setOrder({ column, descending: orderBy?.column === column && !orderBy.descending });
     reset();
   };
