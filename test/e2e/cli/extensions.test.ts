@@ -155,7 +155,7 @@ describe("an extension that cannot be loaded", () => {
     const syntax = await serve("--extension", `${pure}#determined`);
     expect(syntax).toMatchObject({
       code: 2,
-      err: expect.stringMatching(/"determined" is not allowed/),
+      err: expect.stringMatching(/Expected deterministic, .* but got "determined"/),
     });
     writeFileSync(join(home, "text.so"), "no library");
     const text = await serve("--extension", join(home, "text.so"));
