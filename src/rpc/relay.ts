@@ -7,6 +7,7 @@
 import {
   type Client,
   type ClientDuplexStream,
+  connectivityState,
   Metadata,
   type ServerDuplexStream,
   type StatusObject,
@@ -237,7 +238,11 @@ export class Relay {
     // The same error is reported by the `status` event.
     next.on("error", () => {});
     next.on("status", (result: StatusObject) => {
-      release(result.code === status.UNAVAILABLE && sentFailure(result) === null);
+      const isLost = result.code === status.UNAVAILABLE && sentFailure(result) === null;
+      // gRPC never gives up on a handshake, so clients that keep retrying would wait on the same one forever.
+      release(
+        isLost || client.getChannel().getConnectivityState(false) !== connectivityState.READY,
+      );
       if (result.code !== status.OK) why = sentFailure(result) ?? lost(hop, result);
     });
     next.on("end", () => ended(why));

@@ -241,3 +241,24 @@ test("a refused probe is repeated until its timeout, but only while requests are
   choose.mockClear().mockImplementation(() => (choose.mock.calls.length > 6 ? follower : removed));
   expect(await probe(50_000)).toMatchObject({ id: 1, role: "leader" });
 });
+
+test("a connection that never completes its handshake is replaced while a client keeps retrying", async () => {
+  let connections = 0;
+  const silent = createServer((socket) => {
+    connections += 1;
+    closeLater(async () => void socket.destroy());
+    socket.on("error", () => {});
+  });
+  await once(silent.listen(0, "127.0.0.1"), "listening");
+  closeLater(async () => void silent.close());
+  const address = `127.0.0.1:${(silent.address() as AddressInfo).port}`;
+  follower.become({ members: follower.current.members.map((member) => ({ ...member, address })) });
+  let attempt: ReturnType<typeof stream> | undefined;
+  const retry = () => {
+    attempt?.call.cancel();
+    attempt = stream("1");
+    return connections;
+  };
+  await expect.poll(retry, { interval: 200 }).toBeGreaterThan(1);
+  attempt?.call.cancel();
+});
