@@ -77,8 +77,8 @@ function greeting({ nodes, leader }: ClusterStatus, command: Command): string {
 }
 
 async function runInput(shell: Shell): Promise<ExitCode> {
-  const found = fstatSync(process.stdin.fd);
-  const bytes = found.isFile() ? found.size : null;
+  const found = fstatSync(process.stdin.fd, { bigint: true });
+  const bytes = found.isFile() ? Number(found.size) : null;
   const cancel = () => void shell.cancel();
   const unsubscribe = onStopSignals(cancel, cancel);
   const onOutputEnd = () => shell.signal.aborted || cancel();
