@@ -4,6 +4,7 @@
  * target node checks the caller's credentials and limits, and the call ends when either side closes it.
  */
 
+import type { SecureContext } from "node:tls";
 import {
   type Client,
   type ClientDuplexStream,
@@ -67,6 +68,8 @@ interface Hop {
 
 interface Channel {
   readonly client: Client;
+  /** The certificates that gRPC uses whenever it reconnects this channel. */
+  readonly context: SecureContext | undefined;
   calls: number;
   idle?: NodeJS.Timeout;
 }
@@ -253,18 +256,23 @@ export class Relay {
     return next;
   }
 
-  /** Acquires a channel, which the caller must `release`. Broken channels are not reused, to avoid gRPC's reconnect backoff. */
+  /**
+   * Acquires a channel, which the caller must `release`. A channel is not reused if its certificates have been replaced, or if
+   * it is broken, which avoids gRPC's reconnect backoff.
+   */
   #channelTo(
     address: string,
     delegation: string | null,
   ): { readonly client: Client; release(isBroken: boolean): void } {
     const key = `${address} ${delegation}`;
     const tls = this.#parts.tls?.credentialsFor(address)?.withToken(delegation) ?? null;
-    const channel = this.#channels.get(key) ?? {
-      client: openChannel(address, tls, { ...STREAM_OPTIONS, ...KEEPALIVE_OPTIONS }),
-      calls: 0,
-    };
-    this.#channels.set(key, channel);
+    let kept = this.#channels.get(key);
+    if (kept === undefined || kept.context !== tls?.context) {
+      const client = openChannel(address, tls, { ...STREAM_OPTIONS, ...KEEPALIVE_OPTIONS });
+      kept = { client, context: tls?.context, calls: 0 };
+      this.#channels.set(key, kept);
+    }
+    const channel = kept;
     channel.calls += 1;
     clearTimeout(channel.idle);
     const forget = () => {

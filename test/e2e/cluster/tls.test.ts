@@ -23,6 +23,28 @@ function logged(node: NodeProcess, pattern: RegExp): Promise<void> {
   });
 }
 
+/** Creates a new CA and certificates in `next`. Each step replaces some files, and waits until all nodes have loaded them. */
+async function planRotation(cluster: TestCluster) {
+  const [dir, next] = [join(cluster.dir, "certs"), join(cluster.dir, "next")];
+  const nodes = new Map(cluster.nodes.map(({ id }) => [id, []]));
+  await writeCertificates({ dir: next, nodes, clients: ["admin"], days: 60 });
+  const [before, after] = [read(dir, "ca.pem"), read(next, "ca.pem")];
+  const own = readdirSync(next).filter((name) => !name.startsWith("ca."));
+  const step = (number: number, replace: () => void) => async () => {
+    replace();
+    const loaded = new RegExp(`(loaded the changed certificates[^]*){${number}}`);
+    for (const node of cluster.nodes) await logged(node, loaded);
+  };
+  const steps = [
+    step(1, () => writeFileSync(join(dir, "ca.pem"), before + after)),
+    step(2, () => {
+      for (const name of own) copyFileSync(join(next, name), join(dir, name));
+    }),
+    step(3, () => writeFileSync(join(dir, "ca.pem"), after)),
+  ] as const;
+  return { next, steps };
+}
+
 test("a client that uses TLS with a plaintext node gets an error, and the node logs it", async () => {
   const cluster = await TestCluster.start({ nodes: 1 });
   try {
@@ -45,23 +67,8 @@ test("all certificates and the CA can be rotated under load without any failed r
   try {
     await cluster.ready();
     const load = await Load.start(cluster);
-    const [dir, next] = [join(cluster.dir, "certs"), join(cluster.dir, "next")];
-    const nodes = new Map(cluster.nodes.map(({ id }) => [id, []]));
-    await writeCertificates({ dir: next, nodes, clients: ["admin"], days: 60 });
-    const [before, after] = [read(dir, "ca.pem"), read(next, "ca.pem")];
-    const own = readdirSync(next).filter((name) => !name.startsWith("ca."));
-    const steps = [
-      () => writeFileSync(join(dir, "ca.pem"), before + after),
-      () => {
-        for (const name of own) copyFileSync(join(next, name), join(dir, name));
-      },
-      () => writeFileSync(join(dir, "ca.pem"), after),
-    ];
-    for (const [at, step] of steps.entries()) {
-      step();
-      const loaded = new RegExp(`(loaded the changed certificates[^]*){${at + 1}}`);
-      for (const node of cluster.nodes) await logged(node, loaded);
-    }
+    const { next, steps } = await planRotation(cluster);
+    for (const step of steps) await step();
     for (const { id, endpoint } of cluster.nodes) {
       const served = await servedCertificate(endpoint, certificateOf(next, "client-admin"));
       expect(served).toBe(read(next, `node-${id}.pem`));
@@ -72,6 +79,26 @@ test("all certificates and the CA can be rotated under load without any failed r
     follower.start();
     await cluster.voter(follower.id);
     await load.stop();
+  } finally {
+    await cluster.stop();
+  }
+});
+
+test("a follower relays with its new certificate after the previous CA was removed", async () => {
+  const cluster = await TestCluster.start({ tls: true });
+  try {
+    const leader = await cluster.ready();
+    const endpoints = cluster.endpoints.filter((endpoint) => endpoint !== leader.endpoint).slice(1);
+    const connect = () => cluster.connect({ endpoints, discover: false, deadlineMs: 30_000 });
+    const [trustBoth, replaceCertificates, removePrevious] = (await planRotation(cluster)).steps;
+    await trustBoth();
+    // The follower connects to the leader with its previous certificate, and keeps the channel after the client has left.
+    const db = connect();
+    await db.exec("CREATE TABLE t (n)");
+    await replaceCertificates();
+    await db.close();
+    await removePrevious();
+    expect(await connect().prepare("INSERT INTO t VALUES (1)").run()).toMatchObject({ changes: 1 });
   } finally {
     await cluster.stop();
   }
