@@ -35,7 +35,7 @@ async function start(archive: string, dir: string, args: readonly string[] = [])
   const untilProblem = (expected: RegExp) =>
     started.until(`the status does not show ${expected}`, 60_000, async () => {
       const { nodes } = await started.status();
-      const problems = nodes.flatMap(({ status }) => status?.archiveProblem ?? []);
+      const problems = nodes.flatMap(({ status }) => (status ? [status.archiveProblem ?? ""] : []));
       return problems.some((problem) => expected.test(problem)) || null;
     });
   return { db: started.connect(), untilProblem };
