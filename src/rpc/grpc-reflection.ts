@@ -3,7 +3,7 @@
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import type { Server } from "@grpc/grpc-js";
-import { loadSync } from "@grpc/proto-loader";
+import { loadSync, type MessageTypeDefinition } from "@grpc/proto-loader";
 import { ReflectionService } from "@grpc/reflection";
 import { protoPath as healthProto } from "grpc-health-check";
 import descriptor from "protobufjs/ext/descriptor/index.js";
@@ -17,12 +17,10 @@ export function addReflection(grpc: Server): void {
     includeDirs: [PROTO_DIRECTORY, join(healthProto, "..", "..", "..")],
     keepCase: true,
   });
-  // All types share one list of descriptors.
-  const types = Object.values(definition).map(({ fileDescriptorProtos }) => fileDescriptorProtos);
-  for (const list of new Set(types)) {
-    if (Array.isArray(list)) list.splice(0, list.length, ...list.map(withValidMaps));
-  }
-  new ReflectionService(definition).addToServer(grpc);
+  // Every type lists the descriptors of all files, and decoding them once per type would slow down the node's start.
+  const type = definition["balsa.v1.Request"] as MessageTypeDefinition<object, object>;
+  const fileDescriptorProtos = type.fileDescriptorProtos.map(withValidMaps);
+  new ReflectionService({ type: { ...type, fileDescriptorProtos } }).addToServer(grpc);
 }
 
 /** Renames map entry types. For a map called `named`, protobufjs generates `Named`, but Go's protobuf requires `NamedEntry`. */

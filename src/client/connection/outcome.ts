@@ -34,7 +34,9 @@ export function deadlineError(call: Call, unavailable: BalsaError | null): Balsa
   }
   const { code, message, facts } = last;
   const isMisconfigured = isBalsaCode(code) && FATAL_CODES.has(code);
-  const text = `gave up ${waited}; the last attempt failed with ${code}: ${message}`;
+  const isNews = unavailable !== null && !unavailable.message.includes(message);
+  const since = isNews ? `; no further attempt was possible: ${unavailable.message}` : "";
+  const text = `gave up ${waited}; the last attempt failed with ${code}: ${message}${since}`;
   return new BalsaError(isMisconfigured ? code : "DEADLINE_EXCEEDED", text + consequence(call), {
     outcome,
     facts: { ...facts, last: code },
