@@ -1,8 +1,9 @@
 /** Pending writes, and requests to open a session. */
 
-import type { BalsaError, SqlError } from "../../model/errors.ts";
+import { BalsaError, type SqlError } from "../../model/errors.ts";
 import type { ExecuteResponse } from "../../wire/generated/messages.ts";
 import { asResent, isCall } from "../../wire/procedure-codec.ts";
+import { isNotApplied } from "../../wire/result-codec.ts";
 import type { RequestBody, ResponseBody } from "../../wire/sql-codec.ts";
 import { statementAt } from "../../wire/statement-text.ts";
 import type { Session } from "../session.ts";
@@ -75,7 +76,10 @@ export class WriteCall extends NumberedCall {
   receive(response: ResponseBody): Receipt {
     if (response.kind !== "execute") throw unexpected(response.kind);
     this.owner.saw(response.index);
-    this.#resolve(response);
+    if (this.uncertain && !this.keepsNumber && isNotApplied(response.result)) {
+      const message = "another copy of this request has already failed; run it again to see why";
+      this.#reject(new BalsaError("SEQUENCE_EXPIRED", message, { outcome: "unknown" }));
+    } else this.#resolve(response);
     return "last";
   }
 

@@ -36,6 +36,8 @@ export class WriteQueue {
     if (sequence === 0) return false;
     call.session = this.#session;
     call.sequence = sequence;
+    // Another client's copy of the write is like an earlier attempt, so it is excluded before an error is reported.
+    if (this.#isAdopted) call.uncertain = true;
     this.#owner.numbered(call);
     return true;
   }

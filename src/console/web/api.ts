@@ -12,7 +12,7 @@ export const UNAUTHENTICATED = "balsa:unauthenticated";
 /** A live query fails if the server sends nothing for this long. */
 const SILENCE_MS_MAX = 10_000;
 
-/** The errors that the SQL itself causes. If an earlier copy of the request had succeeded, the SQL would not have run again. */
+/** The errors that the SQL itself causes. The server reports them only if no copy of the request can take effect. */
 const SQL_FAULT = /^(SQLITE_|REFUSED|INVALID_ARGUMENT|LIMIT_EXCEEDED)/;
 
 let pendingWrites = 0;

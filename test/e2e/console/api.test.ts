@@ -81,6 +81,21 @@ describe("the console of a secured node", () => {
     expect(await as.read.call("prepare", { sql: "SELECT 1" })).toEqual({});
   });
 
+  test("a delayed copy of a write cannot commit after another copy has reported an error", async () => {
+    const db = cluster.connect();
+    await db.exec("CREATE TABLE late (a UNIQUE); INSERT INTO late VALUES (1)");
+    const sql = "INSERT INTO late VALUES (1)";
+    const request = { sql, ...(await as.write.call("prepare", { sql })) };
+    await expect(as.write.call("sql", request)).rejects.toMatchObject({
+      code: "SQLITE_CONSTRAINT_UNIQUE",
+      outcome: "not-applied",
+    });
+    await db.exec("DELETE FROM late");
+    await expect(as.write.call("sql", request)).rejects.toMatchObject({ code: "SEQUENCE_EXPIRED" });
+    expect(await db.prepare("SELECT * FROM late").all()).toEqual([]);
+    await db.exec("DROP TABLE late");
+  });
+
   test("a retry of a job that is resent takes effect once", async () => {
     const jobs = new Jobs(cluster.connect());
     const { id } = await jobs.add("resent", null, { delayMs: 60_000 });
