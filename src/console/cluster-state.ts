@@ -117,13 +117,22 @@ async function listArchive(admin: ClusterAdmin) {
   const statuses = nodes.flatMap(({ status }) => status ?? []);
   if (statuses.length === 0) throw nodes[0]?.error;
   const archiving = statuses.filter(({ archive }) => archive !== undefined);
-  // Listing a large archive takes time that the leader needs for writes.
-  const node = archiving.find(({ role }) => role === "follower") ?? archiving[0];
-  if (node === undefined) return null;
+  if (archiving.length === 0) return null;
   const [furthest] = archiving
     .flatMap(({ archive }) => archive ?? [])
     .sort((one, other) => other.archivedIndex - one.archivedIndex || other.lagMs - one.lagMs);
-  return { ...(await admin.archiveRanges(node.id)), lagMs: furthest?.lagMs ?? 0 };
+  // Listing a large archive takes time that the leader needs for writes.
+  const isLeader = ({ role }: (typeof archiving)[0]) => Number(role === "leader");
+  let lastError: unknown;
+  for (const { id } of archiving.sort((one, other) => isLeader(one) - isLeader(other))) {
+    try {
+      return { ...(await admin.archiveRanges(id)), lagMs: furthest?.lagMs ?? 0 };
+    } catch (error) {
+      // This node may run an earlier release, or be unable to reach the archive.
+      lastError = error;
+    }
+  }
+  throw lastError;
 }
 
 export async function backupsOf(admin: ClusterAdmin): Promise<ConsoleBackups> {

@@ -34,6 +34,7 @@ const PROGRESS_JOBS_MAX = 5_000;
 const IDLE_MS_MAX = 60_000;
 const PRUNE_INTERVAL_MS = 60_000;
 const ERROR_LENGTH_MAX = 2_000;
+const LOCKED_OUT = /^(UNAUTHENTICATED|PERMISSION_DENIED|WRONG_CLUSTER)$/;
 const NEVER = Number.POSITIVE_INFINITY;
 
 /** A row returned by CLAIM. */
@@ -54,7 +55,8 @@ interface QueueStatus {
 
 type AttemptOutcome =
   | { readonly kind: "completed" | "released" }
-  | { readonly kind: "failed"; readonly error: string; readonly delayMs: number };
+  /** `error` is null if the disk has no space for it. */
+  | { readonly kind: "failed"; readonly error: string | null; readonly delayMs: number };
 
 interface Attempt {
   readonly id: number;
@@ -138,6 +140,9 @@ export class Worker {
       } catch (error) {
         onError(error);
         if (isRejection(error)) await this.#sendOutcomesSeparately();
+        else if (codeOf(error) === "NO_SPACE") this.#omitErrors(onError);
+        // The leases cannot be renewed, so other workers will take over the jobs.
+        else if (LOCKED_OUT.test(codeOf(error))) this.#releaseAll(error);
         // Jobs that could not be released restart when their leases expire.
         if (performance.now() >= this.#graceEndsAt) break;
         this.#pollAt = 0;
@@ -346,6 +351,16 @@ export class Worker {
     }
   }
 
+  /** Reports the errors of failed attempts instead of storing them, so that they cannot block the changes that need no space. */
+  #omitErrors(onError: (error: unknown) => void): void {
+    for (const [attempt, outcome] of this.#ended) {
+      if (outcome.kind !== "failed" || outcome.error === null) continue;
+      this.#ended.set(attempt, { ...outcome, error: null });
+      const message = `job ${attempt.id} failed, and the disk has no space for its error: ${outcome.error}`;
+      onError(new BalsaError("NO_SPACE", message, { facts: { job: `${attempt.id}` } }));
+    }
+  }
+
   #start(row: Claimed): Attempt {
     const { id, token } = row;
     const attempt: Attempt = {
@@ -408,12 +423,12 @@ export class Worker {
     return { kind: "failed", error, delayMs };
   }
 
-  #releaseAll(): void {
+  #releaseAll(reason: unknown = new BalsaError("CANCELLED", "the worker is shutting down")): void {
     const attempts = [...this.#running];
     this.#running.clear();
     for (const attempt of attempts) {
       this.#ended.set(attempt, { kind: "released" });
-      attempt.abort.abort(new BalsaError("CANCELLED", "the worker is shutting down"));
+      attempt.abort.abort(reason);
     }
     this.wake();
   }
@@ -444,7 +459,11 @@ function describe(thrown: unknown): string {
 
 /** Whether the data caused the error, so that sending the same statements again would not help. */
 function isRejection(error: unknown): boolean {
-  return /^SQLITE_(CONSTRAINT|ERROR|MISMATCH|TOOBIG)/.test((error as { code?: string }).code ?? "");
+  return /^SQLITE_(CONSTRAINT|ERROR|MISMATCH|TOOBIG)/.test(codeOf(error));
+}
+
+function codeOf(error: unknown): string {
+  return (error as { code?: string }).code ?? "";
 }
 
 function lostError({ id }: Attempt): BalsaError {

@@ -4,6 +4,7 @@ import { once } from "node:events";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 import { type JobContext, type JobState, Jobs } from "../../src/jobs/index.ts";
 import * as sql from "../../src/jobs/job-tables.ts";
+import { BalsaError } from "../../src/model/errors.ts";
 import { LocalJobDatabase } from "./local-database.ts";
 
 const INVALID = { code: "INVALID_ARGUMENT" };
@@ -276,6 +277,33 @@ describe("working", () => {
         { state: "failed", error: expect.stringContaining(message) },
       ]);
       expect(errors.splice(0)).toMatchObject([{ message }]);
+    },
+  );
+
+  test("an error for which the disk has no space is reported, and does not stop the queue", async () => {
+    await jobs.addMany("a", Array(2).fill({ payload: 1, maxAttempts: 1 }));
+    local.beforeBatch = (statements) => {
+      if (JSON.stringify(statements).includes("too long")) throw new BalsaError("NO_SPACE", "full");
+    };
+    jobs.work("a", {}, ({ id }) => (id === 1 ? Promise.reject("too long") : undefined));
+    await reaches(2, "completed");
+    expect(await jobs.get(1)).toMatchObject({ state: "failed", error: null });
+    expect(errors.splice(0).at(-1)?.message).toMatch(/^job 1 failed.*: too long$/);
+  });
+
+  test.each(["UNAUTHENTICATED", "PERMISSION_DENIED", "WRONG_CLUSTER"] as const)(
+    "a worker that is locked out with %s aborts its handlers",
+    async (code) => {
+      await jobs.add("a", 1);
+      const { attempt, runner } = workManually("a", { leaseMs: 100 });
+      const { signal } = (await attempt(0)).context;
+      local.beforeBatch = () => {
+        throw new BalsaError(code, "locked out");
+      };
+      await until(() => signal.aborted);
+      expect(signal.reason).toMatchObject({ code });
+      await runner.stop({ graceMs: 0 });
+      expect(errors.splice(0)[0]).toMatchObject({ code });
     },
   );
 

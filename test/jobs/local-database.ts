@@ -9,6 +9,8 @@ export class LocalJobDatabase {
   nowMs = Date.parse("2027-01-01T00:00:00Z");
   /** The number of batches that were executed. */
   batches = 0;
+  /** Runs before a batch, and can throw to reject it. */
+  beforeBatch: (statements: StatementInput[]) => void = () => {};
   /** Runs after a batch has taken effect, and can throw to simulate a lost response. */
   afterBatch: () => void = () => {};
   readonly #changes = new EventEmitter().setMaxListeners(0);
@@ -30,6 +32,7 @@ export class LocalJobDatabase {
       prepare,
       exec: async (sql: string) => this.sqlite.exec(sql),
       batch: async (statements: StatementInput[]) => {
+        this.beforeBatch(statements);
         const results = this.sqlite.transaction(() =>
           statements.map((one) => this.#execute(one)),
         )();
