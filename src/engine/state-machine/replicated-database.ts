@@ -1,0 +1,521 @@
+/**
+ * One database of the state machine: its connection, sessions and settings.
+ *
+ * A write depends on one database and changes only that database, so its file can be committed and replayed on its own.
+ * state-machine.ts decides when to commit, and in which order.
+ */
+
+import { BalsaError, failure } from "../../model/errors.ts";
+import type { Limits } from "../../model/limits.ts";
+import { type ClusterSettings, LIBSQL_KEYS, type Setting } from "../../model/settings.ts";
+import { withoutForeignKeys } from "../../model/write-action.ts";
+import type {
+  DigestMismatch,
+  ExecuteJob,
+  ExecuteOutcome,
+  Verdict,
+} from "../../ports/engine.ts";
+import type { Entry, EntryId } from "../../raft/entry.ts";
+import { messageOf } from "../../std/error-message.ts";
+import { invariant, unreachable } from "../../std/invariant.ts";
+import { upgradeAdvice } from "../../std/upgrade-advice.ts";
+import { OpenSessionResponseCodec } from "../../wire/generated/codecs.ts";
+import type {
+  Command,
+  FailedStatement,
+  Replay,
+  WriteContext,
+} from "../../wire/generated/messages.ts";
+import { commitTimeOf, encodeCommand, type LoggedAction } from "../../wire/log-codec.ts";
+import {
+  callNotAlone,
+  containsCall,
+  decodeCall,
+  isCall,
+  type ProcedureCall,
+} from "../../wire/procedure-codec.ts";
+import { decodeReplay } from "../../wire/replay-codec.ts";
+import { NOT_APPLIED, SETTING_DONE } from "../../wire/result-codec.ts";
+import { type BoundBatch, decodeBatch } from "../../wire/statement-codec.ts";
+import { EngineFault, orCorruption, toStatementFailure } from "../engine-fault.ts";
+import { NO_SEED } from "../execution/deterministic-functions.ts";
+import { type Done, describe, type RequestOutcome } from "../execution/request-outcome.ts";
+import type { InterruptedTransaction, StepOutcome } from "../execution/transaction-executor.ts";
+import { findProcedure, type LoadedProcedures } from "../procedure/procedure-module.ts";
+import { checkRequest, UNBOUNDED } from "../statement/request-limits.ts";
+import { digestOfSetting } from "./cluster-settings.ts";
+import type { StoredMeta } from "./meta-table.ts";
+import type { SessionLimits } from "./sessions.ts";
+import { WriterConnection, type WriterConnectionOptions } from "./writer-connection.ts";
+
+/** What a database needs from the state machine in order to execute a job on the leader. */
+export interface LeaderParts {
+  procedures(): LoadedProcedures;
+  /** Returns the current log time, which advances while the job runs. */
+  nowMs(): number;
+  /** Returns the description of the engine if the next SQL entry must record it. */
+  takeEngine(): string | undefined;
+}
+
+/** Describes an entry that had different effects on this node than on the leader. */
+export interface Difference {
+  readonly mismatch: DigestMismatch;
+  /** Stores the entry's result. It is null if the entry was only partly applied and must be rolled back. */
+  readonly keep: (() => void) | null;
+}
+
+/** Actions that change a database. */
+export type DatabaseAction = Exclude<LoggedAction, { readonly kind: "verdict" | "content" }>;
+
+/** The effect of an entry on this node. */
+type Effect = Pick<Done, "digest" | "wrote"> & { readonly result: Uint8Array };
+
+/** Maximum length of a mismatch's `detail`, which nodes compare. */
+const DETAIL_MAX = 500;
+const NONE_FAILED: readonly FailedStatement[] = [];
+/** The response to a request that begins a transaction with a sequence number that has already been used. */
+const ALREADY_ENDED: ExecuteOutcome = {
+  kind: "failure",
+  failure: failure(
+    "SEQUENCE_EXPIRED",
+    "this request is a late duplicate: the transaction with this sequence number has already ended",
+    "unknown",
+  ),
+};
+
+/** Throws EngineFault if the file or the host fails. The instance must not be used after that. */
+export class ReplicatedDatabase {
+  readonly connection: WriterConnection;
+  readonly #limits: Limits;
+  readonly #sessionLimits: SessionLimits;
+  readonly #leader: LeaderParts;
+  /** The last entry before the file's last commit. */
+  applied: EntryId = { index: 0, term: 0 };
+  /** The log time of the last entry. */
+  timeMs = 0;
+  #nextSession = 1;
+  #isBegun = false;
+  /** The reason that the open transaction was lost, or null if it is intact. */
+  #broken: string | null = null;
+
+  /** Opens the file. Call `load` next. */
+  constructor(options: WriterConnectionOptions, leader: LeaderParts) {
+    this.connection = new WriterConnection(options);
+    this.#limits = options.limits;
+    this.#sessionLimits = options.sessionLimits;
+    this.#leader = leader;
+  }
+
+  /** Reads the committed state, discarding the state in memory. */
+  load(): StoredMeta {
+    const { meta, settings, functions, sessions } = this.connection;
+    const stored = meta.read();
+    settings.load(stored.settings);
+    this.applied = stored.applied;
+    this.timeMs = stored.timeMs;
+    functions.latestNowMs = stored.timeMs;
+    this.#nextSession = stored.nextSession;
+    sessions.load(stored.applied.index);
+    return stored;
+  }
+
+  /** The settings in the open transaction. */
+  get settings(): ClusterSettings {
+    return this.connection.settings.current;
+  }
+
+  /** Whether an interactive transaction is open. */
+  get isHeld(): boolean {
+    return this.connection.transactions.isOpen;
+  }
+
+  // --- the SQLite transaction ---------------------------------------------------------------------------------
+
+  /** Begins a transaction unless one is open. */
+  begin(): void {
+    const { requests, database, meta } = this.connection;
+    if (this.#broken !== null) throw new EngineFault(`the transaction was lost: ${this.#broken}`);
+    if (requests.isOpen || database.inTransaction) return;
+    // If SQLite had ended the transaction, the state in memory would be wrong.
+    invariant(!this.#isBegun, "a transaction must stay open until it is committed");
+    meta.begin(this.applied.index);
+    this.#isBegun = true;
+  }
+
+  /** Commits the executed and applied entries. They must all be in the log, which ends at `last`. */
+  commit(last: EntryId): void {
+    const { requests, space, sessions, meta, settings } = this.connection;
+    this.begin();
+    sessions.logged(last.index);
+    requests.transactionEnded();
+    space.beforeCommit();
+    sessions.flush();
+    const state = { applied: last, timeMs: this.timeMs, nextSession: this.#nextSession };
+    meta.commit(state, settings.unsaved());
+    settings.committed();
+    sessions.committed();
+    settings.resumeKeys();
+    this.applied = last;
+    this.#isBegun = false;
+  }
+
+  /** Rolls back the open transaction, if any. The state in memory is outdated afterwards. */
+  rollback(): void {
+    const { requests, database, settings } = this.connection;
+    requests.transactionEnded();
+    if (database.inTransaction) database.exec("ROLLBACK");
+    settings.resumeKeys();
+    this.#isBegun = false;
+  }
+
+  /** Reruns an interactive transaction that was interrupted by a commit. */
+  resume(interrupted: InterruptedTransaction): void {
+    this.begin();
+    this.connection.transactions.resume(interrupted);
+  }
+
+  /** Stores the verdict in the open transaction. */
+  setVerdict(verdict: Verdict): void {
+    this.begin();
+    this.connection.meta.setVerdict(verdict);
+  }
+
+  /** Does nothing while a transaction is open. @throws FileChanged if another program has written to the file */
+  detectChange(): void {
+    const { database, wal, meta } = this.connection;
+    // When the disk is full, SQLite discards its cache, which changes the data version just like an external write.
+    if (database.inTransaction || this.#broken !== null) return;
+    wal.checkSameFiles();
+    meta.checkUnchanged();
+  }
+
+  /** Rolls back an open transaction, checkpoints, and closes the file. */
+  close(): void {
+    if (!this.connection.database.open) return;
+    this.rollback();
+    this.connection.database.close();
+  }
+
+  // --- executing requests on the leader -----------------------------------------------------------------------
+
+  /**
+   * Executes a job, beginning a transaction if none is open.
+   * @param context the job, with a log time that does not precede any earlier entry
+   * @param isEarly whether any database has writes that SQLite has not committed
+   */
+  execute({ action }: ExecuteJob, context: WriteContext, isEarly: boolean): ExecuteOutcome {
+    if (action.kind === "setting") return this.#set(context, action.setting);
+    const { settings, requests, transactions } = this.connection;
+    const isFirst = action.kind === "batch" || action.kind === "begin";
+    if (isFirst && context.writeOptions?.foreignKeys === false) settings.suspendKeys();
+    if (isFirst) requests.keys.user = context.user;
+    this.begin();
+    switch (action.kind) {
+      case "batch":
+        return this.#deduplicate(context) ?? this.#executeBatch(context, action.batch);
+      case "openSession":
+        return this.#proposeSession(context);
+      case "begin":
+        return this.#beginTransaction(context, action.batch, isEarly);
+      case "resolveTransaction":
+        return this.#deduplicate(context) ?? this.#resolveTransaction(context);
+      default:
+        return this.#finishStep(transactions.continue(action, context.timeMs));
+    }
+  }
+
+  #executeBatch(context: WriteContext, batch: Uint8Array): ExecuteOutcome {
+    if (isCall(batch)) return this.#executeCall(context, batch);
+    let replay: Replay | null;
+    try {
+      replay = decodeReplay(batch);
+    } catch (error) {
+      return { kind: "failure", failure: toStatementFailure(error, 0) };
+    }
+    if (replay !== null) return this.#finishStep(this.connection.transactions.repeat(context, replay));
+    const outcome = this.#runBatch(context, batch, this.#limits, null);
+    if (outcome.kind === "broken") {
+      this.#broken = outcome.failure.message;
+      return { kind: "broken", failure: outcome.failure };
+    }
+    if (outcome.kind === "failure") {
+      if (outcome.needsOwnTransaction) return { kind: "needsOwnTransaction" };
+      return { kind: "failure", failure: outcome.failure };
+    }
+    const { result, digest, wrote, failed = NONE_FAILED, libsqlKeys } = outcome;
+    if (libsqlKeys !== undefined) {
+      return this.#set(context, { name: LIBSQL_KEYS + context.user, value: libsqlKeys });
+    }
+    if (!wrote) return { kind: "answer", result, index: 0 };
+    const action: LoggedAction = { kind: "batch", batch, failed };
+    return this.#propose(this.#executedCommand(context, digest, action), result);
+  }
+
+  #executeCall(context: WriteContext, batch: Uint8Array): ExecuteOutcome {
+    let call: ProcedureCall;
+    try {
+      call = decodeCall(batch);
+    } catch (error) {
+      return { kind: "failure", failure: toStatementFailure(error, 0) };
+    }
+    const found = findProcedure(this.#leader.procedures(), call.name);
+    if (typeof found !== "function") return { kind: "failure", failure: found };
+    return this.#finishStep(this.connection.transactions.call(context, call, found));
+  }
+
+  /** Builds the log entry for SQL that was just executed. */
+  #executedCommand(context: WriteContext, digest: number, action: LoggedAction): Command {
+    const seed = this.connection.functions.logRequest(context.timeMs);
+    const endMs = Math.max(this.#leader.nowMs(), lastNowOf(context.timeMs, action));
+    const commitMs = endMs > context.timeMs ? endMs : undefined;
+    // The entry must record that foreign keys were off even if an earlier request turned them off.
+    const logged = this.connection.settings.areKeysSuspended
+      ? { ...context, writeOptions: withoutForeignKeys(context.writeOptions) }
+      : context;
+    const command = commandOf(logged, digest, action, seed, commitMs);
+    const engine = this.#leader.takeEngine();
+    return engine === undefined ? command : { ...command, engine };
+  }
+
+  /** Changes a setting. Pragma settings are changed between transactions and apply from the next transaction on. */
+  #set(context: WriteContext, setting: Setting): ExecuteOutcome {
+    if (this.connection.settings.has(setting)) return { kind: "answer", result: SETTING_DONE, index: 0 };
+    const problem = this.connection.settings.set(setting);
+    if (problem !== null) return { kind: "failure", failure: failure("REFUSED", problem) };
+    this.begin();
+    const command = commandOf(context, digestOfSetting(setting), { kind: "setting", setting });
+    return this.#propose(command, SETTING_DONE);
+  }
+
+  #propose(command: Command, result: Uint8Array): ExecuteOutcome {
+    this.timeMs = commitTimeOf(command);
+    const nowMs = lastNowOf(command.timeMs, command.action);
+    if (nowMs > command.timeMs) this.connection.functions.latestNowMs = nowMs;
+    if (command.session !== 0) this.connection.sessions.remember(command, result, 0);
+    const payload = encodeCommand(command);
+    const warning = this.connection.requests.dropped.takeWarning();
+    if (warning === null) return { kind: "proposal", payload, result };
+    return { kind: "proposal", payload, result, warning };
+  }
+
+  /**
+   * Returns the response for a duplicate write or a write that fails the session checks, or null if the write must be
+   * executed.
+   */
+  #deduplicate(context: WriteContext): ExecuteOutcome | null {
+    invariant(!this.connection.transactions.isOpen, "writes must wait for the open transaction");
+    if (context.session === 0) return null;
+    try {
+      const known = this.connection.sessions.admit(context);
+      return known && { kind: "answer", result: known.result, index: known.index };
+    } catch (error) {
+      return { kind: "failure", failure: toStatementFailure(error, 0) };
+    }
+  }
+
+  /** On a follower, `expected` lists the statements that failed on the leader. On the leader, it is null. */
+  #runBatch(
+    context: WriteContext,
+    encoded: Uint8Array,
+    limits: Limits,
+    expected: readonly FailedStatement[] | null,
+  ): RequestOutcome {
+    this.connection.functions.beginRequest(context.timeMs, context.seed);
+    const resultBytesMax = this.#resultBytesMax(context.session, limits);
+    const fast = this.connection.requests.runFast(encoded, limits, resultBytesMax);
+    if (fast !== null) return fast;
+    const bounds = { limits, resultBytesMax };
+    const { length } = encoded;
+    let batch: BoundBatch;
+    try {
+      batch = decodeBatch(encoded);
+      if (expected === null && containsCall(encoded)) throw callNotAlone();
+      if (batch.onError === "continue") checkRequest(batch, length, limits);
+    } catch (error) {
+      return { kind: "failure", failure: toStatementFailure(error, 0), guarded: false };
+    }
+    if (batch.onError === "stop") return this.connection.requests.run(batch, length, bounds);
+    return this.connection.transactions.runBatch(batch, length, bounds, expected);
+  }
+
+  #resultBytesMax(session: number, { resultBytes }: Limits): number {
+    const { rememberedBytes } = this.#sessionLimits;
+    return session === 0 ? resultBytes : Math.min(resultBytes, rememberedBytes);
+  }
+
+  #beginTransaction(context: WriteContext, batch: Uint8Array, isEarly: boolean): ExecuteOutcome {
+    const known = this.#deduplicate(context);
+    if (known?.kind === "answer") return ALREADY_ENDED;
+    return known ?? this.#finishStep(this.connection.transactions.begin(context, batch, isEarly));
+  }
+
+  /**
+   * Logs an entry that makes every node reject a late commit. The transaction has no stored result, so it cannot have
+   * committed.
+   */
+  #resolveTransaction(context: WriteContext): ExecuteOutcome {
+    if (context.session === 0) {
+      const message = "only the outcome of a write with a session can be requested";
+      const failure = toStatementFailure(new BalsaError("INVALID_ARGUMENT", message), 0);
+      return { kind: "failure", failure };
+    }
+    return this.#propose(commandOf(context, 0, { kind: "resolveTransaction" }), NOT_APPLIED);
+  }
+
+  #finishStep(outcome: StepOutcome): ExecuteOutcome {
+    if (outcome.kind === "broken") this.#broken = outcome.failure.message;
+    if (outcome.kind !== "committed") return outcome;
+    const { context, digest, transaction } = outcome;
+    const action: LoggedAction = { kind: "transaction", ...transaction };
+    return this.#propose(this.#executedCommand(context, digest, action), transaction.result);
+  }
+
+  #proposeSession(context: WriteContext): ExecuteOutcome {
+    const seed = this.#nextSession === 1 ? context.seed : NO_SEED;
+    const { result, digest } = this.#openSession(context);
+    const payload = encodeCommand(commandOf(context, digest, { kind: "openSession" }, seed));
+    return { kind: "proposal", payload, result };
+  }
+
+  #openSession(context: WriteContext): { readonly result: Buffer; readonly digest: number } {
+    const { timeMs, seed, user } = context;
+    // The first ID is random, because clients of an earlier cluster at the same addresses may still be using their IDs.
+    const id =
+      this.#nextSession === 1
+        ? 1 + (Buffer.concat([seed], 4).readUInt32LE() >>> 2)
+        : this.#nextSession;
+    this.#nextSession = id + 1;
+    this.timeMs = timeMs;
+    this.connection.sessions.open(id, timeMs, user);
+    // The node fills in the index, which is not known yet.
+    return { result: OpenSessionResponseCodec.encode({ session: id, index: 0 }), digest: id >>> 0 };
+  }
+
+  // --- applying entries ---------------------------------------------------------------------------------------
+
+  /**
+   * Applies an entry, beginning a transaction if none is open. If `needsOwnTransaction(command)`, none may be open.
+   * @returns null if the entry had the same effects as on the leader
+   */
+  apply(entry: Entry, command: Command, action: DatabaseAction): Difference | null {
+    const { settings, requests } = this.connection;
+    const { index } = entry;
+    const { session, timeMs, digest } = command;
+    requests.keys.user = null;
+    if (command.writeOptions?.foreignKeys === false) settings.suspendKeys();
+    const problem = action.kind === "setting" ? settings.set(action.setting) : null;
+    if (problem !== null) return unknownEntry(entry, upgradeAdvice(problem));
+    this.begin();
+    const differs = (found: number, words: string, result?: Uint8Array): Difference => ({
+      mismatch: { index, expected: digest, found, detail: words.slice(0, DETAIL_MAX) },
+      keep: result === undefined ? null : () => this.#keep(index, command, result),
+    });
+    if (timeMs < this.timeMs) return differs(0, `log time runs back from ${this.timeMs}`);
+    if (session !== 0) {
+      const detail = this.#admissionProblem(command);
+      if (detail !== null) return differs(0, detail);
+    }
+    const effect = orCorruption(() => this.#effectOf(command, action));
+    if (typeof effect === "string") return undecodableBatch(entry, action) ?? differs(0, effect);
+    const { digest: found, result, wrote } = effect;
+    if (!wrote) return differs(found, "it wrote nothing", result);
+    if (found !== digest) return differs(found, "other effects", result);
+    this.#keep(index, command, result);
+    return null;
+  }
+
+  #keep(index: number, command: Command, result: Uint8Array): void {
+    this.timeMs = commitTimeOf(command);
+    this.connection.functions.latestNowMs = this.timeMs;
+    if (command.session !== 0) this.connection.sessions.remember(command, result, index);
+  }
+
+  /** Executes the action and returns its effect, or a string that describes why it failed. */
+  #effectOf(command: Command, action: DatabaseAction): Effect | string {
+    switch (action.kind) {
+      case "batch": {
+        const outcome = this.#runBatch(command, action.batch, UNBOUNDED, action.failed);
+        if (outcome.kind === "broken" && outcome.exhausted) {
+          const { code, message } = outcome.failure;
+          throw new EngineFault(message, { code });
+        }
+        return outcome.kind === "done" ? outcome : describe(outcome.failure);
+      }
+      case "transaction": {
+        const outcome = this.connection.transactions.replay(command, action, UNBOUNDED);
+        if ("difference" in outcome) return outcome.difference;
+        return { digest: outcome.digest, result: action.result, wrote: true };
+      }
+      case "openSession":
+        return { ...this.#openSession(command), wrote: true };
+      case "resolveTransaction":
+        return { digest: 0, result: NOT_APPLIED, wrote: true };
+      case "setting":
+        return { digest: digestOfSetting(action.setting), result: SETTING_DONE, wrote: true };
+      default:
+        return unreachable(action);
+    }
+  }
+
+  /**
+   * Returns the reason why this node would have rejected a write that the leader accepted. Any such reason indicates
+   * divergence.
+   */
+  #admissionProblem(command: Command): string | null {
+    try {
+      const known = this.connection.sessions.admit(command);
+      return known === null ? null : "it was applied before";
+    } catch (error) {
+      return describe(toStatementFailure(error, 0));
+    }
+  }
+}
+
+/** Whether the entry changes a pragma that SQLite can change only between transactions. */
+export function needsOwnTransaction({ writeOptions, action }: Command): boolean {
+  return writeOptions?.foreignKeys === false || action.kind === "setting";
+}
+
+/** Builds a command field by field, because object spreads are slow in V8 and accounted for a sixth of the writer's time. */
+function commandOf(
+  context: WriteContext,
+  digest: number,
+  action: LoggedAction,
+  seed = NO_SEED,
+  commitMs?: number,
+): Command {
+  return {
+    timeMs: context.timeMs,
+    commitMs,
+    seed,
+    session: context.session,
+    sequence: context.sequence,
+    acknowledgedThrough: context.acknowledgedThrough,
+    user: context.user,
+    writeOptions: context.writeOptions,
+    digest,
+    action,
+  };
+}
+
+/** Builds the mismatch for an entry that this build cannot decode. */
+export function unknownEntry({ index }: Entry, detail: string): Difference {
+  return { mismatch: { index, expected: 0, found: 0, detail, isUnknown: true }, keep: null };
+}
+
+/** Batches are decoded only when they run, so an unknown value in a batch first shows up as a failed statement. */
+function undecodableBatch(entry: Entry, action: LoggedAction): Difference | null {
+  try {
+    if (action.kind === "batch") decodeBatch(action.batch);
+    if (action.kind === "transaction") for (const { batch } of action.steps) decodeBatch(batch);
+    return null;
+  } catch (error) {
+    return unknownEntry(entry, upgradeAdvice(messageOf(error)));
+  }
+}
+
+/** Returns the latest value of 'now' in an entry. A transaction's log time is its start time, so its steps may be later. */
+function lastNowOf(timeMs: number, action: LoggedAction): number {
+  if (action.kind !== "transaction") return timeMs;
+  return action.steps.reduce((latest, step) => Math.max(latest, step.timeMs), timeMs);
+}
