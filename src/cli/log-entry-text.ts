@@ -1,5 +1,6 @@
 /** Formats log entries as text with truncated values, or as JSON lines. */
 
+import { isMain } from "../model/databases.ts";
 import { ANONYMOUS } from "../model/users.ts";
 import type { Entry } from "../raft/entry.ts";
 import { type ConfigurationChange, decodeChange } from "../raft/membership.ts";
@@ -31,8 +32,10 @@ export function entryText(entry: Entry, onUndecodable = (): void => {}): string 
   }
 }
 
-function commandText({ timeMs, session, sequence, user, action }: Command): string {
-  const time = new Date(timeMs).toISOString() + (user === ANONYMOUS ? "" : ` user ${user}`);
+function commandText({ timeMs, session, sequence, user, writeOptions, action }: Command): string {
+  const sender = user === ANONYMOUS ? "" : ` user ${user}`;
+  const database = isMain(writeOptions?.database) ? "" : ` database ${writeOptions?.database}`;
+  const time = new Date(timeMs).toISOString() + sender + database;
   const owner = session === 0 ? "no session" : `session ${session} sequence ${sequence}`;
   switch (action.kind) {
     case "batch": {
@@ -50,6 +53,8 @@ function commandText({ timeMs, session, sequence, user, action }: Command): stri
       return `${time} ${owner} was not applied\n`;
     case "setting":
       return `${time} ${owner} sets ${action.setting.name} = ${cellText(action.setting.value)}\n`;
+    case "catalog":
+      return `${time} ${owner} ${action.change?.verb}s the database ${action.change?.name}\n`;
     case "content": {
       const { index, digest } = action.content;
       return index === 0 ? "begins a content check\n" : `content at entry ${index}: ${digest}\n`;

@@ -35,7 +35,7 @@ import { NO_SPACE_RETRY_MS, pauseMs, RETRY, type RetryRule } from "./connection/
 import { Router, type RouterOwner } from "./connection/router.ts";
 import { ChangeCall } from "./connection/watch-call.ts";
 import { NumberedCall, OpenSessionCall, type Remedy, WriteCall } from "./connection/write-call.ts";
-import { WriteQueue, type WriteQueueOwner } from "./connection/write-queue.ts";
+import { type WriteQueue, type WriteQueueOwner, WriteQueues } from "./connection/write-queue.ts";
 import { publishRetry } from "./diagnostics.ts";
 import type { ClientOptions, ResolvedCallOptions, ResolvedTransactionOptions } from "./options.ts";
 import {
@@ -80,7 +80,7 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
   readonly #router: Router;
   readonly #spreader: ReadSpreader;
   readonly #deadlines: Deadlines;
-  readonly #writes = new WriteQueue(this);
+  readonly #writes = new WriteQueues(this);
   readonly turns = new Turns();
   /** A function for each live query that ends it. */
   readonly watches = new Set<() => void>();
@@ -195,7 +195,7 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
   /** Rolls back the transaction if it is still open, and releases its sequence number. */
   endTransaction(numbered: TransactionBeginCall | CommitCall): void {
     this.abandon(numbered);
-    if (numbered.readConsistency === null) this.#writes.settled(numbered);
+    if (numbered.readConsistency === null) this.#writes.of(numbered).settled(numbered);
   }
 
   /** Executes an encoded balsa.v1.Statement as a read and collects all rows. */
@@ -250,6 +250,7 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
       timeoutMs: 0,
       window: 0,
       maxWaitMs: undefined,
+      database: options.writeOptions?.database,
     };
   }
 
@@ -306,7 +307,7 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
       this.#pendingBytes += call.bytes;
     }
     this.#deadlines.add(call);
-    if (isUnnumbered(call)) this.#writes.add(call);
+    if (isUnnumbered(call)) this.#writes.of(call).add(call);
     else this.#dispatch(call);
     return call;
   }
@@ -389,7 +390,7 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
     this.#deadlines.remove(call);
     this.#parked.delete(call);
     this.#paused.delete(call);
-    if (call instanceof NumberedCall && !call.keepsNumber) this.#writes.settled(call);
+    if (call instanceof NumberedCall && !call.keepsNumber) this.#writes.of(call).settled(call);
   }
 
   // --- failed attempts -----------------------------------------------------------------------------------------
@@ -482,7 +483,7 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
   }
 
   #onSessionExpired(call: Call, failure: Failure): void {
-    if (call instanceof NumberedCall && this.#writes.sessionExpired(call)) {
+    if (call instanceof NumberedCall && this.#writes.of(call).sessionExpired(call)) {
       publishRetry(call.observed, "request", failure);
       return;
     }
@@ -536,42 +537,47 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
     }
   }
 
-  openSession(deadline: number, clientAddress: string | undefined): void {
-    this.#openSession(deadline - performance.now(), clientAddress, {
-      opened: (id) => this.#writes.opened(id),
+  openSession(queue: WriteQueue, deadline: number, first: NumberedCall): void {
+    this.#openSession(deadline - performance.now(), first, {
+      opened: (id) => queue.opened(id),
       failed: (error) => {
-        if (performance.now() >= deadline && !this.#closed) this.#writes.openOverdue();
-        else this.#failUnnumbered(error);
+        if (performance.now() >= deadline && !this.#closed) queue.openOverdue();
+        else this.#failUnnumbered(queue, error);
       },
     });
   }
 
   /** Opens a session for `adoptSession`. This client does not use it. */
   reserveSession(deadlineMs: number): Promise<number> {
-    return new Promise((opened, failed) =>
-      this.#openSession(deadlineMs, undefined, { opened, failed }),
-    );
+    return new Promise((opened, failed) => this.#openSession(deadlineMs, {}, { opened, failed }));
   }
 
   /** Makes a new client use a reserved session. If several clients adopt it and send the same write, it takes effect once. */
   adoptSession(id: number): void {
-    this.#writes.adopt(id);
+    this.#writes.of({}).adopt(id);
   }
 
   #openSession(
     deadlineMs: number,
-    clientAddress: string | undefined,
+    { clientAddress, writeOptions }: Pick<CallTerms, "clientAddress" | "writeOptions">,
     settle: ConstructorParameters<typeof OpenSessionCall>[2],
   ): void {
     const now = performance.now();
-    const terms = { now, deadlineMs, signal: undefined, clientAddress, bytes: CALL_BYTES };
+    const terms = {
+      now,
+      deadlineMs,
+      signal: undefined,
+      clientAddress,
+      writeOptions,
+      bytes: CALL_BYTES,
+    };
     const call = new OpenSessionCall(this, terms, settle);
     this.#deadlines.add(call);
     this.#dispatch(call);
   }
 
-  #failUnnumbered(error: Parameters<Call["fail"]>[0]): void {
-    for (const call of this.#writes.openFailed()) {
+  #failUnnumbered(queue: WriteQueue, error: Parameters<Call["fail"]>[0]): void {
+    for (const call of queue.openFailed()) {
       this.#settle(call);
       call.fail(error);
     }

@@ -9,11 +9,13 @@ import type { ClusterStatus } from "./admin/status.ts";
 import { refuseParameters } from "./args.ts";
 import { BlobStore } from "./blob/blob.ts";
 import { Client } from "./client.ts";
+import { Databases } from "./databases.ts";
 import { observe } from "./diagnostics.ts";
 import {
   type BatchOptions,
   type CallOptions,
   type ConnectOptions,
+  inDatabase,
   type ResolvedCallOptions,
   resolveBatchOptions,
   resolveCallOptions,
@@ -219,6 +221,23 @@ export class Database {
    */
   procedures<Module>(): Procedures<Module> {
     return proceduresOf<Module>(this.#client, this.#options);
+  }
+
+  /**
+   * Returns a view of another database of the cluster. It shares this view's connections and options, so closing either closes
+   * both. Its calls fail with NO_SUCH_DATABASE unless the database exists.
+   *
+   * @throws BalsaError INVALID_ARGUMENT if the name is invalid
+   * @example
+   * const invoices = await db.database("acme").prepare("SELECT * FROM invoice").all();
+   */
+  database(name: string): Database {
+    return new Database(this.#client, { ...inDatabase(this.#options, name), tracker: undefined });
+  }
+
+  /** Creates and drops the cluster's named databases. */
+  get databases(): Databases {
+    return new Databases(this.#client, this.#options);
   }
 
   /**

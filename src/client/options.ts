@@ -1,5 +1,6 @@
 /** Types, defaults and validation for client and call options. */
 
+import { checkDatabaseName, MAIN } from "../model/databases.ts";
 import { BalsaError } from "../model/errors.ts";
 import { DEFAULT_LIMITS, LIMITS_MAX } from "../model/limits.ts";
 import { checkNames } from "../model/option-names.ts";
@@ -118,6 +119,8 @@ export interface ConnectOptions extends CallOptions, SecurityOptions {
    * node, which then relays writes to the leader.
    */
   readonly discover?: boolean | undefined;
+  /** The database to use, which must exist. In a URL, it is the path. Default "main". */
+  readonly database?: string | undefined;
   /** Timeout for each connection attempt, in milliseconds. Default 2,000, range 10 to 60,000. */
   readonly connectTimeoutMs?: number | undefined;
   /**
@@ -268,6 +271,7 @@ export const CONNECT_NAMES = [
   "url",
   "tls",
   "token",
+  "database",
   "discover",
   "connectTimeoutMs",
   "silenceMs",
@@ -291,7 +295,14 @@ export function resolveConnectOptions(options: ConnectOptions): {
     silenceMs: integerIn("silenceMs", silenceMs, 50, 600_000),
     limits: checkLimits(limits),
   };
-  return { client, call: mergeCallOptions(CALL_DEFAULTS, options) };
+  const { database = MAIN } = options;
+  return { client, call: mergeCallOptions(inDatabase(CALL_DEFAULTS, database), options) };
+}
+
+/** Returns the options for calls to another database. @throws BalsaError INVALID_ARGUMENT if the name is invalid */
+export function inDatabase(base: ResolvedCallOptions, name: string): ResolvedCallOptions {
+  const writeOptions = checkDatabaseName(name) === MAIN ? undefined : { database: name };
+  return { ...base, writeOptions };
 }
 
 /** Loads the credentials, or returns null without TLS. @throws BalsaError INVALID_ARGUMENT for an invalid option or file */

@@ -28,6 +28,10 @@ export class Session {
     return this.#floor;
   }
 
+  get isIdle(): boolean {
+    return this.#floor === this.#next - 1;
+  }
+
   /** Whether the window has room for another write. */
   get hasRoom(): boolean {
     return this.#next - this.#floor <= WINDOW;

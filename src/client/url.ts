@@ -1,10 +1,11 @@
 /**
- * Connection URLs: `balsa://[:TOKEN@]HOST[:PORT][,HOST[:PORT]…][?OPTION=VALUE[&…]]`.
+ * Connection URLs: `balsa://[:TOKEN@]HOST[:PORT][,HOST[:PORT]…][/DATABASE][?OPTION=VALUE[&…]]`.
  *
  * `URL` cannot parse multiple hosts, and its errors include their input. The errors in this file never quote the URL, because
  * any part of a malformed URL could be the token.
  */
 
+import { isDatabaseName } from "../model/databases.ts";
 import { BalsaError } from "../model/errors.ts";
 import { checkNames } from "../model/option-names.ts";
 import { showValue } from "../std/secrets.ts";
@@ -27,7 +28,7 @@ export type ConnectTarget = string | URL | ConnectOptions | undefined;
 const EXAMPLE = "balsa://db-1:4001,db-2:4001";
 const FORM = /^balsa:\/\/(?:([^/?]*)@)?([^/?]*)([^?]*)(?:\?(.*))?$/is;
 const GROUPS = { tls: TLS_NAMES, limits: LIMIT_NAMES };
-const NOT_PARAMETERS = ["url", "endpoints", "token", "signal", ...Object.keys(GROUPS)];
+const NOT_PARAMETERS = ["url", "endpoints", "token", "database", "signal", ...Object.keys(GROUPS)];
 /** URL parameters have the same names as the options. */
 const PARAMETERS = [
   ...Object.entries(GROUPS).flatMap(([group, names]) => names.map((name) => `${group}.${name}`)),
@@ -95,10 +96,11 @@ function parseUrl(url: unknown): Options {
     const advice = "Put IPv6 addresses in brackets. To pass a token, use balsa://:TOKEN@HOST";
     throw badUrl(`has an invalid host at position ${at + 1}: expected HOST[:PORT]. ${advice}`);
   });
-  if (path !== "" && path !== "/") {
-    throw badUrl('cannot have a path, because a cluster has one database; parameters follow a "?"');
+  const database = path.slice(1) || undefined;
+  if (database !== undefined && !isDatabaseName(database)) {
+    throw badUrl('has a path that is not the name of a database; parameters follow a "?"');
   }
-  return { endpoints, token, ...parseQuery(query) };
+  return { endpoints, token, database, ...parseQuery(query) };
 }
 
 /** Extracts the token. A user name is rejected rather than ignored, because the token might belong to a different user. */

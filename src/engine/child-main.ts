@@ -12,7 +12,7 @@ import {
   type LoadedProcedures,
   NO_PROCEDURES,
 } from "./procedure/procedure-module.ts";
-import { ReadExecutor } from "./query/read-executor.ts";
+import { DatabaseReaders } from "./query/database-readers.ts";
 import { runReader } from "./reader/reader-main.ts";
 import { runSnapshotTask } from "./snapshot/snapshot-main.ts";
 import { StateMachine } from "./state-machine/state-machine.ts";
@@ -51,7 +51,11 @@ switch (given.role) {
     break;
   }
   case "reader":
-    runReader(() => new ReadExecutor({ path, limits: given.limits, extensions: given.extensions }));
+    runReader(() => {
+      const { limits, extensions, openDatabases } = given;
+      const openMax = openDatabases && Math.ceil(openDatabases / 2);
+      return new DatabaseReaders({ path, limits, extensions, openMax });
+    });
     break;
   case "snapshot":
     await runSnapshotTask(given, path);

@@ -35,6 +35,8 @@ export interface ProcessEngineOptions {
   readonly autoVacuum?: AutoVacuum;
   /** See StateMachineOptions. */
   readonly minFreeBytes?: number;
+  /** See StateMachineOptions. */
+  readonly openDatabases?: number | undefined;
   /** Minimum number of reader processes, from 1 to `readersMax`. Defaults to 1. */
   readonly readersMin?: number;
   /** Maximum number of reader processes. Defaults to 4. */
@@ -210,6 +212,7 @@ export class ProcessEngine implements Engine, Compactor {
       executed: (id, outcome) => events.executed(id, outcome),
       applied: (last, mismatch) => events.applied(last, mismatch),
       committed: (last) => events.committed(last),
+      recovered: (next) => events.recovered?.(next),
       tablesWritten: (tables) => events.tablesWritten?.(tables),
       settings: (settings) => events.settings(settings),
       checkpointed: (index) => {
@@ -273,6 +276,7 @@ function supplyOptions(options: ProcessEngineOptions): ChildSupplyOptions {
     engine: options.engine,
     autoVacuum: autoVacuum ?? "none",
     minFreeBytes: options.minFreeBytes ?? 0,
+    openDatabases: options.openDatabases,
     lockWaitMs: lockWaitMs ?? 10_000,
     walBytesMax: walBytesMax ?? 64 * MIB,
     extensions: options.extensions ?? [],

@@ -37,6 +37,11 @@ export type ExecuteOutcome =
 export interface EngineState {
   readonly appliedIndex: number;
   readonly appliedTerm: number;
+  /**
+   * A power cut can take the entries after this index from the files of named databases, so the log must keep them. It defaults
+   * to `appliedIndex`.
+   */
+  readonly floor?: LogIndex;
   /** The highest log time so far. */
   readonly timeMs: number;
   /** The configuration as of `appliedIndex` or a later committed entry, or null for the founding configuration. */
@@ -108,9 +113,11 @@ export interface WriterEvents {
    */
   applied(last: EntryId, mismatch: DigestMismatch | null): void;
   committed(last: EntryId): void;
+  /** Answers `recover` with the index of the next entry that is needed, or null if all databases are complete. */
+  recovered?(next: LogIndex | null): void;
   /** The settings have changed. Called before the commit that stores them. */
   settings(settings: ClusterSettings): void;
-  /** All entries up to `index` are durable in the main database file, even without the WAL. */
+  /** All entries up to `index` are durable: in main.db even without its WAL, and in the named databases. */
   checkpointed(index: LogIndex): void;
   /** Another program wrote to the file. Pending requests were not executed, and later requests will not be executed either. */
   changed(what: string): void;
@@ -135,6 +142,8 @@ export interface Writer {
    * stays open, because its steps (which were all short) are re-executed.
    */
   commit(last: EntryId): void;
+  /** Replays entries that named databases have lost. Start without entries, and continue as `recovered` asks. */
+  recover?(entries: readonly Entry[]): void;
   /** In follower mode, makes the writer skip the digest comparison for the entries covered by this verdict. */
   settle(verdict: Verdict): void;
   /** Stores the configuration with the next commit. */
@@ -178,6 +187,8 @@ export interface ReaderLimits {
   readonly isHeld?: boolean;
   /** The user whose share of the reader processes is charged for the query. */
   readonly user?: string | undefined;
+  /** The database to read. Defaults to main. */
+  readonly database?: string | undefined;
 }
 
 /** A query that is still waiting for a reader or occupying one. */

@@ -117,6 +117,7 @@ export type LocalStatus = Omit<
 >;
 
 export interface WatchCall extends Watch {
+  readonly database?: string | undefined;
   readonly user: string;
 }
 

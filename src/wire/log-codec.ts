@@ -11,8 +11,10 @@ import { MessageWriter } from "./message-writer.ts";
 
 /** The `Command.version` of entries that use no newer required fields. See "Required fields" in CONTRIBUTING.md. */
 const COMMAND_VERSION_BASE = 2;
+/** The `Command.version` of entries that concern a named database. */
+export const COMMAND_VERSION_DATABASES = 3;
 /** The highest `Command.version` that this build can apply. */
-const COMMAND_VERSION_MAX = 2;
+const COMMAND_VERSION_MAX = 3;
 
 export type LoggedAction = Command["action"];
 

@@ -51,6 +51,12 @@ export function requestSize(body: RequestBody): number {
   return ENVELOPE_BYTES;
 }
 
+/** Returns the name of the database that a request is for, if it has one. */
+export function databaseOf(body: RequestBody): string | undefined {
+  if (body.kind === "query") return body.database;
+  return "writeOptions" in body ? body.writeOptions?.database : undefined;
+}
+
 export function encodeClientFrame(requests: readonly Request[]): Buffer {
   writer.start();
   for (const request of requests) {

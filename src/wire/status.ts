@@ -29,6 +29,8 @@ export const ADDRESS_KEY = "balsa-address";
 
 /** The key in a stream's initial metadata that shows that the node honors a read's `maxWaitMs`. Version 0.1.0 does not. */
 export const MAX_WAIT_KEY = "balsa-max-wait";
+/** Likewise, for the name of a database in a request. Version 0.1.0 would execute the request on main. */
+export const DATABASES_KEY = "balsa-databases";
 
 /**
  * Metadata key for a node. In a request, it selects the node that must respond: an id, `leader` or `any`. In a stream's initial
@@ -70,6 +72,8 @@ export const GRPC_STATUS: Record<BalsaCode, Code> = {
   SEQUENCE_EXPIRED: Code.FAILED_PRECONDITION,
   SNAPSHOT_TOO_OLD: Code.ABORTED,
   NO_SUCH_BLOB: Code.NOT_FOUND,
+  NO_SUCH_DATABASE: Code.NOT_FOUND,
+  DATABASE_EXISTS: Code.ALREADY_EXISTS,
   NO_SUCH_PROCEDURE: Code.NOT_FOUND,
   PROCEDURE_FAILED: Code.FAILED_PRECONDITION,
   TRANSACTION_TIMEOUT: Code.ABORTED,

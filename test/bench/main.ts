@@ -8,6 +8,7 @@ import { archive, restore } from "./archive-metrics.ts";
 import { Bed } from "./bed.ts";
 import { compareBuilds } from "./compare-builds.ts";
 import { openConsole } from "./console-metric.ts";
+import { databases } from "./databases-metric.ts";
 import { catchUp, failover, restart } from "./fault-metrics.ts";
 import { halfLoad } from "./half-load-metric.ts";
 import { http } from "./http-metric.ts";
@@ -62,6 +63,7 @@ const METRICS: { readonly [name: string]: (settings: Settings, print: Print) => 
   restore,
   reset,
   jobs,
+  databases,
 };
 
 function alone(metric: Metric, args: readonly string[] = []) {

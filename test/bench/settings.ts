@@ -22,6 +22,8 @@ export interface Settings {
   /** Rows of the largest table of `growth`, and entries that the follower of `catchUp` misses. */
   readonly rows: number;
   readonly entries: number;
+  /** The number of named databases of `databases`. */
+  readonly databases: number;
   /** Size of the database of `restart` and `restore`. */
   readonly mib: number;
   /** Encrypt all connections. */
@@ -62,6 +64,7 @@ export const USAGE = `node --import tsx test/bench/main.ts [--metric NAME,NAME] 
   --rows 10000000  rows of the largest table (growth); the backlog, up to a million (jobs)
   --entries 100000 entries that the follower misses (catchUp); maximum jobs per turn (jobs)
   --mib 1024       size of the database (restart, restore)
+  --databases 10000 named databases (databases)
   --tls            encrypt all connections (not unaryWrite, overload)
   --peers DIR      directory of run.py: measures etcd and dqlite in the same hour (write, readLinearizable)
   --against DIR    another built checkout: compares the rates of writes and reads of both builds, instead of --metric
@@ -96,6 +99,7 @@ export function settingsOf(args: readonly string[]): Settings {
       trials: { type: "string", default: "10" },
       rows: { type: "string", default: "10000000" },
       entries: { type: "string", default: "100000" },
+      databases: { type: "string", default: "10000" },
       mib: { type: "string" },
       tls: { type: "boolean", default: false },
       peers: { type: "string", default: "" },
@@ -123,6 +127,7 @@ export function settingsOf(args: readonly string[]): Settings {
     rows: positive("rows", values.rows),
     entries: positive("entries", values.entries),
     mib: positive("mib", values.mib ?? "1024"),
+    databases: positive("databases", values.databases),
     tls: values.tls,
     peers: values.peers,
     against: values.against,

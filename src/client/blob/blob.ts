@@ -44,7 +44,8 @@ const TYPE_BYTES_MAX = 255;
 /** Appended to a prefix to form an upper bound for all names that start with it. */
 const LAST = "\u{10ffff}";
 
-const sweeping = new WeakSet<Client>();
+/** The databases in which each client is sweeping. */
+const sweeping = new WeakMap<Client, Set<string | undefined>>();
 
 /** Stores large values; see `Database.blob`. */
 export class BlobStore {
@@ -281,11 +282,13 @@ export class BlobStore {
   /** Starts a background sweep unless one is already running. If the sweep fails, the next one finishes the job. */
   #sweepSoon(): void {
     const client = this.#client;
-    if (sweeping.has(client)) return;
-    sweeping.add(client);
+    const database = this.#options.writeOptions?.database;
+    const databases = sweeping.get(client) ?? new Set();
+    if (databases.has(database)) return;
+    sweeping.set(client, databases.add(database));
     sweep(client, { ...this.#options, signal: undefined })
       .catch(() => 0)
-      .finally(() => sweeping.delete(client));
+      .finally(() => databases.delete(database));
   }
 
   async *#bytes(

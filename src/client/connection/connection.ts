@@ -11,7 +11,14 @@ import {
   type Metadata,
   status,
 } from "@grpc/grpc-js";
-import { type BalsaCode, BalsaError, type Facts, isBalsaCode } from "../../model/errors.ts";
+import { isMain } from "../../model/databases.ts";
+import {
+  type BalsaCode,
+  BalsaError,
+  type Facts,
+  failure,
+  isBalsaCode,
+} from "../../model/errors.ts";
 import { CancellableQueue } from "../../std/deque.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { IdTable } from "../../std/id-table.ts";
@@ -21,6 +28,7 @@ import type { Method } from "../../wire/codec.ts";
 import type { Request, StatusResponse } from "../../wire/generated/messages.ts";
 import { CLUSTER_METHODS, SQL_METHODS } from "../../wire/generated/methods.ts";
 import {
+  databaseOf,
   decodeServerFrame,
   encodeClientFrame,
   type RequestBody,
@@ -31,6 +39,7 @@ import {
   ADDRESS_KEY,
   CLUSTER_ID_KEY,
   connectionError,
+  DATABASES_KEY,
   MAX_WAIT_KEY,
   metadataFor,
   NODE_KEY,
@@ -109,6 +118,7 @@ export class Connection {
     ({ connection }) => connection === null,
   );
   #flushScheduled = false;
+  #knowsDatabases = false;
   #framesInFlight = 0;
   /** Responses that have not been delivered yet. */
   #inbox: ServerResponse[] = [];
@@ -198,6 +208,7 @@ export class Connection {
     this.isIndirect = metadata.get(ADDRESS_KEY).some((address) => address !== this.address);
     this.clusterId = metadata.get(CLUSTER_ID_KEY).join("") || null;
     this.honorsMaxWait = metadata.get(MAX_WAIT_KEY).length > 0;
+    this.#knowsDatabases = metadata.get(DATABASES_KEY).length > 0;
     this.#state = "ready";
     this.#stopConnectTimer();
     this.lastHeardAt = performance.now();
@@ -351,6 +362,11 @@ export class Connection {
     let bytes = 0;
     for (let item = outbox.first(); item !== undefined; item = outbox.first()) {
       const body = typeof item.body === "function" ? item.body(now) : item.body;
+      if (!this.#knowsDatabases && "isSent" in item && !isMain(databaseOf(body))) {
+        outbox.shift();
+        nextTick(() => this.#refuseDatabase(item));
+        continue;
+      }
       bytes += requestSize(body);
       if (requests.length > 0 && bytes > FRAME_BYTES) break;
       requests.push({ id: item.id, body, clientAddress: item.clientAddress });
@@ -358,6 +374,14 @@ export class Connection {
       outbox.shift();
     }
     return encodeClientFrame(requests);
+  }
+
+  /** Fails a request for a named database, which this node would execute on main. */
+  #refuseDatabase(call: Carried): void {
+    if (call.connection !== this) return;
+    this.#release(call);
+    const message = `${this.address}: this version of Balsa has no named databases; upgrade all nodes`;
+    call.owner.refused(call, failure("REFUSED", message), this.address);
   }
 
   #served(): void {
@@ -487,9 +511,9 @@ function takeGroup(connection: Connection): void {
 function toBalsaError(address: string, error: ServiceError | null): BalsaError {
   const atAddress = (code: BalsaCode, message: string, facts: Facts = {}) =>
     new BalsaError(code, `${address}: ${message}`, { facts: { ...facts, endpoint: address } });
-  const failure = error === null ? null : sentFailure(error);
-  if (failure !== null) {
-    const { code, message, facts } = failure;
+  const sent = error === null ? null : sentFailure(error);
+  if (sent !== null) {
+    const { code, message, facts } = sent;
     return atAddress(isBalsaCode(code) ? code : "PROTOCOL", message, facts);
   }
   const details = connectionError(error?.details ?? "no response");

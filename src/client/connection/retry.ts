@@ -32,6 +32,8 @@ export const RETRY: Readonly<Record<BalsaCode, RetryRule>> = {
   SEQUENCE_EXPIRED: "never",
   SNAPSHOT_TOO_OLD: "never",
   NO_SUCH_BLOB: "never",
+  NO_SUCH_DATABASE: "never",
+  DATABASE_EXISTS: "never",
   NO_SUCH_PROCEDURE: "never",
   PROCEDURE_FAILED: "never",
   TRANSACTION_TIMEOUT: "never",

@@ -110,7 +110,8 @@ export class OpenSessionCall extends Call {
   }
 
   body(now: number): RequestBody {
-    return { kind: "openSession", timeoutMs: this.timeoutMs(now), noForward: true };
+    const { writeOptions } = this;
+    return { kind: "openSession", timeoutMs: this.timeoutMs(now), noForward: true, writeOptions };
   }
 
   receive(response: ResponseBody): Receipt {

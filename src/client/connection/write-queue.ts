@@ -1,14 +1,15 @@
 /**
- * Assigns sequence numbers to writes in order. Opens a session before the first write, and a new one whenever the session
+ * Assigns sequence numbers to the writes of one database in order. Opens a session before the first write, and a new one whenever the session
  * expires.
  */
 
 import { Session } from "../session.ts";
+import type { CallTerms } from "./call.ts";
 import type { NumberedCall } from "./write-call.ts";
 
 export interface WriteQueueOwner {
-  /** Tries to open a session until `deadline`, and reports the result through `opened` or `openFailed`. */
-  openSession(deadline: number, clientAddress: string | undefined): void;
+  /** Tries to open a session for this write until `deadline`, and reports the result through `opened` or `openFailed`. */
+  openSession(queue: WriteQueue, deadline: number, first: NumberedCall): void;
   /** Called when the write has been assigned its sequence number. */
   numbered(call: NumberedCall): void;
 }
@@ -22,6 +23,16 @@ export class WriteQueue {
 
   constructor(owner: WriteQueueOwner) {
     this.#owner = owner;
+  }
+
+  /** Whether the queue can be discarded without affecting any write. */
+  get isIdle(): boolean {
+    return (
+      !this.#isAdopted &&
+      !this.#isOpening &&
+      this.#waiting.size === 0 &&
+      this.#session?.isIdle !== false
+    );
   }
 
   /** Assigns a sequence number to the write as soon as a session is open and its window is not full. */
@@ -91,12 +102,13 @@ export class WriteQueue {
   }
 
   #ensureSession(): void {
-    if (this.#session !== null || this.#isOpening || this.#waiting.size === 0) return;
+    if (this.#session !== null || this.#isOpening) return;
+    const [first] = this.#waiting;
+    if (first === undefined) return;
     let deadline = 0;
     for (const call of this.#waiting) deadline = Math.max(deadline, call.deadline);
     this.#isOpening = true;
-    const [first] = this.#waiting;
-    this.#owner.openSession(deadline, first?.clientAddress);
+    this.#owner.openSession(this, deadline, first);
   }
 
   #pump(): void {
@@ -107,5 +119,34 @@ export class WriteQueue {
       this.#number(call);
     }
     this.#ensureSession();
+  }
+}
+
+/** Beyond this many queues, idle ones are discarded. Their sessions expire on the nodes. */
+const QUEUES_MAX = 1_000;
+
+/** The queue of each database that a client writes to. A session is stored in its database's file, so they cannot share one. */
+export class WriteQueues {
+  readonly #owner: WriteQueueOwner;
+  readonly #main: WriteQueue;
+  readonly #named = new Map<string, WriteQueue>();
+
+  constructor(owner: WriteQueueOwner) {
+    this.#owner = owner;
+    this.#main = new WriteQueue(owner);
+  }
+
+  of({ writeOptions }: Pick<CallTerms, "writeOptions">): WriteQueue {
+    const name = writeOptions?.database;
+    if (name === undefined) return this.#main;
+    let queue = this.#named.get(name);
+    if (queue !== undefined) return queue;
+    for (const [other, { isIdle }] of this.#named) {
+      if (this.#named.size < QUEUES_MAX) break;
+      if (isIdle) this.#named.delete(other);
+    }
+    queue = new WriteQueue(this.#owner);
+    this.#named.set(name, queue);
+    return queue;
   }
 }

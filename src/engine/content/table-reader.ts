@@ -58,11 +58,11 @@ export function moduleOf(sql: string): string | null {
   return nameAt(sql, tokens[using + 1]);
 }
 
-/** Returns the names of all tables with stored rows, including shadow tables but excluding `balsa_meta`. */
+/** Returns the names of all tables with stored rows, including shadow tables but excluding those that differ between nodes. */
 export function storedNames(database: Database): string[] {
   return database
     .prepare<unknown[], string>(
-      "SELECT name FROM main.sqlite_schema WHERE type = 'table' AND rootpage > 0 AND name <> 'balsa_meta'",
+      "SELECT name FROM main.sqlite_schema WHERE type = 'table' AND rootpage > 0 AND name NOT IN ('balsa_meta', 'balsa_database')",
     )
     .pluck(true)
     .all();

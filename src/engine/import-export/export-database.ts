@@ -92,7 +92,7 @@ export function makePlainInPlace(path: string): void {
 
 function dropOwnTables(database: Database.Database): void {
   database.transaction(() => {
-    for (const name of ["balsa_meta", "balsa_session"]) {
+    for (const name of ["balsa_meta", "balsa_session", "balsa_database"]) {
       database.exec(`DROP TABLE IF EXISTS main.${name}`);
     }
   })();

@@ -23,7 +23,7 @@ import type { ProcedureCode } from "../procedure/procedure-module.ts";
 /**
  * Frames between the node and the writer. Responses arrive in the same order as the requests.
  *
- * - `execute` is answered by `executed`, `apply` by `applied`, `commit` by `committed`.
+ * - `execute` is answered by `executed`, `apply` by `applied`, `commit` by `committed`, `recover` by `recovered`.
  * - `checkpoint` is answered by one of these:
  *   `checkpointed` with the entry up to which the file is complete; `pinned` with the bytes of WAL that readers hold back;
  *   `copying` if the request should be repeated. Their id is 1, or 0 if the writer started the checkpoint itself.
@@ -44,6 +44,7 @@ export const TO_WRITER = {
   checkFile: 8,
   limitSpace: 9,
   reportTables: 10,
+  recover: 11,
 } as const;
 export const FROM_WRITER = {
   ready: 1,
@@ -61,6 +62,7 @@ export const FROM_WRITER = {
   spaceUsed: 13,
   proceduresLoaded: 14,
   tablesWritten: 15,
+  recovered: 16,
 } as const;
 
 /** The first byte of the response to a step in a read-only transaction. A BatchResult or a Failure follows. */
@@ -81,6 +83,8 @@ export const TO_READER = {
   close: 5,
   step: 6,
   queryOnce: 7,
+  /** The queries that follow read the database with this name. */
+  use: 8,
 } as const;
 export const FROM_READER = {
   ready: 1,
@@ -148,6 +152,8 @@ export interface ChildArguments {
   readonly autoVacuum?: AutoVacuum;
   /** See StateMachineOptions. */
   readonly minFreeBytes?: number;
+  /** See StateMachineOptions. A reader keeps half as many open. */
+  readonly openDatabases?: number | undefined;
   /** How long to wait for the previous writer to exit. */
   readonly lockWaitMs: number;
   /** The WAL size that forces a checkpoint. */

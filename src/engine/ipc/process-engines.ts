@@ -8,7 +8,7 @@ import type {
   SpaceLimit,
   Verdict,
 } from "../../ports/engine.ts";
-import type { Configuration, Entry, EntryId } from "../../raft/entry.ts";
+import type { Configuration, Entry, EntryId, LogIndex } from "../../raft/entry.ts";
 
 export interface EngineSpace {
   /** Sets the space limit for later calls to `execute`. */
@@ -29,6 +29,8 @@ export interface WriterEngine {
     readonly last: EntryId;
     readonly mismatch: DigestMismatch | null;
   };
+  /** Replays entries that named databases have lost. Returns the index of the next entry that is needed, if any. */
+  recover?(entries: readonly Entry[]): LogIndex | null;
   /** Commits the open transaction. `committed` is called while no transaction is open. */
   commit(last: EntryId, committed?: () => void): void;
   /** Returns the tables that may have changed since the last call, or null if any table may have. */
@@ -60,7 +62,8 @@ export interface ResultChunk {
 export interface ReaderEngine {
   /** The last log entry in the snapshot of the most recently started query. */
   readonly appliedIndex: number;
-  start(statement: Uint8Array): ResultChunk;
+  /** @param database defaults to main */
+  start(statement: Uint8Array, database?: string): ResultChunk;
   /** @param step a batch to execute in the snapshot that was opened by an empty statement */
   next(step?: Uint8Array): ResultChunk;
   /** Stops an unfinished query, and releases its snapshot unless the snapshot is held. */

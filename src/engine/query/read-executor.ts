@@ -15,6 +15,7 @@ import { type BoundStatement, decodeStatement } from "../../wire/statement-codec
 import type { SqliteValue } from "../../wire/value-codec.ts";
 import { isSqliteError } from "../engine-fault.ts";
 import { loadExtensions } from "../extension/extension-files.ts";
+import { Catalog, type CatalogRow } from "../state-machine/catalog.ts";
 import {
   bindArguments,
   type PreparedStatement,
@@ -35,6 +36,8 @@ export interface ReadExecutorOptions {
   readonly limits?: Limits;
   /** A chunk ends as soon as it reaches this size in bytes. Defaults to 64 KiB. */
   readonly chunkBytes?: number;
+  /** The size of SQLite's page cache. Defaults to that of better-sqlite3. */
+  readonly cacheKiB?: number;
   /** Extensions to load into the connection. None are loaded by default. */
   readonly extensions?: readonly Extension[];
 }
@@ -69,6 +72,7 @@ interface OpenQuery {
 /** Throws BalsaError and SqlError for failed queries. */
 export class ReadExecutor {
   readonly #database: Database.Database;
+  readonly #catalog: Catalog;
   readonly #cache: StatementCache;
   readonly #schema: SchemaWatch;
   readonly #functions: ConnectionFunctions;
@@ -101,6 +105,8 @@ export class ReadExecutor {
     this.#callback = new RowCallback(this.#database, (values) => this.#add(values));
     this.#database.exec(SHOWN_SCHEMA);
     this.#database.pragma("query_only = ON");
+    if (options.cacheKiB !== undefined) this.#database.pragma(`cache_size = -${options.cacheKiB}`);
+    this.#catalog = new Catalog(this.#database);
     this.#cache = new StatementCache(this.#database, "read");
     this.#schema = new SchemaWatch(this.#database);
     this.#begin = this.#database.prepare("BEGIN");
@@ -132,6 +138,18 @@ export class ReadExecutor {
     } catch (error) {
       throw this.#failed(error);
     }
+  }
+
+  /** Looks up a named database in main.db, and updates `appliedIndex`. */
+  findDatabase(name: string): CatalogRow | undefined {
+    this.#renewStatements();
+    return this.#catalog.byName(name);
+  }
+
+  /** Returns the index of the held snapshot, or that of the last commit if none is held. */
+  readAppliedIndex(): number {
+    this.#renewStatements();
+    return this.appliedIndex;
   }
 
   /** Drops cached statements if the schema has changed. In a transaction, this query also takes the snapshot. */

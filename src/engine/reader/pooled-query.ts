@@ -1,5 +1,6 @@
 /** A query in the reader pool, with its limits and the number of attempts. */
 
+import { MAIN } from "../../model/databases.ts";
 import type { Failure } from "../../model/errors.ts";
 import { ANONYMOUS } from "../../model/users.ts";
 import type { QuerySink, ReaderLimits, RunningQuery } from "../../ports/engine.ts";
@@ -16,6 +17,7 @@ export class PooledQuery implements RunningQuery {
   readonly statement: Uint8Array;
   readonly deadlineMs: number;
   readonly user: string;
+  readonly database: string;
   readonly sink: QuerySink;
   readonly #owner: QueryOwner;
   /** The number of chunks that may still be delivered. */
@@ -40,6 +42,7 @@ export class PooledQuery implements RunningQuery {
     this.statement = statement;
     this.deadlineMs = limits.deadlineMs;
     this.user = limits.user ?? ANONYMOUS;
+    this.database = limits.database ?? MAIN;
     this.credit = Math.max(1, limits.window);
     this.isHeld = limits.isHeld === true;
     this.sink = parts.sink;

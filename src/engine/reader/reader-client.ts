@@ -4,6 +4,7 @@
  * The process executes its queries in order. This class tracks those queries and how long the first has been running.
  */
 
+import { MAIN } from "../../model/databases.ts";
 import { invariant } from "../../std/invariant.ts";
 import type { EngineProcess } from "../ipc/child-process.ts";
 import type { ChildSupply } from "../ipc/child-supply.ts";
@@ -58,6 +59,8 @@ export class ReaderClient {
   readonly #events: ReaderEvents;
   #child: EngineProcess | null = null;
   #nextId = 1;
+  /** The database of the last query that was sent. */
+  #database = MAIN;
   readonly #sent: SentQuery[] = [];
   isReady = false;
   #isClosing = false;
@@ -139,6 +142,10 @@ export class ReaderClient {
     const ahead = Math.min(query.credit, AHEAD_MAX);
     this.#sent.push({ id, query, deadlineMs: query.deadlineMs, ahead });
     if (this.#sent.length === 1) this.#begin(performance.now());
+    if (query.database !== this.#database) {
+      this.#database = query.database;
+      this.#child?.send(TO_READER.use, 0, Buffer.from(query.database));
+    }
     // Use a shorter frame for the most common case.
     if (ahead === 1) this.#child?.send(TO_READER.queryOnce, id, query.statement);
     else this.#child?.send(TO_READER.query, id, encodeCount(ahead), query.statement);

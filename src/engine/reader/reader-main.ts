@@ -5,12 +5,14 @@
  * A query error is sent as the query's response. Any other error terminates the process.
  */
 
+import { MAIN } from "../../model/databases.ts";
 import { toFailure } from "../../model/errors.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { invariant } from "../../std/invariant.ts";
 import { ChildChannel } from "../ipc/child-channel.ts";
 import {
   decodeCount,
+  decodeText,
   encodeEntryId,
   encodeJson,
   FROM_READER,
@@ -29,6 +31,7 @@ const HOLD_MS_MAX = 0.25;
 interface Query {
   readonly id: number;
   readonly statement: Uint8Array;
+  readonly database: string;
   /** The number of chunks that may still be sent. */
   credit: number;
   cancelled: boolean;
@@ -61,6 +64,8 @@ class ReaderLoop {
   #queue: Query[] = [];
   #running: Query | null = null;
   #mayContinue = true;
+  /** The database of the queries that arrive next. */
+  #database = MAIN;
   /** The number of remaining queries that will use the open snapshot. */
   #snapshotUses = 0;
   /** The applied index that was last sent to the node. */
@@ -73,14 +78,25 @@ class ReaderLoop {
 
   /** Handles a frame, which may arrive during a query. */
   take(type: number, id: number, payload: Uint8Array): void {
+    const database = this.#database;
     switch (type) {
+      case TO_READER.use:
+        this.#database = decodeText(payload);
+        return;
       case TO_READER.query: {
         const [credit, statement] = [decodeCount(payload), payload.subarray(4)];
-        this.#queue.push({ id, statement, credit, cancelled: false, steps: [] });
+        this.#queue.push({ id, statement, database, credit, cancelled: false, steps: [] });
         return;
       }
       case TO_READER.queryOnce:
-        this.#queue.push({ id, statement: payload, credit: 1, cancelled: false, steps: [] });
+        this.#queue.push({
+          id,
+          statement: payload,
+          database,
+          credit: 1,
+          cancelled: false,
+          steps: [],
+        });
         return;
       case TO_READER.fetch:
         if (this.#running?.id === id) this.#running.credit += decodeCount(payload);
@@ -176,7 +192,9 @@ class ReaderLoop {
     const engine = this.#engine;
     try {
       const chunk =
-        verb === "start" ? engine.start(query.statement) : engine.next(query.steps.shift());
+        verb === "start"
+          ? engine.start(query.statement, query.database)
+          : engine.next(query.steps.shift());
       if (engine.appliedIndex !== this.#appliedIndex) {
         this.#appliedIndex = engine.appliedIndex;
         this.#channel.send(

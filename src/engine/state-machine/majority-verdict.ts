@@ -36,10 +36,14 @@ export class VerdictState {
     return { from: before, to: entries.filter((entry) => entry.index < at).length };
   }
 
+  covers(index: LogIndex): boolean {
+    return this.#verdict !== null && index >= this.#verdict.index && index < this.#verdict.at;
+  }
+
   /** Returns the verdict that covers this entry. */
   at(index: LogIndex): Verdict {
     const verdict = this.#verdict;
-    invariant(verdict !== null && index >= verdict.index && index < verdict.at, "under a verdict");
+    invariant(verdict !== null && this.covers(index), "under a verdict");
     return verdict;
   }
 

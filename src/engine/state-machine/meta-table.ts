@@ -71,7 +71,7 @@ export class MetaTable {
   readonly #version: Statement<unknown[], bigint>;
   /** SQLite's data version when the file was opened. It changes only when another connection commits. */
   #opened: bigint | undefined;
-  #epoch = 0n;
+  #epoch: bigint;
   /** The configuration to store with the next commit. */
   #configuration: string | null = null;
 
@@ -96,6 +96,7 @@ export class MetaTable {
     this.#setVerdict = database.prepare("UPDATE main.balsa_meta SET settled = ?");
     this.#version = database.prepare<unknown[], bigint>("PRAGMA main.data_version").pluck(true);
     this.#opened = this.#version.get();
+    this.#epoch = this.#select.get()?.[5] ?? 0n;
   }
 
   /**

@@ -7,26 +7,29 @@
 
 import { BalsaError, failure } from "../../model/errors.ts";
 import type { Limits } from "../../model/limits.ts";
-import { type ClusterSettings, LIBSQL_KEYS, type Setting } from "../../model/settings.ts";
+import { type ClusterSettings, isSwitch, LIBSQL_KEYS, type Setting } from "../../model/settings.ts";
 import { withoutForeignKeys } from "../../model/write-action.ts";
-import type {
-  DigestMismatch,
-  ExecuteJob,
-  ExecuteOutcome,
-  Verdict,
-} from "../../ports/engine.ts";
+import type { DigestMismatch, ExecuteJob, ExecuteOutcome, Verdict } from "../../ports/engine.ts";
 import type { Entry, EntryId } from "../../raft/entry.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { invariant, unreachable } from "../../std/invariant.ts";
 import { upgradeAdvice } from "../../std/upgrade-advice.ts";
+import { decodeCatalogChange, isCatalogChange } from "../../wire/catalog-codec.ts";
 import { OpenSessionResponseCodec } from "../../wire/generated/codecs.ts";
 import type {
+  CatalogAction,
+  CatalogChange,
   Command,
   FailedStatement,
   Replay,
   WriteContext,
 } from "../../wire/generated/messages.ts";
-import { commitTimeOf, encodeCommand, type LoggedAction } from "../../wire/log-codec.ts";
+import {
+  COMMAND_VERSION_DATABASES,
+  commitTimeOf,
+  encodeCommand,
+  type LoggedAction,
+} from "../../wire/log-codec.ts";
 import {
   callNotAlone,
   containsCall,
@@ -55,6 +58,17 @@ export interface LeaderParts {
   nowMs(): number;
   /** Returns the description of the engine if the next SQL entry must record it. */
   takeEngine(): string | undefined;
+}
+
+export interface ReplicatedDatabaseParts {
+  readonly leader: LeaderParts;
+  /** The id of a named database. It is absent for main. */
+  readonly id?: number;
+  /** Returns the named databases. It is absent in all databases but main. */
+  named?(): {
+    plan(change: CatalogChange, seed: Uint8Array): CatalogAction;
+    change(action: CatalogAction): string | null;
+  };
 }
 
 /** Describes an entry that had different effects on this node than on the leader. */
@@ -88,7 +102,7 @@ export class ReplicatedDatabase {
   readonly connection: WriterConnection;
   readonly #limits: Limits;
   readonly #sessionLimits: SessionLimits;
-  readonly #leader: LeaderParts;
+  readonly #parts: ReplicatedDatabaseParts;
   /** The last entry before the file's last commit. */
   applied: EntryId = { index: 0, term: 0 };
   /** The log time of the last entry. */
@@ -99,11 +113,11 @@ export class ReplicatedDatabase {
   #broken: string | null = null;
 
   /** Opens the file. Call `load` next. */
-  constructor(options: WriterConnectionOptions, leader: LeaderParts) {
+  constructor(options: WriterConnectionOptions, parts: ReplicatedDatabaseParts) {
     this.connection = new WriterConnection(options);
     this.#limits = options.limits;
     this.#sessionLimits = options.sessionLimits;
-    this.#leader = leader;
+    this.#parts = parts;
   }
 
   /** Reads the committed state, discarding the state in memory. */
@@ -117,6 +131,11 @@ export class ReplicatedDatabase {
     this.#nextSession = stored.nextSession;
     sessions.load(stored.applied.index);
     return stored;
+  }
+
+  /** The id of a named database, or undefined for main. */
+  get id(): number | undefined {
+    return this.#parts.id;
   }
 
   /** The settings in the open transaction. */
@@ -204,7 +223,13 @@ export class ReplicatedDatabase {
    * @param isEarly whether any database has writes that SQLite has not committed
    */
   execute({ action }: ExecuteJob, context: WriteContext, isEarly: boolean): ExecuteOutcome {
-    if (action.kind === "setting") return this.#set(context, action.setting);
+    if (action.kind === "setting") {
+      if (this.#parts.id === undefined || isSwitch(action.setting.name))
+        return this.#set(context, action.setting);
+      const message =
+        "this setting applies to the whole cluster: change it without naming a database";
+      return { kind: "failure", failure: failure("REFUSED", message) };
+    }
     const { settings, requests, transactions } = this.connection;
     const isFirst = action.kind === "batch" || action.kind === "begin";
     if (isFirst && context.writeOptions?.foreignKeys === false) settings.suspendKeys();
@@ -226,13 +251,15 @@ export class ReplicatedDatabase {
 
   #executeBatch(context: WriteContext, batch: Uint8Array): ExecuteOutcome {
     if (isCall(batch)) return this.#executeCall(context, batch);
+    if (isCatalogChange(batch)) return this.#changeCatalog(context, batch);
     let replay: Replay | null;
     try {
       replay = decodeReplay(batch);
     } catch (error) {
       return { kind: "failure", failure: toStatementFailure(error, 0) };
     }
-    if (replay !== null) return this.#finishStep(this.connection.transactions.repeat(context, replay));
+    if (replay !== null)
+      return this.#finishStep(this.connection.transactions.repeat(context, replay));
     const outcome = this.#runBatch(context, batch, this.#limits, null);
     if (outcome.kind === "broken") {
       this.#broken = outcome.failure.message;
@@ -258,28 +285,46 @@ export class ReplicatedDatabase {
     } catch (error) {
       return { kind: "failure", failure: toStatementFailure(error, 0) };
     }
-    const found = findProcedure(this.#leader.procedures(), call.name);
+    const found = findProcedure(this.#parts.leader.procedures(), call.name);
     if (typeof found !== "function") return { kind: "failure", failure: found };
     return this.#finishStep(this.connection.transactions.call(context, call, found));
+  }
+
+  #changeCatalog(context: WriteContext, batch: Uint8Array): ExecuteOutcome {
+    const named = this.#parts.named?.();
+    let action: CatalogAction;
+    try {
+      if (named === undefined)
+        throw new BalsaError("REFUSED", "databases are created and dropped through main");
+      action = named.plan(decodeCatalogChange(batch), context.seed);
+      if (action.change?.verb === "create") this.connection.space.requireAmple();
+    } catch (error) {
+      if (!(error instanceof BalsaError)) throw error;
+      return { kind: "failure", failure: toStatementFailure(error, 0) };
+    }
+    invariant(named.change(action) === null, "a planned change is possible");
+    const command = commandOf(context, 0, { kind: "catalog", ...action });
+    return this.#propose({ ...command, version: COMMAND_VERSION_DATABASES }, SETTING_DONE);
   }
 
   /** Builds the log entry for SQL that was just executed. */
   #executedCommand(context: WriteContext, digest: number, action: LoggedAction): Command {
     const seed = this.connection.functions.logRequest(context.timeMs);
-    const endMs = Math.max(this.#leader.nowMs(), lastNowOf(context.timeMs, action));
+    const endMs = Math.max(this.#parts.leader.nowMs(), lastNowOf(context.timeMs, action));
     const commitMs = endMs > context.timeMs ? endMs : undefined;
     // The entry must record that foreign keys were off even if an earlier request turned them off.
     const logged = this.connection.settings.areKeysSuspended
       ? { ...context, writeOptions: withoutForeignKeys(context.writeOptions) }
       : context;
     const command = commandOf(logged, digest, action, seed, commitMs);
-    const engine = this.#leader.takeEngine();
+    const engine = this.#parts.leader.takeEngine();
     return engine === undefined ? command : { ...command, engine };
   }
 
   /** Changes a setting. Pragma settings are changed between transactions and apply from the next transaction on. */
   #set(context: WriteContext, setting: Setting): ExecuteOutcome {
-    if (this.connection.settings.has(setting)) return { kind: "answer", result: SETTING_DONE, index: 0 };
+    if (this.connection.settings.has(setting))
+      return { kind: "answer", result: SETTING_DONE, index: 0 };
     const problem = this.connection.settings.set(setting);
     if (problem !== null) return { kind: "failure", failure: failure("REFUSED", problem) };
     this.begin();
@@ -287,12 +332,20 @@ export class ReplicatedDatabase {
     return this.#propose(command, SETTING_DONE);
   }
 
+  #encode(command: Command): Buffer {
+    const { id } = this.#parts;
+    // The command is extended in place, because a spread is slow.
+    if (id !== undefined)
+      Object.assign(command, { version: COMMAND_VERSION_DATABASES, database: id });
+    return encodeCommand(command);
+  }
+
   #propose(command: Command, result: Uint8Array): ExecuteOutcome {
     this.timeMs = commitTimeOf(command);
     const nowMs = lastNowOf(command.timeMs, command.action);
     if (nowMs > command.timeMs) this.connection.functions.latestNowMs = nowMs;
     if (command.session !== 0) this.connection.sessions.remember(command, result, 0);
-    const payload = encodeCommand(command);
+    const payload = this.#encode(command);
     const warning = this.connection.requests.dropped.takeWarning();
     if (warning === null) return { kind: "proposal", payload, result };
     return { kind: "proposal", payload, result, warning };
@@ -373,7 +426,7 @@ export class ReplicatedDatabase {
   #proposeSession(context: WriteContext): ExecuteOutcome {
     const seed = this.#nextSession === 1 ? context.seed : NO_SEED;
     const { result, digest } = this.#openSession(context);
-    const payload = encodeCommand(commandOf(context, digest, { kind: "openSession" }, seed));
+    const payload = this.#encode(commandOf(context, digest, { kind: "openSession" }, seed));
     return { kind: "proposal", payload, result };
   }
 
@@ -424,6 +477,19 @@ export class ReplicatedDatabase {
     return null;
   }
 
+  /** Applies an entry again if the file has lost it. @returns false if it has different effects now */
+  replay(entry: Entry, command: Command): boolean {
+    const { index, term } = entry;
+    const { action } = command;
+    if (index <= this.applied.index || action.kind === "verdict" || action.kind === "content")
+      return true;
+    // The term of the preceding entry is unknown, but only that of main.db is ever used.
+    if (needsOwnTransaction(command)) this.commit({ index: index - 1, term });
+    if (this.apply(entry, command, action) !== null) return false;
+    if (needsOwnTransaction(command)) this.commit({ index, term });
+    return true;
+  }
+
   #keep(index: number, command: Command, result: Uint8Array): void {
     this.timeMs = commitTimeOf(command);
     this.connection.functions.latestNowMs = this.timeMs;
@@ -450,6 +516,11 @@ export class ReplicatedDatabase {
         return { ...this.#openSession(command), wrote: true };
       case "resolveTransaction":
         return { digest: 0, result: NOT_APPLIED, wrote: true };
+      case "catalog": {
+        const named = this.#parts.named?.();
+        if (named === undefined) return "only main has a catalog";
+        return named.change(action) ?? { digest: 0, result: SETTING_DONE, wrote: true };
+      }
       case "setting":
         return { digest: digestOfSetting(action.setting), result: SETTING_DONE, wrote: true };
       default:

@@ -30,6 +30,8 @@ const DROP_FIX =
 
 export interface SpaceGuardOptions {
   readonly path: string;
+  /** The path of main.db, if this is a named database. A disk's capacity is the size that main.db could reach. */
+  readonly mainPath?: string | undefined;
   readonly minFreeBytes: number;
   /** Returns the limit set by the node, or null while log entries are being applied, because those are never rejected. */
   limit(): SpaceLimit | null;
@@ -42,15 +44,20 @@ export class SpaceGuard {
   readonly #pages: Statement<unknown[], bigint>;
   readonly #freePages: Statement<unknown[], bigint>;
   readonly #pageBytes: number;
-  /** The next three fields hold the results of the last measurement. */
+  /** The next four fields hold the results of the last measurement. */
   #disk: DiskUsage | null = null;
   #usedBytes = 0;
+  /** How much larger this database's file is than main.db. */
+  #offsetBytes = 0;
   #validUntilMs = Number.NEGATIVE_INFINITY;
 
   constructor(database: Database, options: SpaceGuardOptions) {
     this.#database = database;
     this.#options = options;
-    this.#reserve = new DiskReserve(dirname(options.path), options.minFreeBytes);
+    this.#reserve = new DiskReserve(
+      dirname(options.mainPath ?? options.path),
+      options.minFreeBytes,
+    );
     const pragma = (name: string) =>
       database.prepare<unknown[], bigint>(`PRAGMA main.${name}`).pluck(true);
     this.#pages = pragma("page_count");
@@ -77,6 +84,11 @@ export class SpaceGuard {
     else if (this.#disk !== null && this.#reserve.isNeeded(this.#disk)) this.#reserve.releaseHalf();
   }
 
+  /** Called before a new database is created. @throws BalsaError NO_SPACE */
+  requireAmple(): void {
+    if (!this.isAmple()) throw noSpace("the disks are too full for another database", DELETE_FIX);
+  }
+
   /** Frees reserved space if needed. Sessions and empty transactions need a few WAL pages even when the disk is full. */
   beforeCommit(): void {
     if (this.isAmple() || this.#disk?.capacityBytes !== 0) return;
@@ -99,7 +111,7 @@ export class SpaceGuard {
     if (limit === null) return;
     const used = this.#usedBytes;
     const exceeds = (capacity: number, needed: number) =>
-      capacity === 0 || (used > before && needed > capacity);
+      capacity === 0 || (used > before && needed > capacity + this.#offsetBytes);
     if (this.#disk !== null && exceeds(this.#disk.capacityBytes, used)) {
       throw noSpace("the leader's disk is full", fix);
     }
@@ -123,18 +135,22 @@ export class SpaceGuard {
   }
 
   #wasAmple(): boolean {
-    const needed = this.#usedBytes + AMPLE_BYTES;
+    const needed = this.#usedBytes - this.#offsetBytes + AMPLE_BYTES;
     const disk = this.#disk;
-    if (disk !== null && (disk.capacityBytes < needed || this.#reserve.isNeeded(disk)))
+    const isShort = (capacity: number) => capacity === 0 || capacity < needed;
+    if (disk !== null && (isShort(disk.capacityBytes) || this.#reserve.isNeeded(disk)))
       return false;
-    return (this.#options.limit()?.bytes ?? needed) >= needed;
+    return !isShort(this.#options.limit()?.bytes ?? Number.POSITIVE_INFINITY);
   }
 
   #measure(): void {
     this.#disk = this.#reserve.measure();
     this.#usedBytes = this.usedBytes();
+    const { path, mainPath } = this.#options;
+    if (mainPath !== undefined) this.#offsetBytes = fileSize(path) - fileSize(mainPath);
     const limit = this.#options.limit()?.bytes ?? Number.POSITIVE_INFINITY;
-    const leftBytes = Math.min(limit, this.#disk?.capacityBytes ?? limit) - this.#usedBytes;
+    const capacityBytes = Math.min(limit, this.#disk?.capacityBytes ?? limit);
+    const leftBytes = capacityBytes + this.#offsetBytes - this.#usedBytes;
     const validMs = VALID_MS * Math.max(1, leftBytes / AMPLE_BYTES);
     this.#validUntilMs = performance.now() + Math.min(validMs, VALID_MS_MAX);
   }

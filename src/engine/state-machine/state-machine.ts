@@ -1,11 +1,12 @@
 /**
- * The replicated state machine, which keeps the database in log order.
+ * The replicated state machine, which passes each request and entry to its database, and commits them in log order.
  *
  * The leader executes requests in an open transaction before they are logged, using `execute` and then `commit`. A follower
  * executes log entries with `apply`. Both paths produce the same data. The caller decides when to commit.
  */
 
-import { type Failure, failure } from "../../model/errors.ts";
+import { isMain } from "../../model/databases.ts";
+import { BalsaError, type Failure, failure, toFailure } from "../../model/errors.ts";
 import type { KnownExtension } from "../../model/extension.ts";
 import { DEFAULT_LIMITS, type Limits, NO_SPACE_LIMIT } from "../../model/limits.ts";
 import type { AutoVacuum } from "../../model/settings.ts";
@@ -23,16 +24,19 @@ import type {
   ExecuteOutcome,
   Verdict,
 } from "../../ports/engine.ts";
-import type { Configuration, Entry, EntryId } from "../../raft/entry.ts";
+import type { Configuration, Entry, EntryId, LogIndex } from "../../raft/entry.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { invariant } from "../../std/invariant.ts";
+import { isCatalogChange } from "../../wire/catalog-codec.ts";
 import { decodeConfiguration, encodeConfiguration } from "../../wire/configuration-codec.ts";
 import type { Command } from "../../wire/generated/messages.ts";
 import { commitTimeOf, decodeCommand } from "../../wire/log-codec.ts";
-import { EngineFault } from "../engine-fault.ts";
+import { EngineFault, FileChanged } from "../engine-fault.ts";
 import type { EngineSpace } from "../ipc/process-engines.ts";
 import { type LoadedProcedures, NO_PROCEDURES } from "../procedure/procedure-module.ts";
+import { Catalog, type CatalogRow } from "./catalog.ts";
 import { compare, VerdictState } from "./majority-verdict.ts";
+import { NamedDatabases } from "./named-databases.ts";
 import {
   type Difference,
   type LeaderParts,
@@ -42,6 +46,7 @@ import {
 } from "./replicated-database.ts";
 import { DEFAULT_SESSION_LIMITS, type SessionLimits } from "./sessions.ts";
 import { type Checkpoint, NO_WAL, type WalSize } from "./wal-state.ts";
+import type { WriterConnectionOptions } from "./writer-connection.ts";
 
 export interface StateMachineOptions {
   /** The database file, which is created if it is missing. Tests can use `:memory:`. */
@@ -58,6 +63,8 @@ export interface StateMachineOptions {
   readonly minFreeBytes?: number;
   /** Maximum number of cached prepared statements. It defaults to 500 and may differ between nodes. */
   readonly preparedStatements?: number;
+  /** Maximum number of named databases that stay open. It defaults to 256 and may differ between nodes. */
+  readonly openDatabases?: number | undefined;
   /** Extensions to load into the connection. None are loaded by default. */
   readonly extensions?: readonly KnownExtension[];
   /** Returns the procedures, which only a leader needs. There are none by default. */
@@ -70,12 +77,20 @@ export interface Applied {
   readonly mismatch: DigestMismatch | null;
 }
 
+const OPEN_DATABASES = 256;
 const NO_DELAY = (): number => 0;
 
 /** Throws EngineFault if the file or the host fails. The instance must not be used after that. */
 export class StateMachine {
   readonly #options: StateMachineOptions;
   #main: ReplicatedDatabase;
+  #named: NamedDatabases;
+  /** The database in which an interactive transaction is open. */
+  #holder: ReplicatedDatabase | null = null;
+  /** The named databases that have lost entries, by id. It is null until `recover` has looked for them. */
+  #behind: Map<number, CatalogRow> | null = null;
+  /** The log time of the last entry in any database. */
+  #timeMs = 0;
   readonly #verdicts = new VerdictState();
   #originIndex = 0;
   /** The log time of the current job (see `execute`). */
@@ -110,16 +125,17 @@ export class StateMachine {
   /** Opens the file and takes it over from an earlier writer. */
   constructor(options: StateMachineOptions) {
     this.#options = options;
-    this.#main = this.#connect();
-    this.#load();
+    this.#main = this.#connectMain();
+    this.#named = this.#load();
   }
 
   get state(): EngineState {
-    const { applied, timeMs, connection } = this.#main;
+    const { applied, connection } = this.#main;
     return {
       appliedIndex: applied.index,
       appliedTerm: applied.term,
-      timeMs,
+      floor: Math.min(applied.index, this.#named.floor),
+      timeMs: this.#timeMs,
       configuration: this.#configuration,
       settings: connection.settings.stored,
       originIndex: this.#originIndex,
@@ -138,23 +154,44 @@ export class StateMachine {
     this.#jobMs = job.timeMs;
     this.#delayMs = delayMs;
     // Log time never goes backward.
-    const context = job.timeMs >= main.timeMs ? job : { ...job, timeMs: main.timeMs };
+    const context = job.timeMs >= this.#timeMs ? job : { ...job, timeMs: this.#timeMs };
     const isSetting = job.action.kind === "setting";
     const refusal =
       this.#denial(job) ??
-      (isSetting ? null : main.connection.settings.otherEngine(this.#options.engineVersion || null));
+      (isSetting
+        ? null
+        : main.connection.settings.otherEngine(this.#options.engineVersion || null));
     if (refusal !== null) return { kind: "failure", failure: refusal };
+    let database: ReplicatedDatabase;
+    try {
+      database = this.#databaseOf(job);
+    } catch (error) {
+      if (!(error instanceof BalsaError)) throw error;
+      return { kind: "failure", failure: toFailure(error) };
+    }
     const isEarly = this.#leading;
     if (!isSetting) this.#leading = true;
-    const outcome = main.execute(job, context, isEarly);
-    if (outcome.kind === "proposal") this.#leading = true;
+    const outcome = database.execute(job, context, isEarly);
+    this.#holder = database.isHeld ? database : null;
+    if (outcome.kind !== "proposal") return outcome;
+    this.#leading = true;
+    this.#timeMs = database.timeMs;
     return outcome;
+  }
+
+  #databaseOf({ action, writeOptions }: ExecuteJob): ReplicatedDatabase {
+    const name = writeOptions?.database;
+    // A client can roll back a transaction before it learns that the database does not exist.
+    if (isMain(name) || action.kind === "rollback") return this.#holder ?? this.#main;
+    return this.#holder ?? this.#named.byName(name);
   }
 
   /** Rechecks the role and token, which may be revoked while a request is waiting, but never during an open transaction. */
   #denial({ user, token, action, timeMs }: ExecuteJob): Failure | null {
-    if (user === ANONYMOUS || this.#main.isHeld) return null;
-    const needed = action.kind === "setting" ? "admin" : "write";
+    if (user === ANONYMOUS || this.#holder !== null) return null;
+    const isAdmin =
+      action.kind === "setting" || (action.kind === "batch" && isCatalogChange(action.batch));
+    const needed = isAdmin ? "admin" : "write";
     const { users } = this.#main.settings;
     const role = roleOf(users, user);
     if (role !== null && token !== undefined && userOfToken(users, token, timeMs) !== user) {
@@ -171,24 +208,31 @@ export class StateMachine {
    * before an interactive transaction resumes, which is the only time when a checkpoint is possible.
    */
   commit(last: EntryId, committed = (): void => {}): void {
-    const main = this.#main;
-    invariant(last.index >= main.applied.index, "the applied index must not decrease");
-    const interrupted = main.connection.transactions.interrupt();
+    invariant(last.index >= this.#main.applied.index, "the applied index must not decrease");
+    const holder = this.#holder;
+    const interrupted = holder?.connection.transactions.interrupt() ?? null;
     this.#commit(last);
     committed();
-    if (interrupted === null) return;
+    if (holder === null || interrupted === null) return;
     this.#leading = true;
-    main.resume(interrupted);
+    if (holder.id !== undefined) this.#named.byId(holder.id);
+    holder.resume(interrupted);
   }
 
+  /** Commits main.db last, so that no file lacks an entry up to its index unless the power fails. */
   #commit(last: EntryId): void {
-    this.#main.commit(last);
+    const main = this.#main;
+    main.begin();
+    this.#named.commit(last, main.applied.index);
+    main.timeMs = this.#timeMs;
+    main.commit(last);
     this.#leading = false;
   }
 
   /** Returns the tables that may have changed since the last call, or null if any table may have. Call it after a commit. */
   takeWrittenTables(): string[] | null {
-    return this.#main.connection.requests.written.take();
+    const [own, named] = [this.#main.connection.requests.written.take(), this.#named.takeWritten()];
+    return own && named && [...own, ...named];
   }
 
   /** Stores the cluster membership in the file, because the log entries that contain it may be compacted. */
@@ -235,13 +279,22 @@ export class StateMachine {
     const found = difference?.mismatch ?? null;
     if (found?.isUnknown === true) return { last: this.#main.applied, mismatch: found };
     const isFirst = index === verdict.index;
-    const mismatch = isFirst ? compare(verdict, found) : null;
+    // A named database may have committed this entry before a crash.
+    const isSettled = found === null && this.#verdicts.check(verdict, index) === null;
+    const mismatch = isFirst && !isSettled ? compare(verdict, found) : null;
+    const command = entry.kind === "command" ? decodeCommand(entry.payload) : null;
     if (mismatch !== null || difference?.keep === null) {
       this.#reopen();
       if (mismatch !== null) return { last: this.#main.applied, mismatch };
-      this.#main.timeMs = Math.max(this.#main.timeMs, commitTimeOf(decodeCommand(entry.payload)));
     } else difference?.keep();
+    if (command !== null) this.#timeMs = Math.max(this.#timeMs, commitTimeOf(command));
     if (isFirst) this.#main.setVerdict(verdict);
+    // `recover` checks entries against the leader's digests, so a power cut must not take this entry from a named database.
+    const database = command?.database === undefined ? null : this.#named.byId(command.database);
+    if (database !== null) {
+      if (isFirst) this.#main.commit(this.#main.applied);
+      this.#named.commitDurably(database, { index, term });
+    }
     this.#commit({ index, term });
     if (isFirst) this.#verdicts.applied = verdict;
     return { last: this.#main.applied, mismatch: null };
@@ -269,18 +322,30 @@ export class StateMachine {
     } catch (error) {
       return unknownEntry(entry, messageOf(error));
     }
-    const { action } = command;
+    const { index, term } = entry;
+    const { action, digest: expected } = command;
     if (action.kind === "content") return null;
     if (action.kind === "verdict") {
-      const mismatch = this.#verdicts.check(action.verdict, entry.index);
+      const mismatch = this.#verdicts.check(action.verdict, index);
       return mismatch && { mismatch, keep: null };
     }
-    if (needsOwnTransaction(command) && before.index > this.#main.applied.index) this.#commit(before);
-    const difference = this.#main.apply(entry, command, action);
-    if (command.writeOptions?.foreignKeys === false && difference === null) {
-      this.#commit({ index: entry.index, term: entry.term });
+    const isApart = needsOwnTransaction(command) || this.#named.isCommitDue;
+    if (isApart && before.index > this.#main.applied.index) this.#commit(before);
+    const database =
+      command.database === undefined ? this.#main : this.#named.byId(command.database);
+    if (database === null) {
+      return {
+        mismatch: { index, expected, found: 0, detail: "its database does not exist" },
+        keep: null,
+      };
     }
-    return difference;
+    const difference =
+      index > database.applied.index ? database.apply(entry, command, action) : null;
+    if (difference !== null) return difference;
+    this.#timeMs = Math.max(this.#timeMs, commitTimeOf(command));
+    if (command.writeOptions?.foreignKeys === false && !this.#verdicts.covers(index))
+      this.#commit({ index, term });
+    return null;
   }
 
   /**
@@ -297,6 +362,44 @@ export class StateMachine {
     return { last, mismatch: earlier ?? mismatch };
   }
 
+  /**
+   * Restores the commits that a power cut has taken from named databases. Call it before `apply` and `execute`: first without
+   * entries, and then with the entries from the returned index on, up to the applied index.
+   *
+   * @returns the index of the next entry that is needed, or null when all files are complete
+   * @throws FileChanged if a file cannot be completed
+   */
+  recover(entries: readonly Entry[]): LogIndex | null {
+    this.#behind ??= new Map(this.#named.findBehind().map((row) => [row.id, row]));
+    const [first] = this.#behind.values();
+    if (first === undefined) return null;
+    const last = entries.at(-1);
+    if (last === undefined) return (first.floor ?? 0) + 1;
+    const lacking = new Map<CatalogRow, [Entry, Command][]>();
+    for (const entry of entries) {
+      const command = entry.kind === "command" ? decodeCommand(entry.payload) : null;
+      const row = this.#behind.get(command?.database ?? 0);
+      if (command === null || row === undefined) continue;
+      if (lacking.get(row)?.push([entry, command]) === undefined)
+        lacking.set(row, [[entry, command]]);
+    }
+    const isComplete = last.index >= this.#main.applied.index;
+    for (const row of isComplete ? this.#behind.values() : lacking.keys()) {
+      const database = this.#named.behind(row);
+      for (const [entry, command] of lacking.get(row) ?? []) {
+        if (database.replay(entry, command)) continue;
+        throw new FileChanged(
+          `database "${row.name}" has other results for entry ${entry.index} than before`,
+        );
+      }
+      if (database.applied.index < last.index)
+        database.commit({ index: last.index, term: last.term });
+    }
+    if (!isComplete) return last.index + 1;
+    this.#behind.clear();
+    return null;
+  }
+
   // --- the files ----------------------------------------------------------------------------------------------
 
   /** Returns 0 while a transaction is open. */
@@ -308,13 +411,15 @@ export class StateMachine {
   /** Copies as much of the WAL as readers allow into the database file, and syncs it. Returns null if a transaction is open. */
   checkpoint(): Checkpoint | null {
     const { database, wal, space } = this.#main.connection;
-    if (database.inTransaction) return null;
+    if (database.inTransaction || this.#named.hasTransaction) return null;
     const isTooLarge = space.isWalTooLarge();
     if (isTooLarge) {
       wal.checkSameFiles();
       wal.trim();
     }
+    this.#named.sync();
     const checkpoint = wal.checkpoint();
+    if (checkpoint.complete) this.#named.removeUnlisted();
     if (checkpoint.complete && isTooLarge) wal.truncateUnlessRead();
     return checkpoint;
   }
@@ -326,17 +431,20 @@ export class StateMachine {
 
   /** Rolls back any open transaction and copies the whole WAL into the file. Returns false if a reader blocked it. */
   emptyWal(): boolean {
+    this.#named.close();
     this.#main.rollback();
     return this.#main.connection.wal.empty();
   }
 
   /** Rolls back an open transaction, checkpoints, and closes the file. */
   close(): void {
+    this.#named.close();
     this.#main.close();
   }
 
   /** Rolls back, and replaces the connection. */
   #reopen(): void {
+    this.#named.close();
     this.#main.rollback();
     this.detectChange();
     // Preserve the configuration, which may not have been stored yet and will not be sent again.
@@ -344,25 +452,37 @@ export class StateMachine {
     // An in-memory database would be lost if its connection were closed.
     if (this.#options.path !== ":memory:") {
       this.close();
-      this.#main = this.#connect();
+      this.#main = this.#connectMain();
     }
-    this.#load();
+    this.#named = this.#load();
     if (configuration !== null) this.configure(configuration);
   }
 
-  #connect(): ReplicatedDatabase {
+  #connectionOptions(): WriterConnectionOptions {
     const { limits = DEFAULT_LIMITS, sessionLimits = DEFAULT_SESSION_LIMITS } = this.#options;
     const spaceLimit = () => (this.#leading ? this.#spaceLimit : null);
-    const options = { ...this.#options, limits, sessionLimits, spaceLimit };
-    return new ReplicatedDatabase(options, this.#leaderParts);
+    return { ...this.#options, limits, sessionLimits, spaceLimit };
   }
 
-  #load(): void {
-    const { configuration, originIndex, settled } = this.#main.load();
+  #connectMain(): ReplicatedDatabase {
+    const parts = { leader: this.#leaderParts, named: () => this.#named };
+    return new ReplicatedDatabase(this.#connectionOptions(), parts);
+  }
+
+  /** Reads the committed state of main.db. @returns the databases in its catalog */
+  #load(): NamedDatabases {
+    const { configuration, originIndex, settled, timeMs } = this.#main.load();
     const { meta, database } = this.#main.connection;
     meta.claim(database);
     this.#originIndex = originIndex;
     this.#verdicts.applied = settled;
     this.#configuration = configuration === null ? null : decodeConfiguration(configuration);
+    this.#timeMs = timeMs;
+    const { path: mainPath, openDatabases: openMax = OPEN_DATABASES } = this.#options;
+    const connect = (path: string, id: number) => {
+      const options = { ...this.#connectionOptions(), path, mainPath };
+      return new ReplicatedDatabase(options, { leader: this.#leaderParts, id });
+    };
+    return new NamedDatabases({ mainPath, catalog: new Catalog(database), openMax, connect });
   }
 }

@@ -36,8 +36,17 @@ const PRAGMAS = [
   "temp_store = FILE",
 ];
 
+/** Hundreds of named databases can be open, so each gets a small cache, and SQLite checkpoints its WAL at 4 MiB. */
+const NAMED_PRAGMAS = [
+  "cache_size = -2048",
+  "wal_autocheckpoint = 1000",
+  "journal_size_limit = 8388608",
+];
+
 export interface WriterConnectionOptions {
   readonly path: string;
+  /** The path of main.db, if this is a named database. */
+  readonly mainPath?: string;
   readonly limits: Limits;
   readonly sessionLimits: SessionLimits;
   readonly preparedStatements?: number;
@@ -62,13 +71,15 @@ export class WriterConnection {
   /** @throws EngineFault if the file cannot be opened, or is not a database. */
   constructor(options: WriterConnectionOptions) {
     this.database = openWriterConnection(options.path, options);
+    if (options.mainPath !== undefined)
+      for (const pragma of NAMED_PRAGMAS) this.database.pragma(pragma);
     this.meta = new MetaTable(this.database);
     this.settings = new ActiveSettings(this.database);
     this.sessions = new Sessions(this.database, options.sessionLimits);
     this.functions = new DeterministicFunctions();
     this.functions.register(this.database);
-    const { path, minFreeBytes = 0, spaceLimit: limit } = options;
-    this.space = new SpaceGuard(this.database, { path, minFreeBytes, limit });
+    const { path, mainPath, minFreeBytes = 0, spaceLimit: limit } = options;
+    this.space = new SpaceGuard(this.database, { path, mainPath, minFreeBytes, limit });
     const flush = () => this.sessions.flush();
     this.requests = new RequestExecutor(this.database, {
       functions: this.functions,

@@ -183,7 +183,7 @@ export class Checkpoints {
     if (complete !== true) {
       return channel.send(FROM_WRITER.pinned, id, encodeJson({ bytes: uncopied }));
     }
-    const { appliedIndex: index, appliedTerm: term } = engine.state;
+    const { appliedIndex, floor: index = appliedIndex, appliedTerm: term } = engine.state;
     channel.send(FROM_WRITER.checkpointed, id, encodeEntryId({ index, term }));
   }
 }

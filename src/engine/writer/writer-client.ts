@@ -119,6 +119,12 @@ export class WriterClient implements Writer {
     this.#await();
   }
 
+  recover(entries: readonly Entry[]): void {
+    if (this.#state !== "open") return;
+    this.#child?.send(TO_WRITER.recover, 0, encodeEntries(entries));
+    this.#await();
+  }
+
   configure(configuration: Configuration): void {
     if (this.#state !== "open") return;
     const text = encodeConfiguration(configuration);
@@ -197,6 +203,9 @@ export class WriterClient implements Writer {
         this.#dirty = true;
         this.#countAnswer();
         return this.#events.committed(decodeEntryId(payload));
+      case FROM_WRITER.recovered:
+        this.#countAnswer();
+        return this.#events.recovered?.(decodeJson(payload));
       case FROM_WRITER.tablesWritten:
         return this.#events.tablesWritten?.(decodeJson(payload));
       case FROM_WRITER.settings:

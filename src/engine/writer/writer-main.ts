@@ -213,6 +213,10 @@ class WriterLoop {
           this.#checkpoints.ifDue();
         });
       }
+      case TO_WRITER.recover: {
+        const next = engine.recover?.(decodeEntries(payload)) ?? null;
+        return channel.send(FROM_WRITER.recovered, 0, encodeJson(next));
+      }
       case TO_WRITER.configure:
         return engine.configure(decodeConfiguration(decodeText(payload)));
       case TO_WRITER.settle:

@@ -148,6 +148,7 @@ export class PendingQuery implements RunningQuery, Waiter, QuerySink, Listable, 
       window: this.#window,
       isHeld: this.#isHeld,
       user: this.#call.user,
+      database: this.#call.database,
     };
     this.#running = this.#parts.readers.query(this.#call.statement, limits, this);
   }

@@ -3,6 +3,7 @@
  * The node remembers the last index at which each table changed, so a change just before a watch arrives is not missed.
  */
 
+import { isMain, tableKey } from "../../model/databases.ts";
 import { type Failure, failure, toFailure } from "../../model/errors.ts";
 import { limitExceeded } from "../../model/limits.ts";
 import type { Environment } from "../../ports/environment.ts";
@@ -52,6 +53,12 @@ interface Waiting {
   readonly sink: WatchSink;
 }
 
+/** Returns the keys that a watch waits for. A named database reports the table "" with every change. */
+function keysOf(tables: readonly string[] | null, database: string | undefined): Waiting["keys"] {
+  if (isMain(database)) return tables ?? [ANY];
+  return [tableKey(database), ...(tables ?? [""]).map((table) => tableKey(database, table))];
+}
+
 export class Watches {
   readonly #parts: WatchesParts;
   readonly #waiting = new Set<Waiting>();
@@ -71,11 +78,11 @@ export class Watches {
     return this.#waiting.size;
   }
 
-  add({ tables, after, user }: WatchCall, sink: WatchSink): { cancel(): void } {
+  add({ tables, after, user, database }: WatchCall, sink: WatchSink): { cancel(): void } {
     const { environment, refuseRead } = this.#parts;
     const isListed =
       tables.length > 0 && tables.length <= TABLES_MAX && tables.join().length <= NAMES_LENGTH_MAX;
-    const keys = isListed ? [...new Set(tables)] : [ANY];
+    const keys = keysOf(isListed ? [...new Set(tables)] : null, database);
     const watch = { keys, after, addedAtMs: environment.monotonicMs(), user, sink };
     const count = this.#countByUser.get(user) ?? 0;
     const refusal = refuseRead() ?? (count >= WATCHES_MAX ? TOO_MANY : null);

@@ -47,9 +47,9 @@ export class Compaction {
     this.#checkpoint = Math.max(this.#checkpoint, index);
   }
 
-  /** Called when the database has been replaced by a file that contains all entries up to `index`. */
+  /** Called when main.db has been replaced by a file at `index`. The new writer reports how much of the rest is durable. */
   replaced(index: LogIndex): void {
-    this.#checkpoint = index;
+    this.#checkpoint = Math.min(this.#checkpoint, index);
   }
 
   /** Truncates the log if it has grown too long. Called periodically. */

@@ -105,6 +105,7 @@ export class Writes {
       id: config.id,
       environment,
       user: call.user,
+      database: call.writeOptions?.database,
       clientAddress: call.clientAddress,
       readers,
       driver,

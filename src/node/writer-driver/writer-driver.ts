@@ -15,6 +15,7 @@ import type {
   Writer,
 } from "../../ports/engine.ts";
 import type { Configuration, EntryId, LogIndex } from "../../raft/entry.ts";
+import { toError } from "../../std/error-message.ts";
 import type { WriterRestart } from "../node-metrics.ts";
 import { RestartBackoff } from "./restart-backoff.ts";
 import type { WriteRequest } from "./write-request.ts";
@@ -55,6 +56,8 @@ export interface WriterDriverEvents {
 const READ_MEMORY_MS = 5_000;
 /** How long stale reads may be asked to wait for the entries that were deferred before reads resumed. */
 const OVERDUE_MS_MAX = 50;
+/** Maximum size of the entries in one step of a recovery. */
+const RECOVERY_BYTES = 4 * 1024 * 1024;
 
 export class WriterDriver {
   /** Accepts write requests. They are queued until the writer is in the `leading` state. */
@@ -70,6 +73,8 @@ export class WriterDriver {
   #storedConfiguration: LogIndex = 0;
   #spaceLimit: SpaceLimit | null = null;
   #reportsTables = false;
+  /** Whether a writer has checked all files since the node started. Only a power cut can take commits from them. */
+  #isRecovered = false;
   /** The tables that the writer has reported for its next commit, or null if it has not. */
   #tablesWritten: readonly string[] | null = null;
   #overdue = { index: 0, untilMs: Number.NEGATIVE_INFINITY };
@@ -277,8 +282,15 @@ export class WriterDriver {
       (...args: A): void => {
         if (this.#shared.state.writer === writer) handle(...args);
       };
+    let opened: EngineState | null = null;
     const writer: Writer = engine.openWriter({
-      ready: ifCurrent((state) => this.#ready(state)),
+      ready: ifCurrent((state) => {
+        opened = state;
+        const mayLackEntries = (state.floor ?? state.appliedIndex) < state.appliedIndex;
+        if (this.#isRecovered || !mayLackEntries || state.changed !== undefined) this.#ready(state);
+        else writer.recover?.([]);
+      }),
+      recovered: ifCurrent((next) => this.#recover(opened as EngineState, next)),
       executed: ifCurrent((id, outcome) => this.leader.executed(id, outcome)),
       applied: ifCurrent((last, mismatch) => this.#batchApplied(last, mismatch)),
       committed: ifCurrent((last) => this.#advance(last.index)),
@@ -288,6 +300,8 @@ export class WriterDriver {
       settings: ifCurrent((settings) => events.settings(settings)),
       checkpointed: ifCurrent((index) => events.checkpointed(index)),
       changed: ifCurrent((what) => {
+        if (this.#shared.state.kind === "starting" && opened !== null)
+          return this.#ready({ ...opened, changed: what });
         this.#enter("halted");
         events.externallyChanged(what);
       }),
@@ -299,9 +313,22 @@ export class WriterDriver {
     this.#shared.state = { kind: "starting", writer };
   }
 
+  /** Sends the entries that a power cut has taken from named databases. The node does not start until they are complete. */
+  #recover(opened: EngineState, next: LogIndex | null): void {
+    const { kind, writer } = this.#shared.state;
+    if (kind !== "starting") return;
+    if (next === null) return this.#ready(opened);
+    try {
+      writer.recover?.(this.#parts.log.entries(next, opened.appliedIndex + 1, RECOVERY_BYTES));
+    } catch (error) {
+      this.#parts.events.broken(toError(error));
+    }
+  }
+
   #ready(database: EngineState): void {
     const { events } = this.#parts;
     const shared = this.#shared;
+    this.#isRecovered = database.changed === undefined;
     this.#enter(database.changed === undefined ? "following" : "halted");
     this.#storedConfiguration = database.configuration?.index ?? 0;
     this.#storeConfiguration();

@@ -35,6 +35,7 @@ import { lagOnWire, type ResponseBody } from "../../wire/sql-codec.ts";
 import {
   ADDRESS_KEY,
   CLUSTER_ID_KEY,
+  DATABASES_KEY,
   MAX_WAIT_KEY,
   metadataFor,
   NODE_KEY,
@@ -194,6 +195,7 @@ export class ConnectStream implements QueryOwner {
     if (clusterId !== undefined) metadata.set(CLUSTER_ID_KEY, clusterId);
     metadata.set(ADDRESS_KEY, address);
     metadata.set(MAX_WAIT_KEY, "1");
+    metadata.set(DATABASES_KEY, "1");
     call.sendMetadata(metadata);
     // nginx holds headers back until a message follows.
     if (call.metadata.get(NODE_KEY).length > 0) call.write(Buffer.alloc(0));
@@ -266,7 +268,7 @@ export class ConnectStream implements QueryOwner {
       case "step":
         return this.#step(id, body);
       case "query":
-        if (body.watch !== undefined) return this.#watch(id, body.watch);
+        if (body.watch !== undefined) return this.#watch(id, body.watch, body.database);
         return this.#query(id, body, clientAddress);
       case "fetch": {
         const query = this.#queries.get(id);
@@ -367,6 +369,7 @@ export class ConnectStream implements QueryOwner {
       timeoutMs: request.timeoutMs,
       window: first,
       maxWaitMs: request.maxWaitMs,
+      database: request.database,
       user: caller.user,
       clientAddress,
       forward: this.#forwardRead,
@@ -375,7 +378,7 @@ export class ConnectStream implements QueryOwner {
     if (this.#congested) query.running.hold?.(true);
   }
 
-  #watch(id: number, { tables, after }: Watch): void {
+  #watch(id: number, { tables, after }: Watch, database: string | undefined): void {
     if (!this.#admit(id)) return;
     const { node, caller } = this.#parts;
     const end = (body: ResponseBody): void => {
@@ -393,7 +396,7 @@ export class ConnectStream implements QueryOwner {
         }),
       failed: (failure) => end({ kind: "failure", failure }),
     };
-    this.#watches.set(id, node.awaitChange({ tables, after, user: caller.user }, sink));
+    this.#watches.set(id, node.awaitChange({ tables, after, database, user: caller.user }, sink));
   }
 
   /** Called by a `StreamQuery`. */

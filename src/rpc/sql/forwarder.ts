@@ -269,7 +269,9 @@ class ForwardedWrite implements Carried, RunningWrite {
 /** Builds the request field by field, because a spread would hit V8's slow path on every write. */
 function toBody(call: ExecuteCall, timeoutMs: number): RequestBody {
   const { action } = call;
-  if (action.kind === "openSession") return { kind: "openSession", timeoutMs, noForward: true };
+  const { writeOptions } = call;
+  if (action.kind === "openSession")
+    return { kind: "openSession", timeoutMs, noForward: true, writeOptions };
   return {
     kind: "execute",
     batch: action.kind === "batch" ? action.batch : NO_BATCH,
@@ -279,7 +281,7 @@ function toBody(call: ExecuteCall, timeoutMs: number): RequestBody {
     timeoutMs,
     noForward: true,
     resolveTransaction: action.kind === "resolveTransaction" ? true : undefined,
-    writeOptions: call.writeOptions,
+    writeOptions,
   };
 }
 

@@ -63,6 +63,7 @@ export function toOpenSession(
     token: caller.token,
     clientAddress,
     delegation: caller.delegation,
+    writeOptions: request.writeOptions,
   };
 }
 

@@ -2464,6 +2464,10 @@ function Command$encode(m,w,q){
     w.uint32(144).uint64(m.commitMs)
   if(m.engine!==undefined)
     w.uint32(154).string(m.engine)
+  if(m.database!==undefined)
+    w.uint32(160).uint64(m.database)
+  if(m.action.kind==="catalog")
+    CatalogAction$encode(m.action,w.uint32(170).fork(),q+1).ldelim()
   return w
 }
 function Command$decode(r,l,e,n){
@@ -2480,7 +2484,7 @@ function Command$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={version:undefined,timeMs:0,seed:NO_BYTES,session:0,sequence:0,acknowledgedThrough:0,digest:0,user:"",writeOptions:undefined,commitMs:undefined,engine:undefined,action:undefined}
+  m={version:undefined,timeMs:0,seed:NO_BYTES,session:0,sequence:0,acknowledgedThrough:0,digest:0,user:"",writeOptions:undefined,commitMs:undefined,engine:undefined,database:undefined,action:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -2528,6 +2532,10 @@ function Command$decode(r,l,e,n){
         m.engine=r.string()
         break
       }
+      case 160:{
+        m.database=r.uint64()
+        break
+      }
       case 90:{
         m.action=BatchAction$decode(r,r.uint64(),undefined,n+1)
         m.action.kind="batch"
@@ -2558,6 +2566,11 @@ function Command$decode(r,l,e,n){
       }
       case 138:{
         m.action={kind:"content",content:LoggedContent$decode(r,r.uint64(),undefined,n+1)}
+        break
+      }
+      case 170:{
+        m.action=CatalogAction$decode(r,r.uint64(),undefined,n+1)
+        m.action.kind="catalog"
         break
       }
       default:
@@ -2700,6 +2713,56 @@ function BatchAction$decode(r,l,e,n){
         if(!(m.failed&&m.failed.length))
           m.failed=[]
         m.failed.push(FailedStatement$decode(r,r.uint64(),undefined,n+1))
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const CatalogActionCodec: Codec<messages.CatalogAction> = new Codec(CatalogAction$encode, CatalogAction$decode);
+function CatalogAction$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.change!==undefined)
+    CatalogChange$encode(m.change,w.uint32(10).fork(),q+1).ldelim()
+  if(m.id)
+    w.uint32(16).uint64(m.id)
+  return w
+}
+function CatalogAction$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={change:undefined,id:0}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        m.change=CatalogChange$decode(r,r.uint64(),undefined,n+1)
+        break
+      }
+      case 16:{
+        m.id=r.uint64()
         break
       }
       default:
@@ -3199,6 +3262,56 @@ function ConnectionState$decode(r,l,e,n){
   return m
 }
 
+export const CatalogChangeCodec: Codec<messages.CatalogChange> = new Codec(CatalogChange$encode, CatalogChange$decode);
+function CatalogChange$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.verb!=="create")
+    w.uint32(8).uint32(tags.CATALOG_CHANGE_VERB_VALUES.indexOf(m.verb))
+  if(m.name)
+    w.uint32(18).string(m.name)
+  return w
+}
+function CatalogChange$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={verb:"create",name:""}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.verb=tags.CATALOG_CHANGE_VERB_VALUES[r.uint64()]??unknownValue("CatalogChangeVerb")
+        break
+      }
+      case 18:{
+        m.name=r.string()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
 export const WriteOptionsCodec: Codec<messages.WriteOptions> = new Codec(WriteOptions$encode, WriteOptions$decode);
 function WriteOptions$encode(m,w,q){
   if(q===undefined)q=0
@@ -3206,6 +3319,8 @@ function WriteOptions$encode(m,w,q){
     throw Error("max depth exceeded")
   if(m.foreignKeys!==undefined)
     w.uint32(8).bool(m.foreignKeys)
+  if(m.database!==undefined)
+    w.uint32(18).string(m.database)
   return w
 }
 function WriteOptions$decode(r,l,e,n){
@@ -3222,12 +3337,16 @@ function WriteOptions$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={foreignKeys:undefined}
+  m={foreignKeys:undefined,database:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
       case 8:{
         m.foreignKeys=r.bool()
+        break
+      }
+      case 18:{
+        m.database=r.string()
         break
       }
       default:
@@ -3716,6 +3835,8 @@ function OpenSessionRequest$encode(m,w,q){
     w.uint32(8).uint32(m.timeoutMs)
   if(m.noForward)
     w.uint32(16).bool(m.noForward)
+  if(m.writeOptions!==undefined)
+    WriteOptions$encode(m.writeOptions,w.uint32(26).fork(),q+1).ldelim()
   return w
 }
 function OpenSessionRequest$decode(r,l,e,n){
@@ -3732,7 +3853,7 @@ function OpenSessionRequest$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={timeoutMs:0,noForward:false}
+  m={timeoutMs:0,noForward:false,writeOptions:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -3742,6 +3863,10 @@ function OpenSessionRequest$decode(r,l,e,n){
       }
       case 16:{
         m.noForward=r.bool()
+        break
+      }
+      case 26:{
+        m.writeOptions=WriteOptions$decode(r,r.uint64(),undefined,n+1)
         break
       }
       default:
@@ -3828,6 +3953,8 @@ function QueryRequest$encode(m,w,q){
     w.uint32(56).uint32(m.maxWaitMs)
   if(m.watch!==undefined)
     Watch$encode(m.watch,w.uint32(66).fork(),q+1).ldelim()
+  if(m.database!==undefined)
+    w.uint32(74).string(m.database)
   return w
 }
 function QueryRequest$decode(r,l,e,n){
@@ -3844,7 +3971,7 @@ function QueryRequest$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={statement:NO_BYTES,consistency:"linearizable",atLeast:0,maxStalenessMs:0,timeoutMs:0,window:0,maxWaitMs:undefined,watch:undefined}
+  m={statement:NO_BYTES,consistency:"linearizable",atLeast:0,maxStalenessMs:0,timeoutMs:0,window:0,maxWaitMs:undefined,watch:undefined,database:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -3878,6 +4005,10 @@ function QueryRequest$decode(r,l,e,n){
       }
       case 66:{
         m.watch=Watch$decode(r,r.uint64(),undefined,n+1)
+        break
+      }
+      case 74:{
+        m.database=r.string()
         break
       }
       default:

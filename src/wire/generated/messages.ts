@@ -19,6 +19,8 @@ export type StatementWanted = "stream" | "first" | "all" | "watched";
 
 export type ConnectionStateKeys = "default" | "off" | "unknown";
 
+export type CatalogChangeVerb = "create" | "drop";
+
 /** What happens when a statement in a batch fails. */
 export type WireOnError = "stop" | "continue";
 
@@ -395,6 +397,8 @@ export interface Command {
   readonly commitMs?: number | undefined;
   /** A JSON description of the engine that executes SQL from this entry on. It is set on at least the first SQL entry of each leader. */
   readonly engine?: string | undefined;
+  /** the id of the named database that the entry changes; needs version 3 */
+  readonly database?: number | undefined;
   readonly action:
     | ({ readonly kind: "batch" } & BatchAction)
     | ({ readonly kind: "openSession" } & OpenSessionAction)
@@ -402,7 +406,8 @@ export interface Command {
     | ({ readonly kind: "transaction" } & TransactionAction)
     | { readonly kind: "setting"; readonly setting: Setting }
     | { readonly kind: "verdict"; readonly verdict: LoggedVerdict }
-    | { readonly kind: "content"; readonly content: LoggedContent };
+    | { readonly kind: "content"; readonly content: LoggedContent }
+    | ({ readonly kind: "catalog" } & CatalogAction);
 }
 
 /** Makes a write idempotent and deterministic on every node. The leader sends it to its writer process with each action. */
@@ -427,6 +432,12 @@ export interface BatchAction {
   readonly batch: Uint8Array;
   /** the statements that failed on the leader, if the batch continues on error */
   readonly failed: readonly FailedStatement[];
+}
+
+/** Creates or drops a named database. Ids are random, so a file that is left over is never mistaken for a new database's. */
+export interface CatalogAction {
+  readonly change?: CatalogChange | undefined;
+  readonly id: number;
 }
 
 export interface OpenSessionAction {}
@@ -499,10 +510,17 @@ export interface WireConnectionState {
   readonly keys: ConnectionStateKeys;
 }
 
+export interface CatalogChange {
+  readonly verb: CatalogChangeVerb;
+  readonly name: string;
+}
+
 /** Options that travel with a write from the client to the writer process and into the log. Every field is `optional`. */
 export interface WriteOptions {
   /** If false, foreign keys are disabled during the write and checked before it commits. Clients can set this only for transactions. */
   readonly foreignKeys?: boolean | undefined;
+  /** The database that the write, session or transaction belongs to. The default is main. Version 0.1.0 ignores this field, so send it only to a node that has "balsa-databases" in the initial metadata of Connect. */
+  readonly database?: string | undefined;
 }
 
 /** All steps of an optimistic transaction so far (docs/decisions/transactions.md). The leader executes them and compares their results with those that the client has received. If they differ, it responds with TRANSACTION_ABORTED. */
@@ -572,6 +590,8 @@ export interface ExecuteResponse {
 export interface OpenSessionRequest {
   readonly timeoutMs: number;
   readonly noForward: boolean;
+  /** a session belongs to one database */
+  readonly writeOptions?: WriteOptions | undefined;
 }
 
 export interface OpenSessionResponse {
@@ -595,6 +615,8 @@ export interface QueryRequest {
   readonly maxWaitMs?: number | undefined;
   /** On Connect, waits for a change instead of running the statement, and ignores the other fields. The response has no rows, and its index includes the change. Version 0.1.0 ignores this field and runs the statement. */
   readonly watch?: Watch | undefined;
+  /** see WriteOptions */
+  readonly database?: string | undefined;
 }
 
 /** Waits, until it is cancelled, for one of the tables to change after a log index. False alarms are possible. */

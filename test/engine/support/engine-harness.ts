@@ -14,7 +14,7 @@ import type { KnownExtension } from "../../../src/model/extension.ts";
 import type { StatementResult } from "../../../src/model/result.ts";
 import type { StatementWithArgs } from "../../../src/model/statement.ts";
 import type { Row } from "../../../src/model/value.ts";
-import type { WriteAction } from "../../../src/model/write-action.ts";
+import { type WriteAction, withoutForeignKeys } from "../../../src/model/write-action.ts";
 import type { ExecuteJob, ExecuteOutcome } from "../../../src/ports/engine.ts";
 import type { Entry } from "../../../src/raft/entry.ts";
 import { OpenSessionResponseCodec } from "../../../src/wire/generated/codecs.ts";
@@ -127,7 +127,9 @@ export class TestLeader {
     if (outcome.kind !== "needsOwnTransaction") return this.#take(outcome);
     // Like a node, run the request in a separate transaction, with a commit before and after it.
     this.commit();
-    const apart = this.#take(this.core.execute({ ...job, writeOptions: { foreignKeys: false } }));
+    const apart = this.#take(
+      this.core.execute({ ...job, writeOptions: withoutForeignKeys(job.writeOptions) }),
+    );
     if (apart.kind !== "broken") this.commit();
     return apart;
   }

@@ -1,0 +1,56 @@
+/** Creates and drops the named databases of a cluster. */
+
+import { checkDatabaseName, MAIN } from "../model/databases.ts";
+import { encodeCatalogChange } from "../wire/catalog-codec.ts";
+import type { CatalogChange } from "../wire/generated/messages.ts";
+import type { Client } from "./client.ts";
+import {
+  type CallOptions,
+  inDatabase,
+  type ResolvedCallOptions,
+  resolveCallOptions,
+} from "./options.ts";
+
+/** The databases of a cluster; see `Database.databases`. */
+export class Databases {
+  readonly #client: Client;
+  readonly #options: ResolvedCallOptions;
+
+  /** Use `db.databases` to get this object. @internal */
+  constructor(client: Client, options: ResolvedCallOptions) {
+    this.#client = client;
+    this.#options = { ...inDatabase(options, MAIN), tracker: undefined };
+  }
+
+  /**
+   * Creates an empty database. It needs the admin role.
+   *
+   * @param name 1 to 63 lowercase letters, digits, "_" and "-", beginning with a letter or digit
+   * @throws BalsaError DATABASE_EXISTS, INVALID_ARGUMENT, PERMISSION_DENIED, or LIMIT_EXCEEDED beyond 10,000 databases
+   * @example
+   * await db.databases.create("acme");
+   * await db.database("acme").exec("CREATE TABLE invoice (id INTEGER PRIMARY KEY)");
+   */
+  async create(name: string, options: CallOptions = {}): Promise<void> {
+    await this.#change({ verb: "create", name }, options);
+  }
+
+  /**
+   * Deletes a database with all its data. It needs the admin role.
+   *
+   * @throws BalsaError NO_SUCH_DATABASE, INVALID_ARGUMENT, PERMISSION_DENIED, or REFUSED for main
+   * @example
+   * await db.databases.drop("acme");
+   */
+  async drop(name: string, options: CallOptions = {}): Promise<void> {
+    await this.#change({ verb: "drop", name }, options);
+  }
+
+  async #change(change: CatalogChange, options: CallOptions): Promise<void> {
+    checkDatabaseName(change.name);
+    await this.#client.write(
+      encodeCatalogChange(change),
+      resolveCallOptions(this.#options, options),
+    );
+  }
+}

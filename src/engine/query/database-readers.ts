@@ -1,0 +1,110 @@
+/** Executes each query on the connection to its database, and keeps the most recently used connections open. */
+
+import { existsSync } from "node:fs";
+import { isMain, noSuchDatabase } from "../../model/databases.ts";
+import { BalsaError } from "../../model/errors.ts";
+import type { ReaderEngine } from "../ipc/process-engines.ts";
+import { type CatalogRow, namedPath } from "../state-machine/catalog.ts";
+import { type ReadChunk, ReadExecutor, type ReadExecutorOptions } from "./read-executor.ts";
+
+export interface DatabaseReadersOptions extends ReadExecutorOptions {
+  /** Maximum number of named databases that stay open. Defaults to 128. */
+  readonly openMax?: number | undefined;
+}
+
+const OPEN_MAX = 128;
+
+export class DatabaseReaders implements ReaderEngine {
+  readonly #options: DatabaseReadersOptions;
+  readonly #main: ReadExecutor;
+  /** Keyed by name, and ordered by last use. */
+  readonly #open = new Map<string, { readonly id: number; readonly executor: ReadExecutor }>();
+  /** The named databases that have a snapshot until `release`. */
+  readonly #held = new Map<string, ReadExecutor>();
+  #isHeld = false;
+  #current: ReadExecutor;
+
+  /** @param options `path` is that of main.db */
+  constructor(options: DatabaseReadersOptions) {
+    this.#options = options;
+    this.#main = new ReadExecutor(options);
+    this.#current = this.#main;
+  }
+
+  /** A file has all of its entries up to the index of main.db, and it may have later ones. */
+  get appliedIndex(): number {
+    return Math.max(this.#main.appliedIndex, this.#current.appliedIndex);
+  }
+
+  start(statement: Uint8Array, database?: string): ReadChunk {
+    this.#current = this.#main;
+    if (!isMain(database)) this.#current = this.#held.get(database) ?? this.#use(database);
+    return this.#current.start(statement);
+  }
+
+  /** Takes the snapshot of main.db first. While it is held, no checkpoint can complete, so the file is not deleted. */
+  #use(name: string): ReadExecutor {
+    const row = this.#main.findDatabase(name);
+    if (this.#open.get(name)?.id !== row?.id) this.#close(name);
+    if (row === undefined) throw noSuchDatabase(name);
+    const open = this.#open.get(name) ?? { id: row.id, executor: this.#connect(row) };
+    this.#open.delete(name);
+    this.#open.set(name, open);
+    const { executor } = open;
+    if (this.#isHeld) executor.hold();
+    if (executor.readAppliedIndex() < row.appliedIndex) {
+      this.#close(name);
+      throw incomplete(name, "has lost writes");
+    }
+    if (this.#isHeld) this.#held.set(name, executor);
+    return executor;
+  }
+
+  #connect({ name, id }: CatalogRow): ReadExecutor {
+    const { path: mainPath, openMax = OPEN_MAX } = this.#options;
+    const [oldest] = this.#open.keys();
+    if (oldest !== undefined && this.#open.size >= openMax) this.#close(oldest);
+    const path = namedPath(mainPath, id);
+    if (!existsSync(path)) throw incomplete(name, "is missing");
+    return new ReadExecutor({ ...this.#options, path, cacheKiB: 2_048 });
+  }
+
+  #close(name: string): void {
+    this.#open.get(name)?.executor.close();
+    this.#open.delete(name);
+    this.#held.delete(name);
+  }
+
+  next(step?: Uint8Array): ReadChunk {
+    return this.#current.next(step);
+  }
+
+  stop(): void {
+    this.#current.stop();
+  }
+
+  hold(): void {
+    this.#isHeld = true;
+    this.#main.hold();
+  }
+
+  release(): void {
+    this.#isHeld = false;
+    this.#main.release();
+    if (this.#held.size === 0) return;
+    for (const executor of this.#held.values()) executor.release();
+    this.#held.clear();
+  }
+
+  close(): void {
+    for (const name of this.#open.keys()) this.#close(name);
+    this.#main.close();
+  }
+}
+
+function incomplete(name: string, what: string): BalsaError {
+  return new BalsaError(
+    "NOT_SERVING",
+    `this node's file of database "${name}" ${what}; try another node`,
+  );
+}

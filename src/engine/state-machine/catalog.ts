@@ -1,0 +1,117 @@
+/**
+ * The catalog of the named databases: a table in main.db, which the first of them creates.
+ *
+ * `name` and `id` are replicated. The other columns describe this node's files, and change with every commit to one of them.
+ */
+
+import { dirname, join } from "node:path";
+import type { Database, Statement } from "better-sqlite3";
+import type { LogIndex } from "../../raft/entry.ts";
+
+const CATALOG_SCHEMA = `CREATE TABLE balsa_database(
+  name TEXT PRIMARY KEY,
+  id INTEGER NOT NULL UNIQUE,
+  applied_index INTEGER NOT NULL DEFAULT 0,
+  synced_index INTEGER NOT NULL DEFAULT 0,
+  floor INTEGER
+) WITHOUT ROWID`;
+
+const COLUMNS = "name, id, applied_index AS appliedIndex, synced_index AS syncedIndex, floor";
+
+export interface CatalogRow {
+  readonly name: string;
+  readonly id: number;
+  /** The index of main.db's last commit that included the file. A file at an earlier index has lost entries. */
+  readonly appliedIndex: LogIndex;
+  /** The index of the file's last commit that is known to be on disk. */
+  readonly syncedIndex: LogIndex;
+  /** A power cut can take only the entries after this index from the file. It is null if the whole file is on disk. */
+  readonly floor: LogIndex | null;
+}
+
+/** Returns the directory with the files of the named databases. */
+export function namedDirectory(mainPath: string): string {
+  return join(dirname(mainPath), "databases");
+}
+
+export function namedPath(mainPath: string, id: number): string {
+  return join(namedDirectory(mainPath), `${id}.db`);
+}
+
+/** Reads and writes the catalog through a connection to main.db, in that connection's transaction. */
+export class Catalog {
+  readonly #database: Database;
+  readonly #statements = new Map<string, Statement>();
+  #exists = false;
+
+  constructor(database: Database) {
+    this.#database = database;
+  }
+
+  byName(name: string): CatalogRow | undefined {
+    return this.#rows("WHERE name = ?", name)[0];
+  }
+
+  byId(id: number): CatalogRow | undefined {
+    return this.#rows("WHERE id = ?", id)[0];
+  }
+
+  all(): CatalogRow[] {
+    return this.#rows("");
+  }
+
+  /** Returns the databases that are not entirely on disk, starting with the lowest floor. */
+  unsynced(): CatalogRow[] {
+    return this.#rows("WHERE floor IS NOT NULL ORDER BY floor");
+  }
+
+  count(): number {
+    if (!this.#hasTable()) return 0;
+    return this.#prepare("SELECT count(*) FROM main.balsa_database").pluck().get() as number;
+  }
+
+  add(name: string, id: number): void {
+    if (!this.#hasTable()) this.#database.exec(CATALOG_SCHEMA);
+    this.#prepare("INSERT INTO main.balsa_database (name, id) VALUES (?, ?)").run(name, id);
+  }
+
+  remove(id: number): void {
+    this.#prepare("DELETE FROM main.balsa_database WHERE id = ?").run(id);
+  }
+
+  /** Records a commit to a file. `floor` is used unless an earlier commit is still not on disk. */
+  committed(id: number, index: LogIndex, floor: LogIndex): void {
+    const set = "applied_index = ?, floor = coalesce(floor, ?)";
+    this.#prepare(`UPDATE main.balsa_database SET ${set} WHERE id = ?`).run(index, floor, id);
+  }
+
+  /** Records that all commits to a file so far are on disk. */
+  synced(id: number): void {
+    const set = "synced_index = applied_index, floor = NULL";
+    this.#prepare(`UPDATE main.balsa_database SET ${set} WHERE id = ?`).run(id);
+  }
+
+  #rows(clause: string, ...args: unknown[]): CatalogRow[] {
+    if (!this.#hasTable()) return [];
+    return this.#prepare(`SELECT ${COLUMNS} FROM main.balsa_database ${clause}`).all(
+      args,
+    ) as CatalogRow[];
+  }
+
+  /** The table is never dropped, and the writer discards this object when it rolls back. */
+  #hasTable(): boolean {
+    this.#exists ||=
+      this.#prepare("SELECT 1 FROM main.sqlite_schema WHERE name = 'balsa_database'").get() !==
+      undefined;
+    return this.#exists;
+  }
+
+  #prepare(sql: string): Statement {
+    let statement = this.#statements.get(sql);
+    if (statement === undefined) {
+      statement = this.#database.prepare(sql).safeIntegers(false);
+      this.#statements.set(sql, statement);
+    }
+    return statement;
+  }
+}

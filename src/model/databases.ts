@@ -1,0 +1,40 @@
+/** The names of a cluster's databases, and the errors about them. */
+
+import { showValue } from "../std/secrets.ts";
+import { BalsaError } from "./errors.ts";
+
+/** The default database. It always exists, and holds the catalog of the named databases. */
+export const MAIN = "main";
+export const DATABASES_MAX = 10_000;
+
+const NAME = /^[a-z0-9][a-z0-9_-]{0,62}$/;
+
+export function isDatabaseName(name: unknown): name is string {
+  return typeof name === "string" && NAME.test(name);
+}
+
+/** @returns the name @throws BalsaError INVALID_ARGUMENT unless it is a valid name for a database */
+export function checkDatabaseName(name: unknown): string {
+  if (isDatabaseName(name)) return name;
+  const rule =
+    'use 1 to 63 lowercase letters, digits, "_" and "-", and begin with a letter or digit';
+  const what = typeof name === "string" ? showValue(name) : `a value of type ${typeof name}`;
+  const facts = { option: "database" };
+  throw new BalsaError("INVALID_ARGUMENT", `${what} is not a database name: ${rule}`, { facts });
+}
+
+/** Whether a request that has this `database` field is for the default database. */
+export function isMain(name: string | undefined): name is undefined | typeof MAIN {
+  return name === undefined || name === MAIN;
+}
+
+/** Builds the error for a name that is not in the catalog. @throws BalsaError INVALID_ARGUMENT if the name is invalid */
+export function noSuchDatabase(name: string): BalsaError {
+  const message = `there is no database "${checkDatabaseName(name)}": check the name, or ask an administrator to create it`;
+  return new BalsaError("NO_SUCH_DATABASE", message, { facts: { database: name } });
+}
+
+/** Returns the key under which changes to a table of a named database are reported. Without a table, it stands for all. */
+export function tableKey(database: string, table?: string): string {
+  return table === undefined ? `${database}\0` : `${database}\0\0${table}`;
+}

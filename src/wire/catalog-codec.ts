@@ -1,0 +1,31 @@
+/** Codec for changes to the list of databases. They are wrapped in a Batch, so nodes forward and deduplicate them like writes. */
+
+import { BalsaError } from "../model/errors.ts";
+import { CatalogChangeCodec } from "./generated/codecs.ts";
+import type { CatalogChange } from "./generated/messages.ts";
+import { BATCH } from "./generated/tags.ts";
+import { MessageReader } from "./message-reader.ts";
+import { MessageWriter } from "./message-writer.ts";
+
+/** Whether an encoded balsa.v1.Batch is a change to the list of databases. */
+export function isCatalogChange(batch: Uint8Array): boolean {
+  return batch[0] === BATCH.catalog;
+}
+
+/** @returns an encoded balsa.v1.Batch */
+export function encodeCatalogChange(change: CatalogChange): Buffer {
+  const encoded = CatalogChangeCodec.encode(change);
+  return new MessageWriter().start().uint32(BATCH.catalog).bytes(encoded).finish();
+}
+
+/** Decodes a batch for which `isCatalogChange` is true. @throws BalsaError PROTOCOL or INVALID_ARGUMENT */
+export function decodeCatalogChange(batch: Uint8Array): CatalogChange {
+  const reader = new MessageReader(batch);
+  reader.tag();
+  const change = CatalogChangeCodec.decode(reader.bytes());
+  if (reader.tag() === 0) return change;
+  throw new BalsaError(
+    "INVALID_ARGUMENT",
+    "a batch with a catalog change cannot contain anything else",
+  );
+}

@@ -1,0 +1,101 @@
+/** Named databases on real nodes, through the client. */
+
+import { afterAll, beforeAll, expect, test } from "vitest";
+import { connect, type Database } from "../../../src/client/index.ts";
+import { Jobs } from "../../../src/jobs/index.ts";
+import { TestCluster } from "../../../src/testing/cluster.ts";
+
+let cluster: TestCluster;
+let db: Database;
+
+beforeAll(async () => {
+  cluster = await TestCluster.start();
+  await cluster.ready();
+  db = cluster.connect({ deadlineMs: 60_000 });
+  await db.exec("CREATE TABLE t (n)");
+});
+afterAll(() => cluster.stop());
+
+async function created(name: string): Promise<Database> {
+  await db.databases.create(name);
+  await db.database(name).exec("CREATE TABLE t (n)");
+  return db.database(name);
+}
+
+const valuesIn = async (view: Database) =>
+  (await view.sql`SELECT n FROM t ORDER BY n`.raw()).flat();
+
+test("every kind of request reaches its own database", async () => {
+  const acme = await created("acme");
+  await acme.sql`INSERT INTO t VALUES (1)`;
+  await acme.batch([{ sql: "INSERT INTO t VALUES (2)" }]);
+  await acme.transaction(async (tx) => void (await tx.sql`INSERT INTO t VALUES (3)`));
+  await acme.transaction(async (tx) => void (await tx.sql`INSERT INTO t VALUES (4)`), {
+    locking: "optimistic",
+  });
+  await acme.transaction(async (tx) => void (await tx.sql`INSERT INTO t VALUES (5)`), {
+    foreignKeys: false,
+  });
+  await acme.blob.write("logo", Buffer.of(1));
+  await new Jobs(acme).add("mail", null);
+  const counted = await acme.transaction((tx) => tx.prepare("SELECT count(*) AS n FROM t").get(), {
+    readOnly: true,
+  });
+  expect(counted).toEqual({ n: 5 });
+  for (const endpoint of cluster.endpoints) {
+    const own = connect(`balsa://${endpoint}/acme?discover=false`);
+    expect(await valuesIn(own)).toEqual([1, 2, 3, 4, 5]);
+    expect(await own.blob.read("logo")).toEqual(Buffer.of(1));
+    expect(await own.database("main").sql`SELECT name FROM sqlite_schema`).toEqual([{ name: "t" }]);
+    await own.close();
+  }
+  expect(await valuesIn(db)).toEqual([]);
+});
+
+test("an unknown database is an error for reads, writes and transactions", async () => {
+  const unknown = db.database("unknown");
+  const error = { code: "NO_SUCH_DATABASE", facts: { database: "unknown" } };
+  await expect(valuesIn(unknown)).rejects.toMatchObject(error);
+  await expect(unknown.exec("INSERT INTO t VALUES (1)")).rejects.toMatchObject(error);
+  for (const options of [{}, { readOnly: true }, { locking: "optimistic" }] as const) {
+    await expect(
+      unknown.transaction((tx) => tx.prepare("SELECT 1").get(), options),
+    ).rejects.toMatchObject(error);
+  }
+  expect(await valuesIn(db)).toEqual([]);
+});
+
+test("a watch follows its database, and ends when the database is dropped", async () => {
+  const watched = await created("watched");
+  const watch = watched.sql`SELECT n FROM t`.raw().watch();
+  expect((await watch.next()).value.rows).toEqual([]);
+  for (const n of [1, 2]) {
+    const next = watch.next();
+    await watched.sql`REPLACE INTO t (rowid, n) VALUES (1, ${n})`;
+    expect((await next).value.rows).toEqual([[n]]);
+  }
+  const ended = expect(watch.next()).rejects.toMatchObject({ code: "NO_SUCH_DATABASE" });
+  await db.databases.drop("watched");
+  await ended;
+  await expect(watched.exec("INSERT INTO t VALUES (1)")).rejects.toMatchObject({
+    code: "NO_SUCH_DATABASE",
+  });
+  expect(await valuesIn(await created("watched"))).toEqual([]);
+}, 25_000);
+
+test("writes to several databases take effect exactly once when the leader is killed", async () => {
+  const views = await Promise.all(["a", "b", "c"].map(created));
+  const all = Array.from({ length: 300 }, (_, n) => n);
+  const leader = await cluster.leader();
+  const write = async (view: Database, at: number) => {
+    for (const n of all) {
+      if (at === 0 && n === 100) void leader.kill();
+      await view.sql`INSERT INTO t VALUES (${n})`;
+    }
+  };
+  await Promise.all(views.map(write));
+  leader.start();
+  await cluster.ready();
+  const restarted = cluster.connect({ endpoints: [leader.endpoint], discover: false });
+  for (const name of ["a", "b", "c"]) expect(await valuesIn(restarted.database(name))).toEqual(all);
+});

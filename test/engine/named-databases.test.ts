@@ -1,0 +1,448 @@
+/** Tests named databases in the state machine and the readers, including crashes and power cuts between their commits. */
+
+import { readdirSync, rmSync, writeFileSync } from "node:fs";
+import Database from "better-sqlite3";
+import { describe, expect, onTestFinished, test, vi } from "vitest";
+import { readContent } from "../../src/engine/content/content-digest.ts";
+import { withDatabaseFile } from "../../src/engine/database-file.ts";
+import { FileChanged } from "../../src/engine/engine-fault.ts";
+import { DatabaseReaders } from "../../src/engine/query/database-readers.ts";
+import { Catalog, namedDirectory, namedPath } from "../../src/engine/state-machine/catalog.ts";
+import { MetaTable } from "../../src/engine/state-machine/meta-table.ts";
+import type { StateMachine } from "../../src/engine/state-machine/state-machine.ts";
+import { tableKey } from "../../src/model/databases.ts";
+import type { Entry } from "../../src/raft/entry.ts";
+import { encodeCatalogChange } from "../../src/wire/catalog-codec.ts";
+import { OpenSessionResponseCodec } from "../../src/wire/generated/codecs.ts";
+import { decodeCommand, encodeNodeAction } from "../../src/wire/log-codec.ts";
+import { decodeRowChunk } from "../../src/wire/result-codec.ts";
+import { encodeBatch, encodeStatement } from "../../src/wire/statement-codec.ts";
+import { cases, seed } from "../support/cases.ts";
+import { randomOf } from "../support/random.ts";
+import {
+  failureOf,
+  freshPath,
+  openCore,
+  type Request,
+  TestLeader,
+} from "./support/engine-harness.ts";
+
+const on = (database: string, more: Request = {}): Request => ({
+  ...more,
+  writeOptions: { database },
+});
+
+function change(leader: TestLeader, verb: "create" | "drop", name: string, request: Request = {}) {
+  return leader.execute(encodeCatalogChange({ verb, name }), request);
+}
+
+/** Creates a leader whose databases each have a table `t`. */
+function leaderWith(...names: string[]): TestLeader {
+  const leader = new TestLeader();
+  for (const name of names) {
+    if (name !== "main") change(leader, "create", name);
+    leader.script("CREATE TABLE t (n UNIQUE)", on(name));
+  }
+  leader.commit();
+  return leader;
+}
+
+function catalogOf(path: string) {
+  return withDatabaseFile(path, { readonly: true }, (database) => new Catalog(database).all());
+}
+
+/** Returns the path of each database by name. */
+function filesOf(path: string): Map<string, string> {
+  return new Map([
+    ["main", path],
+    ...catalogOf(path).map(({ name, id }) => [name, namedPath(path, id)] as const),
+  ]);
+}
+
+/** Returns the digests of the data and the sessions of all databases. */
+function contentsOf(path: string) {
+  return [...filesOf(path)].map(([name, file]) =>
+    withDatabaseFile(file, { readonly: true }, (database) => ({
+      name,
+      digest: readContent(database).digest,
+      sessions: database.prepare("SELECT * FROM balsa_session").all(),
+    })),
+  );
+}
+
+function readersOf(path: string, openMax?: number) {
+  const readers = new DatabaseReaders({ path, openMax });
+  onTestFinished(() => readers.close());
+  const read = (database: string, sql = "SELECT n FROM t ORDER BY n") =>
+    decodeRowChunk(
+      readers.start(encodeStatement({ sql, args: [] }), database).bytes,
+      "auto",
+    ).rows.flat();
+  return { readers, read };
+}
+
+/** Returns a function that puts the file back into its current state. */
+function saved(file: string): () => void {
+  const bytes = withDatabaseFile(file, { readonly: true }, (database) => database.serialize());
+  return () => {
+    for (const suffix of ["-wal", "-shm"]) rmSync(file + suffix, { force: true });
+    writeFileSync(file, bytes);
+  };
+}
+
+/** Makes the given one of the following SQLite commits fail, as if the writer had died just before it. */
+function crashAtCommit(count: number): () => void {
+  const { commit } = MetaTable.prototype;
+  const spy = vi.spyOn(MetaTable.prototype, "commit").mockImplementation(function (
+    this: MetaTable,
+    ...args
+  ) {
+    if (spy.mock.calls.length === count) throw new Error("crashed");
+    commit.apply(this, args);
+  });
+  onTestFinished(() => spy.mockRestore());
+  return () => spy.mockRestore();
+}
+
+/** Recovers as a node does, `size` entries at a time. The log has lost its entries up to `base`. */
+function recover(core: StateMachine, log: readonly Entry[], base = 0, size = 2): void {
+  const { appliedIndex } = core.state;
+  for (let next = core.recover([]); next !== null; ) {
+    expect(next).toBeGreaterThan(base);
+    next = core.recover(log.slice(next - 1, Math.min(next - 1 + size, appliedIndex)));
+  }
+}
+
+describe("the catalog", () => {
+  test("each database has its own tables and rows, on the leader and on followers", () => {
+    const leader = leaderWith("main", "a", "b");
+    for (const [n, name] of ["main", "a", "b"].entries())
+      leader.run("INSERT INTO t VALUES (?)", [n], on(name));
+    leader.commit();
+    const follower = leader.follower();
+    const { read } = readersOf(follower);
+    expect(["main", "a", "b"].map((name) => read(name))).toEqual([[0], [1], [2]]);
+    expect(read("main", "SELECT name FROM sqlite_schema WHERE type = 'table'")).toEqual(["t"]);
+    expect(contentsOf(follower)).toEqual(contentsOf(leader.path));
+  });
+
+  test("entries keep the format of earlier releases unless they concern a named database", () => {
+    const { log } = leaderWith("main", "a");
+    expect(log.map(({ payload }) => decodeCommand(payload).version)).toEqual([2, 3, 3]);
+  });
+
+  test.each([
+    ["create", "a", "DATABASE_EXISTS"],
+    ["create", "main", "DATABASE_EXISTS"],
+    ["create", "", "INVALID_ARGUMENT"],
+    ["create", "../a", "INVALID_ARGUMENT"],
+    ["create", "A", "INVALID_ARGUMENT"],
+    ["drop", "b", "NO_SUCH_DATABASE"],
+    ["drop", "main", "REFUSED"],
+  ] as const)("%s %j fails with %s", (verb, name, code) => {
+    expect(failureOf(change(leaderWith("a"), verb, name))).toMatchObject({ code });
+  });
+
+  test.each([
+    ["b", "NO_SUCH_DATABASE"],
+    ["", "INVALID_ARGUMENT"],
+    ["Main", "INVALID_ARGUMENT"],
+  ])("a request for the database %j fails with %s, and does not reach main", (name, code) => {
+    const leader = leaderWith("main", "a");
+    expect(leader.fail("INSERT INTO t VALUES (1)", [], on(name))).toMatchObject({ code });
+    expect(failureOf(leader.transact("begin", on(name)))).toMatchObject({ code });
+    expect(leader.transact("rollback", on(name)).kind).toBe("answer");
+    expect(() => readersOf(leader.path).read(name)).toThrow(expect.objectContaining({ code }));
+  });
+
+  test("only an administrator can change the catalog, and only through main", () => {
+    const leader = leaderWith("a");
+    leader.set("user.ada", "write");
+    expect(failureOf(change(leader, "drop", "a", { user: "ada" })).code).toBe("PERMISSION_DENIED");
+    expect(failureOf(change(leader, "create", "b", on("a"))).code).toBe("REFUSED");
+    expect(leader.fail("DELETE FROM 'balsa_database'").code).toBe("REFUSED");
+  });
+
+  test("a database that is dropped and created again is empty, and does not know the earlier sessions", () => {
+    const leader = leaderWith("a");
+    const { read } = readersOf(leader.path);
+    const opened = leader.transact("openSession", on("a"));
+    const { session } = OpenSessionResponseCodec.decode(
+      "result" in opened ? opened.result : Buffer.of(),
+    );
+    const write = on("a", { session, sequence: 1 });
+    leader.run("INSERT INTO t VALUES (1)", [], write);
+    expect(read("a")).toEqual([]);
+    change(leader, "drop", "a");
+    change(leader, "create", "a");
+    expect(leader.fail("INSERT INTO t VALUES (1)", [], write).code).toBe("SESSION_EXPIRED");
+    leader.commit();
+    expect(() => read("a")).toThrow("no such table");
+    expect(contentsOf(leader.follower())).toEqual(contentsOf(leader.path));
+  });
+
+  test("files that are not listed are deleted only after a complete checkpoint", () => {
+    const leader = leaderWith("a", "b");
+    const files = () =>
+      readdirSync(namedDirectory(leader.path)).filter((name) => name.endsWith(".db"));
+    const { readers, read } = readersOf(leader.path);
+    readers.hold();
+    read("b");
+    change(leader, "drop", "a");
+    leader.commit();
+    expect(leader.core.checkpoint()).toEqual({ complete: false });
+    expect(read("a")).toEqual([]);
+    readers.release();
+    change(leader, "create", "never-logged");
+    leader.log.pop();
+    leader.reopen();
+    expect(files()).toHaveLength(3);
+    leader.core.checkpoint();
+    expect(files()).toEqual(catalogOf(leader.path).map(({ id }) => `${id}.db`));
+  });
+});
+
+describe("requests", () => {
+  test("a pragma setting applies to one database, and other settings to none", () => {
+    const leader = leaderWith("a", "b");
+    const set = (name: string, value: string) =>
+      leader.transact({ kind: "setting", setting: { name, value } }, on("a"));
+    expect(failureOf(set("user.ada", "admin")).code).toBe("REFUSED");
+    set("foreign_keys", "off");
+    leader.commit();
+    const { read } = readersOf(leader.follower());
+    expect(["main", "a", "b"].flatMap((name) => read(name, "PRAGMA foreign_keys"))).toEqual([
+      1, 0, 1,
+    ]);
+  });
+
+  test("a transaction survives the commit of earlier writes to another database", () => {
+    const leader = leaderWith("a", "b");
+    // Only a statement that is known to be short can start early.
+    for (const n of [-1, 0]) leader.run("INSERT INTO t VALUES (?)", [n], on("b"));
+    leader.run("INSERT INTO t VALUES (1)", [], on("a"));
+    leader.begin(encodeBatch([{ sql: "INSERT INTO t VALUES (?)", args: [2] }]), on("b"));
+    leader.commit();
+    const { read } = readersOf(leader.path);
+    expect([read("a"), read("b")]).toEqual([[1], [-1, 0]]);
+    leader.transact("commit", on("b"));
+    leader.commit();
+    expect(read("b")).toEqual([-1, 0, 2]);
+    expect(contentsOf(leader.follower())).toEqual(contentsOf(leader.path));
+  });
+
+  test("log time never goes backward across databases or restarts", () => {
+    const leader = leaderWith("a", "b");
+    leader.run("INSERT INTO t VALUES (1)", [], on("a", { timeMs: leader.timeMs + 5_000 }));
+    leader.commit();
+    leader.reopen();
+    const now = "INSERT INTO t VALUES (1) RETURNING unixepoch('subsec') * 1000 AS ms";
+    expect(leader.run(now, [], on("b")).rows).toEqual([{ ms: leader.timeMs + 5_000 }]);
+  });
+
+  test("changed tables are reported with their database", () => {
+    const leader = leaderWith("main", "a", "b");
+    leader.core.takeWrittenTables();
+    leader.run("INSERT INTO t VALUES (1)", [], on("a"));
+    change(leader, "drop", "b");
+    leader.commit();
+    expect(leader.core.takeWrittenTables()).toEqual([
+      tableKey("b"),
+      tableKey("a", ""),
+      tableKey("a", "t"),
+    ]);
+  });
+
+  test("a read reports the index of main.db, or that of its file if the file is ahead", () => {
+    const leader = leaderWith("a", "b");
+    const { readers, read } = readersOf(leader.path, 1);
+    leader.run("INSERT INTO t VALUES (1)", [], on("b"));
+    leader.commit();
+    leader.run("INSERT INTO t VALUES (2)", [], on("b"));
+    crashAtCommit(2);
+    expect(() => leader.commit()).toThrow("crashed");
+    readers.hold();
+    expect([read("a"), readers.appliedIndex]).toEqual([[], 5]);
+    expect([read("b"), readers.appliedIndex]).toEqual([[1, 2], 6]);
+    expect([read("a"), readers.appliedIndex]).toEqual([[], 5]);
+  });
+});
+
+describe("faults", () => {
+  test.each(["missing", "an older copy"])(
+    "a file that is %s is neither written, read nor recovered",
+    (fault) => {
+      const leader = leaderWith("a");
+      const file = filesOf(leader.path).get("a") as string;
+      const restore = saved(file);
+      for (const n of [1, 2]) {
+        leader.run("INSERT INTO t VALUES (?)", [n], on("a"));
+        leader.commit();
+        leader.core.checkpoint();
+      }
+      leader.core.close();
+      if (fault === "missing") rmSync(file);
+      else restore();
+      leader.reopen();
+      expect(() => leader.run("INSERT INTO t VALUES (3)", [], on("a"))).toThrow(FileChanged);
+      expect(() => leader.core.recover([])).toThrow(FileChanged);
+      expect(() => readersOf(leader.path).read("a")).toThrow(
+        expect.objectContaining({ code: "NOT_SERVING" }),
+      );
+    },
+  );
+
+  test("an idle database does not hold the floor back", () => {
+    const leader = leaderWith("main", "a");
+    expect(leader.core.state.floor).toBe(0);
+    leader.core.checkpoint();
+    leader.run("INSERT INTO t VALUES (1)");
+    leader.commit();
+    expect(leader.core.state).toMatchObject({ appliedIndex: 4, floor: 4 });
+  });
+
+  test("a checkpoint during a recovery does not count the restored commits as synced", () => {
+    const leader = leaderWith("a");
+    const restore = saved(filesOf(leader.path).get("a") as string);
+    leader.run("INSERT INTO t VALUES (1)", [], on("a"));
+    leader.commit();
+    leader.core.close();
+    restore();
+    leader.reopen();
+    leader.core.checkpoint();
+    recover(leader.core, leader.log);
+    leader.commit();
+    expect(leader.core.state.floor).toBe(0);
+  });
+
+  test.each([1, 2, 3, 4])(
+    "a crash at commit %i of an entry under a verdict does not lose the verdict",
+    (count) => {
+      const leader = leaderWith("a");
+      leader.core.close();
+      const file = new Database(filesOf(leader.path).get("a"));
+      file.exec("INSERT INTO t VALUES (1)");
+      file.close();
+      leader.reopen();
+      leader.run("INSERT INTO t SELECT count(*) + 7 FROM t RETURNING n", [], on("a"));
+      const path = freshPath();
+      let core = openCore({ path });
+      const { found: digest = 0, detail = "" } = core.apply(leader.log).mismatch ?? {};
+      const verdict = { index: 3, digest, detail, at: 4 };
+      const payload = encodeNodeAction({ kind: "verdict", verdict });
+      const log: Entry[] = [...leader.log, { index: 4, term: 2, kind: "command", payload }];
+      core.settle(verdict);
+      const survive = crashAtCommit(count);
+      expect(() => core.apply(log.slice(2))).toThrow("crashed");
+      survive();
+      core.close();
+      core = openCore({ path });
+      // A node passes the verdict on only if the writer stops.
+      if (core.apply(log.slice(core.state.appliedIndex)).mismatch !== null) {
+        core.settle(verdict);
+        expect(core.apply(log.slice(core.state.appliedIndex)).mismatch).toBeNull();
+      }
+      expect(core.state).toMatchObject({ appliedIndex: 4, settled: verdict });
+      expect(readersOf(path).read("a")).toEqual([7]);
+    },
+  );
+
+  /** Returns a leader that has run random requests on five databases, with a cache of two. */
+  function randomHistory(random: () => number): TestLeader {
+    const leader = new TestLeader({ openDatabases: 2 });
+    const pick = <T>(...all: T[]) => all[Math.floor(random() * all.length)] as T;
+    const sessions = new Map<string, { session: number; sequence: number }>();
+    for (let step = 0; step < 80; step += 1) {
+      const name = pick("main", "a", "b", "c", "d");
+      const choice = random();
+      leader.timeMs += 1;
+      if (choice < 0.03) change(leader, "drop", name);
+      else if (choice < 0.25) {
+        change(leader, "create", name);
+        leader.script(
+          `CREATE TABLE IF NOT EXISTS p (id INTEGER PRIMARY KEY, v);
+          CREATE TABLE IF NOT EXISTS c (p REFERENCES p ON DELETE CASCADE)`,
+          on(name),
+        );
+        const opened = leader.transact("openSession", on(name));
+        if (opened.kind === "proposal")
+          sessions.set(name, {
+            session: OpenSessionResponseCodec.decode(opened.result).session,
+            sequence: 0,
+          });
+      } else if (choice < 0.3) {
+        leader.commit();
+        const setting = { name: "foreign_keys", value: pick("on", "off") };
+        leader.transact({ kind: "setting", setting }, on(name));
+        leader.commit();
+      } else {
+        const numbers = sessions.get(name) ?? { session: 0, sequence: 0 };
+        numbers.sequence += 1;
+        const sql = pick(
+          "INSERT INTO p (v) VALUES (random() || datetime('now', 'subsec'))",
+          "INSERT INTO c SELECT id FROM p",
+          "DELETE FROM p WHERE id = (SELECT min(id) FROM p)",
+          "ANALYZE",
+          "PRAGMA foreign_keys = OFF; DROP TABLE p; CREATE TABLE p (id INTEGER PRIMARY KEY, v); DELETE FROM c",
+        );
+        leader.script(sql, on(name, numbers));
+        if (random() < 0.3) leader.commit();
+      }
+    }
+    leader.commit();
+    return leader;
+  }
+
+  const seeds = Array.from({ length: cases(300) }, (_, at) => seed * 1_000 + at);
+  test.each(seeds)(
+    "a follower has every entry once, despite crashes and independent power cuts per file (%i)",
+    (number) => {
+      const random = randomOf(number);
+      const below = (count: number) => Math.floor(random() * count);
+      const { log, path: leaderPath } = randomHistory(random);
+      const options = { path: freshPath(), openDatabases: 1 + below(3) };
+      const { path } = options;
+      let core = openCore(options);
+      /** The states that each file may have after a power cut, starting with the last one that was synced. */
+      const states = new Map<string, (() => void)[]>([[path, [saved(path)]]]);
+      const record = () => {
+        for (const file of filesOf(path).values())
+          states.set(file, [...(states.get(file) ?? []), saved(file)]);
+      };
+      let base = 0;
+      for (let round = 0; round < 1_000 && core.state.appliedIndex < log.length; round += 1) {
+        const { appliedIndex } = core.state;
+        const survive = crashAtCommit(random() < 0.3 ? 1 + below(4) : 0);
+        let isDead = false;
+        try {
+          expect(
+            core.apply(log.slice(appliedIndex, appliedIndex + 1 + below(8))).mismatch,
+          ).toBeNull();
+        } catch (error) {
+          expect(error).toMatchObject({ message: "crashed" });
+          isDead = true;
+        }
+        survive();
+        record();
+        if (!isDead && random() < 0.2) {
+          core.checkpoint();
+          base = core.state.floor ?? 0;
+          states.clear();
+          record();
+        }
+        const isCut = random() < 0.25;
+        if (!isDead && !isCut) continue;
+        core.close();
+        for (const [file, all] of isCut ? states : []) {
+          const kept = all.slice(0, 1 + below(all.length));
+          kept.at(-1)?.();
+          states.set(file, kept);
+        }
+        core = openCore(options);
+        if (isCut) recover(core, log, base, 1 + below(5));
+      }
+      expect(core.state.appliedIndex).toBe(log.length);
+      expect(contentsOf(path)).toEqual(contentsOf(leaderPath));
+    },
+  );
+});

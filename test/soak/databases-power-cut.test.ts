@@ -1,0 +1,50 @@
+/** Tests power cuts with named databases. Each file loses a different part of its commits, and the log is cut meanwhile. */
+
+import { afterEach, expect, test } from "vitest";
+import { isSoak, seed } from "../support/cases.ts";
+import { FaultCluster } from "../support/cluster.ts";
+import { untilDropped } from "../support/log-compaction.ts";
+
+const NAMES = ["main", "a", "b", "c", "d"];
+
+let cluster: FaultCluster;
+
+afterEach((context) => cluster?.finish(context));
+
+test("no database loses an acknowledged write when the power fails", {
+  tags: ["power-cut"],
+  timeout: 600_000,
+}, async () => {
+  // A single node has nobody to be repaired from, so its own files and log must suffice.
+  const args = ["--log-tail-entries", "10", "--log-level", "debug"];
+  cluster = await FaultCluster.start({ nodes: 1, powerCut: { realSync: false }, args });
+  const db = cluster.connect({ deadlineMs: 60_000 });
+  for (const name of NAMES) {
+    if (name !== "main") await db.databases.create(name);
+    await db.database(name).exec("CREATE TABLE t (n)");
+  }
+  const count = async (name: string) =>
+    (await db.database(name).prepare("SELECT count(*) AS n FROM t").get())?.["n"];
+  let written = 0;
+  const write = async (rows: number) => {
+    for (const end = written + rows; written < end; written += 1) {
+      await Promise.all(
+        NAMES.map((name) => db.database(name).sql`INSERT INTO t VALUES (${written})`),
+      );
+    }
+    return db.seenIndex;
+  };
+  for (let round = 0; round < (isSoak ? 12 : 3); round += 1) {
+    const index = await write(20);
+    // Each checkpoint syncs the named databases, and the next one makes the higher floor durable.
+    const dropped = untilDropped(index, () => cluster.logOf(1)).then(() => true);
+    await cluster.until("the log was not compacted", 60_000, async () => {
+      await write(1);
+      return Promise.race([dropped, null]);
+    });
+    await cluster.cutPower({ seed: seed + round, ...(round % 3 === 1 ? { keep: 0.5 } : {}) });
+    await cluster.restart(1);
+    await cluster.recovered();
+    expect(await Promise.all(NAMES.map(count))).toEqual(NAMES.map(() => written));
+  }
+});
