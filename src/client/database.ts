@@ -235,7 +235,7 @@ export class Database {
     return new Database(this.#client, { ...inDatabase(this.#options, name), tracker: undefined });
   }
 
-  /** Creates and drops the cluster's named databases. */
+  /** Creates, lists and drops the cluster's named databases. */
   get databases(): Databases {
     return new Databases(this.#client, this.#options);
   }

@@ -1,15 +1,22 @@
-/** Creates and drops the named databases of a cluster. */
+/** Creates, lists and drops the named databases of a cluster. */
 
-import { checkDatabaseName, MAIN } from "../model/databases.ts";
+import { CATALOG, checkDatabaseName, MAIN } from "../model/databases.ts";
 import { encodeCatalogChange } from "../wire/catalog-codec.ts";
 import type { CatalogChange } from "../wire/generated/messages.ts";
 import type { Client } from "./client.ts";
 import {
   type CallOptions,
   inDatabase,
+  invalid,
   type ResolvedCallOptions,
   resolveCallOptions,
 } from "./options.ts";
+import { Statement } from "./statement.ts";
+
+export interface ListDatabasesOptions extends CallOptions {
+  /** Returns only the names that begin with this. */
+  readonly prefix?: string | undefined;
+}
 
 /** The databases of a cluster; see `Database.databases`. */
 export class Databases {
@@ -44,6 +51,24 @@ export class Databases {
    */
   async drop(name: string, options: CallOptions = {}): Promise<void> {
     await this.#change({ verb: "drop", name }, options);
+  }
+
+  /**
+   * Returns the names of the databases other than main, in alphabetical order. This is a read, with this view's consistency.
+   *
+   * @throws BalsaError PERMISSION_DENIED if the token is limited to one database, or the same errors as `Statement.all`
+   * @example
+   * for (const name of await db.databases.list({ prefix: "tenant-" })) console.log(name);
+   */
+  async list({ prefix = "", ...options }: ListDatabasesOptions = {}): Promise<string[]> {
+    if (typeof prefix !== "string") throw invalid("prefix", "must be a string");
+    const call = {
+      ...resolveCallOptions(this.#options, options),
+      raw: false,
+      writeOptions: { database: CATALOG },
+    };
+    const rows = await new Statement<{ name: string }>(this.#client, "SELECT name", call).all();
+    return rows.map(({ name }) => name).filter((name) => name.startsWith(prefix));
   }
 
   async #change(change: CatalogChange, options: CallOptions): Promise<void> {

@@ -78,6 +78,8 @@ function clusterOf(directory: string): string | null {
 /** Moves the database and its WAL aside, so that an operator can recover the data if no leader is left. */
 async function setDatabaseAside(dataDir: string, aside: string): Promise<void> {
   const [database, kept] = [join(dataDir, "main.db"), join(aside, "main.db")];
+  const named = join(dataDir, "databases");
+  if (existsSync(named)) await rename(named, join(aside, "databases"));
   // Move the database last, because a new database must not find the old one's companion files.
   for (const suffix of ["-wal", ".seal", ".changed", ""]) {
     if (existsSync(database + suffix)) await rename(database + suffix, kept + suffix);

@@ -5,6 +5,8 @@ import { BalsaError } from "./errors.ts";
 
 /** The default database. It always exists, and holds the catalog of the named databases. */
 export const MAIN = "main";
+/** Any query with this as its database returns the names of the named databases. */
+export const CATALOG = "*";
 export const DATABASES_MAX = 10_000;
 
 const NAME = /^[a-z0-9][a-z0-9_-]{0,62}$/;

@@ -240,6 +240,8 @@ export interface VerdictCodec {
 export interface ContentStep {
   readonly index: LogIndex;
   readonly digest: string;
+  /** At the start of a check, see `DigestScope`. */
+  readonly from?: number | undefined;
 }
 
 export interface ContentCodec {

@@ -3,7 +3,7 @@
 import type { Configuration, EntryId, LogIndex, NodeId } from "../raft/entry.ts";
 import type { LocalStatus } from "./node-service.ts";
 
-/** Describes a database file as of a given log entry, including a checksum for each chunk. */
+/** Describes a pack of all databases as of a given log entry, including a checksum for each chunk. */
 export interface SnapshotManifest extends EntryId {
   /** The hex SHA-256 of all the other fields. */
   readonly id: string;
@@ -15,6 +15,8 @@ export interface SnapshotManifest extends EntryId {
   readonly digest: string;
   /** The entry's log time in milliseconds since 1970. It is set only for this node's own copies. */
   readonly timeMs?: number;
+  /** The last entry in any named database, if that is after `index`. It is set only for this node's own copies. */
+  readonly throughIndex?: LogIndex;
 }
 
 export type Completion<T> = (error: Error | null, value: T | null) => void;
@@ -51,6 +53,16 @@ export interface ContentDigests {
 /** The digests of a node's database, with the index of the last log entry that had been applied to it. */
 export interface SnapshotDigests extends ContentDigests {
   readonly index: LogIndex;
+  /** The `from` of the next round, if there are further named databases. */
+  readonly next?: number;
+}
+
+/** What a digest covers. */
+export interface DigestScope {
+  /** Whether to also run SQLite's integrity check. */
+  readonly deep: boolean;
+  /** Selects the first few named databases whose id is at least this, instead of main. */
+  readonly from?: number | undefined;
 }
 
 export interface DigestEvents {
@@ -83,10 +95,10 @@ export interface SnapshotFiles {
   /** Starts receiving a snapshot. Only one can be received at a time. */
   receive(manifest: SnapshotManifest, done: Completion<IncomingSnapshot>): void;
   /**
-   * Reads the entire database, table by table. With `deep`, it also runs SQLite's integrity check. Reading blocks WAL
-   * checkpoints, so it fails if the WAL grows to `walBytesMax`, which defaults to 4 GiB.
+   * Reads entire databases, table by table. Reading blocks WAL checkpoints, so it fails if the WAL grows to `walBytesMax`, which
+   * defaults to 4 GiB.
    */
-  digest(deep: boolean, events: DigestEvents, walBytesMax?: number): RunningDigest;
+  digest(scope: DigestScope, events: DigestEvents, walBytesMax?: number): RunningDigest;
 }
 
 /** The result of checking a copy of the database. */

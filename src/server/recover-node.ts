@@ -71,7 +71,14 @@ async function recover(dir: string, acceptChangedFile: boolean): Promise<Recover
     const engine = new StateMachine({ path });
     try {
       demandMatchingLog(log, engine.state);
-      const { appliedIndex, appliedTerm } = engine.state;
+      const { appliedIndex, appliedTerm, originIndex } = engine.state;
+      if (originIndex > lastIndex) {
+        const message = `node ${id} was still catching up: some of its databases have entries up to ${originIndex}, but its log ends at ${lastIndex}`;
+        throw new BalsaError(
+          "REFUSED",
+          `${message}. Choose another node, or restore from the archive`,
+        );
+      }
       // This supersedes every configuration in the log.
       engine.configure({ ...votersOnly([id]), index: lastIndex });
       engine.commit({ index: appliedIndex, term: appliedTerm });

@@ -49,7 +49,16 @@ export function decodeCommand(bytes: Uint8Array): Command {
 
 export function encodeNodeAction(action: NodeAction): Buffer {
   const numbers = { timeMs: 0, seed: new Uint8Array(0), session: 0, sequence: 0 };
-  return encodeCommand({ ...numbers, acknowledgedThrough: 0, user: ANONYMOUS, digest: 0, action });
+  const isNamed = action.kind === "content" && action.content.from !== undefined;
+  const version = isNamed ? COMMAND_VERSION_DATABASES : undefined;
+  return encodeCommand({
+    version,
+    ...numbers,
+    acknowledgedThrough: 0,
+    user: ANONYMOUS,
+    digest: 0,
+    action,
+  });
 }
 
 /**

@@ -51,7 +51,7 @@ class FakeDigest {
       },
     };
     const parts = { supply, walPath: this.walPath, started() {}, ended() {} };
-    this.running = startDigest(parts, false, events, walBytesMax);
+    this.running = startDigest(parts, { deep: false }, events, walBytesMax);
   }
 
   receive(type: number, facts: unknown = {}): void {

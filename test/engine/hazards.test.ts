@@ -503,7 +503,7 @@ describe("files and processes", () => {
     expect(leader.core.walSize().uncopied).toBe(0);
   });
 
-  test.each([4, 6])("a file with format version %i is rejected and left unchanged", (format) => {
+  test.each([4, 7])("a file with format version %i is rejected and left unchanged", (format) => {
     const path = freshPath();
     openCore({ path }).close();
     const database = new Database(path);

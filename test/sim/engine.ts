@@ -20,6 +20,7 @@ import type {
   ContentDigests,
   ContentReader,
   DigestEvents,
+  DigestScope,
   RunningDigest,
   SnapshotDigests,
 } from "../../src/ports/snapshot.ts";
@@ -174,7 +175,7 @@ export class SimEngine implements Engine, ContentReader {
     });
   }
 
-  digest(_deep: boolean, events: DigestEvents): RunningDigest {
+  digest(_scope: DigestScope, events: DigestEvents): RunningDigest {
     let isOver = false;
     const later = (ms: number, run: () => void) => {
       this.#environment.after(this.#random.next() * ms, () => {

@@ -99,6 +99,17 @@ export function digestsOf(tables: readonly TableContent[]): ContentDigests {
   return { content, all: digestOf(tables) };
 }
 
+/** Extends a digest with a value for each named database. Without any, it stays the same. */
+export function combineDigests(
+  digest: string,
+  named: readonly (readonly [name: string, value: string])[],
+): string {
+  if (named.length === 0) return digest;
+  return createHash("sha256")
+    .update(JSON.stringify([digest, named]))
+    .digest("hex");
+}
+
 export function readFileContent(path: string, extensions: readonly Extension[] = []): Content {
   return withDatabaseFile(path, { readonly: true, extensions }, readContent);
 }

@@ -5,7 +5,12 @@
  */
 
 import { BalsaError } from "../../model/errors.ts";
-import type { DigestEvents, RunningDigest, SnapshotDigests } from "../../ports/snapshot.ts";
+import type {
+  DigestEvents,
+  DigestScope,
+  RunningDigest,
+  SnapshotDigests,
+} from "../../ports/snapshot.ts";
 import { fileSize } from "../../std/files.ts";
 import type { EngineProcess } from "../ipc/child-process.ts";
 import type { ChildSupply } from "../ipc/child-supply.ts";
@@ -27,7 +32,7 @@ const CHECK_MS = 1_000;
 
 export function startDigest(
   parts: DigestParts,
-  deep: boolean,
+  scope: DigestScope,
   events: DigestEvents,
   walBytesMax: number = WAL_BYTES_MAX,
 ): RunningDigest {
@@ -37,7 +42,7 @@ export function startDigest(
   let isOpened = false;
   let at = { table: "", rows: 0 };
   const child = parts.supply.run(
-    { kind: "digest", deep },
+    { kind: "digest", ...scope },
     {
       frame: (type, _id, payload) => {
         if (type === FROM_DIGEST.ready) events.ready();

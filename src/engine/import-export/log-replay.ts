@@ -4,14 +4,12 @@
  * Each entry's effects are checked against the leader's digest, and the database against every content digest in the log.
  */
 
-import Database from "better-sqlite3";
 import { BalsaError } from "../../model/errors.ts";
 import type { KnownExtension } from "../../model/extension.ts";
 import type { ClusterSettings } from "../../model/settings.ts";
 import type { DigestMismatch, Verdict } from "../../ports/engine.ts";
 import type { Entry, EntryId, LogIndex } from "../../raft/entry.ts";
-import { readContent } from "../content/content-digest.ts";
-import { loadExtensions } from "../extension/extension-files.ts";
+import { ContentSnapshot } from "../content/content-snapshot.ts";
 import { contentCodec } from "../state-machine/majority-verdict.ts";
 import { StateMachine } from "../state-machine/state-machine.ts";
 
@@ -36,7 +34,7 @@ export class LogReplay {
   readonly #extensions: readonly KnownExtension[];
   readonly #engine: StateMachine;
   /** A snapshot of the content at the start of a content check, held until the log provides the expected digest. */
-  #check: { readonly index: number; readonly snapshot: Database.Database } | null = null;
+  #check: { readonly index: number; readonly snapshot: ContentSnapshot } | null = null;
   #checkedIndex: LogIndex | null = null;
 
   /** @throws EngineFault if the file is not a node's database */
@@ -79,7 +77,7 @@ export class LogReplay {
       const mismatch = this.#applyAll(entries.slice(done, at));
       if (mismatch !== null) return mismatch;
       done = at;
-      if (step.index === 0) this.#beginCheck(entry.index);
+      if (step.index === 0) this.#beginCheck(entry.index, step.from);
       else this.#endCheck(step.index, step.digest);
     }
     return this.#applyAll(done === 0 ? entries : entries.slice(done));
@@ -98,17 +96,18 @@ export class LogReplay {
     this.#engine.settle(verdict);
   }
 
-  #beginCheck(index: number): void {
+  #beginCheck(index: number, from: number | undefined): void {
     this.#endSnapshot();
-    const snapshot = new Database(this.#path, { readonly: true });
+    // A named database may already have later entries.
+    if (from !== undefined && index <= this.#engine.state.originIndex) return;
+    const snapshot = new ContentSnapshot(this.#path, this.#extensions, from);
     this.#check = { index, snapshot };
-    loadExtensions(snapshot, this.#extensions);
-    snapshot.exec("BEGIN; SELECT applied_index FROM balsa_meta");
+    snapshot.open();
   }
 
   #endCheck(index: number, digest: string): void {
     if (this.#check?.index !== index) return;
-    const found = readContent(this.#check.snapshot).digest;
+    const found = this.#check.snapshot.read().content;
     this.#endSnapshot();
     if (found !== digest) {
       throw new ReplayDiffers(

@@ -11,6 +11,7 @@ import type { Limits } from "../../model/limits.ts";
 import type { AutoVacuum, Setting } from "../../model/settings.ts";
 import type { WriteAction } from "../../model/write-action.ts";
 import type { DigestMismatch, ExecuteJob, ExecuteOutcome } from "../../ports/engine.ts";
+import type { DigestScope } from "../../ports/snapshot.ts";
 import type { Entry, EntryId } from "../../raft/entry.ts";
 import { asBuffer } from "../../std/bytes.ts";
 import { KIND_CODES, KINDS_BY_CODE } from "../../std/entry-kind-codes.ts";
@@ -118,20 +119,25 @@ export type ChildRole = "writer" | "reader" | "snapshot" | "extensions" | "proce
 
 /** The task of a snapshot process. */
 export type SnapshotTask =
-  /** Copies all pages of the database to `to`, writes their hashes, and responds with a SnapshotManifest. */
+  /** Packs all databases into `to`, writes their hashes, and responds with a SnapshotManifest. */
   | { readonly kind: "copy"; readonly to: string; readonly hashes: string }
   /** Copies all pages without hashing them, as the starting point for fetching a snapshot. */
   | { readonly kind: "seed"; readonly to: string }
   /** Copies the database without its free pages, and responds with its last applied entry. */
   | { readonly kind: "compact"; readonly to: string }
   /** Computes the content digest (see digest-main.ts). */
-  | { readonly kind: "digest"; readonly deep: boolean }
+  | ({ readonly kind: "digest" } & DigestScope)
   /** Checks the database, which no other process may have open, and responds with its last applied entry. */
   | { readonly kind: "inspect" }
   /** Checks the copy at `path`, computes its content digest, and responds with a CopyCheck. */
   | { readonly kind: "checkCopy"; readonly path: string }
-  /** Verifies the file at `path` against the expected values, and syncs it. */
-  | { readonly kind: "check"; readonly path: string; readonly expected: SnapshotFacts };
+  /** Verifies the pack at `path` against the expected values, moves its named databases into `named`, and syncs all files. */
+  | {
+      readonly kind: "check";
+      readonly path: string;
+      readonly named: string;
+      readonly expected: SnapshotFacts;
+    };
 
 export interface SnapshotFacts extends EntryId {
   readonly bytes: number;

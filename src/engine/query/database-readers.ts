@@ -1,7 +1,7 @@
 /** Executes each query on the connection to its database, and keeps the most recently used connections open. */
 
 import { existsSync } from "node:fs";
-import { isMain, noSuchDatabase } from "../../model/databases.ts";
+import { CATALOG, isMain, noSuchDatabase } from "../../model/databases.ts";
 import { BalsaError } from "../../model/errors.ts";
 import type { ReaderEngine } from "../ipc/process-engines.ts";
 import { type CatalogRow, namedPath } from "../state-machine/catalog.ts";
@@ -38,6 +38,7 @@ export class DatabaseReaders implements ReaderEngine {
 
   start(statement: Uint8Array, database?: string): ReadChunk {
     this.#current = this.#main;
+    if (database === CATALOG && statement.length > 0) return this.#main.listDatabases();
     if (!isMain(database)) this.#current = this.#held.get(database) ?? this.#use(database);
     return this.#current.start(statement);
   }

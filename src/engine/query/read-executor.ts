@@ -146,6 +146,14 @@ export class ReadExecutor {
     return this.#catalog.byName(name);
   }
 
+  /** Returns the names of the named databases in main.db as one chunk. */
+  listDatabases(): ReadChunk {
+    this.#renewStatements();
+    this.#writer.start(encodeHeader([{ name: "name", type: "TEXT" }]));
+    for (const { name } of this.#catalog.all()) this.#writer.row([name]);
+    return { bytes: this.#writer.finish(), done: true };
+  }
+
   /** Returns the index of the held snapshot, or that of the last commit if none is held. */
   readAppliedIndex(): number {
     this.#renewStatements();

@@ -3,6 +3,7 @@
  *
  *   outgoing-<n>.db, .hashes   copies for other nodes; deleted at a restart
  *   incoming.db, .json         a snapshot that is being fetched, and its manifest
+ *   databases-<index>-<term>/  the named databases that belong to a ready or chosen snapshot, or to the incoming one
  *   compact.db                 a copy of the database without free pages, while it is written
  *   ready-<index>-<term>.db    a complete, checked and durable snapshot
  *   chosen-<index>-<term>.db   replaces the database, and the log stays; the next start finishes an interrupted replacement
@@ -15,7 +16,9 @@ import type { EntryId } from "../../raft/entry.ts";
 import { PRIVATE_DIRECTORY, syncPath } from "../../std/files.ts";
 import { CHANGED_SUFFIX, SEAL_SUFFIX } from "../data-dir/clean-shutdown-seal.ts";
 import { takeWriterLock } from "../data-dir/writer-lock.ts";
+import { namedDirectory } from "../state-machine/catalog.ts";
 
+const WHOLE = { recursive: true, force: true };
 const LOCK_MS_MAX = 10_000;
 /** The age at which a partially fetched snapshot is deleted. */
 const INCOMING_MS_MAX = 3_600_000;
@@ -37,6 +40,25 @@ export class SnapshotDirectory {
 
   get incoming(): string {
     return join(this.path, "incoming.db");
+  }
+
+  get incomingNamed(): string {
+    return join(this.path, "databases-incoming");
+  }
+
+  #named({ index, term }: EntryId): string {
+    return join(this.path, `databases-${index}-${term}`);
+  }
+
+  /** Returns the total size of main.db and the files of the named databases. */
+  async databasesBytes(): Promise<number> {
+    const dir = namedDirectory(this.database);
+    const names = await readdir(dir).catch(() => []);
+    let bytes = 0;
+    for (const path of [this.database, ...names.map((name) => join(dir, name))]) {
+      bytes += (await stat(path).catch(() => null))?.size ?? 0;
+    }
+    return bytes;
   }
 
   get incomingManifest(): string {
@@ -86,7 +108,7 @@ export class SnapshotDirectory {
     for (const path of found) {
       if (path === ready) continue;
       const isOfUse = isIncoming(path) && Date.now() - (await stat(path)).mtimeMs < INCOMING_MS_MAX;
-      if (!isOfUse) await rm(path, { force: true });
+      if (!isOfUse) await rm(path, WHOLE);
     }
     return isBegun;
   }
@@ -105,7 +127,7 @@ export class SnapshotDirectory {
     });
     // A snapshot that belongs to an earlier log will not match.
     const mark = marks.find(holds);
-    if (mark !== undefined) await this.#replaceBy(this.#chosen(mark));
+    if (mark !== undefined) await this.#replaceBy(this.#chosen(mark), mark);
     return mark !== undefined;
   }
 
@@ -114,7 +136,7 @@ export class SnapshotDirectory {
    * The log has already been durably reset to follow the snapshot, so `recover` can finish the job after a crash.
    */
   async install(mark: EntryId): Promise<void> {
-    await this.#replaceBy(this.ready(mark));
+    await this.#replaceBy(this.ready(mark), mark);
   }
 
   /** Replaces the database without changing the log. After a crash, `recover` finds the snapshot by its name. */
@@ -123,13 +145,20 @@ export class SnapshotDirectory {
     await rename(this.ready(mark), this.#chosen(mark));
     this.onStep("sync the choice");
     await syncPath(this.path);
-    await this.#replaceBy(this.#chosen(mark));
+    await this.#replaceBy(this.#chosen(mark), mark);
   }
 
-  async #replaceBy(path: string): Promise<void> {
+  /** Replaces main.db last, because its presence in the snapshot directory makes the next start repeat these steps. */
+  async #replaceBy(path: string, mark: EntryId): Promise<void> {
     // Take the lock to exclude any writer left behind by a killed node.
     const lock = takeWriterLock(this.#dataDir, LOCK_MS_MAX, () => undefined);
     try {
+      if (existsSync(this.#named(mark))) {
+        this.onStep("remove the named databases");
+        await rm(namedDirectory(this.database), WHOLE);
+        this.onStep("rename the named databases");
+        await rename(this.#named(mark), namedDirectory(this.database));
+      }
       // Remove these before the rename, because the old WAL and seal do not belong to the new file.
       for (const suffix of ["-wal", "-shm", SEAL_SUFFIX, CHANGED_SUFFIX]) {
         this.onStep(`remove ${suffix}`);
@@ -137,6 +166,8 @@ export class SnapshotDirectory {
       }
       this.onStep("sync the removal");
       await syncPath(this.#dataDir);
+      // Otherwise, a power cut could bring back the directory's old name, and the next start would delete it under its new one.
+      await syncPath(this.path);
       this.onStep("rename");
       await rename(path, this.database);
       this.onStep("sync the rename");
@@ -149,6 +180,10 @@ export class SnapshotDirectory {
 
   /** Durably renames a complete, checked and synced snapshot to its final name. */
   async keep(mark: EntryId, path = this.incoming): Promise<void> {
+    if (path === this.incoming && existsSync(this.incomingNamed)) {
+      await rename(this.incomingNamed, this.#named(mark));
+      await syncPath(this.path);
+    }
     await rename(path, this.ready(mark));
     await rm(this.incomingManifest, { force: true });
     await syncPath(this.path);
@@ -159,12 +194,14 @@ export class SnapshotDirectory {
       await rm(this.incoming + suffix, { force: true });
     }
     await rm(this.incomingManifest, { force: true });
+    await rm(this.incomingNamed, WHOLE);
   }
 
   /** Deletes snapshots that were fetched but not installed. */
   async removeReady(): Promise<void> {
-    for (const name of await readdir(this.path)) {
-      if (name.startsWith("ready-")) await rm(join(this.path, name), { force: true });
+    const names = await readdir(this.path);
+    for (const prefix of ["ready-", "databases-"]) {
+      for (const name of names) if (name.startsWith(prefix)) await rm(join(this.path, name), WHOLE);
     }
   }
 }

@@ -15,6 +15,7 @@ import type {
   CopyCheck,
   CopyChecker,
   DigestEvents,
+  DigestScope,
   IncomingSnapshot,
   OutgoingSnapshot,
   RunningDigest,
@@ -144,7 +145,7 @@ export class ProcessSnapshotFiles implements SnapshotFiles, Compactor, CopyCheck
     }
     if (this.#copies.size >= COPIES_MAX) throw new Error("too many snapshots are being fetched");
     await directory.create();
-    await this.#checkSpace(await sizeOf(directory.database));
+    await this.#checkSpace(await directory.databasesBytes());
     this.#copyNumber += 1;
     const path = directory.outgoing(this.#copyNumber);
     const hashesPath = `${path}.hashes`;
@@ -170,7 +171,7 @@ export class ProcessSnapshotFiles implements SnapshotFiles, Compactor, CopyCheck
       logger.info({ index, bytes, tookMs }, "made a copy of the database for another node");
       return copy;
     } catch (error) {
-      await removeFiles(path, `${path}-journal`, hashesPath);
+      await removeFiles(path, `${path}-journal`, `${path}.part`, hashesPath);
       throw error;
     }
   }
@@ -256,7 +257,12 @@ export class ProcessSnapshotFiles implements SnapshotFiles, Compactor, CopyCheck
     const expected = { index, term, bytes, digest };
     this.#begun = null;
     try {
-      await this.#run({ kind: "check", path: directory.incoming, expected });
+      await this.#run({
+        kind: "check",
+        path: directory.incoming,
+        named: directory.incomingNamed,
+        expected,
+      });
       await directory.keep(manifest);
     } catch (error) {
       await directory.removeIncoming();
@@ -277,6 +283,8 @@ export class ProcessSnapshotFiles implements SnapshotFiles, Compactor, CopyCheck
   async #compact(): Promise<EntryId> {
     const { directory } = this.#options;
     await directory.create();
+    // The compacted file must not be installed along with the named databases of another node.
+    await directory.removeReady();
     try {
       const mark = (await this.#run({ kind: "compact", to: directory.compact })) as EntryId;
       await directory.keep(mark, directory.compact);
@@ -294,7 +302,7 @@ export class ProcessSnapshotFiles implements SnapshotFiles, Compactor, CopyCheck
     return this.#digests > 0;
   }
 
-  digest(deep: boolean, events: DigestEvents, walBytesMax?: number): RunningDigest {
+  digest(scope: DigestScope, events: DigestEvents, walBytesMax?: number): RunningDigest {
     const refusal = this.#refuseDigest();
     if (refusal !== null) {
       setImmediate(() => events.ended(refusal, null));
@@ -312,7 +320,7 @@ export class ProcessSnapshotFiles implements SnapshotFiles, Compactor, CopyCheck
           this.#forget(child);
         },
       },
-      deep,
+      scope,
       events,
       walBytesMax,
     );

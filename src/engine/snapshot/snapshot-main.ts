@@ -17,7 +17,7 @@ import {
   SNAPSHOT_CHUNK_BYTES,
   SNAPSHOT_PAGE_BYTES,
 } from "../../wire/snapshot-sizes.ts";
-import { readContent } from "../content/content-digest.ts";
+import { combineDigests, readContent } from "../content/content-digest.ts";
 import { runDigestTask } from "../content/digest-main.ts";
 import { findDamage } from "../content/find-damage.ts";
 import { vacuumInto } from "../content/whole-file.ts";
@@ -31,7 +31,16 @@ import {
   FROM_SNAPSHOT,
   type SnapshotFacts,
 } from "../ipc/pipe-messages.ts";
+import { Catalog, namedDirectory, namedPath } from "../state-machine/catalog.ts";
 import { decodeSettings } from "../state-machine/cluster-settings.ts";
+import {
+  appendToPack,
+  catalogOf,
+  checkComplete,
+  forEachInPack,
+  removeDatabaseFiles,
+  unpack,
+} from "./pack.ts";
 
 /** The number of SQLite pages copied per event loop turn. */
 const COPY_PAGES = 4_096;
@@ -43,7 +52,7 @@ const RESERVE_BYTES = 4 * 1024 * 1024;
 
 /** Executes the task and exits. @param path the path of the node's database */
 export async function runSnapshotTask(given: ChildArguments, path: string): Promise<never> {
-  if (given.task?.kind === "digest") return runDigestTask(given, path, given.task.deep);
+  if (given.task?.kind === "digest") return runDigestTask(given, path, given.task);
   const channel = new ChildChannel(() => undefined);
   const done = (answer: object) => channel.end(FROM_SNAPSHOT.done, 0, encodeJson(answer));
   try {
@@ -51,11 +60,8 @@ export async function runSnapshotTask(given: ChildArguments, path: string): Prom
     const { task } = given;
     invariant(task !== undefined, "a snapshot process has a task");
     switch (task.kind) {
-      case "copy": {
-        const at = await copyDatabase(path, task.to);
-        markOrigin(task.to);
-        return done(describe(at, task.to, task.hashes));
-      }
+      case "copy":
+        return done(describe(await packDatabases(path, task.to), task.to, task.hashes));
       case "seed":
         await copyDatabase(path, task.to);
         return done({});
@@ -66,7 +72,7 @@ export async function runSnapshotTask(given: ChildArguments, path: string): Prom
       case "checkCopy":
         return done(checkCopy(task.path, given.extensions));
       case "check":
-        checkSnapshot(task.path, task.expected, given.extensions);
+        checkSnapshot(task.path, task.expected, given.extensions, task.named);
         return done({});
       default:
         return unreachable(task);
@@ -80,10 +86,36 @@ export async function runSnapshotTask(given: ChildArguments, path: string): Prom
 interface CopiedState extends EntryId {
   readonly configuration: Configuration | null;
   readonly timeMs?: number;
+  readonly throughIndex?: number;
 }
 
-/** Copies all pages from a consistent snapshot without blocking the writer. */
-export async function copyDatabase(path: string, to: string): Promise<CopiedState> {
+/** Copies all databases into one file (pack.ts) without blocking the writer. */
+export function packDatabases(path: string, to: string): Promise<CopiedState> {
+  // The snapshot of main.db blocks complete checkpoints, so the writer deletes none of the files that it lists.
+  return copyDatabase(path, to, async (at) => {
+    withDatabaseFile(to, {}, (copy) => {
+      markOrigin(copy, at.index);
+      new Catalog(copy).syncedAll();
+    });
+    let throughIndex = at.index;
+    const part = `${to}.part`;
+    for (const row of catalogOf(to)) {
+      const { index } = await copyDatabase(namedPath(path, row.id), part);
+      checkComplete(row, index);
+      throughIndex = Math.max(throughIndex, index);
+      appendToPack(to, part);
+      removeDatabaseFiles(part);
+    }
+    return throughIndex > at.index ? { ...at, throughIndex } : at;
+  });
+}
+
+/** Copies all pages from a consistent snapshot without blocking the writer. The snapshot is held until `andThen` resolves. */
+export async function copyDatabase(
+  path: string,
+  to: string,
+  andThen = async (at: CopiedState) => at,
+): Promise<CopiedState> {
   createPrivateFile(to);
   const database = new Database(path, { readonly: true });
   try {
@@ -91,7 +123,7 @@ export async function copyDatabase(path: string, to: string): Promise<CopiedStat
     const at = readState(database);
     // The backup uses the connection's transaction, so writes do not restart it.
     await database.backup(to, { progress: () => COPY_PAGES });
-    return at;
+    return await andThen(at);
   } finally {
     database.close();
   }
@@ -121,10 +153,8 @@ function checkSpace(database: Database.Database, dir: string): void {
 }
 
 /** Records that the receiver did not execute these entries itself, so that it does not vote on their digests. */
-function markOrigin(copy: string): void {
-  withDatabaseFile(copy, {}, (database) =>
-    database.exec("UPDATE main.balsa_meta SET origin_index = applied_index"),
-  );
+function markOrigin(copy: Database.Database, index: number): void {
+  copy.prepare("UPDATE main.balsa_meta SET origin_index = ?").run(index);
 }
 
 /** Computes the checksums of chunks, the hashes of pages, and the digest of the whole copy. */
@@ -161,23 +191,46 @@ function hashPages(chunk: Uint8Array): Buffer {
   return hashes;
 }
 
-/** @throws Error if the file is not the expected snapshot */
+/** Checks a pack, and moves its named databases into the directory `named`. @throws Error if it is not the expected snapshot */
 export function checkSnapshot(
   path: string,
   expected: SnapshotFacts,
   extensions: readonly Extension[] = [],
+  named = namedDirectory(path),
 ): void {
   const { size } = statSync(path);
   if (size !== expected.bytes) throw new Error(`${size} bytes instead of ${expected.bytes}`);
   const digest = createHash("sha256");
   for (const chunk of chunksOf(path)) digest.update(chunk);
   if (digest.digest("hex") !== expected.digest) throw new Error("the digest differs");
+  let throughIndex = expected.index;
+  for (const row of unpack(path, named)) {
+    const { index } = inspectDatabase(row.path, extensions);
+    checkComplete(row, index);
+    throughIndex = Math.max(throughIndex, index);
+  }
   checkDatabase(path, expected, extensions);
+  if (throughIndex > expected.index)
+    withDatabaseFile(path, {}, (copy) => markOrigin(copy, throughIndex));
   syncPathNow(path);
 }
 
-/** Checks a copy, including its indexes, and reads all of its values. */
-export function checkCopy(path: string, extensions: readonly Extension[] = []): CopyCheck {
+/** Checks all databases of a pack, including their indexes, and reads all of their values. */
+export function checkCopy(pack: string, extensions: readonly Extension[] = []): CopyCheck {
+  const checks: [name: string | null, check: CopyCheck][] = [];
+  forEachInPack(pack, (path, name) => checks.push([name, checkOneCopy(path, extensions)]));
+  const named: [string, string][] = [];
+  for (const [name, check] of checks) {
+    if (check.kind === "damaged")
+      return name === null ? check : { ...check, damage: `database "${name}": ${check.damage}` };
+    if (name !== null) named.push([name, check.contentDigest]);
+  }
+  const main = checks[0]?.[1];
+  invariant(main?.kind === "intact", "a pack begins with main.db");
+  return { ...main, contentDigest: combineDigests(main.contentDigest, named) };
+}
+
+function checkOneCopy(path: string, extensions: readonly Extension[]): CopyCheck {
   const database = new Database(path, { readonly: true });
   try {
     loadExtensions(database, extensions);

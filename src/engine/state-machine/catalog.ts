@@ -4,9 +4,10 @@
  * `name` and `id` are replicated. The other columns describe this node's files, and change with every commit to one of them.
  */
 
-import { dirname, join } from "node:path";
+import { basename, dirname, join } from "node:path";
 import type { Database, Statement } from "better-sqlite3";
 import type { LogIndex } from "../../raft/entry.ts";
+import { REQUIRE_CATALOG } from "./meta-table.ts";
 
 const CATALOG_SCHEMA = `CREATE TABLE balsa_database(
   name TEXT PRIMARY KEY,
@@ -29,9 +30,11 @@ export interface CatalogRow {
   readonly floor: LogIndex | null;
 }
 
-/** Returns the directory with the files of the named databases. */
+/** Returns the directory with the files of the named databases. A copy of main.db under another name has its own. */
 export function namedDirectory(mainPath: string): string {
-  return join(dirname(mainPath), "databases");
+  return basename(mainPath) === "main.db"
+    ? join(dirname(mainPath), "databases")
+    : `${mainPath}.databases`;
 }
 
 export function namedPath(mainPath: string, id: number): string {
@@ -56,8 +59,9 @@ export class Catalog {
     return this.#rows("WHERE id = ?", id)[0];
   }
 
+  /** Returns all rows, sorted by name. */
   all(): CatalogRow[] {
-    return this.#rows("");
+    return this.#rows("ORDER BY name");
   }
 
   /** Returns the databases that are not entirely on disk, starting with the lowest floor. */
@@ -71,7 +75,7 @@ export class Catalog {
   }
 
   add(name: string, id: number): void {
-    if (!this.#hasTable()) this.#database.exec(CATALOG_SCHEMA);
+    if (!this.#hasTable()) this.#database.exec(`${CATALOG_SCHEMA}; ${REQUIRE_CATALOG}`);
     this.#prepare("INSERT INTO main.balsa_database (name, id) VALUES (?, ?)").run(name, id);
   }
 
@@ -89,6 +93,14 @@ export class Catalog {
   synced(id: number): void {
     const set = "synced_index = applied_index, floor = NULL";
     this.#prepare(`UPDATE main.balsa_database SET ${set} WHERE id = ?`).run(id);
+  }
+
+  /** Records the same for all files. */
+  syncedAll(): void {
+    if (this.#hasTable())
+      this.#database.exec(
+        "UPDATE main.balsa_database SET synced_index = applied_index, floor = NULL",
+      );
   }
 
   #rows(clause: string, ...args: unknown[]): CatalogRow[] {

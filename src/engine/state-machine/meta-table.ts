@@ -13,6 +13,9 @@ import { SESSION_SCHEMA } from "./sessions.ts";
 
 /** The format version of Balsa's internal tables. A file with a different version is rejected. */
 const FORMAT_VERSION = 5;
+/** The version of a main.db with a catalog. An earlier build would open such a file, and ignore the named databases. */
+const CATALOG_VERSION = 6;
+export const REQUIRE_CATALOG = `UPDATE main.balsa_meta SET format_version = ${CATALOG_VERSION}`;
 
 const META_SCHEMA = `CREATE TABLE IF NOT EXISTS balsa_meta(
   id INTEGER PRIMARY KEY CHECK (id = 1),
@@ -189,7 +192,7 @@ export class MetaTable {
 /** @throws EngineFault if Balsa's tables have a different format version */
 function checkFormat(database: Database): void {
   const format = database.prepare("SELECT format_version FROM main.balsa_meta").pluck(true).get();
-  if (format === undefined || Number(format) === FORMAT_VERSION) return;
+  if (format === undefined || [FORMAT_VERSION, CATALOG_VERSION].includes(Number(format))) return;
   const what = `format version ${format}`;
   const why = Number(format) > FORMAT_VERSION ? upgradeAdvice(what) : `${what} is not supported`;
   throw new EngineFault(`cannot open the database: ${why}`);

@@ -7,6 +7,7 @@
  * 4. A node whose digest differs from the majority's fetches the database from a node in that majority (divergence-repair.ts).
  * 5. The leader logs the digest, so that a restored copy can be compared with it.
  *
+ * The first round covers main. If there are named databases, further rounds follow, each for a few of them.
  * The state of a check is not persisted, so a node that restarts skips the current check.
  */
 
@@ -58,6 +59,9 @@ const ASK_MS = 2_000;
 /** A check that could not start is retried after this fraction of the interval. */
 const RETRY_FRACTION = 1 / 24;
 
+/** The pause between two rounds of a check, which spreads the pauses of writes. */
+const ROUND_MS = 5_000;
+
 /** An empty transaction that blocks all other writes while it is open. */
 const HOLD: BeginCall = {
   batch: new Uint8Array(0),
@@ -78,6 +82,8 @@ export class ContentCheck {
   readonly #parts: ContentCheckParts;
   /** The monotonic time at which the next check is due, or null if it has not been scheduled yet. */
   #dueAtMs: number | null = null;
+  /** The next round of the current check, or null if the last round has ended or been skipped. */
+  #round: { readonly from: number; dueAtMs: number } | null = null;
   /** The entry that began the last check. */
   #at: EntryId = { index: 0, term: 0 };
   #reading: RunningDigest | null = null;
@@ -120,9 +126,12 @@ export class ContentCheck {
     if (nowMs >= this.#askedAtMs + ASK_MS) this.#ask();
     if (contentCheckMs === 0) return;
     this.#dueAtMs ??= this.#nextAfter(0);
-    if (nowMs < this.#dueAtMs || this.#reading !== null || !mayBegin()) return;
-    this.#dueAtMs = nowMs + contentCheckMs * RETRY_FRACTION;
-    this.#lead();
+    const round = this.#round;
+    if (nowMs < (round?.dueAtMs ?? this.#dueAtMs) || this.#reading !== null || !mayBegin()) return;
+    const retryAtMs = nowMs + contentCheckMs * RETRY_FRACTION;
+    if (round === null) this.#dueAtMs = retryAtMs;
+    else round.dueAtMs = retryAtMs;
+    this.#lead(round?.from);
   }
 
   /** Returns the time of the next check. It is derived from the cluster id, so that clusters on one machine are staggered. */
@@ -135,12 +144,12 @@ export class ContentCheck {
 
   // --- taking the snapshot ----------------------------------------------------------------------------------------
 
-  #lead(): void {
+  #lead(from: number | undefined): void {
     const { writes, raft, contents } = this.#parts;
-    this.#read((digest) => {
+    this.#read(from, (digest) => {
       const hold = writes.begin(HOLD, {
         opened: () => {
-          const result = raft.propose(contents.encode({ index: 0, digest: "" }));
+          const result = raft.propose(contents.encode({ index: 0, digest: "", from }));
           if (result.kind === "refused") return digest.cancel();
           this.#began(result.last);
           digest.open();
@@ -169,20 +178,20 @@ export class ContentCheck {
         continue;
       }
       const isNew = entry.index !== this.#at.index || entry.term !== this.#at.term;
-      if (isNew && count === 0) this.#follow(entry);
+      if (isNew && count === 0) this.#follow(entry, step.from);
       if (this.#isHeld || (isNew && count > 0)) return count;
     }
     return entries.length;
   }
 
-  #follow(entry: Entry): void {
+  #follow(entry: Entry, from: number | undefined): void {
     const { contentReader, raft, environment, resumeApplying } = this.#parts;
     this.#began(entry);
     // A new leader must not pause, because it cannot execute requests until it has applied every entry.
     if (contentReader === undefined || raft.status().role === "leader") return;
     this.#isHeld = true;
     const timer = environment.after(HOLD_MS_MAX, () => this.#giveUp());
-    this.#read((digest) => digest.open());
+    this.#read(from, (digest) => digest.open());
     this.#release = () => {
       timer.cancel();
       this.#isHeld = false;
@@ -194,13 +203,14 @@ export class ContentCheck {
     this.#at = { index, term };
     this.#digests = null;
     this.#isConfirmed = false;
+    this.#round = null;
     const { contentCheckMs } = this.#parts;
     if (contentCheckMs > 0) this.#dueAtMs = this.#nextAfter(contentCheckMs / 2);
   }
 
   /** Starts the digest process. `ready` is called once the process is waiting for `open`. */
-  #read(ready: (digest: RunningDigest) => void): void {
-    const { contentReader, logger } = this.#parts;
+  #read(from: number | undefined, ready: (digest: RunningDigest) => void): void {
+    const { contentReader, logger, environment, contentCheckMs } = this.#parts;
     this.#reading?.cancel();
     const events: DigestEvents = {
       ready: () => {
@@ -220,11 +230,13 @@ export class ContentCheck {
         this.#reading = null;
         this.#released();
         this.#digests = digests;
+        const dueAtMs = environment.monotonicMs() + Math.min(ROUND_MS, contentCheckMs);
+        if (digests?.next !== undefined) this.#round = { from: digests.next, dueAtMs };
         if (error === null) this.#ask();
         else logger.warn({ reason: error.message }, "this node is skipping the content check");
       },
     };
-    const digest = contentReader?.digest(false, events, WAL_BYTES_MAX);
+    const digest = contentReader?.digest({ deep: false, from }, events, WAL_BYTES_MAX);
     this.#reading = digest ?? null;
   }
 

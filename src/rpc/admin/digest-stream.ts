@@ -48,17 +48,20 @@ export function serveDigest(
   const start = (deep: boolean) => {
     if (files === null)
       return end(new BalsaError("UNAVAILABLE", "the node is not ready or is stopping"));
-    running = files.digest(deep, {
-      ready: () => send("ready", {}),
-      opened: ({ index, term }) => send("opened", { index, term }),
-      progress: (table, rows) => send("progress", { table, rows }),
-      table: ({ name, rows, hash }) => send("table", { table: name, rows, hash }),
-      damage: (damage) => send("damage", { damage }),
-      ended: (error) => {
-        if (error === null) send("done", {});
-        end(error);
+    running = files.digest(
+      { deep },
+      {
+        ready: () => send("ready", {}),
+        opened: ({ index, term }) => send("opened", { index, term }),
+        progress: (table, rows) => send("progress", { table, rows }),
+        table: ({ name, rows, hash }) => send("table", { table: name, rows, hash }),
+        damage: (damage) => send("damage", { damage }),
+        ended: (error) => {
+          if (error === null) send("done", {});
+          end(error);
+        },
       },
-    });
+    );
   };
   call.on("data", (message: Buffer) => {
     if (isOver) return;

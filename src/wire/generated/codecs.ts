@@ -2913,6 +2913,8 @@ function LoggedContent$encode(m,w,q){
     w.uint32(8).uint64(m.index)
   if(m.digest)
     w.uint32(18).string(m.digest)
+  if(m.from!==undefined)
+    w.uint32(24).uint64(m.from)
   return w
 }
 function LoggedContent$decode(r,l,e,n){
@@ -2929,7 +2931,7 @@ function LoggedContent$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={index:0,digest:""}
+  m={index:0,digest:"",from:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -2939,6 +2941,10 @@ function LoggedContent$decode(r,l,e,n){
       }
       case 18:{
         m.digest=r.string()
+        break
+      }
+      case 24:{
+        m.from=r.uint64()
         break
       }
       default:

@@ -458,6 +458,8 @@ export interface LoggedContent {
   readonly index: number;
   /** hex-encoded SHA-256 of the content at that entry, or empty when a check starts */
   readonly digest: string;
+  /** If set when a check starts, it covers the first 64 named databases with at least this id, instead of main. Needs version 3. */
+  readonly from?: number | undefined;
 }
 
 /** The digest that a majority computed for an entry whose leader had diverged. The leader's digests are ignored from that entry up to this one (docs/decisions/divergence.md). */
@@ -615,7 +617,7 @@ export interface QueryRequest {
   readonly maxWaitMs?: number | undefined;
   /** On Connect, waits for a change instead of running the statement, and ignores the other fields. The response has no rows, and its index includes the change. Version 0.1.0 ignores this field and runs the statement. */
   readonly watch?: Watch | undefined;
-  /** see WriteOptions */
+  /** see WriteOptions; "*" returns the names of the databases instead of running the statement */
   readonly database?: string | undefined;
 }
 

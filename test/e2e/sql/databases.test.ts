@@ -52,6 +52,15 @@ test("every kind of request reaches its own database", async () => {
   expect(await valuesIn(db)).toEqual([]);
 });
 
+test("the list has the named databases in alphabetical order", async () => {
+  for (const name of ["list-b", "list-a"]) await db.databases.create(name);
+  expect(await db.database("list-b").databases.list({ prefix: "list-" })).toEqual([
+    "list-a",
+    "list-b",
+  ]);
+  expect(await db.databases.list()).not.toContain("main");
+});
+
 test("an unknown database is an error for reads, writes and transactions", async () => {
   const unknown = db.database("unknown");
   const error = { code: "NO_SUCH_DATABASE", facts: { database: "unknown" } };
