@@ -10,7 +10,7 @@ import { promisify } from "node:util";
 import { gunzip, gzip } from "node:zlib";
 import * as v from "valibot";
 import { withCurrentKeys } from "../model/settings.ts";
-import type { OutgoingSnapshot } from "../ports/snapshot.ts";
+import type { OutgoingSnapshot, Through } from "../ports/snapshot.ts";
 import type { LogIndex, NodeId, Term } from "../raft/entry.ts";
 import { completed } from "../std/completed.ts";
 import type { EngineIdentity } from "./engine-identity.ts";
@@ -46,6 +46,8 @@ export interface BaseManifest extends EngineIdentity {
   readonly entryChecksum: number | null;
   /** Log time of that entry, in milliseconds since the epoch. */
   readonly timeMs: number;
+  /** If present, earlier points cannot be restored from this copy, because a named database has later entries. */
+  readonly through?: Through;
   /** When the copy was archived. */
   readonly madeAtMs: number;
   readonly bytes: number;
@@ -79,6 +81,7 @@ export type BaseFacts = Pick<
 const MANIFEST = v.object({
   ...v.entriesFromList(["node", "index", "term", "timeMs", "bytes"], v.number()),
   ...v.entriesFromList(["cluster", "sha256", "contentDigest"], v.string()),
+  through: v.optional(v.object({ index: v.number(), timeMs: v.number() })),
   pieces: v.array(v.string()),
   pieceBytes: v.array(v.number()),
 });
@@ -109,7 +112,7 @@ export async function writePieces(
   facts: BaseFacts,
   put: (folder: string, name: string, content: Uint8Array) => Promise<string>,
 ): Promise<BaseManifest> {
-  const { index, term, bytes, digest: sha256, timeMs = 0 } = copy.manifest;
+  const { index, term, bytes, digest: sha256, timeMs = 0, through } = copy.manifest;
   const folder = baseFolder({ index, sha256, node: facts.node });
   const pieces: string[] = [];
   const pieceBytes: number[] = [];
@@ -122,7 +125,7 @@ export async function writePieces(
     pieces.push(createHash("sha256").update(piece).digest("hex"));
   }
   const rest = { index, term, timeMs, bytes, sha256, pieces, pieceBytes, pieceVersions };
-  return { balsa: "base", version: VERSION, ...rest, ...facts };
+  return { balsa: "base", version: VERSION, ...rest, ...(through && { through }), ...facts };
 }
 
 async function readPiece(copy: OutgoingSnapshot, from: number, bytes: number): Promise<Buffer> {

@@ -189,7 +189,8 @@ export async function readRanges(archive: Archive): Promise<Omit<ArchiveRangesRe
   const coverage = await readCoverage(archive);
   const ranges = coverage.parts.map(({ first, last, bases: [base], lastTimeMs }) => {
     const fromMs = base === undefined ? lastTimeMs : timeOfCopy(base);
-    return { fromIndex: first, toIndex: last, fromMs, toMs: Math.max(fromMs, lastTimeMs) };
+    const fromIndex = base === undefined ? first : Math.min(indexOfCopy(base), last);
+    return { fromIndex, toIndex: last, fromMs, toMs: Math.max(fromMs, lastTimeMs) };
   });
   const problems = [
     ...coverage.gaps.map((gap) => gapText(gap, coverage)),
@@ -229,8 +230,13 @@ async function lastTimeOf(
  * Returns the earliest time that can be restored from a copy. A copy made before the first write has no log time, so its
  * creation time is used instead.
  */
-export function timeOfCopy({ timeMs, madeAtMs }: BaseManifest): number {
-  return timeMs || madeAtMs;
+export function timeOfCopy({ through, timeMs, madeAtMs }: BaseManifest): number {
+  return (through?.timeMs ?? timeMs) || madeAtMs;
+}
+
+/** Returns the earliest entry that can be restored from a copy. */
+export function indexOfCopy({ through, index }: BaseManifest): LogIndex {
+  return through?.index ?? index;
 }
 
 export function formatTime(timeMs: number): string {
@@ -269,7 +275,7 @@ export async function planRestore(
     throw noCopy(archive, copies, target);
   }
   const bases = copies.usable.slice(copies.usable.indexOf(base));
-  const next = bases[1]?.index ?? Number.MAX_SAFE_INTEGER;
+  const next = bases[1] === undefined ? Number.MAX_SAFE_INTEGER : indexOfCopy(bases[1]);
   const until = target.kind === "index" ? target.index : next;
   const { ranges, damaged, last, ...size } = await listLog(archive, damage, base.index, until);
   const archivedIndex = Math.max(last, copies.indexes.at(-1) ?? 0);
@@ -296,7 +302,7 @@ export async function planRestore(
 
 function isAtOrBefore(copy: BaseManifest, target: RestoreTarget): boolean {
   if (target.kind === "latest") return true;
-  return target.kind === "index" ? copy.index <= target.index : timeOfCopy(copy) <= target.timeMs;
+  return target.kind === "index" ? indexOfCopy(copy) <= target.index : timeOfCopy(copy) <= target.timeMs;
 }
 
 function noCopy(
@@ -307,7 +313,7 @@ function noCopy(
   const begins =
     first === undefined
       ? `the archive of cluster ${cluster} has no complete copy of the database`
-      : `the archive begins later, with entry ${first.index} (${formatTime(timeOfCopy(first))})`;
+      : `the archive begins later, with entry ${indexOfCopy(first)} (${formatTime(timeOfCopy(first))})`;
   const isTooEarly =
     manifests[0]?.index === oldest
       ? !isAtOrBefore(manifests[0], target)

@@ -1,8 +1,12 @@
 /** Downloads a base copy and checks its pages and stored values. */
 
 import { open, rm } from "node:fs/promises";
+import { combineDigests } from "../engine/content/content-digest.ts";
 import { checkAndDigest } from "../engine/content/whole-file.ts";
+import { withDatabaseFile } from "../engine/database-file.ts";
 import { isSqliteError } from "../engine/engine-fault.ts";
+import { markOrigin, unpack } from "../engine/snapshot/pack.ts";
+import { namedDirectory } from "../engine/state-machine/catalog.ts";
 import type { Extension } from "../model/extension.ts";
 import { PRIVATE_FILE, writeFully } from "../std/files.ts";
 import { type Archive, ArchiveDamaged } from "./archive.ts";
@@ -20,7 +24,7 @@ export type FetchedCopy =
   | { readonly kind: "damagedObjects"; readonly problem: string };
 
 export interface CopyTarget {
-  /** The output file, which is overwritten if it exists. */
+  /** The output file for main, which is overwritten if it exists. Named databases go to its `namedDirectory`. */
   readonly path: string;
   readonly extensions: readonly Extension[];
   fetched(bytes: number, total: number): Promise<void>;
@@ -58,10 +62,19 @@ function checkFile(
     problem: `${base.cluster}/base/${baseFolder(base)}/ holds a damaged database: ${why}`,
   });
   const isSameEngine = engineDifferences(base, ownEngine(extensions)).length === 0;
+  const named = unpack(path, namedDirectory(path));
+  const { through } = base;
+  if (through !== undefined) withDatabaseFile(path, {}, (main) => markOrigin(main, through.index));
   try {
-    const found = checkAndDigest(path, extensions);
-    if ("damage" in found) return damaged(found.damage);
-    if (found.digest === base.contentDigest) return { kind: "verified" };
+    const main = checkAndDigest(path, extensions);
+    if ("damage" in main) return damaged(main.damage);
+    const digests: [string, string][] = [];
+    for (const { name, path: file } of named) {
+      const found = checkAndDigest(file, extensions);
+      if ("damage" in found) return damaged(`database "${name}": ${found.damage}`);
+      digests.push([name, found.digest]);
+    }
+    if (combineDigests(main.digest, digests) === base.contentDigest) return { kind: "verified" };
     if (!isSameEngine) return { kind: "unverified" };
     return damaged("its stored values do not match the digest in its manifest");
   } catch (error) {

@@ -6,7 +6,8 @@ import { join } from "node:path";
 import { isDate } from "node:util/types";
 import { readExtensions } from "../engine/extension/extension-files.ts";
 import { learnNames } from "../engine/extension/extension-names.ts";
-import { makePlain } from "../engine/import-export/export-database.ts";
+import { keepOnly, makePlain } from "../engine/import-export/export-database.ts";
+import { checkDatabaseName, MAIN } from "../model/databases.ts";
 import { BalsaError } from "../model/errors.ts";
 import type { ExtensionOptions } from "../model/extension.ts";
 import { checkNames } from "../model/option-names.ts";
@@ -23,6 +24,8 @@ export interface OpenArchiveOptions {
   readonly at?: Date | undefined;
   /** Restores everything up to this log entry. Cannot be combined with `at`. */
   readonly index?: number | undefined;
+  /** The database to restore. Defaults to main. */
+  readonly database?: string | undefined;
   /** The cluster's id or a unique prefix of it. Required if the location holds several archives. */
   readonly cluster?: string | undefined;
   /** The SQLite extensions that the cluster loads. Defaults to none. */
@@ -74,7 +77,7 @@ export async function listArchives(
  * console.log(past.path, past.index, past.warnings);
  * await past.close();
  *
- * @throws BalsaError INVALID_ARGUMENT if the target is outside the archive; REFUSED if required objects are missing or
+ * @throws BalsaError INVALID_ARGUMENT if the target is outside the archive; NO_SUCH_DATABASE if the database did not exist then; REFUSED if required objects are missing or
  * damaged, the archive has forked, or the engine differs; INTERNAL if the replay diverges from the cluster's results;
  * UNAVAILABLE if the archive cannot be read right now, in which case a retry may help
  */
@@ -82,12 +85,13 @@ export async function openArchive(
   url: string,
   options: OpenArchiveOptions = {},
 ): Promise<PastDatabase> {
-  const names = ["at", "index", "cluster", "extensions", "credentials"] as const;
+  const names = ["at", "index", "database", "cluster", "extensions", "credentials"] as const;
   const risks = ["allowOtherEngine", "acceptFork"] as const;
   checkNames("openArchive", options, [...names, ...risks]);
   for (const risk of risks) {
     if (typeof (options[risk] ?? false) !== "boolean") throw invalid(risk, "must be true or false");
   }
+  checkDatabaseName(options.database ?? MAIN);
   const target = targetOf(options.at, options.index);
   try {
     return await restoreMoment(url, target, options);
@@ -101,7 +105,7 @@ export async function openArchive(
 async function restoreMoment(
   url: string,
   target: RestoreTarget,
-  { cluster = "", extensions: given = [], credentials, ...risks }: OpenArchiveOptions,
+  { database = MAIN, cluster = "", extensions: given = [], credentials, ...risks }: OpenArchiveOptions,
 ): Promise<PastDatabase> {
   const { allowOtherEngine = false, acceptFork = false } = risks;
   const archives = await listArchives(url, credentials);
@@ -121,6 +125,7 @@ async function restoreMoment(
     const events = { planned() {}, fetched: nextTurn, replayed: nextTurn };
     const task = { allowOtherEngine, acceptFork, target, path, extensions, events };
     const { index, timeMs, verifiedIndex, warnings } = await restoreDatabase(archive, task);
+    keepOnly(path, database);
     makePlain(path, extensions);
     return { path, index, writtenAt: new Date(timeMs), verifiedIndex, warnings, close };
   } catch (error) {

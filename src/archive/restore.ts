@@ -20,6 +20,7 @@ import { baseFolder, isReplaced } from "./base-copy.ts";
 import {
   forkText,
   formatTime,
+  indexOfCopy,
   planRestore,
   type RestorePlan,
   type RestoreTarget,
@@ -41,7 +42,7 @@ export interface AcceptedRisks {
 
 export interface RestoreOptions extends AcceptedRisks {
   readonly target: RestoreTarget;
-  /** The output file, which is overwritten if it exists. A failed restore may leave it behind. */
+  /** The output file for main, which is overwritten. Named databases go to its `namedDirectory`. A failure may leave both behind. */
   readonly path: string;
   readonly extensions: readonly KnownExtension[];
   readonly events: {
@@ -223,6 +224,9 @@ async function replayPlan(attempt: Attempt, copy: FetchedCopy): Promise<Restored
       ...[...avoided].map((problem) => `${problem}; the restore did not need it`),
       ...(copy.kind === "damagedPages" ? [copy.problem] : []),
       ...(guard.warning === null ? [] : [guard.warning]),
+      ...(at.index < indexOfCopy(plan.base)
+        ? [`the archived log ends here, but some named databases have writes up to entry ${indexOfCopy(plan.base)}`]
+        : []),
       ...clockWarnings(plan, end.next?.timeMs ?? timeMs),
     ];
     const checks = { verifiedIndex: checkedIndex, matchesManifest: copy.kind === "verified" };

@@ -3,8 +3,10 @@
 import { existsSync, statSync } from "node:fs";
 import { rename, rm } from "node:fs/promises";
 import { dirname } from "node:path";
+import { countNamed } from "../engine/import-export/export-database.ts";
+import { namedDirectory } from "../engine/state-machine/catalog.ts";
 import { syncPath } from "../std/files.ts";
-import { CliError, EXIT } from "./result.ts";
+import { CliError, EXIT, type Output } from "./result.ts";
 import { withInterrupt } from "./shutdown.ts";
 
 /** Checks that a file can be created at the path. @throws CliError if it cannot, or if it exists and `--force` is not set */
@@ -35,10 +37,18 @@ export async function renameDurably(from: string, to: string): Promise<void> {
   await syncPath(dirname(to));
 }
 
-/** Removes a database along with its WAL, shared-memory and journal files. */
+/** Removes a database along with its WAL, shared-memory and journal files, and the named databases restored with it. */
 async function removeDatabase(path: string): Promise<void> {
   await rm(path, { force: true });
+  await rm(namedDirectory(path), { recursive: true, force: true });
   await removeLeftovers(path);
+}
+
+/** Keeps a copy of main from being mistaken for a copy of the whole cluster. */
+export function warnAboutNamed(copy: string, output: Output): void {
+  const count = countNamed(copy);
+  if (count === 0) return;
+  output.err(`warning: the file has only main; to get one of the ${count} named databases, use --database\n`);
 }
 
 /** Removes a replaced database's WAL and journal, which SQLite would otherwise apply to the new file. */

@@ -1,6 +1,7 @@
 /** Options shared by several commands, and value parsers for commander's `argParser`. */
 
 import { InvalidArgumentError, Option } from "commander";
+import { checkDatabaseName } from "../model/databases.ts";
 import type { ExtensionOptions } from "../model/extension.ts";
 import { AUTO_VACUUM } from "../model/settings.ts";
 import { formatAddress, parseAddress } from "../rpc/addresses.ts";
@@ -17,6 +18,18 @@ export function acceptOption(): Option {
     "--accept-changed-file",
     "use a main.db that another program has changed; all nodes must then have the same content (check: balsa verify)",
   );
+}
+
+export function databaseOption(): Option {
+  return new Option("--database <name>", "a named database to use instead of main").argParser(parseDatabase);
+}
+
+export function parseDatabase(text: string): string {
+  try {
+    return checkDatabaseName(text);
+  } catch (error) {
+    throw new InvalidArgumentError((error as Error).message);
+  }
 }
 
 export function autoVacuumOption(): Option {

@@ -1,9 +1,10 @@
 /** Creates, lists and drops the named databases of a cluster. */
 
-import { CATALOG, checkDatabaseName, MAIN } from "../model/databases.ts";
+import { CATALOG, checkDatabaseName, databaseExists, isStagingName, MAIN, noSuchDatabase } from "../model/databases.ts";
 import { encodeCatalogChange } from "../wire/catalog-codec.ts";
 import type { CatalogChange } from "../wire/generated/messages.ts";
 import type { Client } from "./client.ts";
+import { type Load, loadDatabase, type PartSink, readFromCluster } from "./load-database.ts";
 import {
   type CallOptions,
   inDatabase,
@@ -18,6 +19,14 @@ export interface ListDatabasesOptions extends CallOptions {
   readonly prefix?: string | undefined;
 }
 
+export interface CreateDatabaseOptions extends CallOptions {
+  /**
+   * A database to copy, such as a template. The copy has all writes that were acknowledged before the call. It may have up to
+   * 1 GiB, and `deadlineMs` applies to each step of the transfer. By default, the new database is empty.
+   */
+  readonly from?: string | undefined;
+}
+
 /** The databases of a cluster; see `Database.databases`. */
 export class Databases {
   readonly #client: Client;
@@ -30,16 +39,36 @@ export class Databases {
   }
 
   /**
-   * Creates an empty database. It needs the admin role.
+   * Creates a database, which appears complete or not at all. It needs the admin role.
    *
    * @param name 1 to 63 lowercase letters, digits, "_" and "-", beginning with a letter or digit
-   * @throws BalsaError DATABASE_EXISTS, INVALID_ARGUMENT, PERMISSION_DENIED, or LIMIT_EXCEEDED beyond 10,000 databases
+   * @throws BalsaError DATABASE_EXISTS, INVALID_ARGUMENT, PERMISSION_DENIED, NO_SUCH_DATABASE for `from`, or LIMIT_EXCEEDED
+   * beyond 10,000 databases or 1 GiB
    * @example
    * await db.databases.create("acme");
    * await db.database("acme").exec("CREATE TABLE invoice (id INTEGER PRIMARY KEY)");
+   * await db.databases.create("trial", { from: "acme" });
    */
-  async create(name: string, options: CallOptions = {}): Promise<void> {
-    await this.#change({ verb: "create", name }, options);
+  async create(name: string, { from, ...options }: CreateDatabaseOptions = {}): Promise<void> {
+    if (from === undefined) return this.#change({ verb: "create", name }, options);
+    checkDatabaseName(from);
+    await this.load({ name, replace: false }, options, (sink, steps) => readFromCluster(this.#client, from, steps, sink));
+  }
+
+  /** Loads a file, which must be a copy of a node's file or have passed `checkSeed`. @internal */
+  async load(
+    { name, replace }: Pick<Load, "name" | "replace">,
+    options: CallOptions,
+    read: (sink: PartSink, steps: ResolvedCallOptions) => Promise<void>,
+  ): Promise<void> {
+    checkDatabaseName(name);
+    await this.#client.operation(resolveCallOptions(this.#options, options), async (steps) => {
+      // The leader checks this again, but only after the upload.
+      const existing = await this.#names({ ...steps, consistency: "linearizable" });
+      const exists = name === MAIN || existing.includes(name);
+      if (exists !== replace) throw exists ? databaseExists(name) : noSuchDatabase(name);
+      await loadDatabase(this.#client, { name, replace, existing, read: (sink) => read(sink, steps) }, steps);
+    });
   }
 
   /**
@@ -62,13 +91,14 @@ export class Databases {
    */
   async list({ prefix = "", ...options }: ListDatabasesOptions = {}): Promise<string[]> {
     if (typeof prefix !== "string") throw invalid("prefix", "must be a string");
-    const call = {
-      ...resolveCallOptions(this.#options, options),
-      raw: false,
-      writeOptions: { database: CATALOG },
-    };
+    const names = await this.#names(resolveCallOptions(this.#options, options));
+    return names.filter((name) => name.startsWith(prefix) && !isStagingName(name));
+  }
+
+  async #names(options: ResolvedCallOptions): Promise<string[]> {
+    const call = { ...options, raw: false, writeOptions: { database: CATALOG } };
     const rows = await new Statement<{ name: string }>(this.#client, "SELECT name", call).all();
-    return rows.map(({ name }) => name).filter((name) => name.startsWith(prefix));
+    return rows.map(({ name }) => name);
   }
 
   async #change(change: CatalogChange, options: CallOptions): Promise<void> {

@@ -40,7 +40,7 @@ export type { BlobSource } from "./blob/blob-source.ts";
 export { StagedBlob, type WrittenBlob } from "./blob/blob-upload.ts";
 export type { Served } from "./connection/served.ts";
 export { type BatchStatementResult, connect, Database } from "./database.ts";
-export { Databases, type ListDatabasesOptions } from "./databases.ts";
+export { type CreateDatabaseOptions, Databases, type ListDatabasesOptions } from "./databases.ts";
 export {
   type CallMessage,
   type CallMethod,

@@ -8,6 +8,11 @@ export const MAIN = "main";
 /** Any query with this as its database returns the names of the named databases. */
 export const CATALOG = "*";
 export const DATABASES_MAX = 10_000;
+/** Maximum size of a file that is loaded into a running cluster. All writes wait while the nodes assemble it. */
+export const LOAD_BYTES_MAX = 1024 ** 3;
+/** A database with this prefix is hidden. It holds the parts of a file that is being loaded, in the table `STAGING_TABLE`. */
+export const STAGING_PREFIX = "_";
+export const STAGING_TABLE = "part";
 
 const NAME = /^[a-z0-9][a-z0-9_-]{0,62}$/;
 
@@ -25,6 +30,15 @@ export function checkDatabaseName(name: unknown): string {
   throw new BalsaError("INVALID_ARGUMENT", `${what} is not a database name: ${rule}`, { facts });
 }
 
+export function isStagingName(name: string): boolean {
+  return name.startsWith(STAGING_PREFIX) && isDatabaseName(name.slice(STAGING_PREFIX.length));
+}
+
+export function databaseExists(name: string): BalsaError {
+  const message = `the database "${name}" already exists: choose another name, or drop it first`;
+  return new BalsaError("DATABASE_EXISTS", message, { facts: { database: name } });
+}
+
 /** Whether a request that has this `database` field is for the default database. */
 export function isMain(name: string | undefined): name is undefined | typeof MAIN {
   return name === undefined || name === MAIN;
@@ -32,7 +46,8 @@ export function isMain(name: string | undefined): name is undefined | typeof MAI
 
 /** Builds the error for a name that is not in the catalog. @throws BalsaError INVALID_ARGUMENT if the name is invalid */
 export function noSuchDatabase(name: string): BalsaError {
-  const message = `there is no database "${checkDatabaseName(name)}": check the name, or ask an administrator to create it`;
+  if (!isStagingName(name)) checkDatabaseName(name);
+  const message = `there is no database "${name}": check the name, or ask an administrator to create it`;
   return new BalsaError("NO_SUCH_DATABASE", message, { facts: { database: name } });
 }
 

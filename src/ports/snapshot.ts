@@ -15,8 +15,14 @@ export interface SnapshotManifest extends EntryId {
   readonly digest: string;
   /** The entry's log time in milliseconds since 1970. It is set only for this node's own copies. */
   readonly timeMs?: number;
-  /** The last entry in any named database, if that is after `index`. It is set only for this node's own copies. */
-  readonly throughIndex?: LogIndex;
+  /** It is set only for this node's own copies. */
+  readonly through?: Through;
+}
+
+/** The last entry and log time in any named database of a pack. It is absent if none of them is ahead of main.db. */
+export interface Through {
+  readonly index: LogIndex;
+  readonly timeMs: number;
 }
 
 export type Completion<T> = (error: Error | null, value: T | null) => void;
@@ -90,6 +96,8 @@ export interface RunningDigest {
 export interface SnapshotFiles {
   /** Provides the copy with this id if it still exists. Otherwise creates a new copy at `atLeast` or later, which may be slow. */
   offer(atLeast: LogIndex, id: string | null, done: Completion<OutgoingSnapshot>): void;
+  /** Like `offer`, for the file of one database instead of a pack. */
+  offerOne(atLeast: LogIndex, database: string, done: Completion<OutgoingSnapshot>): void;
   /** Returns the id of a partially fetched snapshot, or null if there is none. */
   begun(): string | null;
   /** Starts receiving a snapshot. Only one can be received at a time. */

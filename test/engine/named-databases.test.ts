@@ -276,9 +276,9 @@ describe("faults", () => {
       const file = filesOf(leader.path).get("a") as string;
       const restore = saved(file);
       for (const n of [1, 2]) {
+        leader.core.checkpoint();
         leader.run("INSERT INTO t VALUES (?)", [n], on("a"));
         leader.commit();
-        leader.core.checkpoint();
       }
       leader.core.close();
       if (fault === "missing") rmSync(file);
@@ -296,6 +296,7 @@ describe("faults", () => {
     const leader = leaderWith("main", "a");
     expect(leader.core.state.floor).toBe(0);
     leader.core.checkpoint();
+    expect(leader.core.state.floor).toBe(3);
     leader.run("INSERT INTO t VALUES (1)");
     leader.commit();
     expect(leader.core.state).toMatchObject({ appliedIndex: 4, floor: 4 });

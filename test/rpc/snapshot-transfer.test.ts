@@ -55,6 +55,10 @@ class MemoryFiles implements SnapshotFiles {
     return { open() {}, cancel() {} };
   }
 
+  offerOne(): void {
+    throw new Error("a transfer uses only packs");
+  }
+
   offer(_atLeast: number, _id: string | null, done: Completion<OutgoingSnapshot>): void {
     const bytes = this.gives;
     if (bytes === null) return void setImmediate(() => done(new Error("nothing here"), null));

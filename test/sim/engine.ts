@@ -64,8 +64,8 @@ export interface Store {
   wipe(): void;
   bytes(): number;
   content(): Content;
-  /** Returns the digests of the replicated content as of the last commit. */
-  digests(): ContentDigests;
+  /** Returns the digests of the replicated content as of the last commit, or null if a file is ahead of main.db. */
+  digests(from?: number): ContentDigests | null;
   /** Modifies the content as another program would. Returns false if that is not possible right now. */
   changeData(): boolean;
   /** Whether the database contains such a modification, or was detected as modified. */
@@ -103,6 +103,8 @@ export class SimEngine implements Engine, ContentReader {
   onReplaced: (mark: EntryId, how: "install" | "exchange") => void = () => {};
   onSettled: () => void = () => {};
   onChanged: () => void = () => {};
+  /** Called when named databases have turned out to lack entries. */
+  onRecovered: () => void = () => {};
   appliedIndex: LogIndex = 0;
   readonly #store: Store;
   readonly #random: Prng;
@@ -134,6 +136,10 @@ export class SimEngine implements Engine, ContentReader {
       ready: (state) => {
         this.appliedIndex = state.appliedIndex;
         events.ready(state);
+      },
+      recovered: (next) => {
+        if (next !== null) this.onRecovered();
+        events.recovered?.(next);
       },
       applied: (last, mismatch) => {
         this.#applied(last);
@@ -175,7 +181,7 @@ export class SimEngine implements Engine, ContentReader {
     });
   }
 
-  digest(_scope: DigestScope, events: DigestEvents): RunningDigest {
+  digest({ from }: DigestScope, events: DigestEvents): RunningDigest {
     let isOver = false;
     const later = (ms: number, run: () => void) => {
       this.#environment.after(this.#random.next() * ms, () => {
@@ -191,7 +197,9 @@ export class SimEngine implements Engine, ContentReader {
     this.#digest = {
       open: () => {
         later(5, () => {
-          const digests = { ...this.#store.digests(), index: this.appliedIndex };
+          const found = this.#store.digests(from);
+          if (found === null) return end(new Error("a database is ahead"), null);
+          const digests = { ...found, index: this.appliedIndex };
           this.onContentRead();
           events.opened({ index: this.appliedIndex, term: 0 });
           later(300, () => end(null, digests));
@@ -213,7 +221,7 @@ export class SimEngine implements Engine, ContentReader {
     this.#reader = null;
   }
 
-  #query(statement: Uint8Array, _limits: ReaderLimits, sink: QuerySink): RunningQuery {
+  #query(statement: Uint8Array, { database }: ReaderLimits, sink: QuerySink): RunningQuery {
     let cancelled = false;
     // A busy reader takes its snapshot long after the node has admitted the read.
     const delayMs = this.#random.next() * (this.#random.chance(0.1) ? 100 : 2);
@@ -221,7 +229,7 @@ export class SimEngine implements Engine, ContentReader {
       if (cancelled) return;
       try {
         this.#reader ??= this.#store.openReader();
-        for (let chunk = this.#reader.start(statement); ; chunk = this.#reader.next()) {
+        for (let chunk = this.#reader.start(statement, database); ; chunk = this.#reader.next()) {
           sink.chunk(chunk.bytes, chunk.done, this.#reader.appliedIndex ?? this.appliedIndex);
           if (chunk.done) return;
         }
@@ -335,6 +343,10 @@ class SimWriter implements Writer {
     });
   }
 
+  recover(entries: readonly Entry[]): void {
+    this.#do((engine) => this.#events.recovered?.(engine.recover?.(entries) ?? null));
+  }
+
   settle(verdict: Verdict): void {
     this.#do((engine) => {
       engine.settle(verdict);
@@ -356,10 +368,10 @@ class SimWriter implements Writer {
     if (!this.#random.chance(0.05)) return;
     engine.checkpoint();
     if (engine.walSize().uncopied > 0) return;
-    const { appliedIndex } = engine.state;
+    const { appliedIndex, floor = appliedIndex } = engine.state;
     this.#store.checkpointed(appliedIndex);
     this.#environment.defer(() => {
-      if (!this.#dead) this.#events.checkpointed(appliedIndex);
+      if (!this.#dead) this.#events.checkpointed(floor);
     });
   }
 

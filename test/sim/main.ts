@@ -1,10 +1,10 @@
 /** The simulator's command line (see `npm run sim -- --help`). Its output ends with `N passed, N failed`. */
 
-import { Command, InvalidArgumentError } from "commander";
+import { Command, InvalidArgumentError, Option } from "commander";
 import { isSeedWorker, serveSeeds, wholeNumber } from "../support/seed-workers.ts";
 import { OPTIONAL } from "./faults/adversary.ts";
 import { runMany } from "./many-seeds.ts";
-import { type SimOptions, type SimReport, simulate } from "./run.ts";
+import { ENGINES, type SimEngineKind, type SimOptions, type SimReport, simulate } from "./run.ts";
 import { commandOf, shrink } from "./shrink.ts";
 
 interface Given {
@@ -13,7 +13,7 @@ interface Given {
   readonly seed?: number;
   readonly without?: ReadonlySet<string>;
   readonly only?: ReadonlySet<number>;
-  readonly engine?: "model" | "sqlite";
+  readonly engine?: SimEngineKind;
   readonly shrink: boolean;
   readonly twiceEvery: number;
 }
@@ -25,11 +25,6 @@ function kinds(text: string): ReadonlySet<string> {
   throw new InvalidArgumentError(
     `There is no fault "${unknown}". There are: ${OPTIONAL.join(", ")}.`,
   );
-}
-
-function engine(text: string): "model" | "sqlite" {
-  if (text === "model" || text === "sqlite") return text;
-  throw new InvalidArgumentError("It takes model or sqlite.");
 }
 
 const program = new Command("sim")
@@ -48,7 +43,7 @@ const program = new Command("sim")
       return new Set(text.split(",").map(wholeNumber));
     },
   )
-  .option("--engine <kind>", "model or sqlite; default: sqlite in one seed of eight", engine)
+  .addOption(new Option("--engine <kind>", "default: sqlite in one seed of 8, and databases in one of 32").choices(ENGINES))
   .option("--shrink", "reduce a failing seed to the faults that it needs", false)
   .option(
     "--twice-every <n>",

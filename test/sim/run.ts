@@ -13,6 +13,7 @@ import { Proposals } from "../../src/node/write/proposals.ts";
 import { Writes } from "../../src/node/write/writes.ts";
 import { type InjectedFault, injectFault } from "../support/injected-faults.ts";
 import { BlobClient } from "./blob-client.ts";
+import { CatalogClient } from "./catalog-client.ts";
 import { demand } from "./checkers/violation.ts";
 import { WholeBlobs } from "./checkers/whole-blobs.ts";
 import { ClientHistory } from "./client-history.ts";
@@ -20,6 +21,7 @@ import { Adversary, type Choice } from "./faults/adversary.ts";
 import type { Host } from "./host.ts";
 import { chooseCore, mendAll, mendCore } from "./liveness.ts";
 import { ModelStore } from "./model-engine.ts";
+import { watchSyncs } from "./named-files.ts";
 import { Operator } from "./operator.ts";
 import { Prng } from "./prng.ts";
 import type { SimSession } from "./sim-session.ts";
@@ -27,11 +29,14 @@ import { SqliteStore } from "./sqlite-store.ts";
 import { SimClient, type WorkloadParts } from "./workload.ts";
 import { World } from "./world.ts";
 
+export const ENGINES = ["model", "sqlite", "databases"] as const;
+export type SimEngineKind = (typeof ENGINES)[number];
+
 export interface SimOptions extends Choice {
   readonly seed: number;
   readonly fault?: InjectedFault;
-  /** `model` is fast, while `sqlite` uses the real executor. By default, one seed in eight uses `sqlite`. */
-  readonly engine?: "model" | "sqlite";
+  /** `model` is fast, while `sqlite` uses the real executor. `databases` adds named databases. The default depends on the seed. */
+  readonly engine?: SimEngineKind;
   /** The length of the fault phase in virtual milliseconds. The default is 12,000. */
   readonly faultsMs?: number;
 }
@@ -67,16 +72,25 @@ const STEPS_MAX = 2_000_000;
 /** Crashes are simulated by copying files, so the real files can live in memory, where syncs are free. */
 const MEMORY = "/dev/shm";
 
+/** The databases of the four clients when there are named ones. Two share one, and the writer keeps only two open. */
+const DATABASES = ["main", "a", "a", "b"];
+
+function engineOf({ engine, seed }: SimOptions): SimEngineKind {
+  return engine ?? (seed % 8 === 0 ? "sqlite" : seed % 32 === 28 ? "databases" : "model");
+}
+
 export function simulate(options: SimOptions): SimReport {
-  const real = (options.engine ?? (options.seed % 8 === 0 ? "sqlite" : "model")) === "sqlite";
+  const real = engineOf(options) !== "model";
   const parent = existsSync(MEMORY) ? MEMORY : tmpdir();
   const directory = real ? mkdtempSync(join(parent, "balsa-sim-")) : null;
   // The executor measures how long its work takes. Freeze that clock, so that machine load cannot affect the run.
   const { now } = performance;
   performance.now = () => 0;
+  const stopWatching = watchSyncs();
   try {
     return new Simulation(options, directory).run();
   } finally {
+    stopWatching();
     performance.now = now;
     if (directory !== null) rmSync(directory, { recursive: true, force: true });
   }
@@ -120,7 +134,13 @@ class Simulation {
       nodes: () => this.#world.running.map(({ node }) => node),
       fail: (error) => this.#world.fail(error),
     };
-    const clients = [1, 2, 3, 4].map((id) => new SimClient(parts, id, 5));
+    const hasNamed = engineOf(options) === "databases";
+    const clients: SimSession[] = DATABASES.map((database, at) => {
+      const first = hasNamed ? 5 * DATABASES.indexOf(database) : 0;
+      const writeOptions = first === 0 ? undefined : { database };
+      return new SimClient({ ...parts, writeOptions }, at + 1, [0, 1, 2, 3, 4].map((key) => first + key));
+    });
+    if (hasNamed) clients.push(new CatalogClient({ ...parts, random: new Prng(seed, "catalog") }, ["a", "b"]));
     // The model has no blobs.
     const keepers = directory === null ? [] : [new Prng(seed, "blobs")];
     const blobs = keepers.map((own) => new BlobClient({ ...parts, random: own }, this.#blobs));

@@ -14,6 +14,8 @@ export interface SessionParts {
   readonly scheduler: Scheduler;
   readonly random: Prng;
   readonly coverage: Coverage;
+  /** Selects a named database. */
+  readonly writeOptions?: { readonly database: string } | undefined;
   /** Returns the nodes that are currently running. */
   nodes(): readonly NodeService[];
   /** A violation or any other error stops the run. */
@@ -119,6 +121,7 @@ export abstract class SimSession {
     this.ask((node, once) => {
       const call = {
         action: { kind: "openSession" as const },
+        writeOptions: this.parts.writeOptions,
         session: 0,
         sequence: 0,
         acknowledgedThrough: 0,
@@ -167,6 +170,7 @@ export abstract class SimSession {
       session,
       sequence,
       acknowledgedThrough,
+      writeOptions: this.parts.writeOptions,
       user: "",
       timeoutMs: 1_000,
     };

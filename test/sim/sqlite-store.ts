@@ -6,23 +6,34 @@
 import { copyFileSync, existsSync, renameSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import Database from "better-sqlite3";
-import { digestsOf, readTables } from "../../src/engine/content/content-digest.ts";
+import { ContentSnapshot } from "../../src/engine/content/content-snapshot.ts";
+import { withDatabaseFile } from "../../src/engine/database-file.ts";
 import type { ReaderEngine, WriterEngine } from "../../src/engine/ipc/process-engines.ts";
-import { ReadExecutor } from "../../src/engine/query/read-executor.ts";
+import { DatabaseReaders } from "../../src/engine/query/database-readers.ts";
+import { markOrigin } from "../../src/engine/snapshot/pack.ts";
+import { Catalog, namedDirectory, namedPath } from "../../src/engine/state-machine/catalog.ts";
 import { StateMachine } from "../../src/engine/state-machine/state-machine.ts";
 import type { ContentDigests } from "../../src/ports/snapshot.ts";
 import type { EntryId, LogIndex } from "../../src/raft/entry.ts";
 import { decodeConfiguration } from "../../src/wire/configuration-codec.ts";
 import { type BlobRow, LOOK_AT_BLOBS, LOST_CONTENTS } from "./checkers/whole-blobs.ts";
 import type { BlobsContent, Content, SimSnapshot, Store } from "./engine.ts";
+import { type FileContents, NamedFiles } from "./named-files.ts";
 import type { Prng } from "./prng.ts";
+
+interface Pack {
+  readonly main: Buffer;
+  readonly named: FileContents;
+}
 
 export class SqliteStore implements Store {
   readonly #path: string;
   readonly #checkpoint: string;
   readonly #ready: string;
   readonly #random: Prng;
+  readonly #named: NamedFiles;
   #kept: EntryId | null = null;
+  #keptNamed: FileContents = new Map();
   changed = "";
   checkpointIndex: LogIndex = 0;
 
@@ -31,17 +42,19 @@ export class SqliteStore implements Store {
     this.#checkpoint = join(directory, `n${id}.checkpoint`);
     this.#ready = join(directory, `n${id}.ready`);
     this.#random = random;
+    this.#named = new NamedFiles(namedDirectory(this.#path));
   }
 
   openWriter(engineVersion: string): WriterEngine {
-    return new StateMachine({ path: this.#path, engineVersion });
+    return new StateMachine({ path: this.#path, engineVersion, openDatabases: 2 });
   }
 
   openReader(): ReaderEngine {
-    return new ReadExecutor({ path: this.#path });
+    return new DatabaseReaders({ path: this.#path, openMax: 2 });
   }
 
   crashed(): void {
+    this.#named.crashed(this.#random);
     if (!existsSync(this.#checkpoint) || !this.#random.chance(0.5)) return;
     for (const suffix of ["", "-wal", "-shm"]) rmSync(this.#path + suffix, { force: true });
     copyFileSync(this.#checkpoint, this.#path);
@@ -96,6 +109,7 @@ export class SqliteStore implements Store {
       rmSync(path, { force: true });
     }
     for (const path of [this.#checkpoint, this.#ready]) rmSync(path, { force: true });
+    this.#named.replace(new Map());
     this.changed = "";
     this.checkpointIndex = 0;
     this.#kept = null;
@@ -104,14 +118,24 @@ export class SqliteStore implements Store {
   copy(): SimSnapshot {
     const database = new Database(this.#path, { readonly: true });
     const { mark, configuration } = readMark(database);
-    const data = withOrigin(database.serialize());
+    const files = new Catalog(database).all().map(({ id, appliedIndex }) => {
+      const { index } = withDatabaseFile(namedPath(this.#path, id), { readonly: true }, readMark).mark;
+      return { index, isComplete: index >= appliedIndex };
+    });
+    const main = modified(database.serialize(), (copy) => {
+      markOrigin(copy, Math.max(mark.index, ...files.map(({ index }) => index)));
+      // Only an operator copies a node before it has recovered, and then together with its log.
+      if (files.every(({ isComplete }) => isComplete)) new Catalog(copy).syncedAll();
+    });
     database.close();
-    return { mark, configuration, data };
+    return { mark, configuration, data: { main, named: this.#named.copy() } satisfies Pack };
   }
 
   keep(snapshot: SimSnapshot): void {
     this.#kept = snapshot.mark;
-    writeFileSync(this.#ready, snapshot.data as Buffer);
+    const { main, named } = snapshot.data as Pack;
+    writeFileSync(this.#ready, main);
+    this.#keptNamed = named;
   }
 
   install(mark: EntryId): void {
@@ -119,6 +143,7 @@ export class SqliteStore implements Store {
       throw new Error(`no snapshot of ${mark.index} is kept`);
     }
     for (const suffix of ["-wal", "-shm"]) rmSync(this.#path + suffix, { force: true });
+    this.#named.replace(this.#keptNamed);
     renameSync(this.#ready, this.#path);
     copyFileSync(this.#path, this.#checkpoint);
     this.checkpointIndex = mark.index;
@@ -138,27 +163,41 @@ export class SqliteStore implements Store {
     return existsSync(this.#path) ? statSync(this.#path).size : 0;
   }
 
-  digests(): ContentDigests {
-    const database = new Database(this.#path, { readonly: true });
+  digests(from?: number): ContentDigests | null {
+    const snapshot = new ContentSnapshot(this.#path, [], from);
     try {
-      return digestsOf([...readTables(database, { beneath: true })]);
+      snapshot.open();
+      return snapshot.read();
+    } catch (error) {
+      if (String(error).includes("already has later entries")) return null;
+      throw error;
     } finally {
-      database.close();
+      snapshot.close();
     }
   }
 
   content(): Content {
-    const database = new Database(this.#path, { readonly: true });
-    const ledger = database.prepare("SELECT rowid, * FROM ledger ORDER BY rowid").all();
-    const counters = database.prepare("SELECT * FROM counter ORDER BY id").all();
-    const sessions = database.prepare("SELECT * FROM balsa_session ORDER BY 1").all();
-    const blobs = blobsIn(database);
-    const contents = blobs && database.prepare("SELECT * FROM db_blob_content ORDER BY id").all();
-    database.close();
+    const { catalog, blobs } = withDatabaseFile(this.#path, { readonly: true }, (main) => ({
+      catalog: new Catalog(main).all().map(({ name, id }) => ({ name, id })),
+      blobs: blobsIn(main),
+    }));
+    const paths = [this.#path, ...catalog.map(({ id }) => namedPath(this.#path, id))];
+    const databases = paths.map((path) => withDatabaseFile(path, { readonly: true }, tablesOf));
     const rows = new Map<number, number>();
-    for (const { row } of ledger as { row: number }[]) rows.set(row, (rows.get(row) ?? 0) + 1);
-    return { rows, blobs, digest: JSON.stringify([ledger, counters, sessions, blobs, contents]) };
+    for (const { row } of databases.flatMap((tables) => tables["ledger"] ?? []) as { row: number }[])
+      rows.set(row, (rows.get(row) ?? 0) + 1);
+    return { rows, blobs, digest: JSON.stringify([catalog, databases, blobs]) };
   }
+}
+
+function tablesOf(database: Database.Database): Record<string, unknown[]> {
+  const exists = database.prepare("SELECT 1 FROM sqlite_schema WHERE name = ?");
+  const names = ["ledger", "counter", "scratch", "balsa_session", "db_blob_content"];
+  return Object.fromEntries(
+    names
+      .filter((name) => exists.get(name) !== undefined)
+      .map((name) => [name, database.prepare(`SELECT ${name === "ledger" ? "rowid, " : ""}* FROM ${name} ORDER BY 1`).all()]),
+  );
 }
 
 function blobsIn(database: Database.Database): BlobsContent | null {
@@ -168,12 +207,11 @@ function blobsIn(database: Database.Database): BlobsContent | null {
   return { rows, lost: database.prepare(LOST_CONTENTS).all().length };
 }
 
-/** Prepares a copy in the same way as a real snapshot source. */
-function withOrigin(data: Buffer): Buffer {
+function modified(data: Buffer, change: (copy: Database.Database) => void): Buffer {
   // An in-memory database cannot use a WAL, so reset the two header bytes that enable it.
   data.fill(1, 18, 20);
   const copy = new Database(data);
-  copy.exec("UPDATE balsa_meta SET origin_index = applied_index");
+  change(copy);
   const marked = copy.serialize();
   copy.close();
   return marked.fill(2, 18, 20);

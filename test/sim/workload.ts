@@ -31,13 +31,14 @@ export interface WorkloadParts extends SessionParts {
 
 export class SimClient extends SimSession {
   readonly #parts: WorkloadParts;
-  readonly #keys: number;
+  /** The counters in this client's database. No other database has them, so one history covers all databases. */
+  readonly #keys: readonly number[];
   readonly #id: number;
   /** The highest index that a read has reported, and the highest value read from each counter. */
   #readIndex = 0;
   readonly #readValues = new Map<number, number>();
 
-  constructor(parts: WorkloadParts, id: number, keys: number) {
+  constructor(parts: WorkloadParts, id: number, keys: readonly number[]) {
     super(parts);
     this.#parts = parts;
     this.#id = id;
@@ -63,10 +64,14 @@ export class SimClient extends SimSession {
     else this.#write();
   }
 
+  #key(): number {
+    return this.#keys[this.#parts.random.below(this.#keys.length)] as number;
+  }
+
   #write(): void {
     const { history, random, trace, coverage } = this.#parts;
     const row = this.#parts.nextRow();
-    const key = random.below(this.#keys);
+    const key = this.#key();
     const fails = random.chance(0.1);
     const raise =
       "INSERT INTO counter VALUES (?, 1) ON CONFLICT (id) DO UPDATE SET value = value + 1";
@@ -95,7 +100,7 @@ export class SimClient extends SimSession {
   /** Reads two counters in an optimistic transaction, and then either increments the first or ends without writing. */
   #transact(): void {
     const { history, random } = this.#parts;
-    const keys = [random.below(this.#keys), random.below(this.#keys)] as const;
+    const keys = [this.#key(), this.#key()] as const;
     const tickets = keys.map((key) => history.beginRead(key));
     const read = stepOf(keys.map((key) => ({ sql: SELECT, args: [key] })));
     const begin = { timeMs: 0, seed: writeSeed(0), steps: [read] };
@@ -159,6 +164,7 @@ export class SimClient extends SimSession {
       session: 0,
       sequence: 0,
       acknowledgedThrough: 0,
+      writeOptions: this.#parts.writeOptions,
       user: "",
       timeoutMs: 1_000,
     };
@@ -177,7 +183,7 @@ export class SimClient extends SimSession {
 
   #read(): void {
     const { history, random, trace } = this.#parts;
-    const key = random.below(this.#keys);
+    const key = this.#key();
     // Before its first read, a client has no index at which the table exists.
     const isSession = random.chance(0.4) && this.#readIndex > 0;
     const ticket = isSession ? null : history.beginRead(key);
@@ -189,6 +195,7 @@ export class SimClient extends SimSession {
         consistency: isSession ? ("session" as const) : ("linearizable" as const),
         atLeast: isSession ? this.#readIndex : 0,
         maxStalenessMs: 0,
+        database: this.#parts.writeOptions?.database,
         timeoutMs: 1_000,
         window: 0,
       };

@@ -275,6 +275,7 @@ export class World {
       this.guard(() => this.referee.applied(view, index, digest));
     };
     engine.onChanged = () => this.coverage.add("changes from outside found");
+    engine.onRecovered = () => this.coverage.add("databases recovered");
     engine.onSettled = () => this.coverage.add("majority verdicts applied");
     engine.onReplaced = (mark, how) => {
       this.#checkChangedData(host);

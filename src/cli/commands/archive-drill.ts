@@ -12,10 +12,12 @@ import { planRestore } from "../../archive/coverage.ts";
 import { readFileContent } from "../../engine/content/content-digest.ts";
 import { readExtensions } from "../../engine/extension/extension-files.ts";
 import { learnNames } from "../../engine/extension/extension-names.ts";
+import { keepOnly } from "../../engine/import-export/export-database.ts";
+import { MAIN } from "../../model/databases.ts";
 import type { ExtensionOptions } from "../../model/extension.ts";
 import { chooseArchive, URL_TEXT } from "../chosen-archive.ts";
 import { type ConnectionOptions, connectionOptions, withAdmin } from "../connection-options.ts";
-import { extensionOption, parseInteger } from "../options.ts";
+import { databaseOption, extensionOption, parseInteger } from "../options.ts";
 import { CliError, EXIT, type ExitCode, type Finish, failLocally, type Output } from "../result.ts";
 import { checkInterrupt, untilInterrupt, withInterrupt } from "../shutdown.ts";
 import { exportFile } from "./export.ts";
@@ -25,6 +27,8 @@ interface DrillOptions extends ConnectionOptions {
   /** Directory for the copies. */
   readonly scratch: string;
   readonly waitMs: number;
+  /** The database to compare. All of them are restored. */
+  readonly database?: string;
   readonly allowOtherEngine?: boolean;
   readonly extension?: readonly ExtensionOptions[];
 }
@@ -45,6 +49,7 @@ export function defineDrill(command: Command, output: Output, finish: Finish): v
       parseInteger(0, 86_400_000),
       WAIT_MS,
     )
+    .addOption(databaseOption())
     .addOption(extensionOption())
     .addOption(otherEngineOption())
     .action(async (url: string | undefined, options) => {
@@ -75,6 +80,7 @@ async function drill(
     const task = { archive, target, extensions, allowOtherEngine };
     await restoreCluster(task, new Map([[1, node]]), output);
     const restored = join(node, "main.db");
+    keepOnly(restored, options.database ?? MAIN);
     const tookMs = Math.round(performance.now() - began);
     await checkInterrupt(signal);
     output.progress({ step: "comparing the copies" });

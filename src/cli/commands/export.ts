@@ -7,9 +7,10 @@ import { statSync } from "node:fs";
 import { open } from "node:fs/promises";
 import { resolve } from "node:path";
 import type { Command } from "commander";
-import { exportDatabase } from "../../client/admin/database-export.ts";
-import { type EndpointStatus, ofOneCluster } from "../../client/admin/status.ts";
+import { chooseSource, exportDatabase } from "../../client/admin/database-export.ts";
+import { ofOneCluster } from "../../client/admin/status.ts";
 import { type NodeRoute, routeTo, untilRelayed } from "../../client/admin/survey.ts";
+import { openCredentials } from "../../client/options.ts";
 import { readExtensions } from "../../engine/extension/extension-files.ts";
 import { copyStopped, makePlain } from "../../engine/import-export/export-database.ts";
 import type { ExtensionOptions } from "../../model/extension.ts";
@@ -20,8 +21,8 @@ import {
   securityOf,
   withAdmin,
 } from "../connection-options.ts";
-import { checkTarget, createDatabaseFile } from "../files.ts";
-import { extensionOption, parseId } from "../options.ts";
+import { checkTarget, createDatabaseFile, warnAboutNamed } from "../files.ts";
+import { databaseOption, extensionOption, parseId } from "../options.ts";
 import { CliError, EXIT, failLocally, type Output } from "../result.ts";
 import { checkInterrupt } from "../shutdown.ts";
 
@@ -29,6 +30,7 @@ interface ExportOptions extends ConnectionOptions {
   /** Data directory of a stopped node, used instead of `endpoints`. */
   readonly dir?: string;
   readonly acceptChangedFile?: boolean;
+  readonly database?: string;
   readonly node?: number;
   readonly stale?: boolean;
   readonly extension?: readonly ExtensionOptions[];
@@ -54,6 +56,7 @@ export function define(command: Command, output: Output): void {
     .option("--force", "replace an existing file");
   connectionOptions(command, "between messages from the node", 600_000);
   command
+    .addOption(databaseOption())
     .option("--node <id>", "node to copy from (default: a follower)", parseId)
     .option("--stale", "copy even if the node has no leader; the data may be stale")
     .option("--dir <dir>", "instead of --endpoints: data directory of a stopped node")
@@ -80,6 +83,7 @@ export async function exportFile(
     async (part, signal) => {
       const taken = await takeCopy(options, part, output, signal);
       output.progress({ step: "checking and compacting the copy" });
+      if (options.database === undefined) warnAboutNamed(part, output);
       makePlain(part, extensions);
       await checkInterrupt(signal);
       return taken;
@@ -99,7 +103,7 @@ async function takeCopy(
 ): Promise<TakenCopy> {
   if (options.dir !== undefined) {
     output.progress({ step: `copying the database in ${options.dir}` });
-    const { index } = await copyStopped(options.dir, path, options.acceptChangedFile).catch(
+    const { index } = await copyStopped(options.dir, path, options.acceptChangedFile, options.database).catch(
       failLocally,
     );
     return { index, from: options.dir };
@@ -111,7 +115,7 @@ async function takeCopy(
   const file = await open(path, "w", PRIVATE_FILE);
   try {
     let received = 0;
-    const request = { ...route, ...securityOf(options), stale, silenceMs, signal };
+    const request = { ...route, tls: openCredentials(securityOf(options)), database: options.database, stale, silenceMs, signal };
     const { index, node } = await untilRelayed(() =>
       exportDatabase(request, async (piece, { bytes }) => {
         await writeFully(file, piece, received);
@@ -129,24 +133,12 @@ async function chooseNode(options: ExportOptions): Promise<{ route: NodeRoute; a
   const { node } = options;
   const all = await withAdmin({ ...options, deadlineMs: STATUS_MS_MAX }, (admin) => admin.status());
   const nodes = ofOneCluster(all.nodes, options.endpoints);
-  const found = pick(nodes, node)?.status;
-  if (found != null) return { route: routeTo(nodes, found), address: found.address };
+  const found = chooseSource(nodes, node);
+  if (found !== undefined) return { route: routeTo(nodes, found), address: found.address };
   const states = nodes.map(({ endpoint, status, error }) => {
     if (status === null) return `${endpoint}: ${error.message}`;
     return `node ${status.id} at ${endpoint}: ${status.unavailableReason ?? status.role}`;
   });
   const which = node === undefined ? "no node can be copied" : `node ${node} cannot be copied`;
   throw new CliError(EXIT.noCluster, `${which}: ${states.join("; ")}`);
-}
-
-/** Chooses the node to copy from, preferring the most up-to-date follower to keep load off the leader. */
-function pick(
-  nodes: readonly EndpointStatus[],
-  id: number | undefined,
-): EndpointStatus | undefined {
-  const serving = nodes.filter(({ status }) => status && status.unavailableReason === undefined);
-  if (id !== undefined) return serving.find(({ status }) => status?.id === id);
-  const followers = serving.filter(({ status }) => status?.role === "follower");
-  followers.sort((a, b) => (b.status?.appliedIndex ?? 0) - (a.status?.appliedIndex ?? 0));
-  return followers[0] ?? serving.find(({ status }) => status?.role === "leader");
 }

@@ -17,12 +17,16 @@ import {
 import { type AcceptedRisks, type Restored, restoreDatabase } from "../../archive/restore.ts";
 import { readExtensions } from "../../engine/extension/extension-files.ts";
 import { learnNames } from "../../engine/extension/extension-names.ts";
-import { makePlain, makePlainInPlace } from "../../engine/import-export/export-database.ts";
+import { keepOnly, makePlain, makePlainInPlace, switchesOf } from "../../engine/import-export/export-database.ts";
+import { withDatabaseFile } from "../../engine/database-file.ts";
+import { catalogOf } from "../../engine/snapshot/pack.ts";
+import { namedPath } from "../../engine/state-machine/catalog.ts";
+import { MAIN } from "../../model/databases.ts";
 import type { ExtensionOptions, KnownExtension } from "../../model/extension.ts";
 import { invariant } from "../../std/invariant.ts";
 import { type ClusterOption, chooseArchive, clusterOption, URL_TEXT } from "../chosen-archive.ts";
-import { checkTarget, createDatabaseFile } from "../files.ts";
-import { extensionOption, parseDirectories, parseInteger, parseTime } from "../options.ts";
+import { checkTarget, createDatabaseFile, warnAboutNamed } from "../files.ts";
+import { databaseOption, extensionOption, parseDirectories, parseInteger, parseTime } from "../options.ts";
 import { CliError, EXIT, type ExitCode, type Finish, failLocally, type Output } from "../result.ts";
 import { type DataDirectories, requireEmpty, seedDirectories } from "../seed-directories.ts";
 import { checkInterrupt } from "../shutdown.ts";
@@ -32,6 +36,7 @@ interface RestoreOptions extends ClusterOption, AcceptedRisks {
   readonly index?: number;
   readonly latest?: boolean;
   readonly plan?: boolean;
+  readonly database?: string;
   /** Data directories of a new cluster, by node id. */
   readonly node?: DataDirectories;
   readonly force?: boolean;
@@ -51,23 +56,14 @@ export function define(command: Command, output: Output, finish: Finish): void {
       "restore any point in time from an archive into a plain SQLite file or a new cluster",
     )
     .argument("[url]", URL_TEXT)
-    .argument("[file]", "file to create")
-    .option(
-      "--at <time>",
-      "everything committed up to this time, such as 2026-12-18T14:05:00Z",
-      parseTime,
-    )
-    .option(
-      "--index <n>",
-      "everything up to this log entry",
-      parseInteger(1, Number.MAX_SAFE_INTEGER),
-    )
-    .option("--latest", "everything that was archived")
+    .argument("[file]", "file to create");
+  targetOptions(command)
     .option(
       "--node <id=dir>",
       "restore to a new cluster instead of a file: a node's id and data directory; repeat the option for each node",
       parseDirectories,
     )
+    .addOption(databaseOption().conflicts("node"))
     .option("--plan", "only show what would be read")
     .addOption(clusterOption())
     .addOption(extensionOption())
@@ -79,6 +75,22 @@ export function define(command: Command, output: Output, finish: Finish): void {
     .action(async (url: string | undefined, file: string | undefined, options) =>
       finish(await restore(...withVariable(url, file), options, output)),
     );
+}
+
+/** Adds the options that `targetOf` reads. */
+export function targetOptions(command: Command): Command {
+  return command
+    .option(
+      "--at <time>",
+      "everything committed up to this time, such as 2026-12-18T14:05:00Z",
+      parseTime,
+    )
+    .option(
+      "--index <n>",
+      "everything up to this log entry",
+      parseInteger(1, Number.MAX_SAFE_INTEGER),
+    )
+    .option("--latest", "everything that was archived");
 }
 
 export function otherEngineOption(): Option {
@@ -97,7 +109,7 @@ function withVariable(
 }
 
 /** Returns the point to restore to. @throws CliError unless exactly one was given */
-function targetOf({ at, index, latest }: RestoreOptions): RestoreTarget {
+export function targetOf({ at, index, latest }: Pick<RestoreOptions, "at" | "index" | "latest">): RestoreTarget {
   const given = [at, index, latest].filter((one) => one !== undefined);
   if (given.length !== 1) {
     throw new CliError(
@@ -139,9 +151,15 @@ async function restore(
   }
   const path = resolve(file ?? "");
   checkTarget(path, options.force === true);
-  const restored = await createDatabaseFile(path, options.force === true, (part, signal) =>
-    writePlain(task, part, output, signal),
-  );
+  const restored = await createDatabaseFile(path, options.force === true, async (part, signal) => {
+    const result = await restoreFiles(task, part, output, signal);
+    if (options.database === undefined && !result.isDamaged) warnAboutNamed(part, output);
+    keepOnly(part, options.database ?? MAIN);
+    if (result.isDamaged) makePlainInPlace(part);
+    else makePlain(part, extensions);
+    await checkInterrupt(signal);
+    return result;
+  });
   const what = restored.isDamaged ? "the DAMAGED database" : "the database";
   report(`${file}: ${what}`, restored, { ...options, path }, output);
   if (!restored.isDamaged) return EXIT.ok;
@@ -167,17 +185,26 @@ export async function restoreCluster(
   let restored: Restored | undefined;
   const source = async (scratch: string, signal: AbortSignal) => {
     const file = join(scratch, "restored.db");
-    restored = await writePlain(task, file, output, signal);
+    restored = await restoreFiles(task, file, output, signal);
+    makePlain(file, task.extensions, true);
+    const named = [];
+    for (const { id } of catalogOf(file)) {
+      await checkInterrupt(signal);
+      const path = namedPath(file, id);
+      named.push({ id, file: path, settings: withDatabaseFile(path, {}, switchesOf) });
+      makePlain(path, task.extensions);
+    }
     const at = { index: restored.plan.archivedIndex + INDEXES_SKIPPED, term: 1 };
     // The first leader records its own engine version.
-    return { file, at, settings: { ...restored.settings, engineVersion: null } };
+    return { file, at, named, settings: { ...restored.settings, engineVersion: null } };
   };
   await seedDirectories(places, source, output);
   invariant(restored !== undefined, "the seed was restored");
   return restored;
 }
 
-async function writePlain(
+/** Restores main to `path`, and the named databases beside it. The files still have Balsa's tables. */
+export async function restoreFiles(
   { archive, ...task }: Task,
   path: string,
   output: Output,
@@ -201,13 +228,8 @@ async function writePlain(
   };
   output.progress({ step: "reading the archive" });
   const restored = await restoreDatabase(archive, { ...task, path, events }).catch(failLocally);
-  if (restored.isDamaged) makePlainInPlace(path);
-  else {
-    output.progress({ step: "checking the file" });
-    makePlain(path, task.extensions);
-  }
-  await checkInterrupt(signal);
   for (const warning of restored.warnings) output.err(`warning: ${warning}\n`);
+  output.progress({ step: "checking the file" });
   return restored;
 }
 
@@ -235,7 +257,7 @@ function showPlan(
   return EXIT.ok;
 }
 
-function report(
+export function report(
   what: string,
   restored: Restored,
   { json = false, path }: { readonly json?: boolean; readonly path?: string },

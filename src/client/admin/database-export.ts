@@ -2,17 +2,22 @@
 
 import { createHash } from "node:crypto";
 import type { ClientReadableStream } from "@grpc/grpc-js";
+import { isMain } from "../../model/databases.ts";
 import { BalsaError } from "../../model/errors.ts";
+import type { ChannelTls } from "../../tls/credentials.ts";
 import { ExportRequestCodec, ExportResponseCodec } from "../../wire/generated/codecs.ts";
 import type { ExportResponse } from "../../wire/generated/messages.ts";
 import { CLUSTER_METHODS } from "../../wire/generated/methods.ts";
 import { metadataFor, same } from "../../wire/status.ts";
 import { openChannel } from "../connection/channel.ts";
-import { openCredentials, type SecurityOptions } from "../options.ts";
 import { SilenceTimer } from "./silence-timer.ts";
+import type { EndpointStatus } from "./status.ts";
 import type { NodeRoute } from "./survey.ts";
 
-export interface ExportOptions extends SecurityOptions, NodeRoute {
+export interface ExportOptions extends NodeRoute {
+  readonly tls: ChannelTls | null;
+  /** Defaults to main. */
+  readonly database?: string | undefined;
   /** Exports the node's current file, even if the node cannot confirm that the file is up to date. */
   readonly stale: boolean;
   /** Maximum time to wait for data, in milliseconds. It includes the time that the node needs to copy the file. */
@@ -27,6 +32,15 @@ export interface ExportFacts {
   readonly bytes: number;
 }
 
+/** Chooses the node to copy from. Without an id, it prefers the most up-to-date follower, to keep load off the leader. */
+export function chooseSource(nodes: readonly EndpointStatus[], id?: number) {
+  const serving = nodes.flatMap(({ status }) => (status && status.unavailableReason === undefined ? [status] : []));
+  if (id !== undefined) return serving.find((status) => status.id === id);
+  const followers = serving.filter(({ role }) => role === "follower");
+  followers.sort((a, b) => b.appliedIndex - a.appliedIndex);
+  return followers[0] ?? serving.find(({ role }) => role === "leader");
+}
+
 /**
  * Passes the file's chunks to `take` in order, awaiting each call before reading the next chunk.
  *
@@ -36,12 +50,12 @@ export async function exportDatabase(
   options: ExportOptions,
   take: (piece: Uint8Array, facts: ExportFacts) => Promise<void>,
 ): Promise<ExportFacts> {
-  const { endpoint, stale, signal } = options;
-  const client = openChannel(endpoint, openCredentials(options), {
+  const { endpoint, tls, database, stale, signal } = options;
+  const client = openChannel(endpoint, tls, {
     "grpc.keepalive_time_ms": 30_000,
     "grpc.keepalive_timeout_ms": 10_000,
   });
-  const request = ExportRequestCodec.encode({ stale });
+  const request = ExportRequestCodec.encode({ stale, database });
   const metadata = metadataFor(options.node, options.cluster);
   const { path } = CLUSTER_METHODS.export;
   const call = client.makeServerStreamRequest(path, same, same, request, metadata, {});
@@ -50,7 +64,7 @@ export async function exportDatabase(
   signal.addEventListener("abort", abort, { once: true });
   try {
     if (signal.aborted) call.cancel();
-    return await receive(call, silence, take);
+    return await receive(call, silence, database, take);
   } catch (error) {
     if (signal.aborted) throw new BalsaError("CANCELLED", "the export was interrupted");
     throw silence.explain(error);
@@ -65,6 +79,7 @@ export async function exportDatabase(
 async function receive(
   call: ClientReadableStream<Buffer>,
   silence: SilenceTimer,
+  database: string | undefined,
   take: (piece: Uint8Array, facts: ExportFacts) => Promise<void>,
 ): Promise<ExportFacts> {
   const digest = createHash("sha256");
@@ -74,6 +89,8 @@ async function receive(
     silence.restart();
     const response = ExportResponseCodec.decode(message as Buffer);
     facts ??= response;
+    if (!isMain(database) && facts.database !== database)
+      throw new BalsaError("PROTOCOL", `node ${facts.node} has no named databases: upgrade it`);
     if (response.data.length === 0) continue;
     received += response.data.length;
     digest.update(response.data);

@@ -3,8 +3,10 @@
 import { existsSync, renameSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import type Database from "better-sqlite3";
+import { isMain, isStagingName, MAIN } from "../../model/databases.ts";
 import { BalsaError } from "../../model/errors.ts";
 import type { Extension } from "../../model/extension.ts";
+import { type ClusterSettings, DEFAULT_SETTINGS } from "../../model/settings.ts";
 import type { EntryId } from "../../raft/entry.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { findDamage } from "../content/find-damage.ts";
@@ -13,10 +15,13 @@ import { FileSeal } from "../data-dir/clean-shutdown-seal.ts";
 import { DirectoryLock } from "../data-dir/directory-lock.ts";
 import { withDatabaseFile } from "../database-file.ts";
 import { SnapshotDirectory } from "../snapshot/snapshot-directory.ts";
-import { copyDatabase } from "../snapshot/snapshot-main.ts";
+import { removeDatabaseFiles } from "../snapshot/pack.ts";
+import { copyOne } from "../snapshot/snapshot-main.ts";
+import { Catalog, namedDirectory, namedPath } from "../state-machine/catalog.ts";
+import { decodeSettings } from "../state-machine/cluster-settings.ts";
 
 /**
- * Copies the database of a stopped node.
+ * Copies a database of a stopped node.
  *
  * @returns the database's last applied entry
  * @throws BalsaError INVALID_ARGUMENT if there is no database; UNAVAILABLE if the node is running, or may be about to replace
@@ -26,6 +31,7 @@ export async function copyStopped(
   dir: string,
   to: string,
   acceptsChangedFile = false,
+  database: string = MAIN,
 ): Promise<EntryId> {
   const path = join(dir, "main.db");
   if (!existsSync(path)) {
@@ -51,25 +57,58 @@ export async function copyStopped(
           "copy this one as it is with --accept-changed-file",
       );
     }
-    return await copyDatabase(path, to);
+    return await copyOne(path, database, to);
   } finally {
     lock.release();
   }
 }
 
 /**
+ * Reduces a restored main.db and its named databases to one database, whose file is at `path` afterwards.
+ * @throws BalsaError NO_SUCH_DATABASE
+ */
+export function keepOnly(path: string, name: string): void {
+  if (!isMain(name)) {
+    const row = withDatabaseFile(path, {}, (main) => new Catalog(main).byName(name));
+    if (row === undefined) {
+      const message = `there was no database "${name}" at that point: check the name, or choose another point`;
+      throw new BalsaError("NO_SUCH_DATABASE", message, { facts: { database: name } });
+    }
+    removeDatabaseFiles(path);
+    renameSync(namedPath(path, row.id), path);
+  }
+  rmSync(namedDirectory(path), { recursive: true, force: true });
+}
+
+/** Returns the number of named databases that a copy of main.db lists. */
+export function countNamed(path: string): number {
+  const rows = withDatabaseFile(path, {}, (main) => new Catalog(main).all());
+  return rows.filter(({ name }) => !isStagingName(name)).length;
+}
+
+/** Returns the pragma settings in a copy of a node's file, with defaults for all other settings. Returns null for a plain file. */
+export function switchesOf(database: Database.Database): ClusterSettings | null {
+  const find = "SELECT 1 FROM main.sqlite_schema WHERE name = 'balsa_meta'";
+  if (database.prepare(find).get() === undefined) return null;
+  const stored = database.prepare<[], string | null>("SELECT settings FROM main.balsa_meta");
+  const { foreignKeys, recursiveTriggers } = decodeSettings(stored.pluck().get() ?? "{}");
+  return { ...DEFAULT_SETTINGS, foreignKeys, recursiveTriggers };
+}
+
+/**
  * Removes Balsa's tables from a copy of a database. The file is then rebuilt, because previously freed pages may contain
  * token hashes and stored results. This requires disk space for a second copy.
  *
+ * @param keepsCatalog whether the file becomes the main.db of a new cluster with the same named databases
  * @throws BalsaError INTERNAL if the result is damaged
  */
-export function makePlain(path: string, extensions: readonly Extension[] = []): void {
+export function makePlain(path: string, extensions: readonly Extension[] = [], keepsCatalog = false): void {
   const rebuilt = `${path}.rebuilt`;
   try {
     withDatabaseFile(path, { extensions }, (database) => {
       database.pragma("journal_mode = DELETE");
       database.pragma("foreign_keys = OFF");
-      dropOwnTables(database);
+      dropOwnTables(database, keepsCatalog);
       checkIntegrity(database, path);
       vacuumInto(database, rebuilt);
     });
@@ -90,9 +129,10 @@ export function makePlainInPlace(path: string): void {
   });
 }
 
-function dropOwnTables(database: Database.Database): void {
+export function dropOwnTables(database: Database.Database, keepsCatalog = false): void {
   database.transaction(() => {
-    for (const name of ["balsa_meta", "balsa_session", "balsa_database"]) {
+    if (keepsCatalog) new Catalog(database).restart();
+    for (const name of ["balsa_meta", "balsa_session", ...(keepsCatalog ? [] : ["balsa_database"])]) {
       database.exec(`DROP TABLE IF EXISTS main.${name}`);
     }
   })();

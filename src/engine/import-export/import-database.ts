@@ -20,8 +20,9 @@ import { findDamage } from "../content/find-damage.ts";
 import { withDatabaseFile } from "../database-file.ts";
 import { ROWID_MAX } from "../execution/max-rowid.ts";
 import { loadExtensions } from "../extension/extension-files.ts";
+import { Catalog } from "../state-machine/catalog.ts";
 import { encodeSettings } from "../state-machine/cluster-settings.ts";
-import { addOwnTables } from "../state-machine/meta-table.ts";
+import { addOwnTables, REQUIRE_CATALOG } from "../state-machine/meta-table.ts";
 import { refuseOverFts5Index } from "../statement/fts5-index.ts";
 import { type UndeclaredNames, undeclaredNames } from "../statement/nondeterministic-names.ts";
 import {
@@ -301,6 +302,7 @@ export function finishSeed(
     database.pragma("journal_mode = DELETE");
     database.pragma("synchronous = EXTRA");
     addOwnTables(database, at);
+    if (new Catalog(database).count() > 0) database.exec(REQUIRE_CATALOG);
     if (settings === null) return;
     database.prepare("UPDATE main.balsa_meta SET settings = ?").run(encodeSettings(settings));
   });

@@ -17,9 +17,11 @@ import {
   writeFileSync,
 } from "node:fs";
 import { join } from "node:path";
+import type { Database } from "better-sqlite3";
 import type { LogIndex } from "../../raft/entry.ts";
 import { PRIVATE_DIRECTORY, PRIVATE_FILE, syncPathNow } from "../../std/files.ts";
 import { withDatabaseFile } from "../database-file.ts";
+import { isSqliteError } from "../engine-fault.ts";
 import { Catalog, type CatalogRow } from "../state-machine/catalog.ts";
 
 const HEADER_BYTES = 100;
@@ -65,6 +67,8 @@ export function unpack(pack: string, dir: string): (CatalogRow & { readonly path
     }
     return named.length;
   });
+  // The checks of a single database report it if its catalog cannot be read.
+  if (count === 0 && !hasCatalog(pack)) return [];
   const rows = matching(catalogOf(pack), count).map((row) => ({
     ...row,
     path: join(dir, `${row.id}.db`),
@@ -100,6 +104,11 @@ export function forEachInPack(
   });
 }
 
+/** Records that the receiver did not execute these entries itself, so that it does not vote on their digests. */
+export function markOrigin(copy: Database, index: LogIndex): void {
+  copy.prepare("UPDATE main.balsa_meta SET origin_index = ?").run(index);
+}
+
 export function removeDatabaseFiles(path: string): void {
   for (const suffix of ["", "-wal", "-shm", "-journal"]) rmSync(path + suffix, { force: true });
 }
@@ -110,6 +119,15 @@ export function checkComplete({ name, appliedIndex }: CatalogRow, index: LogInde
   throw new Error(
     `the file of database "${name}" is at log index ${index} instead of ${appliedIndex}`,
   );
+}
+
+function hasCatalog(mainPath: string): boolean {
+  try {
+    return catalogOf(mainPath).length > 0;
+  } catch (error) {
+    if (isSqliteError(error) && /^SQLITE_(CORRUPT|NOTADB)/.test(error.code)) return false;
+    throw error;
+  }
 }
 
 function matching(rows: CatalogRow[], count: number): CatalogRow[] {

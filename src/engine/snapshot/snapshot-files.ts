@@ -6,6 +6,7 @@
 
 import { constants } from "node:fs";
 import { type FileHandle, open, readFile, rm, stat, statfs, writeFile } from "node:fs/promises";
+import { isMain } from "../../model/databases.ts";
 import { BalsaError, toError } from "../../model/errors.ts";
 import { overloaded } from "../../model/overload.ts";
 import type { Logger } from "../../ports/environment.ts";
@@ -52,6 +53,8 @@ const SEED_BYTES_MIN = 1024 * 1024;
 const HASHES_IN_CHUNK_BYTES = PAGES_IN_CHUNK * PAGE_HASH_BYTES;
 
 interface Copy {
+  /** The database in the copy, or null for a pack of all databases. */
+  readonly database: string | null;
   readonly manifest: SnapshotManifest;
   readonly path: string;
   readonly hashesPath: string;
@@ -86,22 +89,26 @@ export class ProcessSnapshotFiles implements SnapshotFiles, Compactor, CopyCheck
   // --- copies for other nodes ---------------------------------------------------------------------------------
 
   offer(atLeast: LogIndex, id: string | null, done: Completion<OutgoingSnapshot>): void {
-    notify(this.#offer(atLeast, id), done);
+    notify(this.#offer(atLeast, id, null), done);
   }
 
-  async #offer(atLeast: LogIndex, id: string | null): Promise<OutgoingSnapshot> {
-    const current = [...this.#copies].filter(({ isStale }) => !isStale);
+  offerOne(atLeast: LogIndex, database: string, done: Completion<OutgoingSnapshot>): void {
+    notify(this.#offer(atLeast, null, database), done);
+  }
+
+  async #offer(atLeast: LogIndex, id: string | null, database: string | null): Promise<OutgoingSnapshot> {
+    const current = [...this.#copies].filter((copy) => !copy.isStale && copy.database === database);
     for (const copy of current) {
       // Prefer the copy that the receiver has already partially fetched.
       if (copy.manifest.id === id && copy.manifest.index >= atLeast) return this.#use(copy);
     }
     for (const copy of current) if (copy.manifest.index >= atLeast) return this.#use(copy);
-    const made = this.#making;
-    if (made !== null) {
-      const copy = await made;
-      if (copy.manifest.index >= atLeast) return this.#use(copy);
+    if (this.#making !== null) {
+      // Each earlier request makes at most one copy, so this recursion ends.
+      await this.#making.catch(() => undefined);
+      return this.#offer(atLeast, id, database);
     }
-    this.#making ??= this.#make().finally(() => {
+    this.#making = this.#make(database).finally(() => {
       this.#making = null;
     });
     return this.#use(await this.#making);
@@ -138,24 +145,27 @@ export class ProcessSnapshotFiles implements SnapshotFiles, Compactor, CopyCheck
     };
   }
 
-  async #make(): Promise<Copy> {
+  async #make(database: string | null): Promise<Copy> {
     const { directory, logger } = this.#options;
     for (const copy of [...this.#copies]) {
       if (this.#copies.size >= COPIES_MAX && copy.users === 0) await this.#drop(copy);
     }
     if (this.#copies.size >= COPIES_MAX) throw new Error("too many snapshots are being fetched");
     await directory.create();
-    await this.#checkSpace(await directory.databasesBytes());
+    // The size of a named database is unknown here. If its copy fills the disk, it is removed.
+    const isNamed = database !== null && !isMain(database);
+    await this.#checkSpace(isNamed ? 0 : await directory.databasesBytes());
     this.#copyNumber += 1;
     const path = directory.outgoing(this.#copyNumber);
     const hashesPath = `${path}.hashes`;
     const startedAtMs = performance.now();
     try {
-      const task: SnapshotTask = { kind: "copy", to: path, hashes: hashesPath };
+      const task: SnapshotTask = { kind: "copy", database, to: path, hashes: hashesPath };
       const manifest = (await this.#run(task)) as SnapshotManifest;
       const file = await open(path, "r");
       const hashes = await open(hashesPath, "r");
       const copy: Copy = {
+        database,
         manifest,
         path,
         hashesPath,

@@ -5,8 +5,9 @@ import { closeSync, openSync, readSync, rmSync, statfsSync, statSync, writeSync 
 import { dirname } from "node:path";
 import { crc32 } from "node:zlib";
 import Database from "better-sqlite3";
+import { isMain, noSuchDatabase } from "../../model/databases.ts";
 import type { Extension } from "../../model/extension.ts";
-import type { CopyCheck, SnapshotManifest } from "../../ports/snapshot.ts";
+import type { CopyCheck, SnapshotManifest, Through } from "../../ports/snapshot.ts";
 import type { Configuration, EntryId } from "../../raft/entry.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { createPrivateFile, syncPathNow } from "../../std/files.ts";
@@ -38,6 +39,7 @@ import {
   catalogOf,
   checkComplete,
   forEachInPack,
+  markOrigin,
   removeDatabaseFiles,
   unpack,
 } from "./pack.ts";
@@ -60,8 +62,11 @@ export async function runSnapshotTask(given: ChildArguments, path: string): Prom
     const { task } = given;
     invariant(task !== undefined, "a snapshot process has a task");
     switch (task.kind) {
-      case "copy":
-        return done(describe(await packDatabases(path, task.to), task.to, task.hashes));
+      case "copy": {
+        const { database, to, hashes } = task;
+        const at = await (database === null ? packDatabases(path, to) : copyOne(path, database, to));
+        return done(describe(at, to, hashes));
+      }
       case "seed":
         await copyDatabase(path, task.to);
         return done({});
@@ -86,7 +91,7 @@ export async function runSnapshotTask(given: ChildArguments, path: string): Prom
 interface CopiedState extends EntryId {
   readonly configuration: Configuration | null;
   readonly timeMs?: number;
-  readonly throughIndex?: number;
+  readonly through?: Through;
 }
 
 /** Copies all databases into one file (pack.ts) without blocking the writer. */
@@ -97,17 +102,36 @@ export function packDatabases(path: string, to: string): Promise<CopiedState> {
       markOrigin(copy, at.index);
       new Catalog(copy).syncedAll();
     });
-    let throughIndex = at.index;
+    const through = { index: at.index, timeMs: at.timeMs ?? 0 };
     const part = `${to}.part`;
     for (const row of catalogOf(to)) {
-      const { index } = await copyDatabase(namedPath(path, row.id), part);
+      const { index, timeMs = 0 } = await copyDatabase(namedPath(path, row.id), part);
       checkComplete(row, index);
-      throughIndex = Math.max(throughIndex, index);
+      through.index = Math.max(through.index, index);
+      through.timeMs = Math.max(through.timeMs, timeMs);
       appendToPack(to, part);
       removeDatabaseFiles(part);
     }
-    return throughIndex > at.index ? { ...at, throughIndex } : at;
+    return through.index > at.index ? { ...at, through } : at;
   });
+}
+
+/** Copies one database without blocking the writer. @throws BalsaError NO_SUCH_DATABASE */
+export async function copyOne(path: string, name: string, to: string): Promise<CopiedState> {
+  if (isMain(name)) return copyDatabase(path, to);
+  const main = new Database(path, { readonly: true });
+  try {
+    main.exec("BEGIN");
+    const mainAt = readState(main);
+    const row = new Catalog(main).byName(name);
+    if (row === undefined) throw noSuchDatabase(name);
+    const at = await copyDatabase(namedPath(path, row.id), to);
+    checkComplete(row, at.index);
+    // The file has all of its entries up to the index of main.db.
+    return at.index > mainAt.index ? at : mainAt;
+  } finally {
+    main.close();
+  }
 }
 
 /** Copies all pages from a consistent snapshot without blocking the writer. The snapshot is held until `andThen` resolves. */
@@ -150,11 +174,6 @@ function checkSpace(database: Database.Database, dir: string): void {
   const { bavail, bsize } = statfsSync(dir);
   if (bavail * bsize >= needed + RESERVE_BYTES) return;
   throw new Error(`no space for a compact copy: ${bavail * bsize} bytes free, ${needed} needed`);
-}
-
-/** Records that the receiver did not execute these entries itself, so that it does not vote on their digests. */
-function markOrigin(copy: Database.Database, index: number): void {
-  copy.prepare("UPDATE main.balsa_meta SET origin_index = ?").run(index);
 }
 
 /** Computes the checksums of chunks, the hashes of pages, and the digest of the whole copy. */

@@ -6,6 +6,7 @@
 
 import { basename, dirname, join } from "node:path";
 import type { Database, Statement } from "better-sqlite3";
+import { isStagingName } from "../../model/databases.ts";
 import type { LogIndex } from "../../raft/entry.ts";
 import { REQUIRE_CATALOG } from "./meta-table.ts";
 
@@ -17,6 +18,7 @@ const CATALOG_SCHEMA = `CREATE TABLE balsa_database(
   floor INTEGER
 ) WITHOUT ROWID`;
 
+const NEW_FILE = "applied_index = 0, synced_index = 0, floor = NULL";
 const COLUMNS = "name, id, applied_index AS appliedIndex, synced_index AS syncedIndex, floor";
 
 export interface CatalogRow {
@@ -75,8 +77,21 @@ export class Catalog {
   }
 
   add(name: string, id: number): void {
-    if (!this.#hasTable()) this.#database.exec(`${CATALOG_SCHEMA}; ${REQUIRE_CATALOG}`);
+    if (!this.#hasTable()) this.#database.exec(CATALOG_SCHEMA);
+    this.#prepare(REQUIRE_CATALOG).run();
     this.#prepare("INSERT INTO main.balsa_database (name, id) VALUES (?, ?)").run(name, id);
+  }
+
+  /** Points a name to a new file, which is on disk. */
+  replace(name: string, id: number): void {
+    this.#prepare(`UPDATE main.balsa_database SET id = ?, ${NEW_FILE} WHERE name = ?`).run(id, name);
+  }
+
+  /** Records that all files start over with a new log, and removes the staging databases. */
+  restart(): void {
+    if (!this.#hasTable()) return;
+    for (const { name, id } of this.all()) if (isStagingName(name)) this.remove(id);
+    this.#database.exec(`UPDATE main.balsa_database SET ${NEW_FILE}`);
   }
 
   remove(id: number): void {

@@ -11,6 +11,8 @@ import { dirname, join } from "node:path";
 import {
   checkDatabaseName,
   DATABASES_MAX,
+  databaseExists,
+  isStagingName,
   MAIN,
   noSuchDatabase,
   tableKey,
@@ -18,9 +20,12 @@ import {
 import { BalsaError } from "../../model/errors.ts";
 import { limitExceeded } from "../../model/limits.ts";
 import type { EntryId, LogIndex } from "../../raft/entry.ts";
+import { messageOf } from "../../std/error-message.ts";
 import { PRIVATE_DIRECTORY, syncPathNow } from "../../std/files.ts";
 import type { CatalogAction, CatalogChange } from "../../wire/generated/messages.ts";
 import { FileChanged } from "../engine-fault.ts";
+import { adopt, assemble } from "../import-export/load-database.ts";
+import { removeDatabaseFiles } from "../snapshot/pack.ts";
 import { type Catalog, type CatalogRow, namedDirectory, namedPath } from "./catalog.ts";
 import type { ReplicatedDatabase } from "./replicated-database.ts";
 
@@ -54,6 +59,8 @@ export class NamedDatabases {
   readonly #touched = new Set<Open>();
   /** The floors in the catalog by id, in ascending order. */
   readonly #floors = new Map<number, LogIndex>();
+  /** The databases that an earlier writer left unsynced, and that may therefore have lost commits. */
+  readonly #inherited = new Map<number, CatalogRow>();
   /** The files that were synced since the last commit, which the next commit records. */
   readonly #synced = new Set<number>();
   /** The names of the databases that were changed since the last call to `takeWritten`, or null if there are too many. */
@@ -62,7 +69,10 @@ export class NamedDatabases {
 
   constructor(parts: NamedDatabasesParts) {
     this.#parts = parts;
-    for (const { id, floor } of parts.catalog.unsynced()) this.#floors.set(id, floor ?? 0);
+    for (const row of parts.catalog.unsynced()) {
+      this.#floors.set(row.id, row.floor ?? 0);
+      this.#inherited.set(row.id, row);
+    }
   }
 
   /** The index up to which all files are on disk, according to the last commit. It is infinite if that holds for all entries. */
@@ -99,6 +109,8 @@ export class NamedDatabases {
 
   #touch(open: Open): ReplicatedDatabase {
     if (this.#touched.has(open)) return open.database;
+    // `behind` may have opened the file without this check.
+    requireIndex(open, this.#inherited.get(open.id)?.appliedIndex ?? 0);
     this.#touched.add(open);
     this.#open.delete(open.id);
     this.#open.set(open.id, open);
@@ -109,15 +121,16 @@ export class NamedDatabases {
   #openFile({ name, id }: CatalogRow, atLeast: LogIndex): Open {
     this.#evict(this.#parts.openMax - 1);
     const path = namedPath(this.#parts.mainPath, id);
-    const subject = `${path}, the file of database "${name}",`;
-    if (!existsSync(path)) throw new FileChanged(`${subject} is missing`);
-    const database = this.#parts.connect(path, id);
-    const { index } = database.load().applied;
-    if (index < atLeast) {
-      database.close();
-      throw new FileChanged(`${subject} is at log index ${index} instead of ${atLeast}`);
+    if (!existsSync(path))
+      throw new FileChanged(`${path}, the file of database "${name}", is missing`);
+    const open = { name, id, database: this.#parts.connect(path, id) };
+    try {
+      open.database.load();
+      requireIndex(open, atLeast);
+    } catch (error) {
+      open.database.close();
+      throw error;
     }
-    const open = { name, id, database };
     this.#open.set(id, open);
     this.#openByName.set(name, open);
     return open;
@@ -146,56 +159,99 @@ export class NamedDatabases {
 
   // --- creating and dropping ----------------------------------------------------------------------------------
 
-  /** Turns a request into the action to log. @throws BalsaError if the change is not possible */
+  /** Turns a request into the action to log, and creates its file. @throws BalsaError if the change is not possible */
   plan(change: CatalogChange, seed: Uint8Array): CatalogAction {
     const { catalog } = this.#parts;
-    const name = checkDatabaseName(change.name);
+    const { verb, name, staging } = change;
+    if (!isStagingName(name)) checkDatabaseName(name);
     const row = catalog.byName(name);
-    if (change.verb === "drop") {
-      if (name === MAIN) throw new BalsaError("REFUSED", "the database main cannot be dropped");
+    if (verb === "create") {
+      if (row !== undefined || name === MAIN) throw databaseExists(name);
+    } else {
+      if (name === MAIN) throw new BalsaError("REFUSED", "the database main cannot be dropped or replaced");
       if (row === undefined) throw noSuchDatabase(name);
-      return { change, id: row.id };
+      if (verb === "drop") return { change: { verb, name }, id: row.id };
     }
-    if (row !== undefined || name === MAIN) {
-      const message = `the database "${name}" already exists: choose another name, or drop it first`;
-      throw new BalsaError("DATABASE_EXISTS", message, { facts: { database: name } });
-    }
-    if (catalog.count() >= DATABASES_MAX) {
+    if (staging === undefined ? verb === "replace" : !isStagingName(staging) || isStagingName(name))
+      throw new BalsaError("INVALID_ARGUMENT", "a file is loaded from a staging database into an ordinary one");
+    // A staging database is counted, but it may exceed the limit so that a database can always be replaced.
+    if (row === undefined && !isStagingName(name) && catalog.count() - (staging ? 1 : 0) >= DATABASES_MAX) {
       const advice = "drop a database, or use another cluster";
       throw limitExceeded("databases", DATABASES_MAX, "the number of databases", advice);
     }
     let id = 1 + Buffer.from(seed).readUIntLE(0, ID_BYTES);
     while (catalog.byId(id) !== undefined) id += 1;
+    const source = staging === undefined ? null : this.byName(staging);
+    try {
+      this.#createFile(id, source, change);
+    } catch (error) {
+      removeDatabaseFiles(namedPath(this.#parts.mainPath, id));
+      const isFull = /^(ENOSPC|EDQUOT|SQLITE_FULL)$/.test((error as NodeJS.ErrnoException).code ?? "");
+      throw new BalsaError(isFull ? "NO_SPACE" : "REFUSED", `the database "${name}" cannot be created: ${messageOf(error)}`);
+    }
     return { change, id };
   }
 
-  /** Creates or drops a database in the open transaction of main.db. @returns the reason if the catalog does not allow that */
-  change({ change, id }: CatalogAction): string | null {
+  /** Creates the file for an action from the log, and changes the catalog. @returns the reason if that is not possible */
+  apply({ change, id }: CatalogAction): string | null {
     const { catalog } = this.#parts;
-    const { verb, name = "" } = change ?? {};
+    if (change === undefined) return "the change is missing";
+    const { verb, name, staging } = change;
     const listed = catalog.byName(name)?.id;
-    if (listed !== (verb === "drop" ? id : undefined)) return `the catalog differs for "${name}"`;
-    this.#noteWritten(name);
-    if (verb !== "drop") {
-      this.#createFile(id);
-      catalog.add(name, id);
-      return null;
+    const isPossible = verb === "drop" ? listed === id : (listed === undefined) === (verb === "create");
+    if (!isPossible || (staging !== undefined && catalog.byName(staging) === undefined))
+      return `the catalog differs for "${name}"`;
+    try {
+      if (verb !== "drop") this.#createFile(id, staging === undefined ? null : this.byName(staging), change);
+    } catch (error) {
+      if (!(error instanceof BalsaError)) throw error;
+      return error.message;
     }
-    const open = this.#open.get(id);
-    if (open !== undefined) this.#close(open);
-    catalog.remove(id);
-    this.#floors.delete(id);
-    this.#mayHaveUnlisted = true;
+    this.change({ change, id });
     return null;
   }
 
-  /** Creates an empty database on disk. An existing file is from an earlier attempt, whose later entries are all replayed. */
-  #createFile(id: number): void {
+  /** Changes the catalog in the open transaction of main.db. A new file must be on disk. */
+  change({ change, id }: CatalogAction): void {
+    const { catalog } = this.#parts;
+    const { verb, name = "", staging } = change ?? {};
+    this.#noteWritten(name);
+    if (staging !== undefined) catalog.remove(this.#forget(staging));
+    if (verb === "create") catalog.add(name, id);
+    else if (verb === "drop") catalog.remove(this.#forget(name));
+    else {
+      this.#forget(name);
+      catalog.replace(name, id);
+    }
+  }
+
+  /** Closes a file that the catalog is about to lose. @returns its id */
+  #forget(name: string): number {
+    const { id = 0 } = this.#parts.catalog.byName(name) ?? {};
+    const open = this.#open.get(id);
+    if (open !== undefined) this.#close(open);
+    this.#floors.delete(id);
+    this.#inherited.delete(id);
+    this.#mayHaveUnlisted = true;
+    return id;
+  }
+
+  /**
+   * Creates a database on disk. An existing file is from an earlier attempt, whose later entries are all replayed.
+   * @param staging holds the content, or is null for an empty database
+   * @throws BalsaError PROTOCOL if the content does not match the change's digest
+   */
+  #createFile(id: number, staging: ReplicatedDatabase | null, { sha256 = "" }: CatalogChange): void {
     const { mainPath, connect } = this.#parts;
     const [dir, path] = [namedDirectory(mainPath), namedPath(mainPath, id)];
     if (!existsSync(dir)) mkdirSync(dir, PRIVATE_DIRECTORY);
     if (this.#parts.catalog.count() === 0) syncPathNow(dirname(dir));
-    for (const suffix of ["", "-wal", "-shm", "-journal"]) rmSync(path + suffix, { force: true });
+    removeDatabaseFiles(path);
+    if (staging !== null) {
+      if (!assemble(staging.connection.database, path, sha256))
+        throw new BalsaError("PROTOCOL", "the uploaded file does not match its digest");
+      adopt(path);
+    }
     // Closing the only connection moves everything into the file, and syncs it.
     connect(path, id).close();
     syncPathNow(dir);
@@ -240,16 +296,22 @@ export class NamedDatabases {
     this.#touched.clear();
   }
 
-  /** Writes some files to disk, starting with the lowest floor. The floor rises with the next commit. */
-  sync(): void {
+  /** Writes some files to disk, starting with the lowest floor. @returns whether the next commit will raise any floor */
+  sync(): boolean {
     let count = 0;
     const before = this.#synced.size;
     for (const id of this.#floors.keys()) {
       if (count === SYNCS_MAX) break;
-      if (!this.#synced.has(id) && this.#syncWal(id)) count += 1;
+      if (this.#synced.has(id)) continue;
+      const row = this.#inherited.get(id);
+      // Such a file keeps its floor until it has been recovered.
+      if (row !== undefined && this.#isBehind(row)) break;
+      if (this.#syncWal(id) || row !== undefined) count += 1;
+      this.#inherited.delete(id);
       this.#synced.add(id);
     }
     if (this.#synced.size > before) syncPathNow(namedDirectory(this.#parts.mainPath));
+    return this.#synced.size > 0;
   }
 
   /** Commits a file and writes it to disk, so that its entries up to `last` are never replayed. */
@@ -279,14 +341,15 @@ export class NamedDatabases {
 
   /** Returns the databases whose files have lost commits, starting with the lowest floor. */
   findBehind(): CatalogRow[] {
-    return this.#parts.catalog.unsynced().filter((row) => {
-      return this.behind(row).applied.index < row.appliedIndex;
-    });
+    return [...this.#inherited.values()].filter((row) => this.#isBehind(row));
+  }
+
+  #isBehind(row: CatalogRow): boolean {
+    return this.behind(row).applied.index < row.appliedIndex;
   }
 
   /** Like `byId`, for a file that may have lost the commits that were not synced. The caller commits it. */
   behind(row: CatalogRow): ReplicatedDatabase {
-    this.#synced.delete(row.id);
     return (this.#open.get(row.id) ?? this.#openFile(row, row.syncedIndex)).database;
   }
 
@@ -310,4 +373,10 @@ export class NamedDatabases {
         : ["", ...tables].map((table) => tableKey(name, table));
     });
   }
+}
+
+function requireIndex({ name, id, database: { applied } }: Open, atLeast: LogIndex): void {
+  if (applied.index >= atLeast) return;
+  const subject = `databases/${id}.db, the file of database "${name}",`;
+  throw new FileChanged(`${subject} is at log index ${applied.index} instead of ${atLeast}`);
 }

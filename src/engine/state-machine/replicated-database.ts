@@ -67,7 +67,8 @@ export interface ReplicatedDatabaseParts {
   /** Returns the named databases. It is absent in all databases but main. */
   named?(): {
     plan(change: CatalogChange, seed: Uint8Array): CatalogAction;
-    change(action: CatalogAction): string | null;
+    change(action: CatalogAction): void;
+    apply(action: CatalogAction): string | null;
   };
 }
 
@@ -296,13 +297,14 @@ export class ReplicatedDatabase {
     try {
       if (named === undefined)
         throw new BalsaError("REFUSED", "databases are created and dropped through main");
-      action = named.plan(decodeCatalogChange(batch), context.seed);
-      if (action.change?.verb === "create") this.connection.space.requireAmple();
+      const change = decodeCatalogChange(batch);
+      if (change.verb !== "drop") this.connection.space.requireAmple();
+      action = named.plan(change, context.seed);
     } catch (error) {
       if (!(error instanceof BalsaError)) throw error;
       return { kind: "failure", failure: toStatementFailure(error, 0) };
     }
-    invariant(named.change(action) === null, "a planned change is possible");
+    named.change(action);
     const command = commandOf(context, 0, { kind: "catalog", ...action });
     return this.#propose({ ...command, version: COMMAND_VERSION_DATABASES }, SETTING_DONE);
   }
@@ -519,7 +521,7 @@ export class ReplicatedDatabase {
       case "catalog": {
         const named = this.#parts.named?.();
         if (named === undefined) return "only main has a catalog";
-        return named.change(action) ?? { digest: 0, result: SETTING_DONE, wrote: true };
+        return named.apply(action) ?? { digest: 0, result: SETTING_DONE, wrote: true };
       }
       case "setting":
         return { digest: digestOfSetting(action.setting), result: SETTING_DONE, wrote: true };

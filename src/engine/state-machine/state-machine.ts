@@ -417,7 +417,8 @@ export class StateMachine {
       wal.checkSameFiles();
       wal.trim();
     }
-    this.#named.sync();
+    // On a full disk, even this commit could fail, so the floor rises only with the next entry.
+    if (this.#named.sync() && space.isAmple()) this.#commit(this.#main.applied);
     const checkpoint = wal.checkpoint();
     if (checkpoint.complete) this.#named.removeUnlisted();
     if (checkpoint.complete && isTooLarge) wal.truncateUnlessRead();

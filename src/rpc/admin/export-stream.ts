@@ -1,11 +1,13 @@
-/** Streams a copy of the node's database file as of a single log entry, without blocking writes. */
+/** Streams a copy of one database's file as of a single log entry, without blocking writes. */
 
 import type { ServerWritableStream } from "@grpc/grpc-js";
+import { checkDatabaseName, MAIN } from "../../model/databases.ts";
 import { BalsaError } from "../../model/errors.ts";
 import type { NodeService } from "../../ports/node-service.ts";
 import type { OutgoingSnapshot, SnapshotFiles } from "../../ports/snapshot.ts";
 import { completed } from "../../std/completed.ts";
 import { ExportRequestCodec, ExportResponseCodec } from "../../wire/generated/codecs.ts";
+import type { ExportResponse } from "../../wire/generated/messages.ts";
 import { encodeStatement } from "../../wire/statement-codec.ts";
 import { toGrpc } from "../../wire/status.ts";
 import { asFailure } from "../grpc-calls.ts";
@@ -27,13 +29,14 @@ export async function serveExport(
   let copy: OutgoingSnapshot | null = null;
   try {
     if (files === null) throw new BalsaError("UNAVAILABLE", "the node is not ready or is stopping");
-    const { stale } = ExportRequestCodec.decode(call.request);
+    const { stale, database } = ExportRequestCodec.decode(call.request);
     const { id, appliedIndex } = node.status();
-    const atLeast = stale ? appliedIndex : await currentIndex(node);
-    copy = await completed<OutgoingSnapshot>((done) => files.offer(atLeast, null, done)).catch(
+    const name = checkDatabaseName(database ?? MAIN);
+    const atLeast = stale ? appliedIndex : await currentIndex(node, READ_MS_MAX, database);
+    copy = await completed<OutgoingSnapshot>((done) => files.offerOne(atLeast, name, done)).catch(
       unavailable,
     );
-    await send(call, id, copy);
+    await send(call, { node: id, database }, copy);
     call.end();
   } catch (reason) {
     if (!call.cancelled) call.emit("error", toGrpc(asFailure(reason)));
@@ -46,12 +49,13 @@ export async function serveExport(
 export function currentIndex(
   node: Pick<NodeService, "query">,
   timeoutMs = READ_MS_MAX,
+  database?: string,
 ): Promise<number> {
   const read = { consistency: "linearizable", atLeast: 0, maxStalenessMs: 0 } as const;
   const statement = encodeStatement({ sql: "SELECT 1" });
   return new Promise((resolve, reject) => {
     node.query(
-      { ...read, statement, timeoutMs, window: 0 },
+      { ...read, database, statement, timeoutMs, window: 0 },
       {
         chunk: (_chunk, done, { index }) => {
           if (done) resolve(index);
@@ -62,9 +66,9 @@ export function currentIndex(
   });
 }
 
-async function send(call: ExportCall, node: number, copy: OutgoingSnapshot): Promise<void> {
+async function send(call: ExportCall, source: Pick<ExportResponse, "node" | "database">, copy: OutgoingSnapshot): Promise<void> {
   const { index, term, bytes, digest } = copy.manifest;
-  const facts = { index, term, bytes, digest, node };
+  const facts = { index, term, bytes, digest, ...source };
   await write(call, ExportResponseCodec.encode({ ...facts, data: new Uint8Array(0) }));
   const none = { index: 0, term: 0, bytes: 0, digest: "", node: 0 };
   for (let offset = 0; offset < bytes; offset += PIECE_BYTES) {

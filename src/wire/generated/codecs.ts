@@ -1730,6 +1730,8 @@ function ExportRequest$encode(m,w,q){
     throw Error("max depth exceeded")
   if(m.stale)
     w.uint32(8).bool(m.stale)
+  if(m.database!==undefined)
+    w.uint32(18).string(m.database)
   return w
 }
 function ExportRequest$decode(r,l,e,n){
@@ -1746,12 +1748,16 @@ function ExportRequest$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={stale:false}
+  m={stale:false,database:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
       case 8:{
         m.stale=r.bool()
+        break
+      }
+      case 18:{
+        m.database=r.string()
         break
       }
       default:
@@ -1784,6 +1790,8 @@ function ExportResponse$encode(m,w,q){
     w.uint32(40).uint64(m.node)
   if(m.data.length>0)
     w.uint32(50).bytes(m.data)
+  if(m.database!==undefined)
+    w.uint32(58).string(m.database)
   return w
 }
 function ExportResponse$decode(r,l,e,n){
@@ -1800,7 +1808,7 @@ function ExportResponse$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={index:0,term:0,bytes:0,digest:"",node:0,data:NO_BYTES}
+  m={index:0,term:0,bytes:0,digest:"",node:0,data:NO_BYTES,database:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -1826,6 +1834,10 @@ function ExportResponse$decode(r,l,e,n){
       }
       case 50:{
         m.data=r.bytes()
+        break
+      }
+      case 58:{
+        m.database=r.string()
         break
       }
       default:
@@ -3277,6 +3289,10 @@ function CatalogChange$encode(m,w,q){
     w.uint32(8).uint32(tags.CATALOG_CHANGE_VERB_VALUES.indexOf(m.verb))
   if(m.name)
     w.uint32(18).string(m.name)
+  if(m.staging!==undefined)
+    w.uint32(82).string(m.staging)
+  if(m.sha256!==undefined)
+    w.uint32(90).string(m.sha256)
   return w
 }
 function CatalogChange$decode(r,l,e,n){
@@ -3293,7 +3309,7 @@ function CatalogChange$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={verb:"create",name:""}
+  m={verb:"create",name:"",staging:undefined,sha256:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -3303,6 +3319,14 @@ function CatalogChange$decode(r,l,e,n){
       }
       case 18:{
         m.name=r.string()
+        break
+      }
+      case 82:{
+        m.staging=r.string()
+        break
+      }
+      case 90:{
+        m.sha256=r.string()
         break
       }
       default:

@@ -19,7 +19,7 @@ export type StatementWanted = "stream" | "first" | "all" | "watched";
 
 export type ConnectionStateKeys = "default" | "off" | "unknown";
 
-export type CatalogChangeVerb = "create" | "drop";
+export type CatalogChangeVerb = "create" | "drop" | "replace";
 
 /** What happens when a statement in a batch fails. */
 export type WireOnError = "stop" | "continue";
@@ -283,6 +283,8 @@ export interface RestorableRange {
 export interface ExportRequest {
   /** copy the data even if the node has no leader and may be behind */
   readonly stale: boolean;
+  /** defaults to main */
+  readonly database?: string | undefined;
 }
 
 export interface ExportResponse {
@@ -294,6 +296,8 @@ export interface ExportResponse {
   readonly digest: string;
   readonly node: number;
   readonly data: Uint8Array;
+  /** repeats the request's, which an earlier release ignores */
+  readonly database?: string | undefined;
 }
 
 export interface SlowStatementsRequest {}
@@ -515,6 +519,10 @@ export interface WireConnectionState {
 export interface CatalogChange {
   readonly verb: CatalogChangeVerb;
   readonly name: string;
+  /** With create or replace: a database whose name begins with "_", and which is dropped. The column data of its table part holds the new database's SQLite file in rowid order. */
+  readonly staging?: string | undefined;
+  /** hex-encoded SHA-256 of that file */
+  readonly sha256?: string | undefined;
 }
 
 /** Options that travel with a write from the client to the writer process and into the log. Every field is `optional`. */

@@ -1,0 +1,94 @@
+/** The files of a simulated node's named databases. A power cut reverts each of them independently to its last sync. */
+
+import fs, { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { syncBuiltinESMExports } from "node:module";
+import { dirname, join } from "node:path";
+import { withDatabaseFile } from "../../src/engine/database-file.ts";
+import { removeDatabaseFiles } from "../../src/engine/snapshot/pack.ts";
+import type { Prng } from "./prng.ts";
+
+/** The content of each file, by its name in the directory. */
+export type FileContents = ReadonlyMap<string, Buffer>;
+
+const watchers = new Map<string, NamedFiles>();
+
+/** Reports the engine's own calls to fsync, so that durability is observed instead of assumed. @returns a function that stops it */
+export function watchSyncs(): () => void {
+  const { openSync, fsyncSync } = fs;
+  const paths = new Map<number, string>();
+  fs.openSync = (path, ...rest) => {
+    const file = openSync(path, ...rest);
+    paths.set(file, String(path));
+    return file;
+  };
+  fs.fsyncSync = (file) => {
+    const path = paths.get(file) ?? "";
+    watchers.get(path)?.directorySynced();
+    if (path.endsWith("-wal")) watchers.get(dirname(path))?.synced(path.slice(0, -"-wal".length));
+  };
+  syncBuiltinESMExports();
+  return () => {
+    Object.assign(fs, { openSync, fsyncSync });
+    syncBuiltinESMExports();
+    watchers.clear();
+  };
+}
+
+export class NamedFiles {
+  readonly #dir: string;
+  /** The content that a power cut cannot take, by path. */
+  readonly #durable = new Map<string, Buffer>();
+
+  constructor(dir: string) {
+    this.#dir = dir;
+    watchers.set(dir, this);
+  }
+
+  synced(path: string): void {
+    this.#durable.set(path, contentOf(path));
+  }
+
+  /** SQLite has synced a file that has no WAL. */
+  directorySynced(): void {
+    for (const name of this.#names()) {
+      const path = join(this.#dir, name);
+      if (!existsSync(`${path}-wal`)) this.synced(path);
+    }
+  }
+
+  crashed(random: Prng): void {
+    for (const name of this.#names()) {
+      if (!random.chance(0.5)) continue;
+      const path = join(this.#dir, name);
+      const durable = this.#durable.get(path);
+      removeDatabaseFiles(path);
+      if (durable === undefined) continue;
+      writeFileSync(path, durable);
+    }
+    // After a restart, whatever the files contain is on disk.
+    for (const name of this.#names()) this.synced(join(this.#dir, name));
+  }
+
+  copy(): FileContents {
+    return new Map(this.#names().map((name) => [name, contentOf(join(this.#dir, name))]));
+  }
+
+  replace(files: FileContents): void {
+    rmSync(this.#dir, { recursive: true, force: true });
+    this.#durable.clear();
+    if (files.size > 0) mkdirSync(this.#dir);
+    for (const [name, content] of files) writeFileSync(join(this.#dir, name), content);
+    this.directorySynced();
+  }
+
+  #names(): string[] {
+    if (!existsSync(this.#dir)) return [];
+    return readdirSync(this.#dir).filter((name) => name.endsWith(".db")).sort();
+  }
+}
+
+/** Returns a file's content as of its last commit. */
+function contentOf(path: string): Buffer {
+  if (!existsSync(`${path}-wal`)) return readFileSync(path);
+  return withDatabaseFile(path, { readonly: true }, (database) => database.serialize());
+}
