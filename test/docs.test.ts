@@ -22,6 +22,7 @@ const ENTRIES = [
   "src/jobs/index.ts",
   "src/libsql/index.ts",
   "src/migrate/index.ts",
+  "src/shards/index.ts",
   "src/adapters/opentelemetry/index.ts",
   "src/adapters/prisma/index.ts",
   "src/embedded/index.ts",

@@ -10,6 +10,7 @@ import {
 } from "../client/index.ts";
 import { resolveConnectOptions } from "../client/options.ts";
 import { toConnectOptions } from "../client/url.ts";
+import { isMain } from "../model/databases.ts";
 import {
   DAY_MS,
   parseEndpoints,
@@ -24,6 +25,8 @@ import { CliError, EXIT } from "./result.ts";
 export interface ConnectionOptions extends TlsFlags {
   readonly endpoints: readonly string[];
   readonly deadlineMs: number;
+  /** Set only by commands that have `databaseOptions`. */
+  readonly database?: string;
   /** Options from the URL that have no equivalent flag. */
   readonly fromUrl?: ConnectOptions;
 }
@@ -55,6 +58,17 @@ export function connectionOptions(command: Command, limits: string, deadlineMs: 
 }
 
 /**
+ * Adds the `connectionOptions` and `--database`. Commands without this flag refuse a URL that names a database. There is no
+ * environment variable, because those commands would ignore it.
+ */
+export function databaseOptions(command: Command, limits: string, deadlineMs: number): Command {
+  return connectionOptions(command, limits, deadlineMs).option(
+    "--database <name>",
+    "database to use, as in the path of the URL (default: main)",
+  );
+}
+
+/**
  * Expands the URL into individual options. `--url` has the precedence of a flag and `BALSA_URL` that of an environment
  * variable. Flags override variables, and two values with the same precedence must agree.
  */
@@ -69,7 +83,11 @@ function applyUrl(command: Command): void {
   const { tls, token, ...options } = toConnectOptions(url);
   // Validate everything except the TLS options, because flags may still supply the missing values.
   resolveConnectOptions(options);
-  const { discover, connectTimeoutMs, silenceMs, limits } = options;
+  const { discover, connectTimeoutMs, silenceMs, limits, database } = options;
+  if (!isMain(database) && !command.options.some(({ long }) => long === "--database")) {
+    const message = `this command cannot be limited to the database "${database}": remove the path from ${name}`;
+    throw new CliError(EXIT.usage, message);
+  }
   const parts: { readonly [option: string]: unknown } = {
     ...options,
     tlsCa: tls?.ca,
@@ -99,7 +117,8 @@ export function connectionFlags(command: Command): string {
   const hasToken = command.opts<ConnectionOptions>().fromUrl?.token !== undefined;
   return command.options
     .filter(
-      ({ long = "" }) => /^--(url|endpoints|tls-|deadline-ms)/.test(long) && given.includes(long),
+      ({ long = "" }) =>
+        /^--(url|endpoints|database|tls-|deadline-ms)/.test(long) && given.includes(long),
     )
     .map((option) => {
       const value = String(command.getOptionValue(option.attributeName()));
@@ -110,8 +129,8 @@ export function connectionFlags(command: Command): string {
 
 /** Converts command-line options to client options. */
 export function clientOptions(options: ConnectionOptions): ConnectOptions {
-  const { endpoints, deadlineMs, fromUrl } = options;
-  return { ...fromUrl, endpoints, deadlineMs, ...securityOf(options) };
+  const { endpoints, database, deadlineMs, fromUrl } = options;
+  return { ...fromUrl, endpoints, database, deadlineMs, ...securityOf(options) };
 }
 
 /** Returns the TLS options and token. There is no token flag, because other local users can read command lines. */

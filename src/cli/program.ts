@@ -42,6 +42,7 @@ const COMMANDS: { readonly [heading: string]: Commands } = {
     sql: ["run one SQL statement or a script", () => import("./commands/sql.ts")],
     load: ["run an SQL file of any size, such as a dump", () => import("./commands/load.ts")],
     migrate: ["apply SQL migration files", () => import("./commands/migrate.ts")],
+    database: ["create, list and drop named databases", () => import("./commands/database.ts")],
     export: ["copy the database into a plain SQLite file", () => import("./commands/export.ts")],
     import: ["seed a new cluster from a SQLite file", () => import("./commands/import.ts")],
     blob: ["write, read, list and remove large values", () => import("./commands/blob.ts")],

@@ -1,8 +1,9 @@
-/** The types of statement parameters, and the check that `exec` receives none. */
+/** The types of statement parameters, their conversion for a local SQLite, and the check that `exec` receives none. */
 
+import { types } from "node:util";
 import { BalsaError } from "../model/errors.ts";
 import { tokenize } from "../model/tokenizer.ts";
-import type { Args, BindValue } from "../model/value.ts";
+import { type Args, type BindValue, Real } from "../model/value.ts";
 
 /** The arguments of a statement method: positional values, a single array of values, or an object of named values. */
 export type Given<N = never> = readonly (BindValue | Args | (N & Named<N>))[];
@@ -28,4 +29,15 @@ function hasParameter(sql: string, name: string): boolean {
   return tokenize(sql).some(
     ({ kind, start, end }) => kind === "parameter" && sql.slice(start + 1, end) === name,
   );
+}
+
+/** Converts parameters for better-sqlite3. Whole numbers bind as INTEGER, as in the client; it would bind them as REAL. */
+export function toBinding(given: BindValue | Args): unknown {
+  if (typeof given === "number") return Number.isSafeInteger(given) ? BigInt(given) : given;
+  if (typeof given === "boolean") return given ? 1n : 0n;
+  if (typeof given !== "object" || given === null || ArrayBuffer.isView(given)) return given;
+  if (given instanceof Real) return given.value;
+  if (types.isDate(given)) return given.toISOString();
+  if (Array.isArray(given)) return given.map(toBinding);
+  return Object.fromEntries(Object.entries(given).map(([name, value]) => [name, toBinding(value)]));
 }

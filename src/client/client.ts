@@ -128,7 +128,7 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
    * the microtask queue.
    */
   write(batch: Uint8Array, options: ResolvedCallOptions): Promise<WriteResponse> {
-    refuseInside(this, "a write");
+    refuseInside(this, "a write", options);
     this.checkOpen(options);
     const { tracker } = options;
     if (tracker === undefined) return this.#write(batch, options);
@@ -230,8 +230,8 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
   }
 
   #readTerms(statement: Uint8Array, options: ResolvedCallOptions): ReadTerms {
-    const { consistency, deadlineMs, signal, clientAddress, observed, integers, raw } = options;
-    warnInside(this, consistency);
+    const { deadlineMs, signal, clientAddress, observed, integers, raw } = options;
+    warnInside(this, options);
     const request = this.#query(statement, options);
     const bytes = statement.length + CALL_BYTES;
     const now = performance.now();
@@ -547,14 +547,16 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
     });
   }
 
-  /** Opens a session for `adoptSession`. This client does not use it. */
-  reserveSession(deadlineMs: number): Promise<number> {
-    return new Promise((opened, failed) => this.#openSession(deadlineMs, {}, { opened, failed }));
+  /** Opens a session for `adoptSession` in the same database. This client does not use it. */
+  reserveSession({ deadlineMs, writeOptions }: ResolvedCallOptions): Promise<number> {
+    return new Promise((opened, failed) =>
+      this.#openSession(deadlineMs, { writeOptions }, { opened, failed }),
+    );
   }
 
   /** Makes a new client use a reserved session. If several clients adopt it and send the same write, it takes effect once. */
-  adoptSession(id: number): void {
-    this.#writes.of({}).adopt(id);
+  adoptSession(id: number, options: ResolvedCallOptions): void {
+    this.#writes.of(options).adopt(id);
   }
 
   #openSession(

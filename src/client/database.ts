@@ -1,5 +1,6 @@
 /** The database that `connect` returns. */
 
+import { databaseNameOf } from "../model/databases.ts";
 import { BalsaError, type SqlError, toError, withSql } from "../model/errors.ts";
 import type { ExecResult, StatementResult } from "../model/result.ts";
 import type { OnError, StatementInput } from "../model/statement.ts";
@@ -233,6 +234,11 @@ export class Database {
    */
   database(name: string): Database {
     return new Database(this.#client, { ...inDatabase(this.#options, name), tracker: undefined });
+  }
+
+  /** The name of the database that this view uses, which is "main" by default. */
+  get databaseName(): string {
+    return databaseNameOf(this.#options);
   }
 
   /** Creates, lists and drops the cluster's named databases. */

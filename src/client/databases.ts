@@ -29,6 +29,11 @@ export class Databases {
     this.#options = { ...inDatabase(options, MAIN), tracker: undefined };
   }
 
+  /** Returns what is needed to create a view of one of the databases; see `openerOf`. @internal */
+  static partsOf(databases: Databases): readonly [Client, ResolvedCallOptions] {
+    return [databases.#client, databases.#options];
+  }
+
   /**
    * Creates an empty database. It needs the admin role.
    *

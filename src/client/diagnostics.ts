@@ -1,6 +1,7 @@
 /** Publishes calls, retries and leader changes on `node:diagnostics_channel`. See docs/guides/observability.md for examples. */
 
 import { channel } from "node:diagnostics_channel";
+import { isDatabaseName, MAIN } from "../model/databases.ts";
 import { BalsaError, type Failure, type SqlError, toError } from "../model/errors.ts";
 import type { StatementInput } from "../model/statement.ts";
 import { performance } from "../std/timers.ts";
@@ -21,6 +22,8 @@ export interface CallMessage {
    * blobs, and `CALL name` for procedures.
    */
   readonly sql: string | null;
+  /** The name of the database, which is "main" by default. */
+  readonly database: string;
   /** The transaction that the call belongs to. */
   readonly transaction: CallMessage | undefined;
   /** The HOST:PORT that the call was last sent to, or undefined if it has not been sent. */
@@ -67,6 +70,7 @@ export interface ChannelMessages {
 
 /** The options of a call. */
 interface Observable {
+  readonly writeOptions?: { readonly database?: string | undefined } | undefined;
   readonly observed?: ObservedCall | undefined;
 }
 
@@ -139,7 +143,7 @@ export function observe<O extends Observable, T>(
   run: (options: O) => Promise<T>,
 ): Promise<T> {
   if (!shouldObserve(options)) return run(options);
-  const observed = new ObservedCall(method, statements);
+  const observed = new ObservedCall(method, statements, options.writeOptions?.database);
   return observed.observe(() => run({ ...options, observed }));
 }
 
@@ -151,7 +155,7 @@ export function observeIterator<O extends Observable, I extends AsyncIterator<un
   open: (options: O) => I,
 ): I {
   if (!shouldObserve(options)) return open(options);
-  const observed = new ObservedCall(method, statements);
+  const observed = new ObservedCall(method, statements, options.writeOptions?.database);
   return observed.observeIterator(open({ ...options, observed }));
 }
 
@@ -159,6 +163,7 @@ export function observeIterator<O extends Observable, I extends AsyncIterator<un
 export class ObservedCall implements CallMessage {
   readonly method: CallMethod;
   readonly sql: string | null;
+  readonly database: string;
   readonly transaction: ObservedCall | undefined;
   address: string | undefined;
   retries = 0;
@@ -173,6 +178,7 @@ export class ObservedCall implements CallMessage {
   constructor(
     method: CallMethod,
     statements: readonly StatementInput[] = [],
+    database = MAIN,
     transaction: ObservedCall | undefined = undefined,
   ) {
     this.method = method;
@@ -180,6 +186,8 @@ export class ObservedCall implements CallMessage {
       ? statements.filter((statement) => typeof statement?.sql === "string")
       : [];
     this.sql = textOf(this.#statements) || null;
+    // The list of databases is stored in main.
+    this.database = isDatabaseName(database) ? database : MAIN;
     this.transaction = transaction;
   }
 

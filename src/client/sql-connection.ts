@@ -7,6 +7,7 @@
 
 import type { ConnectionState } from "../model/connection.ts";
 import { type Control, controlOf } from "../model/control-statement.ts";
+import { isMain } from "../model/databases.ts";
 import { BalsaError, SqlError } from "../model/errors.ts";
 import { emptyResult, type StatementResult } from "../model/result.ts";
 import type { StatementInput } from "../model/statement.ts";
@@ -355,8 +356,10 @@ export async function setForeignKeys(
   const fresh = db.with(trackedBy(new ConnectionTracker()));
   const [isOn] = (await fresh.prepare("PRAGMA foreign_keys").raw().get()) ?? [];
   if (Number(isOn) === 1) return;
+  const flag = isMain(db.databaseName) ? "" : ` --database ${db.databaseName}`;
   const message =
-    "PRAGMA foreign_keys = ON has no effect because foreign keys are off in the whole cluster: run balsa setting foreign_keys on";
+    "PRAGMA foreign_keys = ON has no effect because foreign keys are off for all clients: " +
+    `run balsa setting foreign_keys on${flag}`;
   throw new BalsaError("REFUSED", message);
 }
 

@@ -5,7 +5,7 @@ import type { EndpointStatus } from "../client/admin/status.ts";
 import { NodeCalls, type NodeRoute } from "../client/admin/survey.ts";
 import { Client } from "../client/client.ts";
 import { Database } from "../client/index.ts";
-import { resolveConnectOptions } from "../client/options.ts";
+import { inDatabase, type ResolvedCallOptions, resolveConnectOptions } from "../client/options.ts";
 import { type ChannelTls, TlsCredentials, type TlsOptions } from "../tls/credentials.ts";
 
 /** How the console reaches the cluster. */
@@ -34,7 +34,7 @@ export class CallerClients {
   /** Like `poller`, but it never reuses a response. */
   readonly verifier: ClusterAdmin;
   readonly #client: Client;
-  readonly #options: ReturnType<typeof resolveConnectOptions>["call"];
+  readonly #options: ResolvedCallOptions;
 
   constructor(endpoints: readonly string[], tls: ChannelTls | null) {
     const calls = new PromptCalls(tls);
@@ -55,20 +55,22 @@ export class CallerClients {
     return new Database(this.#client, { ...this.#options, clientAddress });
   }
 
-  reserveSession(): Promise<number> {
-    return this.#client.reserveSession(DEADLINE_MS);
+  reserveSession(database: string): Promise<number> {
+    return this.#client.reserveSession(inDatabase(this.#options, database));
   }
 
   /** Runs a write in a reserved session, so that it takes effect once even if several nodes receive the request. */
   async inSession<T>(
     session: number,
+    database: string,
     clientAddress: string | undefined,
     write: (db: Database) => Promise<T>,
   ): Promise<T> {
+    const options = { ...inDatabase(this.#options, database), clientAddress };
     const client = new Client(this.#client.options);
-    client.adoptSession(session);
+    client.adoptSession(session, options);
     try {
-      return await write(new Database(client, { ...this.#options, clientAddress }));
+      return await write(new Database(client, options));
     } finally {
       this.#client.saw(client.seenIndex);
       await client.close(0);

@@ -4,6 +4,7 @@ import * as v from "valibot";
 import type { Database } from "../client/index.ts";
 import { Jobs } from "../jobs/index.ts";
 import { JOB_STATES } from "../jobs/job.ts";
+import { checkDatabaseName, MAIN } from "../model/databases.ts";
 import { BalsaError, failure, toError, toFailure } from "../model/errors.ts";
 import { CONSISTENCIES } from "../model/statement.ts";
 import { ANONYMOUS, permissionDenied } from "../model/users.ts";
@@ -40,7 +41,7 @@ interface Context extends Pick<CallerClients, "admin" | "poller"> {
   readonly clients: CallerClients;
   readonly signal: AbortSignal;
   readonly caller: ConsoleCaller;
-  /** Its calls are cancelled when the request is aborted. */
+  /** The database that the request names. Its calls are cancelled when the request is aborted. */
   readonly db: Database;
   /** Validates the request's fields. @throws BalsaError INVALID_ARGUMENT */
   fields<T extends v.ObjectEntries>(entries: T): ReturnType<typeof parseStrictOptions<T>>;
@@ -78,9 +79,12 @@ export class ConsoleService implements ConsoleBackend {
     const { clients, release } = this.#pool.lease(caller.delegation);
     let hasStarted = false;
     try {
-      const request = parseBody(body);
+      const { database = MAIN, ...request } = parseBody(body);
       const { admin, poller } = clients;
-      const db = clients.database(caller.clientAddress).with({ signal });
+      const db = clients
+        .database(caller.clientAddress)
+        .database(checkDatabaseName(database))
+        .with({ signal });
       const fields: Context["fields"] = (entries) => parseStrictOptions(name, entries, request);
       const context = { admin, poller, clients, signal, caller, db, fields };
       for await (const piece of this.#pieces(name, context)) {
@@ -136,9 +140,12 @@ function commonCalls(
     transfer: async ({ admin, fields }) => ({
       leader: await admin.transferLeadership(fields({ to: ID }).to),
     }),
-    prepare: async ({ clients, fields }) => {
+    databases: async ({ db }) => ({ names: await db.databases.list({ consistency: "session" }) }),
+    prepare: async ({ clients, db, fields }) => {
       const { sql } = fields({ sql: v.exactOptional(STRING) });
-      return sql !== undefined && isQuery(sql) ? {} : { session: await clients.reserveSession() };
+      return sql !== undefined && isQuery(sql)
+        ? {}
+        : { session: await clients.reserveSession(db.databaseName) };
     },
     sql: (context) => {
       const { session, ...request } = context.fields({ ...SQL, session: SESSION });
@@ -183,7 +190,9 @@ function inSession<T>(
   run: (db: Database) => Promise<T>,
 ): Promise<T> {
   if (session === undefined) return run(db);
-  return clients.inSession(session, caller.clientAddress, (own) => run(own.with({ signal })));
+  return clients.inSession(session, db.databaseName, caller.clientAddress, (own) =>
+    run(own.with({ signal })),
+  );
 }
 
 /** These are the only calls that no node can authorize, because they act on the nodes' processes. */
@@ -211,7 +220,7 @@ function playgroundCalls(
   };
 }
 
-function parseBody(body: string): object {
+function parseBody(body: string): { readonly database?: unknown } {
   try {
     const value: unknown = JSON.parse(body);
     if (typeof value === "object" && value !== null && !Array.isArray(value)) return value;

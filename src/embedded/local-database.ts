@@ -1,13 +1,12 @@
 /** Synchronous, in-process reads of the node's database file, as fast as using better-sqlite3 directly. */
 
-import { types } from "node:util";
-import type { Given } from "../client/args.ts";
+import { type Given, toBinding } from "../client/args.ts";
 import { type CallMethod, hasSubscribers, ObservedCall } from "../client/diagnostics.ts";
 import { toArgs } from "../model/args.ts";
 import { BalsaError, withSql } from "../model/errors.ts";
 import type { ColumnDefinition } from "../model/result.ts";
 import { refuseArguments, SqlFragment, type TemplateValue } from "../model/template.ts";
-import { type Args, type BindValue, Real, type Row } from "../model/value.ts";
+import type { Args, BindValue, Row } from "../model/value.ts";
 import { type LocalFile, localFailure, type Prepared, type RowFormat } from "./local-file.ts";
 
 const PREPARED_MAX = 500;
@@ -329,19 +328,6 @@ class LocalRows<R> implements IterableIterator<R> {
 /** Converts the arguments in place. */
 function convertArgs(given: readonly unknown[]): readonly unknown[] {
   const args = given as unknown[];
-  for (let at = 0; at < args.length; at += 1) args[at] = convertValue(args[at] as BindValue | Args);
+  for (let at = 0; at < args.length; at += 1) args[at] = toBinding(args[at] as BindValue | Args);
   return args;
-}
-
-/** Converts a value for binding. Whole numbers bind as INTEGER, as in the client; better-sqlite3 would bind them as REAL. */
-function convertValue(given: BindValue | Args): unknown {
-  if (typeof given === "number") return Number.isSafeInteger(given) ? BigInt(given) : given;
-  if (typeof given === "boolean") return given ? 1n : 0n;
-  if (typeof given !== "object" || given === null || ArrayBuffer.isView(given)) return given;
-  if (given instanceof Real) return given.value;
-  if (types.isDate(given)) return given.toISOString();
-  if (Array.isArray(given)) return given.map(convertValue);
-  return Object.fromEntries(
-    Object.entries(given).map(([name, value]) => [name, convertValue(value)]),
-  );
 }

@@ -1,7 +1,8 @@
 /** The options of the job queue, and the validation of options and payloads. */
 
 import { types } from "node:util";
-import type { Transaction } from "../client/index.ts";
+import type { Database, Transaction } from "../client/index.ts";
+import { checkSameDatabase } from "../model/databases.ts";
 import { BalsaError } from "../model/errors.ts";
 import { messageOf } from "../std/error-message.ts";
 import type { JobState } from "./job.ts";
@@ -103,9 +104,11 @@ export function checkFunctionOption<F>(option: string, value: F): F {
   throw invalid(option, "must be a function");
 }
 
-export function checkTransaction(tx: Transaction): Transaction {
-  if (typeof tx?.batch === "function" && "served" in tx) return tx;
-  throw invalid("tx", "must be the transaction that db.transaction passes to its function");
+export function checkTransaction(tx: Transaction, queue: Database): Transaction {
+  if (typeof tx?.batch !== "function" || !("served" in tx))
+    throw invalid("tx", "must be the transaction that db.transaction passes to its function");
+  checkSameDatabase("the job queue", queue.databaseName, tx.databaseName);
+  return tx;
 }
 
 /** Validates the options that added and scheduled jobs share, and fills in their defaults. */

@@ -118,7 +118,7 @@ export class Jobs<Payloads extends object = Record<string, unknown>> {
     checkText("name", name);
     checkNames("addMany", options, ["tx"]);
     if (!Array.isArray(jobs)) throw invalid("jobs", "must be an array of { payload }");
-    const target = options.tx === undefined ? this.#db : checkTransaction(options.tx);
+    const target = options.tx === undefined ? this.#db : checkTransaction(options.tx, this.#db);
     const encoded = Array.from(jobs, (job) => {
       checkNames("addMany", job, [...JOB_OPTIONS, "payload"]);
       return encodeJob(job);

@@ -34,7 +34,7 @@ const PROGRESS_JOBS_MAX = 5_000;
 const IDLE_MS_MAX = 60_000;
 const PRUNE_INTERVAL_MS = 60_000;
 const ERROR_LENGTH_MAX = 2_000;
-const LOCKED_OUT = /^(UNAUTHENTICATED|PERMISSION_DENIED|WRONG_CLUSTER)$/;
+const LOCKED_OUT = /^(UNAUTHENTICATED|PERMISSION_DENIED|WRONG_CLUSTER|NO_SUCH_DATABASE)$/;
 const NEVER = Number.POSITIVE_INFINITY;
 
 /** A row returned by CLAIM. */
@@ -395,7 +395,7 @@ export class Worker {
       },
       complete: async (tx) => {
         if (typeof tx === "function") return await completeThrough(tx, attempt);
-        const statement = checkTransaction(tx).prepare(sql.COMPLETE);
+        const statement = checkTransaction(tx, this.#db).prepare(sql.COMPLETE);
         const { changes } = await statement.run({ attempts: encodeAttempts([attempt]) });
         if (changes === 0) throw lostError(attempt);
       },

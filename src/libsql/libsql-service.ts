@@ -4,10 +4,12 @@ import { Client } from "../client/client.ts";
 import { type ConnectOptions, Database } from "../client/index.ts";
 import {
   type ClientOptions,
+  inDatabase,
   openCredentials,
   type ResolvedCallOptions,
   resolveConnectOptions,
 } from "../client/options.ts";
+import { databaseNameOf } from "../model/databases.ts";
 import { BalsaError, SqlError, toFailure } from "../model/errors.ts";
 import { includesRole } from "../model/users.ts";
 import type { Caller } from "../rpc/access/access.ts";
@@ -15,6 +17,7 @@ import type { HttpRequest } from "../rpc/http/http-handler.ts";
 import { setTimeout } from "../std/timers.ts";
 import type { TlsCredentials } from "../tls/credentials.ts";
 import { nodeOf, OpenStreams, stateOf } from "./open-streams.ts";
+import { parsePath } from "./paths.ts";
 import { type Keep, PendingResults } from "./pending-results.ts";
 import {
   ANSWER_LENGTH_MAX,
@@ -35,6 +38,10 @@ const RESULT_BYTES_MAX = 16 * 1024 * 1024;
 /** Idle clients are closed after this long, since their token may have been revoked. No request takes nearly this long. */
 const CLIENT_IDLE_MS = 3_600_000;
 
+/** Clients resolve `v2/pipeline` relative to their URL, which drops the name unless a slash follows it. */
+const WRONG_PATH =
+  "the URL must have no path, or the path /db/NAME/ for a named database; the final slash is required";
+
 /** HTTP status codes for errors that end the stream. */
 const STATUS: { readonly [code: string]: number } = {
   INVALID_ARGUMENT: 400,
@@ -42,6 +49,7 @@ const STATUS: { readonly [code: string]: number } = {
   REFUSED: 400,
   CANCELLED: 400,
   PERMISSION_DENIED: 403,
+  NO_SUCH_DATABASE: 404,
   STREAM_EXPIRED: 400,
   TRANSACTION_ABORTED: 400,
   TRANSACTION_TIMEOUT: 400,
@@ -88,14 +96,20 @@ export class LibsqlService {
   async answer({ path, body, caller }: HttpRequest): Promise<TextAnswer> {
     let owner = 0;
     try {
+      const target = parsePath(path);
+      if (target === null || target.database === "")
+        throw new BalsaError("INVALID_ARGUMENT", WRONG_PATH);
+      const { database, endpoint: type } = target;
+      const call = database === null ? this.#call : inDatabase(this.#call, database);
       const request = parseObject(body);
       const client = this.#clientFor(caller.delegation);
       const baton = readBaton(request);
       owner = nodeOf(baton);
-      const stream = this.#streams.take(baton, caller) ?? this.#open(client, caller, baton);
+      const stream =
+        this.#streams.take(baton, caller, databaseNameOf(call)) ??
+        this.#open(client, call, caller, baton);
       try {
         const text = await this.#results.during((keep) => {
-          const type = path.slice(path.lastIndexOf("/") + 1);
           if (type === "cursor") return this.#cursor(stream, request, caller, keep);
           if (type !== "execute" && type !== "batch")
             return this.#pipeline(stream, request, caller, keep);
@@ -195,8 +209,13 @@ export class LibsqlService {
     return client;
   }
 
-  #open(client: Client, { user, role, clientAddress }: Caller, baton: string | null): SqlStream {
-    const options = { ...this.#call, clientAddress, raw: true, integers: "bigint" } as const;
+  #open(
+    client: Client,
+    call: ResolvedCallOptions,
+    { user, role, clientAddress }: Caller,
+    baton: string | null,
+  ): SqlStream {
+    const options = { ...call, clientAddress, raw: true, integers: "bigint" } as const;
     const db = new Database(client, options);
     return new SqlStream({
       db,

@@ -2,6 +2,7 @@
 
 import { randomBytes } from "node:crypto";
 import { CONNECTION_KEYS, type ConnectionState } from "../model/connection.ts";
+import { isMain, MAIN } from "../model/databases.ts";
 import { BalsaError, SqlError } from "../model/errors.ts";
 import type { Caller } from "../rpc/access/access.ts";
 import { clearTimeout, setTimeout } from "../std/timers.ts";
@@ -34,6 +35,11 @@ export function nodeOf(baton: string | null): number {
   return Number(/@(\d{1,15})$/.exec(baton ?? "")?.[1] ?? 0);
 }
 
+/** Returns the name of the database that a baton was issued for. */
+function databaseOf(baton: string): string {
+  return /~([^@]*)/.exec(baton)?.[1] ?? MAIN;
+}
+
 interface Waiting {
   readonly stream: SqlStream;
   readonly caller: Caller;
@@ -51,7 +57,13 @@ export class OpenStreams {
   }
 
   /** Redeems a single-use baton. Returns null if the caller should open a new stream. @throws if the stream no longer exists */
-  take(baton: string | null, { delegation, role }: Caller): SqlStream | null {
+  take(baton: string | null, { delegation, role }: Caller, database: string): SqlStream | null {
+    // A stream is stored under its whole baton, so changing the name in a baton cannot move the stream to another database.
+    if (baton !== null && databaseOf(baton) !== database) {
+      const message =
+        "the baton belongs to another database: send all requests of a stream to the same URL";
+      throw new BalsaError("INVALID_ARGUMENT", message);
+    }
     if (baton === null || baton.startsWith(FRESH)) return null;
     const waiting = this.#waiting.get(baton);
     // A user whose role has changed must start a new stream.
@@ -74,12 +86,13 @@ export class OpenStreams {
 
   /** Stores a stream until its next request, and returns the baton for that request. */
   keep(stream: SqlStream, caller: Caller): string {
-    const random = randomBytes(18).toString("base64url");
+    const { database } = stream;
+    const id = randomBytes(18).toString("base64url") + (isMain(database) ? "" : `~${database}`);
     if (stream.isFresh) {
       const { rowid, changes, keys } = stream.state;
-      return `${FRESH}${rowid ?? ""}.${changes ?? ""}.${keys}.${random}`;
+      return `${FRESH}${rowid ?? ""}.${changes ?? ""}.${keys}.${id}`;
     }
-    const secret = `${stream.hasOnlyTexts ? TEXTS : ""}${random}@${this.#node}`;
+    const secret = `${stream.hasOnlyTexts ? TEXTS : ""}${id}@${this.#node}`;
     if (this.#shares.isExceeded(caller.user, 1)) {
       // Fail the next request instead. An error now would hide this request's results and cause its writes to be retried.
       void stream.close();

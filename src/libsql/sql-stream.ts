@@ -80,6 +80,10 @@ export class SqlStream {
     this.#connection = new SqlConnection(parts.db, { readOnly: !parts.canWrite, tracker });
   }
 
+  get database(): string {
+    return this.#parts.db.databaseName;
+  }
+
   get state(): ConnectionState {
     return this.#connection.state;
   }

@@ -4,10 +4,9 @@ import { Worker } from "node:worker_threads";
 import type { HttpAnswer, HttpHandler, HttpRequest } from "../rpc/http/http-handler.ts";
 import { threadOptions } from "../std/own-environment.ts";
 import { combined } from "./combined.ts";
+import { parsePath } from "./paths.ts";
 import type { FromLibsqlThread, LibsqlThreadData, ToLibsqlThread } from "./thread-main.ts";
 
-const POST_PATHS = ["/v1/execute", "/v1/batch", "/v2/pipeline", "/v3/pipeline", "/v3/cursor"];
-const PATHS: ReadonlySet<string> = new Set(["/v1", "/v2", "/v3", ...POST_PATHS]);
 const IS_SOURCE = import.meta.url.endsWith(".ts");
 const MAIN = new URL(IS_SOURCE ? "./thread-main.ts" : "./thread-main.js", import.meta.url);
 /** Heap limit per thread. Exceeding it terminates the thread but not the node. */
@@ -29,7 +28,7 @@ export class LibsqlThreads implements HttpHandler {
   }
 
   has(path: string): boolean {
-    return PATHS.has(path);
+    return parsePath(path) !== null;
   }
 
   refusal(status: number, code: string, message: string): HttpAnswer {
@@ -38,7 +37,7 @@ export class LibsqlThreads implements HttpHandler {
 
   async answer(request: HttpRequest): Promise<HttpAnswer> {
     if (this.#isClosed) return refusal(503, "UNAVAILABLE", "the node is stopping");
-    if (!POST_PATHS.includes(request.path)) {
+    if (parsePath(request.path)?.endpoint === null) {
       return refusal(405, "REFUSED", `${request.path} supports only GET`);
     }
     return this.#threadOf(request.caller.user).answer(request);

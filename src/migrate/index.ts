@@ -5,10 +5,11 @@
  * instances run the same migration, the second script finds that row and fails. No lock is needed, so there are no stale locks.
  */
 
-import type { Database, Transaction } from "../client/index.ts";
-import { type DatabaseOrUrl, withClient } from "../client/to-database.ts";
+import type { Database, Databases, Transaction } from "../client/index.ts";
+import { type DatabaseOrUrl, openerOf, withClient } from "../client/to-database.ts";
 import { controlOf } from "../model/control-statement.ts";
 import { BalsaError, SqlError } from "../model/errors.ts";
+import { checkNames } from "../model/option-names.ts";
 import { placedStatements, quoteText, splitStatements } from "../model/tokenizer.ts";
 import { type Migration, readMigrations } from "./migration-files.ts";
 
@@ -18,6 +19,33 @@ export interface MigrateOptions {
   readonly deadlineMs?: number | undefined;
   /** Called after each migration that this call applies. */
   readonly onApplied?: ((name: string) => void) | undefined;
+}
+
+/** Options for `migrateAll`. */
+export interface MigrateAllOptions extends Pick<MigrateOptions, "deadlineMs"> {
+  /** Migrates only the databases whose names begin with this. */
+  readonly prefix?: string | undefined;
+  /** Called after each database, whether it was migrated, was up to date, or failed. */
+  readonly onProgress?: ((progress: MigrateAllProgress) => void) | undefined;
+}
+
+/** What `migrateAll` did to one database. */
+export interface MigrateAllProgress {
+  readonly database: string;
+  /** The migrations that were applied. They stay applied if a later one fails. */
+  readonly migrations: readonly string[];
+  /** The error that `migrate` would throw, or null if there is none. */
+  readonly error: SqlError | BalsaError | null;
+  /** The number of databases that are finished, including this one. */
+  readonly done: number;
+  readonly total: number;
+}
+
+/** The result of `migrateAll`. A database that was already up to date is in neither list. */
+export interface MigrateAllResult {
+  /** The databases that this call brought up to date. */
+  readonly applied: string[];
+  readonly failed: { readonly database: string; readonly error: SqlError | BalsaError }[];
 }
 
 /** The state of one migration, as returned by `migrationStatus`. */
@@ -67,15 +95,60 @@ export function migrate(
   folder: string,
   options: MigrateOptions = {},
 ): Promise<string[]> {
-  return withClient(database, EXAMPLE, (db) => applyPending(db, folder, options));
+  return withClient(database, EXAMPLE, async (db) =>
+    applyPending(db, await readMigrations(folder), options),
+  );
+}
+
+/**
+ * Runs `migrate` on each named database, one at a time, so that other writes can proceed in between. It does not migrate main.
+ * A database that fails does not stop the others, so check `failed`. To resume, call this function again.
+ *
+ * @param databases `db.databases`
+ * @throws BalsaError INVALID_ARGUMENT if the folder cannot be read or an option is invalid; or the same errors as
+ *   `Databases.list`, which end the run if the cluster becomes unavailable or the client's signal aborts
+ * @example
+ * const { failed } = await migrateAll(db.databases, "migrations", {
+ *   prefix: "tenant-",
+ *   onProgress: ({ done, total }) => console.log(`${done} of ${total}`),
+ * });
+ * for (const { database, error } of failed) console.error(database, error.message);
+ */
+export async function migrateAll(
+  databases: Databases,
+  folder: string,
+  options: MigrateAllOptions = {},
+): Promise<MigrateAllResult> {
+  const open = openerOf(databases, 'migrateAll(db.databases, "migrations")');
+  checkNames("migrateAll", options, ["prefix", "deadlineMs", "onProgress"]);
+  const { prefix, deadlineMs, onProgress } = options;
+  const files = await readMigrations(folder);
+  const list = () => databases.list({ prefix, deadlineMs, consistency: "linearizable" });
+  const names = await list();
+  const result: MigrateAllResult = { applied: [], failed: [] };
+  for (const [at, database] of names.entries()) {
+    const migrations: string[] = [];
+    const onApplied = (name: string) => void migrations.push(name);
+    let error: MigrateAllProgress["error"] = null;
+    try {
+      await applyPending(open(database), files, { deadlineMs, onApplied });
+      if (migrations.length > 0) result.applied.push(database);
+    } catch (thrown) {
+      if (!(thrown instanceof SqlError || thrown instanceof BalsaError)) throw thrown;
+      // Listing again skips a database that was dropped, and throws if all others would fail too.
+      if (isStatementError(thrown) || (await list()).includes(database)) error = thrown;
+    }
+    if (error !== null) result.failed.push({ database, error });
+    onProgress?.({ database, migrations, error, done: at + 1, total: names.length });
+  }
+  return result;
 }
 
 async function applyPending(
   db: Database,
-  folder: string,
+  migrations: readonly Migration[],
   { deadlineMs = DEADLINE_MS, onApplied = () => {} }: MigrateOptions,
 ): Promise<string[]> {
-  const migrations = await readMigrations(folder);
   const external = await readExternal(db, migrations, await readApplied(db));
   const records = external.map((each) => recordOf(each, "INSERT OR IGNORE"));
   if (records.length > 0) await db.exec([CREATE, ...records].map(terminated).join(""));

@@ -30,10 +30,26 @@ export function isMain(name: string | undefined): name is undefined | typeof MAI
   return name === undefined || name === MAIN;
 }
 
+/** Returns the name of the database that a call with these options uses. */
+export function databaseNameOf(options: {
+  readonly writeOptions?: { readonly database?: string | undefined } | undefined;
+}): string {
+  return options.writeOptions?.database ?? MAIN;
+}
+
 /** Builds the error for a name that is not in the catalog. @throws BalsaError INVALID_ARGUMENT if the name is invalid */
 export function noSuchDatabase(name: string): BalsaError {
   const message = `there is no database "${checkDatabaseName(name)}": check the name, or ask an administrator to create it`;
   return new BalsaError("NO_SUCH_DATABASE", message, { facts: { database: name } });
+}
+
+/** @throws BalsaError INVALID_ARGUMENT unless the transaction runs in the database that holds `what` */
+export function checkSameDatabase(what: string, database: string, ofTransaction: string): void {
+  if (ofTransaction === database) return;
+  const message =
+    `${what} is in database "${database}", but the transaction is in "${ofTransaction}": ` +
+    "a transaction cannot span databases, so use the same database for both";
+  throw new BalsaError("INVALID_ARGUMENT", message, { facts: { option: "tx" } });
 }
 
 /** Returns the key under which changes to a table of a named database are reported. Without a table, it stands for all. */

@@ -1,6 +1,7 @@
 /** Cluster-wide settings, which are part of the replicated state. */
 
 import type { Setting } from "../wire/generated/messages.ts";
+import { isMain } from "./databases.ts";
 import { isUsersSetting, NO_USERS, type Users, withUsersSetting } from "./users.ts";
 
 export type { Setting };
@@ -52,6 +53,20 @@ export function withCurrentKeys<T extends object>(stored: T): T {
 
 /** A setting name prefix. It is followed by a user name, which is empty in a cluster without users. */
 export const LIBSQL_KEYS = "libsql_foreign_keys.";
+
+/** Returns the name under which a SetSettingRequest changes one database's setting. Older nodes refuse such a name. */
+export function settingNameIn(database: string, name: string): string {
+  return isMain(database) ? name : `database.${database}.${name}`;
+}
+
+/** The inverse of `settingNameIn`. `database` is undefined for main. */
+export function parseSettingName(text: string): {
+  readonly database: string | undefined;
+  readonly name: string;
+} {
+  const [, database, name = text] = /^database\.([^.]*)\.(.*)$/s.exec(text) ?? [];
+  return { database, name };
+}
 
 /** Lists the on/off settings that differ from their defaults, such as "foreign_keys off". */
 export function changedSwitches(settings: ClusterSettings): string[] {

@@ -162,6 +162,7 @@ export class TestCluster {
    * - Heals the network, resumes and restarts nodes, and restores the original membership.
    * - Cancels open transactions. Other calls in progress get one second to finish, and then fail with CANCELLED.
    * - Drops all tables and views, including blobs and the migration history. Removes users, tokens and settings.
+   * - Drops all named databases.
    *
    * @example
    * beforeEach(async () => {

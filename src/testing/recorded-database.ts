@@ -74,6 +74,7 @@ function recordedDatabase(db: Database, recording: Recording): Database {
     prepare: (sql: string) => recordedStatement(db.prepare(sql), recording),
     with: (...options: Parameters<Database["with"]>) =>
       recordedDatabase(db.with(...options), recording),
+    database: (name: string) => recordedDatabase(db.database(name), recording),
     async exec(...given: Parameters<Database["exec"]>) {
       const invokedAt = tick();
       const result = await db.exec(...given);

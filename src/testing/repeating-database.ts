@@ -9,6 +9,7 @@ import { Database } from "../client/database.ts";
 import {
   type CallOptions,
   type ConnectOptions,
+  inDatabase,
   type ResolvedCallOptions,
   resolveCallOptions,
   resolveConnectOptions,
@@ -35,6 +36,11 @@ class RepeatingDatabase extends Database {
 
   override with(options: CallOptions): RepeatingDatabase {
     return new RepeatingDatabase(this.#client, resolveCallOptions(this.#options, options));
+  }
+
+  override database(name: string): RepeatingDatabase {
+    const options = { ...inDatabase(this.#options, name), tracker: undefined };
+    return new RepeatingDatabase(this.#client, options);
   }
 
   override async transaction<T>(

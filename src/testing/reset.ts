@@ -78,7 +78,9 @@ const OBJECTS = `SELECT type, name FROM sqlite_schema WHERE type IN ('table', 'v
 /** Maximum number of statements per script. */
 const DROPS_MAX = 500;
 
+/** Drops the named databases, and empties main. */
 export async function dropEverything(db: Database): Promise<void> {
+  await Promise.all((await db.databases.list()).map((name) => db.databases.drop(name)));
   const objects = await db.prepare<{ type: string; name: string }>(OBJECTS).all();
   const statements = objects.flatMap(({ type, name }) => {
     // SQLite's own tables cannot be dropped. The statistics of a table are removed with it.

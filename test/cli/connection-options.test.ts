@@ -4,6 +4,7 @@ import {
   clientOptions,
   connectionFlags,
   connectionOptions,
+  databaseOptions,
 } from "../../src/cli/connection-options.ts";
 import { runProgram } from "../../src/cli/program.ts";
 import { createToken } from "../../src/tls/token.ts";
@@ -48,6 +49,39 @@ test("a suggested command repeats the given flags but omits the token", () => {
   );
   expect(flagsOf("--url", "balsa://a?discover=false")).toBe(" --url 'balsa://a?discover=false'");
   expect(flagsOf("--url", URL)).toBe(" --url URL");
+});
+
+test("--database overrides the path of BALSA_URL, must agree with --url, and is repeated in a suggested command", () => {
+  const parse = (...argv: string[]) => {
+    const program = new Command().enablePositionalOptions();
+    const command = databaseOptions(program.command("load"), "", 1).action(() => {});
+    program.parse(["load", ...argv], { from: "user" });
+    return [clientOptions(command.opts()).database, connectionFlags(command)];
+  };
+  vi.stubEnv("BALSA_URL", "balsa://a/acme");
+  expect(parse()).toEqual(["acme", ""]);
+  expect(parse("--database", "beta")).toEqual(["beta", " --database beta"]);
+  expect(() => parse("--url", "balsa://a/acme", "--database", "beta")).toThrow(
+    "--url and --database differ",
+  );
+});
+
+test.each([
+  [["status", "--url", "balsa://a/acme"], 'cannot be limited to the database "acme"'],
+  [["database", "drop", "beta", "--yes", "--url", "balsa://a/acme"], "remove the path from --url"],
+  [["migrate", "--all", "--url", "balsa://a/acme"], "--all cannot be limited"],
+  [["migrate", "up", "--all", "--dry-run"], "cannot be used with"],
+  [["migrate", "up", "--prefix", "a"], "--prefix requires --all"],
+  [["migrate"], "Usage: balsa migrate [options] [command]"],
+  [["migrate", "--database", "acme"], "Usage: balsa migrate [options] [command]"],
+  [["sql", "SELECT 1", "--database", ""], "is not a database name"],
+])("balsa %j is a usage error, and does not fall back to main", async (argv, message) => {
+  let err = "";
+  const add = (more: string) => {
+    err += more;
+  };
+  expect(await runProgram(argv, { out: add, err: add })).toBe(2);
+  expect(err).toContain(message);
 });
 
 test("a flag overrides its part of BALSA_URL and keeps the TLS settings", () => {

@@ -50,6 +50,12 @@ test("transactions wait for each other only at a step that has previously caused
   expect(order).toEqual(["first", "second", "third"]);
 });
 
+test("a conflict in one database does not delay the same step in another", () => {
+  turns.conflicted(read(1), "acme");
+  expect([turns.take(read(1)), turns.take(read(1), "beta")]).toEqual([null, null]);
+  expect(turns.take(read(1), "acme")).not.toBeNull();
+});
+
 test("an idle transaction delays the transactions queued behind it only briefly", async () => {
   turns.conflicted(read(1));
   const order: string[] = [];

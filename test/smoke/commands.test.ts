@@ -164,6 +164,12 @@ describe("one cluster", () => {
     expect((await balsa("migrate", "new", "next", ...dir)).out).toMatch(/0002_next\.sql\n$/);
   });
 
+  test("balsa database creates, lists and drops a database", async () => {
+    await succeeds("created database acme\n", "database", "create", "acme");
+    await succeeds(/^acme\n$/, "database", "list");
+    await succeeds("dropped database acme\n", "database", "drop", "acme", "--yes");
+  });
+
   test("balsa setting changes a setting, and balsa status shows it", async () => {
     const refused = await sql("PRAGMA foreign_keys = OFF");
     expect(refused).toMatchObject({ code: 1, err: expect.stringContaining("balsa setting") });

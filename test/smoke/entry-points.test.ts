@@ -66,6 +66,9 @@ const PROGRAMS: Record<string, string> = {
     const { columnNames, rows } = await adapter.queryRaw({ sql: "SELECT n FROM t", args: [], argTypes: [] });
     await adapter.dispose();
     return { [columnNames[0]]: Number(rows[0][0]) };`,
+  "balsa/shards": `
+    await db.databases.create("shard");
+    return (await entry.gather(db.databases, { tables: { t: "SELECT 7 AS n" }, sql: "SELECT n FROM t" }))[0];`,
   "balsa/sqlite3": `
     const sqlite3 = (await import("node:module")).createRequire(import.meta.url)("balsa/sqlite3");
     entry.useCluster("app.db", url);

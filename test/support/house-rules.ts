@@ -71,6 +71,7 @@ const ARROWS: { readonly [module: string]: Arrows } = {
     types: [],
     packages: [],
   },
+  shards: { values: ["std", "model", "wire", "client"], types: [], packages: ["better-sqlite3"] },
   jobs: { values: ["std", "model"], types: ["client/index.ts"], packages: ["croner"] },
   "adapters/drizzle": { values: ["model", "client"], types: [], packages: ["drizzle-orm"] },
   "adapters/knex": { values: ["model", "client"], types: [], packages: ["knex"] },

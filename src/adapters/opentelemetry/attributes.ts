@@ -3,6 +3,7 @@
 import { types } from "node:util";
 import type { Attributes } from "@opentelemetry/api";
 import type { CallMessage } from "../../client/diagnostics.ts";
+import { isMain } from "../../model/databases.ts";
 import { BALSA_CODES, BalsaError, SqlError } from "../../model/errors.ts";
 import { tokenize } from "../../model/tokenizer.ts";
 import { Real } from "../../model/value.ts";
@@ -31,6 +32,7 @@ export function callAttributes(
   captureValues: boolean,
 ): { readonly name: string; readonly attributes: Attributes } {
   const attributes: Attributes = { "db.system.name": "sqlite" };
+  if (!isMain(call.database)) attributes["db.namespace"] = call.database;
   const statements = call.statements();
   const [first] = statements;
   if (first === undefined) {

@@ -7,7 +7,7 @@ import { pipeline } from "node:stream/promises";
 import type { Command } from "commander";
 import type { BlobInfo } from "../../client/index.ts";
 import { PRIVATE_FILE } from "../../std/files.ts";
-import { type ConnectionOptions, connectionOptions, withDatabase } from "../connection-options.ts";
+import { type ConnectionOptions, databaseOptions, withDatabase } from "../connection-options.ts";
 import { checkTarget } from "../files.ts";
 import { CliError, EXIT, type Output } from "../result.ts";
 import { outputEnd, withInterrupt } from "../shutdown.ts";
@@ -18,7 +18,7 @@ const STANDARD = "-";
 export function define(blob: Command, output: Output): void {
   blob.description("write, read, list and remove large values (docs/SQL.md)");
   const add = (name: string, description: string): Command =>
-    connectionOptions(blob.command(name).description(description), "for each request", 10_000);
+    databaseOptions(blob.command(name).description(description), "for each request", 10_000);
   add("put", "store a file as a blob; replaces any blob with the same name")
     .argument("<name>", "name of the blob")
     .argument("<file>", "file to read, or - for standard input")

@@ -4,7 +4,7 @@ import { type Command, Option } from "commander";
 import { type JobInfo, type JobListOptions, Jobs } from "../../jobs/index.ts";
 import { JOB_STATES } from "../../jobs/job.ts";
 import { cellText } from "../cell.ts";
-import { type ConnectionOptions, connectionOptions, withDatabase } from "../connection-options.ts";
+import { type ConnectionOptions, databaseOptions, withDatabase } from "../connection-options.ts";
 import { parseInteger } from "../options.ts";
 import { CliError, EXIT, type Output } from "../result.ts";
 import { formatTable, right } from "../table.ts";
@@ -14,7 +14,7 @@ const parseJobId = parseInteger(1, Number.MAX_SAFE_INTEGER);
 export function define(jobs: Command, output: Output): void {
   jobs.description("list, retry and cancel background jobs (docs/guides/jobs.md)");
   const add = (name: string, description: string): Command =>
-    connectionOptions(jobs.command(name).description(description), "for each request", 10_000);
+    databaseOptions(jobs.command(name).description(description), "for each request", 10_000);
   add("list", "list jobs, newest first")
     .argument("[name]", "list only jobs with this name")
     .addOption(new Option("--state <state>", "list only jobs in this state").choices(JOB_STATES))

@@ -16,7 +16,7 @@ import {
   type ConnectionOptions,
   clientOptions,
   connectionFlags,
-  connectionOptions,
+  databaseOptions,
 } from "../connection-options.ts";
 import { DumpInternals } from "../dump-internals.ts";
 import { parseInteger, shellWord } from "../options.ts";
@@ -49,7 +49,7 @@ export function define(command: Command, output: Output): void {
     )
     .addHelpText("after", HELP_END)
     .action((file: string, options) => loadFile(file, options, connectionFlags(command), output));
-  connectionOptions(command, "for each request, with retries", 60_000);
+  databaseOptions(command, "for each request, with retries", 60_000);
 }
 
 /**

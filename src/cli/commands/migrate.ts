@@ -4,14 +4,18 @@ import { mkdirSync, readdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { type Command, Option } from "commander";
 import {
+  type MigrateAllProgress,
   type MigrationStatus,
   migrate,
+  migrateAll,
   migrationStatus,
   recordMigrations,
   tryMigrations,
 } from "../../migrate/index.ts";
-import { type ConnectionOptions, connectionOptions, withDatabase } from "../connection-options.ts";
-import { CliError, EXIT, type Output } from "../result.ts";
+import { isMain } from "../../model/databases.ts";
+import { type ConnectionOptions, databaseOptions, withDatabase } from "../connection-options.ts";
+import { CliError, EXIT, errorText, type Output } from "../result.ts";
+import { withInterrupt } from "../shutdown.ts";
 import { formatTable } from "../table.ts";
 
 interface MigrateOptions extends ConnectionOptions {
@@ -23,11 +27,15 @@ interface MigrateOptions extends ConnectionOptions {
 interface UpOptions extends MigrateOptions {
   readonly dryRun?: boolean;
   readonly recordOnly?: boolean;
+  readonly all?: boolean;
+  readonly prefix?: string;
 }
 
 const HELP = `
 Migrations are SQL files that are applied once, in the order of their names. Drizzle and Prisma migrations work too:
-balsa migrate up --from drizzle ./drizzle`;
+balsa migrate up --from drizzle ./drizzle
+
+To migrate all named databases: balsa migrate --all [--prefix P]`;
 
 /** The default migration directories of other tools. */
 const TOOLS: { readonly [tool: string]: string } = {
@@ -38,9 +46,13 @@ const TOOLS: { readonly [tool: string]: string } = {
 export function define(migrations: Command, output: Output): void {
   migrations.description("apply SQL migration files, each atomically and exactly once");
   migrations.addHelpText("after", HELP);
+  // `up` is the default only for `balsa migrate --all`, so that `balsa migrate` alone changes nothing.
+  migrations.hook("preSubcommand", ({ args }, command) => {
+    if (args[0] !== command.name() && !args.includes("--all")) migrations.help({ error: true });
+  });
   const add = (name: string, description: string) =>
     migrations
-      .command(name)
+      .command(name, { isDefault: name === "up" })
       .description(description)
       .addOption(
         new Option("--dir <dir>", "directory that contains the migrations")
@@ -56,17 +68,26 @@ export function define(migrations: Command, output: Output): void {
     .action((name: string, { dir }: { readonly dir: string }) => {
       output.out(`${createMigration(dir, name)}\n`);
     });
-  connectionOptions(add("up", "apply all pending migrations"), "for each migration", 60_000)
+  databaseOptions(add("up", "apply all pending migrations"), "for each migration", 60_000)
     .option(...from)
     .option(
       "--dry-run",
       "run the migrations and roll them back; blocks other writes until it finishes",
     )
     .option("--record-only", "record the migrations as applied without running them")
+    .addOption(
+      new Option(
+        "--all",
+        "migrate every database except main, and continue after a failure",
+      ).conflicts(["dryRun", "recordOnly"]),
+    )
+    .option("--prefix <prefix>", "with --all: only the databases whose names begin with this")
     .action(async (options: UpOptions) => {
-      await applyPending(options, output);
+      if (options.all === true) await applyToAll(options, output);
+      else if (options.prefix === undefined) await applyPending(options, output);
+      else throw new CliError(EXIT.usage, "--prefix requires --all");
     });
-  connectionOptions(add("status", "list all migrations"), "for the whole command", 10_000)
+  databaseOptions(add("status", "list all migrations"), "for the whole command", 10_000)
     .option(...from)
     .option("--json", "print the result as JSON")
     .action(async (options: MigrateOptions & { readonly json?: boolean }) => {
@@ -93,6 +114,36 @@ async function applyPending(options: UpOptions, output: Output): Promise<void> {
     return migrate(db, dir, { deadlineMs, onApplied: report("applied") });
   });
   if (names.length === 0) output.out("all migrations are applied\n");
+}
+
+async function applyToAll(options: UpOptions, output: Output): Promise<void> {
+  const { deadlineMs, prefix, database } = options;
+  if (!isMain(database)) {
+    const message = `--all cannot be limited to the database "${database}": remove --database, or the path from the URL`;
+    throw new CliError(EXIT.usage, message);
+  }
+  const dir = folderOf(options);
+  let count = 0;
+  const onProgress = ({ database, migrations, error, done, total }: MigrateAllProgress) => {
+    count = total;
+    for (const name of migrations) output.out(`${database}: ${name}: applied\n`);
+    if (error !== null) output.err(`${database}: ${errorText(error)}\n`);
+    output.progress({ step: "migrating", done, total, unit: "databases" });
+  };
+  const { applied, failed } = await withInterrupt("run the command again to resume", (signal) =>
+    withDatabase(options, (db) =>
+      migrateAll(db.with({ signal }).databases, dir, { prefix, deadlineMs, onProgress }),
+    ),
+  );
+  const current = count - applied.length - failed.length;
+  output.out(
+    `databases: ${applied.length} migrated, ${current} up to date, ${failed.length} failed\n`,
+  );
+  if (failed.length > 0)
+    throw new CliError(
+      EXIT.failed,
+      "some databases are not migrated: fix the errors above, and run the command again",
+    );
 }
 
 /** Returns the migration directory. @throws CliError for an unknown tool */

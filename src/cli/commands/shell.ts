@@ -6,8 +6,9 @@ import { join } from "node:path";
 import { createInterface, type Interface } from "node:readline";
 import type { Command } from "commander";
 import { BalsaError, type ClusterStatus, type Database } from "../../client/index.ts";
+import { isMain } from "../../model/databases.ts";
 import { PRIVATE_FILE } from "../../std/files.ts";
-import { type ConnectionOptions, connectionOptions, withDatabase } from "../connection-options.ts";
+import { type ConnectionOptions, databaseOptions, withDatabase } from "../connection-options.ts";
 import {
   CliError,
   causeOf,
@@ -49,19 +50,20 @@ export function define(command: Command, output: Output, finish: Finish): void {
       "after",
       "\nIf the input is not a terminal, the shell stops with status 1 at the first error.",
     );
-  connectionOptions(command, "for each statement", 60_000);
+  databaseOptions(command, "for each statement", 60_000);
   command.action(async (options: ConnectionOptions) => {
     await withDatabase(options, async (db) => {
       const isInteractive = process.stdin.isTTY === true;
       const shell = new Shell(db, output, isInteractive);
-      if (isInteractive) output.err(greeting(await db.status(), command) + HELP_HINT);
+      if (isInteractive)
+        output.err(greeting(await db.status(), db.databaseName, command) + HELP_HINT);
       finish(isInteractive ? await runInteractive(shell, db) : await runInput(shell));
     });
   });
 }
 
 /** Formats the banner that identifies the cluster and the user. */
-function greeting({ nodes, leader }: ClusterStatus, command: Command): string {
+function greeting({ nodes, leader }: ClusterStatus, database: string, command: Command): string {
   const [status] = nodes.flatMap((node) => node.status ?? []);
   if (status === undefined) {
     const reasons = nodes.map(({ error }) => `${errorText(error)}\n`).join("");
@@ -73,7 +75,8 @@ function greeting({ nodes, leader }: ClusterStatus, command: Command): string {
   const user = caller?.user
     ? `as ${caller.user}, with the role ${caller.role}`
     : "anonymously, with full access";
-  return `Balsa ${version}, cluster ${clusterId ?? "not formed yet"}: ${size}, ${leads}\nConnected ${user}\n`;
+  const to = isMain(database) ? "" : `to database ${database} `;
+  return `Balsa ${version}, cluster ${clusterId ?? "not formed yet"}: ${size}, ${leads}\nConnected ${to}${user}\n`;
 }
 
 async function runInput(shell: Shell): Promise<ExitCode> {

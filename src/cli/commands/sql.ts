@@ -13,7 +13,7 @@ import { splitStatements } from "../../model/tokenizer.ts";
 import type { Value } from "../../model/value.ts";
 import { decodeUtf8 } from "../../std/utf8.ts";
 import { jsonText } from "../cell.ts";
-import { type ConnectionOptions, connectionOptions, withDatabase } from "../connection-options.ts";
+import { type ConnectionOptions, databaseOptions, withDatabase } from "../connection-options.ts";
 import { DAY_MS, parseInteger } from "../options.ts";
 import { isQueryPlan, queryPlanText } from "../query-plan.ts";
 import { CliError, EXIT, type Output } from "../result.ts";
@@ -28,7 +28,7 @@ interface SqlOptions extends ConnectionOptions {
 }
 
 export function define(command: Command, output: Output): void {
-  connectionOptions(command, "for the whole command, with retries", 10_000);
+  databaseOptions(command, "for the whole command, with retries", 10_000);
   command
     .argument(
       "<sql>",

@@ -1,7 +1,8 @@
 /** Administers a cluster's status, membership and leadership. Finds the leader automatically. */
 
+import { databaseNameOf } from "../../model/databases.ts";
 import { BalsaError } from "../../model/errors.ts";
-import type { Setting } from "../../model/settings.ts";
+import { type Setting, settingNameIn } from "../../model/settings.ts";
 import { FIRST_ADMIN, type Role, tokenSetting, userSetting } from "../../model/users.ts";
 import { performance, sleep } from "../../std/timers.ts";
 import { createToken, hashToken } from "../../tls/token.ts";
@@ -86,6 +87,7 @@ export interface ClusterActivity {
 export class ClusterAdmin {
   readonly #endpoints: readonly string[];
   readonly #deadlineMs: number;
+  readonly #database: string;
   #calls: NodeCalls;
   /** Addresses of discovered members. They are kept because the configured endpoints may leave the cluster. */
   readonly #learnt = new Set<string>();
@@ -100,6 +102,7 @@ export class ClusterAdmin {
     const { client, call } = resolveConnectOptions(toConnectOptions(target, options));
     this.#endpoints = client.endpoints;
     this.#deadlineMs = call.deadlineMs;
+    this.#database = databaseNameOf(call);
     this.#calls = new NodeCalls(client.tls);
   }
 
@@ -214,14 +217,16 @@ export class ClusterAdmin {
   }
 
   /**
-   * Sets the SQLite option `foreign_keys` or `recursive_triggers` for the whole cluster, and resolves when it has taken effect.
+   * Sets the SQLite option `foreign_keys` or `recursive_triggers` on all nodes, and resolves when it has taken effect.
+   * It applies to the database in the URL or the `database` option, which is main by default.
    *
-   * @throws BalsaError REFUSED for an unknown setting or value; DEADLINE_EXCEEDED if the change does not commit in time
+   * @throws BalsaError REFUSED for an unknown setting or value; NO_SUCH_DATABASE; DEADLINE_EXCEEDED if the change does not commit
+   *   in time
    * @example
    * await admin.set("recursive_triggers", "on");
    */
   async set(name: string, value: "on" | "off"): Promise<void> {
-    await this.#set({ name, value });
+    await this.#set({ name: settingNameIn(this.#database, name), value });
   }
 
   /**

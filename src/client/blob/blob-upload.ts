@@ -4,6 +4,7 @@
  */
 
 import { createHash, type Hash } from "node:crypto";
+import { checkSameDatabase, databaseNameOf } from "../../model/databases.ts";
 import { BalsaError, SqlError } from "../../model/errors.ts";
 import type { StatementResult } from "../../model/result.ts";
 import type { StatementInput } from "../../model/statement.ts";
@@ -102,8 +103,9 @@ export class StagedBlob {
    * Makes the blob visible, replacing any existing blob with the same name. This happens immediately or, if a transaction is
    * given, when it commits. After a rollback, the blob can be published again.
    *
-   * @throws BalsaError NO_SUCH_BLOB if the blob has expired, or was already published or discarded; or any code of
-   *   `Statement.run`. Without a transaction, `outcome` is `unknown` only if no leader can be reached.
+   * @throws BalsaError NO_SUCH_BLOB if the blob has expired, or was already published or discarded; INVALID_ARGUMENT if `tx`
+   *   is in another database; or any code of `Statement.run`. Without a transaction, `outcome` is `unknown` only if no leader can
+   *   be reached.
    * @example
    * const staged = await db.blob.stage("notes/faro.txt", Buffer.from("Capital of the Algarve"));
    * const { id } = await staged.publish();
@@ -117,6 +119,8 @@ export class StagedBlob {
       });
     }
     this.#client.checkOpen(this.#options);
+    // Another database may have different content with the same id.
+    checkSameDatabase("the staged blob", databaseNameOf(this.#options), tx.databaseName);
     return this.#written(await tx.batch([statement]), 0);
   }
 

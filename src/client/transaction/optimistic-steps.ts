@@ -45,6 +45,8 @@ class Step implements ReplayStep {
 
 export interface OptimisticParts {
   readonly turns: Turns;
+  /** Undefined for main. */
+  readonly database?: string | undefined;
   /** Sends a replay that has no effect, and returns its result. */
   send(batch: Uint8Array): Promise<{ readonly result: Uint8Array }>;
   /** Called when the transaction has failed or must be rerun. */
@@ -126,7 +128,7 @@ export class OptimisticSteps implements TransactionSteps {
   /** Queues behind other transactions at the first new step that is contended. Returns null if no new step is contended. */
   #nextTurn(): ReturnType<Turns["take"]> {
     for (const { batch } of this.#steps.slice(this.#answered)) {
-      const turn = this.#parts.turns.take(batch);
+      const turn = this.#parts.turns.take(batch, this.#parts.database);
       if (turn !== null) return turn;
     }
     return null;
@@ -136,7 +138,7 @@ export class OptimisticSteps implements TransactionSteps {
   failed(error: unknown): void {
     const at = error instanceof BalsaError ? error.facts["step"] : undefined;
     const step = at === undefined ? undefined : this.#steps[Number(at)];
-    if (step !== undefined) this.#parts.turns.conflicted(step.batch);
+    if (step !== undefined) this.#parts.turns.conflicted(step.batch, this.#parts.database);
   }
 
   /** Releases the transactions that are waiting for this one. */

@@ -32,8 +32,8 @@ export async function runTransaction<T>(
   options: ResolvedTransactionOptions,
 ): Promise<T> {
   checkFunction(run);
-  if (options.readOnly) warnInside(client, options.call.consistency);
-  else refuseInside(client, "a transaction");
+  if (options.readOnly) warnInside(client, options.call);
+  else refuseInside(client, "a transaction", options.call);
   const { tracker } = options.call;
   if (tracker === undefined) return runAttempts(client, run, options);
   const deferring: Run<T> = (tx) => tx.exec("PRAGMA defer_foreign_keys = ON").then(() => run(tx));
@@ -185,7 +185,12 @@ async function runOptimistic<T>(
   const { call } = options;
   const send = (batch: Uint8Array) => client.replay(batch, call);
   const shared = share(client, options, ({ onEnd }) => {
-    return new OptimisticSteps({ turns: client.turns, send, onEnd });
+    return new OptimisticSteps({
+      turns: client.turns,
+      database: call.writeOptions?.database,
+      send,
+      onEnd,
+    });
   });
   const { steps } = shared;
   try {

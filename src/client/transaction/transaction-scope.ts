@@ -4,21 +4,30 @@
  */
 
 import { AsyncLocalStorage } from "node:async_hooks";
+import { databaseNameOf } from "../../model/databases.ts";
 import { BalsaError } from "../../model/errors.ts";
 import type { Consistency } from "../../model/statement.ts";
+
+/** The options of a call that may be inside a transaction. */
+type InnerCall = Parameters<typeof databaseNameOf>[0] & { readonly consistency: Consistency };
 
 interface Scope {
   /** The client that owns the transaction, or null if the scope only points to `outer`. */
   readonly client: object | null;
+  readonly database?: string;
   isOpen: boolean;
   outer: Scope | undefined;
 }
 
 const scopes = new AsyncLocalStorage<Scope>();
 
-/** Runs a transaction callback in a scope that belongs to the given client. */
-export async function runInScope<T>(client: object, run: () => Promise<T>): Promise<T> {
-  const scope: Scope = { client, isOpen: true, outer: scopes.getStore() };
+/** Runs a transaction callback in a scope that belongs to the given client and database. */
+export async function runInScope<T>(
+  client: object,
+  database: string,
+  run: () => Promise<T>,
+): Promise<T> {
+  const scope: Scope = { client, database, isOpen: true, outer: scopes.getStore() };
   try {
     return await scopes.run(scope, run);
   } finally {
@@ -49,12 +58,12 @@ export function reserveScope(): () => void {
   };
 }
 
-/** Whether the caller is running inside the callback of one of this client's open read-write transactions. */
-function isInside(client: object): boolean {
+/** Returns the database of this client's open read-write transaction whose callback the caller is running in, or null. */
+function enclosingDatabase(client: object): string | null {
   for (let scope = scopes.getStore(); scope !== undefined; scope = scope.outer) {
-    if (scope.client === client && scope.isOpen) return true;
+    if (scope.client === client && scope.isOpen) return scope.database ?? null;
   }
-  return false;
+  return null;
 }
 
 /** Whether the caller is running inside the callback of an open transaction on any client. */
@@ -64,19 +73,23 @@ export function isInTransaction(): boolean {
 }
 
 /** @throws BalsaError NESTED_CALL if called inside one of this client's transactions */
-export function refuseInside(client: object, what: string): void {
-  if (!isInside(client)) return;
-  const message =
-    `${what} inside db.transaction would cause a deadlock, because it waits for the transaction to end: ` +
-    "use the tx passed to the function";
+export function refuseInside(client: object, what: string, options: InnerCall): void {
+  const database = enclosingDatabase(client);
+  if (database === null) return;
+  const advice =
+    database === databaseNameOf(options)
+      ? "use the tx passed to the function"
+      : "all databases share one writer, so write to the other database before or after the transaction";
+  const message = `${what} inside db.transaction would cause a deadlock, because it waits for the transaction to end: ${advice}`;
   throw new BalsaError("NESTED_CALL", message);
 }
 
 const warned = new WeakSet<object>();
 
-/** Emits a process warning on the first read through `db` inside a transaction. Stale reads are exempt. */
-export function warnInside(client: object, consistency: Consistency): void {
-  if (consistency === "stale" || warned.has(client) || !isInside(client)) return;
+/** Emits a process warning on the first read through `db` inside a transaction. Stale reads and other databases are exempt. */
+export function warnInside(client: object, options: InnerCall): void {
+  if (options.consistency === "stale" || warned.has(client)) return;
+  if (enclosingDatabase(client) !== databaseNameOf(options)) return;
   warned.add(client);
   const message =
     "a read through db inside db.transaction does not see what the transaction has written: use the tx that the function " +

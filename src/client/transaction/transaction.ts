@@ -1,5 +1,6 @@
 /** The interactive transaction that `db.transaction` passes to its function. Each call is a step, and steps run in order. */
 
+import { databaseNameOf } from "../../model/databases.ts";
 import { BalsaError, SqlError, withSql } from "../../model/errors.ts";
 import { type ExecResult, emptyResult, type StatementResult } from "../../model/result.ts";
 import type { StatementInput } from "../../model/statement.ts";
@@ -59,6 +60,11 @@ export class Transaction {
   /** Which node is running the transaction and how fresh its reads are. `node` is 0 until a node has opened the transaction. */
   get served(): Served {
     return this.#shared.steps.served;
+  }
+
+  /** The name of the database that the transaction runs in. */
+  get databaseName(): string {
+    return databaseNameOf(this.#shared.options.call);
   }
 
   /**
@@ -190,7 +196,9 @@ export class Transaction {
     const { client, options } = this.#shared;
     const call = async (): Promise<T> => run(this);
     try {
-      const result = await (options.readOnly ? call() : runInScope(client, call));
+      const result = await (options.readOnly
+        ? call()
+        : runInScope(client, this.databaseName, call));
       if (!this.#isNesting) {
         await this.#savepoints.end("release");
         return result;
@@ -207,7 +215,7 @@ export class Transaction {
     run: (observed?: ObservedCall) => Promise<T>,
   ): Promise<T> {
     if (!hasSubscribers()) return run();
-    const observed = new ObservedCall(method, statements, this.#observed);
+    const observed = new ObservedCall(method, statements, this.databaseName, this.#observed);
     return observed.observe(() => run(observed));
   }
 

@@ -4,6 +4,7 @@
  * clients can still conflict.
  */
 
+import { MAIN } from "../../model/databases.ts";
 import { asBuffer } from "../../std/bytes.ts";
 import { clearTimeout, performance, setTimeout } from "../../std/timers.ts";
 import { splitBatch } from "../../wire/statement-codec.ts";
@@ -24,12 +25,12 @@ interface Contended {
 }
 
 export class Turns {
-  /** See keyOf. */
+  /** Keyed by database and `keyOf`. */
   readonly #contended = new Map<string, Contended>();
 
   /** Marks a step as contended because its result changed while its transaction was open. */
-  conflicted(batch: Uint8Array): void {
-    const key = keyOf(batch);
+  conflicted(batch: Uint8Array, database = MAIN): void {
+    const key = `${database} ${keyOf(batch)}`;
     const untilMs = performance.now() + CONTENDED_MS;
     const known = this.#contended.get(key);
     if (this.#contended.size >= STEPS_MAX) this.#removeExpired();
@@ -52,9 +53,9 @@ export class Turns {
    *
    * @returns null if the step is not contended
    */
-  take(batch: Uint8Array): Promise<EndTurn> | null {
+  take(batch: Uint8Array, database = MAIN): Promise<EndTurn> | null {
     if (this.#contended.size === 0) return null;
-    const key = keyOf(batch);
+    const key = `${database} ${keyOf(batch)}`;
     const step = this.#contended.get(key);
     if (step === undefined) return null;
     const end = (): void => {

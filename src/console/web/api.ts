@@ -9,6 +9,9 @@ export const TOKEN_KEY = "balsa.token";
 /** Dispatched on `window` when the server asks for a token. */
 export const UNAUTHENTICATED = "balsa:unauthenticated";
 
+/** The database in the page's URL. Choosing another one loads the page again, so no result or request can outlive the choice. */
+export const DATABASE = new URLSearchParams(location.search).get("database") ?? "main";
+
 /** A live query fails if the server sends nothing for this long. */
 const SILENCE_MS_MAX = 10_000;
 
@@ -30,7 +33,7 @@ async function post(name: keyof Calls, request: object, signal: AbortSignal | nu
   const token = sessionStorage.getItem(TOKEN_KEY);
   const headers = new Headers({ "content-type": "application/json" });
   if (token !== null) headers.set("authorization", `Bearer ${token}`);
-  const body = JSON.stringify(request);
+  const body = JSON.stringify({ ...request, database: DATABASE });
   const response = await fetch(`api/${name}`, { method: "POST", headers, body, signal });
   if (response.ok) return response;
   const facts: ConsoleError | undefined = (await response.json()).error;

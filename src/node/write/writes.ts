@@ -1,6 +1,8 @@
 /** The entry point for writes and interactive transactions: checks limits, sets deadlines and queues them for the writer. */
 
+import { isMain } from "../../model/databases.ts";
 import type { Failure } from "../../model/errors.ts";
+import { parseSettingName } from "../../model/settings.ts";
 import type { Readers } from "../../ports/engine.ts";
 import type { Environment } from "../../ports/environment.ts";
 import type {
@@ -67,11 +69,13 @@ export class Writes {
     return request;
   }
 
-  /** Changes a cluster setting. The caller must have checked that this node is the leader. */
-  set({ name, value, timeoutMs, user, token }: SetCall, sink: ExecuteSink): void {
+  /** Changes a setting. The caller must have checked that this node is the leader. */
+  set({ name: fullName, value, timeoutMs, user, token }: SetCall, sink: ExecuteSink): void {
+    const { database, name } = parseSettingName(fullName);
+    const writeOptions = isMain(database) ? undefined : { database };
     const noSession = { session: 0, sequence: 0, acknowledgedThrough: 0 };
     const action = { kind: "setting", setting: { name, value } } as const;
-    const call = { ...noSession, action, timeoutMs, user, token };
+    const call = { ...noSession, action, timeoutMs, user, token, writeOptions };
     const deadlineAtMs = this.#deadlineAtMs(timeoutMs);
     const request = new WriteRequest(this.#newId(), call, deadlineAtMs, sink, NO_OWNER);
     request.startedAtMs = this.#parts.metrics.nowMs();

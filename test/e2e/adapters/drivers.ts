@@ -34,7 +34,7 @@ export interface Pair {
   /** Parameters that the client library converts before they reach Balsa. */
   readonly unsendable?: readonly unknown[];
   original(file: string): Driver | Promise<Driver>;
-  balsa(endpoints: readonly string[]): Driver | Promise<Driver>;
+  balsa(endpoints: readonly string[], database?: string): Driver | Promise<Driver>;
 }
 
 /** Installs the original drivers that this project does not depend on, and returns a `require` for them. */
@@ -143,7 +143,7 @@ function prismaPair(name: string, options: PrismaBalsaOptions): Pair {
       const { PrismaBetterSqlite3 } = (await originals())("@prisma/adapter-better-sqlite3");
       return onPrisma(new PrismaBetterSqlite3({ url }, options));
     },
-    balsa: (endpoints) => onPrisma(new PrismaBalsa({ endpoints }, options)),
+    balsa: (endpoints, database) => onPrisma(new PrismaBalsa({ endpoints, database }, options)),
   };
 }
 
@@ -212,12 +212,14 @@ export const PAIRS: readonly Pair[] = [
   {
     name: "balsa/knex",
     original: (filename) => onKnex({ client: "better-sqlite3", connection: { filename } }),
-    balsa: (endpoints) => onKnex({ client: knexClient(connect({ endpoints })) }),
+    balsa: (endpoints, database) =>
+      onKnex({ client: knexClient(connect({ endpoints, database })) }),
   },
   {
     name: "balsa/kysely",
     original: (file) => onKysely(new SqliteDialect({ database: new Sqlite(file) })),
-    balsa: (endpoints) => onKysely(new BalsaDialect({ database: connect({ endpoints }) })),
+    balsa: (endpoints, database) =>
+      onKysely(new BalsaDialect({ database: connect({ endpoints, database }) })),
   },
   {
     name: "balsa/drizzle",
@@ -229,8 +231,8 @@ export const PAIRS: readonly Pair[] = [
         });
       return onDrizzle(orm, transaction, () => orm.$client.close());
     },
-    balsa(endpoints) {
-      const orm = drizzle(connect({ endpoints }));
+    balsa(endpoints, database) {
+      const orm = drizzle(connect({ endpoints, database }));
       const transaction = (queries: SQL[]) =>
         orm.transaction(async (tx) => {
           for (const query of queries) await tx.run(query);
@@ -243,21 +245,22 @@ export const PAIRS: readonly Pair[] = [
   {
     name: "balsa/sqlite3",
     original: async (file) => onSqlite3((await originals())("sqlite3"), file),
-    balsa(endpoints) {
-      sqlite3.useCluster("app.db", { endpoints });
+    balsa(endpoints, database) {
+      sqlite3.useCluster("app.db", { endpoints, database });
       return onSqlite3(sqlite3, "app.db");
     },
   },
   {
     name: "balsa/typeorm",
     original: (database) => onTypeorm(new DataSource({ type: "better-sqlite3", database })),
-    balsa: (endpoints) => onTypeorm(new BalsaDataSource({ endpoints })),
+    balsa: (endpoints, database) => onTypeorm(new BalsaDataSource({ endpoints, database })),
   },
   {
     name: "libSQL's client",
     // The client sends -0 as 0 and booleans as INTEGER to any server, but binds them as REAL on a local file.
     unsendable: [-0, true, false],
     original: (file) => onLibsql(`file:${file}`),
-    balsa: ([endpoint]) => onLibsql(`http://${endpoint}`),
+    balsa: ([endpoint], database) =>
+      onLibsql(`http://${endpoint}${database ? `/db/${database}/` : ""}`),
   },
 ];

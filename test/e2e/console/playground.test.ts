@@ -63,6 +63,27 @@ describe("the console of balsa cluster", { tags: ["chromium"] }, () => {
     expect(faults).toEqual([]);
   });
 
+  test("the database choice appears with the first named database, and applies to all pages", async () => {
+    const choice = page.getByRole("combobox", { name: "Database" });
+    await visit(page, "SQL");
+    await runSql(page, "SELECT 'ready'");
+    await page.getByRole("cell", { name: "ready" }).waitFor();
+    expect(await choice.count()).toBe(0);
+    await db.databases.create("acme");
+    await visit(page, "Tables");
+    await choice.fill("acme");
+    await press(page, "Open");
+    await page.getByText("acme", { exact: true }).waitFor();
+    await visit(page, "SQL");
+    await runSql(page, "CREATE TABLE invoice AS SELECT 'paid' AS state");
+    const tables = db.database("acme").prepare("SELECT name FROM sqlite_schema");
+    await expect.poll(() => tables.all()).toEqual([{ name: "invoice" }]);
+    await visit(page, "Tables");
+    await shows(page, "invoice", "paid");
+    expect(await violations(page)).toEqual([]);
+    await db.databases.drop("acme");
+  });
+
   test("the package has the licenses of the bundled libraries", async () => {
     const text = await (await fetch(`${playground.url}licenses.txt`)).text();
     for (const name of ["preact", "uplot", "@codemirror/view"])

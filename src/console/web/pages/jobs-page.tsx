@@ -4,6 +4,7 @@ import { useRef, useState } from "preact/hooks";
 import type { ConsoleJob, ConsoleJobState, ConsoleJobs, JobsRequest } from "../../protocol.ts";
 import { callOnce } from "../api.ts";
 import { useCall } from "../hooks.ts";
+import { DatabaseChoice } from "../sql/database-choice.tsx";
 import { Pager, shorten, usePages } from "../sql/grid.tsx";
 import { Action } from "../ui/action.tsx";
 import { capitalize, formatCount, formatDate } from "../ui/format.ts";
@@ -54,7 +55,9 @@ export function JobsPage() {
   const last = loaded.data?.hasMore ? loaded.data.jobs.at(-1) : undefined;
   return (
     <>
-      <PageTitle title="Jobs" />
+      <PageTitle title="Jobs">
+        <DatabaseChoice />
+      </PageTitle>
       {counts.current.length > 0 && <Counts counts={counts.current} show={show} />}
       <Card title="Recent jobs" tools={tools}>
         <Await of={loaded}>

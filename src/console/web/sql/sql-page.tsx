@@ -6,6 +6,7 @@ import { call, callOnce, watch } from "../api.ts";
 import { useCall, useIsVisible, useRefusal } from "../hooks.ts";
 import { Icon } from "../ui/icon.tsx";
 import { Badge, PageTitle } from "../ui/layout.tsx";
+import { DatabaseChoice } from "./database-choice.tsx";
 import { Editor } from "./editor.tsx";
 import { type SqlOutput, SqlOutputCard } from "./output.tsx";
 
@@ -88,7 +89,10 @@ export function SqlPage({ isShown }: { isShown: boolean }) {
   const onRun = () => run(isLive ? "live" : "run", request);
   return (
     <div class="stack" hidden={!isShown}>
-      <PageTitle title="SQL">{isReadOnly && <Badge tone="neutral">Read-only</Badge>}</PageTitle>
+      <PageTitle title="SQL">
+        {isReadOnly && <Badge tone="neutral">Read-only</Badge>}
+        {isShown && <DatabaseChoice />}
+      </PageTitle>
       <div class="card">
         <Editor text={draft.text} schema={schema} onChange={onChange} onRun={onRun} />
         <footer>

@@ -7,13 +7,16 @@ import { plural } from "../ui/format.ts";
 import { Icon } from "../ui/icon.tsx";
 import { Await, Badge, Card, Empty, PageTitle } from "../ui/layout.tsx";
 import { CsvButton } from "./csv-button.tsx";
+import { DatabaseChoice } from "./database-choice.tsx";
 import { Grid, Pager, rangeText, rowsPerPage, usePages } from "./grid.tsx";
 
 export function TablesPage() {
   const schema = useCall("schema", {});
   return (
     <>
-      <PageTitle title="Tables" />
+      <PageTitle title="Tables">
+        <DatabaseChoice />
+      </PageTitle>
       <Await of={schema}>{({ tables }) => <Browser tables={tables} />}</Await>
     </>
   );

@@ -1,0 +1,56 @@
+/** `balsa database`: creates, lists and drops the named databases of a cluster. */
+
+import type { Command } from "commander";
+import { checkDatabaseName } from "../../model/databases.ts";
+import { confirm } from "../confirm.ts";
+import { type ConnectionOptions, connectionOptions, withDatabase } from "../connection-options.ts";
+import type { Output } from "../result.ts";
+
+interface ListOptions extends ConnectionOptions {
+  readonly prefix?: string;
+  readonly json?: boolean;
+}
+
+interface DropOptions extends ConnectionOptions {
+  readonly yes?: boolean;
+}
+
+export function define(databases: Command, output: Output): void {
+  databases.description("create, list and drop named databases (docs/guides/databases.md)");
+  const add = (name: string, description: string): Command =>
+    connectionOptions(databases.command(name).description(description), "for each request", 10_000);
+  add("create", "create an empty database")
+    .argument("<name>", 'up to 63 lowercase letters, digits, "_" and "-"')
+    .action((name, options) => create(name, options, output));
+  add("list", "list the databases other than main")
+    .option("--prefix <prefix>", "list only the names that begin with this")
+    .option("--json", "print one JSON object for each database")
+    .action((options) => list(options, output));
+  add("drop", "delete a database with all its data, after asking")
+    .argument("<name>", "database to delete")
+    .option("--yes", "do not ask")
+    .action((name, options) => drop(name, options, output));
+}
+
+async function create(name: string, options: ConnectionOptions, output: Output): Promise<void> {
+  await withDatabase(options, (db) => db.databases.create(name));
+  output.out(`created database ${name}\n`);
+}
+
+async function list({ prefix, json, ...options }: ListOptions, output: Output): Promise<void> {
+  const names = await withDatabase(options, (db) => db.databases.list({ prefix }));
+  output.out(names.map((name) => `${json === true ? JSON.stringify({ name }) : name}\n`).join(""));
+}
+
+async function drop(name: string, options: DropOptions, output: Output): Promise<void> {
+  checkDatabaseName(name);
+  await withDatabase(options, async (db) => {
+    if (options.yes !== true) {
+      // An unknown name is reported before the question.
+      await db.database(name).ready();
+      await confirm(`this deletes the database ${name} with all its data`, name, output);
+    }
+    await db.databases.drop(name);
+  });
+  output.out(`dropped database ${name}\n`);
+}

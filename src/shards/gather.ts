@@ -1,0 +1,152 @@
+/** Runs a query across databases by copying rows from each into a local SQLite file. There is no query planner. */
+
+import type { Database, Databases } from "../client/index.ts";
+import { invalid } from "../client/options.ts";
+import { routeOf } from "../client/sql-text.ts";
+import { openerOf } from "../client/to-database.ts";
+import { MAIN } from "../model/databases.ts";
+import { BalsaError, SqlError, toError, toFailure } from "../model/errors.ts";
+import { checkNames } from "../model/option-names.ts";
+import type { StatementInput } from "../model/statement.ts";
+import type { IntegerMode, Row, Value } from "../model/value.ts";
+import { toInteger } from "../wire/value-codec.ts";
+import { GatheredRows } from "./gather-client.ts";
+
+/** Options for `gather`. A query is SQL text, or `{ sql, args }`. */
+export interface GatherOptions {
+  /** The query that runs on every database, by the name of the table that receives its rows. */
+  readonly tables: { readonly [name: string]: string | StatementInput };
+  /** The query that runs on those tables. Each has the additional column `database`, which names the source of the row. */
+  readonly sql: string | StatementInput;
+  /** Reads only the databases whose names begin with this. */
+  readonly prefix?: string | undefined;
+  /** Aborting this signal makes the call fail with CANCELLED. */
+  readonly signal?: AbortSignal | undefined;
+}
+
+type Table = readonly [name: string, query: StatementInput];
+
+/** How many databases are read at once. */
+const CONCURRENCY = 16;
+/** A stream of rows is stored in parts of about this size. */
+const PART_BYTES = 256 * 1024;
+
+/**
+ * Queries all named databases at once, and returns the rows of `sql`. It does not read main.
+ *
+ * Each database is read from one snapshot, with the options of the view that `databases` came from. There is no common snapshot.
+ * The rows are stored in a temporary file, and `sql` runs on a worker thread. Values keep their storage class, but columns lose
+ * their affinity and collation.
+ *
+ * @param databases `db.databases`
+ * @throws SqlError or BalsaError if any read fails, with the name of the database in `facts.database`; SqlError if `sql` fails
+ * @throws BalsaError INVALID_ARGUMENT if a query writes, or its columns differ between databases; NO_SUCH_DATABASE if no name
+ *   begins with `prefix`
+ * @example
+ * const rows = await gather(db.databases, {
+ *   prefix: "tenant-",
+ *   tables: { sales: "SELECT country, total(price) AS amount, count(price) AS n FROM orders GROUP BY 1" },
+ *   sql: "SELECT country, sum(amount) / sum(n) AS average FROM sales GROUP BY 1",
+ * });
+ */
+export async function gather<R extends object = Row>(
+  databases: Databases,
+  options: GatherOptions,
+): Promise<R[]> {
+  const open = openerOf(databases, "gather(db.databases, { tables, sql })");
+  checkNames("gather", options, ["tables", "sql", "prefix", "signal"]);
+  const { prefix, signal } = options;
+  const tables = tablesOf(options.tables);
+  const query = queryOf("sql", options.sql);
+  const names = await databases.list({ prefix, signal });
+  const gathered = new GatheredRows(signal);
+  const waiting = names.values();
+  const copyAll = async () => {
+    for (const name of waiting) {
+      if (gathered.isClosed) return;
+      const db = open(name).with({ signal, raw: true, integers: "bigint" });
+      await copy(db, tables, gathered).catch((error: unknown) => {
+        if (!isDropped(error)) throw inDatabase(name, error);
+      });
+    }
+  };
+  try {
+    await Promise.all(Array.from({ length: CONCURRENCY }, copyAll));
+    if (gathered.isEmpty) {
+      const which = prefix ? `database whose name begins with "${prefix}"` : "named database";
+      throw new BalsaError("NO_SUCH_DATABASE", `there is no ${which} to gather rows from`);
+    }
+    const { integers } = open(MAIN);
+    // The caller declares the type of the rows; it is not checked.
+    return (await gathered.query(query)).map((row) => toRow(row, integers)) as R[];
+  } finally {
+    gathered.close();
+  }
+}
+
+/** Copies the rows of one database. Only a single query can be streamed, because several need a transaction. */
+async function copy(db: Database, tables: readonly Table[], gathered: GatheredRows): Promise<void> {
+  const database = db.databaseName;
+  const [only, ...others] = tables;
+  if (only === undefined || others.length > 0) {
+    const queries = tables.map(([, query]) => query);
+    const results = await db.transaction(
+      (tx) => Promise.all(queries.map(({ sql, args = [] }) => tx.prepare(sql).raw().query(args))),
+      { readOnly: true },
+    );
+    for (const [at, { columns, rows }] of results.entries())
+      await gathered.add({ database, table: tables[at]?.[0] ?? "", columns, rows });
+    return;
+  }
+  const [table, { sql, args = [] }] = only;
+  const source = db.prepare(sql).raw().iterate(args);
+  let [rows, bytes]: [Value[][], number] = [[], 0];
+  for await (const row of source) {
+    rows.push(row);
+    for (const value of row) bytes += sizeOf(value);
+    if (bytes < PART_BYTES) continue;
+    await gathered.add({ database, table, columns: source.columns, rows });
+    [rows, bytes] = [[], 0];
+  }
+  await gathered.add({ database, table, columns: source.columns, rows });
+}
+
+function sizeOf(value: Value): number {
+  return 8 + (typeof value === "string" || value instanceof Uint8Array ? value.length : 0);
+}
+
+/** Whether the database was dropped after it was listed. A read can fail in this way only before its first row. */
+function isDropped(error: unknown): boolean {
+  return error instanceof BalsaError && error.code === "NO_SUCH_DATABASE";
+}
+
+function inDatabase(database: string, error: unknown): unknown {
+  if (!(error instanceof SqlError || error instanceof BalsaError)) return error;
+  const message = `database "${database}": ${error.message}`;
+  return toError({ ...toFailure(error), message, facts: { ...error.facts, database } });
+}
+
+function tablesOf(given: GatherOptions["tables"]): Table[] {
+  const isObject = typeof given === "object" && given !== null && !Array.isArray(given);
+  const tables = Object.entries(isObject ? given : {});
+  if (tables.length === 0)
+    throw invalid("tables", 'must name at least one query, as in { city: "SELECT * FROM city" }');
+  return tables.map(([name, query]) => [name, queryOf(`tables.${name}`, query)]);
+}
+
+function queryOf(option: string, given: string | StatementInput): StatementInput {
+  const query = typeof given === "string" ? { sql: given } : given;
+  if (typeof query?.sql !== "string") throw invalid(option, "must be SQL text or { sql, args }");
+  if (routeOf(query.sql) !== "read") throw invalid(option, "must be a query that does not write");
+  return query;
+}
+
+/** Converts a row from the thread, whose integers are all bigints and whose blobs are no longer Buffers. */
+function toRow(row: Row, integers: IntegerMode): Row {
+  const convert = (value: Value): Value => {
+    if (value instanceof Uint8Array) return Buffer.from(value);
+    if (typeof value !== "bigint") return value;
+    return toInteger(Number.isSafeInteger(Number(value)) ? Number(value) : value, integers);
+  };
+  return Object.fromEntries(Object.entries(row).map(([name, value]) => [name, convert(value)]));
+}

@@ -1,0 +1,116 @@
+/** `balsa database`, and the other commands with `--database`. */
+
+import { mkdirSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
+import type { Database } from "../../../src/client/index.ts";
+import { Jobs } from "../../../src/jobs/index.ts";
+import { TestCluster } from "../../../src/testing/cluster.ts";
+import { balsa, killAll, MAIN, RunningCommand } from "../../cli/command.ts";
+import { Terminal } from "../../cli/terminal.ts";
+
+let cluster: TestCluster;
+let db: Database;
+
+beforeAll(async () => {
+  cluster = await TestCluster.start({ nodes: 1 });
+  db = cluster.connect({ deadlineMs: 60_000 });
+});
+beforeEach(async () => {
+  await cluster.reset();
+  await db.databases.create("acme");
+});
+afterAll(async () => {
+  killAll();
+  await cluster.stop();
+});
+
+const run = (...argv: string[]) => balsa(...argv, "--url", cluster.url);
+
+function fileWith(name: string, text: string): string {
+  const path = join(cluster.dir, name);
+  mkdirSync(join(path, ".."), { recursive: true });
+  writeFileSync(path, text);
+  return path;
+}
+
+test("each command acts on the database in --database or in the URL, and not on main", async () => {
+  const acme = db.database("acme");
+  const inAcme = async (...argv: string[]) => {
+    const done = await run(...argv, "--database", "acme");
+    expect(done).toMatchObject({ code: 0 });
+    return done.out;
+  };
+  fileWith("one/0001_t.sql", "CREATE TABLE t (n)");
+  await inAcme("migrate", "up", "--dir", join(cluster.dir, "one"));
+  await inAcme("sql", "INSERT INTO t VALUES (1)");
+  await inAcme("load", fileWith("dump.sql", "INSERT INTO t VALUES (2);"));
+  const shell = new RunningCommand(["shell", "--url", `${cluster.url}/acme`], "pipe");
+  shell.child.stdin?.end("BEGIN; INSERT INTO t VALUES (3); COMMIT;\n");
+  expect(await shell.ended).toMatchObject({ code: 0 });
+  await acme.blob.write("logo", Buffer.of(1));
+  await new Jobs(acme).add("mail", null);
+  expect(await inAcme("blob", "list")).toContain("logo");
+  expect(await inAcme("jobs", "list")).toContain("mail");
+  expect(await acme.sql`SELECT n FROM t`.raw()).toEqual([[1], [2], [3]]);
+  expect(await db.sql`SELECT name FROM sqlite_schema`).toEqual([]);
+});
+
+test("balsa setting changes and shows the setting of one database", async () => {
+  const out = "foreign_keys is off in database acme on all nodes\n";
+  expect(await run("setting", "foreign_keys", "off", "--database", "acme")).toMatchObject({
+    code: 0,
+    out,
+  });
+  expect((await run("setting", "foreign_keys", "--database", "acme")).out).toBe(out);
+  expect((await run("setting", "foreign_keys")).out).toBe("foreign_keys is on on all nodes\n");
+  const orphan =
+    "CREATE TABLE t (id INTEGER PRIMARY KEY, parent REFERENCES t); INSERT INTO t VALUES (1, 2)";
+  await db.database("acme").exec(orphan);
+  await expect(db.exec(orphan)).rejects.toThrow("FOREIGN KEY");
+  const unknown = await run("setting", "foreign_keys", "off", "--database", "beta");
+  expect(unknown).toMatchObject({ code: 1, err: expect.stringContaining("NO_SUCH_DATABASE") });
+  const user = await run("setting", "user.ana", "off", "--database", "acme");
+  expect(user).toMatchObject({ code: 1, err: expect.stringContaining("whole cluster") });
+});
+
+test("balsa database drop deletes nothing until the user has typed the name", async () => {
+  expect(await run("database", "drop", "acme")).toMatchObject({
+    code: 2,
+    err: expect.stringContaining("--yes"),
+  });
+  const answer = async (text: string) => {
+    const terminal = new Terminal([process.execPath, MAIN, "database", "drop", "acme"], {
+      BALSA_URL: cluster.url,
+    });
+    await terminal.shows(/Type acme to confirm: /);
+    terminal.type(text);
+    return [await terminal.ended, await db.databases.list()];
+  };
+  expect(await answer("y\n")).toEqual([1, ["acme"]]);
+  expect(await answer("\x04")).toEqual([1, ["acme"]]);
+  expect(await answer("acme\n")).toEqual([0, []]);
+});
+
+test("balsa migrate --all lists the databases that fail, and resumes", async () => {
+  for (const name of ["t-a", "t-b"]) await db.databases.create(name);
+  await db.database("t-a").exec("CREATE TABLE t (old)");
+  fileWith("all/0001_t.sql", "CREATE TABLE t (n)");
+  const flags = ["--all", "--prefix", "t-", "--dir", join(cluster.dir, "all")];
+  expect(await run("migrate", ...flags)).toEqual({
+    code: 1,
+    out: "t-b: 0001_t: applied\ndatabases: 1 migrated, 0 up to date, 1 failed\n",
+    err: expect.stringMatching(
+      /^t-a: SQLITE_ERROR: .*0001_t.sql:1: table t already exists\n.*run the command again/,
+    ),
+  });
+  await db.database("t-a").exec("DROP TABLE t");
+  expect(await run("migrate", "up", ...flags)).toEqual({
+    code: 0,
+    out: "t-a: 0001_t: applied\ndatabases: 1 migrated, 1 up to date, 0 failed\n",
+    err: "",
+  });
+  expect((await run("database", "list", "--prefix", "t-", "--json")).out).toBe(
+    '{"name":"t-a"}\n{"name":"t-b"}\n',
+  );
+});
