@@ -13,6 +13,7 @@ import { toConnectOptions } from "../client/url.ts";
 import { isMain } from "../model/databases.ts";
 import {
   DAY_MS,
+  databaseOption,
   parseEndpoints,
   parseInteger,
   shellWord,
@@ -62,10 +63,7 @@ export function connectionOptions(command: Command, limits: string, deadlineMs: 
  * environment variable, because those commands would ignore it.
  */
 export function databaseOptions(command: Command, limits: string, deadlineMs: number): Command {
-  return connectionOptions(command, limits, deadlineMs).option(
-    "--database <name>",
-    "database to use, as in the path of the URL (default: main)",
-  );
+  return connectionOptions(command, limits, deadlineMs).addOption(databaseOption());
 }
 
 /**

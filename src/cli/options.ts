@@ -21,10 +21,10 @@ export function acceptOption(): Option {
 }
 
 export function databaseOption(): Option {
-  return new Option("--database <name>", "a named database to use instead of main").argParser(parseDatabase);
+  return new Option("--database <name>", "database to use (default: main)").argParser(parseDatabase);
 }
 
-export function parseDatabase(text: string): string {
+function parseDatabase(text: string): string {
   try {
     return checkDatabaseName(text);
   } catch (error) {

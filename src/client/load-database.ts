@@ -55,10 +55,7 @@ export async function loadDatabase(
     await run(`CREATE TABLE ${STAGING_TABLE} (data BLOB NOT NULL)`);
     let digest = createHash("sha256");
     await read(async (part, offset, bytes) => {
-      if (bytes > LOAD_BYTES_MAX) {
-        const advice = "start a cluster from the file instead, with balsa import";
-        throw limitExceeded("loadBytes", LOAD_BYTES_MAX, `a file of ${bytes} bytes`, advice);
-      }
+      checkLoadSize(bytes);
       if (offset === 0) {
         digest = createHash("sha256");
         await run(`DELETE FROM ${STAGING_TABLE}`);
@@ -73,6 +70,13 @@ export async function loadDatabase(
     await drop(staging);
     throw error;
   }
+}
+
+/** @throws BalsaError LIMIT_EXCEEDED */
+export function checkLoadSize(bytes: number): void {
+  if (bytes <= LOAD_BYTES_MAX) return;
+  const advice = "start a cluster from it instead, with balsa import";
+  throw limitExceeded("loadBytes", LOAD_BYTES_MAX, `a file of ${bytes} bytes`, advice);
 }
 
 function isAbandoned(name: string): boolean {

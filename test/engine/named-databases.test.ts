@@ -2,84 +2,26 @@
 
 import { readdirSync, rmSync, writeFileSync } from "node:fs";
 import Database from "better-sqlite3";
-import { describe, expect, onTestFinished, test, vi } from "vitest";
-import { readContent } from "../../src/engine/content/content-digest.ts";
+import { describe, expect, test } from "vitest";
 import { withDatabaseFile } from "../../src/engine/database-file.ts";
 import { FileChanged } from "../../src/engine/engine-fault.ts";
-import { DatabaseReaders } from "../../src/engine/query/database-readers.ts";
-import { Catalog, namedDirectory, namedPath } from "../../src/engine/state-machine/catalog.ts";
-import { MetaTable } from "../../src/engine/state-machine/meta-table.ts";
+import { namedDirectory } from "../../src/engine/state-machine/catalog.ts";
 import type { StateMachine } from "../../src/engine/state-machine/state-machine.ts";
 import { tableKey } from "../../src/model/databases.ts";
 import type { Entry } from "../../src/raft/entry.ts";
-import { encodeCatalogChange } from "../../src/wire/catalog-codec.ts";
 import { OpenSessionResponseCodec } from "../../src/wire/generated/codecs.ts";
 import { decodeCommand, encodeNodeAction } from "../../src/wire/log-codec.ts";
-import { decodeRowChunk } from "../../src/wire/result-codec.ts";
-import { encodeBatch, encodeStatement } from "../../src/wire/statement-codec.ts";
+import { encodeBatch } from "../../src/wire/statement-codec.ts";
 import { cases, seed } from "../support/cases.ts";
 import { randomOf } from "../support/random.ts";
 import {
   failureOf,
   freshPath,
   openCore,
-  type Request,
   TestLeader,
 } from "./support/engine-harness.ts";
-
-const on = (database: string, more: Request = {}): Request => ({
-  ...more,
-  writeOptions: { database },
-});
-
-function change(leader: TestLeader, verb: "create" | "drop", name: string, request: Request = {}) {
-  return leader.execute(encodeCatalogChange({ verb, name }), request);
-}
-
-/** Creates a leader whose databases each have a table `t`. */
-function leaderWith(...names: string[]): TestLeader {
-  const leader = new TestLeader();
-  for (const name of names) {
-    if (name !== "main") change(leader, "create", name);
-    leader.script("CREATE TABLE t (n UNIQUE)", on(name));
-  }
-  leader.commit();
-  return leader;
-}
-
-function catalogOf(path: string) {
-  return withDatabaseFile(path, { readonly: true }, (database) => new Catalog(database).all());
-}
-
-/** Returns the path of each database by name. */
-function filesOf(path: string): Map<string, string> {
-  return new Map([
-    ["main", path],
-    ...catalogOf(path).map(({ name, id }) => [name, namedPath(path, id)] as const),
-  ]);
-}
-
-/** Returns the digests of the data and the sessions of all databases. */
-function contentsOf(path: string) {
-  return [...filesOf(path)].map(([name, file]) =>
-    withDatabaseFile(file, { readonly: true }, (database) => ({
-      name,
-      digest: readContent(database).digest,
-      sessions: database.prepare("SELECT * FROM balsa_session").all(),
-    })),
-  );
-}
-
-function readersOf(path: string, openMax?: number) {
-  const readers = new DatabaseReaders({ path, openMax });
-  onTestFinished(() => readers.close());
-  const read = (database: string, sql = "SELECT n FROM t ORDER BY n") =>
-    decodeRowChunk(
-      readers.start(encodeStatement({ sql, args: [] }), database).bytes,
-      "auto",
-    ).rows.flat();
-  return { readers, read };
-}
+import { catalogOf } from "../../src/engine/snapshot/pack.ts";
+import { change, contentsOf, crashAtCommit, filesOf, leaderWith, on, readersOf } from "./support/named-harness.ts";
 
 /** Returns a function that puts the file back into its current state. */
 function saved(file: string): () => void {
@@ -88,20 +30,6 @@ function saved(file: string): () => void {
     for (const suffix of ["-wal", "-shm"]) rmSync(file + suffix, { force: true });
     writeFileSync(file, bytes);
   };
-}
-
-/** Makes the given one of the following SQLite commits fail, as if the writer had died just before it. */
-function crashAtCommit(count: number): () => void {
-  const { commit } = MetaTable.prototype;
-  const spy = vi.spyOn(MetaTable.prototype, "commit").mockImplementation(function (
-    this: MetaTable,
-    ...args
-  ) {
-    if (spy.mock.calls.length === count) throw new Error("crashed");
-    commit.apply(this, args);
-  });
-  onTestFinished(() => spy.mockRestore());
-  return () => spy.mockRestore();
 }
 
 /** Recovers as a node does, `size` entries at a time. The log has lost its entries up to `base`. */

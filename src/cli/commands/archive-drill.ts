@@ -16,8 +16,8 @@ import { keepOnly } from "../../engine/import-export/export-database.ts";
 import { MAIN } from "../../model/databases.ts";
 import type { ExtensionOptions } from "../../model/extension.ts";
 import { chooseArchive, URL_TEXT } from "../chosen-archive.ts";
-import { type ConnectionOptions, connectionOptions, withAdmin } from "../connection-options.ts";
-import { databaseOption, extensionOption, parseInteger } from "../options.ts";
+import { type ConnectionOptions, databaseOptions, withAdmin } from "../connection-options.ts";
+import { extensionOption, parseInteger } from "../options.ts";
 import { CliError, EXIT, type ExitCode, type Finish, failLocally, type Output } from "../result.ts";
 import { checkInterrupt, untilInterrupt, withInterrupt } from "../shutdown.ts";
 import { exportFile } from "./export.ts";
@@ -27,8 +27,6 @@ interface DrillOptions extends ConnectionOptions {
   /** Directory for the copies. */
   readonly scratch: string;
   readonly waitMs: number;
-  /** The database to compare. All of them are restored. */
-  readonly database?: string;
   readonly allowOtherEngine?: boolean;
   readonly extension?: readonly ExtensionOptions[];
 }
@@ -40,7 +38,7 @@ export function defineDrill(command: Command, output: Output, finish: Finish): v
   command
     .description("restore a node to a scratch directory and compare it with the running cluster")
     .argument("[url]", URL_TEXT);
-  connectionOptions(command, "between messages from the cluster", 600_000);
+  databaseOptions(command, "between messages from the cluster", 600_000);
   command
     .option("--scratch <dir>", "directory with space for three copies of the database", tmpdir())
     .option(
@@ -49,7 +47,6 @@ export function defineDrill(command: Command, output: Output, finish: Finish): v
       parseInteger(0, 86_400_000),
       WAIT_MS,
     )
-    .addOption(databaseOption())
     .addOption(extensionOption())
     .addOption(otherEngineOption())
     .action(async (url: string | undefined, options) => {

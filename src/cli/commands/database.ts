@@ -1,10 +1,17 @@
-/** `balsa database`: creates, lists and drops the named databases of a cluster. */
+/** `balsa database`: creates, lists, drops and restores the named databases of a cluster. */
 
-import type { Command } from "commander";
+import { type Command, Option } from "commander";
 import { checkDatabaseName } from "../../model/databases.ts";
 import { confirm } from "../confirm.ts";
 import { type ConnectionOptions, connectionOptions, withDatabase } from "../connection-options.ts";
+import { extensionOption } from "../options.ts";
 import type { Output } from "../result.ts";
+import { defineRestore, importFile, type LoadOptions } from "./database-load.ts";
+
+interface CreateOptions extends LoadOptions {
+  readonly from?: string;
+  readonly file?: string;
+}
 
 interface ListOptions extends ConnectionOptions {
   readonly prefix?: string;
@@ -16,11 +23,14 @@ interface DropOptions extends ConnectionOptions {
 }
 
 export function define(databases: Command, output: Output): void {
-  databases.description("create, list and drop named databases (docs/guides/databases.md)");
+  databases.description("create, list, drop and restore named databases (docs/guides/databases.md)");
   const add = (name: string, description: string): Command =>
     connectionOptions(databases.command(name).description(description), "for each request", 10_000);
-  add("create", "create an empty database")
+  add("create", "create a database: an empty one, a copy of another, or from a file")
     .argument("<name>", 'up to 63 lowercase letters, digits, "_" and "-"')
+    .option("--from <name>", "database to copy, of up to 1 GiB")
+    .addOption(new Option("--file <file>", "SQLite file to import, of up to 1 GiB").conflicts("from"))
+    .addOption(extensionOption())
     .action((name, options) => create(name, options, output));
   add("list", "list the databases other than main")
     .option("--prefix <prefix>", "list only the names that begin with this")
@@ -30,10 +40,13 @@ export function define(databases: Command, output: Output): void {
     .argument("<name>", "database to delete")
     .option("--yes", "do not ask")
     .action((name, options) => drop(name, options, output));
+  defineRestore(add("restore", "restore one database to a point in time from the archive"), output);
 }
 
-async function create(name: string, options: ConnectionOptions, output: Output): Promise<void> {
-  await withDatabase(options, (db) => db.databases.create(name));
+async function create(name: string, options: CreateOptions, output: Output): Promise<void> {
+  const { file, from } = options;
+  if (file !== undefined) await importFile(name, file, options, output);
+  else await withDatabase(options, (db) => db.databases.create(name, { from }));
   output.out(`created database ${name}\n`);
 }
 

@@ -17,12 +17,12 @@ import type { ExtensionOptions } from "../../model/extension.ts";
 import { PRIVATE_FILE, writeFully } from "../../std/files.ts";
 import {
   type ConnectionOptions,
-  connectionOptions,
+  databaseOptions,
   securityOf,
   withAdmin,
 } from "../connection-options.ts";
 import { checkTarget, createDatabaseFile, warnAboutNamed } from "../files.ts";
-import { databaseOption, extensionOption, parseId } from "../options.ts";
+import { extensionOption, parseId } from "../options.ts";
 import { CliError, EXIT, failLocally, type Output } from "../result.ts";
 import { checkInterrupt } from "../shutdown.ts";
 
@@ -30,7 +30,6 @@ interface ExportOptions extends ConnectionOptions {
   /** Data directory of a stopped node, used instead of `endpoints`. */
   readonly dir?: string;
   readonly acceptChangedFile?: boolean;
-  readonly database?: string;
   readonly node?: number;
   readonly stale?: boolean;
   readonly extension?: readonly ExtensionOptions[];
@@ -54,9 +53,8 @@ export function define(command: Command, output: Output): void {
     )
     .argument("<file>", "file to create")
     .option("--force", "replace an existing file");
-  connectionOptions(command, "between messages from the node", 600_000);
+  databaseOptions(command, "between messages from the node", 600_000);
   command
-    .addOption(databaseOption())
     .option("--node <id>", "node to copy from (default: a follower)", parseId)
     .option("--stale", "copy even if the node has no leader; the data may be stale")
     .option("--dir <dir>", "instead of --endpoints: data directory of a stopped node")

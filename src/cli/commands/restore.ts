@@ -31,10 +31,13 @@ import { CliError, EXIT, type ExitCode, type Finish, failLocally, type Output } 
 import { type DataDirectories, requireEmpty, seedDirectories } from "../seed-directories.ts";
 import { checkInterrupt } from "../shutdown.ts";
 
-interface RestoreOptions extends ClusterOption, AcceptedRisks {
+export interface TargetOptions {
   readonly at?: number;
   readonly index?: number;
   readonly latest?: boolean;
+}
+
+interface RestoreOptions extends TargetOptions, ClusterOption, AcceptedRisks {
   readonly plan?: boolean;
   readonly database?: string;
   /** Data directories of a new cluster, by node id. */
@@ -109,7 +112,7 @@ function withVariable(
 }
 
 /** Returns the point to restore to. @throws CliError unless exactly one was given */
-export function targetOf({ at, index, latest }: Pick<RestoreOptions, "at" | "index" | "latest">): RestoreTarget {
+export function targetOf({ at, index, latest }: TargetOptions): RestoreTarget {
   const given = [at, index, latest].filter((one) => one !== undefined);
   if (given.length !== 1) {
     throw new CliError(

@@ -1,0 +1,113 @@
+/** Loads one database into a running cluster: from a file for `balsa database create`, or from the archive for `restore`. */
+
+import { createReadStream, statSync } from "node:fs";
+import { mkdtemp, rm } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { join, resolve } from "node:path";
+import type { Command } from "commander";
+import { Option } from "commander";
+import type { AcceptedRisks } from "../../archive/restore.ts";
+import { checkLoadSize, type Load } from "../../client/load-database.ts";
+import { readExtensions } from "../../engine/extension/extension-files.ts";
+import { learnNames } from "../../engine/extension/extension-names.ts";
+import { keepOnly } from "../../engine/import-export/export-database.ts";
+import { checkSeed, copySeed } from "../../engine/import-export/import-database.ts";
+import { checkDatabaseName, MAIN } from "../../model/databases.ts";
+import type { ExtensionOptions } from "../../model/extension.ts";
+import { type ClusterOption, chooseArchive, clusterOption, URL_TEXT } from "../chosen-archive.ts";
+import { confirm } from "../confirm.ts";
+import { type ConnectionOptions, withAdmin, withDatabase } from "../connection-options.ts";
+import { extensionOption } from "../options.ts";
+import { CliError, EXIT, type Output } from "../result.ts";
+import { withInterrupt } from "../shutdown.ts";
+import { otherEngineOption, report, restoreFiles, type TargetOptions, targetOf, targetOptions } from "./restore.ts";
+
+export interface LoadOptions extends ConnectionOptions {
+  readonly extension?: readonly ExtensionOptions[];
+}
+
+interface RestoreOptions extends LoadOptions, TargetOptions, ClusterOption, AcceptedRisks {
+  readonly archive?: string;
+  readonly as?: string;
+  readonly replace?: boolean;
+  readonly yes?: boolean;
+}
+
+const PART_BYTES = 256 * 1024;
+
+export function defineRestore(command: Command, output: Output): void {
+  targetOptions(command.argument("<name>", "database to restore"))
+    .option("--as <name>", "create a new database with this name")
+    .addOption(new Option("--replace", "replace the database's content instead, after asking").conflicts("as"))
+    .option("--yes", "do not ask")
+    .option("--archive <url>", URL_TEXT)
+    .addOption(clusterOption())
+    .addOption(extensionOption())
+    .addOption(otherEngineOption())
+    .option("--accept-fork", "restore entries that may belong to a second cluster with the same id")
+    .action((name, options) => restore(name, options, output));
+}
+
+async function restore(name: string, options: RestoreOptions, output: Output): Promise<void> {
+  const target = targetOf(options);
+  const { as: to = name, replace = false } = options;
+  for (const one of [name, to]) checkDatabaseName(one);
+  if (options.as === undefined && !replace)
+    throw new CliError(EXIT.usage, "specify either --as NAME for a new database, or --replace");
+  if (to === MAIN)
+    throw new CliError(EXIT.usage, "main cannot be replaced: choose another name with --as, or use balsa restore");
+  if (replace && options.yes !== true)
+    await confirm(`this discards all later writes to the database ${name}`, name, output);
+  const cluster = options.cluster ?? (await withAdmin(options, (admin) => admin.leader())).clusterId;
+  const archive = await chooseArchive(options.archive, { cluster });
+  const extensions = readExtensions(options.extension ?? []).map(learnNames);
+  const restored = await load({ name: to, replace }, options, output, async (path, signal) => {
+    const result = await restoreFiles({ ...options, archive, target, extensions }, path, output, signal);
+    keepOnly(path, name);
+    return result;
+  });
+  report(`${to}: the database ${name}`, restored, {}, output);
+}
+
+/** Creates a database from an SQLite file, after the checks of `balsa import`. */
+export async function importFile(name: string, file: string, options: LoadOptions, output: Output): Promise<void> {
+  const source = resolve(file);
+  const extensions = readExtensions(options.extension ?? []).map(learnNames);
+  checkLoadSize(statSync(source, { throwIfNoEntry: false })?.size ?? 0);
+  await load({ name, replace: false }, options, output, async (path, signal) => {
+    await copySeed(source, [path], (done, total) => output.progress({ step: "copying", done, total }), signal);
+    output.progress({ step: "checking the copy" });
+    checkSeed(source, path, extensions);
+  });
+}
+
+/** Calls `write` to make a temporary file, and uploads it. The name is checked first. */
+function load<T>(
+  target: Pick<Load, "name" | "replace">,
+  options: LoadOptions,
+  output: Output,
+  write: (path: string, signal: AbortSignal) => Promise<T>,
+): Promise<T> {
+  return withInterrupt("the database has either all of the file or none of it", async (signal) => {
+    const dir = await mkdtemp(join(tmpdir(), "balsa-load-"));
+    const path = join(dir, "load.db");
+    let result: T | undefined;
+    try {
+      await withDatabase(options, (db) =>
+        db.databases.load(target, { signal }, async (sink) => {
+          result = await write(path, signal);
+          const { size: total } = statSync(path);
+          let done = 0;
+          for await (const part of createReadStream(path, { highWaterMark: PART_BYTES })) {
+            await sink(part, done, total);
+            done += part.length;
+            output.progress({ step: "uploading", done, total });
+          }
+        }),
+      );
+      return result as T;
+    } finally {
+      await rm(dir, { recursive: true, force: true });
+    }
+  });
+}

@@ -1,0 +1,120 @@
+/** Tests how named databases are forked, imported, exported, sent to new nodes, and restored from the archive. */
+
+import { mkdirSync, mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import Database from "better-sqlite3";
+import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
+import { openArchive } from "../../../src/archive/index.ts";
+import type { Database as Client } from "../../../src/client/index.ts";
+import { withDatabaseFile } from "../../../src/engine/database-file.ts";
+import { TestCluster } from "../../../src/testing/cluster.ts";
+import { balsa, killAll } from "../../cli/command.ts";
+
+let home = "";
+let url = "";
+let cluster: TestCluster;
+let db: Client;
+
+beforeAll(async () => {
+  home = mkdtempSync(join(tmpdir(), "balsa-databases-"));
+  mkdirSync(join(home, "backup"));
+  url = `file://${home}/backup`;
+  // The first base copy of the archive is a pack only if the databases exist before archiving starts.
+  const dir = join(home, "cluster");
+  const before = await TestCluster.start({ dir });
+  const first = before.connect();
+  for (const name of ["main", "acme", "other"]) {
+    if (name !== "main") await first.databases.create(name);
+    await first.database(name).exec(`CREATE TABLE t (n); INSERT INTO t VALUES ('${name}')`);
+  }
+  await before.stop();
+  cluster = await TestCluster.start({ dir, args: ["--archive", url, "--archive-interval-ms", "200", "--log-tail-entries", "20"] });
+  await cluster.ready();
+  db = cluster.connect({ deadlineMs: 60_000 });
+  await archived();
+});
+
+afterAll(async () => {
+  killAll();
+  await cluster?.stop();
+  rmSync(home, { recursive: true, force: true });
+});
+
+const archived = async () => db.archived((await db.sql`UPDATE t SET n = n`.run()).index);
+const run = (...args: string[]) => balsa(...args, "--endpoints", cluster.endpoints.join(","));
+const valuesIn = async (name: string, client = db) => (await client.database(name).sql`SELECT n FROM t`.raw()).flat();
+const valuesOf = (path: string) => withDatabaseFile(path, {}, (file) => file.prepare("SELECT n FROM t").pluck().all());
+
+test("a fork has the source's data, and is independent of it", async () => {
+  const names = ["fork-1", "fork-2", "fork-3", "fork-4"];
+  await Promise.all(names.map((name) => db.databases.create(name, { from: "acme" })));
+  await db.database("fork-1").sql`INSERT INTO t VALUES (1)`;
+  expect(await Promise.all(["fork-1", "fork-4", "acme"].map((name) => valuesIn(name)))).toEqual([["acme", 1], ["acme"], ["acme"]]);
+  await expect(db.databases.create("fork-1", { from: "other" })).rejects.toMatchObject({ code: "DATABASE_EXISTS" });
+  await expect(db.databases.create("fork-5", { from: "unknown" })).rejects.toMatchObject({ code: "NO_SUCH_DATABASE", facts: { database: "unknown" } });
+  expect(await db.databases.list()).toEqual(["acme", ...names, "other"]);
+});
+
+test("a file of several parts is imported while the leader is killed", async () => {
+  const path = join(home, "import.db");
+  new Database(path).exec("CREATE TABLE t (n, data); INSERT INTO t VALUES (1, randomblob(5e6)), (2, randomblob(5e6))").close();
+  const { index } = await db.sql`UPDATE t SET n = n`.run();
+  const importing = run("database", "create", "imported", "--file", path, "--deadline-ms", "60000");
+  await cluster.until("the upload did not start", 30_000, async () => {
+    return (await cluster.status()).nodes.some(({ status }) => (status?.appliedIndex ?? 0) > index + 6) || null;
+  });
+  (await cluster.killLeader()).start();
+  expect(await importing).toMatchObject({ code: 0 });
+  expect(await valuesIn("imported")).toEqual([1, 2]);
+  await cluster.assertIdentical();
+});
+
+test("an export has one database, and warns if it was not named", async () => {
+  const [one, main] = [join(home, "one.db"), join(home, "main.db")];
+  expect(await run("export", one, "--database", "other")).toMatchObject({ code: 0 });
+  expect(await run("export", main)).toMatchObject({ code: 0, err: expect.stringContaining("only main") });
+  expect([valuesOf(one), valuesOf(main)]).toEqual([["other"], ["main"]]);
+});
+
+test("one database is restored to a past entry without touching the others", async () => {
+  const { index } = await db.database("acme").sql`INSERT INTO t VALUES ('kept')`.run();
+  await db.database("acme").sql`DELETE FROM t`;
+  await db.database("other").sql`INSERT INTO t VALUES ('later')`;
+  await archived();
+  const restore = (...more: string[]) => run("database", "restore", "acme", "--archive", url, "--index", `${index}`, ...more);
+  expect(await restore("--as", "acme-before")).toMatchObject({ code: 0 });
+  expect([await valuesIn("acme-before"), await valuesIn("acme")]).toEqual([["acme", "kept"], []]);
+  expect(await restore("--replace")).toMatchObject({ code: 2, err: expect.stringContaining("--yes") });
+  expect(await restore("--replace", "--yes")).toMatchObject({ code: 0 });
+  await db.database("acme").sql`INSERT INTO t VALUES ('again')`;
+  expect([await valuesIn("acme"), await valuesIn("other")]).toEqual([["acme", "kept", "again"], ["other", "later"]]);
+
+  const past = await openArchive(url, { index, database: "other" });
+  expect(valuesOf(past.path)).toEqual(["other"]);
+  await past.close();
+  await expect(openArchive(url, { index, database: "acme-before" })).rejects.toMatchObject({ code: "NO_SUCH_DATABASE" });
+});
+
+test("the archive verifies, and restores a new cluster with all databases", async () => {
+  await archived();
+  expect(await balsa("archive", "verify", url)).toMatchObject({ code: 0 });
+  expect(await run("archive", "drill", url, "--database", "acme")).toMatchObject({ code: 0 });
+  const dir = join(home, "restored");
+  const places = [1, 2, 3].flatMap((id) => ["--node", `${id}=${join(dir, `n${id}`)}`]);
+  expect(await balsa("restore", url, "--latest", ...places)).toMatchObject({ code: 0 });
+  const restored = await TestCluster.start({ dir });
+  onTestFinished(() => restored.stop());
+  const client = restored.connect();
+  expect(await client.databases.list()).toEqual(await db.databases.list());
+  for (const name of ["main", "acme", "imported"]) expect(await valuesIn(name, client)).toEqual(await valuesIn(name));
+  await client.database("acme").sql`INSERT INTO t VALUES (1)`;
+  await restored.assertIdentical();
+});
+
+test("a new node gets all databases", async () => {
+  const added = await cluster.add();
+  await cluster.voter(added.id);
+  await cluster.assertIdentical();
+  expect(await valuesIn("other", cluster.connectTo(added.id))).toEqual(["other", "later"]);
+});

@@ -1,0 +1,77 @@
+/** Helpers for the tests of named databases in the state machine. */
+
+import { onTestFinished, vi } from "vitest";
+import { readContent } from "../../../src/engine/content/content-digest.ts";
+import { withDatabaseFile } from "../../../src/engine/database-file.ts";
+import { DatabaseReaders } from "../../../src/engine/query/database-readers.ts";
+import { catalogOf } from "../../../src/engine/snapshot/pack.ts";
+import { namedPath } from "../../../src/engine/state-machine/catalog.ts";
+import { MetaTable } from "../../../src/engine/state-machine/meta-table.ts";
+import { encodeCatalogChange } from "../../../src/wire/catalog-codec.ts";
+import { decodeRowChunk } from "../../../src/wire/result-codec.ts";
+import { encodeStatement } from "../../../src/wire/statement-codec.ts";
+import { type Request, TestLeader } from "./engine-harness.ts";
+
+export const on = (database: string, more: Request = {}): Request => ({
+  ...more,
+  writeOptions: { database },
+});
+
+export function change(leader: TestLeader, verb: "create" | "drop", name: string, request: Request = {}) {
+  return leader.execute(encodeCatalogChange({ verb, name }), request);
+}
+
+/** Creates a leader whose databases each have a table `t`. */
+export function leaderWith(...names: string[]): TestLeader {
+  const leader = new TestLeader();
+  for (const name of names) {
+    if (name !== "main") change(leader, "create", name);
+    leader.script("CREATE TABLE t (n UNIQUE)", on(name));
+  }
+  leader.commit();
+  return leader;
+}
+
+/** Returns the path of each database by name. */
+export function filesOf(path: string): Map<string, string> {
+  return new Map([
+    ["main", path],
+    ...catalogOf(path).sort((a, b) => a.name.localeCompare(b.name)).map(({ name, id }) => [name, namedPath(path, id)] as const),
+  ]);
+}
+
+/** Returns the digests of the data and the sessions of all databases. */
+export function contentsOf(path: string) {
+  return [...filesOf(path)].map(([name, file]) =>
+    withDatabaseFile(file, { readonly: true }, (database) => ({
+      name,
+      digest: readContent(database).digest,
+      sessions: database.prepare("SELECT * FROM balsa_session").all(),
+    })),
+  );
+}
+
+export function readersOf(path: string, openMax?: number) {
+  const readers = new DatabaseReaders({ path, openMax });
+  onTestFinished(() => readers.close());
+  const read = (database: string, sql = "SELECT n FROM t ORDER BY n") =>
+    decodeRowChunk(
+      readers.start(encodeStatement({ sql, args: [] }), database).bytes,
+      "auto",
+    ).rows.flat();
+  return { readers, read };
+}
+
+/** Makes the given one of the following SQLite commits fail, as if the writer had died just before it. */
+export function crashAtCommit(count: number): () => void {
+  const { commit } = MetaTable.prototype;
+  const spy = vi.spyOn(MetaTable.prototype, "commit").mockImplementation(function (
+    this: MetaTable,
+    ...args
+  ) {
+    if (spy.mock.calls.length === count) throw new Error("crashed");
+    commit.apply(this, args);
+  });
+  onTestFinished(() => spy.mockRestore());
+  return () => spy.mockRestore();
+}
