@@ -1,5 +1,6 @@
 /** Synchronous, in-process reads of the node's database file, as fast as using better-sqlite3 directly. */
 
+import { types } from "node:util";
 import { type Given, toBinding } from "../client/args.ts";
 import { type CallMethod, hasSubscribers, ObservedCall } from "../client/diagnostics.ts";
 import { toArgs } from "../model/args.ts";

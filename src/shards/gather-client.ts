@@ -1,4 +1,4 @@
-/** The rows that `gather` has collected. They are stored and queried on a worker thread, so that the application is not blocked. */
+/** The rows that `gather` has collected. A worker thread stores and queries them, so that the application is not blocked. */
 
 import { Worker } from "node:worker_threads";
 import { toBinding } from "../client/args.ts";
