@@ -302,7 +302,9 @@ export async function planRestore(
 
 function isAtOrBefore(copy: BaseManifest, target: RestoreTarget): boolean {
   if (target.kind === "latest") return true;
-  return target.kind === "index" ? indexOfCopy(copy) <= target.index : timeOfCopy(copy) <= target.timeMs;
+  return target.kind === "index"
+    ? indexOfCopy(copy) <= target.index
+    : timeOfCopy(copy) <= target.timeMs;
 }
 
 function noCopy(

@@ -105,7 +105,13 @@ export async function openArchive(
 async function restoreMoment(
   url: string,
   target: RestoreTarget,
-  { database = MAIN, cluster = "", extensions: given = [], credentials, ...risks }: OpenArchiveOptions,
+  {
+    database = MAIN,
+    cluster = "",
+    extensions: given = [],
+    credentials,
+    ...risks
+  }: OpenArchiveOptions,
 ): Promise<PastDatabase> {
   const { allowOtherEngine = false, acceptFork = false } = risks;
   const archives = await listArchives(url, credentials);

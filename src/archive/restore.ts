@@ -225,7 +225,9 @@ async function replayPlan(attempt: Attempt, copy: FetchedCopy): Promise<Restored
       ...(copy.kind === "damagedPages" ? [copy.problem] : []),
       ...(guard.warning === null ? [] : [guard.warning]),
       ...(at.index < indexOfCopy(plan.base)
-        ? [`the archived log ends here, but some named databases have writes up to entry ${indexOfCopy(plan.base)}`]
+        ? [
+            `the archived log ends here, but some named databases have writes up to entry ${indexOfCopy(plan.base)}`,
+          ]
         : []),
       ...clockWarnings(plan, end.next?.timeMs ?? timeMs),
     ];

@@ -48,7 +48,9 @@ async function removeDatabase(path: string): Promise<void> {
 export function warnAboutNamed(copy: string, output: Output): void {
   const count = countNamed(copy);
   if (count === 0) return;
-  output.err(`warning: the file has only main; to get one of the ${count} named databases, use --database\n`);
+  output.err(
+    `warning: the file has only main; to get one of the ${count} named databases, use --database\n`,
+  );
 }
 
 /** Removes a replaced database's WAL and journal, which SQLite would otherwise apply to the new file. */

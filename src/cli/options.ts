@@ -21,7 +21,9 @@ export function acceptOption(): Option {
 }
 
 export function databaseOption(): Option {
-  return new Option("--database <name>", "database to use (default: main)").argParser(parseDatabase);
+  return new Option("--database <name>", "database to use (default: main)").argParser(
+    parseDatabase,
+  );
 }
 
 function parseDatabase(text: string): string {

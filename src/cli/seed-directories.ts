@@ -27,7 +27,11 @@ export interface Seed {
   /** Cluster settings, or null for the defaults. */
   readonly settings: ClusterSettings | null;
   /** The plain files of the named databases that `file` lists in its catalog. */
-  readonly named?: readonly { readonly id: number; readonly file: string; readonly settings: ClusterSettings | null }[];
+  readonly named?: readonly {
+    readonly id: number;
+    readonly file: string;
+    readonly settings: ClusterSettings | null;
+  }[];
   /** Validates one of the copies before Balsa's tables are added. Throws to reject the file. */
   check?(copy: string): void;
 }
@@ -81,7 +85,8 @@ async function fill(
   const mainDigest = await copySeed(file, copies, show, signal);
   const mains = [...places.values()].map((dir) => join(dir, "main.db"));
   const digests: [string, string][] = [];
-  for (const main of named.length > 0 ? mains : []) await mkdir(namedDirectory(main), PRIVATE_DIRECTORY);
+  for (const main of named.length > 0 ? mains : [])
+    await mkdir(namedDirectory(main), PRIVATE_DIRECTORY);
   for (const one of named) {
     const paths = mains.map((main) => namedPath(main, one.id));
     digests.push([`${one.id}`, await copySeed(one.file, paths, show, signal)]);

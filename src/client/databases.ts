@@ -1,6 +1,13 @@
 /** Creates, lists and drops the named databases of a cluster. */
 
-import { CATALOG, checkDatabaseName, databaseExists, isStagingName, MAIN, noSuchDatabase } from "../model/databases.ts";
+import {
+  CATALOG,
+  checkDatabaseName,
+  databaseExists,
+  isStagingName,
+  MAIN,
+  noSuchDatabase,
+} from "../model/databases.ts";
 import { encodeCatalogChange } from "../wire/catalog-codec.ts";
 import type { CatalogChange } from "../wire/generated/messages.ts";
 import type { Client } from "./client.ts";
@@ -57,7 +64,9 @@ export class Databases {
   async create(name: string, { from, ...options }: CreateDatabaseOptions = {}): Promise<void> {
     if (from === undefined) return this.#change({ verb: "create", name }, options);
     checkDatabaseName(from);
-    await this.load({ name, replace: false }, options, (sink, steps) => readFromCluster(this.#client, from, steps, sink));
+    await this.load({ name, replace: false }, options, (sink, steps) =>
+      readFromCluster(this.#client, from, steps, sink),
+    );
   }
 
   /** Loads a file, which must be a copy of a node's file or have passed `checkSeed`. @internal */
@@ -72,7 +81,11 @@ export class Databases {
       const existing = await this.#names({ ...steps, consistency: "linearizable" });
       const exists = name === MAIN || existing.includes(name);
       if (exists !== replace) throw exists ? databaseExists(name) : noSuchDatabase(name);
-      await loadDatabase(this.#client, { name, replace, existing, read: (sink) => read(sink, steps) }, steps);
+      await loadDatabase(
+        this.#client,
+        { name, replace, existing, read: (sink) => read(sink, steps) },
+        steps,
+      );
     });
   }
 

@@ -5,6 +5,7 @@ import Database from "better-sqlite3";
 import { describe, expect, test } from "vitest";
 import { withDatabaseFile } from "../../src/engine/database-file.ts";
 import { FileChanged } from "../../src/engine/engine-fault.ts";
+import { catalogOf } from "../../src/engine/snapshot/pack.ts";
 import { namedDirectory } from "../../src/engine/state-machine/catalog.ts";
 import type { StateMachine } from "../../src/engine/state-machine/state-machine.ts";
 import { tableKey } from "../../src/model/databases.ts";
@@ -14,14 +15,16 @@ import { decodeCommand, encodeNodeAction } from "../../src/wire/log-codec.ts";
 import { encodeBatch } from "../../src/wire/statement-codec.ts";
 import { cases, seed } from "../support/cases.ts";
 import { randomOf } from "../support/random.ts";
+import { failureOf, freshPath, openCore, TestLeader } from "./support/engine-harness.ts";
 import {
-  failureOf,
-  freshPath,
-  openCore,
-  TestLeader,
-} from "./support/engine-harness.ts";
-import { catalogOf } from "../../src/engine/snapshot/pack.ts";
-import { change, contentsOf, crashAtCommit, filesOf, leaderWith, on, readersOf } from "./support/named-harness.ts";
+  change,
+  contentsOf,
+  crashAtCommit,
+  filesOf,
+  leaderWith,
+  on,
+  readersOf,
+} from "./support/named-harness.ts";
 
 /** Returns a function that puts the file back into its current state. */
 function saved(file: string): () => void {

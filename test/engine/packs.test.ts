@@ -6,11 +6,25 @@ import Database from "better-sqlite3";
 import { describe, expect, test } from "vitest";
 import { withDatabaseFile } from "../../src/engine/database-file.ts";
 import { catalogOf, unpack } from "../../src/engine/snapshot/pack.ts";
-import { checkCopy, checkSnapshot, copyOne, describe as manifestOf, packDatabases } from "../../src/engine/snapshot/snapshot-main.ts";
+import {
+  checkCopy,
+  checkSnapshot,
+  copyOne,
+  describe as manifestOf,
+  packDatabases,
+} from "../../src/engine/snapshot/snapshot-main.ts";
 import { namedDirectory } from "../../src/engine/state-machine/catalog.ts";
 import { encodeCatalogChange } from "../../src/wire/catalog-codec.ts";
 import { failureOf, freshPath, openCore, type TestLeader } from "./support/engine-harness.ts";
-import { change, contentsOf, crashAtCommit, filesOf, leaderWith, on, readersOf } from "./support/named-harness.ts";
+import {
+  change,
+  contentsOf,
+  crashAtCommit,
+  filesOf,
+  leaderWith,
+  on,
+  readersOf,
+} from "./support/named-harness.ts";
 
 async function packOf({ path }: TestLeader) {
   const pack = freshPath();
@@ -65,29 +79,43 @@ describe("a pack", () => {
 });
 
 describe("loading a file", () => {
-  const plain = () => new Database(":memory:").exec("CREATE TABLE t (n); INSERT INTO t VALUES (7)").serialize();
+  const plain = () =>
+    new Database(":memory:").exec("CREATE TABLE t (n); INSERT INTO t VALUES (7)").serialize();
 
-  function load(leader: TestLeader, verb: "create" | "replace", name: string, file: Buffer, digestOf = file) {
+  function load(
+    leader: TestLeader,
+    verb: "create" | "replace",
+    name: string,
+    file: Buffer,
+    digestOf = file,
+  ) {
     change(leader, "create", "_s");
     leader.script("CREATE TABLE part (data)", on("_s"));
-    for (const part of [file.subarray(0, 100), file.subarray(100)]) leader.run("INSERT INTO part VALUES (?)", [part], on("_s"));
+    for (const part of [file.subarray(0, 100), file.subarray(100)])
+      leader.run("INSERT INTO part VALUES (?)", [part], on("_s"));
     const sha256 = createHash("sha256").update(digestOf).digest("hex");
     const outcome = leader.execute(encodeCatalogChange({ verb, name, staging: "_s", sha256 }));
     leader.commit();
     return outcome;
   }
 
-  test.each([["create", "b"], ["replace", "a"]] as const)("%s gives every node a writable database, and drops the staging one", (verb, name) => {
-    const leader = leaderWith("a");
-    const { read } = readersOf(leader.path);
-    expect(read("a")).toEqual([]);
-    load(leader, verb, name, plain());
-    leader.run("INSERT INTO t VALUES (8)", [], on(name));
-    leader.commit();
-    expect(read(name)).toEqual([7, 8]);
-    expect([...filesOf(leader.path).keys()]).not.toContain("_s");
-    expect(contentsOf(leader.follower())).toEqual(contentsOf(leader.path));
-  });
+  test.each([
+    ["create", "b"],
+    ["replace", "a"],
+  ] as const)(
+    "%s gives every node a writable database, and drops the staging one",
+    (verb, name) => {
+      const leader = leaderWith("a");
+      const { read } = readersOf(leader.path);
+      expect(read("a")).toEqual([]);
+      load(leader, verb, name, plain());
+      leader.run("INSERT INTO t VALUES (8)", [], on(name));
+      leader.commit();
+      expect(read(name)).toEqual([7, 8]);
+      expect([...filesOf(leader.path).keys()]).not.toContain("_s");
+      expect(contentsOf(leader.follower())).toEqual(contentsOf(leader.path));
+    },
+  );
 
   test("a fork of main keeps its pragma settings, but not its users, sessions or catalog", async () => {
     const leader = leaderWith("main", "a");
@@ -102,7 +130,11 @@ describe("loading a file", () => {
     const file = filesOf(leader.path).get("b") as string;
     expect(catalogOf(file)).toEqual([]);
     expect(readFileSync(file).includes("ada")).toBe(false);
-    expect(withDatabaseFile(file, { readonly: true }, (b) => b.prepare("SELECT * FROM balsa_session").all())).toEqual([]);
+    expect(
+      withDatabaseFile(file, { readonly: true }, (b) =>
+        b.prepare("SELECT * FROM balsa_session").all(),
+      ),
+    ).toEqual([]);
   });
 
   test.each([
@@ -112,7 +144,9 @@ describe("loading a file", () => {
     const leader = leaderWith("a");
     expect(failureOf(load(leader, "replace", "a", file, digestOf)).code).toBe("REFUSED");
     expect(readersOf(leader.path).read("a")).toEqual([]);
-    expect(readdirSync(namedDirectory(leader.path)).filter((name) => name.endsWith(".db"))).toHaveLength(2);
+    expect(
+      readdirSync(namedDirectory(leader.path)).filter((name) => name.endsWith(".db")),
+    ).toHaveLength(2);
   });
 
   test("a follower that dies after a write to the loaded file loads it again", () => {

@@ -17,7 +17,9 @@ const TABLE = "CREATE TABLE IF NOT EXISTS scratch (noise)";
 const NOISE = [{ sql: TABLE }, { sql: "INSERT INTO scratch VALUES (random())" }];
 
 export class CatalogClient extends SimSession {
-  readonly #file = new Database(":memory:").exec(`${TABLE}; INSERT INTO scratch VALUES (1)`).serialize();
+  readonly #file = new Database(":memory:")
+    .exec(`${TABLE}; INSERT INTO scratch VALUES (1)`)
+    .serialize();
   #steps: Step[];
   #round = 0;
 
@@ -72,7 +74,13 @@ export class CatalogClient extends SimSession {
   /** The write has no session, so it may be applied more than once. */
   #write(database: string, batch: Uint8Array): Step {
     const numbers = { session: 0, sequence: 0, acknowledgedThrough: 0 };
-    const call = { action: { kind: "batch" as const, batch }, ...numbers, writeOptions: { database }, user: "", timeoutMs: 1_000 };
+    const call = {
+      action: { kind: "batch" as const, batch },
+      ...numbers,
+      writeOptions: { database },
+      user: "",
+      timeoutMs: 1_000,
+    };
     const again = () => this.later(30, step);
     const step = () => {
       if (this.isStopped) return;
@@ -81,7 +89,8 @@ export class CatalogClient extends SimSession {
           done: () => once(() => this.later(5, () => this.next())),
           failed: ({ code, message }) =>
             once(() => {
-              if (!RETRY.has(code)) throw new Error(`a write to ${database} failed with ${code}: ${message}`);
+              if (!RETRY.has(code))
+                throw new Error(`a write to ${database} failed with ${code}: ${message}`);
               again();
             }),
         });

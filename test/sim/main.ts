@@ -43,7 +43,12 @@ const program = new Command("sim")
       return new Set(text.split(",").map(wholeNumber));
     },
   )
-  .addOption(new Option("--engine <kind>", "default: sqlite in one seed of 8, and databases in one of 32").choices(ENGINES))
+  .addOption(
+    new Option(
+      "--engine <kind>",
+      "default: sqlite in one seed of 8, and databases in one of 32",
+    ).choices(ENGINES),
+  )
   .option("--shrink", "reduce a failing seed to the faults that it needs", false)
   .option(
     "--twice-every <n>",

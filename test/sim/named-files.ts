@@ -1,6 +1,13 @@
 /** The files of a simulated node's named databases. A power cut reverts each of them independently to its last sync. */
 
-import fs, { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import fs, {
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  writeFileSync,
+} from "node:fs";
 import { syncBuiltinESMExports } from "node:module";
 import { dirname, join } from "node:path";
 import { withDatabaseFile } from "../../src/engine/database-file.ts";
@@ -83,7 +90,9 @@ export class NamedFiles {
 
   #names(): string[] {
     if (!existsSync(this.#dir)) return [];
-    return readdirSync(this.#dir).filter((name) => name.endsWith(".db")).sort();
+    return readdirSync(this.#dir)
+      .filter((name) => name.endsWith(".db"))
+      .sort();
   }
 }
 

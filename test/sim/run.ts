@@ -138,9 +138,14 @@ class Simulation {
     const clients: SimSession[] = DATABASES.map((database, at) => {
       const first = hasNamed ? 5 * DATABASES.indexOf(database) : 0;
       const writeOptions = first === 0 ? undefined : { database };
-      return new SimClient({ ...parts, writeOptions }, at + 1, [0, 1, 2, 3, 4].map((key) => first + key));
+      return new SimClient(
+        { ...parts, writeOptions },
+        at + 1,
+        [0, 1, 2, 3, 4].map((key) => first + key),
+      );
     });
-    if (hasNamed) clients.push(new CatalogClient({ ...parts, random: new Prng(seed, "catalog") }, ["a", "b"]));
+    if (hasNamed)
+      clients.push(new CatalogClient({ ...parts, random: new Prng(seed, "catalog") }, ["a", "b"]));
     // The model has no blobs.
     const keepers = directory === null ? [] : [new Prng(seed, "blobs")];
     const blobs = keepers.map((own) => new BlobClient({ ...parts, random: own }, this.#blobs));

@@ -119,7 +119,11 @@ export class SqliteStore implements Store {
     const database = new Database(this.#path, { readonly: true });
     const { mark, configuration } = readMark(database);
     const files = new Catalog(database).all().map(({ id, appliedIndex }) => {
-      const { index } = withDatabaseFile(namedPath(this.#path, id), { readonly: true }, readMark).mark;
+      const { index } = withDatabaseFile(
+        namedPath(this.#path, id),
+        { readonly: true },
+        readMark,
+      ).mark;
       return { index, isComplete: index >= appliedIndex };
     });
     const main = modified(database.serialize(), (copy) => {
@@ -184,7 +188,9 @@ export class SqliteStore implements Store {
     const paths = [this.#path, ...catalog.map(({ id }) => namedPath(this.#path, id))];
     const databases = paths.map((path) => withDatabaseFile(path, { readonly: true }, tablesOf));
     const rows = new Map<number, number>();
-    for (const { row } of databases.flatMap((tables) => tables["ledger"] ?? []) as { row: number }[])
+    for (const { row } of databases.flatMap((tables) => tables["ledger"] ?? []) as {
+      row: number;
+    }[])
       rows.set(row, (rows.get(row) ?? 0) + 1);
     return { rows, blobs, digest: JSON.stringify([catalog, databases, blobs]) };
   }
@@ -196,7 +202,12 @@ function tablesOf(database: Database.Database): Record<string, unknown[]> {
   return Object.fromEntries(
     names
       .filter((name) => exists.get(name) !== undefined)
-      .map((name) => [name, database.prepare(`SELECT ${name === "ledger" ? "rowid, " : ""}* FROM ${name} ORDER BY 1`).all()]),
+      .map((name) => [
+        name,
+        database
+          .prepare(`SELECT ${name === "ledger" ? "rowid, " : ""}* FROM ${name} ORDER BY 1`)
+          .all(),
+      ]),
   );
 }
 

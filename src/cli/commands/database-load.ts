@@ -20,7 +20,14 @@ import { type ConnectionOptions, withAdmin, withDatabase } from "../connection-o
 import { extensionOption } from "../options.ts";
 import { CliError, EXIT, type Output } from "../result.ts";
 import { withInterrupt } from "../shutdown.ts";
-import { otherEngineOption, report, restoreFiles, type TargetOptions, targetOf, targetOptions } from "./restore.ts";
+import {
+  otherEngineOption,
+  report,
+  restoreFiles,
+  type TargetOptions,
+  targetOf,
+  targetOptions,
+} from "./restore.ts";
 
 export interface LoadOptions extends ConnectionOptions {
   readonly extension?: readonly ExtensionOptions[];
@@ -38,7 +45,11 @@ const PART_BYTES = 256 * 1024;
 export function defineRestore(command: Command, output: Output): void {
   targetOptions(command.argument("<name>", "database to restore"))
     .option("--as <name>", "create a new database with this name")
-    .addOption(new Option("--replace", "replace the database's content instead, after asking").conflicts("as"))
+    .addOption(
+      new Option("--replace", "replace the database's content instead, after asking").conflicts(
+        "as",
+      ),
+    )
     .option("--yes", "do not ask")
     .option("--archive <url>", URL_TEXT)
     .addOption(clusterOption())
@@ -55,14 +66,23 @@ async function restore(name: string, options: RestoreOptions, output: Output): P
   if (options.as === undefined && !replace)
     throw new CliError(EXIT.usage, "specify either --as NAME for a new database, or --replace");
   if (to === MAIN)
-    throw new CliError(EXIT.usage, "main cannot be replaced: choose another name with --as, or use balsa restore");
+    throw new CliError(
+      EXIT.usage,
+      "main cannot be replaced: choose another name with --as, or use balsa restore",
+    );
   if (replace && options.yes !== true)
     await confirm(`this discards all later writes to the database ${name}`, name, output);
-  const cluster = options.cluster ?? (await withAdmin(options, (admin) => admin.leader())).clusterId;
+  const cluster =
+    options.cluster ?? (await withAdmin(options, (admin) => admin.leader())).clusterId;
   const archive = await chooseArchive(options.archive, { cluster });
   const extensions = readExtensions(options.extension ?? []).map(learnNames);
   const restored = await load({ name: to, replace }, options, output, async (path, signal) => {
-    const result = await restoreFiles({ ...options, archive, target, extensions }, path, output, signal);
+    const result = await restoreFiles(
+      { ...options, archive, target, extensions },
+      path,
+      output,
+      signal,
+    );
     keepOnly(path, name);
     return result;
   });
@@ -70,12 +90,22 @@ async function restore(name: string, options: RestoreOptions, output: Output): P
 }
 
 /** Creates a database from an SQLite file, after the checks of `balsa import`. */
-export async function importFile(name: string, file: string, options: LoadOptions, output: Output): Promise<void> {
+export async function importFile(
+  name: string,
+  file: string,
+  options: LoadOptions,
+  output: Output,
+): Promise<void> {
   const source = resolve(file);
   const extensions = readExtensions(options.extension ?? []).map(learnNames);
   checkLoadSize(statSync(source, { throwIfNoEntry: false })?.size ?? 0);
   await load({ name, replace: false }, options, output, async (path, signal) => {
-    await copySeed(source, [path], (done, total) => output.progress({ step: "copying", done, total }), signal);
+    await copySeed(
+      source,
+      [path],
+      (done, total) => output.progress({ step: "copying", done, total }),
+      signal,
+    );
     output.progress({ step: "checking the copy" });
     checkSeed(source, path, extensions);
   });

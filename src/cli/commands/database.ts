@@ -23,13 +23,17 @@ interface DropOptions extends ConnectionOptions {
 }
 
 export function define(databases: Command, output: Output): void {
-  databases.description("create, list, drop and restore named databases (docs/guides/databases.md)");
+  databases.description(
+    "create, list, drop and restore named databases (docs/guides/databases.md)",
+  );
   const add = (name: string, description: string): Command =>
     connectionOptions(databases.command(name).description(description), "for each request", 10_000);
   add("create", "create a database: an empty one, a copy of another, or from a file")
     .argument("<name>", 'up to 63 lowercase letters, digits, "_" and "-"')
     .option("--from <name>", "database to copy, of up to 1 GiB")
-    .addOption(new Option("--file <file>", "SQLite file to import, of up to 1 GiB").conflicts("from"))
+    .addOption(
+      new Option("--file <file>", "SQLite file to import, of up to 1 GiB").conflicts("from"),
+    )
     .addOption(extensionOption())
     .action((name, options) => create(name, options, output));
   add("list", "list the databases other than main")

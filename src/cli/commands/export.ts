@@ -101,9 +101,12 @@ async function takeCopy(
 ): Promise<TakenCopy> {
   if (options.dir !== undefined) {
     output.progress({ step: `copying the database in ${options.dir}` });
-    const { index } = await copyStopped(options.dir, path, options.acceptChangedFile, options.database).catch(
-      failLocally,
-    );
+    const { index } = await copyStopped(
+      options.dir,
+      path,
+      options.acceptChangedFile,
+      options.database,
+    ).catch(failLocally);
     return { index, from: options.dir };
   }
   const { route, address } = await chooseNode(options);
@@ -113,7 +116,14 @@ async function takeCopy(
   const file = await open(path, "w", PRIVATE_FILE);
   try {
     let received = 0;
-    const request = { ...route, tls: openCredentials(securityOf(options)), database: options.database, stale, silenceMs, signal };
+    const request = {
+      ...route,
+      tls: openCredentials(securityOf(options)),
+      database: options.database,
+      stale,
+      silenceMs,
+      signal,
+    };
     const { index, node } = await untilRelayed(() =>
       exportDatabase(request, async (piece, { bytes }) => {
         await writeFully(file, piece, received);

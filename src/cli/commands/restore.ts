@@ -15,10 +15,15 @@ import {
   timeOfCopy,
 } from "../../archive/coverage.ts";
 import { type AcceptedRisks, type Restored, restoreDatabase } from "../../archive/restore.ts";
+import { withDatabaseFile } from "../../engine/database-file.ts";
 import { readExtensions } from "../../engine/extension/extension-files.ts";
 import { learnNames } from "../../engine/extension/extension-names.ts";
-import { keepOnly, makePlain, makePlainInPlace, switchesOf } from "../../engine/import-export/export-database.ts";
-import { withDatabaseFile } from "../../engine/database-file.ts";
+import {
+  keepOnly,
+  makePlain,
+  makePlainInPlace,
+  switchesOf,
+} from "../../engine/import-export/export-database.ts";
 import { catalogOf } from "../../engine/snapshot/pack.ts";
 import { namedPath } from "../../engine/state-machine/catalog.ts";
 import { MAIN } from "../../model/databases.ts";
@@ -26,7 +31,13 @@ import type { ExtensionOptions, KnownExtension } from "../../model/extension.ts"
 import { invariant } from "../../std/invariant.ts";
 import { type ClusterOption, chooseArchive, clusterOption, URL_TEXT } from "../chosen-archive.ts";
 import { checkTarget, createDatabaseFile, warnAboutNamed } from "../files.ts";
-import { databaseOption, extensionOption, parseDirectories, parseInteger, parseTime } from "../options.ts";
+import {
+  databaseOption,
+  extensionOption,
+  parseDirectories,
+  parseInteger,
+  parseTime,
+} from "../options.ts";
 import { CliError, EXIT, type ExitCode, type Finish, failLocally, type Output } from "../result.ts";
 import { type DataDirectories, requireEmpty, seedDirectories } from "../seed-directories.ts";
 import { checkInterrupt } from "../shutdown.ts";

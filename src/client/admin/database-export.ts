@@ -34,7 +34,9 @@ export interface ExportFacts {
 
 /** Chooses the node to copy from. Without an id, it prefers the most up-to-date follower, to keep load off the leader. */
 export function chooseSource(nodes: readonly EndpointStatus[], id?: number) {
-  const serving = nodes.flatMap(({ status }) => (status && status.unavailableReason === undefined ? [status] : []));
+  const serving = nodes.flatMap(({ status }) =>
+    status && status.unavailableReason === undefined ? [status] : [],
+  );
   if (id !== undefined) return serving.find((status) => status.id === id);
   const followers = serving.filter(({ role }) => role === "follower");
   followers.sort((a, b) => b.appliedIndex - a.appliedIndex);

@@ -13,8 +13,8 @@ import { Catalog, type CatalogRow, namedPath } from "../state-machine/catalog.ts
 import {
   combineDigests,
   digestsOf,
-  readTables,
   type ReadTablesOptions,
+  readTables,
   SCHEMA_NAME,
   type TableContent,
   unreadable,

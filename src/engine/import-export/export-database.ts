@@ -14,8 +14,8 @@ import { vacuumInto } from "../content/whole-file.ts";
 import { FileSeal } from "../data-dir/clean-shutdown-seal.ts";
 import { DirectoryLock } from "../data-dir/directory-lock.ts";
 import { withDatabaseFile } from "../database-file.ts";
-import { SnapshotDirectory } from "../snapshot/snapshot-directory.ts";
 import { removeDatabaseFiles } from "../snapshot/pack.ts";
+import { SnapshotDirectory } from "../snapshot/snapshot-directory.ts";
 import { copyOne } from "../snapshot/snapshot-main.ts";
 import { Catalog, namedDirectory, namedPath } from "../state-machine/catalog.ts";
 import { decodeSettings } from "../state-machine/cluster-settings.ts";
@@ -102,7 +102,11 @@ export function switchesOf(database: Database.Database): ClusterSettings | null 
  * @param keepsCatalog whether the file becomes the main.db of a new cluster with the same named databases
  * @throws BalsaError INTERNAL if the result is damaged
  */
-export function makePlain(path: string, extensions: readonly Extension[] = [], keepsCatalog = false): void {
+export function makePlain(
+  path: string,
+  extensions: readonly Extension[] = [],
+  keepsCatalog = false,
+): void {
   const rebuilt = `${path}.rebuilt`;
   try {
     withDatabaseFile(path, { extensions }, (database) => {
@@ -132,7 +136,11 @@ export function makePlainInPlace(path: string): void {
 export function dropOwnTables(database: Database.Database, keepsCatalog = false): void {
   database.transaction(() => {
     if (keepsCatalog) new Catalog(database).restart();
-    for (const name of ["balsa_meta", "balsa_session", ...(keepsCatalog ? [] : ["balsa_database"])]) {
+    for (const name of [
+      "balsa_meta",
+      "balsa_session",
+      ...(keepsCatalog ? [] : ["balsa_database"]),
+    ]) {
       database.exec(`DROP TABLE IF EXISTS main.${name}`);
     }
   })();

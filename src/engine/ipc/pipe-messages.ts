@@ -120,7 +120,12 @@ export type ChildRole = "writer" | "reader" | "snapshot" | "extensions" | "proce
 /** The task of a snapshot process. */
 export type SnapshotTask =
   /** Copies `database` to `to`, or packs all databases if it is null. Writes the hashes, and responds with a SnapshotManifest. */
-  | { readonly kind: "copy"; readonly database: string | null; readonly to: string; readonly hashes: string }
+  | {
+      readonly kind: "copy";
+      readonly database: string | null;
+      readonly to: string;
+      readonly hashes: string;
+    }
   /** Copies all pages without hashing them, as the starting point for fetching a snapshot. */
   | { readonly kind: "seed"; readonly to: string }
   /** Copies the database without its free pages, and responds with its last applied entry. */

@@ -96,7 +96,11 @@ export class ProcessSnapshotFiles implements SnapshotFiles, Compactor, CopyCheck
     notify(this.#offer(atLeast, null, database), done);
   }
 
-  async #offer(atLeast: LogIndex, id: string | null, database: string | null): Promise<OutgoingSnapshot> {
+  async #offer(
+    atLeast: LogIndex,
+    id: string | null,
+    database: string | null,
+  ): Promise<OutgoingSnapshot> {
     const current = [...this.#copies].filter((copy) => !copy.isStale && copy.database === database);
     for (const copy of current) {
       // Prefer the copy that the receiver has already partially fetched.

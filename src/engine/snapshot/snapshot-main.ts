@@ -64,7 +64,9 @@ export async function runSnapshotTask(given: ChildArguments, path: string): Prom
     switch (task.kind) {
       case "copy": {
         const { database, to, hashes } = task;
-        const at = await (database === null ? packDatabases(path, to) : copyOne(path, database, to));
+        const at = await (database === null
+          ? packDatabases(path, to)
+          : copyOne(path, database, to));
         return done(describe(at, to, hashes));
       }
       case "seed":

@@ -84,7 +84,10 @@ export class Catalog {
 
   /** Points a name to a new file, which is on disk. */
   replace(name: string, id: number): void {
-    this.#prepare(`UPDATE main.balsa_database SET id = ?, ${NEW_FILE} WHERE name = ?`).run(id, name);
+    this.#prepare(`UPDATE main.balsa_database SET id = ?, ${NEW_FILE} WHERE name = ?`).run(
+      id,
+      name,
+    );
   }
 
   /** Records that all files start over with a new log, and removes the staging databases. */

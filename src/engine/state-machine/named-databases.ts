@@ -168,14 +168,22 @@ export class NamedDatabases {
     if (verb === "create") {
       if (row !== undefined || name === MAIN) throw databaseExists(name);
     } else {
-      if (name === MAIN) throw new BalsaError("REFUSED", "the database main cannot be dropped or replaced");
+      if (name === MAIN)
+        throw new BalsaError("REFUSED", "the database main cannot be dropped or replaced");
       if (row === undefined) throw noSuchDatabase(name);
       if (verb === "drop") return { change: { verb, name }, id: row.id };
     }
     if (staging === undefined ? verb === "replace" : !isStagingName(staging) || isStagingName(name))
-      throw new BalsaError("INVALID_ARGUMENT", "a file is loaded from a staging database into an ordinary one");
+      throw new BalsaError(
+        "INVALID_ARGUMENT",
+        "a file is loaded from a staging database into an ordinary one",
+      );
     // A staging database is counted, but it may exceed the limit so that a database can always be replaced.
-    if (row === undefined && !isStagingName(name) && catalog.count() - (staging ? 1 : 0) >= DATABASES_MAX) {
+    if (
+      row === undefined &&
+      !isStagingName(name) &&
+      catalog.count() - (staging ? 1 : 0) >= DATABASES_MAX
+    ) {
       const advice = "drop a database, or use another cluster";
       throw limitExceeded("databases", DATABASES_MAX, "the number of databases", advice);
     }
@@ -186,8 +194,13 @@ export class NamedDatabases {
       this.#createFile(id, source, change);
     } catch (error) {
       removeDatabaseFiles(namedPath(this.#parts.mainPath, id));
-      const isFull = /^(ENOSPC|EDQUOT|SQLITE_FULL)$/.test((error as NodeJS.ErrnoException).code ?? "");
-      throw new BalsaError(isFull ? "NO_SPACE" : "REFUSED", `the database "${name}" cannot be created: ${messageOf(error)}`);
+      const isFull = /^(ENOSPC|EDQUOT|SQLITE_FULL)$/.test(
+        (error as NodeJS.ErrnoException).code ?? "",
+      );
+      throw new BalsaError(
+        isFull ? "NO_SPACE" : "REFUSED",
+        `the database "${name}" cannot be created: ${messageOf(error)}`,
+      );
     }
     return { change, id };
   }
@@ -198,11 +211,13 @@ export class NamedDatabases {
     if (change === undefined) return "the change is missing";
     const { verb, name, staging } = change;
     const listed = catalog.byName(name)?.id;
-    const isPossible = verb === "drop" ? listed === id : (listed === undefined) === (verb === "create");
+    const isPossible =
+      verb === "drop" ? listed === id : (listed === undefined) === (verb === "create");
     if (!isPossible || (staging !== undefined && catalog.byName(staging) === undefined))
       return `the catalog differs for "${name}"`;
     try {
-      if (verb !== "drop") this.#createFile(id, staging === undefined ? null : this.byName(staging), change);
+      if (verb !== "drop")
+        this.#createFile(id, staging === undefined ? null : this.byName(staging), change);
     } catch (error) {
       if (!(error instanceof BalsaError)) throw error;
       return error.message;
@@ -241,7 +256,11 @@ export class NamedDatabases {
    * @param staging holds the content, or is null for an empty database
    * @throws BalsaError PROTOCOL if the content does not match the change's digest
    */
-  #createFile(id: number, staging: ReplicatedDatabase | null, { sha256 = "" }: CatalogChange): void {
+  #createFile(
+    id: number,
+    staging: ReplicatedDatabase | null,
+    { sha256 = "" }: CatalogChange,
+  ): void {
     const { mainPath, connect } = this.#parts;
     const [dir, path] = [namedDirectory(mainPath), namedPath(mainPath, id)];
     if (!existsSync(dir)) mkdirSync(dir, PRIVATE_DIRECTORY);

@@ -66,7 +66,11 @@ export function currentIndex(
   });
 }
 
-async function send(call: ExportCall, source: Pick<ExportResponse, "node" | "database">, copy: OutgoingSnapshot): Promise<void> {
+async function send(
+  call: ExportCall,
+  source: Pick<ExportResponse, "node" | "database">,
+  copy: OutgoingSnapshot,
+): Promise<void> {
   const { index, term, bytes, digest } = copy.manifest;
   const facts = { index, term, bytes, digest, ...source };
   await write(call, ExportResponseCodec.encode({ ...facts, data: new Uint8Array(0) }));

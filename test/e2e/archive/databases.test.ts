@@ -29,7 +29,10 @@ beforeAll(async () => {
     await first.database(name).exec(`CREATE TABLE t (n); INSERT INTO t VALUES ('${name}')`);
   }
   await before.stop();
-  cluster = await TestCluster.start({ dir, args: ["--archive", url, "--archive-interval-ms", "200", "--log-tail-entries", "20"] });
+  cluster = await TestCluster.start({
+    dir,
+    args: ["--archive", url, "--archive-interval-ms", "200", "--log-tail-entries", "20"],
+  });
   await cluster.ready();
   db = cluster.connect({ deadlineMs: 60_000 });
   await archived();
@@ -43,26 +46,45 @@ afterAll(async () => {
 
 const archived = async () => db.archived((await db.sql`UPDATE t SET n = n`.run()).index);
 const run = (...args: string[]) => balsa(...args, "--endpoints", cluster.endpoints.join(","));
-const valuesIn = async (name: string, client = db) => (await client.database(name).sql`SELECT n FROM t`.raw()).flat();
-const valuesOf = (path: string) => withDatabaseFile(path, {}, (file) => file.prepare("SELECT n FROM t").pluck().all());
+const valuesIn = async (name: string, client = db) =>
+  (await client.database(name).sql`SELECT n FROM t`.raw()).flat();
+const valuesOf = (path: string) =>
+  withDatabaseFile(path, {}, (file) => file.prepare("SELECT n FROM t").pluck().all());
 
 test("a fork has the source's data, and is independent of it", async () => {
   const names = ["fork-1", "fork-2", "fork-3", "fork-4"];
   await Promise.all(names.map((name) => db.databases.create(name, { from: "acme" })));
   await db.database("fork-1").sql`INSERT INTO t VALUES (1)`;
-  expect(await Promise.all(["fork-1", "fork-4", "acme"].map((name) => valuesIn(name)))).toEqual([["acme", 1], ["acme"], ["acme"]]);
-  await expect(db.databases.create("fork-1", { from: "other" })).rejects.toMatchObject({ code: "DATABASE_EXISTS" });
-  await expect(db.databases.create("fork-5", { from: "unknown" })).rejects.toMatchObject({ code: "NO_SUCH_DATABASE", facts: { database: "unknown" } });
+  expect(await Promise.all(["fork-1", "fork-4", "acme"].map((name) => valuesIn(name)))).toEqual([
+    ["acme", 1],
+    ["acme"],
+    ["acme"],
+  ]);
+  await expect(db.databases.create("fork-1", { from: "other" })).rejects.toMatchObject({
+    code: "DATABASE_EXISTS",
+  });
+  await expect(db.databases.create("fork-5", { from: "unknown" })).rejects.toMatchObject({
+    code: "NO_SUCH_DATABASE",
+    facts: { database: "unknown" },
+  });
   expect(await db.databases.list()).toEqual(["acme", ...names, "other"]);
 });
 
 test("a file of several parts is imported while the leader is killed", async () => {
   const path = join(home, "import.db");
-  new Database(path).exec("CREATE TABLE t (n, data); INSERT INTO t VALUES (1, randomblob(5e6)), (2, randomblob(5e6))").close();
+  new Database(path)
+    .exec(
+      "CREATE TABLE t (n, data); INSERT INTO t VALUES (1, randomblob(5e6)), (2, randomblob(5e6))",
+    )
+    .close();
   const { index } = await db.sql`UPDATE t SET n = n`.run();
   const importing = run("database", "create", "imported", "--file", path, "--deadline-ms", "60000");
   await cluster.until("the upload did not start", 30_000, async () => {
-    return (await cluster.status()).nodes.some(({ status }) => (status?.appliedIndex ?? 0) > index + 6) || null;
+    return (
+      (await cluster.status()).nodes.some(
+        ({ status }) => (status?.appliedIndex ?? 0) > index + 6,
+      ) || null
+    );
   });
   (await cluster.killLeader()).start();
   expect(await importing).toMatchObject({ code: 0 });
@@ -73,7 +95,10 @@ test("a file of several parts is imported while the leader is killed", async () 
 test("an export has one database, and warns if it was not named", async () => {
   const [one, main] = [join(home, "one.db"), join(home, "main.db")];
   expect(await run("export", one, "--database", "other")).toMatchObject({ code: 0 });
-  expect(await run("export", main)).toMatchObject({ code: 0, err: expect.stringContaining("only main") });
+  expect(await run("export", main)).toMatchObject({
+    code: 0,
+    err: expect.stringContaining("only main"),
+  });
   expect([valuesOf(one), valuesOf(main)]).toEqual([["other"], ["main"]]);
 });
 
@@ -82,18 +107,27 @@ test("one database is restored to a past entry without touching the others", asy
   await db.database("acme").sql`DELETE FROM t`;
   await db.database("other").sql`INSERT INTO t VALUES ('later')`;
   await archived();
-  const restore = (...more: string[]) => run("database", "restore", "acme", "--archive", url, "--index", `${index}`, ...more);
+  const restore = (...more: string[]) =>
+    run("database", "restore", "acme", "--archive", url, "--index", `${index}`, ...more);
   expect(await restore("--as", "acme-before")).toMatchObject({ code: 0 });
   expect([await valuesIn("acme-before"), await valuesIn("acme")]).toEqual([["acme", "kept"], []]);
-  expect(await restore("--replace")).toMatchObject({ code: 2, err: expect.stringContaining("--yes") });
+  expect(await restore("--replace")).toMatchObject({
+    code: 2,
+    err: expect.stringContaining("--yes"),
+  });
   expect(await restore("--replace", "--yes")).toMatchObject({ code: 0 });
   await db.database("acme").sql`INSERT INTO t VALUES ('again')`;
-  expect([await valuesIn("acme"), await valuesIn("other")]).toEqual([["acme", "kept", "again"], ["other", "later"]]);
+  expect([await valuesIn("acme"), await valuesIn("other")]).toEqual([
+    ["acme", "kept", "again"],
+    ["other", "later"],
+  ]);
 
   const past = await openArchive(url, { index, database: "other" });
   expect(valuesOf(past.path)).toEqual(["other"]);
   await past.close();
-  await expect(openArchive(url, { index, database: "acme-before" })).rejects.toMatchObject({ code: "NO_SUCH_DATABASE" });
+  await expect(openArchive(url, { index, database: "acme-before" })).rejects.toMatchObject({
+    code: "NO_SUCH_DATABASE",
+  });
 });
 
 test("the archive verifies, and restores a new cluster with all databases", async () => {
@@ -101,13 +135,14 @@ test("the archive verifies, and restores a new cluster with all databases", asyn
   expect(await balsa("archive", "verify", url)).toMatchObject({ code: 0 });
   expect(await run("archive", "drill", url, "--database", "acme")).toMatchObject({ code: 0 });
   const dir = join(home, "restored");
-  const places = [1, 2, 3].flatMap((id) => ["--node", `${id}=${join(dir, `n${id}`)}`]);
+  const places = [1, 2, 3].flatMap((id) => ["--node", `${id}=${join(dir, `node${id}`)}`]);
   expect(await balsa("restore", url, "--latest", ...places)).toMatchObject({ code: 0 });
   const restored = await TestCluster.start({ dir });
   onTestFinished(() => restored.stop());
   const client = restored.connect();
   expect(await client.databases.list()).toEqual(await db.databases.list());
-  for (const name of ["main", "acme", "imported"]) expect(await valuesIn(name, client)).toEqual(await valuesIn(name));
+  for (const name of ["main", "acme", "imported"])
+    expect(await valuesIn(name, client)).toEqual(await valuesIn(name));
   await client.database("acme").sql`INSERT INTO t VALUES (1)`;
   await restored.assertIdentical();
 });

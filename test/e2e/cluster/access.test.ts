@@ -6,8 +6,8 @@ import { join } from "node:path";
 import { gzipSync } from "node:zlib";
 import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
 import { exportDatabase } from "../../../src/client/admin/database-export.ts";
-import { openCredentials } from "../../../src/client/options.ts";
 import type { Role, SecurityOptions } from "../../../src/client/index.ts";
+import { openCredentials } from "../../../src/client/options.ts";
 import { clusterFetch } from "../../../src/libsql/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { createAuthority, issueCertificate } from "../../../src/tls/certificate.ts";
@@ -339,7 +339,13 @@ describe("three nodes with certificates", () => {
     const { ca } = certificateOf(join(cluster.dir, "certs"), "");
     const { signal } = new AbortController();
     let pieces = 0;
-    const options = { endpoint, tls: openCredentials({ tls: { ca }, token }), stale: false, silenceMs: 30_000, signal };
+    const options = {
+      endpoint,
+      tls: openCredentials({ tls: { ca }, token }),
+      stale: false,
+      silenceMs: 30_000,
+      signal,
+    };
     const ended = exportDatabase(options, async () => {
       pieces += 1;
       if (pieces > 1) return;

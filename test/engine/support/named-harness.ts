@@ -17,7 +17,12 @@ export const on = (database: string, more: Request = {}): Request => ({
   writeOptions: { database },
 });
 
-export function change(leader: TestLeader, verb: "create" | "drop", name: string, request: Request = {}) {
+export function change(
+  leader: TestLeader,
+  verb: "create" | "drop",
+  name: string,
+  request: Request = {},
+) {
   return leader.execute(encodeCatalogChange({ verb, name }), request);
 }
 
@@ -36,7 +41,9 @@ export function leaderWith(...names: string[]): TestLeader {
 export function filesOf(path: string): Map<string, string> {
   return new Map([
     ["main", path],
-    ...catalogOf(path).sort((a, b) => a.name.localeCompare(b.name)).map(({ name, id }) => [name, namedPath(path, id)] as const),
+    ...catalogOf(path)
+      .sort((a, b) => a.name.localeCompare(b.name))
+      .map(({ name, id }) => [name, namedPath(path, id)] as const),
   ]);
 }
 
