@@ -199,6 +199,7 @@ export class ResolveTransactionCall extends WriteCall {
 const FINAL: ReadonlySet<string> = new Set([
   "CANCELLED",
   "SNAPSHOT_TOO_OLD",
+  "NO_SUCH_DATABASE",
   "LIMIT_EXCEEDED",
   "PROCESS_CRASHED",
   "NO_SPACE",

@@ -22,6 +22,7 @@ beforeAll(async () => {
   url = `file://${home}/backup`;
   // The first base copy of the archive is a pack only if the databases exist before archiving starts.
   const dir = join(home, "cluster");
+  mkdirSync(dir);
   const before = await TestCluster.start({ dir });
   const first = before.connect();
   for (const name of ["main", "acme", "other"]) {
@@ -36,7 +37,7 @@ beforeAll(async () => {
   await cluster.ready();
   db = cluster.connect({ deadlineMs: 60_000 });
   await archived();
-});
+}, 120_000);
 
 afterAll(async () => {
   killAll();
