@@ -36,12 +36,10 @@ test("no database loses an acknowledged write when the power fails", {
   };
   for (let round = 0; round < (isSoak ? 12 : 3); round += 1) {
     const index = await write(20);
-    // Each checkpoint syncs the named databases, and the next one makes the higher floor durable.
-    const dropped = untilDropped(index, () => cluster.logOf(1)).then(() => true);
-    await cluster.until("the log was not compacted", 60_000, async () => {
-      await write(1);
-      return Promise.race([dropped, null]);
-    });
+    await write(10);
+    // A busy node checkpoints rarely, and drops no entries until it does.
+    await untilDropped(index, () => cluster.logOf(1));
+    await write(20);
     await cluster.cutPower({ seed: seed + round, ...(round % 3 === 1 ? { keep: 0.5 } : {}) });
     await cluster.restart(1);
     await cluster.recovered();
