@@ -8,8 +8,8 @@ import { type Database, subscribe } from "../../../src/client/index.ts";
 import { Jobs } from "../../../src/jobs/index.ts";
 import { clusterFetch } from "../../../src/libsql/index.ts";
 import { freePorts } from "../../../src/testing/free-ports.ts";
-import { recordingOf } from "../../../src/testing/recorded-database.ts";
 import { record, TestCluster } from "../../../src/testing/index.ts";
+import { recordingOf } from "../../../src/testing/recorded-database.ts";
 import { ConsoleClient } from "../../console/console-client.ts";
 import { PAIRS } from "./drivers.ts";
 
