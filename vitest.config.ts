@@ -1,10 +1,11 @@
 /** The test projects; test/README.md says what each contains and which command runs it. */
 
 import { defineConfig, type TestUserConfig } from "vitest/config";
+import { BaseSequencer, type TestSpecification } from "vitest/node";
 import { ALLOWED_SKIPS } from "./test/support/allowed-skips.ts";
 import { FAILED_SOAKS } from "./test/support/failed-seeds.ts";
 
-/** These run one file at a time, because a cluster under load keeps two cores busy. */
+/** Defines a project that runs one file at a time. */
 function serial(name: string, include: string[], more: TestUserConfig = {}) {
   return { extends: true, test: { name, include, fileParallelism: false, ...more } } as const;
 }
@@ -15,8 +16,28 @@ const SOAK_TIMEOUT_MS = 600_000;
 /** Files that make sense only with new seeds, or that take hours. */
 const SOAK_ONLY = ["test/soak/simulator.test.ts", "test/soak/mutants/mutants.test.ts"];
 
+/** Files that keep both cores busy, or that observe how a node shares its time and memory. The others run two at a time. */
+const ALONE = [
+  "test/soak/**/*.test.ts",
+  "test/e2e/service-benchmark.test.ts",
+  "test/e2e/cluster/overload.test.ts",
+  "test/e2e/sql/{blobs,deadlines,follower-reads}.test.ts",
+  // It installs into the same directory as sqlite3.test.ts.
+  "test/e2e/adapters/same-results.test.ts",
+];
+
+/** Starts the guides first, because they take much longer than any other file. */
+class GuidesFirst extends BaseSequencer {
+  override async sort(files: TestSpecification[]) {
+    const isLater = ({ moduleId }: TestSpecification) =>
+      Number(!moduleId.endsWith("/guides.test.ts"));
+    return (await super.sort(files)).sort((one, other) => isLater(one) - isLater(other));
+  }
+}
+
 export default defineConfig({
   test: {
+    sequence: { sequencer: GuidesFirst },
     reporters: [process.env["BALSA_REPORTER"] ?? "default", "junit", "./test/support/reporter.ts"],
     outputFile: { junit: "build/junit.xml" },
     silent: "passed-only",
@@ -45,7 +66,8 @@ export default defineConfig({
         },
       },
       { extends: true, test: { name: "smoke", include: ["test/smoke/**/*.test.ts"] } },
-      serial("e2e", ["test/{e2e,soak}/**/*.test.ts"], { exclude: SOAK_ONLY }),
+      { extends: true, test: { name: "e2e", include: ["test/e2e/**/*.test.ts"], exclude: ALONE } },
+      serial("e2e alone", ALONE, { exclude: SOAK_ONLY }),
       ...FAILED_SOAKS.map(({ file, seed }) => {
         const env = { BALSA_SOAK: "1", BALSA_SEED: `${seed}` };
         return serial(`e2e ${file} ${seed}`, [file], { env, testTimeout: SOAK_TIMEOUT_MS });

@@ -43,7 +43,7 @@ export async function runGuides(only = ""): Promise<Tally> {
     heading.toLowerCase().includes(only.toLowerCase()),
   );
   if (chosen.length === 0) return tally;
-  const runner = await GuideRunner.start();
+  const runner = new GuideRunner();
   for (const section of chosen) {
     const [result, reason] = await run(runner, section).catch((error) => {
       return ["failed", `: ${messageOf(error)}`] as const;

@@ -6,8 +6,8 @@ import { blocksOf, GUIDES } from "../support/guide-blocks.ts";
 
 let runner: GuideRunner;
 
-beforeAll(async () => {
-  runner = await GuideRunner.start();
+beforeAll(() => {
+  runner = new GuideRunner();
 });
 
 afterAll(() => runner.remove());

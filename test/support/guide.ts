@@ -1,7 +1,7 @@
 /**
  * Follows a guide from top to bottom in a new project that has the packed package installed. See test/README.md for the rules.
  *
- * Ports 4001 to 4009 are replaced with free ports, both in the guide and in the package. This keeps the CLI's defaults working,
+ * Ports 4001 to 4009 are replaced with other ports, both in the guide and in the package. This keeps the CLI's defaults working,
  * and ensures that no guide can reach a cluster that a developer is running.
  */
 
@@ -19,7 +19,6 @@ import { dirname, join } from "node:path";
 import manifest from "../../package.json" with { type: "json" };
 import { messageOf } from "../../src/std/error-message.ts";
 import { removeDirectory } from "../../src/std/files.ts";
-import { freePorts } from "../../src/testing/free-ports.ts";
 import { type Block, commandsOf, isFollowed } from "./guide-blocks.ts";
 import { packBalsa } from "./npm-packages.ts";
 import { type Command, Terminal } from "./terminal.ts";
@@ -40,14 +39,10 @@ const FIND_JOB_AND_BLOB = `if (!(await db.blob.read("kept"))) throw new Error("t
 /** Follows guides one at a time in a temporary directory that holds the packed package. */
 export class GuideRunner {
   readonly #dir = mkdtempSync(join(tmpdir(), "balsa-guides-"));
-  readonly #firstPort: number;
+  /** The ports are unused between guides, so they lie above the range from which other test files take theirs. */
+  readonly #firstPort = 32_000 + 10 * (process.pid % 76);
 
-  static async start(): Promise<GuideRunner> {
-    return new GuideRunner(await freePorts(9));
-  }
-
-  private constructor(firstPort: number) {
-    this.#firstPort = firstPort;
+  constructor() {
     const archive = packBalsa(this.#dir);
     execFileSync("tar", ["-xzf", archive], { cwd: this.#dir });
     const root = join(this.#dir, "package");
