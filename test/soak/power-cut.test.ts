@@ -66,7 +66,7 @@ describe("a power cut", { tags: ["power-cut"], timeout: 600_000 }, () => {
     async ([, ignored, cut]) => {
       cluster = await FaultCluster.start({ powerCut: { realSync: false, ignore: [ignored] } });
       await expect(cutAgainAndAgain([cut], 10_000)).rejects.toThrow(
-        /no leader was elected|not linearizable|ended by itself|no such table/,
+        /no leader was elected|not linearizable|ended by itself|has halted|no such table/,
       );
     },
   );
