@@ -110,7 +110,11 @@ export class ConsoleHttp implements PageHandler {
     const { signal } = closed;
     const caller = await authenticate();
     if (signal.aborted) return;
-    if (!("role" in caller)) return refuse(response, errorPiece(caller));
+    if (!("role" in caller)) {
+      // The console does not accept a token for one database, so the page must ask for another.
+      const code = caller.code === "PERMISSION_DENIED" ? "UNAUTHENTICATED" : caller.code;
+      return refuse(response, errorPiece({ ...caller, code }));
+    }
     const name = path.slice(API.length);
     const weight = STREAM_WEIGHTS.get(name) ?? 1;
     const [limit, max] = STREAM_WEIGHTS.has(name)

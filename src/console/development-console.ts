@@ -4,6 +4,7 @@ import { once } from "node:events";
 import { createServer, type IncomingMessage, type ServerResponse } from "node:http";
 import type { AddressInfo } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
+import { outsideDatabase } from "../model/database-tokens.ts";
 import { type Failure, failure } from "../model/errors.ts";
 import { ANONYMOUS, type Role } from "../model/users.ts";
 import { type Address, formatAddress } from "../rpc/addresses.ts";
@@ -115,7 +116,8 @@ export class DevelopmentConsole {
         this.#callers.delete(token);
         return failure("UNAUTHENTICATED", refusal.message);
       }
-      const { user, role } = newest?.caller ?? {};
+      const { user, role, database } = newest?.caller ?? {};
+      if (database !== undefined) return outsideDatabase(database);
       if (user !== undefined)
         this.#callers.set(token, { user, role: role as Role, delegation: token });
       return (

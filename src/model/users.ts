@@ -1,8 +1,9 @@
 /** A cluster's users, with their roles and API tokens. They are replicated as cluster settings. */
 
+import { type DatabaseToken, databaseOfUser, databaseUser } from "./database-tokens.ts";
 import { type Failure, failure } from "./errors.ts";
 
-/** The roles. Each includes the permissions of the roles before it, and applies to the whole database. */
+/** The roles. Each includes the permissions of the roles before it, and applies to all databases. */
 export const ROLES = ["read", "write", "admin"] as const;
 export type Role = (typeof ROLES)[number];
 
@@ -22,6 +23,8 @@ export interface Users {
   readonly roles: { readonly [user: string]: Role };
   /** Tokens keyed by their hex SHA-256. */
   readonly tokens: { readonly [sha256: string]: TokenRecord };
+  /** How many tokens of single databases have been revoked. It is absent until the first such token is added. */
+  readonly revocations?: number;
 }
 
 export const NO_USERS: Users = { roles: {}, tokens: {} };
@@ -30,7 +33,7 @@ const USERS_MAX = 1_000;
 const TOKENS_MAX = 2_000;
 const NAME = /^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$/;
 const USER_SETTING = "user.";
-const TOKEN_SETTING = "token.";
+export const TOKEN_SETTING = "token.";
 
 function isUserName(name: string): boolean {
   return NAME.test(name);
@@ -45,7 +48,11 @@ export function includesRole(own: Role, needed: Role): boolean {
 }
 
 export function permissionDenied(user: string, needed: Role): Failure {
-  const message = `user ${user} needs the role ${needed} for this request (balsa user add ${user} --role ${needed})`;
+  const database = databaseOfUser(user);
+  const message =
+    database === null
+      ? `user ${user} needs the role ${needed} for this request (balsa user add ${user} --role ${needed})`
+      : `the token needs the role ${needed} for this request (balsa database token ${database} --role ${needed})`;
   return failure("PERMISSION_DENIED", message, "not-applied", { user, needed });
 }
 
@@ -58,8 +65,11 @@ export function roleOf({ roles }: Users, user: string): Role | null {
 /** Returns a token's user, or null if the token is unknown or has expired. */
 export function userOfToken({ tokens }: Users, sha256: string, nowMs: number): string | null {
   const token = Object.hasOwn(tokens, sha256) ? tokens[sha256] : undefined;
-  if (token === undefined || (token.expiresMs !== 0 && token.expiresMs <= nowMs)) return null;
-  return token.user;
+  return token === undefined || isExpired(token, nowMs) ? null : token.user;
+}
+
+export function isExpired({ expiresMs }: Pick<TokenRecord, "expiresMs">, nowMs: number): boolean {
+  return expiresMs !== 0 && expiresMs <= nowMs;
 }
 
 /** Builds the setting change that adds a user or changes their role. A null role removes the user and their tokens. */
@@ -71,6 +81,16 @@ export function userSetting(user: string, role: Role | null) {
 export function tokenSetting(sha256: string, token: TokenRecord | null) {
   const value = token === null ? "" : `${token.user} ${token.expiresMs}`;
   return { name: TOKEN_SETTING + sha256, value };
+}
+
+/** Builds the setting change that adds a token for one database. It is removed like a user's token. */
+export function databaseTokenSetting({ sha256, database, role, expiresMs }: DatabaseToken) {
+  return { name: TOKEN_SETTING + sha256, value: `${databaseUser(database)} ${expiresMs} ${role}` };
+}
+
+/** Whether these parts of a setting are a valid hash and expiry time. */
+export function isTokenRecord(sha256: string, expires: string): boolean {
+  return /^[0-9a-f]{64}$/.test(sha256) && /^\d{1,15}$/.test(expires);
 }
 
 export function isUsersSetting(name: string): boolean {
@@ -87,7 +107,7 @@ function withUser(users: Users, user: string, role: string): Users | string {
   const { [user]: _, ...others } = users.roles;
   if (role === "") {
     const left = Object.entries(users.tokens).filter(([, token]) => token.user !== user);
-    return { roles: others, tokens: Object.fromEntries(left) };
+    return { ...users, roles: others, tokens: Object.fromEntries(left) };
   }
   if (!isUserName(user)) {
     const rule =
@@ -105,9 +125,7 @@ function withToken(users: Users, sha256: string, value: string): Users | string 
   const { [sha256]: _, ...others } = users.tokens;
   if (value === "") return { ...users, tokens: others };
   const [user = "", expires = ""] = value.split(" ");
-  if (!/^[0-9a-f]{64}$/.test(sha256) || !/^\d{1,15}$/.test(expires)) {
-    return "a token requires a SHA-256 hash and an expiry time";
-  }
+  if (!isTokenRecord(sha256, expires)) return "a token requires a SHA-256 hash and an expiry time";
   if (roleOf(users, user) === null) return `there is no user ${user}: add it with balsa user add`;
   if (Object.keys(others).length >= TOKENS_MAX) {
     return `the limit of ${TOKENS_MAX} tokens has been reached; remove one with balsa user token --remove`;

@@ -189,6 +189,8 @@ export interface ReaderLimits {
   readonly user?: string | undefined;
   /** The database to read. Defaults to main. */
   readonly database?: string | undefined;
+  /** See `QueryCall`. */
+  readonly databaseToken?: string | undefined;
 }
 
 /** A query that is still waiting for a reader or occupying one. */

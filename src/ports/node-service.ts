@@ -48,6 +48,11 @@ export interface QueryCall extends QueryRequest {
   /** The user, as in `Sender`. It is absent for the node's own reads. */
   readonly user?: string;
   readonly clientAddress?: string | undefined;
+  /**
+   * The hash of the caller's token if that is limited to the database. The reader checks that it has not been revoked.
+   * With the database "*", it is a comma-separated list of hashes or names, and the only chunk has their tokens as JSON.
+   */
+  readonly databaseToken?: string | undefined;
   /** Called if the read would have to wait for a long write. */
   readonly forward?: ForwardRead;
 }

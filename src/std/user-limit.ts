@@ -1,3 +1,6 @@
+/** Users without any usage are forgotten when the number of users reaches a multiple of this. */
+const PRUNE_USERS = 1_024;
+
 /**
  * A resource limit shared between users.
  * A single user may consume the entire limit. Once it is reached, users who are using at most an eighth of the limit are
@@ -20,8 +23,15 @@ export class UserLimit {
   add(user: string, amount: number): void {
     this.#total += amount;
     const used = this.#byUser.get(user);
-    if (used === undefined) this.#byUser.set(user, { amount });
+    if (used === undefined) this.#addUser(user, amount);
     else used.amount += amount;
+  }
+
+  #addUser(user: string, amount: number): void {
+    if (this.#byUser.size % PRUNE_USERS === 0) {
+      for (const [other, used] of this.#byUser) if (used.amount === 0) this.#byUser.delete(other);
+    }
+    this.#byUser.set(user, { amount });
   }
 
   /** Whether the user exceeds their share, or would exceed it after adding `more`. */

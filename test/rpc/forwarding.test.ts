@@ -1,11 +1,13 @@
 /** Tests write forwarding, including deadlines, limits and leader disconnects. */
 
 import { createServer, type Server } from "node:net";
-import { afterEach, describe, expect, test } from "vitest";
+import { afterEach, describe, expect, onTestFinished, test, vi } from "vitest";
 import type { Failure } from "../../src/model/errors.ts";
+import { DEFAULT_LIMITS } from "../../src/model/limits.ts";
 import type { ExecuteSink } from "../../src/ports/node-service.ts";
 import { formatAddress } from "../../src/rpc/addresses.ts";
 import type { ServerOptions } from "../../src/rpc/server.ts";
+import { Forwarder } from "../../src/rpc/sql/forwarder.ts";
 import { fromGrpc } from "../../src/wire/status.ts";
 import {
   ask,
@@ -19,7 +21,7 @@ import {
   serve,
   sqlClient,
 } from "./fake-node.ts";
-import { bindListener, closeEverything, closeLater, eventually } from "./loopback.ts";
+import { bindListener, closeEverything, closeLater, eventually, SILENT } from "./loopback.ts";
 
 afterEach(closeEverything);
 
@@ -44,6 +46,27 @@ function execute(client: Loose, request: object): Promise<Loose> {
 async function failed(answer: Promise<unknown>): Promise<Failure> {
   return fromGrpc(await refusal(answer), "unknown");
 }
+
+test("a follower closes one token's idle connection when it opens a connection for another", async () => {
+  const leader = formatAddress((await serve(new FakeNode())).address);
+  const info = vi.fn();
+  const forwarder = new Forwarder({ limits: DEFAULT_LIMITS, logger: { ...SILENT, info } });
+  const numbers = { session: 0, sequence: 0, acknowledgedThrough: 0, timeoutMs: 0 };
+  const write = { ...numbers, action: { kind: "resolveTransaction" }, user: "" } as const;
+  const forward = (delegation: string) =>
+    new Promise((done, failed) =>
+      forwarder.forward(leader, { ...write, delegation }, 30_000, { done, failed }),
+    );
+  await forward("a");
+  await forward("b");
+  expect(info).not.toHaveBeenCalled();
+  const later = vi.spyOn(performance, "now").mockReturnValue(performance.now() + 11_000);
+  onTestFinished(() => forwarder.close());
+  const third = forward("c");
+  later.mockRestore();
+  await third;
+  expect(info).toHaveBeenCalledTimes(2);
+});
 
 describe("a write sent to a follower", () => {
   test("a follower forwards a write with its session and remaining deadline", async () => {

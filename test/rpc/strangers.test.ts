@@ -27,6 +27,16 @@ test("an unauthenticated connection is closed after 64 KiB or ten seconds", () =
   expect(closed()).toEqual([1, 1, 0]);
 });
 
+test("a connection may exceed 64 KiB briefly, and only during its first token lookup", () => {
+  const socket = connect(1, 65_537);
+  const closed = [200, 200].map((ms) => {
+    strangers.lookingUp(remoteOf(socket));
+    vi.advanceTimersByTime(ms);
+    return socket.destroy.mock.calls.length;
+  });
+  expect(closed).toEqual([0, 1]);
+});
+
 test("only unauthenticated connections are evicted to make room, oldest first", () => {
   const [known, old, young] = [connect(1), connect(2), connect(3)];
   strangers.authenticated(remoteOf(known));

@@ -6,6 +6,7 @@ import { confirm } from "../confirm.ts";
 import { type ConnectionOptions, connectionOptions, withDatabase } from "../connection-options.ts";
 import { extensionOption } from "../options.ts";
 import type { Output } from "../result.ts";
+import { defineToken } from "./database-token.ts";
 import { defineRestore, importFile, type LoadOptions } from "./database-load.ts";
 
 interface CreateOptions extends LoadOptions {
@@ -45,6 +46,7 @@ export function define(databases: Command, output: Output): void {
     .option("--yes", "do not ask")
     .action((name, options) => drop(name, options, output));
   defineRestore(add("restore", "restore one database to a point in time from the archive"), output);
+  defineToken(databases, output);
 }
 
 async function create(name: string, options: CreateOptions, output: Output): Promise<void> {

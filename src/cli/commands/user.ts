@@ -14,7 +14,7 @@ interface TokenOptions extends ConnectionOptions {
 }
 
 const HELP = `
-Roles apply to the whole database: read; write, which includes read; admin, which includes both.
+Roles apply to all databases: read; write, which includes read; admin, which includes both.
 A user logs in with a token, or with a certificate from balsa cert --client NAME. The user admin always exists.
 Tokens and roles take effect on all nodes within a second. Nodes without TLS serve everyone.`;
 
@@ -57,11 +57,17 @@ export function define(user: Command, output: Output): void {
     });
 }
 
-/** Creates a token. Only the token itself goes to stdout, so that scripts can capture it. */
 async function createToken(name: string, options: TokenOptions, output: Output): Promise<void> {
-  const { days } = options;
-  const expires = days === undefined ? undefined : new Date(Date.now() + days * DAY_MS);
-  const token = await withAdmin(options, (admin) => admin.addToken(name, expires));
+  const expires = expiryAfter(options.days);
+  printToken(await withAdmin(options, (admin) => admin.addToken(name, expires)), output);
+}
+
+export function expiryAfter(days: number | undefined): Date | undefined {
+  return days === undefined ? undefined : new Date(Date.now() + days * DAY_MS);
+}
+
+/** Prints a new token. Only the token itself goes to stdout, so that scripts can capture it. */
+export function printToken(token: string, output: Output): void {
   output.out(`${token}\n`);
   output.err("keep it secret: it is not stored and cannot be shown again. Use it as BALSA_TOKEN\n");
 }
@@ -99,14 +105,16 @@ const COLUMNS = ["USER", "ROLE", "TOKEN", "EXPIRES"];
 function format(users: readonly UserStatus[]): string {
   const rows = users.flatMap(({ name, role, tokens }) => {
     if (tokens.length === 0) return [[name, role, "-", ""]];
-    return tokens.map(({ sha256, expiresMs }) => {
-      return [name, role, sha256.slice(0, ID_DIGITS), expiryText(expiresMs)];
-    });
+    return tokens.map((token) => [name, role, idOf(token), expiryText(token.expiresMs)]);
   });
   return formatTable(COLUMNS, rows);
 }
 
-function expiryText(expiresMs: number): string {
+export function idOf({ sha256 }: { readonly sha256: string }): string {
+  return sha256.slice(0, ID_DIGITS);
+}
+
+export function expiryText(expiresMs: number): string {
   if (expiresMs === 0) return "never";
   const day = new Date(expiresMs).toISOString().slice(0, 10);
   return expiresMs <= Date.now() ? `${day} (expired)` : day;

@@ -1,9 +1,20 @@
 /** Administers a cluster's status, membership and leadership. Finds the leader automatically. */
 
-import { databaseNameOf } from "../../model/databases.ts";
+import {
+  type DatabaseRole,
+  type DatabaseToken,
+  databaseUser,
+} from "../../model/database-tokens.ts";
+import { checkDatabaseName, databaseNameOf } from "../../model/databases.ts";
 import { BalsaError } from "../../model/errors.ts";
 import { type Setting, settingNameIn } from "../../model/settings.ts";
-import { FIRST_ADMIN, type Role, tokenSetting, userSetting } from "../../model/users.ts";
+import {
+  databaseTokenSetting,
+  FIRST_ADMIN,
+  type Role,
+  tokenSetting,
+  userSetting,
+} from "../../model/users.ts";
 import { performance, sleep } from "../../std/timers.ts";
 import { createToken, hashToken } from "../../tls/token.ts";
 import type { Method } from "../../wire/codec.ts";
@@ -283,9 +294,42 @@ export class ClusterAdmin {
   }
 
   /**
-   * Revokes an API token.
+   * Creates an API token that is limited to one named database, and ends when that database is dropped. The cluster stores only
+   * its hash. A write or a transaction with this token is stopped after 1 s.
    *
-   * @param sha256 the token's hash, as listed by `users`
+   * @param expires when the token expires; by default, never
+   * @throws BalsaError NO_SUCH_DATABASE; INVALID_ARGUMENT for an invalid name; REFUSED for main, for another role, or if the
+   *   database already has 8 tokens
+   * @example
+   * const token = await admin.addDatabaseToken("acme", "write");
+   */
+  async addDatabaseToken(database: string, role: DatabaseRole, expires?: Date): Promise<string> {
+    checkDatabaseName(database);
+    const token = createToken();
+    const expiresMs = expires?.getTime() ?? 0;
+    await this.#set(databaseTokenSetting({ sha256: hashToken(token), database, role, expiresMs }));
+    return token;
+  }
+
+  /**
+   * Returns the tokens that are limited to a database, including expired ones.
+   *
+   * @throws BalsaError NO_SUCH_DATABASE, or INVALID_ARGUMENT for an invalid name
+   * @example
+   * for (const { sha256 } of await admin.databaseTokens("acme")) await admin.removeToken(sha256);
+   */
+  async databaseTokens(database: string): Promise<readonly DatabaseToken[]> {
+    const own = databaseUser(checkDatabaseName(database));
+    const { tokens } = await this.#ask(CLUSTER_METHODS.users, { database });
+    return tokens.flatMap(({ sha256, user, role, expiresMs }) =>
+      user === own ? { sha256, database, role: role as DatabaseRole, expiresMs } : [],
+    );
+  }
+
+  /**
+   * Revokes an API token, and closes its connections.
+   *
+   * @param sha256 the token's hash, as listed by `users` or `databaseTokens`
    * @throws BalsaError DEADLINE_EXCEEDED if the change does not commit in time
    * @example
    * const user = (await admin.users()).find(({ name }) => name === "reports");

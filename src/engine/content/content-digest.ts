@@ -65,7 +65,7 @@ export interface ReadTablesOptions {
   progress?(table: string, rows: number): void;
 }
 
-const OWN = "name NOT IN ('balsa_meta', 'balsa_session', 'balsa_database')";
+const OWN = "name NOT IN ('balsa_meta', 'balsa_session', 'balsa_database', 'balsa_token')";
 /** Error codes that indicate a damaged file or disk. */
 const DAMAGE = /^SQLITE_(CORRUPT|NOTADB|IOERR_(READ|SHORT_READ|CORRUPTFS|DATA)$)/;
 /** Modules whose rows are exactly what their shadow tables store. */

@@ -136,11 +136,8 @@ export function makePlainInPlace(path: string): void {
 export function dropOwnTables(database: Database.Database, keepsCatalog = false): void {
   database.transaction(() => {
     if (keepsCatalog) new Catalog(database).restart();
-    for (const name of [
-      "balsa_meta",
-      "balsa_session",
-      ...(keepsCatalog ? [] : ["balsa_database"]),
-    ]) {
+    const catalog = keepsCatalog ? [] : ["balsa_database", "balsa_token"];
+    for (const name of ["balsa_meta", "balsa_session", ...catalog]) {
       database.exec(`DROP TABLE IF EXISTS main.${name}`);
     }
   })();

@@ -84,7 +84,7 @@ export const TO_READER = {
   close: 5,
   step: 6,
   queryOnce: 7,
-  /** The queries that follow read the database with this name. */
+  /** The queries that follow have this `databaseToken` (or none) and database, which are separated by a space. */
   use: 8,
 } as const;
 export const FROM_READER = {

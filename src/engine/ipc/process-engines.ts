@@ -63,7 +63,7 @@ export interface ReaderEngine {
   /** The last log entry in the snapshot of the most recently started query. */
   readonly appliedIndex: number;
   /** @param database defaults to main */
-  start(statement: Uint8Array, database?: string): ResultChunk;
+  start(statement: Uint8Array, database?: string, token?: string): ResultChunk;
   /** @param step a batch to execute in the snapshot that was opened by an empty statement */
   next(step?: Uint8Array): ResultChunk;
   /** Stops an unfinished query, and releases its snapshot unless the snapshot is held. */

@@ -1,7 +1,7 @@
 /** Executes each query on the connection to its database, and keeps the most recently used connections open. */
 
 import { existsSync } from "node:fs";
-import { CATALOG, isMain, noSuchDatabase } from "../../model/databases.ts";
+import { CATALOG, isDatabaseName, isMain, MAIN, noSuchDatabase } from "../../model/databases.ts";
 import { BalsaError } from "../../model/errors.ts";
 import type { ReaderEngine } from "../ipc/process-engines.ts";
 import { type CatalogRow, namedPath } from "../state-machine/catalog.ts";
@@ -36,11 +36,28 @@ export class DatabaseReaders implements ReaderEngine {
     return Math.max(this.#main.appliedIndex, this.#current.appliedIndex);
   }
 
-  start(statement: Uint8Array, database?: string): ReadChunk {
+  /** @param token see `databaseToken` in `QueryCall` */
+  start(statement: Uint8Array, database?: string, token?: string): ReadChunk {
     this.#current = this.#main;
-    if (database === CATALOG && statement.length > 0) return this.#main.listDatabases();
+    if (database === CATALOG && statement.length > 0)
+      return token === undefined ? this.#main.listDatabases() : this.#listTokens(token.split(","));
     if (!isMain(database)) this.#current = this.#held.get(database) ?? this.#use(database);
+    // The name may belong to a new database before the node learns that the token has ended with the old one.
+    if (token !== undefined && this.#main.tokens.find(token)?.database !== (database ?? MAIN))
+      throw new BalsaError("UNAUTHENTICATED", "the token was removed while the request waited");
     return this.#current.start(statement);
+  }
+
+  /** @param keys hashes of tokens or names of databases, which are shorter */
+  #listTokens(keys: readonly string[]): ReadChunk {
+    const main = this.#main;
+    main.readAppliedIndex();
+    const tokens = keys.flatMap((key) => {
+      if (!isDatabaseName(key)) return main.tokens.find(key) ?? [];
+      if (key !== MAIN && main.findDatabase(key) === undefined) throw noSuchDatabase(key);
+      return main.tokens.of(key);
+    });
+    return { bytes: Buffer.from(JSON.stringify(tokens)), done: true };
   }
 
   /** Takes the snapshot of main.db first. While it is held, no checkpoint can complete, so the file is not deleted. */

@@ -16,6 +16,7 @@ import type { SqliteValue } from "../../wire/value-codec.ts";
 import { isSqliteError } from "../engine-fault.ts";
 import { loadExtensions } from "../extension/extension-files.ts";
 import { Catalog, type CatalogRow } from "../state-machine/catalog.ts";
+import { TokenReader } from "../state-machine/token-table.ts";
 import {
   bindArguments,
   type PreparedStatement,
@@ -73,6 +74,8 @@ interface OpenQuery {
 export class ReadExecutor {
   readonly #database: Database.Database;
   readonly #catalog: Catalog;
+  /** Only main.db has tokens. */
+  readonly tokens: TokenReader;
   readonly #cache: StatementCache;
   readonly #schema: SchemaWatch;
   readonly #functions: ConnectionFunctions;
@@ -107,6 +110,7 @@ export class ReadExecutor {
     this.#database.pragma("query_only = ON");
     if (options.cacheKiB !== undefined) this.#database.pragma(`cache_size = -${options.cacheKiB}`);
     this.#catalog = new Catalog(this.#database);
+    this.tokens = new TokenReader(this.#database);
     this.#cache = new StatementCache(this.#database, "read");
     this.#schema = new SchemaWatch(this.#database);
     this.#begin = this.#database.prepare("BEGIN");

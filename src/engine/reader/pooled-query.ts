@@ -18,6 +18,8 @@ export class PooledQuery implements RunningQuery {
   readonly deadlineMs: number;
   readonly user: string;
   readonly database: string;
+  /** See `QueryCall`. It is empty if there is none. */
+  readonly databaseToken: string;
   readonly sink: QuerySink;
   readonly #owner: QueryOwner;
   /** The number of chunks that may still be delivered. */
@@ -43,6 +45,7 @@ export class PooledQuery implements RunningQuery {
     this.deadlineMs = limits.deadlineMs;
     this.user = limits.user ?? ANONYMOUS;
     this.database = limits.database ?? MAIN;
+    this.databaseToken = limits.databaseToken ?? "";
     this.credit = Math.max(1, limits.window);
     this.isHeld = limits.isHeld === true;
     this.sink = parts.sink;

@@ -59,8 +59,9 @@ export class ReaderClient {
   readonly #events: ReaderEvents;
   #child: EngineProcess | null = null;
   #nextId = 1;
-  /** The database of the last query that was sent. */
+  /** The database and the token of the last query that was sent. */
   #database = MAIN;
+  #databaseToken = "";
   readonly #sent: SentQuery[] = [];
   isReady = false;
   #isClosing = false;
@@ -142,9 +143,11 @@ export class ReaderClient {
     const ahead = Math.min(query.credit, AHEAD_MAX);
     this.#sent.push({ id, query, deadlineMs: query.deadlineMs, ahead });
     if (this.#sent.length === 1) this.#begin(performance.now());
-    if (query.database !== this.#database) {
+    if (query.database !== this.#database || query.databaseToken !== this.#databaseToken) {
       this.#database = query.database;
-      this.#child?.send(TO_READER.use, 0, Buffer.from(query.database));
+      this.#databaseToken = query.databaseToken;
+      // The token comes first, because the name is the client's text and may contain spaces.
+      this.#child?.send(TO_READER.use, 0, Buffer.from(`${query.databaseToken} ${query.database}`));
     }
     // Use a shorter frame for the most common case.
     if (ahead === 1) this.#child?.send(TO_READER.queryOnce, id, query.statement);

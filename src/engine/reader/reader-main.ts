@@ -28,10 +28,16 @@ const SLOW_MS = 5;
 /** Responses are buffered for at most this long, so that the node can process them while the reader continues. */
 const HOLD_MS_MAX = 0.25;
 
+/** The database that a query reads, and the token that it must check, if any. */
+interface Target {
+  readonly database: string;
+  readonly token: string | undefined;
+}
+
 interface Query {
   readonly id: number;
   readonly statement: Uint8Array;
-  readonly database: string;
+  readonly target: Target;
   /** The number of chunks that may still be sent. */
   credit: number;
   cancelled: boolean;
@@ -64,8 +70,8 @@ class ReaderLoop {
   #queue: Query[] = [];
   #running: Query | null = null;
   #mayContinue = true;
-  /** The database of the queries that arrive next. */
-  #database = MAIN;
+  /** The target of the queries that arrive next. */
+  #target: Target = { database: MAIN, token: undefined };
   /** The number of remaining queries that will use the open snapshot. */
   #snapshotUses = 0;
   /** The applied index that was last sent to the node. */
@@ -78,21 +84,27 @@ class ReaderLoop {
 
   /** Handles a frame, which may arrive during a query. */
   take(type: number, id: number, payload: Uint8Array): void {
-    const database = this.#database;
+    const target = this.#target;
     switch (type) {
-      case TO_READER.use:
-        this.#database = decodeText(payload);
+      case TO_READER.use: {
+        const text = decodeText(payload);
+        const space = text.indexOf(" ");
+        this.#target = {
+          database: text.slice(space + 1),
+          token: text.slice(0, space) || undefined,
+        };
         return;
+      }
       case TO_READER.query: {
         const [credit, statement] = [decodeCount(payload), payload.subarray(4)];
-        this.#queue.push({ id, statement, database, credit, cancelled: false, steps: [] });
+        this.#queue.push({ id, statement, target, credit, cancelled: false, steps: [] });
         return;
       }
       case TO_READER.queryOnce:
         this.#queue.push({
           id,
           statement: payload,
-          database,
+          target,
           credit: 1,
           cancelled: false,
           steps: [],
@@ -193,7 +205,7 @@ class ReaderLoop {
     try {
       const chunk =
         verb === "start"
-          ? engine.start(query.statement, query.database)
+          ? engine.start(query.statement, query.target.database, query.target.token)
           : engine.next(query.steps.shift());
       if (engine.appliedIndex !== this.#appliedIndex) {
         this.#appliedIndex = engine.appliedIndex;

@@ -109,6 +109,14 @@ export class ActiveSettings {
     return null;
   }
 
+  /** Adds to the number of revoked tokens of single databases (token-table.ts), which the next COMMIT must store. */
+  countRevocations(more: number): void {
+    const { users } = this.#current;
+    const revocations = (users.revocations ?? 0) + more;
+    if (revocations !== users.revocations)
+      this.#current = { ...this.#current, users: { ...users, revocations } };
+  }
+
   /** Returns the settings that the next COMMIT must store, or null if they are unchanged. */
   unsaved(): string | null {
     return this.#current === this.#stored ? null : encodeSettings(this.#current);

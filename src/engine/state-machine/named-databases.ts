@@ -28,10 +28,12 @@ import { adopt, assemble } from "../import-export/load-database.ts";
 import { removeDatabaseFiles } from "../snapshot/pack.ts";
 import { type Catalog, type CatalogRow, namedDirectory, namedPath } from "./catalog.ts";
 import type { ReplicatedDatabase } from "./replicated-database.ts";
+import type { TokenTable } from "./token-table.ts";
 
 export interface NamedDatabasesParts {
   readonly mainPath: string;
   readonly catalog: Catalog;
+  readonly tokens: Pick<TokenTable, "removeAll">;
   /** How many files stay open. Files with an open transaction are not closed, even beyond this number. */
   readonly openMax: number;
   /** Opens a file, and creates it if it is missing. */
@@ -232,6 +234,7 @@ export class NamedDatabases {
     const { verb, name = "", staging } = change ?? {};
     this.#noteWritten(name);
     if (staging !== undefined) catalog.remove(this.#forget(staging));
+    if (verb === "drop") this.#parts.tokens.removeAll(name);
     if (verb === "create") catalog.add(name, id);
     else if (verb === "drop") catalog.remove(this.#forget(name));
     else {

@@ -5,7 +5,7 @@
  * state-machine.ts decides when to commit, and in which order.
  */
 
-import { BalsaError, failure } from "../../model/errors.ts";
+import { BalsaError, failure, toFailure } from "../../model/errors.ts";
 import type { Limits } from "../../model/limits.ts";
 import { type ClusterSettings, isSwitch, LIBSQL_KEYS, type Setting } from "../../model/settings.ts";
 import { withoutForeignKeys } from "../../model/write-action.ts";
@@ -49,6 +49,7 @@ import { checkRequest, UNBOUNDED } from "../statement/request-limits.ts";
 import { digestOfSetting } from "./cluster-settings.ts";
 import type { StoredMeta } from "./meta-table.ts";
 import type { SessionLimits } from "./sessions.ts";
+import { TokenTable } from "./token-table.ts";
 import { WriterConnection, type WriterConnectionOptions } from "./writer-connection.ts";
 
 /** What a database needs from the state machine in order to execute a job on the leader. */
@@ -101,6 +102,8 @@ const ALREADY_ENDED: ExecuteOutcome = {
 /** Throws EngineFault if the file or the host fails. The instance must not be used after that. */
 export class ReplicatedDatabase {
   readonly connection: WriterConnection;
+  /** Only main has tokens. */
+  readonly tokens: TokenTable;
   readonly #limits: Limits;
   readonly #sessionLimits: SessionLimits;
   readonly #parts: ReplicatedDatabaseParts;
@@ -116,6 +119,8 @@ export class ReplicatedDatabase {
   /** Opens the file. Call `load` next. */
   constructor(options: WriterConnectionOptions, parts: ReplicatedDatabaseParts) {
     this.connection = new WriterConnection(options);
+    const { database, settings } = this.connection;
+    this.tokens = new TokenTable({ database, settings, begin: () => this.begin() });
     this.#limits = options.limits;
     this.#sessionLimits = options.sessionLimits;
     this.#parts = parts;
@@ -325,13 +330,18 @@ export class ReplicatedDatabase {
 
   /** Changes a setting. Pragma settings are changed between transactions and apply from the next transaction on. */
   #set(context: WriteContext, setting: Setting): ExecuteOutcome {
-    if (this.connection.settings.has(setting))
-      return { kind: "answer", result: SETTING_DONE, index: 0 };
-    const problem = this.connection.settings.set(setting);
+    const store = this.#storeOf(setting);
+    if (store.has(setting)) return { kind: "answer", result: SETTING_DONE, index: 0 };
+    const problem = store.set(setting);
+    if (problem instanceof BalsaError) return { kind: "failure", failure: toFailure(problem) };
     if (problem !== null) return { kind: "failure", failure: failure("REFUSED", problem) };
     this.begin();
     const command = commandOf(context, digestOfSetting(setting), { kind: "setting", setting });
     return this.#propose(command, SETTING_DONE);
+  }
+
+  #storeOf(setting: Setting) {
+    return this.tokens.handles(setting) ? this.tokens : this.connection.settings;
   }
 
   #encode(command: Command): Buffer {
@@ -458,8 +468,9 @@ export class ReplicatedDatabase {
     const { session, timeMs, digest } = command;
     requests.keys.user = null;
     if (command.writeOptions?.foreignKeys === false) settings.suspendKeys();
-    const problem = action.kind === "setting" ? settings.set(action.setting) : null;
-    if (problem !== null) return unknownEntry(entry, upgradeAdvice(problem));
+    const problem =
+      action.kind === "setting" ? this.#storeOf(action.setting).set(action.setting) : null;
+    if (problem !== null) return unknownEntry(entry, upgradeAdvice(messageOf(problem)));
     this.begin();
     const differs = (found: number, words: string, result?: Uint8Array): Difference => ({
       mismatch: { index, expected: digest, found, detail: words.slice(0, DETAIL_MAX) },

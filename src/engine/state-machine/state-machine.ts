@@ -5,6 +5,7 @@
  * executes log entries with `apply`. Both paths produce the same data. The caller decides when to commit.
  */
 
+import { databaseOfUser, outsideDatabase } from "../../model/database-tokens.ts";
 import { isMain } from "../../model/databases.ts";
 import { BalsaError, type Failure, failure, toFailure } from "../../model/errors.ts";
 import type { KnownExtension } from "../../model/extension.ts";
@@ -13,6 +14,7 @@ import type { AutoVacuum } from "../../model/settings.ts";
 import {
   ANONYMOUS,
   includesRole,
+  isExpired,
   permissionDenied,
   roleOf,
   userOfToken,
@@ -79,6 +81,10 @@ export interface Applied {
 
 const OPEN_DATABASES = 256;
 const NO_DELAY = (): number => 0;
+const TOKEN_ENDED = failure(
+  "UNAUTHENTICATED",
+  "the token was removed or expired while the request waited",
+);
 
 /** Throws EngineFault if the file or the host fails. The instance must not be used after that. */
 export class StateMachine {
@@ -187,20 +193,23 @@ export class StateMachine {
   }
 
   /** Rechecks the role and token, which may be revoked while a request is waiting, but never during an open transaction. */
-  #denial({ user, token, action, timeMs }: ExecuteJob): Failure | null {
+  #denial({ user, token, action, timeMs, writeOptions }: ExecuteJob): Failure | null {
     if (user === ANONYMOUS || this.#holder !== null) return null;
     const isAdmin =
       action.kind === "setting" || (action.kind === "batch" && isCatalogChange(action.batch));
     const needed = isAdmin ? "admin" : "write";
     const { users } = this.#main.settings;
     const role = roleOf(users, user);
-    if (role !== null && token !== undefined && userOfToken(users, token, timeMs) !== user) {
-      return failure(
-        "UNAUTHENTICATED",
-        "the token was removed or expired while the request waited",
-      );
+    if (role !== null) {
+      if (token !== undefined && userOfToken(users, token, timeMs) !== user) return TOKEN_ENDED;
+      return includesRole(role, needed) ? null : permissionDenied(user, needed);
     }
-    return role !== null && includesRole(role, needed) ? null : permissionDenied(user, needed);
+    const database = databaseOfUser(user);
+    if (database === null) return permissionDenied(user, needed);
+    const own = this.#main.tokens.find(token ?? "");
+    if (own?.database !== database || isExpired(own, timeMs)) return TOKEN_ENDED;
+    if (isAdmin || writeOptions?.database !== database) return outsideDatabase(database);
+    return own.role === "write" ? null : permissionDenied(user, needed);
   }
 
   /**
@@ -484,6 +493,13 @@ export class StateMachine {
       const options = { ...this.#connectionOptions(), path, mainPath };
       return new ReplicatedDatabase(options, { leader: this.#leaderParts, id });
     };
-    return new NamedDatabases({ mainPath, catalog: new Catalog(database), openMax, connect });
+    const { tokens } = this.#main;
+    return new NamedDatabases({
+      mainPath,
+      catalog: new Catalog(database),
+      tokens,
+      openMax,
+      connect,
+    });
   }
 }

@@ -36,7 +36,7 @@ const SCHEMA_COLUMNS = "type, name, tbl_name, rootpage, sql";
 /** A view of the schema that hides Balsa's internal objects. It is created on every connection that runs client statements. */
 export const SHOWN_SCHEMA = `
   CREATE TEMP VIEW balsa_schema AS SELECT ${SCHEMA_COLUMNS}, rowid AS id
-  FROM main.sqlite_schema WHERE tbl_name NOT IN ('balsa_meta', 'balsa_session', 'balsa_database')`;
+  FROM main.sqlite_schema WHERE tbl_name NOT IN ('balsa_meta', 'balsa_session', 'balsa_database', 'balsa_token')`;
 
 const TABLE_LIST = "pragma_table_list";
 const LISTS = [...SCHEMA_TABLES, ...TEMP_SCHEMA_TABLES, TABLE_LIST];

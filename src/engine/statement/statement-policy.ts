@@ -81,7 +81,7 @@ const NODE_TABLES = new Set(["dbstat", "sqlite_dbpage", ...TEMP_SCHEMA_TABLES]);
 const STATISTICS = /^sqlite_stat[0-9]$/;
 /** Balsa's internal tables, including the temporary tables on the writer's connection. */
 const OWN_TABLE =
-  /^balsa_(meta|session|database|(temp_)?schema|scratch|canary(_node|_parent|_rowid)?)$/;
+  /^balsa_(meta|session|database|token|(temp_)?schema|scratch|canary(_node|_parent|_rowid)?)$/;
 
 function refused(message: string): BalsaError {
   return new BalsaError("REFUSED", message);

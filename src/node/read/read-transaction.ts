@@ -24,6 +24,7 @@ export interface ReadTransactionParts {
   readonly id: NodeId;
   readonly user: string;
   readonly database: string | undefined;
+  readonly databaseToken: string | undefined;
   readonly clientAddress: string | undefined;
   readonly environment: Environment;
   readonly readers: Readers;
@@ -78,13 +79,13 @@ export class ReadTransaction implements RunningTransaction, Waiter, QuerySink, L
   /** Opens the snapshot once the node's data is fresh enough. */
   admit(lagMs: number): void {
     if (this.#state === "ended") return;
-    const { readers, readDeadlineMs, user, database } = this.#parts;
+    const { readers, readDeadlineMs, user, database, databaseToken } = this.#parts;
     this.#lagMs = lagMs;
     this.#admittedIndex = this.#parts.driver.applied;
     // An empty statement makes the reader hold a snapshot.
     this.#snapshot = readers.query(
       EMPTY,
-      { deadlineMs: readDeadlineMs, window: 1, user, database },
+      { deadlineMs: readDeadlineMs, window: 1, user, database, databaseToken },
       this,
     );
   }

@@ -149,6 +149,7 @@ export class PendingQuery implements RunningQuery, Waiter, QuerySink, Listable, 
       isHeld: this.#isHeld,
       user: this.#call.user,
       database: this.#call.database,
+      databaseToken: this.#call.databaseToken,
     };
     this.#running = this.#parts.readers.query(this.#call.statement, limits, this);
   }

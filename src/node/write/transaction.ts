@@ -4,6 +4,7 @@
  * Once the writer has received the commit, the transaction can no longer be aborted, and the response reports the outcome.
  */
 
+import { DATABASE_TOKEN_MS, databaseOfUser, tokenTimeout } from "../../model/database-tokens.ts";
 import { type Failure, failure } from "../../model/errors.ts";
 import type { WriteAction } from "../../model/write-action.ts";
 import type { Environment, Timer } from "../../ports/environment.ts";
@@ -185,7 +186,10 @@ export class LeaderTransaction implements HoldingTransaction, RunningTransaction
     this.#state = "open";
     this.openedAtMs = this.#parts.metrics.nowMs();
     const { environment, totalMs } = this.#parts;
-    this.#totalTimer = environment.after(totalMs, () => this.abort(totalTimeout(totalMs)));
+    const isLimited = totalMs > DATABASE_TOKEN_MS && databaseOfUser(this.#call.user) !== null;
+    this.#totalTimer = isLimited
+      ? environment.after(DATABASE_TOKEN_MS, () => this.abort(TOKEN_TIMEOUT))
+      : environment.after(totalMs, () => this.abort(totalTimeout(totalMs)));
     this.#startIdleTimer();
     this.#sink.opened({ node: this.#parts.id, index, lagMs: 0 }, result);
   }
@@ -240,6 +244,8 @@ function isFinalStep({ call }: WriteRequest): boolean {
 }
 
 const NO_SINK: ExecuteSink = { done() {}, failed() {} };
+
+const TOKEN_TIMEOUT = tokenTimeout("TRANSACTION_TIMEOUT", "the transaction was rolled back");
 
 function idleTimeout(idleMs: number): Failure {
   const message =

@@ -1,5 +1,6 @@
 /** The entry point for writes and interactive transactions: checks limits, sets deadlines and queues them for the writer. */
 
+import { databaseOfUser } from "../../model/database-tokens.ts";
 import { isMain } from "../../model/databases.ts";
 import type { Failure } from "../../model/errors.ts";
 import { parseSettingName } from "../../model/settings.ts";
@@ -110,6 +111,7 @@ export class Writes {
       environment,
       user: call.user,
       database: call.writeOptions?.database,
+      databaseToken: databaseOfUser(call.user) === null ? undefined : call.token,
       clientAddress: call.clientAddress,
       readers,
       driver,

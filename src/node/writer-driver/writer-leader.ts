@@ -6,6 +6,7 @@
  * writer process is killed, and its replacement applies the whole log before it executes another request.
  */
 
+import { DATABASE_TOKEN_MS, databaseOfUser, tokenTimeout } from "../../model/database-tokens.ts";
 import { type Failure, failure, toFailure } from "../../model/errors.ts";
 import { limitExceeded } from "../../model/limits.ts";
 import type { ExecuteOutcome } from "../../ports/engine.ts";
@@ -62,6 +63,7 @@ const LOG_HOLDER_AFTER_MS = 1_000;
 const CANCELLED = "a write was cancelled";
 const MAY_APPLY = "The write may still be applied";
 const WRITER_EXITED = "the writer process exited";
+const TOKEN_DEADLINE = tokenTimeout("DEADLINE_EXCEEDED", "the write was stopped");
 
 export class WriterLeader {
   /** Requests that were sent to the writer process and have no outcome yet, in order. */
@@ -94,6 +96,8 @@ export class WriterLeader {
   #firstCall: WriteRequest | undefined;
   /** The call that had exceeded its time limit at the last check. */
   #overdueCall: WriteRequest | null = null;
+  /** The same for the time limit of a token that is limited to one database. */
+  #overdueWrite: WriteRequest | null = null;
 
   constructor(parts: WriterLeaderParts, shared: SharedState, driver: Driver) {
     this.#parts = parts;
@@ -421,11 +425,15 @@ export class WriterLeader {
       if (!head.isOver) head.fail(failure("DEADLINE_EXCEEDED", message, "unknown"));
       isExpired = false;
     }
-    if (ranMs >= limitMs || isExpired) {
+    const isOverToken =
+      ranMs >= DATABASE_TOKEN_MS && !isImporting && databaseOfUser(head.call.user) !== null;
+    const isStopped = isOverToken && this.#overdueWrite === head;
+    this.#overdueWrite = isOverToken ? head : null;
+    if (ranMs >= limitMs || isExpired || isStopped) {
       const limit = `the node's limit is ${limitMs} ms (${what}DeadlineMs, balsa serve --${what}-deadline-ms)`;
       const subject = isImporting ? "import of the procedures" : what;
       const message = `the ${subject} was stopped after ${Math.round(ranMs)} ms; ${limit}`;
-      head.fail(failure("DEADLINE_EXCEEDED", message));
+      head.fail(isOverToken ? TOKEN_DEADLINE : failure("DEADLINE_EXCEEDED", message));
       this.executing.shift();
       return this.#restartWriter("deadline", "a write exceeded its deadline");
     }

@@ -7,6 +7,7 @@ import type { IncomingMessage } from "node:http";
 import type { ServerHttp2Stream } from "node:http2";
 import type { Socket } from "node:net";
 import type { Metadata, ServerInterceptingCall, ServerInterceptor } from "@grpc/grpc-js";
+import { databaseUser, outsideDatabase } from "../../model/database-tokens.ts";
 import { type Failure, failure } from "../../model/errors.ts";
 import {
   ANONYMOUS,
@@ -22,15 +23,17 @@ import type { NodeService, Sender } from "../../ports/node-service.ts";
 import { invariant } from "../../std/invariant.ts";
 import { roleOf as certificateRole, identityOf } from "../../tls/identity.ts";
 import { CLUSTER_METHODS, SQL_METHODS } from "../../wire/generated/methods.ts";
-import { RELAYED_FOR_KEY, toGrpc } from "../../wire/status.ts";
+import { RELAYED_FOR_KEY, sentFailure, toGrpc } from "../../wire/status.ts";
 import { currentIndex } from "../admin/export-stream.ts";
 import { notRelayed } from "../grpc-calls.ts";
 import type { NodeTls } from "../node-tls.ts";
 import { RefusalPace } from "../sql/refusal-pace.ts";
 import { AuditLog } from "./audit-log.ts";
 import { CALL_MEMORY_BYTES, CallMemory, type Charge } from "./call-memory.ts";
-import { type Credentials, credentialsOf, delegationOf } from "./credentials.ts";
+import { type Credentials, credentialsOf, delegationOf, tokenHashOf } from "./credentials.ts";
+import { redactFailure } from "./redaction.ts";
 import { remoteOf, Strangers } from "./strangers.ts";
+import { TokenCache } from "./token-cache.ts";
 import { type UserConnection, UserConnections } from "./user-connections.ts";
 
 /** The role that each method requires, or null if it needs no credentials. Unlisted methods require an administrator. */
@@ -52,6 +55,18 @@ const REQUIRED_ROLES: { readonly [path: string]: Role | null } = {
   "/grpc.health.v1.Health/List": null,
 };
 
+/** The only methods that a token for one database can call. Their handlers check the database, and redact what they return. */
+const DATABASE_METHODS: ReadonlySet<string> = new Set([
+  SQL_METHODS.connect.path,
+  SQL_METHODS.query.path,
+  SQL_METHODS.execute.path,
+  SQL_METHODS.openSession.path,
+  CLUSTER_METHODS.status.path,
+  CLUSTER_METHODS.archive.path,
+  "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo",
+  "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo",
+]);
+
 /**
  * Methods that a removed node must refuse, because it would answer them from local files and no longer learns of revoked
  * credentials. The other methods depend on Raft and fail anyway.
@@ -67,6 +82,8 @@ const MEMBER_ONLY_METHODS: ReadonlySet<string> = new Set([
 
 export interface Caller extends Sender {
   readonly role: Role;
+  /** The only database that the caller may use. It is absent if the role applies to the whole cluster. */
+  readonly database?: string;
   /** The token that this node uses to call other nodes on the caller's behalf, or null if no token is needed. */
   readonly delegation: string | null;
   /** Whether the caller may send requests on behalf of another client. True for nodes and if no credentials are required. */
@@ -124,6 +141,7 @@ export class Access {
   readonly #charges = new WeakMap<Metadata, Charge>();
   readonly #memory: CallMemory;
   readonly #calls = new Set<OpenCall>();
+  readonly #tokens: TokenCache;
   readonly #sweeper: NodeJS.Timeout;
   readonly #stopWatching: () => void;
 
@@ -131,6 +149,7 @@ export class Access {
     this.#parts = parts;
     this.#memory = new CallMemory(parts.callMemoryBytes ?? CALL_MEMORY_BYTES);
     this.audit = new AuditLog(parts.logger);
+    this.#tokens = new TokenCache(parts.node);
     this.#sweeper = setInterval(() => this.#sweep(), SWEEP_MS).unref();
     this.#stopWatching = parts.node.watch(() => this.#sweep());
   }
@@ -183,6 +202,7 @@ export class Access {
         const origin = originOf(caller, credentials, call.getPeer(), relayedFor?.toString());
         this.#callers.set(metadata, { ...caller, ...origin });
         this.#charges.set(metadata, charge);
+        if (caller.database !== undefined) redactErrors(call);
         if (credentials.kind !== "none") {
           stream = { credentials, caller, end };
           this.#calls.add(stream);
@@ -236,8 +256,19 @@ export class Access {
     return includesRole(role, "write") ? null : this.#denied(user, "write", "a write");
   }
 
-  /** Authenticates an HTTP request. Resolves with the caller, or with the reason for refusing the request. */
-  async http({ socket, headers, url = "" }: IncomingMessage): Promise<Caller | Failure> {
+  /** Returns the reason why the caller may not use a database, or null if that is allowed. */
+  databaseDenial({ user, database: own }: Caller, database: string | undefined): Failure | null {
+    return own === undefined || own === database ? null : this.#outside(user, own, "a request");
+  }
+
+  /**
+   * Authenticates an HTTP request. Resolves with the caller, or with the reason for refusing the request.
+   * @param scope "database" also admits a token for one database. The handler must then send all requests with its `delegation`.
+   */
+  async http(
+    { socket, headers, url = "" }: IncomingMessage,
+    scope: "cluster" | "database" = "cluster",
+  ): Promise<Caller | Failure> {
     const credentials = credentialsOf(identityOf(socket), headers.authorization);
     const found = this.#callerOf(credentials);
     // The query string is omitted because it may be long or contain a secret.
@@ -246,10 +277,12 @@ export class Access {
       "role" in found
         ? found
         : await new Promise<Caller | Failure>((resolve) =>
-            this.#refuse(credentials, found, facts(), resolve),
+            this.#retry(credentials, found, remoteOf(socket), facts(), resolve),
           );
     if (!("role" in caller)) return caller;
     this.#authenticated(remoteOf(socket), credentials, caller);
+    if (caller.database !== undefined && scope !== "database")
+      return this.#outside(caller.user, caller.database, facts().method);
     const relayedFor = headers[RELAYED_FOR_KEY]?.toString();
     return { ...caller, ...originOf(caller, credentials, remoteOf(socket), relayedFor) };
   }
@@ -293,6 +326,8 @@ export class Access {
       if (!("role" in found)) return answer.refused(found);
       const isRelayed = metadata.get(RELAYED_FOR_KEY).length > 0;
       this.#authenticated(call.getPeer(), credentials, found, isRelayed);
+      if (found.database !== undefined && !DATABASE_METHODS.has(path))
+        return answer.refused(this.#outside(found.user, found.database, path));
       if (!includesRole(found.role, needed)) {
         return answer.refused(this.#denied(found.user, needed, path));
       }
@@ -305,7 +340,38 @@ export class Access {
     };
     const found = this.#callerOf(credentials);
     if ("role" in found) return decide(found);
-    this.#refuse(credentials, found, { remote: call.getPeer(), method: path }, decide);
+    const remote = call.getPeer();
+    this.#retry(credentials, found, remote, { remote, method: path }, decide);
+  }
+
+  /** Handles credentials that are unknown in memory. A token for one database is admitted as soon as it has been read. */
+  #retry(
+    credentials: Credentials,
+    why: Failure,
+    remote: string,
+    facts: { readonly remote: string; readonly method: string },
+    answer: (found: Caller | Failure) => void,
+  ): void {
+    if (why !== BAD_TOKEN || !this.#tokens.isUsed)
+      return this.#refuse(credentials, why, facts, answer);
+    this.strangers.lookingUp(remote);
+    void this.#lookUp(credentials).then((found) =>
+      "role" in found ? answer(found) : this.#refuse(credentials, found, facts, answer),
+    );
+  }
+
+  /** Like `#callerOf`, but also finds a token for one database that is not in the cache. */
+  async #lookUp(credentials: Credentials): Promise<Caller | Failure> {
+    const found = this.#callerOf(credentials);
+    const sha256 = found === BAD_TOKEN && this.#tokens.isUsed ? tokenHashOf(credentials) : null;
+    if (sha256 === null) return found;
+    try {
+      await this.#tokens.load(sha256);
+    } catch {
+      const own = this.#parts.node.status();
+      return notRelayed(own, `node ${own.id} cannot check the token: it is busy or not serving`);
+    }
+    return this.#callerOf(credentials);
   }
 
   /** Refuses the call after a delay, unless the credentials have become valid by then. */
@@ -323,8 +389,8 @@ export class Access {
     setTimeout(
       async () => {
         const index = await currentIndex(this.#parts.node, CATCH_UP_MS).catch(() => null);
+        const found = await this.#lookUp(credentials);
         this.#waiting -= 1;
-        const found = this.#callerOf(credentials);
         if ("role" in found) return answer(found);
         this.audit.write("warn", facts, found.message);
         answer(index === null ? this.#unconfirmed(credentials, found) : found);
@@ -354,6 +420,11 @@ export class Access {
     return permissionDenied(user, needed);
   }
 
+  #outside(user: string, database: string, method: string): Failure {
+    this.audit.write("warn", { user, method }, "refused a call outside the token's database");
+    return outsideDatabase(database);
+  }
+
   #callerOf(credentials: Credentials): Caller | Failure {
     const { node, tls } = this.#parts;
     if (tls === null) return ANYONE;
@@ -374,9 +445,14 @@ export class Access {
       credentials.kind === "token"
         ? userOfToken(users, credentials.sha256, Date.now())
         : credentials.user;
-    if (user === null) return BAD_TOKEN;
-    const role = roleOf(users, user);
     const token = credentials.kind === "token" ? credentials.sha256 : undefined;
+    if (user === null) {
+      const found = this.#tokens.find(token ?? "");
+      if (found === null) return BAD_TOKEN;
+      const { database, role } = found;
+      return { user: databaseUser(database), role, database, delegation, token };
+    }
+    const role = roleOf(users, user);
     if (role !== null) return { user, role, delegation, token };
     return unauthenticated(
       `there is no user ${user}: an administrator can add it with balsa user add ${user} --role write`,
@@ -399,6 +475,7 @@ export class Access {
     };
     for (const socket of this.#connections.take(isRevoked))
       this.strangers.add(socket, socket.bytesRead);
+    this.#tokens.sweep(() => this.#sweep());
   }
 
   /** Aborts a call if its token has expired, its user or node was removed, or the user's role has changed. */
@@ -410,6 +487,15 @@ export class Access {
     this.audit.write("info", { user: caller.user }, `disconnected: ${why.message}`);
     end(why);
   }
+}
+
+/** Redacts the failure that ends a call, whichever handler sends it. */
+function redactErrors(call: Pick<ServerInterceptingCall, "sendStatus">): void {
+  const sendStatus = call.sendStatus.bind(call);
+  call.sendStatus = (status) => {
+    const why = status.metadata == null ? null : sentFailure({ metadata: status.metadata });
+    sendStatus(why === null ? status : toGrpc(redactFailure(why)));
+  };
 }
 
 /** Determines a call's client address. Only nodes and callers that need no credentials may act for another client. */

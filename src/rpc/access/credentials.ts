@@ -49,6 +49,12 @@ export function delegationOf(credentials: Credentials): string | null {
   }
 }
 
+/** Returns the hash of the client's token, or null if the client has other credentials. */
+export function tokenHashOf(credentials: Credentials): string | null {
+  if (credentials.kind === "delegated") return tokenHashOf(credentials.client);
+  return credentials.kind === "token" ? credentials.sha256 : null;
+}
+
 function delegatedBy(token: string): Credentials | null {
   const [, kind, name = ""] = DELEGATION.exec(token) ?? [];
   if (kind === "token") return { kind, sha256: name };

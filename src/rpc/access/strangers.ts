@@ -14,6 +14,8 @@ const CONNECTIONS_MAX = 512;
 const LIFETIME_MS = 10_000;
 /** Byte counts are polled at this interval because HTTP/2 reads from its socket without emitting events. */
 const SWEEP_MS = 50;
+/** How long the limit on bytes is suspended for a lookup, since a client does not wait before it sends a large request. */
+const LOOKUP_MS = 250;
 
 export type StrangerSocket = Pick<
   Socket,
@@ -30,6 +32,8 @@ interface Stranger {
   /** Number of open gRPC calls. */
   calls: number;
   refused: number;
+  /** When the node first looked up a token for this connection, or null if it has not. */
+  lookupAtMs: number | null;
 }
 
 export class Strangers {
@@ -46,6 +50,7 @@ export class Strangers {
       bytesBefore,
       calls: 0,
       refused: 0,
+      lookupAtMs: null,
     });
     socket.once("close", () => {
       if (this.#open.get(remote)?.socket === socket) this.#open.delete(remote);
@@ -73,6 +78,12 @@ export class Strangers {
     return true;
   }
 
+  /** Records that the node has to read its database to authenticate a call. Only a connection's first lookup counts. */
+  lookingUp(remote: string): void {
+    const stranger = this.#open.get(remote);
+    if (stranger !== undefined) stranger.lookupAtMs ??= performance.now();
+  }
+
   /** Marks the connection from this `HOST:PORT` as authenticated. @returns its socket, unless it was already authenticated */
   authenticated(remote: string): StrangerSocket | undefined {
     const socket = this.#open.get(remote)?.socket;
@@ -94,7 +105,8 @@ export class Strangers {
 
   readonly #sweep = (): void => {
     const nowMs = performance.now();
-    for (const [remote, { socket, sinceMs, bytesBefore }] of this.#open) {
+    for (const [remote, { socket, sinceMs, bytesBefore, lookupAtMs }] of this.#open) {
+      if (lookupAtMs !== null && nowMs - lookupAtMs < LOOKUP_MS) continue;
       if (socket.bytesRead - bytesBefore > BYTES_MAX || nowMs - sinceMs > LIFETIME_MS)
         this.#close(remote);
     }

@@ -1,6 +1,8 @@
 /** The balsa.v1.Cluster gRPC service, which handles operator requests to a single node. */
 
 import type { UntypedServiceImplementation } from "@grpc/grpc-js";
+import { databaseUser } from "../../model/database-tokens.ts";
+import { checkDatabaseName } from "../../model/databases.ts";
 import { BalsaError } from "../../model/errors.ts";
 import { ANONYMOUS, NO_USERS, type Users } from "../../model/users.ts";
 import type { Monitor } from "../../ports/monitor.ts";
@@ -11,7 +13,6 @@ import type { Method } from "../../wire/codec.ts";
 import {
   ActivityResponseCodec,
   SlowStatementsResponseCodec,
-  UsersResponseCodec,
   VacuumResponseCodec,
 } from "../../wire/generated/codecs.ts";
 import type {
@@ -19,13 +20,16 @@ import type {
   ArchiveRangesResponse,
   ChangeMembersRequest,
   Problem,
+  UsersResponse,
 } from "../../wire/generated/messages.ts";
 import { CLUSTER_METHODS } from "../../wire/generated/methods.ts";
 import { lagOnWire } from "../../wire/sql-codec.ts";
 import type { Access } from "../access/access.ts";
+import { redactStatus, withoutDetails } from "../access/redaction.ts";
+import { readTokens } from "../access/token-cache.ts";
 import { formatAddress, parseAddress } from "../addresses.ts";
 import type { UnaryCall, UnaryCallback } from "../grpc-calls.ts";
-import { refuse, remainingMs } from "../grpc-calls.ts";
+import { asFailure, refuse, remainingMs } from "../grpc-calls.ts";
 import { cancelActivity, listActivity } from "./activity-calls.ts";
 import { type DigestCall, serveDigest } from "./digest-stream.ts";
 import { type ExportCall, serveExport } from "./export-stream.ts";
@@ -64,16 +68,21 @@ export function clusterService(parts: ClusterServiceParts): UntypedServiceImplem
       const own = { lagMs: lagOnWire(status.lagMs), version, pid: process.pid };
       const problems = node.problems();
       const shown = { ...status, ...own, problems, ...archiveFacts(archiver, problems) };
-      const { user, role } = access.callerOf(call);
-      const caller = { user: user === ANONYMOUS ? undefined : user, role };
+      const { user, role, database } = access.callerOf(call);
+      const caller = { user: user === ANONYMOUS ? undefined : user, role, database };
+      if (database !== undefined) return done(redactStatus({ ...shown, caller }));
       done({ ...shown, caller, usage: request.usage === true ? monitor.usage() : undefined });
     }),
     slowStatements: (_call: UnaryCall, callback: UnaryCallback) => {
       callback(null, SlowStatementsResponseCodec.encode({ statements: monitor.slowStatements() }));
     },
-    users: (_call: UnaryCall, callback: UnaryCallback) => {
-      callback(null, encodeUsers(node.users() ?? NO_USERS));
-    },
+    users: unary(CLUSTER_METHODS.users, ({ database }, _call, { done, failed }) => {
+      if (database === undefined) return done(listUsers(node.users() ?? NO_USERS));
+      const user = databaseUser(checkDatabaseName(database));
+      readTokens(node, [database], "linearizable").then((tokens) => {
+        done({ users: [], tokens: tokens.map((token) => ({ ...token, user })) });
+      }, failed);
+    }),
     digest: (call: DigestCall) => serveDigest(call, node, files()),
     export: (call: ExportCall) => serveExport(call, node, files()),
     changeMembers: unary(CLUSTER_METHODS.changeMembers, (request, call, { done, failed }) => {
@@ -101,7 +110,12 @@ export function clusterService(parts: ClusterServiceParts): UntypedServiceImplem
     archive: unary(CLUSTER_METHODS.archive, (request, call, { done, failed }) => {
       if (archiver === null) throw new BalsaError("REFUSED", NO_ARCHIVE);
       const { index, timeoutMs } = withTimeout(request, call);
-      archiver.archived(index, timeoutMs).then(() => done({}), failed);
+      // Every error describes the archive's problems.
+      const isHidden = access.callerOf(call).database !== undefined;
+      archiver.archived(index, timeoutMs).then(
+        () => done({}),
+        (why) => failed(isHidden ? withoutDetails(asFailure(why)) : why),
+      );
     }),
     archiveRanges: unary(CLUSTER_METHODS.archiveRanges, (_request, _call, { done, failed }) => {
       if (archiver === null) throw new BalsaError("REFUSED", NO_ARCHIVE);
@@ -148,11 +162,11 @@ function archiveFacts(archiver: ServedArchiver | null, problems: readonly Proble
   return { archiveProblem, archive: { archivedIndex, lagMs: Math.ceil(lagMs) } };
 }
 
-function encodeUsers({ roles, tokens }: Users): Buffer {
-  return UsersResponseCodec.encode({
+function listUsers({ roles, tokens }: Users): UsersResponse {
+  return {
     users: Object.entries(roles).map(([name, role]) => ({ name, role })),
     tokens: Object.entries(tokens).map(([sha256, token]) => ({ sha256, ...token })),
-  });
+  };
 }
 
 /** @throws BalsaError DEADLINE_EXCEEDED */

@@ -108,7 +108,7 @@ export class HandledRequests {
     if (isFromWebPage(headers)) {
       return handler.refusal(403, "REFUSED", "requests from web pages are not accepted");
     }
-    const caller = await access.http(request);
+    const caller = await access.http(request, "database");
     if (!("role" in caller)) {
       const status = caller.code === "UNAUTHENTICATED" ? 401 : 503;
       return handler.refusal(status, caller.code, caller.message);

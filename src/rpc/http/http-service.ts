@@ -3,6 +3,7 @@
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from "node:http";
 import type { Socket } from "node:net";
 import { TLSSocket } from "node:tls";
+import type { Failure } from "../../model/errors.ts";
 import { nodeName } from "../../model/problems.ts";
 import type { Logger } from "../../ports/environment.ts";
 import type { Monitor } from "../../ports/monitor.ts";
@@ -167,7 +168,7 @@ export class HttpService {
     switch (path) {
       case "/": {
         const caller = await this.#parts.access.http(request);
-        if (!("role" in caller)) return { status: 401, body: `${caller.message}\n\n${PATHS}` };
+        if (!("role" in caller)) return refusal(caller, `\n${PATHS}`);
         return { status: 200, body: `${roleText(this.#parts.node)}\n${PATHS}` };
       }
       case "/livez":
@@ -180,7 +181,7 @@ export class HttpService {
       }
       case "/metrics": {
         const caller = await this.#parts.access.http(request);
-        if (!("role" in caller)) return { status: 401, body: `${caller.message}\n` };
+        if (!("role" in caller)) return refusal(caller);
         return { status: 200, body: await this.#parts.monitor.metrics() };
       }
       default:
@@ -200,6 +201,10 @@ function respond(response: ServerResponse, { status, body }: Answer): void {
     Connection: "close",
   });
   response.end(body);
+}
+
+function refusal({ code, message }: Failure, more = ""): Answer {
+  return { status: code === "PERMISSION_DENIED" ? 403 : 401, body: `${message}\n${more}` };
 }
 
 function roleText(node: NodeService): string {

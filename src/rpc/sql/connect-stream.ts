@@ -31,7 +31,7 @@ import type {
   StepRequest,
   Watch,
 } from "../../wire/generated/messages.ts";
-import { lagOnWire, type ResponseBody } from "../../wire/sql-codec.ts";
+import { databaseOf, lagOnWire, type ResponseBody } from "../../wire/sql-codec.ts";
 import {
   ADDRESS_KEY,
   CLUSTER_ID_KEY,
@@ -43,6 +43,7 @@ import {
 } from "../../wire/status.ts";
 import { type Access, ADDRESS_MAX, type Caller } from "../access/access.ts";
 import type { Charge } from "../access/call-memory.ts";
+import { redactFailure } from "../access/redaction.ts";
 import { holdOneMessage, PREFIX_BYTES } from "../grpc-calls.ts";
 import type { RunningWrite } from "./forwarder.ts";
 import type { RefusalPace } from "./refusal-pace.ts";
@@ -60,6 +61,8 @@ const CHUNKS_FIRST = 1;
 
 const STOPPING = failure("UNAVAILABLE", "the node is stopping");
 const NO_ROWS = new Uint8Array(0);
+/** The requests that name no database, because they continue an earlier request on the same stream. */
+const CONTINUING: readonly Request["body"]["kind"][] = ["step", "fetch", "cancel"];
 
 type Complete = (write: StreamWrite, body: ResponseBody) => void;
 
@@ -130,7 +133,7 @@ export interface ConnectStreamParts {
   readonly pace: RefusalPace;
   readonly caller: Caller;
   readonly charge: Charge;
-  readonly access: Pick<Access, "writeDenial">;
+  readonly access: Pick<Access, "writeDenial" | "databaseDenial">;
   /** Called when the stream has ended. */
   ended(): void;
 }
@@ -256,6 +259,7 @@ export class ConnectStream implements QueryOwner {
 
   #dispatch({ id, body, clientAddress: named }: Request): void {
     const { caller } = this.#parts;
+    if (caller.database !== undefined && !this.#isInDatabase(id, body)) return;
     const isNamed = named !== undefined && caller.isRelay === true && named.length <= ADDRESS_MAX;
     const clientAddress = isNamed && named !== "" ? named : caller.clientAddress;
     switch (body.kind) {
@@ -282,6 +286,13 @@ export class ConnectStream implements QueryOwner {
       default:
         return unreachable(body);
     }
+  }
+
+  /** Refuses a request unless it is for the only database that the caller may use. */
+  #isInDatabase(id: number, body: Request["body"]): boolean {
+    if (CONTINUING.includes(body.kind)) return true;
+    const { access, caller } = this.#parts;
+    return this.#admit(id) && !this.#isRefused(id, access.databaseDenial(caller, databaseOf(body)));
   }
 
   /** Returns false if the request was refused. @throws BalsaError PROTOCOL if the id is in use */
@@ -370,6 +381,7 @@ export class ConnectStream implements QueryOwner {
       window: first,
       maxWaitMs: request.maxWaitMs,
       database: request.database,
+      databaseToken: caller.database === undefined ? undefined : caller.token,
       user: caller.user,
       clientAddress,
       forward: this.#forwardRead,
@@ -466,8 +478,11 @@ export class ConnectStream implements QueryOwner {
 
   #answer(id: number, body: ResponseBody): void {
     if (this.#over) return;
-    if (body.kind === "failure") this.#parts.monitor.sent(body.failure);
-    this.#gathered(this.#answers.add(id, body));
+    if (body.kind !== "failure") return this.#gathered(this.#answers.add(id, body));
+    const { monitor, caller } = this.#parts;
+    monitor.sent(body.failure);
+    const failure = caller.database === undefined ? body.failure : redactFailure(body.failure);
+    this.#gathered(this.#answers.add(id, { kind: "failure", failure }));
   }
 
   /** Accounts for a queued response and schedules a flush, so that all responses from one event loop turn are sent together. */

@@ -37,6 +37,8 @@ const DEPOSED_MS = 300;
 const GRACE_MS = 500;
 /** How often deadlines are checked. A periodic sweep is less precise but much cheaper than thousands of timers. */
 const SWEEP_MS = 100;
+/** A connection that has been idle for this long is closed when another is opened, since there can be thousands of tokens. */
+const IDLE_MS = 10_000;
 
 export interface ForwardedCall extends ExecuteCall {
   /** See `Caller`. */
@@ -141,6 +143,11 @@ export class Forwarder {
     const key = delegation === null ? leader : `${leader} ${delegation}`;
     const open = this.#connections.get(key);
     if (open !== undefined) return open;
+    const idleAtMs = performance.now() - IDLE_MS;
+    for (const other of this.#connections.values()) {
+      if (other.isReady && other.outstanding === 0 && other.lastHeardAt < idleAtMs)
+        other.close(unavailable("the connection was idle"));
+    }
     const owner = {
       connectionReady: () => undefined,
       connectionLost: (_connection: Connection, { message }: BalsaError) => {

@@ -35,7 +35,7 @@ export interface SqlServiceParts {
   readonly gate: WriteGate;
   readonly monitor: Pick<Monitor, "sent">;
   readonly bounds: StreamBounds;
-  readonly access: Pick<Access, "callerOf" | "chargeOf" | "writeDenial">;
+  readonly access: Pick<Access, "callerOf" | "chargeOf" | "writeDenial" | "databaseDenial">;
 }
 
 export class SqlService {
@@ -110,6 +110,9 @@ export class SqlService {
       refuse(callback, tooLate());
       return;
     }
+    const { access } = this.#parts;
+    const denial = access.databaseDenial(access.callerOf(call), request.writeOptions?.database);
+    if (denial !== null) return refuse(callback, denial);
     let settled = false;
     const running = this.#parts.gate.execute(
       { ...request, timeoutMs },
@@ -142,6 +145,8 @@ export class SqlService {
       let settled = false;
       const charge = this.#parts.access.chargeOf(call);
       const caller = this.#parts.access.callerOf(call);
+      const denial = this.#parts.access.databaseDenial(caller, request.database);
+      if (denial !== null) return void fail(denial);
       const running: RunningQuery = this.#parts.node.query(
         {
           ...request,
@@ -149,6 +154,7 @@ export class SqlService {
           window: CHUNKS_AHEAD,
           watch: undefined,
           user: caller.user,
+          databaseToken: caller.database === undefined ? undefined : caller.token,
           clientAddress: caller.clientAddress,
           forward: this.#parts.gate.readForwarderOf(caller),
         },

@@ -458,6 +458,8 @@ function StatusCaller$encode(m,w,q){
     w.uint32(10).string(m.user)
   if(m.role)
     w.uint32(18).string(m.role)
+  if(m.database!==undefined)
+    w.uint32(26).string(m.database)
   return w
 }
 function StatusCaller$decode(r,l,e,n){
@@ -474,7 +476,7 @@ function StatusCaller$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={user:undefined,role:""}
+  m={user:undefined,role:"",database:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -484,6 +486,10 @@ function StatusCaller$decode(r,l,e,n){
       }
       case 18:{
         m.role=r.string()
+        break
+      }
+      case 26:{
+        m.database=r.string()
         break
       }
       default:
@@ -1268,6 +1274,8 @@ function UsersRequest$encode(m,w,q){
   if(q===undefined)q=0
   if(q>util.recursionLimit)
     throw Error("max depth exceeded")
+  if(m.database!==undefined)
+    w.uint32(10).string(m.database)
   return w
 }
 function UsersRequest$decode(r,l,e,n){
@@ -1284,10 +1292,14 @@ function UsersRequest$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={}
+  m={database:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
+      case 10:{
+        m.database=r.string()
+        break
+      }
       default:
       r.skipType(t&7,n)
       break
@@ -1420,6 +1432,8 @@ function UserToken$encode(m,w,q){
     w.uint32(18).string(m.user)
   if(m.expiresMs)
     w.uint32(24).uint64(m.expiresMs)
+  if(m.role!==undefined)
+    w.uint32(34).string(m.role)
   return w
 }
 function UserToken$decode(r,l,e,n){
@@ -1436,7 +1450,7 @@ function UserToken$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={sha256:"",user:"",expiresMs:0}
+  m={sha256:"",user:"",expiresMs:0,role:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -1450,6 +1464,10 @@ function UserToken$decode(r,l,e,n){
       }
       case 24:{
         m.expiresMs=r.uint64()
+        break
+      }
+      case 34:{
+        m.role=r.string()
         break
       }
       default:

@@ -120,6 +120,8 @@ export interface StatusCaller {
   readonly user?: string | undefined;
   /** read, write or admin */
   readonly role: string;
+  /** set if the token is limited to this database; sizes, settings and problems are then omitted */
+  readonly database?: string | undefined;
 }
 
 /** The progress of the continuous backup, as seen by one node. */
@@ -221,7 +223,7 @@ export interface UpgradeEngineResponse {
 }
 
 export interface SetSettingRequest {
-  /** For foreign_keys and recursive_triggers, the value is on or off. For user.NAME, it is a role, or empty to remove the user and their tokens. For token.SHA256, it is the user and the expiry time in Unix milliseconds (0 for no expiry), or empty to remove the token. */
+  /** For foreign_keys and recursive_triggers, the value is on or off. For user.NAME, it is a role, or empty to remove the user and their tokens. For token.SHA256, it is the user and the expiry time in Unix milliseconds (0 for no expiry), or empty to remove the token. For a token that is limited to one database, the user is database:NAME, and the role follows the expiry time. */
   readonly name: string;
   readonly value: string;
   /** 0 selects the default of 10,000 */
@@ -230,7 +232,10 @@ export interface SetSettingRequest {
 
 export interface SetSettingResponse {}
 
-export interface UsersRequest {}
+export interface UsersRequest {
+  /** lists only the tokens that are limited to this database, which are omitted otherwise */
+  readonly database?: string | undefined;
+}
 
 export interface UsersResponse {
   readonly users: readonly User[];
@@ -250,6 +255,8 @@ export interface UserToken {
   readonly user: string;
   /** Unix time in milliseconds, or 0 if the token never expires */
   readonly expiresMs: number;
+  /** read or write for a token that is limited to one database, whose user is database:NAME */
+  readonly role?: string | undefined;
 }
 
 export interface ArchiveRequest {

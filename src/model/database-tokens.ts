@@ -1,0 +1,53 @@
+/** API tokens that are limited to one named database (docs/decisions/users.md). */
+
+import { type Failure, failure } from "./errors.ts";
+
+export const DATABASE_ROLES = ["read", "write"] as const;
+/** The role of a token that is limited to one database. */
+export type DatabaseRole = (typeof DATABASE_ROLES)[number];
+
+/** A token that is limited to one database. */
+export interface DatabaseToken {
+  /** The hex SHA-256 of the token. */
+  readonly sha256: string;
+  readonly database: string;
+  readonly role: DatabaseRole;
+  /** The expiry time in milliseconds since 1970, or 0 if the token never expires. */
+  readonly expiresMs: number;
+}
+
+/** Maximum number of tokens per database. */
+export const DATABASE_TOKENS_MAX = 8;
+/** How long a write or a transaction with such a token may hold the writer, which all databases share. */
+export const DATABASE_TOKEN_MS = 1_000;
+
+/** No user's name contains a colon. */
+const USER_PREFIX = "database:";
+
+/** Returns the user as which all tokens of a database act. They share its sessions and its part of each limit. */
+export function databaseUser(database: string): string {
+  return USER_PREFIX + database;
+}
+
+/** Returns the database that a user is limited to, or null for an ordinary user. */
+export function databaseOfUser(user: string): string | null {
+  return user.startsWith(USER_PREFIX) ? user.slice(USER_PREFIX.length) : null;
+}
+
+/** Builds the failure for a request outside a token's database. It does not depend on what was requested. */
+export function outsideDatabase(database: string): Failure {
+  const advice = `connect to balsa://HOST/${database}, or use a user's token for other databases and for the cluster`;
+  const message = `the token is limited to the database "${database}": ${advice}`;
+  return failure("PERMISSION_DENIED", message, "not-applied", { database });
+}
+
+/** Builds the failure for a write or a transaction that has exceeded `DATABASE_TOKEN_MS`. */
+export function tokenTimeout(
+  code: "DEADLINE_EXCEEDED" | "TRANSACTION_TIMEOUT",
+  what: string,
+): Failure {
+  const limit = `a token that is limited to one database may hold the writer for ${DATABASE_TOKEN_MS} ms`;
+  const message = `${what}: ${limit}; split the work, or use a user's token`;
+  const facts = { limit: "databaseTokenMs", value: `${DATABASE_TOKEN_MS}` };
+  return failure(code, message, "not-applied", facts);
+}

@@ -1,0 +1,401 @@
+/** Tests on real nodes that a token for one database cannot see or change anything else, and how such a token ends. */
+
+import { readFileSync } from "node:fs";
+import type { IncomingMessage } from "node:http";
+import { request } from "node:https";
+import { join } from "node:path";
+import { text } from "node:stream/consumers";
+import type { ServiceError } from "@grpc/grpc-js";
+import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
+import { openChannel } from "../../../src/client/connection/channel.ts";
+import { connect, type Database } from "../../../src/client/index.ts";
+import { openCredentials } from "../../../src/client/options.ts";
+import { clusterFetch } from "../../../src/libsql/index.ts";
+import { outsideDatabase } from "../../../src/model/database-tokens.ts";
+import type { Failure } from "../../../src/model/errors.ts";
+import { TestCluster } from "../../../src/testing/cluster.ts";
+import { tlsFlags } from "../../../src/tls/certificate-files.ts";
+import { hashToken } from "../../../src/tls/token.ts";
+import { encodeCatalogChange } from "../../../src/wire/catalog-codec.ts";
+import { CLUSTER_METHODS, SQL_METHODS } from "../../../src/wire/generated/methods.ts";
+import {
+  decodeServerFrame,
+  encodeClientFrame,
+  type RequestBody,
+} from "../../../src/wire/sql-codec.ts";
+import { encodeBatch, encodeStatement } from "../../../src/wire/statement-codec.ts";
+import { fromGrpc, metadataFor, same } from "../../../src/wire/status.ts";
+import { balsa } from "../../cli/command.ts";
+import { gate } from "../../support/gate.ts";
+
+const OUTSIDE = outsideDatabase("acme");
+/** What a token for acme might try to name. */
+const OTHERS = ["secret", "unknown", "main", undefined, "", "*", "ACME", "acme ", "acme\0"];
+const INSERT = encodeBatch([{ sql: "INSERT INTO t VALUES ('intruder')" }]);
+const ENDLESS = "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n FROM c) SELECT max(n) FROM c";
+const NO_SESSION = { session: 0, sequence: 0, acknowledgedThrough: 0 };
+const READ = { consistency: "linearizable", atLeast: 0, maxStalenessMs: 0, timeoutMs: 0 } as const;
+const EVENTUALLY = { timeout: 20_000 };
+
+let cluster: TestCluster;
+let db: Database;
+let ca = "";
+const tokens = { acme: "", reading: "", secret: "" };
+
+beforeAll(async () => {
+  cluster = await TestCluster.start({ tls: true });
+  await cluster.ready();
+  ca = join(cluster.dir, "certs/ca.pem");
+  db = cluster.connect({ deadlineMs: 60_000 });
+  await db.exec("CREATE TABLE t (n)");
+  tokens.acme = await tenant("acme");
+  tokens.secret = await tenant("secret");
+  tokens.reading = await cluster.admin.addDatabaseToken("acme", "read");
+  await db.database("secret").exec("INSERT INTO t VALUES ('hidden')");
+});
+afterAll(() => cluster?.stop());
+
+/** Creates a database with a table `t`. @returns a token that can write to it */
+async function tenant(name: string): Promise<string> {
+  await db.databases.create(name);
+  await db.database(name).exec("CREATE TABLE t (n)");
+  return cluster.admin.addDatabaseToken(name, "write");
+}
+
+function clientOf(token: string, database: string, endpoint?: string): Database {
+  const only = endpoint === undefined ? {} : { endpoints: [endpoint], discover: false };
+  return cluster.connect({ tls: { ca }, token, database, deadlineMs: 30_000, ...only });
+}
+
+const valuesIn = async (view: Database) => (await view.sql`SELECT n FROM t`.raw()).flat();
+
+/** Returns every kind of request that names a database. */
+function requestsFor(database: string | undefined): RequestBody[] {
+  const writeOptions = database === undefined ? undefined : { database };
+  const write = { ...NO_SESSION, timeoutMs: 0, noForward: false, writeOptions };
+  const query = { ...READ, statement: encodeStatement({ sql: "SELECT * FROM t" }), window: 0 };
+  const begin = { ...write, ...READ, idleMs: 0, totalMs: 0, batch: INSERT };
+  return [
+    { kind: "query", ...query, database },
+    { kind: "execute", ...write, batch: INSERT },
+    { kind: "openSession", ...write },
+    { kind: "execute", ...write, batch: new Uint8Array(0), resolveTransaction: true },
+    { kind: "execute", ...write, batch: encodeCatalogChange({ verb: "drop", name: "secret" }) },
+    { kind: "query", ...query, database, watch: { tables: [], after: 0 } },
+    { kind: "begin", ...begin, readOnly: false },
+    { kind: "begin", ...begin, readOnly: true },
+  ];
+}
+
+const ROUTES = ["the leader", "a follower", "a follower that relays to the leader"];
+
+describe.each(ROUTES)("through %s", (route) => {
+  let endpoint = "";
+
+  beforeAll(async () => {
+    const leader = await cluster.leader();
+    const follower = cluster.nodes.find(({ id }) => id !== leader.id);
+    endpoint = (route === "the leader" ? leader : follower)?.endpoint ?? "";
+  });
+
+  /** Sends one message. Resolves with the first response, or with the failure that ends the call. */
+  function call(token: string, path: string, message: Uint8Array): Promise<Buffer | Failure> {
+    const client = openChannel(endpoint, openCredentials({ tls: { ca }, token }), {});
+    const metadata = metadataFor(route.includes("relays") ? "leader" : undefined);
+    const stream = client.makeBidiStreamRequest(path, same, same, metadata, {});
+    return new Promise<Buffer | Failure>((resolve) => {
+      stream.on("data", (bytes: Buffer) => bytes.length > 0 && resolve(bytes));
+      stream.on("error", (error: ServiceError) => resolve(fromGrpc(error, "unknown")));
+      stream.on("end", () => setImmediate(resolve, Buffer.alloc(0)));
+      stream.write(Buffer.from(message));
+      if (path !== SQL_METHODS.connect.path) stream.end();
+    }).finally(() => {
+      stream.cancel();
+      client.close();
+    });
+  }
+
+  async function onStream(token: string, body: RequestBody) {
+    const frame = encodeClientFrame([{ id: 1, body }]);
+    const answer = await call(token, SQL_METHODS.connect.path, frame);
+    if ("code" in answer) throw new Error(answer.message);
+    const [response] = decodeServerFrame(answer);
+    return response?.body.kind === "failure" ? response.body.failure : response?.body;
+  }
+
+  function unary(token: string, body: RequestBody): Promise<Buffer | Failure> | null {
+    const { query, execute, openSession } = SQL_METHODS;
+    if (body.kind === "query") return call(token, query.path, query.request.encode(body));
+    if (body.kind === "execute") return call(token, execute.path, execute.request.encode(body));
+    if (body.kind !== "openSession") return null;
+    return call(token, openSession.path, openSession.request.encode(body));
+  }
+
+  async function http(token: string, path: string, body?: object) {
+    const headers = { authorization: `Bearer ${token}`, "content-type": "application/json" };
+    const method = body === undefined ? "GET" : "POST";
+    const options = { method, headers, ca: readFileSync(ca), agent: false };
+    const response = await new Promise<IncomingMessage>((resolve, reject) => {
+      request(`https://${endpoint}${path}`, options, resolve)
+        .on("error", reject)
+        .end(JSON.stringify(body));
+    });
+    return { status: response.statusCode, text: await text(response) };
+  }
+
+  test("a token can read and write its own database", async () => {
+    const [query, execute, openSession] = requestsFor("acme") as [
+      RequestBody,
+      RequestBody,
+      RequestBody,
+    ];
+    for (const body of [query, execute, openSession]) {
+      expect(await onStream(tokens.acme, body)).toMatchObject({ kind: body.kind });
+      expect(await unary(tokens.acme, body)).toBeInstanceOf(Buffer);
+    }
+    const own = clientOf(tokens.acme, "acme", endpoint);
+    await own.exec("DELETE FROM t");
+    for (const locking of ["pessimistic", "optimistic"] as const)
+      await own.transaction((tx) => tx.exec(`INSERT INTO t VALUES ('${locking}')`), { locking });
+    const rows = await own.transaction((tx) => tx.prepare("SELECT n FROM t").all(), {
+      readOnly: true,
+    });
+    expect(rows).toEqual([{ n: "pessimistic" }, { n: "optimistic" }]);
+  });
+
+  test("every request for another database gets the same error, whether or not it exists", async () => {
+    for (const body of OTHERS.flatMap(requestsFor)) {
+      expect(await onStream(tokens.acme, body)).toEqual(OUTSIDE);
+      expect(await (unary(tokens.acme, body) ?? OUTSIDE)).toEqual(OUTSIDE);
+    }
+    expect(await valuesIn(db.database("secret"))).toEqual(["hidden"]);
+    expect(await valuesIn(db)).toEqual([]);
+  });
+
+  test("a token cannot change the catalog through its own database", async () => {
+    for (const verb of ["create", "drop"] as const) {
+      for (const name of ["secret", "unknown", "acme"]) {
+        const write = { ...requestsFor("acme")[1], batch: encodeCatalogChange({ verb, name }) };
+        expect(await onStream(tokens.acme, write as RequestBody)).toEqual(OUTSIDE);
+      }
+    }
+  });
+
+  test("a token with the role read cannot write", async () => {
+    const isWrite = (body: RequestBody) =>
+      body.kind !== "query" && !("readOnly" in body && body.readOnly);
+    const denied = { code: "PERMISSION_DENIED", facts: { needed: "write" } };
+    for (const body of requestsFor("acme").filter(isWrite)) {
+      expect(await onStream(tokens.reading, body)).toMatchObject(denied);
+      expect(await (unary(tokens.reading, body) ?? denied)).toMatchObject(denied);
+    }
+    await valuesIn(clientOf(tokens.reading, "acme", endpoint));
+  });
+
+  test("another tenant's session cannot be used", async () => {
+    const opened = await onStream(tokens.secret, requestsFor("secret")[2] as RequestBody);
+    if (opened === undefined || !("session" in opened)) throw new Error("no session");
+    const inSession = (database: string) =>
+      ({ ...requestsFor(database)[1], session: opened.session, sequence: 1 }) as RequestBody;
+    expect(await onStream(tokens.acme, inSession("secret"))).toEqual(OUTSIDE);
+    expect(await onStream(tokens.acme, inSession("acme"))).toMatchObject({
+      code: "SESSION_EXPIRED",
+    });
+  });
+
+  test("all methods of the cluster service except Status and Archive refuse the token", async () => {
+    const { status: _status, archive, ...closed } = CLUSTER_METHODS;
+    for (const { path } of Object.values(closed))
+      expect(await call(tokens.acme, path, Buffer.alloc(0)), path).toEqual(OUTSIDE);
+    expect(await call(tokens.acme, archive.path, Buffer.alloc(0))).toMatchObject({
+      message: expect.stringContaining("no archive"),
+    });
+  });
+
+  test("the status names the leader, but has no sizes or usage", async () => {
+    const { path, request, response } = CLUSTER_METHODS.status;
+    const answer = await call(tokens.acme, path, request.encode({ usage: true }));
+    const status = response.decode(answer as Buffer);
+    expect(status).toMatchObject({
+      leader: (await cluster.leader()).id,
+      databaseBytes: 0,
+      caller: { user: "database:acme", role: "write", database: "acme" },
+    });
+    expect(status.usage).toBeUndefined();
+  });
+
+  test.runIf(!route.includes("relays"))(
+    "the metrics and the console refuse the token, and libSQL does not serve main",
+    async () => {
+      const limited = expect.stringContaining("the token is limited to the database");
+      for (const path of ["/", "/metrics"])
+        expect(await http(tokens.acme, path)).toEqual({ status: 403, text: limited });
+      for (const name of ["session", "cluster", "activity", "sql", "csv", "watch"])
+        expect(await http(tokens.acme, `/console/api/${name}`, {})).toEqual({
+          status: 401,
+          text: limited,
+        });
+      for (const sql of ["SELECT * FROM t", "INSERT INTO t VALUES (1)"]) {
+        const stmt = { sql };
+        const batch = { steps: [{ stmt }] };
+        const requests = [{ type: "execute", stmt }];
+        for (const path of [
+          "/v1/execute",
+          "/v1/batch",
+          "/v2/pipeline",
+          "/v3/pipeline",
+          "/v3/cursor",
+        ])
+          expect((await http(tokens.acme, path, { stmt, batch, requests })).text, path).toEqual(
+            limited,
+          );
+      }
+    },
+  );
+});
+
+test("a libSQL client reaches only the token's database", async () => {
+  const answers: string[] = [];
+  for (const database of ["secret", "acme"]) {
+    const fetch = clusterFetch({
+      endpoints: cluster.endpoints,
+      tls: { ca },
+      token: tokens.secret,
+      database,
+    });
+    const body = JSON.stringify({ stmt: { sql: "SELECT n FROM t" } });
+    answers.push(await (await fetch("http://balsa/v1/execute", { method: "POST", body })).text());
+    await fetch.close();
+  }
+  expect(answers).toEqual([
+    expect.stringContaining("hidden"),
+    expect.stringContaining("PERMISSION_DENIED"),
+  ]);
+});
+
+test("a user's token can list and read all databases, but a database's token cannot list them", async () => {
+  await cluster.admin.addUser("reports", "read");
+  const user = clientOf(await cluster.admin.addToken("reports"), "secret");
+  expect(await valuesIn(user)).toEqual(["hidden"]);
+  expect(await user.databases.list()).toEqual(["acme", "secret"]);
+  await expect(clientOf(tokens.acme, "acme").databases.list()).rejects.toMatchObject({
+    code: "PERMISSION_DENIED",
+  });
+});
+
+test("a write that times out behind another tenant learns nothing about it", async () => {
+  const own = clientOf(tokens.acme, "acme");
+  await own.exec("DELETE FROM t");
+  const [held, done] = [gate(), gate()];
+  const holding = db.database("secret").transaction(async (tx) => {
+    await tx.exec("UPDATE t SET n = 'hidden'");
+    held.open();
+    await done.opened;
+  });
+  await held.opened;
+  const error = await own
+    .with({ deadlineMs: 1_000 })
+    .exec("DELETE FROM t")
+    .catch((thrown) => thrown);
+  done.open();
+  await holding;
+  expect(error).toMatchObject({ code: "DEADLINE_EXCEEDED" });
+  expect(JSON.stringify([error.message, error.facts])).not.toMatch(/secret|UPDATE|admin|blockedBy/);
+});
+
+test("a token's write or transaction is stopped at its own time limit", async () => {
+  const own = clientOf(tokens.acme, "acme");
+  const facts = { limit: "databaseTokenMs", value: "1000" };
+  await expect(own.exec(`INSERT INTO t ${ENDLESS}`)).rejects.toMatchObject({
+    code: "DEADLINE_EXCEEDED",
+    outcome: "not-applied",
+    facts,
+  });
+  await expect(own.transaction((tx) => tx.exec(`INSERT INTO t ${ENDLESS}`))).rejects.toMatchObject({
+    facts,
+  });
+  const busy = own.transaction(async (tx) => {
+    for (let n = 0; n < 1_000_000; n += 1) await tx.exec("INSERT INTO t VALUES (1)");
+  });
+  await expect(busy).rejects.toMatchObject({ code: "TRANSACTION_TIMEOUT", facts });
+  expect(await valuesIn(own)).toEqual([]);
+});
+
+test.each([
+  ["revoked", (_name: string, token: string) => cluster.admin.removeToken(hashToken(token))],
+  ["dropped", (name: string) => db.databases.drop(name)],
+])("the watches of a %s token end on every node, and other tenants' go on", async (name, end) => {
+  const token = await tenant(name);
+  const open = async (view: Database) => {
+    const watch = view.with({ consistency: "stale" }).sql`SELECT count(*) FROM t`.raw().watch();
+    await watch.next();
+    return watch;
+  };
+  const clients = cluster.endpoints.map((endpoint) => clientOf(token, name, endpoint));
+  for (const client of clients) await valuesIn(client);
+  const watches = await Promise.all(clients.map(open));
+  const ended = Promise.all(watches.map((watch) => watch.next().catch(({ code }) => code)));
+  await clientOf(tokens.secret, "secret").transaction(
+    async (tx) => {
+      await tx.prepare("SELECT 1").get();
+      await end(name, token);
+      for (const code of await ended)
+        expect(code).toMatch(
+          name === "revoked" ? /UNAUTHENTICATED/ : /UNAUTHENTICATED|NO_SUCH_DATABASE/,
+        );
+      expect(await tx.prepare("SELECT n FROM t").get()).toEqual({ n: "hidden" });
+    },
+    { readOnly: true, retries: 0 },
+  );
+  if (name === "dropped") await tenant(name);
+  for (const client of clients)
+    await expect(valuesIn(client)).rejects.toMatchObject({ code: "UNAUTHENTICATED" });
+});
+
+test("a tenant cannot delay the revocation of its token by queueing slow writes", async () => {
+  const token = await tenant("flood");
+  const own = clientOf(token, "flood").with({ deadlineMs: 120_000 });
+  const writes = Array.from({ length: 100 }, () =>
+    own.exec(`INSERT INTO t ${ENDLESS}`).catch(({ code }) => code),
+  );
+  await writes[0];
+  await cluster.admin.removeToken(hashToken(token));
+  expect(await writes.at(-1)).toBe("UNAUTHENTICATED");
+});
+
+test("a token's watch ends when the token expires", async () => {
+  const token = await cluster.admin.addDatabaseToken("acme", "read", new Date(Date.now() + 4_000));
+  const watch = clientOf(token, "acme").sql`SELECT n FROM t`.watch();
+  await watch.next();
+  await expect(watch.next()).rejects.toMatchObject({ code: "UNAUTHENTICATED" });
+});
+
+test("balsa database token creates, lists and removes a token", async () => {
+  const flags = [
+    "--endpoints",
+    cluster.endpoints.join(),
+    ...tlsFlags(join(cluster.dir, "certs"), "client-admin"),
+  ];
+  const run = (...argv: string[]) => balsa("database", "token", "cli", ...argv, ...flags);
+  await db.databases.create("cli");
+  expect(await run()).toMatchObject({ code: 2 });
+  const token = (await run("--role", "read", "--days", "90")).out.trim();
+  expect(await clientOf(token, "cli").sql`SELECT 1 AS n`).toEqual([{ n: 1 }]);
+  const id = hashToken(token).slice(0, 12);
+  expect((await run("--list")).out).toMatch(new RegExp(`^${id} +read +\\d{4}-\\d\\d-\\d\\d$`, "m"));
+  expect(await run("--remove", hashToken(tokens.acme))).toMatchObject({ code: 1 });
+  expect(await run("--remove", id)).toMatchObject({ code: 0, out: `removed token ${id} of cli\n` });
+  expect(await cluster.admin.databaseTokens("cli")).toEqual([]);
+});
+
+test("a token works after a restart, and for stale reads without a leader", async () => {
+  await cluster.caughtUp();
+  await cluster.stopNodes();
+  cluster.node(1).start();
+  const { endpoint } = cluster.node(1);
+  const options = { endpoints: [endpoint], tls: { ca }, token: tokens.secret, database: "secret" };
+  await vi.waitFor(async () => {
+    await using stale = connect({ ...options, discover: false, consistency: "stale" });
+    expect(await valuesIn(stale)).toEqual(["hidden"]);
+  }, EVENTUALLY);
+});
