@@ -22,12 +22,14 @@ beforeAll(async () => {
   url = `file://${home}/backup`;
   // The first base copy of the archive is a pack only if the databases exist before archiving starts.
   const dir = join(home, "cluster");
+  mkdirSync(dir);
   const before = await TestCluster.start({ dir });
   const first = before.connect();
   for (const name of ["main", "acme", "other"]) {
     if (name !== "main") await first.databases.create(name);
     await first.database(name).exec(`CREATE TABLE t (n); INSERT INTO t VALUES ('${name}')`);
   }
+  await before.admin.addDatabaseToken("acme", "read");
   await before.stop();
   cluster = await TestCluster.start({
     dir,
@@ -116,6 +118,8 @@ test("one database is restored to a past entry without touching the others", asy
     err: expect.stringContaining("--yes"),
   });
   expect(await restore("--replace", "--yes")).toMatchObject({ code: 0 });
+  expect(await cluster.admin.databaseTokens("acme")).toHaveLength(1);
+  expect(await cluster.admin.databaseTokens("acme-before")).toEqual([]);
   await db.database("acme").sql`INSERT INTO t VALUES ('again')`;
   expect([await valuesIn("acme"), await valuesIn("other")]).toEqual([
     ["acme", "kept", "again"],
@@ -143,6 +147,7 @@ test("the archive verifies, and restores a new cluster with all databases", asyn
   expect(await client.databases.list()).toEqual(await db.databases.list());
   for (const name of ["main", "acme", "imported"])
     expect(await valuesIn(name, client)).toEqual(await valuesIn(name));
+  expect(await restored.admin.databaseTokens("acme")).toHaveLength(1);
   await client.database("acme").sql`INSERT INTO t VALUES (1)`;
   await restored.assertIdentical();
 });

@@ -35,6 +35,7 @@ const INSERT = encodeBatch([{ sql: "INSERT INTO t VALUES ('intruder')" }]);
 const ENDLESS = "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n FROM c) SELECT max(n) FROM c";
 const NO_SESSION = { session: 0, sequence: 0, acknowledgedThrough: 0 };
 const READ = { consistency: "linearizable", atLeast: 0, maxStalenessMs: 0, timeoutMs: 0 } as const;
+const LIBSQL_PATHS = ["/v1/execute", "/v1/batch", "/v2/pipeline", "/v3/pipeline", "/v3/cursor"];
 const EVENTUALLY = { timeout: 20_000 };
 
 let cluster: TestCluster;
@@ -67,6 +68,7 @@ function clientOf(token: string, database: string, endpoint?: string): Database 
   return cluster.connect({ tls: { ca }, token, database, deadlineMs: 30_000, ...only });
 }
 
+const withoutBaton = (json: string) => json.replace(/"baton":"[^"]*"/, "");
 const valuesIn = async (view: Database) => (await view.sql`SELECT n FROM t`.raw()).flat();
 
 /** Returns every kind of request that names a database. */
@@ -224,34 +226,45 @@ describe.each(ROUTES)("through %s", (route) => {
     expect(status.usage).toBeUndefined();
   });
 
-  test.runIf(!route.includes("relays"))(
-    "the metrics and the console refuse the token, and libSQL does not serve main",
-    async () => {
-      const limited = expect.stringContaining("the token is limited to the database");
-      for (const path of ["/", "/metrics"])
-        expect(await http(tokens.acme, path)).toEqual({ status: 403, text: limited });
-      for (const name of ["session", "cluster", "activity", "sql", "csv", "watch"])
-        expect(await http(tokens.acme, `/console/api/${name}`, {})).toEqual({
-          status: 401,
-          text: limited,
-        });
-      for (const sql of ["SELECT * FROM t", "INSERT INTO t VALUES (1)"]) {
-        const stmt = { sql };
-        const batch = { steps: [{ stmt }] };
-        const requests = [{ type: "execute", stmt }];
-        for (const path of [
-          "/v1/execute",
-          "/v1/batch",
-          "/v2/pipeline",
-          "/v3/pipeline",
-          "/v3/cursor",
-        ])
-          expect((await http(tokens.acme, path, { stmt, batch, requests })).text, path).toEqual(
-            limited,
-          );
-      }
-    },
-  );
+  if (route.includes("relays")) return;
+  const limited = expect.stringContaining("the token is limited to the database");
+
+  test("the metrics and the console refuse the token", async () => {
+    for (const path of ["/", "/metrics"])
+      expect(await http(tokens.acme, path)).toEqual({ status: 403, text: limited });
+    for (const name of ["session", "cluster", "databases", "activity", "sql", "csv", "watch"]) {
+      const answer = await http(tokens.acme, `/console/api/${name}`, { database: "acme" });
+      expect(answer).toEqual({ status: 401, text: limited });
+    }
+  });
+
+  test.each(LIBSQL_PATHS)("libSQL serves only the token's database at %s", async (path) => {
+    for (const sql of ["SELECT n FROM t", "DELETE FROM t"]) {
+      const stmt = { sql };
+      const body = { stmt, batch: { steps: [{ stmt }] }, requests: [{ type: "execute", stmt }] };
+      const post = async (prefix: string) => (await http(tokens.acme, prefix + path, body)).text;
+      expect(await post("/db/acme")).toContain('"cols"');
+      const expected = await post("");
+      expect(expected).toEqual(limited);
+      for (const name of ["secret", "unknown", "main"])
+        expect(withoutBaton(await post(`/db/${name}`))).toBe(withoutBaton(expected));
+    }
+  });
+
+  test("another tenant's libSQL stream cannot be continued", async () => {
+    const send = (token: string, name: string, baton: string | null, ...texts: string[]) => {
+      const requests = texts.map((sql) => ({ type: "execute", stmt: { sql } }));
+      return http(token, `/db/${name}/v2/pipeline`, { baton, requests });
+    };
+    const read = "SELECT n FROM t";
+    const opened = await send(tokens.secret, "secret", null, "BEGIN TRANSACTION READONLY", read);
+    const { baton } = JSON.parse(opened.text);
+    for (const name of ["secret", "acme"]) {
+      for (const stolen of [baton, baton.replace("secret", name)])
+        expect(await send(tokens.acme, name, stolen, read)).toMatchObject({ status: 400 });
+    }
+    expect((await send(tokens.secret, "secret", baton, read, "COMMIT")).text).toContain("hidden");
+  });
 });
 
 test("a libSQL client reaches only the token's database", async () => {
