@@ -120,7 +120,7 @@ export interface StatusCaller {
   readonly user?: string | undefined;
   /** read, write or admin */
   readonly role: string;
-  /** set if the token is limited to this database; sizes, settings and problems are then omitted */
+  /** the token's only database, if any; the status then has no sizes, settings or problems */
   readonly database?: string | undefined;
 }
 
@@ -223,7 +223,7 @@ export interface UpgradeEngineResponse {
 }
 
 export interface SetSettingRequest {
-  /** For foreign_keys and recursive_triggers, the value is on or off. For user.NAME, it is a role, or empty to remove the user and their tokens. For token.SHA256, it is the user and the expiry time in Unix milliseconds (0 for no expiry), or empty to remove the token. For a token that is limited to one database, the user is database:NAME, and the role follows the expiry time. */
+  /** For foreign_keys and recursive_triggers, the value is on or off. Prefix them with "database.NAME." for a named database. For user.NAME, it is a role, or empty to remove the user and their tokens. For token.SHA256, it is the user and the expiry time in Unix milliseconds (0 for no expiry), or empty to remove the token. For a token that is limited to one database, the user is database:NAME, and the role follows the expiry time. */
   readonly name: string;
   readonly value: string;
   /** 0 selects the default of 10,000 */
