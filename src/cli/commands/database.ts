@@ -6,8 +6,8 @@ import { confirm } from "../confirm.ts";
 import { type ConnectionOptions, connectionOptions, withDatabase } from "../connection-options.ts";
 import { extensionOption } from "../options.ts";
 import type { Output } from "../result.ts";
-import { defineToken } from "./database-token.ts";
 import { defineRestore, importFile, type LoadOptions } from "./database-load.ts";
+import { defineToken } from "./database-token.ts";
 
 interface CreateOptions extends LoadOptions {
   readonly from?: string;
