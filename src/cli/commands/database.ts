@@ -7,6 +7,7 @@ import { type ConnectionOptions, connectionOptions, withDatabase } from "../conn
 import { extensionOption } from "../options.ts";
 import type { Output } from "../result.ts";
 import { defineRestore, importFile, type LoadOptions } from "./database-load.ts";
+import { defineToken } from "./database-token.ts";
 
 interface CreateOptions extends LoadOptions {
   readonly from?: string;
@@ -45,6 +46,7 @@ export function define(databases: Command, output: Output): void {
     .option("--yes", "do not ask")
     .action((name, options) => drop(name, options, output));
   defineRestore(add("restore", "restore one database to a point in time from the archive"), output);
+  defineToken(databases, output);
 }
 
 async function create(name: string, options: CreateOptions, output: Output): Promise<void> {

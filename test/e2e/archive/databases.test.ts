@@ -29,6 +29,7 @@ beforeAll(async () => {
     if (name !== "main") await first.databases.create(name);
     await first.database(name).exec(`CREATE TABLE t (n); INSERT INTO t VALUES ('${name}')`);
   }
+  await before.admin.addDatabaseToken("acme", "read");
   await before.stop();
   cluster = await TestCluster.start({
     dir,
@@ -117,6 +118,8 @@ test("one database is restored to a past entry without touching the others", asy
     err: expect.stringContaining("--yes"),
   });
   expect(await restore("--replace", "--yes")).toMatchObject({ code: 0 });
+  expect(await cluster.admin.databaseTokens("acme")).toHaveLength(1);
+  expect(await cluster.admin.databaseTokens("acme-before")).toEqual([]);
   await db.database("acme").sql`INSERT INTO t VALUES ('again')`;
   expect([await valuesIn("acme"), await valuesIn("other")]).toEqual([
     ["acme", "kept", "again"],
@@ -144,6 +147,7 @@ test("the archive verifies, and restores a new cluster with all databases", asyn
   expect(await client.databases.list()).toEqual(await db.databases.list());
   for (const name of ["main", "acme", "imported"])
     expect(await valuesIn(name, client)).toEqual(await valuesIn(name));
+  expect(await restored.admin.databaseTokens("acme")).toHaveLength(1);
   await client.database("acme").sql`INSERT INTO t VALUES (1)`;
   await restored.assertIdentical();
 });
