@@ -15,10 +15,12 @@ import type { Compactor, Completion, CopyChecker, SnapshotFiles } from "../ports
 import type { EntryId } from "../raft/entry.ts";
 import { fileSize } from "../std/files.ts";
 import { FileSeal } from "./data-dir/clean-shutdown-seal.ts";
+import { stampsOf, totalBytes } from "./data-dir/file-stamps.ts";
 import { ChildSupply, type ChildSupplyOptions } from "./ipc/child-supply.ts";
 import { ReaderPool } from "./reader/reader-pool.ts";
 import { SnapshotDirectory } from "./snapshot/snapshot-directory.ts";
 import { ProcessSnapshotFiles } from "./snapshot/snapshot-files.ts";
+import { namedDirectory } from "./state-machine/catalog.ts";
 import { contentCodec, verdictCodec } from "./state-machine/majority-verdict.ts";
 import { WriterClient } from "./writer/writer-client.ts";
 
@@ -85,6 +87,8 @@ export class ProcessEngine implements Engine, Compactor {
   #onNoWriter: (() => void) | null = null;
   /** When readers started blocking complete checkpoints, or null if they are not blocking them. */
   #pinnedSinceMs: number | null = null;
+  /** The size of the named databases, which the writer reports every second. */
+  #namedBytes = 0;
 
   constructor(options: ProcessEngineOptions) {
     this.#supply = new ChildSupply(supplyOptions(options));
@@ -110,7 +114,7 @@ export class ProcessEngine implements Engine, Compactor {
       waitingMax: pendingReads,
       memoryBytes,
       snapshotMsMax: this.#snapshotMsMax,
-      databaseBytes: () => fileSize(path) + fileSize(`${path}-wal`),
+      databaseBytes: () => fileSize(path) + fileSize(`${path}-wal`) + this.#namedBytes,
     });
   }
 
@@ -184,6 +188,7 @@ export class ProcessEngine implements Engine, Compactor {
     const swap = (): void => {
       const finish = (error: Error | null): void => {
         this.#snapshots.resume();
+        this.#namedBytes = totalBytes(stampsOf(namedDirectory(this.#directory.database)));
         setImmediate(() => done(error));
       };
       replace().then(() => finish(null), finish);
@@ -222,6 +227,9 @@ export class ProcessEngine implements Engine, Compactor {
       changed: (what) => events.changed(what),
       memoryUsed: (bytes) => events.memoryUsed(bytes),
       spaceUsed: (bytes) => events.spaceUsed(bytes),
+      namedBytes: (bytes) => {
+        this.#namedBytes = bytes;
+      },
       proceduresLoaded: (error) => {
         if (error !== null) this.#proceduresFailed?.(error);
         events.proceduresLoaded?.(error);

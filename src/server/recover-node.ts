@@ -16,6 +16,7 @@ import { loadIdentity } from "../log/identity-store.ts";
 import { openLog } from "../log/open-log.ts";
 import { durably } from "../log/seed-log.ts";
 import { successorId } from "../model/cluster-id.ts";
+import { modifiedExternally } from "../model/databases.ts";
 import { BalsaError } from "../model/errors.ts";
 import { demandMatchingLog, holdsEntry } from "../node/consensus/restore-raft.ts";
 import type { Identity } from "../ports/log.ts";
@@ -99,7 +100,7 @@ async function recover(dir: string, acceptChangedFile: boolean): Promise<Recover
 function fileChangedError(dir: string, what: string): BalsaError {
   return new BalsaError(
     "FILE_CHANGED",
-    `${dir}/main.db was modified externally: ${what}. Choose another node or restore the original file. To ` +
+    `${modifiedExternally(what, `${dir}/main.db`)}. Choose another node or restore the original file. To ` +
       "accept the modified file, add --accept-changed-file",
   );
 }

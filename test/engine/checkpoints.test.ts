@@ -43,12 +43,15 @@ class Bench {
   /** Number of bytes that no checkpoint can copy because a reader has pinned them. */
   held = 0;
   attempts = 0;
+  /** Number of checkpoints that the named databases need until all are synced. */
+  syncsLeft = 0;
   readonly events: string[] = [];
   readonly copier: FakeCopier | null;
   readonly checkpoints: Checkpoints;
 
   constructor(copier: FakeCopier | null) {
     this.copier = copier;
+    const hasUnsynced = () => this.syncsLeft > 0;
     this.checkpoints = new Checkpoints({
       copier,
       walBytesMax: WAL_BYTES_MAX,
@@ -63,9 +66,13 @@ class Bench {
           settings: { foreignKeys: true, recursiveTriggers: false, engineVersion: null },
           settled: null,
         } as never,
+        get hasUnsynced() {
+          return hasUnsynced();
+        },
         walSize: () => ({ ...NO_WAL, all: this.all, uncopied: this.uncopied }),
         checkpoint: () => {
           this.attempts += 1;
+          this.syncsLeft -= 1;
           this.uncopied = this.held;
           return { complete: this.held === 0 };
         },
@@ -105,6 +112,23 @@ class Bench {
     [this.all, this.uncopied] = [0, 0];
   }
 }
+
+describe("a writer with unsynced named databases", () => {
+  test("the writer checkpoints every two seconds, however small the WAL is", () => {
+    const bench = new Bench(new FakeCopier());
+    bench.syncsLeft = 1;
+    for (bench.nowMs = 0; bench.nowMs < 10_000; bench.nowMs += 500) bench.write(0.001);
+    expect(bench.events).toEqual(["checkpointed own"]);
+  });
+
+  test("the node is asked to repeat its request until all are synced", () => {
+    const bench = new Bench(null);
+    bench.syncsLeft = 2;
+    bench.checkpoints.request(REQUESTED);
+    bench.checkpoints.request(REQUESTED);
+    expect(bench.events).toEqual(["checkpointed own", "copying requested", "checkpointed requested"]);
+  });
+});
 
 describe("a writer without a background checkpointer", () => {
   test("the writer checkpoints when the WAL reaches its size limit, or an eighth of the limit after two seconds", () => {

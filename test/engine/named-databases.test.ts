@@ -1,11 +1,14 @@
 /** Tests named databases in the state machine and the readers, including crashes and power cuts between their commits. */
 
 import { readdirSync, rmSync, writeFileSync } from "node:fs";
+import { basename } from "node:path";
 import Database from "better-sqlite3";
 import { describe, expect, test } from "vitest";
+import { FileSeal } from "../../src/engine/data-dir/clean-shutdown-seal.ts";
 import { withDatabaseFile } from "../../src/engine/database-file.ts";
 import { FileChanged } from "../../src/engine/engine-fault.ts";
 import { catalogOf } from "../../src/engine/snapshot/pack.ts";
+import { compactNamed } from "../../src/engine/snapshot/snapshot-main.ts";
 import { namedDirectory } from "../../src/engine/state-machine/catalog.ts";
 import type { StateMachine } from "../../src/engine/state-machine/state-machine.ts";
 import { tableKey } from "../../src/model/databases.ts";
@@ -222,6 +225,57 @@ describe("faults", () => {
       );
     },
   );
+
+  test.each([
+    ["open", 2],
+    ["closed", 1],
+  ])("a write by another program to a file that is %s is detected", (_, openDatabases) => {
+    const leader = new TestLeader({ openDatabases });
+    for (const name of ["a", "b"]) {
+      change(leader, "create", name);
+      leader.script("CREATE TABLE t (n)", on(name));
+      leader.commit();
+      readersOf(leader.path).read(name);
+    }
+    const file = filesOf(leader.path).get("a") as string;
+    withDatabaseFile(file, {}, (database) => database.prepare("SELECT * FROM t").all());
+    leader.core.detectChange();
+    withDatabaseFile(file, {}, (database) => database.exec("INSERT INTO t VALUES (1)"));
+    expect(() => leader.core.detectChange()).toThrow(/^databases\/\d+\.db/);
+    expect(() => leader.run("INSERT INTO t VALUES (2)", [], on("a"))).toThrow(FileChanged);
+  });
+
+  test("a clean shutdown syncs and seals all files", () => {
+    const leader = leaderWith(...Array.from({ length: 40 }, (_, at) => `d${at}`));
+    const seal = new FileSeal(leader.path);
+    expect(seal.close(leader.core)).toBeNull();
+    const file = filesOf(leader.path).get("d7") as string;
+    expect(catalogOf(leader.path).filter(({ floor }) => floor !== null)).toEqual([]);
+    withDatabaseFile(file, {}, (database) => database.prepare("SELECT * FROM t").all());
+    expect(seal.check()).toEqual({ kind: "intact" });
+    withDatabaseFile(file, {}, (database) => database.exec("INSERT INTO t VALUES (1)"));
+    expect(seal.check()).toMatchObject({ what: expect.stringContaining(basename(file)) });
+  });
+
+  test("a vacuum shrinks a file beneath its reader, and keeps its rowids", async () => {
+    const leader = leaderWith("a");
+    leader.script(
+      "INSERT INTO t VALUES (zeroblob(2e6)), (1), (2); DELETE FROM t WHERE rowid < 3",
+      on("a"),
+    );
+    leader.commit();
+    const { read } = readersOf(leader.path);
+    const rowids = () => read("a", "SELECT rowid FROM t");
+    expect(rowids()).toEqual([3]);
+    leader.core.close();
+    await compactNamed(leader.path, `${leader.path}.copy`);
+    leader.reopen();
+    expect(leader.core.namedUsage().diskBytes).toBeLessThan(100_000);
+    leader.run("INSERT INTO t VALUES (3)", [], on("a"));
+    leader.commit();
+    expect(rowids().sort()).toEqual([3, 4]);
+    expect(contentsOf(leader.follower())).toEqual(contentsOf(leader.path));
+  });
 
   test("an idle database does not hold the floor back", () => {
     const leader = leaderWith("main", "a");

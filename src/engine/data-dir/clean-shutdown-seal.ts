@@ -1,7 +1,7 @@
 /**
  * Detects whether another program has modified the database file (docs/decisions/divergence.md).
  *
- *   main.db.seal      the file's size and mtime after a clean shutdown; removed before the node resumes writing
+ *   main.db.seal      the sizes and mtimes of all databases after a clean shutdown; removed before the node resumes writing
  *   main.db.changed   marks a file that was found to be modified and has not been replaced since
  */
 
@@ -25,7 +25,9 @@ import { fileSize, PRIVATE_FILE, syncPathNow } from "../../std/files.ts";
 import { decodeConfiguration, encodeConfiguration } from "../../wire/configuration-codec.ts";
 import { FileChanged } from "../engine-fault.ts";
 import type { WriterEngine } from "../ipc/process-engines.ts";
+import { namedDirectory } from "../state-machine/catalog.ts";
 import { decodeSettings, encodeSettings } from "../state-machine/cluster-settings.ts";
+import { firstChange, type Stamp, stampsOf } from "./file-stamps.ts";
 
 export const SEAL_SUFFIX = ".seal";
 export const CHANGED_SUFFIX = ".changed";
@@ -69,13 +71,15 @@ export class FileSeal {
       return { kind: "changed", what: words, state: toState(state) ?? toState(seal?.["state"]) };
     }
     if (text === null) return { kind: "unsealed" };
-    const { version, bytes, modifiedNs, state } = seal ?? {};
+    const { version, bytes, modifiedNs, state, named } = seal ?? {};
     if (version !== VERSION || !isNumber(bytes) || !isNumber(modifiedNs)) {
       const isLater = typeof version === "number" && version > VERSION;
       const why = isLater ? `it has version ${version}` : "it cannot be read";
       return { kind: "unreadable", why: `${this.#path}${SEAL_SUFFIX}: ${why}` };
     }
-    const what = this.#difference(bytes, modifiedNs);
+    const stamps = Array.isArray(named) ? (named as [string, Stamp][]) : [];
+    const what =
+      this.#difference(bytes, modifiedNs) ?? firstChange(namedDirectory(this.#path), stamps);
     return what === null ? { kind: "intact" } : { kind: "changed", what, state: toState(state) };
   }
 
@@ -153,7 +157,8 @@ export class FileSeal {
     try {
       syncPathNow(this.#path);
       const seal = { version: VERSION, bytes: `${bytes}`, modifiedNs: `${modifiedNs}` };
-      this.#write(SEAL_SUFFIX, JSON.stringify({ ...seal, state: toJson(state) }));
+      const named = [...stampsOf(namedDirectory(this.#path))];
+      this.#write(SEAL_SUFFIX, JSON.stringify({ ...seal, state: toJson(state), named }));
       return null;
     } catch (error) {
       return messageOf(error);

@@ -3,7 +3,7 @@
 import { existsSync, renameSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import type Database from "better-sqlite3";
-import { isMain, isStagingName, MAIN } from "../../model/databases.ts";
+import { isMain, isStagingName, MAIN, modifiedExternally } from "../../model/databases.ts";
 import { BalsaError } from "../../model/errors.ts";
 import type { Extension } from "../../model/extension.ts";
 import { type ClusterSettings, DEFAULT_SETTINGS } from "../../model/settings.ts";
@@ -53,7 +53,7 @@ export async function copyStopped(
     if (found.kind === "changed" && !acceptsChangedFile) {
       throw new BalsaError(
         "FILE_CHANGED",
-        `${path} was modified externally: ${found.what}. Copy another node's database, or ` +
+        `${modifiedExternally(found.what, path)}. Copy another node's database, or ` +
           "copy this one as it is with --accept-changed-file",
       );
     }

@@ -64,6 +64,7 @@ export const FROM_WRITER = {
   proceduresLoaded: 14,
   tablesWritten: 15,
   recovered: 16,
+  namedUsage: 17,
 } as const;
 
 /** The first byte of the response to a step in a read-only transaction. A BatchResult or a Failure follows. */

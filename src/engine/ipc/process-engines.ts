@@ -19,11 +19,20 @@ export interface EngineSpace {
   isWalTooLarge(): boolean;
 }
 
+/** What the named databases occupy: all files on disk, and the open ones in the writer's memory, at most. */
+export interface NamedUsage {
+  readonly diskBytes: number;
+  readonly memoryBytes: number;
+}
+
 /** The writer's engine. Any error that it throws terminates the process, with the error's message as the reason. */
 export interface WriterEngine {
   readonly state: EngineState;
   /** The space guard, which is absent if there is no disk to monitor. */
   readonly space?: EngineSpace;
+  /** Whether named databases have commits that only a further `checkpoint` will sync. */
+  readonly hasUnsynced?: boolean;
+  namedUsage?(): NamedUsage;
   execute(job: ExecuteJob, delayMs?: () => number): ExecuteOutcome;
   apply(entries: readonly Entry[]): {
     readonly last: EntryId;

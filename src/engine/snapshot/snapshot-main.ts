@@ -51,6 +51,8 @@ const COPY_PAGES = 4_096;
  * full.
  */
 const RESERVE_BYTES = 4 * 1024 * 1024;
+/** A smaller named database is compacted only if it has free pages. */
+const FRAGMENTED_BYTES_MIN = 1024 * 1024;
 
 /** Executes the task and exits. @param path the path of the node's database */
 export async function runSnapshotTask(given: ChildArguments, path: string): Promise<never> {
@@ -73,6 +75,7 @@ export async function runSnapshotTask(given: ChildArguments, path: string): Prom
         await copyDatabase(path, task.to);
         return done({});
       case "compact":
+        await compactNamed(path, task.to, given.extensions);
         return done(compactDatabase(path, task.to, given.extensions));
       case "inspect":
         return done(inspectDatabase(path, given.extensions));
@@ -162,7 +165,7 @@ export function compactDatabase(
   extensions: readonly Extension[] = [],
 ): EntryId {
   withDatabaseFile(path, { readonly: true, extensions }, (database) => {
-    checkSpace(database, dirname(to));
+    checkSpace(sizeOf(database).usedBytes, dirname(to));
     vacuumInto(database, to);
   });
   const at = inspectDatabase(to, extensions);
@@ -170,9 +173,41 @@ export function compactDatabase(
   return at;
 }
 
-function checkSpace(database: Database.Database, dir: string): void {
+/**
+ * Compacts the named databases while no writer runs. Each copy is written back in one transaction, which is safe for readers
+ * and in a crash, and needs no swap of files.
+ */
+export async function compactNamed(
+  mainPath: string,
+  copyPath: string,
+  extensions: readonly Extension[] = [],
+): Promise<void> {
+  const rows = withDatabaseFile(mainPath, { readonly: true }, (main) => new Catalog(main).all());
+  for (const { id } of rows) {
+    const path = namedPath(mainPath, id);
+    const isCopied = withDatabaseFile(path, { readonly: true, extensions }, (database) => {
+      const { usedBytes, freeBytes } = sizeOf(database);
+      if (freeBytes === 0 && usedBytes < FRAGMENTED_BYTES_MIN) return false;
+      checkSpace(2 * usedBytes, dirname(copyPath));
+      vacuumInto(database, copyPath);
+      return true;
+    });
+    if (!isCopied) continue;
+    inspectDatabase(copyPath, extensions);
+    const copy = new Database(copyPath, { readonly: true });
+    await copy.backup(path, { progress: () => COPY_PAGES }).finally(() => copy.close());
+    removeDatabaseFiles(copyPath);
+    withDatabaseFile(path, {}, (database) => database.pragma("wal_checkpoint(TRUNCATE)"));
+  }
+}
+
+function sizeOf(database: Database.Database): { usedBytes: number; freeBytes: number } {
   const number = (pragma: string) => Number(database.pragma(pragma, { simple: true }));
-  const needed = (number("page_count") - number("freelist_count")) * number("page_size");
+  const freeBytes = number("freelist_count") * number("page_size");
+  return { usedBytes: number("page_count") * number("page_size") - freeBytes, freeBytes };
+}
+
+function checkSpace(needed: number, dir: string): void {
   const { bavail, bsize } = statfsSync(dir);
   if (bavail * bsize >= needed + RESERVE_BYTES) return;
   throw new Error(`no space for a compact copy: ${bavail * bsize} bytes free, ${needed} needed`);

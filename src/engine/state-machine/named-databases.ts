@@ -6,7 +6,7 @@
  * the entries after its floor again.
  */
 
-import { existsSync, mkdirSync, readdirSync, rmSync } from "node:fs";
+import { existsSync, mkdirSync, readdirSync, rmSync, statSync } from "node:fs";
 import { dirname, join } from "node:path";
 import {
   checkDatabaseName,
@@ -23,8 +23,18 @@ import type { EntryId, LogIndex } from "../../raft/entry.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { PRIVATE_DIRECTORY, syncPathNow } from "../../std/files.ts";
 import type { CatalogAction, CatalogChange } from "../../wire/generated/messages.ts";
-import { FileChanged } from "../engine-fault.ts";
+import {
+  firstChange,
+  type Stamp,
+  type Stamps,
+  stampOf,
+  stampsOf,
+  totalBytes,
+} from "../data-dir/file-stamps.ts";
+import { withDatabaseFile } from "../database-file.ts";
+import { FileChanged, isSqliteError } from "../engine-fault.ts";
 import { adopt, assemble } from "../import-export/load-database.ts";
+import type { NamedUsage } from "../ipc/process-engines.ts";
 import { removeDatabaseFiles } from "../snapshot/pack.ts";
 import { type Catalog, type CatalogRow, namedDirectory, namedPath } from "./catalog.ts";
 import type { ReplicatedDatabase } from "./replicated-database.ts";
@@ -44,6 +54,7 @@ interface Open {
   readonly name: string;
   readonly id: number;
   readonly database: ReplicatedDatabase;
+  readonly inode: number | undefined;
 }
 
 /** Maximum number of files that one call to `sync` writes to disk, since the writer waits for each. */
@@ -51,6 +62,10 @@ const SYNCS_MAX = 32;
 /** Beyond this many changed databases, all live queries run again. */
 const WRITTEN_MAX = 1_024;
 const ID_BYTES = 6;
+/** The number of closed files that one call to `detectChange` checks. */
+const STAMPS_PER_CHECK = 100;
+/** The most memory that an open file keeps between requests: its page cache, schema and statements. */
+const OPEN_BYTES = 2.5 * 1024 * 1024;
 
 export class NamedDatabases {
   readonly #parts: NamedDatabasesParts;
@@ -68,9 +83,14 @@ export class NamedDatabases {
   /** The names of the databases that were changed since the last call to `takeWritten`, or null if there are too many. */
   #written: Set<string> | null = new Set();
   #mayHaveUnlisted = true;
+  readonly #dir: string;
+  /** The closed files, starting with the one that was checked longest ago. */
+  readonly #stamps: Stamps;
 
   constructor(parts: NamedDatabasesParts) {
     this.#parts = parts;
+    this.#dir = namedDirectory(parts.mainPath);
+    this.#stamps = stampsOf(this.#dir);
     for (const row of parts.catalog.unsynced()) {
       this.#floors.set(row.id, row.floor ?? 0);
       this.#inherited.set(row.id, row);
@@ -80,6 +100,21 @@ export class NamedDatabases {
   /** The index up to which all files are on disk, according to the last commit. It is infinite if that holds for all entries. */
   get floor(): LogIndex {
     return this.#floors.values().next().value ?? Number.POSITIVE_INFINITY;
+  }
+
+  /** Whether `sync` has files left to write. */
+  get hasUnsynced(): boolean {
+    return [...this.#floors.keys()].some((id) => !this.#synced.has(id));
+  }
+
+  usage(): NamedUsage {
+    let diskBytes = totalBytes(this.#stamps);
+    for (const id of this.#open.keys()) diskBytes += stampOf(this.#path(id))[0];
+    return { diskBytes, memoryBytes: this.#open.size * OPEN_BYTES };
+  }
+
+  #path(id: number): string {
+    return namedPath(this.#parts.mainPath, id);
   }
 
   /** Whether all of the cache is taken by open transactions. */
@@ -122,10 +157,13 @@ export class NamedDatabases {
   /** @param atLeast the index that the file must have reached */
   #openFile({ name, id }: CatalogRow, atLeast: LogIndex): Open {
     this.#evict(this.#parts.openMax - 1);
-    const path = namedPath(this.#parts.mainPath, id);
-    if (!existsSync(path))
-      throw new FileChanged(`${path}, the file of database "${name}", is missing`);
-    const open = { name, id, database: this.#parts.connect(path, id) };
+    const path = this.#path(id);
+    const inode = inodeOf(path);
+    if (inode === undefined) throw changed({ name, id }, "is missing");
+    const stamp = this.#stamps.get(`${id}.db`);
+    if (stamp !== undefined) this.#requireUnchanged([[`${id}.db`, stamp]]);
+    this.#stamps.delete(`${id}.db`);
+    const open = { name, id, inode, database: this.#parts.connect(path, id) };
     try {
       open.database.load();
       requireIndex(open, atLeast);
@@ -142,13 +180,20 @@ export class NamedDatabases {
   #evict(count: number): void {
     for (const open of this.#open.values()) {
       if (this.#open.size <= count || this.#touched.has(open)) return;
-      open.database.detectChange();
+      this.#check(open);
+      try {
+        // Closing does this too, but not while a reader has the file open.
+        open.database.connection.wal.truncateUnlessRead();
+      } catch (error) {
+        if (!isSqliteError(error) || error.code !== "SQLITE_FULL") throw error;
+      }
       this.#close(open);
     }
   }
 
   #close(open: Open): void {
     open.database.close();
+    this.#stamps.set(`${open.id}.db`, stampOf(this.#path(open.id)));
     this.#open.delete(open.id);
     this.#openByName.delete(open.name);
     this.#touched.delete(open);
@@ -157,6 +202,44 @@ export class NamedDatabases {
   /** Rolls back and closes all files. */
   close(): void {
     for (const open of this.#open.values()) this.#close(open);
+  }
+
+  /** Rolls back, and then closes and syncs all files, so that the next start has nothing to check. */
+  shutDown(): void {
+    for (const open of this.#touched) this.#close(open);
+    this.#evict(0);
+    this.#requireUnchanged(this.#stamps);
+    this.sync(Number.POSITIVE_INFINITY);
+    this.close();
+  }
+
+  // --- changes by other programs ------------------------------------------------------------------------------
+
+  /** Checks the open files, and the next few closed ones. @throws FileChanged */
+  detectChange(): void {
+    for (const open of this.#open.values()) this.#check(open);
+    const due: [string, Stamp][] = [];
+    for (const entry of this.#stamps) if (due.push(entry) === STAMPS_PER_CHECK) break;
+    this.#requireUnchanged(due);
+    for (const [name, stamp] of due) {
+      this.#stamps.delete(name);
+      this.#stamps.set(name, stamp);
+    }
+  }
+
+  #check(open: Open): void {
+    if (inodeOf(this.#path(open.id)) !== open.inode)
+      throw changed(open, "was removed or replaced while the node had it open");
+    try {
+      open.database.detectChange();
+    } catch (error) {
+      throw error instanceof FileChanged ? changed(open, `has changed: ${error.message}`) : error;
+    }
+  }
+
+  #requireUnchanged(stamps: Iterable<[string, Stamp]>): void {
+    const what = firstChange(this.#dir, stamps);
+    if (what !== null) throw new FileChanged(what);
   }
 
   // --- creating and dropping ----------------------------------------------------------------------------------
@@ -195,7 +278,7 @@ export class NamedDatabases {
     try {
       this.#createFile(id, source, change);
     } catch (error) {
-      removeDatabaseFiles(namedPath(this.#parts.mainPath, id));
+      removeDatabaseFiles(this.#path(id));
       const isFull = /^(ENOSPC|EDQUOT|SQLITE_FULL)$/.test(
         (error as NodeJS.ErrnoException).code ?? "",
       );
@@ -264,8 +347,8 @@ export class NamedDatabases {
     staging: ReplicatedDatabase | null,
     { sha256 = "" }: CatalogChange,
   ): void {
-    const { mainPath, connect } = this.#parts;
-    const [dir, path] = [namedDirectory(mainPath), namedPath(mainPath, id)];
+    const [dir, path] = [this.#dir, this.#path(id)];
+    this.#stamps.delete(`${id}.db`);
     if (!existsSync(dir)) mkdirSync(dir, PRIVATE_DIRECTORY);
     if (this.#parts.catalog.count() === 0) syncPathNow(dirname(dir));
     removeDatabaseFiles(path);
@@ -275,19 +358,22 @@ export class NamedDatabases {
       adopt(path);
     }
     // Closing the only connection moves everything into the file, and syncs it.
-    connect(path, id).close();
+    this.#parts.connect(path, id).close();
     syncPathNow(dir);
+    this.#stamps.set(`${id}.db`, stampOf(path));
   }
 
   /** Deletes the files that are not in the catalog. All commits of main.db must be on disk, or it might list them again. */
   removeUnlisted(): void {
-    const dir = namedDirectory(this.#parts.mainPath);
+    const dir = this.#dir;
     if (!this.#mayHaveUnlisted || !existsSync(dir)) return;
     this.#mayHaveUnlisted = false;
     const listed = new Set(this.#parts.catalog.all().map(({ id }) => `${id}`));
     for (const name of readdirSync(dir)) {
       const id = /^(\d+)\.db(-\w+)?$/.exec(name)?.[1];
-      if (id !== undefined && !listed.has(id)) rmSync(join(dir, name), { force: true });
+      if (id === undefined || listed.has(id)) continue;
+      this.#stamps.delete(name);
+      rmSync(join(dir, name), { force: true });
     }
   }
 
@@ -303,11 +389,7 @@ export class NamedDatabases {
    */
   commit(last: EntryId, before: LogIndex): void {
     const { catalog } = this.#parts;
-    for (const id of this.#synced) {
-      catalog.synced(id);
-      this.#floors.delete(id);
-    }
-    this.#synced.clear();
+    this.recordSynced();
     for (const { name, id, database } of this.#touched) {
       // A file that is ahead has only skipped entries. The writer that committed them may not have synced them.
       if (database.applied.index <= last.index) database.commit(last);
@@ -318,12 +400,21 @@ export class NamedDatabases {
     this.#touched.clear();
   }
 
+  /** Raises the floors of the synced files, in the open transaction of main.db. */
+  recordSynced(): void {
+    for (const id of this.#synced) {
+      this.#parts.catalog.synced(id);
+      this.#floors.delete(id);
+    }
+    this.#synced.clear();
+  }
+
   /** Writes some files to disk, starting with the lowest floor. @returns whether the next commit will raise any floor */
-  sync(): boolean {
+  sync(countMax = SYNCS_MAX): boolean {
     let count = 0;
     const before = this.#synced.size;
     for (const id of this.#floors.keys()) {
-      if (count === SYNCS_MAX) break;
+      if (count === countMax) break;
       if (this.#synced.has(id)) continue;
       const row = this.#inherited.get(id);
       // Such a file keeps its floor until it has been recovered.
@@ -332,7 +423,7 @@ export class NamedDatabases {
       this.#inherited.delete(id);
       this.#synced.add(id);
     }
-    if (this.#synced.size > before) syncPathNow(namedDirectory(this.#parts.mainPath));
+    if (this.#synced.size > before) syncPathNow(this.#dir);
     return this.#synced.size > 0;
   }
 
@@ -340,7 +431,7 @@ export class NamedDatabases {
   commitDurably(database: ReplicatedDatabase, last: EntryId): void {
     if (database.applied.index <= last.index) database.commit(last);
     this.#syncWal(database.id ?? 0);
-    syncPathNow(namedDirectory(this.#parts.mainPath));
+    syncPathNow(this.#dir);
   }
 
   /**
@@ -351,7 +442,7 @@ export class NamedDatabases {
    */
   #syncWal(id: number): boolean {
     try {
-      syncPathNow(`${namedPath(this.#parts.mainPath, id)}-wal`);
+      syncPathNow(`${this.#path(id)}-wal`);
       return true;
     } catch (error) {
       if ((error as NodeJS.ErrnoException).code !== "ENOENT") throw error;
@@ -367,6 +458,8 @@ export class NamedDatabases {
   }
 
   #isBehind(row: CatalogRow): boolean {
+    if (!this.#open.has(row.id) && storedIndex(this.#path(row.id)) >= row.appliedIndex)
+      return false;
     return this.behind(row).applied.index < row.appliedIndex;
   }
 
@@ -397,8 +490,26 @@ export class NamedDatabases {
   }
 }
 
-function requireIndex({ name, id, database: { applied } }: Open, atLeast: LogIndex): void {
-  if (applied.index >= atLeast) return;
-  const subject = `databases/${id}.db, the file of database "${name}",`;
-  throw new FileChanged(`${subject} is at log index ${applied.index} instead of ${atLeast}`);
+function requireIndex(open: Open, atLeast: LogIndex): void {
+  const { index } = open.database.applied;
+  if (index < atLeast) throw changed(open, `is at log index ${index} instead of ${atLeast}`);
+}
+
+function changed({ name, id }: Pick<Open, "name" | "id">, what: string): FileChanged {
+  return new FileChanged(`databases/${id}.db, the file of database "${name}", ${what}`);
+}
+
+function inodeOf(path: string): number | undefined {
+  return statSync(path, { throwIfNoEntry: false })?.ino;
+}
+
+/** Reads a file's index at a fraction of the cost of opening it for writing. Returns -1 if it cannot be read. */
+function storedIndex(path: string): LogIndex {
+  try {
+    return withDatabaseFile(path, { readonly: true }, (database) =>
+      Number(database.prepare("SELECT applied_index FROM main.balsa_meta").pluck().get() ?? -1),
+    );
+  } catch {
+    return -1;
+  }
 }

@@ -34,7 +34,7 @@ import { decodeConfiguration, encodeConfiguration } from "../../wire/configurati
 import type { Command } from "../../wire/generated/messages.ts";
 import { commitTimeOf, decodeCommand } from "../../wire/log-codec.ts";
 import { EngineFault, FileChanged } from "../engine-fault.ts";
-import type { EngineSpace } from "../ipc/process-engines.ts";
+import type { EngineSpace, NamedUsage } from "../ipc/process-engines.ts";
 import { type LoadedProcedures, NO_PROCEDURES } from "../procedure/procedure-module.ts";
 import { Catalog, type CatalogRow } from "./catalog.ts";
 import { compare, VerdictState } from "./majority-verdict.ts";
@@ -437,13 +437,24 @@ export class StateMachine {
   /** Does nothing while a transaction is open. @throws FileChanged if another program has written to the file */
   detectChange(): void {
     this.#main.detectChange();
+    this.#named.detectChange();
+  }
+
+  get hasUnsynced(): boolean {
+    return this.#named.hasUnsynced;
+  }
+
+  namedUsage(): NamedUsage {
+    return this.#named.usage();
   }
 
   /** Rolls back any open transaction and copies the whole WAL into the file. Returns false if a reader blocked it. */
   emptyWal(): boolean {
-    this.#named.close();
+    const { database, wal, space } = this.#main.connection;
     this.#main.rollback();
-    return this.#main.connection.wal.empty();
+    this.#named.shutDown();
+    if (space.isAmple()) database.transaction(() => this.#named.recordSynced())();
+    return wal.empty();
   }
 
   /** Rolls back an open transaction, checkpoints, and closes the file. */
@@ -456,7 +467,7 @@ export class StateMachine {
   #reopen(): void {
     this.#named.close();
     this.#main.rollback();
-    this.detectChange();
+    this.#main.detectChange();
     // Preserve the configuration, which may not have been stored yet and will not be sent again.
     const configuration = this.#configuration;
     // An in-memory database would be lost if its connection were closed.

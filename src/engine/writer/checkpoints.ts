@@ -35,7 +35,7 @@ const ALONE_MS = 60_000;
 const PASS_MS_MAX = 300_000;
 
 export interface CheckpointsParts {
-  readonly engine: Pick<WriterEngine, "walSize" | "checkpoint" | "state" | "space">;
+  readonly engine: Pick<WriterEngine, "walSize" | "checkpoint" | "state" | "space" | "hasUnsynced">;
   readonly channel: {
     send(type: number, id: number, ...parts: readonly Uint8Array[]): void;
     flush(): void;
@@ -116,8 +116,9 @@ export class Checkpoints {
   }
 
   #isEarly(bytes: number): boolean {
-    if (bytes < this.#part(EARLY_PART)) return false;
-    return this.#nowMs() - this.#attemptedAtMs >= EARLY_PACE_MS;
+    if (this.#nowMs() - this.#attemptedAtMs < EARLY_PACE_MS) return false;
+    // Writes to named databases hardly fill this WAL, but the log cannot be compacted until they are synced.
+    return bytes >= this.#part(EARLY_PART) || this.#parts.engine.hasUnsynced === true;
   }
 
   /** Whether only a small part of the WAL remains to be copied, not counting pages that readers are pinning. */
@@ -184,7 +185,9 @@ export class Checkpoints {
       return channel.send(FROM_WRITER.pinned, id, encodeJson({ bytes: uncopied }));
     }
     const { appliedIndex, floor: index = appliedIndex, appliedTerm: term } = engine.state;
-    channel.send(FROM_WRITER.checkpointed, id, encodeEntryId({ index, term }));
+    const isLast = id === 0 || engine.hasUnsynced !== true;
+    channel.send(FROM_WRITER.checkpointed, isLast ? id : 0, encodeEntryId({ index, term }));
+    if (!isLast) channel.send(FROM_WRITER.copying, id);
   }
 }
 

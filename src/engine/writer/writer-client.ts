@@ -32,6 +32,7 @@ import {
   FROM_WRITER,
   TO_WRITER,
 } from "../ipc/pipe-messages.ts";
+import type { NamedUsage } from "../ipc/process-engines.ts";
 
 /** A busy writer that has sent nothing for this long is asked to flush its buffered responses. */
 const POKE_MS = 5;
@@ -54,6 +55,8 @@ export interface WriterClientEvents extends WriterEvents {
   pinned(bytes: number): void;
   /** The background checkpointer has failed, so the writer is copying the WAL itself. Called once. */
   copierFailed(why: string): void;
+  /** Reports the total size of the files of the named databases. */
+  namedBytes?(bytes: number): void;
   /** The writer closed cleanly, but the file could not be sealed. */
   unsealed(why: string): void;
 }
@@ -80,6 +83,8 @@ export class WriterClient implements Writer {
   #checkTimer: NodeJS.Timeout | null = null;
   /** True if there have been commits since the last checkpoint. */
   #dirty = false;
+  /** The memory of the open named databases, which does not count against a request. */
+  #cacheBytes = 0;
 
   constructor(supply: ChildSupply, events: WriterClientEvents) {
     this.#supply = supply;
@@ -176,7 +181,7 @@ export class WriterClient implements Writer {
     if (this.#state === "killed") return;
     this.#isFlushed = type === POKED;
     if (type === POKED) {
-      if (this.#isExecuting) this.#events.memoryUsed(id * 1024);
+      if (this.#isExecuting) this.#events.memoryUsed(id * 1024 - this.#cacheBytes);
       return;
     }
     this.#silentIntervals = 0;
@@ -220,6 +225,11 @@ export class WriterClient implements Writer {
         return this.#events.copierFailed(decodeText(payload));
       case FROM_WRITER.spaceUsed:
         return this.#events.spaceUsed(decodeJson(payload) as number);
+      case FROM_WRITER.namedUsage: {
+        const { diskBytes, memoryBytes } = decodeJson<NamedUsage>(payload);
+        this.#cacheBytes = memoryBytes;
+        return this.#events.namedBytes?.(diskBytes);
+      }
       case FROM_WRITER.proceduresLoaded:
         return this.#events.proceduresLoaded?.(decodeJson(payload));
       case FROM_WRITER.changed:

@@ -262,6 +262,8 @@ class WriterLoop {
   #sendSpaceUsed(): void {
     const bytes = this.#engine.space?.usedBytes();
     if (bytes !== undefined) this.#channel.send(FROM_WRITER.spaceUsed, 0, encodeJson(bytes));
+    const named = this.#engine.namedUsage?.();
+    if (named !== undefined) this.#channel.send(FROM_WRITER.namedUsage, 0, encodeJson(named));
   }
 
   #sendTables(): void {

@@ -1,5 +1,6 @@
 /** The messages that a diverged node reports in its status, in its log and when it halts. */
 
+import { modifiedExternally } from "../../model/databases.ts";
 import type { LogIndex, NodeId } from "../../raft/entry.ts";
 import type { FindingKey } from "./divergence-vote.ts";
 
@@ -37,7 +38,7 @@ export function damaged(index: LogIndex): string {
 
 export function changed(what: string): string {
   return (
-    `this node's main.db was modified externally: ${what}. The node will not serve requests until it has fetched the ` +
+    `this node's ${modifiedExternally(what)}. The node will not serve requests until it has fetched the ` +
     "database from a healthy node"
   );
 }
@@ -51,7 +52,7 @@ export function changedAndWaiting(what: string, alike: readonly NodeId[], silent
 
 export function changedAlone(what: string): string {
   return (
-    `main.db was modified externally: ${what}. There is no other node to fetch the database from. To accept the file as it ` +
+    `${modifiedExternally(what)}. There is no other node to fetch the database from. To accept the file as it ` +
     "is, start the node once with --accept-changed-file (option acceptChangedFile). Otherwise, restore the original file " +
     "or create a new cluster from a backup (balsa import)"
   );
@@ -59,7 +60,7 @@ export function changedAlone(what: string): string {
 
 export function changedEverywhere(what: string, others: readonly NodeId[]): string {
   return (
-    `main.db was modified externally: ${what}. The file was also changed on every other voter (node ${others.join(", ")}), ` +
+    `${modifiedExternally(what)}. The file was also changed on every other voter (node ${others.join(", ")}), ` +
     "so no database is known to be correct. If the directories were only copied or restored together, or hold the same data, " +
     "start every node once with --accept-changed-file and compare them with balsa verify. Otherwise, choose the node whose " +
     "data you trust (inspect each with balsa export --dir DIR --accept-changed-file) and start only that node with " +
@@ -69,7 +70,7 @@ export function changedEverywhere(what: string, others: readonly NodeId[]): stri
 
 export function changedOften(what: string): string {
   return (
-    `main.db was modified externally: ${what}. This has happened at least three times within an hour: find the program that ` +
+    `${modifiedExternally(what)}. This has happened at least three times within an hour: find the program that ` +
     "is writing to the file, and then restart the node"
   );
 }

@@ -4,6 +4,7 @@
  * them. Otherwise startup fails, unless the operator accepts the file as it is.
  */
 
+import { modifiedExternally } from "../../model/databases.ts";
 import { BalsaError } from "../../model/errors.ts";
 import type { FileCheck } from "../../ports/engine.ts";
 import type { Logger } from "../../ports/environment.ts";
@@ -63,7 +64,7 @@ async function accept({ engine, logger, holds }: FileAtStartParts, what: string)
 function notAccepted(what: string, why: string): BalsaError {
   return new BalsaError(
     "FILE_CHANGED",
-    `main.db was modified externally: ${what}. It cannot be accepted as it is: ${why}. Restore the original file. ` +
+    `${modifiedExternally(what)}. It cannot be accepted as it is: ${why}. Restore the original file. ` +
       "Alternatively, if a majority of the nodes is intact, empty the directory so that the leader readmits the node, or " +
       "create a new cluster from a backup (balsa import)",
   );
