@@ -1,18 +1,22 @@
-/** Metrics of named databases: what idle ones cost main, and the rates when the load is spread over many. */
+/** Metrics of named databases: what idle ones cost main, the rates when the load is spread over many, and administration. */
 
 import type { Database } from "../../src/client/index.ts";
+import { gather } from "../../src/shards/index.ts";
 import { Bed, INSERT, SELECT, TEXT } from "./bed.ts";
+import { gapOf } from "./fault-metrics.ts";
 import { type CallOf, closedLoop, median, rounded } from "./measure.ts";
 import { processesOf, pssMib } from "./processes.ts";
 import type { Settings } from "./settings.ts";
 
 const CALLERS = 64;
 const TURN_SECONDS = 1;
+/** The number of databases that have 20 tables. The others have one, which keeps the setup short. */
+const FULL_MAX = 1_000;
+const FORK_MIB = 100;
 const SCHEMA = Array.from({ length: 19 }, (_, at) => {
   return `CREATE TABLE t${at} (id INTEGER PRIMARY KEY, a, b); CREATE INDEX t${at}_a ON t${at} (a);`;
-})
-  .concat("CREATE TABLE bench (id INTEGER PRIMARY KEY, value TEXT)")
-  .join("");
+}).join("");
+const TABLE = "CREATE TABLE bench (id INTEGER PRIMARY KEY, value TEXT)";
 
 export async function databases(
   settings: Settings,
@@ -20,7 +24,11 @@ export async function databases(
 ): Promise<void> {
   const [plain, bed] = [await Bed.make(settings, print), await Bed.make(settings, print)];
   try {
-    await measure(plain, bed);
+    const views = await create(bed);
+    await measureLoads(plain, bed, views);
+    await plain.cluster.stop();
+    await measurePauses(bed, views);
+    await measureAdministration(bed);
   } finally {
     await plain.cluster.stop();
     await bed.cluster.stop();
@@ -28,9 +36,8 @@ export async function databases(
 }
 
 /** @param plain a cluster that keeps only main, for comparison */
-async function measure(plain: Bed, bed: Bed): Promise<void> {
+async function measureLoads(plain: Bed, bed: Bed, views: readonly Database[]): Promise<void> {
   const { databases: count, warmup, window, windows } = bed.settings;
-  const views = await create(bed, count);
   const [without, within] = [await restart(plain), await restart(bed)];
   bed.print({
     metric: "idle databases",
@@ -90,21 +97,84 @@ async function measure(plain: Bed, bed: Bed): Promise<void> {
   await compare("read", { [`${count} named`]: reads(views) });
 }
 
-async function create(bed: Bed, count: number): Promise<Database[]> {
+async function measurePauses(bed: Bed, views: readonly Database[]): Promise<void> {
+  // A new client has no sessions, and the writes to the first 300 databases close all others.
+  const fresh = bed.cluster.connect();
+  const times: number[] = [];
+  for (const name of namesOf(bed).slice(0, 400)) {
+    times.push(await msOf(() => fresh.database(name).prepare(INSERT).run(bed.key(), TEXT)));
+  }
+  bed.print({ metric: "first write to a closed database", medianMs: median(times.slice(-100)) });
+
+  const gaps: number[] = [];
+  for (let trial = 0; trial < Math.min(5, bed.settings.trials); trial += 1) {
+    const active = views.slice(0, 200);
+    await Promise.all(active.map((view) => view.prepare(INSERT).run(bed.key(), TEXT)));
+    gaps.push(rounded((await gapOf(bed, "SIGKILL", active)).ms));
+  }
+  bed.print({ metric: "failover with 200 active databases", medianMs: median(gaps), allMs: gaps });
+}
+
+async function measureAdministration(bed: Bed): Promise<void> {
+  const db = bed.db.with({ deadlineMs: 600_000 });
+  const timed = async (metric: string, step: () => Promise<unknown>) =>
+    bed.print({ metric, seconds: rounded((await msOf(step)) / 1_000) });
+  const full = namesOf(bed).slice(0, FULL_MAX);
+  await forEach(bed, "add a column", full, (name) =>
+    db.database(name).exec("ALTER TABLE t0 ADD COLUMN c"),
+  );
+  const tables = { counts: "SELECT count(*) AS n FROM bench" };
+  await timed(`gather a count from ${full.length} databases`, () =>
+    gather(db.databases, { prefix: "full-", tables, sql: "SELECT sum(n) FROM counts" }),
+  );
+  await timed("a new node catches up", async () => {
+    // This may take longer than the test kit waits.
+    await bed.cluster.add().catch(() => {});
+    await bed.cluster.caughtUp(600_000);
+  });
+  await bed.cluster.remove(bed.cluster.nodes.length);
+  // A dropped database makes room for the fork, even if the cluster has the maximum number.
+  const [source, fork] = full as [string, string];
+  await db.databases.drop(fork);
+  for (let mib = 0; mib < FORK_MIB; mib += 1)
+    await db.database(source).exec("INSERT INTO t1 (b) VALUES (randomblob(1048576))");
+  await timed(`fork ${FORK_MIB} MiB`, () => db.databases.create(fork, { from: source }));
+}
+
+function namesOf({ settings }: Bed): string[] {
+  const nameOf = (at: number) => `${at < FULL_MAX ? "full" : "small"}-${at}`;
+  return Array.from({ length: settings.databases }, (_, at) => nameOf(at));
+}
+
+async function create(bed: Bed): Promise<Database[]> {
   const db = bed.db.with({ deadlineMs: 60_000 });
-  const names = Array.from({ length: count }, (_, at) => `d${at}`);
-  const timed = async (metric: string, step: (name: string) => Promise<unknown>) => {
-    const startedAt = performance.now();
-    const left = names.values();
-    const worker = async () => {
-      for (const name of left) await step(name);
-    };
-    await Promise.all(Array.from({ length: 16 }, worker));
-    bed.print({ metric, secondsPer1000: rounded((performance.now() - startedAt) / count) });
-  };
-  await timed("create", (name) => db.databases.create(name));
-  await timed("create 20 tables", (name) => db.database(name).exec(SCHEMA));
+  const names = namesOf(bed);
+  await forEach(bed, "create", names, (name) => db.databases.create(name));
+  await forEach(bed, "create tables", names, (name) =>
+    db.database(name).exec(name.startsWith("full-") ? SCHEMA + TABLE : TABLE),
+  );
   return names.map((name) => db.database(name));
+}
+
+/** Runs a step for 16 databases at a time, and prints how long that takes. */
+async function forEach(
+  bed: Bed,
+  metric: string,
+  names: readonly string[],
+  step: (name: string) => Promise<unknown>,
+): Promise<void> {
+  const left = names.values();
+  const worker = async () => {
+    for (const name of left) await step(name);
+  };
+  const ms = await msOf(() => Promise.all(Array.from({ length: 16 }, worker)));
+  bed.print({ metric, secondsPer1000: rounded(ms / names.length) });
+}
+
+async function msOf(step: () => Promise<unknown>): Promise<number> {
+  const startedAt = performance.now();
+  await step();
+  return rounded(performance.now() - startedAt);
 }
 
 /** Restarts all nodes, and returns the time until the first read and the memory of a node afterwards. */

@@ -42,9 +42,10 @@ interface Gap {
   readonly errors: number;
 }
 
-async function gapOf(bed: Bed, how: End): Promise<Gap> {
+/** @param targets the databases that are written in turn */
+export async function gapOf(bed: Bed, how: End, targets = [bed.db]): Promise<Gap> {
   const { cluster } = bed;
-  const insert = bed.db.prepare(INSERT);
+  const inserts = targets.map((target) => target.prepare(INSERT));
   const leader = await cluster.ready();
   let lastAt = performance.now();
   let ms = 0;
@@ -53,7 +54,8 @@ async function gapOf(bed: Bed, how: End): Promise<Gap> {
   const writer = async () => {
     while (running) {
       try {
-        await insert.run(bed.key(), TEXT);
+        const key = bed.key();
+        await inserts[key % inserts.length]?.run(key, TEXT);
       } catch {
         errors += 1;
         continue;
