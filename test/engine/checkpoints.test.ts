@@ -126,7 +126,11 @@ describe("a writer with unsynced named databases", () => {
     bench.syncsLeft = 2;
     bench.checkpoints.request(REQUESTED);
     bench.checkpoints.request(REQUESTED);
-    expect(bench.events).toEqual(["checkpointed own", "copying requested", "checkpointed requested"]);
+    expect(bench.events).toEqual([
+      "checkpointed own",
+      "copying requested",
+      "checkpointed requested",
+    ]);
   });
 });
 

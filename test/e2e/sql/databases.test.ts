@@ -1,9 +1,12 @@
 /** Named databases on real nodes, through the client. */
 
+import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { connect, type Database } from "../../../src/client/index.ts";
+import { withDatabaseFile } from "../../../src/engine/database-file.ts";
 import { Jobs } from "../../../src/jobs/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
+import { filesOf } from "../../engine/support/named-harness.ts";
 
 let cluster: TestCluster;
 let db: Database;
@@ -20,6 +23,13 @@ async function created(name: string): Promise<Database> {
   await db.databases.create(name);
   await db.database(name).exec("CREATE TABLE t (n)");
   return db.database(name);
+}
+
+/** Returns a follower that has applied all writes. */
+async function followerOf() {
+  const leader = await cluster.ready();
+  await cluster.caughtUp();
+  return cluster.node((leader.id % 3) + 1);
 }
 
 const valuesIn = async (view: Database) =>
@@ -107,4 +117,35 @@ test("writes to several databases take effect exactly once when the leader is ki
   await cluster.ready();
   const restarted = cluster.connect({ endpoints: [leader.endpoint], discover: false });
   for (const name of ["a", "b", "c"]) expect(await valuesIn(restarted.database(name))).toEqual(all);
+});
+
+test("a vacuum returns the free space of a named database", async () => {
+  const large = await created("large");
+  await large.exec("INSERT INTO t VALUES (zeroblob(8e6)), (1); DELETE FROM t WHERE n != 1");
+  const follower = await followerOf();
+  const sizeOf = async () => {
+    const { nodes } = await db.status();
+    return nodes.find(({ status }) => status?.id === follower.id)?.status?.databaseBytes ?? 0;
+  };
+  await expect.poll(sizeOf, { timeout: 30_000 }).toBeGreaterThan(8e6);
+  const { before, after } = await cluster.admin.vacuum(follower.id);
+  expect(before - after).toBeGreaterThan(7e6);
+  await large.exec("INSERT INTO t VALUES (2)");
+  await cluster.assertIdentical();
+});
+
+test("a node fetches a named database again that was changed while the node was stopped", async () => {
+  await created("changed");
+  const follower = await followerOf();
+  await follower.stop();
+  const file = filesOf(join(follower.dir, "main.db")).get("changed") as string;
+  withDatabaseFile(file, {}, (database) => database.exec("INSERT INTO t VALUES (666)"));
+  follower.start();
+  const own = cluster.connect({
+    endpoints: [follower.endpoint],
+    discover: false,
+    deadlineMs: 60_000,
+  });
+  expect(await valuesIn(own.database("changed"))).toEqual([]);
+  expect(follower.logTail(200)).toContain("named database was modified externally");
 });
