@@ -26,7 +26,7 @@ import {
   type TransactionOptions,
 } from "./options.ts";
 import { type Procedures, proceduresOf } from "./procedures.ts";
-import { type SqlTag, tagOf } from "./query.ts";
+import { Query, type SqlTag, tagOf } from "./query.ts";
 import { decodeResults, Statement, toExecResult } from "./statement.ts";
 import { runTransaction } from "./transaction/run-transaction.ts";
 import type { Transaction } from "./transaction/transaction.ts";
@@ -152,6 +152,7 @@ export class Database {
       throw new BalsaError("INVALID_ARGUMENT", "batch() expects an array of { sql, args }");
     }
     if (statements.length === 0) return [];
+    Query.checkBatch(statements, this.databaseName);
     return await observe(resolved, "batch", statements, (call) =>
       this.#batch<R>(statements, onError, call),
     );

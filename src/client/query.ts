@@ -26,12 +26,14 @@ interface Prepared<R> {
 }
 
 interface Preparing {
+  readonly databaseName: string;
   prepare<R extends object>(sql: string): Prepared<R>;
 }
 
 /** Creates the `sql` template tag for a database or transaction. */
 export function tagOf(owner: Preparing): SqlTag {
-  return (strings, ...values) => new Query(strings, values, (sql) => owner.prepare(sql));
+  return (strings, ...values) =>
+    new Query(strings, values, owner.databaseName, (sql) => owner.prepare(sql));
 }
 
 /**
@@ -39,6 +41,7 @@ export function tagOf(owner: Preparing): SqlTag {
  * Awaiting the query executes it once and returns its rows, or an empty array for a write without RETURNING.
  */
 export class Query<R extends object = Row> extends SqlFragment implements Promise<R[]> {
+  readonly #database: string;
   readonly #prepare: (sql: string) => Prepared<R>;
   #rows: Promise<R[]> | undefined;
 
@@ -46,10 +49,20 @@ export class Query<R extends object = Row> extends SqlFragment implements Promis
   constructor(
     strings: TemplateStringsArray,
     values: readonly TemplateValue[],
+    database: string,
     prepare: (sql: string) => Prepared<R>,
   ) {
     super(strings, values);
+    this.#database = database;
     this.#prepare = prepare;
+  }
+
+  /** @throws BalsaError INVALID_ARGUMENT if a batch for `database` contains a query of another database @internal */
+  static checkBatch(statements: readonly unknown[], database: string): void {
+    const other = statements.find((one) => one instanceof Query && one.#database !== database);
+    if (!(other instanceof Query)) return;
+    const message = `a batch for database "${database}" contains a query of "${other.#database}": send a batch to each database`;
+    throw new BalsaError("INVALID_ARGUMENT", message);
   }
 
   /**
@@ -139,7 +152,7 @@ export class Query<R extends object = Row> extends SqlFragment implements Promis
    */
   raw(): Query<Value[]> {
     const whole = Object.assign(["", ""], { raw: [] });
-    return new Query(whole, [this], (sql) => this.#prepare(sql).raw());
+    return new Query(whole, [this], this.#database, (sql) => this.#prepare(sql).raw());
   }
 
   /**

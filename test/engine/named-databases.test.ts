@@ -8,7 +8,7 @@ import { FileSeal } from "../../src/engine/data-dir/clean-shutdown-seal.ts";
 import { withDatabaseFile } from "../../src/engine/database-file.ts";
 import { FileChanged } from "../../src/engine/engine-fault.ts";
 import { catalogOf } from "../../src/engine/snapshot/pack.ts";
-import { compactNamed } from "../../src/engine/snapshot/snapshot-main.ts";
+import { checkCopy, compactNamed } from "../../src/engine/snapshot/snapshot-main.ts";
 import { namedDirectory } from "../../src/engine/state-machine/catalog.ts";
 import type { StateMachine } from "../../src/engine/state-machine/state-machine.ts";
 import { tableKey } from "../../src/model/databases.ts";
@@ -163,6 +163,23 @@ describe("requests", () => {
     leader.commit();
     expect(read("b")).toEqual([-1, 0, 2]);
     expect(contentsOf(leader.follower())).toEqual(contentsOf(leader.path));
+  });
+
+  test("views with the names of table-valued functions do not disturb the engine", () => {
+    const leader = leaderWith("a");
+    const functions = new Database(":memory:").pragma("pragma_list") as { name: string }[];
+    const names = ["json_each", ...functions.map(({ name }) => `pragma_${name}`)];
+    for (const name of names) leader.script(`CREATE VIEW ${name} AS SELECT 1`, on("a"));
+    leader.commit();
+    leader.reopen();
+    const before = contentsOf(leader.path)[1]?.digest;
+    const script = `CREATE TABLE c (id INTEGER PRIMARY KEY, n REFERENCES t (n)); INSERT INTO t VALUES (1) RETURNING n;
+      INSERT INTO c VALUES (1, 1); ALTER TABLE c ADD COLUMN more; DROP TABLE c`;
+    expect(leader.script(script, on("a")).kind).toBe("proposal");
+    leader.commit();
+    expect(contentsOf(leader.path)[1]?.digest).not.toBe(before);
+    expect(contentsOf(leader.follower())).toEqual(contentsOf(leader.path));
+    expect(checkCopy(filesOf(leader.path).get("a") as string).kind).toBe("intact");
   });
 
   test("log time never goes backward across databases or restarts", () => {

@@ -56,6 +56,16 @@ describe("watches", () => {
     expect(found.map(({ events }) => events)).toEqual([[6], [6]]);
   });
 
+  test("the names of changed tables are forgotten once they are too long in total, which notifies every watch", () => {
+    const { watches, add } = setUp();
+    const { events } = add(["a"], 5);
+    const long = "x".repeat(600_000);
+    for (const index of [6, 7, 8]) watches.applied(index, [long]);
+    expect(events).toEqual([]);
+    for (const index of [9, 10]) watches.applied(index, [long + index]);
+    expect(events).toEqual([10]);
+  });
+
   test("a change is not forgotten when a repair moves the database back", () => {
     const { watches, add } = setUp();
     watches.applied(9, ["a"]);

@@ -15,7 +15,7 @@ import type { Client } from "../client.ts";
 import type { Served } from "../connection/served.ts";
 import { type CallMethod, hasSubscribers, ObservedCall } from "../diagnostics.ts";
 import type { ResolvedTransactionOptions } from "../options.ts";
-import { type SqlTag, tagOf } from "../query.ts";
+import { Query, type SqlTag, tagOf } from "../query.ts";
 import { toExecResult } from "../statement.ts";
 import type { OpenCalls } from "./open-calls.ts";
 import { Savepoints } from "./savepoints.ts";
@@ -139,6 +139,7 @@ export class Transaction {
       throw new BalsaError("INVALID_ARGUMENT", "batch() expects an array of { sql, args }");
     }
     if (statements.length === 0) return [];
+    Query.checkBatch(statements, this.databaseName);
     return this.#run(encodeBatch(statements, this.#shared.client.requestLimits));
   }
 

@@ -184,7 +184,7 @@ function listTables(database: Database.Database): TableInfo[] {
   const tables = database
     .prepare<unknown[], { name: string; type: string; sql: string }>(
       `SELECT l.name, l.type, coalesce(s.sql, '') AS sql
-       FROM pragma_table_list AS l LEFT JOIN main.sqlite_schema AS s
+       FROM temp.pragma_table_list AS l LEFT JOIN main.sqlite_schema AS s
          ON s.name = l.name AND s.type = 'table'
        WHERE l.schema = 'main' AND l.type <> 'view'
          AND l.${OWN} AND l.name <> 'sqlite_schema'`,
@@ -225,7 +225,7 @@ function hashStored(
 function selectVirtual(database: Database.Database, name: string): string {
   const from = `main.${quoteName(name)}`;
   const columns = database
-    .prepare<unknown[], string>("SELECT lower(name) FROM pragma_table_xinfo(?)")
+    .prepare<unknown[], string>("SELECT lower(name) FROM temp.pragma_table_xinfo(?)")
     .pluck(true)
     .all(name);
   const rowid = ROWID_NAMES.find((alias) => !columns.includes(alias));

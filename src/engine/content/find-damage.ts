@@ -87,7 +87,7 @@ interface IndexRow {
 function* compareIndexes(database: Database, table: string): Generator<string> {
   const indexes = database
     .prepare<[string], IndexRow>(
-      `SELECT l.name, s.sql, s.name IS NULL AS isTable FROM pragma_index_list(?, 'main') AS l
+      `SELECT l.name, s.sql, s.name IS NULL AS isTable FROM temp.pragma_index_list(?, 'main') AS l
        LEFT JOIN main.sqlite_schema AS s ON s.type = 'index' AND s.name = l.name`,
     )
     .all(table);
@@ -95,7 +95,7 @@ function* compareIndexes(database: Database, table: string): Generator<string> {
   const rows = primary === undefined ? "NOT INDEXED" : `INDEXED BY ${quoteName(primary.name)}`;
   const key = describeTable(database, table)?.key.map(({ sql }) => sql) ?? [];
   const columnsOf = database
-    .prepare<[string], string | null>("SELECT name FROM pragma_index_info(?, 'main')")
+    .prepare<[string], string | null>("SELECT name FROM temp.pragma_index_info(?, 'main')")
     .pluck();
   for (const { name, sql } of indexes.filter((index) => index !== primary)) {
     const { terms, where } = splitIndex(sql ?? "");

@@ -72,13 +72,13 @@ export function storedNames(database: Database): string[] {
 export function describeTable(database: Database, name: string): StoredTable | null {
   const columns = database
     .prepare<unknown[], ColumnRow>(
-      `SELECT name, type, pk, hidden FROM pragma_table_xinfo(?, 'main') WHERE ${STORED}`,
+      `SELECT name, type, pk, hidden FROM temp.pragma_table_xinfo(?, 'main') WHERE ${STORED}`,
     )
     .all(name);
   if (columns.length === 0) return null;
   const isWithoutRowid = database
     .prepare<unknown[], bigint | number>(
-      "SELECT wr FROM pragma_table_list(?) WHERE schema = 'main'",
+      "SELECT wr FROM temp.pragma_table_list(?) WHERE schema = 'main'",
     )
     .pluck(true)
     .get(name);
@@ -110,7 +110,7 @@ function primaryKey(database: Database, table: string, columns: readonly ColumnR
   const rows = database
     .prepare<unknown[], KeyRow>(
       `SELECT x.name, x.coll, x."desc" AS isDescending
-         FROM pragma_index_list(?1, 'main') AS l, pragma_index_xinfo(l.name, 'main') AS x
+         FROM temp.pragma_index_list(?1, 'main') AS l, temp.pragma_index_xinfo(l.name, 'main') AS x
          WHERE l.origin = 'pk' AND x.key ORDER BY x.seqno`,
     )
     .all({ 1: table });

@@ -82,7 +82,11 @@ export class DroppedTables {
     const until = exists ? "" : ", unless that table is created again";
     return children.flatMap(({ name }) => {
       try {
-        const rows = count("pragma_foreign_key_check(?) WHERE lower(parent) = ?", name, parent);
+        const rows = count(
+          "temp.pragma_foreign_key_check(?) WHERE lower(parent) = ?",
+          name,
+          parent,
+        );
         return rows === 0
           ? []
           : [

@@ -218,11 +218,13 @@ type Violations = ReadonlyMap<string, number>;
 function countViolations(database: Database, where = "1"): Violations {
   const tables = database
     .prepare<unknown[], string>(
-      "SELECT DISTINCT s.name FROM sqlite_schema s, pragma_foreign_key_list(s.name) WHERE s.type = 'table'",
+      "SELECT DISTINCT s.name FROM sqlite_schema s, temp.pragma_foreign_key_list(s.name) WHERE s.type = 'table'",
     )
     .pluck(true);
   const count = database
-    .prepare<unknown[], number>(`SELECT count(*) FROM pragma_foreign_key_check(?) WHERE ${where}`)
+    .prepare<unknown[], number>(
+      `SELECT count(*) FROM temp.pragma_foreign_key_check(?) WHERE ${where}`,
+    )
     .pluck(true)
     .safeIntegers(false);
   const countIn = (table: string): number => {

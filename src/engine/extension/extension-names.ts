@@ -68,14 +68,14 @@ function markFunctions(database: Database.Database): void {
 function functionRows(database: Database.Database): FunctionRow[] {
   return database
     .prepare<unknown[], FunctionRow>(
-      "SELECT lower(name) AS name, builtin, narg, enc, flags FROM pragma_function_list",
+      "SELECT lower(name) AS name, builtin, narg, enc, flags FROM temp.pragma_function_list",
     )
     .all();
 }
 
 function namesOf(database: Database.Database) {
   const list = (pragma: string) =>
-    database.prepare<unknown[], string>(`SELECT lower(name) FROM ${pragma}`).pluck().all();
+    database.prepare<unknown[], string>(`SELECT lower(name) FROM temp.${pragma}`).pluck().all();
   return {
     functions: functionRows(database).map(({ name, builtin, narg, enc, flags }) =>
       [name, builtin, narg, enc, flags].join("\n"),

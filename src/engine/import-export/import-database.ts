@@ -162,7 +162,10 @@ function schemaFormat(path: string): number {
 
 function checkSchema(database: Database.Database, undeclared: UndeclaredNames | null): void {
   const known = new Set(
-    database.prepare<unknown[], string>("SELECT lower(name) FROM pragma_module_list").pluck().all(),
+    database
+      .prepare<unknown[], string>("SELECT lower(name) FROM temp.pragma_module_list")
+      .pluck()
+      .all(),
   );
   const objects = schemaOf(database);
   refuseOverFts5Index(
@@ -200,7 +203,7 @@ function compileSchema(database: Database.Database): void {
       database.prepare(`SELECT * FROM ${table}`);
       if (sql !== null && VIRTUAL.test(sql)) continue;
       const columns = database
-        .prepare<unknown[], string>("SELECT name FROM pragma_table_xinfo(?) WHERE hidden = 0")
+        .prepare<unknown[], string>("SELECT name FROM temp.pragma_table_xinfo(?) WHERE hidden = 0")
         .pluck()
         .all(name);
       for (const write of writesOf(name, columns)) database.prepare(write);

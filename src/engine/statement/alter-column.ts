@@ -79,14 +79,14 @@ export function rebuildStatements(database: Database, change: ColumnChange): str
   }
   const columns = database
     .prepare<unknown[], { name: string; type: string; pk: bigint; hidden: bigint }>(
-      "SELECT name, type, pk, hidden FROM pragma_table_xinfo(?, 'main')",
+      "SELECT name, type, pk, hidden FROM temp.pragma_table_xinfo(?, 'main')",
     )
     .all(table.name);
   const position = columns.findIndex(({ name }) => foldCase(name) === change.column);
   const created = withDefinition(table.sql, position, change);
   const stored = columns.filter(({ hidden }) => !hidden).map(({ name }) => quoteName(name));
   const isWithoutRowid = database
-    .prepare("SELECT wr FROM pragma_table_list(?) WHERE schema = 'main'")
+    .prepare("SELECT wr FROM temp.pragma_table_list(?) WHERE schema = 'main'")
     .pluck(true)
     .get(table.name);
   const rowid = isWithoutRowid ? undefined : rowidName(columns);

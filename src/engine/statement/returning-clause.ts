@@ -11,7 +11,7 @@ import { ROWID_NAMES } from "../content/table-reader.ts";
 import type { PreparedStatement, StatementCache } from "./prepared-statement.ts";
 import type { SchemaFacts } from "./schema-facts.ts";
 
-const GENERATED_COLUMN = "SELECT 1 FROM pragma_table_xinfo(?, 'main') WHERE hidden <> 0";
+const GENERATED_COLUMN = "SELECT 1 FROM temp.pragma_table_xinfo(?, 'main') WHERE hidden <> 0";
 
 /**
  * Returns null unless the clause only lists stored columns of a rowid table. The query returns the same values as the clause if

@@ -125,7 +125,10 @@ export class SchemaReader {
         "SELECT rowid, type, name, sql FROM main.sqlite_schema WHERE rowid > ? AND sql IS NOT NULL ORDER BY rowid",
       )
       .raw(true);
-    this.#columns = database.prepare("SELECT name, type, pk FROM pragma_table_xinfo(?, 'main')");
+    // A table or view can take the name of a table-valued function, but not in `temp`. All of the engine's SQL relies on that.
+    this.#columns = database.prepare(
+      "SELECT name, type, pk FROM temp.pragma_table_xinfo(?, 'main')",
+    );
   }
 
   /** Call this when the schema may have changed. Set `onlyAdded` if objects have only been added. */

@@ -9,7 +9,7 @@ import { COUNTED_VERBS } from "./statement-shape.ts";
 const STATEMENTS_MAX = 100;
 
 const TABLES_AT = `
-  SELECT tbl_name FROM json_each(?) LEFT JOIN main.sqlite_schema ON rootpage = value ORDER BY 1`;
+  SELECT tbl_name FROM temp.json_each(?) LEFT JOIN main.sqlite_schema ON rootpage = value ORDER BY 1`;
 
 /** A schema change empties the statement caches, so an entry here never outlives its schema. */
 const analyzed = new WeakMap<PreparedStatement, readonly string[] | null>();

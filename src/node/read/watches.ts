@@ -29,6 +29,8 @@ const WATCHES_MAX = 10_000;
 /** A watch with more tables, or more characters in their names, waits for any change instead. This bounds its memory. */
 const TABLES_MAX = 16;
 const NAMES_LENGTH_MAX = 512;
+/** The node forgets which tables have changed when their names exceed this length, because tables can be dropped. */
+const CHANGED_LENGTH_MAX = 1_000_000;
 /** How long the writer keeps reporting tables after the last watch, whose client is probably running its query. */
 const LINGER_MS = 10_000;
 /** A node whose data was last confirmed longer ago than this may be cut off from the changes. */
@@ -66,6 +68,7 @@ export class Watches {
   readonly #countByUser = new Map<string, number>();
   /** The last index at which each table may have changed, if that is later than `#allChangedAt`. */
   readonly #changedAt = new Map<string | typeof ANY, LogIndex>();
+  #changedLength = 0;
   #allChangedAt: LogIndex = 0;
   #watchedAtMs = Number.NEGATIVE_INFINITY;
 
@@ -100,13 +103,15 @@ export class Watches {
   applied(index: LogIndex, tables: readonly string[] | null): void {
     // A repair can move the database back to an earlier index.
     const at = Math.max(index, this.#changedAt.get(ANY) ?? this.#allChangedAt);
-    if (tables === null) {
+    if (tables === null || this.#changedLength > CHANGED_LENGTH_MAX) {
       this.#allChangedAt = at;
+      this.#changedLength = 0;
       if (this.#changedAt.size > 0) this.#changedAt.clear();
       for (const watch of this.#waiting) if (at > watch.after) this.#notify(watch, at);
       return;
     }
     for (const key of [...tables, ANY]) {
+      if (!this.#changedAt.has(key)) this.#changedLength += key?.length ?? 0;
       this.#changedAt.set(key, at);
       for (const watch of this.#byTable.get(key) ?? [])
         if (at > watch.after) this.#notify(watch, at);

@@ -62,6 +62,16 @@ test("every kind of request reaches its own database", async () => {
   expect(await valuesIn(db)).toEqual([]);
 });
 
+test("a batch refuses the queries of another database", async () => {
+  const other = await created("other");
+  const query = other.sql`INSERT INTO t VALUES (1)`;
+  const error = { code: "INVALID_ARGUMENT", message: expect.stringContaining('"other"') };
+  await expect(db.batch([query.raw()])).rejects.toMatchObject(error);
+  await expect(db.transaction((tx) => tx.batch([query]))).rejects.toMatchObject(error);
+  await other.transaction((tx) => tx.batch([query]));
+  expect([await valuesIn(db), await valuesIn(other)]).toEqual([[], [1]]);
+});
+
 test("the list has the named databases in alphabetical order", async () => {
   for (const name of ["list-b", "list-a"]) await db.databases.create(name);
   expect(await db.database("list-b").databases.list({ prefix: "list-" })).toEqual([
