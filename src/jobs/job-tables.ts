@@ -18,15 +18,18 @@ export const BATCH_JOBS = 250;
 export const MAINTENANCE_ROWS = 1_000;
 /** A job is suspected of crashing its worker after this many of its leases have expired in a row. */
 export const LOSSES_TO_SUSPECT = 2;
-/** A job fails after this many of its leases have expired in a row. */
-const LOSSES_TO_FAIL = 5;
+/** After this many, it runs alone in its process, where another expired lease makes it fail. */
+export const LOSSES_TO_ISOLATE = 4;
 
 const CLOCK = "CAST(round(unixepoch('subsec') * 1000) AS INTEGER)";
 /** A subquery is evaluated once per statement instead of once per row. */
 const NOW = `(SELECT ${CLOCK})`;
 const IS_SUSPECT = `(losses >= ${LOSSES_TO_SUSPECT})`;
 
-/** `token` is random for each claim, so it identifies an attempt even if a restore causes ids to be reused. */
+/**
+ * `token` is random for each claim, so it identifies an attempt even if a restore causes ids to be reused.
+ * Until `turn_ends_at`, the attempt's process starts no other job. `alone` means that none was running either.
+ */
 const JOB_TABLES = `
 CREATE TABLE IF NOT EXISTS db_job (
   id INTEGER PRIMARY KEY AUTOINCREMENT,
@@ -39,6 +42,8 @@ CREATE TABLE IF NOT EXISTS db_job (
   losses INTEGER NOT NULL DEFAULT 0,
   token INTEGER NOT NULL DEFAULT 0,
   overdue INTEGER NOT NULL DEFAULT 0,
+  turn_ends_at INTEGER,
+  alone INTEGER NOT NULL DEFAULT 0,
   run_at INTEGER NOT NULL DEFAULT (${CLOCK}) CHECK (run_at BETWEEN -8.64e15 AND 8.64e15),
   due_at INTEGER CHECK ((due_at IS NOT NULL) = (state IN ('delayed', 'running'))),
   finished_at INTEGER,
@@ -114,11 +119,16 @@ WHERE id = :id AND state IN ('delayed', 'failed', 'cancelled')`;
 
 // --- working ---------------------------------------------------------------------------------------------------------
 
+/** :skipped is a JSON array of the jobs whose changes were rejected. :only is null, or an array of the jobs to change. */
+const NOT_SKIPPED = "id NOT IN (SELECT value FROM json_each(:skipped))";
+const IS_SELECTED = "(:only IS NULL OR +id IN (SELECT value FROM json_each(:only)))";
+
 const waiting = (isSuspect: string) => `FROM db_job INDEXED BY db_job_waiting
-  WHERE name = :name AND state = 'waiting' AND ${IS_SUSPECT} = ${isSuspect} ORDER BY priority DESC, id`;
+  WHERE name = :name AND state = 'waiting' AND ${IS_SUSPECT} = ${isSuspect} AND ${NOT_SKIPPED}
+  ORDER BY priority DESC, id`;
 
 const due = (state: string) => `FROM db_job INDEXED BY db_job_due
-  WHERE name = :name AND state = '${state}' AND due_at IS NOT NULL`;
+  WHERE name = :name AND state = '${state}' AND due_at IS NOT NULL AND ${NOT_SKIPPED}`;
 
 const finished = (state: string) => `FROM db_job INDEXED BY db_job_finished
   WHERE name = :name AND state = '${state}' AND finished_at IS NOT NULL`;
@@ -130,8 +140,8 @@ const RETENTION = [
 ] as const;
 
 export const CLAIM = `UPDATE db_job SET state = 'running', token = :token, due_at = ${NOW} + :leaseMs, overdue = 0,
-  progress = NULL
-WHERE id IN (SELECT id FROM (
+  progress = NULL, turn_ends_at = NULL
+WHERE ${IS_SELECTED} AND id IN (SELECT id FROM (
   SELECT id, sum(bytes) OVER (ROWS UNBOUNDED PRECEDING) AS total
   FROM (SELECT id, octet_length(payload) AS bytes ${waiting(":isSuspect")} LIMIT :count)
 ) WHERE total <= ${CLAIM_BYTES_MAX})
@@ -172,7 +182,10 @@ WHERE ${IS_HELD}`;
 
 export const PROGRESS = `UPDATE db_job SET progress = :progress WHERE ${IS_HELD}`;
 
-export const RENEW = `UPDATE db_job SET due_at = ${NOW} + :leaseMs, overdue = 0 WHERE ${ARE_HELD}`;
+export const RENEW = `UPDATE db_job SET due_at = ${NOW} + :leaseMs, overdue = 0
+WHERE ${ARE_HELD} AND ${NOT_SKIPPED} AND ${IS_SELECTED}`;
+
+export const START_TURN = `UPDATE db_job SET turn_ends_at = ${NOW} + :turnMs, alone = :isAlone WHERE ${IS_HELD}`;
 
 /** Returns the positions of the attempts that have lost their job. A handler may continue after completing its job. */
 export const LOST = `SELECT attempt.key AS position FROM json_each(:attempts) AS attempt WHERE NOT EXISTS (
@@ -181,17 +194,40 @@ export const LOST = `SELECT attempt.key AS position FROM json_each(:attempts) AS
 const LEASE_ERROR =
   "the lease expired: the worker crashed, lost its connection, or blocked its event loop for longer than leaseMs";
 
-export const EXPIRE = `UPDATE db_job SET losses = losses + 1, due_at = NULL, error = '${LEASE_ERROR}',
-  state = iif(losses + 1 < ${LOSSES_TO_FAIL}, 'waiting', 'failed'),
-  finished_at = iif(losses + 1 < ${LOSSES_TO_FAIL}, NULL, ${NOW})
-WHERE id IN (SELECT id ${due("running")} AND due_at <= ${NOW} AND overdue LIMIT ${MAINTENANCE_ROWS})`;
+const TO_EXPIRE = `SELECT id ${due("running")} AND due_at <= ${NOW} AND overdue LIMIT ${MAINTENANCE_ROWS}`;
+const TO_MARK = `SELECT id ${due("running")} AND due_at <= ${NOW} AND NOT overdue LIMIT ${MAINTENANCE_ROWS}`;
+const TO_PROMOTE = `SELECT id ${due("delayed")} AND due_at <= ${NOW} ORDER BY due_at LIMIT ${MAINTENANCE_ROWS}`;
 
-/** Extends an expired lease once, because an outage or a long transaction may have blocked its renewal. */
-export const MARK_OVERDUE = `UPDATE db_job SET overdue = 1, due_at = ${NOW} + :renewalMs
-WHERE id IN (SELECT id ${due("running")} AND due_at <= ${NOW} AND NOT overdue LIMIT ${MAINTENANCE_ROWS})`;
+const IS_CULPRIT = "turn_ends_at IS NOT NULL AND alone";
+/** A job that outlived its turn restarts later, so that the job that started after it gets a turn alone. */
+const MUST_YIELD = `turn_ends_at IS NULL AND losses >= ${LOSSES_TO_ISOLATE}`;
 
-export const PROMOTE = `UPDATE db_job SET state = 'waiting', due_at = NULL
-WHERE id IN (SELECT id ${due("delayed")} AND due_at <= ${NOW} ORDER BY due_at LIMIT ${MAINTENANCE_ROWS})`;
+export const EXPIRE = `UPDATE db_job SET losses = losses + 1, error = '${LEASE_ERROR}',
+  state = CASE WHEN ${IS_CULPRIT} THEN 'failed' WHEN ${MUST_YIELD} THEN 'delayed' ELSE 'waiting' END,
+  due_at = iif(${MUST_YIELD}, ${NOW} + :leaseMs, NULL),
+  finished_at = iif(${IS_CULPRIT}, ${NOW}, NULL)
+WHERE ${IS_SELECTED} AND id IN (${TO_EXPIRE})`;
+
+/**
+ * Extends an expired lease once, because an outage or a long transaction may have blocked its renewal.
+ * A turn that ended before the lease is no evidence against the job, and is cleared.
+ */
+export const MARK_OVERDUE = `UPDATE db_job SET overdue = 1, due_at = ${NOW} + :renewalMs,
+  turn_ends_at = iif(due_at <= turn_ends_at, turn_ends_at, NULL)
+WHERE ${IS_SELECTED} AND id IN (${TO_MARK})`;
+
+export const PROMOTE = `UPDATE db_job SET state = 'waiting', due_at = NULL WHERE ${IS_SELECTED} AND id IN (${TO_PROMOTE})`;
+
+/** The jobs that a round may change, apart from those that its worker holds. */
+export const CANDIDATES = [
+  TO_EXPIRE,
+  TO_MARK,
+  TO_PROMOTE,
+  `SELECT id ${waiting("0")} LIMIT ${BATCH_JOBS}`,
+  `SELECT id ${waiting("1")} LIMIT 1`,
+]
+  .map((select) => `SELECT id FROM (${select})`)
+  .join(" UNION ALL ");
 
 const expired = RETENTION.map(([state, keepMs]) => {
   return `SELECT id ${finished(state)} AND finished_at <= ${NOW} - ${keepMs}`;

@@ -11,6 +11,7 @@ import type { Database, StatementInput } from "../client/index.ts";
 import { BalsaError } from "../model/errors.ts";
 import { checkNames } from "../model/option-names.ts";
 import { backoffMs } from "../std/backoff.ts";
+import { messageOf } from "../std/error-message.ts";
 import { clearTimeout, nextTurn, performance, setTimeout } from "../std/timers.ts";
 import { Alarm, ERROR_PAUSE_MS } from "./alarm.ts";
 import type { Job, JobContext, JobHandler } from "./job.ts";
@@ -33,6 +34,12 @@ const PROGRESS_JOBS_MAX = 5_000;
 /** An idle worker reads log time at least this often, because local timers drift and stop while the machine is suspended. */
 const IDLE_MS_MAX = 60_000;
 const PRUNE_INTERVAL_MS = 60_000;
+/** How long a worker skips a job after a trigger or constraint has rejected a change to it. */
+const SKIP_MS = 60_000;
+/** With this many skipped jobs, a worker pauses after each rejection. */
+const SKIPPED_MAX = 1_000;
+/** The turns of a suspect, by its number of losses. The last one doubles with each further loss. */
+const TURNS_MS = [1_000, 20_000, 400_000] as const;
 const ERROR_LENGTH_MAX = 2_000;
 const LOCKED_OUT = /^(UNAUTHENTICATED|PERMISSION_DENIED|WRONG_CLUSTER|NO_SUCH_DATABASE)$/;
 const NEVER = Number.POSITIVE_INFINITY;
@@ -64,6 +71,8 @@ interface Attempt {
   /** The same as `Job.attempt`. */
   readonly number: number;
   readonly abort: AbortController;
+  /** Whether the process starts no other job during this attempt's turn. */
+  readonly isIsolated: boolean;
   /** Progress that has not been sent yet. */
   progress: number | null;
 }
@@ -75,6 +84,9 @@ const workers = new Set<Worker>();
  * Suspects take turns in a process, so a faulty job stops harming the others once they have become suspects too.
  */
 let suspectOwner: Worker | null = null;
+/** The number of handlers that are executing in this process, and an alarm for when it reaches zero. */
+let handlerCount = 0;
+const drained = new Alarm();
 
 export class Worker {
   readonly #db: Database;
@@ -90,6 +102,9 @@ export class Worker {
   readonly #ended = new Map<Attempt, AttemptOutcome>();
   /** The attempt of the suspect that this worker runs, until its outcome is recorded or its turn is over. */
   #suspect: Attempt | null = null;
+  /** The ids of the jobs whose changes were rejected, with the time on the monotonic clock at which to try again. */
+  readonly #skipped = new Map<number, number>();
+  #onError: (error: unknown) => void = () => {};
   #isStopping = false;
   #graceTimer: NodeJS.Timeout | undefined;
   #graceEndsAt = NEVER;
@@ -127,8 +142,9 @@ export class Worker {
   async run(onError: (error: unknown) => void): Promise<void> {
     const done = new AbortController();
     workers.add(this);
-    void this.#watch(done.signal, onError);
-    void this.#prune(done.signal, onError);
+    this.#onError = onError;
+    void this.#watch(done.signal);
+    void this.#prune(done.signal);
     while (!this.#isStopping || this.#running.size + this.#ended.size > 0) {
       const delayMs = this.#nextRoundAt() - performance.now();
       if (delayMs > 0) {
@@ -136,11 +152,12 @@ export class Worker {
         continue;
       }
       try {
-        await this.#round().finally(() => this.#passSuspectTurn());
+        await this.#round()
+          .catch((error) => this.#recover(error))
+          .finally(() => this.#passSuspectTurn());
       } catch (error) {
         onError(error);
-        if (isRejection(error)) await this.#sendOutcomesSeparately();
-        else if (codeOf(error) === "NO_SPACE") this.#omitErrors(onError);
+        if (codeOf(error) === "NO_SPACE") this.#omitErrors();
         // The leases cannot be renewed, so other workers will take over the jobs.
         else if (LOCKED_OUT.test(codeOf(error))) this.#releaseAll(error);
         // Jobs that could not be released restart when their leases expire.
@@ -175,14 +192,14 @@ export class Worker {
   }
 
   /** Wakes the worker when its queue changes. While the live query fails, the worker polls instead. */
-  async #watch(signal: AbortSignal, onError: (error: unknown) => void): Promise<void> {
+  async #watch(signal: AbortSignal): Promise<void> {
     const status = this.#db.prepare<QueueStatus>(sql.STATUS).with({ signal });
     const pause = new Alarm();
     signal.addEventListener("abort", () => pause.wake());
     let isReported = false;
     while (!signal.aborted) {
       try {
-        for await (const { rows } of status.watch({ name: this.#queue.name })) {
+        for await (const { rows } of status.watch({ name: this.#queue.name, skipped: "[]" })) {
           isReported = false;
           this.#observe(rows[0] as QueueStatus);
         }
@@ -190,7 +207,7 @@ export class Worker {
         if (signal.aborted) return;
         if (!isReported && !sql.isWithoutJobTables(error)) {
           isReported = true;
-          onError(error);
+          this.#onError(error);
         }
       }
       this.#pollAt = 0;
@@ -200,7 +217,7 @@ export class Worker {
   }
 
   /** Deletes old jobs. This is not part of a round, so that a foreign key that prevents it cannot stop the queue. */
-  async #prune(signal: AbortSignal, onError: (error: unknown) => void): Promise<void> {
+  async #prune(signal: AbortSignal): Promise<void> {
     const { name, keepCompletedMs, keepFailedMs } = this.#queue;
     const prune = this.#db.prepare(sql.PRUNE).with({ signal });
     const pause = new Alarm();
@@ -210,7 +227,7 @@ export class Worker {
         const { changes } = await prune.run({ name, keepCompletedMs, keepFailedMs });
         if (changes === sql.MAINTENANCE_ROWS) continue;
       } catch (error) {
-        if (!signal.aborted && !sql.isWithoutJobTables(error)) onError(error);
+        if (!signal.aborted && !sql.isWithoutJobTables(error)) this.#onError(error);
       }
       if (!signal.aborted) await pause.sleep(PRUNE_INTERVAL_MS);
     }
@@ -234,9 +251,14 @@ export class Worker {
     for (const worker of workers) worker.wake();
   }
 
+  get #mayStart(): boolean {
+    const suspect = suspectOwner === null ? null : suspectOwner.#suspect;
+    return !this.#isStopping && suspect?.isIsolated !== true;
+  }
+
   /** Returns how many jobs the next round may claim. */
   #capacity(): number {
-    return this.#isStopping ? 0 : Math.min(this.#concurrency - this.#running.size, sql.BATCH_JOBS);
+    return this.#mayStart ? Math.min(this.#concurrency - this.#running.size, sql.BATCH_JOBS) : 0;
   }
 
   #nextRoundAt(): number {
@@ -246,63 +268,64 @@ export class Worker {
     return Math.min(renewAt, this.#pollAt, this.#dueAt - this.#clockOffset);
   }
 
-  async #round(): Promise<void> {
+  /** @param ids limits the round to the leases, maintenance and claims of these jobs */
+  async #round(ids?: readonly number[]): Promise<void> {
     const startedAt = performance.now();
     const { name, leaseMs } = this.#queue;
     const renewalMs = Math.ceil(leaseMs / RENEWALS_PER_LEASE);
-    const ended = [...this.#ended].slice(0, sql.BATCH_JOBS);
+    const skipped = this.#skippedIds();
+    const scope = { skipped, only: ids ? JSON.stringify(ids) : null };
+    const ended = ids ? [] : [...this.#ended].slice(0, sql.BATCH_JOBS);
     const statements = outcomeStatements(ended);
     const add = (sql: string, args: StatementInput["args"] = []) =>
       statements.push({ sql, args }) - 1;
 
     // Leases are renewed before any are expired, so a worker never expires its own.
-    const isDue = startedAt >= Math.min(this.#pollAt, this.#dueAt - this.#clockOffset);
+    const isDue =
+      ids !== undefined || startedAt >= Math.min(this.#pollAt, this.#dueAt - this.#clockOffset);
     const isRenewing = isDue || startedAt >= this.#renewAt;
     const renewed = isRenewing ? [...this.#running, ...this.#ended.keys()] : [];
     let lostAt = -1;
     if (renewed.length > 0) {
       const attempts = encodeAttempts(renewed);
-      add(sql.RENEW, { attempts, leaseMs });
+      add(sql.RENEW, { ...scope, attempts, leaseMs });
       lostAt = add(sql.LOST, { attempts });
     }
     const reporting = renewed
       .filter(({ progress }) => progress !== null)
-      .slice(0, PROGRESS_JOBS_MAX);
+      .slice(0, ids ? 0 : PROGRESS_JOBS_MAX);
     for (const attempt of reporting) {
       const { id, token, progress } = attempt;
       add(sql.PROGRESS, { id, token, progress });
       attempt.progress = null;
     }
     if (isDue) {
-      add(sql.EXPIRE, { name });
-      add(sql.MARK_OVERDUE, { name, renewalMs });
-      add(sql.PROMOTE, { name });
+      add(sql.EXPIRE, { ...scope, name, leaseMs });
+      add(sql.MARK_OVERDUE, { ...scope, name, renewalMs });
+      add(sql.PROMOTE, { ...scope, name });
     }
     const capacity = this.#capacity();
     const token = randomInt(2 ** 47);
     const claim = (count: number, isSuspect: boolean) =>
-      count > 0 ? add(sql.CLAIM, { name, leaseMs, token, count, isSuspect }) : -1;
+      count > 0 ? add(sql.CLAIM, { ...scope, name, leaseMs, token, count, isSuspect }) : -1;
     const suspects = this.#mayClaimSuspect ? Math.min(capacity, 1) : 0;
     if (suspects > 0) suspectOwner = this;
     const suspectAt = claim(suspects, true);
     const claimedAt = claim(capacity - suspects, false);
-    const statusAt = add(sql.STATUS, { name });
+    const statusAt = add(sql.STATUS, { name, skipped });
     const timeAt = add(sql.LOG_TIME);
 
     this.#hasNext = false;
-    this.#hasSuspect = false;
+    // The other parts of a rejected round must also try to claim the suspect.
+    if (!ids) this.#hasSuspect = false;
     this.#dueAt = NEVER;
-    this.#pollAt = startedAt + IDLE_MS_MAX;
+    // A skipped job can hide other jobs from the live query.
+    this.#pollAt = startedAt + (this.#skipped.size > 0 ? ERROR_PAUSE_MS : IDLE_MS_MAX);
     const results = await sql.withJobTables(this.#db, () => this.#db.batch<object>(statements));
     const rowsAt = <R>(at: number) => (results[at]?.rows ?? []) as readonly R[];
 
-    for (const { now } of rowsAt<{ now: number }>(timeAt)) {
-      this.#clockOffset = now - performance.now();
-    }
-    for (const [attempt] of ended) {
-      this.#ended.delete(attempt);
-      if (attempt === this.#suspect) this.#suspect = null;
-    }
+    this.#clockOffset = (rowsAt(timeAt)[0] as { now: number }).now - performance.now();
+    for (const [attempt] of ended) this.#forget(attempt);
     if (isRenewing) {
       const hasProgress = renewed.some(({ progress }) => progress !== null);
       const intervalMs = Math.min(renewalMs, hasProgress ? PROGRESS_MS : NEVER);
@@ -312,24 +335,88 @@ export class Worker {
       const attempt = renewed[position] as Attempt;
       if (this.#running.has(attempt)) attempt.abort.abort(lostError(attempt));
     }
-    for (const status of rowsAt<QueueStatus>(statusAt)) this.#observe(status);
-    for (const row of rowsAt<Claimed>(suspectAt)) this.#startSuspect(row);
+    const status = rowsAt<QueueStatus>(statusAt)[0] as QueueStatus;
+    this.#observe(status);
+    if (!ids) this.#skipIgnored(results[suspectAt]?.rows, status.suspect);
+    if (!ids) this.#skipIgnored(results[claimedAt]?.rows, status.next);
+    for (const row of rowsAt<Claimed>(suspectAt)) this.#start(row);
     const claimed = rowsAt<Claimed>(claimedAt);
-    for (const row of claimed.toSorted((a, b) => b.priority - a.priority || a.id - b.id)) {
+    for (const row of claimed.toSorted((a, b) => b.priority - a.priority || a.id - b.id))
       this.#start(row);
-    }
   }
 
-  /** A turn lasts at most 1 s, 20 s and then 400 s, so a healthy long job delays the others little, and never indefinitely. */
-  #startSuspect(row: Claimed): void {
-    const attempt = this.#start(row);
+  /**
+   * Starts a suspect's turn, and returns whether its handler should still run. An isolated job first waits for the other
+   * handlers to end. Both the wait and the turn are limited, so that jobs that wait for each other cannot deadlock.
+   */
+  async #startTurn(attempt: Attempt, { id, token, losses }: Claimed): Promise<boolean> {
+    const { signal } = attempt.abort;
     this.#suspect = attempt;
+    let turnMs: number =
+      TURNS_MS[losses - sql.LOSSES_TO_SUSPECT] ??
+      Math.min(TURNS_MS[2] * 2 ** (losses - sql.LOSSES_TO_ISOLATE), 20 * DAY_MS);
+    if (attempt.isIsolated) {
+      signal.addEventListener("abort", () => this.#suspect === attempt && drained.wake());
+      if (handlerCount > 0) await drained.sleep(turnMs);
+      if (signal.aborted || this.#isStopping) return false;
+      // Only a lease that ends within the turn counts against the job.
+      turnMs += this.#queue.leaseMs;
+      const args = { id, token, turnMs, isAlone: handlerCount === 0 };
+      await this.#db.prepare(sql.START_TURN).run(args).catch(this.#onError);
+    }
     const endTurn = () => {
       if (this.#suspect !== attempt) return;
       this.#suspect = null;
       this.#passSuspectTurn();
     };
-    setTimeout(endTurn, 1_000 * 20 ** (row.losses - sql.LOSSES_TO_SUSPECT)).unref();
+    setTimeout(endTurn, turnMs).unref();
+    return !signal.aborted;
+  }
+
+  /** Repeats a round that an application's trigger or constraint rejected, in parts. @throws if the worker should pause */
+  async #recover(error: unknown): Promise<void> {
+    if (!isRejection(error)) throw error;
+    await this.#sendOutcomesSeparately();
+    this.#passSuspectTurn();
+    // This fails if no particular job is the cause.
+    await this.#round([]);
+    const args = { name: this.#queue.name, skipped: this.#skippedIds() };
+    const found = await this.#db.prepare<{ id: number }>(sql.CANDIDATES).all(args);
+    await this.#bisect([...new Set([...this.#running, ...found].map(({ id }) => id))]);
+    if (this.#skipped.size >= SKIPPED_MAX) throw error;
+    this.#onError(error);
+  }
+
+  /** Runs rounds for ever fewer of these jobs, until each job has been changed or skipped. */
+  async #bisect(ids: readonly number[]): Promise<void> {
+    try {
+      await this.#round(ids).finally(() => this.#passSuspectTurn());
+    } catch (error) {
+      if (!isRejection(error) || ids.length === 0) throw error;
+      if (ids.length === 1) return this.#skip(ids[0] as number, messageOf(error));
+      await this.#bisect(ids.slice(0, ids.length >> 1));
+      await this.#bisect(ids.slice(ids.length >> 1));
+    }
+  }
+
+  /** A claim that returned nothing although a job is waiting has met a trigger with `raise(IGNORE)`. */
+  #skipIgnored(claimed: readonly object[] | undefined, first: string | null): void {
+    if (claimed?.length === 0 && first !== null)
+      this.#skip(Number.parseInt(first, 10), "its claim was ignored");
+  }
+
+  #skip(id: number, reason: string): void {
+    this.#skipped.set(id, performance.now() + SKIP_MS);
+    this.#pollAt = 0;
+    const message = `job ${id} is skipped for ${SKIP_MS / 1_000} s, because a trigger or constraint on db_job rejects changes to it: ${reason}`;
+    this.#onError(new BalsaError("REFUSED", message, { facts: { job: `${id}` } }));
+  }
+
+  /** Returns the jobs that are still skipped, as JSON. */
+  #skippedIds(): string {
+    for (const [id, until] of this.#skipped)
+      if (until <= performance.now()) this.#skipped.delete(id);
+    return JSON.stringify([...this.#skipped.keys()]);
   }
 
   /**
@@ -347,42 +434,53 @@ export class Worker {
           continue;
         }
       }
-      this.#ended.delete(attempt);
+      this.#forget(attempt);
     }
   }
 
+  #forget(attempt: Attempt): void {
+    this.#ended.delete(attempt);
+    if (attempt === this.#suspect) this.#suspect = null;
+  }
+
   /** Reports the errors of failed attempts instead of storing them, so that they cannot block the changes that need no space. */
-  #omitErrors(onError: (error: unknown) => void): void {
+  #omitErrors(): void {
     for (const [attempt, outcome] of this.#ended) {
       if (outcome.kind !== "failed" || outcome.error === null) continue;
       this.#ended.set(attempt, { ...outcome, error: null });
       const message = `job ${attempt.id} failed, and the disk has no space for its error: ${outcome.error}`;
-      onError(new BalsaError("NO_SPACE", message, { facts: { job: `${attempt.id}` } }));
+      this.#onError(new BalsaError("NO_SPACE", message, { facts: { job: `${attempt.id}` } }));
     }
   }
 
-  #start(row: Claimed): Attempt {
+  #start(row: Claimed): void {
     const { id, token } = row;
     const attempt: Attempt = {
       id,
       token,
       number: row.failures + 1,
       abort: new AbortController(),
+      isIsolated: row.losses >= sql.LOSSES_TO_ISOLATE,
       progress: null,
     };
-    if (this.#isStopping) this.#ended.set(attempt, { kind: "released" });
-    else void this.#execute(attempt, row);
-    return attempt;
+    if (this.#mayStart) void this.#execute(attempt, row);
+    else this.#ended.set(attempt, { kind: "released" });
   }
 
   async #execute(attempt: Attempt, row: Claimed): Promise<void> {
     this.#running.add(attempt);
     let outcome: AttemptOutcome = { kind: "completed" };
+    const isReleased =
+      row.losses >= sql.LOSSES_TO_SUSPECT && !(await this.#startTurn(attempt, row));
+    handlerCount += 1;
     try {
-      await this.#handler(jobOf(row), this.#contextOf(attempt));
+      if (isReleased) outcome = { kind: "released" };
+      else await this.#handler(jobOf(row), this.#contextOf(attempt));
     } catch (error) {
       outcome = this.#failure(error, attempt.number);
     }
+    handlerCount -= 1;
+    if (handlerCount === 0) drained.wake();
     if (this.#running.delete(attempt)) this.#ended.set(attempt, outcome);
     this.wake();
   }

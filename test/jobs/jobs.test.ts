@@ -1,11 +1,23 @@
 /** Tests the job queue on a local database. See e2e/jobs/ for real clusters and worker processes. */
 
 import { once } from "node:events";
-import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
+import { afterEach, beforeEach, describe, expect, onTestFinished, test, vi } from "vitest";
 import { type JobContext, type JobState, Jobs } from "../../src/jobs/index.ts";
 import * as sql from "../../src/jobs/job-tables.ts";
 import { BalsaError } from "../../src/model/errors.ts";
 import { LocalJobDatabase } from "./local-database.ts";
+
+/** The timers of 400 s or more, which tests fire by hand, and an offset for the monotonic clock. */
+const time = vi.hoisted(() => ({ long: [] as { fire: () => void; ms: number }[], offsetMs: 0 }));
+
+vi.mock("../../src/std/timers.ts", async (original) => ({
+  ...(await original<object>()),
+  performance: { now: () => performance.now() + time.offsetMs },
+  setTimeout: (fire: () => void, ms: number) => {
+    if (ms >= 400_000) time.long.push({ fire, ms });
+    return setTimeout(fire, ms);
+  },
+}));
 
 const INVALID = { code: "INVALID_ARGUMENT" };
 
@@ -16,6 +28,7 @@ let errors: Error[];
 beforeEach(async () => {
   local = new LocalJobDatabase();
   errors = [];
+  time.long = [];
   jobs = new Jobs(local.db, { onError: (error) => errors.push(error) });
   await jobs.createTables();
 });
@@ -33,7 +46,10 @@ const reaches = (id: number, state: JobState) =>
 function workManually(name: string, options = {}) {
   const started: { id: number; context: JobContext; finish: (value?: unknown) => void }[] = [];
   const runner = jobs.work(name, options, ({ id }, context) => {
-    return new Promise((finish) => started.push({ id, context, finish }));
+    return new Promise((finish) => {
+      started.push({ id, context, finish });
+      onTestFinished(() => finish(null));
+    });
   });
   const attempt = async (at: number) => (await until(() => started[at])) as (typeof started)[0];
   return { started, runner, attempt };
@@ -241,7 +257,7 @@ describe("working", () => {
   test("a process starts one job that lost several leases at a time, without delaying other jobs", async () => {
     await jobs.addMany("a", [{ payload: 1 }, { payload: 2 }]);
     await jobs.add("b", 3);
-    local.sqlite.exec("UPDATE db_job SET losses = 4");
+    local.sqlite.exec("UPDATE db_job SET losses = 3");
     const a = workManually("a", { concurrency: 5 });
     const first = await a.attempt(0);
     const b = workManually("b", { concurrency: 5 });
@@ -280,6 +296,49 @@ describe("working", () => {
     },
   );
 
+  test.each([
+    ["claim", "losses = 0", "raise(ABORT, 'vetoed')"],
+    ["claim", "losses = 0", "raise(IGNORE)"],
+    ["claim as a suspect", "losses = 2", "raise(ABORT, 'vetoed')"],
+    ["grace period", "state = 'running', due_at = 0", "raise(ABORT, 'vetoed')"],
+    ["lease expiry", "state = 'running', due_at = 0, overdue = 1", "raise(ABORT, 'vetoed')"],
+    ["end of delay", "state = 'delayed', due_at = 0", "json('{')"],
+  ])(
+    "a job whose %s (%s) a trigger rejects with %s is reported and retried, and the others complete",
+    async (_, change, veto) => {
+      await jobs.addMany("a", Array(4).fill({ payload: 1 }));
+      local.sqlite.exec(`UPDATE db_job SET ${change} WHERE id < 4;
+      CREATE TRIGGER veto BEFORE UPDATE ON db_job WHEN new.id = 2 BEGIN SELECT ${veto}; END`);
+      jobs.work("a", { leaseMs: 100 }, () => {});
+      const completed = (count: number) =>
+        until(async () => {
+          local.nowMs += 10;
+          return (await jobs.list({ state: "completed" })).length === count;
+        });
+      await completed(3);
+      await jobs.add("a", 1);
+      await completed(4);
+      expect(errors.splice(0).filter(({ message }) => /skipped/.test(message))).toMatchObject([
+        { facts: { job: "2" } },
+      ]);
+      local.sqlite.exec("DROP TRIGGER veto");
+      time.offsetMs += 60_000;
+      await completed(5);
+    },
+  );
+
+  test("a job whose renewal a trigger rejects does not stop the renewals of others", async () => {
+    await jobs.addMany("a", Array(2).fill({ payload: 1 }));
+    await workManually("a", { concurrency: 2, leaseMs: 100 }).attempt(1);
+    local.sqlite.exec(`CREATE TRIGGER veto BEFORE UPDATE OF overdue ON db_job WHEN new.id = 1
+      BEGIN SELECT raise(ABORT, 'vetoed'); END`);
+    for (let count = 0; count < 2; count++) {
+      local.nowMs += 10;
+      await until(async () => Number((await jobs.get(2))?.dueAt) === local.nowMs + 100);
+    }
+    expect(errors.splice(0)[0]?.message).toMatch(/^job 1 is skipped.*vetoed$/);
+  });
+
   test("an error for which the disk has no space is reported, and does not stop the queue", async () => {
     await jobs.addMany("a", Array(2).fill({ payload: 1, maxAttempts: 1 }));
     local.beforeBatch = (statements) => {
@@ -307,20 +366,75 @@ describe("working", () => {
     },
   );
 
+  /** Simulates a crash: the workers' last writes are lost, and their leases expire. Returns the states of all jobs. */
+  async function crash(started: { finish: () => void }[]): Promise<JobState[]> {
+    local.beforeBatch = () => {
+      throw new Error("crashed");
+    };
+    await jobs.stop({ graceMs: 0 });
+    for (const { finish } of started) finish();
+    local.beforeBatch = () => {};
+    errors.length = 0;
+    const args = { name: "a", skipped: "[]", only: null, leaseMs: 20_000, renewalMs: 0 };
+    local.nowMs += 20_000;
+    for (const text of [sql.MARK_OVERDUE, sql.EXPIRE]) local.sqlite.prepare(text).run(args);
+    return (await jobs.list()).map(({ state }) => state).reverse();
+  }
+
   test("a job fails after five expired leases in a row", async () => {
     const { id } = await jobs.add("a", 1);
     local.sqlite.exec("UPDATE db_job SET losses = 4");
     const released = workManually("a");
-    await released.attempt(0);
+    const { finish } = await released.attempt(0);
     await released.runner.stop({ graceMs: 0 });
+    finish();
     const states: unknown[] = [];
-    for (let loss = 0; loss < 5; loss++) {
-      local.sqlite.exec("UPDATE db_job SET state = 'running', due_at = 0, overdue = 1");
-      local.sqlite.prepare(sql.EXPIRE).run({ name: "a" });
-      states.push((await jobs.get(id))?.state);
-    }
+    for (let loss = 0; loss < 5; loss++)
+      states.push(...(await crash([await workManually("a").attempt(0)])));
     expect(states).toEqual(["waiting", "waiting", "waiting", "waiting", "failed"]);
     expect((await jobs.get(id))?.error).toContain("the worker crashed");
+  });
+
+  test("a long job survives a job that crashes their process, which then runs alone and fails", async () => {
+    await jobs.addMany("a", [{ payload: "long" }, { payload: "faulty" }]);
+    local.sqlite.exec("UPDATE db_job SET losses = 4");
+    const before = workManually("a", { concurrency: 2 });
+    const { context } = await before.attempt(0);
+    // The long job outlives its turn, and then the wait of the faulty one.
+    local.nowMs += 420_000;
+    time.offsetMs += 420_000;
+    context.progress(0.5);
+    await until(async () => (await jobs.get(1))?.progress === 0.5);
+    for (const at of [0, 1]) {
+      await until(() => time.long[at]);
+      time.long[at]?.fire();
+    }
+    await before.attempt(1);
+    expect(await crash(before.started)).toEqual(["delayed", "waiting"]);
+    const after = workManually("a", { concurrency: 2 });
+    expect((await after.attempt(0)).id).toBe(2);
+    expect(time.long.at(-1)?.ms).toBe(820_000);
+    expect(await crash(after.started)).toEqual(["delayed", "failed"]);
+    jobs.work("a", {}, () => {});
+    await reaches(1, "completed");
+  });
+
+  test("a job that lost four leases waits for the other handlers in its process, and then runs alone", async () => {
+    await jobs.add("b", 1);
+    const b = workManually("b", { concurrency: 2 });
+    const earlier = await b.attempt(0);
+    await jobs.add("a", 2);
+    local.sqlite.exec("UPDATE db_job SET losses = 4 WHERE id = 2");
+    const a = workManually("a");
+    await reaches(2, "running");
+    await jobs.add("b", 3);
+    expect(a.started).toEqual([]);
+    earlier.finish();
+    const isolated = await a.attempt(0);
+    await reaches(1, "completed");
+    expect(await jobs.get(3)).toMatchObject({ state: "waiting" });
+    isolated.finish();
+    expect((await b.attempt(1)).id).toBe(3);
   });
 
   test("stop waits for handlers, and releases those that exceed the grace period", async () => {

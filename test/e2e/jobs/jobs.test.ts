@@ -91,6 +91,20 @@ test("an idle worker runs delayed and scheduled jobs, and jobs that are inserted
   expect(errors).toEqual([]);
 });
 
+test("a job whose claim a trigger rejects is reported, and the others complete", async () => {
+  const errors: Error[] = [];
+  const own = new Jobs(db, { onError: (error) => errors.push(error) });
+  const { id } = await own.add("veto", null);
+  const other = await own.add("veto", null);
+  await db.exec(`CREATE TRIGGER veto BEFORE UPDATE ON db_job WHEN new.id = ${id}
+    BEGIN SELECT raise(ROLLBACK, 'vetoed'); END`);
+  own.work("veto", { concurrency: 2 }, () => {});
+  await until(async () => (await own.get(other.id))?.state === "completed");
+  await own.stop();
+  await db.exec("DROP TRIGGER veto");
+  expect(errors[0]).toMatchObject({ code: "REFUSED", facts: { job: `${id}` } });
+});
+
 test("Kysely's Migrator keeps the job and blob tables", async () => {
   const { id } = await jobs.add("kept", null);
   await db.blob.write("kept", Buffer.of(1));
