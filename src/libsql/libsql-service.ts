@@ -14,7 +14,7 @@ import { BalsaError, SqlError, toFailure } from "../model/errors.ts";
 import { includesRole } from "../model/users.ts";
 import type { Caller } from "../rpc/access/access.ts";
 import type { HttpRequest } from "../rpc/http/http-handler.ts";
-import { setTimeout } from "../std/timers.ts";
+import { clearTimeout, setTimeout } from "../std/timers.ts";
 import type { TlsCredentials } from "../tls/credentials.ts";
 import { nodeOf, OpenStreams, stateOf } from "./open-streams.ts";
 import { parsePath } from "./paths.ts";
@@ -37,6 +37,8 @@ const RESULT_BYTES_MAX = 16 * 1024 * 1024;
 
 /** Idle clients are closed after this long, since their token may have been revoked. No request takes nearly this long. */
 const CLIENT_IDLE_MS = 3_600_000;
+/** Beyond this many, the least recently used clients are closed, unless a request or an open stream needs them. */
+const CLIENTS_MAX = 256;
 
 /** Clients resolve `v2/pipeline` relative to their URL, which drops the name unless a slash follows it. */
 const WRONG_PATH =
@@ -68,15 +70,19 @@ export interface TextAnswer {
   readonly node?: number | undefined;
 }
 
+interface CachedClient {
+  readonly client: Client;
+  readonly idle: NodeJS.Timeout;
+  /** The number of requests in progress. */
+  requests: number;
+}
+
 export class LibsqlService {
   readonly #node: number;
   readonly #streams: OpenStreams;
   readonly #results = new PendingResults();
-  /** Clients keyed by `Caller.delegation`. Each has its own session, and every node checks its credentials. */
-  readonly #clients = new Map<
-    string | null,
-    { readonly client: Client; readonly idle: NodeJS.Timeout }
-  >();
+  /** Clients keyed by `Caller.delegation`, in order of use. Each has its own session, and every node checks its credentials. */
+  readonly #clients = new Map<string | null, CachedClient>();
   readonly #options: ClientOptions;
   readonly #credentials: TlsCredentials | null;
   #isClosed = false;
@@ -95,6 +101,7 @@ export class LibsqlService {
 
   async answer({ path, body, caller }: HttpRequest): Promise<TextAnswer> {
     let owner = 0;
+    let cached: CachedClient | undefined;
     try {
       const target = parsePath(path);
       if (target === null || target.database === "")
@@ -102,12 +109,13 @@ export class LibsqlService {
       const { database, endpoint: type } = target;
       const call = database === null ? this.#call : inDatabase(this.#call, database);
       const request = parseObject(body);
-      const client = this.#clientFor(caller.delegation);
+      cached = this.#clientFor(caller.delegation);
+      cached.requests += 1;
       const baton = readBaton(request);
       owner = nodeOf(baton);
       const stream =
         this.#streams.take(baton, caller, databaseNameOf(call)) ??
-        this.#open(client, call, caller, baton);
+        this.#open(cached.client, call, caller, baton);
       try {
         const text = await this.#results.during((keep) => {
           if (type === "cursor") return this.#cursor(stream, request, caller, keep);
@@ -124,6 +132,9 @@ export class LibsqlService {
       const status = error instanceof SqlError ? 400 : STATUS[toFailure(error).code];
       const node = owner === 0 || owner === this.#node ? undefined : owner;
       return { status: status ?? 500, text: encodeError(error), node };
+    } finally {
+      if (cached !== undefined) cached.requests -= 1;
+      if (this.#clients.size > CLIENTS_MAX) this.#evict();
     }
   }
 
@@ -194,19 +205,35 @@ export class LibsqlService {
     }
   }
 
-  #clientFor(delegation: string | null): Client {
+  #clientFor(delegation: string | null): CachedClient {
     if (this.#isClosed) throw new BalsaError("CLOSED", "the client is closed");
-    const known = this.#clients.get(delegation);
-    known?.idle.refresh();
-    if (known !== undefined) return known.client;
+    const cached = this.#clients.get(delegation) ?? this.#connect(delegation);
+    cached.idle.refresh();
+    this.#clients.delete(delegation);
+    this.#clients.set(delegation, cached);
+    return cached;
+  }
+
+  #connect(delegation: string | null): CachedClient {
     const delegated = delegation === null ? undefined : this.#credentials?.withToken(delegation);
     const client = new Client({ ...this.#options, tls: delegated ?? this.#options.tls });
-    const close = () => {
-      this.#clients.delete(delegation);
-      void client.close();
-    };
-    this.#clients.set(delegation, { client, idle: setTimeout(close, CLIENT_IDLE_MS).unref() });
-    return client;
+    const idle = setTimeout(() => this.#disconnect(delegation), CLIENT_IDLE_MS).unref();
+    return { client, idle, requests: 0 };
+  }
+
+  #disconnect(delegation: string | null): void {
+    const cached = this.#clients.get(delegation);
+    this.#clients.delete(delegation);
+    clearTimeout(cached?.idle);
+    void cached?.client.close();
+  }
+
+  #evict(): void {
+    const streaming = this.#streams.delegations();
+    for (const [delegation, { requests }] of this.#clients) {
+      if (this.#clients.size <= CLIENTS_MAX) return;
+      if (requests === 0 && !streaming.has(delegation)) this.#disconnect(delegation);
+    }
   }
 
   #open(

@@ -108,6 +108,11 @@ export class OpenStreams {
     return secret;
   }
 
+  /** The credentials of the waiting streams. */
+  delegations(): Set<Caller["delegation"]> {
+    return new Set([...this.#waiting.values()].map(({ caller }) => caller.delegation));
+  }
+
   /** Closes all streams, rolling back their transactions. */
   async close(): Promise<void> {
     const waiting = [...this.#waiting.values()];

@@ -1,7 +1,7 @@
 /** The paths of libSQL's protocol. Those of a named database begin with `/db/NAME`. */
 
 export interface LibsqlPath {
-  /** Null for the default database. It is empty if the client has dropped the name, and has not been validated. */
+  /** Null for the default database. It is empty if the path has any other prefix than `/db/NAME`, and has not been validated. */
   readonly database: string | null;
   /** Null for a path such as `/v2`, which clients request only to learn whether the version is supported. */
   readonly endpoint: "execute" | "batch" | "pipeline" | "cursor" | null;
@@ -20,8 +20,8 @@ const ENDPOINTS = new Map<string, LibsqlPath["endpoint"]>([
 
 /** Returns null if the path does not belong to the protocol. */
 export function parsePath(path: string): LibsqlPath | null {
-  const [, prefix, name = "", rest = ""] =
-    /^(\/db(?:\/([^/]*))?)?(\/v\d(?:\/[a-z]+)?)$/.exec(path) ?? [];
+  const [, prefix = "", rest = ""] = /^(.*)(\/v\d(?:\/[a-z]+)?)$/.exec(path) ?? [];
+  const name = /^\/db\/([^/]*)$/.exec(prefix)?.[1] ?? "";
   const endpoint = ENDPOINTS.get(rest);
-  return endpoint === undefined ? null : { database: prefix === undefined ? null : name, endpoint };
+  return endpoint === undefined ? null : { database: prefix === "" ? null : name, endpoint };
 }

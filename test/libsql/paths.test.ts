@@ -9,8 +9,8 @@ test.each([
   ["/db/v2/pipeline", { database: "", endpoint: "pipeline" }],
   ["/db//v2/pipeline", { database: "", endpoint: "pipeline" }],
   ["/db/acme/v3-protobuf", null],
-  ["/acme/v2/pipeline", null],
-  ["/db/acme/../v2/pipeline", null],
+  ["/acme/v2/pipeline", { database: "", endpoint: "pipeline" }],
+  ["/db/acme/../v2/pipeline", { database: "", endpoint: "pipeline" }],
 ])("the path %s is parsed as %j", (path, expected) => {
   expect(parsePath(path)).toEqual(expected);
 });

@@ -140,6 +140,7 @@ test("an embedded node's client uses a named database, while its local reads use
 
 test.each([
   ["/db/acme", "final slash"],
+  ["/acme/", "/db/NAME/"],
   ["/db/beta/", 'no database "beta"'],
   ["/db/Acme/", "not a database name"],
 ])("the libSQL path %s is an error that never reaches main", async (path, message) => {
