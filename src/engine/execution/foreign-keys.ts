@@ -46,6 +46,8 @@ export interface KeySettings {
 export class ForeignKeys {
   /** The user who sent the current request. It is null on a follower, which relies on the leader's decisions. */
   user: string | null = null;
+  /** The name of the database for error messages, or null for main. */
+  databaseName: string | null = null;
   readonly #database: Database;
   readonly #settings: KeySettings;
   readonly #totalChanges: Statement<unknown[], bigint>;
@@ -160,7 +162,7 @@ export class ForeignKeys {
         isOff ||= where === "request" && value === "off";
         if (isOff) continue;
       }
-      if (value !== this.#current(name)) throw clusterWide(requested);
+      if (value !== this.#current(name)) throw clusterWide(requested, this.databaseName);
     }
     return isOff && this.areOn;
   }
@@ -248,11 +250,15 @@ function checkNoNewViolations(before: Violations, after: Violations): void {
   );
 }
 
-export function clusterWide({ name, value, statementIndex }: RequestedSwitch): BalsaError {
+export function clusterWide(
+  { name, value, statementIndex }: RequestedSwitch,
+  database: string | null,
+): BalsaError {
+  const flag = database === null ? "" : ` --database ${database}`;
   const advice = name === "foreign_keys" && value === "off" ? `, or ${FOR_A_REQUEST}` : "";
   const message =
-    `PRAGMA ${name} = ${value.toUpperCase()} would apply to the whole cluster: ` +
-    `use balsa setting ${name} ${value}${advice}`;
+    `PRAGMA ${name} = ${value.toUpperCase()} would apply to all clients: ` +
+    `use balsa setting ${name} ${value}${flag}${advice}`;
   return new BalsaError("REFUSED", message, { statementIndex });
 }
 

@@ -366,7 +366,10 @@ export class RequestExecutor {
       if (!dependsOnKeys(step.classified)) return step;
       if (script.isOff === null) return { ...step, keys: connection?.keys ?? "default" };
       if (!script.isOff && !this.keys.areOn) {
-        throw clusterWide({ name: "foreign_keys", value: "on", statementIndex });
+        throw clusterWide(
+          { name: "foreign_keys", value: "on", statementIndex },
+          this.keys.databaseName,
+        );
       }
       return { ...step, keys: script.isOff ? "off" : "default" };
     });

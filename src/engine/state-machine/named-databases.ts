@@ -126,6 +126,7 @@ export class NamedDatabases {
     if (!existsSync(path))
       throw new FileChanged(`${path}, the file of database "${name}", is missing`);
     const open = { name, id, database: this.#parts.connect(path, id) };
+    open.database.connection.requests.keys.databaseName = name;
     try {
       open.database.load();
       requireIndex(open, atLeast);

@@ -64,6 +64,9 @@ test("balsa setting changes and shows the setting of one database", async () => 
   });
   expect((await run("setting", "foreign_keys", "--database", "acme")).out).toBe(out);
   expect((await run("setting", "foreign_keys")).out).toBe("foreign_keys is on on all nodes\n");
+  const pragma = "PRAGMA recursive_triggers = ON";
+  await expect(db.database("acme").exec(pragma)).rejects.toThrow(/ on --database acme$/);
+  await expect(db.exec(pragma)).rejects.toThrow(/ on$/);
   const orphan =
     "CREATE TABLE t (id INTEGER PRIMARY KEY, parent REFERENCES t); INSERT INTO t VALUES (1, 2)";
   await db.database("acme").exec(orphan);
