@@ -46,9 +46,10 @@ const MEASURED_ROWS = 500;
 export class RowPrinter {
   readonly #mode: Mode;
   readonly #hasHeaders: boolean;
-  readonly #output: Pick<Output, "out">;
+  readonly #output: Pick<Output, "out" | "err">;
   readonly #style: (titles: string) => string;
   #isFirst = true;
+  #hasWarned = false;
   /** Table rows that have not been printed yet. */
   #waiting: string[][] = [];
   /** CSV rows are written in batches, because csv-stringify is slow to call once per row. */
@@ -61,7 +62,7 @@ export class RowPrinter {
    */
   constructor(
     mode: Mode,
-    output: Pick<Output, "out">,
+    output: Pick<Output, "out" | "err">,
     hasHeaders = mode in TABLES,
     style = (titles: string) => titles,
   ) {
@@ -101,10 +102,17 @@ export class RowPrinter {
     if (this.#mode === "json" && !this.#isFirst) this.#output.out("]\n");
   }
 
-  /** Writes NULL as an empty field and the empty string as `""`, like the sqlite3 shell. */
+  /** Writes NULL as an empty field and the empty string as `""`, like the sqlite3 shell. A single NULL is `""` too, because readers drop blank lines. */
   #printCsv(): void {
     const csv: typeof Csv = require("csv-stringify/sync");
-    this.#output.out(csv.stringify(this.#csvRows.splice(0), { quoted_match: /^$|\r/ }));
+    const rows = this.#csvRows.splice(0).map((row) => (row.length === 1 ? [row[0] ?? ""] : row));
+    const text = csv.stringify(rows, { quoted_match: /^$|\r/ });
+    this.#output.out(text);
+    if (this.#hasWarned || !text.includes("\uFFFD")) return;
+    this.#hasWarned = true;
+    this.#output.err(
+      "warning: the result contains U+FFFD, which may have replaced invalid UTF-8: use CAST(… AS BLOB) or .dump to get the stored bytes\n",
+    );
   }
 
   #text(

@@ -19,6 +19,8 @@ import { LoadRun, NO_LOAD } from "./sample-load.ts";
 
 /** How long a shutdown waits for the sample load to drop its table. */
 const CLEAN_UP_MS_MAX = 2_000;
+/** How often the remembered tokens are checked again. */
+const RECHECK_MS = 1_000;
 const NO_TOKEN = failure(
   "UNAUTHENTICATED",
   "this cluster requires a token: create one with balsa user token",
@@ -34,6 +36,8 @@ export class DevelopmentConsole {
   readonly #faults: NodeFaults;
   /** The last known user of each token. It lets an administrator restart the nodes when none is left to check the token. */
   readonly #callers = new Map<string, ConsoleCaller>();
+  /** Forgets revoked tokens while a node can still report them, even if they are not used. */
+  readonly #rechecks = setInterval(() => void this.#recheck(), RECHECK_MS).unref();
   #load: LoadRun | null = null;
   /** The most recent start of the load. Starts run one at a time. */
   #starting: Promise<unknown> = Promise.resolve();
@@ -73,6 +77,7 @@ export class DevelopmentConsole {
   }
 
   async #close(): Promise<void> {
+    clearInterval(this.#rechecks);
     this.#server.close().closeAllConnections();
     await this.#faults.close();
     const stopped = this.#starting.then(() => {
@@ -100,11 +105,24 @@ export class DevelopmentConsole {
       return { user: ANONYMOUS, role: "admin", delegation: null, clientAddress };
     const token = /^Bearer +(\S+) *$/i.exec(headers.authorization ?? "")?.[1];
     if (!isToken(token)) return NO_TOKEN;
+    if (!/^\/console\/api\/(fault|load)/.test(url))
+      return this.#check(token, this.#callers.has(token) ? "poller" : "verifier");
+    // No node checks the token again for a failure button, and the button may stop the last node that can check any token.
+    const [caller] = await Promise.all([this.#check(token, "verifier"), this.#recheck()]);
+    return caller;
+  }
+
+  #recheck(): Promise<unknown> {
+    return Promise.allSettled(
+      [...this.#callers.keys()].map((token) => this.#check(token, "verifier")),
+    );
+  }
+
+  /** Only the verifier's responses are remembered, because the poller's may predate a revocation. */
+  async #check(token: string, through: "poller" | "verifier"): Promise<ConsoleCaller | Failure> {
     const { clients, release } = this.#pool.lease(token);
     try {
-      // No node checks the token again for a failure button, so a previous status is not enough.
-      const isButton = /^\/console\/api\/(fault|load)/.test(url);
-      const { nodes } = await (isButton ? clients.verifier : clients.poller).status();
+      const { nodes } = await clients[through].status();
       const refusals = nodes.flatMap(({ error }) =>
         error?.code === "UNAUTHENTICATED" ? error : [],
       );
@@ -118,7 +136,7 @@ export class DevelopmentConsole {
       }
       const { user, role, database } = newest?.caller ?? {};
       if (database !== undefined) return outsideDatabase(database);
-      if (user !== undefined)
+      if (user !== undefined && through === "verifier")
         this.#callers.set(token, { user, role: role as Role, delegation: token });
       return (
         this.#callers.get(token) ??

@@ -69,8 +69,9 @@ export interface ConsoleStreams {
    */
   watch: { request: SqlRequest; event: WatchEvent };
   /**
-   * Returns all rows of one query as `text/csv` with a header line, and without shortening any value. NULL is an empty field,
-   * empty text is `""`, and a blob is hexadecimal. After a later error the connection is reset, so that reading the body fails.
+   * Returns all rows of one query as `text/csv` with a header line, and without shortening any value. NULL is an empty field
+   * unless it is the only one, empty text is `""`, and a blob is hexadecimal. Text that is not UTF-8 is an error.
+   * After a later error the connection is reset, so that reading the body fails.
    */
   csv: { request: Pick<SqlRequest, "sql" | "consistency">; event: never };
 }

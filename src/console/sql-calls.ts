@@ -1,5 +1,6 @@
 /** The console's endpoints that run SQL: the editor, live results, CSV downloads, the schema browser and the jobs. */
 
+import { isUtf8 } from "node:buffer";
 import type { Database } from "../client/index.ts";
 import { withKeysOff } from "../client/options.ts";
 import { routeOf } from "../client/sql-text.ts";
@@ -150,17 +151,34 @@ export async function* csvOf(
   db: Database,
   request: ConsoleStreams["csv"]["request"],
 ): AsyncGenerator<string, void> {
-  const source = exact(db, request)
-    .prepare<Value[]>(onlyQuery(request.sql, "a CSV download"))
-    .iterate();
+  const query = onlyQuery(request.sql, "a CSV download");
+  const source = exact(db, request).prepare<Value[]>(query).iterate();
   let piece: string | null = null;
+  let isChecked = false;
   for await (const row of source) {
+    if (!isChecked && row.some((value) => typeof value === "string" && value.includes("\uFFFD"))) {
+      await checkUtf8(exact(db, request), query, row.length);
+      isChecked = true;
+    }
     piece = (piece ?? csvLine(source.columns)) + csvLine(row);
     if (piece.length < CSV_PIECE_LENGTH) continue;
     yield piece;
     piece = "";
   }
   yield piece ?? csvLine(source.columns);
+}
+
+/** Reads a query's text again as bytes, because a string does not show whether U+FFFD has replaced invalid UTF-8. */
+async function checkUtf8(db: Database, query: string, width: number): Promise<void> {
+  const names = Array.from({ length: width }, (_, at) => `c${at}`);
+  const bytes = names.map((name) => `iif(typeof(${name}) = 'text', CAST(${name} AS BLOB), NULL)`);
+  const sql = `WITH "CSV download"(${names}) AS (${query}\n) SELECT ${bytes} FROM "CSV download"`;
+  for await (const row of db.prepare<(Buffer | null)[]>(sql).iterate()) {
+    const at = row.findIndex((value) => value !== null && !isUtf8(value));
+    if (at < 0) continue;
+    const message = `column ${at + 1} has text that is not UTF-8: select it with CAST(… AS BLOB) to get its bytes`;
+    throw new BalsaError("REFUSED", message);
+  }
 }
 
 interface SchemaRow {

@@ -1,7 +1,7 @@
 /** Reading and writing CSV compatibly with spreadsheets and the sqlite3 shell. */
 
 import fc from "fast-check";
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
 import { type CsvRecord, readCsv } from "../../src/cli/csv.ts";
 import { RowPrinter } from "../../src/cli/row-printer.ts";
 import type { Value } from "../../src/model/value.ts";
@@ -16,9 +16,9 @@ async function read(input: string | Buffer): Promise<CsvRecord[]> {
 
 const fieldsOf = async (text: string) => (await read(text)).map(({ fields }) => fields);
 
-function write(rows: Value[][]): string {
+function write(rows: Value[][], err = (_: string) => {}): string {
   let text = "";
-  new RowPrinter("csv", { out: (more) => (text += more) }).all(["a"], rows);
+  new RowPrinter("csv", { out: (more) => (text += more), err }).all(["a"], rows);
   return text;
 }
 
@@ -34,8 +34,16 @@ test("records survive a round trip through the writer and the reader", async () 
 
 test("the writer distinguishes NULL from the empty string and keeps blobs and large integers", () => {
   const row = [null, "", 2n ** 63n - 1n, Uint8Array.of(0, 255)];
-  expect(write([row, [null]])).toBe(`,"",9223372036854775807,x'00ff'\n\n`);
+  expect(write([row, [null]])).toBe(`,"",9223372036854775807,x'00ff'\n""\n`);
   expect(write(new Array(1_001).fill([1]))).toBe("1\n".repeat(1_001));
+});
+
+test("the writer warns once if text may have lost invalid UTF-8", () => {
+  const err = vi.fn();
+  write([["é"]], err);
+  expect(err).not.toHaveBeenCalled();
+  write(new Array(1_001).fill(["a\uFFFD"]), err);
+  expect(err.mock.calls).toEqual([[expect.stringContaining("U+FFFD")]]);
 });
 
 test("the reader accepts a BOM, mixed line endings, ragged rows and a missing final newline", async () => {

@@ -100,7 +100,9 @@ export async function downloadCsv(request: Calls["csv"]["request"], signal: Abor
     setTimeout(() => URL.revokeObjectURL(href), 60_000);
   } catch (error) {
     if (error instanceof CallError || signal.aborted) throw toCallError(error);
-    throw new Error("The download broke off before the last row, so no file was saved.");
+    throw new Error(
+      "The download broke off before the last row, so no file was saved. The query may have failed, or returned text that is not UTF-8.",
+    );
   }
 }
 

@@ -125,6 +125,15 @@ describe("the console of a secured node", () => {
     expect(length).toBe(32_000_006);
   });
 
+  test("a download has no blank lines, and fails instead of replacing invalid UTF-8", async () => {
+    const download = async (sql: string) => (await as.read.post("csv", { sql })).body.text();
+    expect(await download("SELECT NULL AS a UNION ALL SELECT char(65533); -- c")).toBe(
+      'a\n""\n\uFFFD\n',
+    );
+    const mixed = "SELECT x'ff', char(65533) UNION ALL SELECT 1, CAST(x'41ff' AS TEXT) -- c";
+    expect(await download(mixed)).toContain("column 2 has text that is not UTF-8");
+  });
+
   test("a long column name is shortened", async () => {
     const { results } = await as.read.call("sql", { sql: `SELECT 1 AS ${"a".repeat(1_000)}` });
     expect(results[0]?.columns).toEqual([{ name: `${"a".repeat(200)}…`, type: null }]);
@@ -362,7 +371,14 @@ describe("the console of balsa cluster", () => {
     await former.call("cluster", {});
     await admin.removeUser("former");
     await expect(former.call("fault", kill)).rejects.toMatchObject({ status: 401 });
+    await admin.addUser("idle", "admin");
+    const idle = new ConsoleClient(url, await admin.addToken("idle"));
+    await idle.call("cluster", {});
+    await admin.removeUser("idle");
     await page.call("fault", kill);
+    await expect(idle.call("fault", { node: 1, action: "restart" })).rejects.toThrow(
+      "the token cannot be checked",
+    );
     await expect
       .poll(() => page.call("cluster", {}))
       .toMatchObject({ leader: null, nodes: [{ id: 1, state: null }] });
