@@ -102,7 +102,7 @@ export class RowPrinter {
     if (this.#mode === "json" && !this.#isFirst) this.#output.out("]\n");
   }
 
-  /** Writes NULL as an empty field and the empty string as `""`, like the sqlite3 shell. A single NULL is `""` too, because readers drop blank lines. */
+  /** Writes NULL as an empty field and the empty string as `""`. A single NULL is `""` too, because readers drop blank lines. */
   #printCsv(): void {
     const csv: typeof Csv = require("csv-stringify/sync");
     const rows = this.#csvRows.splice(0).map((row) => (row.length === 1 ? [row[0] ?? ""] : row));
@@ -111,7 +111,8 @@ export class RowPrinter {
     if (this.#hasWarned || !text.includes("\uFFFD")) return;
     this.#hasWarned = true;
     this.#output.err(
-      "warning: the result contains U+FFFD, which may have replaced invalid UTF-8: use CAST(… AS BLOB) or .dump to get the stored bytes\n",
+      "warning: the result contains U+FFFD, which may have replaced invalid UTF-8: " +
+        "use CAST(… AS BLOB) or .dump to get the stored bytes\n",
     );
   }
 

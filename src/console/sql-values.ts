@@ -52,7 +52,11 @@ function encodeValue(value: Value, bytesMax: number): ConsoleValue {
   return { text: value.slice(0, read), bytes, truncated };
 }
 
-/** Formats a row as CSV. Empty text is quoted, and so is a single NULL, because readers drop blank lines. @throws BalsaError LIMIT_EXCEEDED */
+/**
+ * Formats a row as CSV. Empty text is quoted to distinguish it from NULL. So is a single NULL, because readers drop blank lines.
+ *
+ * @throws BalsaError LIMIT_EXCEEDED
+ */
 export function csvLine(row: readonly Value[]): string {
   const fields = row.map(csvField);
   if (fields.reduce((sum, field) => sum + (field?.length ?? 0), 0) > CSV_ROW_LENGTH_MAX)

@@ -408,7 +408,7 @@ export class Worker {
   #skip(id: number, reason: string): void {
     this.#skipped.set(id, performance.now() + SKIP_MS);
     this.#pollAt = 0;
-    const message = `job ${id} is skipped for ${SKIP_MS / 1_000} s, because a trigger or constraint on db_job rejects changes to it: ${reason}`;
+    const message = `job ${id} is skipped for ${SKIP_MS / 1_000} s, because a trigger or constraint rejects it: ${reason}`;
     this.#onError(new BalsaError("REFUSED", message, { facts: { job: `${id}` } }));
   }
 

@@ -101,7 +101,8 @@ export async function downloadCsv(request: Calls["csv"]["request"], signal: Abor
   } catch (error) {
     if (error instanceof CallError || signal.aborted) throw toCallError(error);
     throw new Error(
-      "The download broke off before the last row, so no file was saved. The query may have failed, or returned text that is not UTF-8.",
+      "The download broke off before the last row, so no file was saved. " +
+        "The query may have failed, or returned text that is not UTF-8.",
     );
   }
 }
