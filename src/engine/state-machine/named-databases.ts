@@ -164,6 +164,7 @@ export class NamedDatabases {
     if (stamp !== undefined) this.#requireUnchanged([[`${id}.db`, stamp]]);
     this.#stamps.delete(`${id}.db`);
     const open = { name, id, inode, database: this.#parts.connect(path, id) };
+    open.database.connection.requests.keys.databaseName = name;
     try {
       open.database.load();
       requireIndex(open, atLeast);
