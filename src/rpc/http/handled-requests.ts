@@ -108,6 +108,11 @@ export class HandledRequests {
     if (isFromWebPage(headers)) {
       return handler.refusal(403, "REFUSED", "requests from web pages are not accepted");
     }
+    // libsql-server selects a database with these headers, so ignoring them would send the request to main.
+    if ("x-namespace" in headers || "x-namespace-bin" in headers) {
+      const message = "the x-namespace header is not supported: use the path /db/NAME/";
+      return handler.refusal(400, "INVALID_ARGUMENT", message);
+    }
     const caller = await access.http(request, "database");
     if (!("role" in caller)) {
       const status = caller.code === "UNAUTHENTICATED" ? 401 : 503;

@@ -154,6 +154,19 @@ test.each([
   await expectOnlyInAcme();
 });
 
+test("a libSQL request with a namespace header is an error that never reaches main", async () => {
+  const response = await fetch(`http://${cluster.endpoints[0]}/v1/execute`, {
+    method: "POST",
+    headers: { "x-namespace": "acme" },
+    body: JSON.stringify({ stmt: { sql: "INSERT INTO t VALUES (1)" } }),
+  });
+  expect([response.status, await response.text()]).toEqual([
+    400,
+    expect.stringContaining("/db/NAME/"),
+  ]);
+  await expectOnlyInAcme();
+});
+
 test("clusterFetch uses the database in the request's path, or else that of its own URL", async () => {
   for (const [own, path] of [
     ["/acme", ""],
