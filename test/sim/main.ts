@@ -30,7 +30,7 @@ function kinds(text: string): ReadonlySet<string> {
 const program = new Command("sim")
   .description(
     "A whole cluster in one process on virtual time, one run a seed. Each run: faults of all kinds for 12 virtual " +
-      "seconds, then a healthy majority must make progress, then all nodes must become equal.",
+      "seconds (4 with named databases), then a healthy majority must make progress, then all nodes must become equal.",
   )
   .option("--seeds <n>", "how many seeds to run, over all cores", wholeNumber, 200)
   .option("--from <n>", "the first seed", wholeNumber, 1)
@@ -114,4 +114,4 @@ function replay(given: Given, seed: number): number {
 const given = program.parse().opts<Given>();
 if (isSeedWorker) serveSeeds((seed) => runInWorker(given, seed));
 else if (given.seed !== undefined) process.exitCode = replay(given, given.seed);
-else process.exitCode = await runMany(given.from, given.seeds, show);
+else process.exitCode = await runMany(given.from, given.seeds, given.engine === undefined, show);

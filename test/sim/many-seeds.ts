@@ -25,10 +25,14 @@ class Totals {
   }
 }
 
-/** Calls `show` for each failed seed, and returns the exit code. */
+/**
+ * Calls `show` for each failed seed, and returns the exit code.
+ * @param hasAllEngines whether the seeds choose their engines. No single engine has all counted events.
+ */
 export async function runMany(
   from: number,
   count: number,
+  hasAllEngines: boolean,
   show: (report: SimReport) => void,
 ): Promise<number> {
   const startedAt = Date.now();
@@ -40,7 +44,7 @@ export async function runMany(
     if (done % 100 === 0) console.log(`${done} of ${count} seeds, ${totals.failed} failed`);
   };
   const missing = await runSeeds({ from, count, onReport });
-  const demanded = count < COVERING_SEEDS ? [] : COVERED;
+  const demanded = hasAllEngines && count >= COVERING_SEEDS ? COVERED : [];
   const unseen = demanded.filter((name) => totals.coverage.of(name) === 0);
   describe(totals, count, (Date.now() - startedAt) / 1_000);
   if (unseen.length > 0) console.log(`never happened: ${unseen.join(", ")}`);

@@ -37,7 +37,7 @@ export interface SimOptions extends Choice {
   readonly fault?: InjectedFault;
   /** `model` is fast, while `sqlite` uses the real executor. `databases` adds named databases. The default depends on the seed. */
   readonly engine?: SimEngineKind;
-  /** The length of the fault phase in virtual milliseconds. The default is 12,000. */
+  /** The length of the fault phase in virtual milliseconds. The default is 12,000, or 4,000 with named databases. */
   readonly faultsMs?: number;
 }
 
@@ -59,11 +59,37 @@ export interface SimReport {
   readonly trace: string;
 }
 
-/** After the last fault, PROGRESS_WRITES writes must be acknowledged within this much virtual time. */
+interface Size {
+  /** The possible numbers of founders. */
+  readonly founders: readonly number[];
+  /** The share of the seeds that change the membership, and how many spare machines they can have. */
+  readonly changing: number;
+  readonly sparesMax: number;
+  readonly faultsMs: number;
+  /** How many writes prove progress. */
+  readonly progressWrites: number;
+}
+
+const LARGE: Size = {
+  founders: [1, 3, 3, 3, 3, 5, 5],
+  changing: 0.5,
+  sparesMax: 2,
+  faultsMs: 12_000,
+  progressWrites: 20,
+};
+/** Named databases do not affect consensus, and every node opens their files again and again, so their runs are smaller. */
+const SMALL: Size = {
+  founders: [1, 3, 3],
+  changing: 0.2,
+  sparesMax: 1,
+  faultsMs: 4_000,
+  progressWrites: 5,
+};
+
+/** After the last fault, the writes that prove progress must be acknowledged within this much virtual time. */
 const PROGRESS_MS = 20_000;
 /** The time allowed for repairing modified databases. */
 const HEALING_MS = 10_000;
-const PROGRESS_WRITES = 20;
 /** The time allowed for all nodes to converge. */
 const CONVERGENCE_MS = 30_000;
 /** A run with more events is stuck in a loop. Most have fewer than 50,000. */
@@ -72,8 +98,12 @@ const STEPS_MAX = 2_000_000;
 /** Crashes are simulated by copying files, so the real files can live in memory, where syncs are free. */
 const MEMORY = "/dev/shm";
 
-/** The databases of the four clients when there are named ones. Two share one, and the writer keeps only two open. */
+/** The databases of the four clients when there are named ones. Two share one. */
 const DATABASES = ["main", "a", "a", "b"];
+/** Their clients mostly pause between requests, so that less of a run is spent on writes between the faults. */
+const PACES_MS = [10, 40, 80, 80, 160];
+/** Each node keeps its own number of named databases open, because reopening a file must never change a result. */
+const CACHE_SIZES = [1, 2, 2, 8, 8, 8];
 
 function engineOf({ engine, seed }: SimOptions): SimEngineKind {
   return engine ?? (seed % 8 === 0 ? "sqlite" : seed % 32 === 28 ? "databases" : "model");
@@ -98,6 +128,7 @@ export function simulate(options: SimOptions): SimReport {
 
 class Simulation {
   readonly #options: SimOptions;
+  readonly #size: Size;
   readonly #world: World;
   readonly #history = new ClientHistory();
   readonly #adversary: Adversary;
@@ -110,14 +141,20 @@ class Simulation {
     const { seed } = options;
     this.#options = options;
     const random = new Prng(seed, "shape");
-    const founders = random.pick([1, 3, 3, 3, 3, 5, 5]);
-    // Half of the seeds change the membership, using up to two spare machines.
-    const hasSpares = random.chance(0.5);
-    const hosts = founders + (hasSpares ? 1 + random.below(2) : 0);
+    const hasNamed = engineOf(options) === "databases";
+    this.#size = hasNamed ? SMALL : LARGE;
+    const founders = random.pick(this.#size.founders);
+    const hasSpares = random.chance(this.#size.changing);
+    const hosts = founders + (hasSpares ? 1 + random.below(this.#size.sparesMax) : 0);
     const makeStore = (id: number, storeRandom: Prng) =>
       directory === null
         ? new ModelStore(storeRandom)
-        : new SqliteStore(directory, id, storeRandom);
+        : new SqliteStore(
+            directory,
+            id,
+            storeRandom,
+            new Prng(seed, `cache${id}`).pick(CACHE_SIZES),
+          );
     this.#world = new World({ seed, founders, hosts, makeStore });
     this.#adversary = new Adversary(this.#world, seed, options);
     const isOperated = hasSpares && options.without?.has("operator") !== true;
@@ -126,6 +163,7 @@ class Simulation {
     const parts: WorkloadParts = {
       ...this.#world,
       random: new Prng(seed, "clients"),
+      paceMs: hasNamed ? random.pick(PACES_MS) : 0,
       history: this.#history,
       nextRow: () => {
         rows += 1;
@@ -134,7 +172,6 @@ class Simulation {
       nodes: () => this.#world.running.map(({ node }) => node),
       fail: (error) => this.#world.fail(error),
     };
-    const hasNamed = engineOf(options) === "databases";
     const clients: SimSession[] = DATABASES.map((database, at) => {
       const first = hasNamed ? 5 * DATABASES.indexOf(database) : 0;
       const writeOptions = first === 0 ? undefined : { database };
@@ -146,8 +183,8 @@ class Simulation {
     });
     if (hasNamed)
       clients.push(new CatalogClient({ ...parts, random: new Prng(seed, "catalog") }, ["a", "b"]));
-    // The model has no blobs.
-    const keepers = directory === null ? [] : [new Prng(seed, "blobs")];
+    // The model has no blobs, and named databases add nothing to their test.
+    const keepers = directory === null || hasNamed ? [] : [new Prng(seed, "blobs")];
     const blobs = keepers.map((own) => new BlobClient({ ...parts, random: own }, this.#blobs));
     this.#clients = [...clients, ...blobs];
   }
@@ -174,7 +211,7 @@ class Simulation {
     this.#until(3_000, () => this.#history.acknowledged > 0);
     this.#adversary.start();
     this.#operator?.start();
-    this.#until(this.#options.faultsMs ?? 12_000, () => false);
+    this.#until(this.#options.faultsMs ?? this.#size.faultsMs, () => false);
     this.#adversary.stop();
     this.#operator?.stop();
     this.#repairChangedData();
@@ -209,10 +246,11 @@ class Simulation {
 
   #mustProgress(property: string): void {
     const before = this.#history.acknowledged;
-    const goal = before + PROGRESS_WRITES;
+    const { progressWrites } = this.#size;
+    const goal = before + progressWrites;
     this.#until(PROGRESS_MS, () => this.#history.acknowledged >= goal);
     demand(this.#history.acknowledged >= goal, property, () => {
-      const done = `${this.#history.acknowledged - before} of ${PROGRESS_WRITES} writes`;
+      const done = `${this.#history.acknowledged - before} of ${progressWrites} writes`;
       return `${done} within ${PROGRESS_MS} ms; ${JSON.stringify(this.#indexes())}`;
     });
   }

@@ -16,6 +16,8 @@ export interface SessionParts {
   readonly coverage: Coverage;
   /** Selects a named database. */
   readonly writeOptions?: { readonly database: string } | undefined;
+  /** The minimum mean delay between two steps of the client. The default is 0. */
+  readonly paceMs?: number;
   /** Returns the nodes that are currently running. */
   nodes(): readonly NodeService[];
   /** A violation or any other error stops the run. */
@@ -78,7 +80,8 @@ export abstract class SimSession {
   }
 
   protected later(delayMs: number, run: () => void): void {
-    this.parts.scheduler.after(delayMs * (0.5 + this.parts.random.next()), () => {
+    const { scheduler, random, paceMs = 0 } = this.parts;
+    scheduler.after(Math.max(delayMs, paceMs) * (0.5 + random.next()), () => {
       try {
         run();
       } catch (error) {

@@ -32,25 +32,28 @@ export class SqliteStore implements Store {
   readonly #ready: string;
   readonly #random: Prng;
   readonly #named: NamedFiles;
+  readonly #openMax: number;
   #kept: EntryId | null = null;
   #keptNamed: FileContents = new Map();
   changed = "";
   checkpointIndex: LogIndex = 0;
 
-  constructor(directory: string, id: number, random: Prng) {
+  /** @param openMax how many named databases stay open */
+  constructor(directory: string, id: number, random: Prng, openMax: number) {
     this.#path = join(directory, `n${id}.db`);
     this.#checkpoint = join(directory, `n${id}.checkpoint`);
     this.#ready = join(directory, `n${id}.ready`);
     this.#random = random;
+    this.#openMax = openMax;
     this.#named = new NamedFiles(namedDirectory(this.#path));
   }
 
   openWriter(engineVersion: string): WriterEngine {
-    return new StateMachine({ path: this.#path, engineVersion, openDatabases: 2 });
+    return new StateMachine({ path: this.#path, engineVersion, openDatabases: this.#openMax });
   }
 
   openReader(): ReaderEngine {
-    return new DatabaseReaders({ path: this.#path, openMax: 2 });
+    return new DatabaseReaders({ path: this.#path, openMax: this.#openMax });
   }
 
   crashed(): void {
