@@ -14,7 +14,7 @@ import { type AcceptedRisks, restoreDatabase } from "../../src/archive/restore.t
 import type { ObjectStore, StoredObject } from "../../src/archive/store.ts";
 import { verifyArchive } from "../../src/archive/verify.ts";
 import { readFileContent } from "../../src/engine/content/content-digest.ts";
-import { checkCopy, copyDatabase, describe } from "../../src/engine/snapshot/snapshot-main.ts";
+import { checkCopy, copyDatabase, describe, type packDatabases } from "../../src/engine/snapshot/snapshot-main.ts";
 import type { Environment, Logger } from "../../src/ports/environment.ts";
 import type { LocalStatus } from "../../src/ports/node-service.ts";
 import type { OutgoingSnapshot } from "../../src/ports/snapshot.ts";
@@ -214,6 +214,7 @@ export class ArchivingCluster {
   keepMs = 0;
   engine = ownEngine([]);
   #copies = 0;
+  makeCopy: typeof packDatabases = copyDatabase;
   /** Modifies each base copy before its checksums are computed, to simulate a fault in the node's database. */
   alterCopy: (path: string) => void = () => {};
   /** Paths of the database copies, by id. */
@@ -271,7 +272,7 @@ export class ArchivingCluster {
   async copy(): Promise<OutgoingSnapshot> {
     this.#copies += 1;
     const path = `${this.writer.path}-copy${this.#copies}`;
-    const copied = await copyDatabase(this.writer.path, path);
+    const copied = await this.makeCopy(this.writer.path, path);
     this.alterCopy(path);
     const manifest = describe(copied, path, `${path}.hashes`);
     this.copyPaths.set(manifest.id, path);
@@ -315,7 +316,7 @@ export class ArchivingCluster {
     const events = { planned() {}, fetched: async () => {}, replayed: async () => {} };
     const options = { ...risks, target, path, extensions: [], events };
     const restored = await restoreDatabase(archive, options);
-    return { ...restored, digest: readFileContent(path).digest };
+    return { ...restored, path, digest: readFileContent(path).digest };
   }
 
   /** Returns the manifests of all base copies, oldest first. */

@@ -1,6 +1,6 @@
 /** Tests named databases in the state machine and the readers, including crashes and power cuts between their commits. */
 
-import { readdirSync, rmSync, writeFileSync } from "node:fs";
+import { readdirSync, rmSync } from "node:fs";
 import { basename } from "node:path";
 import Database from "better-sqlite3";
 import { describe, expect, test } from "vitest";
@@ -10,7 +10,6 @@ import { FileChanged } from "../../src/engine/engine-fault.ts";
 import { catalogOf } from "../../src/engine/snapshot/pack.ts";
 import { checkCopy, compactNamed } from "../../src/engine/snapshot/snapshot-main.ts";
 import { namedDirectory } from "../../src/engine/state-machine/catalog.ts";
-import type { StateMachine } from "../../src/engine/state-machine/state-machine.ts";
 import { tableKey } from "../../src/model/databases.ts";
 import type { Entry } from "../../src/raft/entry.ts";
 import { OpenSessionResponseCodec } from "../../src/wire/generated/codecs.ts";
@@ -27,25 +26,9 @@ import {
   leaderWith,
   on,
   readersOf,
+  recover,
+  saved,
 } from "./support/named-harness.ts";
-
-/** Returns a function that puts the file back into its current state. */
-function saved(file: string): () => void {
-  const bytes = withDatabaseFile(file, { readonly: true }, (database) => database.serialize());
-  return () => {
-    for (const suffix of ["-wal", "-shm"]) rmSync(file + suffix, { force: true });
-    writeFileSync(file, bytes);
-  };
-}
-
-/** Recovers as a node does, `size` entries at a time. The log has lost its entries up to `base`. */
-function recover(core: StateMachine, log: readonly Entry[], base = 0, size = 2): void {
-  const { appliedIndex } = core.state;
-  for (let next = core.recover([]); next !== null; ) {
-    expect(next).toBeGreaterThan(base);
-    next = core.recover(log.slice(next - 1, Math.min(next - 1 + size, appliedIndex)));
-  }
-}
 
 describe("the catalog", () => {
   test("each database has its own tables and rows, on the leader and on followers", () => {

@@ -1,6 +1,5 @@
 /** Tests the copies of named databases: packs, single copies, and files that are loaded through the log. */
 
-import { createHash } from "node:crypto";
 import { readdirSync, readFileSync, rmSync, truncateSync } from "node:fs";
 import Database from "better-sqlite3";
 import { describe, expect, test } from "vitest";
@@ -14,14 +13,13 @@ import {
   packDatabases,
 } from "../../src/engine/snapshot/snapshot-main.ts";
 import { namedDirectory } from "../../src/engine/state-machine/catalog.ts";
-import { encodeCatalogChange } from "../../src/wire/catalog-codec.ts";
 import { failureOf, freshPath, openCore, type TestLeader } from "./support/engine-harness.ts";
 import {
-  change,
   contentsOf,
   crashAtCommit,
   filesOf,
   leaderWith,
+  load,
   on,
   readersOf,
 } from "./support/named-harness.ts";
@@ -81,23 +79,6 @@ describe("a pack", () => {
 describe("loading a file", () => {
   const plain = () =>
     new Database(":memory:").exec("CREATE TABLE t (n); INSERT INTO t VALUES (7)").serialize();
-
-  function load(
-    leader: TestLeader,
-    verb: "create" | "replace",
-    name: string,
-    file: Buffer,
-    digestOf = file,
-  ) {
-    change(leader, "create", "_s");
-    leader.script("CREATE TABLE part (data)", on("_s"));
-    for (const part of [file.subarray(0, 100), file.subarray(100)])
-      leader.run("INSERT INTO part VALUES (?)", [part], on("_s"));
-    const sha256 = createHash("sha256").update(digestOf).digest("hex");
-    const outcome = leader.execute(encodeCatalogChange({ verb, name, staging: "_s", sha256 }));
-    leader.commit();
-    return outcome;
-  }
 
   test.each([
     ["create", "b"],

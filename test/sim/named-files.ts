@@ -63,7 +63,7 @@ export class NamedFiles {
     }
   }
 
-  crashed(random: Prng): void {
+  crashed(random: Pick<Prng, "chance">): void {
     for (const name of this.#names()) {
       if (!random.chance(0.5)) continue;
       const path = join(this.#dir, name);

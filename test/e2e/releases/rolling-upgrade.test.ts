@@ -30,6 +30,28 @@ function startWriter(db: Database, id: number) {
   return Object.assign(writer, { ended });
 }
 
+/** An old node ignores the name in a request, so no such request may reach it, either directly or through a follower. */
+async function expectNoNamedDatabases(endpoints: readonly string[]): Promise<void> {
+  for (const endpoint of endpoints) {
+    const db = connect({ endpoints: [endpoint], discover: false, deadlineMs: WAIT_MS });
+    onTestFinished(() => db.close({ deadlineMs: 0 }));
+    const acme = db.database("acme");
+    const requests = {
+      create: () => db.databases.create("acme"),
+      drop: () => db.databases.drop("acme"),
+      write: () => acme.prepare(INSERT).run(-1, 0),
+      transaction: () => acme.transaction((tx) => tx.prepare(INSERT).run(-1, 0)),
+      read: () => acme.prepare("SELECT * FROM event").all(),
+    };
+    for (const [kind, request] of Object.entries(requests)) {
+      await expect.soft(request(), `${kind} through ${endpoint}`).rejects.toMatchObject({
+        message: expect.stringMatching(/upgrade|no database/i),
+      });
+    }
+    await db.close();
+  }
+}
+
 test("no writes are lost or fail during a rolling upgrade from the previous release", {
   timeout: 900_000,
 }, async () => {
@@ -68,7 +90,11 @@ test("no writes are lost or fail during a rolling upgrade from the previous rele
   const call = db.procedures<{ transfer(): void }>().transfer();
   await expect(call).rejects.toMatchObject({ code: "NO_SUCH_PROCEDURE", outcome: "not-applied" });
   const leader = await cluster.leader();
-  for (const node of cluster.nodes.filter(({ id }) => id !== leader.id)) await replace(node);
+  for (const node of cluster.nodes.filter(({ id }) => id !== leader.id)) {
+    await expectNoNamedDatabases(endpoints);
+    await replace(node);
+  }
+  await expectNoNamedDatabases(endpoints);
   const upgraded = await balsa("upgrade", "--majority", "--endpoints", endpoints.join());
   expect(upgraded.code, upgraded.err).toBe(0);
   expect(upgraded.out).toContain(`engine version ${ownEngineVersion()} (`);

@@ -1,12 +1,16 @@
 /** Helpers for the tests of named databases in the state machine. */
 
-import { onTestFinished, vi } from "vitest";
+import { createHash } from "node:crypto";
+import { rmSync, writeFileSync } from "node:fs";
+import { expect, onTestFinished, vi } from "vitest";
 import { readContent } from "../../../src/engine/content/content-digest.ts";
 import { withDatabaseFile } from "../../../src/engine/database-file.ts";
 import { DatabaseReaders } from "../../../src/engine/query/database-readers.ts";
 import { catalogOf } from "../../../src/engine/snapshot/pack.ts";
 import { namedPath } from "../../../src/engine/state-machine/catalog.ts";
 import { MetaTable } from "../../../src/engine/state-machine/meta-table.ts";
+import type { StateMachine } from "../../../src/engine/state-machine/state-machine.ts";
+import type { Entry } from "../../../src/raft/entry.ts";
 import { encodeCatalogChange } from "../../../src/wire/catalog-codec.ts";
 import { decodeRowChunk } from "../../../src/wire/result-codec.ts";
 import { encodeStatement } from "../../../src/wire/statement-codec.ts";
@@ -25,6 +29,24 @@ export function change(
 ) {
   return leader.execute(encodeCatalogChange({ verb, name }), request);
 }
+
+/** Loads a file through a staging database, in five entries. */
+export function load(
+    leader: TestLeader,
+    verb: "create" | "replace",
+    name: string,
+    file: Buffer,
+    digestOf = file,
+  ) {
+    change(leader, "create", "_s");
+    leader.script("CREATE TABLE part (data)", on("_s"));
+    for (const part of [file.subarray(0, 100), file.subarray(100)])
+      leader.run("INSERT INTO part VALUES (?)", [part], on("_s"));
+    const sha256 = createHash("sha256").update(digestOf).digest("hex");
+    const outcome = leader.execute(encodeCatalogChange({ verb, name, staging: "_s", sha256 }));
+    leader.commit();
+    return outcome;
+  }
 
 /** Creates a leader whose databases each have a table `t`. */
 export function leaderWith(...names: string[]): TestLeader {
@@ -82,3 +104,22 @@ export function crashAtCommit(count: number): () => void {
   onTestFinished(() => spy.mockRestore());
   return () => spy.mockRestore();
 }
+
+/** Returns a function that puts the file back into its current state. */
+export function saved(file: string): () => void {
+  const bytes = withDatabaseFile(file, { readonly: true }, (database) => database.serialize());
+  return () => {
+    for (const suffix of ["-wal", "-shm"]) rmSync(file + suffix, { force: true });
+    writeFileSync(file, bytes);
+  };
+}
+
+/** Recovers as a node does, `size` entries at a time. The log has lost its entries up to `base`. */
+export function recover(core: StateMachine, log: readonly Entry[], base = 0, size = 2): void {
+  const { appliedIndex } = core.state;
+  for (let next = core.recover([]); next !== null; ) {
+    expect(next).toBeGreaterThan(base);
+    next = core.recover(log.slice(next - 1, Math.min(next - 1 + size, appliedIndex)));
+  }
+}
+

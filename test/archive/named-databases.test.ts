@@ -1,0 +1,87 @@
+/** Tests that every database can be restored to every entry, across drops, replacements and packs that were made under load. */
+
+import { readFileSync } from "node:fs";
+import { expect, onTestFinished, test } from "vitest";
+import { ContentSnapshot } from "../../src/engine/content/content-snapshot.ts";
+import { copyOne, packDatabases } from "../../src/engine/snapshot/snapshot-main.ts";
+import { contentCodec } from "../../src/engine/state-machine/majority-verdict.ts";
+import { freshPath } from "../engine/support/engine-harness.ts";
+import { change, contentsOf, load, on } from "../engine/support/named-harness.ts";
+import { ArchivingCluster } from "./harness.ts";
+
+const DAY_MS = 86_400_000;
+
+test("a restore to any entry or time has exactly the databases of that moment", async () => {
+  const cluster = await ArchivingCluster.open();
+  onTestFinished(() => cluster.close());
+  const { writer } = cluster;
+  const moments: { index: number; timeMs: number; contents: unknown }[] = [];
+  const step = (run: () => unknown) => {
+    cluster.nowMs += 1_000;
+    writer.timeMs = cluster.nowMs;
+    run();
+    writer.commit();
+    const index = writer.log.length;
+    moments.push({ index, timeMs: cluster.nowMs, contents: contentsOf(writer.path) });
+    cluster.node(1).applied = index;
+  };
+  const write = (name: string) =>
+    step(() =>
+      writer.script("CREATE TABLE IF NOT EXISTS t (n); INSERT INTO t VALUES (random())", on(name)),
+    );
+  const propose = (check: Parameters<typeof contentCodec.encode>[0]) => {
+    const payload = contentCodec.encode(check);
+    writer.log.push({ index: writer.log.length + 1, term: 1, kind: "command", payload });
+    writer.commit();
+  };
+  const checkContent = () => {
+    propose({ index: 0, digest: "", from: 0 });
+    const snapshot = new ContentSnapshot(writer.path, [], 0);
+    const { index } = snapshot.open();
+    propose({ index, digest: snapshot.read().all, from: 0 });
+    snapshot.close();
+  };
+
+  cluster.makeCopy = packDatabases;
+  write("main");
+  await cluster.pass(2_000);
+  for (const name of ["a", "b", "c"]) {
+    step(() => change(writer, "create", name));
+    write(name);
+  }
+  const earlier = freshPath();
+  await copyOne(writer.path, "a", earlier);
+  await cluster.pass(2_000);
+
+  // These entries commit after the snapshot of main.db was taken, and before the other files are copied.
+  cluster.makeCopy = (from, to) => {
+    cluster.makeCopy = packDatabases;
+    const packing = packDatabases(from, to);
+    write("a");
+    step(checkContent);
+    for (const name of ["main", "b", "c"]) write(name);
+    step(() => change(writer, "drop", "c"));
+    write("a");
+    return packing;
+  };
+  cluster.nowMs += DAY_MS;
+  write("b");
+  await cluster.pass(5_000);
+  expect((await cluster.bases()).map(({ through }) => through?.index)).toEqual([
+    undefined,
+    writer.log.length,
+  ]);
+
+  step(() => load(writer, "replace", "a", readFileSync(earlier)));
+  step(() => change(writer, "create", "c"));
+  for (const name of ["a", "c"]) write(name);
+  step(checkContent);
+  write("main");
+  await cluster.pass(5_000);
+
+  for (const [at, { index, timeMs, contents }] of moments.entries()) {
+    const target = at % 3 === 2 ? ({ kind: "time", timeMs } as const) : ({ kind: "index", index } as const);
+    const { path } = await cluster.restore(target);
+    expect(contentsOf(path), JSON.stringify(target)).toEqual(contents);
+  }
+});
