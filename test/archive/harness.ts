@@ -14,7 +14,12 @@ import { type AcceptedRisks, restoreDatabase } from "../../src/archive/restore.t
 import type { ObjectStore, StoredObject } from "../../src/archive/store.ts";
 import { verifyArchive } from "../../src/archive/verify.ts";
 import { readFileContent } from "../../src/engine/content/content-digest.ts";
-import { checkCopy, copyDatabase, describe, type packDatabases } from "../../src/engine/snapshot/snapshot-main.ts";
+import {
+  checkCopy,
+  copyDatabase,
+  describe,
+  type packDatabases,
+} from "../../src/engine/snapshot/snapshot-main.ts";
 import type { Environment, Logger } from "../../src/ports/environment.ts";
 import type { LocalStatus } from "../../src/ports/node-service.ts";
 import type { OutgoingSnapshot } from "../../src/ports/snapshot.ts";

@@ -38,7 +38,7 @@ test("a restore to any entry or time has exactly the databases of that moment", 
     propose({ index: 0, digest: "", from: 0 });
     const snapshot = new ContentSnapshot(writer.path, [], 0);
     const { index } = snapshot.open();
-    propose({ index, digest: snapshot.read().all, from: 0 });
+    propose({ index, digest: snapshot.read().content ?? "", from: 0 });
     snapshot.close();
   };
 
@@ -67,6 +67,8 @@ test("a restore to any entry or time has exactly the databases of that moment", 
   cluster.nowMs += DAY_MS;
   write("b");
   await cluster.pass(5_000);
+  // Those entries have used up that time.
+  await cluster.pass(5_000);
   expect((await cluster.bases()).map(({ through }) => through?.index)).toEqual([
     undefined,
     writer.log.length,
@@ -80,7 +82,8 @@ test("a restore to any entry or time has exactly the databases of that moment", 
   await cluster.pass(5_000);
 
   for (const [at, { index, timeMs, contents }] of moments.entries()) {
-    const target = at % 3 === 2 ? ({ kind: "time", timeMs } as const) : ({ kind: "index", index } as const);
+    const target =
+      at % 3 === 2 ? ({ kind: "time", timeMs } as const) : ({ kind: "index", index } as const);
     const { path } = await cluster.restore(target);
     expect(contentsOf(path), JSON.stringify(target)).toEqual(contents);
   }

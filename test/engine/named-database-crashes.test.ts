@@ -1,7 +1,8 @@
 /** Tests the crashes and mix-ups that the rules in docs/decisions/named-databases.md prevent, one at a time. */
 
-import { readFileSync } from "node:fs";
+import { existsSync, readFileSync } from "node:fs";
 import { dirname, join } from "node:path";
+import Database from "better-sqlite3";
 import { expect, onTestFinished, test } from "vitest";
 import { ContentSnapshot } from "../../src/engine/content/content-snapshot.ts";
 import { withDatabaseFile } from "../../src/engine/database-file.ts";
@@ -49,15 +50,18 @@ function leaderWithFileAhead(): TestLeader {
   return leader;
 }
 
-test.each([1, 2, 3])("a writer that dies at file %i of a commit loses and repeats nothing", (at) => {
-  const leader = leaderWith("main", "a", "b");
-  for (const name of ["main", "a", "b"]) leader.run(INSERT, [1], on(name));
-  const survive = crashAtCommit(at);
-  expect(() => leader.commit()).toThrow("crashed");
-  survive();
-  leader.reopen();
-  expect(contentsOf(leader.path)).toEqual(contentsOf(leader.follower()));
-});
+test.each([1, 2, 3])(
+  "a writer that dies at file %i of a commit loses and repeats nothing",
+  (at) => {
+    const leader = leaderWith("main", "a", "b");
+    for (const name of ["main", "a", "b"]) leader.run(INSERT, [1], on(name));
+    const survive = crashAtCommit(at);
+    expect(() => leader.commit()).toThrow("crashed");
+    survive();
+    leader.reopen();
+    expect(contentsOf(leader.path)).toEqual(contentsOf(leader.follower()));
+  },
+);
 
 test.each([1, 2, 3, 4])(
   "a recovery is completed by the next writer if the first one dies at commit %i",
@@ -83,29 +87,39 @@ test.each([1, 2, 3, 4])(
   },
 );
 
-test("the floor does not pass a write whose file was closed while a reader kept it from being synced", () => {
+test("a file that was closed while a reader blocked its checkpoint is synced before the floor passes it", () => {
   onTestFinished(watchSyncs());
   const path = freshPath();
   const files = new NamedFiles(namedDirectory(path));
   const leader = new TestLeader({ path, openDatabases: 1 });
-  const { readers, read } = readersOf(path);
+  for (const name of ["a", "b"]) change(leader, "create", name);
+  leader.commit();
+  const reader = new Database(filesOf(path).get("a"), { readonly: true });
+  reader.exec("BEGIN; SELECT * FROM balsa_meta");
   for (const name of ["a", "b"]) {
-    change(leader, "create", name);
     leader.script("CREATE TABLE t (n)", on(name));
-    leader.commit();
-    read(name);
-    leader.run(INSERT, [1], on(name));
     leader.commit();
   }
   leader.core.checkpoint();
   const { floor } = leader.core.state;
   expect(floor).toBe(leader.log.length);
-  readers.close();
+  reader.close();
   leader.core.close();
   files.crashed({ chance: () => true });
   leader.reopen();
   recover(leader.core, leader.log, floor);
   expect(contentsOf(path)).toEqual(contentsOf(leader.follower()));
+});
+
+test("a new file is on disk as soon as the catalog lists it", () => {
+  onTestFinished(watchSyncs());
+  const leader = new TestLeader();
+  const files = new NamedFiles(namedDirectory(leader.path));
+  change(leader, "create", "a");
+  leader.commit();
+  leader.core.close();
+  files.crashed({ chance: () => true });
+  expect(existsSync(filesOf(leader.path).get("a") as string)).toBe(true);
 });
 
 test("a retry finds its result in its own database, even if main.db has lost the commit", () => {
@@ -137,7 +151,9 @@ test("a file from an entry that never committed does not become part of a later 
   // The same seed gives the same id, which otherwise happens only when the entry is replayed.
   change(leader, "create", "c", { seed: 77 });
   leader.commit();
-  expect(readersOf(leader.path).read("c", "SELECT name FROM sqlite_schema")).not.toContain("secret");
+  expect(readersOf(leader.path).read("c", "SELECT name FROM sqlite_schema")).not.toContain(
+    "secret",
+  );
 });
 
 test("a database does not get the id of a dropped one", () => {
@@ -159,7 +175,9 @@ test("a restored database neither knows nor reissues the session ids of the orig
   load(leader, "replace", "a", readFileSync(copy));
   expect([before, after]).not.toContain(openSession(leader, "a", 3_000));
   for (const session of [before, after])
-    expect(leader.fail(INSERT, [1], on("a", { session, sequence: 1 })).code).toBe("SESSION_EXPIRED");
+    expect(leader.fail(INSERT, [1], on("a", { session, sequence: 1 })).code).toBe(
+      "SESSION_EXPIRED",
+    );
 });
 
 test("a content check does not read a file that is ahead of main.db", () => {
@@ -173,7 +191,7 @@ test("balsa recover refuses a node whose log ends before the last entry in its p
   const at = await packDatabases(leaderWithFileAhead().path, path);
   checkSnapshot(path, manifestOf(at, path, `${path}.hashes`));
   const dir = dirname(path);
-  await seedLog(dir, 1, "", at);
+  await seedLog(dir, 1, "e".repeat(64), at);
   const log = openLog({ dir: join(dir, "log"), nodeId: 1 });
   const formed = { phase: "formed", clusterId: "c".repeat(32), members: [1] } as const;
   await durably(log, (done) => log.setIdentity({ ...log.identity, ...formed }, done));
@@ -199,7 +217,7 @@ test("the number of open databases changes neither the results nor the log", () 
     "ANALYZE",
     "INSERT INTO c SELECT id FROM p WHERE v = 1 AND w > 0 RETURNING *",
     "INSERT INTO c VALUES (99)",
-    "PRAGMA foreign_keys = OFF; DELETE FROM p WHERE id = 1",
+    "PRAGMA foreign_keys = OFF; DELETE FROM p WHERE id = 4",
     "DELETE FROM p WHERE id > 1 RETURNING *",
     "INSERT INTO p (v) SELECT count(*) FROM c UNION ALL SELECT text FROM f RETURNING *",
   ];
@@ -215,8 +233,12 @@ test("the number of open databases changes neither the results nor the log", () 
     leader.commit();
     const follower = openCore({ path: freshPath(), openDatabases: 257 - openDatabases });
     expect(follower.apply(leader.log).mismatch).toBeNull();
-    return { outcomes, contents: contentsOf(leader.path), entries: leader.log.length };
+    return { outcomes, contents: contentsOf(leader.path) };
   });
-  expect(small?.entries).toBeGreaterThanOrEqual(18);
+  const failures = small?.outcomes.flatMap((one) => ("failure" in one ? one.failure.message : []));
+  expect([...new Set(failures)]).toEqual([
+    expect.stringContaining("last_insert_rowid"),
+    expect.stringContaining("FOREIGN KEY"),
+  ]);
   expect(small).toEqual(large);
 });

@@ -10,10 +10,12 @@ import type { NodeTls } from "../../src/rpc/node-tls.ts";
 import { createToken, hashToken } from "../../src/tls/token.ts";
 import { sentFailure } from "../../src/wire/status.ts";
 import { FakeNode } from "./fake-node.ts";
-import { SILENT } from "./loopback.ts";
+import { eventually, SILENT } from "./loopback.ts";
 
 const WRITER: Caller = { user: "writer", role: "write", delegation: null };
 const READER: Caller = { user: "reader", role: "read", delegation: null };
+const TENANT_TOKEN = createToken();
+const TENANT = { sha256: hashToken(TENANT_TOKEN), database: "acme", role: "write", expiresMs: 0 };
 const TLS = { allowsPlain: false } as NodeTls;
 let users: Users | null;
 let access: Access;
@@ -27,8 +29,9 @@ const node: ConstructorParameters<typeof Access>[0]["node"] = {
     notify = changed as () => void;
     return () => {};
   },
-  query: (_call, sink) => {
-    sink.chunk(new Uint8Array(0), true, { node: 1, index: 1, lagMs: 0 });
+  query: ({ databaseToken }, sink) => {
+    const found = databaseToken === TENANT.sha256 ? [TENANT] : [];
+    sink.chunk(Buffer.from(JSON.stringify(found)), true, { node: 1, index: 1, lagMs: 0 });
     return { fetch: () => {}, cancel: () => {} };
   },
 };
@@ -223,4 +226,38 @@ test("a removed node reports its status but does not serve any of its data", () 
     },
   );
   expect(served).toEqual(["Status"]);
+});
+
+/** Starts a call with a token for the database "acme", and waits until it is admitted or refused. */
+async function beginAsTenant(path: string) {
+  users = { roles: {}, tokens: {}, revocations: 0 };
+  const call = begin(path, TENANT_TOKEN);
+  const { sendStatus, onReceiveMetadata } = call;
+  await eventually(() =>
+    expect([...sendStatus.mock.calls, ...onReceiveMetadata.mock.calls]).toHaveLength(1),
+  );
+  return call;
+}
+
+test("a token for one database is denied every other database", async () => {
+  const caller = access.callerOf(await beginAsTenant("/balsa.v1.Sql/Connect"));
+  expect(access.databaseDenial(caller, "acme")).toBeNull();
+  for (const database of ["other", "main", "*", undefined])
+    expect(access.databaseDenial(caller, database)?.code).toBe("PERMISSION_DENIED");
+});
+
+test.each(["SlowStatements", "Activity"])(
+  "a token for one database cannot call %s, although its role would allow that",
+  async (method) => {
+    const { sendStatus } = await beginAsTenant(`/balsa.v1.Cluster/${method}`);
+    expect(sendStatus.mock.calls[0]?.[0].details).toContain("acme");
+  },
+);
+
+test("a token for one database is admitted over HTTP only by a handler that checks the database", async () => {
+  users = { roles: {}, tokens: {}, revocations: 0 };
+  const headers = { authorization: `Bearer ${TENANT_TOKEN}` };
+  const request = { socket: new Socket(), headers, url: "/" } as IncomingMessage;
+  expect(await access.http(request)).toMatchObject({ code: "PERMISSION_DENIED" });
+  expect(await access.http(request, "database")).toMatchObject({ database: "acme" });
 });

@@ -32,21 +32,21 @@ export function change(
 
 /** Loads a file through a staging database, in five entries. */
 export function load(
-    leader: TestLeader,
-    verb: "create" | "replace",
-    name: string,
-    file: Buffer,
-    digestOf = file,
-  ) {
-    change(leader, "create", "_s");
-    leader.script("CREATE TABLE part (data)", on("_s"));
-    for (const part of [file.subarray(0, 100), file.subarray(100)])
-      leader.run("INSERT INTO part VALUES (?)", [part], on("_s"));
-    const sha256 = createHash("sha256").update(digestOf).digest("hex");
-    const outcome = leader.execute(encodeCatalogChange({ verb, name, staging: "_s", sha256 }));
-    leader.commit();
-    return outcome;
-  }
+  leader: TestLeader,
+  verb: "create" | "replace",
+  name: string,
+  file: Buffer,
+  digestOf = file,
+) {
+  change(leader, "create", "_s");
+  leader.script("CREATE TABLE part (data)", on("_s"));
+  for (const part of [file.subarray(0, 100), file.subarray(100)])
+    leader.run("INSERT INTO part VALUES (?)", [part], on("_s"));
+  const sha256 = createHash("sha256").update(digestOf).digest("hex");
+  const outcome = leader.execute(encodeCatalogChange({ verb, name, staging: "_s", sha256 }));
+  leader.commit();
+  return outcome;
+}
 
 /** Creates a leader whose databases each have a table `t`. */
 export function leaderWith(...names: string[]): TestLeader {
@@ -122,4 +122,3 @@ export function recover(core: StateMachine, log: readonly Entry[], base = 0, siz
     next = core.recover(log.slice(next - 1, Math.min(next - 1 + size, appliedIndex)));
   }
 }
-

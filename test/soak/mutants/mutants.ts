@@ -1,7 +1,12 @@
 /** Lists all mutants. Each removes one of the program's guards, and the tests must detect it. */
 
+import { DATABASE_MUTANTS } from "./databases.ts";
 import type { Mutant } from "./mutation.ts";
 import { PROMISE_MUTANTS } from "./promises.ts";
 import { RAFT_MUTANTS } from "./raft.ts";
 
-export const MUTANTS: readonly Mutant[] = [...RAFT_MUTANTS, ...PROMISE_MUTANTS];
+export const MUTANTS: readonly Mutant[] = [
+  ...RAFT_MUTANTS,
+  ...PROMISE_MUTANTS,
+  ...DATABASE_MUTANTS,
+];

@@ -1,0 +1,154 @@
+/**
+ * Cuts the power at each step of the operations that change several files of a node. A child process does the work, so that only
+ * the syncs that it really makes count.
+ */
+
+import { spawnSync } from "node:child_process";
+import { copyFileSync, mkdirSync, readdirSync } from "node:fs";
+import { dirname, join, relative } from "node:path";
+import { serialize } from "node:v8";
+import Database from "better-sqlite3";
+import { expect, onTestFinished, test } from "vitest";
+import { SnapshotDirectory } from "../../src/engine/snapshot/snapshot-directory.ts";
+import { describe as manifestOf, packDatabases } from "../../src/engine/snapshot/snapshot-main.ts";
+import { freshPath, openCore, TestLeader } from "../engine/support/engine-harness.ts";
+import {
+  change,
+  contentsOf,
+  filesOf,
+  leaderWith,
+  load,
+  on,
+  recover,
+} from "../engine/support/named-harness.ts";
+import { seed } from "../support/cases.ts";
+import { PowerCut, type RewindOptions } from "../support/power-cut.ts";
+
+const OPTIONS = { tags: ["power-cut"], timeout: 600_000 };
+const CUTS: readonly RewindOptions[] = [{}, { keep: 0.5, names: "all", seed }];
+const STEPS_MAX = 30;
+
+const PRELUDE = `
+  import { readFileSync, writeSync } from "node:fs";
+  import { deserialize } from "node:v8";
+  const input = deserialize(readFileSync(0));
+  const engine = (name) => import("${new URL("../../dist/engine/", import.meta.url)}" + name);
+  const die = (output) => {
+    writeSync(1, JSON.stringify(output));
+    process.kill(process.pid, "SIGKILL");
+  };
+`;
+
+/** Applies entries with one open file. A reader keeps a snapshot of "a", so that closing that file does not sync it. */
+const APPLY = `
+  const { default: Database } = await import("better-sqlite3");
+  const { StateMachine } = await engine("state-machine/state-machine.js");
+  const core = new StateMachine({ path: input.path, openDatabases: 1 });
+  let reader;
+  let floor = 0;
+  for (const entry of input.entries) {
+    core.apply([entry]);
+    reader ??= new Database(input.read, { readonly: true }).exec("BEGIN; SELECT * FROM balsa_meta");
+    if (input.checkpoints.includes(entry.index) && core.checkpoint().complete) floor = core.state.floor;
+  }
+  die(floor);
+`;
+
+const INSTALL = `
+  const { SnapshotDirectory } = await engine("snapshot/snapshot-directory.js");
+  const { checkSnapshot } = await engine("snapshot/snapshot-main.js");
+  const directory = new SnapshotDirectory(input.dir);
+  checkSnapshot(directory.incoming, input.manifest, [], directory.incomingNamed);
+  await directory.keep(input.manifest);
+  directory.onStep = (step) => input.steps-- === 0 && die(step);
+  await directory[input.how](input.manifest);
+  die("the end");
+`;
+
+/** Runs a program until it calls `die`, and then cuts the power to `dir`. @returns the argument of `die` */
+function runAndCut<T>(dir: string, program: string, input: object, cut: RewindOptions): T {
+  const power = new PowerCut(dir, { realSync: false });
+  onTestFinished(() => power.dispose());
+  const { stdout, stderr, signal } = spawnSync(
+    process.execPath,
+    ["--input-type=module", "--eval", PRELUDE + program],
+    { input: serialize(input), env: { ...process.env, ...power.environment() }, encoding: "utf8" },
+  );
+  expect(signal, stderr).toBe("SIGKILL");
+  power.rewind(cut);
+  return JSON.parse(stdout);
+}
+
+test("evictions, loads and drops lose nothing if the power fails after any entry", OPTIONS, () => {
+  const leader = new TestLeader();
+  const write = (name: string) => {
+    leader.script("CREATE TABLE IF NOT EXISTS t (n); INSERT INTO t VALUES (random())", on(name));
+    leader.commit();
+  };
+  for (const name of ["a", "b"]) {
+    change(leader, "create", name);
+    write(name);
+  }
+  const fileOfA = relative(dirname(leader.path), filesOf(leader.path).get("a") as string);
+  write("a");
+  load(leader, "replace", "b", new Database(":memory:").exec("CREATE TABLE old (n)").serialize());
+  write("b");
+  change(leader, "drop", "a");
+  write("b");
+  const { log } = leader;
+  const expected = contentsOf(leader.path);
+  for (let count = 1; count <= log.length; count += 1) {
+    for (const [at, cut] of CUTS.entries()) {
+      const path = freshPath();
+      const dir = dirname(path);
+      // A checkpoint follows either every entry, or only some of them.
+      const checkpoints = at === 0 ? log.map(({ index }) => index) : [4, 8];
+      const input = { path, read: join(dir, fileOfA), entries: log.slice(0, count), checkpoints };
+      const floor = runAndCut<number>(dir, APPLY, input, cut);
+      if (at === 0) expect(floor).toBe(count);
+      const core = openCore({ path });
+      expect(core.state.appliedIndex).toBeGreaterThanOrEqual(floor);
+      recover(core, log, floor);
+      expect(core.apply(log.slice(core.state.appliedIndex)).mismatch).toBeNull();
+      expect(contentsOf(path), `cut ${at} after entry ${count}`).toEqual(expected);
+    }
+  }
+});
+
+test.for(["install", "exchange"])(
+  "a power cut at any step of a pack's %s leaves all old or all new databases",
+  OPTIONS,
+  async (how) => {
+    // The old and the new "a" have the same id, as they do on a node that is behind.
+    const leader = leaderWith("main", "a", "dropped");
+    const { log } = leader;
+    const [old, oldEntries] = [contentsOf(leader.path), [...log]];
+    change(leader, "drop", "dropped");
+    change(leader, "create", "b");
+    for (const name of ["main", "a"]) leader.run("INSERT INTO t VALUES (1)", [], on(name));
+    leader.commit();
+    const pack = freshPath();
+    const manifest = manifestOf(await packDatabases(leader.path, pack), pack, `${pack}.hashes`);
+    const seen = new Set<string>();
+    for (let steps = 0; steps < STEPS_MAX && !seen.has("the end"); steps += 1) {
+      // Both operations share all but their first steps, so each takes one kind of cut.
+      const cut = CUTS[(steps + Number(how === "install")) % CUTS.length] as RewindOptions;
+      const path = freshPath();
+      const dir = dirname(path);
+      const core = openCore({ path });
+      core.apply(oldEntries);
+      core.close();
+      const directory = new SnapshotDirectory(dir);
+      mkdirSync(directory.path);
+      copyFileSync(pack, directory.incoming);
+      const step = runAndCut<string>(dir, INSTALL, { dir, manifest, how, steps }, cut);
+      seen.add(step);
+      // Before an installation, the log has been reset to follow the pack.
+      await directory.recover(how === "install" ? manifest : { index: 0, term: 0 }, () => true);
+      const isOld = step === "choose" || (step === "sync the choice" && cut.names !== "all");
+      expect(contentsOf(path), `before "${step}"`).toEqual(isOld ? old : contentsOf(leader.path));
+      expect(readdirSync(directory.path)).toEqual([]);
+    }
+    expect([...seen]).toEqual(expect.arrayContaining(["rename the named databases", "the end"]));
+  },
+);

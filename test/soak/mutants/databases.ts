@@ -1,0 +1,206 @@
+/** Mutants that break the rules in docs/decisions/named-databases.md. "databases" is their part in docs/SPEC.md. */
+
+import type { Mutant } from "./mutation.ts";
+
+export const DATABASE_MUTANTS: readonly Mutant[] = [
+  // 1. A write depends on one file and changes only that file.
+  {
+    guards: ["P39"],
+    effect: "a write to a named database goes to main",
+    function: "StateMachine.#databaseOf",
+    change: { begin: "writeOptions = undefined;" },
+    killedBy: ["engine/named-databases: has its own tables and rows"],
+  },
+  {
+    guards: ["P39"],
+    effect: "a read of a named database goes to main",
+    function: "DatabaseReaders.start",
+    change: { call: "isMain", becomes: "true" },
+    killedBy: ["engine/named-databases: has its own tables and rows"],
+  },
+  {
+    guards: ["P39"],
+    effect: "a named database does not store its sessions with its data",
+    function: "ReplicatedDatabase.commit",
+    change: { begin: "if (this.id !== undefined) this.connection.sessions.flush = () => {};" },
+    killedBy: ["engine/named-database-crashes: a retry finds its result"],
+  },
+
+  // 2. main.db commits last.
+  {
+    guards: ["databases"],
+    effect: "main.db commits before the named databases",
+    function: "StateMachine.#commit",
+    change: { begin: "this.#main.commit(last);" },
+    killedBy: ["engine/named-database-crashes: a writer that dies"],
+  },
+  {
+    guards: ["databases"],
+    effect: "a file that is ahead applies its entries again",
+    function: "StateMachine.#applyEntry",
+    change: {
+      begin:
+        "const own = decodeCommand(entry.payload); const file = this.#named.byId(own.database ?? 0); if (file) return file.apply(entry, own, own.action);",
+    },
+    killedBy: ["engine/named-database-crashes: a writer that dies"],
+  },
+
+  // 3. The floor.
+  {
+    guards: ["databases"],
+    effect: "the floor ignores the files that are not synced",
+    function: "NamedDatabases.floor",
+    change: { begin: "return Number.POSITIVE_INFINITY;" },
+    killedBy: ["engine/named-database-crashes: a recovery is completed"],
+  },
+  {
+    guards: ["databases"],
+    effect: "a file counts as synced although its WAL is not",
+    function: "NamedDatabases.#syncWal",
+    change: { begin: "return true;" },
+    killedBy: ["engine/named-database-crashes: is synced before the floor passes it"],
+  },
+  {
+    guards: ["databases"],
+    effect: "an idle database holds the floor back",
+    function: "NamedDatabases.sync",
+    change: { begin: "return false;" },
+    killedBy: ["engine/named-databases: an idle database"],
+  },
+
+  // 4. A node completes its files before it starts.
+  {
+    guards: ["databases"],
+    effect: "a file that has lost commits is not recovered",
+    function: "NamedDatabases.findBehind",
+    change: { begin: "return [];" },
+    killedBy: ["engine/named-database-crashes: a recovery is completed"],
+  },
+  {
+    guards: ["databases"],
+    effect: "a file that has lost synced entries is written",
+    function: "named-databases.ts requireIndex",
+    change: { begin: "return;" },
+    killedBy: ["engine/named-databases: is neither written"],
+  },
+  {
+    guards: ["databases"],
+    effect: "a file that has lost entries is read",
+    function: "DatabaseReaders.#use",
+    change: { call: "readAppliedIndex", becomes: "Number.POSITIVE_INFINITY" },
+    killedBy: ["engine/named-databases: is neither written"],
+  },
+
+  // 5. Ids are random, and a file is synced before the catalog lists it.
+  {
+    guards: ["databases"],
+    effect: "a new database gets the id of a dropped one",
+    function: "NamedDatabases.plan",
+    change: { call: "readUIntLE", becomes: "0" },
+    killedBy: ["engine/named-database-crashes: the id of a dropped one"],
+  },
+  {
+    guards: ["databases"],
+    effect: "a new database inherits the file of an entry that never committed",
+    function: "NamedDatabases.#createFile",
+    change: { call: "removeDatabaseFiles" },
+    killedBy: ["engine/named-database-crashes: never committed"],
+  },
+  {
+    guards: ["databases"],
+    effect: "the catalog lists a file that is not on disk",
+    function: "NamedDatabases.#createFile",
+    change: { call: "syncPathNow" },
+    killedBy: ["engine/named-database-crashes: as soon as the catalog lists it"],
+  },
+  {
+    guards: ["databases"],
+    effect: "a file is deleted before its drop is on disk",
+    function: "StateMachine.checkpoint",
+    change: { begin: "this.#named.removeUnlisted();" },
+    killedBy: ["engine/named-databases: deleted only after a complete checkpoint"],
+  },
+
+  // 6. An earlier release stops instead of misreading.
+  {
+    guards: ["databases"],
+    effect: "an earlier release would apply a named database's entry to main",
+    function: "ReplicatedDatabase.#encode",
+    change: { call: "assign", becomes: "Object.assign(command, { database: id })" },
+    killedBy: ["engine/named-databases: entries keep the format"],
+  },
+  {
+    guards: ["databases"],
+    effect: "an earlier release would open a main.db with a catalog",
+    function: "Catalog.add",
+    change: { begin: "this.#statements.set(REQUIRE_CATALOG, this.#prepare('SELECT 1'));" },
+    killedBy: ["engine/named-database-crashes: a format that earlier releases refuse"],
+  },
+
+  // Packs and loads.
+  {
+    guards: ["databases"],
+    effect: "a restore starts from a pack that has later entries",
+    function: "indexOfCopy",
+    change: { begin: "return index;" },
+    killedBy: ["archive/named-databases"],
+  },
+  {
+    guards: ["databases"],
+    effect: "the receiver of a pack does not record its last entry",
+    function: "checkSnapshot",
+    change: { call: "markOrigin" },
+    killedBy: ["engine/named-database-crashes: balsa recover refuses"],
+  },
+  {
+    guards: ["P42"],
+    effect: "a loaded file keeps the sessions of the original",
+    function: "load-database.ts adopt",
+    change: { call: "dropOwnTables" },
+    killedBy: ["engine/named-database-crashes: a restored database"],
+  },
+
+  // Tokens for one database.
+  {
+    guards: ["P41"],
+    effect: "the writer does not check a token's database",
+    function: "StateMachine.#denial",
+    change: { call: "outsideDatabase", becomes: "null" },
+    killedBy: ["engine/database-tokens: only in its own database"],
+  },
+  {
+    guards: ["P41"],
+    effect: "a reader does not check a token's database",
+    function: "DatabaseReaders.start",
+    change: { begin: "token = undefined;" },
+    killedBy: ["engine/database-tokens: does not reach a new database"],
+  },
+  {
+    guards: ["P41"],
+    effect: "a token outlives its database",
+    function: "NamedDatabases.change",
+    change: { call: "removeAll" },
+    killedBy: ["engine/database-tokens: does not reach a new database"],
+  },
+  {
+    guards: ["P41"],
+    effect: "a node admits a token's request for any database",
+    function: "Access.databaseDenial",
+    change: { begin: "return null;" },
+    killedBy: ["rpc/access: is denied every other database"],
+  },
+  {
+    guards: ["P41"],
+    effect: "a token for one database can call every method of its role",
+    function: "Access.#enter",
+    change: { call: "has", becomes: "true" },
+    killedBy: ["rpc/access: although its role would allow"],
+  },
+  {
+    guards: ["P41"],
+    effect: "every HTTP handler admits a token for one database",
+    function: "Access.http",
+    change: { begin: "scope = 'database';" },
+    killedBy: ["rpc/access: is admitted over HTTP only"],
+  },
+];
