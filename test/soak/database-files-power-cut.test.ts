@@ -72,7 +72,12 @@ function runAndCut<T>(dir: string, program: string, input: object, cut: RewindOp
   const { stdout, stderr, signal } = spawnSync(
     process.execPath,
     ["--input-type=module", "--eval", PRELUDE + program],
-    { input: serialize(input), env: { ...process.env, ...power.environment() }, encoding: "utf8" },
+    {
+      input: serialize(input),
+      env: { ...process.env, ...power.environment() },
+      encoding: "utf8",
+      timeout: 120_000,
+    },
   );
   expect(signal, stderr).toBe("SIGKILL");
   power.rewind(cut);

@@ -24,6 +24,7 @@ import { messageOf } from "../../std/error-message.ts";
 import { IdTable } from "../../std/id-table.ts";
 import { clearTimeout, nextTick, performance, setImmediate, setTimeout } from "../../std/timers.ts";
 import type { ChannelTls } from "../../tls/credentials.ts";
+import { isCatalogChange } from "../../wire/catalog-codec.ts";
 import type { Method } from "../../wire/codec.ts";
 import type { Request, StatusResponse } from "../../wire/generated/messages.ts";
 import { CLUSTER_METHODS, SQL_METHODS } from "../../wire/generated/methods.ts";
@@ -362,7 +363,7 @@ export class Connection {
     let bytes = 0;
     for (let item = outbox.first(); item !== undefined; item = outbox.first()) {
       const body = typeof item.body === "function" ? item.body(now) : item.body;
-      if (!this.#knowsDatabases && "isSent" in item && !isMain(databaseOf(body))) {
+      if (!this.#knowsDatabases && "isSent" in item && needsDatabases(body)) {
         outbox.shift();
         nextTick(() => this.#refuseDatabase(item));
         continue;
@@ -527,4 +528,9 @@ function toBalsaError(address: string, error: ServiceError | null): BalsaError {
     /protocol error|HTTP\/?1|http status|content-type/i.test(details);
   if (!isOther) return atAddress("UNAVAILABLE", details);
   return atAddress("PROTOCOL", `something other than a Balsa node is listening there (${details})`);
+}
+
+/** Whether a request uses, creates or drops a named database. */
+function needsDatabases(body: RequestBody): boolean {
+  return !isMain(databaseOf(body)) || (body.kind === "execute" && isCatalogChange(body.batch));
 }

@@ -44,7 +44,7 @@ async function expectNoNamedDatabases(endpoints: readonly string[]): Promise<voi
       read: () => acme.prepare("SELECT * FROM event").all(),
     };
     for (const [kind, request] of Object.entries(requests)) {
-      await expect.soft(request(), `${kind} through ${endpoint}`).rejects.toMatchObject({
+      await expect(request(), `${kind} through ${endpoint}`).rejects.toMatchObject({
         message: expect.stringMatching(/upgrade|no database/i),
       });
     }
@@ -98,6 +98,17 @@ test("no writes are lost or fail during a rolling upgrade from the previous rele
   const upgraded = await balsa("upgrade", "--majority", "--endpoints", endpoints.join());
   expect(upgraded.code, upgraded.err).toBe(0);
   expect(upgraded.out).toContain(`engine version ${ownEngineVersion()} (`);
+  await awaitWrites();
+  // The last old node stops serving at this database's first entry, and applies it after its own upgrade.
+  const upgradedOnes = endpoints.filter((endpoint) => endpoint !== leader.endpoint);
+  const admin = connect({ endpoints: upgradedOnes, discover: false, deadlineMs: WAIT_MS });
+  onTestFinished(() => admin.close({ deadlineMs: 0 }));
+  await admin.databases.create("acme");
+  await admin.database("acme").exec("CREATE TABLE event (writer, n, noise)");
+  await admin.database("acme").prepare(INSERT).run(-1, 0);
+  await cluster.until("the old node did not ask for an upgrade", WAIT_MS, async () => {
+    return /newer version of Balsa/.test(leader.logTail(100)) || null;
+  });
   await awaitWrites();
   await replace(leader);
 
