@@ -14,7 +14,16 @@ import { removeDirectory } from "../../src/std/files.ts";
 import { TestCluster } from "../../src/testing/cluster.ts";
 import { decodeNodeAction } from "../../src/wire/log-codec.ts";
 import { encodeMessage, messageType } from "../wire/schema.ts";
-import { DATA, ENTRY_KINDS, ROWS, replayedEntries, rowsOf, TARBALL } from "./stored-data.ts";
+import {
+  DATA,
+  ENTRY_KINDS,
+  NAMED,
+  NAMED_ROWS,
+  ROWS,
+  replayedEntries,
+  rowsOf,
+  TARBALL,
+} from "./stored-data.ts";
 
 const WAIT_MS = 120_000;
 
@@ -58,6 +67,15 @@ async function writeRows(cluster: TestCluster, db: Database): Promise<void> {
     PRAGMA foreign_keys = ON`);
   await cluster.admin.set("foreign_keys", "off");
   await db.exec("INSERT INTO city (name, country) VALUES ('Vigo', 'ES')");
+}
+
+/** Creates, forks and drops named databases, and leaves the one called NAMED. */
+async function writeNamed(db: Database): Promise<void> {
+  await db.databases.create("template");
+  await db.database("template").exec("CREATE TABLE value (v); INSERT INTO value VALUES (random())");
+  await db.databases.create(NAMED, { from: "template" });
+  await db.databases.drop("template");
+  await db.database(NAMED).exec("INSERT INTO value VALUES ('forked')");
 }
 
 /** Asks for the outcome of a transaction that was never committed, as a client does after losing the response. */
@@ -133,8 +151,10 @@ try {
   await cluster.remove(3);
   await cluster.remove(2);
   await checkContent(cluster);
+  await writeNamed(db);
   await db.archived((await db.prepare("INSERT INTO value VALUES ('last')").run()).index);
   const rows = await rowsOf((sql) => db.prepare(sql).all());
+  const namedRows = await rowsOf((sql) => db.database(NAMED).prepare(sql).all());
   await cluster.stopNodes();
 
   renameSync(cluster.node(1).dir, join(dir, "node"));
@@ -152,6 +172,7 @@ try {
   ];
   execFileSync("tar", [...flags, "-C", dir, "node", "archive"]);
   writeFileSync(join(target, ROWS), `${JSON.stringify(rows, null, 2)}\n`);
+  writeFileSync(join(target, NAMED_ROWS), `${JSON.stringify(namedRows, null, 2)}\n`);
   console.log(`wrote ${target}`);
 } finally {
   await cluster.stop();

@@ -11,6 +11,9 @@ import { messageType } from "../wire/schema.ts";
 export const DATA = new URL("data", import.meta.url).pathname;
 export const TARBALL = "node-and-archive.tar.gz";
 export const ROWS = "rows.json";
+/** A named database and the file with its rows. Release 0.1.0 has neither. */
+export const NAMED = "acme";
+export const NAMED_ROWS = "named-rows.json";
 
 /** Every kind of entry in the schema, where each action of a command counts as a kind. */
 export const ENTRY_KINDS: readonly string[] = [

@@ -1,6 +1,6 @@
 /** This build opens the data directory and restores the archive of every release, with the same rows. */
 
-import { mkdtempSync, readdirSync, readFileSync } from "node:fs";
+import { existsSync, mkdtempSync, readdirSync, readFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import Sqlite from "better-sqlite3";
@@ -15,6 +15,8 @@ import {
   baseCopies,
   DATA,
   ENTRY_KINDS,
+  NAMED,
+  NAMED_ROWS,
   ROWS,
   replayedEntries,
   rowsOf,
@@ -57,6 +59,11 @@ describe.for(VERSIONS)("the data of release %s", (version) => {
       out: expect.stringContaining(`engine version ${ownEngineVersion()} (`),
     });
     expect(await rowsOf((sql) => db.prepare(sql).all())).toEqual(rows);
+    const named = join(DATA, version, NAMED_ROWS);
+    if (existsSync(named)) {
+      const found = await rowsOf((sql) => db.database(NAMED).prepare(sql).all());
+      expect(found).toEqual(JSON.parse(readFileSync(named, "utf8")));
+    }
     // The release turned foreign keys off, and that setting must still apply.
     await db.exec("INSERT INTO city (name, country) VALUES ('Nice', 'FR')");
   });
