@@ -1,4 +1,4 @@
-/** Mutants that break the rules in docs/decisions/named-databases.md. "databases" is their part in docs/SPEC.md. */
+/** Mutants that break the rules in docs/decisions/named-databases.md. */
 
 import type { Mutant } from "./mutation.ts";
 
@@ -28,40 +28,40 @@ export const DATABASE_MUTANTS: readonly Mutant[] = [
 
   // 2. main.db commits last.
   {
-    guards: ["databases"],
+    guards: ["P1"],
     effect: "main.db commits before the named databases",
     function: "StateMachine.#commit",
     change: { begin: "this.#main.commit(last);" },
     killedBy: ["engine/named-database-crashes: a writer that dies"],
   },
   {
-    guards: ["databases"],
+    guards: ["P2"],
     effect: "a file that is ahead applies its entries again",
     function: "StateMachine.#applyEntry",
     change: {
-      begin:
-        "const own = decodeCommand(entry.payload); const file = this.#named.byId(own.database ?? 0); if (file) return file.apply(entry, own, own.action);",
+      begin: `const own = decodeCommand(entry.payload), file = this.#named.byId(own.database ?? 0);
+        if (file) return file.apply(entry, own, own.action);`,
     },
     killedBy: ["engine/named-database-crashes: a writer that dies"],
   },
 
   // 3. The floor.
   {
-    guards: ["databases"],
+    guards: ["P1"],
     effect: "the floor ignores the files that are not synced",
     function: "NamedDatabases.floor",
     change: { begin: "return Number.POSITIVE_INFINITY;" },
     killedBy: ["engine/named-database-crashes: a recovery is completed"],
   },
   {
-    guards: ["databases"],
+    guards: ["P1"],
     effect: "a file counts as synced although its WAL is not",
     function: "NamedDatabases.#syncWal",
     change: { begin: "return true;" },
     killedBy: ["engine/named-database-crashes: is synced before the floor passes it"],
   },
   {
-    guards: ["databases"],
+    guards: ["P1"],
     effect: "an idle database holds the floor back",
     function: "NamedDatabases.sync",
     change: { begin: "return false;" },
@@ -70,21 +70,21 @@ export const DATABASE_MUTANTS: readonly Mutant[] = [
 
   // 4. A node completes its files before it starts.
   {
-    guards: ["databases"],
+    guards: ["P1"],
     effect: "a file that has lost commits is not recovered",
     function: "NamedDatabases.findBehind",
     change: { begin: "return [];" },
     killedBy: ["engine/named-database-crashes: a recovery is completed"],
   },
   {
-    guards: ["databases"],
+    guards: ["P1"],
     effect: "a file that has lost synced entries is written",
     function: "named-databases.ts requireIndex",
     change: { begin: "return;" },
     killedBy: ["engine/named-databases: is neither written"],
   },
   {
-    guards: ["databases"],
+    guards: ["P1"],
     effect: "a file that has lost entries is read",
     function: "DatabaseReaders.#use",
     change: { call: "readAppliedIndex", becomes: "Number.POSITIVE_INFINITY" },
@@ -93,28 +93,28 @@ export const DATABASE_MUTANTS: readonly Mutant[] = [
 
   // 5. Ids are random, and a file is synced before the catalog lists it.
   {
-    guards: ["databases"],
+    guards: ["P39"],
     effect: "a new database gets the id of a dropped one",
     function: "NamedDatabases.plan",
     change: { call: "readUIntLE", becomes: "0" },
     killedBy: ["engine/named-database-crashes: the id of a dropped one"],
   },
   {
-    guards: ["databases"],
+    guards: ["P39"],
     effect: "a new database inherits the file of an entry that never committed",
     function: "NamedDatabases.#createFile",
     change: { call: "removeDatabaseFiles" },
     killedBy: ["engine/named-database-crashes: never committed"],
   },
   {
-    guards: ["databases"],
+    guards: ["P1"],
     effect: "the catalog lists a file that is not on disk",
     function: "NamedDatabases.#createFile",
     change: { call: "syncPathNow" },
     killedBy: ["engine/named-database-crashes: as soon as the catalog lists it"],
   },
   {
-    guards: ["databases"],
+    guards: ["P1"],
     effect: "a file is deleted before its drop is on disk",
     function: "StateMachine.checkpoint",
     change: { begin: "this.#named.removeUnlisted();" },
@@ -123,14 +123,14 @@ export const DATABASE_MUTANTS: readonly Mutant[] = [
 
   // 6. An earlier release stops instead of misreading.
   {
-    guards: ["databases"],
+    guards: ["P39"],
     effect: "an earlier release would apply a named database's entry to main",
     function: "ReplicatedDatabase.#encode",
     change: { call: "assign", becomes: "Object.assign(command, { database: id })" },
     killedBy: ["engine/named-databases: entries keep the format"],
   },
   {
-    guards: ["databases"],
+    guards: ["P39"],
     effect: "an earlier release would open a main.db with a catalog",
     function: "Catalog.add",
     change: { begin: "this.#statements.set(REQUIRE_CATALOG, this.#prepare('SELECT 1'));" },
@@ -139,14 +139,14 @@ export const DATABASE_MUTANTS: readonly Mutant[] = [
 
   // Packs and loads.
   {
-    guards: ["databases"],
+    guards: ["P42"],
     effect: "a restore starts from a pack that has later entries",
     function: "indexOfCopy",
     change: { begin: "return index;" },
     killedBy: ["archive/named-databases"],
   },
   {
-    guards: ["databases"],
+    guards: ["P42"],
     effect: "the receiver of a pack does not record its last entry",
     function: "checkSnapshot",
     change: { call: "markOrigin" },
