@@ -37,7 +37,7 @@ test("the README's commands build the package and run the demo in a fresh copy o
   rmSync(join(copy, sqlite), { recursive: true });
   cpSync(join(ROOT, sqlite), join(copy, sqlite), { recursive: true });
 
-  expect(await run(pack)).toBe("balsa-0.1.0.tgz\n");
+  expect(await run(pack)).toBe("balsa-0.2.0.tgz\n");
   expect(existsSync(join(copy, "dist/cli/main.js"))).toBe(true);
   const output = await run(demo);
   expect(output).toContain("135,233");
