@@ -8,6 +8,7 @@ import {
   readContents,
 } from "../../client/admin/compare-nodes.ts";
 import type { NodeContent } from "../../client/admin/content-digest.ts";
+import { SCHEMA_NAME } from "../../engine/content/content-digest.ts";
 import { type ConnectionOptions, connectionOptions, securityOf } from "../connection-options.ts";
 import { CliError, EXIT, type ExitCode, type Finish, type Output } from "../result.ts";
 import { withInterrupt } from "../shutdown.ts";
@@ -65,7 +66,9 @@ function report(
     }
     const ids = contents.map(({ node }) => node).join(", ");
     const checked = deep && damaged.length === 0 ? ", and undamaged" : "";
-    const what = `${tables.length - 1} tables at log index ${index}`;
+    const databases = tables.filter(({ name }) => name.endsWith(SCHEMA_NAME)).length;
+    const where = databases > 1 ? `in ${databases} databases, from` : "at";
+    const what = `${tables.length - databases} tables ${where} log index ${index}`;
     if (isSame) output.out(`nodes ${ids} are the same${checked}: ${what}\n`);
   }
   if (contents.length < 2) {

@@ -38,8 +38,37 @@ const HOLD_MS_MAX = 2_000;
 /** Maximum attempts to take all snapshots at the same log index. An election or membership change can make an attempt fail. */
 const ATTEMPTS_MAX = 3;
 
-/** Reads the digests of all members at the same log index. @throws BalsaError naming the node that could not be read */
+/**
+ * Reads the digests of all members: those of main first, and then those of the named databases, a few in each round.
+ *
+ * @returns the tables of all rounds, with the log index of the first
+ * @throws BalsaError naming the node that could not be read
+ */
 export async function readContents(options: ReadContentsOptions): Promise<NodeContent[]> {
+  let contents = await readRound(options, undefined);
+  for (let from = nextRound(contents); from !== undefined; from = nextRound(contents)) {
+    const round = await readRound(options, from);
+    contents = contents.map(({ node, index, tables, damage }) => {
+      const more = round.find((content) => content.node === node);
+      if (more === undefined) throw new Error(`node ${node} is no longer a member; try again`);
+      const all = { tables: [...tables, ...more.tables], damage: [...damage, ...more.damage] };
+      return { node, index, ...all, next: more.next };
+    });
+  }
+  return contents;
+}
+
+/** Nodes name different rounds only if their catalogs differ. The lowest skips no database. */
+function nextRound(contents: readonly NodeContent[]): number | undefined {
+  const rounds = contents.flatMap(({ next }) => next ?? []);
+  return rounds.length === 0 ? undefined : Math.min(...rounds);
+}
+
+/** Reads one round on all members at the same log index. */
+async function readRound(
+  options: ReadContentsOptions,
+  from: number | undefined,
+): Promise<NodeContent[]> {
   const { endpoints, signal, deep = false, silenceMs, onProgress, tls, token } = options;
   const security = { tls, token };
   const leader = { endpoints, ...security, deadlineMs: silenceMs };
@@ -51,7 +80,8 @@ export async function readContents(options: ReadContentsOptions): Promise<NodeCo
       const answers = ofOneCluster((await admin.status()).nodes, endpoints);
       const nodes = members.map((member) => {
         return new NamedDigest(
-          () => new ContentDigest({ ...routeTo(answers, member), ...security, deep, silenceMs }),
+          () =>
+            new ContentDigest({ ...routeTo(answers, member), ...security, deep, from, silenceMs }),
           member.id,
         );
       });
@@ -150,7 +180,7 @@ async function reportProgress(
   let done = 0;
   for (const { digest, id: node } of nodes) {
     digest.onProgress = (table, rows) => {
-      onProgress({ node, table, rows, done, total: tables * nodes.length });
+      onProgress({ node, table, rows, done, total: Math.max(done, tables * nodes.length) });
     };
     digest.onTable = (table, rows) => {
       done += 1;
@@ -170,10 +200,11 @@ export interface ComparedTable {
 
 /** Reports for each table whether all nodes have the same rows. */
 export function compareContents(contents: readonly NodeContent[]): ComparedTable[] {
-  const names = [...new Set(contents.flatMap(({ tables }) => tables.map(({ name }) => name)))];
+  const byName = contents.map(({ tables }) => new Map(tables.map((table) => [table.name, table])));
+  const names = [...new Set(byName.flatMap((tables) => [...tables.keys()]))];
   return names.map((name) => {
-    const nodes = contents.map(({ node: id, tables }) => {
-      const found = tables.find((table) => table.name === name);
+    const nodes = contents.map(({ node: id }, at) => {
+      const found = byName[at]?.get(name);
       return { id, name, rows: found?.rows ?? 0, hash: found?.hash ?? null };
     });
     const counts = new Map<string | null, number>();

@@ -4,6 +4,7 @@ import type { Client, ClientDuplexStream } from "@grpc/grpc-js";
 import { BalsaError } from "../../model/errors.ts";
 import { withResolvers } from "../../std/with-resolvers.ts";
 import { DigestRequestCodec, DigestResponseCodec } from "../../wire/generated/codecs.ts";
+import type { DigestResponse } from "../../wire/generated/messages.ts";
 import { CLUSTER_METHODS } from "../../wire/generated/methods.ts";
 import { metadataFor, same } from "../../wire/status.ts";
 import { openChannel } from "../connection/channel.ts";
@@ -14,11 +15,14 @@ import type { NodeRoute } from "./survey.ts";
 export interface ContentDigestOptions extends SecurityOptions, NodeRoute {
   /** Also run SQLite's integrity check. */
   readonly deep: boolean;
+  /** The `next` of the previous round, which selects the following named databases. The first round reads main. */
+  readonly from: number | undefined;
   /** Maximum time between messages, in milliseconds. A node reports its progress every second. */
   readonly silenceMs: number;
 }
 
 export interface TableDigest {
+  /** The tables of a named database are called `database/table`. */
   readonly name: string;
   readonly rows: number;
   /** The hex SHA-256 of the table's rows in order, or the reason why the table cannot be read. */
@@ -32,6 +36,8 @@ export interface NodeContent {
   readonly tables: readonly TableDigest[];
   /** Problems found by SQLite's integrity check, if it was requested. */
   readonly damage: readonly string[];
+  /** Set if further named databases remain. */
+  readonly next?: number | undefined;
 }
 
 /**
@@ -56,7 +62,7 @@ export class ContentDigest {
 
   constructor(options: ContentDigestOptions) {
     this.#options = options;
-    const { endpoint, deep } = options;
+    const { endpoint, deep, from } = options;
     this.#client = openChannel(endpoint, openCredentials(options));
     this.#call = this.#client.makeBidiStreamRequest(
       CLUSTER_METHODS.digest.path,
@@ -78,7 +84,7 @@ export class ContentDigest {
         : this.#silence.explain(error);
       for (const { reject } of [ready, opened, content]) reject(known);
     });
-    this.#call.write(DigestRequestCodec.encode({ deep, open: false }));
+    this.#call.write(DigestRequestCodec.encode({ deep, from, open: false }));
   }
 
   /** Takes the snapshot, which contains all previously acknowledged writes. */
@@ -99,7 +105,7 @@ export class ContentDigest {
     const tables: TableDigest[] = [];
     const damage: string[] = [];
     let [node, at] = [0, 0];
-    let isDone = false;
+    let done: DigestResponse | null = null;
     try {
       for await (const message of this.#call) {
         this.#silence.restart();
@@ -112,7 +118,7 @@ export class ContentDigest {
           tables.push({ name, rows, hash });
           this.onTable(name, rows);
         } else if (kind === "damage") damage.push(response.damage);
-        else if (kind === "done") isDone = true;
+        else if (kind === "done") done = response;
         else if (kind === "opened") {
           at = response.index;
           opened(at);
@@ -122,7 +128,7 @@ export class ContentDigest {
       this.#silence.stop();
       this.#client.close();
     }
-    if (!isDone) throw new BalsaError("PROTOCOL", "the response is incomplete");
-    return { node, index: at, tables, damage };
+    if (done === null) throw new BalsaError("PROTOCOL", "the response is incomplete");
+    return { node, index: at, tables, damage, next: done.next };
   }
 }

@@ -5,7 +5,7 @@
 
 import Database from "better-sqlite3";
 import type { Extension } from "../../model/extension.ts";
-import type { SnapshotDigests } from "../../ports/snapshot.ts";
+import type { ContentDigests, SnapshotDigests } from "../../ports/snapshot.ts";
 import type { EntryId } from "../../raft/entry.ts";
 import { isSqliteError } from "../engine-fault.ts";
 import { loadExtensions } from "../extension/extension-files.ts";
@@ -19,9 +19,11 @@ import {
   type TableContent,
   unreadable,
 } from "./content-digest.ts";
+import { findDamage } from "./find-damage.ts";
 
 const ROUND_DATABASES = 64;
 const BUSY_TIMEOUT_MS = 1_000;
+const LOST = "the file is missing, outdated or not a database";
 
 export interface ContentEvents extends Pick<ReadTablesOptions, "progress"> {
   /** Called after each table. The tables of a named database are reported as `database/table`. */
@@ -29,7 +31,7 @@ export interface ContentEvents extends Pick<ReadTablesOptions, "progress"> {
 }
 
 export class ContentSnapshot {
-  readonly main: Database.Database;
+  readonly #main: Database.Database;
   readonly #path: string;
   readonly #extensions: readonly Extension[];
   readonly #from: number | undefined;
@@ -43,21 +45,22 @@ export class ContentSnapshot {
     this.#path = path;
     this.#extensions = extensions;
     this.#from = from;
-    this.main = this.#connect(path);
+    this.#main = this.#connect(path);
   }
 
   /** Takes the snapshot. @throws Error if a file is ahead of main.db, so that its content cannot be compared */
   open(): EntryId {
-    const at = begin(this.main);
+    const at = begin(this.#main);
     this.#index = at.index;
-    this.#catalog = new Catalog(this.main).all().sort((one, other) => one.id - other.id);
-    for (const row of this.#later().slice(0, this.#from === undefined ? 0 : ROUND_DATABASES)) {
+    this.#catalog = new Catalog(this.#main).all().sort((one, other) => one.id - other.id);
+    for (const row of this.#remaining().slice(0, this.#from === undefined ? 0 : ROUND_DATABASES)) {
       this.#named.push({ name: row.name, database: this.#openNamed(row) });
     }
     return at;
   }
 
-  #later(): CatalogRow[] {
+  /** Returns the named databases of this round and of all later ones. */
+  #remaining(): CatalogRow[] {
     return this.#catalog.filter(({ id }) => id >= (this.#from ?? 0));
   }
 
@@ -84,38 +87,43 @@ export class ContentSnapshot {
   }
 
   read(events: ContentEvents = {}): SnapshotDigests {
-    const next = this.#later()[this.#named.length]?.id;
-    const facts = { index: this.#index, ...(next !== undefined && { next }) };
-    if (this.#from === undefined) {
-      const { content, all } = digestsOf(readAll(this.main, "", events));
-      return {
-        content,
-        all: combineDigests(
-          all,
-          this.#catalog.map(({ name, id }) => [name, `${id}`]),
-        ),
-        ...facts,
-      };
-    }
+    const next = this.#remaining()[this.#named.length]?.id;
+    const digests = this.#from === undefined ? this.#readMain(events) : this.#readNamed(events);
+    return { ...digests, index: this.#index, ...(next !== undefined && { next }) };
+  }
+
+  #readMain(events: ContentEvents): ContentDigests {
+    const { content, all } = digestsOf(readAll(this.#main, "", events));
+    const ids = this.#catalog.map(({ name, id }) => [name, `${id}`] as const);
+    return { content, all: combineDigests(all, ids) };
+  }
+
+  #readNamed(events: ContentEvents): ContentDigests {
     const found = this.#named.map(({ name, database }) => {
-      const lost = { content: null, all: "unreadable" };
-      return {
-        name,
-        ...(database === null ? lost : digestsOf(readAll(database, `${name}/`, events))),
-      };
+      if (database !== null) return { name, ...digestsOf(readAll(database, `${name}/`, events)) };
+      events.table?.({ name: `${name}/${SCHEMA_NAME}`, rows: 0, hash: `unreadable: ${LOST}` });
+      return { name, content: null, all: "unreadable" };
     });
-    const combine = (kind: "content" | "all") =>
-      combineDigests(
-        "",
-        found.map((one) => [one.name, one[kind] ?? ""]),
-      );
-    const isWhole = found.every(({ content }) => content !== null);
-    return { content: isWhole ? combine("content") : null, all: combine("all"), ...facts };
+    const combine = (kind: keyof ContentDigests) => {
+      const digests = found.map((one) => [one.name, one[kind] ?? ""] as const);
+      return combineDigests("", digests);
+    };
+    const isReadable = found.every(({ content }) => content !== null);
+    return { content: isReadable ? combine("content") : null, all: combine("all") };
+  }
+
+  /** Runs SQLite's integrity check on the databases of this round, and yields its findings. */
+  *findDamage(): Iterable<string> {
+    if (this.#from === undefined) yield* findDamage(this.#main, "integrity_check");
+    for (const { name, database } of this.#named) {
+      const lines = database === null ? [LOST] : findDamage(database, "integrity_check");
+      for (const line of lines) yield `database "${name}": ${line}`;
+    }
   }
 
   close(): void {
     for (const { database } of this.#named) database?.close();
-    this.main.close();
+    this.#main.close();
   }
 }
 

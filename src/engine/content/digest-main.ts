@@ -5,13 +5,11 @@
  */
 
 import { setPriority } from "node:os";
-import type Database from "better-sqlite3";
 import type { DigestScope } from "../../ports/snapshot.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { ChildChannel } from "../ipc/child-channel.ts";
 import { type ChildArguments, encodeJson, FROM_DIGEST, TO_DIGEST } from "../ipc/pipe-messages.ts";
 import { type ContentEvents, ContentSnapshot } from "./content-snapshot.ts";
-import { findDamage } from "./find-damage.ts";
 
 /** The interval between progress messages. */
 const PROGRESS_MS = 500;
@@ -39,7 +37,7 @@ export function runDigestTask(
     channel.flush();
     setPriority(NICE);
     const digests = snapshot.read(reportTo(channel));
-    if (deep) check(snapshot.main, channel);
+    if (deep) reportDamage(snapshot.findDamage(), channel);
     return channel.end(FROM_DIGEST.done, 0, encodeJson(digests));
   } catch (error) {
     return channel.end(FROM_DIGEST.fault, 0, Buffer.from(messageOf(error)));
@@ -63,9 +61,9 @@ function reportTo(channel: ChildChannel): ContentEvents {
   };
 }
 
-function check(database: Database.Database, channel: ChildChannel): void {
+function reportDamage(lines: Iterable<string>, channel: ChildChannel): void {
   let left = DAMAGE_LINES_MAX;
-  for (const line of findDamage(database, "integrity_check")) {
+  for (const line of lines) {
     channel.send(FROM_DIGEST.damage, 0, Buffer.from(line));
     left -= 1;
     if (left === 0) return;

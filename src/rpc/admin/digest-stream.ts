@@ -1,12 +1,12 @@
 /**
- * Streams a digest of the node's entire database, table by table, as of a snapshot that the client triggers. The database is
+ * Streams the digests of main or of a few named databases, table by table, as of a snapshot that the client triggers. They are
  * read by a child process, which stops when the client disconnects.
  */
 
 import type { ServerDuplexStream } from "@grpc/grpc-js";
 import { BalsaError } from "../../model/errors.ts";
 import type { NodeService } from "../../ports/node-service.ts";
-import type { RunningDigest, SnapshotFiles } from "../../ports/snapshot.ts";
+import type { DigestScope, RunningDigest, SnapshotFiles } from "../../ports/snapshot.ts";
 import { DigestRequestCodec, DigestResponseCodec } from "../../wire/generated/codecs.ts";
 import type { DigestResponse } from "../../wire/generated/messages.ts";
 import { toGrpc } from "../../wire/status.ts";
@@ -45,29 +45,26 @@ export function serveDigest(
     else call.emit("error", toGrpc(asFailure(error)));
     running?.cancel();
   };
-  const start = (deep: boolean) => {
+  const start = (scope: DigestScope) => {
     if (files === null)
       return end(new BalsaError("UNAVAILABLE", "the node is not ready or is stopping"));
-    running = files.digest(
-      { deep },
-      {
-        ready: () => send("ready", {}),
-        opened: ({ index, term }) => send("opened", { index, term }),
-        progress: (table, rows) => send("progress", { table, rows }),
-        table: ({ name, rows, hash }) => send("table", { table: name, rows, hash }),
-        damage: (damage) => send("damage", { damage }),
-        ended: (error) => {
-          if (error === null) send("done", {});
-          end(error);
-        },
+    running = files.digest(scope, {
+      ready: () => send("ready", {}),
+      opened: ({ index, term }) => send("opened", { index, term }),
+      progress: (table, rows) => send("progress", { table, rows }),
+      table: ({ name, rows, hash }) => send("table", { table: name, rows, hash }),
+      damage: (damage) => send("damage", { damage }),
+      ended: (error, digests) => {
+        if (error === null) send("done", { next: digests?.next });
+        end(error);
       },
-    );
+    });
   };
   call.on("data", (message: Buffer) => {
     if (isOver) return;
     try {
-      const { deep, open } = DigestRequestCodec.decode(message);
-      if (running === null) start(deep);
+      const { deep, from, open } = DigestRequestCodec.decode(message);
+      if (running === null) start({ deep, from });
       if (!open || isOpening) return;
       isOpening = true;
       // Wait until the database contains every write acknowledged so far.

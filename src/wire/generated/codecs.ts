@@ -2324,6 +2324,8 @@ function DigestRequest$encode(m,w,q){
     w.uint32(8).bool(m.deep)
   if(m.open)
     w.uint32(16).bool(m.open)
+  if(m.from!==undefined)
+    w.uint32(24).uint64(m.from)
   return w
 }
 function DigestRequest$decode(r,l,e,n){
@@ -2340,7 +2342,7 @@ function DigestRequest$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={deep:false,open:false}
+  m={deep:false,open:false,from:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -2350,6 +2352,10 @@ function DigestRequest$decode(r,l,e,n){
       }
       case 16:{
         m.open=r.bool()
+        break
+      }
+      case 24:{
+        m.from=r.uint64()
         break
       }
       default:
@@ -2386,6 +2392,8 @@ function DigestResponse$encode(m,w,q){
     w.uint32(58).string(m.hash)
   if(m.damage)
     w.uint32(66).string(m.damage)
+  if(m.next!==undefined)
+    w.uint32(72).uint64(m.next)
   return w
 }
 function DigestResponse$decode(r,l,e,n){
@@ -2402,7 +2410,7 @@ function DigestResponse$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={kind:undefined,node:0,index:0,term:0,table:"",rows:0,hash:"",damage:""}
+  m={kind:undefined,node:0,index:0,term:0,table:"",rows:0,hash:"",damage:"",next:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -2436,6 +2444,10 @@ function DigestResponse$decode(r,l,e,n){
       }
       case 66:{
         m.damage=r.string()
+        break
+      }
+      case 72:{
+        m.next=r.uint64()
         break
       }
       default:

@@ -372,6 +372,8 @@ export interface DigestRequest {
   readonly deep: boolean;
   /** take the snapshot now */
   readonly open: boolean;
+  /** set in the first message to the `next` of the previous round; absent for main */
+  readonly from?: number | undefined;
 }
 
 export interface DigestResponse {
@@ -387,6 +389,8 @@ export interface DigestResponse {
   readonly hash: string;
   /** a line of PRAGMA integrity_check output, for KIND_DAMAGE */
   readonly damage: string;
+  /** for KIND_DONE, if further named databases remain for another round */
+  readonly next?: number | undefined;
 }
 
 export interface Command {

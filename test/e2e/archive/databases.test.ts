@@ -1,6 +1,6 @@
 /** Tests how named databases are forked, imported, exported, sent to new nodes, and restored from the archive. */
 
-import { mkdirSync, mkdtempSync, rmSync } from "node:fs";
+import { mkdirSync, mkdtempSync, readdirSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import Database from "better-sqlite3";
@@ -157,4 +157,24 @@ test("a new node gets all databases", async () => {
   await cluster.voter(added.id);
   await cluster.assertIdentical();
   expect(await valuesIn("other", cluster.connectTo(added.id))).toEqual(["other", "later"]);
+});
+
+test("balsa verify compares the named databases in all rounds, and reports a lost file", async () => {
+  // One round covers 64 databases.
+  const names = Array.from({ length: 64 }, (_, at) => `empty-${at}`);
+  for (const name of names) await db.databases.create(name);
+  const count = (await db.databases.list()).length + 1;
+  expect(await run("verify", "--deep")).toMatchObject({
+    code: 0,
+    out: expect.stringContaining(`tables in ${count} databases`),
+  });
+  const dir = join(home, "cluster", "node2", "databases");
+  const before = readdirSync(dir);
+  await db.databases.create("lost");
+  await cluster.assertIdentical();
+  for (const file of readdirSync(dir)) if (!before.includes(file)) rmSync(join(dir, file));
+  expect(await run("verify")).toMatchObject({
+    code: 1,
+    out: expect.stringContaining("lost/(schema) differs on node 2"),
+  });
 });
