@@ -10,7 +10,7 @@ import { promisify } from "node:util";
 import { gunzip, gzip } from "node:zlib";
 import * as v from "valibot";
 import { withCurrentKeys } from "../model/settings.ts";
-import type { OutgoingSnapshot, Through } from "../ports/snapshot.ts";
+import type { OutgoingSnapshot, PackEnd } from "../ports/snapshot.ts";
 import type { LogIndex, NodeId, Term } from "../raft/entry.ts";
 import { completed } from "../std/completed.ts";
 import type { EngineIdentity } from "./engine-identity.ts";
@@ -47,7 +47,7 @@ export interface BaseManifest extends EngineIdentity {
   /** Log time of that entry, in milliseconds since the epoch. */
   readonly timeMs: number;
   /** If present, earlier points cannot be restored from this copy, because a named database has later entries. */
-  readonly through?: Through;
+  readonly through?: PackEnd;
   /** When the copy was archived. */
   readonly madeAtMs: number;
   readonly bytes: number;

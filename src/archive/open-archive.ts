@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { isDate } from "node:util/types";
 import { readExtensions } from "../engine/extension/extension-files.ts";
 import { learnNames } from "../engine/extension/extension-names.ts";
-import { keepOnly, makePlain } from "../engine/import-export/export-database.ts";
+import { extractDatabase, makePlain } from "../engine/import-export/export-database.ts";
 import { checkDatabaseName, MAIN } from "../model/databases.ts";
 import { BalsaError } from "../model/errors.ts";
 import type { ExtensionOptions } from "../model/extension.ts";
@@ -77,9 +77,9 @@ export async function listArchives(
  * console.log(past.path, past.index, past.warnings);
  * await past.close();
  *
- * @throws BalsaError INVALID_ARGUMENT if the target is outside the archive; NO_SUCH_DATABASE if the database did not exist then; REFUSED if required objects are missing or
- * damaged, the archive has forked, or the engine differs; INTERNAL if the replay diverges from the cluster's results;
- * UNAVAILABLE if the archive cannot be read right now, in which case a retry may help
+ * @throws BalsaError INVALID_ARGUMENT if the target is outside the archive; NO_SUCH_DATABASE if the database did not exist then;
+ * REFUSED if required objects are missing or damaged, the archive has forked, or the engine differs; INTERNAL if the replay
+ * diverges from the cluster's results; UNAVAILABLE if the archive cannot be read right now, in which case a retry may help
  */
 export async function openArchive(
   url: string,
@@ -131,7 +131,7 @@ async function restoreMoment(
     const events = { planned() {}, fetched: nextTurn, replayed: nextTurn };
     const task = { allowOtherEngine, acceptFork, target, path, extensions, events };
     const { index, timeMs, verifiedIndex, warnings } = await restoreDatabase(archive, task);
-    keepOnly(path, database);
+    extractDatabase(path, database);
     makePlain(path, extensions);
     return { path, index, writtenAt: new Date(timeMs), verifiedIndex, warnings, close };
   } catch (error) {

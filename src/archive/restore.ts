@@ -42,7 +42,7 @@ export interface AcceptedRisks {
 
 export interface RestoreOptions extends AcceptedRisks {
   readonly target: RestoreTarget;
-  /** The output file for main, which is overwritten. Named databases go to its `namedDirectory`. A failure may leave both behind. */
+  /** The output file for main, which is overwritten. Named databases go to its `namedDirectory`. A failure may leave files. */
   readonly path: string;
   readonly extensions: readonly KnownExtension[];
   readonly events: {

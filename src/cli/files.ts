@@ -49,7 +49,7 @@ export function warnAboutNamed(copy: string, output: Output): void {
   const count = countNamed(copy);
   if (count === 0) return;
   output.err(
-    `warning: the file has only main; to get one of the ${count} named databases, use --database\n`,
+    `warning: this covers only main; for one of the ${count} named databases, use --database\n`,
   );
 }
 

@@ -113,6 +113,7 @@ export class Databases {
     return names.filter((name) => name.startsWith(prefix) && !isStagingName(name));
   }
 
+  /** Lists the catalog, including staging databases. The node ignores the statement. */
   async #names(options: ResolvedCallOptions): Promise<string[]> {
     const call = { ...options, raw: false, writeOptions: { database: CATALOG } };
     const rows = await new Statement<{ name: string }>(this.#client, "SELECT name", call).all();

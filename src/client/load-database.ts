@@ -21,6 +21,7 @@ import { Statement } from "./statement.ts";
 /** Receives the parts of a file in order. A part at offset 0 starts over. `bytes` is the size of the whole file. */
 export type PartSink = (part: Uint8Array, offset: number, bytes: number) => Promise<void>;
 
+/** A file to load, and the database that receives it. */
 export interface Load {
   readonly name: string;
   /** Whether the database exists, and gets the file's content instead of its own. */
@@ -35,7 +36,7 @@ const FILE_MS_MIN = 120_000;
 /** A staging database of this age belongs to a client that died. */
 const ABANDONED_MS = 86_400_000;
 
-/** @param options those of a call to main */
+/** Uploads a file, and creates or replaces a database with it. @param options the options of a call to main */
 export async function loadDatabase(
   client: Client,
   { name, replace, existing, read }: Load,
@@ -72,7 +73,7 @@ export async function loadDatabase(
   }
 }
 
-/** @throws BalsaError LIMIT_EXCEEDED */
+/** @throws BalsaError LIMIT_EXCEEDED if a file is too large to load into a running cluster */
 export function checkLoadSize(bytes: number): void {
   if (bytes <= LOAD_BYTES_MAX) return;
   const advice = "start a cluster from it instead, with balsa import";

@@ -28,6 +28,7 @@ export class Session {
     return this.#floor;
   }
 
+  /** Whether every write in this session has been answered. */
   get isIdle(): boolean {
     return this.#floor === this.#next - 1;
   }

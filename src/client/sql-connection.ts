@@ -343,7 +343,7 @@ export class SqlConnection {
 /**
  * Executes `PRAGMA foreign_keys = …` outside of a transaction. Call it in `tracker.order.pragma`.
  *
- * @throws BalsaError REFUSED when enabling foreign keys that are disabled for the whole cluster
+ * @throws BalsaError REFUSED when enabling foreign keys that are disabled for all clients
  */
 export async function setForeignKeys(
   db: Database,

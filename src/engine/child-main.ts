@@ -51,11 +51,9 @@ switch (given.role) {
     break;
   }
   case "reader":
-    runReader(() => {
-      const { limits, extensions, openDatabases } = given;
-      const openMax = openDatabases && Math.ceil(openDatabases / 2);
-      return new DatabaseReaders({ path, limits, extensions, openMax });
-    });
+    runReader(
+      () => new DatabaseReaders({ path, limits: given.limits, extensions: given.extensions }),
+    );
     break;
   case "snapshot":
     await runSnapshotTask(given, path);

@@ -35,8 +35,6 @@ export interface ProcessEngineOptions {
   readonly autoVacuum?: AutoVacuum;
   /** See StateMachineOptions. */
   readonly minFreeBytes?: number;
-  /** See StateMachineOptions. */
-  readonly openDatabases?: number | undefined;
   /** Minimum number of reader processes, from 1 to `readersMax`. Defaults to 1. */
   readonly readersMin?: number;
   /** Maximum number of reader processes. Defaults to 4. */
@@ -276,7 +274,6 @@ function supplyOptions(options: ProcessEngineOptions): ChildSupplyOptions {
     engine: options.engine,
     autoVacuum: autoVacuum ?? "none",
     minFreeBytes: options.minFreeBytes ?? 0,
-    openDatabases: options.openDatabases,
     lockWaitMs: lockWaitMs ?? 10_000,
     walBytesMax: walBytesMax ?? 64 * MIB,
     extensions: options.extensions ?? [],

@@ -1,4 +1,4 @@
-/** The names of a cluster's databases, and the errors about them. */
+/** The names and limits of a cluster's databases, and the errors about them. */
 
 import { showValue } from "../std/secrets.ts";
 import { BalsaError } from "./errors.ts";

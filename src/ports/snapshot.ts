@@ -15,12 +15,12 @@ export interface SnapshotManifest extends EntryId {
   readonly digest: string;
   /** The entry's log time in milliseconds since 1970. It is set only for this node's own copies. */
   readonly timeMs?: number;
-  /** It is set only for this node's own copies. */
-  readonly through?: Through;
+  /** Set only for this node's own copies, and only if a named database is ahead of main.db. */
+  readonly through?: PackEnd;
 }
 
-/** The last entry and log time in any named database of a pack. It is absent if none of them is ahead of main.db. */
-export interface Through {
+/** The last entry and log time in any named database of a pack. */
+export interface PackEnd {
   readonly index: LogIndex;
   readonly timeMs: number;
 }

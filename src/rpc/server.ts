@@ -149,7 +149,7 @@ export async function startServer(options: ServerOptions): Promise<RunningServer
       else peers.accept(socket);
     },
     snapshot: (socket) => {
-      // A snapshot contains the whole database, so a removed node must not be able to fetch one.
+      // A snapshot contains all data, so a removed node must not be able to fetch one.
       const identity = identityOf(socket);
       if (identity.kind === "node" && identity.id !== null && !node.isMember(identity.id)) {
         const reason = `the certificate belongs to node ${identity.id}, which is not a member`;

@@ -56,7 +56,7 @@ export class GatheredRows {
     });
   }
 
-  /** Fails the pending calls at once. The thread ends, and SQLite deletes its file, when the current statement finishes. */
+  /** Fails the pending calls immediately. The thread ends, and SQLite deletes its file, when the current statement finishes. */
   close(reason: unknown = new BalsaError("INTERNAL", "the thread of gather has exited")): void {
     if (this.isClosed) return;
     this.#closedBy = reason;

@@ -32,7 +32,7 @@ const CONCURRENCY = 16;
 const PART_BYTES = 256 * 1024;
 
 /**
- * Queries all named databases at once, and returns the rows of `sql`. It does not read main.
+ * Queries all named databases, and returns the rows of `sql`. It does not read main.
  *
  * Each database is read from one snapshot, with the options of the view that `databases` came from. There is no common snapshot.
  * The rows are stored in a temporary file, and `sql` runs on a worker thread. Values keep their storage class, but columns lose
@@ -66,7 +66,7 @@ export async function gather<R extends object = Row>(
       if (gathered.isClosed) return;
       const db = open(name).with({ signal, raw: true, integers: "bigint" });
       await copy(db, tables, gathered).catch((error: unknown) => {
-        if (!isDropped(error)) throw inDatabase(name, error);
+        if (!isDropped(error)) throw withDatabaseName(name, error);
       });
     }
   };
@@ -120,7 +120,7 @@ function isDropped(error: unknown): boolean {
   return error instanceof BalsaError && error.code === "NO_SUCH_DATABASE";
 }
 
-function inDatabase(database: string, error: unknown): unknown {
+function withDatabaseName(database: string, error: unknown): unknown {
   if (!(error instanceof SqlError || error instanceof BalsaError)) return error;
   const message = `database "${database}": ${error.message}`;
   return toError({ ...toFailure(error), message, facts: { ...error.facts, database } });

@@ -29,7 +29,7 @@ export const ADDRESS_KEY = "balsa-address";
 
 /** The key in a stream's initial metadata that shows that the node honors a read's `maxWaitMs`. Version 0.1.0 does not. */
 export const MAX_WAIT_KEY = "balsa-max-wait";
-/** Likewise, for the name of a database in a request. Version 0.1.0 would execute the request on main. */
+/** The key in a stream's initial metadata that shows that the node has named databases. Version 0.1.0 would use main. */
 export const DATABASES_KEY = "balsa-databases";
 
 /**

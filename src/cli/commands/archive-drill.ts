@@ -12,7 +12,7 @@ import { planRestore } from "../../archive/coverage.ts";
 import { readFileContent } from "../../engine/content/content-digest.ts";
 import { readExtensions } from "../../engine/extension/extension-files.ts";
 import { learnNames } from "../../engine/extension/extension-names.ts";
-import { keepOnly } from "../../engine/import-export/export-database.ts";
+import { extractDatabase } from "../../engine/import-export/export-database.ts";
 import { MAIN } from "../../model/databases.ts";
 import type { ExtensionOptions } from "../../model/extension.ts";
 import { chooseArchive, URL_TEXT } from "../chosen-archive.ts";
@@ -77,7 +77,7 @@ async function drill(
     const task = { archive, target, extensions, allowOtherEngine };
     await restoreCluster(task, new Map([[1, node]]), output);
     const restored = join(node, "main.db");
-    keepOnly(restored, options.database ?? MAIN);
+    extractDatabase(restored, options.database ?? MAIN);
     const tookMs = Math.round(performance.now() - began);
     await checkInterrupt(signal);
     output.progress({ step: "comparing the copies" });

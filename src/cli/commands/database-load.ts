@@ -4,13 +4,12 @@ import { createReadStream, statSync } from "node:fs";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
-import type { Command } from "commander";
-import { Option } from "commander";
+import { type Command, Option } from "commander";
 import type { AcceptedRisks } from "../../archive/restore.ts";
 import { checkLoadSize, type Load } from "../../client/load-database.ts";
 import { readExtensions } from "../../engine/extension/extension-files.ts";
 import { learnNames } from "../../engine/extension/extension-names.ts";
-import { keepOnly } from "../../engine/import-export/export-database.ts";
+import { extractDatabase } from "../../engine/import-export/export-database.ts";
 import { checkSeed, copySeed } from "../../engine/import-export/import-database.ts";
 import { checkDatabaseName, MAIN } from "../../model/databases.ts";
 import type { ExtensionOptions } from "../../model/extension.ts";
@@ -21,8 +20,9 @@ import { extensionOption } from "../options.ts";
 import { CliError, EXIT, type Output } from "../result.ts";
 import { withInterrupt } from "../shutdown.ts";
 import {
+  acceptForkOption,
   otherEngineOption,
-  report,
+  reportRestore,
   restoreFiles,
   type TargetOptions,
   targetOf,
@@ -55,7 +55,7 @@ export function defineRestore(command: Command, output: Output): void {
     .addOption(clusterOption())
     .addOption(extensionOption())
     .addOption(otherEngineOption())
-    .option("--accept-fork", "restore entries that may belong to a second cluster with the same id")
+    .addOption(acceptForkOption())
     .action((name, options) => restore(name, options, output));
 }
 
@@ -83,10 +83,10 @@ async function restore(name: string, options: RestoreOptions, output: Output): P
       output,
       signal,
     );
-    keepOnly(path, name);
+    extractDatabase(path, name);
     return result;
   });
-  report(`${to}: the database ${name}`, restored, {}, output);
+  reportRestore(`${to}: the database ${name}`, restored, {}, output);
 }
 
 /** Creates a database from an SQLite file, after the checks of `balsa import`. */
@@ -111,7 +111,7 @@ export async function importFile(
   });
 }
 
-/** Calls `write` to make a temporary file, and uploads it. The name is checked first. */
+/** Calls `write` to make a temporary file, and uploads it. A wrong name is reported before `write` is called. */
 function load<T>(
   target: Pick<Load, "name" | "replace">,
   options: LoadOptions,

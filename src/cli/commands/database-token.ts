@@ -7,7 +7,7 @@ import { type ConnectionOptions, connectionOptions, withAdmin } from "../connect
 import { parseInteger } from "../options.ts";
 import { CliError, EXIT, type Output } from "../result.ts";
 import { formatTable } from "../table.ts";
-import { expiryAfter, expiryText, idOf, printToken } from "./user.ts";
+import { expiryAfter, expiryText, printToken, tokenIdOf } from "./user.ts";
 
 interface DatabaseTokenOptions extends ConnectionOptions {
   readonly role?: DatabaseRole;
@@ -60,7 +60,7 @@ async function run(
   const tokens = await admin.databaseTokens(name);
   if (remove === undefined) {
     if (json === true) return output.out(`${JSON.stringify(tokens, null, 2)}\n`);
-    const rows = tokens.map((one) => [idOf(one), one.role, expiryText(one.expiresMs)]);
+    const rows = tokens.map((one) => [tokenIdOf(one), one.role, expiryText(one.expiresMs)]);
     return output.out(formatTable(["TOKEN", "ROLE", "EXPIRES"], rows));
   }
   const [token, ...more] = tokens.filter(

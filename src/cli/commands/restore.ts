@@ -19,10 +19,10 @@ import { withDatabaseFile } from "../../engine/database-file.ts";
 import { readExtensions } from "../../engine/extension/extension-files.ts";
 import { learnNames } from "../../engine/extension/extension-names.ts";
 import {
-  keepOnly,
+  extractDatabase,
   makePlain,
   makePlainInPlace,
-  switchesOf,
+  pragmaSettingsOf,
 } from "../../engine/import-export/export-database.ts";
 import { catalogOf } from "../../engine/snapshot/pack.ts";
 import { namedPath } from "../../engine/state-machine/catalog.ts";
@@ -82,7 +82,7 @@ export function define(command: Command, output: Output, finish: Finish): void {
     .addOption(clusterOption())
     .addOption(extensionOption())
     .addOption(otherEngineOption())
-    .option("--accept-fork", "restore entries that may belong to a second cluster with the same id")
+    .addOption(acceptForkOption())
     .option("--keep-damaged", "write the file even if it has damaged pages; the exit status is 1")
     .option("--force", "replace an existing file")
     .option("--json", "print the result as JSON")
@@ -105,6 +105,11 @@ export function targetOptions(command: Command): Command {
       parseInteger(1, Number.MAX_SAFE_INTEGER),
     )
     .option("--latest", "everything that was archived");
+}
+
+export function acceptForkOption(): Option {
+  const text = "restore entries that may belong to a second cluster with the same id";
+  return new Option("--accept-fork", text);
 }
 
 export function otherEngineOption(): Option {
@@ -160,7 +165,12 @@ async function restore(
     }
     const restored = await restoreCluster(task, places, output);
     const nodes = `${places.size === 1 ? "node" : "nodes"} ${[...places.keys()].join(", ")}`;
-    report(`${nodes} will start as a new cluster with the database`, restored, options, output);
+    reportRestore(
+      `${nodes} will start as a new cluster with the database`,
+      restored,
+      options,
+      output,
+    );
     return EXIT.ok;
   }
   const path = resolve(file ?? "");
@@ -168,14 +178,14 @@ async function restore(
   const restored = await createDatabaseFile(path, options.force === true, async (part, signal) => {
     const result = await restoreFiles(task, part, output, signal);
     if (options.database === undefined && !result.isDamaged) warnAboutNamed(part, output);
-    keepOnly(part, options.database ?? MAIN);
+    extractDatabase(part, options.database ?? MAIN);
     if (result.isDamaged) makePlainInPlace(part);
     else makePlain(part, extensions);
     await checkInterrupt(signal);
     return result;
   });
   const what = restored.isDamaged ? "the DAMAGED database" : "the database";
-  report(`${file}: ${what}`, restored, { ...options, path }, output);
+  reportRestore(`${file}: ${what}`, restored, { ...options, path }, output);
   if (!restored.isDamaged) return EXIT.ok;
   output.err(`to save what is readable, run: sqlite3 ${file} .recover | sqlite3 repaired.db\n`);
   return EXIT.failed;
@@ -205,7 +215,7 @@ export async function restoreCluster(
     for (const { id } of catalogOf(file)) {
       await checkInterrupt(signal);
       const path = namedPath(file, id);
-      named.push({ id, file: path, settings: withDatabaseFile(path, {}, switchesOf) });
+      named.push({ id, file: path, settings: withDatabaseFile(path, {}, pragmaSettingsOf) });
       makePlain(path, task.extensions);
     }
     const at = { index: restored.plan.archivedIndex + INDEXES_SKIPPED, term: 1 };
@@ -271,7 +281,7 @@ function showPlan(
   return EXIT.ok;
 }
 
-export function report(
+export function reportRestore(
   what: string,
   restored: Restored,
   { json = false, path }: { readonly json?: boolean; readonly path?: string },

@@ -105,12 +105,12 @@ const COLUMNS = ["USER", "ROLE", "TOKEN", "EXPIRES"];
 function format(users: readonly UserStatus[]): string {
   const rows = users.flatMap(({ name, role, tokens }) => {
     if (tokens.length === 0) return [[name, role, "-", ""]];
-    return tokens.map((token) => [name, role, idOf(token), expiryText(token.expiresMs)]);
+    return tokens.map((token) => [name, role, tokenIdOf(token), expiryText(token.expiresMs)]);
   });
   return formatTable(COLUMNS, rows);
 }
 
-export function idOf({ sha256 }: { readonly sha256: string }): string {
+export function tokenIdOf({ sha256 }: { readonly sha256: string }): string {
   return sha256.slice(0, ID_DIGITS);
 }
 

@@ -118,7 +118,8 @@ export class Connection {
     ({ connection }) => connection === null,
   );
   #flushScheduled = false;
-  #knowsDatabases = false;
+  /** Whether the node's version supports named databases. */
+  #supportsDatabases = false;
   #framesInFlight = 0;
   /** Responses that have not been delivered yet. */
   #inbox: ServerResponse[] = [];
@@ -208,7 +209,7 @@ export class Connection {
     this.isIndirect = metadata.get(ADDRESS_KEY).some((address) => address !== this.address);
     this.clusterId = metadata.get(CLUSTER_ID_KEY).join("") || null;
     this.honorsMaxWait = metadata.get(MAX_WAIT_KEY).length > 0;
-    this.#knowsDatabases = metadata.get(DATABASES_KEY).length > 0;
+    this.#supportsDatabases = metadata.get(DATABASES_KEY).length > 0;
     this.#state = "ready";
     this.#stopConnectTimer();
     this.lastHeardAt = performance.now();
@@ -362,7 +363,7 @@ export class Connection {
     let bytes = 0;
     for (let item = outbox.first(); item !== undefined; item = outbox.first()) {
       const body = typeof item.body === "function" ? item.body(now) : item.body;
-      if (!this.#knowsDatabases && "isSent" in item && !isMain(databaseOf(body))) {
+      if (!this.#supportsDatabases && "isSent" in item && !isMain(databaseOf(body))) {
         outbox.shift();
         nextTick(() => this.#refuseDatabase(item));
         continue;

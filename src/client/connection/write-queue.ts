@@ -1,6 +1,6 @@
 /**
- * Assigns sequence numbers to the writes of one database in order. Opens a session before the first write, and a new one whenever the session
- * expires.
+ * Assigns sequence numbers to the writes of one database in order. Opens a session before the first write, and a new one
+ * whenever the session expires.
  */
 
 import { Session } from "../session.ts";

@@ -20,6 +20,7 @@ import { quoteName, quoteText } from "../../model/tokenizer.ts";
 import type { ContentDigests } from "../../ports/snapshot.ts";
 import { withDatabaseFile } from "../database-file.ts";
 import { isSqliteError } from "../engine-fault.ts";
+import { OWN_TABLES_SQL } from "../own-tables.ts";
 import { RowBytes } from "./row-encoder.ts";
 import { readRows } from "./row-reader.ts";
 import {
@@ -65,7 +66,7 @@ export interface ReadTablesOptions {
   progress?(table: string, rows: number): void;
 }
 
-const OWN = "name NOT IN ('balsa_meta', 'balsa_session', 'balsa_database', 'balsa_token')";
+const OWN = `name NOT IN ${OWN_TABLES_SQL}`;
 /** Error codes that indicate a damaged file or disk. */
 const DAMAGE = /^SQLITE_(CORRUPT|NOTADB|IOERR_(READ|SHORT_READ|CORRUPTFS|DATA)$)/;
 /** Modules whose rows are exactly what their shadow tables store. */

@@ -251,7 +251,7 @@ function checkNoNewViolations(before: Violations, after: Violations): void {
 export function clusterWide({ name, value, statementIndex }: RequestedSwitch): BalsaError {
   const advice = name === "foreign_keys" && value === "off" ? `, or ${FOR_A_REQUEST}` : "";
   const message =
-    `PRAGMA ${name} = ${value.toUpperCase()} would apply to the whole cluster: ` +
+    `PRAGMA ${name} = ${value.toUpperCase()} would apply to all clients: ` +
     `use balsa setting ${name} ${value}${advice}`;
   return new BalsaError("REFUSED", message, { statementIndex });
 }

@@ -14,6 +14,7 @@ import { vacuumInto } from "../content/whole-file.ts";
 import { FileSeal } from "../data-dir/clean-shutdown-seal.ts";
 import { DirectoryLock } from "../data-dir/directory-lock.ts";
 import { withDatabaseFile } from "../database-file.ts";
+import { FILE_TABLES, OWN_TABLES } from "../own-tables.ts";
 import { removeDatabaseFiles } from "../snapshot/pack.ts";
 import { SnapshotDirectory } from "../snapshot/snapshot-directory.ts";
 import { copyOne } from "../snapshot/snapshot-main.ts";
@@ -67,7 +68,7 @@ export async function copyStopped(
  * Reduces a restored main.db and its named databases to one database, whose file is at `path` afterwards.
  * @throws BalsaError NO_SUCH_DATABASE
  */
-export function keepOnly(path: string, name: string): void {
+export function extractDatabase(path: string, name: string): void {
   if (!isMain(name)) {
     const row = withDatabaseFile(path, {}, (main) => new Catalog(main).byName(name));
     if (row === undefined) {
@@ -87,7 +88,7 @@ export function countNamed(path: string): number {
 }
 
 /** Returns the pragma settings in a copy of a node's file, with defaults for all other settings. Returns null for a plain file. */
-export function switchesOf(database: Database.Database): ClusterSettings | null {
+export function pragmaSettingsOf(database: Database.Database): ClusterSettings | null {
   const find = "SELECT 1 FROM main.sqlite_schema WHERE name = 'balsa_meta'";
   if (database.prepare(find).get() === undefined) return null;
   const stored = database.prepare<[], string | null>("SELECT settings FROM main.balsa_meta");
@@ -133,11 +134,11 @@ export function makePlainInPlace(path: string): void {
   });
 }
 
+/** @param keepsCatalog see `makePlain` */
 export function dropOwnTables(database: Database.Database, keepsCatalog = false): void {
   database.transaction(() => {
     if (keepsCatalog) new Catalog(database).restart();
-    const catalog = keepsCatalog ? [] : ["balsa_database", "balsa_token"];
-    for (const name of ["balsa_meta", "balsa_session", ...catalog]) {
+    for (const name of keepsCatalog ? FILE_TABLES : OWN_TABLES) {
       database.exec(`DROP TABLE IF EXISTS main.${name}`);
     }
   })();

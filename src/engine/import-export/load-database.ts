@@ -10,7 +10,7 @@ import type { Database } from "better-sqlite3";
 import { STAGING_TABLE } from "../../model/databases.ts";
 import { PRIVATE_FILE } from "../../std/files.ts";
 import { withDatabaseFile } from "../database-file.ts";
-import { dropOwnTables, switchesOf } from "./export-database.ts";
+import { dropOwnTables, pragmaSettingsOf } from "./export-database.ts";
 import { finishSeed } from "./import-database.ts";
 
 /** Writes the staged parts to a new file. @returns false if they do not have this SHA-256 */
@@ -35,7 +35,7 @@ export function assemble(staging: Database, path: string, sha256: string): boole
  */
 export function adopt(path: string): void {
   const switches = withDatabaseFile(path, {}, (database) => {
-    const found = switchesOf(database);
+    const found = pragmaSettingsOf(database);
     database.pragma("secure_delete = ON");
     dropOwnTables(database);
     return found;

@@ -163,8 +163,6 @@ export interface ChildArguments {
   readonly autoVacuum?: AutoVacuum;
   /** See StateMachineOptions. */
   readonly minFreeBytes?: number;
-  /** See StateMachineOptions. A reader keeps half as many open. */
-  readonly openDatabases?: number | undefined;
   /** How long to wait for the previous writer to exit. */
   readonly lockWaitMs: number;
   /** The WAL size that forces a checkpoint. */

@@ -13,6 +13,8 @@ export interface DatabaseReadersOptions extends ReadExecutorOptions {
 }
 
 const OPEN_MAX = 128;
+/** The page cache of a named database. It is small, because many are open. */
+const CACHE_KIB = 2_048;
 
 export class DatabaseReaders implements ReaderEngine {
   readonly #options: DatabaseReadersOptions;
@@ -48,7 +50,7 @@ export class DatabaseReaders implements ReaderEngine {
     return this.#current.start(statement);
   }
 
-  /** @param keys hashes of tokens or names of databases, which are shorter */
+  /** Returns tokens as JSON. @param keys hashes of tokens, or names of databases; a hash is too long to be a name */
   #listTokens(keys: readonly string[]): ReadChunk {
     const main = this.#main;
     main.readAppliedIndex();
@@ -84,7 +86,7 @@ export class DatabaseReaders implements ReaderEngine {
     if (oldest !== undefined && this.#open.size >= openMax) this.#close(oldest);
     const path = namedPath(mainPath, id);
     if (!existsSync(path)) throw incomplete(name, "is missing");
-    return new ReadExecutor({ ...this.#options, path, cacheKiB: 2_048 });
+    return new ReadExecutor({ ...this.#options, path, cacheKiB: CACHE_KIB });
   }
 
   #close(name: string): void {

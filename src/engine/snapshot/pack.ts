@@ -67,9 +67,9 @@ export function unpack(pack: string, dir: string): (CatalogRow & { readonly path
     }
     return named.length;
   });
-  // The checks of a single database report it if its catalog cannot be read.
-  if (count === 0 && !hasCatalog(pack)) return [];
-  const rows = matching(catalogOf(pack), count).map((row) => ({
+  // If main.db is too damaged to read its catalog, the caller's integrity check reports that.
+  if (count === 0 && !listsNamedDatabases(pack)) return [];
+  const rows = checkCount(catalogOf(pack), count).map((row) => ({
     ...row,
     path: join(dir, `${row.id}.db`),
   }));
@@ -95,7 +95,7 @@ export function forEachInPack(
       for (const [at, part] of parts.entries()) {
         removeDatabaseFiles(path);
         withFile(path, "w", (to) => copyPart(file, part, to));
-        if (at === 0) rows = matching(catalogOf(path), parts.length - 1);
+        if (at === 0) rows = checkCount(catalogOf(path), parts.length - 1);
         use(path, rows[at - 1]?.name ?? null);
       }
     } finally {
@@ -121,7 +121,7 @@ export function checkComplete({ name, appliedIndex }: CatalogRow, index: LogInde
   );
 }
 
-function hasCatalog(mainPath: string): boolean {
+function listsNamedDatabases(mainPath: string): boolean {
   try {
     return catalogOf(mainPath).length > 0;
   } catch (error) {
@@ -130,7 +130,7 @@ function hasCatalog(mainPath: string): boolean {
   }
 }
 
-function matching(rows: CatalogRow[], count: number): CatalogRow[] {
+function checkCount(rows: CatalogRow[], count: number): CatalogRow[] {
   if (rows.length === count) return rows;
   throw new Error(
     `the copy contains ${count} named databases, but its catalog lists ${rows.length}`,
@@ -149,7 +149,7 @@ function partsOf(file: number): Part[] {
     const pageBytes = header.readUInt16BE(16);
     const bytes = (pageBytes === 1 ? 65_536 : pageBytes) * header.readUInt32BE(28);
     if (!isHeader || bytes === 0 || offset + bytes > size) {
-      // The checks of the last database report this.
+      // The remaining bytes count as part of the last database, whose own checks then fail.
       const last = parts.pop()?.offset ?? 0;
       return [...parts, { offset: last, bytes: size - last }];
     }

@@ -18,7 +18,7 @@ import { CHANGED_SUFFIX, SEAL_SUFFIX } from "../data-dir/clean-shutdown-seal.ts"
 import { takeWriterLock } from "../data-dir/writer-lock.ts";
 import { namedDirectory } from "../state-machine/catalog.ts";
 
-const WHOLE = { recursive: true, force: true };
+const RECURSIVE = { recursive: true, force: true };
 const LOCK_MS_MAX = 10_000;
 /** The age at which a partially fetched snapshot is deleted. */
 const INCOMING_MS_MAX = 3_600_000;
@@ -108,7 +108,7 @@ export class SnapshotDirectory {
     for (const path of found) {
       if (path === ready) continue;
       const isOfUse = isIncoming(path) && Date.now() - (await stat(path)).mtimeMs < INCOMING_MS_MAX;
-      if (!isOfUse) await rm(path, WHOLE);
+      if (!isOfUse) await rm(path, RECURSIVE);
     }
     return isBegun;
   }
@@ -155,7 +155,7 @@ export class SnapshotDirectory {
     try {
       if (existsSync(this.#named(mark))) {
         this.onStep("remove the named databases");
-        await rm(namedDirectory(this.database), WHOLE);
+        await rm(namedDirectory(this.database), RECURSIVE);
         this.onStep("rename the named databases");
         await rename(this.#named(mark), namedDirectory(this.database));
       }
@@ -194,14 +194,15 @@ export class SnapshotDirectory {
       await rm(this.incoming + suffix, { force: true });
     }
     await rm(this.incomingManifest, { force: true });
-    await rm(this.incomingNamed, WHOLE);
+    await rm(this.incomingNamed, RECURSIVE);
   }
 
   /** Deletes snapshots that were fetched but not installed. */
   async removeReady(): Promise<void> {
     const names = await readdir(this.path);
     for (const prefix of ["ready-", "databases-"]) {
-      for (const name of names) if (name.startsWith(prefix)) await rm(join(this.path, name), WHOLE);
+      for (const name of names)
+        if (name.startsWith(prefix)) await rm(join(this.path, name), RECURSIVE);
     }
   }
 }

@@ -7,7 +7,7 @@ import { crc32 } from "node:zlib";
 import Database from "better-sqlite3";
 import { isMain, noSuchDatabase } from "../../model/databases.ts";
 import type { Extension } from "../../model/extension.ts";
-import type { CopyCheck, SnapshotManifest, Through } from "../../ports/snapshot.ts";
+import type { CopyCheck, PackEnd, SnapshotManifest } from "../../ports/snapshot.ts";
 import type { Configuration, EntryId } from "../../raft/entry.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { createPrivateFile, syncPathNow } from "../../std/files.ts";
@@ -93,7 +93,7 @@ export async function runSnapshotTask(given: ChildArguments, path: string): Prom
 interface CopiedState extends EntryId {
   readonly configuration: Configuration | null;
   readonly timeMs?: number;
-  readonly through?: Through;
+  readonly through?: PackEnd;
 }
 
 /** Copies all databases into one file (pack.ts) without blocking the writer. */

@@ -2,6 +2,7 @@
 
 import { isOperator, nameAt, onlyStatement, tokenize, wordOf } from "../../model/tokenizer.ts";
 import { ROWID_NAMES } from "../content/table-reader.ts";
+import { OWN_TABLES_SQL } from "../own-tables.ts";
 import { pragmaText, readerPragmaText, SHOWN_TABLE_LIST } from "./pragmas.ts";
 import { classify, SCHEMA_TABLES, TEMP_SCHEMA_TABLES } from "./statement-policy.ts";
 import { type StatementShape, shapeOf } from "./statement-shape.ts";
@@ -36,7 +37,7 @@ const SCHEMA_COLUMNS = "type, name, tbl_name, rootpage, sql";
 /** A view of the schema that hides Balsa's internal objects. It is created on every connection that runs client statements. */
 export const SHOWN_SCHEMA = `
   CREATE TEMP VIEW balsa_schema AS SELECT ${SCHEMA_COLUMNS}, rowid AS id
-  FROM main.sqlite_schema WHERE tbl_name NOT IN ('balsa_meta', 'balsa_session', 'balsa_database', 'balsa_token')`;
+  FROM main.sqlite_schema WHERE tbl_name NOT IN ${OWN_TABLES_SQL}`;
 
 const TABLE_LIST = "pragma_table_list";
 const LISTS = [...SCHEMA_TABLES, ...TEMP_SCHEMA_TABLES, TABLE_LIST];

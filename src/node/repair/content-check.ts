@@ -59,7 +59,7 @@ const ASK_MS = 2_000;
 /** A check that could not start is retried after this fraction of the interval. */
 const RETRY_FRACTION = 1 / 24;
 
-/** The pause between two rounds of a check, which spreads the pauses of writes. */
+/** The interval between two rounds of a check. Each round pauses writes briefly. */
 const ROUND_MS = 5_000;
 
 /** An empty transaction that blocks all other writes while it is open. */

@@ -96,7 +96,7 @@ export class WriterLeader {
   #firstCall: WriteRequest | undefined;
   /** The call that had exceeded its time limit at the last check. */
   #overdueCall: WriteRequest | null = null;
-  /** The same for the time limit of a token that is limited to one database. */
+  /** The write that had exceeded `DATABASE_TOKEN_MS` at the last check. */
   #overdueWrite: WriteRequest | null = null;
 
   constructor(parts: WriterLeaderParts, shared: SharedState, driver: Driver) {

@@ -258,7 +258,9 @@ export class Access {
 
   /** Returns the reason why the caller may not use a database, or null if that is allowed. */
   databaseDenial({ user, database: own }: Caller, database: string | undefined): Failure | null {
-    return own === undefined || own === database ? null : this.#outside(user, own, "a request");
+    return own === undefined || own === database
+      ? null
+      : this.#refuseOutside(user, own, "a request");
   }
 
   /**
@@ -277,12 +279,12 @@ export class Access {
       "role" in found
         ? found
         : await new Promise<Caller | Failure>((resolve) =>
-            this.#retry(credentials, found, remoteOf(socket), facts(), resolve),
+            this.#lookUpOrRefuse(credentials, found, remoteOf(socket), facts(), resolve),
           );
     if (!("role" in caller)) return caller;
     this.#authenticated(remoteOf(socket), credentials, caller);
     if (caller.database !== undefined && scope !== "database")
-      return this.#outside(caller.user, caller.database, facts().method);
+      return this.#refuseOutside(caller.user, caller.database, facts().method);
     const relayedFor = headers[RELAYED_FOR_KEY]?.toString();
     return { ...caller, ...originOf(caller, credentials, remoteOf(socket), relayedFor) };
   }
@@ -327,7 +329,7 @@ export class Access {
       const isRelayed = metadata.get(RELAYED_FOR_KEY).length > 0;
       this.#authenticated(call.getPeer(), credentials, found, isRelayed);
       if (found.database !== undefined && !DATABASE_METHODS.has(path))
-        return answer.refused(this.#outside(found.user, found.database, path));
+        return answer.refused(this.#refuseOutside(found.user, found.database, path));
       if (!includesRole(found.role, needed)) {
         return answer.refused(this.#denied(found.user, needed, path));
       }
@@ -341,18 +343,18 @@ export class Access {
     const found = this.#callerOf(credentials);
     if ("role" in found) return decide(found);
     const remote = call.getPeer();
-    this.#retry(credentials, found, remote, { remote, method: path }, decide);
+    this.#lookUpOrRefuse(credentials, found, remote, { remote, method: path }, decide);
   }
 
   /** Handles credentials that are unknown in memory. A token for one database is admitted as soon as it has been read. */
-  #retry(
+  #lookUpOrRefuse(
     credentials: Credentials,
     why: Failure,
     remote: string,
     facts: { readonly remote: string; readonly method: string },
     answer: (found: Caller | Failure) => void,
   ): void {
-    if (why !== BAD_TOKEN || !this.#tokens.isUsed)
+    if (why !== BAD_TOKEN || !this.#tokens.hasHadTokens)
       return this.#refuse(credentials, why, facts, answer);
     this.strangers.lookingUp(remote);
     void this.#lookUp(credentials).then((found) =>
@@ -363,7 +365,8 @@ export class Access {
   /** Like `#callerOf`, but also finds a token for one database that is not in the cache. */
   async #lookUp(credentials: Credentials): Promise<Caller | Failure> {
     const found = this.#callerOf(credentials);
-    const sha256 = found === BAD_TOKEN && this.#tokens.isUsed ? tokenHashOf(credentials) : null;
+    const sha256 =
+      found === BAD_TOKEN && this.#tokens.hasHadTokens ? tokenHashOf(credentials) : null;
     if (sha256 === null) return found;
     try {
       await this.#tokens.load(sha256);
@@ -420,7 +423,7 @@ export class Access {
     return permissionDenied(user, needed);
   }
 
-  #outside(user: string, database: string, method: string): Failure {
+  #refuseOutside(user: string, database: string, method: string): Failure {
     this.audit.write("warn", { user, method }, "refused a call outside the token's database");
     return outsideDatabase(database);
   }

@@ -37,7 +37,7 @@ export class TokenCache {
   }
 
   /** Whether the cluster has ever had such a token. */
-  get isUsed(): boolean {
+  get hasHadTokens(): boolean {
     return this.#revocations !== undefined;
   }
 

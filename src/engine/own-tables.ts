@@ -1,0 +1,8 @@
+/** The tables that Balsa stores beside the user's. Schema queries, content digests and exports leave them out. */
+
+/** The tables in every database file. */
+export const FILE_TABLES = ["balsa_meta", "balsa_session"];
+/** All of them. Only main.db has the other two, once it lists a named database or a token for one. */
+export const OWN_TABLES = [...FILE_TABLES, "balsa_database", "balsa_token"];
+/** The same as an SQL list. */
+export const OWN_TABLES_SQL = `(${OWN_TABLES.map((name) => `'${name}'`).join(", ")})`;
