@@ -64,29 +64,33 @@ export class Databases {
   async create(name: string, { from, ...options }: CreateDatabaseOptions = {}): Promise<void> {
     if (from === undefined) return this.#change({ verb: "create", name }, options);
     checkDatabaseName(from);
-    await this.load({ name, replace: false }, options, (sink, steps) =>
+    await Databases.load(this, { name, replace: false }, options, (sink, steps) =>
       readFromCluster(this.#client, from, steps, sink),
     );
   }
 
   /** Loads a file, which must be a copy of a node's file or have passed `checkSeed`. @internal */
-  async load(
+  static async load(
+    databases: Databases,
     { name, replace }: Pick<Load, "name" | "replace">,
     options: CallOptions,
     read: (sink: PartSink, steps: ResolvedCallOptions) => Promise<void>,
   ): Promise<void> {
     checkDatabaseName(name);
-    await this.#client.operation(resolveCallOptions(this.#options, options), async (steps) => {
-      // The leader checks this again, but only after the upload.
-      const existing = await this.#names({ ...steps, consistency: "linearizable" });
-      const exists = name === MAIN || existing.includes(name);
-      if (exists !== replace) throw exists ? databaseExists(name) : noSuchDatabase(name);
-      await loadDatabase(
-        this.#client,
-        { name, replace, existing, read: (sink) => read(sink, steps) },
-        steps,
-      );
-    });
+    await databases.#client.operation(
+      resolveCallOptions(databases.#options, options),
+      async (steps) => {
+        // The leader checks this again, but only after the upload.
+        const existing = await databases.#names({ ...steps, consistency: "linearizable" });
+        const exists = name === MAIN || existing.includes(name);
+        if (exists !== replace) throw exists ? databaseExists(name) : noSuchDatabase(name);
+        await loadDatabase(
+          databases.#client,
+          { name, replace, existing, read: (sink) => read(sink, steps) },
+          steps,
+        );
+      },
+    );
   }
 
   /**

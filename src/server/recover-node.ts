@@ -73,11 +73,10 @@ async function recover(dir: string, acceptChangedFile: boolean): Promise<Recover
       demandMatchingLog(log, engine.state);
       const { appliedIndex, appliedTerm, originIndex } = engine.state;
       if (originIndex > lastIndex) {
-        const message = `node ${id} was still catching up: some of its databases have entries up to ${originIndex}, but its log ends at ${lastIndex}`;
-        throw new BalsaError(
-          "REFUSED",
-          `${message}. Choose another node, or restore from the archive`,
-        );
+        const message =
+          `node ${id} was still catching up: some of its databases have entries up to ${originIndex}, ` +
+          `but its log ends at ${lastIndex}. Choose another node, or restore from the archive`;
+        throw new BalsaError("REFUSED", message);
       }
       // This supersedes every configuration in the log.
       engine.configure({ ...votersOnly([id]), index: lastIndex });

@@ -19,7 +19,7 @@ export type FileContents = ReadonlyMap<string, Buffer>;
 
 const watchers = new Map<string, NamedFiles>();
 
-/** Reports the engine's own calls to fsync, so that durability is observed instead of assumed. @returns a function that stops it */
+/** Reports the engine's own calls to fsync, so that durability is observed, not assumed. @returns a function that stops it */
 export function watchSyncs(): () => void {
   const { openSync, fsyncSync } = fs;
   const paths = new Map<number, string>();

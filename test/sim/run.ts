@@ -35,7 +35,7 @@ export type SimEngineKind = (typeof ENGINES)[number];
 export interface SimOptions extends Choice {
   readonly seed: number;
   readonly fault?: InjectedFault;
-  /** `model` is fast, while `sqlite` uses the real executor. `databases` adds named databases. The default depends on the seed. */
+  /** `model` is fast, `sqlite` uses the real executor, and `databases` adds named databases. By default, the seed decides. */
   readonly engine?: SimEngineKind;
   /** The length of the fault phase in virtual milliseconds. The default is 12,000. */
   readonly faultsMs?: number;

@@ -6,6 +6,7 @@ import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { type Command, Option } from "commander";
 import type { AcceptedRisks } from "../../archive/restore.ts";
+import { Databases } from "../../client/databases.ts";
 import { checkLoadSize, type Load } from "../../client/load-database.ts";
 import { readExtensions } from "../../engine/extension/extension-files.ts";
 import { learnNames } from "../../engine/extension/extension-names.ts";
@@ -124,7 +125,7 @@ function load<T>(
     let result: T | undefined;
     try {
       await withDatabase(options, (db) =>
-        db.databases.load(target, { signal }, async (sink) => {
+        Databases.load(db.databases, target, { signal }, async (sink) => {
           result = await write(path, signal);
           const { size: total } = statSync(path);
           let done = 0;

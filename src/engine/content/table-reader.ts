@@ -62,7 +62,8 @@ export function moduleOf(sql: string): string | null {
 export function storedNames(database: Database): string[] {
   return database
     .prepare<unknown[], string>(
-      "SELECT name FROM main.sqlite_schema WHERE type = 'table' AND rootpage > 0 AND name NOT IN ('balsa_meta', 'balsa_database')",
+      `SELECT name FROM main.sqlite_schema
+       WHERE type = 'table' AND rootpage > 0 AND name NOT IN ('balsa_meta', 'balsa_database')`,
     )
     .pluck(true)
     .all();

@@ -87,7 +87,7 @@ export function countNamed(path: string): number {
   return rows.filter(({ name }) => !isStagingName(name)).length;
 }
 
-/** Returns the pragma settings in a copy of a node's file, with defaults for all other settings. Returns null for a plain file. */
+/** Returns the pragma settings in a copy of a node's file, with defaults for all other settings, or null for a plain file. */
 export function pragmaSettingsOf(database: Database.Database): ClusterSettings | null {
   const find = "SELECT 1 FROM main.sqlite_schema WHERE name = 'balsa_meta'";
   if (database.prepare(find).get() === undefined) return null;
