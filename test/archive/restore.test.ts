@@ -118,7 +118,7 @@ test("openArchive rejects unknown and invalid options, and lists the valid ones"
   const code = "INVALID_ARGUMENT";
   const at = new Date(cluster.nowMs);
   const wrong: [string, object, RegExp][] = [
-    ["time", { time: at }, /unknown option "time": the options are at, index, cluster/],
+    ["time", { time: at }, /unknown option "time": the options are at, index, database, cluster/],
     ["at", { at: at.toISOString() }, /"at" must be a valid Date, as in new Date\("2026/],
     ["at", { at: new Date("soon") }, /"at" must be a valid Date/],
     ["at", { at, index: 1 }, /"at" cannot be combined with index/],

@@ -138,6 +138,10 @@ describe("one cluster", () => {
     };
     expect(await restoredRows("--index", `${before}`)).toEqual([1, 2]);
     expect(await restoredRows("--latest")).toEqual([]);
+    const past = ["--archive", archive, "--index", `${before}`, "--as", "past"];
+    await succeeds("past: the database main as of entry", "database", "restore", "main", ...past);
+    await succeeds(/^n\n1\n2\n$/, "sql", "--database", "past", "SELECT n FROM lost");
+    await succeeds("dropped database past\n", "database", "drop", "past", "--yes");
 
     const reports = {
       status: /can be restored: entry/,

@@ -550,7 +550,7 @@ test("a status response survives a round trip", () => {
     archiveProblem: "the disk is full",
     proceduresVersion: "abc",
     archive: { archivedIndex: 5, lagMs: 6 },
-    caller: { user: "shop", role: "write" },
+    caller: { user: "shop", role: "write", database: "acme" },
     problems: [{ code: "A", severity: "warning", message: "b", fix: "c", runbook: "d" }],
     usage: undefined,
   };

@@ -285,6 +285,7 @@ function toState(given: unknown): EngineState | null {
     return {
       appliedIndex: number("appliedIndex"),
       appliedTerm: number("appliedTerm"),
+      floor: number("floor" in found ? "floor" : "appliedIndex"),
       timeMs: number("timeMs"),
       originIndex: number("originIndex"),
       configuration: text === null ? null : decodeConfiguration(text),

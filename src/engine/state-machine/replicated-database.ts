@@ -136,6 +136,7 @@ export class ReplicatedDatabase {
     functions.latestNowMs = stored.timeMs;
     this.#nextSession = stored.nextSession;
     sessions.load(stored.applied.index);
+    this.#isBegun = false;
     return stored;
   }
 
@@ -184,13 +185,12 @@ export class ReplicatedDatabase {
     this.#isBegun = false;
   }
 
-  /** Rolls back the open transaction, if any. The state in memory is outdated afterwards. */
+  /** Rolls back the open transaction, if any. The state in memory is outdated until `load` is called. */
   rollback(): void {
     const { requests, database, settings } = this.connection;
     requests.transactionEnded();
     if (database.inTransaction) database.exec("ROLLBACK");
     settings.resumeKeys();
-    this.#isBegun = false;
   }
 
   /** Reruns an interactive transaction that was interrupted by a commit. */

@@ -177,7 +177,14 @@ export class StateMachine {
     }
     const isEarly = this.#leading;
     if (!isSetting) this.#leading = true;
-    const outcome = database.execute(job, context, isEarly);
+    let outcome: ExecuteOutcome;
+    try {
+      outcome = database.execute(job, context, isEarly);
+    } catch (error) {
+      // If the file has been changed, no transaction has begun, and `apply` must report the change too.
+      if (error instanceof FileChanged) this.#leading = isEarly;
+      throw error;
+    }
     this.#holder = database.isHeld ? database : null;
     if (outcome.kind !== "proposal") return outcome;
     this.#leading = true;
