@@ -4,7 +4,7 @@ import { Client, credentials } from "@grpc/grpc-js";
 import { expect, test } from "vitest";
 import { ContentDigest } from "../../src/client/admin/content-digest.ts";
 import { BalsaError } from "../../src/model/errors.ts";
-import type { DigestEvents, SnapshotFiles } from "../../src/ports/snapshot.ts";
+import type { DigestEvents, DigestScope, SnapshotFiles } from "../../src/ports/snapshot.ts";
 import { formatAddress } from "../../src/rpc/addresses.ts";
 import { FakeNode, serve } from "./fake-node.ts";
 import { eventually } from "./loopback.ts";
@@ -16,7 +16,7 @@ class PlayedFiles {
   opened = 0;
   cancelled = 0;
 
-  digest(deep: boolean, events: DigestEvents) {
+  digest({ deep }: DigestScope, events: DigestEvents) {
     this.deep = deep;
     this.events = events;
     return { open: () => (this.opened += 1), cancel: () => (this.cancelled += 1) };
@@ -51,8 +51,9 @@ test("a digest stream reports that it is ready, takes its snapshot on request, t
   events.progress("t", 4_096);
   events.table({ name: "t", rows: 5_000, hash: "ab" });
   events.damage("row 3 missing from index i");
-  events.ended(null, { index: 7, content: null, all: "" });
+  events.ended(null, { index: 7, content: null, all: "", next: 9 });
   expect(await digest.content).toEqual({
+    next: 9,
     node: 1,
     index: 12,
     tables: [{ name: "t", rows: 5_000, hash: "ab" }],

@@ -16,7 +16,7 @@ export interface ContentDigestOptions extends SecurityOptions, NodeRoute {
   /** Also run SQLite's integrity check. */
   readonly deep: boolean;
   /** The `next` of the previous round, which selects the following named databases. The first round reads main. */
-  readonly from: number | undefined;
+  readonly from?: number | undefined;
   /** Maximum time between messages, in milliseconds. A node reports its progress every second. */
   readonly silenceMs: number;
 }
