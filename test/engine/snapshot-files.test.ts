@@ -57,9 +57,8 @@ test("a fetched snapshot is renamed to its final name only after it has been ver
   const { directory, tasks, snapshots } = files("");
   expect(await fetched(snapshots)).toBeNull();
   const { index, term, bytes, digest } = manifest;
-  expect(tasks).toEqual([
-    { kind: "check", path: directory.incoming, expected: { index, term, bytes, digest } },
-  ]);
+  const { incoming: path, incomingNamed: named } = directory;
+  expect(tasks).toEqual([{ kind: "check", path, named, expected: { index, term, bytes, digest } }]);
   expect(existsSync(directory.ready(manifest))).toBe(true);
 });
 
