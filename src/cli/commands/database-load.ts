@@ -4,13 +4,13 @@ import { createReadStream, statSync } from "node:fs";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
-import type { Command } from "commander";
-import { Option } from "commander";
+import { type Command, Option } from "commander";
 import type { AcceptedRisks } from "../../archive/restore.ts";
+import { Databases } from "../../client/databases.ts";
 import { checkLoadSize, type Load } from "../../client/load-database.ts";
 import { readExtensions } from "../../engine/extension/extension-files.ts";
 import { learnNames } from "../../engine/extension/extension-names.ts";
-import { keepOnly } from "../../engine/import-export/export-database.ts";
+import { extractDatabase } from "../../engine/import-export/export-database.ts";
 import { checkSeed, copySeed } from "../../engine/import-export/import-database.ts";
 import { checkDatabaseName, MAIN } from "../../model/databases.ts";
 import type { ExtensionOptions } from "../../model/extension.ts";
@@ -21,8 +21,9 @@ import { extensionOption } from "../options.ts";
 import { CliError, EXIT, type Output } from "../result.ts";
 import { withInterrupt } from "../shutdown.ts";
 import {
+  acceptForkOption,
   otherEngineOption,
-  report,
+  reportRestore,
   restoreFiles,
   type TargetOptions,
   targetOf,
@@ -55,7 +56,7 @@ export function defineRestore(command: Command, output: Output): void {
     .addOption(clusterOption())
     .addOption(extensionOption())
     .addOption(otherEngineOption())
-    .option("--accept-fork", "restore entries that may belong to a second cluster with the same id")
+    .addOption(acceptForkOption())
     .action((name, options) => restore(name, options, output));
 }
 
@@ -83,10 +84,10 @@ async function restore(name: string, options: RestoreOptions, output: Output): P
       output,
       signal,
     );
-    keepOnly(path, name);
+    extractDatabase(path, name);
     return result;
   });
-  report(`${to}: the database ${name}`, restored, {}, output);
+  reportRestore(`${to}: the database ${name}`, restored, {}, output);
 }
 
 /** Creates a database from an SQLite file, after the checks of `balsa import`. */
@@ -111,7 +112,7 @@ export async function importFile(
   });
 }
 
-/** Calls `write` to make a temporary file, and uploads it. The name is checked first. */
+/** Calls `write` to make a temporary file, and uploads it. A wrong name is reported before `write` is called. */
 function load<T>(
   target: Pick<Load, "name" | "replace">,
   options: LoadOptions,
@@ -124,7 +125,7 @@ function load<T>(
     let result: T | undefined;
     try {
       await withDatabase(options, (db) =>
-        db.databases.load(target, { signal }, async (sink) => {
+        Databases.load(db.databases, target, { signal }, async (sink) => {
           result = await write(path, signal);
           const { size: total } = statSync(path);
           let done = 0;
