@@ -129,7 +129,7 @@ async function restoreMoment(
   try {
     const path = join(dir, "past.db");
     const events = { planned() {}, fetched: nextTurn, replayed: nextTurn };
-    const task = { allowOtherEngine, acceptFork, target, path, extensions, events };
+    const task = { allowOtherEngine, acceptFork, target, path, database, extensions, events };
     const { index, timeMs, verifiedIndex, warnings } = await restoreDatabase(archive, task);
     extractDatabase(path, database);
     makePlain(path, extensions);

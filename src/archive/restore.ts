@@ -44,6 +44,8 @@ export interface RestoreOptions extends AcceptedRisks {
   readonly target: RestoreTarget;
   /** The output file for main, which is overwritten. Named databases go to its `namedDirectory`. A failure may leave files. */
   readonly path: string;
+  /** The database that the caller keeps, which the result's checks describe. By default they describe all. */
+  readonly database?: string | undefined;
   readonly extensions: readonly KnownExtension[];
   readonly events: {
     /** Called with the initial plan, and again whenever damage forces a new plan. */
@@ -215,7 +217,8 @@ async function replayPlan(attempt: Attempt, copy: FetchedCopy): Promise<Restored
     replay = new LogReplay(path, extensions);
     const end = await replayLog(attempt, replay, guard);
     if (end === null) return null;
-    const { at, timeMs, checkedIndex, settings } = replay;
+    const { at, timeMs, settings } = replay;
+    const checkedIndex = replay.checkedIndex(options.database);
     const avoided = new Set([...plan.copies.damaged, ...damage.values()]);
     const suspicion = checkedIndex === null ? suspicionOf(plan) : null;
     const warnings = [
@@ -236,7 +239,7 @@ async function replayPlan(attempt: Attempt, copy: FetchedCopy): Promise<Restored
     return { index: at.index, timeMs, ...end, plan, ...checks, isDamaged, warnings, settings };
   } catch (error) {
     // Try an older copy, unless a content check has confirmed this one, in which case an older copy would fail in the same way.
-    if (error instanceof ReplayDiffers && replay?.checkedIndex === null) {
+    if (error instanceof ReplayDiffers && replay?.checkedIndex() === null) {
       const { index, node } = plan.base;
       attempt.search.differs ??= error;
       const problem = `node ${node}'s copy at entry ${index} produces results that differ from the cluster's`;

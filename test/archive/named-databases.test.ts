@@ -1,12 +1,23 @@
 /** Tests that every database can be restored to every entry, across drops, replacements and packs that were made under load. */
 
 import { readFileSync } from "node:fs";
+import Database from "better-sqlite3";
 import { expect, onTestFinished, test } from "vitest";
 import { ContentSnapshot } from "../../src/engine/content/content-snapshot.ts";
+import { withDatabaseFile } from "../../src/engine/database-file.ts";
+import { extractDatabase } from "../../src/engine/import-export/export-database.ts";
+import { LogReplay } from "../../src/engine/import-export/log-replay.ts";
 import { copyOne, packDatabases } from "../../src/engine/snapshot/snapshot-main.ts";
 import { contentCodec } from "../../src/engine/state-machine/majority-verdict.ts";
 import { freshPath } from "../engine/support/engine-harness.ts";
-import { change, contentsOf, load, on } from "../engine/support/named-harness.ts";
+import {
+  change,
+  contentsOf,
+  filesOf,
+  leaderWith,
+  load,
+  on,
+} from "../engine/support/named-harness.ts";
 import { ArchivingCluster } from "./harness.ts";
 
 const DAY_MS = 86_400_000;
@@ -87,4 +98,40 @@ test("a restore to any entry or time has exactly the databases of that moment", 
     const { path } = await cluster.restore(target);
     expect(contentsOf(path), JSON.stringify(target)).toEqual(contents);
   }
+});
+
+test("an extracted database has the commits that a reader kept in its WAL", () => {
+  const leader = leaderWith("a");
+  const reader = new Database(filesOf(leader.path).get("a"), { readonly: true });
+  reader.exec("BEGIN; SELECT * FROM t");
+  leader.run("INSERT INTO t VALUES (1)", [], on("a"));
+  leader.commit();
+  leader.core.close();
+  reader.close();
+  extractDatabase(leader.path, "a");
+  const rows = withDatabaseFile(leader.path, {}, (file) => file.prepare("SELECT n FROM t").all());
+  expect(rows).toEqual([{ n: 1 }]);
+});
+
+test("a database counts as verified only by the round of a content check that covers it", () => {
+  const leader = leaderWith("a");
+  const replay = new LogReplay(freshPath());
+  onTestFinished(() => replay.close());
+  const check = (from: number | undefined) => {
+    const snapshot = new ContentSnapshot(leader.path, [], from);
+    const index = snapshot.open().index + 1;
+    for (const step of [
+      { index: 0, digest: "", from },
+      { index, digest: snapshot.read().content ?? "" },
+    ]) {
+      const payload = contentCodec.encode(step);
+      leader.log.push({ index: leader.log.length + 1, term: 1, kind: "command", payload });
+    }
+    snapshot.close();
+    leader.commit();
+    replay.apply(leader.log.slice(replay.at.index));
+    return ["main", "a", undefined].map((name) => replay.checkedIndex(name));
+  };
+  expect(check(undefined)).toEqual([2, null, null]);
+  expect(check(0)).toEqual([2, 4, 2]);
 });

@@ -1,6 +1,6 @@
 /** Tests named databases in the state machine and the readers, including crashes and power cuts between their commits. */
 
-import { readdirSync, rmSync } from "node:fs";
+import { readdirSync, readFileSync, rmSync } from "node:fs";
 import { basename } from "node:path";
 import Database from "better-sqlite3";
 import { describe, expect, test } from "vitest";
@@ -8,7 +8,12 @@ import { FileSeal } from "../../src/engine/data-dir/clean-shutdown-seal.ts";
 import { withDatabaseFile } from "../../src/engine/database-file.ts";
 import { FileChanged } from "../../src/engine/engine-fault.ts";
 import { catalogOf } from "../../src/engine/snapshot/pack.ts";
-import { checkCopy, compactNamed } from "../../src/engine/snapshot/snapshot-main.ts";
+import {
+  acceptNamed,
+  checkCopy,
+  compactNamed,
+  copyOne,
+} from "../../src/engine/snapshot/snapshot-main.ts";
 import { namedDirectory } from "../../src/engine/state-machine/catalog.ts";
 import { tableKey } from "../../src/model/databases.ts";
 import type { Entry } from "../../src/raft/entry.ts";
@@ -24,6 +29,7 @@ import {
   crashAtCommit,
   filesOf,
   leaderWith,
+  load,
   on,
   readersOf,
   recover,
@@ -243,6 +249,44 @@ describe("faults", () => {
     withDatabaseFile(file, {}, (database) => database.exec("INSERT INTO t VALUES (1)"));
     expect(() => leader.core.detectChange()).toThrow(/^databases\/\d+\.db/);
     expect(() => leader.run("INSERT INTO t VALUES (2)", [], on("a"))).toThrow(FileChanged);
+  });
+
+  test("a file with a damaged schema counts as changed, so that the node is repaired", () => {
+    const leader = leaderWith("a");
+    leader.core.close();
+    const file = filesOf(leader.path).get("a") as string;
+    writeFileSync(file, readFileSync(file).fill(0xff, 100, 400));
+    leader.reopen();
+    expect(() => leader.run("INSERT INTO t VALUES (1)", [], on("a"))).toThrow(FileChanged);
+  });
+
+  test("an operator can give up a lost file by accepting an empty one", () => {
+    const leader = leaderWith("a", "b");
+    leader.core.checkpoint();
+    leader.run("INSERT INTO t VALUES (1)", [], on("a"));
+    leader.commit();
+    leader.core.close();
+    const file = filesOf(leader.path).get("a") as string;
+    rmSync(file);
+    expect(() => acceptNamed(leader.path)).toThrow(`put an empty file at ${file}`);
+    writeFileSync(file, "");
+    acceptNamed(leader.path);
+    leader.reopen();
+    expect(leader.core.recover([])).toBeNull();
+    leader.script("CREATE TABLE t (n)", on("a"));
+    leader.commit();
+    expect(readersOf(leader.path).read("a")).toEqual([]);
+  });
+
+  test("a load is refused unless the other nodes have space for its file", async () => {
+    const leader = leaderWith("a");
+    leader.script("INSERT INTO t VALUES (zeroblob(3e6))", on("a"));
+    leader.commit();
+    const copy = freshPath();
+    await copyOne(leader.path, "a", copy);
+    leader.core.space.setLimit({ bytes: 66 * 1024 * 1024, reason: "node 2 is full" });
+    expect(change(leader, "create", "empty").kind).toBe("proposal");
+    expect(failureOf(load(leader, "create", "b", readFileSync(copy))).code).toBe("NO_SPACE");
   });
 
   test("a clean shutdown syncs and seals all files", () => {

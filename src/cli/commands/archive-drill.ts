@@ -12,7 +12,7 @@ import { planRestore } from "../../archive/coverage.ts";
 import { readFileContent } from "../../engine/content/content-digest.ts";
 import { readExtensions } from "../../engine/extension/extension-files.ts";
 import { learnNames } from "../../engine/extension/extension-names.ts";
-import { extractDatabase } from "../../engine/import-export/export-database.ts";
+import { countNamed, extractDatabase } from "../../engine/import-export/export-database.ts";
 import { MAIN } from "../../model/databases.ts";
 import type { ExtensionOptions } from "../../model/extension.ts";
 import { chooseArchive, URL_TEXT } from "../chosen-archive.ts";
@@ -77,7 +77,9 @@ async function drill(
     const task = { archive, target, extensions, allowOtherEngine };
     await restoreCluster(task, new Map([[1, node]]), output);
     const restored = join(node, "main.db");
-    extractDatabase(restored, options.database ?? MAIN);
+    const { database = MAIN } = options;
+    const others = countNamed(restored);
+    extractDatabase(restored, database);
     const tookMs = Math.round(performance.now() - began);
     await checkInterrupt(signal);
     output.progress({ step: "comparing the copies" });
@@ -90,9 +92,12 @@ async function drill(
       output.out(`the restored database differs from the cluster's at entry ${index}: ${names}\n`);
       return EXIT.failed;
     }
+    const which = others === 0 ? "" : ` of ${database}`;
     output.out(
-      `restored in ${tookMs} ms; all stored values match those on a running node at entry ${index}\n`,
+      `restored in ${tookMs} ms; all stored values${which} match those on a running node at entry ${index}\n`,
     );
+    if (others > 0)
+      output.out(`other databases, restored but not compared with a running node: ${others}\n`);
     return EXIT.ok;
   } finally {
     await rm(dir, { recursive: true, force: true });

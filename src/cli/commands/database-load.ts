@@ -79,7 +79,7 @@ async function restore(name: string, options: RestoreOptions, output: Output): P
   const extensions = readExtensions(options.extension ?? []).map(learnNames);
   const restored = await load({ name: to, replace }, options, output, async (path, signal) => {
     const result = await restoreFiles(
-      { ...options, archive, target, extensions },
+      { ...options, archive, target, extensions, database: name },
       path,
       output,
       signal,

@@ -176,9 +176,10 @@ async function restore(
   const path = resolve(file ?? "");
   checkTarget(path, options.force === true);
   const restored = await createDatabaseFile(path, options.force === true, async (part, signal) => {
-    const result = await restoreFiles(task, part, output, signal);
+    const database = options.database ?? MAIN;
+    const result = await restoreFiles({ ...task, database }, part, output, signal);
     if (options.database === undefined && !result.isDamaged) warnAboutNamed(part, output);
-    extractDatabase(part, options.database ?? MAIN);
+    extractDatabase(part, database);
     if (result.isDamaged) makePlainInPlace(part);
     else makePlain(part, extensions);
     await checkInterrupt(signal);
@@ -194,6 +195,7 @@ async function restore(
 interface Task extends AcceptedRisks {
   readonly archive: Archive;
   readonly target: RestoreTarget;
+  readonly database?: string | undefined;
   readonly extensions: readonly KnownExtension[];
 }
 

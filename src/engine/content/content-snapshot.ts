@@ -86,6 +86,14 @@ export class ContentSnapshot {
     return database;
   }
 
+  /** The ids of this round's databases. That of main is 0. */
+  get ids(): number[] {
+    if (this.#from === undefined) return [0];
+    return this.#remaining()
+      .slice(0, this.#named.length)
+      .map(({ id }) => id);
+  }
+
   read(events: ContentEvents = {}): SnapshotDigests {
     const next = this.#remaining()[this.#named.length]?.id;
     const digests = this.#from === undefined ? this.#readMain(events) : this.#readNamed(events);

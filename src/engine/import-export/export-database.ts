@@ -75,8 +75,11 @@ export function extractDatabase(path: string, name: string): void {
       const message = `there was no database "${name}" at that point: check the name, or choose another point`;
       throw new BalsaError("NO_SUCH_DATABASE", message, { facts: { database: name } });
     }
+    const named = namedPath(path, row.id);
+    // A file that was closed under a reader still has commits in its WAL. This moves them into the file, or throws.
+    withDatabaseFile(named, {}, (database) => database.pragma("journal_mode = DELETE"));
     removeDatabaseFiles(path);
-    renameSync(namedPath(path, row.id), path);
+    renameSync(named, path);
   }
   rmSync(namedDirectory(path), { recursive: true, force: true });
 }

@@ -4,12 +4,15 @@
  * Each entry's effects are checked against the leader's digest, and the database against every content digest in the log.
  */
 
+import { MAIN } from "../../model/databases.ts";
 import { BalsaError } from "../../model/errors.ts";
 import type { KnownExtension } from "../../model/extension.ts";
 import type { ClusterSettings } from "../../model/settings.ts";
 import type { DigestMismatch, Verdict } from "../../ports/engine.ts";
 import type { Entry, EntryId, LogIndex } from "../../raft/entry.ts";
 import { ContentSnapshot } from "../content/content-snapshot.ts";
+import { withDatabaseFile } from "../database-file.ts";
+import { Catalog } from "../state-machine/catalog.ts";
 import { contentCodec } from "../state-machine/majority-verdict.ts";
 import { StateMachine } from "../state-machine/state-machine.ts";
 
@@ -35,7 +38,8 @@ export class LogReplay {
   readonly #engine: StateMachine;
   /** A snapshot of the content at the start of a content check, held until the log provides the expected digest. */
   #check: { readonly index: number; readonly snapshot: ContentSnapshot } | null = null;
-  #checkedIndex: LogIndex | null = null;
+  /** The last entry at which each database matched a logged content digest, by id. */
+  readonly #checked = new Map<number, LogIndex>();
 
   /** @throws EngineFault if the file is not a node's database */
   constructor(path: string, extensions: readonly KnownExtension[] = []) {
@@ -60,9 +64,18 @@ export class LogReplay {
     return this.#engine.state.settings;
   }
 
-  /** The last entry at which the database matched a logged content digest, or null if no digest has been compared. */
-  get checkedIndex(): LogIndex | null {
-    return this.#checkedIndex;
+  /**
+   * Returns the last entry at which a database matched a logged content digest, or null if no digest has been compared.
+   * Without a name, it returns the lowest result of all databases.
+   */
+  checkedIndex(database?: string): LogIndex | null {
+    const named = withDatabaseFile(this.#path, { readonly: true }, (main) =>
+      new Catalog(main).all(),
+    );
+    const indexes = [{ name: MAIN, id: 0 }, ...named]
+      .filter(({ name }) => name === (database ?? name))
+      .map(({ id }) => this.#checked.get(id) ?? -1);
+    return indexes.length === 0 || indexes.includes(-1) ? null : Math.min(...indexes);
   }
 
   /**
@@ -107,14 +120,15 @@ export class LogReplay {
 
   #endCheck(index: number, digest: string): void {
     if (this.#check?.index !== index) return;
-    const found = this.#check.snapshot.read().content;
+    const { snapshot } = this.#check;
+    const found = snapshot.read().content;
     this.#endSnapshot();
     if (found !== digest) {
       throw new ReplayDiffers(
         `the content before entry ${index} differs from that of the cluster: its digest is ${found} instead of ${digest}`,
       );
     }
-    this.#checkedIndex = index - 1;
+    for (const id of snapshot.ids) this.#checked.set(id, index - 1);
   }
 
   #endSnapshot(): void {
@@ -122,7 +136,7 @@ export class LogReplay {
     this.#check = null;
   }
 
-  /** Closes the database, leaving all data in the main file. */
+  /** Closes the databases. Only a named one can keep a WAL. */
   close(): void {
     this.#endSnapshot();
     this.#engine.close();

@@ -87,6 +87,7 @@ export const TO_READER = {
   queryOnce: 7,
   /** The queries that follow have this `databaseToken` (or none) and database, which are separated by a space. */
   use: 8,
+  closeDropped: 9,
 } as const;
 export const FROM_READER = {
   ready: 1,

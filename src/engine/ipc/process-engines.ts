@@ -81,5 +81,7 @@ export interface ReaderEngine {
   hold(): void;
   /** Releases the held snapshot. This is idempotent. */
   release(): void;
+  /** Closes the files that have been deleted, which returns their disk space. */
+  closeDropped?(): void;
   close(): void;
 }

@@ -116,6 +116,13 @@ export class DatabaseReaders implements ReaderEngine {
     this.#held.clear();
   }
 
+  closeDropped(): void {
+    if (this.#isHeld) return;
+    this.#current = this.#main;
+    for (const [name, { id }] of this.#open)
+      if (!existsSync(namedPath(this.#options.path, id))) this.#close(name);
+  }
+
   close(): void {
     for (const name of this.#open.keys()) this.#close(name);
     this.#main.close();

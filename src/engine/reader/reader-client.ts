@@ -232,6 +232,10 @@ export class ReaderClient {
   }
 
   /** Stops the process, killing it if it is executing a query. */
+  closeDropped(): void {
+    if (this.isReady) this.#child?.send(TO_READER.closeDropped, 0);
+  }
+
   close(): void {
     if (this.#sent.length > 0) return this.kill("closed while a query was running");
     this.#isClosing = true;

@@ -122,6 +122,8 @@ class ReaderLoop {
       case TO_READER.go:
         this.#mayContinue = true;
         return;
+      case TO_READER.closeDropped:
+        return this.#engine.closeDropped?.();
       case TO_READER.close:
         this.#engine.close();
         return this.#channel.end(FROM_READER.closed, 0);

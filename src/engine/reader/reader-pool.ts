@@ -121,6 +121,11 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
     }
   }
 
+  /** Makes the readers close the files of dropped databases, whose space is not returned before. */
+  closeDropped(): void {
+    if (this.#state === "open") for (const reader of this.#readers) reader.closeDropped();
+  }
+
   query(statement: Uint8Array, limits: ReaderLimits, sink: QuerySink): RunningQuery {
     const query = new PooledQuery(statement, limits, { sink, owner: this });
     const refusal = this.#refusal(query.user);

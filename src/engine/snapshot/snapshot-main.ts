@@ -34,6 +34,7 @@ import {
 } from "../ipc/pipe-messages.ts";
 import { Catalog, namedDirectory, namedPath } from "../state-machine/catalog.ts";
 import { decodeSettings } from "../state-machine/cluster-settings.ts";
+import { openWriterConnection } from "../state-machine/writer-connection.ts";
 import {
   appendToPack,
   catalogOf,
@@ -78,6 +79,7 @@ export async function runSnapshotTask(given: ChildArguments, path: string): Prom
         await compactNamed(path, task.to, given.extensions);
         return done(compactDatabase(path, task.to, given.extensions));
       case "inspect":
+        acceptNamed(path, given.extensions);
         return done(inspectDatabase(path, given.extensions));
       case "checkCopy":
         return done(checkCopy(task.path, given.extensions));
@@ -320,6 +322,28 @@ export function inspectDatabase(path: string, extensions: readonly Extension[] =
     database.prepare("SELECT count(*) FROM main.balsa_session").get();
     const { index, term } = readState(database);
     return { index, term };
+  });
+}
+
+/**
+ * Accepts the files of the named databases as they are, even older copies and empty files.
+ * @throws Error if a file is missing or damaged
+ */
+export function acceptNamed(mainPath: string, extensions: readonly Extension[] = []): void {
+  withDatabaseFile(mainPath, {}, (main) => {
+    const catalog = new Catalog(main);
+    for (const { name, id, syncedIndex } of catalog.all()) {
+      const path = namedPath(mainPath, id);
+      try {
+        if (statSync(path).size === 0) openWriterConnection(path).close();
+        if (inspectDatabase(path, extensions).index < syncedIndex) catalog.forgetProgress(id);
+      } catch (error) {
+        const advice = `to give up its data, put an empty file at ${path}`;
+        throw new Error(
+          `the file of database "${name}" is unusable (${messageOf(error)}); ${advice}`,
+        );
+      }
+    }
   });
 }
 

@@ -90,6 +90,11 @@ export class Catalog {
     );
   }
 
+  /** Records that a file has been replaced, so that no entries are expected in it. */
+  forgetProgress(id: number): void {
+    this.#prepare(`UPDATE main.balsa_database SET ${NEW_FILE} WHERE id = ?`).run(id);
+  }
+
   /** Records that all files start over with a new log, and removes the staging databases. */
   restart(): void {
     if (!this.#hasTable()) return;

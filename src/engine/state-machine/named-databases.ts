@@ -38,12 +38,14 @@ import type { NamedUsage } from "../ipc/process-engines.ts";
 import { removeDatabaseFiles } from "../snapshot/pack.ts";
 import { type Catalog, type CatalogRow, namedDirectory, namedPath } from "./catalog.ts";
 import type { ReplicatedDatabase } from "./replicated-database.ts";
+import type { SpaceGuard } from "./space-guard.ts";
 import type { TokenTable } from "./token-table.ts";
 
 export interface NamedDatabasesParts {
   readonly mainPath: string;
   readonly catalog: Catalog;
   readonly tokens: Pick<TokenTable, "removeAll">;
+  readonly space: Pick<SpaceGuard, "requireAmple">;
   /** How many files stay open. Files with an open transaction are not closed, even beyond this number. */
   readonly openMax: number;
   /** Opens a file, and creates it if it is missing. */
@@ -163,18 +165,20 @@ export class NamedDatabases {
     const stamp = this.#stamps.get(`${id}.db`);
     if (stamp !== undefined) this.#requireUnchanged([[`${id}.db`, stamp]]);
     this.#stamps.delete(`${id}.db`);
-    const open = { name, id, inode, database: this.#parts.connect(path, id) };
-    open.database.connection.requests.keys.databaseName = name;
+    let database: ReplicatedDatabase | undefined;
     try {
-      open.database.load();
+      database = this.#parts.connect(path, id);
+      database.connection.requests.keys.databaseName = name;
+      database.load();
+      const open = { name, id, inode, database };
       requireIndex(open, atLeast);
+      this.#open.set(id, open);
+      this.#openByName.set(name, open);
+      return open;
     } catch (error) {
-      open.database.close();
-      throw error;
+      database?.close();
+      throw isDamage(error) ? changed({ name, id }, `is damaged: ${messageOf(error)}`) : error;
     }
-    this.#open.set(id, open);
-    this.#openByName.set(name, open);
-    return open;
   }
 
   /** Closes the least recently used files until `count` are left. */
@@ -276,6 +280,7 @@ export class NamedDatabases {
     let id = 1 + Buffer.from(seed).readUIntLE(0, ID_BYTES);
     while (catalog.byId(id) !== undefined) id += 1;
     const source = staging === undefined ? null : this.byName(staging);
+    this.#parts.space.requireAmple(source?.connection.space.usedBytes() ?? 0);
     try {
       this.#createFile(id, source, change);
     } catch (error) {
@@ -305,6 +310,7 @@ export class NamedDatabases {
       if (verb !== "drop")
         this.#createFile(id, staging === undefined ? null : this.byName(staging), change);
     } catch (error) {
+      removeDatabaseFiles(this.#path(id));
       if (!(error instanceof BalsaError)) throw error;
       return error.message;
     }
@@ -498,6 +504,11 @@ function requireIndex(open: Open, atLeast: LogIndex): void {
 
 function changed({ name, id }: Pick<Open, "name" | "id">, what: string): FileChanged {
   return new FileChanged(`databases/${id}.db, the file of database "${name}", ${what}`);
+}
+
+function isDamage(error: unknown): boolean {
+  const cause = error instanceof Error ? (error.cause ?? error) : error;
+  return isSqliteError(cause) && /^SQLITE_(CORRUPT|NOTADB)/.test(cause.code);
 }
 
 function inodeOf(path: string): number | undefined {

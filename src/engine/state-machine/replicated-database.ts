@@ -302,9 +302,7 @@ export class ReplicatedDatabase {
     try {
       if (named === undefined)
         throw new BalsaError("REFUSED", "databases are created and dropped through main");
-      const change = decodeCatalogChange(batch);
-      if (change.verb !== "drop") this.connection.space.requireAmple();
-      action = named.plan(change, context.seed);
+      action = named.plan(decodeCatalogChange(batch), context.seed);
     } catch (error) {
       if (!(error instanceof BalsaError)) throw error;
       return { kind: "failure", failure: toStatementFailure(error, 0) };

@@ -84,9 +84,11 @@ export class SpaceGuard {
     else if (this.#disk !== null && this.#reserve.isNeeded(this.#disk)) this.#reserve.releaseHalf();
   }
 
-  /** Called before a new database is created. @throws BalsaError NO_SPACE */
-  requireAmple(): void {
-    if (!this.isAmple()) throw noSpace("the disks are too full for another database", DELETE_FIX);
+  /** Called before a new database of this size is created. @throws BalsaError NO_SPACE */
+  requireAmple(bytes: number): void {
+    this.#measure();
+    if (!this.#wasAmple(bytes))
+      throw noSpace("the disks are too full for this database", DELETE_FIX);
   }
 
   /** Frees reserved space if needed. Sessions and empty transactions need a few WAL pages even when the disk is full. */
@@ -134,8 +136,8 @@ export class SpaceGuard {
     return performance.now() > this.#validUntilMs;
   }
 
-  #wasAmple(): boolean {
-    const needed = this.#usedBytes - this.#offsetBytes + AMPLE_BYTES;
+  #wasAmple(moreBytes = 0): boolean {
+    const needed = this.#usedBytes - this.#offsetBytes + AMPLE_BYTES + moreBytes;
     const disk = this.#disk;
     const isShort = (capacity: number) => capacity === 0 || capacity < needed;
     if (disk !== null && (isShort(disk.capacityBytes) || this.#reserve.isNeeded(disk)))

@@ -518,6 +518,7 @@ export class StateMachine {
       tokens,
       openMax,
       connect,
+      space: this.#main.connection.space,
     });
   }
 }

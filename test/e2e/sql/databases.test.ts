@@ -1,11 +1,13 @@
 /** Named databases on real nodes, through the client. */
 
+import { spawnSync } from "node:child_process";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { connect, type Database } from "../../../src/client/index.ts";
 import { withDatabaseFile } from "../../../src/engine/database-file.ts";
 import { Jobs } from "../../../src/jobs/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
+import { processesOf } from "../../bench/processes.ts";
 import { filesOf } from "../../engine/support/named-harness.ts";
 
 let cluster: TestCluster;
@@ -128,6 +130,21 @@ test("writes to several databases take effect exactly once when the leader is ki
   const restarted = cluster.connect({ endpoints: [leader.endpoint], discover: false });
   for (const name of ["a", "b", "c"]) expect(await valuesIn(restarted.database(name))).toEqual(all);
 });
+
+test.runIf(process.platform === "linux")(
+  "no process keeps the file of a dropped database open",
+  async () => {
+    const leader = await cluster.ready();
+    await valuesIn(await created("dropped"));
+    const file = filesOf(join(leader.dir, "main.db")).get("dropped") as string;
+    const isOpenIn = ({ pid }: { pid: number }) =>
+      spawnSync("ls", ["-l", `/proc/${pid}/fd`]).stdout.includes(file);
+    const holders = () => processesOf(leader.pid ?? 0).filter(isOpenIn).length;
+    expect(holders()).toBe(2);
+    await db.databases.drop("dropped");
+    await expect.poll(holders, { timeout: 30_000 }).toBe(0);
+  },
+);
 
 test("a vacuum returns the free space of a named database", async () => {
   const large = await created("large");
