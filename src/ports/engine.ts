@@ -213,7 +213,7 @@ export interface Readers {
   queries?(): UnfinishedQuery[];
   /** Starts another reader if that would shorten the wait. Returns whether a reader is starting. */
   grow?(): boolean;
-  /** Returns the total size of the database file and its WAL in bytes. */
+  /** Returns the total size of the database files and their WALs in bytes. */
   databaseBytes(): number;
   close(done: () => void): void;
 }

@@ -1,6 +1,6 @@
 /** Tests named databases in the state machine and the readers, including crashes and power cuts between their commits. */
 
-import { readdirSync, readFileSync, rmSync } from "node:fs";
+import { readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { basename } from "node:path";
 import Database from "better-sqlite3";
 import { describe, expect, test } from "vitest";

@@ -197,7 +197,7 @@ export const METRICS: readonly Metric[] = [
   },
   gauge(
     "balsa_database_bytes",
-    "Size of the database main, including its write-ahead log.",
+    "Size of all databases, including their write-ahead logs.",
     ({ status }) => status.databaseBytes,
   ),
   gauge("balsa_wal_bytes", "Size of the database's write-ahead log.", ({ files }) => files.wal),
