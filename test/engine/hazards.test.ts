@@ -421,6 +421,52 @@ describe("SQL that could differ between nodes", () => {
     expectSameEverywhere(leader);
   });
 
+  const SIX = "SELECT 1 a, 1 a, 1 a, 1 a, 1 a, 1 a";
+  test.each([
+    `CREATE TABLE x AS ${SIX}`,
+    `INSERT INTO t VALUES (1); SELECT * FROM (${SIX})`,
+    "INSERT INTO t VALUES (1); PRAGMA table_xinfo(v)",
+    "INSERT INTO t SELECT name FROM pragma_table_info('v')",
+    "CREATE VIEW w AS SELECT name FROM pragma_table_info('v'); INSERT INTO t SELECT * FROM w",
+  ])("a write cannot depend on the random name of a duplicate column: %s", (script) => {
+    const leader = leaderWith(`CREATE TABLE t (a); CREATE VIEW v AS ${SIX}`);
+    expect(leader.script(script)).toMatchObject({ failure: { code: "REFUSED" } });
+    leader.exec("INSERT INTO t SELECT a FROM v; CREATE TABLE x AS SELECT 1 a, 1 a, 1 a, 1 a, 1 a");
+    expectSameEverywhere(leader);
+  });
+
+  test.each([
+    ["ADD rowid DEFAULT -1", "REFUSED"],
+    ["RENAME COLUMN b TO 'ROWID'", "REFUSED"],
+    ['ADD COLUMN "true" DEFAULT 0', "REFUSED"],
+    ["ADD g AS (g)", "SQLITE_ERROR"],
+    ["ADD g AS (a IN ((1, 2)))", "SQLITE_ERROR"],
+  ])(
+    "ALTER TABLE t %s fails, because it would leave a file that fails its checks",
+    (change, code) => {
+      const leader = leaderWith(
+        "CREATE TABLE t (a, b); CREATE INDEX i ON t (a) WHERE rowid < 0 AND true",
+      );
+      expect(leader.fail(`ALTER TABLE t ${change}`)).toMatchObject({ code });
+      leader.exec(
+        "ALTER TABLE t ADD oid; ALTER TABLE t ADD g AS (a); ALTER TABLE t RENAME TO rowid",
+      );
+      expectSameEverywhere(leader);
+    },
+  );
+
+  test("the content of a table with a very wide key can be read", () => {
+    const columns = Array.from({ length: 1_100 }, (_, at) => `c${at}`);
+    const leader = leaderWith(
+      `CREATE TABLE t (${columns.map((name) => `${name} DEFAULT 0`)}, PRIMARY KEY (${columns} DESC)) WITHOUT ROWID`,
+    );
+    leader.exec("INSERT INTO t (c0) VALUES ('a'), (CAST(x'ff' AS TEXT))");
+    leader.commit();
+    expect(readFileContent(leader.path).tables).toContainEqual(
+      expect.objectContaining({ name: "t", rows: 2 }),
+    );
+  });
+
   test("PRAGMA user_version and application_id are ordinary writes", () => {
     const leader = leaderWith("CREATE TABLE t (a UNIQUE)");
     leader.run("PRAGMA user_version = 7");

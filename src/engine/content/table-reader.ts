@@ -196,14 +196,13 @@ function isAfter(key: readonly KeyPart[], after: readonly StoredValue[]): string
     const operator = first?.isDescending === true ? "<" : ">";
     return `(${columns.join(", ")}) ${operator} (${parameters.join(", ")})`;
   }
-  const ways = key.map((part, at) => {
-    const equal = columns.slice(0, at).map((column, i) => `${column} = ${parameters[i]}`);
-    return [...equal, `${columns[at]} ${part.isDescending ? "<" : ">"} ${parameters[at]}`].join(
-      " AND ",
-    );
+  // A chain of AND and OR would exceed SQLite's limit on the depth of an expression if the key is wide.
+  const cases = key.map(({ isDescending }, at) => {
+    const [column, value] = [columns[at], parameters[at]];
+    return `WHEN ${column} <> ${value} THEN ${column} ${isDescending ? "<" : ">"} ${value}`;
   });
   const bound = `${columns[0]} ${first.isDescending ? "<=" : ">="} ${parameters[0]}`;
-  return `${bound} AND (${ways.map((way) => `(${way})`).join(" OR ")})`;
+  return `${bound} AND CASE ${cases.join(" ")} END`;
 }
 
 function parameter(value: StoredValue, number: number): string {
@@ -220,11 +219,10 @@ export function selectPiece(
   sql: string,
   at: readonly StoredValue[],
 ): string {
-  const where = key.map((part, i) => {
-    return `${part.sql} COLLATE ${quoteName(part.collation)} = ${parameter(at[i] ?? null, i + 1)}`;
-  });
+  const columns = key.map((part) => `${part.sql} COLLATE ${quoteName(part.collation)}`);
+  const where = `(${columns.join(", ")}) = (${at.map((value, i) => parameter(value, i + 1)).join(", ")})`;
   const piece = `substr(CAST(${sql} AS BLOB), ?${at.length + 2}, ?${at.length + 1})`;
-  return `SELECT ${piece} FROM main.${quoteName(name)} NOT INDEXED WHERE ${where.join(" AND ")}`;
+  return `SELECT ${piece} FROM main.${quoteName(name)} NOT INDEXED WHERE ${where}`;
 }
 
 export function isLargeMark(value: string): boolean {

@@ -17,6 +17,12 @@ import type { SqliteValue } from "../../wire/value-codec.ts";
 import { isViolation, toExhaustion, toStatementFailure } from "../engine-fault.ts";
 import type { SpaceGuard } from "../state-machine/space-guard.ts";
 import { type ColumnChange, columnChangeOf, rebuildStatements } from "../statement/alter-column.ts";
+import {
+  compileAddedColumn,
+  readsRandomName,
+  refuseRandomName,
+  refuseRebinding,
+} from "../statement/column-names.ts";
 import { refusalOfFail } from "../statement/conflict-fail.ts";
 import { readsFts5Index, refuseOverFts5Index } from "../statement/fts5-index.ts";
 import type { UndeclaredNames } from "../statement/nondeterministic-names.ts";
@@ -541,9 +547,14 @@ export class RequestExecutor {
       refuseStoredCurrentTime(facts);
     }
     if (!changesSchema) this.#maxRowid.update(facts);
-    else if (prepared.shape.verb === "alter") this.#maxRowid.dropDateTriggers(facts);
+    else if (prepared.shape.verb === "alter") {
+      refuseRebinding(this.#database, prepared.shape);
+      this.#maxRowid.dropDateTriggers(facts);
+    }
     const inspects =
-      prepared.class === "inspection" || readsFts5Index(this.#database, prepared, facts);
+      prepared.class === "inspection" ||
+      readsFts5Index(this.#database, prepared, facts) ||
+      (!onlyDefines(prepared) && readsRandomName(this.#database, prepared, facts));
     if (inspects) progress.inspected = true;
     if (changesSchema || sendsFtsCommand(prepared, facts)) progress.changedSchema = true;
     if (prepared.class === "replicated") {
@@ -569,6 +580,9 @@ export class RequestExecutor {
       this.#cache.clear();
       this.#schema.invalidate(prepared.shape.verb === "create");
       if (!onlyDefines(prepared)) refuseOverFts5Index(this.#schema.facts);
+      if (prepared.shape.verb === "alter") compileAddedColumn(this.#database, prepared.shape);
+      if (!onlyDefines(prepared) && prepared.shape.verb === "create")
+        refuseRandomName(this.#database, prepared.shape);
     }
   }
 

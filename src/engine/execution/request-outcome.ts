@@ -141,7 +141,7 @@ export function readsNodeState(): BalsaError {
   return new BalsaError(
     "REFUSED",
     "EXPLAIN, and PRAGMAs and tables that describe a single node, are not allowed in a request that " +
-      "writes; send them in a separate request",
+      "writes, nor are the random names of columns that occur more than five times; send them in a separate request",
   );
 }
 

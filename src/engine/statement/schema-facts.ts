@@ -35,6 +35,8 @@ export interface SchemaFacts extends Fts5IndexFacts {
   readonly deferrable: boolean;
   /** Whether any trigger, view or default uses last_insert_rowid() or changes(). */
   readonly usesConnectionState: boolean;
+  /** Whether any view or trigger may use pragma_table_info or pragma_table_xinfo. */
+  readonly listsColumns: boolean;
   /** Whether any constraint or trigger may resolve a conflict with FAIL. */
   readonly mayFail: boolean;
   /** Ordinary tables with a rowid. */
@@ -106,6 +108,7 @@ interface Known {
   readonly object: SchemaObject;
   /** Null if the object is not a rowid table. */
   readonly columns: RowidColumns | null;
+  readonly listsColumns: boolean;
 }
 
 type StoredRow = [rowid: bigint, ...SchemaRow];
@@ -170,7 +173,8 @@ export class SchemaReader {
 
   #describe(row: SchemaRow): Known {
     const object = schemaObject(row);
-    return { sql: row[2], object, columns: object.hasRowids ? this.#columnsOf(row[1]) : null };
+    const columns = object.hasRowids ? this.#columnsOf(row[1]) : null;
+    return { sql: row[2], object, columns, listsColumns: /pragma_table_x?info/i.test(row[2]) };
   }
 
   #columnsOf(table: string): RowidColumns {
@@ -192,11 +196,12 @@ function summarize(known: Iterable<Known>, primaryKeyOf: (table: string) => stri
     needsSavepoint: false,
     deferrable: false,
     usesConnectionState: false,
+    listsColumns: false,
     mayFail: false,
     plain: true,
     sendsFtsCommand: false,
   };
-  for (const { object, columns } of known) {
+  for (const { object, columns, listsColumns } of known) {
     objects.push(object);
     const isTrigger = object.type === "trigger";
     if (columns !== null) rowidTables.set(object.name, columns);
@@ -210,6 +215,7 @@ function summarize(known: Iterable<Known>, primaryKeyOf: (table: string) => stri
     found.needsSavepoint ||= object.module !== null;
     found.deferrable ||= object.deferrable;
     found.usesConnectionState ||= object.usesConnectionState;
+    found.listsColumns ||= listsColumns;
     found.mayFail ||= object.mayFail;
     found.sendsFtsCommand ||= object.sendsFtsCommand;
     if (isTrigger || object.references || object.module !== null) found.plain = false;

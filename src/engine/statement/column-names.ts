@@ -1,0 +1,118 @@
+/**
+ * Guards against the hazards of new columns and their names.
+ *
+ * SQLite renames duplicate columns of a subquery, view or CREATE TABLE AS to `a:1` through `a:4`, and then to random numbers that
+ * differ between nodes. It also lets a new column take over a name that an index already uses, which corrupts the index.
+ */
+
+import type { Database } from "better-sqlite3";
+import { BalsaError } from "../../model/errors.ts";
+import {
+  isOperator,
+  nameAt,
+  quoteName,
+  type Token,
+  tokenize,
+  wordOf,
+} from "../../model/tokenizer.ts";
+import { isSqliteError } from "../engine-fault.ts";
+import type { PreparedStatement } from "./prepared-statement.ts";
+import type { SchemaFacts } from "./schema-facts.ts";
+import type { StatementShape } from "./statement-shape.ts";
+
+const COLUMN_PRAGMAS = ["table_info", "table_xinfo", "pragma_table_info", "pragma_table_xinfo"];
+const BOOLEANS = ["true", "false"];
+/** Names that have a meaning until a column takes them. */
+const PREDEFINED = [...BOOLEANS, "rowid", "oid", "_rowid_"];
+
+function hasRandomName(names: readonly string[]): boolean {
+  return names.some((name) => name.endsWith(":4")) && names.some((name) => /:\d{3,}$/.test(name));
+}
+
+/** Returns no names for a view that cannot be compiled. */
+function columnsOf(database: Database, table: string): string[] {
+  const select = "SELECT name FROM temp.pragma_table_xinfo(?, 'main')";
+  try {
+    return database.prepare<[string], string>(select).pluck().all(table);
+  } catch (error) {
+    if (isSqliteError(error) && error.code === "SQLITE_ERROR") return [];
+    throw error;
+  }
+}
+
+function schemaNames(database: Database, clause: string): string[] {
+  return database
+    .prepare<[], string>(`SELECT name FROM main.sqlite_schema ${clause}`)
+    .pluck()
+    .all();
+}
+
+/** Whether the statement returns a random column name, or may look one up. */
+export function readsRandomName(
+  database: Database,
+  { columns, shape }: PreparedStatement,
+  facts: SchemaFacts,
+): boolean {
+  if (columns !== null && columns.length > 4 && hasRandomName(columns)) return true;
+  const isMentioned = (name: string) => shape.names.has(name) || shape.strings.has(name);
+  if (!facts.listsColumns && !COLUMN_PRAGMAS.some(isMentioned)) return false;
+  const views = schemaNames(database, "WHERE type = 'view'");
+  return views.some((view) => hasRandomName(columnsOf(database, view)));
+}
+
+/** Call this after CREATE … AS SELECT. @throws BalsaError REFUSED if it created a table with a random column name */
+export function refuseRandomName(database: Database, { names }: StatementShape): void {
+  if (!names.has("table")) return;
+  const [table = ""] = schemaNames(database, "WHERE type = 'table' ORDER BY rowid DESC LIMIT 1");
+  if (!hasRandomName(columnsOf(database, table))) return;
+  const message =
+    "SQLite would give random names to columns that occur more than five times: name them with AS";
+  throw new BalsaError("REFUSED", message);
+}
+
+/** @returns the lowercase names of the table and of the column that is added, dropped or the result of a renaming */
+function parseAlter(text: string) {
+  const all = tokenize(text);
+  const [first, second, ...rest] = all.slice(isOperator(text, all[3], ".") ? 4 : 2);
+  const verb = wordOf(text, second);
+  const [one, , other] = rest.slice(wordOf(text, rest[0]) === "column" ? 1 : 0);
+  const column = nameAt(text, verb === "rename" ? other : one);
+  return { table: nameAt(text, first) ?? "", verb, column };
+}
+
+/**
+ * Call this after ALTER TABLE, which unlike CREATE TABLE does not compile a generated column. The table could then be neither
+ * written, checked nor vacuumed. @throws SQLite's error
+ */
+export function compileAddedColumn(database: Database, { text }: StatementShape): void {
+  const { table, verb } = parseAlter(text);
+  if (verb === "add") database.prepare(`SELECT * FROM main.${quoteName(table)}`);
+}
+
+/** Call this before ALTER TABLE. @throws BalsaError REFUSED if it would change the meaning of a name in an index */
+export function refuseRebinding(database: Database, { text }: StatementShape): void {
+  const { table, verb, column } = parseAlter(text);
+  if (column === null || (verb === "drop" && !PREDEFINED.includes(column))) return;
+  const objects = database
+    .prepare<[string], { type: string; name: string; sql: string }>(
+      `SELECT type, name, sql FROM main.sqlite_schema
+       WHERE lower(tbl_name) = ? AND type IN ('table', 'index') AND sql IS NOT NULL`,
+    )
+    .all(table);
+  const indexes = objects.filter(({ type }) => type === "index");
+  // An index can also depend on a generated column.
+  for (const { name, sql } of BOOLEANS.includes(column) && indexes[0] ? objects : indexes) {
+    const tokens = tokenize(sql);
+    const body = tokens.slice(tokens.findIndex((token) => isOperator(sql, token, "(")));
+    // In an imported schema, a name in double quotes is a string if there is no such column.
+    const isAmbiguous = (token: Token) => PREDEFINED.includes(column) || sql[token.start] === '"';
+    const isUsed = body.some((token) => nameAt(sql, token) === column && isAmbiguous(token));
+    if (!isUsed || (verb !== "drop" && hasColumn(database, table, column))) continue;
+    const message = `this would change what ${column} means in ${name}, and corrupt an index: choose another name, or drop the index first`;
+    throw new BalsaError("REFUSED", message);
+  }
+}
+
+function hasColumn(database: Database, table: string, column: string): boolean {
+  return columnsOf(database, table).some((name) => name.toLowerCase() === column);
+}
