@@ -425,6 +425,8 @@ describe("SQL that could differ between nodes", () => {
   test.each([
     `CREATE TABLE x AS ${SIX}`,
     `INSERT INTO t VALUES (1); SELECT * FROM (${SIX})`,
+    "INSERT INTO t VALUES (1); SELECT f.* FROM t z JOIN (t a, t b, t c, t d, t e, t f)",
+    "CREATE TABLE x AS SELECT f.* FROM t z JOIN (t a, t b, t c, t d, t e, t f)",
     "INSERT INTO t VALUES (1); PRAGMA table_xinfo(v)",
     "INSERT INTO t SELECT name FROM pragma_table_info('v')",
     "CREATE VIEW w AS SELECT name FROM pragma_table_info('v'); INSERT INTO t SELECT * FROM w",
@@ -433,6 +435,24 @@ describe("SQL that could differ between nodes", () => {
     expect(leader.script(script)).toMatchObject({ failure: { code: "REFUSED" } });
     leader.exec("INSERT INTO t SELECT a FROM v; CREATE TABLE x AS SELECT 1 a, 1 a, 1 a, 1 a, 1 a");
     expectSameEverywhere(leader);
+  });
+
+  test("a write cannot use a random name that the client has learned, but can use a similar real one", () => {
+    const leader = leaderWith(`CREATE TABLE t ("port:8080"); CREATE VIEW v AS ${SIX}`);
+    const learned = Object.keys(leader.all("SELECT * FROM v")[0] ?? {}).at(-1);
+    expect(leader.fail(`INSERT INTO t SELECT "${learned}" FROM v`).code).toBe("REFUSED");
+    leader.exec(
+      `CREATE TABLE x AS SELECT *, 1 AS "b:1000" FROM t; SELECT * FROM x; PRAGMA table_info(t)`,
+    );
+    expectSameEverywhere(leader);
+  });
+
+  test.each([
+    ["g AS (a + true) UNIQUE", 'ADD "true" DEFAULT 50', "REFUSED"],
+    ["g AS (true)", 'RENAME g TO "true"', "SQLITE_ERROR"],
+  ])("a table with the column %s cannot %s", (column, change, code) => {
+    const leader = leaderWith(`CREATE TABLE t (a, ${column})`);
+    expect(leader.fail(`ALTER TABLE t ${change}`)).toMatchObject({ code });
   });
 
   test.each([

@@ -18,7 +18,7 @@ import { isViolation, toExhaustion, toStatementFailure } from "../engine-fault.t
 import type { SpaceGuard } from "../state-machine/space-guard.ts";
 import { type ColumnChange, columnChangeOf, rebuildStatements } from "../statement/alter-column.ts";
 import {
-  compileAddedColumn,
+  compileColumns,
   readsRandomName,
   refuseRandomName,
   refuseRebinding,
@@ -580,7 +580,7 @@ export class RequestExecutor {
       this.#cache.clear();
       this.#schema.invalidate(prepared.shape.verb === "create");
       if (!onlyDefines(prepared)) refuseOverFts5Index(this.#schema.facts);
-      if (prepared.shape.verb === "alter") compileAddedColumn(this.#database, prepared.shape);
+      if (prepared.shape.verb === "alter") compileColumns(this.#database, prepared.shape);
       if (!onlyDefines(prepared) && prepared.shape.verb === "create")
         refuseRandomName(this.#database, prepared.shape);
     }

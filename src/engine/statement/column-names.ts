@@ -8,6 +8,7 @@
 import type { Database } from "better-sqlite3";
 import { BalsaError } from "../../model/errors.ts";
 import {
+  foldCase,
   isOperator,
   nameAt,
   quoteName,
@@ -20,13 +21,24 @@ import type { PreparedStatement } from "./prepared-statement.ts";
 import type { SchemaFacts } from "./schema-facts.ts";
 import type { StatementShape } from "./statement-shape.ts";
 
-const COLUMN_PRAGMAS = ["table_info", "table_xinfo", "pragma_table_info", "pragma_table_xinfo"];
+const COLUMN_TABLES = ["pragma_table_info", "pragma_table_xinfo"];
 const BOOLEANS = ["true", "false"];
 /** Names that have a meaning until a column takes them. */
 const PREDEFINED = [...BOOLEANS, "rowid", "oid", "_rowid_"];
 
-function hasRandomName(names: readonly string[]): boolean {
-  return names.some((name) => name.endsWith(":4")) && names.some((name) => /:\d{3,}$/.test(name));
+/** Returns the names that end in a long number which neither `text` nor the schema contains, apart from the object `except`. */
+function randomAmong(
+  database: Database,
+  names: readonly string[],
+  text = "",
+  except = "",
+): string[] {
+  const find = "SELECT 1 FROM main.sqlite_schema WHERE instr(sql, ?) AND name <> ?";
+  return names.filter((name) => {
+    const [number] = /:\d{3,}$/.exec(name) ?? [];
+    if (number === undefined || text.includes(number)) return false;
+    return database.prepare(find).get(number, except) === undefined;
+  });
 }
 
 /** Returns no names for a view that cannot be compiled. */
@@ -47,24 +59,29 @@ function schemaNames(database: Database, clause: string): string[] {
     .all();
 }
 
-/** Whether the statement returns a random column name, or may look one up. */
+/** Whether the statement returns a random column name, refers to one, or may look one up. */
 export function readsRandomName(
   database: Database,
-  { columns, shape }: PreparedStatement,
+  { columns, shape: { text, names, strings, pragma } }: PreparedStatement,
   facts: SchemaFacts,
 ): boolean {
-  if (columns !== null && columns.length > 4 && hasRandomName(columns)) return true;
-  const isMentioned = (name: string) => shape.names.has(name) || shape.strings.has(name);
-  if (!facts.listsColumns && !COLUMN_PRAGMAS.some(isMentioned)) return false;
-  const views = schemaNames(database, "WHERE type = 'view'");
-  return views.some((view) => hasRandomName(columnsOf(database, view)));
+  if (columns !== null && randomAmong(database, columns, text).length > 0) return true;
+  const isMentioned = (name: string) => names.has(name) || strings.has(name);
+  const listsAny = facts.listsColumns || COLUMN_TABLES.some(isMentioned);
+  if (!listsAny && pragma === null && !/:\d{3}/.test(text)) return false;
+  // A connection keeps the names of a view's columns, so a client can learn them.
+  return schemaNames(database, "WHERE type = 'view'").some((view) => {
+    const isListed = listsAny || (pragma !== null && isMentioned(foldCase(view)));
+    const random = randomAmong(database, columnsOf(database, view));
+    return random.some((name) => isListed || text.includes(name.slice(name.lastIndexOf(":"))));
+  });
 }
 
 /** Call this after CREATE … AS SELECT. @throws BalsaError REFUSED if it created a table with a random column name */
-export function refuseRandomName(database: Database, { names }: StatementShape): void {
+export function refuseRandomName(database: Database, { names, text }: StatementShape): void {
   if (!names.has("table")) return;
   const [table = ""] = schemaNames(database, "WHERE type = 'table' ORDER BY rowid DESC LIMIT 1");
-  if (!hasRandomName(columnsOf(database, table))) return;
+  if (randomAmong(database, columnsOf(database, table), text, table).length === 0) return;
   const message =
     "SQLite would give random names to columns that occur more than five times: name them with AS";
   throw new BalsaError("REFUSED", message);
@@ -84,9 +101,10 @@ function parseAlter(text: string) {
  * Call this after ALTER TABLE, which unlike CREATE TABLE does not compile a generated column. The table could then be neither
  * written, checked nor vacuumed. @throws SQLite's error
  */
-export function compileAddedColumn(database: Database, { text }: StatementShape): void {
-  const { table, verb } = parseAlter(text);
-  if (verb === "add") database.prepare(`SELECT * FROM main.${quoteName(table)}`);
+export function compileColumns(database: Database, { text }: StatementShape): void {
+  const { table, verb, column } = parseAlter(text);
+  if (column !== null && verb !== "drop")
+    database.prepare(`SELECT * FROM main.${quoteName(table)}`);
 }
 
 /** Call this before ALTER TABLE. @throws BalsaError REFUSED if it would change the meaning of a name in an index */
@@ -95,8 +113,8 @@ export function refuseRebinding(database: Database, { text }: StatementShape): v
   if (column === null || (verb === "drop" && !PREDEFINED.includes(column))) return;
   const objects = database
     .prepare<[string], { type: string; name: string; sql: string }>(
-      `SELECT type, name, sql FROM main.sqlite_schema
-       WHERE lower(tbl_name) = ? AND type IN ('table', 'index') AND sql IS NOT NULL`,
+      `SELECT type, name, coalesce(sql, '') AS sql FROM main.sqlite_schema
+       WHERE lower(tbl_name) = ? AND type IN ('table', 'index')`,
     )
     .all(table);
   const indexes = objects.filter(({ type }) => type === "index");
@@ -106,7 +124,10 @@ export function refuseRebinding(database: Database, { text }: StatementShape): v
     const body = tokens.slice(tokens.findIndex((token) => isOperator(sql, token, "(")));
     // In an imported schema, a name in double quotes is a string if there is no such column.
     const isAmbiguous = (token: Token) => PREDEFINED.includes(column) || sql[token.start] === '"';
-    const isUsed = body.some((token) => nameAt(sql, token) === column && isAmbiguous(token));
+    const isUsed = body.some(
+      (token, at) =>
+        nameAt(sql, token) === column && isAmbiguous(token) && !isOperator(sql, body[at + 1], "."),
+    );
     if (!isUsed || (verb !== "drop" && hasColumn(database, table, column))) continue;
     const message = `this would change what ${column} means in ${name}, and corrupt an index: choose another name, or drop the index first`;
     throw new BalsaError("REFUSED", message);
@@ -114,5 +135,5 @@ export function refuseRebinding(database: Database, { text }: StatementShape): v
 }
 
 function hasColumn(database: Database, table: string, column: string): boolean {
-  return columnsOf(database, table).some((name) => name.toLowerCase() === column);
+  return columnsOf(database, table).some((name) => foldCase(name) === column);
 }
