@@ -24,6 +24,9 @@ export class EngineFault extends Error {
 /** Another program has written to the database file. */
 export class FileChanged extends EngineFault {}
 
+/** The file is not a Balsa database. */
+export class ForeignFile extends EngineFault {}
+
 /**
  * Applies an entry, and returns SQLite's error message if the file is corrupt. The node treats corruption like any other
  * divergence from the leader: it fetches the database from another node.

@@ -5,6 +5,7 @@
  * holds on that file.
  */
 
+import { existsSync } from "node:fs";
 import { join } from "node:path";
 import type { KnownExtension } from "../model/extension.ts";
 import { DEFAULT_LIMITS, type Limits } from "../model/limits.ts";
@@ -12,7 +13,7 @@ import type { AutoVacuum } from "../model/settings.ts";
 import type { Engine, FileCheck, Readers, Writer, WriterEvents } from "../ports/engine.ts";
 import type { Logger } from "../ports/environment.ts";
 import type { Compactor, Completion, CopyChecker, SnapshotFiles } from "../ports/snapshot.ts";
-import type { EntryId } from "../raft/entry.ts";
+import type { EntryId, LogIndex } from "../raft/entry.ts";
 import { fileSize } from "../std/files.ts";
 import { FileSeal } from "./data-dir/clean-shutdown-seal.ts";
 import { stampsOf, totalBytes } from "./data-dir/file-stamps.ts";
@@ -149,13 +150,18 @@ export class ProcessEngine implements Engine, Compactor {
     return this.#seal.check();
   }
 
+  hasNamedDatabases(): boolean {
+    return existsSync(namedDirectory(this.#directory.database));
+  }
+
   /** Checks the file and returns its last applied entry. Call this before opening a writer. @throws Error if the check fails */
   inspectFile(): Promise<EntryId> {
     return this.#snapshots.inspect();
   }
 
-  /** Accepts the file in its current state. */
-  acceptFile(): void {
+  /** Accepts the files in their current state. @throws Error if that of a named database is missing or damaged */
+  async acceptFile(lastIndex: LogIndex): Promise<void> {
+    await this.#snapshots.accept(lastIndex);
     this.#seal.forget();
   }
 

@@ -103,13 +103,12 @@ export async function openNode(
     await reserve.withSpace(() =>
       engine.recover({ index: dropped, term: log.term(dropped) }, holds),
     );
-    const { identity } = log;
-    const file = { id: config.id, identity, engine, holds, logger: parts.logger };
+    const [{ identity }, { logger }] = [log, parts];
+    const file = { id: config.id, identity, engine, holds, logger, lastIndex: log.lastIndex() };
     await reserve.withSpace(() => checkFileAtStart(file, options.acceptChangedFile === true));
     const { snapshots, ...rest } = parts;
     const environment = realEnvironment;
     const own = { log, engine, compactor: engine, environment, fetcher: snapshots };
-    const { logger } = parts;
     const files = engine.snapshots;
     const status = () => node.status();
     const originIndex = () => node.originIndex;

@@ -9,7 +9,7 @@ import { join } from "node:path";
 import { FileSeal } from "../engine/data-dir/clean-shutdown-seal.ts";
 import { DirectoryLock } from "../engine/data-dir/directory-lock.ts";
 import { SnapshotDirectory } from "../engine/snapshot/snapshot-directory.ts";
-import { acceptNamed, inspectDatabase } from "../engine/snapshot/snapshot-main.ts";
+import { acceptDatabases, inspectDatabase } from "../engine/snapshot/snapshot-main.ts";
 import { StateMachine } from "../engine/state-machine/state-machine.ts";
 import { FsDisk } from "../log/fs-disk.ts";
 import { loadIdentity } from "../log/identity-store.ts";
@@ -67,7 +67,7 @@ async function recover(dir: string, acceptChangedFile: boolean): Promise<Recover
     const found = seal.check();
     if (found.kind === "changed" && !acceptChangedFile) throw fileChangedError(dir, found.what);
     if (found.kind === "changed") inspectDatabase(path);
-    if (acceptChangedFile) acceptNamed(path);
+    if (acceptChangedFile) acceptDatabases(path, lastIndex);
     seal.forget();
     // Update the database before the log, so that the command can be rerun after a crash between the two.
     const engine = new StateMachine({ path });

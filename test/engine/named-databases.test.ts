@@ -9,7 +9,7 @@ import { withDatabaseFile } from "../../src/engine/database-file.ts";
 import { FileChanged } from "../../src/engine/engine-fault.ts";
 import { catalogOf } from "../../src/engine/snapshot/pack.ts";
 import {
-  acceptNamed,
+  acceptDatabases,
   checkCopy,
   compactNamed,
   copyOne,
@@ -251,31 +251,57 @@ describe("faults", () => {
     expect(() => leader.run("INSERT INTO t VALUES (2)", [], on("a"))).toThrow(FileChanged);
   });
 
-  test("a file with a damaged schema counts as changed, so that the node is repaired", () => {
+  test.each([
+    ["schema", 100, 400],
+    ["format number", 47, 48],
+  ])("a file with a damaged %s counts as changed, so that the node is repaired", (_, from, to) => {
     const leader = leaderWith("a");
     leader.core.close();
     const file = filesOf(leader.path).get("a") as string;
-    writeFileSync(file, readFileSync(file).fill(0xff, 100, 400));
+    writeFileSync(file, readFileSync(file).fill(0xff, from, to));
     leader.reopen();
     expect(() => leader.run("INSERT INTO t VALUES (1)", [], on("a"))).toThrow(FileChanged);
   });
 
-  test("an operator can give up a lost file by accepting an empty one", () => {
+  test("an operator can give up a lost file by accepting an empty one, which skips the log", () => {
     const leader = leaderWith("a", "b");
-    leader.core.checkpoint();
+    const path = leader.follower();
     leader.run("INSERT INTO t VALUES (1)", [], on("a"));
-    leader.commit();
+    const file = filesOf(path).get("a") as string;
+    rmSync(file);
+    expect(() => acceptDatabases(path, 5)).toThrow(`put an empty file at ${file}`);
+    writeFileSync(file, "");
+    acceptDatabases(path, 5);
+    const core = openCore({ path });
+    expect(core.recover([])).toBeNull();
+    expect(core.apply(leader.log.slice(4)).mismatch).toBeNull();
+    expect(core.state).toMatchObject({ appliedIndex: 5, originIndex: 5 });
+    expect(readersOf(path).read("a", "SELECT name FROM sqlite_schema")).toEqual([]);
+  });
+
+  test("a file that is ahead of the log is not written until it has been accepted", () => {
+    const leader = leaderWith("a");
     leader.core.close();
     const file = filesOf(leader.path).get("a") as string;
-    rmSync(file);
-    expect(() => acceptNamed(leader.path)).toThrow(`put an empty file at ${file}`);
-    writeFileSync(file, "");
-    acceptNamed(leader.path);
+    withDatabaseFile(file, {}, (newer) => newer.exec("UPDATE balsa_meta SET applied_index = 99"));
     leader.reopen();
-    expect(leader.core.recover([])).toBeNull();
-    leader.script("CREATE TABLE t (n)", on("a"));
+    expect(() => leader.run("INSERT INTO t VALUES (1)", [], on("a"))).toThrow(FileChanged);
+    leader.core.close();
+    acceptDatabases(leader.path, leader.log.length);
+    leader.reopen();
+    leader.run("INSERT INTO t VALUES (1)", [], on("a"));
     leader.commit();
-    expect(readersOf(leader.path).read("a")).toEqual([]);
+    expect(readersOf(leader.path).read("a")).toEqual([1]);
+  });
+
+  test("a file that an earlier writer left with a WAL is watched too", () => {
+    const leader = leaderWith("a");
+    readersOf(leader.path).read("a");
+    leader.reopen();
+    leader.core.detectChange();
+    const file = filesOf(leader.path).get("a") as string;
+    withDatabaseFile(file, {}, (database) => database.exec("INSERT INTO t VALUES (1)"));
+    expect(() => leader.core.detectChange()).toThrow(FileChanged);
   });
 
   test("a load is refused unless the other nodes have space for its file", async () => {

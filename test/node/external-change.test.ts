@@ -189,12 +189,15 @@ describe("starting with a changed file", () => {
     const engine = {
       checkFile: () => look,
       inspectFile: inspect,
-      acceptFile: () => {
+      acceptFile: async () => {
         accepted += 1;
       },
     };
     const holds = ({ index }: EntryId) => index <= 4;
-    return checkFileAtStart({ id: 1, identity, logger: silent, engine, holds }, isAccepted);
+    return checkFileAtStart(
+      { id: 1, identity, logger: silent, engine, holds, lastIndex: 4 },
+      isAccepted,
+    );
   }
 
   it("a node starts despite a modified file if its database or its data directory lists other voters", async () => {

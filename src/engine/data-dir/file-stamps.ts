@@ -6,6 +6,7 @@
 import { existsSync, readdirSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { fileSize } from "../../std/files.ts";
+import { withDatabaseFile } from "../database-file.ts";
 
 /**
  * A file's size, including its WAL, and its modification time in nanoseconds. The time is null if there is a WAL, because any
@@ -20,6 +21,19 @@ export function stampOf(path: string): Stamp {
   const found = statSync(path, { bigint: true, throwIfNoEntry: false });
   const walBytes = fileSize(`${path}-wal`);
   return [Number(found?.size ?? 0) + walBytes, walBytes > 0 ? null : `${found?.mtimeNs}`];
+}
+
+/** Stamps a file after checkpointing it, unless a reader, damage or a full disk prevents that. */
+export function stampWithoutWal(path: string): Stamp {
+  try {
+    withDatabaseFile(path, {}, (database) => {
+      database.pragma("busy_timeout = 0");
+      database.pragma("wal_checkpoint(TRUNCATE)");
+    });
+  } catch {
+    // The writer reports the problem when it needs the file.
+  }
+  return stampOf(path);
 }
 
 export function stampsOf(dir: string): Stamps {

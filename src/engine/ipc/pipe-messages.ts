@@ -136,6 +136,7 @@ export type SnapshotTask =
   | ({ readonly kind: "digest" } & DigestScope)
   /** Checks the database, which no other process may have open, and responds with its last applied entry. */
   | { readonly kind: "inspect" }
+  | { readonly kind: "accept"; readonly lastIndex: number }
   /** Checks the copy at `path`, computes its content digest, and responds with a CopyCheck. */
   | { readonly kind: "checkCopy"; readonly path: string }
   /** Verifies the pack at `path` against the expected values, moves its named databases into `named`, and syncs all files. */

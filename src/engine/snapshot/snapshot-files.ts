@@ -289,6 +289,10 @@ export class ProcessSnapshotFiles implements SnapshotFiles, Compactor, CopyCheck
     return (await this.#run({ kind: "inspect" })) as EntryId;
   }
 
+  async accept(lastIndex: LogIndex): Promise<void> {
+    await this.#run({ kind: "accept", lastIndex });
+  }
+
   compact(done: Completion<EntryId>): { cancel(): void } {
     notify(this.#compact(), done);
     return { cancel: () => this.#stopTasks(() => {}) };

@@ -6,7 +6,7 @@ import { dirname } from "node:path";
 import { crc32 } from "node:zlib";
 import Database from "better-sqlite3";
 import { isMain, noSuchDatabase } from "../../model/databases.ts";
-import type { Extension } from "../../model/extension.ts";
+import type { Extension, KnownExtension } from "../../model/extension.ts";
 import type { CopyCheck, PackEnd, SnapshotManifest } from "../../ports/snapshot.ts";
 import type { Configuration, EntryId } from "../../raft/entry.ts";
 import { messageOf } from "../../std/error-message.ts";
@@ -78,8 +78,10 @@ export async function runSnapshotTask(given: ChildArguments, path: string): Prom
       case "compact":
         await compactNamed(path, task.to, given.extensions);
         return done(compactDatabase(path, task.to, given.extensions));
+      case "accept":
+        acceptDatabases(path, task.lastIndex, given.extensions);
+        return done({});
       case "inspect":
-        acceptNamed(path, given.extensions);
         return done(inspectDatabase(path, given.extensions));
       case "checkCopy":
         return done(checkCopy(task.path, given.extensions));
@@ -326,23 +328,41 @@ export function inspectDatabase(path: string, extensions: readonly Extension[] =
 }
 
 /**
- * Accepts the files of the named databases as they are, even older copies and empty files.
+ * Accepts the databases as they are. A named one may be an older or a newer copy, or empty. The entries in the log do not fit such
+ * a file, so it skips them all. A new origin makes the archive start over from a copy.
+ *
  * @throws Error if a file is missing or damaged
  */
-export function acceptNamed(mainPath: string, extensions: readonly Extension[] = []): void {
+export function acceptDatabases(
+  mainPath: string,
+  lastIndex: number,
+  extensions: readonly KnownExtension[] = [],
+): void {
   withDatabaseFile(mainPath, {}, (main) => {
+    main.pragma("synchronous = FULL");
     const catalog = new Catalog(main);
+    const raiseOrigin = main.prepare(
+      "UPDATE main.balsa_meta SET origin_index = max(origin_index, applied_index, ?)",
+    );
+    raiseOrigin.run(0);
     for (const { name, id, syncedIndex } of catalog.all()) {
       const path = namedPath(mainPath, id);
       try {
-        if (statSync(path).size === 0) openWriterConnection(path).close();
-        if (inspectDatabase(path, extensions).index < syncedIndex) catalog.forgetProgress(id);
+        if (statSync(path).size > 0) {
+          const { index } = inspectDatabase(path, extensions);
+          if (index >= syncedIndex && index <= lastIndex) continue;
+        }
       } catch (error) {
         const advice = `to give up its data, put an empty file at ${path}`;
         throw new Error(
           `the file of database "${name}" is unusable (${messageOf(error)}); ${advice}`,
         );
       }
+      raiseOrigin.run(lastIndex);
+      const file = openWriterConnection(path, { extensions });
+      file.prepare("UPDATE main.balsa_meta SET applied_index = ?, time_ms = 0").run(lastIndex);
+      file.close();
+      catalog.forgetProgress(id);
     }
   });
 }

@@ -8,7 +8,7 @@ import type { Database, Statement } from "better-sqlite3";
 import type { Verdict } from "../../ports/engine.ts";
 import type { EntryId } from "../../raft/entry.ts";
 import { upgradeAdvice } from "../../std/upgrade-advice.ts";
-import { EngineFault, FileChanged, isSqliteError } from "../engine-fault.ts";
+import { EngineFault, FileChanged, ForeignFile, isSqliteError } from "../engine-fault.ts";
 import { SESSION_SCHEMA } from "./sessions.ts";
 
 /** The format version of Balsa's internal tables. A file with a different version is rejected. */
@@ -122,7 +122,7 @@ export class MetaTable {
   read(): StoredMeta {
     const row = this.#select.get();
     if (row === undefined)
-      throw new EngineFault("balsa_meta is empty: this is not a Balsa database");
+      throw new ForeignFile("balsa_meta is empty: this is not a Balsa database");
     const [, index, term, timeMs, nextSession, , configuration, settings, origin, verdict] = row;
     const applied = { index: Number(index), term: Number(term) };
     const [time, session] = [Number(timeMs), Number(nextSession)];
@@ -224,7 +224,7 @@ export function prepareFile(database: Database): void {
     .raw(true)
     .get() ?? [0n, 0n];
   if (own === 0n && all > 0n) {
-    throw new EngineFault(
+    throw new ForeignFile(
       "the database was not created by Balsa; to start a cluster with it, use balsa import",
     );
   }

@@ -29,10 +29,11 @@ import {
   type Stamps,
   stampOf,
   stampsOf,
+  stampWithoutWal,
   totalBytes,
 } from "../data-dir/file-stamps.ts";
 import { withDatabaseFile } from "../database-file.ts";
-import { FileChanged, isSqliteError } from "../engine-fault.ts";
+import { FileChanged, ForeignFile, isSqliteError } from "../engine-fault.ts";
 import { adopt, assemble } from "../import-export/load-database.ts";
 import type { NamedUsage } from "../ipc/process-engines.ts";
 import { removeDatabaseFiles } from "../snapshot/pack.ts";
@@ -66,6 +67,7 @@ const WRITTEN_MAX = 1_024;
 const ID_BYTES = 6;
 /** The number of closed files that one call to `detectChange` checks. */
 const STAMPS_PER_CHECK = 100;
+const CHECKPOINTS_PER_CHECK = 4;
 /** The most memory that an open file keeps between requests: its page cache, schema and statements. */
 const OPEN_BYTES = 2.5 * 1024 * 1024;
 
@@ -226,9 +228,12 @@ export class NamedDatabases {
     const due: [string, Stamp][] = [];
     for (const entry of this.#stamps) if (due.push(entry) === STAMPS_PER_CHECK) break;
     this.#requireUnchanged(due);
+    let checkpoints = 0;
     for (const [name, stamp] of due) {
+      // A writer that was killed leaves WALs, which keep their files from being stamped.
+      const isRenewed = stamp[1] === null && checkpoints++ < CHECKPOINTS_PER_CHECK;
       this.#stamps.delete(name);
-      this.#stamps.set(name, stamp);
+      this.#stamps.set(name, isRenewed ? stampWithoutWal(join(this.#dir, name)) : stamp);
     }
   }
 
@@ -508,7 +513,8 @@ function changed({ name, id }: Pick<Open, "name" | "id">, what: string): FileCha
 
 function isDamage(error: unknown): boolean {
   const cause = error instanceof Error ? (error.cause ?? error) : error;
-  return isSqliteError(cause) && /^SQLITE_(CORRUPT|NOTADB)/.test(cause.code);
+  if (isSqliteError(cause)) return /^SQLITE_(CORRUPT|NOTADB|ERROR|READONLY$)/.test(cause.code);
+  return cause instanceof ForeignFile;
 }
 
 function inodeOf(path: string): number | undefined {

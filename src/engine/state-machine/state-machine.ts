@@ -196,7 +196,12 @@ export class StateMachine {
     const name = writeOptions?.database;
     // A client can roll back a transaction before it learns that the database does not exist.
     if (isMain(name) || action.kind === "rollback") return this.#holder ?? this.#main;
-    return this.#holder ?? this.#named.byName(name);
+    if (this.#holder !== null) return this.#holder;
+    const database = this.#named.byName(name);
+    // A leader has applied its whole log. A file that is still ahead would not commit its writes.
+    if (database.applied.index > this.#main.applied.index)
+      throw new FileChanged(`database "${name}" has entries that are not in the log`);
+    return database;
   }
 
   /** Rechecks the role and token, which may be revoked while a request is waiting, but never during an open transaction. */

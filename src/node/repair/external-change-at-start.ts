@@ -9,7 +9,7 @@ import { BalsaError } from "../../model/errors.ts";
 import type { FileCheck } from "../../ports/engine.ts";
 import type { Logger } from "../../ports/environment.ts";
 import type { Identity } from "../../ports/log.ts";
-import { type EntryId, type NodeId, votersOnly } from "../../raft/entry.ts";
+import { type EntryId, type LogIndex, type NodeId, votersOnly } from "../../raft/entry.ts";
 import { voterIds } from "../../raft/quorum.ts";
 import { changedAlone } from "./divergence-messages.ts";
 
@@ -19,9 +19,12 @@ export interface FileAtStartParts {
   readonly logger: Logger;
   readonly engine: {
     checkFile(): FileCheck;
+    hasNamedDatabases?(): boolean;
     inspectFile(): Promise<EntryId>;
-    acceptFile(): void;
+    acceptFile(lastIndex: LogIndex): Promise<void>;
   };
+  /** The last entry in the log. */
+  readonly lastIndex: LogIndex;
   /** Whether this entry is in the log or is the most recently truncated entry. */
   holds(mark: EntryId): boolean;
 }
@@ -36,6 +39,9 @@ export async function checkFileAtStart(
   if (found.kind === "unreadable") {
     logger.warn({ why: found.why }, "cannot determine whether main.db was modified externally");
   }
+  // A node that was killed has left no seal, so the writer would be the first to notice a replaced named database.
+  if (found.kind === "unsealed" && isAccepted && engine.hasNamedDatabases?.() === true)
+    return accept(parts, "database files may have been replaced since the node was killed");
   if (found.kind !== "changed") return;
   const { what, state } = found;
   logger.error({ what }, "main.db was modified externally");
@@ -46,7 +52,10 @@ export async function checkFileAtStart(
   throw new BalsaError("FILE_CHANGED", changedAlone(what));
 }
 
-async function accept({ engine, logger, holds }: FileAtStartParts, what: string): Promise<void> {
+async function accept(
+  { engine, logger, holds, lastIndex }: FileAtStartParts,
+  what: string,
+): Promise<void> {
   let at: EntryId;
   try {
     at = await engine.inspectFile();
@@ -57,7 +66,9 @@ async function accept({ engine, logger, holds }: FileAtStartParts, what: string)
     const { index, term } = at;
     throw notAccepted(what, `it is at log entry ${index} of term ${term}, which is not in the log`);
   }
-  engine.acceptFile();
+  await engine.acceptFile(lastIndex).catch((error: Error) => {
+    throw notAccepted(what, error.message);
+  });
   logger.warn({ what, ...at }, "accepted main.db as it is");
 }
 
