@@ -3,7 +3,7 @@
 import { readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { basename } from "node:path";
 import Database from "better-sqlite3";
-import { describe, expect, test } from "vitest";
+import { describe, expect, test, vi } from "vitest";
 import { FileSeal } from "../../src/engine/data-dir/clean-shutdown-seal.ts";
 import { withDatabaseFile } from "../../src/engine/database-file.ts";
 import { FileChanged } from "../../src/engine/engine-fault.ts";
@@ -13,6 +13,7 @@ import {
   checkCopy,
   compactNamed,
   copyOne,
+  packDatabases,
 } from "../../src/engine/snapshot/snapshot-main.ts";
 import { namedDirectory } from "../../src/engine/state-machine/catalog.ts";
 import { tableKey } from "../../src/model/databases.ts";
@@ -277,6 +278,23 @@ describe("faults", () => {
     expect(core.apply(leader.log.slice(4)).mismatch).toBeNull();
     expect(core.state).toMatchObject({ appliedIndex: 5, originIndex: 5 });
     expect(readersOf(path).read("a", "SELECT name FROM sqlite_schema")).toEqual([]);
+  });
+
+  test("an accepted older copy has no sessions, and its pack counts as made at that time", async () => {
+    const leader = leaderWith("a");
+    leader.transact("openSession", on("a"));
+    leader.commit();
+    const restore = saved(filesOf(leader.path).get("a") as string);
+    leader.run("INSERT INTO t VALUES (1)", [], on("a"));
+    leader.commit();
+    new FileSeal(leader.path).close(leader.core);
+    restore();
+    const nowMs = leader.timeMs + 60_000;
+    const clock = vi.spyOn(Date, "now").mockReturnValue(nowMs);
+    acceptDatabases(leader.path, leader.log.length);
+    clock.mockRestore();
+    expect(contentsOf(leader.path)[1]?.sessions).toEqual([]);
+    expect((await packDatabases(leader.path, freshPath())).through?.timeMs).toBe(nowMs);
   });
 
   test("a file that is ahead of the log is not written until it has been accepted", () => {

@@ -121,7 +121,7 @@ export function packDatabases(path: string, to: string): Promise<CopiedState> {
       appendToPack(to, part);
       removeDatabaseFiles(part);
     }
-    return through.index > at.index ? { ...at, through } : at;
+    return through.index > at.index || through.timeMs > (at.timeMs ?? 0) ? { ...at, through } : at;
   });
 }
 
@@ -328,8 +328,8 @@ export function inspectDatabase(path: string, extensions: readonly Extension[] =
 }
 
 /**
- * Accepts the databases as they are. A named one may be an older or a newer copy, or empty. The entries in the log do not fit such
- * a file, so it skips them all. A new origin makes the archive start over from a copy.
+ * Accepts the databases as they are. A named one may be an older or a newer copy, or empty. The entries in the log do not fit
+ * such a file, so it skips them all. A new origin makes the archive start over from a copy.
  *
  * @throws Error if a file is missing or damaged
  */
@@ -344,13 +344,15 @@ export function acceptDatabases(
     const raiseOrigin = main.prepare(
       "UPDATE main.balsa_meta SET origin_index = max(origin_index, applied_index, ?)",
     );
+    // The files of a snapshot can be ahead of the log.
+    const origin = Number(main.prepare("SELECT origin_index FROM main.balsa_meta").pluck().get());
     raiseOrigin.run(0);
     for (const { name, id, syncedIndex } of catalog.all()) {
       const path = namedPath(mainPath, id);
       try {
         if (statSync(path).size > 0) {
           const { index } = inspectDatabase(path, extensions);
-          if (index >= syncedIndex && index <= lastIndex) continue;
+          if (index >= syncedIndex && index <= Math.max(lastIndex, origin)) continue;
         }
       } catch (error) {
         const advice = `to give up its data, put an empty file at ${path}`;
@@ -360,7 +362,9 @@ export function acceptDatabases(
       }
       raiseOrigin.run(lastIndex);
       const file = openWriterConnection(path, { extensions });
-      file.prepare("UPDATE main.balsa_meta SET applied_index = ?, time_ms = 0").run(lastIndex);
+      // Session ids must not be issued twice, and a restore to an earlier time must not start from this file.
+      file.exec(`BEGIN; DELETE FROM main.balsa_session;
+        UPDATE main.balsa_meta SET applied_index = ${lastIndex}, time_ms = ${Date.now()}, next_session = 1; COMMIT`);
       file.close();
       catalog.forgetProgress(id);
     }

@@ -21,7 +21,7 @@ import { BalsaError } from "../../model/errors.ts";
 import { limitExceeded } from "../../model/limits.ts";
 import type { EntryId, LogIndex } from "../../raft/entry.ts";
 import { messageOf } from "../../std/error-message.ts";
-import { PRIVATE_DIRECTORY, syncPathNow } from "../../std/files.ts";
+import { fileSize, PRIVATE_DIRECTORY, syncPathNow } from "../../std/files.ts";
 import type { CatalogAction, CatalogChange } from "../../wire/generated/messages.ts";
 import {
   firstChange,
@@ -163,7 +163,7 @@ export class NamedDatabases {
     this.#evict(this.#parts.openMax - 1);
     const path = this.#path(id);
     const inode = inodeOf(path);
-    if (inode === undefined) throw changed({ name, id }, "is missing");
+    if (fileSize(path) === 0) throw changed({ name, id }, "is missing or empty");
     const stamp = this.#stamps.get(`${id}.db`);
     if (stamp !== undefined) this.#requireUnchanged([[`${id}.db`, stamp]]);
     this.#stamps.delete(`${id}.db`);
@@ -216,6 +216,8 @@ export class NamedDatabases {
     for (const open of this.#touched) this.#close(open);
     this.#evict(0);
     this.#requireUnchanged(this.#stamps);
+    for (const [name, [, modifiedNs]] of this.#stamps)
+      if (modifiedNs === null) this.#stamps.set(name, stampWithoutWal(join(this.#dir, name)));
     this.sync(Number.POSITIVE_INFINITY);
     this.close();
   }
@@ -514,7 +516,7 @@ function changed({ name, id }: Pick<Open, "name" | "id">, what: string): FileCha
 function isDamage(error: unknown): boolean {
   const cause = error instanceof Error ? (error.cause ?? error) : error;
   if (isSqliteError(cause)) return /^SQLITE_(CORRUPT|NOTADB|ERROR|READONLY$)/.test(cause.code);
-  return cause instanceof ForeignFile;
+  return cause instanceof ForeignFile || cause instanceof SyntaxError;
 }
 
 function inodeOf(path: string): number | undefined {

@@ -129,7 +129,8 @@ export function refuseRebinding(database: Database, { text }: StatementShape): v
         nameAt(sql, token) === column && isAmbiguous(token) && !isOperator(sql, body[at + 1], "."),
     );
     if (!isUsed || (verb !== "drop" && hasColumn(database, table, column))) continue;
-    const message = `this would change what ${column} means in ${name}, and corrupt an index: choose another name, or drop the index first`;
+    const advice = "choose another name, or drop the index first";
+    const message = `this would change what ${column} means in ${name}, and corrupt an index: ${advice}`;
     throw new BalsaError("REFUSED", message);
   }
 }
