@@ -66,6 +66,21 @@ test("writes after an engine change are not archived without a new base copy, ev
   }
 });
 
+test("writes after a node has replaced its database are not archived without a new base copy", async () => {
+  await begin();
+  const node = cluster.node(1);
+  node.store.fault = (operation) => {
+    if (/^put .*base/.test(operation)) throw new Error("slow down");
+  };
+  node.originIndex = cluster.write("INSERT INTO t VALUES (1, 2)");
+  await cluster.pass(3_000);
+  expect(node.archiver.state.archivedIndex).toBe(1);
+  node.store.fault = () => {};
+  node.restart();
+  await cluster.pass(3_000);
+  expect(node.archiver.state.archivedIndex).toBe(node.originIndex);
+});
+
 test("a node makes no base copy until it has applied an entry from the current leader", async () => {
   await begin();
   cluster.write("INSERT INTO t VALUES (1, 2)");

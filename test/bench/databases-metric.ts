@@ -1,7 +1,6 @@
 /** Metrics of named databases: what idle ones cost main, the rates when the load is spread over many, and administration. */
 
 import type { Database } from "../../src/client/index.ts";
-import { gather } from "../../src/shards/index.ts";
 import { Bed, INSERT, SELECT, TEXT } from "./bed.ts";
 import { gapOf } from "./fault-metrics.ts";
 import { type CallOf, closedLoop, median, rounded } from "./measure.ts";
@@ -16,6 +15,8 @@ const FORK_MIB = 100;
 const SCHEMA = Array.from({ length: 19 }, (_, at) => {
   return `CREATE TABLE t${at} (id INTEGER PRIMARY KEY, a, b); CREATE INDEX t${at}_a ON t${at} (a);`;
 }).join("");
+/** The built one: its thread runs JavaScript. */
+const SHARDS = new URL("../../dist/shards/index.js", import.meta.url);
 const TABLE = "CREATE TABLE bench (id INTEGER PRIMARY KEY, value TEXT)";
 
 export async function databases(
@@ -123,6 +124,7 @@ async function measureAdministration(bed: Bed): Promise<void> {
   await forEach(bed, "add a column", full, (name) =>
     db.database(name).exec("ALTER TABLE t0 ADD COLUMN c"),
   );
+  const { gather } = (await import(SHARDS.href)) as typeof import("../../src/shards/index.ts");
   const tables = { counts: "SELECT count(*) AS n FROM bench" };
   await timed(`gather a count from ${full.length} databases`, () =>
     gather(db.databases, { prefix: "full-", tables, sql: "SELECT sum(n) FROM counts" }),

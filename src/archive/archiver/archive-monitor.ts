@@ -3,6 +3,7 @@
 import type { LocalStatus } from "../../ports/node-service.ts";
 import type { LogIndex, Term } from "../../raft/entry.ts";
 import { Archive } from "../archive.ts";
+import { type BaseManifest, isReplaced } from "../base-copy.ts";
 import { LeaderEngines } from "../engine-guard.ts";
 import { type EngineIdentity, encodeEngine, engineDifferences } from "../engine-identity.ts";
 import { ArchiveView, type ReadDepth, type ReadResult } from "./archive-view.ts";
@@ -44,12 +45,19 @@ export class ArchiveMonitor {
     this.view = new ArchiveView(new Archive(this.store, cluster), { log: this.log, applied, turn });
   }
 
-  /**
-   * The last entry that a single engine can replay: the end of the archived log, or the newest base copy after an engine
-   * change.
-   */
+  /** The last entry that a restore can reach: the end of the archived log, or the newest base copy if the log may not fit it. */
   get replayable(): LogIndex {
-    return this.hasNewEngine ? (this.view.copies.base?.index ?? 0) : this.view.coverage.end;
+    return this.#isBaseStale ? (this.view.copies.base?.index ?? 0) : this.view.coverage.end;
+  }
+
+  get #isBaseStale(): boolean {
+    return this.hasNewEngine || this.isReplaced(this.view.copies.base);
+  }
+
+  /** Whether this node made the copy and has since replaced its database. */
+  isReplaced(copy: BaseManifest | null): boolean {
+    const { status, originIndex } = this.#parts;
+    return copy !== null && isReplaced(copy, { node: status().id, originIndex: originIndex() });
   }
 
   /** The last entry in this node's history that is known to be restorable. */
@@ -65,7 +73,7 @@ export class ArchiveMonitor {
 
   /** Whether a new base copy is required before new entries can be restored. */
   get awaitsCopy(): boolean {
-    return this.situation.kind === "needsCopy" || this.hasNewEngine;
+    return this.situation.kind === "needsCopy" || this.#isBaseStale;
   }
 
   /** Lists the archive and updates `situation`. Stores a fork marker if the archive holds another cluster's history. */

@@ -2,7 +2,6 @@
 
 import type { LocalStatus } from "../../ports/node-service.ts";
 import { messageOf } from "../../std/error-message.ts";
-import { type BaseManifest, isReplaced } from "../base-copy.ts";
 import { LOG_OBJECT_BYTES } from "../log-object.ts";
 import type { ArchiveMonitor } from "./archive-monitor.ts";
 import type { ReadDepth } from "./archive-view.ts";
@@ -131,7 +130,7 @@ export class ArchiveWriter {
     // The only way to confirm that this node's database has been repaired is to make and check another copy.
     if (this.bases.failure?.isDamage) return true;
     // Other nodes cannot know that this node has replaced its database, so there is no point in waiting for them.
-    if (isDue && this.#isReplaced(view.copies.base)) return true;
+    if (isDue && this.monitor.isReplaced(view.copies.base)) return true;
     const takeoverMs = this.monitor.hasNewEngine ? URGENT_COPY_TAKEOVER_MS : COPY_TAKEOVER_MS;
     return isDue && nowMs - (this.copyDueSinceMs ?? nowMs) >= rank * takeoverMs;
   }
@@ -139,15 +138,9 @@ export class ArchiveWriter {
   #isCopyOutdated({ appliedIndex }: LocalStatus): boolean {
     const { base, isDamaged } = this.monitor.view.copies;
     if (base === null || appliedIndex <= base.index) return false;
-    if (isDamaged || this.#isReplaced(base)) return true;
+    if (isDamaged || this.monitor.isReplaced(base)) return true;
     const isOld = Math.abs(this.#parts.environment.wallMs() - base.madeAtMs) >= BASE_MS;
     return isOld || appliedIndex - base.index >= BASE_ENTRIES || this.monitor.hasNewEngine;
-  }
-
-  /** Whether this node made the copy and has since replaced its database. */
-  #isReplaced(copy: BaseManifest | null): boolean {
-    const { status, originIndex } = this.#parts;
-    return copy !== null && isReplaced(copy, { node: status().id, originIndex: originIndex() });
   }
 
   /** Publishes the uploaded base copy, if there is one, and starts a new copy if one is due. */
@@ -158,7 +151,8 @@ export class ArchiveWriter {
     if (upload.kind === "uploaded") {
       const copy = upload.manifest;
       if (situation.kind === "ahead") return;
-      const isObsolete = copy.index <= (view.copies.base?.index ?? 0) || this.#isReplaced(copy);
+      const isObsolete =
+        copy.index <= (view.copies.base?.index ?? 0) || this.monitor.isReplaced(copy);
       if (situation.kind === "forked" || isObsolete) {
         await view.archive.removeIncomplete(copy.node);
       } else {

@@ -193,7 +193,8 @@ export class Archiver {
     if (awaitsCopy && bases?.failure) return bases.failure.message;
     if (view.coverage.end === 0) return NO_BASE;
     if (situation.kind === "continuing" && awaitsCopy) {
-      return "the cluster's engine has changed, and the new base copy is not archived yet";
+      const what = monitor.hasNewEngine ? "the cluster's engine" : "this node's database file";
+      return `${what} has changed, and the new base copy is not archived yet`;
     }
     if (store.unverified > 0)
       return `this node has yet to verify ${store.unverified} archived objects`;

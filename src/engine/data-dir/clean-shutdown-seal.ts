@@ -78,8 +78,9 @@ export class FileSeal {
       return { kind: "unreadable", why: `${this.#path}${SEAL_SUFFIX}: ${why}` };
     }
     const stamps = Array.isArray(named) ? (named as [string, Stamp][]) : [];
+    const current = stampsOf(namedDirectory(this.#path));
     const what =
-      this.#difference(bytes, modifiedNs) ?? firstChange(namedDirectory(this.#path), stamps);
+      this.#difference(bytes, modifiedNs) ?? firstChange(stamps, (name) => current.get(name));
     return what === null ? { kind: "intact" } : { kind: "changed", what, state: toState(state) };
   }
 

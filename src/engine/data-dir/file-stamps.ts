@@ -4,23 +4,22 @@
  */
 
 import { existsSync, readdirSync, statSync } from "node:fs";
-import { join } from "node:path";
 import { fileSize } from "../../std/files.ts";
 import { withDatabaseFile } from "../database-file.ts";
 
 /**
- * A file's size, including its WAL, and its modification time in nanoseconds. The time is null if there is a WAL, because any
+ * A file's size, including its WAL, and its modification time in milliseconds. The time is null if there is a WAL, because any
  * program that only reads the database may then checkpoint it.
  */
-export type Stamp = readonly [bytes: number, modifiedNs: string | null];
+export type Stamp = readonly [bytes: number, modifiedMs: number | null];
 
 /** The stamps of a directory's databases, by file name. */
 export type Stamps = Map<string, Stamp>;
 
-export function stampOf(path: string): Stamp {
-  const found = statSync(path, { bigint: true, throwIfNoEntry: false });
-  const walBytes = fileSize(`${path}-wal`);
-  return [Number(found?.size ?? 0) + walBytes, walBytes > 0 ? null : `${found?.mtimeNs}`];
+export function stampOf(path: string, mayHaveWal = true): Stamp {
+  const found = statSync(path, { throwIfNoEntry: false });
+  const walBytes = mayHaveWal ? fileSize(`${path}-wal`) : 0;
+  return [(found?.size ?? 0) + walBytes, walBytes > 0 ? null : (found?.mtimeMs ?? 0)];
 }
 
 /** Stamps a file after checkpointing it, unless a reader, damage or a full disk prevents that. */
@@ -37,16 +36,22 @@ export function stampWithoutWal(path: string): Stamp {
 }
 
 export function stampsOf(dir: string): Stamps {
-  const names = existsSync(dir) ? readdirSync(dir).filter((name) => name.endsWith(".db")) : [];
-  return new Map(names.map((name) => [name, stampOf(join(dir, name))]));
+  const names = new Set(existsSync(dir) ? readdirSync(dir) : []);
+  const stamps: Stamps = new Map();
+  for (const name of names)
+    if (name.endsWith(".db")) stamps.set(name, stampOf(`${dir}/${name}`, names.has(`${name}-wal`)));
+  return stamps;
 }
 
-/** Describes the first file that differs from its stamp, or returns null if none does. */
-export function firstChange(dir: string, stamps: Iterable<[string, Stamp]>): string | null {
-  for (const [name, [bytes, modifiedNs]] of stamps) {
-    if (modifiedNs === null) continue;
-    const now = stampOf(join(dir, name));
-    if (now[0] !== bytes || now[1] !== modifiedNs)
+/** Describes the first file whose `current` stamp differs from the expected one, or returns null if none does. */
+export function firstChange(
+  expected: Iterable<[string, Stamp]>,
+  current: (name: string) => Stamp | undefined,
+): string | null {
+  for (const [name, [bytes, modifiedMs]] of expected) {
+    if (modifiedMs === null) continue;
+    const now = current(name);
+    if (now?.[0] !== bytes || now[1] !== modifiedMs)
       return `databases/${name} was written or removed after the node had closed it`;
   }
   return null;

@@ -66,6 +66,11 @@ export class Catalog {
     return this.#rows("ORDER BY name");
   }
 
+  ids(): number[] {
+    if (!this.#hasTable()) return [];
+    return this.#prepare("SELECT id FROM main.balsa_database").pluck().all() as number[];
+  }
+
   /** Returns the databases that are not entirely on disk, starting with the lowest floor. */
   unsynced(): CatalogRow[] {
     return this.#rows("WHERE floor IS NOT NULL ORDER BY floor");

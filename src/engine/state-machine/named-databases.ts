@@ -216,8 +216,8 @@ export class NamedDatabases {
     for (const open of this.#touched) this.#close(open);
     this.#evict(0);
     this.#requireUnchanged(this.#stamps);
-    for (const [name, [, modifiedNs]] of this.#stamps)
-      if (modifiedNs === null) this.#stamps.set(name, stampWithoutWal(join(this.#dir, name)));
+    for (const [name, [, modifiedMs]] of this.#stamps)
+      if (modifiedMs === null) this.#stamps.set(name, stampWithoutWal(join(this.#dir, name)));
     this.sync(Number.POSITIVE_INFINITY);
     this.close();
   }
@@ -250,7 +250,7 @@ export class NamedDatabases {
   }
 
   #requireUnchanged(stamps: Iterable<[string, Stamp]>): void {
-    const what = firstChange(this.#dir, stamps);
+    const what = firstChange(stamps, (name) => stampOf(join(this.#dir, name)));
     if (what !== null) throw new FileChanged(what);
   }
 
@@ -382,10 +382,10 @@ export class NamedDatabases {
     const dir = this.#dir;
     if (!this.#mayHaveUnlisted || !existsSync(dir)) return;
     this.#mayHaveUnlisted = false;
-    const listed = new Set(this.#parts.catalog.all().map(({ id }) => `${id}`));
+    const listed = new Set(this.#parts.catalog.ids());
     for (const name of readdirSync(dir)) {
       const id = /^(\d+)\.db(-\w+)?$/.exec(name)?.[1];
-      if (id === undefined || listed.has(id)) continue;
+      if (id === undefined || listed.has(Number(id))) continue;
       this.#stamps.delete(name);
       rmSync(join(dir, name), { force: true });
     }

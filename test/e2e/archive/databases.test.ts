@@ -159,7 +159,7 @@ test("a new node gets all databases", async () => {
   expect(await valuesIn("other", cluster.connectTo(added.id))).toEqual(["other", "later"]);
 });
 
-test("balsa verify compares the named databases in all rounds, and reports a lost file", async () => {
+test("balsa verify compares the named databases in all rounds, and reports one that differs", async () => {
   // One round covers 64 databases.
   const names = Array.from({ length: 64 }, (_, at) => `empty-${at}`);
   for (const name of names) await db.databases.create(name);
@@ -170,11 +170,17 @@ test("balsa verify compares the named databases in all rounds, and reports a los
   });
   const dir = join(home, "cluster", "node2", "databases");
   const before = readdirSync(dir);
-  await db.databases.create("lost");
-  await cluster.assertIdentical();
-  for (const file of readdirSync(dir)) if (!before.includes(file)) rmSync(join(dir, file));
+  await db.databases.create("last");
+  await db.database("last").exec("CREATE TABLE t (n); INSERT INTO t VALUES (1)");
+  await cluster.caughtUp();
+  // A killed node leaves no clean-shutdown seal, so it does not notice the change.
+  await cluster.node(2).kill();
+  const added = readdirSync(dir).find((file) => file.endsWith(".db") && !before.includes(file));
+  new Database(join(dir, `${added}`)).exec("UPDATE t SET n = 2").close();
+  cluster.node(2).start();
+  await cluster.caughtUp();
   expect(await run("verify")).toMatchObject({
     code: 1,
-    out: expect.stringContaining("lost/(schema) differs on node 2"),
+    out: expect.stringContaining("last/t differs on node 2"),
   });
 });

@@ -111,6 +111,7 @@ describe("the console of balsa cluster", { tags: ["chromium"] }, () => {
     expect((await sent).postDataJSON()).toEqual({
       sql: "SELECT * FROM city",
       consistency: "session",
+      database: "main",
     });
     await shows(page, "Result", /Answered by node \d/);
     expect(await page.getByRole("cell").allInnerTexts()).toEqual(["1", "NULL", "9007199254740993"]);
