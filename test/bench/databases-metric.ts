@@ -88,6 +88,9 @@ async function measureLoads(plain: Bed, bed: Bed, views: readonly Database[]): P
     "main, beside idle": writes([bed.db]),
   });
   await compare("read", { "main, alone": reads([plain.db]), "main, beside idle": reads([bed.db]) });
+  // Reading the catalog at startup grows V8's young generation, as any load does.
+  const moreMibPerNode = rounded(mibPerNode(bed) - mibPerNode(plain));
+  bed.print({ metric: "idle databases, after load on main", count, moreMibPerNode });
   await compare("write", {
     main: writes([bed.db]),
     "1 named": writes(views.slice(0, 1)),
@@ -180,7 +183,8 @@ async function msOf(step: () => Promise<unknown>): Promise<number> {
 }
 
 /** Restarts all nodes, and returns the time until the first read and the memory of a node afterwards. */
-async function restart({ cluster, db }: Bed): Promise<{ startMs: number; mib: number }> {
+async function restart(bed: Bed): Promise<{ startMs: number; mib: number }> {
+  const { cluster, db } = bed;
   await cluster.caughtUp();
   await cluster.stopNodes();
   const startedAt = performance.now();
@@ -188,7 +192,11 @@ async function restart({ cluster, db }: Bed): Promise<{ startMs: number; mib: nu
   await db.ready({ deadlineMs: 60_000 });
   const startMs = performance.now() - startedAt;
   await cluster.caughtUp();
+  return { startMs, mib: mibPerNode(bed) };
+}
+
+function mibPerNode({ cluster }: Bed): number {
   const mibOf = (pid: number) =>
     processesOf(pid).reduce((sum, child) => sum + pssMib(child.pid), 0);
-  return { startMs, mib: median(cluster.nodes.map(({ pid }) => mibOf(pid ?? 0))) };
+  return median(cluster.nodes.map(({ pid }) => mibOf(pid ?? 0)));
 }

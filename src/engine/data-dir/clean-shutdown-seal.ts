@@ -27,7 +27,7 @@ import { FileChanged } from "../engine-fault.ts";
 import type { WriterEngine } from "../ipc/process-engines.ts";
 import { namedDirectory } from "../state-machine/catalog.ts";
 import { decodeSettings, encodeSettings } from "../state-machine/cluster-settings.ts";
-import { firstChange, type Stamp, stampsOf } from "./file-stamps.ts";
+import { firstChange, type Stamp, stamperOf, stampsOf } from "./file-stamps.ts";
 
 export const SEAL_SUFFIX = ".seal";
 export const CHANGED_SUFFIX = ".changed";
@@ -78,9 +78,9 @@ export class FileSeal {
       return { kind: "unreadable", why: `${this.#path}${SEAL_SUFFIX}: ${why}` };
     }
     const stamps = Array.isArray(named) ? (named as [string, Stamp][]) : [];
-    const current = stampsOf(namedDirectory(this.#path));
     const what =
-      this.#difference(bytes, modifiedNs) ?? firstChange(stamps, (name) => current.get(name));
+      this.#difference(bytes, modifiedNs) ??
+      firstChange(stamps, stamperOf(namedDirectory(this.#path)));
     return what === null ? { kind: "intact" } : { kind: "changed", what, state: toState(state) };
   }
 

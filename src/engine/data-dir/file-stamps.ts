@@ -36,22 +36,32 @@ export function stampWithoutWal(path: string): Stamp {
 }
 
 export function stampsOf(dir: string): Stamps {
-  const names = new Set(existsSync(dir) ? readdirSync(dir) : []);
+  const names = listing(dir);
+  const stamp = stamperOf(dir, names);
   const stamps: Stamps = new Map();
-  for (const name of names)
-    if (name.endsWith(".db")) stamps.set(name, stampOf(`${dir}/${name}`, names.has(`${name}-wal`)));
+  for (const name of names) if (name.endsWith(".db")) stamps.set(name, stamp(name));
   return stamps;
+}
+
+/** Returns a function that stamps many of a directory's files faster than `stampOf`, because it knows which have a WAL. */
+export function stamperOf(dir: string, names = listing(dir)): (name: string) => Stamp {
+  const wals = new Set(names.filter((name) => name.endsWith("-wal")));
+  return (name) => stampOf(`${dir}/${name}`, wals.has(`${name}-wal`));
+}
+
+function listing(dir: string): string[] {
+  return existsSync(dir) ? readdirSync(dir) : [];
 }
 
 /** Describes the first file whose `current` stamp differs from the expected one, or returns null if none does. */
 export function firstChange(
   expected: Iterable<[string, Stamp]>,
-  current: (name: string) => Stamp | undefined,
+  current: (name: string) => Stamp,
 ): string | null {
   for (const [name, [bytes, modifiedMs]] of expected) {
     if (modifiedMs === null) continue;
     const now = current(name);
-    if (now?.[0] !== bytes || now[1] !== modifiedMs)
+    if (now[0] !== bytes || now[1] !== modifiedMs)
       return `databases/${name} was written or removed after the node had closed it`;
   }
   return null;
