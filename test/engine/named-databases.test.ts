@@ -375,6 +375,22 @@ describe("faults", () => {
     expect(leader.core.state).toMatchObject({ appliedIndex: 4, floor: 4 });
   });
 
+  test("a file needs no recovery if a power cut takes a commit that had no entries", () => {
+    const leader = leaderWith("a");
+    leader.run("CREATE TABLE m (n)");
+    leader.commit();
+    leader.core.checkpoint();
+    const restore = saved(filesOf(leader.path).get("a") as string);
+    leader.begin(new Uint8Array(0), on("a"));
+    leader.transact("rollback", on("a"));
+    leader.commit();
+    leader.core.close();
+    restore();
+    leader.reopen();
+    expect(leader.core.state).toMatchObject({ appliedIndex: 3, floor: 3 });
+    expect(leader.run("INSERT INTO t VALUES (1)", [], on("a")).changes).toBe(1);
+  });
+
   test("a checkpoint during a recovery does not count the restored commits as synced", () => {
     const leader = leaderWith("a");
     const restore = saved(filesOf(leader.path).get("a") as string);

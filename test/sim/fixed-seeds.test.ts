@@ -7,3 +7,7 @@ import { simulate } from "./run.ts";
 test.each(fixedSeeds("simulator", 100))("the simulator finds no violation with seed %i", (seed) => {
   expect(simulate({ seed }).error).toBe("");
 });
+
+test.each(fixedSeeds("databases", 0))("nor with named databases and seed %i", (seed) => {
+  expect(simulate({ seed, engine: "databases" }).error).toBe("");
+});

@@ -21,6 +21,10 @@ export const FAILED_SEEDS = {
     // A follower with a hung disk kept an old leader in office.
     2099028733,
   ],
+  databases: [
+    // A commit without entries advanced a file's index, which a power cut then took back.
+    1000861,
+  ],
   determinism: [
     // FTS5 state survived a rollback.
     60027,

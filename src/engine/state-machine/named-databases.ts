@@ -405,11 +405,16 @@ export class NamedDatabases {
     const { catalog } = this.#parts;
     this.recordSynced();
     for (const { name, id, database } of this.#touched) {
+      this.#noteWritten(name);
+      // Without new entries the file keeps its index, because no replay could restore a later one after a power cut.
+      if (last.index === before) {
+        database.commit(database.applied);
+        continue;
+      }
       // A file that is ahead has only skipped entries. The writer that committed them may not have synced them.
       if (database.applied.index <= last.index) database.commit(last);
       catalog.committed(id, last.index, before);
       if (!this.#floors.has(id)) this.#floors.set(id, before);
-      this.#noteWritten(name);
     }
     this.#touched.clear();
   }
