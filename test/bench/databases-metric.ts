@@ -15,8 +15,6 @@ const FORK_MIB = 100;
 const SCHEMA = Array.from({ length: 19 }, (_, at) => {
   return `CREATE TABLE t${at} (id INTEGER PRIMARY KEY, a, b); CREATE INDEX t${at}_a ON t${at} (a);`;
 }).join("");
-/** The built one: its thread runs JavaScript. */
-const SHARDS = new URL("../../dist/shards/index.js", import.meta.url);
 const TABLE = "CREATE TABLE bench (id INTEGER PRIMARY KEY, value TEXT)";
 
 export async function databases(
@@ -127,11 +125,14 @@ async function measureAdministration(bed: Bed): Promise<void> {
   await forEach(bed, "add a column", full, (name) =>
     db.database(name).exec("ALTER TABLE t0 ADD COLUMN c"),
   );
-  const { gather } = (await import(SHARDS.href)) as typeof import("../../src/shards/index.ts");
+  const { gather } = (await built("shards")) as typeof import("../../src/shards/index.ts");
+  const { connect } = (await built("client")) as typeof import("../../src/client/index.ts");
+  const client = connect({ endpoints: bed.cluster.endpoints, deadlineMs: 600_000 });
   const tables = { counts: "SELECT count(*) AS n FROM bench" };
   await timed(`gather a count from ${full.length} databases`, () =>
-    gather(db.databases, { prefix: "full-", tables, sql: "SELECT sum(n) FROM counts" }),
+    gather(client.databases, { prefix: "full-", tables, sql: "SELECT sum(n) FROM counts" }),
   );
+  await client.close();
   await timed("a new node catches up", async () => {
     // This may take longer than the test kit waits.
     await bed.cluster.add().catch(() => {});
@@ -144,6 +145,11 @@ async function measureAdministration(bed: Bed): Promise<void> {
   for (let mib = 0; mib < FORK_MIB; mib += 1)
     await db.database(source).exec("INSERT INTO t1 (b) VALUES (randomblob(1048576))");
   await timed(`fork ${FORK_MIB} MiB`, () => db.databases.create(fork, { from: source }));
+}
+
+/** The thread of `gather` runs JavaScript, and `gather` accepts only a client of its own build. */
+function built(folder: string): Promise<unknown> {
+  return import(new URL(`../../dist/${folder}/index.js`, import.meta.url).href);
 }
 
 function namesOf({ settings }: Bed): string[] {
