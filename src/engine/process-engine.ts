@@ -146,8 +146,8 @@ export class ProcessEngine implements Engine, Compactor {
   }
 
   /** Checks whether the database file has changed since a node closed it. Call this before opening a writer. */
-  checkFile(): FileCheck {
-    return this.#seal.check();
+  checkFile(...args: Parameters<FileSeal["check"]>): FileCheck {
+    return this.#seal.check(...args);
   }
 
   hasNamedDatabases(): boolean {

@@ -345,6 +345,17 @@ describe("faults", () => {
     expect(seal.check()).toMatchObject({ what: expect.stringContaining(basename(file)) });
   });
 
+  test.each(["a", "b"])("the seal ignores a new file, but not the removal of %s", (name) => {
+    const leader = leaderWith("a", "b");
+    const seal = new FileSeal(leader.path);
+    seal.close(leader.core);
+    const extra = `${namedDirectory(leader.path)}/1.db`;
+    writeFileSync(extra, "");
+    expect(seal.check().kind).toBe("intact");
+    for (const file of [extra, filesOf(leader.path).get(name) as string]) rmSync(file);
+    expect(seal.check().kind).toBe("changed");
+  });
+
   test("a vacuum shrinks a file beneath its reader, and keeps its rowids", async () => {
     const leader = leaderWith("a");
     leader.script(

@@ -27,7 +27,7 @@ import { FileChanged } from "../engine-fault.ts";
 import type { WriterEngine } from "../ipc/process-engines.ts";
 import { namedDirectory } from "../state-machine/catalog.ts";
 import { decodeSettings, encodeSettings } from "../state-machine/cluster-settings.ts";
-import { firstChange, type Stamp, stamperOf, stampsOf } from "./file-stamps.ts";
+import { changeSince, encodeStamps } from "./file-stamps.ts";
 
 export const SEAL_SUFFIX = ".seal";
 export const CHANGED_SUFFIX = ".changed";
@@ -59,8 +59,8 @@ export class FileSeal {
     this.#path = path;
   }
 
-  /** Compares the file with its seal. */
-  check(): FileCheck {
+  /** Compares the files with their seal. @param skipsNamed decides from the sealed state whether to compare only main.db */
+  check(skipsNamed?: (state: EngineState | null) => boolean): FileCheck {
     const changed = this.#read(CHANGED_SUFFIX);
     const text = this.#read(SEAL_SUFFIX);
     const seal = parse(text ?? "");
@@ -77,10 +77,10 @@ export class FileSeal {
       const why = isLater ? `it has version ${version}` : "it cannot be read";
       return { kind: "unreadable", why: `${this.#path}${SEAL_SUFFIX}: ${why}` };
     }
-    const stamps = Array.isArray(named) ? (named as [string, Stamp][]) : [];
+    const stamps = typeof named === "string" ? named : JSON.stringify(named ?? []);
     const what =
       this.#difference(bytes, modifiedNs) ??
-      firstChange(stamps, stamperOf(namedDirectory(this.#path)));
+      (skipsNamed?.(toState(state)) ? null : changeSince(namedDirectory(this.#path), stamps));
     return what === null ? { kind: "intact" } : { kind: "changed", what, state: toState(state) };
   }
 
@@ -158,7 +158,7 @@ export class FileSeal {
     try {
       syncPathNow(this.#path);
       const seal = { version: VERSION, bytes: `${bytes}`, modifiedNs: `${modifiedNs}` };
-      const named = [...stampsOf(namedDirectory(this.#path))];
+      const named = encodeStamps(namedDirectory(this.#path));
       this.#write(SEAL_SUFFIX, JSON.stringify({ ...seal, state: toJson(state), named }));
       return null;
     } catch (error) {

@@ -3,7 +3,7 @@
  * clean-shutdown-seal.ts carries the stamps over a restart.
  */
 
-import { existsSync, readdirSync, statSync } from "node:fs";
+import { existsSync, opendirSync, statSync } from "node:fs";
 import { fileSize } from "../../std/files.ts";
 import { withDatabaseFile } from "../database-file.ts";
 
@@ -35,32 +35,49 @@ export function stampWithoutWal(path: string): Stamp {
   return stampOf(path);
 }
 
+/** Stamps a directory's databases one at a time. Thousands of live objects would make V8 enlarge its heap by tens of MiB. */
+function* eachStamp(dir: string): Generator<[string, Stamp]> {
+  if (!existsSync(dir)) return;
+  const wals = new Set(namesIn(dir, "-wal"));
+  for (const name of namesIn(dir, ".db"))
+    yield [name, stampOf(`${dir}/${name}`, wals.has(`${name}-wal`))];
+}
+
+function* namesIn(dir: string, suffix: string): Generator<string> {
+  const entries = opendirSync(dir);
+  try {
+    for (let entry = entries.readSync(); entry !== null; entry = entries.readSync())
+      if (entry.name.endsWith(suffix)) yield entry.name;
+  } finally {
+    entries.closeSync();
+  }
+}
+
 export function stampsOf(dir: string): Stamps {
-  const names = listing(dir);
-  const stamp = stamperOf(dir, names);
-  const stamps: Stamps = new Map();
-  for (const name of names) if (name.endsWith(".db")) stamps.set(name, stamp(name));
-  return stamps;
+  return new Map(eachStamp(dir));
 }
 
-/** Returns a function that stamps many of a directory's files faster than `stampOf`, because it knows which have a WAL. */
-export function stamperOf(dir: string, names = listing(dir)): (name: string) => Stamp {
-  const wals = new Set(names.filter((name) => name.endsWith("-wal")));
-  return (name) => stampOf(`${dir}/${name}`, wals.has(`${name}-wal`));
+/** Returns the stamps of a directory's databases as text for `changeSince`. */
+export function encodeStamps(dir: string): string {
+  return JSON.stringify([...eachStamp(dir)]);
 }
 
-function listing(dir: string): string[] {
-  return existsSync(dir) ? readdirSync(dir) : [];
+/** Like `firstChange`, for the result of `encodeStamps`. The text is parsed only if a stamp or the order of files differs. */
+export function changeSince(dir: string, encoded: string): string | null {
+  let at = 1;
+  for (const stamp of eachStamp(dir)) {
+    const text = JSON.stringify(stamp);
+    if (!encoded.startsWith(text, at)) break;
+    at += text.length + 1;
+  }
+  return at === encoded.length ? null : firstChange(dir, JSON.parse(encoded));
 }
 
-/** Describes the first file whose `current` stamp differs from the expected one, or returns null if none does. */
-export function firstChange(
-  expected: Iterable<[string, Stamp]>,
-  current: (name: string) => Stamp,
-): string | null {
+/** Describes the first file whose stamp differs from the expected one, or returns null if none does. */
+export function firstChange(dir: string, expected: Iterable<[string, Stamp]>): string | null {
   for (const [name, [bytes, modifiedMs]] of expected) {
     if (modifiedMs === null) continue;
-    const now = current(name);
+    const now = stampOf(`${dir}/${name}`);
     if (now[0] !== bytes || now[1] !== modifiedMs)
       return `databases/${name} was written or removed after the node had closed it`;
   }

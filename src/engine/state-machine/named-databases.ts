@@ -250,7 +250,7 @@ export class NamedDatabases {
   }
 
   #requireUnchanged(stamps: Iterable<[string, Stamp]>): void {
-    const what = firstChange(stamps, (name) => stampOf(join(this.#dir, name)));
+    const what = firstChange(this.#dir, stamps);
     if (what !== null) throw new FileChanged(what);
   }
 

@@ -6,7 +6,7 @@
 
 import { modifiedExternally } from "../../model/databases.ts";
 import { BalsaError } from "../../model/errors.ts";
-import type { FileCheck } from "../../ports/engine.ts";
+import type { EngineState, FileCheck } from "../../ports/engine.ts";
 import type { Logger } from "../../ports/environment.ts";
 import type { Identity } from "../../ports/log.ts";
 import { type EntryId, type LogIndex, type NodeId, votersOnly } from "../../raft/entry.ts";
@@ -18,7 +18,7 @@ export interface FileAtStartParts {
   readonly identity: Pick<Identity, "phase" | "members">;
   readonly logger: Logger;
   readonly engine: {
-    checkFile(): FileCheck;
+    checkFile(skipsNamed: (state: EngineState | null) => boolean): FileCheck;
     hasNamedDatabases?(): boolean;
     inspectFile(): Promise<EntryId>;
     acceptFile(lastIndex: LogIndex): Promise<void>;
@@ -35,7 +35,12 @@ export async function checkFileAtStart(
   isAccepted: boolean,
 ): Promise<void> {
   const { id, identity, logger, engine } = parts;
-  const found = engine.checkFile();
+  const canRepair = (state: EngineState | null) => {
+    const voters = voterIds(state?.configuration ?? votersOnly(identity.members));
+    return identity.phase === "formed" && [...voters].some((voter) => voter !== id);
+  };
+  // The writer checks all files again, so the named databases matter here only if startup might not simply continue.
+  const found = engine.checkFile((state) => !isAccepted && canRepair(state));
   if (found.kind === "unreadable") {
     logger.warn({ why: found.why }, "cannot determine whether main.db was modified externally");
   }
@@ -46,10 +51,7 @@ export async function checkFileAtStart(
   const { what, state } = found;
   logger.error({ what }, "main.db was modified externally");
   if (isAccepted) return accept(parts, what);
-  const { members, phase } = identity;
-  const voters = voterIds(state?.configuration ?? votersOnly(members));
-  if (phase === "formed" && [...voters].some((voter) => voter !== id)) return;
-  throw new BalsaError("FILE_CHANGED", changedAlone(what));
+  if (!canRepair(state)) throw new BalsaError("FILE_CHANGED", changedAlone(what));
 }
 
 async function accept(
