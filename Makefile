@@ -7,7 +7,7 @@ ifndef MAKE_TERMOUT
 export NO_COLOR := 1
 endif
 
-.PHONY: help install build check test e2e soak coverage sim determinism differential mutants bench demo demo-restore demo-tiles compat cluster clean
+.PHONY: help install build check test e2e soak coverage sim determinism differential mutants bench demo demo-restore demo-shards demo-tiles compat cluster clean
 
 # Whether node_modules has all packages of the lock file, by npm's own list. Optional ones may be for other platforms.
 IS_INSTALLED := const read = (path) => JSON.parse(fs.readFileSync(path, "utf8")).packages; \
@@ -68,6 +68,9 @@ demo: build ## kill the leader of three nodes while they store 135,233 cities
 
 demo-restore: build ## delete the data and all three nodes, and restore the second before from the archive
 	@node --import tsx cluster/demo/restore.ts
+
+demo-shards: build ## spread the cities over two clusters, add a third under load, and kill a leader
+	@npm run --silent demo-shards
 
 demo-tiles: build ## render an image with background jobs while workers and the leader are killed
 	@npm run --silent demo-tiles

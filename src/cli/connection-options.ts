@@ -6,6 +6,7 @@ import {
   type ConnectOptions,
   connect,
   type Database,
+  Databases,
   type SecurityOptions,
 } from "../client/index.ts";
 import { resolveConnectOptions } from "../client/options.ts";
@@ -154,11 +155,24 @@ export async function withAdmin<T>(
 export async function withDatabase<T>(
   options: ConnectionOptions,
   run: (db: Database) => Promise<T>,
+  open = connect,
 ): Promise<T> {
-  const db = connect(clientOptions(options));
+  const db = open(clientOptions(options));
   try {
     return await run(db);
   } finally {
     await db.close({ deadlineMs: 0 });
   }
+}
+
+/** Like `withDatabase`, but if the cluster is a shard, `db.databases` covers all shards. */
+export function withDatabases<T>(
+  options: ConnectionOptions,
+  run: (db: Database) => Promise<T>,
+): Promise<T> {
+  return withDatabase(options, async (db) => {
+    if (!(await Databases.isOneShard(db.databases))) return run(db);
+    const { connectShards } = await import("../shards/connect-shards.ts");
+    return withDatabase(options, run, connectShards);
+  });
 }

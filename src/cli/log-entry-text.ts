@@ -54,6 +54,8 @@ function commandText({ timeMs, session, sequence, user, writeOptions, action }: 
     case "setting":
       return `${time} ${owner} sets ${action.setting.name} = ${cellText(action.setting.value)}\n`;
     case "catalog":
+      if (action.change?.move !== undefined)
+        return `${time} ${owner} moves the database ${action.change.name}: ${action.change.move.step}\n`;
       return `${time} ${owner} ${action.change?.verb}s the database ${action.change?.name}\n`;
     case "content": {
       const { index, digest } = action.content;

@@ -61,6 +61,7 @@ const COMMANDS: { readonly [heading: string]: Commands } = {
     cancel: ["cancel a statement or transaction", () => import("./commands/cancel.ts")],
     member: ["list, add, promote or remove nodes", () => import("./commands/member.ts")],
     user: ["add, list and remove users and their tokens", () => import("./commands/user.ts")],
+    shards: ["spread databases over several clusters", () => import("./commands/shards.ts")],
     transfer: ["make another node the leader", () => import("./commands/transfer.ts")],
     setting: ["change an SQLite setting on all nodes", () => import("./commands/setting.ts")],
     upgrade: ["complete a rolling upgrade", () => import("./commands/upgrade.ts")],

@@ -10,17 +10,19 @@ import { overloaded } from "../model/overload.ts";
 import type { Row } from "../model/value.ts";
 import { withoutForeignKeys } from "../model/write-action.ts";
 import { unreachable } from "../std/invariant.ts";
-import { Semaphore } from "../std/semaphore.ts";
 import { clearTimeout, performance, setTimeout, sleep } from "../std/timers.ts";
+import { activation, encodeCatalogChange } from "../wire/catalog-codec.ts";
 import type { ExecuteResponse, StepKind, Watch } from "../wire/generated/messages.ts";
 import { isNotApplied, type Rowid } from "../wire/result-codec.ts";
-import { encodeScript } from "../wire/statement-codec.ts";
+import { encodeScript, encodeStatement } from "../wire/statement-codec.ts";
 import { awaitArchived } from "./admin/await-archived.ts";
 import { type ClusterStatus, type EndpointStatus, summarize } from "./admin/status.ts";
 import { NodeCalls, type NodeRoute, Pools, survey } from "./admin/survey.ts";
 import { BLOB_TABLES, isKeyWithoutTables } from "./blob/blob-tables.ts";
-import type { Call, CallerTerms, CallOwner, CallTerms, Carrier } from "./connection/call.ts";
+import type { Call, CallerTerms, CallOwner, CallTerms } from "./connection/call.ts";
+import { type ClusterLink, currentLink } from "./connection/cluster-link.ts";
 import { Connection } from "./connection/connection.ts";
+import { DatabaseRoutes, type RoutesOwner } from "./connection/database-routes.ts";
 import { Deadlines, type DeadlinesOwner } from "./connection/deadlines.ts";
 import { cancelledError, closedError, deadlineError, refusalError } from "./connection/outcome.ts";
 import {
@@ -30,9 +32,8 @@ import {
   type ReadTerms,
   RowStream,
 } from "./connection/read-call.ts";
-import { ReadSpreader } from "./connection/read-spreader.ts";
 import { NO_SPACE_RETRY_MS, pauseMs, RETRY, type RetryRule } from "./connection/retry.ts";
-import { Router, type RouterOwner } from "./connection/router.ts";
+import type { Router } from "./connection/router.ts";
 import { ChangeCall } from "./connection/watch-call.ts";
 import { NumberedCall, OpenSessionCall, type Remedy, WriteCall } from "./connection/write-call.ts";
 import { type WriteQueue, type WriteQueueOwner, WriteQueues } from "./connection/write-queue.ts";
@@ -54,10 +55,8 @@ const IMMEDIATE_ATTEMPTS_MAX = 3;
 /** How often `close` checks whether all work has finished. Polling adds no overhead to the calls. */
 const CLOSE_POLL_MS = 2;
 
-/** Maximum number of blob chunks in flight. */
-const BLOB_CHUNKS_MAX = 16;
-/** Maximum number of live queries that run at once. One write can wake thousands. */
-const WATCH_RUNS_MAX = 128;
+/** The deadline for completing a move on behalf of its mover. */
+const ACTIVATE_MS = 5_000;
 
 const NOTHING = new Uint8Array(0);
 /** Estimated memory use of a request, excluding its payload. */
@@ -68,7 +67,18 @@ export interface WriteResponse extends ExecuteResponse {
   readonly rowidBefore?: Rowid;
 }
 
-export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueueOwner {
+/** An action on one cluster's catalog. */
+export type OnCluster = (client: Client) => Promise<void>;
+
+/** Chooses the cluster for each action on a database, and keeps the list of their names. */
+export interface DatabasePlacer {
+  list(options: ResolvedCallOptions): Promise<string[]>;
+  create(name: string, options: ResolvedCallOptions, run: OnCluster): Promise<void>;
+  drop(name: string, options: ResolvedCallOptions, run: OnCluster): Promise<void>;
+  onOwner(name: string, options: ResolvedCallOptions, run: OnCluster): Promise<void>;
+}
+
+export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
   /** Callbacks invoked for each new client. A test cluster uses them to find the clients of the service under test. */
   static readonly observers = new Set<(client: Client) => void>();
   readonly options: ClientOptions;
@@ -77,23 +87,19 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
   /** The limits in the form that the encoders expect. */
   readonly requestLimits: Limits;
   readonly #pools = new Pools();
+  /** Null unless the client is from `connectShards`. */
+  readonly placer: DatabasePlacer | null = null;
+  readonly routes: DatabaseRoutes;
+  /** The router for the client's own endpoints. */
   readonly #router: Router;
-  readonly #spreader: ReadSpreader;
   readonly #deadlines: Deadlines;
   readonly #writes = new WriteQueues(this);
   readonly turns = new Turns();
   /** A function for each live query that ends it. */
   readonly watches = new Set<() => void>();
-  readonly watchRuns: Semaphore;
-  /** Shared by all uploads. An upload that is waiting does not read from its source. */
-  readonly blobChunks = new Semaphore(BLOB_CHUNKS_MAX);
-  /** Calls that are waiting for a leader, or for any node to become available. */
-  readonly #parked = new Set<Call>();
   /** Calls that are backing off before a retry. */
   readonly #paused = new Set<Call>();
   #pauseTimer: NodeJS.Timeout | null = null;
-  #pendingRequests = 0;
-  #pendingBytes = 0;
   #seenIndex = 0;
   /** Number of multi-call operations in progress, such as transactions. */
   #operations = 0;
@@ -104,10 +110,17 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
   constructor(options: ClientOptions) {
     this.options = options;
     this.requestLimits = { ...DEFAULT_LIMITS, ...options.limits };
-    const share = Math.ceil(options.limits.pendingRequests / 2);
-    this.watchRuns = new Semaphore(Math.min(WATCH_RUNS_MAX, share));
-    this.#router = new Router(this, options);
-    this.#spreader = new ReadSpreader(this.#router, (call) => this.#dispatch(call));
+    const owner: RoutesOwner = {
+      dispatch: (call) => this.#dispatch(call),
+      reject: (call, failure) => this.#reject(call, failure),
+      activate: (link, database, secret) => {
+        const batch = encodeCatalogChange(activation(database, secret));
+        const terms = { deadlineMs: ACTIVATE_MS, signal: undefined, writeOptions: { database } };
+        return this.#submit(new ReplayCall(this, termsOf(batch, terms), batch), link).promise;
+      },
+    };
+    this.routes = new DatabaseRoutes(owner, options);
+    this.#router = this.routes.home.router;
     this.#deadlines = new Deadlines(this, options.silenceMs);
     for (const observe of Client.observers) observe(this);
   }
@@ -174,7 +187,10 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
     step: { readonly kind: StepKind; readonly batch: Uint8Array },
     options: ResolvedCallOptions,
   ): TransactionStepCall {
-    return this.#submit(new TransactionStepCall(begin, termsOf(step.batch, options), step));
+    return this.#submit(
+      new TransactionStepCall(begin, termsOf(step.batch, options), step),
+      currentLink(begin),
+    );
   }
 
   /** Replays an optimistic transaction without applying it. The result is an encoded balsa.v1.BatchResult. */
@@ -210,10 +226,14 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
     statement: Uint8Array,
     options: ResolvedCallOptions,
     watch?: Watch,
+    pinned?: ClusterLink,
   ): C {
     const terms = this.#readTerms(statement, options);
     const request = { ...terms.request, watch };
-    return this.#submit(new Kind(this, { ...terms, request }, this.options.limits.resultBytes));
+    return this.#submit(
+      new Kind(this, { ...terms, request }, this.options.limits.resultBytes),
+      pinned,
+    );
   }
 
   /** Executes an encoded balsa.v1.Statement as a read and returns the first row. */
@@ -225,17 +245,28 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
 
   stream(statement: Uint8Array, options: ResolvedCallOptions): RowStream {
     const refusal = this.#refusal(options);
-    const start = (stream: RowStream) => this.#submit(stream, refusal ?? this.#admit(stream));
+    const start = (stream: RowStream) => this.#submit(stream, undefined, refusal);
     return new RowStream(this, this.#readTerms(statement, options), start);
   }
 
   #readTerms(statement: Uint8Array, options: ResolvedCallOptions): ReadTerms {
-    const { deadlineMs, signal, clientAddress, observed, integers, raw } = options;
+    const { deadlineMs, signal, clientAddress, observed, integers, raw, writeOptions } = options;
     warnInside(this, options);
     const request = this.#query(statement, options);
     const bytes = statement.length + CALL_BYTES;
     const now = performance.now();
-    return { now, deadlineMs, signal, clientAddress, observed, bytes, request, integers, raw };
+    return {
+      now,
+      deadlineMs,
+      signal,
+      clientAddress,
+      observed,
+      bytes,
+      request,
+      integers,
+      raw,
+      writeOptions,
+    };
   }
 
   /** Builds a read request. A transaction's BeginRequest copies the fields that it has in common with a read. */
@@ -274,10 +305,20 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
   }
 
   /** Waits until the archive contains all log entries up to `index`. */
-  async archived(index: number, { deadlineMs, signal }: ResolvedCallOptions): Promise<void> {
+  async archived(index: number, options: ResolvedCallOptions): Promise<void> {
     if (this.#closed) throw closedError(null);
-    const call = { index, deadlineMs, signal };
-    await awaitArchived(this.#router, call, () => this.#closed);
+    const { deadlineMs, signal } = options;
+    const wait = (router: Router, through: number) =>
+      awaitArchived(router, { index: through, deadlineMs, signal }, () => this.#closed);
+    if (this.routes.refresh === null && this.routes.linkOf(options) === this.routes.home)
+      return wait(this.#router, index);
+    // The index may be from the database's previous cluster, so this waits for all writes to its current one.
+    const latest = this.read(encodeStatement({ sql: "SELECT 1" }), {
+      ...options,
+      consistency: "linearizable",
+    });
+    await latest.promise;
+    await wait(currentLink(latest).router, latest.served?.index ?? 0);
   }
 
   #statusOf(endpoint: string, timeoutMs: number): Promise<EndpointStatus> {
@@ -296,16 +337,17 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
 
   // --- dispatch ------------------------------------------------------------------------------------------------
 
-  #submit<C extends Call>(call: C, refusal = this.#admit(call)): C {
+  /** @param pinned the cluster for a call that must not follow its database */
+  #submit<C extends Call>(call: C, pinned?: ClusterLink, refused: BalsaError | null = null): C {
+    call.link = pinned ?? this.routes.linkOf(call);
+    call.isPinned = pinned !== undefined;
+    const refusal = refused ?? this.#admit(call);
     if (refusal !== null) {
       call.settled = true;
       call.fail(refusal);
       return call;
     }
-    if (isCounted(call)) {
-      this.#pendingRequests += 1;
-      this.#pendingBytes += call.bytes;
-    }
+    count(call, 1);
     this.#deadlines.add(call);
     if (isUnnumbered(call)) this.#writes.of(call).add(call);
     else this.#dispatch(call);
@@ -313,15 +355,16 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
   }
 
   #admit(call: Call): BalsaError | SqlError | null {
+    const link = currentLink(call);
     if (this.#closed) return closedError(null);
-    if (this.#router.conflict !== null) return this.#router.conflict;
+    if (link.router.conflict !== null) return link.router.conflict;
     if (call.signal?.aborted === true) return cancelledError(call);
     if (!isCounted(call)) return null;
     const { pendingRequests, pendingBytes } = this.options.limits;
-    if (this.#pendingRequests >= pendingRequests) {
+    if (link.pendingRequests >= pendingRequests) {
       return toError(overloaded("client.pendingRequests", pendingRequests));
     }
-    if (this.#pendingRequests > 0 && this.#pendingBytes + call.bytes > pendingBytes) {
+    if (link.pendingRequests > 0 && link.pendingBytes + call.bytes > pendingBytes) {
       return toError(overloaded("client.pendingBytes", pendingBytes));
     }
     return null;
@@ -329,30 +372,25 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
 
   #dispatch(call: Call): void {
     if (call.settled || this.#closed) return;
-    const connection = this.#route(call);
+    if (!call.isPinned && this.routes.defers(call)) return;
+    const link = call.isPinned ? currentLink(call) : this.routes.linkOf(call);
+    if (link !== currentLink(call)) {
+      count(call, -1);
+      call.link = link;
+      count(call, 1);
+    }
+    const connection =
+      call instanceof TransactionStepCall ? call.begin.connection : link.route(call);
     if (connection === null) {
       if (call instanceof TransactionStepCall) this.#settleLost(call);
-      else this.#parked.add(call);
+      else link.parked.add(call);
       return;
     }
-    call.epoch = this.#router.epoch;
+    call.epoch = link.router.epoch;
     if (call.observed !== undefined && connection instanceof Connection) {
       call.observed.address = connection.address;
     }
     connection.send(call);
-  }
-
-  #route(call: Call): Carrier | null {
-    if (call instanceof TransactionStepCall) return call.begin.connection;
-    if (!this.#router.isGreeted) {
-      this.#router.search();
-      return null;
-    }
-    const { readConsistency } = call;
-    if (readConsistency === null) return this.#router.forWrite();
-    if (readConsistency === "stale") return this.#router.forStaleRead(call.avoided);
-    const routed = this.#router.forRead(call.avoided);
-    return call instanceof ReadCall ? this.#spreader.route(call, routed) : routed;
   }
 
   numbered(call: NumberedCall): void {
@@ -366,7 +404,7 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
   }
 
   answered(call: Call): void {
-    if (call.kind !== "read") this.#router.confirmed();
+    if (call.kind !== "read") currentLink(call).router.confirmed();
     this.#settle(call);
   }
 
@@ -383,12 +421,9 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
   #settle(call: Call): void {
     if (call.settled) return;
     call.settled = true;
-    if (isCounted(call)) {
-      this.#pendingRequests -= 1;
-      this.#pendingBytes -= call.bytes;
-    }
+    count(call, -1);
     this.#deadlines.remove(call);
-    this.#parked.delete(call);
+    currentLink(call).parked.delete(call);
     this.#paused.delete(call);
     if (call instanceof NumberedCall && !call.keepsNumber) this.#writes.of(call).settled(call);
   }
@@ -414,16 +449,16 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
 
   refused(call: Call, failure: Failure, from: string): void {
     if (call.settled) return;
-    if (call instanceof ReadCall && this.#spreader.refused(call, failure, from)) return;
+    if (call instanceof ReadCall && currentLink(call).spreader.refused(call, failure, from)) return;
     call.lastFailure = failure;
     call.attempts += 1;
+    if (!call.isPinned && this.routes.refused(call, failure))
+      return publishRetry(call.observed, "request", failure);
     const rule = ruleFor(call, failure);
     if (failure.outcome === "applied" || rule === "never" || !call.restart()) {
       if (isRepeated(call) && failure.outcome === "not-applied")
         return this.#exclude(call, failure);
-      this.#settle(call);
-      call.fail(refusalError(call, failure));
-      return;
+      return this.#reject(call, failure);
     }
     if (failure.outcome === "unknown") call.uncertain = true;
     if (rule !== "session") publishRetry(call.observed, "request", failure);
@@ -434,7 +469,8 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
         this.#retry(call);
         return;
       case "later":
-        if (failure.code === "NO_LEADER") this.#router.refuted(from, call.epoch, undefined);
+        if (failure.code === "NO_LEADER")
+          currentLink(call).router.refuted(from, call.epoch, undefined);
         this.#pause(call);
         return;
       case "session":
@@ -461,22 +497,18 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
         call.uncertain = false;
         call.fail(refusalError(call, failure));
       },
-      (error: BalsaError) => {
-        if (call.settled) return;
-        this.#settle(call);
-        call.fail(refusalError(call, toFailure(error)));
-      },
+      (error: BalsaError) => this.#reject(call, toFailure(error)),
     );
   }
 
   /** Stops treating the node that rejected the call as the leader. A read also avoids that node on its next attempt. */
   #doubt(call: Call, failure: Failure, from: string): void {
-    this.#router.refuted(from, call.epoch, failure.facts["leader"] || undefined);
+    currentLink(call).router.refuted(from, call.epoch, failure.facts["leader"] || undefined);
     if (call.readConsistency === null) return;
     call.avoided ??= new Set();
     call.avoided.add(from);
     // Once every node has rejected the call, back off and then try them all again.
-    if (this.#router.isEachAvoided(call.avoided)) {
+    if (currentLink(call).router.isEachAvoided(call.avoided)) {
       call.avoided = null;
       call.attempts = Math.max(call.attempts, IMMEDIATE_ATTEMPTS_MAX + 1);
     }
@@ -487,6 +519,11 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
       publishRetry(call.observed, "request", failure);
       return;
     }
+    this.#reject(call, failure);
+  }
+
+  #reject(call: Call, failure: Failure): void {
+    if (call.settled) return;
     this.#settle(call);
     call.fail(refusalError(call, failure));
   }
@@ -509,33 +546,7 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
     for (const call of calls) this.#dispatch(call);
   };
 
-  // --- events from the router, the write queue and the deadline timer --------------------------------------------
-
-  leaderFound(): void {
-    this.#unpark();
-  }
-
-  nodeReady(): void {
-    this.#unpark();
-  }
-
-  isWaiting(): boolean {
-    return this.#parked.size > 0 || this.#pendingRequests > 0;
-  }
-
-  #unpark(): void {
-    const calls = [...this.#parked];
-    this.#parked.clear();
-    for (const call of calls) this.#dispatch(call);
-  }
-
-  hopeless(error: BalsaError): void {
-    for (const call of [...this.#parked]) {
-      this.#settle(call);
-      const failure = toFailure(error);
-      call.fail(refusalError(call, failure));
-    }
-  }
+  // --- events from the write queue and the deadline timer --------------------------------------------------------
 
   openSession(queue: WriteQueue, deadline: number, first: NumberedCall): void {
     this.#openSession(deadline - performance.now(), first, {
@@ -574,6 +585,7 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
       bytes: CALL_BYTES,
     };
     const call = new OpenSessionCall(this, terms, settle);
+    call.link = this.routes.linkOf(call);
     this.#deadlines.add(call);
     this.#dispatch(call);
   }
@@ -586,7 +598,9 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
   }
 
   expired(call: Call): void {
-    const error = this.#withdraw(call, () => deadlineError(call, this.#router.unavailableError()));
+    const error = this.#withdraw(call, () =>
+      deadlineError(call, currentLink(call).router.unavailableError()),
+    );
     call.fail(error);
   }
 
@@ -606,7 +620,15 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
   }
 
   tick(now: number): number {
-    return this.#router.checkSilence(now);
+    return Math.min(...this.#links.map(({ router }) => router.checkSilence(now)));
+  }
+
+  get hasPending(): boolean {
+    return this.#links.some((link) => link.pendingRequests > 0);
+  }
+
+  get #links(): ClusterLink[] {
+    return [...this.routes.links.values()];
   }
 
   // --- closing -------------------------------------------------------------------------------------------------
@@ -671,7 +693,7 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
     this.#isClosing = true;
     for (const end of this.watches) end();
     const deadline = performance.now() + waitMs;
-    const isBusy = () => !this.#closed && this.#pendingRequests + this.#operations > 0;
+    const isBusy = () => !this.#closed && (this.#operations > 0 || this.hasPending);
     while (isBusy() && performance.now() < deadline) await sleep(CLOSE_POLL_MS);
     if (this.#closed) return;
     this.#closed = true;
@@ -681,14 +703,20 @@ export class Client implements CallOwner, RouterOwner, DeadlinesOwner, WriteQueu
       call.fail(this.#withdraw(call, () => closedError(call)));
     }
     this.#deadlines.close();
-    this.#spreader.close();
-    await this.#router.close(closedError(null));
+    await Promise.all(this.#links.map((link) => link.close(closedError(null))));
   }
 }
 
 /** Whether the call counts toward the limits on pending requests. The nodes limit waiting live queries. */
 function isCounted(call: Call): boolean {
   return call.kind !== "open-session" && !(call instanceof ChangeCall);
+}
+
+/** Adds a call to the pending requests of its cluster, or removes it. */
+function count(call: Call, sign: 1 | -1): void {
+  if (!isCounted(call)) return;
+  currentLink(call).pendingRequests += sign;
+  currentLink(call).pendingBytes += sign * call.bytes;
 }
 
 /** Whether the outcome of an earlier attempt is unknown. */

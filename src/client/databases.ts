@@ -8,9 +8,9 @@ import {
   MAIN,
   noSuchDatabase,
 } from "../model/databases.ts";
+import { needsAllShards, SHARD_MARK } from "../model/moves.ts";
 import { encodeCatalogChange } from "../wire/catalog-codec.ts";
-import type { CatalogChange } from "../wire/generated/messages.ts";
-import type { Client } from "./client.ts";
+import type { Client, DatabasePlacer } from "./client.ts";
 import { type Load, loadDatabase, type PartSink, readFromCluster } from "./load-database.ts";
 import {
   type CallOptions,
@@ -20,6 +20,7 @@ import {
   resolveCallOptions,
 } from "./options.ts";
 import { Statement } from "./statement.ts";
+import { refuseInside } from "./transaction/transaction-scope.ts";
 
 export interface ListDatabasesOptions extends CallOptions {
   /** Returns only the names that begin with this. */
@@ -34,20 +35,46 @@ export interface CreateDatabaseOptions extends CallOptions {
   readonly from?: string | undefined;
 }
 
-/** The databases of a cluster; see `Database.databases`. */
+/** The databases of a cluster, or of all shards; see `Database.databases`. */
 export class Databases {
   readonly #client: Client;
+  readonly #placer: DatabasePlacer;
+  /** See `CatalogChange`. */
+  readonly #placed: true | undefined;
   readonly #options: ResolvedCallOptions;
 
   /** Use `db.databases` to get this object. @internal */
   constructor(client: Client, options: ResolvedCallOptions) {
+    const here: DatabasePlacer["onOwner"] = (_name, _options, run) => run(client);
     this.#client = client;
+    this.#placer = client.placer ?? {
+      list: (call) => catalogOf(client, call),
+      create: here,
+      drop: here,
+      onOwner: here,
+    };
+    this.#placed = client.placer === null ? undefined : true;
     this.#options = { ...inDatabase(options, MAIN), tracker: undefined };
   }
 
   /** Returns what is needed to create a view of one of the databases; see `openerOf`. @internal */
   static partsOf(databases: Databases): readonly [Client, ResolvedCallOptions] {
     return [databases.#client, databases.#options];
+  }
+
+  /** Whether the client is limited to one of several shards. @internal */
+  static async isOneShard(databases: Databases): Promise<boolean> {
+    return (
+      databases.#placed === undefined &&
+      (await catalogOf(databases.#client, databases.#options)).includes(SHARD_MARK)
+    );
+  }
+
+  /** Like `list`, for callers whose result would be wrong if it covered only one shard. @internal */
+  static async listAll(databases: Databases, options: ListDatabasesOptions): Promise<string[]> {
+    const names = await databases.list(options);
+    if (await Databases.isOneShard(databases)) throw needsAllShards("reach all databases");
+    return names;
   }
 
   /**
@@ -62,10 +89,14 @@ export class Databases {
    * await db.databases.create("trial", { from: "acme" });
    */
   async create(name: string, { from, ...options }: CreateDatabaseOptions = {}): Promise<void> {
-    if (from === undefined) return this.#change({ verb: "create", name }, options);
+    if (from === undefined) return this.#change("create", name, options);
     checkDatabaseName(from);
     await Databases.load(this, { name, replace: false }, options, (sink, steps) =>
-      readFromCluster(this.#client, from, steps, sink),
+      this.#placer.onOwner(
+        from,
+        steps,
+        async (client) => void (await readFromCluster(client, from, steps, sink)),
+      ),
     );
   }
 
@@ -76,21 +107,15 @@ export class Databases {
     options: CallOptions,
     read: (sink: PartSink, steps: ResolvedCallOptions) => Promise<void>,
   ): Promise<void> {
-    checkDatabaseName(name);
-    await databases.#client.operation(
-      resolveCallOptions(databases.#options, options),
-      async (steps) => {
-        // The leader checks this again, but only after the upload.
-        const existing = await databases.#names({ ...steps, consistency: "linearizable" });
-        const exists = name === MAIN || existing.includes(name);
-        if (exists !== replace) throw exists ? databaseExists(name) : noSuchDatabase(name);
-        await loadDatabase(
-          databases.#client,
-          { name, replace, existing, read: (sink) => read(sink, steps) },
-          steps,
-        );
-      },
-    );
+    await databases.#run(replace ? "onOwner" : "create", name, options, async (client, steps) => {
+      // The leader checks this again, but only after the upload.
+      const existing = await catalogOf(client, { ...steps, consistency: "linearizable" });
+      const exists = name === MAIN || existing.includes(name);
+      if (exists && !replace) throw databaseExists(name);
+      if (!exists && replace && !existing.includes(SHARD_MARK)) throw noSuchDatabase(name);
+      const load = { name, replace, placed: databases.#placed, existing };
+      await loadDatabase(client, { ...load, read: (sink) => read(sink, steps) }, steps);
+    });
   }
 
   /**
@@ -101,7 +126,7 @@ export class Databases {
    * await db.databases.drop("acme");
    */
   async drop(name: string, options: CallOptions = {}): Promise<void> {
-    await this.#change({ verb: "drop", name }, options);
+    await this.#change("drop", name, options);
   }
 
   /**
@@ -113,22 +138,38 @@ export class Databases {
    */
   async list({ prefix = "", ...options }: ListDatabasesOptions = {}): Promise<string[]> {
     if (typeof prefix !== "string") throw invalid("prefix", "must be a string");
-    const names = await this.#names(resolveCallOptions(this.#options, options));
+    const names = await this.#client.operation(
+      resolveCallOptions(this.#options, options),
+      (steps) => this.#placer.list(steps),
+    );
     return names.filter((name) => name.startsWith(prefix) && !isStagingName(name));
   }
 
-  /** Lists the catalog, including staging databases. The node ignores the statement. */
-  async #names(options: ResolvedCallOptions): Promise<string[]> {
-    const call = { ...options, raw: false, writeOptions: { database: CATALOG } };
-    const rows = await new Statement<{ name: string }>(this.#client, "SELECT name", call).all();
-    return rows.map(({ name }) => name);
+  #change(verb: "create" | "drop", name: string, options: CallOptions): Promise<void> {
+    return this.#run(verb, name, options, async (client, steps) => {
+      await client.write(encodeCatalogChange({ verb, name, placed: this.#placed }), steps);
+    });
   }
 
-  async #change(change: CatalogChange, options: CallOptions): Promise<void> {
-    checkDatabaseName(change.name);
-    await this.#client.write(
-      encodeCatalogChange(change),
-      resolveCallOptions(this.#options, options),
+  /** Runs an action on the cluster that has or gets a database. */
+  async #run(
+    kind: "create" | "drop" | "onOwner",
+    name: string,
+    options: CallOptions,
+    action: (client: Client, steps: ResolvedCallOptions) => Promise<void>,
+  ): Promise<void> {
+    checkDatabaseName(name);
+    const call = resolveCallOptions(this.#options, options);
+    refuseInside(this.#client, "a write", call);
+    await this.#client.operation(call, (steps) =>
+      this.#placer[kind](name, steps, (client) => action(client, steps)),
     );
   }
+}
+
+/** Lists a cluster's catalog, including hidden databases. The node ignores the statement. */
+async function catalogOf(client: Client, options: ResolvedCallOptions): Promise<string[]> {
+  const call = { ...options, raw: false, writeOptions: { database: CATALOG } };
+  const rows = await new Statement<{ name: string }>(client, "SELECT name", call).all();
+  return rows.map(({ name }) => name);
 }

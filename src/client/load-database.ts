@@ -26,6 +26,8 @@ export interface Load {
   readonly name: string;
   /** Whether the database exists, and gets the file's content instead of its own. */
   readonly replace: boolean;
+  /** See `CatalogChange`. */
+  readonly placed: true | undefined;
   /** The names in the catalog, including those of staging databases. */
   readonly existing: readonly string[];
   read(sink: PartSink): Promise<void>;
@@ -39,44 +41,110 @@ const ABANDONED_MS = 86_400_000;
 /** Uploads a file, and creates or replaces a database with it. @param options the options of a call to main */
 export async function loadDatabase(
   client: Client,
-  { name, replace, existing, read }: Load,
+  { name, replace, placed, existing, read }: Load,
   options: ResolvedCallOptions,
 ): Promise<void> {
-  const change = (given: CatalogChange, call = options) =>
-    client.write(encodeCatalogChange(given), call);
-  // If this fails, a later load drops the database.
-  const drop = (staging: string) =>
-    change({ verb: "drop", name: staging }, { ...options, signal: undefined }).catch(() => {});
-  for (const other of existing) if (isAbandoned(other)) await drop(other);
-  const staging = `${STAGING_PREFIX}${Date.now()}-${randomBytes(8).toString("hex")}`;
-  const run = (sql: string, ...args: Uint8Array[]) =>
-    new Statement(client, sql, { ...options, writeOptions: { database: staging } }).run(...args);
-  await change({ verb: "create", name: staging });
+  for (const other of existing) if (isAbandoned(other)) await dropStaging(client, other, options);
+  const upload = new FileUpload(client, options, randomBytes(8).toString("hex"));
   try {
-    await run(`CREATE TABLE ${STAGING_TABLE} (data BLOB NOT NULL)`);
-    let digest = createHash("sha256");
-    await read(async (part, offset, bytes) => {
-      checkLoadSize(bytes);
-      if (offset === 0) {
-        digest = createHash("sha256");
-        await run(`DELETE FROM ${STAGING_TABLE}`);
-      }
-      digest.update(part);
-      await run(`INSERT INTO ${STAGING_TABLE} VALUES (?)`, part);
-    });
-    const verb = replace ? "replace" : "create";
-    const slow = { ...options, deadlineMs: Math.max(options.deadlineMs, FILE_MS_MIN) };
-    await change({ verb, name, staging, sha256: digest.digest("hex") }, slow);
+    await upload.begin();
+    await upload.send(read);
+    await upload.load({ verb: replace ? "replace" : "create", name, placed }, FILE_MS_MIN);
   } catch (error) {
-    await drop(staging);
+    await upload.drop();
     throw error;
   }
 }
 
+/** A file in a staging database. */
+export class FileUpload {
+  readonly #client: Client;
+  readonly #options: ResolvedCallOptions;
+  readonly #staging: string;
+  /** The hash of each stored part, by its offset. */
+  readonly #stored = new Map<number, string>();
+  #digest = createHash("sha256");
+
+  /** @param options the options of a call to main @param id ends the staging database's name */
+  constructor(client: Client, options: ResolvedCallOptions, id: string) {
+    this.#client = client;
+    this.#options = options;
+    this.#staging = `${STAGING_PREFIX}${Date.now()}-${id}`;
+  }
+
+  async begin(): Promise<void> {
+    await this.#client.write(
+      encodeCatalogChange({ verb: "create", name: this.#staging }),
+      this.#options,
+    );
+    await this.#run(
+      `CREATE TABLE ${STAGING_TABLE} (position INTEGER PRIMARY KEY, data BLOB NOT NULL)`,
+    );
+  }
+
+  /** Stores the file. A later version of it must be divided in the same way, and only its changed parts are sent. */
+  async send(read: Load["read"]): Promise<void> {
+    let size = 0;
+    await read(async (part, offset, bytes) => {
+      checkLoadSize(bytes);
+      size = bytes;
+      if (offset === 0) this.#digest = createHash("sha256");
+      this.#digest.update(part);
+      const hash = createHash("sha256").update(part).digest("hex");
+      if (this.#stored.get(offset) === hash) return;
+      // The write may take effect even if it fails.
+      this.#stored.set(offset, "");
+      await this.#run(`REPLACE INTO ${STAGING_TABLE} VALUES (?, ?)`, offset, part);
+      this.#stored.set(offset, hash);
+    });
+    const surplus = [...this.#stored.keys()].filter((offset) => offset >= size);
+    for (const offset of surplus) this.#stored.delete(offset);
+    if (surplus.length > 0)
+      await this.#run(`DELETE FROM ${STAGING_TABLE} WHERE position >= ?`, size);
+  }
+
+  /** Makes the nodes assemble the file for this change, and drop the staging database. */
+  async load(change: CatalogChange, deadlineMsMin: number): Promise<void> {
+    const batch = encodeCatalogChange({
+      ...change,
+      staging: this.#staging,
+      sha256: this.#digest.digest("hex"),
+    });
+    await this.#client.write(batch, {
+      ...this.#options,
+      deadlineMs: Math.max(this.#options.deadlineMs, deadlineMsMin),
+    });
+  }
+
+  drop(): Promise<void> {
+    return dropStaging(this.#client, this.#staging, this.#options);
+  }
+
+  #run(sql: string, ...args: (number | Uint8Array)[]) {
+    return new Statement(this.#client, sql, {
+      ...this.#options,
+      writeOptions: { database: this.#staging },
+    }).run(...args);
+  }
+}
+
+/** Never rejects, because a later load drops the database if this fails. */
+async function dropStaging(
+  client: Client,
+  name: string,
+  options: ResolvedCallOptions,
+): Promise<void> {
+  await client
+    .write(encodeCatalogChange({ verb: "drop", name }), { ...options, signal: undefined })
+    .catch(() => {});
+}
+
 /** @throws BalsaError LIMIT_EXCEEDED if a file is too large to load into a running cluster */
-export function checkLoadSize(bytes: number): void {
+export function checkLoadSize(
+  bytes: number,
+  advice = "start a cluster from it instead, with balsa import",
+): void {
   if (bytes <= LOAD_BYTES_MAX) return;
-  const advice = "start a cluster from it instead, with balsa import";
   throw limitExceeded("loadBytes", LOAD_BYTES_MAX, `a file of ${bytes} bytes`, advice);
 }
 
@@ -85,15 +153,20 @@ function isAbandoned(name: string): boolean {
   return Date.now() - Number.parseInt(name.slice(STAGING_PREFIX.length), 10) > ABANDONED_MS;
 }
 
-/** Reads a database's current file from any node. If that node fails or is busy, it starts over until the deadline. */
+/**
+ * Reads a database's current file from any node. If that node fails or is busy, it starts over until the deadline.
+ * @returns the id of that node
+ */
 export async function readFromCluster(
   client: Client,
   database: string,
   options: ResolvedCallOptions,
   sink: PartSink,
-): Promise<void> {
+  preferredNode?: number,
+): Promise<number> {
   const { deadlineMs, signal = new AbortController().signal } = options;
-  const { tls } = client.options;
+  const { tls, clusterId } = client.options;
+  let preferred = preferredNode;
   const request = { tls, database, stale: false, silenceMs: Math.max(deadlineMs, FILE_MS_MIN) };
   let endMs = performance.now() + deadlineMs;
   let furthest = 0;
@@ -101,7 +174,11 @@ export async function readFromCluster(
     let offset = 0;
     try {
       const { nodes } = await client.status(options);
-      const source = chooseSource(nodes);
+      const own = nodes.filter(
+        ({ status }) => clusterId === undefined || status?.clusterId === clusterId,
+      );
+      const source = chooseSource(own, preferred) ?? chooseSource(own);
+      preferred = undefined;
       if (source === undefined) throw new BalsaError("UNAVAILABLE", "no node can be copied");
       const call = { ...request, ...routeTo(nodes, source), signal };
       await exportDatabase(call, async (part, { bytes }) => {
@@ -109,7 +186,7 @@ export async function readFromCluster(
         offset += part.length;
         if (offset > furthest) [furthest, endMs] = [offset, performance.now() + deadlineMs];
       });
-      return;
+      return source.id;
     } catch (error) {
       const isFinal = !(error instanceof BalsaError) || RETRY[error.code] === "never";
       if (isFinal || performance.now() >= endMs) throw error;

@@ -226,6 +226,8 @@ export interface ResolvedTransactionOptions {
 /** Client options with defaults applied. */
 export interface ClientOptions {
   readonly endpoints: readonly string[];
+  /** The only cluster that the client may use. By default, it is that of the first node that responds. */
+  readonly clusterId?: string;
   readonly tls: ChannelTls | null;
   readonly discover: boolean;
   readonly connectTimeoutMs: number;

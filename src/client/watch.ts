@@ -9,6 +9,7 @@ import { withResolvers } from "../std/with-resolvers.ts";
 import { decodeChunkTables } from "../wire/result-codec.ts";
 import { encodeStatement } from "../wire/statement-codec.ts";
 import type { Client } from "./client.ts";
+import type { ClusterLink } from "./connection/cluster-link.ts";
 import { pauseMs as backoffMs } from "./connection/retry.ts";
 import type { Served } from "./connection/served.ts";
 import { ChangeCall, WatchedRowsCall } from "./connection/watch-call.ts";
@@ -92,6 +93,7 @@ type WatchOptions = ResolvedCallOptions & { readonly signal: AbortSignal };
 
 interface Run {
   readonly result: WatchResult<Row>;
+  readonly link: ClusterLink;
   readonly encoded: Buffer;
   readonly durationMs: number;
 }
@@ -111,6 +113,8 @@ class Watch {
   readonly #options: WatchOptions;
   /** The index that the next result must reflect. */
   #after = 0;
+  /** The cluster that `#after` refers to. It changes when the database moves. */
+  #link: ClusterLink | undefined;
 
   constructor(
     client: Client,
@@ -127,11 +131,12 @@ class Watch {
   /** Yields each distinct result, and ends only by throwing. */
   async *results(): AsyncGenerator<WatchResult<Row>, never> {
     let run = await this.#run(this.#options);
-    let previous: Omit<Run, "result"> | null = null;
+    let previous: Omit<Run, "result" | "link"> | null = null;
     for (;;) {
-      const { result, encoded, durationMs } = run;
+      const { result, link, encoded, durationMs } = run;
       const endedAt = performance.now();
-      this.#after = Math.max(this.#after, result.index);
+      this.#after = Math.max(link === this.#link ? this.#after : 0, result.index);
+      this.#link = link;
       // The wait starts before the result is consumed, so that watches reach the node's limit in the order of their creation.
       const waiting = this.#nextChange(decodeChunkTables(encoded), previous === null);
       waiting.catch(() => {});
@@ -153,7 +158,7 @@ class Watch {
     const options = this.#options;
     try {
       const run = isInDoubt ? null : await this.#run(options);
-      if (run !== null && run.result.index >= this.#after) return run;
+      if (run !== null && run.link === this.#link && run.result.index >= this.#after) return run;
     } catch (error) {
       const mayBeOld = options.consistency === "stale" && !hasCode(error, "CANCELLED");
       if (!mayBeOld && !isTransient(error)) throw error;
@@ -181,7 +186,7 @@ class Watch {
 
   /** Starts a read once the client has a free slot, and measures its duration. */
   async #timed(read: () => ReturnType<WatchedRowsCall["result"]>): Promise<Run> {
-    const { watchRuns } = this.#client;
+    const { watchRuns } = this.#client.routes.linkOf(this.#options);
     const acquired = watchRuns.acquire();
     try {
       await untilAborted(acquired, this.#options.signal);
@@ -200,6 +205,7 @@ class Watch {
       encodeStatement(TRIVIAL, this.#client.requestLimits),
       { ...this.#options, deadlineMs: REFRESH_MS },
       { tables, after: this.#after },
+      this.#link,
     );
     try {
       const rows = await call.promise;

@@ -97,7 +97,9 @@ class EmbeddedClient extends Client {
   override write(batch: Uint8Array, options: ResolvedCallOptions): Promise<WriteResponse> {
     const end = performance.now() + options.deadlineMs;
     return super.write(batch, options).then(async (response) => {
-      await this.replica.waitForIndex(response.index, end - performance.now());
+      // The index is from another cluster if the database has moved.
+      const index = Math.min(response.index, this.seenIndex);
+      await this.replica.waitForIndex(index, end - performance.now());
       return response;
     });
   }

@@ -5,7 +5,7 @@
  * instances run the same migration, the second script finds that row and fails. No lock is needed, so there are no stale locks.
  */
 
-import type { Database, Databases, Transaction } from "../client/index.ts";
+import { type Database, Databases, type Transaction } from "../client/index.ts";
 import { type DatabaseOrUrl, openerOf, withClient } from "../client/to-database.ts";
 import { controlOf } from "../model/control-statement.ts";
 import { BalsaError, SqlError } from "../model/errors.ts";
@@ -123,7 +123,8 @@ export async function migrateAll(
   checkNames("migrateAll", options, ["prefix", "deadlineMs", "onProgress"]);
   const { prefix, deadlineMs, onProgress } = options;
   const files = await readMigrations(folder);
-  const list = () => databases.list({ prefix, deadlineMs, consistency: "linearizable" });
+  const list = () =>
+    Databases.listAll(databases, { prefix, deadlineMs, consistency: "linearizable" });
   const names = await list();
   const result: MigrateAllResult = { applied: [], failed: [] };
   for (const [at, database] of names.entries()) {

@@ -35,6 +35,8 @@ export const BALSA_CODES = {
   NO_SUCH_BLOB: "there is no blob with that name or id, or it was removed during the operation",
   NO_SUCH_DATABASE: "the cluster has no database with that name; facts.database is the name",
   DATABASE_EXISTS: "the cluster already has a database with that name; facts.database is the name",
+  DATABASE_FROZEN: "the database is moving to another shard. Retry later",
+  DATABASE_MOVED: "the database has moved to another shard; facts.endpoints has its addresses",
   NO_SUCH_PROCEDURE: "the leader has no procedure with that name; the message gives the reason",
   PROCEDURE_FAILED:
     "the procedure threw an error and was rolled back; facts.name and facts.code come from that error",

@@ -54,6 +54,8 @@ export function describeNode(state: NodeState): LocalStatus {
     engineVersion: settings.engineVersion ?? undefined,
     ownEngineVersion: config.engineVersion,
     settings: changedSwitches(settings),
+    extensions:
+      config.extensions.map(({ name, sha256 }) => `${name} ${sha256}`).join(", ") || undefined,
     proceduresVersion: state.proceduresVersion ?? undefined,
   };
 }

@@ -1,6 +1,6 @@
 /** Runs a query across databases by copying rows from each into a local SQLite file. There is no query planner. */
 
-import type { Database, Databases } from "../client/index.ts";
+import { type Database, Databases } from "../client/index.ts";
 import { invalid } from "../client/options.ts";
 import { routeOf } from "../client/sql-text.ts";
 import { openerOf } from "../client/to-database.ts";
@@ -11,6 +11,7 @@ import type { StatementInput } from "../model/statement.ts";
 import type { IntegerMode, Row, Value } from "../model/value.ts";
 import { toInteger } from "../wire/value-codec.ts";
 import { GatheredRows } from "./gather-client.ts";
+import { hasCode, onShard } from "./shard.ts";
 
 /** Options for `gather`. A query is SQL text, or `{ sql, args }`. */
 export interface GatherOptions {
@@ -38,8 +39,8 @@ const PART_BYTES = 256 * 1024;
  * The rows are stored in a temporary file, and `sql` runs on a worker thread. Values keep their storage class, but columns lose
  * their affinity and collation.
  *
- * @param databases `db.databases`
- * @throws SqlError or BalsaError if any read fails, with the name of the database in `facts.database`; SqlError if `sql` fails
+ * @param databases `db.databases`, from `connect` or `connectShards`
+ * @throws SqlError or BalsaError if any read fails, naming `facts.database` and its `facts.shard`; SqlError if `sql` fails
  * @throws BalsaError INVALID_ARGUMENT if a query writes, or its columns differ between databases; NO_SUCH_DATABASE if no name
  *   begins with `prefix`
  * @example
@@ -58,15 +59,23 @@ export async function gather<R extends object = Row>(
   const { prefix, signal } = options;
   const tables = tablesOf(options.tables);
   const query = queryOf("sql", options.sql);
-  const names = await databases.list({ prefix, signal });
+  const names = await Databases.listAll(databases, { prefix, signal });
+  const [{ routes }] = Databases.partsOf(databases);
   const gathered = new GatheredRows(signal);
   const waiting = names.values();
   const copyAll = async () => {
     for (const name of waiting) {
       if (gathered.isClosed) return;
       const db = open(name).with({ signal, raw: true, integers: "bigint" });
-      await copy(db, tables, gathered).catch((error: unknown) => {
-        if (!isDropped(error)) throw withDatabaseName(name, error);
+      await copy(db, tables, gathered).catch(async (error: unknown) => {
+        // A database that was dropped after it was listed is skipped. A read can fail in this way only before its first row.
+        const isListed = async () =>
+          (await databases.list({ prefix: name, signal, consistency: "linearizable" })).includes(
+            name,
+          );
+        if (hasCode(error, "NO_SUCH_DATABASE") && !(await isListed())) return;
+        const { shard } = routes.linkOf({ writeOptions: { database: name } });
+        throw withDatabaseName(name, shard === null ? error : onShard(shard, error));
       });
     }
   };
@@ -113,11 +122,6 @@ async function copy(db: Database, tables: readonly Table[], gathered: GatheredRo
 
 function sizeOf(value: Value): number {
   return 8 + (typeof value === "string" || value instanceof Uint8Array ? value.length : 0);
-}
-
-/** Whether the database was dropped after it was listed. A read can fail in this way only before its first row. */
-function isDropped(error: unknown): boolean {
-  return error instanceof BalsaError && error.code === "NO_SUCH_DATABASE";
 }
 
 function withDatabaseName(database: string, error: unknown): unknown {

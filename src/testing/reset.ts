@@ -30,7 +30,7 @@ export class Requests {
    * @returns whether nothing was in progress
    */
   async end(isOverdue: boolean): Promise<boolean> {
-    const isIdle = () => ![...this.#clients].some((client) => client.isWaiting());
+    const isIdle = () => ![...this.#clients].some((client) => client.hasPending);
     const wasIdle = isIdle();
     const requests = (await this.#admin.activity()).requests.filter(({ client }) => client);
     const isDone = wasIdle && isIdle() && requests.length === 0;

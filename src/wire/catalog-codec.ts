@@ -1,8 +1,9 @@
 /** Codec for changes to the list of databases. They are wrapped in a Batch, so nodes forward and deduplicate them like writes. */
 
 import { BalsaError } from "../model/errors.ts";
+import { ticketOf } from "../model/moves.ts";
 import { CatalogChangeCodec } from "./generated/codecs.ts";
-import type { CatalogChange } from "./generated/messages.ts";
+import type { CatalogChange, Move } from "./generated/messages.ts";
 import { BATCH } from "./generated/tags.ts";
 import { MessageReader } from "./message-reader.ts";
 import { MessageWriter } from "./message-writer.ts";
@@ -28,4 +29,28 @@ export function decodeCatalogChange(batch: Uint8Array): CatalogChange {
     "INVALID_ARGUMENT",
     "a batch with a catalog change cannot contain anything else",
   );
+}
+
+/** Builds one step of a move. */
+export function moveChange(
+  name: string,
+  move: Pick<Move, "step" | "ticket"> & Partial<Move>,
+): CatalogChange {
+  return { verb: "move", name, move: { tokens: [], ...move } };
+}
+
+/** Builds the step that completes a move on its target. */
+export function activation(name: string, secret: string): CatalogChange {
+  return moveChange(name, { step: "activate", ticket: ticketOf(secret), secret });
+}
+
+/** Whether an encoded balsa.v1.Batch is exactly an `activation` of this database. */
+export function isActivation(batch: Uint8Array, name: string): boolean {
+  if (!isCatalogChange(batch)) return false;
+  try {
+    const { secret = "" } = decodeCatalogChange(batch).move ?? {};
+    return encodeCatalogChange(activation(name, secret)).equals(batch);
+  } catch {
+    return false;
+  }
 }

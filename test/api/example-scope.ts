@@ -2,6 +2,7 @@
 
 import type { ClusterAdmin, Database, Transaction } from "balsa";
 import type { EmbeddedNode } from "balsa/embedded";
+import type { ShardAdmin } from "balsa/shards";
 import type { TestCluster } from "balsa/testing";
 
 export declare class City {
@@ -14,6 +15,7 @@ export declare class City {
 export declare const db: Database;
 export declare const tx: Transaction;
 export declare const admin: ClusterAdmin;
+export declare const shardAdmin: ShardAdmin;
 export declare const node: EmbeddedNode;
 export declare const cluster: TestCluster;
 

@@ -21,6 +21,7 @@ import { readers, readLinearizable, readSession, readSpread, readStale } from ".
 import { reset } from "./reset-metric.ts";
 import { service } from "./service/service-metric.ts";
 import { type Settings, settingsOf, USAGE } from "./settings.ts";
+import { shards } from "./shards-metric.ts";
 import { growthOfNodes, growthOfRows, load, memory } from "./size-metrics.ts";
 import { watch, writeWatched } from "./watch-metrics.ts";
 import { unaryWrite, write, writeBatch, writeInstances } from "./write-metrics.ts";
@@ -64,6 +65,7 @@ const METRICS: { readonly [name: string]: (settings: Settings, print: Print) => 
   reset,
   jobs,
   databases,
+  shards,
 };
 
 function alone(metric: Metric, args: readonly string[] = []) {

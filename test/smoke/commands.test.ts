@@ -4,7 +4,7 @@ import { mkdirSync, mkdtempSync, readFileSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import Sqlite from "better-sqlite3";
-import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
+import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
 import { runProgram } from "../../src/cli/program.ts";
 import { readFileContent } from "../../src/engine/content/content-digest.ts";
 import { Jobs } from "../../src/jobs/index.ts";
@@ -387,6 +387,28 @@ test("balsa serve exits with a one-line explanation when it cannot start", async
 
 test("balsa completion prints a shell script", async () => {
   expect((await balsa("completion", "bash")).out).toMatch(/^complete .* balsa$/m);
+});
+
+test("balsa shards adds a shard, moves a database there and back, and removes the shard", async () => {
+  const [a, b] = await Promise.all([
+    TestCluster.start({ nodes: 1 }),
+    TestCluster.start({ nodes: 1 }),
+  ]);
+  onTestFinished(async () => void (await Promise.all([a.stop(), b.stop()])));
+  await a.connect({ deadlineMs: 60_000 }).databases.create("acme");
+  for (const [command, out] of [
+    [`add a ${a.endpoints}`, "added shard a"],
+    [`add b ${b.endpoints} --weight 2`, "added shard b"],
+    ["move acme --to b", "acme: a -> b"],
+    ["rebalance", "databases: 0 moved"],
+    [`replace b=${b.endpoints}`, "pinned: acme"],
+    ["drain b", "acme: b -> a"],
+    ["remove b", "removed shard b"],
+    ["status --json", '"databases":["acme"]}]'],
+  ] as const) {
+    const done = await balsa("shards", ...command.split(" "), "--url", a.url);
+    expect(done).toMatchObject({ code: 0, out: expect.stringContaining(out) });
+  }
 });
 
 test("the tests in this file have run every command and subcommand", async () => {

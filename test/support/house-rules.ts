@@ -165,6 +165,7 @@ const ARROWS: { readonly [module: string]: Arrows } = {
       "rpc",
       "client",
       "migrate",
+      "shards",
       "jobs",
       "server",
       "console",

@@ -16,7 +16,7 @@ import { checkDatabaseName, MAIN } from "../../model/databases.ts";
 import type { ExtensionOptions } from "../../model/extension.ts";
 import { type ClusterOption, chooseArchive, clusterOption, URL_TEXT } from "../chosen-archive.ts";
 import { confirm } from "../confirm.ts";
-import { type ConnectionOptions, withAdmin, withDatabase } from "../connection-options.ts";
+import { type ConnectionOptions, withAdmin, withDatabases } from "../connection-options.ts";
 import { extensionOption } from "../options.ts";
 import { CliError, EXIT, type Output } from "../result.ts";
 import { withInterrupt } from "../shutdown.ts";
@@ -124,7 +124,7 @@ function load<T>(
     const path = join(dir, "load.db");
     let result: T | undefined;
     try {
-      await withDatabase(options, (db) =>
+      await withDatabases(options, (db) =>
         Databases.load(db.databases, target, { signal }, async (sink) => {
           result = await write(path, signal);
           const { size: total } = statSync(path);

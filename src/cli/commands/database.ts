@@ -3,7 +3,12 @@
 import { type Command, Option } from "commander";
 import { checkDatabaseName } from "../../model/databases.ts";
 import { confirm } from "../confirm.ts";
-import { type ConnectionOptions, connectionOptions, withDatabase } from "../connection-options.ts";
+import {
+  type ConnectionOptions,
+  connectionOptions,
+  withDatabase,
+  withDatabases,
+} from "../connection-options.ts";
 import { extensionOption } from "../options.ts";
 import type { Output } from "../result.ts";
 import { defineRestore, importFile, type LoadOptions } from "./database-load.ts";
@@ -21,6 +26,7 @@ interface ListOptions extends ConnectionOptions {
 
 interface DropOptions extends ConnectionOptions {
   readonly yes?: boolean;
+  readonly thisCluster?: boolean;
 }
 
 export function define(databases: Command, output: Output): void {
@@ -44,6 +50,7 @@ export function define(databases: Command, output: Output): void {
   add("drop", "delete a database with all its data, after asking")
     .argument("<name>", "database to delete")
     .option("--yes", "do not ask")
+    .option("--this-cluster", "on a shard, delete only this cluster's copy")
     .action((name, options) => drop(name, options, output));
   defineRestore(add("restore", "restore one database to a point in time from the archive"), output);
   defineToken(databases, output);
@@ -52,18 +59,18 @@ export function define(databases: Command, output: Output): void {
 async function create(name: string, options: CreateOptions, output: Output): Promise<void> {
   const { file, from } = options;
   if (file !== undefined) await importFile(name, file, options, output);
-  else await withDatabase(options, (db) => db.databases.create(name, { from }));
+  else await withDatabases(options, (db) => db.databases.create(name, { from }));
   output.out(`created database ${name}\n`);
 }
 
 async function list({ prefix, json, ...options }: ListOptions, output: Output): Promise<void> {
-  const names = await withDatabase(options, (db) => db.databases.list({ prefix }));
+  const names = await withDatabases(options, (db) => db.databases.list({ prefix }));
   output.out(names.map((name) => `${json === true ? JSON.stringify({ name }) : name}\n`).join(""));
 }
 
 async function drop(name: string, options: DropOptions, output: Output): Promise<void> {
   checkDatabaseName(name);
-  await withDatabase(options, async (db) => {
+  await (options.thisCluster === true ? withDatabase : withDatabases)(options, async (db) => {
     if (options.yes !== true) {
       // An unknown name is reported before the question.
       await db.database(name).ready();

@@ -13,7 +13,12 @@ import {
   tryMigrations,
 } from "../../migrate/index.ts";
 import { isMain } from "../../model/databases.ts";
-import { type ConnectionOptions, databaseOptions, withDatabase } from "../connection-options.ts";
+import {
+  type ConnectionOptions,
+  databaseOptions,
+  withDatabase,
+  withDatabases,
+} from "../connection-options.ts";
 import { CliError, EXIT, errorText, type Output } from "../result.ts";
 import { withInterrupt } from "../shutdown.ts";
 import { formatTable } from "../table.ts";
@@ -131,7 +136,7 @@ async function applyToAll(options: UpOptions, output: Output): Promise<void> {
     output.progress({ step: "migrating", done, total, unit: "databases" });
   };
   const { applied, failed } = await withInterrupt("run the command again to resume", (signal) =>
-    withDatabase(options, (db) =>
+    withDatabases(options, (db) =>
       migrateAll(db.with({ signal }).databases, dir, { prefix, deadlineMs, onProgress }),
     ),
   );

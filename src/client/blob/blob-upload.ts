@@ -8,6 +8,7 @@ import { checkSameDatabase, databaseNameOf } from "../../model/databases.ts";
 import { BalsaError, SqlError } from "../../model/errors.ts";
 import type { StatementResult } from "../../model/result.ts";
 import type { StatementInput } from "../../model/statement.ts";
+import type { Semaphore } from "../../std/semaphore.ts";
 import { encodeBatch, encodeScript } from "../../wire/statement-codec.ts";
 import type { Client } from "../client.ts";
 import { observe } from "../diagnostics.ts";
@@ -197,6 +198,7 @@ class Upload {
   /** Stops reading the source when the caller cancels or a chunk fails. */
   readonly #stop = new AbortController();
   readonly #inFlight = new Set<Promise<void>>();
+  readonly #slots: Semaphore;
   #content = 0;
   #size = 0;
 
@@ -204,6 +206,7 @@ class Upload {
     this.#client = client;
     this.#name = name;
     this.#options = options;
+    this.#slots = client.routes.linkOf(options).blobChunks;
     const { valueBytes, requestBytes } = client.options.limits;
     const room = Math.min(valueBytes, requestBytes - REQUEST_BYTES);
     this.#chunkBytes = Math.max(1, Math.min(CHUNK_BYTES, room));
@@ -242,7 +245,7 @@ class Upload {
   async #send(source: BlobSource): Promise<void> {
     let part = 0;
     for await (const data of cut(source, this.#chunkBytes, this.#stop.signal)) {
-      await this.#client.blobChunks.acquire();
+      await this.#slots.acquire();
       this.#hash.update(data);
       this.#size += data.length;
       this.#put(part, data);
@@ -258,7 +261,7 @@ class Upload {
       .catch((error: unknown) => this.#stop.abort(error))
       .finally(() => {
         this.#inFlight.delete(written);
-        this.#client.blobChunks.release();
+        this.#slots.release();
       });
     this.#inFlight.add(written);
   }

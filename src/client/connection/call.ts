@@ -114,6 +114,12 @@ export abstract class Call implements Carried {
   noSpaceAt: number | null = null;
   /** Nodes that reported that they cannot serve the call. */
   avoided: Set<string> | null = null;
+  /** The cluster of the current attempt, against whose limits the call counts. See `currentLink`. */
+  link: { readonly shard: string | null } | null = null;
+  /** Whether the call stays on its link, even if its database moves. */
+  isPinned = false;
+  /** Whether a read must be linearizable, regardless of the consistency that its caller chose. */
+  needsLatest = false;
 
   constructor(owner: CallOwner, terms: CallTerms) {
     this.owner = owner;
@@ -144,6 +150,21 @@ export abstract class Call implements Carried {
   /** The consistency of a read, or null for a write. */
   get readConsistency(): Consistency | null {
     return null;
+  }
+
+  /** Whether the attempt goes to a shard, whose log indexes cannot be compared with those that the client has seen. */
+  get #isOnShard(): boolean {
+    return typeof this.link?.shard === "string";
+  }
+
+  /** Returns the consistency that the current attempt needs in order to provide the chosen one. */
+  consistencyFor(chosen: Consistency): Consistency {
+    return this.needsLatest || (chosen === "session" && this.#isOnShard) ? "linearizable" : chosen;
+  }
+
+  /** Reports the log index of a response. */
+  protected saw(index: number): void {
+    if (!this.#isOnShard) this.owner.saw(index);
   }
 
   /** Error message for a lost connection when the call cannot be retried. */

@@ -74,14 +74,14 @@ export abstract class ReadCall extends Call {
   body(now: number): RequestBody {
     const { window, maxWaitMs } = this;
     // An error can reveal the leader's data without an index, so `atLeast` is not enough on a follower.
-    const consistency = this.isSpread ? "linearizable" : this.consistency;
+    const consistency = this.isSpread ? "linearizable" : this.consistencyFor(this.consistency);
     const timeoutMs = this.timeoutMs(now);
     return { ...this.terms.request, consistency, timeoutMs, window, maxWaitMs };
   }
 
   receive(response: ResponseBody): Receipt {
     if (response.kind !== "query") throw unexpected(response.kind);
-    this.owner.saw(response.index);
+    this.saw(response.index);
     this.served ??= servedOf(response);
     return this.take(response);
   }

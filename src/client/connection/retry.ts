@@ -34,6 +34,8 @@ export const RETRY: Readonly<Record<BalsaCode, RetryRule>> = {
   NO_SUCH_BLOB: "never",
   NO_SUCH_DATABASE: "never",
   DATABASE_EXISTS: "never",
+  DATABASE_FROZEN: "later",
+  DATABASE_MOVED: "never",
   NO_SUCH_PROCEDURE: "never",
   PROCEDURE_FAILED: "never",
   TRANSACTION_TIMEOUT: "never",

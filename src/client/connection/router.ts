@@ -54,10 +54,8 @@ const GREETINGS_MS_MAX = 100;
 const MEMBERS_MAX = 100;
 
 export interface RouterOwner {
-  /** Calls that are waiting for a leader can now be sent. */
-  leaderFound(): void;
-  /** Reads that are waiting for any node can now be sent. */
-  nodeReady(): void;
+  /** Calls that are waiting for a leader or for any node may be able to proceed. */
+  unpark(): void;
   /** Whether any calls are pending. This includes calls already sent, because a partitioned node holds reads for a while. */
   isWaiting(): boolean;
   /** None of the endpoints is a usable node of this cluster, so waiting calls must fail. */
@@ -114,6 +112,7 @@ export class Router implements ConnectionOwner {
     this.#owner = owner;
     this.#options = options;
     this.#leaderChanges = new LeaderChanges(options.endpoints);
+    if (options.clusterId !== undefined) this.#cluster = { id: options.clusterId, address: "" };
     this.#silent = new Set(options.endpoints);
     for (const address of options.endpoints) this.#memberAt(address);
   }
@@ -123,6 +122,11 @@ export class Router implements ConnectionOwner {
    */
   get epoch(): number {
     return this.#epoch;
+  }
+
+  /** Null until a node has responded. */
+  get clusterId(): string | null {
+    return this.#cluster?.id ?? null;
   }
 
   /** The error to report if the endpoints belong to two different clusters, or null if they do not. */
@@ -140,7 +144,7 @@ export class Router implements ConnectionOwner {
     for (const address of addresses) this.#silent.delete(address);
     if (!this.isGreeted) return;
     if (this.#greetingsTimer !== null) clearTimeout(this.#greetingsTimer);
-    this.#owner.nodeReady();
+    this.#owner.unpark();
   }
 
   /** Whether an endpoint may be a load balancer. */
@@ -403,7 +407,7 @@ export class Router implements ConnectionOwner {
     if (left != null && (former !== this.#relay || left.node !== member.connection?.node))
       this.#leave(left);
     if (member !== this.#relay) this.#retireRelay();
-    this.#owner.leaderFound();
+    this.#owner.unpark();
   }
 
   /** Closes the connection to a former leader that is not answering the pending requests. */
@@ -531,7 +535,7 @@ export class Router implements ConnectionOwner {
     if (isRelayed) this.#adopt(member, this.#leaderTerm);
     this.#greetingsTimer ??= setTimeout(() => this.#greeted([...this.#silent]), GREETINGS_MS_MAX);
     this.#greeted([member.address]);
-    this.#owner.nodeReady();
+    this.#owner.unpark();
   }
 
   connectionLost(connection: Connection, error: BalsaError): void {
@@ -569,6 +573,11 @@ export class Router implements ConnectionOwner {
     if (!this.#isForeign(cluster)) {
       member.isOwn = true;
       return true;
+    }
+    if (this.#options.clusterId !== undefined) {
+      const message = `${address} is not the shard's cluster: after a restore, run balsa shards replace`;
+      connection.close(new BalsaError("WRONG_CLUSTER", message, { facts: { endpoint: address } }));
+      return false;
     }
     // If the node was only discovered, or was replaced by another cluster's node, the client continues with the other nodes.
     const own = this.#cluster ?? cluster;

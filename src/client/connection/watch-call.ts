@@ -5,6 +5,7 @@ import { performance } from "../../std/timers.ts";
 import type { QueryResponse } from "../../wire/generated/messages.ts";
 import type { RequestBody } from "../../wire/sql-codec.ts";
 import type { Receipt } from "./call.ts";
+import { currentLink } from "./cluster-link.ts";
 import { AllRowsCall } from "./read-call.ts";
 import type { Served } from "./served.ts";
 
@@ -20,7 +21,7 @@ export class WatchedRowsCall extends AllRowsCall {
     const rows: Row[] = await this.promise;
     const { columns, types } = this;
     const result = { columns, types, rows, ...(this.served as Served) };
-    return { result, encoded: Buffer.concat(this.#chunks) };
+    return { result, link: currentLink(this), encoded: Buffer.concat(this.#chunks) };
   }
 
   /** Limits the wait on every node, so that another one is tried. The limit grows in case all nodes are slow. */

@@ -75,7 +75,7 @@ export class WriteCall extends NumberedCall {
 
   receive(response: ResponseBody): Receipt {
     if (response.kind !== "execute") throw unexpected(response.kind);
-    this.owner.saw(response.index);
+    this.saw(response.index);
     if (this.uncertain && !this.keepsNumber && isNotApplied(response.result)) {
       const message = "another copy of this request has already failed; run it again to see why";
       this.#reject(new BalsaError("SEQUENCE_EXPIRED", message, { outcome: "unknown" }));

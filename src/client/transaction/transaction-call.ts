@@ -62,6 +62,7 @@ export class TransactionBeginCall extends NumberedCall {
     return {
       ...this.#terms.request,
       kind: "begin",
+      consistency: this.consistencyFor(this.#terms.request.consistency),
       session: this.session?.id ?? 0,
       sequence: this.sequence,
       acknowledgedThrough: this.session?.acknowledgedThrough ?? 0,
@@ -75,7 +76,7 @@ export class TransactionBeginCall extends NumberedCall {
     this.served = servedOf(response);
     // From now on, the node enforces the transaction's timeouts and each step has its own deadline.
     this.deadline = Number.POSITIVE_INFINITY;
-    this.owner.saw(response.index);
+    this.saw(response.index);
     this.#resolve(response.result);
     return "more";
   }
@@ -113,7 +114,7 @@ abstract class StepCall extends Call {
 
   receive(response: ResponseBody): Receipt {
     if (response.kind !== "execute") throw unexpected(response.kind);
-    this.owner.saw(response.index);
+    this.saw(response.index);
     this.#resolve(response);
     return "last";
   }
@@ -200,6 +201,7 @@ const FINAL: ReadonlySet<string> = new Set([
   "CANCELLED",
   "SNAPSHOT_TOO_OLD",
   "NO_SUCH_DATABASE",
+  "DATABASE_MOVED",
   "LIMIT_EXCEEDED",
   "PROCESS_CRASHED",
   "NO_SPACE",

@@ -1,13 +1,14 @@
 /**
  * Turns the rows of a staging database into the file of a new database (docs/decisions/named-databases.md).
  *
- * Imports, forks and restores of one database all end here, on every node, when the entry that loads the file is applied.
+ * Imports, forks, moves and restores of one database all end here, on every node, when the entry that loads the file is applied.
  */
 
 import { createHash } from "node:crypto";
 import { closeSync, openSync, writeFileSync } from "node:fs";
 import type { Database } from "better-sqlite3";
 import { STAGING_TABLE } from "../../model/databases.ts";
+import { BalsaError } from "../../model/errors.ts";
 import { PRIVATE_FILE } from "../../std/files.ts";
 import { withDatabaseFile } from "../database-file.ts";
 import { dropOwnTables, pragmaSettingsOf } from "./export-database.ts";
@@ -41,4 +42,23 @@ export function adopt(path: string): void {
     return found;
   });
   finishSeed(path, { index: 0, term: 0 }, switches);
+}
+
+/** Durably detaches a moved file from the log of its source. It keeps its sessions, so retries remain duplicates. */
+export function adoptMoved(path: string, nowMs: number): void {
+  withDatabaseFile(path, {}, (database) => {
+    const aheadMs =
+      Number(database.prepare("SELECT time_ms FROM main.balsa_meta").pluck().get()) - nowMs;
+    // Log time must not run backward for the database.
+    if (aheadMs > 0)
+      throw new BalsaError(
+        "DATABASE_FROZEN",
+        `the target's clock is ${aheadMs} ms behind the database's last write: run NTP`,
+      );
+    database.pragma("journal_mode = DELETE");
+    database.pragma("synchronous = EXTRA");
+    database.exec(
+      "UPDATE main.balsa_meta SET applied_index = 0, applied_term = 0, origin_index = 0",
+    );
+  });
 }

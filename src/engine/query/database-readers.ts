@@ -1,8 +1,9 @@
 /** Executes each query on the connection to its database, and keeps the most recently used connections open. */
 
 import { existsSync } from "node:fs";
-import { CATALOG, isDatabaseName, isMain, MAIN, noSuchDatabase } from "../../model/databases.ts";
+import { CATALOG, isDatabaseName, isMain, MAIN } from "../../model/databases.ts";
 import { BalsaError } from "../../model/errors.ts";
+import { CATALOG_WITH_MOVES } from "../../model/moves.ts";
 import type { ReaderEngine } from "../ipc/process-engines.ts";
 import { type CatalogRow, namedPath } from "../state-machine/catalog.ts";
 import { type ReadChunk, ReadExecutor, type ReadExecutorOptions } from "./read-executor.ts";
@@ -43,6 +44,8 @@ export class DatabaseReaders implements ReaderEngine {
     this.#current = this.#main;
     if (database === CATALOG && statement.length > 0)
       return token === undefined ? this.#main.listDatabases() : this.#listTokens(token.split(","));
+    if (database === CATALOG_WITH_MOVES && statement.length > 0 && token === undefined)
+      return this.#main.listWithMoves();
     if (!isMain(database)) this.#current = this.#held.get(database) ?? this.#use(database);
     // The name may belong to a new database before the node learns that the token has ended with the old one.
     if (token !== undefined && this.#main.tokens.find(token)?.database !== (database ?? MAIN))
@@ -56,7 +59,7 @@ export class DatabaseReaders implements ReaderEngine {
     main.readAppliedIndex();
     const tokens = keys.flatMap((key) => {
       if (!isDatabaseName(key)) return main.tokens.find(key) ?? [];
-      if (key !== MAIN && main.findDatabase(key) === undefined) throw noSuchDatabase(key);
+      if (key !== MAIN && main.findDatabase(key) === undefined) throw main.moves.missing(key);
       return main.tokens.of(key);
     });
     return { bytes: Buffer.from(JSON.stringify(tokens)), done: true };
@@ -66,7 +69,7 @@ export class DatabaseReaders implements ReaderEngine {
   #use(name: string): ReadExecutor {
     const row = this.#main.findDatabase(name);
     if (this.#open.get(name)?.id !== row?.id) this.#close(name);
-    if (row === undefined) throw noSuchDatabase(name);
+    if (row === undefined) throw this.#main.moves.missing(name);
     const open = this.#open.get(name) ?? { id: row.id, executor: this.#connect(row) };
     this.#open.delete(name);
     this.#open.set(name, open);

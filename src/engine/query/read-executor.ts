@@ -16,6 +16,7 @@ import type { SqliteValue } from "../../wire/value-codec.ts";
 import { isSqliteError } from "../engine-fault.ts";
 import { loadExtensions } from "../extension/extension-files.ts";
 import { Catalog, type CatalogRow } from "../state-machine/catalog.ts";
+import { MoveTable } from "../state-machine/move-table.ts";
 import { TokenReader } from "../state-machine/token-table.ts";
 import {
   bindArguments,
@@ -74,8 +75,9 @@ interface OpenQuery {
 export class ReadExecutor {
   readonly #database: Database.Database;
   readonly #catalog: Catalog;
-  /** Only main.db has tokens. */
+  /** Only main.db has tokens and moves. */
   readonly tokens: TokenReader;
+  readonly moves: MoveTable;
   readonly #cache: StatementCache;
   readonly #schema: SchemaWatch;
   readonly #functions: ConnectionFunctions;
@@ -111,6 +113,7 @@ export class ReadExecutor {
     if (options.cacheKiB !== undefined) this.#database.pragma(`cache_size = -${options.cacheKiB}`);
     this.#catalog = new Catalog(this.#database);
     this.tokens = new TokenReader(this.#database);
+    this.moves = new MoveTable(this.#database);
     this.#cache = new StatementCache(this.#database, "read");
     this.#schema = new SchemaWatch(this.#database);
     this.#begin = this.#database.prepare("BEGIN");
@@ -155,6 +158,15 @@ export class ReadExecutor {
     this.#renewStatements();
     this.#writer.start(encodeHeader([{ name: "name", type: "TEXT" }]));
     for (const { name } of this.#catalog.all()) this.#writer.row([name]);
+    return { bytes: this.#writer.finish(), done: true };
+  }
+
+  /** Like `listDatabases`, with an additional row for each move. */
+  listWithMoves(): ReadChunk {
+    this.#renewStatements();
+    this.#writer.start(encodeHeader(["name", "move"].map((name) => ({ name, type: "TEXT" }))));
+    for (const { name } of this.#catalog.all()) this.#writer.row([name, null]);
+    for (const move of this.moves.all()) this.#writer.row([null, JSON.stringify(move)]);
     return { bytes: this.#writer.finish(), done: true };
   }
 

@@ -7,6 +7,7 @@
 import { basename, dirname, join } from "node:path";
 import type { Database, Statement } from "better-sqlite3";
 import { isStagingName } from "../../model/databases.ts";
+import { survivesRestore } from "../../model/moves.ts";
 import type { LogIndex } from "../../raft/entry.ts";
 import { REQUIRE_CATALOG } from "./meta-table.ts";
 
@@ -103,8 +104,13 @@ export class Catalog {
   /** Records that all files start over with a new log, and removes the staging databases. */
   restart(): void {
     if (!this.#hasTable()) return;
-    for (const { name, id } of this.all()) if (isStagingName(name)) this.remove(id);
+    for (const { name, id } of this.all())
+      if (isStagingName(name) && !survivesRestore(name)) this.remove(id);
     this.#database.exec(`UPDATE main.balsa_database SET ${NEW_FILE}`);
+  }
+
+  rename(name: string, to: string): void {
+    this.#prepare("UPDATE main.balsa_database SET name = ? WHERE name = ?").run(to, name);
   }
 
   remove(id: number): void {

@@ -22,7 +22,7 @@ import { limitExceeded } from "../../model/limits.ts";
 import type { EntryId, LogIndex } from "../../raft/entry.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { fileSize, PRIVATE_DIRECTORY, syncPathNow } from "../../std/files.ts";
-import type { CatalogAction, CatalogChange } from "../../wire/generated/messages.ts";
+import type { CatalogAction, CatalogChange, WriteContext } from "../../wire/generated/messages.ts";
 import {
   firstChange,
   type Stamp,
@@ -34,10 +34,11 @@ import {
 } from "../data-dir/file-stamps.ts";
 import { withDatabaseFile } from "../database-file.ts";
 import { FileChanged, ForeignFile, isSqliteError } from "../engine-fault.ts";
-import { adopt, assemble } from "../import-export/load-database.ts";
+import { adopt, adoptMoved, assemble } from "../import-export/load-database.ts";
 import type { NamedUsage } from "../ipc/process-engines.ts";
 import { removeDatabaseFiles } from "../snapshot/pack.ts";
 import { type Catalog, type CatalogRow, namedDirectory, namedPath } from "./catalog.ts";
+import type { MoveTable } from "./move-table.ts";
 import type { ReplicatedDatabase } from "./replicated-database.ts";
 import type { SpaceGuard } from "./space-guard.ts";
 import type { TokenTable } from "./token-table.ts";
@@ -45,7 +46,8 @@ import type { TokenTable } from "./token-table.ts";
 export interface NamedDatabasesParts {
   readonly mainPath: string;
   readonly catalog: Catalog;
-  readonly tokens: Pick<TokenTable, "removeAll">;
+  readonly tokens: Pick<TokenTable, "replaceAll">;
+  readonly moves: Pick<MoveTable, "missing">;
   readonly space: Pick<SpaceGuard, "requireAmple">;
   /** How many files stay open. Files with an open transaction are not closed, even beyond this number. */
   readonly openMax: number;
@@ -54,7 +56,7 @@ export interface NamedDatabasesParts {
 }
 
 interface Open {
-  readonly name: string;
+  name: string;
   readonly id: number;
   readonly database: ReplicatedDatabase;
   readonly inode: number | undefined;
@@ -130,13 +132,13 @@ export class NamedDatabases {
 
   /**
    * Returns a database for a request, and includes it in the next commit.
-   * @throws BalsaError NO_SUCH_DATABASE or INVALID_ARGUMENT, or FileChanged if its file is missing or has lost entries
+   * @throws BalsaError if the name is not in the catalog, or FileChanged if its file is missing or has lost entries
    */
   byName(name: string): ReplicatedDatabase {
     const open = this.#openByName.get(name);
     if (open !== undefined) return this.#touch(open);
     const row = this.#parts.catalog.byName(name);
-    if (row === undefined) throw noSuchDatabase(name);
+    if (row === undefined) throw this.#parts.moves.missing(name);
     return this.#touch(this.#openFile(row, row.appliedIndex));
   }
 
@@ -257,7 +259,7 @@ export class NamedDatabases {
   // --- creating and dropping ----------------------------------------------------------------------------------
 
   /** Turns a request into the action to log, and creates its file. @throws BalsaError if the change is not possible */
-  plan(change: CatalogChange, seed: Uint8Array): CatalogAction {
+  plan(change: CatalogChange, { seed, timeMs }: WriteContext): CatalogAction {
     const { catalog } = this.#parts;
     const { verb, name, staging } = change;
     if (!isStagingName(name)) checkDatabaseName(name);
@@ -270,17 +272,14 @@ export class NamedDatabases {
       if (row === undefined) throw noSuchDatabase(name);
       if (verb === "drop") return { change: { verb, name }, id: row.id };
     }
-    if (staging === undefined ? verb === "replace" : !isStagingName(staging) || isStagingName(name))
+    const isUpload = isStagingName(name) && change.move === undefined;
+    if (staging === undefined ? verb === "replace" : !isStagingName(staging) || isUpload)
       throw new BalsaError(
         "INVALID_ARGUMENT",
         "a file is loaded from a staging database into an ordinary one",
       );
     // A staging database is counted, but it may exceed the limit so that a database can always be replaced.
-    if (
-      row === undefined &&
-      !isStagingName(name) &&
-      catalog.count() - (staging ? 1 : 0) >= DATABASES_MAX
-    ) {
+    if (row === undefined && !isUpload && catalog.count() - (staging ? 1 : 0) >= DATABASES_MAX) {
       const advice = "drop a database, or use another cluster";
       throw limitExceeded("databases", DATABASES_MAX, "the number of databases", advice);
     }
@@ -289,9 +288,10 @@ export class NamedDatabases {
     const source = staging === undefined ? null : this.byName(staging);
     this.#parts.space.requireAmple(source?.connection.space.usedBytes() ?? 0);
     try {
-      this.#createFile(id, source, change);
+      this.#createFile(id, source, change, timeMs);
     } catch (error) {
       removeDatabaseFiles(this.#path(id));
+      if (error instanceof BalsaError && error.code === "DATABASE_FROZEN") throw error;
       const isFull = /^(ENOSPC|EDQUOT|SQLITE_FULL)$/.test(
         (error as NodeJS.ErrnoException).code ?? "",
       );
@@ -331,13 +331,25 @@ export class NamedDatabases {
     const { verb, name = "", staging } = change ?? {};
     this.#noteWritten(name);
     if (staging !== undefined) catalog.remove(this.#forget(staging));
-    if (verb === "drop") this.#parts.tokens.removeAll(name);
+    if (verb === "drop") this.#parts.tokens.replaceAll(name, []);
     if (verb === "create") catalog.add(name, id);
     else if (verb === "drop") catalog.remove(this.#forget(name));
     else {
       this.#forget(name);
       catalog.replace(name, id);
     }
+  }
+
+  /** Renames a database in the open transaction of main.db. Its file keeps its own open transaction. */
+  rename(name: string, to: string): void {
+    this.#parts.catalog.rename(name, to);
+    for (const each of [name, to]) this.#noteWritten(each);
+    const open = this.#openByName.get(name);
+    if (open === undefined) return;
+    open.name = to;
+    open.database.connection.requests.keys.databaseName = to;
+    this.#openByName.delete(name);
+    this.#openByName.set(to, open);
   }
 
   /** Closes a file that the catalog is about to lose. @returns its id */
@@ -359,7 +371,8 @@ export class NamedDatabases {
   #createFile(
     id: number,
     staging: ReplicatedDatabase | null,
-    { sha256 = "" }: CatalogChange,
+    { sha256 = "", move }: CatalogChange,
+    leaderMs = Number.POSITIVE_INFINITY,
   ): void {
     const [dir, path] = [this.#dir, this.#path(id)];
     this.#stamps.delete(`${id}.db`);
@@ -369,7 +382,8 @@ export class NamedDatabases {
     if (staging !== null) {
       if (!assemble(staging.connection.database, path, sha256))
         throw new BalsaError("PROTOCOL", "the uploaded file does not match its digest");
-      adopt(path);
+      if (move === undefined) adopt(path);
+      else adoptMoved(path, leaderMs);
     }
     // Closing the only connection moves everything into the file, and syncs it.
     this.#parts.connect(path, id).close();

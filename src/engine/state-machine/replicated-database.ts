@@ -67,9 +67,9 @@ export interface ReplicatedDatabaseParts {
   readonly id?: number;
   /** Returns the named databases. It is absent in all databases but main. */
   named?(): {
-    plan(change: CatalogChange, seed: Uint8Array): CatalogAction;
-    change(action: CatalogAction): void;
-    apply(action: CatalogAction): string | null;
+    plan(change: CatalogChange, context: WriteContext): CatalogAction;
+    change(action: CatalogAction, timeMs: number): void;
+    apply(action: CatalogAction, timeMs: number): string | null;
   };
 }
 
@@ -302,12 +302,12 @@ export class ReplicatedDatabase {
     try {
       if (named === undefined)
         throw new BalsaError("REFUSED", "databases are created and dropped through main");
-      action = named.plan(decodeCatalogChange(batch), context.seed);
+      action = named.plan(decodeCatalogChange(batch), context);
     } catch (error) {
       if (!(error instanceof BalsaError)) throw error;
       return { kind: "failure", failure: toStatementFailure(error, 0) };
     }
-    named.change(action);
+    named.change(action, context.timeMs);
     const command = commandOf(context, 0, { kind: "catalog", ...action });
     return this.#propose({ ...command, version: COMMAND_VERSION_DATABASES }, SETTING_DONE);
   }
@@ -530,7 +530,9 @@ export class ReplicatedDatabase {
       case "catalog": {
         const named = this.#parts.named?.();
         if (named === undefined) return "only main has a catalog";
-        return named.apply(action) ?? { digest: 0, result: SETTING_DONE, wrote: true };
+        return (
+          named.apply(action, command.timeMs) ?? { digest: 0, result: SETTING_DONE, wrote: true }
+        );
       }
       case "setting":
         return { digest: digestOfSetting(action.setting), result: SETTING_DONE, wrote: true };

@@ -6,7 +6,7 @@
  */
 
 import { databaseOfUser, outsideDatabase } from "../../model/database-tokens.ts";
-import { isMain } from "../../model/databases.ts";
+import { isMain, isStagingName } from "../../model/databases.ts";
 import { BalsaError, type Failure, failure, toFailure } from "../../model/errors.ts";
 import type { KnownExtension } from "../../model/extension.ts";
 import { DEFAULT_LIMITS, type Limits, NO_SPACE_LIMIT } from "../../model/limits.ts";
@@ -29,7 +29,7 @@ import type {
 import type { Configuration, Entry, EntryId, LogIndex } from "../../raft/entry.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { invariant } from "../../std/invariant.ts";
-import { isCatalogChange } from "../../wire/catalog-codec.ts";
+import { isActivation, isCatalogChange } from "../../wire/catalog-codec.ts";
 import { decodeConfiguration, encodeConfiguration } from "../../wire/configuration-codec.ts";
 import type { Command } from "../../wire/generated/messages.ts";
 import { commitTimeOf, decodeCommand } from "../../wire/log-codec.ts";
@@ -38,7 +38,9 @@ import type { EngineSpace, NamedUsage } from "../ipc/process-engines.ts";
 import { type LoadedProcedures, NO_PROCEDURES } from "../procedure/procedure-module.ts";
 import { Catalog, type CatalogRow } from "./catalog.ts";
 import { compare, VerdictState } from "./majority-verdict.ts";
+import { MoveTable } from "./move-table.ts";
 import { NamedDatabases } from "./named-databases.ts";
+import { Ownership } from "./ownership.ts";
 import {
   type Difference,
   type LeaderParts,
@@ -91,6 +93,7 @@ export class StateMachine {
   readonly #options: StateMachineOptions;
   #main: ReplicatedDatabase;
   #named: NamedDatabases;
+  #ownership: Ownership;
   /** The database in which an interactive transaction is open. */
   #holder: ReplicatedDatabase | null = null;
   /** The named databases that have lost entries, by id. It is null until `recover` has looked for them. */
@@ -132,7 +135,7 @@ export class StateMachine {
   constructor(options: StateMachineOptions) {
     this.#options = options;
     this.#main = this.#connectMain();
-    this.#named = this.#load();
+    [this.#named, this.#ownership] = this.#load();
   }
 
   get state(): EngineState {
@@ -170,7 +173,7 @@ export class StateMachine {
     if (refusal !== null) return { kind: "failure", failure: refusal };
     let database: ReplicatedDatabase;
     try {
-      database = this.#databaseOf(job);
+      database = this.#databaseOf(context);
     } catch (error) {
       if (!(error instanceof BalsaError)) throw error;
       return { kind: "failure", failure: toFailure(error) };
@@ -192,11 +195,17 @@ export class StateMachine {
     return outcome;
   }
 
-  #databaseOf({ action, writeOptions }: ExecuteJob): ReplicatedDatabase {
+  #databaseOf(job: ExecuteJob): ReplicatedDatabase {
+    const { action, writeOptions, timeMs } = job;
+    const ofToken =
+      action.kind === "setting" ? this.#main.tokens.databaseOf(action.setting) : undefined;
+    if (ofToken !== undefined) this.#ownership.requireUnmoved(ofToken, timeMs);
     const name = writeOptions?.database;
     // A client can roll back a transaction before it learns that the database does not exist.
     if (isMain(name) || action.kind === "rollback") return this.#holder ?? this.#main;
     if (this.#holder !== null) return this.#holder;
+    if (activatesOwnDatabase(job)) return this.#main;
+    this.#ownership.requireThawed(name, timeMs);
     const database = this.#named.byName(name);
     // A leader has applied its whole log. A file that is still ahead would not commit its writes.
     if (database.applied.index > this.#main.applied.index)
@@ -205,10 +214,13 @@ export class StateMachine {
   }
 
   /** Rechecks the role and token, which may be revoked while a request is waiting, but never during an open transaction. */
-  #denial({ user, token, action, timeMs, writeOptions }: ExecuteJob): Failure | null {
+  #denial(job: ExecuteJob): Failure | null {
+    const { user, token, action, timeMs, writeOptions } = job;
     if (user === ANONYMOUS || this.#holder !== null) return null;
     const isAdmin =
-      action.kind === "setting" || (action.kind === "batch" && isCatalogChange(action.batch));
+      action.kind === "setting" ||
+      (action.kind === "batch" && isCatalogChange(action.batch) && !activatesOwnDatabase(job)) ||
+      isStagingName(writeOptions?.database ?? "");
     const needed = isAdmin ? "admin" : "write";
     const { users } = this.#main.settings;
     const role = roleOf(users, user);
@@ -487,7 +499,7 @@ export class StateMachine {
       this.close();
       this.#main = this.#connectMain();
     }
-    this.#named = this.#load();
+    [this.#named, this.#ownership] = this.#load();
     if (configuration !== null) this.configure(configuration);
   }
 
@@ -498,12 +510,12 @@ export class StateMachine {
   }
 
   #connectMain(): ReplicatedDatabase {
-    const parts = { leader: this.#leaderParts, named: () => this.#named };
+    const parts = { leader: this.#leaderParts, named: () => this.#ownership };
     return new ReplicatedDatabase(this.#connectionOptions(), parts);
   }
 
   /** Reads the committed state of main.db. @returns the databases in its catalog */
-  #load(): NamedDatabases {
+  #load(): [NamedDatabases, Ownership] {
     const { configuration, originIndex, settled, timeMs } = this.#main.load();
     const { meta, database } = this.#main.connection;
     meta.claim(database);
@@ -517,13 +529,16 @@ export class StateMachine {
       return new ReplicatedDatabase(options, { leader: this.#leaderParts, id });
     };
     const { tokens } = this.#main;
-    return new NamedDatabases({
-      mainPath,
-      catalog: new Catalog(database),
-      tokens,
-      openMax,
-      connect,
-      space: this.#main.connection.space,
-    });
+    const tables = { catalog: new Catalog(database), moves: new MoveTable(database), tokens };
+    const { space } = this.#main.connection;
+    const named = new NamedDatabases({ ...tables, mainPath, openMax, connect, space });
+    return [named, new Ownership({ ...tables, named })];
   }
+}
+
+/** Whether a client is completing the move of the database that it writes to. This is the only catalog change that it may make. */
+function activatesOwnDatabase({ action, session, writeOptions }: ExecuteJob): boolean {
+  if (session !== 0 || action.kind !== "batch" || writeOptions?.foreignKeys !== undefined)
+    return false;
+  return isActivation(action.batch, writeOptions?.database ?? "");
 }

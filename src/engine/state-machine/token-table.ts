@@ -16,6 +16,7 @@ import { isDatabaseName, MAIN, noSuchDatabase } from "../../model/databases.ts";
 import { BalsaError } from "../../model/errors.ts";
 import type { Setting } from "../../model/settings.ts";
 import { isTokenRecord, TOKEN_SETTING } from "../../model/users.ts";
+import type { MovedToken } from "../../wire/generated/messages.ts";
 import { Catalog } from "./catalog.ts";
 import type { ActiveSettings } from "./cluster-settings.ts";
 
@@ -92,25 +93,36 @@ export class TokenTable extends TokenReader {
 
   /** Applies a setting that this table handles. @returns null on success, or the reason for the failure */
   set(setting: Setting): BalsaError | null {
-    const { database, settings, begin } = this.#parts;
     if (setting.value === "") {
       this.#remove("sha256", setting.name.slice(TOKEN_SETTING.length));
       return null;
     }
     const token = tokenOf(setting);
-    const problem = token === null ? refused(MALFORMED) : this.#problem(token);
-    if (problem !== null) return problem;
+    if (token === null) return refused(MALFORMED);
+    const problem = this.#problem(token);
+    if (problem === null) this.#add(token);
+    return problem;
+  }
+
+  /** Returns the database whose token a setting adds or removes, if any. */
+  databaseOf(setting: Setting): string | undefined {
+    if (!this.handles(setting)) return undefined;
+    return (tokenOf(setting) ?? this.find(setting.name.slice(TOKEN_SETTING.length)))?.database;
+  }
+
+  /** Replaces the tokens of a database that is moving or being dropped. */
+  replaceAll(database: string, tokens: readonly MovedToken[]): void {
+    if (this.of(database).length > 0) this.#remove("database", database);
+    for (const token of tokens) this.#add({ ...token, database });
+  }
+
+  #add(token: MovedToken & { readonly database: string }): void {
+    const { database, settings, begin } = this.#parts;
     begin();
     database.exec(TOKEN_SCHEMA);
     const values = "(:sha256, :database, :role, :expiresMs)";
-    database.prepare(`INSERT INTO main.balsa_token VALUES ${values}`).run(token);
+    database.prepare(`INSERT OR IGNORE INTO main.balsa_token VALUES ${values}`).run(token);
     settings.countRevocations(0);
-    return null;
-  }
-
-  /** Removes the tokens of a database that is being dropped. */
-  removeAll(name: string): void {
-    if (this.of(name).length > 0) this.#remove("database", name);
   }
 
   #remove(key: "sha256" | "database", value: string): void {

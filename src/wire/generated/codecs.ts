@@ -119,6 +119,8 @@ function StatusResponse$encode(m,w,q){
     w.uint32(202).string(m.proceduresVersion)
   if(m.usage!==undefined)
     NodeUsage$encode(m.usage,w.uint32(210).fork(),q+1).ldelim()
+  if(m.extensions!==undefined)
+    w.uint32(218).string(m.extensions)
   return w
 }
 function StatusResponse$decode(r,l,e,n){
@@ -135,7 +137,7 @@ function StatusResponse$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={id:0,role:undefined,term:0,leader:0,leaderAddress:undefined,lastIndex:0,commitIndex:0,appliedIndex:0,lagMs:0,databaseBytes:0,clusterId:undefined,version:"",address:"",members:[],unavailableReason:undefined,pid:0,configurationIndex:0,engineVersion:undefined,ownEngineVersion:"",settings:[],problems:[],archiveProblem:undefined,archive:undefined,caller:undefined,proceduresVersion:undefined,usage:undefined}
+  m={id:0,role:undefined,term:0,leader:0,leaderAddress:undefined,lastIndex:0,commitIndex:0,appliedIndex:0,lagMs:0,databaseBytes:0,clusterId:undefined,version:"",address:"",members:[],unavailableReason:undefined,pid:0,configurationIndex:0,engineVersion:undefined,ownEngineVersion:"",settings:[],problems:[],archiveProblem:undefined,archive:undefined,caller:undefined,proceduresVersion:undefined,usage:undefined,extensions:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -247,6 +249,10 @@ function StatusResponse$decode(r,l,e,n){
       }
       case 210:{
         m.usage=NodeUsage$decode(r,r.uint64(),undefined,n+1)
+        break
+      }
+      case 218:{
+        m.extensions=r.string()
         break
       }
       default:
@@ -3323,6 +3329,10 @@ function CatalogChange$encode(m,w,q){
     w.uint32(82).string(m.staging)
   if(m.sha256!==undefined)
     w.uint32(90).string(m.sha256)
+  if(m.move!==undefined)
+    Move$encode(m.move,w.uint32(98).fork(),q+1).ldelim()
+  if(m.placed!==undefined)
+    w.uint32(104).bool(m.placed)
   return w
 }
 function CatalogChange$decode(r,l,e,n){
@@ -3339,7 +3349,7 @@ function CatalogChange$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={verb:"create",name:"",staging:undefined,sha256:undefined}
+  m={verb:"create",name:"",staging:undefined,sha256:undefined,move:undefined,placed:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -3357,6 +3367,210 @@ function CatalogChange$decode(r,l,e,n){
       }
       case 90:{
         m.sha256=r.string()
+        break
+      }
+      case 98:{
+        m.move=Move$decode(r,r.uint64(),undefined,n+1)
+        break
+      }
+      case 104:{
+        m.placed=r.bool()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const MoveCodec: Codec<messages.Move> = new Codec(Move$encode, Move$decode);
+function Move$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.step!=="leave")
+    w.uint32(8).uint32(tags.MOVE_STEP_VALUES.indexOf(m.step))
+  if(m.ticket)
+    w.uint32(18).string(m.ticket)
+  if(m.secret!==undefined)
+    w.uint32(26).string(m.secret)
+  if(m.route!==undefined)
+    MoveRoute$encode(m.route,w.uint32(34).fork(),q+1).ldelim()
+  if(m.pauseMs!==undefined)
+    w.uint32(40).uint32(m.pauseMs)
+  if(m.tokens!=null&&m.tokens.length){
+    for(var i=0;i<m.tokens.length;++i)
+      MovedToken$encode(m.tokens[i],w.uint32(50).fork(),q+1).ldelim()
+  }
+  return w
+}
+function Move$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={step:"leave",ticket:"",secret:undefined,route:undefined,pauseMs:undefined,tokens:[]}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.step=tags.MOVE_STEP_VALUES[r.uint64()]??unknownValue("MoveStep")
+        break
+      }
+      case 18:{
+        m.ticket=r.string()
+        break
+      }
+      case 26:{
+        m.secret=r.string()
+        break
+      }
+      case 34:{
+        m.route=MoveRoute$decode(r,r.uint64(),undefined,n+1)
+        break
+      }
+      case 40:{
+        m.pauseMs=r.uint32()
+        break
+      }
+      case 50:{
+        if(!(m.tokens&&m.tokens.length))
+          m.tokens=[]
+        m.tokens.push(MovedToken$decode(r,r.uint64(),undefined,n+1))
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const MoveRouteCodec: Codec<messages.MoveRoute> = new Codec(MoveRoute$encode, MoveRoute$decode);
+function MoveRoute$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.source)
+    w.uint32(10).string(m.source)
+  if(m.cluster)
+    w.uint32(18).string(m.cluster)
+  if(m.shard)
+    w.uint32(26).string(m.shard)
+  if(m.endpoints)
+    w.uint32(34).string(m.endpoints)
+  return w
+}
+function MoveRoute$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={source:"",cluster:"",shard:"",endpoints:""}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        m.source=r.string()
+        break
+      }
+      case 18:{
+        m.cluster=r.string()
+        break
+      }
+      case 26:{
+        m.shard=r.string()
+        break
+      }
+      case 34:{
+        m.endpoints=r.string()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const MovedTokenCodec: Codec<messages.MovedToken> = new Codec(MovedToken$encode, MovedToken$decode);
+function MovedToken$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.sha256)
+    w.uint32(10).string(m.sha256)
+  if(m.role)
+    w.uint32(18).string(m.role)
+  if(m.expiresMs)
+    w.uint32(24).uint64(m.expiresMs)
+  return w
+}
+function MovedToken$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={sha256:"",role:"",expiresMs:0}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        m.sha256=r.string()
+        break
+      }
+      case 18:{
+        m.role=r.string()
+        break
+      }
+      case 24:{
+        m.expiresMs=r.uint64()
         break
       }
       default:

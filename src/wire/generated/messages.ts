@@ -19,7 +19,9 @@ export type StatementWanted = "stream" | "first" | "all" | "watched";
 
 export type ConnectionStateKeys = "default" | "off" | "unknown";
 
-export type CatalogChangeVerb = "create" | "drop" | "replace";
+export type CatalogChangeVerb = "create" | "drop" | "replace" | "move";
+
+export type MoveStep = "leave" | "freeze" | "receive" | "release" | "activate" | "cancel" | "forget" | "reclaim";
 
 /** What happens when a statement in a batch fails. */
 export type WireOnError = "stop" | "continue";
@@ -90,6 +92,8 @@ export interface StatusResponse {
   readonly proceduresVersion?: string | undefined;
   /** absent unless it was requested */
   readonly usage?: NodeUsage | undefined;
+  /** the node's SQLite extensions with their hashes; absent if it has none */
+  readonly extensions?: string | undefined;
 }
 
 /** A node's disk space, and the requests that it has completed since it started. */
@@ -534,6 +538,43 @@ export interface CatalogChange {
   readonly staging?: string | undefined;
   /** hex-encoded SHA-256 of that file */
   readonly sha256?: string | undefined;
+  /** with the verb move */
+  readonly move?: Move | undefined;
+  /** with create: the directory of shards has chosen this cluster. A shard requires it */
+  readonly placed?: boolean | undefined;
+}
+
+/** One step of moving a database to another cluster (docs/decisions/shards.md). */
+export interface Move {
+  readonly step: MoveStep;
+  /** the first 32 hex digits of the SHA-256 of the secret */
+  readonly ticket: string;
+  /** with release and activate */
+  readonly secret?: string | undefined;
+  /** with leave and receive */
+  readonly route?: MoveRoute | undefined;
+  /** with freeze */
+  readonly pauseMs?: number | undefined;
+  /** with receive */
+  readonly tokens: readonly MovedToken[];
+}
+
+export interface MoveRoute {
+  /** the id of the source cluster */
+  readonly source: string;
+  /** the id of the target cluster */
+  readonly cluster: string;
+  /** the target's name */
+  readonly shard: string;
+  /** the target's addresses, separated by commas */
+  readonly endpoints: string;
+}
+
+export interface MovedToken {
+  readonly sha256: string;
+  readonly role: string;
+  /** 0 if the token never expires */
+  readonly expiresMs: number;
 }
 
 /** Options that travel with a write from the client to the writer process and into the log. Every field is `optional`. */

@@ -2,7 +2,7 @@
 
 // The tag of each field: its number × 8 + its wire type.
 export const STATUS_REQUEST = { usage: 8 } as const;
-export const STATUS_RESPONSE = { id: 8, role: 16, term: 24, leader: 32, leaderAddress: 42, lastIndex: 48, commitIndex: 56, appliedIndex: 64, lagMs: 72, databaseBytes: 80, clusterId: 90, version: 98, address: 106, members: 114, unavailableReason: 122, pid: 128, configurationIndex: 136, engineVersion: 146, ownEngineVersion: 154, settings: 162, problems: 170, archiveProblem: 178, archive: 186, caller: 194, proceduresVersion: 202, usage: 210 } as const;
+export const STATUS_RESPONSE = { id: 8, role: 16, term: 24, leader: 32, leaderAddress: 42, lastIndex: 48, commitIndex: 56, appliedIndex: 64, lagMs: 72, databaseBytes: 80, clusterId: 90, version: 98, address: 106, members: 114, unavailableReason: 122, pid: 128, configurationIndex: 136, engineVersion: 146, ownEngineVersion: 154, settings: 162, problems: 170, archiveProblem: 178, archive: 186, caller: 194, proceduresVersion: 202, usage: 210, extensions: 218 } as const;
 export const NODE_USAGE = { uptimeMs: 8, writes: 18, reads: 26, disk: 34 } as const;
 export const REQUEST_TOTALS = { succeeded: 8, failed: 16, buckets: 24 } as const;
 export const DISK_SIZE = { freeBytes: 8, totalBytes: 16 } as const;
@@ -52,7 +52,10 @@ export const STATEMENT = { sql: 10, args: 18, named: 26, connection: 34, wanted:
 export const STATEMENT_NAMED_ENTRY = { key: 10, value: 18 } as const;
 export const CONNECTION_STATE = { lastInsertRowid: 8, changes: 16, keys: 24 } as const;
 export const BATCH = { statements: 10, script: 16, onError: 24, replay: 34, connection: 42, call: 50, resent: 56, catalog: 66 } as const;
-export const CATALOG_CHANGE = { verb: 8, name: 18, staging: 82, sha256: 90 } as const;
+export const CATALOG_CHANGE = { verb: 8, name: 18, staging: 82, sha256: 90, move: 98, placed: 104 } as const;
+export const MOVE = { step: 8, ticket: 18, secret: 26, route: 34, pauseMs: 40, tokens: 50 } as const;
+export const MOVE_ROUTE = { source: 10, cluster: 18, shard: 26, endpoints: 34 } as const;
+export const MOVED_TOKEN = { sha256: 10, role: 18, expiresMs: 24 } as const;
 export const PROCEDURE_CALL = { name: 10, args: 18 } as const;
 export const PROCEDURE_VALUE = { undefined: 8, boolean: 16, number: 25, bigint: 32, text: 42, blob: 50, date: 57, list: 66, object: 74 } as const;
 export const PROCEDURE_LIST = { values: 10 } as const;
@@ -118,7 +121,8 @@ export const ACTIVITY_STATE_VALUES = [null, "waiting", "running", "idle", "commi
 export const DIGEST_RESPONSE_KIND_VALUES = [null, "ready", "opened", "progress", "table", "damage", "done"] as const;
 export const STATEMENT_WANTED_VALUES = ["stream", "first", "all", "watched"] as const;
 export const CONNECTION_STATE_KEYS_VALUES = ["default", "off", "unknown"] as const;
-export const CATALOG_CHANGE_VERB_VALUES = ["create", "drop", null, null, null, null, null, null, null, null, "replace"] as const;
+export const CATALOG_CHANGE_VERB_VALUES = ["create", "drop", null, null, null, null, null, null, null, null, "replace", "move"] as const;
+export const MOVE_STEP_VALUES = ["leave", "freeze", "receive", "release", "activate", "cancel", "forget", "reclaim"] as const;
 export const ON_ERROR_VALUES = ["stop", "continue"] as const;
 export const REPLAY_END_VALUES = ["open", "commit", "rollback"] as const;
 export const CONSISTENCY_VALUES = ["linearizable", null, "session", "stale"] as const;

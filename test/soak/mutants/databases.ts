@@ -8,7 +8,7 @@ export const DATABASE_MUTANTS: readonly Mutant[] = [
     guards: ["P39"],
     effect: "a write to a named database goes to main",
     function: "StateMachine.#databaseOf",
-    change: { begin: "writeOptions = undefined;" },
+    change: { begin: "job = { ...job, writeOptions: undefined };" },
     killedBy: ["engine/named-databases: has its own tables and rows"],
   },
   {
@@ -179,7 +179,7 @@ export const DATABASE_MUTANTS: readonly Mutant[] = [
     guards: ["P41"],
     effect: "a token outlives its database",
     function: "NamedDatabases.change",
-    change: { call: "removeAll" },
+    change: { call: "replaceAll" },
     killedBy: ["engine/database-tokens: does not reach a new database"],
   },
   {

@@ -4,9 +4,11 @@ import { DATABASE_MUTANTS } from "./databases.ts";
 import type { Mutant } from "./mutation.ts";
 import { PROMISE_MUTANTS } from "./promises.ts";
 import { RAFT_MUTANTS } from "./raft.ts";
+import { SHARD_MUTANTS } from "./shards.ts";
 
 export const MUTANTS: readonly Mutant[] = [
   ...RAFT_MUTANTS,
   ...PROMISE_MUTANTS,
   ...DATABASE_MUTANTS,
+  ...SHARD_MUTANTS,
 ];

@@ -1,0 +1,83 @@
+/** A client's connections to one cluster, and the calls that wait for it. Each has its own limits, so an outage stays local. */
+
+import { type BalsaError, type Failure, toFailure } from "../../model/errors.ts";
+import { Semaphore } from "../../std/semaphore.ts";
+import type { ClientOptions } from "../options.ts";
+import type { Call } from "./call.ts";
+import type { Connection } from "./connection.ts";
+import { ReadCall } from "./read-call.ts";
+import { ReadSpreader } from "./read-spreader.ts";
+import { Router, type RouterOwner } from "./router.ts";
+
+/** Maximum number of blob chunks in flight. */
+const BLOB_CHUNKS_MAX = 16;
+/** Maximum number of live queries that run at once. One write can wake thousands. */
+const WATCH_RUNS_MAX = 128;
+
+export interface LinkOwner {
+  dispatch(call: Call): void;
+  /** Ends a call that is not on any connection. */
+  reject(call: Call, failure: Failure): void;
+}
+
+export class ClusterLink implements RouterOwner {
+  readonly router: Router;
+  readonly spreader: ReadSpreader;
+  /** The shard's name, or null for the link to the client's own endpoints. */
+  readonly shard: string | null;
+  /** Calls that are waiting for a leader, or for any node to become available. */
+  readonly parked = new Set<Call>();
+  readonly watchRuns: Semaphore;
+  /** Shared by all uploads. An upload that is waiting does not read from its source. */
+  readonly blobChunks = new Semaphore(BLOB_CHUNKS_MAX);
+  pendingRequests = 0;
+  pendingBytes = 0;
+  readonly #owner: LinkOwner;
+
+  constructor(owner: LinkOwner, options: ClientOptions, shard: string | null) {
+    this.#owner = owner;
+    this.shard = shard;
+    const share = Math.ceil(options.limits.pendingRequests / 2);
+    this.watchRuns = new Semaphore(Math.min(WATCH_RUNS_MAX, share));
+    this.router = new Router(this, options);
+    this.spreader = new ReadSpreader(this.router, owner.dispatch);
+  }
+
+  /** Returns the connection for a call, or null if the call must be parked. */
+  route(call: Call): Connection | null {
+    const { router } = this;
+    if (!router.isGreeted) {
+      router.search();
+      return null;
+    }
+    const { readConsistency } = call;
+    if (readConsistency === null) return router.forWrite();
+    if (readConsistency === "stale") return router.forStaleRead(call.avoided);
+    const routed = router.forRead(call.avoided);
+    return call instanceof ReadCall ? this.spreader.route(call, routed) : routed;
+  }
+
+  unpark(): void {
+    const calls = [...this.parked];
+    this.parked.clear();
+    for (const call of calls) this.#owner.dispatch(call);
+  }
+
+  isWaiting(): boolean {
+    return this.parked.size > 0 || this.pendingRequests > 0;
+  }
+
+  hopeless(error: BalsaError): void {
+    for (const call of [...this.parked]) this.#owner.reject(call, toFailure(error));
+  }
+
+  close(reason: BalsaError): Promise<void> {
+    this.spreader.close();
+    return this.router.close(reason);
+  }
+}
+
+/** Returns the link of a call that has been submitted. `Call` cannot name this class, which depends on it. */
+export function currentLink(call: Call): ClusterLink {
+  return call.link as ClusterLink;
+}

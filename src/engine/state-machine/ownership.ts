@@ -1,0 +1,208 @@
+/**
+ * Decides which databases this cluster owns: every change to the catalog passes through here (docs/decisions/shards.md).
+ *
+ * Invariant: at most one cluster owns a database. The source releases it only while it has been frozen without a break, and the
+ * target activates it only with the secret that the release reveals.
+ */
+
+import { checkDatabaseName, databaseExists, isStagingName } from "../../model/databases.ts";
+import { BalsaError } from "../../model/errors.ts";
+import {
+  copyName,
+  type MoveRecord,
+  moveError,
+  needsAllShards,
+  SHARD_MARK,
+  ticketOf,
+} from "../../model/moves.ts";
+import { invariant, unreachable } from "../../std/invariant.ts";
+import type {
+  CatalogAction,
+  CatalogChange,
+  Move,
+  WriteContext,
+} from "../../wire/generated/messages.ts";
+import type { Catalog } from "./catalog.ts";
+import type { MoveTable } from "./move-table.ts";
+import type { NamedDatabases } from "./named-databases.ts";
+import type { TokenTable } from "./token-table.ts";
+
+export interface OwnershipParts {
+  readonly named: Pick<NamedDatabases, "plan" | "change" | "apply" | "rename">;
+  readonly catalog: Pick<Catalog, "byName">;
+  readonly moves: MoveTable;
+  readonly tokens: Pick<TokenTable, "replaceAll">;
+}
+
+export class Ownership {
+  readonly #parts: OwnershipParts;
+  /** The databases that are leaving, by name. Every write to a named database consults this. */
+  readonly #leaving: Map<string, MoveRecord>;
+
+  constructor(parts: OwnershipParts) {
+    this.#parts = parts;
+    this.#leaving = new Map(parts.moves.leaving().map((record) => [record.name, record]));
+  }
+
+  /** @throws BalsaError DATABASE_FROZEN */
+  requireThawed(name: string, timeMs: number): void {
+    const record = this.#leaving.get(name);
+    if (record !== undefined && timeMs < record.frozenUntilMs) throw moveError(record);
+  }
+
+  /** Checks that a change to a database or its tokens would not be lost in a move. @throws BalsaError DATABASE_FROZEN or _MOVED */
+  requireUnmoved(name: string, timeMs: number): void {
+    const { moves } = this.#parts;
+    this.requireThawed(name, timeMs);
+    if (!this.#has(name) && moves.of(name).length > 0) throw moves.missing(name);
+  }
+
+  /** Turns a request into the action to log, on the leader. @throws BalsaError if the change is not possible */
+  plan(change: CatalogChange, context: WriteContext): CatalogAction {
+    const { named } = this.#parts;
+    const { verb, name, move } = change;
+    if ((verb === "move") !== (move !== undefined))
+      throw new BalsaError("INVALID_ARGUMENT", "the field move belongs to the verb move");
+    if (move === undefined) {
+      const isUnplaced = verb === "create" && change.placed !== true && !isStagingName(name);
+      if (isUnplaced && this.#has(SHARD_MARK)) throw needsAllShards("create a database");
+      this.requireUnmoved(name, context.timeMs);
+      return named.plan(change, context);
+    }
+    this.#check(checkDatabaseName(name), move, context.timeMs);
+    return { change, id: move.step === "receive" ? named.plan(copyOf(change), context).id : 0 };
+  }
+
+  /** Performs a planned action on the leader. */
+  change(action: CatalogAction, timeMs: number): void {
+    const file = fileActionOf(action);
+    if (file !== null) this.#parts.named.change(file);
+    this.#record(action, timeMs);
+  }
+
+  /** Performs an action from the log. @returns the reason if that is not possible */
+  apply(action: CatalogAction, timeMs: number): string | null {
+    const { name = "", move } = action.change ?? {};
+    try {
+      if (move !== undefined) this.#check(name, move, timeMs);
+    } catch (error) {
+      if (!(error instanceof BalsaError)) throw error;
+      return error.message;
+    }
+    const file = fileActionOf(action);
+    const problem = file && this.#parts.named.apply(file);
+    if (problem === null) this.#record(action, timeMs);
+    return problem;
+  }
+
+  #check(name: string, { step, ticket, secret, route }: Move, timeMs: number): void {
+    const record = this.#find(name, ticket);
+    const require = (isTrue: boolean, why: string) => {
+      if (!isTrue) throw new BalsaError("REFUSED", `the move of "${name}" cannot continue: ${why}`);
+    };
+    require(/^[0-9a-f]{32}$/.test(ticket), "its ticket is malformed");
+    if (step === "leave" || step === "receive")
+      require(record === undefined && route !== undefined, "it needs a new ticket and a route");
+    if (step === "release" || step === "activate")
+      require(ticketOf(secret ?? "") === ticket, "the secret does not match its ticket");
+    if (step === "freeze" || step === "release")
+      require(record?.state === "leaving", "it was aborted, or another move has taken over");
+    if (step === "freeze")
+      require(record?.frozenUntilMs === 0, "it has frozen the database before");
+    if (step === "release")
+      require(timeMs <
+        (record?.frozenUntilMs ?? 0), "writes have resumed; allow more time with --max-pause-ms");
+    if (step === "reclaim")
+      require(record?.state === "left" && this.#has(copyName(ticket)), "this cluster has no copy");
+    if (step === "leave" && !this.#has(name)) throw this.#parts.moves.missing(name);
+    if (step === "receive" && this.#has(name)) throw databaseExists(name);
+  }
+
+  #record({ change }: CatalogAction, timeMs: number): void {
+    const { name = "", move } = change ?? {};
+    const { moves, named, tokens } = this.#parts;
+    if (move === undefined) {
+      // Dropping or replacing a database aborts its move.
+      if (this.#leaving.has(name)) this.#removeAll(name);
+      return;
+    }
+    const { step, ticket, route, secret = null, pauseMs = 0 } = move;
+    const fresh = route && { ticket, name, route, frozenUntilMs: 0, secret: null, state: null };
+    const record = this.#find(name, ticket) ?? fresh;
+    // The steps that end a move can be repeated.
+    if (record === undefined) return;
+    switch (step) {
+      case "leave":
+        this.#removeAll(name);
+        return this.#put({ ...record, state: "leaving" });
+      case "freeze":
+        return this.#put({ ...record, state: "leaving", frozenUntilMs: timeMs + pauseMs });
+      case "receive":
+        moves.put({ ...record, state: "arriving" }, move.tokens);
+        // The database's own clients must be able to authenticate in order to activate it.
+        return tokens.replaceAll(name, move.tokens);
+      case "release":
+        named.rename(name, copyName(ticket));
+        return this.#put({ ...record, state: "left", secret });
+      case "activate":
+        if (record.state !== "arriving" || !this.#has(copyName(ticket))) return;
+        tokens.replaceAll(name, moves.tokensOf(record));
+        return this.#own(name, ticket);
+      case "reclaim":
+        return this.#own(name, ticket);
+      case "cancel":
+        if (record.state === "leaving" || record.state === "arriving") this.#remove(record);
+        return;
+      case "forget":
+        if (record.state === "left") this.#remove(record);
+        return;
+      default:
+        unreachable(step);
+    }
+  }
+
+  /** Gives a hidden copy its name. The database's other records and copies are then obsolete. */
+  #own(name: string, ticket: string): void {
+    invariant(!this.#has(name), "a database that is arriving or has left is not in the catalog");
+    this.#parts.named.rename(copyName(ticket), name);
+    this.#removeAll(name);
+  }
+
+  #put(record: MoveRecord): void {
+    this.#parts.moves.put(record);
+    if (record.state === "leaving") this.#leaving.set(record.name, record);
+    else this.#leaving.delete(record.name);
+  }
+
+  #removeAll(name: string): void {
+    for (const record of this.#parts.moves.of(name)) this.#remove(record);
+  }
+
+  #remove(record: MoveRecord): void {
+    const { moves, named, tokens } = this.#parts;
+    const [name, copy] = [record.name, copyName(record.ticket)];
+    moves.remove(record);
+    this.#leaving.delete(name);
+    if (this.#has(copy)) named.change({ change: { verb: "drop", name: copy }, id: 0 });
+    if (!this.#has(name) && moves.of(name).length === 0) tokens.replaceAll(name, []);
+  }
+
+  #find(name: string, ticket: string): MoveRecord | undefined {
+    return this.#parts.moves.of(name).find((record) => record.ticket === ticket);
+  }
+
+  #has(name: string): boolean {
+    return this.#parts.catalog.byName(name) !== undefined;
+  }
+}
+
+/** Returns the part of an action that creates or drops a file, if any. */
+function fileActionOf({ change, id }: CatalogAction): CatalogAction | null {
+  if (change?.move === undefined) return { change, id };
+  return change.move.step === "receive" ? { change: copyOf(change), id } : null;
+}
+
+/** Returns the change that loads the target's hidden copy. */
+function copyOf(change: CatalogChange): CatalogChange {
+  return { staging: "", ...change, verb: "create", name: copyName(change.move?.ticket ?? "") };
+}

@@ -1,0 +1,299 @@
+/**
+ * The list of shards and their databases, which is a hidden database on the first shard.
+ *
+ * It keeps names unique. Its record of where a database lives is only a hint: the shards' catalogs decide that.
+ */
+
+import { randomUUID } from "node:crypto";
+import { Client, type DatabasePlacer, type OnCluster } from "../client/client.ts";
+import { Database } from "../client/database.ts";
+import { UNPUBLISHED } from "../client/diagnostics.ts";
+import {
+  type ClientOptions,
+  type ConnectOptions,
+  invalid,
+  type ResolvedCallOptions,
+  resolveConnectOptions,
+} from "../client/options.ts";
+import { type ConnectTarget, toConnectOptions } from "../client/url.ts";
+import { databaseExists, isMain, MAIN, noSuchDatabase } from "../model/databases.ts";
+import { BalsaError, SqlError } from "../model/errors.ts";
+import { DIRECTORY, ticketOf } from "../model/moves.ts";
+import type { StatementInput } from "../model/statement.ts";
+import { activation, moveChange } from "../wire/catalog-codec.ts";
+import { place } from "./placement.ts";
+import { hasCode, ignore, onShard, refusal, Shard, type ShardRow } from "./shard.ts";
+
+/** A placement gets a new version whenever clients must learn of it, which is why it is replaced rather than updated. */
+const SCHEMA = `
+  CREATE TABLE IF NOT EXISTS directory AS SELECT hex(randomblob(16)) AS id;
+  CREATE TABLE IF NOT EXISTS shard (
+    name TEXT PRIMARY KEY,
+    cluster TEXT NOT NULL UNIQUE,
+    endpoints TEXT NOT NULL,
+    weight INTEGER NOT NULL
+  );
+  CREATE TABLE IF NOT EXISTS placement (
+    version INTEGER PRIMARY KEY AUTOINCREMENT,
+    name TEXT NOT NULL UNIQUE,
+    shard TEXT NOT NULL REFERENCES shard,
+    id TEXT NOT NULL,
+    created INTEGER NOT NULL,
+    pinned INTEGER NOT NULL
+  )`;
+
+/** Maximum number of moves to follow in search of a database. */
+const HOPS_MAX = 16;
+
+export interface Placement {
+  readonly version: number;
+  readonly name: string;
+  readonly shard: string;
+  /** Distinguishes the database from earlier ones with the same name. */
+  readonly id: string;
+  /** 0 while the name is only reserved. */
+  readonly created: 0 | 1;
+  readonly pinned: 0 | 1;
+}
+
+/** Like `resolveConnectOptions`, for a client of all shards. */
+export function resolveShardOptions(target: ConnectTarget, more: ConnectOptions | undefined) {
+  const options = toConnectOptions(target, more);
+  if (options.token)
+    throw invalid(
+      "token",
+      "is valid on one cluster only: use a client certificate (tls.cert and tls.key) for shards",
+    );
+  return resolveConnectOptions(options);
+}
+
+export class Directory implements DatabasePlacer {
+  readonly #home: Client;
+  readonly #options: ResolvedCallOptions;
+  /** The clients of the shards, keyed by cluster id and endpoints. */
+  readonly #clients = new Map<string, Client>();
+  /** The name of the first shard, once it is known. */
+  #first: string | null = null;
+  #isClosed = false;
+
+  constructor(client: ClientOptions, options: ResolvedCallOptions) {
+    this.#home = new Client(client);
+    this.#options = {
+      ...options,
+      ...({ consistency: "linearizable", integers: "number", raw: false } as const),
+      writeOptions: undefined,
+      observed: UNPUBLISHED,
+    };
+  }
+
+  /** The id of the cluster with the directory. It is null before the first call. */
+  get cluster(): string | null {
+    return this.#home.routes.home.router.clusterId;
+  }
+
+  db({ deadlineMs, signal } = this.#options): Database {
+    return new Database(this.#home, {
+      ...this.#options,
+      deadlineMs,
+      signal,
+      writeOptions: { database: DIRECTORY },
+    });
+  }
+
+  async close(): Promise<void> {
+    this.#isClosed = true;
+    await Promise.all([this.#home, ...this.#clients.values()].map((client) => client.close()));
+  }
+
+  // --- shards -------------------------------------------------------------------------------------------------
+
+  /** Returns the shards without the checks of `shards`. There are none if the cluster has no directory. */
+  async listedShards(options = this.#options): Promise<Shard[]> {
+    try {
+      const rows = await this.db(options).sql<ShardRow>`SELECT * FROM shard ORDER BY name`.all();
+      return rows.map((row) => this.shard(row, options));
+    } catch (error) {
+      const isEmpty = error instanceof SqlError && error.message.includes("no such table");
+      if (isEmpty || hasCode(error, "NO_SUCH_DATABASE")) return [];
+      throw this.#first === null ? error : onShard(this.#first, error);
+    }
+  }
+
+  /** @throws BalsaError REFUSED if the cluster has no directory, or only a restored copy of one */
+  async shards(options = this.#options): Promise<Shard[]> {
+    const shards = await this.listedShards(options);
+    if (shards.length === 0)
+      throw refusal(
+        "this cluster has no list of shards: connect to the first shard, or begin with balsa shards add",
+      );
+    this.#first = shards.find(({ cluster }) => cluster === this.cluster)?.name ?? null;
+    if (this.#first !== null) return shards;
+    throw refusal(
+      "this cluster is a restored copy of the first shard: if the original is gone, run balsa shards replace",
+    );
+  }
+
+  shard(row: ShardRow, { deadlineMs, signal } = this.#options): Shard {
+    if (this.#isClosed) throw new BalsaError("CLOSED", "the client is closed");
+    const key = `${row.cluster} ${row.endpoints}`;
+    const client =
+      this.#clients.get(key) ??
+      new Client({
+        ...this.#home.options,
+        endpoints: row.endpoints.split(","),
+        clusterId: row.cluster,
+      });
+    this.#clients.set(key, client);
+    return new Shard(row, client, { ...this.#options, deadlineMs, signal });
+  }
+
+  /** Asks the cluster at these endpoints for its id. */
+  async identify(name: string, given: string | readonly string[], weight: number): Promise<Shard> {
+    const { endpoints } = resolveConnectOptions({ endpoints: given }).client;
+    const client = new Client({ ...this.#home.options, endpoints });
+    try {
+      await new Database(client, this.#options).ready();
+      return this.shard({
+        name,
+        cluster: client.routes.home.router.clusterId ?? "",
+        endpoints: endpoints.join(),
+        weight,
+      });
+    } catch (error) {
+      throw onShard(name, error);
+    } finally {
+      await client.close();
+    }
+  }
+
+  async initialize(first: Shard): Promise<void> {
+    await (await first.createIfMissing(DIRECTORY)).exec(SCHEMA);
+  }
+
+  async id(): Promise<string> {
+    return (await this.db().sql<{ id: string }>`SELECT id FROM directory`.get())?.id ?? "";
+  }
+
+  /** Builds the statements that record a shard and its databases. With `INSERT`, they fail if a name is taken. */
+  registration(
+    { name, cluster, endpoints, weight }: ShardRow,
+    databases: readonly string[],
+    verb: "INSERT" | "REPLACE",
+  ): StatementInput[] {
+    const sql = `${verb} INTO placement SELECT NULL, value, ?, coalesce(old.id, hex(randomblob(16))), 1, coalesce(pinned, 0)
+      FROM json_each(?) LEFT JOIN placement AS old ON name = value`;
+    return [
+      { sql: `${verb} INTO shard VALUES (?, ?, ?, ?)`, args: [name, cluster, endpoints, weight] },
+      { sql, args: [name, JSON.stringify(databases)] },
+    ];
+  }
+
+  // --- databases ----------------------------------------------------------------------------------------------
+
+  placements(): Promise<Placement[]> {
+    return this.db().sql<Placement>`SELECT * FROM placement ORDER BY name`.all();
+  }
+
+  find(name: string, options = this.#options): Promise<Placement | undefined> {
+    return this.db(options).sql<Placement>`SELECT * FROM placement WHERE name = ${name}`.get();
+  }
+
+  /** Returns the routes that have changed after a version, oldest first. */
+  async changes(after: number) {
+    if (this.#first === null) await this.shards();
+    return this.db().sql<
+      Pick<Placement, "version" | "name" | "shard"> & Pick<ShardRow, "cluster" | "endpoints">
+    >`
+      SELECT version, placement.name, shard, cluster, endpoints FROM placement JOIN shard ON shard = shard.name
+      WHERE version > ${after} AND created ORDER BY version`.all();
+  }
+
+  /** Records that a database exists on a shard, unless its placement has changed since it was read. */
+  async point({ version }: Placement, shard: string, options = this.#options): Promise<void> {
+    await this.db(options).sql`
+      REPLACE INTO placement SELECT NULL, name, ${shard}, id, 1, pinned FROM placement WHERE version = ${version}`.run();
+  }
+
+  async list(options: ResolvedCallOptions): Promise<string[]> {
+    await this.shards(options);
+    const rows = await this.db(options)
+      .sql<Placement>`SELECT name FROM placement WHERE created ORDER BY name`.all();
+    return rows.map(({ name }) => name);
+  }
+
+  /** Reserves the name first. All attempts to create it then go to the same shard, even after a crash. */
+  async create(name: string, options: ResolvedCallOptions, run: OnCluster): Promise<void> {
+    if (name === MAIN) throw databaseExists(name);
+    const chosen = place(name, await this.shards(options));
+    await this.db(options)
+      .sql`INSERT OR IGNORE INTO placement VALUES (NULL, ${name}, ${chosen.name}, ${randomUUID()}, 0, 0)`.run();
+    const reserved = await this.find(name, options);
+    if (reserved?.created !== 0) throw databaseExists(name);
+    const shard =
+      reserved.shard === chosen.name ? chosen : byName(await this.shards(options), reserved.shard);
+    try {
+      await run(shard.client).catch(async (error: unknown) => {
+        if (!hasCode(error, "DATABASE_MOVED")) throw error;
+        // While the name is only reserved, a redirect can only be that of a dropped database.
+        if ((await this.find(name, options))?.version !== reserved.version)
+          throw databaseExists(name);
+        await shard.change(
+          moveChange(name, { step: "forget", ticket: ticketOf(error.facts["secret"] ?? "") }),
+        );
+        await run(shard.client);
+      });
+    } catch (error) {
+      if (hasCode(error, "DATABASE_EXISTS")) await this.point(reserved, shard.name, options);
+      throw onShard(shard.name, error);
+    }
+    await this.point(reserved, shard.name, options);
+    if ((await this.find(name, options))?.id === reserved.id) return;
+    throw refusal(
+      `the database "${name}" or its shard was removed while it was being created: see balsa shards status`,
+    );
+  }
+
+  /** Removes the name last, so that repeating an interrupted call completes it. */
+  async drop(name: string, options: ResolvedCallOptions, run: OnCluster): Promise<void> {
+    if (name === MAIN) return run(this.#home);
+    await this.shards(options);
+    const placement = await this.find(name, options);
+    if (placement?.created !== 1) throw noSuchDatabase(name);
+    await this.onOwner(name, options, run).catch(ignore("NO_SUCH_DATABASE"));
+    await this.db(options)
+      .sql`DELETE FROM placement WHERE name = ${name} AND id = ${placement.id}`.run();
+  }
+
+  onOwner(name: string, options: ResolvedCallOptions, run: OnCluster): Promise<void> {
+    return isMain(name) ? run(this.#home) : this.follow(name, ({ client }) => run(client), options);
+  }
+
+  /** Calls `run` for the shard that the directory names, and again for the next shard whenever it throws DATABASE_MOVED. */
+  async follow<T>(
+    name: string,
+    run: (shard: Shard) => Promise<T>,
+    options = this.#options,
+  ): Promise<T> {
+    await this.shards(options);
+    const placement = await this.find(name, options);
+    if (placement?.created !== 1) throw noSuchDatabase(name);
+    let shard = byName(await this.shards(options), placement.shard);
+    for (let hops = 0; ; hops += 1) {
+      try {
+        return await run(shard);
+      } catch (error) {
+        if (!hasCode(error, "DATABASE_MOVED") || hops === HOPS_MAX) throw error;
+        shard = byName(await this.shards(options), error.facts["shard"] ?? "");
+        await shard.change(activation(name, error.facts["secret"] ?? ""));
+      }
+    }
+  }
+}
+
+/** @throws BalsaError INVALID_ARGUMENT if there is no such shard */
+export function byName(shards: readonly Shard[], name: string): Shard {
+  const shard = shards.find((each) => each.name === name);
+  if (shard !== undefined) return shard;
+  const names = shards.map((each) => each.name).join(", ");
+  throw new BalsaError("INVALID_ARGUMENT", `there is no shard "${name}": the shards are ${names}`);
+}
