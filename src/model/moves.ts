@@ -1,6 +1,5 @@
 /** The names, records and errors of databases that move between clusters (docs/decisions/shards.md). */
 
-import { createHash } from "node:crypto";
 import type { MoveRoute } from "../wire/generated/messages.ts";
 import { BalsaError } from "./errors.ts";
 
@@ -24,11 +23,6 @@ export interface MoveRecord {
   readonly frozenUntilMs: number;
   /** Null until the database has left. */
   readonly secret: string | null;
-}
-
-/** Returns the id of a move. Only the mover knows the secret until the source releases the database, so it proves the release. */
-export function ticketOf(secret: string): string {
-  return createHash("sha256").update(secret).digest("hex").slice(0, 32);
 }
 
 /** Returns the hidden name of a moving database's file: on the target before the move, and on the source after it. */

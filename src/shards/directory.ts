@@ -18,9 +18,9 @@ import {
 import { type ConnectTarget, toConnectOptions } from "../client/url.ts";
 import { databaseExists, isMain, MAIN, noSuchDatabase } from "../model/databases.ts";
 import { BalsaError, SqlError } from "../model/errors.ts";
-import { DIRECTORY, ticketOf } from "../model/moves.ts";
+import { DIRECTORY } from "../model/moves.ts";
 import type { StatementInput } from "../model/statement.ts";
-import { activation, moveChange } from "../wire/catalog-codec.ts";
+import { activation, moveChange, ticketOf } from "../wire/catalog-codec.ts";
 import { place } from "./placement.ts";
 import { hasCode, ignore, onShard, refusal, Shard, type ShardRow } from "./shard.ts";
 

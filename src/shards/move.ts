@@ -8,9 +8,9 @@ import { randomBytes } from "node:crypto";
 import { pauseMs as backoffMs, RETRY } from "../client/connection/retry.ts";
 import { checkLoadSize, FileUpload, readFromCluster } from "../client/load-database.ts";
 import { BalsaError } from "../model/errors.ts";
-import { copyName, type MoveRecord, ticketOf } from "../model/moves.ts";
+import { copyName, type MoveRecord } from "../model/moves.ts";
 import { performance, sleep } from "../std/timers.ts";
-import { activation, moveChange } from "../wire/catalog-codec.ts";
+import { activation, moveChange, ticketOf } from "../wire/catalog-codec.ts";
 import { byName, type Directory } from "./directory.ts";
 import { ignore, refusal, type Shard } from "./shard.ts";
 

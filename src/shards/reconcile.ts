@@ -80,7 +80,7 @@ export function findProblems(
     const owners = ownersOf(name, inventories);
     if (owners.length > 1) return duplicate(name, owners);
     if (owners.length === 0 && !moving.has(name))
-      return `the database "${name}" is on no shard: drop its name with balsa database drop --yes, and restore it if you need it`;
+      return `the database "${name}" is on no shard: run balsa database drop --yes for it, and restore it if you need it`;
     return reserved.has(name)
       ? []
       : `shard "${owners[0]}" has the unlisted database "${name}": run balsa shards replace for that shard`;

@@ -1,7 +1,7 @@
 /** Codec for changes to the list of databases. They are wrapped in a Batch, so nodes forward and deduplicate them like writes. */
 
+import { createHash } from "node:crypto";
 import { BalsaError } from "../model/errors.ts";
-import { ticketOf } from "../model/moves.ts";
 import { CatalogChangeCodec } from "./generated/codecs.ts";
 import type { CatalogChange, Move } from "./generated/messages.ts";
 import { BATCH } from "./generated/tags.ts";
@@ -29,6 +29,11 @@ export function decodeCatalogChange(batch: Uint8Array): CatalogChange {
     "INVALID_ARGUMENT",
     "a batch with a catalog change cannot contain anything else",
   );
+}
+
+/** Returns the id of a move. Only the mover knows the secret until the source releases the database, so it proves the release. */
+export function ticketOf(secret: string): string {
+  return createHash("sha256").update(secret).digest("hex").slice(0, 32);
 }
 
 /** Builds one step of a move. */

@@ -4,9 +4,14 @@ import { createHash } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { expect, test } from "vitest";
 import { copyOne } from "../../src/engine/snapshot/snapshot-main.ts";
-import { DIRECTORY, SHARD_MARK, ticketOf } from "../../src/model/moves.ts";
+import { DIRECTORY, SHARD_MARK } from "../../src/model/moves.ts";
 import { databaseTokenSetting, TOKEN_SETTING } from "../../src/model/users.ts";
-import { activation, encodeCatalogChange, moveChange } from "../../src/wire/catalog-codec.ts";
+import {
+  activation,
+  encodeCatalogChange,
+  moveChange,
+  ticketOf,
+} from "../../src/wire/catalog-codec.ts";
 import type { Move, MovedToken } from "../../src/wire/generated/messages.ts";
 import { cases, seed } from "../support/cases.ts";
 import { randomOf } from "../support/random.ts";

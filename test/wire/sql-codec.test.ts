@@ -553,6 +553,7 @@ test("a status response survives a round trip", () => {
     caller: { user: "shop", role: "write", database: "acme" },
     problems: [{ code: "A", severity: "warning", message: "b", fix: "c", runbook: "d" }],
     usage: undefined,
+    extensions: "vec 00",
   };
   expect(StatusResponseCodec.decode(StatusResponseCodec.encode(status))).toStrictEqual(status);
   expect(() => StatusResponseCodec.decode(Buffer.from([0xff]))).toThrow(BalsaError);

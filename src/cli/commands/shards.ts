@@ -115,7 +115,7 @@ async function status({ admin, options, output }: Context): Promise<void> {
     if (found.pinned.length > 0) output.out(`pinned: ${found.pinned.join(", ")}\n`);
     for (const { database, from, to } of found.moves)
       output.out(
-        `${database} is moving from ${from} to ${to}; if its command has died, repeat it or run balsa shards move ${database} --abort\n`,
+        `${database} is moving from ${from} to ${to}; if that was interrupted, run balsa shards move ${database} --abort\n`,
       );
   }
   if (found.problems.length > 0) throw new CliError(EXIT.failed, found.problems.join("\n"));

@@ -13,9 +13,9 @@ import {
   moveError,
   needsAllShards,
   SHARD_MARK,
-  ticketOf,
 } from "../../model/moves.ts";
 import { invariant, unreachable } from "../../std/invariant.ts";
+import { ticketOf } from "../../wire/catalog-codec.ts";
 import type {
   CatalogAction,
   CatalogChange,
@@ -50,7 +50,7 @@ export class Ownership {
     if (record !== undefined && timeMs < record.frozenUntilMs) throw moveError(record);
   }
 
-  /** Checks that a change to a database or its tokens would not be lost in a move. @throws BalsaError DATABASE_FROZEN or _MOVED */
+  /** @throws BalsaError if a change to the database or its tokens would be lost in a move */
   requireUnmoved(name: string, timeMs: number): void {
     const { moves } = this.#parts;
     this.requireThawed(name, timeMs);

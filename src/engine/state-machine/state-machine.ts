@@ -536,7 +536,7 @@ export class StateMachine {
   }
 }
 
-/** Whether a client is completing the move of the database that it writes to. This is the only catalog change that it may make. */
+/** Whether a client is completing the move of the database that it writes to. It may make no other catalog change. */
 function activatesOwnDatabase({ action, session, writeOptions }: ExecuteJob): boolean {
   if (session !== 0 || action.kind !== "batch" || writeOptions?.foreignKeys !== undefined)
     return false;
