@@ -1,7 +1,7 @@
 /** The names and limits of a cluster's databases, and the errors about them. */
 
 import { showValue } from "../std/secrets.ts";
-import { BalsaError } from "./errors.ts";
+import { BalsaError, type Failure, toFailure } from "./errors.ts";
 
 /** The default database. It always exists, and holds the catalog of the named databases. */
 export const MAIN = "main";
@@ -23,15 +23,26 @@ export function isDatabaseName(name: unknown): name is string {
 /** @returns the name @throws BalsaError INVALID_ARGUMENT unless it is a valid name for a database */
 export function checkDatabaseName(name: unknown): string {
   if (isDatabaseName(name)) return name;
+  throw invalidName(name);
+}
+
+function invalidName(name: unknown): BalsaError {
   const rule =
     'use 1 to 63 lowercase letters, digits, "_" and "-", and begin with a letter or digit';
   const what = typeof name === "string" ? showValue(name) : `a value of type ${typeof name}`;
   const facts = { option: "database" };
-  throw new BalsaError("INVALID_ARGUMENT", `${what} is not a database name: ${rule}`, { facts });
+  return new BalsaError("INVALID_ARGUMENT", `${what} is not a database name: ${rule}`, { facts });
 }
 
 export function isStagingName(name: string): boolean {
   return name.startsWith(STAGING_PREFIX) && isDatabaseName(name.slice(STAGING_PREFIX.length));
+}
+
+/** Checks the `database` field of a request on arrival, because no memory limit counts it. @returns null if it is valid */
+export function nameFailure(name: string | undefined): Failure | null {
+  const isValid =
+    name === undefined || name === CATALOG || isStagingName(name) || isDatabaseName(name);
+  return isValid ? null : toFailure(invalidName(name));
 }
 
 export function databaseExists(name: string): BalsaError {

@@ -8,6 +8,7 @@ import type { ServerHttp2Stream } from "node:http2";
 import type { Socket } from "node:net";
 import type { Metadata, ServerInterceptingCall, ServerInterceptor } from "@grpc/grpc-js";
 import { databaseUser, outsideDatabase } from "../../model/database-tokens.ts";
+import { nameFailure } from "../../model/databases.ts";
 import { type Failure, failure } from "../../model/errors.ts";
 import {
   ANONYMOUS,
@@ -258,9 +259,8 @@ export class Access {
 
   /** Returns the reason why the caller may not use a database, or null if that is allowed. */
   databaseDenial({ user, database: own }: Caller, database: string | undefined): Failure | null {
-    return own === undefined || own === database
-      ? null
-      : this.#refuseOutside(user, own, "a request");
+    if (own === undefined) return nameFailure(database);
+    return own === database ? null : this.#refuseOutside(user, own, "a request");
   }
 
   /**

@@ -259,7 +259,7 @@ export class ConnectStream implements QueryOwner {
 
   #dispatch({ id, body, clientAddress: named }: Request): void {
     const { caller } = this.#parts;
-    if (caller.database !== undefined && !this.#admitToDatabase(id, body)) return;
+    if (!this.#admitToDatabase(id, body)) return;
     const isNamed = named !== undefined && caller.isRelay === true && named.length <= ADDRESS_MAX;
     const clientAddress = isNamed && named !== "" ? named : caller.clientAddress;
     switch (body.kind) {
@@ -288,11 +288,12 @@ export class ConnectStream implements QueryOwner {
     }
   }
 
-  /** Refuses a request unless it is for the only database that the caller may use. Returns false if it was refused. */
+  /** Refuses a request unless it is for a database that the caller may use. Returns false if it was refused. */
   #admitToDatabase(id: number, body: Request["body"]): boolean {
     if (CONTINUING.includes(body.kind)) return true;
     const { access, caller } = this.#parts;
-    return this.#admit(id) && !this.#isRefused(id, access.databaseDenial(caller, databaseOf(body)));
+    const denial = access.databaseDenial(caller, databaseOf(body));
+    return denial === null || (this.#admit(id) && !this.#isRefused(id, denial));
   }
 
   /** Returns false if the request was refused. @throws BalsaError PROTOCOL if the id is in use */

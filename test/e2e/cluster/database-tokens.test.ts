@@ -174,6 +174,12 @@ describe.each(ROUTES)("through %s", (route) => {
     expect(await valuesIn(db)).toEqual([]);
   });
 
+  test("a user's request with an invalid name is refused before it can wait in memory", async () => {
+    const token = await cluster.admin.addToken("admin");
+    for (const body of requestsFor("a".repeat(1_000)))
+      expect(await onStream(token, body)).toMatchObject({ code: "INVALID_ARGUMENT" });
+  });
+
   test("a token cannot change the catalog through its own database", async () => {
     for (const verb of ["create", "drop"] as const) {
       for (const name of ["secret", "unknown", "acme"]) {
