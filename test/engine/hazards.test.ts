@@ -475,6 +475,35 @@ describe("SQL that could differ between nodes", () => {
     },
   );
 
+  test.each([
+    "CREATE INDEX i ON t (json_quote(a))",
+    "CREATE INDEX i ON 'T' (a) WHERE SUBTYPE(a) = 0",
+    "CREATE INDEX i ON t (indirect)",
+    "CREATE TABLE u (id INTEGER PRIMARY KEY AUTOINCREMENT, a, b AS (jsonb_array(a)) UNIQUE)",
+  ])("an index cannot depend on the subtype of a value: %s", (sql) => {
+    const leader = leaderWith(
+      "CREATE TABLE t (a, list AS (json_array(a)), indirect AS (list), kept AS (list) STORED)",
+    );
+    expect(leader.fail(sql)).toMatchObject({ code: "REFUSED" });
+    leader.exec("CREATE INDEX i ON t (kept, json_extract(a, '$[0]'), a ->> 0)");
+    leader.exec("INSERT INTO t VALUES (json('[1]')); DELETE FROM t WHERE rowid = 1");
+    expectSameEverywhere(leader);
+  });
+
+  test("strftime rejects a format that is not UTF-8, whose index entry SQLite would not find", () => {
+    const leader = leaderWith(
+      "CREATE TABLE t (a); CREATE INDEX i ON t (strftime(a, '2020-01-01'))",
+    );
+    expect(leader.fail("INSERT INTO t VALUES (x'ff')")).toMatchObject({ code: "SQLITE_ERROR" });
+  });
+
+  test("the content digest does not mistake a generated column for the rowid", () => {
+    const leader = leaderWith("CREATE TABLE t (a); INSERT INTO t VALUES ('x')");
+    leader.exec("ALTER TABLE t ADD rowid AS (json(a))");
+    leader.commit();
+    expect(readFileContent(leader.path).tables).toMatchObject([{ name: "t", rows: 1 }]);
+  });
+
   test("the content of a table with a very wide key can be read", () => {
     const columns = Array.from({ length: 1_100 }, (_, at) => `c${at}`);
     const leader = leaderWith(

@@ -110,6 +110,7 @@ test.each([
     "CREATE TABLE t (a); CREATE TRIGGER r AFTER UPDATE OF a ON t BEGIN SELECT missing(1); END",
     /t cannot be used: no such function: missing/,
   ],
+  ["CREATE TABLE t (a); CREATE INDEX i ON t (json_quote(a))", /index i depends on json_quote/],
   [
     "CREATE TABLE t (a); INSERT INTO t(rowid) VALUES (9223372036854775807)",
     /t has a row with the largest rowid/,

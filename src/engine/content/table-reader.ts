@@ -42,8 +42,8 @@ interface KeyRow {
 }
 
 export const ROWID_NAMES = ["rowid", "_rowid_", "oid"];
-/** Selects ordinary columns and stored generated columns. */
-const STORED = "hidden IN (0, 3)";
+/** The `hidden` values of ordinary columns and stored generated columns. */
+const STORED = [0, 3];
 /** Larger values are read in chunks, because they may not fit in memory. */
 export const LARGE_BYTES = 16 * 1024 * 1024;
 /** SQLite's limit on result columns. A row with its key and types may therefore need several SELECT statements. */
@@ -71,11 +71,12 @@ export function storedNames(database: Database): string[] {
 
 /** Describes a table. @returns null if there is no such table */
 export function describeTable(database: Database, name: string): StoredTable | null {
-  const columns = database
+  const all = database
     .prepare<unknown[], ColumnRow>(
-      `SELECT name, type, pk, hidden FROM temp.pragma_table_xinfo(?, 'main') WHERE ${STORED}`,
+      "SELECT name, type, pk, hidden FROM temp.pragma_table_xinfo(?, 'main')",
     )
     .all(name);
+  const columns = all.filter(({ hidden }) => STORED.includes(Number(hidden)));
   if (columns.length === 0) return null;
   const isWithoutRowid = database
     .prepare<unknown[], bigint | number>(
@@ -86,7 +87,7 @@ export function describeTable(database: Database, name: string): StoredTable | n
   const values = columns.map((column) => storedSql(database, name, column.name));
   if (Number(isWithoutRowid) !== 0)
     return { name, key: primaryKey(database, name, columns), values };
-  const rowid = rowidName(columns);
+  const rowid = rowidName(all);
   if (rowid === undefined) return { name, key: [], values };
   const key = { sql: rowid, collation: "BINARY", isDescending: false, at: 0 };
   return { name, key: [key], values: [rowid, ...values] };

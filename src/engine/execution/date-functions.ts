@@ -72,6 +72,9 @@ export class DateFunctions {
   }
 
   call(name: DateFunction, given: readonly SqliteValue[]): SqliteValue {
+    // Invalid UTF-8 arrives as U+FFFD, so an index would store another value than SQLite's own function computes.
+    if (name === "strftime" && String(asText(given[0] ?? null)).includes("\ufffd"))
+      throw new SqlError("SQLITE_ERROR", "strftime(): the format must be UTF-8 without U+FFFD");
     const common = fastDate(name, given);
     if (common !== undefined) return common;
     const args = this.#withoutClock(name, given);

@@ -25,6 +25,7 @@ import {
 } from "../statement/column-names.ts";
 import { refusalOfFail } from "../statement/conflict-fail.ts";
 import { readsFts5Index, refuseOverFts5Index } from "../statement/fts5-index.ts";
+import { refuseSubtypeIndexes } from "../statement/index-functions.ts";
 import type { UndeclaredNames } from "../statement/nondeterministic-names.ts";
 import { settingOf } from "../statement/pragmas.ts";
 import {
@@ -583,6 +584,12 @@ export class RequestExecutor {
       if (prepared.shape.verb === "alter") compileColumns(this.#database, prepared.shape);
       if (!onlyDefines(prepared) && prepared.shape.verb === "create")
         refuseRandomName(this.#database, prepared.shape);
+      // Only the leader checks this, because the log of an earlier release may create such an index.
+      if (
+        this.keys.user !== null &&
+        (prepared.shape.createsIndex || prepared.shape.names.has("unique"))
+      )
+        refuseSubtypeIndexes(this.#database, prepared.shape);
     }
   }
 

@@ -24,6 +24,7 @@ import { Catalog } from "../state-machine/catalog.ts";
 import { encodeSettings } from "../state-machine/cluster-settings.ts";
 import { addOwnTables, REQUIRE_CATALOG } from "../state-machine/meta-table.ts";
 import { refuseOverFts5Index } from "../statement/fts5-index.ts";
+import { refuseSubtypeIndexes } from "../statement/index-functions.ts";
 import { type UndeclaredNames, undeclaredNames } from "../statement/nondeterministic-names.ts";
 import {
   findFts5Indexes,
@@ -135,6 +136,7 @@ export function checkSeed(
     if (damage !== undefined) throw new Error(`it is damaged: ${damage}`);
     compileSchema(database);
     refuseQuotedText(database, extensions);
+    refuseSubtypeIndexes(database);
     const { facts } = new SchemaReader(database);
     refuseLargestRowid(database, facts);
     refuseOverShadowTable(facts);
