@@ -4,6 +4,8 @@ import { readdirSync, readFileSync, rmSync, truncateSync } from "node:fs";
 import Database from "better-sqlite3";
 import { describe, expect, test } from "vitest";
 import { withDatabaseFile } from "../../src/engine/database-file.ts";
+import { makePlain } from "../../src/engine/import-export/export-database.ts";
+import { finishSeed } from "../../src/engine/import-export/import-database.ts";
 import { catalogOf, unpack } from "../../src/engine/snapshot/pack.ts";
 import {
   checkCopy,
@@ -73,6 +75,19 @@ describe("a pack", () => {
     expect(() => unpack(pack, namedDirectory(pack))).toThrow("its catalog lists 1");
     rmSync(filesOf(leader.path).get("a") as string);
     await expect(packOf(leader)).rejects.toThrow();
+  });
+});
+
+test("a reader does not block the first write to a database of a restored cluster", () => {
+  const leader = leaderWith("a");
+  leader.core.close();
+  const file = filesOf(leader.path).get("a") as string;
+  makePlain(file);
+  finishSeed(file, { index: leader.log.length, term: 1 });
+  leader.reopen();
+  withDatabaseFile(file, { readonly: true }, (reader) => {
+    reader.exec("BEGIN; SELECT * FROM t");
+    expect(leader.run("INSERT INTO t VALUES (1)", [], on("a")).changes).toBe(1);
   });
 });
 

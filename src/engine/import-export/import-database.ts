@@ -308,8 +308,10 @@ export function finishSeed(
     database.pragma("synchronous = EXTRA");
     addOwnTables(database, at);
     if (new Catalog(database).count() > 0) database.exec(REQUIRE_CATALOG);
-    if (settings === null) return;
-    database.prepare("UPDATE main.balsa_meta SET settings = ?").run(encodeSettings(settings));
+    if (settings !== null)
+      database.prepare("UPDATE main.balsa_meta SET settings = ?").run(encodeSettings(settings));
+    // A named database may be read before the writer opens it, and a reader would block this change.
+    database.pragma("journal_mode = WAL");
   });
 }
 
