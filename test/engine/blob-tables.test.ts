@@ -57,6 +57,7 @@ describe("blob content", () => {
     const content = stored();
     expect(publish(content, "b")).toBeUndefined();
     const other = begin();
+    put(other, 0, "abcd");
     expect(discard(other)).toBe(1);
     expect(publish(other)).toBeUndefined();
     // Published content cannot be discarded.
@@ -65,16 +66,28 @@ describe("blob content", () => {
     expectAgreement(leader);
   });
 
+  test("a restored database does not give an upload's id to another upload", () => {
+    const lost = begin();
+    leader.script("DELETE FROM db_blob_content; DELETE FROM sqlite_sequence");
+    expect(begin()).not.toBe(lost);
+  });
+
+  test("content that has lost a chunk in a restore is not published", () => {
+    const content = begin();
+    put(content, 1, "cd");
+    expect(publish(content)).toBeUndefined();
+  });
+
   test("a blob's content accepts each chunk only once, and none after it is published or discarded", () => {
     const content = begin();
-    expect([put(content, 0, "ab"), put(content, 0, "other")]).toEqual([1, 0]);
+    expect([put(content, 0, "abcd"), put(content, 0, "other")]).toEqual([1, 0]);
     publish(content);
     expect([touch(content), put(content, 1, "cd")]).toEqual([0, 0]);
     const discarded = begin();
     discard(discarded);
     expect([touch(discarded), put(discarded, 0, "ab")]).toEqual([0, 0]);
     expect(leader.all("SELECT content, part, hex(data) AS h FROM db_blob_chunk")).toEqual([
-      { content, part: 0, h: "6162" },
+      { content, part: 0, h: "61626364" },
     ]);
     expectAgreement(leader);
   });
@@ -82,6 +95,7 @@ describe("blob content", () => {
   test("the content of a replaced or deleted blob is removed incrementally after one minute", () => {
     const [replaced, deleted, kept] = [stored("a"), stored("b"), stored("c")];
     const heir = begin();
+    put(heir, 0, "abcd");
     const id = leader.all("SELECT id FROM db_blob WHERE name = 'a'")[0]?.["id"];
     expect(publish(heir)).toBe(id);
     leader.run("DELETE FROM db_blob WHERE name = 'b'");
@@ -92,10 +106,9 @@ describe("blob content", () => {
     expect(remove(replaced, 1)).toEqual([0, 1, 1]);
     expect(remove(deleted)).toEqual([0, 2, 1]);
     expect(remove(kept)).toEqual([0, 0, 0]);
-    expect(states()).toEqual([
-      { id: kept, state: "stored" },
-      { id: heir, state: "stored" },
-    ]);
+    expect(states()).toEqual(
+      [kept, heir].sort((a, b) => a - b).map((id) => ({ id, state: "stored" })),
+    );
     expectAgreement(leader);
   });
 
@@ -118,7 +131,7 @@ describe("blob content", () => {
     expect(remove(content)).toEqual([1, 1, 1]);
     expect(states()).toEqual([]);
     // The id is never reused, so a late reader cannot receive another blob's content.
-    expect(begin()).toBeGreaterThan(content);
+    expect(begin()).not.toBe(content);
     expectAgreement(leader);
   });
 

@@ -36,6 +36,7 @@ export class BlobClient extends SimSession {
   readonly #blobs: WholeBlobs;
   #upload: Upload | null = null;
   #made = 0;
+  readonly #contents: number[] = [];
 
   constructor(parts: SessionParts, blobs: WholeBlobs) {
     super(parts);
@@ -50,7 +51,7 @@ export class BlobClient extends SimSession {
   protected next(): void {
     if (this.isStopped) return;
     const { random } = this.parts;
-    if (random.chance(0.3)) this.#sweep(1 + random.below(this.#made + 1));
+    if (random.chance(0.3)) this.#sweep(this.#contents[random.below(this.#made + 1)] ?? 0);
     const what = this.#upload === null ? random.next() : 1;
     if (what < 0.2) this.#look();
     else if (what < 0.4) this.#delete(random.pick(NAMES));
@@ -72,6 +73,7 @@ export class BlobClient extends SimSession {
     if (content === 0) {
       this.#run([{ sql: BEGIN_CONTENT }], ([begun]) => {
         upload.content = Number(begun?.rows[0]?.["id"]);
+        this.#contents.push(upload.content);
       });
     } else if (data !== undefined) {
       const touch = { sql: TOUCH_CONTENT, args: { content } };

@@ -61,8 +61,9 @@ FROM db_blob AS b;
 
 // --- writing ---------------------------------------------------------------------------------------------------------
 
-export const BEGIN_CONTENT = `INSERT INTO db_blob_content(state, keep_until)
-VALUES ('writing', unixepoch() + ${UPLOAD_SECONDS}) RETURNING id`;
+/** The id is random, because a restore would rewind a counter while uploads and reads still use its ids. */
+export const BEGIN_CONTENT = `INSERT INTO db_blob_content(id, state, keep_until)
+VALUES (1 + (random() & ${2 ** 52 - 1}), 'writing', unixepoch() + ${UPLOAD_SECONDS}) RETURNING id`;
 
 /** Extends the expiry time of the unfinished upload :content. Does nothing if the content was removed. */
 export const TOUCH_CONTENT = `UPDATE db_blob_content SET keep_until = unixepoch() + ${UPLOAD_SECONDS}
@@ -73,10 +74,11 @@ export const PUT_CHUNK = `INSERT INTO db_blob_chunk(content, part, data)
 SELECT id, :part, :data FROM db_blob_content WHERE id = :content AND state = 'writing'
 ON CONFLICT DO NOTHING`;
 
-/** Makes a blob visible. Returns nothing if its content was removed. */
+/** Makes a blob visible. Returns nothing if its content was removed, or has lost chunks in a restore. */
 export const PUBLISH = `INSERT INTO db_blob(name, type, size, sha256, chunk_bytes, written_at, content)
 SELECT :name, :type, :size, :sha256, :chunkBytes, unixepoch(), id
 FROM db_blob_content WHERE id = :content AND state = 'writing'
+  AND (SELECT total(length(data)) FROM db_blob_chunk WHERE content = :content) >= :size
 ON CONFLICT(name) DO UPDATE SET type = excluded.type, size = excluded.size, sha256 = excluded.sha256,
   chunk_bytes = excluded.chunk_bytes, written_at = excluded.written_at, content = excluded.content
 RETURNING id`;

@@ -295,7 +295,7 @@ async function discard(
 function gone(name: string): BalsaError {
   const message =
     `the content of "${name}" cannot be published: it was already discarded or published, ` +
-    "or it expired after an hour without activity; write it again";
+    "its database was restored, or it expired after an hour without activity; write it again";
   return new BalsaError("NO_SUCH_BLOB", message, { facts: { name } });
 }
 

@@ -106,10 +106,17 @@ export class Mixtures {
       covers: ["blobs"],
     });
     const data = new Uint8Array(random.list(random.between(1, 6), () => random.below(256)));
-    const terms = { name: random.pick(["a", "b", "c"]), type: null, size: 4, sha256: "x" };
+    const terms = { name: random.pick(["a", "b", "c"]), type: null, size: 0, sha256: "x" };
     return random.list(random.between(1, 3), () =>
       random.weighted<Made>([
-        [4, made(BEGIN_CONTENT, "blobs")],
+        [1, made(BEGIN_CONTENT, "blobs")],
+        [
+          3,
+          blob(
+            "INSERT OR IGNORE INTO db_blob_content VALUES (:content, 'writing', unixepoch() + 3600)",
+            { content },
+          ),
+        ],
         [4, blob(PUT_CHUNK, { content, part: random.below(3), data })],
         [4, blob(PUBLISH, { ...terms, chunkBytes: 2, content })],
         [1, blob(DISCARD, { content })],
