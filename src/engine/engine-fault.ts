@@ -45,6 +45,13 @@ export function isSqliteError(error: unknown): error is Error & { readonly code:
   return error instanceof Database.SqliteError;
 }
 
+/** Whether an error from opening a database means that its file is damaged. */
+export function isDamage(error: unknown): boolean {
+  const cause = error instanceof Error ? (error.cause ?? error) : error;
+  if (isSqliteError(cause)) return /^SQLITE_(CORRUPT|NOTADB|ERROR|READONLY$)/.test(cause.code);
+  return cause instanceof ForeignFile || cause instanceof SyntaxError;
+}
+
 /** Whether the error is a constraint violation or was raised by a trigger. */
 export function isViolation(error: unknown): error is Error & { readonly code: string } {
   return isSqliteError(error) && primaryCode(error.code) === "CONSTRAINT";

@@ -7,6 +7,8 @@ import { BalsaError, type Failure, toFailure } from "./errors.ts";
 export const MAIN = "main";
 /** Any query with this as its database returns the names of the named databases. */
 export const CATALOG = "*";
+/** Any query with this as its database returns the catalog's names, and each `MoveRecord` as JSON. */
+export const CATALOG_WITH_MOVES = "**";
 export const DATABASES_MAX = 10_000;
 /** Maximum size of a file that is loaded into a running cluster. All writes wait while the nodes assemble it. */
 export const LOAD_BYTES_MAX = 1024 ** 3;
@@ -41,7 +43,11 @@ export function isStagingName(name: string): boolean {
 /** Checks the `database` field of a request on arrival, because no memory limit counts it. @returns null if it is valid */
 export function nameFailure(name: string | undefined): Failure | null {
   const isValid =
-    name === undefined || name === CATALOG || isStagingName(name) || isDatabaseName(name);
+    name === undefined ||
+    name === CATALOG ||
+    name === CATALOG_WITH_MOVES ||
+    isStagingName(name) ||
+    isDatabaseName(name);
   return isValid ? null : toFailure(invalidName(name));
 }
 

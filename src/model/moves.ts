@@ -7,8 +7,6 @@ import { BalsaError } from "./errors.ts";
 export const DIRECTORY = "_shards";
 /** The hidden database that marks a cluster as a shard. */
 export const SHARD_MARK = "_shard";
-/** Any query with this as its database returns the catalog's names, and each `MoveRecord` as JSON. */
-export const CATALOG_WITH_MOVES = "**";
 
 const COPY_PREFIX = "_move-";
 

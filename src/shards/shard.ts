@@ -5,8 +5,9 @@ import { NodeCalls } from "../client/admin/survey.ts";
 import type { Client } from "../client/client.ts";
 import { Database } from "../client/database.ts";
 import type { ResolvedCallOptions } from "../client/options.ts";
+import { CATALOG_WITH_MOVES } from "../model/databases.ts";
 import { type BalsaCode, BalsaError, toError, toFailure } from "../model/errors.ts";
-import { CATALOG_WITH_MOVES, copyName, type MoveRecord, SHARD_MARK } from "../model/moves.ts";
+import { copyName, type MoveRecord, SHARD_MARK } from "../model/moves.ts";
 import { encodeCatalogChange } from "../wire/catalog-codec.ts";
 import type { CatalogChange } from "../wire/generated/messages.ts";
 

@@ -264,6 +264,18 @@ describe("faults", () => {
     expect(() => leader.run("INSERT INTO t VALUES (1)", [], on("a"))).toThrow(FileChanged);
   });
 
+  test.each(["", "not a database"])(
+    "a read of a file that contains %j is left to another node",
+    (text) => {
+      const leader = leaderWith("a");
+      leader.core.close();
+      writeFileSync(filesOf(leader.path).get("a") as string, text);
+      expect(() => readersOf(leader.path).read("a")).toThrow(
+        expect.objectContaining({ code: "NOT_SERVING" }),
+      );
+    },
+  );
+
   test("an operator can give up a lost file by accepting an empty one, which skips the log", () => {
     const leader = leaderWith("a", "b");
     const path = leader.follower();

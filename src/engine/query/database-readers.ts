@@ -1,9 +1,15 @@
 /** Executes each query on the connection to its database, and keeps the most recently used connections open. */
 
 import { existsSync } from "node:fs";
-import { CATALOG, isDatabaseName, isMain, MAIN } from "../../model/databases.ts";
+import {
+  CATALOG,
+  CATALOG_WITH_MOVES,
+  isDatabaseName,
+  isMain,
+  MAIN,
+} from "../../model/databases.ts";
 import { BalsaError } from "../../model/errors.ts";
-import { CATALOG_WITH_MOVES } from "../../model/moves.ts";
+import { isDamage } from "../engine-fault.ts";
 import type { ReaderEngine } from "../ipc/process-engines.ts";
 import { type CatalogRow, namedPath } from "../state-machine/catalog.ts";
 import { type ReadChunk, ReadExecutor, type ReadExecutorOptions } from "./read-executor.ts";
@@ -89,7 +95,11 @@ export class DatabaseReaders implements ReaderEngine {
     if (oldest !== undefined && this.#open.size >= openMax) this.#close(oldest);
     const path = namedPath(mainPath, id);
     if (!existsSync(path)) throw incomplete(name, "is missing");
-    return new ReadExecutor({ ...this.#options, path, cacheKiB: CACHE_KIB });
+    try {
+      return new ReadExecutor({ ...this.#options, path, cacheKiB: CACHE_KIB });
+    } catch (error) {
+      throw isDamage(error) ? incomplete(name, "is damaged") : error;
+    }
   }
 
   #close(name: string): void {

@@ -33,7 +33,7 @@ import {
   totalBytes,
 } from "../data-dir/file-stamps.ts";
 import { withDatabaseFile } from "../database-file.ts";
-import { FileChanged, ForeignFile, isSqliteError } from "../engine-fault.ts";
+import { FileChanged, isDamage, isSqliteError } from "../engine-fault.ts";
 import { adopt, adoptMoved, assemble } from "../import-export/load-database.ts";
 import type { NamedUsage } from "../ipc/process-engines.ts";
 import { removeDatabaseFiles } from "../snapshot/pack.ts";
@@ -530,12 +530,6 @@ function requireIndex(open: Open, atLeast: LogIndex): void {
 
 function changed({ name, id }: Pick<Open, "name" | "id">, what: string): FileChanged {
   return new FileChanged(`databases/${id}.db, the file of database "${name}", ${what}`);
-}
-
-function isDamage(error: unknown): boolean {
-  const cause = error instanceof Error ? (error.cause ?? error) : error;
-  if (isSqliteError(cause)) return /^SQLITE_(CORRUPT|NOTADB|ERROR|READONLY$)/.test(cause.code);
-  return cause instanceof ForeignFile || cause instanceof SyntaxError;
 }
 
 function inodeOf(path: string): number | undefined {
