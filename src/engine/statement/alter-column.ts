@@ -152,7 +152,7 @@ function sequenceStatements(database: Database, name: string): string[] {
 }
 
 /** Splits a list of tokens at its commas, stopping at the closing parenthesis. */
-function itemsOf(text: string, tokens: readonly Token[]): Token[][] {
+export function itemsOf(text: string, tokens: readonly Token[]): Token[][] {
   const items: Token[][] = [[]];
   let depth = 0;
   for (const token of tokens) {
@@ -166,8 +166,13 @@ function itemsOf(text: string, tokens: readonly Token[]): Token[][] {
 
 /** Whether the text contains this keyword outside parentheses. */
 function hasWord(text: string, word: string): boolean {
+  return findWord(text, tokenize(text), word) >= 0;
+}
+
+/** Returns the position of a keyword outside parentheses, or -1. */
+export function findWord(text: string, tokens: readonly Token[], word: string): number {
   let depth = 0;
-  return tokenize(text).some((token) => {
+  return tokens.findIndex((token) => {
     depth += depthChange(text, token);
     return depth === 0 && wordOf(text, token) === word;
   });

@@ -3,36 +3,76 @@
  *
  * Some functions depend on an argument's subtype, which marks the result of a JSON function. A new value still has its subtype
  * when SQLite computes the index entry, but a stored value does not. The file then fails its checks, and a DELETE can be a fault.
+ * A STORED generated column is affected too: every UPDATE computes it again, but may leave its indexes as they are.
  */
 
 import type { Database } from "better-sqlite3";
 import { BalsaError } from "../../model/errors.ts";
-import { foldCase, quoteName } from "../../model/tokenizer.ts";
-import type { Instruction } from "./statement-program.ts";
+import { foldCase, isOperator, nameAt, type Token, tokenize } from "../../model/tokenizer.ts";
+import { findWord, itemsOf } from "./alter-column.ts";
 import type { StatementShape } from "./statement-shape.ts";
 
-/** The built-in scalar functions with the flag SQLITE_SUBTYPE, as EXPLAIN shows them. */
-const READS_SUBTYPE =
-  /^(subtype|jsonb?_(array|array_insert|insert|object|quote|replace|set))(?=\()/;
+/** The built-in scalar functions with the flag SQLITE_SUBTYPE. */
+const READS_SUBTYPE = /^(subtype|jsonb?_(array|array_insert|insert|object|quote|replace|set))\($/;
 
 /** Checks the indexes that a CREATE statement has just added, or else all indexes. @throws BalsaError REFUSED */
 export function refuseSubtypeIndexes(database: Database, created?: StatementShape): void {
   const isMentioned = (name: string) =>
     created === undefined || created.names.has(name) || created.strings.has(name);
-  // The index of a constraint is created with its table.
-  const indexes = database.prepare<[], { name: string; owner: string }>(
-    `SELECT name, iif(sql IS NULL, tbl_name, name) AS owner FROM main.sqlite_schema WHERE type = 'index'
+  const indexes = database.prepare<[], { name: string; parent: string; sql: string | null }>(
+    `SELECT name, tbl_name AS parent, sql FROM main.sqlite_schema WHERE type = 'index'
      AND tbl_name IN (SELECT tbl_name FROM main.sqlite_schema WHERE sql LIKE '%json%' OR sql LIKE '%subtype%')`,
   );
-  for (const { name, owner } of indexes.all()) {
-    if (!isMentioned(foldCase(owner))) continue;
-    // This program includes the virtual columns that the index depends on.
-    const program = database.prepare<[], Instruction>(`EXPLAIN REINDEX main.${quoteName(name)}`);
-    for (const { opcode, p4 } of program.all()) {
-      const found = opcode.includes("Func") ? READS_SUBTYPE.exec(p4 ?? "") : null;
-      if (found === null) continue;
-      const problem = `index ${name} depends on ${found[0]}(), whose result can change once a value is stored`;
-      throw new BalsaError("REFUSED", `${problem}: index a STORED generated column instead`);
+  const select = (sql: string, name: string) =>
+    database.prepare<[string], string>(sql).pluck().all(name);
+  const tables = new Map<string, Map<string, string[]>>();
+  for (const { name, parent, sql } of indexes.all()) {
+    // The index of a constraint is created with its table.
+    if (!isMentioned(foldCase(sql === null ? parent : name))) continue;
+    const generated = tables.get(parent) ?? generatedColumns(select(TABLE_SQL, parent).join());
+    tables.set(parent, generated);
+    const used = new Set(select(INDEXED_COLUMNS, name));
+    if (sql !== null) for (const each of usedBy(sql, bodyOf(sql))) used.add(each);
+    for (const each of used) {
+      for (const next of generated.get(each) ?? []) used.add(next);
+      if (!READS_SUBTYPE.test(each)) continue;
+      const problem = `index ${name} depends on ${each}), whose result can change once a value is stored`;
+      throw new BalsaError(
+        "REFUSED",
+        `${problem}: write the result to an ordinary column, and index that`,
+      );
     }
   }
+}
+
+const TABLE_SQL = "SELECT sql FROM main.sqlite_schema WHERE type = 'table' AND name = ?";
+const INDEXED_COLUMNS =
+  "SELECT lower(name) FROM temp.pragma_index_info(?, 'main') WHERE name NOT NULL";
+
+/** Maps each generated column of a CREATE TABLE statement to the names that its expression uses. */
+function generatedColumns(sql: string): Map<string, string[]> {
+  const columns = new Map<string, string[]>();
+  for (const item of itemsOf(sql, bodyOf(sql))) {
+    const at = findWord(sql, item, "as");
+    if (at >= 0)
+      columns.set(nameAt(sql, item[0]) ?? "", usedBy(sql, itemsOf(sql, item.slice(at + 2)).flat()));
+  }
+  return columns;
+}
+
+/** Returns the tokens after the first parenthesis. */
+function bodyOf(sql: string): Token[] {
+  const tokens = tokenize(sql);
+  return tokens.slice(tokens.findIndex((token) => isOperator(sql, token, "(")) + 1);
+}
+
+/** Returns the names in an expression. The name of a function ends with its opening parenthesis. */
+function usedBy(sql: string, tokens: readonly Token[]): string[] {
+  const names = tokens.flatMap((token, at) => {
+    const name = nameAt(sql, token);
+    if (name === null || (token.kind === "string" && !isOperator(sql, tokens[at - 1], ".")))
+      return [];
+    return isOperator(sql, tokens[at + 1], "(") ? `${name}(` : name;
+  });
+  return [...new Set(names)];
 }
