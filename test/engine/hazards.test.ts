@@ -4,8 +4,9 @@
  */
 
 import Database from "better-sqlite3";
-import { describe, expect, test } from "vitest";
+import { describe, expect, test, vi } from "vitest";
 import { readFileContent } from "../../src/engine/content/content-digest.ts";
+import { DateFunctions } from "../../src/engine/execution/date-functions.ts";
 import type { StatementWithArgs } from "../../src/model/statement.ts";
 import {
   freshPath,
@@ -479,13 +480,18 @@ describe("SQL that could differ between nodes", () => {
     "CREATE INDEX i ON t (json_quote(a))",
     "CREATE INDEX i ON 'T' (a) WHERE SUBTYPE(a) = 0",
     "CREATE INDEX i ON t (indirect)",
+    "CREATE INDEX i ON t ('kept')",
+    "CREATE INDEX i ON t (lower(kept))",
+    "CREATE TABLE u (a, b CHECK (NOT (0 AND (WITH c AS (SELECT 1) SELECT 1))) AS (json_quote(a)) UNIQUE)",
+    "CREATE INDEX i ON t (a) WHERE t.'kept' > 0",
+    "CREATE TABLE u (a, 'c' AS (b) STORED UNIQUE, b DECIMAL(1, 2) AS ([JSON_quote](a)) STORED)",
     "CREATE TABLE u (id INTEGER PRIMARY KEY AUTOINCREMENT, a, b AS (jsonb_array(a)) UNIQUE)",
   ])("an index cannot depend on the subtype of a value: %s", (sql) => {
     const leader = leaderWith(
       "CREATE TABLE t (a, list AS (json_array(a)), indirect AS (list), kept AS (list) STORED)",
     );
     expect(leader.fail(sql)).toMatchObject({ code: "REFUSED" });
-    leader.exec("CREATE INDEX i ON t (kept, json_extract(a, '$[0]'), a ->> 0)");
+    leader.exec("CREATE INDEX i ON t (json_extract(a, '$[0]'), a ->> 'list')");
     leader.exec("INSERT INTO t VALUES (json('[1]')); DELETE FROM t WHERE rowid = 1");
     expectSameEverywhere(leader);
   });
@@ -494,7 +500,19 @@ describe("SQL that could differ between nodes", () => {
     const leader = leaderWith(
       "CREATE TABLE t (a); CREATE INDEX i ON t (strftime(a, '2020-01-01'))",
     );
-    expect(leader.fail("INSERT INTO t VALUES (x'ff')")).toMatchObject({ code: "SQLITE_ERROR" });
+    expect(leader.fail("INSERT INTO t VALUES (x'ff')")).toMatchObject({ code: "REFUSED" });
+    leader.transact("begin");
+    for (const value of ["x'ff'", "'%Y'"]) leader.step(`INSERT INTO t VALUES (${value})`);
+    expect(leader.transact("commit").kind).toBe("proposal");
+    expectSameEverywhere(leader);
+  });
+
+  test("an earlier release's entry with such a strftime format is still applied", () => {
+    const leader = leaderWith("CREATE TABLE t (a)");
+    const earlier = vi.spyOn(DateFunctions.prototype, "call").mockReturnValue("\ufffd");
+    leader.run("INSERT INTO t VALUES (strftime(char(65533), '2020-01-01'))");
+    earlier.mockRestore();
+    expectSameEverywhere(leader);
   });
 
   test("the content digest does not mistake a generated column for the rowid", () => {

@@ -7,7 +7,7 @@
 
 import type { Statement } from "better-sqlite3";
 import Database from "better-sqlite3";
-import { SqlError } from "../../model/errors.ts";
+import { BalsaError, SqlError } from "../../model/errors.ts";
 import type { SqliteValue } from "../../wire/value-codec.ts";
 import { dateResult, fastDate } from "./date-fast-path.ts";
 
@@ -44,6 +44,8 @@ export class DateFunctions {
   #nowMs = -1;
   #nowText: string | null = null;
 
+  /** Whether the request is from the log, where an earlier release may have accepted any format. */
+  isReplaying = false;
   /** Whether the current time has been read since the last `setNow`. */
   hasReadNow = false;
   /** Counts the calls that depended on the current time or the time zone. */
@@ -73,8 +75,12 @@ export class DateFunctions {
 
   call(name: DateFunction, given: readonly SqliteValue[]): SqliteValue {
     // Invalid UTF-8 arrives as U+FFFD, so an index would store another value than SQLite's own function computes.
-    if (name === "strftime" && String(asText(given[0] ?? null)).includes("\ufffd"))
-      throw new SqlError("SQLITE_ERROR", "strftime(): the format must be UTF-8 without U+FFFD");
+    if (
+      name === "strftime" &&
+      !this.isReplaying &&
+      String(asText(given[0] ?? null)).includes("\ufffd")
+    )
+      throw new BalsaError("REFUSED", "strftime(): the format must be UTF-8 without U+FFFD");
     const common = fastDate(name, given);
     if (common !== undefined) return common;
     const args = this.#withoutClock(name, given);

@@ -240,6 +240,7 @@ export class ReplicatedDatabase {
     const isFirst = action.kind === "batch" || action.kind === "begin";
     if (isFirst && context.writeOptions?.foreignKeys === false) settings.suspendKeys();
     if (isFirst) requests.keys.user = context.user;
+    this.connection.functions.dates.isReplaying = false;
     this.begin();
     switch (action.kind) {
       case "batch":
@@ -465,6 +466,7 @@ export class ReplicatedDatabase {
     const { index } = entry;
     const { session, timeMs, digest } = command;
     requests.keys.user = null;
+    this.connection.functions.dates.isReplaying = true;
     if (command.writeOptions?.foreignKeys === false) settings.suspendKeys();
     const problem =
       action.kind === "setting" ? this.#storeOf(action.setting).set(action.setting) : null;
