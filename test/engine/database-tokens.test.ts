@@ -1,6 +1,7 @@
 /** Tests how the writer stores the tokens for one database, and how the writer and the readers check them. */
 
 import { expect, onTestFinished, test } from "vitest";
+import { withDatabaseFile } from "../../src/engine/database-file.ts";
 import { DatabaseReaders } from "../../src/engine/query/database-readers.ts";
 import type { DatabaseToken } from "../../src/model/database-tokens.ts";
 import { databaseTokenSetting } from "../../src/model/users.ts";
@@ -54,6 +55,29 @@ function readersOf(path: string): DatabaseReaders {
 function tokensIn(path: string, ...keys: string[]): DatabaseToken[] {
   return JSON.parse(readersOf(path).start(SELECT, "*", keys.join()).bytes.toString());
 }
+
+test.each([
+  "SELECT sample FROM sqlite_stat4",
+  "VALUES ((SELECT max(sample) FROM main.'SQLITE_STAT4'))",
+  "SELECT tokens FROM 'balsa_move'",
+  "DELETE FROM 'balsa_move'",
+])("a client's SQL cannot reach token hashes: %s", (sql) => {
+  const leader = leaderWithTokens();
+  leader.core.close();
+  withDatabaseFile(leader.path, {}, (main) =>
+    main.exec("CREATE TABLE balsa_move (name, record, tokens); ANALYZE"),
+  );
+  leader.reopen();
+  const readers = readersOf(leader.path);
+  // The second attempt finds the statement in the cache.
+  for (let attempt = 0; attempt < 2; attempt++) {
+    expect(leader.fail(sql).code).toBe("REFUSED");
+    expect(() => readers.start(encodeStatement({ sql }))).toThrow(
+      expect.objectContaining({ code: "REFUSED" }),
+    );
+  }
+  expect(leader.all("SELECT name FROM sqlite_schema WHERE name = 'sqlite_stat4'")).toHaveLength(1);
+});
 
 test("the writer executes a token's requests only in its own database", () => {
   const leader = leaderWithTokens();

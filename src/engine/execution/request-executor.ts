@@ -27,6 +27,7 @@ import { refusalOfFail } from "../statement/conflict-fail.ts";
 import { readsFts5Index, refuseOverFts5Index } from "../statement/fts5-index.ts";
 import { refuseSubtypeIndexes } from "../statement/index-functions.ts";
 import type { UndeclaredNames } from "../statement/nondeterministic-names.ts";
+import { refuseOwnData } from "../statement/own-data.ts";
 import { settingOf } from "../statement/pragmas.ts";
 import {
   bindArguments,
@@ -539,6 +540,7 @@ export class RequestExecutor {
     if (number > 0) this.#functions.beginStatement(number);
     this.#maxRowid.restoreTriggers();
     const prepared = this.#cache.prepare(step.text, step.classified);
+    if (this.keys.user !== null) refuseOwnData(prepared);
     const args = bindArguments(prepared, step.args);
     const changesSchema = SCHEMA_VERBS.has(prepared.shape.verb) && !prepared.shape.explain;
     const facts = onlyDefines(prepared) ? this.#schema.latest : this.#schema.facts;

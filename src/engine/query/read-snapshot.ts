@@ -8,6 +8,7 @@ import { BatchResultWriter } from "../../wire/result-codec.ts";
 import { type BoundStatement, decodeBatch } from "../../wire/statement-codec.ts";
 import { isSqliteError } from "../engine-fault.ts";
 import { STEP_ANSWER } from "../ipc/pipe-messages.ts";
+import { refuseOwnData } from "../statement/own-data.ts";
 import {
   bindArguments,
   type PreparedStatement,
@@ -115,11 +116,14 @@ export function prepareQuery(
   text: string,
   limits: Limits,
 ): PreparedStatement {
-  const known = cache.known(text);
-  if (known !== null) return known;
-  const classified = cache.find(text);
-  checkParameters(classified.shape.parameters.count, limits);
-  return cache.prepare(text, classified);
+  let prepared = cache.known(text);
+  if (prepared === null) {
+    const classified = cache.find(text);
+    checkParameters(classified.shape.parameters.count, limits);
+    prepared = cache.prepare(text, classified);
+  }
+  refuseOwnData(prepared);
+  return prepared;
 }
 
 export function writes(prepared: PreparedStatement): boolean {
