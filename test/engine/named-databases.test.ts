@@ -1,6 +1,6 @@
 /** Tests named databases in the state machine and the readers, including crashes and power cuts between their commits. */
 
-import { readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { readdirSync, readFileSync, rmSync, truncateSync, writeFileSync } from "node:fs";
 import { basename } from "node:path";
 import Database from "better-sqlite3";
 import { describe, expect, test, vi } from "vitest";
@@ -275,6 +275,29 @@ describe("faults", () => {
       );
     },
   );
+
+  test.each([1, 2])("a read of a file with a damaged page %i leaves no connection open", (page) => {
+    const leader = leaderWith("a");
+    leader.core.close();
+    const file = filesOf(leader.path).get("a") as string;
+    writeFileSync(file, readFileSync(file).fill(0xff, (page - 1) * 4096, page * 4096));
+    const { read } = readersOf(leader.path);
+    const close = vi.spyOn(Database.prototype, "close").mockClear();
+    expect(() => read("a")).toThrow(expect.objectContaining({ code: "NOT_SERVING" }));
+    expect(close).toHaveBeenCalledOnce();
+    close.mockRestore();
+  });
+
+  test.each([
+    ["removed", rmSync],
+    ["emptied", truncateSync],
+  ])("a file that was %s without a seal is noticed before any write", (_, lose) => {
+    const leader = leaderWith("a");
+    leader.core.close();
+    lose(filesOf(leader.path).get("a") as string);
+    leader.reopen();
+    expect(() => leader.core.detectChange()).toThrow('"a", is missing or empty');
+  });
 
   test("an operator can give up a lost file by accepting an empty one, which skips the log", () => {
     const leader = leaderWith("a", "b");

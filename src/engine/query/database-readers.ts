@@ -12,7 +12,12 @@ import { BalsaError } from "../../model/errors.ts";
 import { isDamage } from "../engine-fault.ts";
 import type { ReaderEngine } from "../ipc/process-engines.ts";
 import { type CatalogRow, namedPath } from "../state-machine/catalog.ts";
-import { type ReadChunk, ReadExecutor, type ReadExecutorOptions } from "./read-executor.ts";
+import {
+  openForReading,
+  type ReadChunk,
+  ReadExecutor,
+  type ReadExecutorOptions,
+} from "./read-executor.ts";
 
 export interface DatabaseReadersOptions extends ReadExecutorOptions {
   /** Maximum number of named databases that stay open. Defaults to 128. */
@@ -95,9 +100,13 @@ export class DatabaseReaders implements ReaderEngine {
     if (oldest !== undefined && this.#open.size >= openMax) this.#close(oldest);
     const path = namedPath(mainPath, id);
     if (!existsSync(path)) throw incomplete(name, "is missing");
+    const database = openForReading(path);
     try {
-      return new ReadExecutor({ ...this.#options, path, cacheKiB: CACHE_KIB });
+      const executor = new ReadExecutor({ ...this.#options, path, cacheKiB: CACHE_KIB }, database);
+      executor.readAppliedIndex();
+      return executor;
     } catch (error) {
+      database.close();
       throw isDamage(error) ? incomplete(name, "is damaged") : error;
     }
   }

@@ -71,6 +71,10 @@ interface OpenQuery {
   bytes: number;
 }
 
+export function openForReading(path: string): Database.Database {
+  return new Database(path, { readonly: true, timeout: BUSY_TIMEOUT_MS });
+}
+
 /** Throws BalsaError and SqlError for failed queries. */
 export class ReadExecutor {
   readonly #database: Database.Database;
@@ -100,10 +104,13 @@ export class ReadExecutor {
   #isCurrent = false;
 
   /** The file must have been created by a writer. */
-  constructor(options: ReadExecutorOptions) {
+  constructor(
+    options: ReadExecutorOptions,
+    database: Database.Database = openForReading(options.path),
+  ) {
     this.#limits = options.limits ?? DEFAULT_LIMITS;
     this.#chunkBytes = options.chunkBytes ?? CHUNK_BYTES;
-    this.#database = new Database(options.path, { readonly: true, timeout: BUSY_TIMEOUT_MS });
+    this.#database = database;
     loadExtensions(this.#database, options.extensions ?? []);
     this.#database.defaultSafeIntegers(true);
     this.#functions = new ConnectionFunctions(this.#database);

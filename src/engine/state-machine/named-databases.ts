@@ -97,6 +97,9 @@ export class NamedDatabases {
     this.#parts = parts;
     this.#dir = namedDirectory(parts.mainPath);
     this.#stamps = stampsOf(this.#dir);
+    // A killed node leaves no seal, so `detectChange` must also visit the files that are already missing.
+    for (const id of parts.catalog.ids())
+      if (!this.#stamps.has(`${id}.db`)) this.#stamps.set(`${id}.db`, [0, 0]);
     for (const row of parts.catalog.unsynced()) {
       this.#floors.set(row.id, row.floor ?? 0);
       this.#inherited.set(row.id, row);
@@ -234,6 +237,10 @@ export class NamedDatabases {
     this.#requireUnchanged(due);
     let checkpoints = 0;
     for (const [name, stamp] of due) {
+      const isEmpty =
+        (stamp[0] === 0 || stamp[1] === null) && fileSize(join(this.#dir, name)) === 0;
+      const lost = isEmpty ? this.#parts.catalog.byId(Number.parseInt(name, 10)) : undefined;
+      if (lost !== undefined) throw changed(lost, "is missing or empty");
       // A writer that was killed leaves WALs, which keep their files from being stamped.
       const isRenewed = stamp[1] === null && checkpoints++ < CHECKPOINTS_PER_CHECK;
       this.#stamps.delete(name);
