@@ -11,7 +11,6 @@ import type { Row } from "../model/value.ts";
 import { withoutForeignKeys } from "../model/write-action.ts";
 import { unreachable } from "../std/invariant.ts";
 import { clearTimeout, performance, setTimeout, sleep } from "../std/timers.ts";
-import { activation, encodeCatalogChange } from "../wire/catalog-codec.ts";
 import type { ExecuteResponse, StepKind, Watch } from "../wire/generated/messages.ts";
 import { isNotApplied, type Rowid } from "../wire/result-codec.ts";
 import { encodeScript, encodeStatement } from "../wire/statement-codec.ts";
@@ -38,7 +37,13 @@ import { ChangeCall } from "./connection/watch-call.ts";
 import { NumberedCall, OpenSessionCall, type Remedy, WriteCall } from "./connection/write-call.ts";
 import { type WriteQueue, type WriteQueueOwner, WriteQueues } from "./connection/write-queue.ts";
 import { publishRetry } from "./diagnostics.ts";
-import type { ClientOptions, ResolvedCallOptions, ResolvedTransactionOptions } from "./options.ts";
+import {
+  CALL_DEFAULTS,
+  type ClientOptions,
+  inDatabase,
+  type ResolvedCallOptions,
+  type ResolvedTransactionOptions,
+} from "./options.ts";
 import {
   CommitCall,
   ReplayCall,
@@ -55,8 +60,8 @@ const IMMEDIATE_ATTEMPTS_MAX = 3;
 /** How often `close` checks whether all work has finished. Polling adds no overhead to the calls. */
 const CLOSE_POLL_MS = 2;
 
-/** The deadline for completing a move on behalf of its mover. */
-const ACTIVATE_MS = 5_000;
+/** The deadline for the requests with which the client follows a move. */
+const PROBE_MS = 5_000;
 
 const NOTHING = new Uint8Array(0);
 /** Estimated memory use of a request, excluding its payload. */
@@ -113,10 +118,15 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
     const owner: RoutesOwner = {
       dispatch: (call) => this.#dispatch(call),
       reject: (call, failure) => this.#reject(call, failure),
-      activate: (link, database, secret) => {
-        const batch = encodeCatalogChange(activation(database, secret));
-        const terms = { deadlineMs: ACTIVATE_MS, signal: undefined, writeOptions: { database } };
-        return this.#submit(new ReplayCall(this, termsOf(batch, terms), batch), link).promise;
+      pause: (call) => this.#pause(call),
+      pending: () => this.#deadlines.calls(),
+      probe: (link, database, batch) => {
+        const terms = { ...inDatabase(CALL_DEFAULTS, database), deadlineMs: PROBE_MS };
+        const call =
+          batch === undefined
+            ? this.#readLatest(terms, link)
+            : this.#submit(new ReplayCall(this, termsOf(batch, terms), batch), link);
+        return call.promise.then(() => null, toFailure);
       },
     };
     this.routes = new DatabaseRoutes(owner, options);
@@ -313,12 +323,20 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
     if (this.routes.refresh === null && this.routes.linkOf(options) === this.routes.home)
       return wait(this.#router, index);
     // The index may be from the database's previous cluster, so this waits for all writes to its current one.
-    const latest = this.read(encodeStatement({ sql: "SELECT 1" }), {
-      ...options,
-      consistency: "linearizable",
-    });
+    const latest = this.#readLatest(options);
     await latest.promise;
     await wait(currentLink(latest).router, latest.served?.index ?? 0);
+  }
+
+  #readLatest(options: ResolvedCallOptions, pinned?: ClusterLink): AllRowsCall {
+    const statement = encodeStatement({ sql: "SELECT 1" });
+    return this.readWith(
+      AllRowsCall,
+      statement,
+      { ...options, consistency: "linearizable" },
+      undefined,
+      pinned,
+    );
   }
 
   #statusOf(endpoint: string, timeoutMs: number): Promise<EndpointStatus> {
@@ -382,9 +400,9 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
     const connection =
       call instanceof TransactionStepCall ? call.begin.connection : link.route(call);
     if (connection === null) {
-      if (call instanceof TransactionStepCall) this.#settleLost(call);
-      else link.parked.add(call);
-      return;
+      if (call instanceof TransactionStepCall) return this.#settleLost(call);
+      link.parked.add(call);
+      return this.routes.parked(call);
     }
     call.epoch = link.router.epoch;
     if (call.observed !== undefined && connection instanceof Connection) {
@@ -725,6 +743,7 @@ function isRepeated(call: Call): call is WriteCall {
 }
 
 function ruleFor(call: Call, { code }: Failure): RetryRule {
+  if (code === "DATABASE_FROZEN" && call.isPinned) return "never";
   if (code !== "NO_SPACE") return isBalsaCode(code) ? RETRY[code] : "never";
   const now = performance.now();
   call.noSpaceAt ??= now;

@@ -239,7 +239,7 @@ const DEFAULT_PORT = 4001;
 const DAY_MS = 86_400_000;
 const INTEGER_MODES: readonly IntegerMode[] = ["auto", "number", "bigint"];
 
-const CALL_DEFAULTS: ResolvedCallOptions = {
+export const CALL_DEFAULTS: ResolvedCallOptions = {
   deadlineMs: 10_000,
   signal: undefined,
   consistency: "linearizable",

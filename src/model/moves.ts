@@ -14,8 +14,11 @@ const COPY_PREFIX = "_move-";
 export interface MoveRecord {
   readonly ticket: string;
   readonly name: string;
-  /** The source owns a database that is `leaving`. The target does not own one that is `arriving`. */
-  readonly state: "leaving" | "left" | "arriving";
+  /**
+   * The source owns a database that is `leaving`. The target does not own one that is `arriving`. `arrived` is a permanent
+   * receipt, without which the source keeps its copy.
+   */
+  readonly state: "leaving" | "left" | "arriving" | "arrived";
   readonly route: MoveRoute;
   /** The log time until which writes wait, or 0 if the database has not been frozen. */
   readonly frozenUntilMs: number;

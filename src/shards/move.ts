@@ -12,7 +12,7 @@ import { copyName, type MoveRecord } from "../model/moves.ts";
 import { performance, sleep } from "../std/timers.ts";
 import { activation, moveChange, ticketOf } from "../wire/catalog-codec.ts";
 import { byName, type Directory } from "./directory.ts";
-import { ignore, refusal, type Shard } from "./shard.ts";
+import { ignore, refusal, routeBetween, type Shard } from "./shard.ts";
 
 /** A database, and the names of the shards between which it moves. */
 export interface PlannedMove {
@@ -68,12 +68,7 @@ export async function moveDatabase(
   const { directory, name, source, target, onStep } = task;
   const secret = randomBytes(32).toString("hex");
   const ticket = ticketOf(secret);
-  const route = {
-    source: source.cluster,
-    cluster: target.cluster,
-    shard: target.name,
-    endpoints: target.endpoints,
-  };
+  const route = routeBetween(source, target);
   const upload = new FileUpload(target.client, { ...target.options, signal }, ticket);
   // The files of two nodes can differ in their layout, so the same node is read both times.
   let node: number | undefined;
@@ -131,6 +126,12 @@ export async function finishMove(
 ): Promise<void> {
   onStep("activate");
   const index = await target.change(activation(name, secret ?? ""));
+  if (
+    !(await target.inventory()).moves.some(
+      (move) => move.ticket === ticket && move.state === "arrived",
+    )
+  )
+    throw refusal(lostMove(name, source, target));
   onStep("record");
   const placement = await directory.find(name);
   if (placement?.shard === source.name && placement.created === 1)
@@ -139,6 +140,12 @@ export async function finishMove(
   // The source keeps its copy until a restore of the target would include the database. REFUSED means that it has no archive.
   await target.client.archived(index, target.options).catch(ignore("REFUSED"));
   await source.dropIfExists(copyName(ticket));
+}
+
+/** Describes a committed move that its target does not know, because the target has been rolled back. */
+export function lostMove(name: string, source: Shard, target: Shard): string {
+  const advice = `run balsa shards replace ${target.name}=${target.endpoints}, so that shard "${source.name}" takes it back`;
+  return `shard "${target.name}" has lost the database "${name}", which was moving to it: ${advice}`;
 }
 
 /** @throws BalsaError REFUSED if a database would lose its backups or users on the target, or behave differently there */

@@ -4,11 +4,13 @@
  * The catalogs are not read at the same instant, so a database that is moving can appear on two shards or on none.
  */
 
+import { isDeepStrictEqual } from "node:util";
 import { isStagingName } from "../model/databases.ts";
+import { copyName, type MoveRecord } from "../model/moves.ts";
 import { activation, moveChange } from "../wire/catalog-codec.ts";
 import type { Directory, Placement } from "./directory.ts";
-import { finishMove } from "./move.ts";
-import { type Inventory, refusal, type Shard, unfinished } from "./shard.ts";
+import { finishMove, lostMove } from "./move.ts";
+import { type Inventory, refusal, routeBetween, type Shard, unfinished } from "./shard.ts";
 
 /** Matches the staging database of a move, and captures its ticket. */
 const UPLOAD = /^_\d+-([0-9a-f]{32})$/;
@@ -25,28 +27,61 @@ function ownersOf(name: string, inventories: readonly Inventory[]): string[] {
   return inventories.filter(({ names }) => names.has(name)).map(({ shard }) => shard.name);
 }
 
-/** Completes the moves that were committed, removes the remains of those that were aborted, and corrects the directory. */
+/** Lists the committed moves as their sources know them. */
+function departures(inventories: readonly Inventory[]) {
+  return inventories.flatMap(({ shard: source, names, moves }) =>
+    moves
+      .filter(({ state }) => state === "left")
+      .map((move) => ({ source, move, hasCopy: names.has(copyName(move.ticket)) })),
+  );
+}
+
+function arrivalOf({ route, ticket }: MoveRecord, inventories: readonly Inventory[]) {
+  const inventory = inventories.find(({ shard }) => shard.name === route.shard);
+  return {
+    target: inventory?.shard,
+    state: inventory?.moves.find((move) => move.ticket === ticket)?.state,
+  };
+}
+
+/** Completes the moves that were committed, removes the remains of those that were aborted, and corrects all routes. */
 export async function reconcile(directory: Directory): Promise<void> {
   const shards = await directory.shards();
   const before = await survey(shards);
-  for (const inventory of before) {
-    for (const move of unfinished(inventory)) {
-      const target = shards.find(({ name }) => name === move.route.shard);
-      if (move.state === "left" && target !== undefined)
-        await finishMove(
-          { directory, name: move.name, source: inventory.shard, target, onStep() {} },
-          move,
-        );
-    }
+  for (const { source, move, hasCopy } of departures(before)) {
+    const target = shards.find(({ name }) => name === move.route.shard);
+    if (hasCopy && target !== undefined)
+      await finishMove({ directory, name: move.name, source, target, onStep() {} }, move);
   }
   const placements = await directory.placements();
   const after = await survey(await directory.shards());
   await discardAborted(before, after);
+  await updateRedirects(before, after, placements);
   for (const placement of placements) {
     const [owner, other] = ownersOf(placement.name, after);
     const isCurrent = owner === placement.shard && placement.created === 1;
     if (owner !== undefined && other === undefined && !isCurrent)
       await directory.point(placement, owner);
+  }
+}
+
+/** Points the redirects of finished moves straight to the present owners, so that they depend on no other shard. */
+async function updateRedirects(
+  before: readonly Inventory[],
+  after: readonly Inventory[],
+  placements: readonly Placement[],
+): Promise<void> {
+  const listed = new Set(placements.map(({ name }) => name));
+  const known = new Set(departures(before).map(({ move }) => move.ticket));
+  for (const { source, move, hasCopy } of departures(after)) {
+    const { name, ticket } = move;
+    // An owner that was read before the move was committed would be outdated.
+    if (hasCopy || !known.has(ticket)) continue;
+    const [owner, other] = after.filter(({ names }) => names.has(name));
+    const route = owner && other === undefined ? routeBetween(source, owner.shard) : move.route;
+    if (!listed.has(name)) await source.change(moveChange(name, { step: "forget", ticket }));
+    else if (!isDeepStrictEqual(route, move.route))
+      await source.change(moveChange(name, { step: "redirect", ticket, route }));
   }
 }
 
@@ -58,8 +93,12 @@ async function discardAborted(
   const onSources = after.flatMap(({ moves }) => moves.filter(({ state }) => state !== "arriving"));
   const alive = new Set(onSources.map(({ ticket }) => ticket));
   for (const { shard, names, moves } of before) {
-    for (const { name, ticket, state } of moves)
-      if (state === "arriving" && !alive.has(ticket))
+    for (const { name, ticket, state, route } of moves)
+      if (
+        state === "arriving" &&
+        !alive.has(ticket) &&
+        after.some((each) => each.shard.cluster === route.source)
+      )
         await shard.change(moveChange(name, { step: "cancel", ticket }));
     for (const name of names) {
       const ticket = UPLOAD.exec(name)?.[1];
@@ -76,7 +115,13 @@ export function findProblems(
   const created = new Set(placements.filter((each) => each.created === 1).map(({ name }) => name));
   const moving = new Set(inventories.flatMap(unfinished).map(({ name }) => name));
   const reserved = new Set(placements.map(({ name }) => name));
-  return [...new Set([...created, ...inventories.flatMap(ownedBy)])].flatMap((name) => {
+  const lost = departures(inventories).flatMap(({ source, move, hasCopy }) => {
+    const { target, state } = arrivalOf(move, inventories);
+    return hasCopy && target !== undefined && state === undefined
+      ? lostMove(move.name, source, target)
+      : [];
+  });
+  const others = [...new Set([...created, ...inventories.flatMap(ownedBy)])].flatMap((name) => {
     const owners = ownersOf(name, inventories);
     if (owners.length > 1) return duplicate(name, owners);
     if (owners.length === 0 && !moving.has(name))
@@ -85,6 +130,7 @@ export function findProblems(
       ? []
       : `shard "${owners[0]}" has the unlisted database "${name}": run balsa shards replace for that shard`;
   });
+  return [...lost, ...others];
 }
 
 function duplicate(name: string, owners: readonly string[]): string {
@@ -95,54 +141,43 @@ function duplicate(name: string, owners: readonly string[]): string {
  * Gives each database one owner after some shards have been restored, and records the shards in the directory.
  * @throws BalsaError REFUSED if two shards have the same database, because only the operator knows which data to give up
  */
-export async function adoptShards(directory: Directory, shards: readonly Shard[]): Promise<void> {
-  const released = (inventories: readonly Inventory[]) =>
-    inventories.flatMap(({ shard: source, moves }) =>
-      moves.filter(({ state }) => state === "left").map((move) => ({ source, move })),
-    );
-  const isCurrent = (id: string) => shards.some(({ cluster }) => cluster === id);
-  let inventories = await survey(shards);
-  // The latest move has the latest data.
-  for (const { source, move } of released(inventories).sort(
-    (one, other) => other.move.frozenUntilMs - one.move.frozenUntilMs,
-  )) {
+export async function adoptShards(
+  directory: Directory,
+  shards: readonly Shard[],
+  gone: readonly string[],
+): Promise<void> {
+  const [sources, targets] = [await survey(shards), await survey(shards)];
+  for (const { source, move, hasCopy } of departures(sources)) {
     const { name, ticket, secret, route } = move;
-    const target = inventories.find(({ shard }) => shard.name === route.shard);
-    if (target === undefined) continue;
-    const isIntact = isCurrent(route.source) && isCurrent(route.cluster);
-    const isLost = ownersOf(name, inventories).length === 0;
-    if (target.moves.some((each) => each.ticket === ticket))
-      await target.shard.change(
-        isIntact || isLost
-          ? activation(name, secret ?? "")
-          : moveChange(name, { step: "cancel", ticket }),
-      );
-    else if (
-      isLost &&
-      !isIntact &&
-      inventories.flatMap(unfinished).some((each) => each.ticket === ticket)
-    )
-      await source.change(moveChange(name, { step: "reclaim", ticket }));
-    else continue;
-    inventories = await survey(shards);
+    const { target, state } = arrivalOf(move, targets);
+    const isLost = state === undefined && (target !== undefined || gone.includes(route.shard));
+    if (state === "arriving") await target?.change(activation(name, secret ?? ""));
+    else if (isLost && hasCopy) await source.change(moveChange(name, { step: "reclaim", ticket }));
   }
+  const inventories = await survey(shards);
   const duplicates = [...new Set(inventories.flatMap(ownedBy))].flatMap((name) => {
     const owners = ownersOf(name, inventories);
     return owners.length > 1 ? duplicate(name, owners) : [];
   });
   if (duplicates.length > 0) throw refusal(duplicates.join("\n"));
   // The redirects of a lost database lead nowhere, or in a circle.
-  for (const { source, move } of released(inventories)) {
-    const { name, ticket, route } = move;
-    const isBroken =
-      shards.some((shard) => shard.name === route.shard) &&
-      !(isCurrent(route.source) && isCurrent(route.cluster));
-    if (isBroken && ownersOf(name, inventories).length === 0)
+  for (const { source, move, hasCopy } of departures(sources)) {
+    const { name, ticket } = move;
+    if (
+      !hasCopy &&
+      ownersOf(name, [...sources, ...targets, ...inventories]).length === 0 &&
+      !inventories.flatMap(unfinished).some((each) => each.name === name)
+    )
       await source.change(moveChange(name, { step: "forget", ticket }));
   }
-  await directory
-    .db()
-    .batch(
-      inventories.flatMap((each) => directory.registration(each.shard, ownedBy(each), "REPLACE")),
-    );
+  const db = directory.db();
+  await db.batch([
+    ...inventories.flatMap((each) => directory.registration(each.shard, ownedBy(each), "REPLACE")),
+    // These names stay listed, so that their loss is reported.
+    ...gone.flatMap((name) => [
+      db.sql`REPLACE INTO placement SELECT NULL, name, ${shards[0]?.name ?? ""}, id, created, 0
+        FROM placement WHERE shard = ${name}`,
+      db.sql`DELETE FROM shard WHERE name = ${name}`,
+    ]),
+  ]);
 }

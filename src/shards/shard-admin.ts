@@ -129,25 +129,27 @@ export class ShardAdmin {
 
   /**
    * Records the shards' new addresses, or the clusters that were restored in their place. Pass all that have changed.
+   * Null removes a shard that no longer exists.
    *
    * @throws BalsaError REFUSED if a replaced cluster is still running, or if a database is on two shards
    * @example
    * await shardAdmin.replace({ b: "db-10,db-11,db-12" });
    */
   async replace(endpoints: {
-    readonly [shard: string]: string | readonly string[];
+    readonly [shard: string]: string | readonly string[] | null;
   }): Promise<void> {
     const directory = this.#directory;
     const byShard = new Map((await directory.listedShards()).map((shard) => [shard.name, shard]));
     if (byShard.size === 0) await directory.shards();
     for (const [name, given] of Object.entries(endpoints)) {
       const old = byShard.get(checkShardName(name));
-      const shard = await directory.identify(name, given, old?.weight ?? 1);
-      if (old !== undefined && old.cluster !== shard.cluster && (await isRunning(old)))
+      const shard = given === null ? null : await directory.identify(name, given, old?.weight ?? 1);
+      if (old !== undefined && old.cluster !== shard?.cluster && (await isRunning(old)))
         throw refusal(
           `the previous cluster of shard "${name}" is still running at ${old.endpoints}: stop it for good first`,
         );
-      byShard.set(name, shard);
+      if (shard === null) byShard.delete(name);
+      else byShard.set(name, shard);
     }
     const shards = checkDistinct([...byShard.values()]);
     if (!shards.some(({ cluster }) => cluster === directory.cluster))
@@ -155,7 +157,11 @@ export class ShardAdmin {
         "the cluster that you connect to has been restored too: pass its shard as well",
       );
     for (const shard of shards) await shard.mark(await directory.id());
-    await adoptShards(directory, shards);
+    await adoptShards(
+      directory,
+      shards,
+      Object.keys(endpoints).filter((name) => !byShard.has(name)),
+    );
     await reconcile(directory);
   }
 
@@ -226,6 +232,7 @@ export class ShardAdmin {
     await move(database, target, 0);
     await this.#directory.db()
       .sql`UPDATE placement SET pinned = ${Number(to !== null)} WHERE name = ${database}`.run();
+    await reconcile(this.#directory);
   }
 
   /**

@@ -9,7 +9,7 @@ import { CATALOG_WITH_MOVES } from "../model/databases.ts";
 import { type BalsaCode, BalsaError, toError, toFailure } from "../model/errors.ts";
 import { copyName, type MoveRecord, SHARD_MARK } from "../model/moves.ts";
 import { encodeCatalogChange } from "../wire/catalog-codec.ts";
-import type { CatalogChange } from "../wire/generated/messages.ts";
+import type { CatalogChange, MoveRoute } from "../wire/generated/messages.ts";
 
 /** A shard's row in the directory. */
 export interface ShardRow {
@@ -113,6 +113,10 @@ export function unfinished({ names, moves }: Inventory): MoveRecord[] {
   return moves.filter(
     ({ state, ticket }) => state === "leaving" || (state === "left" && names.has(copyName(ticket))),
   );
+}
+
+export function routeBetween(source: ShardRow, { cluster, name, endpoints }: ShardRow): MoveRoute {
+  return { source: source.cluster, cluster, shard: name, endpoints };
 }
 
 /** Adds the name of a shard to an error. */

@@ -106,6 +106,29 @@ test("a freeze outlasts a new writer but not its time limit, and then cannot be 
   expect([mover.step("freeze"), mover.step("release")]).toEqual(["REFUSED", "REFUSED"]);
 });
 
+test("a freeze that ends amid pipelined writes does not reorder them", async () => {
+  const mover = new Mover();
+  const { source } = mover;
+  source.transact("openSession", on("a", { seed: 0 }));
+  const write = (sequence: number) =>
+    source.batch([{ sql: INSERT, args: [sequence] }], on("a", { session: 1, sequence })).kind;
+  await mover.prepare();
+  expect(write(1)).toBe("failure");
+  mover.step("cancel");
+  expect([2, 1, 2].map(write)).toEqual(["failure", "proposal", "proposal"]);
+});
+
+test("a new database replaces the arriving copy of a dropped one, without its tokens", async () => {
+  const mover = await new Mover().prepare([TOKEN]);
+  const { target } = mover;
+  target.execute(encodeCatalogChange({ verb: "create", name: "a", placed: true }));
+  mover.step("activate");
+  expect(target.fail(INSERT, [1], on("a")).message).toContain("no such table");
+  expect(target.fail(INSERT, [1], on("a", { user: "database:a", token: TOKEN.sha256 })).code).toBe(
+    "UNAUTHENTICATED",
+  );
+});
+
 test("a move cannot continue with a database that was dropped and created again", () => {
   const mover = new Mover();
   mover.step("leave");

@@ -75,7 +75,7 @@ export function define(shards: Command, output: Output): void {
   subcommand("remove", "remove a drained shard", remove).argument("<name>", "shard to remove");
   subcommand("replace", "record restored clusters or new addresses", replace).argument(
     "<shards...>",
-    "NAME=HOST:PORT,… for each shard that has changed",
+    "NAME=HOST:PORT,… for each shard that has changed, or NAME=gone",
   );
 }
 
@@ -97,7 +97,9 @@ async function replace(context: Context, ...pairs: string[]): Promise<void> {
   const entries = pairs.map((pair) => pair.split("="));
   if (entries.some(({ length }) => length !== 2))
     throw new CliError(EXIT.usage, "specify each shard as NAME=HOST:PORT,…");
-  await context.admin.replace(Object.fromEntries(entries));
+  await context.admin.replace(
+    Object.fromEntries(entries.map(([name, to]) => [name, to === "gone" ? null : to])),
+  );
   await status(context);
 }
 

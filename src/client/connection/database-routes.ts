@@ -7,8 +7,10 @@
 
 import { isDatabaseName, noSuchDatabase } from "../../model/databases.ts";
 import { type Failure, failure, toFailure } from "../../model/errors.ts";
-import { performance, setTimeout } from "../../std/timers.ts";
+import { performance, setTimeout, sleep } from "../../std/timers.ts";
+import { activation, encodeCatalogChange } from "../../wire/catalog-codec.ts";
 import type { MoveRoute } from "../../wire/generated/messages.ts";
+import { encodeBatch } from "../../wire/statement-codec.ts";
 import type { ClientOptions } from "../options.ts";
 import type { Call, CallTerms } from "./call.ts";
 import { ClusterLink, currentLink, type LinkOwner } from "./cluster-link.ts";
@@ -18,8 +20,11 @@ import { pauseMs } from "./retry.ts";
 export type ShardAddress = Omit<MoveRoute, "source">;
 
 export interface RoutesOwner extends LinkOwner {
-  /** Completes a move whose mover may have died after the release. */
-  activate(link: ClusterLink, database: string, secret: string): Promise<unknown>;
+  /** Dispatches a call after a backoff. */
+  pause(call: Call): void;
+  pending(): Iterable<Call>;
+  /** Sends a batch without a session, or else a trivial read, to one cluster. @returns null if it succeeds */
+  probe(link: ClusterLink, database: string, batch?: Uint8Array): Promise<Failure | null>;
 }
 
 interface Route {
@@ -28,6 +33,8 @@ interface Route {
   secret: string | undefined;
 }
 
+/** How long a client without a directory waits for a shard before it asks its own endpoints again. */
+const UNREACHABLE_MS = 500;
 const LOOKING_UP = failure("UNAVAILABLE", "the first shard has not reported where the database is");
 
 export class DatabaseRoutes {
@@ -39,8 +46,12 @@ export class DatabaseRoutes {
   readonly #owner: RoutesOwner;
   readonly #options: ClientOptions;
   readonly #routes = new Map<string, Route>();
-  /** The calls that are backing off because their database is moving. */
-  readonly #paused = new Map<string, Call[]>();
+  /** The writes that wait for the move of their database to end. */
+  readonly #held = new Map<string, Call[]>();
+  /** The databases for which `parked` has scheduled a check. */
+  readonly #suspect = new Set<string>();
+  /** The calls that have been sent to another shard once, after one lacked their database. */
+  readonly #lookedUp = new WeakSet<Call>();
 
   constructor(owner: RoutesOwner, options: ClientOptions) {
     this.#owner = owner;
@@ -51,7 +62,11 @@ export class DatabaseRoutes {
 
   linkOf({ writeOptions }: Pick<CallTerms, "writeOptions">): ClusterLink {
     const name = writeOptions?.database;
-    return name === undefined ? this.home : (this.#routes.get(name)?.link ?? this.home);
+    return name === undefined ? this.home : this.#linkTo(name);
+  }
+
+  #linkTo(name: string): ClusterLink {
+    return this.#routes.get(name)?.link ?? this.home;
   }
 
   set(name: string, { shard, cluster, endpoints }: ShardAddress, secret?: string): void {
@@ -62,9 +77,11 @@ export class DatabaseRoutes {
       link = new ClusterLink(this.#owner, options, shard);
       this.links.set(key, link);
     }
-    const before = this.#routes.get(name)?.link;
+    const before = this.#linkTo(name);
     this.#routes.set(name, { link, secret });
-    if (before !== link) before?.unpark();
+    if (before === link || (before === this.home && this.refresh !== null)) return;
+    if (this.#hasStragglers(name)) this.#hold(name, []);
+    before.unpark();
   }
 
   /** Takes over a call that cannot be sent yet, and dispatches it later. Returns false if it can be sent. */
@@ -75,67 +92,111 @@ export class DatabaseRoutes {
       this.#lookUp(call, name, this.home);
       return true;
     }
-    // A new write does not overtake those that are backing off.
-    return call.readConsistency === null && this.#paused.get(name)?.push(call) !== undefined;
+    return call.readConsistency === null && this.#held.get(name)?.push(call) !== undefined;
   }
 
   /** Takes over a call that was rejected because of a move, and dispatches it later. Returns false for any other rejection. */
-  refused(call: Call, { code, facts }: Failure): boolean {
+  refused(call: Call, why: Failure): boolean {
     const link = currentLink(call);
     const name = call.writeOptions?.database;
-    if (name === undefined || facts["database"] !== name) return false;
-    const isMissing = code === "NO_SUCH_DATABASE" && link !== this.home;
-    // A restored copy of the source, such as a staging cluster, must not lead its clients to the real database.
-    const isMoved = code === "DATABASE_MOVED" && facts["source"] === link.router.clusterId;
-    if (!(isMissing || isMoved || code === "DATABASE_FROZEN") || !call.restart()) return false;
+    if (name === undefined || why.facts["database"] !== name) return false;
+    const isMissing =
+      why.code === "NO_SUCH_DATABASE" && link !== this.home && !this.#lookedUp.has(call);
+    if (!(isMissing || isMoving(link, why)) || !call.restart()) return false;
     const consistency = call.readConsistency && call.consistencyFor(call.readConsistency);
     if (consistency === "stale" || consistency === "session") {
       // The node may be lagging behind a move.
       call.needsLatest = true;
       this.#owner.dispatch(call);
-    } else if (isMissing) this.#lookUp(call, name, link);
-    else {
-      this.#pause(call, name);
-      if (link !== this.linkOf(call)) return true;
-      this.#activate(name);
-      const { shard = "", cluster = "", endpoints = "", secret } = facts;
-      if (isMoved) this.set(name, { shard, cluster, endpoints }, secret);
+    } else if (isMissing) {
+      this.#lookedUp.add(call);
+      this.#lookUp(call, name, link);
+    } else {
+      if (consistency === null) this.#hold(name, [call]);
+      else this.#owner.pause(call);
+      this.#follow(name, link, why);
     }
     return true;
   }
 
-  #activate(name: string): void {
+  /** Notes that a call is waiting for its cluster. A shard that a redirect once named may have been removed since. */
+  parked(call: Call): void {
+    const [name, link] = [call.writeOptions?.database, currentLink(call)];
+    if (
+      this.refresh !== null ||
+      name === undefined ||
+      link === this.home ||
+      this.#suspect.has(name)
+    )
+      return;
+    this.#suspect.add(name);
+    const check = async () => {
+      const error = link.router.unavailableError();
+      if (error !== null && error.code !== "NO_LEADER") await this.#askHome(name);
+      this.#suspect.delete(name);
+      if (link.parked.has(call)) this.parked(call);
+    };
+    setTimeout(check, UNREACHABLE_MS).unref();
+  }
+
+  #follow(name: string, link: ClusterLink, { code, facts }: Failure): void {
+    if (link !== this.#linkTo(name)) return;
+    void this.#activate(name);
+    if (code === "DATABASE_MOVED") this.set(name, facts as ShardAddress, facts["secret"]);
+  }
+
+  /** Completes the move that led to the current route, because its mover may have died after the release. */
+  async #activate(name: string): Promise<void> {
     const route = this.#routes.get(name);
     if (route?.secret === undefined) return;
     const { link, secret } = route;
     route.secret = undefined;
-    this.#owner.activate(link, name, secret).catch((error: unknown) => {
-      if (toFailure(error).code !== "PERMISSION_DENIED") route.secret = secret;
+    const why = await this.#owner.probe(link, name, encodeCatalogChange(activation(name, secret)));
+    if (why !== null && why.code !== "PERMISSION_DENIED") route.secret = secret;
+  }
+
+  #hold(name: string, calls: Call[]): void {
+    if (this.#held.get(name)?.push(...calls) !== undefined) return;
+    this.#held.set(name, calls);
+    void this.#awaitMove(name, calls).then(() => {
+      this.#held.delete(name);
+      calls.sort((one, other) => one.startedAt - other.startedAt);
+      for (const call of calls) this.#owner.dispatch(call);
     });
   }
 
-  #pause(call: Call, name: string): void {
-    if (this.#paused.get(name)?.push(call) !== undefined) return;
-    const calls = [call];
-    this.#paused.set(name, calls);
-    const resume = () => {
-      this.#paused.delete(name);
-      calls.sort((one, other) => one.startedAt - other.startedAt);
-      for (const each of calls) this.#owner.dispatch(each);
-    };
-    // Half the usual backoff, because it adds to the pause that callers see.
-    setTimeout(resume, pauseMs(performance.now() - call.startedAt) / 2).unref();
+  /** Polls with a write that has no effect. Retrying the real writes would reorder them when the move ends amid the retries. */
+  async #awaitMove(name: string, calls: readonly Call[]): Promise<void> {
+    const beganAt = performance.now();
+    for (;;) {
+      // Half the usual backoff, because it adds to the pause that callers see.
+      await sleep(pauseMs(performance.now() - beganAt) / 2);
+      if (this.#hasStragglers(name)) continue;
+      if (calls.every(({ settled }) => settled)) return;
+      const link = this.#linkTo(name);
+      const why = await this.#owner.probe(link, name, encodeBatch([{ sql: "SELECT 1" }]));
+      if (why === null || !isMoving(link, why)) return;
+      for (const call of calls) call.lastFailure = why;
+      this.#follow(name, link, why);
+    }
   }
 
-  /** Fails a call unless the directory has another cluster for it than `tried`. */
+  /** Whether any write to a database is still on a connection. It may yet be rejected, and must not be overtaken. */
+  #hasStragglers(name: string): boolean {
+    for (const { kind, connection, writeOptions } of this.#owner.pending())
+      if (kind === "write" && connection !== null && writeOptions?.database === name) return true;
+    return false;
+  }
+
+  /** Fails a call unless another cluster than `tried` is reported to have its database. */
   #lookUp(call: Call, name: string, tried: ClusterLink): void {
     const { dispatch, reject } = this.#owner;
     const { lastFailure } = call;
     call.lastFailure = LOOKING_UP;
-    Promise.resolve(this.refresh?.()).then(
+    (this.refresh?.() ?? this.#askHome(name)).then(
       () => {
         call.lastFailure = lastFailure;
-        if (this.linkOf(call) === tried) reject(call, toFailure(noSuchDatabase(name)));
+        if (this.#linkTo(name) === tried) reject(call, toFailure(noSuchDatabase(name)));
         else dispatch(call);
       },
       (error: unknown) => {
@@ -145,4 +206,23 @@ export class DatabaseRoutes {
       },
     );
   }
+
+  /** Replaces a route with the one that a new client would get. */
+  async #askHome(name: string): Promise<void> {
+    const why = await this.#owner.probe(this.home, name);
+    if (why === null || why.code === "NO_SUCH_DATABASE") {
+      // This is not `home`, whose session reads could miss the writes to other shards.
+      const cluster = this.home.router.clusterId ?? "";
+      this.set(name, { shard: "", cluster, endpoints: this.#options.endpoints.join() });
+    } else if (why.code === "DATABASE_MOVED" && isMoving(this.home, why))
+      this.set(name, why.facts as ShardAddress, why.facts["secret"]);
+  }
+}
+
+/** A restored copy of the source, such as a staging cluster, has another id. It must not lead clients to the real database. */
+function isMoving({ router }: ClusterLink, { code, facts }: Failure): boolean {
+  return (
+    code === "DATABASE_FROZEN" ||
+    (code === "DATABASE_MOVED" && facts["source"] === router.clusterId)
+  );
 }

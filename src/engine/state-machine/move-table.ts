@@ -32,7 +32,7 @@ export class MoveTable {
 
   /** Returns at most one record that is leaving or has left, and any number that are arriving. */
   of(name: string): MoveRecord[] {
-    return this.#select("record", "name = ?", name);
+    return this.#select("record", "name = ? AND record ->> 'state' != 'arrived'", name);
   }
 
   /** Returns the tokens that an arriving database brings along. */

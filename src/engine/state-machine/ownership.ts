@@ -34,10 +34,16 @@ export interface OwnershipParts {
   readonly tokens: Pick<TokenTable, "replaceAll">;
 }
 
+/** How long later writes of a session wait for a rejected one, and for how many sessions. */
+const ORDER_MS = 1_000;
+const REJECTED_MAX = 10_000;
+
 export class Ownership {
   readonly #parts: OwnershipParts;
   /** The databases that are leaving, by name. Every write to a named database consults this. */
   readonly #leaving: Map<string, MoveRecord>;
+  /** The first write of each session that a freeze has rejected. It is not replicated, because it only delays writes. */
+  readonly #rejected = new Map<string, { sequence: number; timeMs: number; error: unknown }>();
 
   constructor(parts: OwnershipParts) {
     this.#parts = parts;
@@ -45,15 +51,35 @@ export class Ownership {
   }
 
   /** @throws BalsaError DATABASE_FROZEN */
-  requireThawed(name: string, timeMs: number): void {
+  #requireThawed(name: string, timeMs: number): void {
     const record = this.#leaving.get(name);
     if (record !== undefined && timeMs < record.frozenUntilMs) throw moveError(record);
+  }
+
+  /** Checks a write. If a freeze ends amid a session's pipelined writes, the later ones do not overtake the others. */
+  admit(name: string, { session, sequence, acknowledgedThrough, timeMs }: WriteContext): void {
+    if (this.#leaving.size + this.#rejected.size === 0) return;
+    for (const [key, each] of this.#rejected) {
+      if (timeMs - each.timeMs < ORDER_MS && this.#rejected.size < REJECTED_MAX) break;
+      this.#rejected.delete(key);
+    }
+    const key = `${name} ${session}`;
+    const first = this.#rejected.get(key);
+    if (first !== undefined && acknowledgedThrough < first.sequence && first.sequence < sequence)
+      throw first.error;
+    this.#rejected.delete(key);
+    try {
+      this.#requireThawed(name, timeMs);
+    } catch (error) {
+      this.#rejected.set(key, { sequence, timeMs, error });
+      throw error;
+    }
   }
 
   /** @throws BalsaError if a change to the database or its tokens would be lost in a move */
   requireUnmoved(name: string, timeMs: number): void {
     const { moves } = this.#parts;
-    this.requireThawed(name, timeMs);
+    this.#requireThawed(name, timeMs);
     if (!this.#has(name) && moves.of(name).length > 0) throw moves.missing(name);
   }
 
@@ -66,7 +92,12 @@ export class Ownership {
     if (move === undefined) {
       const isUnplaced = verb === "create" && change.placed !== true && !isStagingName(name);
       if (isUnplaced && this.#has(SHARD_MARK)) throw needsAllShards("create a database");
-      this.requireUnmoved(name, context.timeMs);
+      // The directory has found the name free, so a copy that is arriving belongs to a dropped database.
+      const isFree =
+        verb === "create" &&
+        change.placed === true &&
+        this.#parts.moves.of(name).every(({ state }) => state === "arriving");
+      if (!isFree) this.requireUnmoved(name, context.timeMs);
       return named.plan(change, context);
     }
     this.#check(checkDatabaseName(name), move, context.timeMs);
@@ -122,9 +153,9 @@ export class Ownership {
     const { name = "", move } = change ?? {};
     const { moves, named, tokens } = this.#parts;
     if (move === undefined) {
-      // Dropping or replacing a database aborts its move.
-      if (this.#leaving.has(name)) this.#removeAll(name);
-      return;
+      // Any other change to a name aborts its moves. A new database does not inherit the tokens of an arriving copy.
+      if (change?.verb === "create") tokens.replaceAll(name, []);
+      return this.#removeAll(name);
     }
     const { step, ticket, route, secret = null, pauseMs = 0 } = move;
     const fresh = route && { ticket, name, route, frozenUntilMs: 0, secret: null, state: null };
@@ -147,7 +178,11 @@ export class Ownership {
       case "activate":
         if (record.state !== "arriving" || !this.#has(copyName(ticket))) return;
         tokens.replaceAll(name, moves.tokensOf(record));
-        return this.#own(name, ticket);
+        this.#own(name, ticket);
+        return moves.put({ ...record, state: "arrived" });
+      case "redirect":
+        if (record.state === "left" && route !== undefined) moves.put({ ...record, route });
+        return;
       case "reclaim":
         return this.#own(name, ticket);
       case "cancel":

@@ -205,7 +205,7 @@ export class StateMachine {
     if (isMain(name) || action.kind === "rollback") return this.#holder ?? this.#main;
     if (this.#holder !== null) return this.#holder;
     if (activatesOwnDatabase(job)) return this.#main;
-    this.#ownership.requireThawed(name, timeMs);
+    this.#ownership.admit(name, job);
     const database = this.#named.byName(name);
     // A leader has applied its whole log. A file that is still ahead would not commit its writes.
     if (database.applied.index > this.#main.applied.index)

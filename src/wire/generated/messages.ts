@@ -21,7 +21,7 @@ export type ConnectionStateKeys = "default" | "off" | "unknown";
 
 export type CatalogChangeVerb = "create" | "drop" | "replace" | "move";
 
-export type MoveStep = "leave" | "freeze" | "receive" | "release" | "activate" | "cancel" | "forget" | "reclaim";
+export type MoveStep = "leave" | "freeze" | "receive" | "release" | "activate" | "cancel" | "forget" | "reclaim" | "redirect";
 
 /** What happens when a statement in a batch fails. */
 export type WireOnError = "stop" | "continue";
@@ -551,7 +551,7 @@ export interface Move {
   readonly ticket: string;
   /** with release and activate */
   readonly secret?: string | undefined;
-  /** with leave and receive */
+  /** with leave, receive and redirect */
   readonly route?: MoveRoute | undefined;
   /** with freeze */
   readonly pauseMs?: number | undefined;

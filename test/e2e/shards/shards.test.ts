@@ -160,6 +160,20 @@ test("live queries and job workers follow a database there and back", async () =
   await worker.stop();
 });
 
+test("pipelined writes keep their order through moves", async () => {
+  const db = await createOn("a", "pipeline");
+  const writes: Promise<unknown>[] = [];
+  const timer = setInterval(
+    () => writes.length < 15_000 && writes.push(insert(db, writes.length)),
+    1,
+  );
+  onTestFinished(() => clearInterval(timer));
+  for (const shard of ["b", "c", "a"]) await admin.move("pipeline", shard, LONG);
+  clearInterval(timer);
+  await Promise.all(writes);
+  expect(await valuesIn(db)).toEqual([...writes.keys()]);
+});
+
 test("a tenant's token and URLs keep working, until the token is revoked on the new shard", async () => {
   await createOn("a", "acme");
   const token = await a.admin.addDatabaseToken("acme", "write");
@@ -228,37 +242,67 @@ test.for(["a", "b"] as const)(
   },
 );
 
-test("a shard is drained under load and removed, and an idle client finds its databases afterwards", async () => {
+test("the source keeps its copy if the target returns from a disk snapshot", async () => {
+  const node = c.node(1);
+  await node.stop();
+  cpSync(node.dir, join(home, "snapshot"), {
+    recursive: true,
+    filter: (path) => !path.endsWith(".seal"),
+  });
+  node.start();
+  await killMoverAt("activate", a.url, "old", "c");
+  await node.stop();
+  removeDirectory(node.dir);
+  cpSync(join(home, "snapshot"), node.dir, { recursive: true });
+  // The archive would reveal the rollback.
+  removeDirectory(join(home, "c-archive"));
+  mkdirSync(join(home, "c-archive"));
+  node.start();
+  await expect(admin.abort("old")).rejects.toThrow("balsa shards replace c=");
+  expect((await admin.status()).problems).toEqual([
+    expect.stringContaining('has lost the database "old"'),
+  ]);
+  await admin.replace({ c: c.endpoints });
+  expect(await ownersOf(admin, "old")).toEqual(["a"]);
+});
+
+test("a shard is drained under load and removed, and idle clients find its databases afterwards", async () => {
   const load = new LedgerLoad(await createOn("c", "busy"));
-  const idle = newClient().database("acme");
-  await idle.ready();
+  const idle = [newClient().database("acme"), a.connect({ ...PATIENT, database: "acme" })];
+  for (const shard of ["a", "c"]) await admin.move("acme", shard, LONG);
+  for (const db of idle) await db.ready();
   await expect(admin.remove("c")).rejects.toThrow("not drained");
   await admin.drain("c", LONG);
   await expect(admin.move("old", "c")).rejects.toThrow("is drained");
   await admin.remove("c");
   await load.finish();
   await c.stopNodes();
-  expect(await valuesIn(idle)).toEqual([1, 1]);
+  for (const db of idle) expect(await valuesIn(db)).toEqual([1, 1]);
 });
 
 test("a shard that is restored to before two moves neither owns what left nor loses what arrived", async () => {
-  await admin.move("acme", "b", LONG);
+  for (const name of ["acme", "old", "live"]) await admin.move(name, "b", LONG);
   const index = await archivedIndex(b);
-  await admin.move("acme", "a", LONG);
-  await insert(shards.database("acme"), 2);
+  for (const name of ["acme", "old"]) {
+    await admin.move(name, "a", LONG);
+    await insert(shards.database(name), 2);
+  }
   await killMoverAt("activate", a.url, "old", "b");
   const restored = await restore("b", index);
   const replace = () => admin.replace({ b: restored.endpoints });
   await expect(replace()).rejects.toThrow("still running");
   await b.stopNodes();
-  await expect(replace()).rejects.toThrow('"acme" is on shards a and b');
-  expect(
-    await balsa("database", "drop", "acme", "--this-cluster", "--yes", "--url", restored.url),
-  ).toMatchObject({ code: 0 });
+  for (const name of ["acme", "old"]) {
+    await expect(replace()).rejects.toThrow(`"${name}" is on shards a and b`);
+    expect(
+      await balsa("database", "drop", name, "--this-cluster", "--yes", "--url", restored.url),
+    ).toMatchObject({ code: 0 });
+  }
   await replace();
+  expect(await valuesIn(a.connect({ ...PATIENT, database: "live" }))).toEqual([0, 1]);
   expect(await admin.status()).toMatchObject({ moves: [], problems: [] });
   expect(await valuesIn(shards.database("acme"))).toEqual([1, 1, 2]);
-  expect(await valuesIn(shards.database("old"))).toEqual([1]);
+  expect(await valuesIn(shards.database("old"))).toEqual([1, 2]);
   expect(await total(shards)).toEqual([{ n: NAMES.length }]);
 });
 
@@ -276,6 +320,16 @@ test("a restored copy of the first shard does not lead to the other shards until
   });
   expect(await valuesIn(client.database("acme"))).toEqual([1, 1, 2]);
   expect(await total(client)).toEqual([{ n: NAMES.length }]);
+});
+
+test("the databases of a shard that is gone for good are reported, and not left out of a total", async () => {
+  const [lost, first] = started.slice(-2) as [TestCluster, TestCluster];
+  await lost.stopNodes();
+  expect(await balsa("shards", "replace", "b=gone", "--url", first.url)).toMatchObject({
+    code: 1,
+    err: expect.stringContaining('"t0" is on no shard'),
+  });
+  await expect(total(newClient(first.url))).rejects.toMatchObject({ code: "NO_SUCH_DATABASE" });
 });
 
 test("the demo loses and duplicates nothing", { timeout: 300_000 }, async () => {
