@@ -59,6 +59,7 @@ function tokensIn(path: string, ...keys: string[]): DatabaseToken[] {
 test.each([
   "SELECT sample FROM sqlite_stat4",
   "VALUES ((SELECT max(sample) FROM main.'SQLITE_STAT4'))",
+  "SELECT (WITH sqlite_schema(name) AS (SELECT sample FROM sqlite_stat4) SELECT name FROM main.sqlite_schema)",
   "SELECT tokens FROM 'balsa_move'",
   "DELETE FROM 'balsa_move'",
 ])("a client's SQL cannot reach token hashes: %s", (sql) => {
