@@ -507,6 +507,19 @@ describe("SQL that could differ between nodes", () => {
     expectSameEverywhere(leader);
   });
 
+  test("an earlier release's index on a subtype does not block statements that only mention it", () => {
+    const schema = `CREATE TABLE IF NOT EXISTS t (a, b AS (json_array(a)) STORED UNIQUE);
+      CREATE INDEX IF NOT EXISTS i ON t (b)`;
+    const leader = leaderWith("CREATE TABLE other (a)");
+    leader.commit();
+    leader.core.close();
+    new Database(leader.path).exec(schema).close();
+    leader.reopen();
+    leader.exec(schema);
+    leader.exec("CREATE UNIQUE INDEX j ON t (a); CREATE TABLE child (a UNIQUE REFERENCES t (a))");
+    expect(leader.fail("CREATE INDEX k ON t (b)")).toMatchObject({ code: "REFUSED" });
+  });
+
   test("an earlier release's entry with such a strftime format is still applied", () => {
     const leader = leaderWith("CREATE TABLE t (a)");
     const earlier = vi.spyOn(DateFunctions.prototype, "call").mockReturnValue("\ufffd");

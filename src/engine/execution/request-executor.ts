@@ -25,7 +25,7 @@ import {
 } from "../statement/column-names.ts";
 import { refusalOfFail } from "../statement/conflict-fail.ts";
 import { readsFts5Index, refuseOverFts5Index } from "../statement/fts5-index.ts";
-import { refuseSubtypeIndexes } from "../statement/index-functions.ts";
+import { candidateIndexes, refuseSubtypeIndexes } from "../statement/index-functions.ts";
 import type { UndeclaredNames } from "../statement/nondeterministic-names.ts";
 import { refuseOwnData } from "../statement/own-data.ts";
 import { settingOf } from "../statement/pragmas.ts";
@@ -573,6 +573,10 @@ export class RequestExecutor {
     }
     const forbidsActions = usesKeys && this.keys.forbidsActions(progress.keys);
     const before = forbidsActions ? this.#values.totalChanges : 0;
+    const mayIndex =
+      changesSchema && (prepared.shape.createsIndex || prepared.shape.names.has("unique"));
+    // Only the leader checks new indexes, because an earlier release accepted those that depend on a subtype.
+    const indexes = mayIndex && this.keys.user !== null ? candidateIndexes(this.#database) : null;
     const changes = this.#execute(prepared, args, progress, facts);
     // Triggers can also change additional rows, so this check may reject more than necessary.
     const changedOthers = forbidsActions && this.#values.totalChanges - before > changes;
@@ -586,12 +590,7 @@ export class RequestExecutor {
       if (prepared.shape.verb === "alter") compileColumns(this.#database, prepared.shape);
       if (!onlyDefines(prepared) && prepared.shape.verb === "create")
         refuseRandomName(this.#database, prepared.shape);
-      // Only the leader checks this, because the log of an earlier release may create such an index.
-      if (
-        this.keys.user !== null &&
-        (prepared.shape.createsIndex || prepared.shape.names.has("unique"))
-      )
-        refuseSubtypeIndexes(this.#database, prepared.shape);
+      if (indexes !== null) refuseSubtypeIndexes(this.#database, indexes);
     }
   }
 

@@ -8,27 +8,27 @@
 
 import type { Database } from "better-sqlite3";
 import { BalsaError } from "../../model/errors.ts";
-import { foldCase, isOperator, nameAt, type Token, tokenize } from "../../model/tokenizer.ts";
+import { isOperator, nameAt, type Token, tokenize } from "../../model/tokenizer.ts";
 import { findWord, itemsOf } from "./alter-column.ts";
-import type { StatementShape } from "./statement-shape.ts";
 
 /** The built-in scalar functions with the flag SQLITE_SUBTYPE. */
 const READS_SUBTYPE = /^(subtype|jsonb?_(array|array_insert|insert|object|quote|replace|set))\($/;
 
-/** Checks the indexes that a CREATE statement has just added, or else all indexes. @throws BalsaError REFUSED */
-export function refuseSubtypeIndexes(database: Database, created?: StatementShape): void {
-  const isMentioned = (name: string) =>
-    created === undefined || created.names.has(name) || created.strings.has(name);
+/** Returns the names of the indexes that may depend on a subtype. */
+export function candidateIndexes(database: Database): Set<string> {
+  return new Set(database.prepare<[], string>(CANDIDATES).pluck().all());
+}
+
+/** Checks all indexes except those in `existing`. @throws BalsaError REFUSED */
+export function refuseSubtypeIndexes(database: Database, existing?: ReadonlySet<string>): void {
   const indexes = database.prepare<[], { name: string; parent: string; sql: string | null }>(
-    `SELECT name, tbl_name AS parent, sql FROM main.sqlite_schema WHERE type = 'index'
-     AND tbl_name IN (SELECT tbl_name FROM main.sqlite_schema WHERE sql LIKE '%json%' OR sql LIKE '%subtype%')`,
+    CANDIDATES,
   );
   const select = (sql: string, name: string) =>
     database.prepare<[string], string>(sql).pluck().all(name);
   const tables = new Map<string, Map<string, string[]>>();
   for (const { name, parent, sql } of indexes.all()) {
-    // The index of a constraint is created with its table.
-    if (!isMentioned(foldCase(sql === null ? parent : name))) continue;
+    if (existing?.has(name)) continue;
     const generated = tables.get(parent) ?? generatedColumns(select(TABLE_SQL, parent).join());
     tables.set(parent, generated);
     const used = new Set(select(INDEXED_COLUMNS, name));
@@ -45,6 +45,8 @@ export function refuseSubtypeIndexes(database: Database, created?: StatementShap
   }
 }
 
+const CANDIDATES = `SELECT name, tbl_name AS parent, sql FROM main.sqlite_schema WHERE type = 'index'
+  AND tbl_name IN (SELECT tbl_name FROM main.sqlite_schema WHERE sql LIKE '%json%' OR sql LIKE '%subtype%')`;
 const TABLE_SQL = "SELECT sql FROM main.sqlite_schema WHERE type = 'table' AND name = ?";
 const INDEXED_COLUMNS =
   "SELECT lower(name) FROM temp.pragma_index_info(?, 'main') WHERE name NOT NULL";
