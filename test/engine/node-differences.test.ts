@@ -271,3 +271,13 @@ describe("writes that would differ between nodes", () => {
     expect(follower.apply(leader.log).mismatch).toBe(null);
   });
 });
+
+test("a rewritten query of the schema cannot hide a call of last_insert_rowid()", () => {
+  const leader = new TestLeader();
+  leader.exec("CREATE TABLE t (n)");
+  const hidden =
+    "WITH sqlite_schema(name) AS (SELECT last_insert_rowid()) SELECT name FROM main.sqlite_schema";
+  expect(leader.fail(`WITH d AS (${hidden}) INSERT INTO t SELECT name FROM d`).code).toBe(
+    "REFUSED",
+  );
+});

@@ -556,7 +556,7 @@ export class RequestExecutor {
     }
     const inspects =
       prepared.class === "inspection" ||
-      readsFts5Index(this.#database, prepared, facts, this.keys.user !== null) ||
+      readsFts5Index(this.#database, prepared, facts) ||
       (!onlyDefines(prepared) && readsRandomName(this.#database, prepared, facts));
     if (inspects) progress.inspected = true;
     if (changesSchema || sendsFtsCommand(prepared, facts)) progress.changedSchema = true;

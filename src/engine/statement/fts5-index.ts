@@ -21,9 +21,8 @@ export function readsFts5Index(
   database: Database,
   prepared: PreparedStatement,
   facts: Fts5IndexFacts,
-  isNewRequest: boolean,
 ): boolean {
-  const { names, strings, verb, pragma, text } = prepared.shape;
+  const { names, strings, verb, pragma } = prepared.shape;
   if (pragma !== null) return false;
   const writes = prepared.class === "replicated";
   const isNamed = intersects(names, facts.fts5Indexes) || intersects(strings, facts.fts5Indexes);
@@ -31,14 +30,8 @@ export function readsFts5Index(
   // The bytecode does not show which tables a virtual table reads.
   const isOver = isNamed && verb === "create" && names.has("virtual");
   if (!isOver) {
-    prepared.opensFts5Index ??= opensIndexTable(database, prepared, facts, text);
-    // Rewriting a query of the schema can change what it reads. Earlier releases logged entries without checking that.
-    const { source } = prepared.statement;
-    const checksSource = isNewRequest && isNamed && source !== text;
-    const opens =
-      prepared.opensFts5Index ||
-      (checksSource && opensIndexTable(database, prepared, facts, source));
-    if (!opens) return false;
+    prepared.opensFts5Index ??= opensIndexTable(database, prepared, facts);
+    if (!prepared.opensFts5Index) return false;
   }
   if (writes) throw refused("the table in which FTS5 keeps its index");
   return true;
@@ -48,7 +41,6 @@ function opensIndexTable(
   database: Database,
   prepared: PreparedStatement,
   { fts5Indexes }: Fts5IndexFacts,
-  text: string,
 ): boolean {
   const tables = database
     .prepare<unknown[], [name: string, page: bigint]>(
@@ -57,7 +49,7 @@ function opensIndexTable(
     .raw(true)
     .all();
   const roots = new Set(tables.flatMap(([name, page]) => (fts5Indexes.has(name) ? [page] : [])));
-  return programOf(database, prepared, text).some(({ opcode, p2, p3 }) => {
+  return programOf(database, prepared).some(({ opcode, p2, p3 }) => {
     return opcode.startsWith("Open") && p3 === 0n && roots.has(p2);
   });
 }

@@ -22,11 +22,9 @@ export function refuseOwnData(prepared: PreparedStatement): void {
       `'${own}' is Balsa's own table; if you meant a value, pass it as a parameter`,
     );
   if (explain || pragma !== null || !(names.has(SAMPLES) || strings.has(SAMPLES))) return;
-  const { database, source } = prepared.statement;
+  const { database } = prepared.statement;
   const page = database.prepare(SAMPLES_PAGE).pluck().get();
-  // A query of the schema is rewritten, which can change what its names refer to.
-  const program = programOf(database, prepared, source);
-  if (program.some(({ opcode, p2 }) => opcode === "OpenRead" && p2 === page))
+  if (programOf(database, prepared).some(({ opcode, p2 }) => opcode === "OpenRead" && p2 === page))
     throw new BalsaError(
       "REFUSED",
       `${SAMPLES} of main has samples of Balsa's own tables: read sqlite_stat1, or an export`,

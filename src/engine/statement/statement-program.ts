@@ -24,12 +24,13 @@ export interface Instruction {
 
 /**
  * Returns the bytecode that works for any parameters. They are bound to NULL, because other values may select a partial
- * index. `text` must have the same parameters as `prepared`.
+ * index. `text` must have the same parameters as `prepared`. The default is the text that is executed, because rewriting a query
+ * of the schema can change what its names refer to.
  */
 export function programOf(
   database: Database,
   prepared: PreparedStatement,
-  text = prepared.shape.text,
+  text = prepared.givesRowids ? prepared.shape.text : prepared.statement.source,
 ): Instruction[] {
   const { parameters, pragma } = prepared.shape;
   invariant(pragma === null, "EXPLAIN of a PRAGMA may execute it");
