@@ -55,8 +55,15 @@ export async function reconcile(directory: Directory): Promise<void> {
   }
   const placements = await directory.placements();
   const after = await survey(await directory.shards());
-  await discardAborted(before, after);
-  await updateRedirects(before, after, placements);
+  const listed = new Set(placements.map(({ name }) => name));
+  for (const { shard, copies, uploads } of remainsOfMoves(before, after)) {
+    for (const name of uploads) await shard.dropIfExists(name);
+    // The last copy of a database is kept for `adoptShards`.
+    for (const { name, ticket } of copies)
+      if (!listed.has(name) || !isMissing(name, after))
+        await shard.change(moveChange(name, { step: "cancel", ticket }));
+  }
+  await updateRedirects(before, after, listed);
   for (const placement of placements) {
     const [owner, other] = ownersOf(placement.name, after);
     const isCurrent = owner === placement.shard && placement.created === 1;
@@ -69,9 +76,8 @@ export async function reconcile(directory: Directory): Promise<void> {
 async function updateRedirects(
   before: readonly Inventory[],
   after: readonly Inventory[],
-  placements: readonly Placement[],
+  listed: ReadonlySet<string>,
 ): Promise<void> {
-  const listed = new Set(placements.map(({ name }) => name));
   const known = new Set(departures(before).map(({ move }) => move.ticket));
   for (const { source, move, hasCopy } of departures(after)) {
     const { name, ticket } = move;
@@ -85,26 +91,22 @@ async function updateRedirects(
   }
 }
 
-/** A move begins on its source. If the target knew it `before` and no source knows it `after`, it can never be committed. */
-async function discardAborted(
-  before: readonly Inventory[],
-  after: readonly Inventory[],
-): Promise<void> {
-  const onSources = after.flatMap(({ moves }) => moves.filter(({ state }) => state !== "arriving"));
-  const alive = new Set(onSources.map(({ ticket }) => ticket));
-  for (const { shard, names, moves } of before) {
-    for (const { name, ticket, state, route } of moves)
-      if (
-        state === "arriving" &&
-        !alive.has(ticket) &&
-        after.some((each) => each.shard.cluster === route.source)
-      )
-        await shard.change(moveChange(name, { step: "cancel", ticket }));
-    for (const name of names) {
-      const ticket = UPLOAD.exec(name)?.[1];
-      if (ticket !== undefined && !alive.has(ticket)) await shard.dropIfExists(name);
-    }
-  }
+/** A move begins on its source. If the target knew it `before` and it is not running `after`, it can never be committed. */
+function remainsOfMoves(before: readonly Inventory[], after: readonly Inventory[]) {
+  const running = new Set(after.flatMap(unfinished).map(({ ticket }) => ticket));
+  const hasEnded = (ticket: string | undefined) => ticket !== undefined && !running.has(ticket);
+  return before.map(({ shard, names, moves }) => ({
+    shard,
+    copies: moves.filter(({ state, ticket }) => state === "arriving" && hasEnded(ticket)),
+    uploads: [...names].filter((name) => hasEnded(UPLOAD.exec(name)?.[1])),
+  }));
+}
+
+/** Whether no shard owns a database, or is about to. */
+function isMissing(name: string, inventories: readonly Inventory[]): boolean {
+  return !inventories.some(
+    (each) => each.names.has(name) || unfinished(each).some((move) => move.name === name),
+  );
 }
 
 /** Describes the databases that are on several shards or none, or that the directory lacks. */
@@ -113,7 +115,6 @@ export function findProblems(
   inventories: readonly Inventory[],
 ): string[] {
   const created = new Set(placements.filter((each) => each.created === 1).map(({ name }) => name));
-  const moving = new Set(inventories.flatMap(unfinished).map(({ name }) => name));
   const reserved = new Set(placements.map(({ name }) => name));
   const lost = departures(inventories).flatMap(({ source, move, hasCopy }) => {
     const { target, state } = arrivalOf(move, inventories);
@@ -124,8 +125,8 @@ export function findProblems(
   const others = [...new Set([...created, ...inventories.flatMap(ownedBy)])].flatMap((name) => {
     const owners = ownersOf(name, inventories);
     if (owners.length > 1) return duplicate(name, owners);
-    if (owners.length === 0 && !moving.has(name))
-      return `the database "${name}" is on no shard: run balsa database drop --yes for it, and restore it if you need it`;
+    if (isMissing(name, inventories))
+      return `the database "${name}" is on no shard: if no shard is missing from this list, run balsa database drop --yes`;
     return reserved.has(name)
       ? []
       : `shard "${owners[0]}" has the unlisted database "${name}": run balsa shards replace for that shard`;
@@ -154,6 +155,16 @@ export async function adoptShards(
     if (state === "arriving") await target?.change(activation(name, secret ?? ""));
     else if (isLost && hasCopy) await source.change(moveChange(name, { step: "reclaim", ticket }));
   }
+  // A source that the directory does not know may still own the database.
+  const known = new Set((await directory.listedShards()).map(({ cluster }) => cluster));
+  for (const { shard, copies } of remainsOfMoves(sources, targets)) {
+    for (const { name, ticket, route } of copies) {
+      const isLastCopy =
+        known.has(route.source) && isMissing(name, [...targets, ...(await survey(shards))]);
+      if (isLastCopy && (await directory.find(name)) !== undefined)
+        await shard.change(moveChange(name, { step: "reclaim", ticket }));
+    }
+  }
   const inventories = await survey(shards);
   const duplicates = [...new Set(inventories.flatMap(ownedBy))].flatMap((name) => {
     const owners = ownersOf(name, inventories);
@@ -161,13 +172,9 @@ export async function adoptShards(
   });
   if (duplicates.length > 0) throw refusal(duplicates.join("\n"));
   // The redirects of a lost database lead nowhere, or in a circle.
-  for (const { source, move, hasCopy } of departures(sources)) {
+  for (const { source, move } of departures(sources)) {
     const { name, ticket } = move;
-    if (
-      !hasCopy &&
-      ownersOf(name, [...sources, ...targets, ...inventories]).length === 0 &&
-      !inventories.flatMap(unfinished).some((each) => each.name === name)
-    )
+    if (isMissing(name, [...sources, ...targets, ...inventories]))
       await source.change(moveChange(name, { step: "forget", ticket }));
   }
   const db = directory.db();

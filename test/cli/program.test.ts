@@ -216,7 +216,7 @@ test.each<[string[], string, RegExp]>([
 });
 
 test.each<[string[], string[]]>([
-  [["s"], ["serve", "shell", "sql", "status", "setting"]],
+  [["s"], ["serve", "shell", "sql", "status", "shards", "setting"]],
   [["help", "va"], ["vacuum"]],
   [["archive", "d"], ["drill"]],
   [["member", "add", "--le"], ["--learner"]],

@@ -144,7 +144,7 @@ export class Ownership {
       require(timeMs <
         (record?.frozenUntilMs ?? 0), "writes have resumed; allow more time with --max-pause-ms");
     if (step === "reclaim")
-      require(record?.state === "left" && this.#has(copyName(ticket)), "this cluster has no copy");
+      require(record !== undefined && this.#has(copyName(ticket)), "this cluster has no copy");
     if (step === "leave" && !this.#has(name)) throw this.#parts.moves.missing(name);
     if (step === "receive" && this.#has(name)) throw databaseExists(name);
   }
@@ -176,15 +176,14 @@ export class Ownership {
         named.rename(name, copyName(ticket));
         return this.#put({ ...record, state: "left", secret });
       case "activate":
-        if (record.state !== "arriving" || !this.#has(copyName(ticket))) return;
-        tokens.replaceAll(name, moves.tokensOf(record));
-        this.#own(name, ticket);
-        return moves.put({ ...record, state: "arrived" });
+        if (record.state === "arriving" && this.#has(copyName(ticket))) this.#own(record);
+        return;
       case "redirect":
         if (record.state === "left" && route !== undefined) moves.put({ ...record, route });
         return;
       case "reclaim":
-        return this.#own(name, ticket);
+        if (record.state === "left" || record.state === "arriving") this.#own(record);
+        return;
       case "cancel":
         if (record.state === "leaving" || record.state === "arriving") this.#remove(record);
         return;
@@ -197,10 +196,14 @@ export class Ownership {
   }
 
   /** Gives a hidden copy its name. The database's other records and copies are then obsolete. */
-  #own(name: string, ticket: string): void {
+  #own(record: MoveRecord): void {
+    const { moves, named, tokens } = this.#parts;
+    const { name, ticket, state } = record;
     invariant(!this.#has(name), "a database that is arriving or has left is not in the catalog");
-    this.#parts.named.rename(copyName(ticket), name);
+    if (state === "arriving") tokens.replaceAll(name, moves.tokensOf(record));
+    named.rename(copyName(ticket), name);
     this.#removeAll(name);
+    if (state === "arriving") moves.put({ ...record, state: "arrived" });
   }
 
   #put(record: MoveRecord): void {

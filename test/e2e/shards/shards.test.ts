@@ -59,6 +59,27 @@ async function restore(name: string, index: number): Promise<TestCluster> {
   return start(`${name}2`);
 }
 
+/** Copies the disk of shard c. @returns a function that puts the copy back */
+async function snapshotOfC(): Promise<() => Promise<void>> {
+  const snapshot = mkdtempSync(join(home, "snapshot-"));
+  const node = c.node(1);
+  await node.stop();
+  cpSync(node.dir, snapshot, {
+    recursive: true,
+    filter: (path) => !path.endsWith(".seal"),
+  });
+  node.start();
+  return async () => {
+    await node.stop();
+    removeDirectory(node.dir);
+    cpSync(snapshot, node.dir, { recursive: true });
+    // The archive would reveal the rollback.
+    removeDirectory(join(home, "c-archive"));
+    mkdirSync(join(home, "c-archive"));
+    node.start();
+  };
+}
+
 async function archivedIndex(cluster: TestCluster): Promise<number> {
   const db = cluster.connect(PATIENT);
   const { index } = await db.exec(
@@ -243,27 +264,29 @@ test.for(["a", "b"] as const)(
 );
 
 test("the source keeps its copy if the target returns from a disk snapshot", async () => {
-  const node = c.node(1);
-  await node.stop();
-  cpSync(node.dir, join(home, "snapshot"), {
-    recursive: true,
-    filter: (path) => !path.endsWith(".seal"),
-  });
-  node.start();
+  const rollBack = await snapshotOfC();
   await killMoverAt("activate", a.url, "old", "c");
-  await node.stop();
-  removeDirectory(node.dir);
-  cpSync(join(home, "snapshot"), node.dir, { recursive: true });
-  // The archive would reveal the rollback.
-  removeDirectory(join(home, "c-archive"));
-  mkdirSync(join(home, "c-archive"));
-  node.start();
+  await rollBack();
   await expect(admin.abort("old")).rejects.toThrow("balsa shards replace c=");
   expect((await admin.status()).problems).toEqual([
     expect.stringContaining('has lost the database "old"'),
   ]);
   await admin.replace({ c: c.endpoints });
   expect(await ownersOf(admin, "old")).toEqual(["a"]);
+});
+
+test("an idle client cannot activate an outdated copy that a disk snapshot has brought back", async () => {
+  const db = await createOn("a", "stale");
+  await killMoverAt("activate", a.url, "stale", "c");
+  const rollBack = await snapshotOfC();
+  await admin.abort("stale");
+  const idle = a.connect({ ...PATIENT, database: "stale" });
+  await idle.ready();
+  await admin.move("stale", "b", LONG);
+  await rollBack();
+  await admin.replace({ c: c.endpoints });
+  await insert(idle, 1);
+  expect([await ownersOf(admin, "stale"), await valuesIn(db)]).toEqual([["b"], [1]]);
 });
 
 test("a shard is drained under load and removed, and idle clients find its databases afterwards", async () => {
@@ -324,11 +347,13 @@ test("a restored copy of the first shard does not lead to the other shards until
 
 test("the databases of a shard that is gone for good are reported, and not left out of a total", async () => {
   const [lost, first] = started.slice(-2) as [TestCluster, TestCluster];
+  await killMoverAt("activate", first.url, "acme", "a");
   await lost.stopNodes();
   expect(await balsa("shards", "replace", "b=gone", "--url", first.url)).toMatchObject({
     code: 1,
     err: expect.stringContaining('"t0" is on no shard'),
   });
+  expect(await valuesIn(newClient(first.url).database("acme"))).toEqual([1, 1, 2]);
   await expect(total(newClient(first.url))).rejects.toMatchObject({ code: "NO_SUCH_DATABASE" });
 });
 
