@@ -142,7 +142,11 @@ export class World {
       this.coverage.add("older copies detected");
       // Otherwise, the proof has to wait until the restored node knows the witness as a member.
       const isKnown = life.view.raft !== null && life.node.isMember(from.id);
-      if (isKnown && life.log.checkFiles() && !network.hasWithdrawn(to)) {
+      // The witness reports only on members, and no longer counts the votes of a removed node.
+      const isRemoved = this.host(from.id)
+        .life?.node.status()
+        .members.every(({ id }) => id !== to);
+      if (isKnown && !isRemoved && life.log.checkFiles() && !network.hasWithdrawn(to)) {
         this.fail(new Error(`node ${to} trusts an older copy of its log`));
       }
     };

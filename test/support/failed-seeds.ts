@@ -20,6 +20,8 @@ export const FAILED_SEEDS = {
     2055842874,
     // A follower with a hung disk kept an old leader in office.
     2099028733,
+    // The simulator expected a node that had been removed to learn again that it is an older copy.
+    704697,
   ],
   databases: [
     // A commit without entries advanced a file's index, which a power cut then took back.
