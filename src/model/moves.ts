@@ -20,6 +20,8 @@ export interface MoveRecord {
    */
   readonly state: "leaving" | "left" | "arriving" | "arrived";
   readonly route: MoveRoute;
+  /** The log time at which the source began the move, or the target received its copy. */
+  readonly timeMs: number;
   /** The log time until which writes wait, or 0 if the database has not been frozen. */
   readonly frozenUntilMs: number;
   /** Null until the database has left. */

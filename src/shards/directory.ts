@@ -183,7 +183,10 @@ export class Directory implements DatabasePlacer {
     const sql = `${verb} INTO placement SELECT NULL, value, ?, coalesce(old.id, hex(randomblob(16))), 1, coalesce(pinned, 0)
       FROM json_each(?) LEFT JOIN placement AS old ON name = value`;
     return [
-      { sql: `${verb} INTO shard VALUES (?, ?, ?, ?)`, args: [name, cluster, endpoints, weight] },
+      {
+        sql: `${verb} INTO shard VALUES (?, ?, ?, coalesce((SELECT weight FROM shard WHERE name = ?), ?))`,
+        args: [name, cluster, endpoints, name, weight],
+      },
       { sql, args: [name, JSON.stringify(databases)] },
     ];
   }

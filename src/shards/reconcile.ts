@@ -58,10 +58,9 @@ export async function reconcile(directory: Directory): Promise<void> {
   const listed = new Set(placements.map(({ name }) => name));
   for (const { shard, copies, uploads } of remainsOfMoves(before, after)) {
     for (const name of uploads) await shard.dropIfExists(name);
-    // The last copy of a database is kept for `adoptShards`.
-    for (const { name, ticket } of copies)
-      if (!listed.has(name) || !isMissing(name, after))
-        await shard.change(moveChange(name, { step: "cancel", ticket }));
+    for (const copy of copies)
+      if (!isInDoubt(copy, after, listed))
+        await shard.change(moveChange(copy.name, { step: "cancel", ticket: copy.ticket }));
   }
   await updateRedirects(before, after, listed);
   for (const placement of placements) {
@@ -102,6 +101,40 @@ function remainsOfMoves(before: readonly Inventory[], after: readonly Inventory[
   }));
 }
 
+/** Whether a leftover copy may hold the latest data. If its source has been lost, nothing shows whether it was committed. */
+function isInDoubt(
+  { name, route }: MoveRecord,
+  inventories: readonly Inventory[],
+  listed: ReadonlySet<string>,
+): boolean {
+  return (
+    !inventories.some(({ shard }) => shard.cluster === route.source) ||
+    (listed.has(name) && isMissing(name, inventories))
+  );
+}
+
+/** Serves or deletes a leftover copy. @throws BalsaError REFUSED if there is no such copy, or it would be a second owner */
+export async function resolveCopy(
+  directory: Directory,
+  ticket: string,
+  isUsed: boolean,
+): Promise<void> {
+  const shards = await directory.shards();
+  const [before, after] = [await survey(shards), await survey(shards)];
+  for (const { shard, copies } of remainsOfMoves(before, after)) {
+    const name = copies.find((copy) => copy.ticket === ticket)?.name;
+    if (name === undefined) continue;
+    if (isUsed && !isMissing(name, [...before, ...after]))
+      throw refusal(
+        `a shard has the database "${name}": drop it there first, with balsa database drop --this-cluster`,
+      );
+    await shard.change(moveChange(name, { step: isUsed ? "reclaim" : "cancel", ticket }));
+    if (isUsed) await directory.db().batch(directory.registration(shard, [name], "REPLACE"));
+    return;
+  }
+  throw refusal("there is no leftover copy with that id: see balsa shards status");
+}
+
 /** Whether no shard owns a database, or is about to. */
 function isMissing(name: string, inventories: readonly Inventory[]): boolean {
   return !inventories.some(
@@ -126,16 +159,25 @@ export function findProblems(
     const owners = ownersOf(name, inventories);
     if (owners.length > 1) return duplicate(name, owners);
     if (isMissing(name, inventories))
-      return `the database "${name}" is on no shard: if no shard is missing from this list, run balsa database drop --yes`;
+      return `the database "${name}" is on no shard: unless a copy or another shard has it, run balsa database drop --yes`;
     return reserved.has(name)
       ? []
       : `shard "${owners[0]}" has the unlisted database "${name}": run balsa shards replace for that shard`;
   });
-  return [...lost, ...others];
+  const inDoubt = remainsOfMoves(inventories, inventories).flatMap(({ shard, copies }) =>
+    copies
+      .filter((copy) => isInDoubt(copy, inventories, reserved))
+      .map(({ name, ticket, timeMs }) => {
+        const what = `shard "${shard.name}" has a leftover copy of "${name}" from ${new Date(timeMs).toISOString()}`;
+        return `${what}: run balsa shards resolve ${ticket} use, or discard`;
+      }),
+  );
+  return [...lost, ...inDoubt, ...others];
 }
 
 function duplicate(name: string, owners: readonly string[]): string {
-  return `the database "${name}" is on shards ${owners.join(" and ")}: drop the outdated copy with balsa database drop --this-cluster`;
+  const advice = "drop the outdated copy with balsa database drop --this-cluster";
+  return `the database "${name}" is on shards ${owners.join(" and ")}: ${advice}`;
 }
 
 /**
@@ -147,23 +189,22 @@ export async function adoptShards(
   shards: readonly Shard[],
   gone: readonly string[],
 ): Promise<void> {
+  // A restored directory may lack the names of databases that still exist.
+  const known = await directory.listedShards();
+  const isIntact = known.some(({ cluster }) => cluster === directory.cluster);
   const [sources, targets] = [await survey(shards), await survey(shards)];
   for (const { source, move, hasCopy } of departures(sources)) {
     const { name, ticket, secret, route } = move;
     const { target, state } = arrivalOf(move, targets);
     const isLost = state === undefined && (target !== undefined || gone.includes(route.shard));
+    if (!hasCopy) continue;
+    const isDropped =
+      isIntact &&
+      known.some((each) => each.name === source.name) &&
+      (await directory.find(name)) === undefined;
     if (state === "arriving") await target?.change(activation(name, secret ?? ""));
-    else if (isLost && hasCopy) await source.change(moveChange(name, { step: "reclaim", ticket }));
-  }
-  // A source that the directory does not know may still own the database.
-  const known = new Set((await directory.listedShards()).map(({ cluster }) => cluster));
-  for (const { shard, copies } of remainsOfMoves(sources, targets)) {
-    for (const { name, ticket, route } of copies) {
-      const isLastCopy =
-        known.has(route.source) && isMissing(name, [...targets, ...(await survey(shards))]);
-      if (isLastCopy && (await directory.find(name)) !== undefined)
-        await shard.change(moveChange(name, { step: "reclaim", ticket }));
-    }
+    else if (isLost)
+      await source.change(moveChange(name, { step: isDropped ? "forget" : "reclaim", ticket }));
   }
   const inventories = await survey(shards);
   const duplicates = [...new Set(inventories.flatMap(ownedBy))].flatMap((name) => {

@@ -17,7 +17,7 @@ import {
   type PlannedMove,
 } from "./move.ts";
 import { place } from "./placement.ts";
-import { adoptShards, findProblems, ownedBy, reconcile, survey } from "./reconcile.ts";
+import { adoptShards, findProblems, ownedBy, reconcile, resolveCopy, survey } from "./reconcile.ts";
 import { hasCode, refusal, type Shard, unfinished } from "./shard.ts";
 
 export interface ShardsStatus {
@@ -163,6 +163,19 @@ export class ShardAdmin {
       Object.keys(endpoints).filter((name) => !byShard.has(name)),
     );
     await reconcile(directory);
+  }
+
+  /**
+   * Serves or deletes a leftover copy that `status` reports. It remains from a move whose source was lost or restored.
+   *
+   * @throws BalsaError REFUSED if there is no such copy, or if it is to be used while a shard has the database
+   * @example
+   * await shardAdmin.resolve("5f1c9a0e7b3d4c2a8e6f0b1d9c7a5e3f", "discard");
+   */
+  async resolve(id: string, choice: "use" | "discard"): Promise<void> {
+    if (choice !== "use" && choice !== "discard")
+      throw new BalsaError("INVALID_ARGUMENT", 'the choice must be "use" or "discard"');
+    await resolveCopy(this.#directory, id, choice === "use");
   }
 
   /**

@@ -409,6 +409,9 @@ test("balsa shards adds a shard, moves a database there and back, and removes th
     const done = await balsa("shards", ...command.split(" "), "--url", a.url);
     expect(done).toMatchObject({ code: 0, out: expect.stringContaining(out) });
   }
+  expect((await balsa("shards", "resolve", "0", "use", "--url", a.url)).err).toContain(
+    "no leftover copy",
+  );
 });
 
 test("the tests in this file have run every command and subcommand", async () => {

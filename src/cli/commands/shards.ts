@@ -77,6 +77,14 @@ export function define(shards: Command, output: Output): void {
     "<shards...>",
     "NAME=HOST:PORT,… for each shard that has changed, or NAME=gone",
   );
+  subcommand("resolve", "use or discard a leftover copy that status reports", resolve)
+    .argument("<id>", "id of the copy")
+    .argument("<choice>", "use or discard");
+}
+
+async function resolve({ admin, output }: Context, id: string, choice: string): Promise<void> {
+  await admin.resolve(id, choice as "use" | "discard");
+  output.out(`the copy ${choice === "use" ? "is in use" : "was discarded"}\n`);
 }
 
 async function add(

@@ -158,7 +158,15 @@ export class Ownership {
       return this.#removeAll(name);
     }
     const { step, ticket, route, secret = null, pauseMs = 0 } = move;
-    const fresh = route && { ticket, name, route, frozenUntilMs: 0, secret: null, state: null };
+    const fresh = route && {
+      ticket,
+      name,
+      route,
+      timeMs,
+      frozenUntilMs: 0,
+      secret: null,
+      state: null,
+    };
     const record = this.#find(name, ticket) ?? fresh;
     // The steps that end a move can be repeated.
     if (record === undefined) return;

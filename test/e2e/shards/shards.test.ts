@@ -1,6 +1,6 @@
 /** Follows three secured shards with archives through their life. The tests run in order. */
 
-import { cpSync, mkdirSync, mkdtempSync, readFileSync } from "node:fs";
+import { cpSync, mkdirSync, mkdtempSync, readdirSync, readFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { createClient } from "@libsql/client/http";
@@ -74,8 +74,8 @@ async function snapshotOfC(): Promise<() => Promise<void>> {
     removeDirectory(node.dir);
     cpSync(snapshot, node.dir, { recursive: true });
     // The archive would reveal the rollback.
-    removeDirectory(join(home, "c-archive"));
-    mkdirSync(join(home, "c-archive"));
+    const archive = join(home, "c-archive");
+    for (const name of readdirSync(archive)) removeDirectory(join(archive, name));
     node.start();
   };
 }
@@ -282,7 +282,7 @@ test("an idle client cannot activate an outdated copy that a disk snapshot has b
   await admin.abort("stale");
   const idle = a.connect({ ...PATIENT, database: "stale" });
   await idle.ready();
-  await admin.move("stale", "b", LONG);
+  await killMoverAt("record", a.url, "stale", "b");
   await rollBack();
   await admin.replace({ c: c.endpoints });
   await insert(idle, 1);
@@ -347,12 +347,20 @@ test("a restored copy of the first shard does not lead to the other shards until
 
 test("the databases of a shard that is gone for good are reported, and not left out of a total", async () => {
   const [lost, first] = started.slice(-2) as [TestCluster, TestCluster];
-  await killMoverAt("activate", first.url, "acme", "a");
+  await killMoverAt("release", first.url, "acme", "a");
+  await killMoverAt("clean-up", first.url, "old", "b");
+  await newClient(first.url).databases.drop("old");
   await lost.stopNodes();
   expect(await balsa("shards", "replace", "b=gone", "--url", first.url)).toMatchObject({
     code: 1,
     err: expect.stringContaining('"t0" is on no shard'),
   });
+  const { err } = await balsa("shards", "status", "--url", first.url);
+  const [, id = ""] = /copy of "acme".* resolve (\w+)/.exec(err) ?? [];
+  expect(await balsa("shards", "resolve", id, "use", "--url", first.url)).toMatchObject({
+    code: 0,
+  });
+  expect(await newClient(first.url).databases.list()).not.toContain("old");
   expect(await valuesIn(newClient(first.url).database("acme"))).toEqual([1, 1, 2]);
   await expect(total(newClient(first.url))).rejects.toMatchObject({ code: "NO_SUCH_DATABASE" });
 });

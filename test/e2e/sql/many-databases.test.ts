@@ -212,7 +212,7 @@ describe("gather", () => {
     const { databases } = db;
     const stop = new AbortController();
     const options = { tables: { t: "SELECT 1 AS n" }, sql: "SELECT * FROM t", signal: stop.signal };
-    const list = vi.spyOn(databases, "list").mockResolvedValue(["z-a", "z-dropped"]);
+    const list = vi.spyOn(databases, "list").mockResolvedValueOnce(["z-a", "z-dropped"]);
     expect(await gather(databases, options)).toEqual([{ database: "z-a", n: 1 }]);
     list.mockImplementation(async () => {
       setImmediate(() => stop.abort());
