@@ -28,6 +28,7 @@ import {
   readRecord,
   readVote,
   SEGMENT_HEADER_BYTES,
+  type SegmentHeader,
   segmentHeaderFault,
 } from "./format.ts";
 import { type Segment, segmentName, segmentNumber } from "./segment.ts";
@@ -75,6 +76,12 @@ interface SegmentEnd {
   readonly torn: boolean;
 }
 
+/**
+ * A segment is read in this many pieces. A buffer for all of it would stay allocated until the next full garbage collection,
+ * which an idle node never runs.
+ */
+const PIECES = 32;
+
 class Recovery {
   readonly #disk: Disk;
   readonly #directory: string;
@@ -85,9 +92,11 @@ class Recovery {
   /** Sequence and header CRC of the last batch. */
   #sequence = 0;
   #previous = 0;
-  /** The current segment. */
+  /** The segment that was read last, and the range of it that is in the buffer. */
   #path = "";
-  #bytes: Buffer = Buffer.alloc(0);
+  #from = 0;
+  #to = 0;
+  #buffer: Buffer = Buffer.alloc(0);
 
   constructor(disk: Disk, directory: string, owner: LogOwner | null) {
     this.#disk = disk;
@@ -104,7 +113,6 @@ class Recovery {
     let position = 0;
     for (const [at, segment] of used.entries()) {
       const before = { at: position, previous: this.#previous };
-      this.#read(segment);
       const end = this.#readBatches(segment, at === 0);
       position = end.at;
       if (at < used.length - 1) {
@@ -152,16 +160,33 @@ class Recovery {
     });
   }
 
-  #read(segment: Segment): void {
-    this.#path = segment.file.path;
-    if (this.#bytes.length !== segment.bytes) this.#bytes = Buffer.alloc(segment.bytes);
-    let count: number;
-    try {
-      count = segment.file.readNow(this.#bytes, 0);
-    } catch (error) {
-      throw unreadable(error, this.#path, 0);
+  /** Returns bytes [from .. to) of a segment, which are valid until the next call. */
+  #read({ file, bytes }: Segment, from: number, to: number): Buffer {
+    if (file.path !== this.#path || from < this.#from || to > this.#to) {
+      const length = Math.min(bytes - from, Math.max(to - from, Math.ceil(bytes / PIECES)));
+      if (this.#buffer.length < length) this.#buffer = Buffer.alloc(length);
+      [this.#path, this.#from, this.#to] = [file.path, from, from + length];
+      let count: number;
+      try {
+        count = file.readNow(this.#buffer.subarray(0, length), from);
+      } catch (error) {
+        throw unreadable(error, file.path, from);
+      }
+      if (count !== length) this.#corrupt(from + count, "the file ends unexpectedly");
     }
-    if (count !== segment.bytes) this.#corrupt(count, "the file ends unexpectedly");
+    return this.#buffer.subarray(from - this.#from, to - this.#from);
+  }
+
+  /** Returns the offset just after the segment's last nonzero byte, or `from` if it has only zeros from there on. */
+  #lastNonZero(segment: Segment, from: number): number {
+    const step = Math.ceil(segment.bytes / PIECES);
+    let last = from;
+    for (let at = from; at < segment.bytes; at += step) {
+      const piece = this.#read(segment, at, Math.min(segment.bytes, at + step));
+      const end = lastNonZero(piece, 0, piece.length);
+      if (end > 0) last = at + end;
+    }
+    return last;
   }
 
   #corrupt(offset: number, reason: string): never {
@@ -183,35 +208,39 @@ class Recovery {
   }
 
   #readBatches(segment: Segment, isFirst: boolean): SegmentEnd {
-    const bytes = this.#bytes;
     const size = segment.bytes;
+    const head = this.#read(segment, 0, Math.min(size, SEGMENT_HEADER_BYTES));
     this.#check(size >= SEGMENT_HEADER_BYTES, 0, "the file is too short for a segment");
-    this.#check(!isZero(bytes, 0, SEGMENT_HEADER_BYTES), 0, "the segment header is missing");
-    this.#checkHeader(segmentHeaderFault(bytes, 0), 0, "segment header");
-    this.#checkOwner(segment, isFirst);
-    this.#previous = headerCrc(bytes, 0);
+    this.#check(!isZero(head, 0, SEGMENT_HEADER_BYTES), 0, "the segment header is missing");
+    this.#checkHeader(segmentHeaderFault(head, 0), 0, "segment header");
+    this.#checkOwner(segment, decodeSegmentHeader(head, 0), isFirst);
+    this.#previous = headerCrc(head, 0);
     let at = SEGMENT_HEADER_BYTES;
     while (at + BATCH_HEADER_BYTES <= size) {
-      if (isZero(bytes, at, at + BATCH_HEADER_BYTES)) break;
-      this.#checkHeader(batchHeaderFault(bytes, at), at, "batch header");
-      const header = decodeBatchHeader(bytes, at);
+      const start = this.#read(segment, at, at + BATCH_HEADER_BYTES);
+      if (isZero(start, 0, BATCH_HEADER_BYTES)) break;
+      this.#checkHeader(batchHeaderFault(start, 0), at, "batch header");
+      const header = decodeBatchHeader(start, 0);
       this.#checkBatch(segment, at, header);
       const end = at + header.length;
-      if (header.bodyCrc !== checksum(bytes, at + BATCH_HEADER_BYTES, end)) {
-        this.#checkIsTorn(at, header);
+      const batch = this.#read(segment, at, end);
+      if (header.bodyCrc !== checksum(batch, BATCH_HEADER_BYTES, batch.length)) {
+        // With an intact header and a damaged body, the batch must be the result of a torn write.
+        const isTorn = hasZeroSector(batch, 0, batch.length, at);
+        this.#check(isTorn, at, "the batch's bytes do not match its checksum");
+        this.#checkNoLater(segment, end, header.segmentId, header.sequence);
         return { at, torn: true };
       }
-      this.#replay(segment, at, header);
+      this.#replay(segment, at, header, batch);
       this.#sequence = header.sequence;
-      this.#previous = headerCrc(bytes, at);
+      this.#previous = headerCrc(batch, 0);
       at = end;
     }
     this.#check(at > SEGMENT_HEADER_BYTES, at, "the segment's first batch is missing");
     return { at, torn: false };
   }
 
-  #checkOwner(segment: Segment, isFirst: boolean): void {
-    const header = decodeSegmentHeader(this.#bytes, 0);
+  #checkOwner(segment: Segment, header: SegmentHeader, isFirst: boolean): void {
     const owner = this.#owner;
     if (owner === null) this.#corrupt(0, "the log exists, but its node identity is missing");
     const fault = segmentFault(header, { ...owner, number: segment.number, bytes: segment.bytes });
@@ -234,32 +263,29 @@ class Recovery {
     if (fault !== null) this.#corrupt(at, fault);
   }
 
-  /** Verifies that a batch with an intact header and a damaged body is the result of a torn write. */
-  #checkIsTorn(at: number, header: BatchHeader): void {
-    const end = at + header.length;
-    const torn = hasZeroSector(this.#bytes, at, end, at);
-    this.#check(torn, at, "the batch's bytes do not match its checksum");
-    this.#checkNoLater(end, header.segmentId, header.sequence);
-  }
-
   /** Checks that no batch after `from` has a higher `sequence`, which would prove that the bytes at `from` were durable. */
-  #checkNoLater(from: number, segmentId: number | null, sequence: number): void {
-    const bytes = this.#bytes;
-    for (let at = from; at + BATCH_HEADER_BYTES <= bytes.length; at += BATCH_ALIGNMENT) {
-      if (batchHeaderFault(bytes, at) !== null) continue;
-      const later = decodeBatchHeader(bytes, at);
+  #checkNoLater(segment: Segment, from: number, segmentId: number | null, sequence: number): void {
+    const to = this.#lastNonZero(segment, from);
+    for (
+      let at = from;
+      at < to && at + BATCH_HEADER_BYTES <= segment.bytes;
+      at += BATCH_ALIGNMENT
+    ) {
+      const bytes = this.#read(segment, at, at + BATCH_HEADER_BYTES);
+      if (batchHeaderFault(bytes, 0) !== null) continue;
+      const later = decodeBatchHeader(bytes, 0);
       const ours = segmentId === null || later.segmentId === segmentId;
       const proof = `batch ${later.sequence} at byte ${at} is intact, so these bytes were durable`;
       this.#check(!(ours && later.sequence > sequence), from, proof);
     }
   }
 
-  /** Finds the ranges to zero after the end of the last used segment (which is loaded in #bytes) and in the unused segments. */
+  /** Finds the ranges to zero after the end of the last used segment and in the unused segments. */
   #cutsAfter(segment: Segment, end: SegmentEnd, spares: readonly Segment[]): Cut[] {
     const from = end.torn && end.at === SEGMENT_HEADER_BYTES ? 0 : end.at;
-    const to = lastNonZero(this.#bytes, end.at, segment.bytes);
+    const to = this.#lastNonZero(segment, end.at);
     if (!end.torn && to > end.at) {
-      this.#checkNoLater(end.at, segment.segmentId, this.#sequence + 1);
+      this.#checkNoLater(segment, end.at, segment.segmentId, this.#sequence + 1);
     }
     const cuts: Cut[] = to > end.at ? [{ segment, from, to }] : [];
     for (const spare of spares) cuts.push(...this.#cutsOfUnused(spare, cuts));
@@ -268,46 +294,44 @@ class Recovery {
 
   /** Finds the ranges to zero in a headerless segment, which either is empty or contains the remains of a torn first batch. */
   #cutsOfUnused(spare: Segment, before: readonly Cut[]): Cut[] {
-    this.#read(spare);
-    const to = lastNonZero(this.#bytes, 0, spare.bytes);
+    const to = this.#lastNonZero(spare, 0);
     if (to === 0) return [];
     const torn = before[0];
     if (torn !== undefined) {
-      this.#path = torn.segment.file.path;
-      this.#corrupt(torn.from, "a batch is damaged and something was written to a later segment");
+      const reason = "a batch is damaged and something was written to a later segment";
+      throw new LogCorruptionError(torn.segment.file.path, torn.from, reason);
     }
-    this.#checkNoLater(SEGMENT_HEADER_BYTES, null, this.#sequence + 1);
+    this.#checkNoLater(spare, SEGMENT_HEADER_BYTES, null, this.#sequence + 1);
     return [{ segment: spare, from: 0, to }];
   }
 
   /** Finds stray bytes to zero after the end of a segment that has become the last segment again. */
   #leftovers(segment: Segment | undefined, end: number): Cut[] {
     if (segment === undefined) return [];
-    this.#read(segment);
-    const to = lastNonZero(this.#bytes, end, segment.bytes);
+    const to = this.#lastNonZero(segment, end);
     return to > end ? [{ segment, from: end, to }] : [];
   }
 
-  #replay(segment: Segment, batchAt: number, header: BatchHeader): void {
-    const limit = batchAt + header.length;
-    let at = batchAt + BATCH_HEADER_BYTES;
+  #replay(segment: Segment, batchAt: number, header: BatchHeader, batch: Buffer): void {
+    let inBatch = BATCH_HEADER_BYTES;
     for (let count = 0; count < header.records; count += 1) {
-      const record = readRecord(this.#bytes, at, limit);
+      const at = batchAt + inBatch;
+      const record = readRecord(batch, inBatch, batch.length);
       if (record === null) this.#corrupt(at, "the record's header is damaged");
-      this.#check(isPayloadIntact(this.#bytes, at, record), at, "the record's payload is damaged");
-      this.#replayRecord(segment, at, record);
-      at = record.end;
+      this.#check(isPayloadIntact(batch, inBatch, record), at, "the record's payload is damaged");
+      this.#replayRecord(segment, at, record, batch);
+      inBatch = record.end;
     }
     const last = this.#index.last;
-    const message = `the log should end at ${header.lastIndex} here, but ends at ${last}`;
-    this.#check(header.lastIndex === last, batchAt, message);
+    if (header.lastIndex !== last)
+      this.#corrupt(batchAt, `the log should end at ${header.lastIndex} here, but ends at ${last}`);
   }
 
-  #replayRecord(segment: Segment, at: number, record: RecordView): void {
+  #replayRecord(segment: Segment, at: number, record: RecordView, batch: Buffer): void {
     const { type, index, term } = record;
     if (type === RecordType.HardState) {
       this.#check(record.payloadBytes === 8, at, "the hard state has the wrong length");
-      const votedFor = readVote(this.#bytes, record);
+      const votedFor = readVote(batch, record);
       this.#check(term >= this.#hardState.currentTerm, at, "the term goes backwards");
       this.#hardState = { currentTerm: term, votedFor, commitIndex: index };
     } else if (type === RecordType.Base) {
@@ -326,10 +350,11 @@ class Recovery {
 
   #putEntry(at: number, record: RecordView): void {
     const index = this.#index;
-    this.#check(record.index > this.#base.index, at, `entry ${record.index} had been dropped`);
+    if (record.index <= this.#base.index)
+      this.#corrupt(at, `entry ${record.index} had been dropped`);
     if (record.index <= index.base.index) index.restart({ index: record.index - 1, term: 0 });
-    const follows = record.index <= index.last + 1;
-    this.#check(follows, at, `entry ${record.index} follows entry ${index.last}`);
+    if (record.index > index.last + 1)
+      this.#corrupt(at, `entry ${record.index} follows entry ${index.last}`);
     index.put(record.index, record.term, record.payloadBytes);
   }
 
