@@ -16,7 +16,7 @@ import type { Compactor, Completion, CopyChecker, SnapshotFiles } from "../ports
 import type { EntryId, LogIndex } from "../raft/entry.ts";
 import { fileSize } from "../std/files.ts";
 import { FileSeal } from "./data-dir/clean-shutdown-seal.ts";
-import { stampsOf, totalBytes } from "./data-dir/file-stamps.ts";
+import { totalBytes } from "./data-dir/file-stamps.ts";
 import { ChildSupply, type ChildSupplyOptions } from "./ipc/child-supply.ts";
 import { ReaderPool } from "./reader/reader-pool.ts";
 import { SnapshotDirectory } from "./snapshot/snapshot-directory.ts";
@@ -193,7 +193,7 @@ export class ProcessEngine implements Engine, Compactor {
     const swap = (): void => {
       const finish = (error: Error | null): void => {
         this.#snapshots.resume();
-        this.#namedBytes = totalBytes(stampsOf(namedDirectory(this.#directory.database)));
+        this.#namedBytes = totalBytes(namedDirectory(this.#directory.database));
         setImmediate(() => done(error));
       };
       replace().then(() => finish(null), finish);

@@ -1,6 +1,14 @@
 /** Tests named databases in the state machine and the readers, including crashes and power cuts between their commits. */
 
-import { readdirSync, readFileSync, rmSync, truncateSync, writeFileSync } from "node:fs";
+import {
+  readdirSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  truncateSync,
+  utimesSync,
+  writeFileSync,
+} from "node:fs";
 import { basename } from "node:path";
 import Database from "better-sqlite3";
 import { describe, expect, test, vi } from "vitest";
@@ -297,6 +305,45 @@ describe("faults", () => {
     lose(filesOf(leader.path).get("a") as string);
     leader.reopen();
     expect(() => leader.core.detectChange()).toThrow('"a", is missing or empty');
+  });
+
+  test.each([
+    ["an older copy", /"d7", is at log index \d+ instead of/],
+    ["another file", /"d7", is damaged/],
+  ])(
+    "a file that was swapped for %s without a seal is noticed at the first check",
+    async (kind, error) => {
+      const leader = leaderWith(...Array.from({ length: 40 }, (_, at) => `d${at}`));
+      const file = filesOf(leader.path).get("d7") as string;
+      const restore = saved(file);
+      leader.run("INSERT INTO t VALUES (1)", [], on("d7"));
+      leader.commit();
+      leader.core.emptyWal();
+      leader.core.close();
+      const ctimes = () => [...filesOf(leader.path).values()].map((path) => statSync(path).ctimeMs);
+      const closedMs = Math.max(...ctimes());
+      // The file system's clock advances in steps.
+      await vi.waitFor(() => {
+        if (kind === "an older copy") restore();
+        else writeFileSync(file, "not a database");
+        utimesSync(file, 1, 1);
+        expect(statSync(file).ctimeMs).toBeGreaterThan(closedMs);
+      });
+      leader.reopen();
+      expect(() => leader.core.detectChange()).toThrow(error);
+    },
+  );
+
+  test("the checks cycle through all closed files", () => {
+    const leader = leaderWith(...Array.from({ length: 120 }, (_, at) => `d${at}`));
+    leader.core.emptyWal();
+    for (let check = 0; check < 3; check++) leader.core.detectChange();
+    const files = [...filesOf(leader.path).values()].slice(1).sort();
+    for (const file of [files.at(-1), files[0]] as string[]) {
+      const { atime, mtimeMs } = statSync(file);
+      utimesSync(file, atime, mtimeMs / 1_000 - 1);
+      expect(() => [1, 2].map(() => leader.core.detectChange())).toThrow(basename(file));
+    }
   });
 
   test("an operator can give up a lost file by accepting an empty one, which skips the log", () => {

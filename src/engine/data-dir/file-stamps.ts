@@ -3,9 +3,9 @@
  * clean-shutdown-seal.ts carries the stamps over a restart.
  */
 
-import { existsSync, opendirSync, statSync } from "node:fs";
+import { existsSync, opendirSync, type Stats, statSync } from "node:fs";
+import Database from "better-sqlite3";
 import { fileSize } from "../../std/files.ts";
-import { withDatabaseFile } from "../database-file.ts";
 
 /**
  * A file's size, including its WAL, and its modification time in milliseconds. The time is null if there is a WAL, because any
@@ -13,34 +13,23 @@ import { withDatabaseFile } from "../database-file.ts";
  */
 export type Stamp = readonly [bytes: number, modifiedMs: number | null];
 
-/** The stamps of a directory's databases, by file name. */
-export type Stamps = Map<string, Stamp>;
+export function stampOf(path: string): Stamp {
+  return toStamp(statSync(path, { throwIfNoEntry: false }), fileSize(`${path}-wal`));
+}
 
-export function stampOf(path: string, mayHaveWal = true): Stamp {
-  const found = statSync(path, { throwIfNoEntry: false });
-  const walBytes = mayHaveWal ? fileSize(`${path}-wal`) : 0;
+function toStamp(found: Stats | undefined, walBytes: number): Stamp {
   return [(found?.size ?? 0) + walBytes, walBytes > 0 ? null : (found?.mtimeMs ?? 0)];
 }
 
-/** Stamps a file after checkpointing it, unless a reader, damage or a full disk prevents that. */
-export function stampWithoutWal(path: string): Stamp {
-  try {
-    withDatabaseFile(path, {}, (database) => {
-      database.pragma("busy_timeout = 0");
-      database.pragma("wal_checkpoint(TRUNCATE)");
-    });
-  } catch {
-    // The writer reports the problem when it needs the file.
-  }
-  return stampOf(path);
-}
-
 /** Stamps a directory's databases one at a time. Thousands of live objects would make V8 enlarge its heap by tens of MiB. */
-function* eachStamp(dir: string): Generator<[string, Stamp]> {
+function* eachStamp(dir: string): Generator<[name: string, stamp: Stamp, ctimeMs: number]> {
   if (!existsSync(dir)) return;
   const wals = new Set(namesIn(dir, "-wal"));
-  for (const name of namesIn(dir, ".db"))
-    yield [name, stampOf(`${dir}/${name}`, wals.has(`${name}-wal`))];
+  for (const name of namesIn(dir, ".db")) {
+    const found = statSync(`${dir}/${name}`, { throwIfNoEntry: false });
+    const walBytes = wals.has(`${name}-wal`) ? fileSize(`${dir}/${name}-wal`) : 0;
+    yield [name, toStamp(found, walBytes), found?.ctimeMs ?? 0];
+  }
 }
 
 function* namesIn(dir: string, suffix: string): Generator<string> {
@@ -53,20 +42,16 @@ function* namesIn(dir: string, suffix: string): Generator<string> {
   }
 }
 
-export function stampsOf(dir: string): Stamps {
-  return new Map(eachStamp(dir));
-}
-
 /** Returns the stamps of a directory's databases as text for `changeSince`. */
 export function encodeStamps(dir: string): string {
-  return JSON.stringify([...eachStamp(dir)]);
+  return JSON.stringify(Array.from(eachStamp(dir), ([name, stamp]) => [name, stamp]));
 }
 
 /** Like `firstChange`, for the result of `encodeStamps`. The text is parsed only if a stamp or the order of files differs. */
 export function changeSince(dir: string, encoded: string): string | null {
   let at = 1;
-  for (const stamp of eachStamp(dir)) {
-    const text = JSON.stringify(stamp);
+  for (const [name, stamp] of eachStamp(dir)) {
+    const text = JSON.stringify([name, stamp]);
     if (!encoded.startsWith(text, at)) break;
     at += text.length + 1;
   }
@@ -84,8 +69,78 @@ export function firstChange(dir: string, expected: Iterable<[string, Stamp]>): s
   return null;
 }
 
-export function totalBytes(stamps: Stamps): number {
+/** Returns the size of a directory's databases, including their WALs. */
+export function totalBytes(dir: string): number {
   let total = 0;
-  for (const [bytes] of stamps.values()) total += bytes;
+  for (const [, [bytes]] of eachStamp(dir)) total += bytes;
   return total;
+}
+
+type StampRow = [name: string, bytes: number, modifiedMs: number | null];
+
+/** The stamps of the files that the writer has not opened, or has closed. They are kept in SQLite, outside V8's heap. */
+export class ClosedFiles {
+  readonly #database = new Database(":memory:").exec(`CREATE TABLE file (
+    name TEXT PRIMARY KEY, bytes, modified_ms,
+    urgency -- orders the files for \`toInspect\`, and is NULL if a file needs no inspection
+  ) WITHOUT ROWID`);
+  readonly #put = this.#database.prepare("REPLACE INTO file VALUES (?, ?, ?, ?)");
+  readonly #remove = this.#database.prepare("DELETE FROM file WHERE name = ?");
+  readonly #named = this.#select("WHERE name = ?");
+  readonly #after = this.#select("WHERE name > ? ORDER BY name LIMIT ?");
+  readonly #urgent = this.#select("WHERE urgency NOT NULL ORDER BY urgency DESC LIMIT ?");
+  readonly #total = this.#database.prepare<[], number>("SELECT total(bytes) FROM file").pluck();
+  /** The last name that `next` returned. */
+  #position = "";
+  #postponed = 0;
+
+  /** @param ids the databases that should have a file. A missing file gets the stamp of an empty one, and is inspected first. */
+  constructor(dir: string, ids: readonly number[]) {
+    const addMissing = this.#database.prepare("INSERT OR IGNORE INTO file VALUES (?, 0, 0, 9e999)");
+    this.#database.transaction(() => {
+      // A file that has been swapped has a later ctime than those that the node wrote, whatever its modification time.
+      for (const [name, stamp, ctimeMs] of eachStamp(dir)) this.#put.run(name, ...stamp, ctimeMs);
+      for (const id of ids) addMissing.run(`${id}.db`);
+    })();
+  }
+
+  get totalBytes(): number {
+    return this.#total.get() ?? 0;
+  }
+
+  /** Records a file that the writer has just closed. If it has a WAL, it is inspected after all others. */
+  add(name: string, stamp: Stamp): void {
+    this.#put.run(name, ...stamp, stamp[1] === null ? --this.#postponed : null);
+  }
+
+  remove(name: string): void {
+    this.#remove.run(name);
+  }
+
+  /** Returns an empty array if the file has no stamp. */
+  find(name: string): [string, Stamp][] {
+    return this.#named(name);
+  }
+
+  all(): [string, Stamp][] {
+    return this.#after("", -1);
+  }
+
+  /** Returns up to `count` files, so that repeated calls cycle through all of them. */
+  next(count: number): [string, Stamp][] {
+    const files = this.#after(this.#position, count);
+    this.#position = files[count - 1]?.[0] ?? "";
+    return files;
+  }
+
+  /** Returns up to `count` files that have a WAL, or that this writer has never read. */
+  toInspect(count: number): [string, Stamp][] {
+    return this.#urgent(count);
+  }
+
+  #select(clause: string): (...args: unknown[]) => [string, Stamp][] {
+    const sql = `SELECT name, bytes, modified_ms FROM file ${clause}`;
+    const statement = this.#database.prepare<unknown[], StampRow>(sql).raw();
+    return (...args) => statement.all(...args).map(([name, ...stamp]) => [name, stamp]);
+  }
 }

@@ -8,6 +8,7 @@
 
 import { existsSync, mkdirSync, readdirSync, rmSync, statSync } from "node:fs";
 import { dirname, join } from "node:path";
+import type { Database } from "better-sqlite3";
 import {
   checkDatabaseName,
   DATABASES_MAX,
@@ -23,15 +24,7 @@ import type { EntryId, LogIndex } from "../../raft/entry.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { fileSize, PRIVATE_DIRECTORY, syncPathNow } from "../../std/files.ts";
 import type { CatalogAction, CatalogChange, WriteContext } from "../../wire/generated/messages.ts";
-import {
-  firstChange,
-  type Stamp,
-  type Stamps,
-  stampOf,
-  stampsOf,
-  stampWithoutWal,
-  totalBytes,
-} from "../data-dir/file-stamps.ts";
+import { ClosedFiles, firstChange, type Stamp, stampOf } from "../data-dir/file-stamps.ts";
 import { withDatabaseFile } from "../database-file.ts";
 import { FileChanged, isDamage, isSqliteError } from "../engine-fault.ts";
 import { adopt, adoptMoved, assemble } from "../import-export/load-database.ts";
@@ -62,6 +55,8 @@ interface Open {
   readonly inode: number | undefined;
 }
 
+type Listed = Pick<CatalogRow, "name" | "id">;
+
 /** Maximum number of files that one call to `sync` writes to disk, since the writer waits for each. */
 const SYNCS_MAX = 32;
 /** Beyond this many changed databases, all live queries run again. */
@@ -69,7 +64,8 @@ const WRITTEN_MAX = 1_024;
 const ID_BYTES = 6;
 /** The number of closed files that one call to `detectChange` checks. */
 const STAMPS_PER_CHECK = 100;
-const CHECKPOINTS_PER_CHECK = 4;
+/** The number of closed files that it also opens. */
+const INSPECTIONS_PER_CHECK = 4;
 /** The most memory that an open file keeps between requests: its page cache, schema and statements. */
 const OPEN_BYTES = 2.5 * 1024 * 1024;
 
@@ -90,16 +86,12 @@ export class NamedDatabases {
   #written: Set<string> | null = new Set();
   #mayHaveUnlisted = true;
   readonly #dir: string;
-  /** The closed files, starting with the one that was checked longest ago. */
-  readonly #stamps: Stamps;
+  readonly #closed: ClosedFiles;
 
   constructor(parts: NamedDatabasesParts) {
     this.#parts = parts;
     this.#dir = namedDirectory(parts.mainPath);
-    this.#stamps = stampsOf(this.#dir);
-    // A killed node leaves no seal, so `detectChange` must also visit the files that are already missing.
-    for (const id of parts.catalog.ids())
-      if (!this.#stamps.has(`${id}.db`)) this.#stamps.set(`${id}.db`, [0, 0]);
+    this.#closed = new ClosedFiles(this.#dir, parts.catalog.ids());
     for (const row of parts.catalog.unsynced()) {
       this.#floors.set(row.id, row.floor ?? 0);
       this.#inherited.set(row.id, row);
@@ -117,7 +109,7 @@ export class NamedDatabases {
   }
 
   usage(): NamedUsage {
-    let diskBytes = totalBytes(this.#stamps);
+    let diskBytes = this.#closed.totalBytes;
     for (const id of this.#open.keys()) diskBytes += stampOf(this.#path(id))[0];
     return { diskBytes, memoryBytes: this.#open.size * OPEN_BYTES };
   }
@@ -156,7 +148,11 @@ export class NamedDatabases {
   #touch(open: Open): ReplicatedDatabase {
     if (this.#touched.has(open)) return open.database;
     // `behind` may have opened the file without this check.
-    requireIndex(open, this.#inherited.get(open.id)?.appliedIndex ?? 0);
+    requireIndex(
+      open,
+      open.database.applied.index,
+      this.#inherited.get(open.id)?.appliedIndex ?? 0,
+    );
     this.#touched.add(open);
     this.#open.delete(open.id);
     this.#open.set(open.id, open);
@@ -169,22 +165,21 @@ export class NamedDatabases {
     const path = this.#path(id);
     const inode = inodeOf(path);
     if (fileSize(path) === 0) throw changed({ name, id }, "is missing or empty");
-    const stamp = this.#stamps.get(`${id}.db`);
-    if (stamp !== undefined) this.#requireUnchanged([[`${id}.db`, stamp]]);
-    this.#stamps.delete(`${id}.db`);
+    this.#requireUnchanged(this.#closed.find(`${id}.db`));
+    this.#closed.remove(`${id}.db`);
     let database: ReplicatedDatabase | undefined;
     try {
       database = this.#parts.connect(path, id);
       database.connection.requests.keys.databaseName = name;
       database.load();
       const open = { name, id, inode, database };
-      requireIndex(open, atLeast);
+      requireIndex(open, database.applied.index, atLeast);
       this.#open.set(id, open);
       this.#openByName.set(name, open);
       return open;
     } catch (error) {
       database?.close();
-      throw isDamage(error) ? changed({ name, id }, `is damaged: ${messageOf(error)}`) : error;
+      throw isDamage(error) ? damaged({ name, id }, error) : error;
     }
   }
 
@@ -205,7 +200,7 @@ export class NamedDatabases {
 
   #close(open: Open): void {
     open.database.close();
-    this.#stamps.set(`${open.id}.db`, stampOf(this.#path(open.id)));
+    this.#closed.add(`${open.id}.db`, stampOf(this.#path(open.id)));
     this.#open.delete(open.id);
     this.#openByName.delete(open.name);
     this.#touched.delete(open);
@@ -220,9 +215,9 @@ export class NamedDatabases {
   shutDown(): void {
     for (const open of this.#touched) this.#close(open);
     this.#evict(0);
-    this.#requireUnchanged(this.#stamps);
-    for (const [name, [, modifiedMs]] of this.#stamps)
-      if (modifiedMs === null) this.#stamps.set(name, stampWithoutWal(join(this.#dir, name)));
+    const files = this.#closed.all();
+    this.#requireUnchanged(files);
+    for (const [name, [, modifiedMs]] of files) if (modifiedMs === null) this.#inspect(name);
     this.sync(Number.POSITIVE_INFINITY);
     this.close();
   }
@@ -232,20 +227,33 @@ export class NamedDatabases {
   /** Checks the open files, and the next few closed ones. @throws FileChanged */
   detectChange(): void {
     for (const open of this.#open.values()) this.#check(open);
-    const due: [string, Stamp][] = [];
-    for (const entry of this.#stamps) if (due.push(entry) === STAMPS_PER_CHECK) break;
-    this.#requireUnchanged(due);
-    let checkpoints = 0;
-    for (const [name, stamp] of due) {
-      const isEmpty =
-        (stamp[0] === 0 || stamp[1] === null) && fileSize(join(this.#dir, name)) === 0;
-      const lost = isEmpty ? this.#parts.catalog.byId(Number.parseInt(name, 10)) : undefined;
-      if (lost !== undefined) throw changed(lost, "is missing or empty");
-      // A writer that was killed leaves WALs, which keep their files from being stamped.
-      const isRenewed = stamp[1] === null && checkpoints++ < CHECKPOINTS_PER_CHECK;
-      this.#stamps.delete(name);
-      this.#stamps.set(name, isRenewed ? stampWithoutWal(join(this.#dir, name)) : stamp);
+    const due = this.#closed.toInspect(INSPECTIONS_PER_CHECK);
+    this.#requireUnchanged([...due, ...this.#closed.next(STAMPS_PER_CHECK)]);
+    for (const [name] of due) this.#inspect(name);
+  }
+
+  /**
+   * Checks that a closed file has not lost synced entries, checkpoints it and stamps it. A killed node leaves no seal that would
+   * reveal a swapped file, and a killed writer leaves WALs, which keep their files from being stamped.
+   */
+  #inspect(name: string): void {
+    const path = join(this.#dir, name);
+    const row = /^\d+\.db$/.test(name)
+      ? this.#parts.catalog.byId(Number.parseInt(name, 10))
+      : undefined;
+    if (row !== undefined && fileSize(path) === 0) throw changed(row, "is missing or empty");
+    try {
+      withDatabaseFile(path, {}, (database) => {
+        database.pragma("busy_timeout = 0");
+        if (row !== undefined) requireIndex(row, indexOf(database), row.syncedIndex);
+        database.pragma("wal_checkpoint(TRUNCATE)");
+      });
+    } catch (error) {
+      if (error instanceof FileChanged) throw error;
+      if (row !== undefined && isDamage(error)) throw damaged(row, error);
+      // A request that needs the file reports any other problem, such as a full disk.
     }
+    this.#closed.add(name, stampOf(path));
   }
 
   #check(open: Open): void {
@@ -382,7 +390,7 @@ export class NamedDatabases {
     leaderMs = Number.POSITIVE_INFINITY,
   ): void {
     const [dir, path] = [this.#dir, this.#path(id)];
-    this.#stamps.delete(`${id}.db`);
+    this.#closed.remove(`${id}.db`);
     if (!existsSync(dir)) mkdirSync(dir, PRIVATE_DIRECTORY);
     if (this.#parts.catalog.count() === 0) syncPathNow(dirname(dir));
     removeDatabaseFiles(path);
@@ -395,7 +403,7 @@ export class NamedDatabases {
     // Closing the only connection moves everything into the file, and syncs it.
     this.#parts.connect(path, id).close();
     syncPathNow(dir);
-    this.#stamps.set(`${id}.db`, stampOf(path));
+    this.#closed.add(`${id}.db`, stampOf(path));
   }
 
   /** Deletes the files that are not in the catalog. All commits of main.db must be on disk, or it might list them again. */
@@ -407,7 +415,7 @@ export class NamedDatabases {
     for (const name of readdirSync(dir)) {
       const id = /^(\d+)\.db(-\w+)?$/.exec(name)?.[1];
       if (id === undefined || listed.has(Number(id))) continue;
-      this.#stamps.delete(name);
+      this.#closed.remove(name);
       rmSync(join(dir, name), { force: true });
     }
   }
@@ -530,13 +538,20 @@ export class NamedDatabases {
   }
 }
 
-function requireIndex(open: Open, atLeast: LogIndex): void {
-  const { index } = open.database.applied;
-  if (index < atLeast) throw changed(open, `is at log index ${index} instead of ${atLeast}`);
+function requireIndex(file: Listed, index: LogIndex, atLeast: LogIndex): void {
+  if (index < atLeast) throw changed(file, `is at log index ${index} instead of ${atLeast}`);
 }
 
-function changed({ name, id }: Pick<Open, "name" | "id">, what: string): FileChanged {
+function changed({ name, id }: Listed, what: string): FileChanged {
   return new FileChanged(`databases/${id}.db, the file of database "${name}", ${what}`);
+}
+
+function damaged(file: Listed, error: unknown): FileChanged {
+  return changed(file, `is damaged: ${messageOf(error)}`);
+}
+
+function indexOf(database: Database): LogIndex {
+  return Number(database.prepare("SELECT applied_index FROM main.balsa_meta").pluck().get() ?? -1);
 }
 
 function inodeOf(path: string): number | undefined {
@@ -546,9 +561,7 @@ function inodeOf(path: string): number | undefined {
 /** Reads a file's index at a fraction of the cost of opening it for writing. Returns -1 if it cannot be read. */
 function storedIndex(path: string): LogIndex {
   try {
-    return withDatabaseFile(path, { readonly: true }, (database) =>
-      Number(database.prepare("SELECT applied_index FROM main.balsa_meta").pluck().get() ?? -1),
-    );
+    return withDatabaseFile(path, { readonly: true }, indexOf);
   } catch {
     return -1;
   }
