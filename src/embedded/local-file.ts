@@ -4,6 +4,7 @@ import { statSync } from "node:fs";
 import Database from "better-sqlite3";
 import { loadExtensions } from "../engine/extension/extension-files.ts";
 import { ConnectionFunctions } from "../engine/query/connection-functions.ts";
+import { refuseChangedMeaning } from "../engine/statement/own-data.ts";
 import { SchemaWatch } from "../engine/statement/prepared-statement.ts";
 import {
   type ReadingText,
@@ -133,12 +134,13 @@ export class LocalFile {
    * @throws BalsaError REFUSED if it is not read-only; INVALID_ARGUMENT unless `sql` is exactly one statement
    */
   prepare(sql: string, { pluck, raw, safeIntegers }: RowFormat): Prepared {
-    const { text, isInformational } = checkStatement(sql);
+    const { shape, text, isInformational } = checkStatement(sql);
     const { database } = this.#connection ?? this.#open();
     try {
       const statement = database.prepare(text);
       if (!statement.reader || !(statement.readonly || isInformational))
         throw refused("the statement is not a query");
+      refuseChangedMeaning(database, shape);
       if (pluck) statement.pluck(true);
       if (raw) statement.raw(true);
       if (safeIntegers) statement.safeIntegers(true);

@@ -142,6 +142,7 @@ describe("local reads of a node's database file", () => {
       "SELECT * FROM balsa_meta",
       'SELECT * FROM "balsa_session"',
       "SELECT * FROM pragma_foreign_keys",
+      "SELECT (WITH sqlite_schema AS (SELECT 1) SELECT count(*) FROM main.sqlite_schema)",
     ]) {
       expect([sql, codeOf(() => local.prepare(sql).get())]).toEqual([sql, "REFUSED"]);
     }

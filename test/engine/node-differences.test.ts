@@ -83,8 +83,6 @@ describe("writes that would differ between nodes", () => {
       "INSERT INTO t SELECT hex(block) FROM f_data",
       "INSERT INTO t SELECT hex(block) FROM main . 'F_Data' WHERE id = 10",
       "WITH d AS (SELECT h FROM w) INSERT INTO t SELECT h FROM d",
-      `WITH d AS (WITH sqlite_schema(name) AS (SELECT block FROM f_data) SELECT name FROM main.sqlite_schema)
-       INSERT INTO t SELECT name FROM d`,
       "UPDATE u SET f_data = (SELECT max(id) FROM f_data)",
       "CREATE TABLE c AS SELECT * FROM v",
       "DELETE FROM u",

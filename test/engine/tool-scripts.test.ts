@@ -133,6 +133,7 @@ test("a tool that lists the schema does not see Balsa's internal tables", () => 
     ["SELECT name FROM main.pragma_table_list WHERE name NOT GLOB 'sqlite_*'", 1],
     ["SELECT l.name FROM pragma_table_list()l WHERE name NOT GLOB 'sqlite_*'", 1],
     ["SELECT name FROM pragma_table_list('t')", 1],
+    ["SELECT rowid, * FROM t WHERE a <> 'sqlite_master'", 1],
     ['SELECT "sqlite_schema"."name" FROM "main"."sqlite_schema" WHERE type = \'table\'', 1],
     [
       "WITH RECURSIVE s AS (SELECT 1) SELECT name FROM s, pragma_table_list WHERE name NOT GLOB 'sqlite_*'",
@@ -149,6 +150,29 @@ test("a tool that lists the schema does not see Balsa's internal tables", () => 
     expect(readAll(reader, sql), sql).toHaveLength(count);
     expect(leader.all(sql), sql).toHaveLength(count);
   }
+});
+
+test.each([
+  "SELECT (WITH sqlite_schema(name) AS (SELECT 'own') SELECT name FROM main.sqlite_schema) AS name",
+  "SELECT (WITH sqlite_temp_schema AS (SELECT 1) SELECT count(*) FROM temp.sqlite_master) AS n",
+  "SELECT (WITH pragma_table_list AS (SELECT 1) SELECT count(*) FROM main.pragma_table_list) AS n",
+  "SELECT (SELECT o.sqlite_master FROM (SELECT 2 AS sqlite_master)) AS n FROM (SELECT a AS sqlite_master FROM t) o",
+  "SELECT *, (SELECT rowid FROM sqlite_schema WHERE name = 't') AS n FROM t",
+])("a query is refused if hiding Balsa's tables would change its meaning: %s", (sql) => {
+  const leader = new TestLeader();
+  leader.exec("CREATE TABLE t (a); INSERT INTO t (rowid, a) VALUES (77, 1)");
+  leader.commit();
+  const reader = openReader(leader.path);
+  // The second attempt finds the statement in the cache.
+  for (let attempt = 0; attempt < 2; attempt++) {
+    expect(() => readAll(reader, sql)).toThrow(expect.objectContaining({ code: "REFUSED" }));
+    expect(leader.fail(sql).code).toBe("REFUSED");
+  }
+});
+
+test("the schema table of an unknown database does not exist, as in SQLite", () => {
+  const failure = new TestLeader().fail("SELECT name FROM other.sqlite_schema");
+  expect(failure.message).toBe("no such table: other.sqlite_schema");
 });
 
 const BACKUP = "CREATE TEMPORARY TABLE `old rows` AS SELECT * FROM t";

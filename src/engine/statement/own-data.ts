@@ -1,9 +1,14 @@
 /** Keeps clients' statements away from the rows of Balsa's own tables, which include token hashes and database names. */
 
+import { isDeepStrictEqual } from "node:util";
+import type { Database } from "better-sqlite3";
 import { BalsaError } from "../../model/errors.ts";
+import { ROWID_NAMES } from "../content/table-reader.ts";
 import { OWN_TABLES } from "../own-tables.ts";
 import type { PreparedStatement } from "./prepared-statement.ts";
-import { programOf } from "./statement-program.ts";
+import { mayListSchema, unqualify } from "./read-only-statement.ts";
+import { compile, programOf } from "./statement-program.ts";
+import type { StatementShape } from "./statement-shape.ts";
 
 /** ANALYZE copies index keys of all tables into this one. */
 const SAMPLES = "sqlite_stat4";
@@ -13,6 +18,8 @@ const SAMPLES_PAGE = `SELECT rootpage FROM main.sqlite_schema WHERE name = '${SA
 /** Checks a new request. Entries in the log are exempt, because earlier releases accepted them. @throws BalsaError REFUSED */
 export function refuseOwnData(prepared: PreparedStatement): void {
   const { names, strings, explain, pragma } = prepared.shape;
+  const { database } = prepared.statement;
+  refuseChangedMeaning(database, prepared.shape);
   if (strings.size === 0 && !names.has(SAMPLES)) return;
   // SQLite accepts names in single quotes too.
   const own = OWN_TABLES.find((name) => strings.has(name));
@@ -22,11 +29,37 @@ export function refuseOwnData(prepared: PreparedStatement): void {
       `'${own}' is Balsa's own table; if you meant a value, pass it as a parameter`,
     );
   if (explain || pragma !== null || !(names.has(SAMPLES) || strings.has(SAMPLES))) return;
-  const { database } = prepared.statement;
   const page = database.prepare(SAMPLES_PAGE).pluck().get();
   if (programOf(database, prepared).some(({ opcode, p2 }) => opcode === "OpenRead" && p2 === page))
     throw new BalsaError(
       "REFUSED",
       `${SAMPLES} of main has samples of Balsa's own tables: read sqlite_stat1, or an export`,
     );
+}
+
+const SCHEMA_PAGE = 1n;
+const unchanged = new WeakSet<StatementShape>();
+
+/**
+ * Checks that a query's names refer to the same things after read-only-statement.ts has hidden Balsa's tables from it.
+ *
+ * @throws BalsaError REFUSED if they might not, or SQLite's error for the original text
+ */
+export function refuseChangedMeaning(database: Database, shape: StatementShape): void {
+  if (!mayListSchema(shape) || shape.explain || unchanged.has(shape)) return;
+  const original = compile(database, shape, shape.text);
+  const { text } = unqualify(shape);
+  if (text !== shape.text && !isDeepStrictEqual(original, compile(database, shape, text)))
+    throw new BalsaError(
+      "REFUSED",
+      "the query gives a table or column the name of a schema table, such as sqlite_schema: choose another name",
+    );
+  // The rewritten schema table then has no rowid, so SQLite would use that of another table.
+  const losesRowid = shape.allColumns && ROWID_NAMES.some((name) => shape.names.has(name));
+  if (losesRowid && original.some(({ opcode, p2 }) => opcode === "OpenRead" && p2 === SCHEMA_PAGE))
+    throw new BalsaError(
+      "REFUSED",
+      "a query of sqlite_schema cannot use both * and a rowid: name the columns that you need",
+    );
+  unchanged.add(shape);
 }

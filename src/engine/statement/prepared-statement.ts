@@ -263,8 +263,10 @@ export class SchemaWatch {
 }
 
 /** Converts arguments for better-sqlite3. @throws BalsaError INVALID_ARGUMENT if there are too few or too many values */
-export function bindArguments(prepared: PreparedStatement, args: BoundArgs): readonly unknown[] {
-  const { parameters } = prepared.shape;
+export function bindArguments(
+  { shape: { parameters } }: Pick<PreparedStatement, "shape">,
+  args: BoundArgs,
+): readonly unknown[] {
   if (args.kind === "named") return bindNamed(parameters, args.values);
   const { values } = args;
   if (values.length !== parameters.count) throw wrongCount(parameters, values.length);

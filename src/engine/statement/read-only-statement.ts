@@ -8,6 +8,7 @@ import { classify, SCHEMA_TABLES, TEMP_SCHEMA_TABLES } from "./statement-policy.
 import { type StatementShape, shapeOf } from "./statement-shape.ts";
 
 export interface ReadingText {
+  readonly shape: StatementShape;
   /** The text to prepare. */
   readonly text: string;
   /** True for an EXPLAIN or a read-only pragma, which changes nothing even if SQLite's `readonly` flag is false. */
@@ -19,7 +20,7 @@ export function readingText(sql: string): ReadingText {
   const shape = shapeOf(onlyStatement(sql));
   const found = classify(shape, "read");
   const isInformational = found === "inspection" || found === "readonly";
-  return { text: readerText(shape), isInformational };
+  return { shape, text: readerText(shape), isInformational };
 }
 
 /** The text that a reader prepares for an allowed statement. */
@@ -55,15 +56,27 @@ function shownRows(name: string, { allColumns, names }: StatementShape): string 
  * objects is shadowed by a common table expression, which preserves the names of the result columns.
  */
 function schemaText(shape: StatementShape): string {
-  const { text, verb, names, strings } = shape;
-  if (verb !== "select" && verb !== "with") return text;
-  if (!LISTS.some((name) => names.has(name) || strings.has(name))) return text;
+  if (!mayListSchema(shape)) return shape.text;
+  const { text, lists } = unqualify(shape);
+  if (lists.size === 0) return text;
+  const tables = [...lists].map((name) => `${name} AS (${shownRows(name, shape)})`).join();
+  if (shape.verb === "select") return `WITH ${tables} ${text}`;
   const tokens = tokenize(text);
-  const shadowed = new Set<string>();
-  const head =
-    verb === "with" ? tokens[wordOf(text, tokens[1]) === "recursive" ? 1 : 0] : undefined;
-  let rest = "";
-  let end = head?.end ?? 0;
+  const end = tokens[wordOf(text, tokens[1]) === "recursive" ? 1 : 0]?.end;
+  return `${text.slice(0, end)} ${tables},${text.slice(end)}`;
+}
+
+export function mayListSchema({ verb, names, strings }: StatementShape): boolean {
+  if (verb !== "select" && verb !== "with") return false;
+  return LISTS.some((name) => names.has(name) || strings.has(name));
+}
+
+/** Finds the tables that list schema objects, and removes what would prevent shadowing them: `main.`, `temp.` and `()`. */
+export function unqualify({ text, names }: StatementShape): { text: string; lists: Set<string> } {
+  const tokens = tokenize(text);
+  const lists = new Set<string>();
+  let done = "";
+  let end = 0;
   for (const [at, token] of tokens.entries()) {
     const name = nameAt(text, token);
     if (name === null || !LISTS.includes(name)) continue;
@@ -74,13 +87,10 @@ function schemaText(shape: StatementShape): string {
     if (isCall ? !isOperator(text, last, ")") : name === TABLE_LIST && names.has("arg")) continue;
     const isTemp = nameAt(text, schema) === "temp" && SCHEMA_TABLES.includes(name);
     const shown = isTemp ? "sqlite_temp_schema" : name;
-    shadowed.add(shown);
+    lists.add(shown);
     if (schema === undefined && !isCall) continue;
-    rest += `${text.slice(end, (schema ?? token).start)} ${shown} `;
+    done += `${text.slice(end, (schema ?? token).start)} ${shown} `;
     end = (last ?? token).end;
   }
-  if (shadowed.size === 0) return text;
-  const tables = [...shadowed].map((name) => `${name} AS (${shownRows(name, shape)})`).join();
-  const start = head === undefined ? `WITH ${tables} ` : `${text.slice(0, head.end)} ${tables},`;
-  return start + rest + text.slice(end);
+  return { text: done + text.slice(end), lists };
 }

@@ -79,7 +79,7 @@ export const TEMP_SCHEMA_TABLES = ["sqlite_temp_schema", "sqlite_temp_master"];
 const NODE_TABLES = new Set(["dbstat", "sqlite_dbpage", ...TEMP_SCHEMA_TABLES]);
 
 const STATISTICS = /^sqlite_stat[0-9]$/;
-/** Balsa's internal tables, including the temporary tables on the writer's connection. */
+/** Balsa's internal tables, including temporary ones. Log entries are checked too, so own-data.ts refuses any newer tables. */
 const OWN_TABLE =
   /^balsa_(meta|session|database|token|(temp_)?schema|scratch|canary(_node|_parent|_rowid)?)$/;
 

@@ -9,7 +9,7 @@ import { foldCase } from "../../model/tokenizer.ts";
 import { invariant } from "../../std/invariant.ts";
 import type { BoundArgs } from "../../wire/statement-codec.ts";
 import { bindArguments, type PreparedStatement } from "./prepared-statement.ts";
-import { COUNTED_VERBS, type ParameterList } from "./statement-shape.ts";
+import { COUNTED_VERBS, type ParameterList, type StatementShape } from "./statement-shape.ts";
 
 /** A row of EXPLAIN. */
 export interface Instruction {
@@ -32,10 +32,14 @@ export function programOf(
   prepared: PreparedStatement,
   text = prepared.givesRowids ? prepared.shape.text : prepared.statement.source,
 ): Instruction[] {
-  const { parameters, pragma } = prepared.shape;
-  invariant(pragma === null, "EXPLAIN of a PRAGMA may execute it");
-  const explain = database.prepare<unknown[], Instruction>(`EXPLAIN ${text}`);
-  return explain.all(...bindArguments(prepared, unknownValues(parameters)));
+  return compile(database, prepared.shape, text);
+}
+
+/** Like `programOf`, for a statement that has not been prepared. */
+export function compile(database: Database, shape: StatementShape, text: string): Instruction[] {
+  invariant(shape.pragma === null, "EXPLAIN of a PRAGMA may execute it");
+  const explain = database.prepare<unknown[], Instruction>(`EXPLAIN ${text}`).safeIntegers();
+  return explain.all(...bindArguments({ shape }, unknownValues(shape.parameters)));
 }
 
 /** Returns the steps of the query plan for `text`, which must have the same parameters as `prepared`. */
