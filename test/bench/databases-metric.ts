@@ -24,6 +24,7 @@ export async function databases(
   const [plain, bed] = [await Bed.make(settings, print), await Bed.make(settings, print)];
   try {
     const views = await create(bed);
+    await measureStarts(plain, bed);
     await measureLoads(plain, bed, views);
     await plain.cluster.stop();
     await measurePauses(bed, views);
@@ -34,17 +35,32 @@ export async function databases(
   }
 }
 
+/** A start also reads the log, so `plain` is measured twice: when it is new, and with as many entries as `bed`. */
+async function measureStarts(plain: Bed, bed: Bed): Promise<void> {
+  const compare = async (metric: string) => {
+    const [mibs, times]: [number[], number[]] = [[], []];
+    for (let trial = 0; trial < Math.min(3, bed.settings.trials); trial += 1) {
+      const [without, within] = [await restart(plain), await restart(bed)];
+      mibs.push(within.mib - without.mib);
+      times.push(within.startMs - without.startMs);
+    }
+    bed.print({
+      metric,
+      count: bed.settings.databases,
+      moreMibPerNode: rounded(median(mibs)),
+      moreStartMs: Math.round(median(times)),
+    });
+  };
+  await compare("idle databases, against a new cluster");
+  const write = (target: Bed) => target.db.prepare(INSERT).run(target.key(), TEXT);
+  const { index } = await write(bed);
+  await forEach(plain, "fill the log", Array.from({ length: index }), () => write(plain));
+  await compare("idle databases, against a cluster with an equally long log");
+}
+
 /** @param plain a cluster that keeps only main, for comparison */
 async function measureLoads(plain: Bed, bed: Bed, views: readonly Database[]): Promise<void> {
   const { databases: count, warmup, window, windows } = bed.settings;
-  const [without, within] = [await restart(plain), await restart(bed)];
-  bed.print({
-    metric: "idle databases",
-    count,
-    moreMibPerNode: rounded(within.mib - without.mib),
-    moreStartMs: Math.round(within.startMs - without.startMs),
-  });
-
   /** Runs the loads in alternating turns, and prints each rate with its ratio to the first. */
   const compare = async (verb: string, loads: { readonly [name: string]: CallOf }) => {
     const turns = Object.entries(loads).map(([name, call]) => ({
@@ -168,11 +184,11 @@ async function create(bed: Bed): Promise<Database[]> {
 }
 
 /** Runs a step for 16 databases at a time, and prints how long that takes. */
-async function forEach(
+async function forEach<Name>(
   bed: Bed,
   metric: string,
-  names: readonly string[],
-  step: (name: string) => Promise<unknown>,
+  names: readonly Name[],
+  step: (name: Name) => Promise<unknown>,
 ): Promise<void> {
   const left = names.values();
   const worker = async () => {
