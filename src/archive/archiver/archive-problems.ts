@@ -40,8 +40,9 @@ export function archiveProblems(
     found.push(problem("ARCHIVE_FAILING", message, "make the archive writable for this node"));
   }
   if (bases.failure !== null) {
-    const fix =
-      "free space on the node or in the archive; replace the node if its database is damaged";
+    const fix = bases.failure.isDamage
+      ? "run balsa verify --deep: drop an index that is damaged on all nodes, or replace the node if only it is affected"
+      : "free space on the node or in the archive";
     found.push(problem("ARCHIVE_COPY_FAILING", `on node ${node}, ${bases.failure.message}`, fix));
   } else if (copyAgeMs >= COPY_AGE_MS_MAX && nowMs - (copyDueSinceMs ?? nowMs) >= HOUR_MS) {
     const hours = Math.floor(copyAgeMs / HOUR_MS);

@@ -23,6 +23,9 @@ const SHORTAGE = /\b(NO_SPACE|SQLITE_FULL|EMFILE|ENFILE)\b|\bspawn .*\b(EAGAIN|E
 const POSSIBLE_SHORTAGE = /\bSQLITE_(IOERR|CANTOPEN)/;
 /** Matches exits that are caused by the state of the database rather than by the request. */
 const ENGINE_FAULT = /^(SQLITE_|UNKNOWN_SQLITE_|ENGINE)/;
+const CORRUPTION = /^SQLITE_CORRUPT/;
+/** The minimum time between two backoffs for writes that find corruption. */
+const CORRUPTION_INTERVAL_MS = 600_000;
 
 export interface WriterExit {
   readonly reason: string;
@@ -42,6 +45,7 @@ export class RestartBackoff {
   #isActive = false;
   /** The number of consecutive exits without progress. */
   #exits = 0;
+  #corruptionAtMs = Number.NEGATIVE_INFINITY;
 
   /** `onPaused` receives the reason when a backoff begins, and null when the writer has recovered. */
   constructor(environment: Environment, onPaused: (error: Failure | null) => void) {
@@ -63,6 +67,7 @@ export class RestartBackoff {
     const [first] = executing;
     const isCulprit = executing.length === 1 && first !== undefined && first.crashes > 1;
     if (isCulprit && !ENGINE_FAULT.test(reason)) first.fail(crashed(reason));
+    else if (isCulprit && this.#isKnownCorruption(reason)) first.fail(corrupt(reason));
     else if (isCulprit || (executing.length === 0 && this.#exits > 1)) {
       const where = isCulprit
         ? "while executing a write"
@@ -71,6 +76,19 @@ export class RestartBackoff {
       return failure("UNAVAILABLE", `${message}; restarting it with backoff`);
     }
     return "restart";
+  }
+
+  /**
+   * The first write that finds corruption causes a backoff, so that another node can lead and execute it. This node is then
+   * repaired when it applies that write. If corruption comes up again, all nodes probably have it, such as a corrupt index,
+   * and more backoffs would only stop the writes to other tables and databases.
+   */
+  #isKnownCorruption(reason: string): boolean {
+    if (!CORRUPTION.test(reason)) return false;
+    const nowMs = this.#environment.monotonicMs();
+    if (nowMs - this.#corruptionAtMs < CORRUPTION_INTERVAL_MS) return true;
+    this.#corruptionAtMs = nowMs;
+    return false;
   }
 
   /** Calls `restart` after the current delay, and doubles the delay. */
@@ -106,4 +124,11 @@ function crashed(reason: string): Failure {
   const message =
     "the write crashed the writer process on every attempt, so it was not applied and will not be retried";
   return failure("PROCESS_CRASHED", `${message}: ${reason}`, "not-applied", { reason });
+}
+
+function corrupt(reason: string): Failure {
+  const message =
+    `the write was not applied, because it found corruption in the database (${reason}): ` +
+    "run balsa verify --deep, and drop any index that it reports on all nodes";
+  return failure("PROCESS_CRASHED", message, "not-applied", { reason });
 }

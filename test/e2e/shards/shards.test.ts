@@ -145,7 +145,7 @@ test("names are unique across shards, and one shard alone neither creates nor ga
   );
 });
 
-test("a rebalance moves what its dry run lists, and gather counts each database once meanwhile", async () => {
+test("a rebalance moves what its dry run lists, while gather counts each database once", async () => {
   await admin.move("old", "a");
   await admin.add("c", c.endpoints);
   const plan = await admin.rebalance({ dryRun: true });
