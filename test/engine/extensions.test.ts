@@ -21,13 +21,19 @@ import { learnNames } from "../../src/engine/extension/extension-names.ts";
 import { makePlain } from "../../src/engine/import-export/export-database.ts";
 import { checkSeed } from "../../src/engine/import-export/import-database.ts";
 import {
+  acceptDatabases,
+  checkCopy,
   checkSnapshot,
+  compactDatabase,
   copyDatabase,
+  copyOne,
   describe as describeCopy,
+  packDatabases,
 } from "../../src/engine/snapshot/snapshot-main.ts";
 import type { ExtensionOptions, KnownExtension } from "../../src/model/extension.ts";
 import { compileExtension } from "../support/extension.ts";
 import { freshPath, openCore, openReader, readAll, TestLeader } from "./support/engine-harness.ts";
+import { change, load, on } from "./support/named-harness.ts";
 
 let dir = "";
 let declared: KnownExtension;
@@ -109,6 +115,31 @@ describe("an extension that is declared deterministic", () => {
     expect(tables(copy)).toHaveLength(2);
     expect(tables(copy)).toStrictEqual(tables(made.path));
     expect(() => makePlain(copy)).toThrow(/backwards|times.*--extension/s);
+  });
+
+  test("a schema that overloads a built-in function can be checked, packed, forked and vacuumed", async () => {
+    const path = compileExtension(dir, "overload", 'TAKES="lower"', "TAKES_COUNT=2");
+    const extensions = [known({ path, deterministic: true })];
+    const made = new TestLeader({ extensions });
+    change(made, "create", "a");
+    for (const name of ["main", "a"])
+      made.script(
+        `CREATE TABLE t (n); CREATE INDEX i ON t ("LOWER"(n, 1)); INSERT INTO t VALUES (1)`,
+        on(name),
+      );
+    made.commit();
+    made.reopen();
+    made.core.detectChange();
+    const [pack, copy] = [freshPath(), freshPath()];
+    await packDatabases(made.path, pack);
+    expect(checkCopy(pack, extensions).kind).toBe("intact");
+    await copyOne(made.path, "a", copy);
+    expect(load(made, "create", "b", readFileSync(copy)).kind).toBe("proposal");
+    expect(made.run("DELETE FROM t WHERE lower(n, 1) = 2", [], on("b")).changes).toBe(1);
+    made.commit();
+    made.core.close();
+    expect(compactDatabase(made.path, freshPath(), extensions).index).toBe(made.log.length);
+    acceptDatabases(made.path, made.log.length, extensions);
   });
 
   test("a file that needs an extension can be imported only if the extension is loaded", async () => {

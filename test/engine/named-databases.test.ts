@@ -334,6 +334,22 @@ describe("faults", () => {
     },
   );
 
+  test("a file that is locked at its first inspection is inspected again", () => {
+    const leader = leaderWith("a");
+    const file = filesOf(leader.path).get("a") as string;
+    const restore = saved(file);
+    leader.run("INSERT INTO t VALUES (1)", [], on("a"));
+    leader.commit();
+    leader.core.emptyWal();
+    restore();
+    leader.reopen();
+    withDatabaseFile(file, {}, (other) => {
+      other.exec("PRAGMA locking_mode = EXCLUSIVE; BEGIN EXCLUSIVE; COMMIT");
+      leader.core.detectChange();
+    });
+    expect(() => leader.core.detectChange()).toThrow("is at log index");
+  });
+
   test("the checks cycle through all closed files", () => {
     const leader = leaderWith(...Array.from({ length: 120 }, (_, at) => `d${at}`));
     leader.core.emptyWal();

@@ -86,6 +86,7 @@ export class ClosedFiles {
   ) WITHOUT ROWID`);
   readonly #put = this.#database.prepare("REPLACE INTO file VALUES (?, ?, ?, ?)");
   readonly #remove = this.#database.prepare("DELETE FROM file WHERE name = ?");
+  readonly #setUrgency = this.#database.prepare("UPDATE file SET urgency = ? WHERE name = ?");
   readonly #named = this.#select("WHERE name = ?");
   readonly #after = this.#select("WHERE name > ? ORDER BY name LIMIT ?");
   readonly #urgent = this.#select("WHERE urgency NOT NULL ORDER BY urgency DESC LIMIT ?");
@@ -111,6 +112,11 @@ export class ClosedFiles {
   /** Records a file that the writer has just closed. If it has a WAL, it is inspected after all others. */
   add(name: string, stamp: Stamp): void {
     this.#put.run(name, ...stamp, stamp[1] === null ? --this.#postponed : null);
+  }
+
+  /** Inspects the file again after all others. */
+  postpone(name: string): void {
+    this.#setUrgency.run(--this.#postponed, name);
   }
 
   remove(name: string): void {

@@ -22,7 +22,7 @@ import { combineDigests, readContent } from "../content/content-digest.ts";
 import { runDigestTask } from "../content/digest-main.ts";
 import { findDamage } from "../content/find-damage.ts";
 import { vacuumInto } from "../content/whole-file.ts";
-import { withDatabaseFile } from "../database-file.ts";
+import { openDatabaseFile, withDatabaseFile } from "../database-file.ts";
 import { isSqliteError } from "../engine-fault.ts";
 import { loadExtensions } from "../extension/extension-files.ts";
 import { ChildChannel } from "../ipc/child-channel.ts";
@@ -128,7 +128,7 @@ export function packDatabases(path: string, to: string): Promise<CopiedState> {
 /** Copies one database without blocking the writer. @throws BalsaError NO_SUCH_DATABASE */
 export async function copyOne(path: string, name: string, to: string): Promise<CopiedState> {
   if (isMain(name)) return copyDatabase(path, to);
-  const main = new Database(path, { readonly: true });
+  const main = openDatabaseFile(path, { readonly: true });
   try {
     main.exec("BEGIN");
     const mainAt = readState(main);
@@ -150,7 +150,7 @@ export async function copyDatabase(
   andThen = async (at: CopiedState) => at,
 ): Promise<CopiedState> {
   createPrivateFile(to);
-  const database = new Database(path, { readonly: true });
+  const database = openDatabaseFile(path, { readonly: true });
   try {
     database.exec("BEGIN");
     const at = readState(database);

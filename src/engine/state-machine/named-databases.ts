@@ -179,7 +179,7 @@ export class NamedDatabases {
       return open;
     } catch (error) {
       database?.close();
-      throw isDamage(error) ? damaged({ name, id }, error) : error;
+      throw isDamage(error) ? changed({ name, id }, `is damaged: ${messageOf(error)}`) : error;
     }
   }
 
@@ -243,15 +243,16 @@ export class NamedDatabases {
       : undefined;
     if (row !== undefined && fileSize(path) === 0) throw changed(row, "is missing or empty");
     try {
-      withDatabaseFile(path, {}, (database) => {
-        database.pragma("busy_timeout = 0");
+      withDatabaseFile(path, { timeout: 0 }, (database) => {
         if (row !== undefined) requireIndex(row, indexOf(database), row.syncedIndex);
         database.pragma("wal_checkpoint(TRUNCATE)");
       });
     } catch (error) {
       if (error instanceof FileChanged) throw error;
-      if (row !== undefined && isDamage(error)) throw damaged(row, error);
-      // A request that needs the file reports any other problem, such as a full disk.
+      // The writer's own connection decides, because it has the extensions.
+      if (row !== undefined && isDamage(error)) return void this.#openFile(row, row.syncedIndex);
+      // Other problems, such as a lock or a full disk, are temporary.
+      if (row !== undefined) return this.#closed.postpone(name);
     }
     this.#closed.add(name, stampOf(path));
   }
@@ -544,10 +545,6 @@ function requireIndex(file: Listed, index: LogIndex, atLeast: LogIndex): void {
 
 function changed({ name, id }: Listed, what: string): FileChanged {
   return new FileChanged(`databases/${id}.db, the file of database "${name}", ${what}`);
-}
-
-function damaged(file: Listed, error: unknown): FileChanged {
-  return changed(file, `is damaged: ${messageOf(error)}`);
 }
 
 function indexOf(database: Database): LogIndex {

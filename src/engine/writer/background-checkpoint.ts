@@ -4,7 +4,8 @@
  */
 
 import { fdatasyncSync, openSync, statSync } from "node:fs";
-import Database from "better-sqlite3";
+import type Database from "better-sqlite3";
+import { openDatabaseFile } from "../database-file.ts";
 
 /** The header of the WAL index may be locked briefly. */
 const BUSY_TIMEOUT_MS = 1000;
@@ -81,7 +82,7 @@ export class WalCopy {
 
   #open(): CopyStatement {
     this.#checkSameFiles();
-    const database = new Database(this.#path, { fileMustExist: true, timeout: BUSY_TIMEOUT_MS });
+    const database = openDatabaseFile(this.#path, { timeout: BUSY_TIMEOUT_MS });
     this.#database = database;
     for (const pragma of PRAGMAS) database.pragma(pragma);
     // This reads the schema, which opens the WAL.
