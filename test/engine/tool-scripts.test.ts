@@ -133,6 +133,7 @@ test("a tool that lists the schema does not see Balsa's internal tables", () => 
     ["SELECT name FROM main.pragma_table_list WHERE name NOT GLOB 'sqlite_*'", 1],
     ["SELECT l.name FROM pragma_table_list()l WHERE name NOT GLOB 'sqlite_*'", 1],
     ["SELECT name FROM pragma_table_list('t')", 1],
+    ["SELECT 1 FROM t WHERE (SELECT count(DISTINCT rowid) FROM pragma_table_list) > 1", 1],
     ["SELECT rowid, * FROM t WHERE a <> 'sqlite_master'", 1],
     ['SELECT "sqlite_schema"."name" FROM "main"."sqlite_schema" WHERE type = \'table\'', 1],
     [
@@ -158,6 +159,9 @@ test.each([
   "SELECT (WITH pragma_table_list AS (SELECT 1) SELECT count(*) FROM main.pragma_table_list) AS n",
   "SELECT (SELECT o.sqlite_master FROM (SELECT 2 AS sqlite_master)) AS n FROM (SELECT a AS sqlite_master FROM t) o",
   "SELECT *, (SELECT rowid FROM sqlite_schema WHERE name = 't') AS n FROM t",
+  "SELECT *, (SELECT rowid FROM pragma_table_list WHERE name = 't') AS n FROM t",
+  "SELECT (SELECT m.'rowid' FROM sqlite_master m WHERE name = 't') AS n FROM t m",
+  "SELECT o.oid FROM (SELECT 500 AS oid, 't' AS name) o NATURAL JOIN sqlite_master",
 ])("a query is refused if hiding Balsa's tables would change its meaning: %s", (sql) => {
   const leader = new TestLeader();
   leader.exec("CREATE TABLE t (a); INSERT INTO t (rowid, a) VALUES (77, 1)");

@@ -3,10 +3,11 @@
 import { isDeepStrictEqual } from "node:util";
 import type { Database } from "better-sqlite3";
 import { BalsaError } from "../../model/errors.ts";
+import { isOperator, nameOf, tokenize } from "../../model/tokenizer.ts";
 import { ROWID_NAMES } from "../content/table-reader.ts";
 import { OWN_TABLES } from "../own-tables.ts";
 import type { PreparedStatement } from "./prepared-statement.ts";
-import { mayListSchema, unqualify } from "./read-only-statement.ts";
+import { mayListSchema, TABLE_LIST, unqualify } from "./read-only-statement.ts";
 import { compile, programOf } from "./statement-program.ts";
 import type { StatementShape } from "./statement-shape.ts";
 
@@ -54,12 +55,25 @@ export function refuseChangedMeaning(database: Database, shape: StatementShape):
       "REFUSED",
       "the query gives a table or column the name of a schema table, such as sqlite_schema: choose another name",
     );
-  // The rewritten schema table then has no rowid, so SQLite would use that of another table.
-  const losesRowid = shape.allColumns && ROWID_NAMES.some((name) => shape.names.has(name));
-  if (losesRowid && original.some(({ opcode, p2 }) => opcode === "OpenRead" && p2 === SCHEMA_PAGE))
+  const readsList =
+    shape.names.has(TABLE_LIST) ||
+    original.some(({ opcode, p2 }) => opcode === "OpenRead" && p2 === SCHEMA_PAGE);
+  if (readsList && needsHiddenRowid(shape))
     throw new BalsaError(
       "REFUSED",
-      "a query of sqlite_schema cannot use both * and a rowid: name the columns that you need",
+      "a query of the schema cannot combine rowid, oid or _rowid_ with *, NATURAL JOIN or single quotes: name the columns that you need",
     );
   unchanged.add(shape);
+}
+
+/** A rewritten table has either no rowid, so that SQLite would use that of another table, or an ordinary column in its place. */
+function needsHiddenRowid({ text, names, allColumns }: StatementShape): boolean {
+  const isRowid = (name: string) => ROWID_NAMES.some((rowid) => rowid === name);
+  if ((allColumns || names.has("natural")) && [...names].some(isRowid)) return true;
+  return tokenize(text).some(
+    (token, at, tokens) =>
+      token.kind === "string" &&
+      isOperator(text, tokens[at - 1], ".") &&
+      isRowid(nameOf(text, token)),
+  );
 }

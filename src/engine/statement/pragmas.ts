@@ -122,7 +122,7 @@ export function pragmaText(pragma: Pragma): string {
   // Without the 0, the pragma would rewrite any statistics that SQLite considers stale.
   if (name === "optimize") return "PRAGMA optimize(0)";
   if (name === "table_list" && value === null) {
-    return schema === null ? SHOWN_TABLE_LIST : `${SHOWN_TABLE_LIST} AND schema = '${schema}'`;
+    return schema === null ? shownTableList() : `${shownTableList()} AND schema = '${schema}'`;
   }
   // Checkpoints are automatic.
   if (name === "wal_checkpoint") return "SELECT 0 AS busy, 0 AS log, 0 AS checkpointed";
@@ -149,8 +149,9 @@ export function readerPragmaText(pragma: Pragma): string {
 }
 
 /** Lists all tables and views except Balsa's internal ones. */
-export const SHOWN_TABLE_LIST =
-  "SELECT * FROM main.pragma_table_list WHERE name NOT GLOB 'balsa_*'";
+export function shownTableList(moreColumns: readonly string[] = []): string {
+  return `SELECT ${["*", ...moreColumns].join()} FROM main.pragma_table_list WHERE name NOT GLOB 'balsa_*'`;
+}
 
 const TABLE_PREFIX = "pragma_";
 let sqlitePragmas: ReadonlySet<string> | null = null;

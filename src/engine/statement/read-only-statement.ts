@@ -3,7 +3,7 @@
 import { isOperator, nameAt, onlyStatement, tokenize, wordOf } from "../../model/tokenizer.ts";
 import { ROWID_NAMES } from "../content/table-reader.ts";
 import { OWN_TABLES_SQL } from "../own-tables.ts";
-import { pragmaText, readerPragmaText, SHOWN_TABLE_LIST } from "./pragmas.ts";
+import { pragmaText, readerPragmaText, shownTableList } from "./pragmas.ts";
 import { classify, SCHEMA_TABLES, TEMP_SCHEMA_TABLES } from "./statement-policy.ts";
 import { type StatementShape, shapeOf } from "./statement-shape.ts";
 
@@ -40,13 +40,13 @@ export const SHOWN_SCHEMA = `
   CREATE TEMP VIEW balsa_schema AS SELECT ${SCHEMA_COLUMNS}, rowid AS id
   FROM main.sqlite_schema WHERE tbl_name NOT IN ${OWN_TABLES_SQL}`;
 
-const TABLE_LIST = "pragma_table_list";
+export const TABLE_LIST = "pragma_table_list";
 const LISTS = [...SCHEMA_TABLES, ...TEMP_SCHEMA_TABLES, TABLE_LIST];
 
 /** Builds the query for the visible rows. A CTE has no rowid, so rowid columns are added unless `*` would return them. */
 function shownRows(name: string, { allColumns, names }: StatementShape): string {
-  if (name === TABLE_LIST) return SHOWN_TABLE_LIST;
   const rowids = allColumns ? [] : ROWID_NAMES.filter((rowid) => names.has(rowid));
+  if (name === TABLE_LIST) return shownTableList(rowids.map((rowid) => `rowid AS ${rowid}`));
   const columns = [SCHEMA_COLUMNS, ...rowids.map((rowid) => `id AS ${rowid}`)].join();
   return `SELECT ${columns} FROM balsa_schema WHERE ${SCHEMA_TABLES.includes(name) ? 1 : 0}`;
 }
