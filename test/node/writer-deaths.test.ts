@@ -77,9 +77,9 @@ describe("the writer driver", () => {
     lead();
     const asked = request();
     driver.leader.submit(asked.request);
-    engine.writer.events.exited("SQLITE_CORRUPT: database disk image is malformed");
+    engine.writer.events.exited("SQLITE_NOTADB: file is not a database");
     engine.writer.ready(1);
-    engine.writer.events.exited("SQLITE_CORRUPT: database disk image is malformed");
+    engine.writer.events.exited("SQLITE_NOTADB: file is not a database");
     expect(asked.answer).toMatchObject({ code: "UNAVAILABLE", outcome: "not-applied" });
     expect(rests).toEqual([true]);
   });
@@ -90,8 +90,6 @@ describe("the writer driver", () => {
       const asked = request();
       driver.leader.submit(asked.request);
       engine.writer.events.exited("SQLITE_CORRUPT_INDEX: database disk image is malformed");
-      engine.writer.ready(1);
-      engine.writer.events.exited("SQLITE_CORRUPT_INDEX: database disk image is malformed");
       clock.advance(30_000);
       engine.writer.ready(1);
       return asked.answer;
@@ -100,6 +98,11 @@ describe("the writer driver", () => {
     expect(findCorruption()).toMatchObject({ code: "PROCESS_CRASHED", outcome: "not-applied" });
     expect(rests).toEqual([true, false]);
     clock.advance(600_000);
+    expect(findCorruption()).toMatchObject({ code: "UNAVAILABLE" });
+    // A repair replaces the database.
+    driver.suspend();
+    driver.resume();
+    engine.writer.ready(1);
     expect(findCorruption()).toMatchObject({ code: "UNAVAILABLE" });
   });
 

@@ -65,14 +65,19 @@ export class RestartBackoff {
     if (nextIndex === null) return this.#exits < START_ATTEMPTS_MAX ? "restart" : "halt";
     for (const request of executing) request.crashes += 1;
     const [first] = executing;
-    const isCulprit = executing.length === 1 && first !== undefined && first.crashes > 1;
+    // A writer sends all earlier results before it reports a fault, so corruption needs no second attempt to find its cause.
+    const isCorrupt = first !== undefined && CORRUPTION.test(reason);
+    const isCulprit =
+      isCorrupt || (executing.length === 1 && first !== undefined && first.crashes > 1);
     if (isCulprit && !ENGINE_FAULT.test(reason)) first.fail(crashed(reason));
-    else if (isCulprit && this.#isKnownCorruption(reason)) first.fail(corrupt(reason));
+    else if (isCorrupt && this.#isKnownCorruption())
+      (first.transaction ?? first).fail(corrupt(reason));
     else if (isCulprit || (executing.length === 0 && this.#exits > 1)) {
       const where = isCulprit
         ? "while executing a write"
         : `before applying log entry ${nextIndex}`;
-      const message = `this node's writer process exited ${this.#exits} times in a row ${where}: ${reason}`;
+      const times = this.#exits > 1 ? ` ${this.#exits} times in a row` : "";
+      const message = `this node's writer process exited${times} ${where}: ${reason}`;
       return failure("UNAVAILABLE", `${message}; restarting it with backoff`);
     }
     return "restart";
@@ -83,8 +88,7 @@ export class RestartBackoff {
    * repaired when it applies that write. If corruption comes up again, all nodes probably have it, such as a corrupt index,
    * and more backoffs would only stop the writes to other tables and databases.
    */
-  #isKnownCorruption(reason: string): boolean {
-    if (!CORRUPTION.test(reason)) return false;
+  #isKnownCorruption(): boolean {
     const nowMs = this.#environment.monotonicMs();
     if (nowMs - this.#corruptionAtMs < CORRUPTION_INTERVAL_MS) return true;
     this.#corruptionAtMs = nowMs;
@@ -115,6 +119,11 @@ export class RestartBackoff {
     this.recovered();
   }
 
+  /** Called when the database files have been replaced. */
+  forgetCorruption(): void {
+    this.#corruptionAtMs = Number.NEGATIVE_INFINITY;
+  }
+
   cancel(): void {
     this.#timer?.cancel();
   }
@@ -129,6 +138,6 @@ function crashed(reason: string): Failure {
 function corrupt(reason: string): Failure {
   const message =
     `the write was not applied, because it found corruption in the database (${reason}): ` +
-    "run balsa verify --deep, and drop any index that it reports on all nodes";
+    "run balsa verify --deep, and rebuild or drop any index that it reports on all nodes";
   return failure("PROCESS_CRASHED", message, "not-applied", { reason });
 }

@@ -145,6 +145,7 @@ export class WriterDriver {
   /** Starts a writer after `suspend`. If the new database is at an earlier index (`stored`), reads wait for it to catch up. */
   resume(stored = this.applied): void {
     this.#shared.applied = Math.min(this.applied, stored);
+    this.#backoff.forgetCorruption();
     if (this.#onStopped !== null) return this.#onStopped();
     this.#open();
   }

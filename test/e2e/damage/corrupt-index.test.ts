@@ -8,7 +8,7 @@ import { TestCluster } from "../../../src/testing/cluster.ts";
 import { balsa } from "../../cli/command.ts";
 import { filesOf } from "../../engine/support/named-harness.ts";
 
-test("a corrupt index fails only the writes that find it, until it is dropped", async () => {
+test("a corrupt index fails only the writes that find it, until it is rebuilt", async () => {
   const cluster = await TestCluster.start();
   onTestFinished(() => cluster.stop());
   const db = cluster.connect({ deadlineMs: 60_000 });
@@ -35,13 +35,21 @@ test("a corrupt index fails only the writes that find it, until it is dropped", 
     await expect(remove()).rejects.toMatchObject(failure);
     await good.sql`INSERT INTO t VALUES (${n})`.run();
   }
+  const inTransaction = bad.transaction(
+    async (tx) => {
+      await tx.exec("INSERT INTO t VALUES (2)");
+      await tx.exec("DELETE FROM t WHERE rowid = 1");
+    },
+    { retries: 5 },
+  );
+  await expect(inTransaction).rejects.toMatchObject(failure);
   const verify = () => balsa("verify", "--deep", "--endpoints", cluster.endpoints.join());
   await cluster.ready();
   expect(await verify()).toMatchObject({
     code: 1,
     out: expect.stringMatching(/bad.*index broken/),
   });
-  await bad.exec("DROP INDEX broken");
+  await bad.exec("REINDEX broken");
   await remove();
   expect(await verify()).toMatchObject({ code: 0 });
   expect(await good.sql`SELECT a FROM t`.raw()).toEqual([[1], [2], [3]]);
