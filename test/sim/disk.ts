@@ -164,7 +164,7 @@ export class SimulatedDisk implements Disk {
     this.#durableNames.set(path, inode);
   }
 
-  /** Returns the offset of the last durable write since the file was opened, or null if there was none. */
+  /** Returns the offset of the last completed durable write since the file was opened, or null if there was none. */
   lastWriteAt(path: string): number | null {
     return this.#lastWrites.get(path) ?? null;
   }
@@ -442,13 +442,11 @@ class SimulatedFile implements DiskFile {
   }
 
   writeDurably(bytes: Uint8Array, offset: number, done: DiskCallback): void {
-    const effect = (): void => {
-      this.#disk.noteWrite(this.path, offset);
-      overwrite(this.#inode, bytes, offset);
-    };
+    const effect = (): void => overwrite(this.#inode, bytes, offset);
     const from = Math.floor(offset / SECTOR);
     const to = Math.ceil((offset + bytes.length) / SECTOR);
     const atEnd = (): void => {
+      this.#disk.noteWrite(this.path, offset);
       for (let sector = from; sector < to; sector += 1) this.#inode.dirty.delete(sector);
     };
     this.#disk.perform("writeDurably", this.path, effect, atEnd, done);

@@ -193,6 +193,8 @@ export class World {
     if (host.life !== null || this.givenUp.has(host)) return;
     // Opening the log involves I/O, so a stalled disk also stalls the process.
     if (host.faults.hangs) return this.#startLater(host, 200);
+    // An earlier process may still be storing its identity, and the directory's lock admits only one.
+    host.faults.disk.kill();
     this.#lives += 1;
     const { seed } = this.#options;
     const label = `life${this.#lives}`;

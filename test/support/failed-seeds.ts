@@ -22,6 +22,10 @@ export const FAILED_SEEDS = {
     2099028733,
     // The simulator expected a node that had been removed to learn again that it is an older copy.
     704697,
+    // The simulator erased the last acknowledged write, because it had spared a later one that never completed.
+    848484439,
+    // The simulator started a second process in a directory whose log had just been set aside.
+    848485856,
   ],
   databases: [
     // A commit without entries advanced a file's index, which a power cut then took back.
