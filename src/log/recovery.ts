@@ -225,10 +225,7 @@ class Recovery {
       const end = at + header.length;
       const batch = this.#read(segment, at, end);
       if (header.bodyCrc !== checksum(batch, BATCH_HEADER_BYTES, batch.length)) {
-        // With an intact header and a damaged body, the batch must be the result of a torn write.
-        const isTorn = hasZeroSector(batch, 0, batch.length, at);
-        this.#check(isTorn, at, "the batch's bytes do not match its checksum");
-        this.#checkNoLater(segment, end, header.segmentId, header.sequence);
+        this.#checkIsTorn(segment, at, header, batch);
         return { at, torn: true };
       }
       this.#replay(segment, at, header, batch);
@@ -261,6 +258,13 @@ class Recovery {
     const expected = { segmentId, sequence, previous: this.#previous, room: segment.bytes - at };
     const fault = batchFault(header, expected);
     if (fault !== null) this.#corrupt(at, fault);
+  }
+
+  /** Verifies that a batch with an intact header and a damaged body is the result of a torn write. */
+  #checkIsTorn(segment: Segment, at: number, header: BatchHeader, batch: Buffer): void {
+    const torn = hasZeroSector(batch, 0, batch.length, at);
+    this.#check(torn, at, "the batch's bytes do not match its checksum");
+    this.#checkNoLater(segment, at + batch.length, header.segmentId, header.sequence);
   }
 
   /** Checks that no batch after `from` has a higher `sequence`, which would prove that the bytes at `from` were durable. */

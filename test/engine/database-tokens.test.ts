@@ -126,6 +126,7 @@ test("a token does not reach a new database with the name of its dropped one", (
   const readers = readersOf(leader.path);
   expect(readers.start(SELECT, "acme", ACME.sha256).done).toBe(true);
   leader.execute(encodeCatalogChange({ verb: "drop", name: "acme" }));
+  expect(failureOf(leader.batch(INSERT, as(ACME))).code).toBe("UNAUTHENTICATED");
   create(leader, "acme");
   expect(failureOf(leader.batch(INSERT, as(ACME))).code).toBe("UNAUTHENTICATED");
   leader.commit();

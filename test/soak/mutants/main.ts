@@ -156,17 +156,20 @@ async function main(): Promise<number> {
   const copies = Array.from({ length: Number(given.workers) }, () => new Copy());
   const files = readSourceFiles(ROOT, ["src"]);
   const waiting = [...mutants];
-  let failed = 0;
+  const failures: string[] = [];
   const work = async (copy: Copy): Promise<void> => {
     for (let mutant = waiting.shift(); mutant !== undefined; mutant = waiting.shift()) {
       const why = await copy.tryMutant(mutant, files).catch((error: Error) => error.message);
-      console.log(`${mutant.guards.join(" ")}: ${mutant.effect}: ${why === "" ? "killed" : why}`);
-      if (why !== "") failed += 1;
+      const line = `${mutant.guards.join(" ")}: ${mutant.effect}: ${why === "" ? "killed" : why}`;
+      console.log(line);
+      if (why !== "") failures.push(line);
     }
   };
   await Promise.all(copies.map(work));
-  console.log(`${mutants.length - failed} passed, ${failed} failed`);
-  return failed === 0 ? 0 : 1;
+  // `make soak` shows only the end of the output.
+  for (const line of failures) console.log(`failed: ${line}`);
+  console.log(`${mutants.length - failures.length} passed, ${failures.length} failed`);
+  return failures.length === 0 ? 0 : 1;
 }
 
 process.exitCode = await main();
