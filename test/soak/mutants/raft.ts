@@ -415,10 +415,7 @@ const REPLICATION: readonly Mutant[] = [
     guards: ["D12"],
     effect: "a node hands the leadership over while writes are pending",
     function: "Handover.#begin",
-    change: {
-      call: "drain",
-      becomes: 'raft.step({ kind: "transferLeadership", to: this.#best(target) })',
-    },
+    change: { call: "drain", becomes: "this.#transfer(target)" },
     killedBy: ["node/handover: D12"],
   },
   {
