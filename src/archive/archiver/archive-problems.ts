@@ -41,7 +41,7 @@ export function archiveProblems(
   }
   if (bases.failure !== null) {
     const fix = bases.failure.isDamage
-      ? "run balsa verify --deep: rebuild or drop an index that is damaged on all nodes, or replace the node if only it is affected"
+      ? "run balsa verify --deep: rebuild or drop an index that is damaged on all nodes, or else replace the node"
       : "free space on the node or in the archive";
     found.push(problem("ARCHIVE_COPY_FAILING", `on node ${node}, ${bases.failure.message}`, fix));
   } else if (copyAgeMs >= COPY_AGE_MS_MAX && nowMs - (copyDueSinceMs ?? nowMs) >= HOUR_MS) {

@@ -61,7 +61,7 @@ export function refuseChangedMeaning(database: Database, shape: StatementShape):
   if (readsList && needsHiddenRowid(shape))
     throw new BalsaError(
       "REFUSED",
-      "a query of the schema cannot combine rowid, oid or _rowid_ with *, NATURAL JOIN or single quotes: name the columns that you need",
+      "a query of the schema cannot combine rowid or oid with *, NATURAL JOIN or single quotes: name the columns instead",
     );
   unchanged.add(shape);
 }
