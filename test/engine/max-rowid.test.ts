@@ -278,3 +278,24 @@ test("last_insert_rowid() is rejected after an insert that failed earlier than i
   leader.transact("commit");
   expectSameOnFollowers(leader);
 });
+
+test.each([
+  ["near", "INSERT INTO near(x) VALUES (1), (2), (3), (NULL)"],
+  ["near", "INSERT INTO near(x) SELECT json(value) FROM json_each('[1, 2, 3, \"{\"]')"],
+  ["far", `INSERT INTO far VALUES (${MAX}, 1), (2, NULL)`],
+])(
+  "an insert into %s that fails after the largest rowid is refused in a transaction: %s",
+  (_, sql) => {
+    const leader = leaderWithSchema(`
+    CREATE TABLE near (id INTEGER PRIMARY KEY, x NOT NULL); INSERT INTO near VALUES (${MAX} - 1, 0);
+    CREATE TABLE far (id INTEGER PRIMARY KEY, x NOT NULL)`);
+    leader.transact("begin");
+    leader.step("INSERT INTO far VALUES (7, 7)");
+    expect(failureOf(leader.step(sql))).toMatchObject(REFUSED);
+    const ordinary = leader.step("INSERT INTO far VALUES (1 << 60, 1), (2, NULL)");
+    expect(failureOf(ordinary).code).toBe("SQLITE_CONSTRAINT_NOTNULL");
+    leader.step("DELETE FROM near");
+    expect(leader.transact("commit").kind).toBe("proposal");
+    expectSameOnFollowers(leader);
+  },
+);

@@ -26,6 +26,9 @@ export const ROWID_MAX = 2n ** 63n - 1n;
 /** After an insert at or above this rowid, the table is searched, because only the last inserted rowid is known. */
 export const ROWID_SUSPECT = 2 ** 32;
 
+/** A single statement could use up the rowids after this one. */
+const NEAR_END = ROWID_MAX - 2n ** 32n;
+
 /** The error message for the largest rowid, which the triggers also raise. */
 export const ROWID_REFUSED =
   `a row would have the largest rowid, ${ROWID_MAX}: SQLite would then choose random rowids, which differ between ` +
@@ -168,6 +171,48 @@ export class MaxRowidGuard {
     if (columns !== undefined && (isSuspect || assignsRowid(shape, facts))) {
       this.#search(target, columns);
     }
+  }
+
+  /**
+   * Call this after an insert has failed. SQLite may have removed its earlier rows again, but a random rowid among them remains
+   * in last_insert_rowid(). `before` and `after` are the values of that function, with null for both none and the largest rowid.
+   *
+   * @throws BalsaError REFUSED if the insert may have reached the largest rowid
+   */
+  checkFailedInsert(
+    { insertTarget }: StatementShape,
+    before: bigint | null,
+    after: bigint | null,
+    facts: SchemaFacts,
+  ): void {
+    const rowid = facts.rowidTables.get(insertTarget ?? "")?.rowid;
+    if (insertTarget === null || rowid === undefined || (after !== null && after === before))
+      return;
+    if ((after === null && before !== null) || this.#isNearEnd(insertTarget, rowid))
+      throw new BalsaError("REFUSED", ROWID_REFUSED);
+  }
+
+  #isNearEnd(table: string, rowid = "rowid"): boolean {
+    const sql = `SELECT 1 FROM main.${quoteName(table)} WHERE ${rowid} > ${NEAR_END} LIMIT 1`;
+    return this.#database.prepare(sql).get() !== undefined;
+  }
+
+  /**
+   * Whether an AUTOINCREMENT sequence is nearly exhausted, which SQLite reports as a full disk. The failed statement may have
+   * needed several rowids. Tables are checked too, because updating a key can raise the largest rowid but not the sequence.
+   */
+  hasSequenceAtEnd(): boolean {
+    const exists = "SELECT 1 FROM main.sqlite_schema WHERE name = 'sqlite_sequence'";
+    if (this.#database.prepare(exists).get() === undefined) return false;
+    const atEnd = `SELECT 1 FROM main.sqlite_sequence WHERE seq > ${NEAR_END}`;
+    if (this.#database.prepare(atEnd).get() !== undefined) return true;
+    const tables = this.#database
+      .prepare<unknown[], string>(
+        "SELECT name FROM main.sqlite_sequence JOIN main.sqlite_schema USING (name) WHERE type = 'table'",
+      )
+      .pluck(true)
+      .all();
+    return tables.some((name) => this.#isNearEnd(name));
   }
 
   /** Returns an error if a trigger saw the largest rowid. A virtual table or foreign key may mask the trigger's own error. */

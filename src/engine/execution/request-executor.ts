@@ -10,11 +10,16 @@ import type { ConnectionKeys } from "../../model/connection.ts";
 import { controlOf, ScriptKeys } from "../../model/control-statement.ts";
 import { BalsaError, type Failure, failure } from "../../model/errors.ts";
 import { checkStatementCount, type Limits } from "../../model/limits.ts";
-import { quoteName, scriptStatements } from "../../model/tokenizer.ts";
+import { scriptStatements } from "../../model/tokenizer.ts";
 import { BatchResultWriter } from "../../wire/result-codec.ts";
 import type { BoundArgs, BoundBatch } from "../../wire/statement-codec.ts";
 import type { SqliteValue } from "../../wire/value-codec.ts";
-import { isViolation, toExhaustion, toStatementFailure } from "../engine-fault.ts";
+import {
+  isStatementError,
+  isViolation,
+  toExhaustion,
+  toStatementFailure,
+} from "../engine-fault.ts";
 import type { SpaceGuard } from "../state-machine/space-guard.ts";
 import { type ColumnChange, columnChangeOf, rebuildStatements } from "../statement/alter-column.ts";
 import {
@@ -140,9 +145,6 @@ export interface ExecutorParts {
   readonly space: SpaceGuard;
   readonly undeclared: UndeclaredNames | null;
 }
-
-/** A sequence with fewer than this many rowids left is considered exhausted. */
-const ROWIDS_AT_END = 2n ** 32n;
 
 export class RequestExecutor {
   readonly keys: ForeignKeys;
@@ -621,7 +623,14 @@ export class RequestExecutor {
       if (isInserted && (lacksParent || !isViolation(error)) && isReordered(prepared, facts)) {
         progress.rowid = null;
         progress.isRowidLost = true;
-      } else if (isInserted) progress.rowid = this.#values.readRowid();
+      } else if (isInserted) {
+        const before = progress.rowid;
+        progress.rowid = this.#values.readRowid();
+        // Followers execute a transaction's failed steps too, unless the leader has refused them.
+        const isLogged = progress.transaction !== null && this.keys.user !== null;
+        if (isLogged && isStatementError(error))
+          this.#maxRowid.checkFailedInsert(prepared.shape, before, progress.rowid, facts);
+      }
       // With FAIL, changes() may be nonzero.
       if (counts && isViolation(error)) progress.changes = this.#values.changes;
       // SQLite would have stopped before it reached the constraint.
@@ -706,35 +715,13 @@ export class RequestExecutor {
     return isSmall ? statement.all(...args) : statement.iterate(...args);
   }
 
-  /**
-   * Whether an AUTOINCREMENT sequence is nearly exhausted, which SQLite reports as a full disk. The failed statement may have
-   * needed several rowids. Tables are checked too, because updating a key can raise the largest rowid but not the sequence.
-   */
-  #hasSequenceAtEnd(): boolean {
-    const exists = "SELECT 1 FROM main.sqlite_schema WHERE name = 'sqlite_sequence'";
-    if (this.#database.prepare(exists).get() === undefined) return false;
-    const end = `${ROWID_MAX - ROWIDS_AT_END}`;
-    const atEnd = `SELECT 1 FROM main.sqlite_sequence WHERE seq > ${end}`;
-    if (this.#database.prepare(atEnd).get() !== undefined) return true;
-    const tables = this.#database
-      .prepare<unknown[], string>(
-        "SELECT name FROM main.sqlite_sequence JOIN main.sqlite_schema USING (name) WHERE type = 'table'",
-      )
-      .pluck(true)
-      .all();
-    return tables.some((name) => {
-      const last = `SELECT 1 FROM main.${quoteName(name)} WHERE rowid > ${end} LIMIT 1`;
-      return this.#database.prepare(last).get() !== undefined;
-    });
-  }
-
   #undo(
     error: unknown,
     { index, changedSchema }: Pick<RequestProgress, "index" | "changedSchema">,
     guarded: boolean,
   ): Failed | Broken {
     const exhaustion = toExhaustion(error, index);
-    if (exhaustion?.code === "NO_SPACE" && this.#hasSequenceAtEnd()) {
+    if (exhaustion?.code === "NO_SPACE" && this.#maxRowid.hasSequenceAtEnd()) {
       const message = "an AUTOINCREMENT has reached the largest rowid (sqlite_sequence)";
       const failure = { ...exhaustion, code: "SQLITE_FULL", message } as const;
       return { kind: "broken", failure, exhausted: false };
