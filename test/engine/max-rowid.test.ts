@@ -299,3 +299,21 @@ test.each([
     expectSameOnFollowers(leader);
   },
 );
+
+test("an insert whose rows Balsa would buffer cannot call last_insert_rowid() through a view", () => {
+  const leader = leaderWithSchema(`
+    CREATE TABLE source (n); CREATE TABLE guarded (n); CREATE TABLE plain (n);
+    CREATE TRIGGER tr AFTER DELETE ON source BEGIN INSERT INTO guarded VALUES (0); END;
+    CREATE VIEW v AS SELECT last_insert_rowid() FROM source`);
+  leader.transact("begin");
+  leader.step("INSERT INTO source (rowid) VALUES (7), (8)");
+  expect(failureOf(leader.step("INSERT INTO guarded SELECT * FROM v")).code).toBe("REFUSED");
+  for (const sql of [
+    "INSERT INTO plain SELECT * FROM v",
+    "INSERT INTO guarded SELECT * FROM plain",
+  ])
+    leader.step(sql);
+  leader.transact("commit");
+  expect(leader.all("SELECT n FROM guarded")).toEqual([{ n: 8 }, { n: 1 }]);
+  expectSameOnFollowers(leader);
+});

@@ -35,7 +35,12 @@ export const FAILED_SEEDS = {
     // FTS5 state survived a rollback.
     60027,
   ],
-  differential: [],
+  differential: [
+    // A failed insert left the largest rowid, or a random one, in last_insert_rowid().
+    424245, 424339, 424548, 424623,
+    // A view called last_insert_rowid() for rows that Balsa buffered.
+    424249,
+  ],
 } satisfies Record<string, number[]>;
 
 /** The file and seed of every other randomized test that has failed under `make soak`. `make e2e` reruns each file in full. */

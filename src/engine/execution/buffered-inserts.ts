@@ -28,6 +28,16 @@ export function refuseBufferedRows(
   }
 }
 
+/**
+ * Like `refuseBufferedRows`, for a statement whose bytecode calls last_insert_rowid() although its text does not.
+ * Only new requests are checked, because earlier releases accepted such inserts.
+ */
+export function refuseBufferedView(prepared: PreparedStatement, facts: SchemaFacts): void {
+  const { insertTarget, functions, names } = prepared.shape;
+  if (insertTarget === null || functions.has("last_insert_rowid") || !names.has("from")) return;
+  if (isReordered(prepared, facts)) throw refused(insertTarget);
+}
+
 /** Whether Balsa adds a trigger or a RETURNING clause to an insert that would otherwise fire no triggers. */
 export function isReordered(
   { shape, givesRowids }: PreparedStatement,

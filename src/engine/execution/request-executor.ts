@@ -66,7 +66,12 @@ import {
 import { COUNTED_VERBS, SCHEMA_VERBS, shapeOf } from "../statement/statement-shape.ts";
 import { WrittenTables } from "../statement/statement-tables.ts";
 import { refuseOverShadowTable } from "../statement/virtual-tables.ts";
-import { checksKeysFirst, isReordered, refuseBufferedRows } from "./buffered-inserts.ts";
+import {
+  checksKeysFirst,
+  isReordered,
+  refuseBufferedRows,
+  refuseBufferedView,
+} from "./buffered-inserts.ts";
 import { ConnectionValues } from "./connection-values.ts";
 import type { DeterministicFunctions } from "./deterministic-functions.ts";
 import { DroppedTables, droppedTable } from "./drop-table.ts";
@@ -671,6 +676,7 @@ export class RequestExecutor {
       };
       const use = this.#useOf(prepared);
       refuseBufferedRows(prepared, facts, use.triggers);
+      if (use.rowid && this.keys.user !== null) refuseBufferedView(prepared, facts);
       this.#values.set(values, use);
       return true;
     }
