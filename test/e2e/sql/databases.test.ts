@@ -6,6 +6,7 @@ import { afterAll, beforeAll, expect, test } from "vitest";
 import { connect, type Database } from "../../../src/client/index.ts";
 import { withDatabaseFile } from "../../../src/engine/database-file.ts";
 import { Jobs } from "../../../src/jobs/index.ts";
+import { fileSize } from "../../../src/std/files.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { processesOf } from "../../bench/processes.ts";
 import { filesOf } from "../../engine/support/named-harness.ts";
@@ -154,7 +155,11 @@ test("a vacuum returns the free space of a named database", async () => {
     const { nodes } = await db.status();
     return nodes.find(({ status }) => status?.id === follower.id)?.status?.databaseBytes ?? 0;
   };
-  await expect.poll(sizeOf, { timeout: 30_000 }).toBeGreaterThan(8e6);
+  // The size is reported once a second, and the WALs of earlier tests can be as large as this database.
+  const files = [...filesOf(join(follower.dir, "main.db")).values()];
+  const onDisk = () =>
+    files.reduce((sum, file) => sum + fileSize(file) + fileSize(`${file}-wal`), 0);
+  await expect.poll(async () => onDisk() - (await sizeOf())).toBeLessThan(1e5);
   const { before, after } = await cluster.admin.vacuum(follower.id);
   expect(before - after).toBeGreaterThan(7e6);
   await large.exec("INSERT INTO t VALUES (2)");
