@@ -52,7 +52,7 @@ async function measureStarts(plain: Bed, bed: Bed): Promise<void> {
     });
   };
   await compare("idle databases, against a new cluster");
-  const write = (target: Bed) => target.db.prepare(INSERT).run(target.key(), TEXT);
+  const write = ({ db }: Bed) => db.prepare(INSERT).run(bed.key(), TEXT);
   const { index } = await write(bed);
   await forEach(plain, "fill the log", Array.from({ length: index }), () => write(plain));
   await compare("idle databases, against a cluster with an equally long log");
