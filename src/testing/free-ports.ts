@@ -10,11 +10,17 @@ const COUNT = 22_000;
 /** Concurrent test files start at different ports, because another process could claim a port before the node binds it. */
 let next = process.pid * 64 + threadId * 8;
 
-/** Returns the first of `count` consecutive free ports. @throws Error if there is no such range */
+/**
+ * Returns the first of `count` consecutive free ports. No port is returned again before all others have had their turn, so a
+ * stopped node keeps its port.
+ *
+ * @throws Error if there is no such range
+ */
 export async function freePorts(count: number): Promise<number> {
   for (let attempt = 0; attempt < COUNT; attempt += 1) {
-    const first = FIRST + (next % (COUNT - count));
+    const first = FIRST + (next % COUNT);
     next += count;
+    if (first + count > FIRST + COUNT) continue;
     const free = await Promise.all(Array.from({ length: count }, (_, at) => isFree(first + at)));
     if (free.every(Boolean)) return first;
   }
