@@ -89,7 +89,10 @@ export class ReadGate {
     return this.#parts.raft.status().role === "leader";
   }
 
-  admit(call: QueryRequest, waiter: Waiter): void {
+  admit(
+    call: Pick<QueryRequest, "consistency" | "atLeast" | "maxStalenessMs">,
+    waiter: Waiter,
+  ): void {
     const overdue = this.#parts.driver.recordRead(call.consistency === "stale");
     switch (call.consistency) {
       case "linearizable":

@@ -30,7 +30,6 @@ export interface WritesParts {
   readonly driver: WriterDriver;
   readonly admission: AdmissionControl;
   readonly metrics: NodeMetrics;
-  /** `gate` and `readers` serve read-only transactions. */
   readonly gate: Pick<ReadGate, "admit">;
   readonly readers: Readers;
   /** Returns the reason why this node cannot accept writes right now, or null if it can. */
@@ -70,7 +69,7 @@ export class Writes {
     return request;
   }
 
-  /** Changes a setting. The caller must have checked that this node is the leader. */
+  /** Changes a setting, and responds once this node has applied it. The caller must have checked that this node is the leader. */
   set({ name: fullName, value, timeoutMs, user, token }: SetCall, sink: ExecuteSink): void {
     const { database, name } = parseSettingName(fullName);
     const writeOptions = isMain(database) ? undefined : { database };
@@ -78,7 +77,14 @@ export class Writes {
     const action = { kind: "setting", setting: { name, value } } as const;
     const call = { ...noSession, action, timeoutMs, user, token, writeOptions };
     const deadlineAtMs = this.#deadlineAtMs(timeoutMs);
-    const request = new WriteRequest(this.#newId(), call, deadlineAtMs, sink, NO_OWNER);
+    const done = (result: Uint8Array, index: number) => {
+      // The change is committed, so it has succeeded even if this node cannot apply it.
+      const respond = () => sink.done(result, index);
+      const waiter = { admit: respond, refuse: respond, deadlineAtMs, cancelled: false };
+      this.#parts.gate.admit({ consistency: "session", atLeast: index, maxStalenessMs: 0 }, waiter);
+    };
+    const failed = (why: Failure) => sink.failed(why);
+    const request = new WriteRequest(this.#newId(), call, deadlineAtMs, { done, failed }, NO_OWNER);
     request.startedAtMs = this.#parts.metrics.nowMs();
     this.#leader.submit(request);
   }

@@ -316,6 +316,19 @@ describe("three nodes with certificates", () => {
     await expect(again).rejects.toMatchObject({ code: "UNAUTHENTICATED" });
   });
 
+  test("the leader refuses a token as soon as its removal is acknowledged", async () => {
+    const { id, endpoint } = await cluster.leader();
+    for (let round = 0; round < 20; round += 1) {
+      await cluster.admin.addUser("brief", "read");
+      const db = as(await cluster.admin.addToken("brief"), id);
+      await db.prepare("SELECT 1").get();
+      await cluster.admin.removeUser("brief");
+      const { nodes } = await db.status();
+      expect(nodes).toMatchObject([{ endpoint, error: { code: "UNAUTHENTICATED" } }]);
+      await db.close();
+    }
+  });
+
   test("the watches of a removed user end on all nodes", async () => {
     const { admin } = cluster;
     await admin.addUser("watcher", "read");
