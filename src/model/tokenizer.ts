@@ -26,7 +26,7 @@ export interface Token {
 /** A vertical tab can continue a run of whitespace, but cannot start one. */
 const SPACE = /[ \t\n\f\r][ \t\n\v\f\r]*|\uFEFF/y;
 const NUMBER =
-  /(?:0[xX][0-9a-fA-F_]+|(?:[0-9][0-9_]*(?:\.[0-9_]*)?|\.[0-9][0-9_]*)(?:[eE][+-]?[0-9][0-9_]*)?)/y;
+  /(?:0[xX][0-9a-fA-F][0-9a-fA-F_]*|(?:[0-9][0-9_]*(?:\.[0-9_]*)?|\.[0-9][0-9_]*)(?:[eE][+-]?[0-9][0-9_]*)?)/y;
 const WORD = /[A-Za-z_\u0080-\uFFFF][A-Za-z0-9_$\u0080-\uFFFF]*/y;
 const WORD_REST = /[A-Za-z0-9_$\u0080-\uFFFF]*/y;
 const BLOB = /[xX]'[^']*'?/y;

@@ -143,7 +143,7 @@ test("the tokenizer finds an illegal token exactly where SQLite does", () => {
     }
     expect(/unrecognized token/.test(error), error).toBe(isIllegal);
   });
-  fc.assert(property, { numRuns: cases(100_000) });
+  fc.assert(property, { numRuns: cases(100_000), examples: [[["0", "x", "_"]]] });
 });
 
 test.each([
