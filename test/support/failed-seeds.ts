@@ -40,6 +40,8 @@ export const FAILED_SEEDS = {
     424245, 424339, 424548, 424623,
     // A view called last_insert_rowid() for rows that Balsa buffered.
     424249,
+    // The reference skipped its COMMIT, and so never checked a deferred foreign key.
+    424343, 424614,
   ],
 } satisfies Record<string, number[]>;
 

@@ -83,7 +83,9 @@ export class Reference {
       ? this.#each(statements, refused)
       : this.#inOrder(statements, found);
     if (!this.database.inTransaction) return answer;
-    if (answer.kind === "done" && !isRolledBack(found)) return this.#commit() ?? answer;
+    const isAtCommit = found?.kind === "failed" && found.code.endsWith("_FOREIGNKEY");
+    if (answer.kind === "done" && (isAtCommit || !isRolledBack(found)))
+      return this.#commit() ?? answer;
     this.database.exec("ROLLBACK");
     return answer;
   }
