@@ -13,8 +13,10 @@ import { MessageWriter } from "./message-writer.ts";
 const COMMAND_VERSION_BASE = 2;
 /** The `Command.version` of entries that concern a named database. */
 export const COMMAND_VERSION_DATABASES = 3;
+/** The `Command.version` of entries that contain `ValuesAfterError`. */
+export const COMMAND_VERSION_ERRORS = 4;
 /** The highest `Command.version` that this build can apply. */
-const COMMAND_VERSION_MAX = 3;
+const COMMAND_VERSION_MAX = 4;
 
 export type LoggedAction = Command["action"];
 

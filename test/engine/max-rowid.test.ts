@@ -5,6 +5,7 @@
 
 import { describe, expect, test } from "vitest";
 import type { ExecuteOutcome } from "../../src/ports/engine.ts";
+import { encodeBatch } from "../../src/wire/statement-codec.ts";
 import {
   expectSameOnFollowers,
   failureOf,
@@ -316,4 +317,31 @@ test("an insert whose rows Balsa would buffer cannot call last_insert_rowid() th
   leader.transact("commit");
   expect(leader.all("SELECT n FROM guarded")).toEqual([{ n: 8 }, { n: 1 }]);
   expectSameOnFollowers(leader);
+});
+
+describe("an insert that fails after SQLite has chosen random rowids", () => {
+  const schema =
+    "CREATE TABLE far (id INTEGER PRIMARY KEY, x NOT NULL CHECK (x <> 'odd' OR id % 2 = 1))";
+  const failing = `INSERT INTO far VALUES (${MAX}, 1), (NULL, 2), (NULL, 'odd'), (3, NULL)`;
+  const statements = Array.from({ length: 12 }, () => [
+    failing,
+    "INSERT INTO far(x) VALUES (last_insert_rowid() || ' ' || changes())",
+  ]).flat();
+
+  test("has the same effect on all nodes in a transaction", () => {
+    const leader = leaderWithSchema(schema);
+    leader.transact("begin");
+    for (const sql of statements) leader.step(sql);
+    expect(leader.transact("commit").kind).toBe("proposal");
+    expect(leader.all("SELECT id FROM far")).toHaveLength(12);
+    expectSameOnFollowers(leader);
+  });
+
+  test("has the same effect on all nodes in a batch that continues on error", () => {
+    const leader = leaderWithSchema(schema);
+    const batch = statements.map((sql) => ({ sql }));
+    expect(leader.execute(encodeBatch(batch, undefined, "continue")).kind).toBe("proposal");
+    expect(leader.all("SELECT id FROM far")).toHaveLength(12);
+    expectSameOnFollowers(leader);
+  });
 });

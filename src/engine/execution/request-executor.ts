@@ -631,9 +631,9 @@ export class RequestExecutor {
       } else if (isInserted) {
         const before = progress.rowid;
         progress.rowid = this.#values.readRowid();
-        // Followers execute a transaction's failed steps too, unless the leader has refused them.
-        const isLogged = progress.transaction !== null && this.keys.user !== null;
-        if (isLogged && isStatementError(error))
+        // Earlier releases logged such failed steps, so only new requests are checked.
+        const isNewStep = progress.transaction !== null && this.keys.user !== null;
+        if (isNewStep && isStatementError(error))
           this.#maxRowid.checkFailedInsert(prepared.shape, before, progress.rowid, facts);
       }
       // With FAIL, changes() may be nonzero.
@@ -752,7 +752,7 @@ function endStep(
 ): void {
   transaction.statement += statements;
   if (outcome.kind === "done") transaction.changedSchema ||= progress.changedSchema;
-  // Followers do not execute a step that Balsa rejected.
+  // A step that Balsa rejected leaves the values unchanged, as if it had not been sent.
   else if (!isSqlite(outcome.failure)) return;
   transaction.rowid = progress.rowid;
   transaction.isRowidLost = progress.isRowidLost;

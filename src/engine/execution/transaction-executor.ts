@@ -3,7 +3,7 @@
  *
  * The leader executes each step of an interactive transaction as the client sends it, and records the step for the log.
  * Followers replay the recorded steps. Procedures and batches that continue on error work the same way, without round trips.
- * A failed step is rolled back, leaving the connection in the same state on every node.
+ * A failed step is rolled back. Followers do not execute it, because no check can show that it was deterministic.
  */
 
 import { isDeepStrictEqual } from "node:util";
@@ -19,6 +19,7 @@ import type {
   LoggedStep,
   Replay,
   TransactionAction,
+  ValuesAfterError,
   WriteContext,
 } from "../../wire/generated/messages.ts";
 import type { ProcedureCall } from "../../wire/procedure-codec.ts";
@@ -254,20 +255,15 @@ export class TransactionExecutor {
       outcome = this.#step(bound, batch.length, bounds);
     }
     if (outcome.kind === "broken") return { kind: "broken", failure: outcome.failure };
-    // Followers do not execute a step that Balsa rejected; they open a savepoint instead.
-    const isRefused = outcome.kind === "failure" && !isSqlite(outcome.failure);
-    if (isRefused && !outcome.guarded) this.#requests.touchSavepoint();
-    const isRead = outcome.kind === "done" && !outcome.wrote;
-    const step = {
-      kind: "run",
-      batch: isRead ? EMPTY : batch,
-      statement,
-      failed: "",
-      timeMs,
-    } as const;
-    this.#note(open, step, outcome);
-    if (outcome.kind === "failure") return { kind: "failure", failure: outcome.failure };
-    return { kind: "answer", result: outcome.result, index: 0 };
+    if (outcome.kind === "done") {
+      this.#note(open, { kind: "run", batch, statement, failed: "", timeMs }, outcome);
+      return { kind: "answer", result: outcome.result, index: 0 };
+    }
+    // Followers open a savepoint in place of a failed step.
+    if (!outcome.guarded) this.#requests.touchSavepoint();
+    const [failed, values] = [outcome.failure.code, valuesAfter(outcome, open)];
+    this.#keep(open, { kind: "run", batch: EMPTY, statement, failed, timeMs, values }, 0);
+    return { kind: "failure", failure: outcome.failure };
   }
 
   /** Commits the transaction. See `TransactionAction` for the other parameters. */
@@ -391,6 +387,7 @@ export class TransactionExecutor {
     if (step.timeMs > 0) this.#parts.functions.beginStep(step.timeMs);
     if (step.batch.length === 0) {
       this.#requests.touchSavepoint();
+      restoreValues(open, step.values);
       this.#keep(open, step, 0);
       return null;
     }
@@ -402,7 +399,9 @@ export class TransactionExecutor {
     if (outcome.kind === "broken" || code !== step.failed) {
       return differing(step.failed, outcome);
     }
-    this.#note(open, step, outcome);
+    if (outcome.kind === "done") this.#note(open, step, outcome);
+    // Only entries before version 4 contain the batch of a failed step.
+    else this.#keep(open, step, crc32(code));
     return null;
   }
 
@@ -442,7 +441,8 @@ export class TransactionExecutor {
         parts.push(outcome.result);
       } else {
         const { code, message } = known ?? outcome.failure;
-        failed.push({ index, code, message, savepoint: outcome.guarded });
+        const values = valuesAfter(outcome, open);
+        failed.push({ index, code, message, savepoint: outcome.guarded, values });
         parts.push(this.#failedResult(code as Failure["code"], message));
       }
       bytes += parts.at(-1)?.length ?? 0;
@@ -458,18 +458,16 @@ export class TransactionExecutor {
     return { ...ending, digest: crc32(result), result, failed };
   }
 
-  /**
-   * Runs one statement of a batch. Followers skip statements that Balsa rejected, because a rejection may depend on the
-   * leader's limits.
-   */
+  /** Runs one statement of a batch. Followers skip it if it failed on the leader, except for SQLite's errors before version 4. */
   #runOne(
     batch: BoundBatch,
     batchBytes: number,
     bounds: RequestBounds,
     known: FailedStatement | null,
   ): RequestOutcome {
-    if (known !== null && !known.code.startsWith("SQLITE_")) {
+    if (known !== null && (known.values !== undefined || !known.code.startsWith("SQLITE_"))) {
       if (known.savepoint) this.#requests.touchSavepoint();
+      restoreValues(this.#current(), known.values);
       const refused = failure(known.code as Failure["code"], known.message);
       return { kind: "failure", failure: refused, guarded: known.savepoint };
     }
@@ -608,13 +606,8 @@ export class TransactionExecutor {
     return this.#open;
   }
 
-  /** Records a step for the log. Reads are omitted unless they ran in a savepoint. */
-  #note(open: Open, step: LoggedStep, outcome: Done | Failed): void {
-    if (outcome.kind === "failure") {
-      const { code } = outcome.failure;
-      const batch = isSqlite(outcome.failure) ? step.batch : EMPTY;
-      return this.#keep(open, { ...step, batch, failed: code }, batch.length > 0 ? crc32(code) : 0);
-    }
+  /** Records a successful step for the log. Reads are omitted unless they ran in a savepoint. */
+  #note(open: Open, step: LoggedStep, outcome: Done): void {
     if (outcome.wrote) {
       open.wrote = true;
       return this.#keep(open, step, outcome.digest);
@@ -627,6 +620,24 @@ export class TransactionExecutor {
     open.bytes += STEP_BYTES + (step.kind === "run" ? step.batch.length + step.failed.length : 0);
     open.digest = crc32(String(digest), open.digest);
   }
+}
+
+/** Returns the values to log with a failure. A step that Balsa has rejected does not change them. */
+function valuesAfter({ failure }: Failed, open: Open): ValuesAfterError | undefined {
+  if (!isSqlite(failure)) return undefined;
+  const { rowid, changes, isRowidLost = false } = open;
+  return {
+    lastInsertRowid: rowid ?? undefined,
+    changes: changes ?? undefined,
+    rowidLost: isRowidLost,
+  };
+}
+
+function restoreValues(open: Open, values: ValuesAfterError | undefined): void {
+  if (values === undefined) return;
+  open.rowid = values.lastInsertRowid === undefined ? null : BigInt(values.lastInsertRowid);
+  open.changes = values.changes ?? null;
+  open.isRowidLost = values.rowidLost;
 }
 
 function refuseContinuing({ onError }: BoundBatch): void {

@@ -21,11 +21,13 @@ import type {
   CatalogChange,
   Command,
   FailedStatement,
+  LoggedStep,
   Replay,
   WriteContext,
 } from "../../wire/generated/messages.ts";
 import {
   COMMAND_VERSION_DATABASES,
+  COMMAND_VERSION_ERRORS,
   commitTimeOf,
   encodeCommand,
   type LoggedAction,
@@ -348,6 +350,8 @@ export class ReplicatedDatabase {
     // The command is extended in place, because a spread is slow.
     if (id !== undefined)
       Object.assign(command, { version: COMMAND_VERSION_DATABASES, database: id });
+    if (hasValuesAfterError(command.action))
+      Object.assign(command, { version: COMMAND_VERSION_ERRORS });
     return encodeCommand(command);
   }
 
@@ -582,6 +586,15 @@ function commandOf(
     digest,
     action,
   };
+}
+
+function hasValuesAfterError(action: LoggedAction): boolean {
+  if (action.kind === "batch") return action.failed.some(hasValues);
+  return action.kind === "transaction" && action.steps.some(hasValues);
+}
+
+function hasValues({ values }: FailedStatement | LoggedStep): boolean {
+  return values !== undefined;
 }
 
 /** Builds the mismatch for an entry that this build cannot decode. */

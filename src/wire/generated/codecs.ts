@@ -3145,6 +3145,8 @@ function LoggedStep$encode(m,w,q){
     w.uint32(34).string(m.failed)
   if(m.timeMs)
     w.uint32(40).uint64(m.timeMs)
+  if(m.values!==undefined)
+    ValuesAfterError$encode(m.values,w.uint32(50).fork(),q+1).ldelim()
   return w
 }
 function LoggedStep$decode(r,l,e,n){
@@ -3161,7 +3163,7 @@ function LoggedStep$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={kind:"run",batch:NO_BYTES,statement:0,failed:"",timeMs:0}
+  m={kind:"run",batch:NO_BYTES,statement:0,failed:"",timeMs:0,values:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -3183,6 +3185,66 @@ function LoggedStep$decode(r,l,e,n){
       }
       case 40:{
         m.timeMs=r.uint64()
+        break
+      }
+      case 50:{
+        m.values=ValuesAfterError$decode(r,r.uint64(),undefined,n+1)
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const ValuesAfterErrorCodec: Codec<messages.ValuesAfterError> = new Codec(ValuesAfterError$encode, ValuesAfterError$decode);
+function ValuesAfterError$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.lastInsertRowid!==undefined)
+    w.uint32(8).int64(m.lastInsertRowid)
+  if(m.changes!==undefined)
+    w.uint32(16).uint64(m.changes)
+  if(m.rowidLost)
+    w.uint32(24).bool(m.rowidLost)
+  return w
+}
+function ValuesAfterError$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={lastInsertRowid:undefined,changes:undefined,rowidLost:false}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.lastInsertRowid=r.int64()
+        break
+      }
+      case 16:{
+        m.changes=r.uint64()
+        break
+      }
+      case 24:{
+        m.rowidLost=r.bool()
         break
       }
       default:
@@ -3211,6 +3273,8 @@ function FailedStatement$encode(m,w,q){
     w.uint32(26).string(m.message)
   if(m.savepoint)
     w.uint32(32).bool(m.savepoint)
+  if(m.values!==undefined)
+    ValuesAfterError$encode(m.values,w.uint32(42).fork(),q+1).ldelim()
   return w
 }
 function FailedStatement$decode(r,l,e,n){
@@ -3227,7 +3291,7 @@ function FailedStatement$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={index:0,code:"",message:"",savepoint:false}
+  m={index:0,code:"",message:"",savepoint:false,values:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -3245,6 +3309,10 @@ function FailedStatement$decode(r,l,e,n){
       }
       case 32:{
         m.savepoint=r.bool()
+        break
+      }
+      case 42:{
+        m.values=ValuesAfterError$decode(r,r.uint64(),undefined,n+1)
         break
       }
       default:

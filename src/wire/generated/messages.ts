@@ -503,7 +503,7 @@ export interface TransactionAction {
 
 export interface LoggedStep {
   readonly kind: InnerStepKind;
-  /** Encoded balsa.v1.Batch: the batch of a RUN step, or absent for an empty savepoint */
+  /** Encoded balsa.v1.Batch: the batch of a RUN step, or absent if it only read or, since version 4, failed */
   readonly batch: Uint8Array;
   /** position of a RUN step's first statement in the transaction; part of the random seed */
   readonly statement: number;
@@ -511,6 +511,16 @@ export interface LoggedStep {
   readonly failed: string;
   /** The value of 'now' for a RUN step (at least the log time), or 0 in an optimistic transaction. */
   readonly timeMs: number;
+  /** set if SQLite failed the step */
+  readonly values?: ValuesAfterError | undefined;
+}
+
+/** The values that an SQLite error leaves in a transaction. Other nodes take them instead of executing the failed statement, which may have chosen random rowids. A value is unset if the transaction has not produced one. Needs version 4. */
+export interface ValuesAfterError {
+  readonly lastInsertRowid?: number | bigint | undefined;
+  readonly changes?: number | undefined;
+  /** whether last_insert_rowid() is unknown, so that the client's earlier value does not apply */
+  readonly rowidLost: boolean;
 }
 
 /** A statement that failed in a batch that continues on error. */
@@ -521,6 +531,8 @@ export interface FailedStatement {
   readonly message: string;
   /** whether it ran in a savepoint that was rolled back; false if SQLite failed to prepare it */
   readonly savepoint: boolean;
+  /** set if the error is SQLite's. Before version 4, other nodes executed such a statement */
+  readonly values?: ValuesAfterError | undefined;
 }
 
 /** SQLite's per-connection state. Nodes do not store it, so a client that emulates connections sends it with each request. */
