@@ -29,12 +29,14 @@ async function start(contentCheckHours: number): Promise<TestCluster> {
   const db = cluster.connect();
   await db.exec(`
     CREATE TABLE calm (id INTEGER PRIMARY KEY, v TEXT);
-    CREATE TABLE other (id INTEGER PRIMARY KEY, v TEXT UNIQUE);
-    INSERT INTO calm VALUES (1, '${NEEDLE}')`);
+    CREATE TABLE other (id INTEGER PRIMARY KEY, v TEXT UNIQUE)`);
   const fill = `WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 500)
     INSERT INTO calm(v) SELECT hex(randomblob(4096)) FROM n`;
   for (let rows = 0; rows < ROWS; rows += 500) await db.exec(fill);
-  await db.exec(`INSERT INTO other(v) VALUES ('${INDEXED}')`);
+  // These rows come last, so that an early checkpoint cannot put them in pages that later writes replace.
+  await db.exec(
+    `INSERT INTO calm VALUES (0, '${NEEDLE}'); INSERT INTO other(v) VALUES ('${INDEXED}')`,
+  );
   await cluster.caughtUp();
   return cluster;
 }
@@ -101,7 +103,7 @@ test("the content check finds and repairs a corrupt page on a follower", {
   await heals(running, damaged);
   for (const node of running.nodes) {
     const look = running.connectTo(node.id).with({ consistency: "stale" });
-    expect(await look.prepare("SELECT v FROM calm WHERE id = 1").get()).toEqual({ v: NEEDLE });
+    expect(await look.prepare("SELECT v FROM calm WHERE id = 0").get()).toEqual({ v: NEEDLE });
   }
 });
 
