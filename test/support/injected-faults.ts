@@ -34,7 +34,8 @@ export function injectFault(fault: InjectedFault, classes: NodeClasses): () => v
     case "answer-before-quorum":
       proposals.propose = function (request, payload, result) {
         const at = propose.call(this, request, payload, result);
-        if (at !== null) request.done(result, at.index);
+        // The response to a setting waits for the writer, which must not be called in the middle of a proposal.
+        if (at !== null && !request.isSetting) request.done(result, at.index);
         return at;
       };
       break;
