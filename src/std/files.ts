@@ -1,6 +1,6 @@
 /** File system helpers for creating private files, writing, syncing and removing. */
 
-import { closeSync, fsyncSync, openSync, rmSync, statSync } from "node:fs";
+import { closeSync, existsSync, fsyncSync, openSync, rmSync, statSync } from "node:fs";
 import { type FileHandle, open } from "node:fs/promises";
 
 /** Permissions for files and directories that hold data. Only the owner has access. */
@@ -52,7 +52,10 @@ const REMOVALS_MAX = 20;
 export function removeDirectory(path: string): void {
   for (let attempt = 1; ; attempt += 1) {
     try {
-      return rmSync(path, { recursive: true, force: true, maxRetries: 3, retryDelay: 50 });
+      rmSync(path, { recursive: true, force: true, maxRetries: 3, retryDelay: 50 });
+      // Node 24 stops without an error when a file disappears during the removal.
+      if (!existsSync(path)) return;
+      throw new Error(`cannot remove ${path}`);
     } catch (error) {
       if (attempt === REMOVALS_MAX) throw error;
     }
