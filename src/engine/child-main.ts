@@ -38,7 +38,13 @@ switch (given.role) {
     await runWriter(given, {
       loadProcedures: code && loadProcedures,
       takeLock: (onSlow) => takeWriterLock(given.dir, given.lockWaitMs, onSlow),
-      open: () => new StateMachine({ ...given, path, procedures: () => procedures }),
+      open: () =>
+        new StateMachine({
+          ...given,
+          path,
+          procedures: () => procedures,
+          takeStamps: () => seal.takeStamps(),
+        }),
       seal,
       copier: (engine) => {
         const checkSameFiles = (): void => {

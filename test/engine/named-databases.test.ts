@@ -443,6 +443,21 @@ describe("faults", () => {
     expect(seal.check()).toMatchObject({ what: expect.stringContaining(basename(file)) });
   });
 
+  test("a writer takes the stamps from an intact seal, and notices a change that follows", () => {
+    const leader = leaderWith(...Array.from({ length: 40 }, (_, at) => `d${at}`));
+    const seal = new FileSeal(leader.path);
+    seal.close(leader.core);
+    const open = () => openCore({ path: leader.path, takeStamps: () => seal.takeStamps() });
+    expect(seal.break().kind).toBe("intact");
+    const unchanged = open();
+    unchanged.detectChange();
+    expect(seal.takeStamps()).toBeNull();
+    expect(seal.close(unchanged)).toBeNull();
+    expect(seal.break().kind).toBe("intact");
+    utimesSync(filesOf(leader.path).get("d7") as string, 1, 1);
+    expect(() => open().detectChange()).toThrow(FileChanged);
+  });
+
   test.each(["a", "b"])("the seal ignores a new file, but not the removal of %s", (name) => {
     const leader = leaderWith("a", "b");
     const seal = new FileSeal(leader.path);

@@ -50,6 +50,8 @@ export class FileSeal {
   #inode: bigint | null = null;
   /** The file's size at the last check. */
   #bytes = 0n;
+  /** The stamps of the named databases, if `break` has found them intact. */
+  #stamps: string | null = null;
 
   /** Called before each disk operation. Tests throw from it to simulate a crash. */
   onStep: (step: string) => void = () => {};
@@ -90,9 +92,18 @@ export class FileSeal {
    */
   break(): FileCheck {
     const found = this.check();
+    const named = found.kind === "intact" ? parse(this.#read(SEAL_SUFFIX) ?? "")?.["named"] : null;
+    this.#stamps = typeof named === "string" ? named : null;
     if (found.kind === "changed") this.note(found.what, found.state);
     else if (found.kind !== "unsealed") this.#remove(SEAL_SUFFIX);
     return found;
+  }
+
+  /** Returns the stamps that `break` has verified, which saves reading them again. Later calls return null. */
+  takeStamps(): string | null {
+    const stamps = this.#stamps;
+    this.#stamps = null;
+    return stamps;
   }
 
   /** Records the file's identity. Call this after the writer has opened the database. */

@@ -76,7 +76,14 @@ export function totalBytes(dir: string): number {
   return total;
 }
 
-type StampRow = [name: string, bytes: number, modifiedMs: number | null];
+type StampRow = [name: string, bytes: number, modifiedMs: number | string | null];
+
+/** Keeps the times as text, because SQLite does not promise to parse every floating-point number exactly. */
+const ADD_SEALED = `INSERT INTO file
+  SELECT value ->> 0, value ->> '$[1][0]', nullif(value -> '$[1][1]', 'null'), coalesce(value ->> '$[1][1]', 9e999)
+  FROM json_each(?)`;
+const ADD_MISSING =
+  "INSERT OR IGNORE INTO file SELECT value || '.db', 0, 0, 9e999 FROM json_each(?)";
 
 /** The stamps of the files that the writer has not opened, or has closed. They are kept in SQLite, outside V8's heap. */
 export class ClosedFiles {
@@ -95,13 +102,18 @@ export class ClosedFiles {
   #position = "";
   #postponed = 0;
 
-  /** @param ids the databases that should have a file. A missing file gets the stamp of an empty one, and is inspected first. */
-  constructor(dir: string, ids: readonly number[]) {
-    const addMissing = this.#database.prepare("INSERT OR IGNORE INTO file VALUES (?, 0, 0, 9e999)");
+  /**
+   * @param ids the databases that should have a file. A missing file gets the stamp of an empty one, and is inspected first.
+   * @param sealed a result of `encodeStamps` that has just been verified, or null to read the directory
+   */
+  constructor(dir: string, ids: readonly number[], sealed: string | null) {
+    const run = (sql: string, json: string) => this.#database.prepare(sql).run(json);
     this.#database.transaction(() => {
-      // A file that has been swapped has a later ctime than those that the node wrote, whatever its modification time.
-      for (const [name, stamp, ctimeMs] of eachStamp(dir)) this.#put.run(name, ...stamp, ctimeMs);
-      for (const id of ids) addMissing.run(`${id}.db`);
+      if (sealed === null) {
+        // A file that has been swapped has a later ctime than those that the node wrote, whatever its modification time.
+        for (const [name, stamp, ctimeMs] of eachStamp(dir)) this.#put.run(name, ...stamp, ctimeMs);
+      } else run(ADD_SEALED, sealed);
+      run(ADD_MISSING, JSON.stringify(ids));
     })();
   }
 
@@ -147,6 +159,9 @@ export class ClosedFiles {
   #select(clause: string): (...args: unknown[]) => [string, Stamp][] {
     const sql = `SELECT name, bytes, modified_ms FROM file ${clause}`;
     const statement = this.#database.prepare<unknown[], StampRow>(sql).raw();
-    return (...args) => statement.all(...args).map(([name, ...stamp]) => [name, stamp]);
+    return (...args) =>
+      statement
+        .all(...args)
+        .map(([name, bytes, time]) => [name, [bytes, time === null ? null : Number(time)]]);
   }
 }

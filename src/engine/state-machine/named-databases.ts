@@ -44,6 +44,7 @@ export interface NamedDatabasesParts {
   readonly space: Pick<SpaceGuard, "requireAmple">;
   /** How many files stay open. Files with an open transaction are not closed, even beyond this number. */
   readonly openMax: number;
+  readonly takeStamps?: (() => string | null) | undefined;
   /** Opens a file, and creates it if it is missing. */
   connect(path: string, id: number): ReplicatedDatabase;
 }
@@ -91,7 +92,7 @@ export class NamedDatabases {
   constructor(parts: NamedDatabasesParts) {
     this.#parts = parts;
     this.#dir = namedDirectory(parts.mainPath);
-    this.#closed = new ClosedFiles(this.#dir, parts.catalog.ids());
+    this.#closed = new ClosedFiles(this.#dir, parts.catalog.ids(), parts.takeStamps?.() ?? null);
     for (const row of parts.catalog.unsynced()) {
       this.#floors.set(row.id, row.floor ?? 0);
       this.#inherited.set(row.id, row);

@@ -73,6 +73,8 @@ export interface StateMachineOptions {
   readonly extensions?: readonly KnownExtension[];
   /** Returns the procedures, which only a leader needs. There are none by default. */
   readonly procedures?: () => LoadedProcedures;
+  /** `FileSeal.takeStamps`. Without it, the stamps are read from the files. */
+  readonly takeStamps?: () => string | null;
 }
 
 export interface Applied {
@@ -523,7 +525,7 @@ export class StateMachine {
     this.#verdicts.applied = settled;
     this.#configuration = configuration === null ? null : decodeConfiguration(configuration);
     this.#timeMs = timeMs;
-    const { path: mainPath, openDatabases: openMax = OPEN_DATABASES } = this.#options;
+    const { path: mainPath, openDatabases: openMax = OPEN_DATABASES, takeStamps } = this.#options;
     const connect = (path: string, id: number) => {
       const options = { ...this.#connectionOptions(), path, mainPath };
       return new ReplicatedDatabase(options, { leader: this.#leaderParts, id });
@@ -531,7 +533,7 @@ export class StateMachine {
     const { tokens } = this.#main;
     const tables = { catalog: new Catalog(database), moves: new MoveTable(database), tokens };
     const { space } = this.#main.connection;
-    const named = new NamedDatabases({ ...tables, mainPath, openMax, connect, space });
+    const named = new NamedDatabases({ ...tables, mainPath, openMax, connect, space, takeStamps });
     return [named, new Ownership({ ...tables, named })];
   }
 }
