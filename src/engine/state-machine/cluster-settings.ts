@@ -23,10 +23,10 @@ import { packageVersion } from "../../std/package-version.ts";
 import { EngineFault, toStatementFailure } from "../engine-fault.ts";
 
 /** The version of Balsa's executor. CONTRIBUTING.md explains when to increment it. */
-const ENGINE = 2;
+const ENGINE = 3;
 
 /**
- * Identifies how this build applies log entries, for example `better-sqlite3 12.6.2, executor 2`. The better-sqlite3 version
+ * Identifies how this build applies log entries, for example `better-sqlite3 12.6.2, executor 3`. The better-sqlite3 version
  * determines SQLite's version and build options. Results are guaranteed to match only between nodes with the same value, so only
  * nodes that match the cluster's value execute requests (docs/decisions/settings-and-upgrades.md).
  */
