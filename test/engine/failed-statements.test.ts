@@ -137,3 +137,22 @@ describe.each([
     expect(readFileContent(leader.follower(() => 7))).toStrictEqual(before);
   });
 });
+
+test("an insert with FAIL is refused if Balsa finds an error in a row that SQLite would not have reached", () => {
+  const schema = `
+    CREATE TABLE t (a UNIQUE); CREATE TABLE other (a);
+    CREATE TRIGGER fills AFTER INSERT ON other BEGIN INSERT INTO t VALUES (new.a); END`;
+  const rows = "INTO t SELECT iif(value = 3, json('{' || value), 1) FROM json_each('[1, 2, 3]')";
+  const plain = new Database(":memory:").exec(schema);
+  expect(() => plain.exec(`INSERT OR FAIL ${rows}`)).toThrow("UNIQUE");
+  expect(plain.prepare("SELECT a FROM t").all()).toStrictEqual([{ a: 1 }]);
+
+  const leader = new TestLeader();
+  leader.exec(schema);
+  expect(leader.fail(`INSERT OR FAIL ${rows}`)).toMatchObject({
+    code: "REFUSED",
+    message: expect.stringMatching(/^malformed JSON.*use ABORT or IGNORE/),
+  });
+  expect(leader.fail(`INSERT ${rows}`).code).toBe("SQLITE_ERROR");
+  expect(leader.fail("INSERT OR FAIL INTO t VALUES (json('{'))").code).toBe("SQLITE_ERROR");
+});

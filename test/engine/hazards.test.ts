@@ -356,6 +356,49 @@ describe("virtual tables that buffer changes until a savepoint", () => {
     expectSameEverywhere(leader);
   });
 
+  test.each([
+    ["a failed request", "contentless_delete", failWrite],
+    ["a failed step", "contentless_delete", failStep],
+    ["a restart", "contentless_delete", restart],
+    ["a restart", "ContentL", restart],
+  ])(
+    "%s after rows without words does not change an FTS5 index with %s",
+    (_, option, interrupt) => {
+      const leader = leaderWith(
+        `CREATE VIRTUAL TABLE f USING fts5(text, content = '', ${option} = 1)`,
+      );
+      leader.run("INSERT INTO f(rowid, text) VALUES (1, ''), (2, NULL)");
+      interrupt(leader);
+      leader.run("INSERT INTO f(rowid, text) VALUES (10, 'some words')");
+      leader.commit();
+      const index = (path: string) => {
+        const database = new Database(path, { readonly: true });
+        const blocks = database.prepare("SELECT id, hex(block) FROM f_data").all();
+        database.close();
+        return blocks;
+      };
+      for (const size of [1, 1000]) {
+        expect(index(leader.follower(() => size))).toStrictEqual(index(leader.path));
+      }
+    },
+  );
+
+  function failWrite(leader: TestLeader): void {
+    leader.fail("INSERT INTO f(rowid, text) VALUES (3, 'x'), (4, json('{'))");
+  }
+
+  function failStep(leader: TestLeader): void {
+    leader.transact("begin");
+    leader.step("INSERT INTO f(rowid, text) VALUES (3, '')");
+    leader.step("SELECT missing");
+    leader.transact("commit");
+  }
+
+  function restart(leader: TestLeader): void {
+    leader.commit();
+    leader.reopen();
+  }
+
   test("an FTS5 index that does not match its table is an SQL error, not a fault", () => {
     const leader = leaderWith(`
       CREATE TABLE c (id INTEGER PRIMARY KEY, text);

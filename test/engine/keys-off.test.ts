@@ -421,3 +421,24 @@ describe("deferred violations in a request that rebuilds their parent", () => {
     expectSameOnFollowers(leader);
   });
 });
+
+test.each(["SELECT 1", "INSERT INTO box (id) VALUES ('x')"])(
+  "followers accept a transaction whose orphans the leader counted in %s, which they skip",
+  (first) => {
+    const leader = boxes();
+    const off = { ...NEW_CONNECTION, keys: "off" } as const;
+    leader.connection = off;
+    leader.run(ORPHAN);
+    leader.commit();
+    leader.transact("begin", { writeOptions: { foreignKeys: false } });
+    leader.connection = NEW_CONNECTION;
+    leader.step(first);
+    leader.connection = off;
+    leader.step("DELETE FROM note");
+    leader.connection = NEW_CONNECTION;
+    leader.step(ORPHAN);
+    expect(leader.transact("commit").kind).toBe("proposal");
+    leader.commit();
+    expectSameOnFollowers(leader);
+  },
+);

@@ -347,8 +347,8 @@ test("a follower executes the failed step of an entry from before version 4", ()
   const command = decodeCommand(entry.payload);
   const action = actionOf(entry, "transaction");
   const first = action.steps[0] as LoggedStep;
-  const applyWith = (failed: string) => {
-    const steps = [first, { ...first, statement: 1, failed }];
+  const applyWith = (failed: string, sql = "INSERT INTO a(k) VALUES (1)") => {
+    const steps = [first, { ...first, batch: encodeBatch([{ sql }]), statement: 1, failed }];
     const digest = crc32(String(crc32(failed)), command.digest);
     const payload = encodeCommand({ ...command, digest, action: { ...action, steps } });
     const core = openCore({ path: freshPath() });
@@ -356,6 +356,26 @@ test("a follower executes the failed step of an entry from before version 4", ()
   };
   expect(applyWith("SQLITE_CONSTRAINT_UNIQUE")).toBeNull();
   expect(applyWith("SQLITE_ERROR")?.detail).toContain("the leader's failed with SQLITE_ERROR");
+  expect(applyWith("SQLITE_ERROR", "SELECT 'valid in this release'")).toBeNull();
+  expect(applyWith("SQLITE_ERROR", "DELETE FROM a")?.detail).toContain("it succeeded");
+});
+
+test("a follower keeps the error of a query in a batch from before version 4, even if the query is now valid", () => {
+  const leader = leaderWith();
+  const batchWith = (sql: string) =>
+    encodeBatch([{ sql }, { sql: "INSERT INTO a(k) VALUES (1)" }], undefined, "continue");
+  leader.execute(batchWith("SELECT missing"));
+  const entry = leader.log.at(-1) as Entry;
+  const action = actionOf(entry, "batch");
+  const failed = action.failed.map((statement) => ({ ...statement, values: undefined }));
+  const applyWith = (sql: string) => {
+    const old = { ...action, batch: batchWith(sql), failed };
+    const payload = encodeCommand({ ...decodeCommand(entry.payload), version: 2, action: old });
+    const core = openCore({ path: freshPath() });
+    return core.apply([...leader.log.slice(0, -1), { ...entry, payload }]).mismatch;
+  };
+  expect(applyWith("SELECT 'valid in this release'")).toBeNull();
+  expect(applyWith("DELETE FROM a")?.detail).toBe("other effects");
 });
 
 test("only an entry with an SQLite error needs version 4", () => {
@@ -430,6 +450,22 @@ describe("a batch that continues after an error", () => {
     const { failed } = actionOf(leader.log.at(-1), "batch");
     expect(failed.map(({ index }) => index)).toEqual([1, 2, 4, 5]);
     expectAgreement(leader);
+  });
+
+  test.each([
+    ["a deferred foreign key", "INSERT INTO child VALUES (8)", "FOREIGN KEY"],
+    ["OR ROLLBACK", "INSERT OR ROLLBACK INTO a(k) VALUES (1), (1)", "UNIQUE"],
+  ])("a batch that fails because of %s reports an earlier refusal", (_, sql, reason) => {
+    const run = (first: string) =>
+      failureOf(
+        leaderWith(DEFERRED).execute(continuing([{ sql: "SELECT 1" }, { sql: first }, { sql }])),
+      );
+    expect(run("INSERT INTO a(k) VALUES (total_changes())")).toMatchObject({
+      code: "REFUSED",
+      statementIndex: 1,
+      message: expect.stringMatching(new RegExp(`total_changes.*rolled back: ${reason}`)),
+    });
+    expect(run("SELECT missing").code).toMatch(/^SQLITE_CONSTRAINT/);
   });
 
   test("a batch that continues on error has no log entry if it wrote nothing", () => {

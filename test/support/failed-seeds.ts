@@ -42,6 +42,10 @@ export const FAILED_SEEDS = {
     424249,
     // The reference skipped its COMMIT, and so never checked a deferred foreign key.
     424343, 424614,
+    // An insert with FAIL hit an error in a row that SQLite never reached.
+    938126,
+    // A batch that was rolled back did not report the statement that Balsa had refused.
+    938238,
   ],
 } satisfies Record<string, number[]>;
 

@@ -5,6 +5,7 @@ import { tokenize } from "../../model/tokenizer.ts";
 import type { PreparedStatement } from "../statement/prepared-statement.ts";
 import { beginsNextRow, rowByRowTargets } from "../statement/row-by-row.ts";
 import type { SchemaFacts } from "../statement/schema-facts.ts";
+import { insertsOneRow } from "./max-rowid.ts";
 
 /**
  * Rejects inserts that could behave differently than in SQLite. `triggers` lists the triggers that may fire. @throws
@@ -46,6 +47,12 @@ export function isReordered(
   const table = shape.insertTarget;
   if (table === null || facts.insertTriggerTables.has(table)) return false;
   return givesRowids || facts.guardedTables.has(table) || facts.storedDates.has(table);
+}
+
+/** Whether Balsa may make SQLite evaluate later rows of an insert before it writes the first one. */
+export function buffersRows(prepared: PreparedStatement, facts: SchemaFacts): boolean {
+  const { text } = prepared.shape;
+  return isReordered(prepared, facts) && !insertsOneRow(text, tokenize(text));
 }
 
 function refused(table: string): BalsaError {

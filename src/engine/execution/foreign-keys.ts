@@ -7,9 +7,13 @@
 
 import type { Database, Statement } from "better-sqlite3";
 import type { ConnectionKeys, ConnectionState } from "../../model/connection.ts";
-import { BalsaError, SqlError } from "../../model/errors.ts";
+import { BalsaError, type Failure, SqlError } from "../../model/errors.ts";
 import type { ClusterSettings, Setting } from "../../model/settings.ts";
+import { columnChangeOf } from "../statement/alter-column.ts";
+import { settingOf } from "../statement/pragmas.ts";
+import type { ClassifiedStatement } from "../statement/prepared-statement.ts";
 import type { SchemaFacts } from "../statement/schema-facts.ts";
+import { COUNTED_VERBS } from "../statement/statement-shape.ts";
 
 const FOR_A_REQUEST =
   "send it in one script or batch with the statements that need it, which defers the checks to the end of that " +
@@ -100,6 +104,8 @@ export class ForeignKeys {
 
   /** Call this before each request or transaction step. `isMixed` is true if foreign keys are off for only part of a script. */
   beginStep(connection: ConnectionState | undefined, isMixed: boolean): void {
+    // A follower skips the steps that failed or only read, so it could start counting later than the leader did.
+    if (this.user === null) return;
     const { areKeysSuspended, current } = this.#settings;
     if (!(areKeysSuspended || isMixed) || !current.foreignKeys || connection?.keys === "off")
       return;
@@ -279,4 +285,42 @@ export function actionForbidden(): BalsaError {
     "stream, and it is not known whether that was meant for this statement: send PRAGMA foreign_keys = ON first, or send " +
     "the pragma together with the statement, as executeMultiple() and migrate() do";
   return new BalsaError("REFUSED", message);
+}
+
+/** Returns the value of `PRAGMA defer_foreign_keys = …`, or null for any other statement. */
+export function deferralOf({ policy, shape: { pragma } }: ClassifiedStatement): boolean | null {
+  if (policy !== "switch" || pragma?.name !== "defer_foreign_keys") return null;
+  return settingOf(pragma).value === "on";
+}
+
+export function showsKeys({ shape }: ClassifiedStatement): boolean {
+  return shape.pragma?.name === "foreign_keys";
+}
+
+/** Whether `PRAGMA foreign_keys` can change the effect of a statement. */
+export function dependsOnKeys(classified: ClassifiedStatement): boolean {
+  const { shape, policy } = classified;
+  if (showsKeys(classified)) return policy !== "switch";
+  if (shape.verb === "alter" && shape.names.has("references")) return true;
+  if (shape.verb === "with") return shape.target !== null || shape.names.has("delete");
+  return COUNTED_VERBS.has(shape.verb) || columnChangeOf(shape) !== null;
+}
+
+/**
+ * Whether foreign keys may have caused the error. SQLite adds the schema to a missing table's name only for a key, trigger
+ * or view.
+ */
+export function isForeignKeyError(error: unknown): boolean {
+  return (
+    error instanceof Error &&
+    /^(foreign key (constraint failed|mismatch)|no such table: main\.)/i.test(error.message)
+  );
+}
+
+/**
+ * Whether a request might succeed with foreign keys off. No foreign key action has run, so none can have caused a duplicate
+ * key.
+ */
+export function mayBeCausedByKeys({ code }: Failure): boolean {
+  return code !== "SQLITE_CONSTRAINT_UNIQUE" && code !== "SQLITE_CONSTRAINT_PRIMARYKEY";
 }

@@ -11,6 +11,7 @@ import { controlOf, ScriptKeys } from "../../model/control-statement.ts";
 import { BalsaError, type Failure, failure } from "../../model/errors.ts";
 import { checkStatementCount, type Limits } from "../../model/limits.ts";
 import { scriptStatements } from "../../model/tokenizer.ts";
+import { messageOf } from "../../std/error-message.ts";
 import { BatchResultWriter } from "../../wire/result-codec.ts";
 import type { BoundArgs, BoundBatch } from "../../wire/statement-codec.ts";
 import type { SqliteValue } from "../../wire/value-codec.ts";
@@ -28,7 +29,7 @@ import {
   refuseRandomName,
   refuseRebinding,
 } from "../statement/column-names.ts";
-import { refusalOfFail } from "../statement/conflict-fail.ts";
+import { refusalOfFail, refuseBeforeFail } from "../statement/conflict-fail.ts";
 import { readsFts5Index, refuseOverFts5Index } from "../statement/fts5-index.ts";
 import { candidateIndexes, refuseSubtypeIndexes } from "../statement/index-functions.ts";
 import type { UndeclaredNames } from "../statement/nondeterministic-names.ts";
@@ -63,10 +64,11 @@ import {
   walksSchema,
   withoutRows,
 } from "../statement/statement-rules.ts";
-import { COUNTED_VERBS, SCHEMA_VERBS, shapeOf } from "../statement/statement-shape.ts";
+import { SCHEMA_VERBS, shapeOf } from "../statement/statement-shape.ts";
 import { WrittenTables } from "../statement/statement-tables.ts";
 import { refuseOverShadowTable } from "../statement/virtual-tables.ts";
 import {
+  buffersRows,
   checksKeysFirst,
   isReordered,
   refuseBufferedRows,
@@ -78,9 +80,14 @@ import { DroppedTables, droppedTable } from "./drop-table.ts";
 import {
   actionForbidden,
   clusterWide,
+  deferralOf,
+  dependsOnKeys,
   ForeignKeys,
+  isForeignKeyError,
   type KeySettings,
   keysNeededOff,
+  mayBeCausedByKeys,
+  showsKeys,
 } from "./foreign-keys.ts";
 import { checkWrittenRowid, MaxRowidGuard, ROWID_MAX, withRowids } from "./max-rowid.ts";
 import {
@@ -460,6 +467,7 @@ export class RequestExecutor {
     // Count before releasing the savepoint, where FTS5 may flush its buffer depending on when SQLite last committed.
     const changes = this.#values.totalChanges - before;
     if (guarded) this.#release.run();
+    if (this.#schema.facts.hasContentlessDelete) this.#resetFts5();
     if (progress.changedSchema) this.#database.exec(RELOAD_SCHEMA);
     this.#maxRowid.update(this.#schema.facts);
     this.#isOpen = true;
@@ -467,6 +475,16 @@ export class RequestExecutor {
     const digest = digestOfEffects(result, changes, steps.length);
     const { wrote, inspected } = progress;
     return { kind: "done", result, digest, wrote, inspected, guarded };
+  }
+
+  /**
+   * Flushes FTS5's buffer, and resets its count of buffered rows. A flush alone keeps that count if the rows had no words.
+   * The count decides when a `contentless_delete` index is merged, so it must not depend on a node's rollbacks or restarts.
+   */
+  #resetFts5(): void {
+    this.#savepoint.run();
+    this.#rollbackTo.run();
+    this.#release.run();
   }
 
   /** Determines which error to report. Call this before the rollback. `before` is total_changes() at the start of the request. */
@@ -620,6 +638,10 @@ export class RequestExecutor {
           ? this.#runWithoutRows(prepared, args)
           : this.#runRows(prepared, args, progress);
     } catch (error) {
+      // Earlier releases logged SQLite's error, so only new requests are checked.
+      const isNewError = this.keys.user !== null && isStatementError(error) && !isViolation(error);
+      if (isNewError && buffersRows(prepared, facts))
+        refuseBeforeFail(this.#database, prepared, messageOf(error));
       // As in SQLite, last_insert_rowid() keeps the rowid of a row that was rolled back.
       const lacksParent = (error as Partial<Failure>).code === "SQLITE_CONSTRAINT_FOREIGNKEY";
       const isInserted =
@@ -759,22 +781,12 @@ function endStep(
   transaction.changes = progress.changes;
 }
 
-/** Returns the value of `PRAGMA defer_foreign_keys = …`, or null for any other statement. */
-function deferralOf({ policy, shape: { pragma } }: ClassifiedStatement): boolean | null {
-  if (policy !== "switch" || pragma?.name !== "defer_foreign_keys") return null;
-  return settingOf(pragma).value === "on";
-}
-
 /** Returns the value of `PRAGMA foreign_keys = …` if it is the only statement in a libSQL request, or null otherwise. */
 function libsqlKeysOf({ connection }: BoundBatch, steps: readonly Step[]): string | null {
   if (connection?.keys !== "unknown" || steps.length !== 1) return null;
   const { policy, shape } = (steps[0] as Step).classified;
   if (policy !== "switch" || shape.pragma?.name !== "foreign_keys") return null;
   return settingOf(shape.pragma).value;
-}
-
-function showsKeys({ shape }: ClassifiedStatement): boolean {
-  return shape.pragma?.name === "foreign_keys";
 }
 
 function hasSchemaVerb({ classified }: Step): boolean {
@@ -787,32 +799,4 @@ function switchesKeys({ classified }: Step): boolean {
 
 function needsKeysOn({ keys }: Step): boolean {
   return keys !== undefined && keys !== "off";
-}
-
-/** Whether `PRAGMA foreign_keys` can change the effect of a statement. */
-function dependsOnKeys(classified: ClassifiedStatement): boolean {
-  const { shape, policy } = classified;
-  if (showsKeys(classified)) return policy !== "switch";
-  if (shape.verb === "alter" && shape.names.has("references")) return true;
-  if (shape.verb === "with") return shape.target !== null || shape.names.has("delete");
-  return COUNTED_VERBS.has(shape.verb) || columnChangeOf(shape) !== null;
-}
-
-/**
- * Whether foreign keys may have caused the error. SQLite adds the schema to a missing table's name only for a key, trigger
- * or view.
- */
-function isForeignKeyError(error: unknown): boolean {
-  return (
-    error instanceof Error &&
-    /^(foreign key (constraint failed|mismatch)|no such table: main\.)/i.test(error.message)
-  );
-}
-
-/**
- * Whether a request might succeed with foreign keys off. No foreign key action has run, so none can have caused a duplicate
- * key.
- */
-function mayBeCausedByKeys({ code }: Failure): boolean {
-  return code !== "SQLITE_CONSTRAINT_UNIQUE" && code !== "SQLITE_CONSTRAINT_PRIMARYKEY";
 }

@@ -395,13 +395,18 @@ export class TransactionExecutor {
       this.#runFast(step.batch, bounds.limits) ??
       this.#step(decodeBatch(step.batch), step.batch.length, bounds);
     refuseExhausted(outcome);
-    const code = outcome.kind === "done" ? "" : outcome.failure.code;
-    if (outcome.kind === "broken" || code !== step.failed) {
-      return differing(step.failed, outcome);
+    if (step.failed === "") {
+      if (outcome.kind !== "done") return describe(outcome.failure);
+      this.#note(open, step, outcome);
+      return null;
     }
-    if (outcome.kind === "done") this.#note(open, step, outcome);
     // Only entries before version 4 contain the batch of a failed step.
-    else this.#keep(open, step, crc32(code));
+    const isSame = outcome.kind === "failure" && outcome.failure.code === step.failed;
+    if (!isSame && !hasOnlyRead(outcome)) {
+      const found = outcome.kind === "done" ? "it succeeded" : describe(outcome.failure);
+      return `${found}; the leader's failed with ${step.failed}`;
+    }
+    this.#keep(open, step, crc32(step.failed));
     return null;
   }
 
@@ -432,7 +437,7 @@ export class TransactionExecutor {
       );
       if (outcome.kind === "broken") {
         if (expected !== null) refuseExhausted(outcome);
-        const failure = { ...outcome.failure, statementIndex: index };
+        const failure = causeOf({ ...outcome.failure, statementIndex: index }, failed);
         return { kind: "broken", failure, exhausted: false };
       }
       if (outcome.kind === "done") {
@@ -453,7 +458,7 @@ export class TransactionExecutor {
     }
     if (open.wrote && open.inspected) return this.#abandon(readsNodeState());
     const ending = this.#finish();
-    if (ending.kind !== "done") return ending;
+    if (ending.kind !== "done") return { ...ending, failure: causeOf(ending.failure, failed) };
     const result = Buffer.concat(parts);
     return { ...ending, digest: crc32(result), result, failed };
   }
@@ -465,13 +470,14 @@ export class TransactionExecutor {
     bounds: RequestBounds,
     known: FailedStatement | null,
   ): RequestOutcome {
-    if (known !== null && (known.values !== undefined || !known.code.startsWith("SQLITE_"))) {
-      if (known.savepoint) this.#requests.touchSavepoint();
-      restoreValues(this.#current(), known.values);
-      const refused = failure(known.code as Failure["code"], known.message);
-      return { kind: "failure", failure: refused, guarded: known.savepoint };
+    if (known === null || (known.values === undefined && known.code.startsWith("SQLITE_"))) {
+      const outcome = this.#step({ ...batch, script: false }, batchBytes, bounds);
+      if (known === null || !hasOnlyRead(outcome)) return outcome;
     }
-    return this.#step({ ...batch, script: false }, batchBytes, bounds);
+    if (known.savepoint) this.#requests.touchSavepoint();
+    restoreValues(this.#current(), known.values);
+    const refused = failure(known.code as Failure["code"], known.message);
+    return { kind: "failure", failure: refused, guarded: known.savepoint };
   }
 
   /** Tries the fast path. Returns null without doing anything if the step does not qualify. */
@@ -622,6 +628,17 @@ export class TransactionExecutor {
   }
 }
 
+/**
+ * Returns the error for a batch that failed as a whole. If Balsa has refused one of its statements, SQLite's error may be only
+ * a consequence, and the caller would never see the refusal.
+ */
+function causeOf(last: Failure, failed: readonly FailedStatement[]): Failure {
+  const refused = failed.find(({ code }) => code === "REFUSED");
+  if (refused === undefined || !isSqlite(last)) return last;
+  const message = `${refused.message}; without this statement, the batch was rolled back: ${last.message}`;
+  return { ...last, code: "REFUSED", message, statementIndex: refused.index };
+}
+
 /** Returns the values to log with a failure. A step that Balsa has rejected does not change them. */
 function valuesAfter({ failure }: Failed, open: Open): ValuesAfterError | undefined {
   if (!isSqlite(failure)) return undefined;
@@ -654,9 +671,9 @@ function tooLarge({ requestBytes }: Limits): Failure {
   return toStatementFailure(limitExceeded("requestBytes", requestBytes, what, advice), 0);
 }
 
-function differing(expected: string, outcome: RequestOutcome): string {
-  const found = outcome.kind === "done" ? "it succeeded" : describe(outcome.failure);
-  return expected === "" ? found : `${found}; the leader's failed with ${expected}`;
+/** Whether a step only read data. An earlier release may have logged an error for a query that this release can execute. */
+function hasOnlyRead(outcome: RequestOutcome): boolean {
+  return outcome.kind === "done" && !outcome.wrote;
 }
 
 /** Running out of space or memory on a follower is a local fault, not a result of the entry. @throws EngineFault */

@@ -12,6 +12,7 @@ import { type Instruction, programOf, splitPrograms } from "./statement-program.
 
 /** The code of the FAIL conflict clause, found in p2 of a Halt and in p5 of a VUpdate. */
 const FAIL = 3n;
+const ADVICE = "use ABORT or IGNORE instead of FAIL, or write one row at a time";
 const WRITES = new Set(["Clear", "Delete", "IdxInsert", "Insert", "VUpdate"]);
 
 /**
@@ -38,7 +39,27 @@ export function refusalOfFail(
   return new BalsaError(
     "REFUSED",
     `${message}; with FAIL, SQLite would keep the statement's earlier changes, but Balsa has rolled them back: ` +
-      "use ABORT or IGNORE instead of FAIL, or write one row at a time",
+      ADVICE,
+  );
+}
+
+/**
+ * `message` is an error other than a constraint violation, from an insert whose rows Balsa had evaluated before writing any.
+ * SQLite would have written them one by one, so FAIL may have stopped it earlier, keeping some rows.
+ *
+ * @throws BalsaError REFUSED if the insert can end with FAIL
+ */
+export function refuseBeforeFail(
+  database: Database,
+  prepared: PreparedStatement,
+  message: string,
+): void {
+  const [program = []] = splitPrograms(programOf(database, prepared));
+  if (!program.some(({ opcode, p2 }) => opcode.startsWith("Halt") && p2 === FAIL)) return;
+  throw new BalsaError(
+    "REFUSED",
+    `${message}; with FAIL, SQLite might have stopped at an earlier row and kept the rows before it, but Balsa has kept none: ` +
+      ADVICE,
   );
 }
 

@@ -31,6 +31,8 @@ export interface SchemaFacts extends Fts5IndexFacts {
    * match across nodes only if every request, including reads, runs in a savepoint.
    */
   readonly needsSavepoint: boolean;
+  /** Whether any full-text table may have the `contentless_delete` option. */
+  readonly hasContentlessDelete: boolean;
   /** Whether any foreign key may remain violated until COMMIT. */
   readonly deferrable: boolean;
   /** Whether any trigger, view or default uses last_insert_rowid() or changes(). */
@@ -194,6 +196,7 @@ function summarize(known: Iterable<Known>, primaryKeyOf: (table: string) => stri
   const objects: SchemaObject[] = [];
   const found = {
     needsSavepoint: false,
+    hasContentlessDelete: false,
     deferrable: false,
     usesConnectionState: false,
     listsColumns: false,
@@ -213,6 +216,7 @@ function summarize(known: Iterable<Known>, primaryKeyOf: (table: string) => stri
     }
     if (object.changesItself) unnamed.add(object.name);
     found.needsSavepoint ||= object.module !== null;
+    found.hasContentlessDelete ||= object.hasContentlessDelete;
     found.deferrable ||= object.deferrable;
     found.usesConnectionState ||= object.usesConnectionState;
     found.listsColumns ||= listsColumns;
@@ -389,6 +393,8 @@ export interface SchemaObject {
   readonly module: string | null;
   /** False for a full-text table with the `content` option. */
   readonly hasOwnContent: boolean;
+  /** Whether the object may be a full-text table with the `contentless_delete` option, which FTS5 lets users abbreviate. */
+  readonly hasContentlessDelete: boolean;
   /** Whether the object is an ordinary table with rowids. */
   readonly hasRowids: boolean;
   /** Whether the object has a foreign key. */
@@ -434,6 +440,7 @@ export function schemaObject([type, name, sql]: SchemaRow): SchemaObject {
     changedTables: isVirtual || type === "view" ? NO_NAMES : changedTables(type, sql, tokens),
     module: isVirtual ? nameAt(sql, tokens[after("using")]) : null,
     hasOwnContent: !isVirtual || !hasOption(sql, tokens, "content"),
+    hasContentlessDelete: isVirtual && words.some((word) => word?.startsWith("contentl")),
     hasRowids: isPlainTable && !words.includes("without", end + 1),
     references: has("references"),
     changesItself:
