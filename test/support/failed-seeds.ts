@@ -46,6 +46,8 @@ export const FAILED_SEEDS = {
     938126,
     // A batch that was rolled back did not report the statement that Balsa had refused.
     938238,
+    // A common table expression called last_insert_rowid() for rows that Balsa buffered.
+    799262, 799274,
   ],
 } satisfies Record<string, number[]>;
 

@@ -1,42 +1,82 @@
 /** Detects cases in which Balsa's own INSERT triggers (max-rowid.ts) would affect last_insert_rowid(). See also row-by-row.ts. */
 
+import type { Database } from "better-sqlite3";
 import { BalsaError } from "../../model/errors.ts";
-import { tokenize } from "../../model/tokenizer.ts";
+import { tokenize, wordOf } from "../../model/tokenizer.ts";
 import type { PreparedStatement } from "../statement/prepared-statement.ts";
-import { beginsNextRow, rowByRowTargets } from "../statement/row-by-row.ts";
+import { beginsNextRow } from "../statement/row-by-row.ts";
 import type { SchemaFacts } from "../statement/schema-facts.ts";
+import { type Instruction, programOf, splitPrograms } from "../statement/statement-program.ts";
+import { countsChanges } from "../statement/statement-rules.ts";
 import { insertsOneRow } from "./max-rowid.ts";
 
+/** The instructions that copy an insert's rows to a temporary table, and then open the target (`sqlite3Insert` in insert.c). */
+const BUFFERING = ["Yield", "MakeRecord", "NewRowid", "Insert", "Goto", "OpenWrite"];
+const TABLE_OF_ROOT = "SELECT lower(tbl_name) FROM main.sqlite_schema WHERE rootpage = ?";
+/** For each statement that has been checked, the table of an insert that must be refused, or null. */
+const checked = new WeakMap<PreparedStatement, string | null>();
+
 /**
- * Rejects inserts that could behave differently than in SQLite. `triggers` lists the triggers that may fire. @throws
- * BalsaError REFUSED
+ * Rejects inserts that could behave differently than in SQLite. `triggers` lists the triggers that may fire.
+ *
+ * @throws BalsaError REFUSED
  */
 export function refuseBufferedRows(
+  database: Database,
   prepared: PreparedStatement,
   facts: SchemaFacts,
   triggers: readonly string[],
 ): void {
-  const { insertTarget, functions, names, text } = prepared.shape;
-  if (insertTarget !== null && functions.has("last_insert_rowid") && isReordered(prepared, facts)) {
-    if (rowByRowTargets(text, tokenize(text)).length > 0) throw refused(insertTarget);
-  }
-  for (const trigger of triggers) {
-    for (const table of facts.rowByRowWriters.get(trigger) ?? []) {
-      // REPLACE removes rows without firing the DELETE trigger that guards such a table.
-      if (facts.replaces || names.has("replace") || facts.storedDates.has(table))
-        throw refused(table);
-    }
-  }
+  if (!checked.has(prepared)) checked.set(prepared, findBufferedRowid(database, prepared, facts));
+  const buffered = checked.get(prepared);
+  if (typeof buffered === "string") throw refused(buffered);
+  // REPLACE removes rows without firing the DELETE trigger that guards a row-by-row table.
+  if (!facts.replaces && !prepared.shape.names.has("replace")) return;
+  const [table] = triggers.flatMap((trigger) => facts.rowByRowWriters.get(trigger) ?? []);
+  if (table !== undefined) throw refused(table);
 }
 
 /**
- * Like `refuseBufferedRows`, for a statement whose bytecode calls last_insert_rowid() although its text does not.
- * Only new requests are checked, because earlier releases accepted such inserts.
+ * Finds an insert, in the statement or its triggers, whose rows call last_insert_rowid() and are buffered only because of
+ * Balsa. SQLite itself buffers rows if the table has an INSERT trigger or RETURNING clause, or if the program has read the table.
  */
-export function refuseBufferedView(prepared: PreparedStatement, facts: SchemaFacts): void {
-  const { insertTarget, functions, names } = prepared.shape;
-  if (insertTarget === null || functions.has("last_insert_rowid") || !names.has("from")) return;
-  if (isReordered(prepared, facts)) throw refused(insertTarget);
+function findBufferedRowid(
+  database: Database,
+  prepared: PreparedStatement,
+  facts: SchemaFacts,
+): string | null {
+  if (!countsChanges(prepared)) return null;
+  const { text } = prepared.shape;
+  const hasReturning = tokenize(text).some((token) => wordOf(text, token) === "returning");
+  const roots = database.prepare<[bigint], string>(TABLE_OF_ROOT).pluck(true);
+  const tableOf = ({ p2, p3 }: Instruction) => (p3 === 0n ? (roots.get(p2) ?? "") : "");
+  const programs = splitPrograms(programOf(database, prepared, prepared.statement.source));
+  for (const program of programs.slice(hasReturning ? 1 : 0)) {
+    for (const at of program.keys()) {
+      if (!BUFFERING.every((opcode, next) => program[at + next]?.opcode === opcode)) continue;
+      const table = tableOf(program[at + BUFFERING.length - 1] as Instruction);
+      if (!facts.rowidTables.has(table) || facts.insertTriggerTables.has(table)) continue;
+      const before = program.slice(0, at);
+      // Each statement of a trigger starts with Trace.
+      const rows = before.slice(before.findLastIndex(({ opcode }) => opcode === "Trace") + 1);
+      const opens = (opcode: string) => (each: Instruction) =>
+        each.opcode === opcode && tableOf(each) === table;
+      // An earlier UPDATE or DELETE may read the table only because of Balsa's triggers.
+      if ((before.some(opens("OpenWrite")) ? rows : before).some(opens("OpenRead"))) continue;
+      const callsRowid = rows.some(
+        ({ opcode, p4 }) => opcode === "Function" && p4 === "last_insert_rowid(0)",
+      );
+      if (callsRowid && mayYieldAgain(rows)) return table;
+    }
+  }
+  return null;
+}
+
+/** Whether a coroutine may produce more than one row. */
+function mayYieldAgain(rows: readonly Instruction[]): boolean {
+  const repeats = ({ addr, opcode, p2 }: Instruction) =>
+    /Next|Prev|Gosub/.test(opcode) || (opcode === "Goto" && p2 < addr);
+  return rows.some(repeats) || rows.filter(({ opcode }) => opcode === "Yield").length > 1;
 }
 
 /** Whether Balsa adds a trigger or a RETURNING clause to an insert that would otherwise fire no triggers. */

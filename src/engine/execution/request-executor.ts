@@ -72,7 +72,6 @@ import {
   checksKeysFirst,
   isReordered,
   refuseBufferedRows,
-  refuseBufferedView,
 } from "./buffered-inserts.ts";
 import { ConnectionValues } from "./connection-values.ts";
 import type { DeterministicFunctions } from "./deterministic-functions.ts";
@@ -697,8 +696,9 @@ export class RequestExecutor {
         changes: changes ?? connection?.changes ?? null,
       };
       const use = this.#useOf(prepared);
-      refuseBufferedRows(prepared, facts, use.triggers);
-      if (use.rowid && this.keys.user !== null) refuseBufferedView(prepared, facts);
+      // Earlier releases accepted some of these inserts, so only new requests are checked.
+      if (this.keys.user !== null)
+        refuseBufferedRows(this.#database, prepared, facts, use.triggers);
       this.#values.set(values, use);
       return true;
     }

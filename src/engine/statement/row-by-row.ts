@@ -7,7 +7,7 @@
 
 import { isOperator, nameAt, type Token, wordOf } from "../../model/tokenizer.ts";
 
-/** Returns the tables that a statement or trigger body fills row by row. */
+/** Returns the tables that a trigger seems to fill row by row. buffered-inserts.ts refuses the cases that this misses. */
 export function rowByRowTargets(text: string, tokens: readonly Token[]): string[] {
   const statements: (string | null)[][] = [[]];
   for (const [at, token] of tokens.entries()) {
