@@ -15,8 +15,10 @@ const COMMAND_VERSION_BASE = 2;
 export const COMMAND_VERSION_DATABASES = 3;
 /** The `Command.version` of entries that contain `ValuesAfterError`. */
 export const COMMAND_VERSION_ERRORS = 4;
+/** The `Command.version` of entries whose leader resets FTS5's count of buffered rows (fts5-counter.ts). */
+export const COMMAND_VERSION_FTS5 = 5;
 /** The highest `Command.version` that this build can apply. */
-const COMMAND_VERSION_MAX = 4;
+const COMMAND_VERSION_MAX = 5;
 
 export type LoggedAction = Command["action"];
 

@@ -153,6 +153,10 @@ test("an insert with FAIL is refused if Balsa finds an error in a row that SQLit
     code: "REFUSED",
     message: expect.stringMatching(/^malformed JSON.*use ABORT or IGNORE/),
   });
+  leader.exec(
+    `CREATE TABLE start (a); CREATE TRIGGER nested AFTER INSERT ON start BEGIN INSERT OR FAIL ${rows}; END`,
+  );
+  expect(leader.fail("INSERT INTO start VALUES (1)").code).toBe("REFUSED");
   expect(leader.fail(`INSERT ${rows}`).code).toBe("SQLITE_ERROR");
   expect(leader.fail("INSERT OR FAIL INTO t VALUES (json('{'))").code).toBe("SQLITE_ERROR");
 });

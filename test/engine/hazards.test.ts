@@ -8,6 +8,7 @@ import { describe, expect, test, vi } from "vitest";
 import { readFileContent } from "../../src/engine/content/content-digest.ts";
 import { DateFunctions } from "../../src/engine/execution/date-functions.ts";
 import type { StatementWithArgs } from "../../src/model/statement.ts";
+import { decodeCommand, encodeCommand } from "../../src/wire/log-codec.ts";
 import {
   freshPath,
   NEW_CONNECTION,
@@ -370,18 +371,58 @@ describe("virtual tables that buffer changes until a savepoint", () => {
       leader.run("INSERT INTO f(rowid, text) VALUES (1, ''), (2, NULL)");
       interrupt(leader);
       leader.run("INSERT INTO f(rowid, text) VALUES (10, 'some words')");
-      leader.commit();
-      const index = (path: string) => {
-        const database = new Database(path, { readonly: true });
-        const blocks = database.prepare("SELECT id, hex(block) FROM f_data").all();
-        database.close();
-        return blocks;
-      };
-      for (const size of [1, 1000]) {
-        expect(index(leader.follower(() => size))).toStrictEqual(index(leader.path));
-      }
+      expectSameIndex(leader);
     },
   );
+
+  test.each([false, true])(
+    "a schema change in a script does not change a contentless_delete index (restart: %s)",
+    (restarts) => {
+      const leader = leaderWith(CONTENTLESS);
+      leader.run("INSERT INTO f(rowid, text) VALUES (1, 'some words')");
+      if (restarts) restart(leader);
+      leader.exec(`
+      CREATE TABLE z (a); INSERT INTO f(rowid, text) VALUES (5, ''); INSERT INTO f(rowid, text) VALUES (6, 'more words')`);
+      expectSameIndex(leader);
+    },
+  );
+
+  test("a follower does not reset FTS5's count of rows for an entry before version 5", () => {
+    const leader = leaderWith(CONTENTLESS);
+    const plain = new Database(freshPath()).exec(CONTENTLESS);
+    for (const row of ["1, ''", "2, 'some words'"]) {
+      leader.run(`INSERT INTO f(rowid, text) VALUES (${row})`);
+      plain.exec(`INSERT INTO f(rowid, text) VALUES (${row})`);
+    }
+    plain.close();
+    const old = leader.log.map((entry) => {
+      const command = decodeCommand(entry.payload);
+      return { ...entry, payload: encodeCommand({ ...command, version: 2 }) };
+    });
+    const path = freshPath();
+    const follower = openCore({ path });
+    expect(follower.apply(old).mismatch).toBeNull();
+    follower.close();
+    leader.commit();
+    expect(indexOf(path)).toStrictEqual(indexOf(plain.name));
+    expect(indexOf(path)).not.toStrictEqual(indexOf(leader.path));
+  });
+
+  const CONTENTLESS =
+    "CREATE VIRTUAL TABLE f USING fts5(text, content = '', contentless_delete = 1)";
+
+  function indexOf(path: string): unknown[] {
+    const database = new Database(path, { readonly: true });
+    const blocks = database.prepare("SELECT id, hex(block) FROM f_data").all();
+    database.close();
+    return blocks;
+  }
+
+  function expectSameIndex(leader: TestLeader): void {
+    leader.commit();
+    for (const size of [1, 1000])
+      expect(indexOf(leader.follower(() => size))).toStrictEqual(indexOf(leader.path));
+  }
 
   function failWrite(leader: TestLeader): void {
     leader.fail("INSERT INTO f(rowid, text) VALUES (3, 'x'), (4, json('{'))");

@@ -79,7 +79,7 @@ export function totalBytes(dir: string): number {
 type StampRow = [name: string, bytes: number, modifiedMs: number | string | null];
 
 /** Keeps the times as text, because SQLite does not promise to parse every floating-point number exactly. */
-const ADD_SEALED = `INSERT INTO file
+const ADD_SEALED = `REPLACE INTO file
   SELECT value ->> 0, value ->> '$[1][0]', nullif(value -> '$[1][1]', 'null'), coalesce(value ->> '$[1][1]', 9e999)
   FROM json_each(?)`;
 const ADD_MISSING =

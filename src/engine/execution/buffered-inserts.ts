@@ -1,23 +1,29 @@
-/** Detects cases in which Balsa's own INSERT triggers (max-rowid.ts) would affect last_insert_rowid(). See also row-by-row.ts. */
+/** Detects cases in which Balsa's own INSERT triggers (max-rowid.ts) would change an insert's result. See also row-by-row.ts. */
 
 import type { Database } from "better-sqlite3";
 import { BalsaError } from "../../model/errors.ts";
 import { tokenize, wordOf } from "../../model/tokenizer.ts";
+import { INSTEAD_OF_FAIL, mayStopWithFail } from "../statement/conflict-fail.ts";
 import type { PreparedStatement } from "../statement/prepared-statement.ts";
 import { beginsNextRow } from "../statement/row-by-row.ts";
 import type { SchemaFacts } from "../statement/schema-facts.ts";
 import { type Instruction, programOf, splitPrograms } from "../statement/statement-program.ts";
 import { countsChanges } from "../statement/statement-rules.ts";
-import { insertsOneRow } from "./max-rowid.ts";
 
 /** The instructions that copy an insert's rows to a temporary table, and then open the target (`sqlite3Insert` in insert.c). */
 const BUFFERING = ["Yield", "MakeRecord", "NewRowid", "Insert", "Goto", "OpenWrite"];
 const TABLE_OF_ROOT = "SELECT lower(tbl_name) FROM main.sqlite_schema WHERE rootpage = ?";
-/** For each statement that has been checked, the table of an insert that must be refused, or null. */
-const checked = new WeakMap<PreparedStatement, string | null>();
+const cache = new WeakMap<PreparedStatement, readonly BufferedInsert[]>();
+
+/** An insert of several rows that SQLite would evaluate and write one by one, but that Balsa's triggers make it buffer. */
+interface BufferedInsert {
+  readonly table: string;
+  /** Whether the rows call last_insert_rowid(). */
+  readonly callsRowid: boolean;
+}
 
 /**
- * Rejects inserts that could behave differently than in SQLite. `triggers` lists the triggers that may fire.
+ * Rejects inserts that could store other values than in SQLite. `triggers` lists the triggers that may fire.
  *
  * @throws BalsaError REFUSED
  */
@@ -27,9 +33,8 @@ export function refuseBufferedRows(
   facts: SchemaFacts,
   triggers: readonly string[],
 ): void {
-  if (!checked.has(prepared)) checked.set(prepared, findBufferedRowid(database, prepared, facts));
-  const buffered = checked.get(prepared);
-  if (typeof buffered === "string") throw refused(buffered);
+  const buffered = bufferedInserts(database, prepared, facts).find(({ callsRowid }) => callsRowid);
+  if (buffered !== undefined) throw refused(buffered.table);
   // REPLACE removes rows without firing the DELETE trigger that guards a row-by-row table.
   if (!facts.replaces && !prepared.shape.names.has("replace")) return;
   const [table] = triggers.flatMap((trigger) => facts.rowByRowWriters.get(trigger) ?? []);
@@ -37,39 +42,74 @@ export function refuseBufferedRows(
 }
 
 /**
- * Finds an insert, in the statement or its triggers, whose rows call last_insert_rowid() and are buffered only because of
- * Balsa. SQLite itself buffers rows if the table has an INSERT trigger or RETURNING clause, or if the program has read the table.
+ * Call this with the message of an error other than a constraint violation, which may come from a row that SQLite would never
+ * have reached.
+ *
+ * @throws BalsaError REFUSED if FAIL could have stopped SQLite earlier, and made it keep some rows
  */
-function findBufferedRowid(
+export function refuseBufferedFail(
   database: Database,
   prepared: PreparedStatement,
   facts: SchemaFacts,
-): string | null {
-  if (!countsChanges(prepared)) return null;
+  message: string,
+): void {
+  if (!facts.mayFail && !prepared.shape.names.has("fail")) return;
+  if (
+    bufferedInserts(database, prepared, facts).length === 0 ||
+    !mayStopWithFail(database, prepared)
+  )
+    return;
+  const why = "with FAIL, SQLite might have stopped at an earlier row and kept the rows before it";
+  throw new BalsaError(
+    "REFUSED",
+    `${message}; ${why}, but Balsa has kept none: ${INSTEAD_OF_FAIL}`,
+  );
+}
+
+function bufferedInserts(
+  database: Database,
+  prepared: PreparedStatement,
+  facts: SchemaFacts,
+): readonly BufferedInsert[] {
+  if (!countsChanges(prepared)) return [];
+  const found = cache.get(prepared) ?? [...findBuffered(database, prepared, facts)];
+  cache.set(prepared, found);
+  return found;
+}
+
+/**
+ * Searches the bytecode of the statement and its triggers. SQLite itself buffers an insert's rows if there is an INSERT trigger
+ * or a RETURNING clause, or if the program has already read the table.
+ */
+function* findBuffered(
+  database: Database,
+  prepared: PreparedStatement,
+  facts: SchemaFacts,
+): Generator<BufferedInsert> {
   const { text } = prepared.shape;
   const hasReturning = tokenize(text).some((token) => wordOf(text, token) === "returning");
   const roots = database.prepare<[bigint], string>(TABLE_OF_ROOT).pluck(true);
-  const tableOf = ({ p2, p3 }: Instruction) => (p3 === 0n ? (roots.get(p2) ?? "") : "");
+  const tableOf = ({ p2, p3 }: Instruction) => (p3 === 0n ? roots.get(p2) : undefined);
   const programs = splitPrograms(programOf(database, prepared, prepared.statement.source));
   for (const program of programs.slice(hasReturning ? 1 : 0)) {
     for (const at of program.keys()) {
       if (!BUFFERING.every((opcode, next) => program[at + next]?.opcode === opcode)) continue;
       const table = tableOf(program[at + BUFFERING.length - 1] as Instruction);
-      if (!facts.rowidTables.has(table) || facts.insertTriggerTables.has(table)) continue;
+      if (table === undefined || facts.insertTriggerTables.has(table)) continue;
       const before = program.slice(0, at);
       // Each statement of a trigger starts with Trace.
       const rows = before.slice(before.findLastIndex(({ opcode }) => opcode === "Trace") + 1);
       const opens = (opcode: string) => (each: Instruction) =>
         each.opcode === opcode && tableOf(each) === table;
       // An earlier UPDATE or DELETE may read the table only because of Balsa's triggers.
-      if ((before.some(opens("OpenWrite")) ? rows : before).some(opens("OpenRead"))) continue;
-      const callsRowid = rows.some(
+      const isRead = (before.some(opens("OpenWrite")) ? rows : before).some(opens("OpenRead"));
+      if (isRead || !mayYieldAgain(rows)) continue;
+      const calls = rows.some(
         ({ opcode, p4 }) => opcode === "Function" && p4 === "last_insert_rowid(0)",
       );
-      if (callsRowid && mayYieldAgain(rows)) return table;
+      yield { table, callsRowid: calls && facts.rowidTables.has(table) };
     }
   }
-  return null;
 }
 
 /** Whether a coroutine may produce more than one row. */
@@ -87,12 +127,6 @@ export function isReordered(
   const table = shape.insertTarget;
   if (table === null || facts.insertTriggerTables.has(table)) return false;
   return givesRowids || facts.guardedTables.has(table) || facts.storedDates.has(table);
-}
-
-/** Whether Balsa may make SQLite evaluate later rows of an insert before it writes the first one. */
-export function buffersRows(prepared: PreparedStatement, facts: SchemaFacts): boolean {
-  const { text } = prepared.shape;
-  return isReordered(prepared, facts) && !insertsOneRow(text, tokenize(text));
 }
 
 function refused(table: string): BalsaError {

@@ -294,7 +294,7 @@ export function withRowids(shape: StatementShape, facts: SchemaFacts): string | 
 }
 
 /** Whether the statement has a single one-row VALUES clause and no SELECT. */
-export function insertsOneRow(text: string, tokens: readonly Token[]): boolean {
+function insertsOneRow(text: string, tokens: readonly Token[]): boolean {
   const words = tokens.map((token) => wordOf(text, token));
   const values = words.indexOf("values");
   if (values < 0 || words.includes("select") || words.lastIndexOf("values") > values) return false;

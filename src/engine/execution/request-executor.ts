@@ -29,7 +29,7 @@ import {
   refuseRandomName,
   refuseRebinding,
 } from "../statement/column-names.ts";
-import { refusalOfFail, refuseBeforeFail } from "../statement/conflict-fail.ts";
+import { refusalOfFail } from "../statement/conflict-fail.ts";
 import { readsFts5Index, refuseOverFts5Index } from "../statement/fts5-index.ts";
 import { candidateIndexes, refuseSubtypeIndexes } from "../statement/index-functions.ts";
 import type { UndeclaredNames } from "../statement/nondeterministic-names.ts";
@@ -68,9 +68,9 @@ import { SCHEMA_VERBS, shapeOf } from "../statement/statement-shape.ts";
 import { WrittenTables } from "../statement/statement-tables.ts";
 import { refuseOverShadowTable } from "../statement/virtual-tables.ts";
 import {
-  buffersRows,
   checksKeysFirst,
   isReordered,
+  refuseBufferedFail,
   refuseBufferedRows,
 } from "./buffered-inserts.ts";
 import { ConnectionValues } from "./connection-values.ts";
@@ -88,6 +88,7 @@ import {
   mayBeCausedByKeys,
   showsKeys,
 } from "./foreign-keys.ts";
+import { Fts5Counter } from "./fts5-counter.ts";
 import { checkWrittenRowid, MaxRowidGuard, ROWID_MAX, withRowids } from "./max-rowid.ts";
 import {
   type Broken,
@@ -161,6 +162,7 @@ export class RequestExecutor {
   readonly keys: ForeignKeys;
   readonly dropped: DroppedTables;
   readonly written: WrittenTables;
+  readonly fts5: Fts5Counter;
   readonly #database: Database;
   readonly #functions: DeterministicFunctions;
   readonly #flush: () => void;
@@ -200,6 +202,7 @@ export class RequestExecutor {
     this.#maxRowid = new MaxRowidGuard(database, this.#schema.facts);
     this.keys = new ForeignKeys(database, parts.settings);
     this.dropped = new DroppedTables(database);
+    this.fts5 = new Fts5Counter(database);
     this.written = new WrittenTables(database, () => this.keys.epoch);
     this.#savepoint = database.prepare("SAVEPOINT balsa_request");
     this.#release = database.prepare("RELEASE balsa_request");
@@ -466,7 +469,7 @@ export class RequestExecutor {
     // Count before releasing the savepoint, where FTS5 may flush its buffer depending on when SQLite last committed.
     const changes = this.#values.totalChanges - before;
     if (guarded) this.#release.run();
-    if (this.#schema.facts.hasContentlessDelete) this.#resetFts5();
+    this.fts5.afterRequest(this.#schema.facts);
     if (progress.changedSchema) this.#database.exec(RELOAD_SCHEMA);
     this.#maxRowid.update(this.#schema.facts);
     this.#isOpen = true;
@@ -474,16 +477,6 @@ export class RequestExecutor {
     const digest = digestOfEffects(result, changes, steps.length);
     const { wrote, inspected } = progress;
     return { kind: "done", result, digest, wrote, inspected, guarded };
-  }
-
-  /**
-   * Flushes FTS5's buffer, and resets its count of buffered rows. A flush alone keeps that count if the rows had no words.
-   * The count decides when a `contentless_delete` index is merged, so it must not depend on a node's rollbacks or restarts.
-   */
-  #resetFts5(): void {
-    this.#savepoint.run();
-    this.#rollbackTo.run();
-    this.#release.run();
   }
 
   /** Determines which error to report. Call this before the rollback. `before` is total_changes() at the start of the request. */
@@ -611,6 +604,7 @@ export class RequestExecutor {
       this.#cache.clear();
       this.#schema.invalidate(prepared.shape.verb === "create");
       if (!onlyDefines(prepared)) refuseOverFts5Index(this.#schema.facts);
+      this.fts5.afterSchemaChange(this.#schema.latest);
       if (prepared.shape.verb === "alter") compileColumns(this.#database, prepared.shape);
       if (!onlyDefines(prepared) && prepared.shape.verb === "create")
         refuseRandomName(this.#database, prepared.shape);
@@ -639,8 +633,7 @@ export class RequestExecutor {
     } catch (error) {
       // Earlier releases logged SQLite's error, so only new requests are checked.
       const isNewError = this.keys.user !== null && isStatementError(error) && !isViolation(error);
-      if (isNewError && buffersRows(prepared, facts))
-        refuseBeforeFail(this.#database, prepared, messageOf(error));
+      if (isNewError) refuseBufferedFail(this.#database, prepared, facts, messageOf(error));
       // As in SQLite, last_insert_rowid() keeps the rowid of a row that was rolled back.
       const lacksParent = (error as Partial<Failure>).code === "SQLITE_CONSTRAINT_FOREIGNKEY";
       const isInserted =

@@ -28,6 +28,7 @@ import type {
 import {
   COMMAND_VERSION_DATABASES,
   COMMAND_VERSION_ERRORS,
+  COMMAND_VERSION_FTS5,
   commitTimeOf,
   encodeCommand,
   type LoggedAction,
@@ -243,6 +244,7 @@ export class ReplicatedDatabase {
     if (isFirst && context.writeOptions?.foreignKeys === false) settings.suspendKeys();
     if (isFirst) requests.keys.user = context.user;
     this.connection.functions.dates.isReplaying = false;
+    requests.fts5.isEnabled = true;
     this.begin();
     switch (action.kind) {
       case "batch":
@@ -352,6 +354,8 @@ export class ReplicatedDatabase {
       Object.assign(command, { version: COMMAND_VERSION_DATABASES, database: id });
     if (hasValuesAfterError(command.action))
       Object.assign(command, { version: COMMAND_VERSION_ERRORS });
+    if (this.connection.requests.fts5.wasUsed)
+      Object.assign(command, { version: COMMAND_VERSION_FTS5 });
     return encodeCommand(command);
   }
 
@@ -471,6 +475,7 @@ export class ReplicatedDatabase {
     const { session, timeMs, digest } = command;
     requests.keys.user = null;
     this.connection.functions.dates.isReplaying = true;
+    requests.fts5.isEnabled = (command.version ?? 0) >= COMMAND_VERSION_FTS5;
     if (command.writeOptions?.foreignKeys === false) settings.suspendKeys();
     const problem =
       action.kind === "setting" ? this.#storeOf(action.setting).set(action.setting) : null;

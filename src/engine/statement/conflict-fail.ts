@@ -12,7 +12,7 @@ import { type Instruction, programOf, splitPrograms } from "./statement-program.
 
 /** The code of the FAIL conflict clause, found in p2 of a Halt and in p5 of a VUpdate. */
 const FAIL = 3n;
-const ADVICE = "use ABORT or IGNORE instead of FAIL, or write one row at a time";
+export const INSTEAD_OF_FAIL = "use ABORT or IGNORE instead of FAIL, or write one row at a time";
 const WRITES = new Set(["Clear", "Delete", "IdxInsert", "Insert", "VUpdate"]);
 
 /**
@@ -29,8 +29,7 @@ export function refusalOfFail(
   const programs = splitPrograms(programOf(database, prepared));
   const direct = programs[0]?.filter(({ opcode }) => opcode === "Program").length ?? 0;
   const mayKeep = programs.some((program, at) => {
-    const isGuard = program[0]?.p4?.startsWith("-- TRIGGER balsa_") === true;
-    if (isGuard || !failsWith(program, message)) return false;
+    if (isGuard(program) || !failsWith(program, message)) return false;
     // SQLite does not count changes made by a trigger statement that the error interrupted.
     const isInWrite = at > direct || (at > 0 && program.some(({ opcode }) => WRITES.has(opcode)));
     return hasChanges || isInWrite;
@@ -39,28 +38,20 @@ export function refusalOfFail(
   return new BalsaError(
     "REFUSED",
     `${message}; with FAIL, SQLite would keep the statement's earlier changes, but Balsa has rolled them back: ` +
-      ADVICE,
+      INSTEAD_OF_FAIL,
   );
 }
 
-/**
- * `message` is an error other than a constraint violation, from an insert whose rows Balsa had evaluated before writing any.
- * SQLite would have written them one by one, so FAIL may have stopped it earlier, keeping some rows.
- *
- * @throws BalsaError REFUSED if the insert can end with FAIL
- */
-export function refuseBeforeFail(
-  database: Database,
-  prepared: PreparedStatement,
-  message: string,
-): void {
-  const [program = []] = splitPrograms(programOf(database, prepared));
-  if (!program.some(({ opcode, p2 }) => opcode.startsWith("Halt") && p2 === FAIL)) return;
-  throw new BalsaError(
-    "REFUSED",
-    `${message}; with FAIL, SQLite might have stopped at an earlier row and kept the rows before it, but Balsa has kept none: ` +
-      ADVICE,
+/** Whether a constraint or trigger of the statement may stop it with FAIL. */
+export function mayStopWithFail(database: Database, prepared: PreparedStatement): boolean {
+  const stops = ({ opcode, p2 }: Instruction) => opcode.startsWith("Halt") && p2 === FAIL;
+  return splitPrograms(programOf(database, prepared)).some(
+    (program) => !isGuard(program) && program.some(stops),
   );
+}
+
+function isGuard(program: readonly Instruction[]): boolean {
+  return program[0]?.p4?.startsWith("-- TRIGGER balsa_") === true;
 }
 
 function failsWith(program: readonly Instruction[], message: string): boolean {
