@@ -272,3 +272,26 @@ test("a step of a read-only transaction is subject to the limits of a request", 
   reader.stop();
   reader.close();
 });
+
+test.each([
+  "PRAGMA integrity_check",
+  "PRAGMA main.Quick_Check(f)",
+  "SELECT * FROM pragma_integrity_check",
+  "SELECT * FROM pragma_quick_check()",
+])(
+  "%s finds no corruption in a full-text index that was merged after the reader had searched it",
+  (sql) => {
+    const leader = new TestLeader();
+    leader.exec("CREATE VIRTUAL TABLE f USING fts5(x); INSERT INTO f VALUES ('a')");
+    leader.commit();
+    const reader = openReader(leader.path);
+    for (const isHeld of [false, false, true, true]) {
+      expect(readAll(reader, "SELECT x FROM f('a')")).toStrictEqual([{ x: "a" }]);
+      leader.exec("INSERT INTO f VALUES ('b'); INSERT INTO f(f) VALUES ('optimize')");
+      leader.commit();
+      if (isHeld) reader.hold();
+      expect(readAll(reader, sql).flatMap(Object.values)).toStrictEqual(["ok"]);
+      reader.release();
+    }
+  },
+);

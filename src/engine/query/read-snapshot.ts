@@ -123,7 +123,14 @@ export function prepareQuery(
     prepared = cache.prepare(text, classified);
   }
   refuseOwnData(prepared);
+  // FTS5 checks the index that its connection saw last, so after the writer has merged it, it would report corruption.
+  if (checksIntegrity(prepared)) cache.reconnectTables();
   return prepared;
+}
+
+function checksIntegrity({ shape: { pragma, names } }: PreparedStatement): boolean {
+  if (pragma !== null) return pragma.name === "integrity_check" || pragma.name === "quick_check";
+  return names.has("pragma_integrity_check") || names.has("pragma_quick_check");
 }
 
 export function writes(prepared: PreparedStatement): boolean {

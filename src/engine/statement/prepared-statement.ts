@@ -117,6 +117,11 @@ export class StatementCache {
     this.#statements.clear();
   }
 
+  /** Makes SQLite reload the schema, and connect to each virtual table again. No query may be running. */
+  reconnectTables(): void {
+    this.#database.pragma("writable_schema = RESET");
+  }
+
   /** Returns the cached statement, or null if the text is not in the cache. */
   known(text: string): PreparedStatement | null {
     // After a pragma, a statement may no longer compile. It must then fail in `prepare`, as on a node that never cached it.

@@ -136,8 +136,8 @@ class Comparison {
   finish(): void {
     if (this.#isOver) return;
     this.#compare();
-    const integrity = this.#database?.pragma("integrity_check(3)", { simple: true });
-    if (integrity !== "ok") throw new Difference("integrity", `${integrity}`);
+    const integrity = readWith(this.#reader!, { sql: "PRAGMA integrity_check(3)" }, false);
+    if (integrity !== 'integrity_check="ok"') throw new Difference("integrity", integrity);
     const { seed } = this.#plan;
     const life = {
       seed,
