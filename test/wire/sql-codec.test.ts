@@ -503,7 +503,7 @@ test("a command is encoded as the documented bytes", () => {
 });
 
 test("a command with an unsupported format version is rejected", () => {
-  expect(() => decodeCommand(Buffer.from([0x08, 0x05]))).toThrow(/version 5.*upgrade Balsa/);
+  expect(() => decodeCommand(Buffer.from([0x08, 0x06]))).toThrow(/version 6.*upgrade Balsa/);
   expect(() => decodeCommand(Buffer.from([0x08, 0x01]))).toThrow(/format version 1/);
 });
 
