@@ -440,6 +440,27 @@ describe("virtual tables that buffer changes until a savepoint", () => {
     leader.reopen();
   }
 
+  test.each(["detail=none", "D = 'N'"])(
+    "secure-delete is refused for an FTS5 table with %s",
+    (option) => {
+      const leader = leaderWith(`
+      CREATE VIRTUAL TABLE f USING fts5(x, ${option}); CREATE VIRTUAL TABLE g USING fts5(x, detail=column);
+      CREATE TABLE t (command); CREATE TRIGGER send AFTER INSERT ON t BEGIN INSERT INTO f(f, rank) VALUES (new.command, 1); END`);
+      for (const sql of [
+        "INSERT INTO f(f, rank) VALUES ('secure-delete', 1)",
+        "INSERT INTO t VALUES ('Secure-Delete')",
+      ]) {
+        expect(leader.fail(sql)).toMatchObject({
+          code: "REFUSED",
+          message: expect.stringContaining("detail=column"),
+        });
+      }
+      leader.run("INSERT INTO f(f, rank) VALUES ('secure-delete', 0)");
+      leader.run("INSERT INTO g(g, rank) VALUES ('secure-delete', 1)");
+      expectSameEverywhere(leader);
+    },
+  );
+
   test("an FTS5 index that does not match its table is an SQL error, not a fault", () => {
     const leader = leaderWith(`
       CREATE TABLE c (id INTEGER PRIMARY KEY, text);

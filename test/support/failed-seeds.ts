@@ -48,6 +48,8 @@ export const FAILED_SEEDS = {
     938238,
     // A common table expression called last_insert_rowid() for rows that Balsa buffered.
     799262, 799274,
+    // SQLite corrupted a full-text index with secure-delete and detail=none.
+    17373,
   ],
 } satisfies Record<string, number[]>;
 

@@ -30,7 +30,11 @@ import {
   refuseRebinding,
 } from "../statement/column-names.ts";
 import { refusalOfFail } from "../statement/conflict-fail.ts";
-import { readsFts5Index, refuseOverFts5Index } from "../statement/fts5-index.ts";
+import {
+  readsFts5Index,
+  refuseOverFts5Index,
+  refuseUnsafeSecureDelete,
+} from "../statement/fts5-index.ts";
 import { candidateIndexes, refuseSubtypeIndexes } from "../statement/index-functions.ts";
 import type { UndeclaredNames } from "../statement/nondeterministic-names.ts";
 import { refuseOwnData } from "../statement/own-data.ts";
@@ -598,6 +602,8 @@ export class RequestExecutor {
     // Triggers can also change additional rows, so this check may reject more than necessary.
     const changedOthers = forbidsActions && this.#values.totalChanges - before > changes;
     if (changedOthers && this.#useOf(prepared).keyActions) throw actionForbidden();
+    if (this.keys.user !== null && sendsFtsCommand(prepared, facts))
+      refuseUnsafeSecureDelete(this.#database);
     if (prepared.class === "replicated" && !changesSchema) prepared.wroteUnder = facts;
     if (changesSchema) {
       this.dropped.schemaChanged();

@@ -1,13 +1,14 @@
 /**
- * Rejects writes that read FTS5's internal index tables, which differ between nodes.
+ * Rejects writes that read FTS5's internal index tables, which differ between nodes, or that would corrupt them.
  *
  * An index's structure record starts with a counter that depends on the connection's history. Reads are still allowed.
  */
 
 import type { Database } from "better-sqlite3";
 import { BalsaError } from "../../model/errors.ts";
+import { isOperator, nameAt, quoteName, tokenize } from "../../model/tokenizer.ts";
 import type { PreparedStatement } from "./prepared-statement.ts";
-import { type Fts5IndexFacts, intersects } from "./schema-facts.ts";
+import { type Fts5IndexFacts, intersects, type SchemaRow, schemaObject } from "./schema-facts.ts";
 import { programOf } from "./statement-program.ts";
 
 /** @throws BalsaError REFUSED if a virtual table uses an FTS5 index table as its content, because its reads cannot be checked */
@@ -52,6 +53,38 @@ function opensIndexTable(
   return programOf(database, prepared).some(({ opcode, p2, p3 }) => {
     return opcode.startsWith("Open") && p3 === 0n && roots.has(p2);
   });
+}
+
+/**
+ * Call this after a full-text command. With `secure-delete`, an UPDATE can corrupt an index that has `detail=none` (seen in
+ * SQLite 3.53.2). That would happen on every node, and a corrupt file can be neither backed up nor sent to another node.
+ *
+ * @throws BalsaError REFUSED if a table has both options
+ */
+export function refuseUnsafeSecureDelete(database: Database): void {
+  const virtual =
+    "SELECT type, name, sql FROM main.sqlite_schema WHERE type = 'table' AND rootpage = 0";
+  for (const row of database.prepare<[], SchemaRow>(virtual).raw().all()) {
+    const [, name, sql] = row;
+    if (schemaObject(row).module !== "fts5" || !hasNoDetail(sql)) continue;
+    const option = `SELECT 1 FROM main.${quoteName(`${name}_config`)} WHERE k = 'secure-delete' COLLATE NOCASE AND v <> 0`;
+    if (database.prepare(option).get() === undefined) continue;
+    const why = `SQLite can corrupt the index of ${name} if it has both secure-delete and detail=none`;
+    throw new BalsaError(
+      "REFUSED",
+      `${why}: set secure-delete to 0, or create the table with detail=column`,
+    );
+  }
+}
+
+/** FTS5 accepts any prefix of an option's name or value. */
+function hasNoDetail(sql: string): boolean {
+  const tokens = tokenize(sql);
+  const abbreviates = (at: number, word: string) => word.startsWith(nameAt(sql, tokens[at]) ?? "?");
+  return tokens.some(
+    (token, at) =>
+      isOperator(sql, token, "=") && abbreviates(at - 1, "detail") && abbreviates(at + 1, "none"),
+  );
 }
 
 function refused(what: string): BalsaError {
