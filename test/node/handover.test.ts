@@ -3,6 +3,10 @@
 import { beforeEach, describe, expect, test } from "vitest";
 import { failure } from "../../src/model/errors.ts";
 import { Handover } from "../../src/node/consensus/handover.ts";
+import {
+  AdminRequests,
+  type AdminRequestsParts,
+} from "../../src/node/membership/admin-requests.ts";
 import type { Input, RaftStatus } from "../../src/raft/effect.ts";
 import { NO_NODE, votersOnly } from "../../src/raft/entry.ts";
 import type { ProgressView } from "../../src/raft/progress.ts";
@@ -195,4 +199,56 @@ test("a handover on a follower completes immediately", () => {
   handover.start(() => calls.push("done"));
   clock.advance(1);
   expect(calls).toEqual(["done"]);
+});
+
+test.each([
+  ["succeeds if the target answers its first heartbeat soon", true, "node 2 leads"],
+  [
+    "fails if the target never answers",
+    false,
+    "node 2 is not responding; this node remains the leader",
+  ],
+])("a requested transfer to a node that has just restarted %s", (_, answers, expected) => {
+  const clock = new Clock();
+  const { environment } = clock;
+  const configuration = votersOnly([1, 2, 3]);
+  let status = { id: 1, role: "leader", leader: 1, configuration } as unknown as RaftStatus;
+  let isReachable = false;
+  const raft = {
+    status: () => status,
+    progress: () => [peer(1, 9), peer(2, 9, isReachable), peer(3, 9)],
+    step: () => {
+      status = { ...status, role: "follower", leader: 2 };
+      handover.changed(status);
+    },
+  };
+  const runsClusterVersion = () => true;
+  const handover: Handover = new Handover({
+    environment,
+    raft,
+    writer: { drain: (done) => done(), resumeExecuting: () => {}, rejectWaiting: () => {} },
+    notLeader: () => failure("NOT_LEADER", "another node leads"),
+    hasSpace: () => true,
+    runsClusterVersion,
+  });
+  const parts = {
+    id: 1,
+    environment,
+    raft,
+    handover,
+    versions: { runsClusterVersion },
+    refusal: () => null,
+  };
+  const ends: string[] = [];
+  new AdminRequests(parts as unknown as AdminRequestsParts).transferLeadership(
+    { to: 2, timeoutMs: 10_000 },
+    {
+      done: (leader) => ends.push(`node ${leader} leads`),
+      failed: ({ message }) => ends.push(message),
+    },
+  );
+  clock.advance(200);
+  isReachable = answers;
+  clock.advance(2_000);
+  expect(ends).toEqual([expected]);
 });

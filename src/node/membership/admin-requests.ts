@@ -38,6 +38,9 @@ export interface AdminRequestsParts {
 }
 
 const NOT_BY_SETTING = failure("REFUSED", "only balsa upgrade can set the engine version");
+/** A node that has just connected counts as reachable only after it has answered a heartbeat, so a transfer waits this long. */
+const REACHABLE_MS_MAX = 1_000;
+const RETRY_MS = 50;
 
 export class AdminRequests {
   readonly #parts: AdminRequestsParts;
@@ -53,13 +56,21 @@ export class AdminRequests {
     else environment.defer(() => sink.failed(error));
   }
 
-  transferLeadership({ to, timeoutMs }: TransferLeadershipRequest, sink: TransferSink): void {
+  transferLeadership(request: TransferLeadershipRequest, sink: TransferSink): void {
+    this.#transfer(request, sink, 0);
+  }
+
+  #transfer(request: TransferLeadershipRequest, sink: TransferSink, waitedMs: number): void {
+    const { to, timeoutMs } = request;
     const { id, environment, handover, raft, refusal } = this.#parts;
     const error = refusal() ?? this.#transferProblem(to);
     if (error !== null) return environment.defer(() => sink.failed(error));
     if (to === id) return environment.defer(() => sink.done(to));
-    handover.to(to, timeoutMs, (end) => {
+    handover.to(to, timeoutMs - waitedMs, (end) => {
+      const nextMs = waitedMs + RETRY_MS;
       if (end === "done") sink.done(raft.status().leader);
+      else if (end === "none" && nextMs < Math.min(REACHABLE_MS_MAX, timeoutMs / 2))
+        environment.after(RETRY_MS, () => this.#transfer(request, sink, nextMs));
       else sink.failed(notHandedOver(to, end));
     });
   }
