@@ -160,3 +160,74 @@ test("an insert with FAIL is refused if Balsa finds an error in a row that SQLit
   expect(leader.fail(`INSERT ${rows}`).code).toBe("SQLITE_ERROR");
   expect(leader.fail("INSERT OR FAIL INTO t VALUES (json('{'))").code).toBe("SQLITE_ERROR");
 });
+
+test.each([
+  ["the statement", "a UNIQUE", "INSERT OR ROLLBACK"],
+  ["the table", "a UNIQUE ON CONFLICT ROLLBACK", "INSERT"],
+])(
+  "an insert is refused if ROLLBACK in %s might have ended SQLite's transaction at an earlier row",
+  (_where, column, verb) => {
+    const schema = `
+    CREATE TABLE t (${column}); CREATE TABLE other (a);
+    CREATE TRIGGER fills AFTER INSERT ON other BEGIN INSERT INTO t VALUES (new.a); END`;
+    const rows = "INTO t SELECT iif(value = 3, json('{' || value), 1) FROM json_each('[1, 2, 3]')";
+    const plain = new Database(":memory:").exec(schema);
+    expect(() => plain.exec(`BEGIN; ${verb} ${rows}`)).toThrow("UNIQUE");
+    expect(plain.inTransaction).toBe(false);
+
+    const leader = new TestLeader();
+    leader.exec(schema);
+    // Outside a transaction, both errors undo the same changes.
+    expect(leader.fail(`${verb} ${rows}`).code).toBe("SQLITE_ERROR");
+    leader.commit();
+    leader.transact("begin");
+    expect(leader.step(`${verb} ${rows}`)).toMatchObject({
+      kind: "failure",
+      failure: {
+        code: "REFUSED",
+        message: expect.stringMatching(/^malformed JSON; with ROLLBACK/),
+      },
+    });
+    expect(leader.step(`INSERT OR ABORT ${rows}`)).toMatchObject({
+      failure: { code: "SQLITE_ERROR" },
+    });
+  },
+);
+
+describe("an exhausted AUTOINCREMENT is not reported as a full disk, even if SQLite has rolled back its cause", () => {
+  const schema =
+    "CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT, a); INSERT INTO t(a) VALUES (1)";
+  const insert = "INSERT OR REPLACE INTO t(a) VALUES (2), (3), (4)";
+  const full = {
+    kind: "broken",
+    failure: { code: "SQLITE_FULL", message: expect.stringContaining("AUTOINCREMENT") },
+  };
+
+  describe.each([
+    "INSERT INTO t(id) VALUES (9223372036854775806)",
+    "UPDATE t SET id = 9223372036854775805",
+    "UPDATE sqlite_sequence SET seq = 9223372036854775807",
+    "UPDATE sqlite_sequence SET seq = 9223372036854775806",
+  ])("after %s", (cause) => {
+    test("in the same transaction", () => {
+      expect(() => new Database(":memory:").exec(`${schema}; BEGIN; ${cause}; ${insert}`)).toThrow(
+        "disk is full",
+      );
+      const leader = open(SCHEMA + schema);
+      leader.transact("begin");
+      leader.step(cause);
+      expect(leader.step(insert)).toMatchObject(full);
+    });
+
+    test("in an earlier request of the same commit", () => {
+      const leader = open(SCHEMA + schema);
+      leader.run(cause);
+      expect(leader.batch([{ sql: insert }])).toMatchObject(full);
+    });
+  });
+
+  test("within one statement", () => {
+    const sql = "INSERT OR REPLACE INTO t(id) VALUES (9223372036854775807), (NULL)";
+    expect(open(SCHEMA + schema).batch([{ sql }])).toMatchObject(full);
+  });
+});

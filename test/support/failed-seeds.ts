@@ -50,6 +50,10 @@ export const FAILED_SEEDS = {
     799262, 799274,
     // SQLite corrupted a full-text index with secure-delete and detail=none.
     17373,
+    // An insert with ROLLBACK hit an error in a row that SQLite never reached.
+    17018,
+    // An exhausted AUTOINCREMENT was reported as a full disk.
+    16541, 17690,
   ],
 } satisfies Record<string, number[]>;
 

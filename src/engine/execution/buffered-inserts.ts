@@ -3,7 +3,7 @@
 import type { Database } from "better-sqlite3";
 import { BalsaError } from "../../model/errors.ts";
 import { tokenize, wordOf } from "../../model/tokenizer.ts";
-import { INSTEAD_OF_FAIL, mayStopWithFail } from "../statement/conflict-fail.ts";
+import { FAIL, INSTEAD_OF_FAIL, mayStopWith, ROLLBACK } from "../statement/conflict-fail.ts";
 import type { PreparedStatement } from "../statement/prepared-statement.ts";
 import { beginsNextRow } from "../statement/row-by-row.ts";
 import type { SchemaFacts } from "../statement/schema-facts.ts";
@@ -45,25 +45,31 @@ export function refuseBufferedRows(
  * Call this with the message of an error other than a constraint violation, which may come from a row that SQLite would never
  * have reached.
  *
- * @throws BalsaError REFUSED if FAIL could have stopped SQLite earlier, and made it keep some rows
+ * @throws BalsaError REFUSED if SQLite might have stopped earlier, and then kept some rows or rolled back the transaction
  */
-export function refuseBufferedFail(
+export function refuseBufferedError(
   database: Database,
   prepared: PreparedStatement,
   facts: SchemaFacts,
   message: string,
+  isInTransaction: boolean,
 ): void {
-  if (!facts.mayFail && !prepared.shape.names.has("fail")) return;
-  if (
-    bufferedInserts(database, prepared, facts).length === 0 ||
-    !mayStopWithFail(database, prepared)
-  )
-    return;
-  const why = "with FAIL, SQLite might have stopped at an earlier row and kept the rows before it";
-  throw new BalsaError(
-    "REFUSED",
-    `${message}; ${why}, but Balsa has kept none: ${INSTEAD_OF_FAIL}`,
-  );
+  const { names } = prepared.shape;
+  const mayFail = facts.mayFail || names.has("fail");
+  const mayRollBack = isInTransaction && (facts.mayRollBack || names.has("rollback"));
+  if (!(mayFail || mayRollBack) || bufferedInserts(database, prepared, facts).length === 0) return;
+  const stopped = "SQLite might have stopped at an earlier row";
+  if (mayFail && mayStopWith(FAIL, database, prepared)) {
+    const why = `with FAIL, ${stopped} and kept the rows before it, but Balsa has kept none`;
+    throw new BalsaError("REFUSED", `${message}; ${why}: ${INSTEAD_OF_FAIL}`);
+  }
+  if (mayRollBack && mayStopWith(ROLLBACK, database, prepared)) {
+    const why = `with ROLLBACK, ${stopped} and rolled back the transaction, but Balsa has undone only this statement`;
+    throw new BalsaError(
+      "REFUSED",
+      `${message}; ${why}: roll back yourself, or write one row at a time`,
+    );
+  }
 }
 
 function bufferedInserts(

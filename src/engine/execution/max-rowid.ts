@@ -61,6 +61,8 @@ export class MaxRowidGuard {
   #hadShadowTables = false;
   /** Whether a trigger has seen the largest rowid. With OR IGNORE, a virtual table swallows the error and keeps the row. */
   #isReported = false;
+  /** Whether a statement has set a sequence near its end. SQLITE_FULL may roll that change back. */
+  #wasSequenceAtEnd = false;
 
   /** Installs the guards on a new connection. No transaction may be open. */
   constructor(database: Database, facts: SchemaFacts) {
@@ -165,6 +167,7 @@ export class MaxRowidGuard {
     for (const [table, columns] of facts.deleteGuardedTables) this.#search(table, columns);
     for (const [table, columns] of facts.rowByRowTables) this.#search(table, columns);
     const { target } = shape;
+    if (target === "sqlite_sequence") this.#wasSequenceAtEnd = this.#hasSequenceAtEnd();
     if (changes === 0 || target === null || facts.guardedTables.has(target)) return;
     const columns = facts.rowidTables.get(target);
     const isSuspect = shape.verb !== "update" && (changes > 1 || rowid >= ROWID_SUSPECT);
@@ -198,10 +201,27 @@ export class MaxRowidGuard {
   }
 
   /**
-   * Whether an AUTOINCREMENT sequence is nearly exhausted, which SQLite reports as a full disk. The failed statement may have
-   * needed several rowids. Tables are checked too, because updating a key can raise the largest rowid but not the sequence.
+   * Call this after SQLITE_FULL, which SQLite also reports for an exhausted AUTOINCREMENT sequence. By then, it may have rolled
+   * back the rows that exhausted the sequence.
+   *
+   * @returns the message for an exhausted sequence, or null if the cause is a full disk
    */
-  hasSequenceAtEnd(): boolean {
+  explainFull(hasDiskSpace: boolean): string | null {
+    const message = "an AUTOINCREMENT has reached the largest rowid (sqlite_sequence)";
+    if (this.#wasSequenceAtEnd || this.#hasSequenceAtEnd()) return message;
+    if (!hasDiskSpace || !this.#facts?.rowidTables.has("sqlite_sequence")) return null;
+    // This value can also mean that nothing was inserted (connection-values.ts).
+    const isLast = this.#database
+      .prepare(`SELECT 1 WHERE last_insert_rowid() = ${ROWID_MAX}`)
+      .get();
+    return isLast === undefined ? null : `${message}, or there is no space for temporary files`;
+  }
+
+  /**
+   * Whether a sequence is nearly exhausted; one statement may need several rowids. Tables are checked too, because updating a key
+   * can raise the largest rowid but not the sequence.
+   */
+  #hasSequenceAtEnd(): boolean {
     const exists = "SELECT 1 FROM main.sqlite_schema WHERE name = 'sqlite_sequence'";
     if (this.#database.prepare(exists).get() === undefined) return false;
     const atEnd = `SELECT 1 FROM main.sqlite_sequence WHERE seq > ${NEAR_END}`;

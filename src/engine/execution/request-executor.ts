@@ -74,7 +74,7 @@ import { refuseOverShadowTable } from "../statement/virtual-tables.ts";
 import {
   checksKeysFirst,
   isReordered,
-  refuseBufferedFail,
+  refuseBufferedError,
   refuseBufferedRows,
 } from "./buffered-inserts.ts";
 import { ConnectionValues } from "./connection-values.ts";
@@ -99,6 +99,7 @@ import {
   changesSchemaInProcedure,
   type Done,
   digestOfEffects,
+  endStep,
   explain,
   type Failed,
   isSqlite,
@@ -639,7 +640,14 @@ export class RequestExecutor {
     } catch (error) {
       // Earlier releases logged SQLite's error, so only new requests are checked.
       const isNewError = this.keys.user !== null && isStatementError(error) && !isViolation(error);
-      if (isNewError) refuseBufferedFail(this.#database, prepared, facts, messageOf(error));
+      if (isNewError)
+        refuseBufferedError(
+          this.#database,
+          prepared,
+          facts,
+          messageOf(error),
+          progress.transaction !== null,
+        );
       // As in SQLite, last_insert_rowid() keeps the rowid of a row that was rolled back.
       const lacksParent = (error as Partial<Failure>).code === "SQLITE_CONSTRAINT_FOREIGNKEY";
       const isInserted =
@@ -748,8 +756,10 @@ export class RequestExecutor {
     guarded: boolean,
   ): Failed | Broken {
     const exhaustion = toExhaustion(error, index);
-    if (exhaustion?.code === "NO_SPACE" && this.#maxRowid.hasSequenceAtEnd()) {
-      const message = "an AUTOINCREMENT has reached the largest rowid (sqlite_sequence)";
+    // A write that exhausts a sequence is never logged, so a follower can only have run out of space.
+    const isFull = exhaustion?.code === "NO_SPACE" && this.keys.user !== null;
+    const message = isFull ? this.#maxRowid.explainFull(this.#space.isAmple()) : null;
+    if (isFull && message !== null) {
       const failure = { ...exhaustion, code: "SQLITE_FULL", message } as const;
       return { kind: "broken", failure, exhausted: false };
     }
@@ -763,21 +773,6 @@ export class RequestExecutor {
     if (changedSchema) this.schemaUndone();
     return { kind: "failure", failure, guarded };
   }
-}
-
-function endStep(
-  transaction: TransactionProgress,
-  statements: number,
-  progress: RequestProgress,
-  outcome: RequestOutcome,
-): void {
-  transaction.statement += statements;
-  if (outcome.kind === "done") transaction.changedSchema ||= progress.changedSchema;
-  // A step that Balsa rejected leaves the values unchanged, as if it had not been sent.
-  else if (!isSqlite(outcome.failure)) return;
-  transaction.rowid = progress.rowid;
-  transaction.isRowidLost = progress.isRowidLost;
-  transaction.changes = progress.changes;
 }
 
 /** Returns the value of `PRAGMA foreign_keys = …` if it is the only statement in a libSQL request, or null otherwise. */

@@ -155,3 +155,19 @@ export function changesSchemaInProcedure(): BalsaError {
 export function explain(failure: Failure): Failure {
   return failure.message === ROWID_REFUSED ? { ...failure, code: "REFUSED" } : failure;
 }
+
+/** Updates a transaction's progress after one of its steps. */
+export function endStep(
+  transaction: TransactionProgress,
+  statements: number,
+  progress: RequestProgress,
+  outcome: RequestOutcome,
+): void {
+  transaction.statement += statements;
+  if (outcome.kind === "done") transaction.changedSchema ||= progress.changedSchema;
+  // A step that Balsa rejected leaves the values unchanged, as if it had not been sent.
+  else if (!isSqlite(outcome.failure)) return;
+  transaction.rowid = progress.rowid;
+  transaction.isRowidLost = progress.isRowidLost;
+  transaction.changes = progress.changes;
+}

@@ -10,8 +10,9 @@ import { BalsaError } from "../../model/errors.ts";
 import type { PreparedStatement } from "./prepared-statement.ts";
 import { type Instruction, programOf, splitPrograms } from "./statement-program.ts";
 
-/** The code of the FAIL conflict clause, found in p2 of a Halt and in p5 of a VUpdate. */
-const FAIL = 3n;
+/** The codes of conflict clauses, found in p2 of a Halt and in p5 of a VUpdate. */
+export const ROLLBACK = 1n;
+export const FAIL = 3n;
 export const INSTEAD_OF_FAIL = "use ABORT or IGNORE instead of FAIL, or write one row at a time";
 const WRITES = new Set(["Clear", "Delete", "IdxInsert", "Insert", "VUpdate"]);
 
@@ -42,9 +43,13 @@ export function refusalOfFail(
   );
 }
 
-/** Whether a constraint or trigger of the statement may stop it with FAIL. */
-export function mayStopWithFail(database: Database, prepared: PreparedStatement): boolean {
-  const stops = ({ opcode, p2 }: Instruction) => opcode.startsWith("Halt") && p2 === FAIL;
+/** Whether a constraint or trigger of the statement may stop it with this conflict clause. */
+export function mayStopWith(
+  clause: bigint,
+  database: Database,
+  prepared: PreparedStatement,
+): boolean {
+  const stops = ({ opcode, p2 }: Instruction) => opcode.startsWith("Halt") && p2 === clause;
   return splitPrograms(programOf(database, prepared)).some(
     (program) => !isGuard(program) && program.some(stops),
   );

@@ -39,8 +39,9 @@ export interface SchemaFacts extends Fts5IndexFacts {
   readonly usesConnectionState: boolean;
   /** Whether any view or trigger may use pragma_table_info or pragma_table_xinfo. */
   readonly listsColumns: boolean;
-  /** Whether any constraint or trigger may resolve a conflict with FAIL. */
+  /** Whether any constraint or trigger may resolve a conflict with FAIL, and with ROLLBACK. */
   readonly mayFail: boolean;
+  readonly mayRollBack: boolean;
   /** Ordinary tables with a rowid. */
   readonly rowidTables: ReadonlyMap<string, RowidColumns>;
   /** Columns that are an alias of the rowid in some table. */
@@ -201,6 +202,7 @@ function summarize(known: Iterable<Known>, primaryKeyOf: (table: string) => stri
     usesConnectionState: false,
     listsColumns: false,
     mayFail: false,
+    mayRollBack: false,
     plain: true,
     sendsFtsCommand: false,
   };
@@ -221,6 +223,7 @@ function summarize(known: Iterable<Known>, primaryKeyOf: (table: string) => stri
     found.usesConnectionState ||= object.usesConnectionState;
     found.listsColumns ||= listsColumns;
     found.mayFail ||= object.mayFail;
+    found.mayRollBack ||= object.mayRollBack;
     found.sendsFtsCommand ||= object.sendsFtsCommand;
     if (isTrigger || object.references || object.module !== null) found.plain = false;
   }
@@ -409,6 +412,7 @@ export interface SchemaObject {
   readonly deferrable: boolean;
   readonly usesConnectionState: boolean;
   readonly mayFail: boolean;
+  readonly mayRollBack: boolean;
   /** Whether the object is a trigger that sends a full-text command that may change connection state. */
   readonly sendsFtsCommand: boolean;
 }
@@ -454,6 +458,7 @@ export function schemaObject([type, name, sql]: SchemaRow): SchemaObject {
     deferrable: has("deferrable", "deferred"),
     usesConnectionState: has("last_insert_rowid", "changes"),
     mayFail: has("fail"),
+    mayRollBack: has("rollback"),
     sendsFtsCommand: type === "trigger" && sendsFtsCommand(sql, tokens),
   };
 }
