@@ -58,7 +58,7 @@ describe("the catalog", () => {
     expect(contentsOf(follower)).toEqual(contentsOf(leader.path));
   });
 
-  test("entries keep the format of earlier releases unless they concern a named database", () => {
+  test("an entry needs version 3 if it concerns a named database", () => {
     const { log } = leaderWith("main", "a");
     expect(log.map(({ payload }) => decodeCommand(payload).version)).toEqual([2, 3, 3]);
   });

@@ -91,13 +91,23 @@ describe("responses that wait for Raft", () => {
     },
   );
 
-  it("a refusal waits for Raft if it comes from a procedure, which may have read uncommitted data", () => {
+  it("a refusal waits for Raft, because uncommitted rows or tables may have caused it", () => {
+    const waiting = request();
+    propose({ index: 3, term: 1 }, request().request);
+    const refusal = { kind: "failure", failure: failure("REFUSED", "") } as const;
+    proposals.respond(waiting.request, refusal, { index: 3, term: 1 });
+    expect(waiting.answer).toBeNull();
+    proposals.leadershipLost();
+    expect(waiting.answer).toMatchObject({ code: "LEADERSHIP_LOST", outcome: "not-applied" });
+  });
+
+  it("an invalid argument waits for Raft if it comes from a procedure, which may have read uncommitted data", () => {
     const batch = request();
     const call = request(1_000, { kind: "batch", batch: bytes, isCall: true });
-    const refusal = { kind: "failure", failure: failure("REFUSED", "") } as const;
+    const invalid = { kind: "failure", failure: failure("INVALID_ARGUMENT", "") } as const;
     for (const each of [batch, call])
-      proposals.respond(each.request, refusal, { index: 3, term: 1 });
-    expect([batch.answer, call.answer]).toEqual([refusal.failure, null]);
+      proposals.respond(each.request, invalid, { index: 3, term: 1 });
+    expect([batch.answer, call.answer]).toEqual([invalid.failure, null]);
   });
 
   it("D6: a deposed leader's write is applied if the entry committed at its index has the same term", () => {

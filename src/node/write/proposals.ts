@@ -62,9 +62,11 @@ const TOO_MUCH_UNCOMMITTED = overloaded(
   DEFAULT_RAFT_OPTIONS.maxUncommittedBytes,
 );
 
-/** Errors that reveal nothing about uncommitted data, and can therefore be returned without waiting for a commit. */
+/**
+ * Errors that reveal nothing about uncommitted data, and can therefore be returned without waiting for a commit.
+ * REFUSED is not among them: it can depend on the schema, or stand for a constraint violation (conflict-fail.ts).
+ */
 const DATA_INDEPENDENT = new Set([
-  "REFUSED",
   "INVALID_ARGUMENT",
   "NO_LEADER",
   "NO_SPACE",
