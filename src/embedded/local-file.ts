@@ -7,6 +7,7 @@ import { ConnectionFunctions } from "../engine/query/connection-functions.ts";
 import { refuseChangedMeaning } from "../engine/statement/own-data.ts";
 import { SchemaWatch } from "../engine/statement/prepared-statement.ts";
 import {
+  checksIntegrity,
   type ReadingText,
   readingText,
   SHOWN_SCHEMA,
@@ -144,7 +145,8 @@ export class LocalFile {
       if (pluck) statement.pluck(true);
       if (raw) statement.raw(true);
       if (safeIntegers) statement.safeIntegers(true);
-      return statement as unknown as Prepared;
+      const prepared = statement as unknown as Prepared;
+      return checksIntegrity(shape) ? withReconnect(database, prepared) : prepared;
     } catch (error) {
       throw localFailure(error);
     }
@@ -248,6 +250,20 @@ export class LocalFile {
       // An iterator is still open. The connection closes when the iterator is garbage-collected.
     }
   }
+}
+
+/** Reconnects the virtual tables before each execution (see `checksIntegrity`). */
+function withReconnect(database: Database.Database, prepared: Prepared): Prepared {
+  const reconnected = () => {
+    database.pragma("writable_schema = RESET");
+    return prepared;
+  };
+  return {
+    get: (...args) => reconnected().get(...args),
+    all: (...args) => reconnected().all(...args),
+    iterate: (...args) => reconnected().iterate(...args),
+    columns: () => prepared.columns(),
+  };
 }
 
 function indexOf({ database }: Connection): number {

@@ -55,6 +55,19 @@ describe("local reads of a node's database file", () => {
     return "nothing was thrown";
   };
 
+  it("an integrity check finds no corruption in a full-text index that was merged after a search", () => {
+    const writer = make(path, 1).exec(
+      "CREATE VIRTUAL TABLE f USING fts5(x); INSERT INTO f VALUES ('a')",
+    );
+    onTestFinished(() => void writer.close());
+    const check = local.prepare("PRAGMA integrity_check").pluck();
+    for (const run of [() => [check.get()], () => check.all(), () => [...check.iterate()]]) {
+      expect(local.prepare("SELECT x FROM f('a')").all()).toHaveLength(1);
+      writer.exec("INSERT INTO f VALUES ('b'); INSERT INTO f(f) VALUES ('optimize')");
+      expect(run()).toStrictEqual(["ok"]);
+    }
+  });
+
   it("reads fail while the file is missing a write from node.db, and an open iterator does not hide new writes", () => {
     const writer = make(path, 1);
     const read = local.prepare("SELECT n FROM t").pluck();

@@ -10,7 +10,7 @@ import { readFileContent } from "../../src/engine/content/content-digest.ts";
 import type { ExecuteOutcome } from "../../src/ports/engine.ts";
 import { encodeBatch, encodeScript } from "../../src/wire/statement-codec.ts";
 import { stride } from "../support/cases.ts";
-import { TestLeader } from "./support/engine-harness.ts";
+import { expectSameOnFollowers, TestLeader } from "./support/engine-harness.ts";
 
 const SCHEMA = `
   CREATE TABLE source (id INTEGER PRIMARY KEY, number INTEGER, json TEXT, bytes INTEGER);
@@ -194,9 +194,40 @@ test.each([
   },
 );
 
+describe("RAISE in the rows of an insert that Balsa buffers", () => {
+  const schemaWith = (column: string, value: string) => `
+    CREATE TABLE t (${column}); CREATE TABLE lists (list);
+    CREATE TRIGGER fills AFTER INSERT ON lists BEGIN INSERT INTO t SELECT ${value} FROM json_each(new.list); END`;
+  const insert = "INSERT INTO lists VALUES ('[1, 2, 3]')";
+
+  test.each([
+    ["a", "iif(value = 3, RAISE(IGNORE), value)", "REFUSED"],
+    ["a UNIQUE ON CONFLICT FAIL", "iif(value = 3, RAISE(ABORT, 'three'), 1)", "REFUSED"],
+    ["a UNIQUE ON CONFLICT ROLLBACK", "iif(value = 3, RAISE(ABORT, 'three'), 1)", "REFUSED"],
+    ["a", "iif(value = 3, RAISE(ABORT, 'three'), 1)", "SQLITE_CONSTRAINT_TRIGGER"],
+  ])("an insert into t(%s) of %s fails with %s", (column, value, code) => {
+    const leader = open(SCHEMA + schemaWith(column, value));
+    leader.transact("begin");
+    expect(leader.step(insert)).toMatchObject({ kind: "failure", failure: { code } });
+  });
+
+  test("RAISE(IGNORE) in a separate statement of the trigger is allowed", () => {
+    const schema = schemaWith("a", "value").replace(
+      "BEGIN",
+      "BEGIN SELECT RAISE(IGNORE) WHERE new.list = '[4]';",
+    );
+    const leader = open(SCHEMA + schema);
+    leader.run(`${insert}, ('[4]')`);
+    expect(leader.all("SELECT sum(a) AS sum FROM t")).toStrictEqual([{ sum: 6 }]);
+  });
+});
+
 describe("an exhausted AUTOINCREMENT is not reported as a full disk, even if SQLite has rolled back its cause", () => {
-  const schema =
-    "CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT, a); INSERT INTO t(a) VALUES (1)";
+  const schema = `
+    CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT, a CHECK (a IS NOT NULL OR id <> 9223372036854775807));
+    INSERT INTO t(a) VALUES (1);
+    CREATE TABLE sets_sequence (a);
+    CREATE TRIGGER sets AFTER INSERT ON sets_sequence BEGIN UPDATE sqlite_sequence SET seq = 9223372036854775807; END`;
   const insert = "INSERT OR REPLACE INTO t(a) VALUES (2), (3), (4)";
   const full = {
     kind: "broken",
@@ -208,6 +239,8 @@ describe("an exhausted AUTOINCREMENT is not reported as a full disk, even if SQL
     "UPDATE t SET id = 9223372036854775805",
     "UPDATE sqlite_sequence SET seq = 9223372036854775807",
     "UPDATE sqlite_sequence SET seq = 9223372036854775806",
+    "INSERT OR IGNORE INTO t VALUES (9223372036854775807, NULL)",
+    "INSERT INTO sets_sequence VALUES (1)",
   ])("after %s", (cause) => {
     test("in the same transaction", () => {
       expect(() => new Database(":memory:").exec(`${schema}; BEGIN; ${cause}; ${insert}`)).toThrow(
@@ -226,8 +259,26 @@ describe("an exhausted AUTOINCREMENT is not reported as a full disk, even if SQL
     });
   });
 
-  test("within one statement", () => {
-    const sql = "INSERT OR REPLACE INTO t(id) VALUES (9223372036854775807), (NULL)";
-    expect(open(SCHEMA + schema).batch([{ sql }])).toMatchObject(full);
+  test("a row of sqlite_sequence may name any table, and hold any value", () => {
+    const leader = open(`${SCHEMA}${schema}`);
+    const add = "INSERT INTO sqlite_sequence VALUES (?, ?)";
+    leader.run(add, ["keyed", 1]);
+    for (const name of ["missing", 7, null]) leader.run(add, [name, "text"]);
+    leader.run("UPDATE sqlite_sequence SET seq = 9223372036854775807 WHERE name = 't'");
+    leader.run("UPDATE sqlite_sequence SET seq = 5 WHERE name = 't'");
+    leader.run("INSERT INTO t(a) VALUES (2)");
+    expectSameOnFollowers(leader);
+    expect(leader.batch([{ sql: "UPDATE t SET id = 9223372036854775806 WHERE a = 2" }]).kind).toBe(
+      "proposal",
+    );
+    expect(leader.batch([{ sql: insert }])).toMatchObject(full);
+  });
+
+  test("on the fast path", () => {
+    const leader = open(SCHEMA + schema);
+    const sql = "INSERT INTO t(id) VALUES (?)";
+    leader.run(sql, [5]);
+    leader.run("UPDATE sqlite_sequence SET seq = 9223372036854775807");
+    expect(leader.batch([{ sql, args: [null] }])).toMatchObject(full);
   });
 });

@@ -461,6 +461,41 @@ describe("virtual tables that buffer changes until a savepoint", () => {
     },
   );
 
+  test("secure-delete can be turned off in tables that an earlier release has left with detail=none", () => {
+    const leader = leaderWith(`
+      CREATE VIRTUAL TABLE f USING fts5(x, detail=none); CREATE VIRTUAL TABLE g USING fts5(x, detail=none)`);
+    const set = (table: string, value: number) =>
+      `INSERT INTO ${table}(${table}, rank) VALUES ('secure-delete', ${value})`;
+    leader.commit();
+    leader.core.close();
+    new Database(leader.path).exec(`${set("f", 1)}; ${set("g", 1)}`).close();
+    leader.reopen();
+    leader.run(set("f", 0));
+    leader.run("INSERT INTO f(f) VALUES ('rebuild')");
+    expect(leader.fail(set("f", 1)).code).toBe("REFUSED");
+    leader.run(set("g", 0));
+  });
+
+  test.each([
+    "VALUES ('delete', 6, 'd', 'd', NULL), ('rank', NULL, NULL, NULL, 'bm25(0.0, 100.0)')",
+    "SELECT 'delete', 6, 'd', 'd', NULL UNION ALL SELECT 'rank', NULL, NULL, NULL, 'bm25(0.0, 100.0)'",
+    "SELECT 'rank' 'delete', NULL, NULL, NULL, 'bm25(0.0, 100.0)'",
+    "VALUES ('delete' IS NULL AND 1 OR NULL, 9, 'c', 'c', NULL), ('rank', NULL, NULL, NULL, 'bm25(0.0, 100.0)')",
+    `SELECT "delete", NULL, NULL, NULL, 'bm25(0.0, 100.0)' FROM (SELECT 'rank' AS "delete")`,
+  ])("a rollback undoes an FTS5 option that was set by %s", (rows) => {
+    const leader = leaderWith(`
+      CREATE TABLE best (a); CREATE VIRTUAL TABLE f USING fts5(x, y, content='');
+      INSERT INTO f VALUES ('a a a', 'b'), ('b', 'a'), ('c', 'c'), ('c', 'c'), ('c', 'c'), ('d', 'd')`);
+    leader.commit();
+    leader.transact("begin");
+    expect(leader.step(`INSERT INTO f(f, rowid, x, y, rank) ${rows}`).kind).toBe("answer");
+    leader.transact("rollback");
+    const best = leader.all(
+      "INSERT INTO best SELECT rowid FROM f('a') ORDER BY rank LIMIT 1 RETURNING a",
+    );
+    expect(best).toStrictEqual([{ a: 1 }]);
+  });
+
   test("an FTS5 index that does not match its table is an SQL error, not a fault", () => {
     const leader = leaderWith(`
       CREATE TABLE c (id INTEGER PRIMARY KEY, text);

@@ -112,6 +112,10 @@ test.each([
   ],
   ["CREATE TABLE t (a); CREATE INDEX i ON t (json_quote(a))", /index i depends on json_quote/],
   [
+    "CREATE VIRTUAL TABLE f USING fts5(x, detail=none); INSERT INTO f(f, rank) VALUES ('secure-delete', 1)",
+    /index of f .* set secure-delete to 0/,
+  ],
+  [
     "CREATE TABLE t (a); INSERT INTO t(rowid) VALUES (9223372036854775807)",
     /t has a row with the largest rowid/,
   ],

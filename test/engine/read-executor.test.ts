@@ -278,6 +278,7 @@ test.each([
   "PRAGMA main.Quick_Check(f)",
   "SELECT * FROM pragma_integrity_check",
   "SELECT * FROM pragma_quick_check()",
+  "SELECT * FROM 'pragma_integrity_check'",
 ])(
   "%s finds no corruption in a full-text index that was merged after the reader had searched it",
   (sql) => {

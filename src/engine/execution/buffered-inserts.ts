@@ -3,7 +3,14 @@
 import type { Database } from "better-sqlite3";
 import { BalsaError } from "../../model/errors.ts";
 import { tokenize, wordOf } from "../../model/tokenizer.ts";
-import { FAIL, INSTEAD_OF_FAIL, mayStopWith, ROLLBACK } from "../statement/conflict-fail.ts";
+import { isSqliteError, isStatementError, isViolation } from "../engine-fault.ts";
+import {
+  FAIL,
+  IGNORE,
+  INSTEAD_OF_FAIL,
+  mayStopWith,
+  ROLLBACK,
+} from "../statement/conflict-fail.ts";
 import type { PreparedStatement } from "../statement/prepared-statement.ts";
 import { beginsNextRow } from "../statement/row-by-row.ts";
 import type { SchemaFacts } from "../statement/schema-facts.ts";
@@ -20,6 +27,8 @@ interface BufferedInsert {
   readonly table: string;
   /** Whether the rows call last_insert_rowid(). */
   readonly callsRowid: boolean;
+  /** The conflict clauses of the RAISE functions in the rows. */
+  readonly raises: readonly bigint[];
 }
 
 /**
@@ -41,9 +50,25 @@ export function refuseBufferedRows(
   if (table !== undefined) throw refused(table);
 }
 
+/** @throws BalsaError REFUSED if RAISE(IGNORE) could discard buffered rows that SQLite would already have inserted */
+export function refuseBufferedIgnore(
+  database: Database,
+  prepared: PreparedStatement,
+  facts: SchemaFacts,
+): void {
+  if (!facts.mayRaiseIgnore) return;
+  const found = bufferedInserts(database, prepared, facts).find(({ raises }) =>
+    raises.includes(IGNORE),
+  );
+  if (found === undefined) return;
+  const message =
+    `a trigger calls RAISE(IGNORE) while it inserts several rows into ${found.table}, where SQLite would keep the earlier ` +
+    "rows but Balsa cannot: filter the rows with WHERE, or call RAISE in a separate SELECT";
+  throw new BalsaError("REFUSED", message);
+}
+
 /**
- * Call this with the message of an error other than a constraint violation, which may come from a row that SQLite would never
- * have reached.
+ * Call this when a statement fails. The error may come from evaluating a row that SQLite would never have reached.
  *
  * @throws BalsaError REFUSED if SQLite might have stopped earlier, and then kept some rows or rolled back the transaction
  */
@@ -51,13 +76,18 @@ export function refuseBufferedError(
   database: Database,
   prepared: PreparedStatement,
   facts: SchemaFacts,
-  message: string,
+  error: unknown,
   isInTransaction: boolean,
 ): void {
   const { names } = prepared.shape;
   const mayFail = facts.mayFail || names.has("fail");
   const mayRollBack = isInTransaction && (facts.mayRollBack || names.has("rollback"));
-  if (!(mayFail || mayRollBack) || bufferedInserts(database, prepared, facts).length === 0) return;
+  if (!(mayFail || mayRollBack) || !database.inTransaction || !isSqliteError(error)) return;
+  const { code, message } = error;
+  const isRaised = code === "SQLITE_CONSTRAINT_TRIGGER";
+  if (!isStatementError(error) || (isViolation(error) && !isRaised)) return;
+  const buffered = bufferedInserts(database, prepared, facts);
+  if (!buffered.some(({ raises }) => !isRaised || raises.length > 0)) return;
   const stopped = "SQLite might have stopped at an earlier row";
   if (mayFail && mayStopWith(FAIL, database, prepared)) {
     const why = `with FAIL, ${stopped} and kept the rows before it, but Balsa has kept none`;
@@ -113,7 +143,10 @@ function* findBuffered(
       const calls = rows.some(
         ({ opcode, p4 }) => opcode === "Function" && p4 === "last_insert_rowid(0)",
       );
-      yield { table, callsRowid: calls && facts.rowidTables.has(table) };
+      const raises = rows
+        .filter(({ opcode, p2 }) => opcode === "Halt" && p2 !== 0n)
+        .map(({ p2 }) => p2);
+      yield { table, callsRowid: calls && facts.rowidTables.has(table), raises };
     }
   }
 }

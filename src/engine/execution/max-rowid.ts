@@ -29,6 +29,8 @@ export const ROWID_SUSPECT = 2 ** 32;
 /** A single statement could use up the rowids after this one. */
 const NEAR_END = ROWID_MAX - 2n ** 32n;
 
+const SEQUENCES = "sqlite_sequence";
+
 /** The error message for the largest rowid, which the triggers also raise. */
 export const ROWID_REFUSED =
   `a row would have the largest rowid, ${ROWID_MAX}: SQLite would then choose random rowids, which differ between ` +
@@ -52,8 +54,8 @@ export class MaxRowidGuard {
   readonly #loadSchema: Statement;
   /** Fails if the canary is not loaded. */
   readonly #findCanary: Statement;
-  /** Cached queries that search a table for the largest rowid. */
-  readonly #searches = new WeakMap<RowidColumns, Statement>();
+  /** Cached queries that search a table for a rowid near the end. */
+  readonly #searches = new WeakMap<RowidColumns, Statement<[], bigint>>();
   /** The schema that the current triggers were built for. */
   #facts: SchemaFacts | null = null;
   #hasTriggers = false;
@@ -61,8 +63,11 @@ export class MaxRowidGuard {
   #hadShadowTables = false;
   /** Whether a trigger has seen the largest rowid. With OR IGNORE, a virtual table swallows the error and keeps the row. */
   #isReported = false;
-  /** Whether a statement has set a sequence near its end. SQLITE_FULL may roll that change back. */
-  #wasSequenceAtEnd = false;
+  /** Whether this connection has seen a rowid or sequence near its end. It is null before the first write. */
+  #wasNearEnd: boolean | null = null;
+  #findSequence: Statement | null = null;
+  /** Whether an AUTOINCREMENT sequence was nearly exhausted before the latest write (see `beforeWrite`). */
+  isSequenceAtEnd = false;
 
   /** Installs the guards on a new connection. No transaction may be open. */
   constructor(database: Database, facts: SchemaFacts) {
@@ -167,7 +172,8 @@ export class MaxRowidGuard {
     for (const [table, columns] of facts.deleteGuardedTables) this.#search(table, columns);
     for (const [table, columns] of facts.rowByRowTables) this.#search(table, columns);
     const { target } = shape;
-    if (target === "sqlite_sequence") this.#wasSequenceAtEnd = this.#hasSequenceAtEnd();
+    if (this.#wasNearEnd === false && facts.rowidTables.has(SEQUENCES))
+      this.#wasNearEnd = this.#hasLargeSequence();
     if (changes === 0 || target === null || facts.guardedTables.has(target)) return;
     const columns = facts.rowidTables.get(target);
     const isSuspect = shape.verb !== "update" && (changes > 1 || rowid >= ROWID_SUSPECT);
@@ -188,51 +194,42 @@ export class MaxRowidGuard {
     after: bigint | null,
     facts: SchemaFacts,
   ): void {
-    const rowid = facts.rowidTables.get(insertTarget ?? "")?.rowid;
-    if (insertTarget === null || rowid === undefined || (after !== null && after === before))
-      return;
-    if ((after === null && before !== null) || this.#isNearEnd(insertTarget, rowid))
+    const table = insertTarget ?? "";
+    const columns = facts.rowidTables.get(table);
+    if (columns?.rowid === undefined || (after !== null && after === before)) return;
+    if ((after === null && before !== null) || this.#rowidNearEnd(table, columns) !== undefined)
       throw new BalsaError("REFUSED", ROWID_REFUSED);
   }
 
-  #isNearEnd(table: string, rowid = "rowid"): boolean {
-    const sql = `SELECT 1 FROM main.${quoteName(table)} WHERE ${rowid} > ${NEAR_END} LIMIT 1`;
-    return this.#database.prepare(sql).get() !== undefined;
+  /**
+   * Updates `isSequenceAtEnd`. SQLite reports an exhausted sequence as a full disk, and may then roll back the changes that
+   * exhausted it, so the cause cannot be determined afterwards.
+   */
+  beforeWrite(facts: SchemaFacts): void {
+    if (this.#wasNearEnd === false) return;
+    this.isSequenceAtEnd = facts.rowidTables.has(SEQUENCES) && this.#hasSequenceAtEnd(facts);
+    this.#wasNearEnd ||= this.isSequenceAtEnd;
   }
 
-  /**
-   * Call this after SQLITE_FULL, which SQLite also reports for an exhausted AUTOINCREMENT sequence. By then, it may have rolled
-   * back the rows that exhausted the sequence.
-   *
-   * @returns the message for an exhausted sequence, or null if the cause is a full disk
-   */
-  explainFull(hasDiskSpace: boolean): string | null {
-    const message = "an AUTOINCREMENT has reached the largest rowid (sqlite_sequence)";
-    if (this.#wasSequenceAtEnd || this.#hasSequenceAtEnd()) return message;
-    if (!hasDiskSpace || !this.#facts?.rowidTables.has("sqlite_sequence")) return null;
-    // This value can also mean that nothing was inserted (connection-values.ts).
-    const isLast = this.#database
-      .prepare(`SELECT 1 WHERE last_insert_rowid() = ${ROWID_MAX}`)
-      .get();
-    return isLast === undefined ? null : `${message}, or there is no space for temporary files`;
-  }
-
-  /**
-   * Whether a sequence is nearly exhausted; one statement may need several rowids. Tables are checked too, because updating a key
-   * can raise the largest rowid but not the sequence.
-   */
-  #hasSequenceAtEnd(): boolean {
-    const exists = "SELECT 1 FROM main.sqlite_schema WHERE name = 'sqlite_sequence'";
-    if (this.#database.prepare(exists).get() === undefined) return false;
-    const atEnd = `SELECT 1 FROM main.sqlite_sequence WHERE seq > ${NEAR_END}`;
-    if (this.#database.prepare(atEnd).get() !== undefined) return true;
-    const tables = this.#database
-      .prepare<unknown[], string>(
-        "SELECT name FROM main.sqlite_sequence JOIN main.sqlite_schema USING (name) WHERE type = 'table'",
-      )
+  /** Tables are checked too, because updating a key can raise the largest rowid but not the sequence. */
+  #hasSequenceAtEnd({ rowidTables }: SchemaFacts): boolean {
+    if (this.#hasLargeSequence()) return true;
+    const names = `SELECT lower(name) FROM main.${SEQUENCES} WHERE typeof(name) = 'text'`;
+    return this.#database
+      .prepare<[], string>(names)
       .pluck(true)
-      .all();
-    return tables.some((name) => this.#isNearEnd(name));
+      .all()
+      .some((name) => {
+        const columns = rowidTables.get(name);
+        return columns !== undefined && this.#rowidNearEnd(name, columns) !== undefined;
+      });
+  }
+
+  #hasLargeSequence(): boolean {
+    this.#findSequence ??= this.#database.prepare(
+      `SELECT 1 FROM main.${SEQUENCES} WHERE CAST(seq AS INTEGER) > ${NEAR_END}`,
+    );
+    return this.#findSequence.get() !== undefined;
   }
 
   /** Returns an error if a trigger saw the largest rowid. A virtual table or foreign key may mask the trigger's own error. */
@@ -243,15 +240,22 @@ export class MaxRowidGuard {
   }
 
   #search(table: string, columns: RowidColumns): void {
+    const found = this.#rowidNearEnd(table, columns);
+    if (found !== undefined) this.#wasNearEnd = true;
+    checkWrittenRowid(found);
+  }
+
+  /** Returns the table's largest rowid if it is near the end. */
+  #rowidNearEnd(table: string, columns: RowidColumns): bigint | undefined {
     const { rowid } = columns;
-    if (rowid === undefined) return;
+    if (rowid === undefined) return undefined;
     let search = this.#searches.get(columns);
     if (search === undefined) {
-      const sql = `SELECT 1 FROM main.${quoteName(table)} WHERE ${rowid} = ${ROWID_MAX}`;
-      search = this.#database.prepare(sql);
+      const sql = `SELECT ${rowid} FROM main.${quoteName(table)} WHERE ${rowid} > ${NEAR_END} ORDER BY 1 DESC LIMIT 1`;
+      search = this.#database.prepare<[], bigint>(sql).pluck(true).safeIntegers(true);
       this.#searches.set(columns, search);
     }
-    if (search.get() !== undefined) throw new BalsaError("REFUSED", ROWID_REFUSED);
+    return search.get();
   }
 }
 

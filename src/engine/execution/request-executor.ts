@@ -11,7 +11,6 @@ import { controlOf, ScriptKeys } from "../../model/control-statement.ts";
 import { BalsaError, type Failure, failure } from "../../model/errors.ts";
 import { checkStatementCount, type Limits } from "../../model/limits.ts";
 import { scriptStatements } from "../../model/tokenizer.ts";
-import { messageOf } from "../../std/error-message.ts";
 import { BatchResultWriter } from "../../wire/result-codec.ts";
 import type { BoundArgs, BoundBatch } from "../../wire/statement-codec.ts";
 import type { SqliteValue } from "../../wire/value-codec.ts";
@@ -34,6 +33,7 @@ import {
   readsFts5Index,
   refuseOverFts5Index,
   refuseUnsafeSecureDelete,
+  unsafeSecureDeletes,
 } from "../statement/fts5-index.ts";
 import { candidateIndexes, refuseSubtypeIndexes } from "../statement/index-functions.ts";
 import type { UndeclaredNames } from "../statement/nondeterministic-names.ts";
@@ -75,6 +75,7 @@ import {
   checksKeysFirst,
   isReordered,
   refuseBufferedError,
+  refuseBufferedIgnore,
   refuseBufferedRows,
 } from "./buffered-inserts.ts";
 import { ConnectionValues } from "./connection-values.ts";
@@ -249,6 +250,7 @@ export class RequestExecutor {
     if (number > 0) this.#functions.beginStatement(number);
     this.written.add(prepared);
     try {
+      this.#maxRowid.beforeWrite(facts);
       const outcome = this.#fastPath.run(prepared, resultBytesMax, transaction);
       this.#space.check(prepared.shape.verb === "delete");
       if (transaction !== null) transaction.statement += 1;
@@ -562,7 +564,8 @@ export class RequestExecutor {
     if (number > 0) this.#functions.beginStatement(number);
     this.#maxRowid.restoreTriggers();
     const prepared = this.#cache.prepare(step.text, step.classified);
-    if (this.keys.user !== null) refuseOwnData(prepared);
+    const isNew = this.keys.user !== null;
+    if (isNew) refuseOwnData(prepared);
     const args = bindArguments(prepared, step.args);
     const changesSchema = SCHEMA_VERBS.has(prepared.shape.verb) && !prepared.shape.explain;
     const facts = onlyDefines(prepared) ? this.#schema.latest : this.#schema.facts;
@@ -598,13 +601,15 @@ export class RequestExecutor {
     const mayIndex =
       changesSchema && (prepared.shape.createsIndex || prepared.shape.names.has("unique"));
     // Only the leader checks new indexes, because an earlier release accepted those that depend on a subtype.
-    const indexes = mayIndex && this.keys.user !== null ? candidateIndexes(this.#database) : null;
+    const indexes = mayIndex && isNew ? candidateIndexes(this.#database) : null;
+    const unsafe =
+      isNew && sendsFtsCommand(prepared, facts) ? unsafeSecureDeletes(this.#database) : null;
+    if (isNew) refuseBufferedIgnore(this.#database, prepared, facts);
     const changes = this.#execute(prepared, args, progress, facts);
     // Triggers can also change additional rows, so this check may reject more than necessary.
     const changedOthers = forbidsActions && this.#values.totalChanges - before > changes;
     if (changedOthers && this.#useOf(prepared).keyActions) throw actionForbidden();
-    if (this.keys.user !== null && sendsFtsCommand(prepared, facts))
-      refuseUnsafeSecureDelete(this.#database);
+    if (unsafe !== null) refuseUnsafeSecureDelete(this.#database, unsafe);
     if (prepared.class === "replicated" && !changesSchema) prepared.wroteUnder = facts;
     if (changesSchema) {
       this.dropped.schemaChanged();
@@ -630,6 +635,7 @@ export class RequestExecutor {
     const isSet = this.#setValues(prepared, progress, facts, rule);
     const counts = countsChanges(prepared);
     if (counts) progress.changes = 0;
+    if (counts) this.#maxRowid.beforeWrite(facts);
     let info: { readonly changes: number; readonly lastInsertRowid?: number | bigint };
     this.#storedDates.begin();
     try {
@@ -639,15 +645,8 @@ export class RequestExecutor {
           : this.#runRows(prepared, args, progress);
     } catch (error) {
       // Earlier releases logged SQLite's error, so only new requests are checked.
-      const isNewError = this.keys.user !== null && isStatementError(error) && !isViolation(error);
-      if (isNewError)
-        refuseBufferedError(
-          this.#database,
-          prepared,
-          facts,
-          messageOf(error),
-          progress.transaction !== null,
-        );
+      if (this.keys.user !== null)
+        refuseBufferedError(this.#database, prepared, facts, error, progress.transaction !== null);
       // As in SQLite, last_insert_rowid() keeps the rowid of a row that was rolled back.
       const lacksParent = (error as Partial<Failure>).code === "SQLITE_CONSTRAINT_FOREIGNKEY";
       const isInserted =
@@ -757,9 +756,12 @@ export class RequestExecutor {
   ): Failed | Broken {
     const exhaustion = toExhaustion(error, index);
     // A write that exhausts a sequence is never logged, so a follower can only have run out of space.
-    const isFull = exhaustion?.code === "NO_SPACE" && this.keys.user !== null;
-    const message = isFull ? this.#maxRowid.explainFull(this.#space.isAmple()) : null;
-    if (isFull && message !== null) {
+    if (
+      exhaustion?.code === "NO_SPACE" &&
+      this.keys.user !== null &&
+      this.#maxRowid.isSequenceAtEnd
+    ) {
+      const message = "an AUTOINCREMENT has reached the largest rowid (sqlite_sequence)";
       const failure = { ...exhaustion, code: "SQLITE_FULL", message } as const;
       return { kind: "broken", failure, exhausted: false };
     }

@@ -23,7 +23,7 @@ import { loadExtensions } from "../extension/extension-files.ts";
 import { Catalog } from "../state-machine/catalog.ts";
 import { encodeSettings } from "../state-machine/cluster-settings.ts";
 import { addOwnTables, REQUIRE_CATALOG } from "../state-machine/meta-table.ts";
-import { refuseOverFts5Index } from "../statement/fts5-index.ts";
+import { refuseOverFts5Index, refuseUnsafeSecureDelete } from "../statement/fts5-index.ts";
 import { refuseSubtypeIndexes } from "../statement/index-functions.ts";
 import { type UndeclaredNames, undeclaredNames } from "../statement/nondeterministic-names.ts";
 import {
@@ -137,6 +137,7 @@ export function checkSeed(
     compileSchema(database);
     refuseQuotedText(database, extensions);
     refuseSubtypeIndexes(database);
+    refuseUnsafeSecureDelete(database);
     const { facts } = new SchemaReader(database);
     refuseLargestRowid(database, facts);
     refuseOverShadowTable(facts);

@@ -14,6 +14,7 @@ import {
   type PreparedStatement,
   type StatementCache,
 } from "../statement/prepared-statement.ts";
+import { checksIntegrity } from "../statement/read-only-statement.ts";
 import { checkParameters, checkRequest } from "../statement/request-limits.ts";
 import { DoesNotRead } from "../statement/statement-policy.ts";
 import type { ConnectionFunctions } from "./connection-functions.ts";
@@ -123,14 +124,8 @@ export function prepareQuery(
     prepared = cache.prepare(text, classified);
   }
   refuseOwnData(prepared);
-  // FTS5 checks the index that its connection saw last, so after the writer has merged it, it would report corruption.
-  if (checksIntegrity(prepared)) cache.reconnectTables();
+  if (checksIntegrity(prepared.shape)) cache.reconnectTables();
   return prepared;
-}
-
-function checksIntegrity({ shape: { pragma, names } }: PreparedStatement): boolean {
-  if (pragma !== null) return pragma.name === "integrity_check" || pragma.name === "quick_check";
-  return names.has("pragma_integrity_check") || names.has("pragma_quick_check");
 }
 
 export function writes(prepared: PreparedStatement): boolean {

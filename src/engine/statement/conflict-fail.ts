@@ -13,6 +13,7 @@ import { type Instruction, programOf, splitPrograms } from "./statement-program.
 /** The codes of conflict clauses, found in p2 of a Halt and in p5 of a VUpdate. */
 export const ROLLBACK = 1n;
 export const FAIL = 3n;
+export const IGNORE = 4n;
 export const INSTEAD_OF_FAIL = "use ABORT or IGNORE instead of FAIL, or write one row at a time";
 const WRITES = new Set(["Clear", "Delete", "IdxInsert", "Insert", "VUpdate"]);
 

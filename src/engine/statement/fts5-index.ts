@@ -56,25 +56,36 @@ function opensIndexTable(
 }
 
 /**
- * Call this after a full-text command. With `secure-delete`, an UPDATE can corrupt an index that has `detail=none` (seen in
- * SQLite 3.53.2). That would happen on every node, and a corrupt file can be neither backed up nor sent to another node.
- *
- * @throws BalsaError REFUSED if a table has both options
+ * Lists the tables with both `secure-delete` and `detail=none`, whose index an UPDATE can corrupt (seen in SQLite 3.53.2). That
+ * would happen on every node, and a corrupt file can be neither backed up nor sent to another node.
  */
-export function refuseUnsafeSecureDelete(database: Database): void {
+export function unsafeSecureDeletes(database: Database): string[] {
   const virtual =
     "SELECT type, name, sql FROM main.sqlite_schema WHERE type = 'table' AND rootpage = 0";
-  for (const row of database.prepare<[], SchemaRow>(virtual).raw().all()) {
-    const [, name, sql] = row;
-    if (schemaObject(row).module !== "fts5" || !hasNoDetail(sql)) continue;
-    const option = `SELECT 1 FROM main.${quoteName(`${name}_config`)} WHERE k = 'secure-delete' COLLATE NOCASE AND v <> 0`;
-    if (database.prepare(option).get() === undefined) continue;
-    const why = `SQLite can corrupt the index of ${name} if it has both secure-delete and detail=none`;
-    throw new BalsaError(
-      "REFUSED",
-      `${why}: set secure-delete to 0, or create the table with detail=column`,
-    );
-  }
+  return database
+    .prepare<[], SchemaRow>(virtual)
+    .raw()
+    .all()
+    .flatMap((row) => {
+      const [, name, sql] = row;
+      if (schemaObject(row).module !== "fts5" || !hasNoDetail(sql)) return [];
+      const option = `SELECT 1 FROM main.${quoteName(`${name}_config`)} WHERE k = 'secure-delete' COLLATE NOCASE AND v <> 0`;
+      return database.prepare(option).get() === undefined ? [] : [name];
+    });
+}
+
+/** @throws BalsaError REFUSED if `unsafeSecureDeletes` finds a table that is not among the `existing` ones */
+export function refuseUnsafeSecureDelete(
+  database: Database,
+  existing: readonly string[] = [],
+): void {
+  const name = unsafeSecureDeletes(database).find((each) => !existing.includes(each));
+  if (name === undefined) return;
+  const why = `SQLite can corrupt the index of ${name} if it has both secure-delete and detail=none`;
+  throw new BalsaError(
+    "REFUSED",
+    `${why}: set secure-delete to 0, or create the table with detail=column`,
+  );
 }
 
 /** FTS5 accepts any prefix of an option's name or value. */

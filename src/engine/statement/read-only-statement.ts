@@ -15,6 +15,16 @@ export interface ReadingText {
   readonly isInformational: boolean;
 }
 
+/**
+ * Whether a read-only connection must reconnect its virtual tables before the statement. FTS5 checks the index that the
+ * connection saw last, and would report corruption after the writer has merged it.
+ */
+export function checksIntegrity({ pragma, names, strings }: StatementShape): boolean {
+  return ["integrity_check", "quick_check"].some(
+    (name) => pragma?.name === name || names.has(`pragma_${name}`) || strings.has(`pragma_${name}`),
+  );
+}
+
 /** @throws BalsaError REFUSED if the statement is not allowed, or INVALID_ARGUMENT if the text is not a single statement */
 export function readingText(sql: string): ReadingText {
   const shape = shapeOf(onlyStatement(sql));

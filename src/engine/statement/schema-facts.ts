@@ -42,6 +42,8 @@ export interface SchemaFacts extends Fts5IndexFacts {
   /** Whether any constraint or trigger may resolve a conflict with FAIL, and with ROLLBACK. */
   readonly mayFail: boolean;
   readonly mayRollBack: boolean;
+  /** Whether any trigger or view may call RAISE(IGNORE). */
+  readonly mayRaiseIgnore: boolean;
   /** Ordinary tables with a rowid. */
   readonly rowidTables: ReadonlyMap<string, RowidColumns>;
   /** Columns that are an alias of the rowid in some table. */
@@ -203,6 +205,7 @@ function summarize(known: Iterable<Known>, primaryKeyOf: (table: string) => stri
     listsColumns: false,
     mayFail: false,
     mayRollBack: false,
+    mayRaiseIgnore: false,
     plain: true,
     sendsFtsCommand: false,
   };
@@ -224,6 +227,7 @@ function summarize(known: Iterable<Known>, primaryKeyOf: (table: string) => stri
     found.listsColumns ||= listsColumns;
     found.mayFail ||= object.mayFail;
     found.mayRollBack ||= object.mayRollBack;
+    found.mayRaiseIgnore ||= object.mayRaiseIgnore;
     found.sendsFtsCommand ||= object.sendsFtsCommand;
     if (isTrigger || object.references || object.module !== null) found.plain = false;
   }
@@ -413,6 +417,7 @@ export interface SchemaObject {
   readonly usesConnectionState: boolean;
   readonly mayFail: boolean;
   readonly mayRollBack: boolean;
+  readonly mayRaiseIgnore: boolean;
   /** Whether the object is a trigger that sends a full-text command that may change connection state. */
   readonly sendsFtsCommand: boolean;
 }
@@ -459,6 +464,7 @@ export function schemaObject([type, name, sql]: SchemaRow): SchemaObject {
     usesConnectionState: has("last_insert_rowid", "changes"),
     mayFail: has("fail"),
     mayRollBack: has("rollback"),
+    mayRaiseIgnore: has("raise") && has("ignore"),
     sendsFtsCommand: type === "trigger" && sendsFtsCommand(sql, tokens),
   };
 }

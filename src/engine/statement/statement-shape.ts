@@ -203,11 +203,26 @@ export function sendsFtsCommand(text: string, tokens: readonly Token[]): boolean
       if (!isOperator(text, tokens[next + 1], ",")) break;
     }
     if (!names.includes(own)) return false;
-    // Skip the list and the following `VALUES (` or `SELECT`.
-    const values = at + 2 * names.length + 3;
-    const isDelete = [values, values + 1].some((one) => nameAt(text, tokens[one]) === "delete");
-    return names[0] !== own || !isDelete;
+    return names[0] !== own || !onlyDeletes(text, tokens, at + 2 * names.length + 2);
   });
+}
+
+/** Whether the VALUES or SELECT at this position has the literal 'delete' as its first value, and no rows of another form. */
+function onlyDeletes(text: string, tokens: readonly Token[], start: number): boolean {
+  const isValues = wordOf(text, tokens[start]) === "values";
+  const first = start + (isValues ? 2 : 1);
+  const isLiteral = tokens[first]?.kind === "string" && nameAt(text, tokens[first]) === "delete";
+  if (!isLiteral || !isOperator(text, tokens[first + 1], ",")) return false;
+  let depth = 0;
+  for (let at = start; at < tokens.length; at++) {
+    const token = tokens[at];
+    const word = wordOf(text, token);
+    if (word === "into" || token?.kind === "semicolon") break;
+    depth += Number(isOperator(text, token, "(")) - Number(isOperator(text, token, ")"));
+    if (depth === 0 && (word === "union" || (isValues && isOperator(text, token, ","))))
+      return false;
+  }
+  return true;
 }
 
 const BEFORE_STAR = new Set<string | null>(["select", "all", "distinct", "returning"]);
