@@ -70,6 +70,18 @@ describe("the writer driver", () => {
     engine.writer.events.applied({ index: 1, term: 2 }, null);
   }
 
+  it("a new writer is not sent entries that its database already has, even if an event handler demands entries", () => {
+    driver = makeDriver({ engine, log, clock }, { settings: () => driver.expedite() });
+    driver.start(() => {});
+    engine.writer.ready(0);
+    driver.suspend();
+    log.terms.push(1, 1, 1);
+    driver.applicable(3);
+    driver.resume(2);
+    engine.writer.ready(2);
+    expect(engine.writer.applies.flat().map(({ index }) => index)).toEqual([3]);
+  });
+
   it("a procedure call is stopped at its own time limit, which starts when the procedures have been loaded", () => {
     lead();
     const call = request(1_000_000, { kind: "batch", batch: Uint8Array.of(1), isCall: true });

@@ -26,6 +26,8 @@ export const FAILED_SEEDS = {
     848484439,
     // The simulator started a second process in a directory whose log had just been set aside.
     848485856,
+    // After a repair, the new writer was sent entries that its snapshot already contained.
+    216362397,
   ],
   databases: [
     // A commit without entries advanced a file's index, which a power cut then took back.

@@ -329,6 +329,13 @@ export class WriterDriver {
   #ready(database: EngineState): void {
     const { events } = this.#parts;
     const shared = this.#shared;
+    // Update the indexes first, because the events below can cause entries to be sent to the writer.
+    this.#follower.endBatch();
+    const hasAdvanced = database.appliedIndex > shared.applied;
+    shared.applied = database.appliedIndex;
+    shared.committing = database.appliedIndex;
+    shared.applicable = Math.max(shared.applicable, database.appliedIndex);
+    this.leader.advanceTime(database.timeMs);
     this.#isRecovered = database.changed === undefined;
     this.#enter(database.changed === undefined ? "following" : "halted");
     this.#storedConfiguration = database.configuration?.index ?? 0;
@@ -338,12 +345,6 @@ export class WriterDriver {
     if (this.#reportsTables) shared.state.writer?.reportTables?.(true);
     events.settings(database.settings);
     events.opened(database);
-    this.#follower.endBatch();
-    const hasAdvanced = database.appliedIndex > shared.applied;
-    shared.applied = database.appliedIndex;
-    shared.committing = database.appliedIndex;
-    shared.applicable = Math.max(shared.applicable, database.appliedIndex);
-    this.leader.advanceTime(database.timeMs);
     const onFirstReady = this.#onFirstReady;
     this.#onFirstReady = null;
     if (onFirstReady !== null) onFirstReady(database);
