@@ -255,7 +255,12 @@ export class LocalFile {
 /** Reconnects the virtual tables before each execution (see `checksIntegrity`). */
 function withReconnect(database: Database.Database, prepared: Prepared): Prepared {
   const reconnected = () => {
-    database.pragma("writable_schema = RESET");
+    try {
+      database.pragma("writable_schema = RESET");
+    } catch (error) {
+      // An open iterator prevents it.
+      if (!isNamed(error, "TypeError")) throw error;
+    }
     return prepared;
   };
   return {

@@ -66,6 +66,8 @@ describe("local reads of a node's database file", () => {
       writer.exec("INSERT INTO f VALUES ('b'); INSERT INTO f(f) VALUES ('optimize')");
       expect(run()).toStrictEqual(["ok"]);
     }
+    const inLoop = Array.from(local.prepare("SELECT n FROM t").iterate(), () => check.get());
+    expect(inLoop).toStrictEqual(["ok"]);
   });
 
   it("reads fail while the file is missing a write from node.db, and an open iterator does not hide new writes", () => {

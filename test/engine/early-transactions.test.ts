@@ -51,6 +51,21 @@ test("only potentially slow steps wait for SQLite to commit the writes that prec
   expectAgreement(leader);
 });
 
+test.each([
+  ["x UNIQUE", "INSERT", 0],
+  ["x UNIQUE", "INSERT OR ROLLBACK", 1],
+  ["x UNIQUE ON CONFLICT ROLLBACK", "INSERT", 1],
+])(
+  "a step waits for the preceding writes only if it could end the transaction: (%s), %s",
+  (column, verb, blocked) => {
+    const leader = leaderWith(`CREATE TABLE u(${column})`);
+    const sql = `${verb} INTO u VALUES (?)`;
+    for (const value of [1, 2]) leader.run(sql, [value]);
+    leader.begin(encodeBatch([{ sql, args: [3] }]));
+    expect(leader.blockedSteps).toBe(blocked);
+  },
+);
+
 test("a transaction with many results waits for SQLite to commit the preceding writes", () => {
   const leader = leaderThatKnows();
   leader.run("INSERT INTO a(v) VALUES (1)");

@@ -211,6 +211,22 @@ describe("RAISE in the rows of an insert that Balsa buffers", () => {
     expect(leader.step(insert)).toMatchObject({ kind: "failure", failure: { code } });
   });
 
+  test("RAISE(IGNORE) is refused in an UPDATE whose rows Balsa would collect first", () => {
+    const schema = `
+      CREATE TABLE t (a, day); INSERT INTO t(a) VALUES (1), (2), (3); CREATE TABLE lists (list);
+      CREATE TRIGGER stamps AFTER INSERT ON lists BEGIN
+        UPDATE t SET day = '2020-01-01' WHERE iif(a = 3, RAISE(IGNORE), 1);
+      END`;
+    const leader = open(SCHEMA + schema);
+    leader.run(insert);
+    const count = "SELECT count(day) AS days FROM t";
+    expect(leader.all(count)).toStrictEqual(
+      new Database(":memory:").exec(`${schema}; ${insert}`).prepare(count).all(),
+    );
+    leader.exec("CREATE INDEX by_day ON t (date(day))");
+    expect(leader.fail(insert).code).toBe("REFUSED");
+  });
+
   test("RAISE(IGNORE) in a separate statement of the trigger is allowed", () => {
     const schema = schemaWith("a", "value").replace(
       "BEGIN",

@@ -4,13 +4,7 @@ import type { Database } from "better-sqlite3";
 import { BalsaError } from "../../model/errors.ts";
 import { tokenize, wordOf } from "../../model/tokenizer.ts";
 import { isSqliteError, isStatementError, isViolation } from "../engine-fault.ts";
-import {
-  FAIL,
-  IGNORE,
-  INSTEAD_OF_FAIL,
-  mayStopWith,
-  ROLLBACK,
-} from "../statement/conflict-fail.ts";
+import { IGNORE, INSTEAD_OF_FAIL, mayFail, mayRollBack } from "../statement/conflict-fail.ts";
 import type { PreparedStatement } from "../statement/prepared-statement.ts";
 import { beginsNextRow } from "../statement/row-by-row.ts";
 import type { SchemaFacts } from "../statement/schema-facts.ts";
@@ -50,21 +44,39 @@ export function refuseBufferedRows(
   if (table !== undefined) throw refused(table);
 }
 
-/** @throws BalsaError REFUSED if RAISE(IGNORE) could discard buffered rows that SQLite would already have inserted */
+/** @throws BalsaError REFUSED if RAISE(IGNORE) could discard changes that SQLite would already have made row by row */
 export function refuseBufferedIgnore(
   database: Database,
   prepared: PreparedStatement,
   facts: SchemaFacts,
 ): void {
-  if (!facts.mayRaiseIgnore) return;
-  const found = bufferedInserts(database, prepared, facts).find(({ raises }) =>
-    raises.includes(IGNORE),
-  );
-  if (found === undefined) return;
+  if (!facts.ignoresInWrite || !countsChanges(prepared) || prepared.wroteUnder === facts) return;
+  const table =
+    bufferedInserts(database, prepared, facts).find(({ raises }) => raises.includes(IGNORE))
+      ?.table ?? findIgnoringChange(database, prepared, facts);
+  if (table === undefined) return;
   const message =
-    `a trigger calls RAISE(IGNORE) while it inserts several rows into ${found.table}, where SQLite would keep the earlier ` +
-    "rows but Balsa cannot: filter the rows with WHERE, or call RAISE in a separate SELECT";
+    `a trigger calls RAISE(IGNORE) in a statement that may write several rows of ${table}, where SQLite would keep the ` +
+    "earlier rows but Balsa cannot: filter the rows with WHERE, or call RAISE in a separate SELECT";
   throw new BalsaError("REFUSED", message);
+}
+
+/** Returns the table of an UPDATE or DELETE with RAISE(IGNORE) whose rows SQLite collects first because of Balsa's triggers. */
+function findIgnoringChange(
+  database: Database,
+  prepared: PreparedStatement,
+  facts: SchemaFacts,
+): string | undefined {
+  const roots = database.prepare<[bigint], string>(TABLE_OF_ROOT).pluck(true);
+  let [isChange, ignores] = [false, false];
+  for (const { opcode, p2, p3, p4 } of programOf(database, prepared)) {
+    if (opcode === "Trace") [isChange, ignores] = [/^-- (update|delete)/i.test(p4 ?? ""), false];
+    ignores ||= isChange && opcode === "Halt" && p2 === IGNORE;
+    const table = ignores && opcode === "OpenWrite" && p3 === 0n ? roots.get(p2) : undefined;
+    if (table !== undefined && (facts.storedDates.has(table) || facts.rowByRowTables.has(table)))
+      return table;
+  }
+  return undefined;
 }
 
 /**
@@ -79,27 +91,20 @@ export function refuseBufferedError(
   error: unknown,
   isInTransaction: boolean,
 ): void {
-  const { names } = prepared.shape;
-  const mayFail = facts.mayFail || names.has("fail");
-  const mayRollBack = isInTransaction && (facts.mayRollBack || names.has("rollback"));
-  if (!(mayFail || mayRollBack) || !database.inTransaction || !isSqliteError(error)) return;
+  if (!isSqliteError(error) || !isStatementError(error) || !database.inTransaction) return;
   const { code, message } = error;
   const isRaised = code === "SQLITE_CONSTRAINT_TRIGGER";
-  if (!isStatementError(error) || (isViolation(error) && !isRaised)) return;
+  if (isViolation(error) && !isRaised) return;
+  const fails = mayFail(database, prepared, facts);
+  if (!fails && !(isInTransaction && mayRollBack(database, prepared, facts))) return;
   const buffered = bufferedInserts(database, prepared, facts);
   if (!buffered.some(({ raises }) => !isRaised || raises.length > 0)) return;
   const stopped = "SQLite might have stopped at an earlier row";
-  if (mayFail && mayStopWith(FAIL, database, prepared)) {
-    const why = `with FAIL, ${stopped} and kept the rows before it, but Balsa has kept none`;
-    throw new BalsaError("REFUSED", `${message}; ${why}: ${INSTEAD_OF_FAIL}`);
-  }
-  if (mayRollBack && mayStopWith(ROLLBACK, database, prepared)) {
-    const why = `with ROLLBACK, ${stopped} and rolled back the transaction, but Balsa has undone only this statement`;
-    throw new BalsaError(
-      "REFUSED",
-      `${message}; ${why}: roll back yourself, or write one row at a time`,
-    );
-  }
+  const why = fails
+    ? `with FAIL, ${stopped} and kept the rows before it, but Balsa has kept none: ${INSTEAD_OF_FAIL}`
+    : `with ROLLBACK, ${stopped} and rolled back the transaction, but Balsa has undone only this statement: ` +
+      "roll back yourself, or write one row at a time";
+  throw new BalsaError("REFUSED", `${message}; ${why}`);
 }
 
 function bufferedInserts(

@@ -28,7 +28,7 @@ import {
   refuseRandomName,
   refuseRebinding,
 } from "../statement/column-names.ts";
-import { refusalOfFail } from "../statement/conflict-fail.ts";
+import { mayRollBack, refusalOfFail } from "../statement/conflict-fail.ts";
 import {
   readsFts5Index,
   refuseOverFts5Index,
@@ -273,10 +273,14 @@ export class RequestExecutor {
     }
   }
 
-  /** Whether the encoded balsa.v1.Batch is a single cached statement that runs quickly (see statement-program.ts). */
-  isShort(batch: Uint8Array): boolean {
+  /**
+   * Whether the encoded balsa.v1.Batch may run before earlier writes are committed: it is a single cached statement that runs
+   * quickly, and cannot end the transaction, whose error would not wait for those writes.
+   */
+  mayRunEarly(batch: Uint8Array): boolean {
     const prepared = this.#fastPath.known(batch);
-    return prepared !== null && isShort(this.#database, prepared) && this.#space.isAmple();
+    if (prepared === null || !isShort(this.#database, prepared)) return false;
+    return this.#space.isAmple() && !mayRollBack(this.#database, prepared, this.#schema.facts);
   }
 
   /** Executes a request. The caller must first pass the request's time and random seed to the deterministic functions. */

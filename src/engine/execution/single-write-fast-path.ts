@@ -120,7 +120,7 @@ export class SingleWriteFastPath {
     const found = inserted ? (lastInsertRowid as number) : 0;
     const isExact = found >= 0 && found <= Number.MAX_SAFE_INTEGER;
     const rowid = isExact ? found : (this.#lastRowid.get() ?? 0n);
-    if (changes > 1 || found >= ROWID_SUSPECT || shape.verb === "update") {
+    if (changes !== 1 || found >= ROWID_SUSPECT || shape.verb === "update") {
       this.#maxRowid.check(shape, changes, BigInt(rowid), facts);
     }
     if (transaction !== null) {

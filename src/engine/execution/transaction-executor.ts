@@ -153,7 +153,7 @@ export class TransactionExecutor {
    * steps run before it, and they are rerun afterward.
    */
   begin(context: WriteContext, batch: Uint8Array, isEarly: boolean): StepOutcome {
-    if (isEarly && batch.length > 0 && !this.#requests.isShort(batch)) return NEEDS_COMMIT;
+    if (isEarly && batch.length > 0 && !this.#requests.mayRunEarly(batch)) return NEEDS_COMMIT;
     this.#start(context, isEarly);
     if (batch.length === 0) return DONE;
     const outcome = this.#runNext(batch, context.timeMs);
@@ -218,7 +218,7 @@ export class TransactionExecutor {
   }
 
   #mayRunEarly(batch: Uint8Array): boolean {
-    return this.#earlyBytes < EARLY_BYTES_MAX && this.#requests.isShort(batch);
+    return this.#earlyBytes < EARLY_BYTES_MAX && this.#requests.mayRunEarly(batch);
   }
 
   #runNext(frame: Uint8Array, timeMs: number): RunOutcome {

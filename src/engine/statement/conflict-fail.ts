@@ -8,14 +8,16 @@
 import type { Database } from "better-sqlite3";
 import { BalsaError } from "../../model/errors.ts";
 import type { PreparedStatement } from "./prepared-statement.ts";
+import type { SchemaFacts } from "./schema-facts.ts";
 import { type Instruction, programOf, splitPrograms } from "./statement-program.ts";
 
 /** The codes of conflict clauses, found in p2 of a Halt and in p5 of a VUpdate. */
-export const ROLLBACK = 1n;
-export const FAIL = 3n;
+const ROLLBACK = 1n;
+const FAIL = 3n;
 export const IGNORE = 4n;
 export const INSTEAD_OF_FAIL = "use ABORT or IGNORE instead of FAIL, or write one row at a time";
 const WRITES = new Set(["Clear", "Delete", "IdxInsert", "Insert", "VUpdate"]);
+const clauses = new WeakMap<PreparedStatement, ReadonlySet<bigint>>();
 
 /**
  * `message` is SQLite's constraint error. `hasChanges` is true if the statement increased total_changes().
@@ -44,16 +46,40 @@ export function refusalOfFail(
   );
 }
 
-/** Whether a constraint or trigger of the statement may stop it with this conflict clause. */
-export function mayStopWith(
-  clause: bigint,
+/** Whether a constraint or trigger of the statement may stop it with FAIL. */
+export function mayFail(
   database: Database,
   prepared: PreparedStatement,
+  facts: SchemaFacts,
 ): boolean {
-  const stops = ({ opcode, p2 }: Instruction) => opcode.startsWith("Halt") && p2 === clause;
-  return splitPrograms(programOf(database, prepared)).some(
-    (program) => !isGuard(program) && program.some(stops),
+  return (
+    (facts.mayFail || prepared.shape.names.has("fail")) && clausesOf(database, prepared).has(FAIL)
   );
+}
+
+/** Whether a constraint or trigger of the statement may end the transaction with ROLLBACK. */
+export function mayRollBack(
+  database: Database,
+  prepared: PreparedStatement,
+  facts: SchemaFacts,
+): boolean {
+  return (
+    (facts.mayRollBack || prepared.shape.names.has("rollback")) &&
+    clausesOf(database, prepared).has(ROLLBACK)
+  );
+}
+
+/** Returns the conflict clauses with which the statement may halt. */
+function clausesOf(database: Database, prepared: PreparedStatement): ReadonlySet<bigint> {
+  const found =
+    clauses.get(prepared) ??
+    new Set(
+      splitPrograms(programOf(database, prepared))
+        .flatMap((program) => (isGuard(program) ? [] : program))
+        .flatMap(({ opcode, p2 }) => (opcode.startsWith("Halt") ? [p2] : [])),
+    );
+  clauses.set(prepared, found);
+  return found;
 }
 
 function isGuard(program: readonly Instruction[]): boolean {

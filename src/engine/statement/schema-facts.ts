@@ -42,8 +42,8 @@ export interface SchemaFacts extends Fts5IndexFacts {
   /** Whether any constraint or trigger may resolve a conflict with FAIL, and with ROLLBACK. */
   readonly mayFail: boolean;
   readonly mayRollBack: boolean;
-  /** Whether any trigger or view may call RAISE(IGNORE). */
-  readonly mayRaiseIgnore: boolean;
+  /** Whether any view, or any write in a trigger, calls RAISE(IGNORE). */
+  readonly ignoresInWrite: boolean;
   /** Ordinary tables with a rowid. */
   readonly rowidTables: ReadonlyMap<string, RowidColumns>;
   /** Columns that are an alias of the rowid in some table. */
@@ -205,7 +205,7 @@ function summarize(known: Iterable<Known>, primaryKeyOf: (table: string) => stri
     listsColumns: false,
     mayFail: false,
     mayRollBack: false,
-    mayRaiseIgnore: false,
+    ignoresInWrite: false,
     plain: true,
     sendsFtsCommand: false,
   };
@@ -227,7 +227,7 @@ function summarize(known: Iterable<Known>, primaryKeyOf: (table: string) => stri
     found.listsColumns ||= listsColumns;
     found.mayFail ||= object.mayFail;
     found.mayRollBack ||= object.mayRollBack;
-    found.mayRaiseIgnore ||= object.mayRaiseIgnore;
+    found.ignoresInWrite ||= object.ignoresInWrite;
     found.sendsFtsCommand ||= object.sendsFtsCommand;
     if (isTrigger || object.references || object.module !== null) found.plain = false;
   }
@@ -417,7 +417,7 @@ export interface SchemaObject {
   readonly usesConnectionState: boolean;
   readonly mayFail: boolean;
   readonly mayRollBack: boolean;
-  readonly mayRaiseIgnore: boolean;
+  readonly ignoresInWrite: boolean;
   /** Whether the object is a trigger that sends a full-text command that may change connection state. */
   readonly sendsFtsCommand: boolean;
 }
@@ -464,9 +464,20 @@ export function schemaObject([type, name, sql]: SchemaRow): SchemaObject {
     usesConnectionState: has("last_insert_rowid", "changes"),
     mayFail: has("fail"),
     mayRollBack: has("rollback"),
-    mayRaiseIgnore: has("raise") && has("ignore"),
+    ignoresInWrite: has("raise") && ignoresInWrite(type, sql, tokens),
     sendsFtsCommand: type === "trigger" && sendsFtsCommand(sql, tokens),
   };
+}
+
+/** The usual `SELECT RAISE(IGNORE)` in a trigger does not count. */
+function ignoresInWrite(type: string, sql: string, tokens: readonly Token[]): boolean {
+  let isWrite = type === "view";
+  return tokens.some((token, at) => {
+    if (token.kind === "semicolon") isWrite = false;
+    const isFirst = tokens[at - 1]?.kind === "semicolon" || wordOf(sql, tokens[at - 1]) === "begin";
+    isWrite ||= isFirst && wordOf(sql, token) !== "select";
+    return isWrite && wordOf(sql, token) === "raise" && wordOf(sql, tokens[at + 2]) === "ignore";
+  });
 }
 
 /** Collects the tables that an object changes or belongs to. The result may include other words, such as SET. */

@@ -207,20 +207,22 @@ export function sendsFtsCommand(text: string, tokens: readonly Token[]): boolean
   });
 }
 
-/** Whether the VALUES or SELECT at this position has the literal 'delete' as its first value, and no rows of another form. */
+/** Whether each row of the VALUES or SELECT at this position has the literal 'delete' as its first value. */
 function onlyDeletes(text: string, tokens: readonly Token[], start: number): boolean {
-  const isValues = wordOf(text, tokens[start]) === "values";
-  const first = start + (isValues ? 2 : 1);
-  const isLiteral = tokens[first]?.kind === "string" && nameAt(text, tokens[first]) === "delete";
-  if (!isLiteral || !isOperator(text, tokens[first + 1], ",")) return false;
-  let depth = 0;
+  let [depth, isValues] = [0, false];
   for (let at = start; at < tokens.length; at++) {
     const token = tokens[at];
     const word = wordOf(text, token);
     if (word === "into" || token?.kind === "semicolon") break;
     depth += Number(isOperator(text, token, "(")) - Number(isOperator(text, token, ")"));
-    if (depth === 0 && (word === "union" || (isValues && isOperator(text, token, ","))))
-      return false;
+    if (depth !== 0) continue;
+    if (word === "select" || word === "values") isValues = word === "values";
+    else if (!isValues || !isOperator(text, token, ",")) continue;
+    const first = at + (isValues || wordOf(text, tokens[at + 1]) === "distinct" ? 2 : 1);
+    const isLiteral = tokens[first]?.kind === "string" && nameAt(text, tokens[first]) === "delete";
+    const isWhole =
+      isOperator(text, tokens[first + 1], ",") || wordOf(text, tokens[first + 1]) === "as";
+    if (!isLiteral || !isWhole) return false;
   }
   return true;
 }
