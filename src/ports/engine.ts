@@ -9,6 +9,8 @@ import type { WriteContext } from "../wire/generated/messages.ts";
 export interface ExecuteJob extends WriteContext {
   readonly id: number;
   readonly action: WriteAction;
+  /** Whether a COMMIT of earlier requests may arrive while this job's transaction is open. Only the node decides this. */
+  readonly isEarly?: boolean;
 }
 
 export type ExecuteOutcome =

@@ -143,6 +143,13 @@ test("encoding and decoding log entries and outcomes preserves every field", () 
   }
 });
 
+test("the writer learns from a job that its transaction starts early", () => {
+  const numbers = { id: 1, session: 0, sequence: 0, acknowledgedThrough: 0, timeMs: 5 };
+  const action = { kind: "begin", batch: Buffer.of(1) } as const;
+  const job = { ...numbers, user: "", seed: writeSeed(7), action, isEarly: true };
+  expect(decodeJob(1, Buffer.concat(encodeJob(job)))).toEqual(job);
+});
+
 test("a job keeps its context when the pipe reuses the buffer of its frame", () => {
   const numbers = { id: 1, session: 2, sequence: 3, acknowledgedThrough: 2, timeMs: 5 };
   const job = { ...numbers, user: "ana", seed: writeSeed(7), action: { kind: "commit" } } as const;

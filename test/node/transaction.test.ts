@@ -238,6 +238,7 @@ describe("an interactive transaction", () => {
     driver.applicable(2);
     expect(engine.writer.commits).toEqual([{ index: 2, term: 2 }]);
     expect(verbs()).toEqual(["batch", "begin", "begin"]);
+    expect(engine.writer.jobs.map(({ isEarly }) => isEarly)).toEqual([false, true, false]);
     answer();
     expect(state.opened).toBe(true);
   });

@@ -57,6 +57,8 @@ export const COVERED = [
   "unknown outcomes",
   "lost answers",
   "writes refused",
+  "invalid requests refused",
+  "transactions after a refusal",
   "transactions",
   "conflicts",
   "lost commits resolved",

@@ -24,6 +24,7 @@ import { ModelStore } from "./model-engine.ts";
 import { watchSyncs } from "./named-files.ts";
 import { Operator } from "./operator.ts";
 import { Prng } from "./prng.ts";
+import { RefusedClient } from "./refused-client.ts";
 import type { SimSession } from "./sim-session.ts";
 import { SqliteStore } from "./sqlite-store.ts";
 import { SimClient, type WorkloadParts } from "./workload.ts";
@@ -183,6 +184,8 @@ class Simulation {
     });
     if (hasNamed)
       clients.push(new CatalogClient({ ...parts, random: new Prng(seed, "catalog") }, ["a", "b"]));
+    if (directory !== null)
+      clients.push(new RefusedClient({ ...parts, random: new Prng(seed, "refused") }, hasNamed));
     // The model has no blobs, and named databases add nothing to their test.
     const keepers = directory === null || hasNamed ? [] : [new Prng(seed, "blobs")];
     const blobs = keepers.map((own) => new BlobClient({ ...parts, random: own }, this.#blobs));

@@ -36,6 +36,13 @@ describe("the simulator", { timeout: 120_000 }, () => {
     expect(coverage["blobs taken back"]).toBeGreaterThan(0);
   });
 
+  it("a run with real SQLite includes refused requests, and transactions that follow them", () => {
+    const { error, coverage } = simulate({ seed: 28 });
+    expect(error).toBe("");
+    expect(coverage["invalid requests refused"]).toBeGreaterThan(0);
+    expect(coverage["transactions after a refusal"]).toBeGreaterThan(0);
+  });
+
   it("a run with real SQLite leaves no files open", () => {
     const before = readdirSync("/dev/fd").length;
     expect(simulate({ seed: 16 }).error).toBe("");

@@ -233,6 +233,9 @@ const ACTIONS: readonly WriteAction["kind"][] = [
   "rollback",
 ];
 
+/** Added to the action's number if the job's transaction starts early. */
+const EARLY = 64;
+
 const jobWriter = new MessageWriter();
 
 /**
@@ -241,7 +244,8 @@ const jobWriter = new MessageWriter();
  */
 export function encodeJob(job: ExecuteJob): readonly [head: Uint8Array, body: Uint8Array] {
   const { action } = job;
-  WriteContextCodec.write(job, jobWriter.start().uint32(ACTIONS.indexOf(action.kind)).fork());
+  const number = ACTIONS.indexOf(action.kind) + (job.isEarly === true ? EARLY : 0);
+  WriteContextCodec.write(job, jobWriter.start().uint32(number).fork());
   const head = jobWriter.ldelim().detach();
   if ("batch" in action) return [head, action.batch];
   return [head, action.kind === "setting" ? encodeJson(action.setting) : EMPTY];
@@ -249,14 +253,16 @@ export function encodeJob(job: ExecuteJob): readonly [head: Uint8Array, body: Ui
 
 export function decodeJob(id: number, payload: Uint8Array): ExecuteJob {
   const reader = new MessageReader(payload);
-  const kind = ACTIONS[reader.uint32()] ?? "batch";
+  const number = reader.uint32();
+  const kind = ACTIONS[number % EARLY] ?? "batch";
   const context = WriteContextCodec.read(reader, reader.uint32());
   // Extend the object in place, because a spread or Object.assign is slow in V8.
-  const job: { seed: Uint8Array; id?: number; action?: WriteAction } = context;
+  const job: { seed: Uint8Array; id?: number; action?: WriteAction; isEarly?: boolean } = context;
   // Copy the seed, because a transaction still needs it after the pipe's buffer has been reused.
   if (kind !== "batch") job.seed = Buffer.from(job.seed);
   job.id = id;
   job.action = decodeAction(kind, payload.subarray(reader.pos));
+  if (number >= EARLY) job.isEarly = true;
   return job as ExecuteJob;
 }
 

@@ -229,9 +229,8 @@ export class ReplicatedDatabase {
   /**
    * Executes a job, beginning a transaction if none is open.
    * @param context the job, with a log time that does not precede any earlier entry
-   * @param isEarly whether any database has writes that SQLite has not committed
    */
-  execute({ action }: ExecuteJob, context: WriteContext, isEarly: boolean): ExecuteOutcome {
+  execute({ action, isEarly = false }: ExecuteJob, context: WriteContext): ExecuteOutcome {
     if (action.kind === "setting") {
       if (this.#parts.id === undefined || isSwitch(action.setting.name))
         return this.#set(context, action.setting);

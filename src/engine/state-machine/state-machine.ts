@@ -180,14 +180,14 @@ export class StateMachine {
       if (!(error instanceof BalsaError)) throw error;
       return { kind: "failure", failure: toFailure(error) };
     }
-    const isEarly = this.#leading;
+    const wasLeading = this.#leading;
     if (!isSetting) this.#leading = true;
     let outcome: ExecuteOutcome;
     try {
-      outcome = database.execute(job, context, isEarly);
+      outcome = database.execute(job, context);
     } catch (error) {
       // If the file has been changed, no transaction has begun, and `apply` must report the change too.
-      if (error instanceof FileChanged) this.#leading = isEarly;
+      if (error instanceof FileChanged) this.#leading = wasLeading;
       throw error;
     }
     this.#holder = database.isHeld ? database : null;

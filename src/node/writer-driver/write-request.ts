@@ -102,7 +102,7 @@ export class WriteRequest implements Listable {
   }
 
   /** Builds the job for the writer process. The log time and the random seed ensure the same result on every node. */
-  toJob(timeMs: number, seed: ExecuteJob["seed"]): ExecuteJob {
+  toJob(timeMs: number, seed: ExecuteJob["seed"], isEarly: boolean): ExecuteJob {
     const { id, call } = this;
     // A batch needs its own transaction only in order to disable foreign keys.
     const disablesKeys = this.needsOwnTransaction && call.action.kind === "batch";
@@ -117,6 +117,7 @@ export class WriteRequest implements Listable {
       writeOptions: disablesKeys ? withoutForeignKeys(call.writeOptions) : call.writeOptions,
       timeMs,
       seed,
+      isEarly,
     };
   }
 

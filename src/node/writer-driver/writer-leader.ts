@@ -299,7 +299,7 @@ export class WriterLeader {
     const { isHeld, isBlocked } = this.#exclusive;
     const { demanded, committing } = this.#shared;
     if (this.#handover.kind !== "none" || isBlocked || demanded > committing) return false;
-    // An empty group has no open SQLite transaction, so an interactive transaction must not start early inside it.
+    // Without requests, there is no sequential client whose next write could share the COMMIT.
     if (this.#group.isEmpty) return false;
     if (!isHeld && this.#waiting.length > 0) return false;
     return this.#group.delay(this.#parts.environment, isHeld, this.#driver.pump);
@@ -336,7 +336,9 @@ export class WriterLeader {
     request.stage = "executing";
     this.executing.push(request);
     this.advanceTime(this.#parts.clock.timeMs(nowMs));
-    this.#shared.state.writer?.execute(request.toJob(this.#timeMs, this.#parts.environment.seed()));
+    const isEarly = this.#exclusive.hasUncommittedPrefix;
+    const job = request.toJob(this.#timeMs, this.#parts.environment.seed(), isEarly);
+    this.#shared.state.writer?.execute(job);
     this.#scheduleDeadlineCheck();
   }
 

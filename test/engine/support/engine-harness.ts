@@ -93,6 +93,8 @@ export class TestLeader {
   /** Number of transaction steps that had to wait for the preceding writes to commit. */
   blockedSteps = 0;
   #id = 0;
+  /** Whether a request has been executed since the last commit. */
+  #isUncommitted = false;
 
   constructor(options: Partial<StateMachineOptions> = {}) {
     this.path = options.path ?? freshPath();
@@ -121,14 +123,21 @@ export class TestLeader {
     return { ...action, batch: withConnection(action.batch, "batch", connection) };
   }
 
+  /** Like a node, starts a transaction early if any request precedes it. */
+  #execute(job: ExecuteJob): ExecuteOutcome {
+    const isEarly = this.#isUncommitted;
+    this.#isUncommitted = true;
+    return this.core.execute({ ...job, isEarly });
+  }
+
   execute(batch: Uint8Array, request: Request = {}): ExecuteOutcome {
     const job = this.#job({ kind: "batch", batch }, request);
-    const outcome = this.core.execute(job);
+    const outcome = this.#execute(job);
     if (outcome.kind !== "needsOwnTransaction") return this.#take(outcome);
     // Like a node, run the request in a separate transaction, with a commit before and after it.
     this.commit();
     const apart = this.#take(
-      this.core.execute({ ...job, writeOptions: withoutForeignKeys(job.writeOptions) }),
+      this.#execute({ ...job, writeOptions: withoutForeignKeys(job.writeOptions) }),
     );
     if (apart.kind !== "broken") this.commit();
     return apart;
@@ -139,12 +148,12 @@ export class TestLeader {
     if (action === "begin") return this.begin(new Uint8Array(0), request);
     if (typeof action === "string") return this.transact({ kind: action }, request);
     const job = this.#job(action, request);
-    const outcome = this.core.execute(job);
+    const outcome = this.#execute(job);
     if (outcome.kind !== "needsCommit") return this.#take(outcome);
     // Like a node, commit and then retry.
     this.blockedSteps += 1;
     this.commit();
-    return this.#take(this.core.execute(job));
+    return this.#take(this.#execute(job));
   }
 
   /** Begins a transaction. `batch` is its first step and may be empty. */
@@ -213,11 +222,13 @@ export class TestLeader {
   }
 
   commit(): void {
+    this.#isUncommitted = false;
     this.core.commit({ index: this.log.length, term: this.log.length === 0 ? 0 : 1 });
   }
 
   /** Replaces the writer: reads the committed state, then applies the log. */
   reopen(): void {
+    this.#isUncommitted = false;
     this.core.close();
     this.core = openCore({ path: this.path, extensions: this.extensions });
     const rest = this.log.slice(this.core.state.appliedIndex);
