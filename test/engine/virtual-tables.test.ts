@@ -46,6 +46,35 @@ test("names that merely resemble shadow table names can be used", () => {
   expectSameOnFollowers(leader);
 });
 
+const MODULES = [
+  "rtree (id, low, high)",
+  "fts5 (x)",
+  "fts5 (x, columnsize=0)",
+  "fts5 (x, content='')",
+  "fts5vocab (missing, row)",
+];
+/** Each use of the table `$` makes Balsa guard it with other temporary triggers. */
+const USES = [
+  "CREATE TRIGGER a AFTER INSERT ON s BEGIN INSERT INTO $ (x) SELECT last_insert_rowid() FROM s; END",
+  "CREATE TRIGGER b AFTER DELETE ON s BEGIN UPDATE $ SET x = 1; END",
+  "CREATE TRIGGER c AFTER INSERT ON $ BEGIN SELECT 1; END",
+  "CREATE INDEX d ON $ (date(x))",
+];
+
+test.each(MODULES)("every schema that is accepted next to %s opens again", (module) => {
+  for (const table of ["v_content", "V_DocSize", "v_rowid", "v_other"]) {
+    for (const uses of [USES, USES.toReversed()]) {
+      const leader = leaderWithSchema(`CREATE TABLE s (x); CREATE VIRTUAL TABLE v USING ${module}`);
+      for (const sql of ["CREATE TABLE $ (x)", ...uses, "INSERT INTO s VALUES (1)"]) {
+        leader.script(sql.replace("$", table));
+        leader.commit();
+        leader.reopen();
+      }
+      expectSameOnFollowers(leader);
+    }
+  }
+});
+
 test("a trigger can write to sqlite_sequence", () => {
   const leader = leaderWithSchema(`CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT, a);
     INSERT INTO t(a) VALUES (1); CREATE TABLE u (a);

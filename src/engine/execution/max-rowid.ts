@@ -153,8 +153,10 @@ export class MaxRowidGuard {
     if (this.#hasTriggers) this.update({ ...facts, storedDates: new Map() });
   }
 
+  /** Returns each trigger once, although a table can need it for several reasons. */
   #triggersFor(facts: SchemaFacts): readonly GuardTrigger[] {
-    const triggers = [...triggersOf(facts), ...storedDateTriggers(facts)];
+    const all = [...triggersOf(facts), ...storedDateTriggers(facts)];
+    const triggers = [...new Map(all.map((trigger) => [trigger[0], trigger])).values()];
     this.#facts = facts;
     this.#hasTriggers = triggers.length > 0;
     this.#hadShadowTables ||= facts.shadowTables.size > 0;
