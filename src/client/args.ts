@@ -1,6 +1,7 @@
 /** The types of statement parameters, their conversion for a local SQLite, and the check that `exec` receives none. */
 
 import { types } from "node:util";
+import { DATE_PROBLEM } from "../model/args.ts";
 import { BalsaError } from "../model/errors.ts";
 import { tokenize } from "../model/tokenizer.ts";
 import { type Args, type BindValue, Real } from "../model/value.ts";
@@ -37,7 +38,7 @@ export function toBinding(given: BindValue | Args): unknown {
   if (typeof given === "boolean") return given ? 1n : 0n;
   if (typeof given !== "object" || given === null || ArrayBuffer.isView(given)) return given;
   if (given instanceof Real) return given.value;
-  if (types.isDate(given)) return given.toISOString();
+  if (types.isDate(given)) throw new BalsaError("INVALID_ARGUMENT", `a parameter ${DATE_PROBLEM}`);
   if (Array.isArray(given)) return given.map(toBinding);
   return Object.fromEntries(Object.entries(given).map(([name, value]) => [name, toBinding(value)]));
 }

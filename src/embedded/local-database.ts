@@ -3,7 +3,7 @@
 import { types } from "node:util";
 import { type Given, toBinding } from "../client/args.ts";
 import { type CallMethod, hasSubscribers, ObservedCall } from "../client/diagnostics.ts";
-import { toArgs } from "../model/args.ts";
+import { byNumber, mayBeNumbered, toArgs } from "../model/args.ts";
 import { BalsaError, withSql } from "../model/errors.ts";
 import type { ColumnDefinition } from "../model/result.ts";
 import { refuseArguments, SqlFragment, type TemplateValue } from "../model/template.ts";
@@ -148,6 +148,7 @@ export class LocalQuery<R extends object = Row> extends SqlFragment {
 export class LocalStatement<R extends object = Row> {
   /** The SQL text of the statement. */
   readonly source: string;
+  readonly #mayBeNumbered: boolean;
   readonly #format: RowFormat;
   readonly #file: LocalFile;
   /** Identifies the connection and schema version that `#prepared` belongs to. */
@@ -157,6 +158,7 @@ export class LocalStatement<R extends object = Row> {
   /** Use `LocalDatabase.prepare` instead of calling this constructor. @internal */
   constructor(file: LocalFile, source: string, format: RowFormat) {
     this.source = source;
+    this.#mayBeNumbered = mayBeNumbered(source);
     this.#format = format;
     this.#file = file;
     file.connect();
@@ -179,7 +181,7 @@ export class LocalStatement<R extends object = Row> {
   get<N>(...args: Given<N>): R | undefined {
     const call = this.#start("local.get", args);
     try {
-      return this.#file.query(() => this.#current().get(...convertArgs(args))) as R | undefined;
+      return this.#file.query(() => this.#current().get(...this.#bind(args))) as R | undefined;
     } catch (error) {
       return fail(error, this.source, call);
     } finally {
@@ -197,7 +199,7 @@ export class LocalStatement<R extends object = Row> {
   all<N>(...args: Given<N>): R[] {
     const call = this.#start("local.all", args);
     try {
-      return this.#file.query(() => this.#current().all(...convertArgs(args))) as R[];
+      return this.#file.query(() => this.#current().all(...this.#bind(args))) as R[];
     } catch (error) {
       return fail(error, this.source, call);
     } finally {
@@ -217,7 +219,7 @@ export class LocalStatement<R extends object = Row> {
     try {
       this.#file.connect();
       // Use a separate statement, so that this one can still run while the iterator is open.
-      const rows = this.#file.prepare(this.source, this.#format).iterate(...convertArgs(args));
+      const rows = this.#file.prepare(this.source, this.#format).iterate(...this.#bind(args));
       return new LocalRows(rows as IterableIterator<R>, this.source, call);
     } catch (error) {
       return fail(error, this.source, call);
@@ -274,6 +276,10 @@ export class LocalStatement<R extends object = Row> {
     const call = new ObservedCall(method, [{ sql: this.source, args: toArgs([...args]) }]);
     call.start();
     return call;
+  }
+
+  #bind(args: readonly unknown[]): readonly unknown[] {
+    return convertArgs(this.#mayBeNumbered ? [byNumber(this.source, toArgs(args))] : args);
   }
 
   #current(): Prepared {

@@ -1,5 +1,6 @@
 /** Binds libSQL arguments, which can be positional, named or both, to a statement's parameters. */
 
+import { IndexedArgs } from "../model/args.ts";
 import { tokenize } from "../model/tokenizer.ts";
 import type { Args, BindValue } from "../model/value.ts";
 
@@ -33,7 +34,7 @@ export function argsOf(
   positional: readonly BindValue[],
   named: ReadonlyMap<string, BindValue>,
 ): Args {
-  if (named.size === 0) return positional;
+  if (named.size === 0) return IndexedArgs.from(positional);
   const bare = new Map([...named].map(([name, value]) => [name.replace(PREFIX, ""), value]));
   const values = parameterNames(sql).map((name, at) => {
     if (name !== null && named.has(name)) return named.get(name);
@@ -41,5 +42,5 @@ export function argsOf(
   });
   // Pass the values by name, so that the node's error identifies the missing one.
   if (!values.every((value) => value !== undefined)) return Object.fromEntries(bare);
-  return [...values, ...positional.slice(values.length)];
+  return IndexedArgs.from([...values, ...positional.slice(values.length)]);
 }

@@ -1,6 +1,19 @@
 /** Normalizes the ways to pass parameters: `run(1, "a")`, `run([1, "a"])` and `run({ id: 1 })`. */
 
+import { BalsaError } from "./errors.ts";
+import { tokenize } from "./tokenizer.ts";
 import type { Args, BindValue } from "./value.ts";
+
+const MAY_BE_NUMBERED = /[$:@]\d/;
+const NUMBERED = /^[$:@]\d+$/;
+
+/** Completes "parameter 1 …". No text format compares correctly with both `datetime()` and ISO 8601, so none is the default. */
+export const DATE_PROBLEM =
+  "is a Date, and SQLite has no type for dates: pass it in the format of its column, such as date.toISOString() or " +
+  "date.getTime(). To match datetime() and CURRENT_TIMESTAMP, write datetime(?) and pass date.toISOString()";
+
+/** Values in the order of SQLite's parameter indexes, where even `$2` is a name that gets the next free index. */
+export class IndexedArgs extends Array<BindValue> {}
 
 export function toArgs(given: readonly unknown[]): Args {
   const [first] = given;
@@ -18,4 +31,51 @@ function isNamed(value: object): boolean {
     prototype === null ||
     Object.getPrototypeOf(prototype) === null
   );
+}
+
+/** Whether a statement may contain a parameter such as `$1`. This is much faster than tokenizing it. */
+export function mayBeNumbered(sql: string): boolean {
+  return MAY_BE_NUMBERED.test(sql);
+}
+
+/**
+ * Names the values of an array if the parameters are `$1`, `:1` or `@1`, which SQLite would bind in order of appearance.
+ * The sender does this, so that a log entry has the same meaning in every version.
+ *
+ * @throws BalsaError INVALID_ARGUMENT if the numbers do not match the values, or are mixed with other parameters
+ */
+export function byNumber(sql: string, args: Args): Args {
+  if (!Array.isArray(args) || !mayBeNumbered(sql) || args instanceof IndexedArgs) return args;
+  const parameters = tokenize(sql)
+    .filter(({ kind }) => kind === "parameter")
+    .map(({ start, end }) => sql.slice(start, end));
+  const numbered = parameters.find((parameter) => NUMBERED.test(parameter));
+  if (numbered === undefined) return args;
+  const named: { [name: string]: BindValue } = {};
+  let count = 0;
+  for (const parameter of parameters) {
+    if (!NUMBERED.test(parameter))
+      throw invalid(`the statement mixes ${numbered} with ${parameter}: use one kind of parameter`);
+    const name = parameter.slice(1);
+    const number = Number(name);
+    if (number === 0) throw invalid(`the statement has ${parameter}: number its parameters from 1`);
+    named[name] = args[number - 1];
+    count = Math.max(count, number);
+  }
+  if (count !== args.length) throw wrongCount(count, args.length);
+  return named;
+}
+
+/** Creates the error for too few or too many values. @param given the number of values, or −1 if they are named */
+export function wrongCount(count: number, given: number): BalsaError {
+  const facts = { parameters: String(count), values: String(Math.max(given, 0)) };
+  const has = count === 1 ? "1 parameter" : `${count} parameters`;
+  const values =
+    given < 0 ? "named values were given" : `${given} ${given === 1 ? "was" : "were"} given`;
+  const message = `the statement has ${has}, but ${values}`;
+  return new BalsaError("INVALID_ARGUMENT", message, { facts });
+}
+
+function invalid(message: string): BalsaError {
+  return new BalsaError("INVALID_ARGUMENT", message);
 }

@@ -18,10 +18,10 @@ export class Real {
   }
 }
 
-/** A parameter value. A boolean is stored as 0 or 1, a Date as ISO 8601 text in UTC, and a typed array as a blob. */
-export type BindValue = Value | Real | boolean | Date | ArrayBufferView;
+/** A parameter value. A boolean is stored as 0 or 1, and a typed array as a blob. Convert a Date to the format of its column. */
+export type BindValue = Value | Real | boolean | ArrayBufferView;
 
-/** The parameters of one statement, either by position (`?`, `?1`) or by name without the prefix (`:id`, `@id`, `$id`). */
+/** The parameters of one statement, either by position (`?`, `?1`, `$1`) or by name without the prefix (`:id`, `@id`, `$id`). */
 export type Args = readonly BindValue[] | { readonly [name: string]: BindValue };
 
 /** A result row, keyed by column name. If a name occurs twice, the last value wins, as in better-sqlite3. */

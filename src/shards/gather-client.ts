@@ -3,6 +3,7 @@
 import { Worker } from "node:worker_threads";
 import { toBinding } from "../client/args.ts";
 import { onAbort } from "../client/on-abort.ts";
+import { byNumber } from "../model/args.ts";
 import { BalsaError, toError } from "../model/errors.ts";
 import type { StatementInput } from "../model/statement.ts";
 import type { Row } from "../model/value.ts";
@@ -44,8 +45,8 @@ export class GatheredRows {
     await this.#request({ kind: "add", ...part });
   }
 
-  query({ sql, args = [] }: StatementInput): Promise<Row[]> {
-    return this.#request({ kind: "query", sql, args: toBinding(args) });
+  async query({ sql, args = [] }: StatementInput): Promise<Row[]> {
+    return await this.#request({ kind: "query", sql, args: toBinding(byNumber(sql, args)) });
   }
 
   #request(request: ToGatherThread): Promise<Row[]> {

@@ -3,6 +3,7 @@
  * the bytes.
  */
 
+import { byNumber } from "../model/args.ts";
 import { CONNECTION_KEYS, type ConnectionState } from "../model/connection.ts";
 import { BalsaError } from "../model/errors.ts";
 import {
@@ -195,7 +196,7 @@ function writeStatement(statement: StatementWithArgs, limits: Limits): void {
     checkStatementText(sql, limits.statementBytes);
   }
   writer.uint32(STATEMENT.sql).string(sql);
-  if (args !== undefined) writeArgs(args, limits.valueBytes);
+  if (args !== undefined) writeArgs(byNumber(sql, args), limits.valueBytes);
 }
 
 function writeArgs(args: Args, valueBytesMax: number): void {

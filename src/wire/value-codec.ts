@@ -5,6 +5,7 @@
 
 import { Buffer } from "node:buffer";
 import { types } from "node:util";
+import { DATE_PROBLEM } from "../model/args.ts";
 import { BalsaError } from "../model/errors.ts";
 import { limitExceeded } from "../model/limits.ts";
 import { type BindValue, type IntegerMode, Real, type Value } from "../model/value.ts";
@@ -81,8 +82,7 @@ function writeObject(writer: MessageWriter, value: object, name: string | number
   } else if (value instanceof Real) {
     if (!Number.isNaN(value.value)) writer.uint32(REAL).double(value.value);
   } else if (types.isDate(value)) {
-    if (Number.isNaN(value.getTime())) throw invalid(name, "is an invalid Date");
-    writer.uint32(TEXT).string(value.toISOString());
+    throw invalid(name, DATE_PROBLEM);
   } else {
     const kind = value.constructor?.name ?? "object";
     throw invalid(name, `is of an unsupported type (${kind}); serialize it first`);

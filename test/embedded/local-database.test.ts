@@ -117,10 +117,20 @@ describe("local reads of a node's database file", () => {
     writer.close();
   });
 
+  it("the local database binds $1 and $2 by number, and refuses a Date", () => {
+    make(path, 1).close();
+    const swapped = local.prepare("SELECT $2, $1").raw();
+    expect(swapped.get("a", "b")).toEqual(["b", "a"]);
+    expect(swapped.all(["a", "b"])).toEqual([["b", "a"]]);
+    expect([...swapped.iterate({ 1: "a", 2: "b" })]).toEqual([["b", "a"]]);
+    expect(local.prepare("SELECT '12:30', ?").raw().get(1)).toEqual(["12:30", 1]);
+    expect(() => swapped.get(1, new Date(0) as never)).toThrow(/is a Date.*toISOString/);
+  });
+
   it("the local database binds values like the client and returns rows like better-sqlite3", () => {
     make(path, 1).close();
     const kinds = local.prepare("SELECT typeof(?) a, typeof(?) b, ? c, ? d, typeof(?) e");
-    const when = new Date(0);
+    const when = "1970-01-01T00:00:00.000Z";
     expect(kinds.get(1, 1.5, true, when, null)).toEqual({
       a: "integer",
       b: "real",

@@ -36,7 +36,7 @@ export function fakeTimersProgram(runner: keyof typeof RUNNERS, when: "before" |
       await write;
       const again = { locking: "optimistic", retries: 9 };
       const killed = await cluster.killLeader();
-      await db.transaction((tx) => tx.sql\`INSERT INTO t VALUES (\${new Date()})\`, again);
+      await db.transaction((tx) => tx.sql\`INSERT INTO t VALUES (\${Date.now()})\`, again);
       await killed.start();
       await cluster.assertIdentical();
       assert.equal((await db.sql\`SELECT a FROM t\`).length, 2);

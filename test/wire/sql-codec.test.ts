@@ -126,7 +126,6 @@ describe("statements", () => {
     [true, 1n],
     [false, 0n],
     [2n ** 63n - 1n, 2n ** 63n - 1n],
-    [new Date(0), "1970-01-01T00:00:00.000Z"],
     [null, null],
     ["", ""],
     [new Uint8Array(0), new Uint8Array(0)],
@@ -146,11 +145,33 @@ describe("statements", () => {
     ["a function", () => 1, /parameter 1 is a function/],
     ["a symbol", Symbol("s"), /parameter 1 is a symbol/],
     ["a large bigint", 2n ** 63n, /does not fit in 64 bits/],
-    ["an invalid Date", new Date(Number.NaN), /invalid Date/],
+    ["a Date", new Date(0), /parameter 1 is a Date.*write datetime\(\?\)/],
   ])("%s cannot be bound", (_name, value, message) => {
     const encode = () => encodeStatement({ sql: "?", args: [value as BindValue] });
     expect(encode).toThrow(message);
     expect(encode).toThrow(expect.objectContaining({ code: "INVALID_ARGUMENT" }));
+  });
+
+  test.each([
+    ["$2, $1, $2", { 1: "a", 2: "b" }],
+    [":2, @1", { 1: "a", 2: "b" }],
+    ["$02", { "02": "b" }],
+    ["?2, ?1", ["a", "b"]],
+    ["'$2', ?, $b1 -- $1", ["a", "b"]],
+  ])("an array for the parameters %s is sent as %o", (sql, values) => {
+    const { args } = decodeStatement(encodeStatement({ sql, args: ["a", "b"] }));
+    expect(args.values).toEqual(values);
+  });
+
+  test.each([
+    ["$1", "the statement has 1 parameter, but 2 were given"],
+    ["$1, $3", "the statement has 3 parameters, but 2 were given"],
+    ["@0, @1", "the statement has @0: number its parameters from 1"],
+    ["?, $1", "the statement mixes $1 with ?"],
+    ["$2, ?1", "the statement mixes $2 with ?1"],
+    [":a, $1", "the statement mixes $1 with :a"],
+  ])("two values for the parameters %s are refused", (sql, message) => {
+    expect(() => encodeStatement({ sql, args: ["a", "b"] })).toThrow(message);
   });
 
   test("the error for an invalid named parameter includes its name", () => {

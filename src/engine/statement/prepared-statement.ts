@@ -1,6 +1,7 @@
 /** Caches the prepared statements of one connection and binds their parameters. */
 
 import type { Database, Statement } from "better-sqlite3";
+import { wrongCount } from "../../model/args.ts";
 import { BalsaError } from "../../model/errors.ts";
 import type { ColumnDefinition } from "../../model/result.ts";
 import { onlyStatement, type SplitStatement } from "../../model/tokenizer.ts";
@@ -274,7 +275,7 @@ export function bindArguments(
 ): readonly unknown[] {
   if (args.kind === "named") return bindNamed(parameters, args.values);
   const { values } = args;
-  if (values.length !== parameters.count) throw wrongCount(parameters, values.length);
+  if (values.length !== parameters.count) throw wrongCount(parameters.count, values.length);
   if (values.length === 0) return [];
   if (parameters.plain) return [values];
   // better-sqlite3 binds all other parameters by name only, without the prefix.
@@ -315,16 +316,7 @@ function bindNamed(
     const message = `no value for the parameter ${missing.join(", ")}`;
     throw new BalsaError("INVALID_ARGUMENT", message, { facts: { parameter: missing.join(", ") } });
   }
-  if (parameters.count === 0 && Object.keys(values).length > 0) throw wrongCount(parameters, -1);
+  if (parameters.count === 0 && Object.keys(values).length > 0)
+    throw wrongCount(parameters.count, -1);
   return parameters.count === 0 ? [] : [values];
-}
-
-function wrongCount(parameters: ParameterList, given: number): BalsaError {
-  const { count } = parameters;
-  const facts = { parameters: String(count), values: String(Math.max(given, 0)) };
-  const has = count === 1 ? "1 parameter" : `${count} parameters`;
-  const values =
-    given < 0 ? "named values were given" : `${given} ${given === 1 ? "was" : "were"} given`;
-  const message = `the statement has ${has}, but ${values}`;
-  return new BalsaError("INVALID_ARGUMENT", message, { facts });
 }

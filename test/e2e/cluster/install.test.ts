@@ -119,7 +119,7 @@ const TYPED_APP = `
   import { PrismaBalsa } from "balsa/prisma";
   import { useCluster } from "balsa/sqlite3";
   import { TestCluster } from "balsa/testing";
-  interface Todo { title: string; due?: Date }
+  interface Todo { title: string; due?: string }
   declare const todo: Todo;
   const { URL: url, TEXT: text } = process.env;
   await using cluster = await TestCluster.start({ dir: text });

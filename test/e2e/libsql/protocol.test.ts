@@ -171,6 +171,9 @@ describe("values", () => {
 
   test.each([
     ["$1 - $2", { args: [3, 1].map(integer) }],
+    ["$2 - $1", { args: [3, 1].map(integer) }],
+    ["$2 - ?", { args: [3, 1].map(integer) }],
+    ["$2 - $1", { named_args: named(["1", 1], ["2", 3]) }],
     [":a - @b + :a - :a", { args: [3, 1].map(integer) }],
     ["?1 - :b", { args: [3, 1].map(integer) }],
     [":__proto__ - ?", { args: [3, 1].map(integer) }],

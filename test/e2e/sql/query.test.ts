@@ -60,12 +60,20 @@ test("exec() explains that it does not accept parameters", async () => {
   }
 });
 
-test("objects, dates and byte arrays from another realm can be bound", async () => {
-  const args = runInNewContext("({ at: new Date(0), bytes: new Uint8Array([7]) })");
-  expect(await db.prepare("SELECT :at, :bytes").raw().get(args)).toEqual([
-    "1970-01-01T00:00:00.000Z",
-    Buffer.from([7]),
-  ]);
+test("$1 and $2 are bound by number in reads, writes, batches and transactions", async () => {
+  await db.exec("CREATE TABLE account (id INTEGER PRIMARY KEY, balance)");
+  const sql = "INSERT INTO account (balance, id) VALUES ($2, $1)";
+  // Repeating a statement makes it eligible for the fast path.
+  for (const id of [1, 2, 3]) await db.prepare(sql).run(id, 50);
+  await db.batch([{ sql, args: [4, 50] }]);
+  await db.transaction((tx) => tx.prepare(sql).run([5, 50]));
+  const count = db.prepare("SELECT count(*) AS n FROM account WHERE balance = $2 AND id <= $1");
+  expect(await count.get(5, 50)).toEqual({ n: 5 });
+});
+
+test("objects and byte arrays from another realm can be bound", async () => {
+  const args = runInNewContext("({ bytes: new Uint8Array([7]) })");
+  expect(await db.prepare("SELECT :bytes").raw().get(args)).toEqual([Buffer.from([7])]);
   for (const source of ["new Uint8Array(2)", "new ArrayBuffer(2)", "[new Uint8Array(2)]"]) {
     expect(await db.blob.write("realm", runInNewContext(source))).toMatchObject({ size: 2 });
   }

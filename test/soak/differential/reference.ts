@@ -261,5 +261,5 @@ function bound(args: Args | undefined): unknown[] {
 function boundValue(value: BindValue): unknown {
   if (typeof value === "number" && Number.isSafeInteger(value)) return BigInt(value);
   if (typeof value === "boolean") return value ? 1n : 0n;
-  return value instanceof Date ? value.toISOString() : value;
+  return value;
 }
