@@ -3,6 +3,7 @@
 import { connect, isIP, type Socket } from "node:net";
 import { connect as connectTls } from "node:tls";
 import type { NodeId } from "../raft/entry.ts";
+import { lookup } from "../std/host-lookup.ts";
 import { explainConnection, isWithoutTls } from "../tls/explain.ts";
 import { identityOf, mismatchOf } from "../tls/identity.ts";
 import { type Address, formatAddress } from "./addresses.ts";
@@ -29,14 +30,14 @@ export function dialNode(
   const { host, port } = address;
   let socket: Socket;
   const dialPlain = () => {
-    socket = connect({ host, port, noDelay: true });
+    socket = connect({ host, port, lookup, noDelay: true });
     report(socket, "connect", events);
   };
   const dialSecure = (own: NodeTls) => {
     const { credentials, allowsPlain, plainNodes } = own;
     const name = isIP(host) === 0 ? { servername: host } : {};
     const secureContext = credentials.context;
-    const secure = connectTls({ host, port, secureContext, ...name });
+    const secure = connectTls({ host, port, lookup, secureContext, ...name });
     socket = secure;
     report(socket, "secureConnect", {
       connected() {

@@ -10,10 +10,12 @@ import {
   type ServiceError,
   status,
 } from "@grpc/grpc-js";
+import { explainSlowLookup, hostOf } from "../../std/host-lookup.ts";
 import { clearTimeout, setTimeout } from "../../std/timers.ts";
 import type { ChannelTls } from "../../tls/credentials.ts";
 import { metadataFor, same } from "../../wire/status.ts";
 import { grpcClasses } from "./grpc-with-real-timers.ts";
+import { HOST_SCHEME, HostResolver } from "./host-resolver.ts";
 
 const COMMON_OPTIONS = {
   // Channels that share connections do not report why an earlier one failed.
@@ -46,15 +48,17 @@ export function openChannel(
   tls: ChannelTls | null,
   options: ChannelOptions = {},
 ): Client {
-  const { Client, ChannelCredentials, CallCredentials } = grpcClasses();
+  const { Client, ChannelCredentials, CallCredentials, experimental } = grpcClasses();
+  experimental.registerResolver(HOST_SCHEME, HostResolver);
+  const target = `${HOST_SCHEME}:${address}`;
   const own = { ...COMMON_OPTIONS, ...options };
-  if (tls === null) return abortable(new Client(address, ChannelCredentials.createInsecure(), own));
+  if (tls === null) return abortable(new Client(target, ChannelCredentials.createInsecure(), own));
   try {
     tls.reload();
   } catch {
     // The files may not match while they are being replaced, so keep using the previous ones.
   }
-  const host = address.slice(0, address.lastIndexOf(":")).replace(/^\[|\]$/g, "");
+  const host = hostOf(address);
   const secure = ChannelCredentials.createFromSecureContext(tls.context, {
     checkServerIdentity: (_name, certificate) => checkServerIdentity(host, certificate),
   });
@@ -64,7 +68,7 @@ export function openChannel(
       : secure.compose(CallCredentials.createFromMetadataGenerator(bearer(tls.token)));
   // TLS does not allow an IP address as the server name, and Node warns if one is used.
   const name = isIP(host) === 0 ? {} : { "grpc.ssl_target_name_override": "localhost" };
-  return abortable(new Client(address, credentials, { ...own, ...name }));
+  return abortable(new Client(target, credentials, { ...own, ...name }));
 }
 
 interface SubchannelPool {
@@ -118,7 +122,8 @@ export function callUnary<T>(
   const timer = setTimeout(() => {
     isOverdue = true;
     pending.cancel();
-    const details = `no response within ${Math.ceil(timeoutMs)} ms`;
+    const address = client.getChannel().getTarget().slice(HOST_SCHEME.length + 1);
+    const details = `${explainSlowLookup(address) ?? "no response"} within ${Math.ceil(timeoutMs)} ms`;
     const facts = { code: status.DEADLINE_EXCEEDED, details, metadata: new Metadata() };
     answer(Object.assign(new Error(details), facts));
   }, timeoutMs);

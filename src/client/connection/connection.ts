@@ -21,6 +21,7 @@ import {
 } from "../../model/errors.ts";
 import { CancellableQueue } from "../../std/deque.ts";
 import { messageOf } from "../../std/error-message.ts";
+import { explainSlowLookup } from "../../std/host-lookup.ts";
 import { IdTable } from "../../std/id-table.ts";
 import { clearTimeout, nextTick, performance, setImmediate, setTimeout } from "../../std/timers.ts";
 import type { ChannelTls } from "../../tls/credentials.ts";
@@ -180,7 +181,8 @@ export class Connection {
     const client = openChannel(this.address, this.#tls, this.#channelOptions);
     this.#client = client;
     this.#connectTimer = setTimeout(() => {
-      const text = `no Balsa node responded within ${this.#connectTimeoutMs} ms`;
+      const what = explainSlowLookup(this.address) ?? "no Balsa node responded";
+      const text = `${what} within ${this.#connectTimeoutMs} ms`;
       this.#end(new BalsaError("UNAVAILABLE", `${this.address}: ${text}`));
     }, this.#connectTimeoutMs);
     const stream: ClientDuplexStream<Buffer, Buffer> = client.makeBidiStreamRequest(

@@ -7,7 +7,7 @@ import { readFileSync } from "node:fs";
 // A named import would collide with the declaration in a bundle's banner.
 import modules from "node:module";
 import { compileFunction } from "node:vm";
-import { CallCredentials, ChannelCredentials, Client, Metadata } from "@grpc/grpc-js";
+import { CallCredentials, ChannelCredentials, Client, experimental, Metadata } from "@grpc/grpc-js";
 import {
   clearTimeout,
   mayBeFaked,
@@ -16,7 +16,7 @@ import {
   setTimeout,
 } from "../../std/timers.ts";
 
-const STANDARD = { CallCredentials, ChannelCredentials, Client };
+const STANDARD = { CallCredentials, ChannelCredentials, Client, experimental };
 const TIMERS = { setTimeout, setInterval, setImmediate, clearTimeout, clearInterval: clearTimeout };
 
 let copy: typeof STANDARD | undefined;

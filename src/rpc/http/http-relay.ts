@@ -5,6 +5,7 @@ import https from "node:https";
 import { text } from "node:stream/consumers";
 import type { NodeService } from "../../ports/node-service.ts";
 import { messageOf } from "../../std/error-message.ts";
+import { lookup } from "../../std/host-lookup.ts";
 import { RELAYED_FOR_KEY } from "../../wire/status.ts";
 import { parseAddress } from "../addresses.ts";
 import type { NodeTls } from "../node-tls.ts";
@@ -49,13 +50,14 @@ export class HttpRelay {
     const signal = AbortSignal.timeout(ANSWER_MS_MAX);
     try {
       const response = await new Promise<IncomingMessage>((resolve, reject) => {
-        const target = { ...parseAddress(address), method: "POST", path };
+        const target = { ...parseAddress(address), lookup, method: "POST", path };
         const options = { ...target, headers, signal, agent: this.#plain, ...secure };
         request(options, resolve).on("error", reject).end(body);
       });
       return { status: response.statusCode ?? 500, body: await text(response) };
     } catch (error) {
-      if ((error as NodeJS.ErrnoException).syscall === "connect") return null;
+      const { syscall } = error as NodeJS.ErrnoException;
+      if (syscall === "connect" || syscall === "getaddrinfo") return null;
       const message = `node ${id}, which owns the stream, did not respond: ${messageOf(error)}; a write may have taken effect`;
       return handler.refusal(503, "UNAVAILABLE", message);
     }

@@ -5,6 +5,7 @@ import type { Logger } from "../../ports/environment.ts";
 import type { LogIndex, NodeId } from "../../raft/entry.ts";
 import type { Message } from "../../raft/message.ts";
 import { backoffMs } from "../../std/backoff.ts";
+import { explainSlowLookup } from "../../std/host-lookup.ts";
 import { Histogram } from "../../std/metrics.ts";
 import type { Hello, Taken } from "../../wire/generated/messages.ts";
 import type { PeerMessage } from "../../wire/peer-codec.ts";
@@ -249,7 +250,8 @@ export class PeerLink {
   #dial(): void {
     const { timing, peer, tls } = this.#parts;
     const giveUp = (): void => {
-      if (this.#state === state) this.#fail("other", `no hello within ${timing.helloMs} ms`);
+      const what = explainSlowLookup(this.#text(this.#at)) ?? "no hello";
+      if (this.#state === state) this.#fail("other", `${what} within ${timing.helloMs} ms`);
     };
     // If this process was suspended, timers fire before pending data is read, so allow the hello to be read first.
     const timer = setTimeout(() => setImmediate(giveUp), timing.helloMs);
