@@ -309,7 +309,8 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
         ? this.#statusOf(route.endpoint, timeoutMs)
         : relayed.status(route, timeoutMs);
     const known = this.#router.members.map(({ address }) => address);
-    const answers = await survey({ endpoints, known, pools: this.#pools, discover, ask });
+    const [pools, { deadlineMs }] = [this.#pools, options];
+    const answers = await survey({ endpoints, known, pools, discover, deadlineMs, ask });
     relayed.close();
     return summarize(answers, endpoints);
   }

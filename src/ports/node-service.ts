@@ -81,6 +81,8 @@ export type StepCall = Omit<StepRequest, "transaction">;
 export interface RunningTransaction {
   /** Runs steps in order. A step that is cancelled or times out ends the transaction, but a failed step does not. */
   step(call: StepCall, sink: ExecuteSink): { cancel(): void };
+  /** Restarts the idle timeout if it is running. */
+  keepAlive(): void;
   /** Rolls the transaction back. */
   cancel(): void;
 }

@@ -31,6 +31,8 @@ export type Input =
   | { readonly kind: "abstain"; readonly isAbstaining: boolean }
   /** The leader is known to be down, so grant pre-votes to other nodes immediately. */
   | { readonly kind: "forgetLeader" }
+  /** Part of a large message from this peer has arrived, so its heartbeats are delayed rather than missing. */
+  | { readonly kind: "receiving"; readonly peer: NodeId }
   /** Messages to this peer were lost, so switch to probing it. */
   | { readonly kind: "unreachable"; readonly peer: NodeId }
   /** This peer was replaced by another node with the same id, so discard its progress (trap A12). */

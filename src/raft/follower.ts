@@ -59,6 +59,21 @@ export function onHeartbeat(core: Core, message: Heartbeat): void {
   });
 }
 
+/** Treats part of a message from the leader as a heartbeat that commits no entry and confirms no read. */
+export function onReceiving(core: Core, from: NodeId): void {
+  if (core.role !== "follower" || core.leader !== from) return;
+  core.electionElapsed = 0;
+  if (core.isStalled) return;
+  core.send.push({
+    kind: "HeartbeatResult",
+    from: core.id,
+    to: from,
+    term: core.currentTerm,
+    readPosition: 0,
+    isReceiving: true,
+  });
+}
+
 /** Requests a read index from the leader. Refuses if no leader is known or too many reads are pending. */
 export function forwardRead(core: Core, context: number): "accepted" | "refused" {
   const { leader, forwarded, options } = core;

@@ -95,8 +95,13 @@ export function onHeartbeatResult(
   const peer = leadership.progressOf(message.from);
   if (peer === undefined) return;
   peer.isActive = true;
-  peer.resume();
-  if (peer.matchIndex < core.log.lastIndex || peer.state === "probe") peer.pendingAppend = "always";
+  if (message.isReceiving === true) peer.receivingAtTick = core.ticks;
+  // An append that is still arriving, or has only just arrived, is not lost. Another copy would only occupy the link.
+  if (core.ticks - peer.receivingAtTick >= core.options.electionTicks) {
+    peer.resume();
+    if (peer.matchIndex < core.log.lastIndex || peer.state === "probe")
+      peer.pendingAppend = "always";
+  }
   const { reads } = leadership;
   if (message.readPosition <= peer.readAck || message.readPosition > reads.announced) return;
   peer.readAck = message.readPosition;

@@ -43,6 +43,8 @@ export interface Heartbeat extends Envelope {
 export interface HeartbeatResult extends Envelope {
   readonly kind: "HeartbeatResult";
   readonly readPosition: number;
+  /** Set if this responds to part of a large message instead of a heartbeat. */
+  readonly isReceiving?: true;
 }
 
 /** Requests a vote (§5.2). A pre-vote only asks whether an election could be won, and changes no term or vote (thesis §9.6). */

@@ -63,6 +63,8 @@ export class Progress {
   pendingAppend: PendingAppend = "none";
   /** Highest read position that this follower has confirmed in this term (trap B2). */
   readAck = 0;
+  /** The tick at which the follower last reported that a large message was still arriving. */
+  receivingAtTick: number = Number.NEGATIVE_INFINITY;
   /** Unacknowledged appends. */
   readonly inflights = new PendingBytes();
   readonly #options: RaftOptions;

@@ -19,7 +19,7 @@ import type {
 import { campaign, onOwnVoteStored, setEligible } from "./elections.ts";
 import type { Entry, EntryId, HardState, LogIndex, NodeId } from "./entry.ts";
 import { NO_NODE } from "./entry.ts";
-import { forwardRead } from "./follower.ts";
+import { forwardRead, onReceiving } from "./follower.ts";
 import { checkQuorum, onOwnEntriesStored, requestRead } from "./leader.ts";
 import type { ConfigurationChange } from "./membership.ts";
 import { PendingBytes } from "./pending-bytes.ts";
@@ -101,6 +101,9 @@ export class Raft {
         break;
       case "forgetLeader":
         if (core.role === "follower") core.followLeader(NO_NODE);
+        break;
+      case "receiving":
+        onReceiving(core, input.peer);
         break;
       case "unreachable":
         this.#onUnreachable(input.peer);

@@ -2,6 +2,7 @@
 
 import type { Socket } from "node:net";
 import type { FrameParser } from "../std/frame-parser.ts";
+import { SlowArrival } from "../std/slow-arrival.ts";
 import { parseFrames } from "../wire/framing.ts";
 
 /** Idle time after which the kernel sends keepalive probes. */
@@ -9,6 +10,8 @@ const TCP_KEEPALIVE_MS = 10_000;
 
 export interface FrameConnectionEvents<Frame> {
   frame(frame: Frame): void;
+  /** Called repeatedly while a frame is arriving slowly. */
+  receiving?(): void;
   /** Called once if the connection ends other than through `finish` or `destroy`. No events follow. */
   ended(reason: string): void;
 }
@@ -17,6 +20,7 @@ export class FrameConnection<Frame> {
   readonly #socket: Socket;
   readonly #events: FrameConnectionEvents<Frame>;
   readonly #parser: FrameParser;
+  readonly #arrival = new SlowArrival(() => this.#events.receiving?.());
   /** Frames that have been received but not yet delivered. */
   #frames: Frame[] = [];
   /** Maximum size of one frame. */
@@ -65,11 +69,6 @@ export class FrameConnection<Frame> {
     return this.#socket.writableLength;
   }
 
-  /** Bytes that the kernel has accepted. */
-  get takenBytes(): number {
-    return this.#socket.bytesWritten - this.#socket.writableLength;
-  }
-
   /** @param taken called when the kernel has accepted the frame */
   write(frame: Buffer, taken?: () => void): void {
     if (!this.#over) this.#socket.write(frame, taken && ((error) => error || taken()));
@@ -108,6 +107,8 @@ export class FrameConnection<Frame> {
     } catch (error) {
       broken = error instanceof Error ? error.message : String(error);
     }
+    if (this.#frames.length > 0) this.#arrival.reset();
+    else if (broken === null) this.#arrival.received();
     for (const frame of this.#frames.splice(0)) {
       if (this.#over) return;
       this.#events.frame(frame);

@@ -38,6 +38,15 @@ export function holdOneMessage(stream: Readable): void {
   }
 }
 
+/** Calls `received` whenever bytes of a request arrive. grpc-js reports only whole messages, so its HTTP/2 stream is observed. */
+export function onRequestBytes(call: object, received: () => void): void {
+  type Layer = { readonly stream?: Readable; readonly nextCall?: Layer } | undefined;
+  let layer: Layer = Reflect.get(call, "call");
+  while (layer?.nextCall !== undefined) layer = layer.nextCall;
+  // Run first, so that the bytes that complete a message are reported before the message.
+  layer?.stream?.prependListener("data", received);
+}
+
 export type UnaryCall = ServerUnaryCall<Buffer, Buffer>;
 export type UnaryCallback = sendUnaryData<Buffer>;
 

@@ -19,8 +19,10 @@ import {
 import { KEEPALIVE_OPTIONS, openChannel, STREAM_OPTIONS } from "../client/connection/channel.ts";
 import { type Failure, failure } from "../model/errors.ts";
 import type { NodeService } from "../ports/node-service.ts";
+import { SlowArrival } from "../std/slow-arrival.ts";
 import type { Method } from "../wire/codec.ts";
 import { CLUSTER_METHODS } from "../wire/generated/methods.ts";
+import { EMPTY_FRAME } from "../wire/sql-codec.ts";
 import {
   CLUSTER_ID_KEY,
   connectionError,
@@ -35,6 +37,7 @@ import type { Access } from "./access/access.ts";
 import {
   holdOneMessage,
   notRelayed,
+  onRequestBytes,
   PREFIX_BYTES,
   type UnaryCall,
   type UnaryCallback,
@@ -70,7 +73,8 @@ interface Channel {
   readonly client: Client;
   /** The certificates that gRPC uses whenever it reconnects this channel. */
   readonly context: SecureContext | undefined;
-  calls: number;
+  /** The open calls, each as a function that is called when bytes that were waiting to be sent have moved. */
+  readonly calls: Set<() => void>;
   idle?: NodeJS.Timeout;
 }
 
@@ -191,7 +195,13 @@ export class Relay {
       end(STOPPING);
       next.cancel();
     };
-    const next = this.#open(method, hop, call, end);
+    // The next node sees nothing of a request until this node has all of it, and cannot be heard while sending is blocked.
+    const signOfLife = () => {
+      const isOpen = method.requestStream && this.#streams.has(stop) && !call.cancelled;
+      if (isOpen && isGreeted && call.writableLength === 0) call.write(EMPTY_FRAME);
+    };
+    let isGreeted = false;
+    const next = this.#open(method, hop, call, end, signOfLife);
     this.#streams.add(stop);
     charge(WINDOW_BYTES);
     next.on("metadata", (metadata: Metadata) => {
@@ -202,6 +212,7 @@ export class Relay {
       }
       if (route !== undefined) greeting.set(NODE_KEY, `${hop.from},${route}`);
       call.sendMetadata(greeting);
+      isGreeted = true;
     });
     holdOneMessage(next);
     next.on("data", (message: Buffer) => {
@@ -211,7 +222,14 @@ export class Relay {
     });
     if (!method.requestStream) return void next.end(call.request);
     holdOneMessage(call);
+    const arrival = new SlowArrival(() => {
+      if (call.isPaused()) return;
+      signOfLife();
+      if (next.writableLength === 0) next.write(EMPTY_FRAME);
+    });
+    onRequestBytes(call, () => arrival.received());
     call.on("data", (message: Buffer) => {
+      arrival.reset();
       call.pause();
       next.write(message, () => {
         charge(-PREFIX_BYTES - message.length);
@@ -227,6 +245,7 @@ export class Relay {
     hop: Hop,
     call: UnaryCall,
     ended: (why: Failure | null) => void,
+    drained: () => void = () => {},
   ): ClientDuplexStream<Buffer, Buffer> {
     const { delegation, clientAddress = "" } = this.#parts.access.callerOf(call);
     const metadata = metadataFor(
@@ -234,7 +253,7 @@ export class Relay {
       call.metadata.get(CLUSTER_ID_KEY)[0]?.toString() || undefined,
     );
     metadata.set(RELAYED_FOR_KEY, clientAddress);
-    const { client, release } = this.#channelTo(hop.address, delegation);
+    const { client, release } = this.#channelTo(hop.address, delegation, drained);
     const options = { deadline: call.getDeadline() };
     const next = client.makeBidiStreamRequest(path, same, same, metadata, options);
     let why: Failure | null = null;
@@ -263,25 +282,30 @@ export class Relay {
   #channelTo(
     address: string,
     delegation: string | null,
+    drained: () => void,
   ): { readonly client: Client; release(isBroken: boolean): void } {
     const key = `${address} ${delegation}`;
     const tls = this.#parts.tls?.credentialsFor(address)?.withToken(delegation) ?? null;
     let kept = this.#channels.get(key);
     if (kept === undefined || kept.context !== tls?.context) {
-      const client = openChannel(address, tls, { ...STREAM_OPTIONS, ...KEEPALIVE_OPTIONS });
-      kept = { client, context: tls?.context, calls: 0 };
+      const calls = new Set<() => void>();
+      const options = { ...STREAM_OPTIONS, ...KEEPALIVE_OPTIONS };
+      const client = openChannel(address, tls, options, (direction) => {
+        if (direction === "sent") for (const notify of calls) notify();
+      });
+      kept = { client, context: tls?.context, calls };
       this.#channels.set(key, kept);
     }
     const channel = kept;
-    channel.calls += 1;
+    channel.calls.add(drained);
     clearTimeout(channel.idle);
     const forget = () => {
       if (this.#channels.get(key) === channel) this.#channels.delete(key);
     };
     const release = (isBroken: boolean) => {
-      channel.calls -= 1;
+      channel.calls.delete(drained);
       if (isBroken) forget();
-      if (channel.calls > 0) return;
+      if (channel.calls.size > 0) return;
       const close = () => {
         forget();
         channel.client.close();

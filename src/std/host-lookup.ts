@@ -12,6 +12,8 @@ import { clearTimeout, setTimeout } from "./timers.ts";
 /** How long to wait for a lookup before using the host's previous addresses. */
 const FRESH_MS = 200;
 
+export const SLOW_LOOKUP = "DNS has not answered";
+
 type Addresses = readonly [LookupAddress, ...LookupAddress[]];
 
 interface Host {
@@ -73,7 +75,7 @@ export function explainSlowLookup(address: string): string | null {
   const name = hostOf(address);
   const host = hosts.get(name);
   const isWaiting = host !== undefined && host.pending !== null && host.addresses === null;
-  return isWaiting ? `DNS has not answered for ${name}` : null;
+  return isWaiting ? `${SLOW_LOOKUP} for ${name}` : null;
 }
 
 /** Returns the host of HOST:PORT, without the brackets of an IPv6 address. */

@@ -51,8 +51,10 @@ function fromFields(fields: RaftMessage): Message {
       const leaderCommit = fields.commit;
       return { kind: "Heartbeat", from, to, term, leaderCommit, readPosition: context };
     }
-    case "heartbeatResult":
-      return { kind: "HeartbeatResult", from, to, term, readPosition: context };
+    case "heartbeatResult": {
+      const message = { kind: "HeartbeatResult", from, to, term, readPosition: context } as const;
+      return fields.receiving ? { ...message, isReceiving: true } : message;
+    }
     case "requestVote": {
       const { transfer } = fields;
       const [lastLogIndex, lastLogTerm] = [index, logTerm];
@@ -106,6 +108,7 @@ function toFields(message: Message): RaftMessage {
     rejected: false,
     preVote: false,
     transfer: false,
+    receiving: false,
     entries: NO_ENTRIES,
   };
   switch (message.kind) {
@@ -127,6 +130,7 @@ function toFields(message: Message): RaftMessage {
       return fields;
     case "HeartbeatResult":
       fields.context = message.readPosition;
+      fields.receiving = message.isReceiving === true;
       return fields;
     case "RequestVote":
       fields.index = message.lastLogIndex;

@@ -105,3 +105,6 @@ export function decodeServerFrame(bytes: Uint8Array): ServerResponse[] {
     return { id, body: { kind: "failure", failure: decodeFailure(body.failure) } };
   });
 }
+
+/** A frame without requests or responses, which reports that a large frame in the other direction is still arriving. */
+export const EMPTY_FRAME: Buffer = Buffer.alloc(0);

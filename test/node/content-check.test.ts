@@ -65,7 +65,11 @@ function begin(voters: readonly number[], clusterId = "80000000"): void {
       begin: (_terms, sink) => {
         events.push("writes held");
         transaction = sink;
-        return { step: () => ({ cancel() {} }), cancel: () => events.push("writes continue") };
+        return {
+          step: () => ({ cancel() {} }),
+          keepAlive() {},
+          cancel: () => events.push("writes continue"),
+        };
       },
     },
     raft: {

@@ -370,10 +370,14 @@ describe("an interactive transaction", () => {
     expect(engine.writer.commits).toHaveLength(1);
   });
 
-  it("a transaction is rolled back when it has been idle for too long, but not while a step is running", () => {
+  it("a transaction is rolled back when it has been idle for too long, but not while a step is arriving or running", () => {
     const [running, state] = begin({ idleMs: 500 });
     answer();
+    clock.advance(499);
+    running.keepAlive();
+    clock.advance(499);
     const slow = step(running);
+    running.keepAlive();
     clock.advance(900);
     expect(state.ended).toBeNull();
     answer();

@@ -171,6 +171,7 @@ export class RandomCluster {
     if (throwOf < 0.3) this.#crash(member);
     else if (throwOf < 0.4) raft.step({ kind: "campaign" });
     else if (throwOf < 0.5) raft.step({ kind: "forgetLeader" });
+    else if (throwOf < 0.53) raft.step({ kind: "receiving", peer: 1 + (this.#clock % 3) });
     else if (throwOf < 0.6) raft.step({ kind: "unreachable", peer: 1 + (this.#clock % 3) });
     else if (throwOf < 0.7) raft.step({ kind: "transferLeadership", to: 1 + (this.#clock % 4) });
     else if (throwOf < 0.75) this.#endSnapshot(raft);

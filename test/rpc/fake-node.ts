@@ -115,6 +115,8 @@ export interface SeenQuery extends QueryRequest {
 export interface SeenTransaction extends BeginCall {
   readonly steps: StepCall[];
   readonly sink: BeginSink;
+  /** Number of times that the idle timeout was restarted. */
+  keptAlive: number;
   cancelled: boolean;
 }
 
@@ -172,7 +174,7 @@ export class FakeNode implements NodeService {
   }
 
   begin(call: BeginCall, sink: BeginSink): RunningTransaction {
-    const seen: SeenTransaction = { ...call, steps: [], cancelled: false, sink };
+    const seen: SeenTransaction = { ...call, steps: [], keptAlive: 0, cancelled: false, sink };
     this.transactions.push(seen);
     setImmediate(() => this.onBegin(seen));
     return {
@@ -180,6 +182,9 @@ export class FakeNode implements NodeService {
         seen.steps.push(step);
         setImmediate(() => stepSink.done(EMPTY_RESULT, seen.steps.length));
         return { cancel: () => {} };
+      },
+      keepAlive: () => {
+        seen.keptAlive += 1;
       },
       cancel: () => {
         seen.cancelled = true;

@@ -32,6 +32,7 @@ export type PeerEvent =
   | { readonly kind: "finding"; readonly from: NodeId; readonly finding: Finding }
   | { readonly kind: "disconnected"; readonly peer: NodeId; readonly how: string }
   | { readonly kind: "unreachable"; readonly peer: NodeId; readonly how: string }
+  | { readonly kind: "receiving"; readonly peer: NodeId }
   | { readonly kind: "taken"; readonly holder: Taken };
 
 /** Records the events of a transport. */
@@ -68,6 +69,9 @@ export class EventRecorder implements TransportEvents {
     return 0;
   }
   removed(): void {}
+  receiving(peer: NodeId): void {
+    this.seen.push({ kind: "receiving", peer });
+  }
   taken(_from: number, holder: Taken): void {
     this.seen.push({ kind: "taken", holder });
   }

@@ -20,6 +20,7 @@ import {
 } from "../../src/wire/snapshot-codec.ts";
 import { SNAPSHOT_CHUNK_BYTES, SNAPSHOT_PAGE_BYTES } from "../../src/wire/snapshot-sizes.ts";
 import { silent } from "../node/fakes.ts";
+import { SlowLink } from "../support/slow-link.ts";
 
 const PAGE = SNAPSHOT_PAGE_BYTES;
 
@@ -145,10 +146,16 @@ function statusOf(id: number, changes: Partial<LocalStatus>): LocalStatus {
 }
 
 /** Starts node 2 behind a minimal version of the shared listener and returns it with its address. */
-async function listening(changes: Partial<LocalStatus> = {}, sendsMax = 2) {
+async function listening(changes: Partial<LocalStatus> = {}, sendsMax = 2, silenceMs = 15_000) {
   const files = new MemoryFiles();
   files.gives = content();
-  const transfer = new SnapshotTransfer({ id: 2, addressOf: () => null, logger: silent, sendsMax });
+  const transfer = new SnapshotTransfer({
+    id: 2,
+    addressOf: () => null,
+    logger: silent,
+    sendsMax,
+    silenceMs,
+  });
   transfer.start(files, () => statusOf(2, changes));
   transfers.push(transfer);
   const sockets: Socket[] = [];
@@ -187,6 +194,17 @@ function receiver(address: string | null) {
 }
 
 describe("a transfer", () => {
+  it("a transfer continues while a chunk takes longer to arrive than the source's timeout", async () => {
+    const source = await listening({}, 2, 1_000);
+    source.files.gives = content().subarray(0, 600_000);
+    const link = await SlowLink.to(source.address);
+    expect(
+      await receiver(link.address)
+        .fetch()
+        .finally(() => link.close()),
+    ).toBe("ready 70/3");
+  });
+
   it("a transfer copies the whole file to a node with no data, and releases the source's copy", async () => {
     const source = await listening();
     const { files, fetch } = receiver(source.address);

@@ -50,6 +50,14 @@ export class Machines {
     writeFileSync(this.#hosts, lines.join(""));
   }
 
+  /** Limits what a machine sends and what it receives to 2 Mbit/s each, with a queue of 100 ms. */
+  slowDown(name: string): void {
+    const port = `port${[...this.#namespaces.keys()].indexOf(name)}`;
+    const limit = ["root", "tbf", "rate", "2mbit", "burst", "8kb", "latency", "100ms"];
+    execFileSync("tc", ["-n", this.#namespaceOf(name), "qdisc", "add", "dev", "eth0", ...limit]);
+    execFileSync("tc", ["-n", this.#bridge, "qdisc", "add", "dev", port, ...limit]);
+  }
+
   /** `env` holds variables to set in addition to those of this process. */
   run(name: string, env: Readonly<Record<string, string>>, argv: readonly string[]) {
     const variables = Object.entries(env).map(([key, value]) => `${key}=${value}`);

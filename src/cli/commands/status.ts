@@ -25,7 +25,7 @@ const HELP_END = `
 Exit status: 0 healthy, 4 only warnings, 1 a critical problem, 3 no leader or no answer.`;
 
 export function define(command: Command, output: Output, finish: Finish): void {
-  connectionOptions(command, "for each node to respond", 2_000);
+  connectionOptions(command, "for DNS and the nodes, each of which has at most 2 s", 10_000);
   command
     .option("--json", "print the problems and nodes, or the statements, as JSON")
     .option("--slow", "show the slowest statements on all nodes since they started")

@@ -139,7 +139,8 @@ export class ClusterAdmin {
     const endpoints = this.#endpoints;
     const ask = (route: NodeRoute) => this.#calls.status(route, timeoutMs);
     const [known, pools] = [this.#learnt, this.#pools];
-    const answers = await survey({ endpoints, known, pools, discover: true, ask });
+    const deadlineMs = this.#deadlineMs;
+    const answers = await survey({ endpoints, known, pools, discover: true, deadlineMs, ask });
     const named = answers.flatMap(({ status }) => status?.members ?? []);
     for (const { address } of named) if (address !== undefined) this.#learnt.add(address);
     return summarize(answers, endpoints);

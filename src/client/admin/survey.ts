@@ -2,7 +2,8 @@
 
 import { type Client, connectivityState, type ServiceError } from "@grpc/grpc-js";
 import { BalsaError, toError } from "../../model/errors.ts";
-import { clearTimeout, setTimeout } from "../../std/timers.ts";
+import { SLOW_LOOKUP } from "../../std/host-lookup.ts";
+import { clearTimeout, performance, setTimeout } from "../../std/timers.ts";
 import type { ChannelTls } from "../../tls/credentials.ts";
 import type { Method } from "../../wire/codec.ts";
 import type { MemberStatus, StatusRequest } from "../../wire/generated/messages.ts";
@@ -159,6 +160,8 @@ export interface Survey {
   readonly pools: Pools;
   /** Whether to also query the members listed in the responses. */
   readonly discover: boolean;
+  /** Maximum time to keep asking while DNS is slow, in milliseconds. */
+  readonly deadlineMs: number;
   /** Never rejects. */
   ask(route: NodeRoute): Promise<EndpointStatus>;
 }
@@ -171,7 +174,21 @@ export async function survey(options: Survey): Promise<EndpointStatus[]> {
     pools.note(answer);
     return answer;
   };
-  return [...(await askAll({ ...options, ask })), ...pools.conflicts(endpoints)];
+  const startMs = performance.now();
+  let answers = await askAll({ ...options, ask });
+  // Wait for DNS only if no node responds without it, because the name of a dead node may never resolve.
+  if (answers.every(({ status }) => status === null)) {
+    const roundMs = performance.now() - startMs;
+    const lastStartMs = startMs + options.deadlineMs - roundMs;
+    while (answers.some(awaitsDns) && performance.now() < lastStartMs) {
+      answers = await askAll({ ...options, ask });
+    }
+  }
+  return [...answers, ...pools.conflicts(endpoints)];
+}
+
+function awaitsDns({ error }: EndpointStatus): boolean {
+  return error?.message.includes(SLOW_LOOKUP) === true;
 }
 
 async function askAll({ endpoints, known, discover, ask }: Survey): Promise<EndpointStatus[]> {

@@ -5,7 +5,6 @@ import { checkServerIdentity } from "node:tls";
 import {
   type ChannelOptions,
   type Client,
-  connectivityState,
   Metadata,
   type ServiceError,
   status,
@@ -14,6 +13,7 @@ import { explainSlowLookup, hostOf } from "../../std/host-lookup.ts";
 import { clearTimeout, setTimeout } from "../../std/timers.ts";
 import type { ChannelTls } from "../../tls/credentials.ts";
 import { metadataFor, same } from "../../wire/status.ts";
+import { manageSockets, type TrafficListener } from "./channel-sockets.ts";
 import { grpcClasses } from "./grpc-with-real-timers.ts";
 import { HOST_SCHEME, HostResolver } from "./host-resolver.ts";
 
@@ -47,12 +47,14 @@ export function openChannel(
   address: string,
   tls: ChannelTls | null,
   options: ChannelOptions = {},
+  moved: TrafficListener = () => {},
 ): Client {
   const { Client, ChannelCredentials, CallCredentials, experimental } = grpcClasses();
   experimental.registerResolver(HOST_SCHEME, HostResolver);
   const target = `${HOST_SCHEME}:${address}`;
   const own = { ...COMMON_OPTIONS, ...options };
-  if (tls === null) return abortable(new Client(target, ChannelCredentials.createInsecure(), own));
+  if (tls === null)
+    return manageSockets(new Client(target, ChannelCredentials.createInsecure(), own), moved);
   try {
     tls.reload();
   } catch {
@@ -68,32 +70,7 @@ export function openChannel(
       : secure.compose(CallCredentials.createFromMetadataGenerator(bearer(tls.token)));
   // TLS does not allow an IP address as the server name, and Node warns if one is used.
   const name = isIP(host) === 0 ? {} : { "grpc.ssl_target_name_override": "localhost" };
-  return abortable(new Client(target, credentials, { ...own, ...name }));
-}
-
-interface SubchannelPool {
-  getOrCreateSubchannel(target: unknown, address: object, ...rest: unknown[]): unknown;
-}
-
-/**
- * Makes `close` abort a connection attempt. grpc-js would leave it open, so an address that drops packets would keep the
- * process alive for minutes. grpc-js has no option for this, but it passes each address object to `net.connect`, which accepts
- * a signal.
- */
-function abortable(client: Client): Client {
-  const channel = client.getChannel();
-  const pool: SubchannelPool | undefined = Reflect.get(channel, "internalChannel")?.subchannelPool;
-  if (pool === undefined) return client;
-  const attempt = new AbortController();
-  const create = pool.getOrCreateSubchannel.bind(pool);
-  pool.getOrCreateSubchannel = (target, address, ...rest) =>
-    create(target, { ...address, signal: attempt.signal }, ...rest);
-  client.close = () => {
-    const isConnecting = channel.getConnectivityState(false) === connectivityState.CONNECTING;
-    channel.close();
-    if (isConnecting) attempt.abort();
-  };
-  return client;
+  return manageSockets(new Client(target, credentials, { ...own, ...name }), moved);
 }
 
 function bearer(token: string) {
@@ -122,7 +99,10 @@ export function callUnary<T>(
   const timer = setTimeout(() => {
     isOverdue = true;
     pending.cancel();
-    const address = client.getChannel().getTarget().slice(HOST_SCHEME.length + 1);
+    const address = client
+      .getChannel()
+      .getTarget()
+      .slice(HOST_SCHEME.length + 1);
     const details = `${explainSlowLookup(address) ?? "no response"} within ${Math.ceil(timeoutMs)} ms`;
     const facts = { code: status.DEADLINE_EXCEEDED, details, metadata: new Metadata() };
     answer(Object.assign(new Error(details), facts));

@@ -23,6 +23,7 @@ import { CancellableQueue } from "../../std/deque.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { explainSlowLookup } from "../../std/host-lookup.ts";
 import { IdTable } from "../../std/id-table.ts";
+import { SlowArrival } from "../../std/slow-arrival.ts";
 import { clearTimeout, nextTick, performance, setImmediate, setTimeout } from "../../std/timers.ts";
 import type { ChannelTls } from "../../tls/credentials.ts";
 import { isCatalogChange } from "../../wire/catalog-codec.ts";
@@ -32,6 +33,7 @@ import { CLUSTER_METHODS, SQL_METHODS } from "../../wire/generated/methods.ts";
 import {
   databaseOf,
   decodeServerFrame,
+  EMPTY_FRAME,
   encodeClientFrame,
   type RequestBody,
   requestSize,
@@ -128,9 +130,14 @@ export class Connection {
   /** Number of responses to deliver per turn, or 0 if no turn is scheduled. */
   #groupSize = 0;
 
-  /** When the node last sent a message, or when it was last sent a request after being idle. */
+  /** While a large response arrives, an empty frame keeps the node from treating a transaction as idle. */
+  readonly #arrival = new SlowArrival(() => {
+    if (this.isReady && this.#framesInFlight === 0) this.#write(EMPTY_FRAME);
+  });
+
+  /** When the node last sent or accepted any part of a message, or when it was last sent a request after being idle. */
   lastHeardAt = 0;
-  /** Like `lastHeardAt`, but ignores status responses, which even a leader without a majority can send. */
+  /** Like `lastHeardAt`, but only for responses on the stream, since even a leader without a majority shows other signs of life. */
   lastServedAt = 0;
 
   constructor(
@@ -178,7 +185,10 @@ export class Connection {
   /** @param node `leader` asks the node at the address to relay the stream to its leader */
   open(node: "leader" | "any" = "any"): void {
     this.#state = "connecting";
-    const client = openChannel(this.address, this.#tls, this.#channelOptions);
+    const client = openChannel(this.address, this.#tls, this.#channelOptions, (direction) => {
+      this.lastHeardAt = performance.now();
+      if (direction === "received") this.#arrival.received();
+    });
     this.#client = client;
     this.#connectTimer = setTimeout(() => {
       const what = explainSlowLookup(this.address) ?? "no Balsa node responded";
@@ -346,13 +356,16 @@ export class Connection {
   }
 
   #flush(): void {
-    const stream = this.#stream;
-    if (stream === null || this.#state !== "ready") return;
+    if (this.#state !== "ready") return;
     const now = performance.now();
     while (this.#framesInFlight < FRAMES_IN_FLIGHT_MAX && this.#outbox.first() !== undefined) {
-      this.#framesInFlight += 1;
-      stream.write(this.#nextFrame(now), this.#onWritten);
+      this.#write(this.#nextFrame(now));
     }
+  }
+
+  #write(frame: Buffer): void {
+    this.#framesInFlight += 1;
+    this.#stream?.write(frame, this.#onWritten);
   }
 
   #onWritten = (): void => {
@@ -394,6 +407,8 @@ export class Connection {
   }
 
   #onFrame(frame: Buffer): void {
+    this.#arrival.reset();
+    if (frame.length === 0) return;
     this.#served();
     try {
       const responses = decodeServerFrame(frame);

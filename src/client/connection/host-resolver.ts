@@ -36,12 +36,17 @@ export class HostResolver implements experimental.Resolver {
   }
 }
 
-async function endpointsOf(target: string): Promise<experimental.StatusOr<experimental.Endpoint[]>> {
+async function endpointsOf(
+  target: string,
+): Promise<experimental.StatusOr<experimental.Endpoint[]>> {
   const name = hostOf(target);
   const port = Number(target.slice(target.lastIndexOf(":") + 1));
   try {
     const found = await resolveHost(name);
-    return { ok: true, value: found.map(({ address }) => ({ addresses: [{ host: address, port }] })) };
+    return {
+      ok: true,
+      value: found.map(({ address }) => ({ addresses: [{ host: address, port }] })),
+    };
   } catch (error) {
     const details = `DNS cannot resolve ${name} (${messageOf(error)})`;
     return { ok: false, error: { code: status.UNAVAILABLE, details, metadata: new Metadata() } };

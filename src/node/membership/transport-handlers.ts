@@ -61,6 +61,10 @@ export function transportHandlers(parts: TransportHandlersParts): TransportEvent
       parts.received(from, messages, facts);
       for (const message of messages) raft.step({ kind: "message", message });
     },
+    receiving: (peer, incarnation) => {
+      if (!peers.admits(peer, incarnation, parts.identity())) return;
+      if (listensTo(peer) && !parts.rollbacks.ignores(peer)) raft.step({ kind: "receiving", peer });
+    },
     form: (from, request) => formation.form(from, request),
     formResult: (from, answer) => {
       peers.formResult(from, answer);

@@ -113,6 +113,10 @@ export class ReadTransaction implements RunningTransaction, Waiter, QuerySink, L
     return { cancel: () => this.cancel() };
   }
 
+  keepAlive(): void {
+    if (this.#state === "open" && this.#steps.length === 0) this.#startIdleTimer();
+  }
+
   cancel(): void {
     this.#abort(failure("CANCELLED", "the caller cancelled the transaction"));
   }

@@ -116,6 +116,10 @@ export class LeaderTransaction implements HoldingTransaction, RunningTransaction
     };
   }
 
+  keepAlive(): void {
+    if (this.#steps.size === 0) this.#startIdleTimer();
+  }
+
   /** Cancels the transaction because the client requested it or disconnected. */
   cancel(): void {
     if (this.#state === "waiting") this.#parts.leader.cancel(this.#begin);

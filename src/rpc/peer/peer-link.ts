@@ -131,7 +131,6 @@ export class PeerLink {
   #unanswered = 0;
   #pingedAtMs = 0;
   readonly roundTrips = new Histogram();
-  #takenBytes = 0;
 
   constructor(parts: PeerLinkParts) {
     this.#parts = parts;
@@ -345,7 +344,6 @@ export class PeerLink {
     this.#failingSinceMs = null;
     this.#reported = null;
     this.#unanswered = 0;
-    this.#takenBytes = 0;
     this.#complained = false;
     // Drop messages meant for a replaced data directory, since a heartbeat could commit entries that the new one lacks.
     const isReplaced = this.#incarnation !== null && this.#incarnation !== hello.incarnation;
@@ -361,10 +359,7 @@ export class PeerLink {
   #ping(): void {
     if (this.#state.kind !== "established") return;
     const { connection } = this.#state;
-    const { takenBytes } = connection;
-    const draining = connection.queuedBytes > 0 && takenBytes > this.#takenBytes;
-    this.#takenBytes = takenBytes;
-    if (this.#unanswered >= PINGS_UNANSWERED_MAX && !draining) {
+    if (this.#unanswered >= PINGS_UNANSWERED_MAX) {
       this.#lose("crashed", `${this.#unanswered} pings went unanswered`);
       return;
     }

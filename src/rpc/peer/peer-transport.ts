@@ -76,6 +76,8 @@ interface Incoming {
   isAdmitted: boolean;
   /** Whether the peer has sent anything after its hello. */
   isUsed: boolean;
+  /** When the peer was last sent a reply to a ping. */
+  repliedAtMs: number;
   /** Closes the connection unless the hello or the reply to a ping arrives in time. */
   timer: NodeJS.Timeout | null;
   /** For each unanswered ping, the competing connection that triggered it. */
@@ -84,6 +86,8 @@ interface Incoming {
 
 /** Number of ping intervals without a reply after which a peer is considered disconnected. */
 const ANSWER_PINGS = 3;
+/** Number of ping intervals after which a peer's next ping is overdue. */
+const OVERDUE_PINGS = 1.5;
 
 export class PeerTransport implements Transport {
   readonly #options: PeerTransportOptions;
@@ -210,6 +214,7 @@ export class PeerTransport implements Transport {
     }
     const connection = peerConnection(socket, {
       frame: (frame) => this.#receive(incoming, frame),
+      receiving: () => this.#receiving(incoming),
       ended: (reason) => this.#ended(incoming, "crashed", reason),
     });
     const timer = setTimeout(() => {
@@ -225,6 +230,7 @@ export class PeerTransport implements Transport {
       hello: null,
       isAdmitted: false,
       isUsed: false,
+      repliedAtMs: performance.now(),
       timer,
       challenges: [],
     };
@@ -295,7 +301,7 @@ export class PeerTransport implements Transport {
   // --- incoming ------------------------------------------------------------------------------------------------
 
   #receive(incoming: Incoming, frame: PeerMessage): void {
-    const { connection, hello, isAdmitted } = incoming;
+    const { hello, isAdmitted } = incoming;
     if (hello === null) {
       if (frame.kind === "hello") this.#greet(incoming, frame.hello);
       else this.#close(incoming);
@@ -307,11 +313,12 @@ export class PeerTransport implements Transport {
     const { id: peer, incarnation } = hello;
     switch (frame.kind) {
       case "raft":
+        this.#replyIfOverdue(incoming);
         this.#deliver(peer, frame.raft, incarnation);
         return;
       case "ping":
         if (frame.ping.answer) this.#answered(incoming, hello);
-        else connection.write(encodePeerFrame("ping", { answer: true }));
+        else this.#reply(incoming);
         return;
       case "goodbye":
         this.#ended(incoming, "goodbye");
@@ -331,6 +338,24 @@ export class PeerTransport implements Transport {
       default:
         return;
     }
+  }
+
+  #receiving(incoming: Incoming): void {
+    const { hello, isAdmitted } = incoming;
+    if (hello === null || !isAdmitted) return;
+    this.#replyIfOverdue(incoming);
+    this.#events?.receiving(hello.id, hello.incarnation);
+  }
+
+  /** Replies in advance to a ping that is queued behind the data that is arriving. */
+  #replyIfOverdue(incoming: Incoming): void {
+    const silentMs = performance.now() - incoming.repliedAtMs;
+    if (silentMs > OVERDUE_PINGS * this.#timing.pingMs) this.#reply(incoming);
+  }
+
+  #reply(incoming: Incoming): void {
+    incoming.repliedAtMs = performance.now();
+    incoming.connection.write(encodePeerFrame("ping", { answer: true }));
   }
 
   #greet(incoming: Incoming, hello: Hello): void {

@@ -79,6 +79,8 @@ export class SnapshotReceiver {
     this.#request = request;
     this.#connection = new FrameConnection(socket, decodeSnapshotFrame, SNAPSHOT_FRAME_BYTES_MAX, {
       frame: (frame) => this.#receive(frame),
+      // The source may have nothing else to receive until the requested chunks have arrived.
+      receiving: () => this.#send({ kind: "keepAlive", keepAlive: {} }),
       ended: (reason) => this.#fail(reason),
     });
   }

@@ -21,6 +21,7 @@ import type {
 } from "../../ports/node-service.ts";
 import { IdTable } from "../../std/id-table.ts";
 import { unreachable } from "../../std/invariant.ts";
+import { SlowArrival } from "../../std/slow-arrival.ts";
 import { AnswerFrames } from "../../wire/answer-frames.ts";
 import { keepEncoded } from "../../wire/failure-codec.ts";
 import { OpenSessionResponseCodec } from "../../wire/generated/codecs.ts";
@@ -31,7 +32,7 @@ import type {
   StepRequest,
   Watch,
 } from "../../wire/generated/messages.ts";
-import { databaseOf, lagOnWire, type ResponseBody } from "../../wire/sql-codec.ts";
+import { databaseOf, EMPTY_FRAME, lagOnWire, type ResponseBody } from "../../wire/sql-codec.ts";
 import {
   ADDRESS_KEY,
   CLUSTER_ID_KEY,
@@ -44,7 +45,7 @@ import {
 import { type Access, ADDRESS_MAX, type Caller } from "../access/access.ts";
 import type { Charge } from "../access/call-memory.ts";
 import { redactFailure } from "../access/redaction.ts";
-import { holdOneMessage, PREFIX_BYTES } from "../grpc-calls.ts";
+import { holdOneMessage, onRequestBytes, PREFIX_BYTES } from "../grpc-calls.ts";
 import type { RunningWrite } from "./forwarder.ts";
 import type { RefusalPace } from "./refusal-pace.ts";
 import { detached, RequestInbox, type TurnBudget } from "./request-inbox.ts";
@@ -147,6 +148,10 @@ export class ConnectStream implements QueryOwner {
   readonly #transactions: StreamTransactions;
   readonly #inbox: RequestInbox;
   readonly #forwardRead: ForwardRead;
+  /** A transaction is not idle while its next step may be arriving. */
+  readonly #arrival = new SlowArrival(() => this.#transactions.keepAlive());
+  /** While requests keep arriving and none is answered, the client's status requests may be stuck behind them. */
+  readonly #unanswered = new SlowArrival(() => this.#sendEmpty());
   /** Size of the messages in `#inbox`. */
   #inboxBytes = 0;
   #writeBytes = 0;
@@ -201,7 +206,11 @@ export class ConnectStream implements QueryOwner {
     metadata.set(DATABASES_KEY, "1");
     call.sendMetadata(metadata);
     // nginx holds headers back until a message follows.
-    if (call.metadata.get(NODE_KEY).length > 0) call.write(Buffer.alloc(0));
+    this.#sendEmpty();
+    onRequestBytes(call, () => {
+      this.#arrival.received();
+      this.#unanswered.received();
+    });
     call.on("data", (bytes: Buffer) => this.#receive(bytes));
     // When a client disconnects, `end` is emitted first, immediately followed by `cancelled`.
     call.on("end", () => setImmediate(() => this.#halfClose()));
@@ -252,6 +261,8 @@ export class ConnectStream implements QueryOwner {
 
   #receive(bytes: Buffer): void {
     if (this.#over) return;
+    this.#arrival.reset();
+    if (bytes.length === 0) this.#transactions.keepAlive();
     this.#inboxBytes += PREFIX_BYTES + bytes.length;
     this.#inbox.add(bytes);
     this.#regulate();
@@ -505,7 +516,15 @@ export class ConnectStream implements QueryOwner {
     this.#endIfIdle();
   }
 
+  /** Sends a sign of life, unless other frames are waiting or a third-party client might not expect it. */
+  #sendEmpty(): void {
+    const call = this.#call;
+    if (this.#over || call.writableLength > 0) return;
+    if (call.metadata.get(NODE_KEY).length > 0) call.write(EMPTY_FRAME);
+  }
+
   #send(frame: Buffer): void {
+    this.#unanswered.reset();
     this.#parts.charge(frame.length);
     this.#call.write(frame, () => {
       this.#parts.charge(-frame.length);

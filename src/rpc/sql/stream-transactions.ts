@@ -68,6 +68,11 @@ export class StreamTransactions {
     return running.step(request, sink);
   }
 
+  /** Restarts the idle timeouts, because a large request or response is in transit. */
+  keepAlive(): void {
+    for (const running of this.#open.values()) running.keepAlive();
+  }
+
   /** Rolls back the transaction with this id, if there is one. */
   cancel(id: number): void {
     const running = this.#open.get(id);

@@ -6178,6 +6178,8 @@ function RaftMessage$encode(m,w,q){
     for(var i=0;i<m.entries.length;++i)
       LogEntry$encode(m.entries[i],w.uint32(114).fork(m.entries[i].payload.length),q+1).ldelim()
   }
+  if(m.receiving)
+    w.uint32(120).bool(m.receiving)
   return w
 }
 function RaftMessage$decode(r,l,e,n){
@@ -6194,7 +6196,7 @@ function RaftMessage$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={kind:undefined,from:0,to:0,term:0,index:0,logTerm:0,commit:0,hintIndex:0,hintTerm:0,context:0,rejected:false,preVote:false,transfer:false,entries:[]}
+  m={kind:undefined,from:0,to:0,term:0,index:0,logTerm:0,commit:0,hintIndex:0,hintTerm:0,context:0,rejected:false,preVote:false,transfer:false,entries:[],receiving:false}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -6254,6 +6256,10 @@ function RaftMessage$decode(r,l,e,n){
         if(!(m.entries&&m.entries.length))
           m.entries=[]
         m.entries.push(LogEntry$decode(r,r.uint64(),undefined,n+1))
+        break
+      }
+      case 120:{
+        m.receiving=r.bool()
         break
       }
       default:

@@ -785,6 +785,7 @@ export interface Response {
     | ({ readonly kind: "begin" } & BeginResponse);
 }
 
+/** While a frame is arriving slowly, its receiver sends empty frames as a sign of life. A node sends them only to a client that set the header "balsa-node". An empty ClientFrame restarts the idle timeout of the stream's transactions. */
 export interface ClientFrame {
   readonly requests: readonly Request[];
 }
@@ -962,6 +963,8 @@ export interface RaftMessage {
   readonly preVote: boolean;
   readonly transfer: boolean;
   readonly entries: readonly LogEntry[];
+  /** a heartbeat result that responds to part of a large message */
+  readonly receiving: boolean;
 }
 
 export interface LogEntry {
