@@ -12,6 +12,7 @@ import { BalsaError, SqlError } from "../model/errors.ts";
 import { checkNames } from "../model/option-names.ts";
 import { placedStatements, quoteText, splitStatements } from "../model/tokenizer.ts";
 import { type Migration, readMigrations } from "./migration-files.ts";
+import { HISTORY_QUERIES, type HistoryRow, historyStatements, isRowOf } from "./tool-history.ts";
 
 /** Options for `migrate`. */
 export interface MigrateOptions {
@@ -69,12 +70,6 @@ const CREATE = `CREATE TABLE IF NOT EXISTS ${TABLE}(
      name TEXT PRIMARY KEY NOT NULL, checksum TEXT NOT NULL, applied_at TEXT NOT NULL)`;
 const NOW = "strftime('%Y-%m-%dT%H:%M:%SZ', 'now')";
 const DEADLINE_MS = 60_000;
-/** Queries for the migrations that Drizzle or Prisma applied, for example to a database file before `balsa import`. */
-const EXTERNAL_HISTORY = [
-  "SELECT hash, created_at AS at FROM __drizzle_migrations ORDER BY created_at",
-  `SELECT checksum AS hash, finished_at AS at FROM _prisma_migrations
-     WHERE finished_at IS NOT NULL AND rolled_back_at IS NULL ORDER BY finished_at`,
-];
 
 /**
  * Applies the pending migrations in a folder, in name order. It is safe to call at application startup:
@@ -249,8 +244,8 @@ export function recordMigrations(database: DatabaseOrUrl, folder: string): Promi
 
 async function recordPending(db: Database, folder: string): Promise<string[]> {
   const pending = pendingOf(await readMigrations(folder), await readApplied(db));
-  const records = pending.map((migration) => terminated(recordOf(migration)));
-  if (records.length > 0) await db.exec([terminated(CREATE), ...records].join(""));
+  const records = pending.flatMap(recordsOf);
+  if (records.length > 0) await db.exec([CREATE, ...records].map(terminated).join(""));
   return pending.map(({ name }) => name);
 }
 
@@ -304,24 +299,17 @@ async function readExternal(
   applied: AppliedByName,
 ): Promise<Applied[]> {
   if (migrations.every(({ name }) => applied.has(name))) return [];
-  const tables = await Promise.all(
-    EXTERNAL_HISTORY.map((text) => readTable<ExternalRow>(db, text)),
-  );
+  const tables = await Promise.all(HISTORY_QUERIES.map((text) => readTable<HistoryRow>(db, text)));
   const rows = tables.flat();
-  return migrations.flatMap(({ name, checksum, fileHash }) => {
+  return migrations.flatMap((migration) => {
+    const { name, checksum } = migration;
     // Two files may have the same content, so each row is consumed once, even by a migration that is already recorded.
-    const at = rows.findIndex(({ hash }) => hash === fileHash);
+    const at = rows.findIndex((row) => isRowOf(migration, row));
     const [row] = at < 0 ? [] : rows.splice(at, 1);
     if (row === undefined || applied.has(name)) return [];
     const appliedAt = new Date(row.at).toISOString().replace(/\.\d+/, "");
     return { name, checksum, appliedAt };
   });
-}
-
-interface ExternalRow {
-  readonly hash: string;
-  /** When the migration was applied, as epoch milliseconds or text. */
-  readonly at: number | string;
 }
 
 /** Runs a query, treating a missing table as empty. */
@@ -360,9 +348,9 @@ async function apply(db: Database, migration: Migration): Promise<boolean> {
   // A timestamp is not valid JSON, so this query fails if the migration is already recorded.
   const guard = `SELECT json(applied_at) FROM ${TABLE} WHERE name = ${quoteText(migration.name)}`;
   const own = splitStatements(migration.sql).map(({ text }) => text);
-  // The record comes last, so that it does not set last_insert_rowid() for the migration.
+  // The records come last, so that they do not set last_insert_rowid() for the migration.
   // The pragma makes the request check for new orphans, and lets it run with foreign keys off if the migration requires it.
-  const script = [CREATE, guard, ...own, "PRAGMA foreign_keys = OFF", recordOf(migration)];
+  const script = [CREATE, guard, ...own, "PRAGMA foreign_keys = OFF", ...recordsOf(migration)];
   try {
     await db.exec(script.map(terminated).join(""));
     return true;
@@ -372,6 +360,11 @@ async function apply(db: Database, migration: Migration): Promise<boolean> {
       return false;
     throw withLocation(error, migration, script.indexOf(guard) + 1);
   }
+}
+
+/** Builds the statements that record a migration for Balsa, and for the tool that generated it. */
+function recordsOf(migration: Migration): string[] {
+  return [recordOf(migration), ...historyStatements(migration)];
 }
 
 /** Builds the statement that records a migration, keeping its original timestamp if it was applied earlier. */

@@ -15,8 +15,10 @@ export interface Migration {
   readonly sql: string;
   /** A checksum of the statements. It ignores comments and whitespace, so those can be edited later. */
   readonly checksum: string;
-  /** The SHA-256 of the file, which Drizzle and Prisma use to identify it. */
+  /** The SHA-256 of the file, which Drizzle and Prisma record. */
   readonly fileHash: string;
+  /** The tool that generated the migration, and its identifier there: a time for Drizzle, and the name for Prisma. */
+  readonly tool: { readonly name: "drizzle" | "prisma"; readonly id: string } | null;
   /** Whether the file has no statements yet. Always false for Drizzle and Prisma, which create empty migrations on purpose. */
   readonly isUnwritten: boolean;
 }
@@ -51,7 +53,15 @@ export async function readMigrations(folder: string): Promise<Migration[]> {
     if (file === undefined && SQL.test(name)) return { name: name.slice(0, -4), entry };
     return file === IN_FOLDER && deeper.length === 0 ? { name, entry } : [];
   });
-  const tags = entries.includes(JOURNAL) ? await readJournal(join(folder, JOURNAL)) : [];
+  const journal = new Map(
+    entries.includes(JOURNAL) ? await readJournal(join(folder, JOURNAL)) : [],
+  );
+  const tags = [...journal.keys()];
+  const toolOf = (name: string, entry: string): Migration["tool"] => {
+    if (entry.includes("/")) return { name: "prisma", id: name };
+    const id = journal.get(name);
+    return id === undefined ? null : { name: "drizzle", id };
+  };
   const rankOf = (name: string) => (tags.includes(name) ? tags.indexOf(name) : tags.length);
   migrations.sort((one, other) => {
     return rankOf(one.name) - rankOf(other.name) || (one.name < other.name ? -1 : 1);
@@ -61,17 +71,20 @@ export async function readMigrations(folder: string): Promise<Migration[]> {
       const path = join(folder, entry);
       const sql = decodeUtf8(await readFile(path), path);
       const fileHash = createHash("sha256").update(sql).digest("hex");
-      const isGenerated = entry.includes("/") || tags.includes(name);
-      const isUnwritten = !isGenerated && splitStatements(sql).length === 0;
-      return { name, path, sql, checksum: checksumOf(sql), fileHash, isUnwritten };
+      const tool = toolOf(name, entry);
+      const isUnwritten = tool === null && splitStatements(sql).length === 0;
+      return { name, path, sql, checksum: checksumOf(sql), fileHash, tool, isUnwritten };
     }),
   );
 }
 
-async function readJournal(path: string): Promise<string[]> {
+async function readJournal(path: string): Promise<[name: string, time: string][]> {
   try {
     const { entries } = JSON.parse(await readFile(path, "utf8"));
-    return entries.map(({ tag }: { readonly tag: string }) => tag);
+    return entries.map(({ tag, when }: { readonly tag: string; readonly when: number }) => {
+      if (!Number.isSafeInteger(when)) throw new Error(`${tag} has no valid "when"`);
+      return [tag, String(when)];
+    });
   } catch (error) {
     const message = `cannot read Drizzle's list of migrations in ${path}: ${messageOf(error)}`;
     throw new BalsaError("INVALID_ARGUMENT", message, { cause: error });

@@ -39,7 +39,7 @@ test("an empty migration is considered unfinished unless Drizzle or Prisma gener
     writeFileSync(join(folder, name), empty);
   }
   writeFileSync(join(folder, "0004_written.sql"), "SELECT 1");
-  const entries = [{ tag: "0003_drizzle" }];
+  const entries = [{ tag: "0003_drizzle", when: 1 }];
   writeFileSync(join(folder, "meta/_journal.json"), JSON.stringify({ entries }));
   const unwritten = (await readMigrations(folder)).filter((migration) => migration.isUnwritten);
   expect(unwritten.map(({ name }) => name)).toEqual(["0001_first"]);

@@ -8,18 +8,18 @@ interface Readable {
 /**
  * Returns each table's sorted rows as SQL literals, which reveal each value's type. `schema` holds the CREATE statements.
  *
- * Only the type is listed for the `varying` columns, and the `ignored` table is left out.
+ * Only the type is listed for the `varying` columns, and the `ignored` tables are left out.
  */
 export async function storedRows(
   db: Readable,
   varying?: RegExp,
-  ignored = "",
+  ignored: readonly string[] = [],
 ): Promise<Record<string, string[]>> {
   const texts = async (sql: string) => {
     const rows = (await db.prepare(sql).all()) as { readonly text: string }[];
     return rows.map(({ text }) => text).sort();
   };
-  const own = `FROM sqlite_schema WHERE name NOT LIKE 'sqlite%' AND tbl_name <> '${ignored}'`;
+  const own = `FROM sqlite_schema WHERE name NOT LIKE 'sqlite%' AND tbl_name NOT IN ('${ignored.join("', '")}')`;
   const content: Record<string, string[]> = { schema: await texts(`SELECT sql AS text ${own}`) };
   for (const table of await texts(`SELECT name AS text ${own} AND type = 'table'`)) {
     const columns = await texts(`SELECT name AS text FROM pragma_table_info('${table}')`);

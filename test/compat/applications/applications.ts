@@ -37,8 +37,8 @@ interface Application {
   readonly children: string;
   /** Columns that hold timestamps or random values. Only their types are compared. */
   readonly varying?: RegExp;
-  /** A table to leave out of the comparison: Balsa's migration history, which the file does not have. */
-  readonly ignored?: string;
+  /** Tables to leave out of the comparison: the migration history, which the file does not have. */
+  readonly ignored?: readonly string[];
 }
 
 export const APPLICATIONS: readonly Application[] = [
@@ -46,7 +46,7 @@ export const APPLICATIONS: readonly Application[] = [
   { name: "MikroORM", children: "tag" },
   { name: "Better Auth", children: "session", varying: /At$|^token$/ },
   { name: "drizzle-kit", children: "tag" },
-  { name: "Prisma", children: "Tag", ignored: "db_migration" },
+  { name: "Prisma", children: "Tag", ignored: ["db_migration", "_prisma_migrations"] },
   { name: "Sequelize", children: "tags", varying: /At$/ },
   { name: "TypeORM", children: "tag" },
   { name: "Lucid", children: "tags", varying: /^migration_time$/ },
@@ -113,7 +113,7 @@ async function runLifeCycle(
 
 async function compare(
   packages: string,
-  { name, children, varying, ignored = "" }: Application,
+  { name, children, varying, ignored }: Application,
 ): Promise<void> {
   const cluster = await TestCluster.start();
   try {

@@ -1,7 +1,7 @@
 /** Tests that migrations on three nodes are applied atomically and exactly once. */
 
 import { createHash } from "node:crypto";
-import { mkdirSync, mkdtempSync, writeFileSync } from "node:fs";
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { createClient } from "@libsql/client";
@@ -30,7 +30,8 @@ beforeAll(async () => {
 afterAll(() => cluster?.stop());
 beforeEach(async () => {
   folder = mkdtempSync(join(tmpdir(), "balsa-migrations-"));
-  await db.exec("DROP TABLE IF EXISTS db_migration");
+  for (const table of ["db_migration", "__drizzle_migrations", "_prisma_migrations"])
+    await db.exec(`DROP TABLE IF EXISTS ${table}`);
 });
 
 function write(name: string, sql: string): void {
@@ -187,18 +188,51 @@ test("migrations that Drizzle applied are not run again, and new ones follow the
   expect((await migrationStatus(db, folder)).map(({ name }) => name)).toEqual(tags);
 });
 
-test("migrations that Prisma applied are not run again, except those that failed", async () => {
-  for (const name of ["1_done", "2_failed"]) {
+test.each([
+  ["applied", migrate, 1],
+  ["recorded", recordMigrations, 0],
+])("Drizzle does not run a migration that Balsa %s, but runs the next", async (_, run, rows) => {
+  await db.exec("DROP TABLE IF EXISTS runs; CREATE TABLE runs (id)");
+  mkdirSync(join(folder, "meta"));
+  const entries: object[] = [];
+  const add = (tag: string) => {
+    entries.push({ tag, when: 1_700_000_000_000 + entries.length });
+    write("meta/_journal.json", JSON.stringify({ entries }));
+    write(`${tag}.sql`, "INSERT INTO runs VALUES (1)");
+  };
+  add("first");
+  await run(db, folder);
+  add("second");
+  const client = createClient({ url: `http://${cluster.endpoints[0]}` });
+  await migrateByDrizzle(drizzle(client), { migrationsFolder: folder });
+  client.close();
+  expect(await count("runs")).toBe(rows + 1);
+
+  // Neither a new comment nor the removal of an identical file changes which migrations are pending.
+  write("second.sql", "INSERT INTO runs VALUES (1) -- explained later");
+  rmSync(join(folder, "first.sql"));
+  add("third");
+  expect(await migrate(db, folder)).toEqual(["third"]);
+});
+
+test("Balsa adds its migrations to Prisma's history, and runs only those that did not finish there", async () => {
+  const add = (name: string) => {
+    const sql = `CREATE TABLE "${name}" (id)`;
     mkdirSync(join(folder, name));
-    write(`${name}/migration.sql`, `CREATE TABLE "${name}" (id)`);
-  }
-  const hashOf = (name: string) =>
-    createHash("sha256").update(`CREATE TABLE "${name}" (id)`).digest("hex");
-  await db.exec(`CREATE TABLE _prisma_migrations (checksum, finished_at, rolled_back_at);
-    INSERT INTO _prisma_migrations VALUES
-      ('${hashOf("1_done")}', 1798092381202, NULL), ('${hashOf("2_failed")}', NULL, NULL)`);
-  expect(await migrate(db, folder)).toEqual(["2_failed"]);
-  await db.exec("DROP TABLE _prisma_migrations");
+    write(`${name}/migration.sql`, sql);
+    return [name, createHash("sha256").update(sql).digest("hex")];
+  };
+  const first = add("1_balsa");
+  await migrate(db, folder);
+  const [done, failed] = [add("2_done"), add("3_failed")];
+  const insert = db.prepare(
+    "INSERT INTO _prisma_migrations (id, migration_name, checksum, finished_at) VALUES (?1, ?1, ?2, ?3)",
+  );
+  await insert.run(...done, 1798092381202);
+  await insert.run(...failed, null);
+  expect(await migrate(db, folder)).toEqual(["3_failed"]);
+  const finished = `SELECT migration_name, checksum FROM _prisma_migrations WHERE finished_at > 1e12 ORDER BY 1`;
+  expect(await db.prepare(finished).raw().all()).toEqual([first, done, failed]);
 });
 
 test.each(["", "PRAGMA foreign_keys = ON;", "PRAGMA foreign_keys = OFF;"])(
