@@ -164,13 +164,16 @@ export class S3Store implements ObjectStore {
   async *list(prefix: string, after = ""): AsyncGenerator<StoredObject> {
     const root = this.#options.prefix;
     const from = after === "" ? {} : { StartAfter: root + after };
+    const objects: StoredObject[] = [];
     for await (const page of this.#pages({ Prefix: root + prefix, ...from })) {
       for (const { Key = "", Size = 0, ETag = "" } of page.Contents ?? []) {
         const key = Key.slice(root.length);
         // Some stores ignore StartAfter.
-        if (key > after) yield { key, bytes: Size, version: ETag.replaceAll('"', "") };
+        if (key > after) objects.push({ key, bytes: Size, version: ETag.replaceAll('"', "") });
       }
     }
+    // Some stores, such as S3's directory buckets, list keys in any order, even across pages.
+    yield* objects.sort((one, other) => (one.key < other.key ? -1 : 1));
   }
 
   async folders(): Promise<string[]> {

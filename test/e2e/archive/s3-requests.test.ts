@@ -109,6 +109,19 @@ test("a truncated listing or a web page is an error, not an empty bucket", async
   await expect(withKeys().folders()).rejects.toThrow(/web page/);
 });
 
+test("a listing is sorted even if the bucket shuffles its keys across pages and ignores StartAfter", async () => {
+  answer = (request, response) => {
+    const isFirst = !request.url?.includes("continuation-token");
+    const more = "<IsTruncated>true</IsTruncated><NextContinuationToken>2</NextContinuationToken>";
+    const keys = isFirst ? ["5", "1", "3"] : ["4", "2"];
+    const contents = keys.map((key) => `<Contents><Key>app/a/${key}</Key></Contents>`);
+    response.end(`<ListBucketResult>${isFirst ? more : ""}${contents.join("")}</ListBucketResult>`);
+  };
+  const keys: string[] = [];
+  for await (const { key } of withKeys().list("a/", "a/1")) keys.push(key);
+  expect(keys).toEqual(["a/2", "a/3", "a/4", "a/5"]);
+});
+
 test("a request times out if the credentials function never returns", async () => {
   vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
   const store = openStore(url, () => {
