@@ -13,6 +13,7 @@ import {
   rmSync,
   statSync,
   truncateSync,
+  utimesSync,
   writeFileSync,
 } from "node:fs";
 import { dirname } from "node:path";
@@ -72,6 +73,18 @@ describe("a sealed file", () => {
     execFileSync("cp", ["-p", path, `${path}.copy`]);
     renameSync(`${path}.copy`, path);
     expect(lookAt(path)).toEqual({ kind: "intact" });
+  });
+
+  it.each([
+    [0, "intact"],
+    [1, "intact"],
+    [-1, "changed"],
+    [2, "changed"],
+    [0.5, "changed"],
+  ])("a file whose time is %d s after the start of the sealed second is %s", (seconds, kind) => {
+    const { path } = closed();
+    utimesSync(path, 0, Math.floor(statSync(path).mtimeMs / 1_000) + seconds);
+    expect(lookAt(path).kind).toBe(kind);
   });
 
   it("a write in the same clock tick as the shutdown is detected", () => {

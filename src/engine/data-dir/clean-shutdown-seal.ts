@@ -27,7 +27,7 @@ import { FileChanged } from "../engine-fault.ts";
 import type { WriterEngine } from "../ipc/process-engines.ts";
 import { namedDirectory } from "../state-machine/catalog.ts";
 import { decodeSettings, encodeSettings } from "../state-machine/cluster-settings.ts";
-import { changeSince, encodeStamps } from "./file-stamps.ts";
+import { changeSince, encodeStamps, isRoundedTime } from "./file-stamps.ts";
 
 export const SEAL_SUFFIX = ".seal";
 export const CHANGED_SUFFIX = ".changed";
@@ -202,6 +202,7 @@ export class FileSeal {
         return `${this.#path}${suffix} contains ${size} bytes, but the node left it empty`;
     }
     if (String(facts.modifiedNs) === modifiedNs) return null;
+    if (isRoundedTime(toMs(facts.modifiedNs), toMs(modifiedNs))) return null;
     return `it was last written at ${time(facts.modifiedNs)}, but the node had left its modification time at ${time(modifiedNs)}`;
   }
 
@@ -263,8 +264,12 @@ export class FileSeal {
   }
 }
 
+function toMs(ns: bigint | string): number {
+  return Number(BigInt(ns) / 1_000n) / 1_000;
+}
+
 function time(ns: bigint | string): string {
-  return new Date(Number(BigInt(ns) / 1_000_000n)).toISOString();
+  return new Date(toMs(ns)).toISOString();
 }
 
 function parse(text: string): { readonly [name: string]: unknown } | null {

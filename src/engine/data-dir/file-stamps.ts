@@ -17,6 +17,14 @@ export function stampOf(path: string): Stamp {
   return toStamp(statSync(path, { throwIfNoEntry: false }), fileSize(`${path}-wal`));
 }
 
+/**
+ * Whether `found` is `expected` rounded to a whole second, as `tar` stores it. A later write cannot be mistaken for that: it
+ * leaves a fraction, unless the file system keeps whole seconds, in which case a different time differs by at least one.
+ */
+export function isRoundedTime(foundMs: number, expectedMs: number): boolean {
+  return foundMs % 1_000 === 0 && Math.abs(foundMs - expectedMs) < 1_000;
+}
+
 function toStamp(found: Stats | undefined, walBytes: number): Stamp {
   return [(found?.size ?? 0) + walBytes, walBytes > 0 ? null : (found?.mtimeMs ?? 0)];
 }
@@ -62,8 +70,10 @@ export function changeSince(dir: string, encoded: string): string | null {
 export function firstChange(dir: string, expected: Iterable<[string, Stamp]>): string | null {
   for (const [name, [bytes, modifiedMs]] of expected) {
     if (modifiedMs === null) continue;
-    const now = stampOf(`${dir}/${name}`);
-    if (now[0] !== bytes || now[1] !== modifiedMs)
+    const [foundBytes, foundMs] = stampOf(`${dir}/${name}`);
+    const isSameTime =
+      foundMs === modifiedMs || (foundMs !== null && isRoundedTime(foundMs, modifiedMs));
+    if (foundBytes !== bytes || !isSameTime)
       return `databases/${name} was written or removed after the node had closed it`;
   }
   return null;

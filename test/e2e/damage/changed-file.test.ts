@@ -147,6 +147,23 @@ describe("a cluster of three nodes", () => {
     expect(await minds(node)).toBe(false);
   });
 
+  it("a node accepts its main.db and named databases after its directory was moved with tar", async () => {
+    await db.databases.create("moved");
+    await db.database("moved").exec("CREATE TABLE t (n)");
+    await cluster.caughtUp();
+    const node = await follower();
+    await node.stop();
+    const archive = execFileSync("tar", ["-C", node.dir, "-cz", "."], { maxBuffer: 2 ** 26 });
+    rmSync(node.dir, { recursive: true });
+    mkdirSync(node.dir, { mode: 0o700 });
+    execFileSync("tar", ["-C", node.dir, "-xz"], { input: archive });
+    expect(await minds(node)).toBe(false);
+    // The writer compares the file's stamp again when it opens the file.
+    await db.database("moved").exec("INSERT INTO t VALUES (1)");
+    expect(await minds(node)).toBe(false);
+    await db.databases.drop("moved");
+  });
+
   it("a killed node accepts its main.db after a VACUUM by another program", async () => {
     const node = await follower();
     await node.kill();
