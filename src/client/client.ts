@@ -31,6 +31,7 @@ import {
   type ReadTerms,
   RowStream,
 } from "./connection/read-call.ts";
+import { ReplayOrder } from "./connection/replay-order.ts";
 import { NO_SPACE_RETRY_MS, pauseMs, RETRY, type RetryRule } from "./connection/retry.ts";
 import type { Router } from "./connection/router.ts";
 import { ChangeCall } from "./connection/watch-call.ts";
@@ -45,9 +46,11 @@ import {
   type ResolvedTransactionOptions,
 } from "./options.ts";
 import {
+  type BeginEvents,
   CommitCall,
   ReplayCall,
   ResolveTransactionCall,
+  type StepEvents,
   TransactionBeginCall,
   TransactionStepCall,
 } from "./transaction/transaction-call.ts";
@@ -99,6 +102,7 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
   readonly #router: Router;
   readonly #deadlines: Deadlines;
   readonly #writes = new WriteQueues(this);
+  readonly #replayOrder = new ReplayOrder((call) => this.#dispatch(call));
   readonly turns = new Turns();
   /** A function for each live query that ends it. */
   readonly watches = new Set<() => void>();
@@ -179,16 +183,35 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
   /** Waits until the local node has applied `seenIndex`. Defined only on the client of an embedded node. */
   awaitLocal?(options: ResolvedCallOptions): Promise<void>;
 
-  /** Begins a transaction. `batch` is its first step and may be empty. The caller must always call `endTransaction`. */
+  /**
+   * Begins a transaction. `batch` is its first step and may be empty. The caller must always call `endTransaction` for the first
+   * attempt, which is passed as `replayed` to all later ones.
+   */
   begin(
-    { call: options, foreignKeys, tracked: _, attempts: __, ...fields }: ResolvedTransactionOptions,
+    { call: options, foreignKeys, readOnly }: ResolvedTransactionOptions,
     batch: Uint8Array,
+    replayed: TransactionBeginCall | null,
+    { opened, failed }: BeginEvents,
   ): TransactionBeginCall {
     const writeOptions = foreignKeys
       ? options.writeOptions
       : withoutForeignKeys(options.writeOptions);
-    const request = { ...this.#query(NOTHING, options), ...fields, batch, writeOptions };
-    return this.#submit(new TransactionBeginCall(this, { ...termsOf(batch, options), request }));
+    const { idleMs, totalMs } = options;
+    const query = this.#query(NOTHING, options);
+    const request = { ...query, idleMs, totalMs, readOnly, batch, writeOptions };
+    const call = new TransactionBeginCall(this, { ...termsOf(batch, options), request }, replayed, {
+      opened: (begin, result) => {
+        opened(begin, result);
+        this.#replayOrder.release(begin);
+      },
+      failed: (error) => {
+        // This may start another replay, which the later writes must also wait for.
+        failed(error);
+        this.#replayOrder.release(call);
+      },
+    });
+    if (call.isReplay && !readOnly) this.#replayOrder.add(call);
+    return this.#submit(call);
   }
 
   /** Sends a step immediately on the transaction's connection. */
@@ -196,11 +219,10 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
     begin: TransactionBeginCall,
     step: { readonly kind: StepKind; readonly batch: Uint8Array },
     options: ResolvedCallOptions,
-  ): TransactionStepCall {
-    return this.#submit(
-      new TransactionStepCall(begin, termsOf(step.batch, options), step),
-      currentLink(begin),
-    );
+    events: StepEvents,
+  ): void {
+    const call = new TransactionStepCall(begin, termsOf(step.batch, options), step, events);
+    this.#submit(call, currentLink(begin));
   }
 
   /** Replays an optimistic transaction without applying it. The result is an encoded balsa.v1.BatchResult. */
@@ -390,7 +412,7 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
   }
 
   #dispatch(call: Call): void {
-    if (call.settled || this.#closed) return;
+    if (call.settled || this.#closed || this.#replayOrder.defers(call)) return;
     if (!call.isPinned && this.routes.defers(call)) return;
     const link = call.isPinned ? currentLink(call) : this.routes.linkOf(call);
     if (link !== currentLink(call)) {
@@ -431,6 +453,7 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
     if (call.settled) return;
     call.connection?.drop(call);
     this.#settle(call);
+    if (call instanceof TransactionBeginCall) this.#replayOrder.release(call);
   }
 
   rescheduled(call: Call): void {

@@ -186,9 +186,10 @@ export class Database {
    * function may run more than once.
    *
    * With `readOnly`, the transaction reads from a single snapshot on any node and does not block writes.
+   * If the leader or the connection is lost, the statements are replayed and the function continues.
    *
    * @throws BalsaError TRANSACTION_TIMEOUT if the transaction is open or idle for too long; TRANSACTION_ABORTED after a conflict,
-   *   or if the leader or the connection is lost before the commit; NESTED_CALL for a write through `db` inside the function,
+   *   or if a failover changes a result that the function has seen; NESTED_CALL for a write through `db` inside the function,
    *   which would deadlock; DEADLINE_EXCEEDED if the cluster is unavailable. The outcome is `unknown` only if the commit response
    *   is lost and no node can be reached to determine the result.
    * @throws SqlError if the commit violates a deferred constraint

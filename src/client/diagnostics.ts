@@ -44,8 +44,11 @@ export interface CallMessage {
 export interface RetryMessage {
   /** Undefined for the client's internal requests, such as opening a session. */
   readonly call: CallMessage | undefined;
-  /** `request` if the request is resent, or `transaction` if the transaction's function is rerun. */
-  readonly kind: "request" | "transaction";
+  /**
+   * `request` if the request is resent, `replay` if a transaction's statements are executed again, or `transaction` if its
+   * function is rerun.
+   */
+  readonly kind: "request" | "replay" | "transaction";
   /** Why the attempt failed. */
   readonly error: BalsaError | SqlError;
 }

@@ -60,6 +60,16 @@ export interface CallOptions {
    * because the function may have side effects outside the database. The last retry is always pessimistic.
    */
   readonly retries?: number | undefined;
+  /**
+   * How long a transaction may be idle before it is rolled back to unblock other writes, in milliseconds. Default 5,000, minimum
+   * 1. The nodes limit it to their `--transaction-idle-ms`.
+   */
+  readonly idleMs?: number | undefined;
+  /**
+   * How long a transaction may stay open, including any replays, in milliseconds. Default 30,000, minimum 1. The nodes limit it
+   * to their `--transaction-total-ms`.
+   */
+  readonly totalMs?: number | undefined;
 }
 
 /** Options for `batch`. */
@@ -73,15 +83,6 @@ export interface BatchOptions extends CallOptions {
 
 /** Options for a transaction. `deadlineMs` applies separately to the start, each step and the commit. */
 export interface TransactionOptions extends CallOptions {
-  /**
-   * How long the transaction may be idle before it is rolled back to unblock other writes, in milliseconds. Default 5,000,
-   * minimum 1. The nodes also enforce their own limit.
-   */
-  readonly idleMs?: number | undefined;
-  /**
-   * How long the transaction may stay open, in milliseconds. Default 30,000, minimum 1. The nodes also enforce their own limit.
-   */
-  readonly totalMs?: number | undefined;
   /**
    * Makes the transaction read-only. It does not block writes, and it reads from a single snapshot on any node that satisfies
    * `consistency`. Default false.
@@ -163,6 +164,8 @@ export interface ResolvedCallOptions {
   /** Undefined if the caller did not choose a mode, which means pessimistic. */
   readonly locking: Locking | undefined;
   readonly retries: number;
+  readonly idleMs: number;
+  readonly totalMs: number;
   /** Options that are sent with each write and stored in its log entry, or undefined if none are set. */
   readonly writeOptions: WriteOptions | undefined;
   /** HOST:PORT of the libSQL client on whose behalf a node makes the call. */
@@ -213,8 +216,6 @@ export function attemptsIn(options: TransactionOptions): Attempts | undefined {
 /** Transaction options with defaults applied. */
 export interface ResolvedTransactionOptions {
   readonly call: ResolvedCallOptions;
-  readonly idleMs: number;
-  readonly totalMs: number;
   readonly readOnly: boolean;
   readonly foreignKeys: boolean;
   /** Set while the transaction runs on an emulated SQLite connection. */
@@ -249,6 +250,8 @@ export const CALL_DEFAULTS: ResolvedCallOptions = {
   raw: false,
   locking: undefined,
   retries: 0,
+  idleMs: 5_000,
+  totalMs: 30_000,
   writeOptions: undefined,
 };
 
@@ -267,7 +270,7 @@ export const LIMIT_NAMES = Object.keys(LIMIT_DEFAULTS) as (keyof ClientLimits)[]
 export const CALL_NAMES: readonly string[] = Object.keys(CALL_DEFAULTS).filter(
   (name) => name !== "writeOptions",
 );
-const TRANSACTION_NAMES = ["idleMs", "totalMs", "readOnly", "foreignKeys", ...CALL_NAMES];
+const TRANSACTION_NAMES = ["readOnly", "foreignKeys", ...CALL_NAMES];
 export const CONNECT_NAMES = [
   "endpoints",
   "url",
@@ -371,14 +374,11 @@ export function resolveTransactionOptions(
   options: TransactionOptions,
 ): ResolvedTransactionOptions {
   checkNames("transaction", options, TRANSACTION_NAMES);
-  const { idleMs = 5_000, totalMs = 30_000, ...rest } = options;
-  const { readOnly = false, foreignKeys = true, ...call } = rest;
+  const { readOnly = false, foreignKeys = true, ...call } = options;
   if (typeof readOnly !== "boolean") throw invalid("readOnly", "must be true or false");
   if (typeof foreignKeys !== "boolean") throw invalid("foreignKeys", "must be true or false");
   return {
     call: mergeCallOptions(base, call),
-    idleMs: integerIn("idleMs", idleMs, 1, DAY_MS),
-    totalMs: integerIn("totalMs", totalMs, 1, DAY_MS),
     readOnly,
     foreignKeys,
     attempts: attemptsIn(options),
@@ -395,6 +395,7 @@ export function mergeCallOptions(
   options: CallOptions,
 ): ResolvedCallOptions {
   const { deadlineMs, signal, consistency, maxStalenessMs, atLeast, integers, raw } = options;
+  const { idleMs, totalMs } = options;
   if (raw !== undefined && typeof raw !== "boolean") throw invalid("raw", "must be true or false");
   const merged: ResolvedCallOptions = {
     deadlineMs:
@@ -418,6 +419,8 @@ export function mergeCallOptions(
       options.locking === undefined ? base.locking : oneOf("locking", options.locking, LOCKINGS),
     retries:
       options.retries === undefined ? base.retries : integerIn("retries", options.retries, 0, 100),
+    idleMs: idleMs === undefined ? base.idleMs : integerIn("idleMs", idleMs, 1, DAY_MS),
+    totalMs: totalMs === undefined ? base.totalMs : integerIn("totalMs", totalMs, 1, DAY_MS),
     writeOptions: base.writeOptions,
     clientAddress: base.clientAddress,
     observed: base.observed,

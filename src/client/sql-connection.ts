@@ -58,8 +58,12 @@ export class SqlConnection {
   #open: HeldTransaction | null = null;
   /** Whether the transaction began with IMMEDIATE but has not executed anything, so that no node has opened it yet. */
   #isUnopened = false;
-  /** Why the last COMMIT failed. As in SQLite, the transaction then stays open until ROLLBACK, but rejects other statements. */
-  #commitFailure: { readonly error: unknown } | null = null;
+  /**
+   * Why the last COMMIT failed, until the next ROLLBACK or BEGIN. As in SQLite, the transaction stays open after a constraint
+   * violation, but it rejects other statements. After any other error it is lost, and the connection is in autocommit mode.
+   */
+  #commitFailure: { readonly error: unknown; readonly isLost: boolean } | null = null;
+  #lostCommits = 0;
   /** The retry state of the last transaction, if `optimistically` began it. */
   #attempts: Attempts | undefined;
   readonly #tracker: ConnectionTracker;
@@ -103,13 +107,39 @@ export class SqlConnection {
     return this.#open !== null;
   }
 
-  /** Whether `optimistically` began the last transaction. */
-  get isRetriable(): boolean {
-    return this.#attempts !== undefined;
+  get isInTransaction(): boolean {
+    return this.#open !== null || this.#commitFailure?.isLost === false;
   }
 
-  get isInTransaction(): boolean {
+  /** Whether a transaction is open, or a ROLLBACK may still follow its failed COMMIT. */
+  get acceptsRollback(): boolean {
     return this.#open !== null || this.#commitFailure !== null;
+  }
+
+  /** The number of COMMITs that have failed because their transaction was lost. Read it when a statement is issued. */
+  get lostCommits(): number {
+    return this.#lostCommits;
+  }
+
+  /**
+   * Checks that a statement may still run. If it was issued before a lost COMMIT was answered, it may belong to that transaction
+   * or depend on it, and must not run in autocommit mode. ROLLBACK and the connection's pragmas are always allowed.
+   *
+   * @param lostCommits the value of `lostCommits` when the statement was issued
+   * @throws BalsaError TRANSACTION_ABORTED
+   */
+  checkIssued(lostCommits: number, sql = ""): void {
+    if (lostCommits === this.#lostCommits) return;
+    if (["rollback", "keys", "defer"].includes(controlOf(sql).kind)) return;
+    const message = "the statement was not executed, because the COMMIT before it failed";
+    throw new BalsaError("TRANSACTION_ABORTED", message, { cause: this.#commitFailure?.error });
+  }
+
+  /** Waits for a BEGIN, COMMIT or ROLLBACK in progress. */
+  async #afterTransition(): Promise<void> {
+    const issued = this.#lostCommits;
+    while (this.#transition !== null) await this.#transition;
+    this.checkIssued(issued);
   }
 
   /** Calls a function. During a transaction, writes through `db` in the function are rejected because they would deadlock. */
@@ -151,10 +181,13 @@ export class SqlConnection {
   ): Promise<StatementResult<R>> {
     const parsed = controlOf(sql);
     // Knex does not await the pragma that it sends after a transaction, so the pragma must not be delayed.
-    if (parsed.kind === "none" || this.#isBeginning || this.#waiting > 0) {
+    const isPragma = parsed.kind === "keys" || parsed.kind === "defer";
+    if (!isPragma || this.#isBeginning || this.#waiting > 0) {
+      const issued = this.#lostCommits;
       this.#waiting += 1;
       while (this.#transition !== null) await this.#transition;
       this.#waiting -= 1;
+      this.checkIssued(issued, sql);
     }
     const control = this.#control(parsed) ?? this.#savepoint(sql);
     if (control !== null) {
@@ -175,13 +208,13 @@ export class SqlConnection {
 
   /** Executes a script atomically, as one request or as one step of the open transaction. */
   async exec(script: string): Promise<void> {
-    while (this.#transition !== null) await this.#transition;
+    if (this.#transition !== null) await this.#afterTransition();
     await (this.#transaction()?.run((tx) => tx.exec(script)) ?? this.#db.exec(script));
   }
 
   /** Executes statements atomically, as one request or as one step of the open transaction. */
   async step(statements: readonly StatementInput[]): Promise<void> {
-    while (this.#transition !== null) await this.#transition;
+    if (this.#transition !== null) await this.#afterTransition();
     await (this.#transaction()?.run((tx) => tx.batch(statements)) ?? this.#db.batch(statements));
   }
 
@@ -194,7 +227,7 @@ export class SqlConnection {
 
   /** In a transaction, all rows are read before the first is returned. */
   async *iterate(sql: string, parameters: Parameters = []): AsyncIterableIterator<Row> {
-    while (this.#transition !== null) await this.#transition;
+    if (this.#transition !== null) await this.#afterTransition();
     if (this.#transaction() !== null || routeOf(sql) !== "read") {
       yield* (await this.query(sql, parameters)).rows;
       return;
@@ -213,7 +246,7 @@ export class SqlConnection {
 
   /** Returns the open transaction, if any. @throws BalsaError TRANSACTION_ABORTED if further statements are not allowed */
   #transaction(): HeldTransaction | null {
-    if (this.#commitFailure !== null) throw this.#afterFailedCommit();
+    if (this.#commitFailure?.isLost === false) throw this.#afterFailedCommit();
     if (!this.#isOver) return this.#open;
     const message = "the transaction has ended: await each statement in it";
     throw new BalsaError("TRANSACTION_ABORTED", message);
@@ -334,7 +367,8 @@ export class SqlConnection {
     }
     if (!isCommit) return open.rollback();
     await open.commit().catch((error: unknown) => {
-      this.#commitFailure = { error };
+      this.#commitFailure = { error, isLost: !(error instanceof SqlError) };
+      if (this.#commitFailure.isLost) this.#lostCommits += 1;
       throw error;
     });
   }

@@ -91,9 +91,9 @@ export class LibsqlService {
   /** @param node the id of the node that hosts the service, or 0 inside an application */
   constructor(options: ConnectOptions, node = 0) {
     this.#node = node;
-    this.#streams = new OpenStreams(node);
     const limits = { resultBytes: RESULT_BYTES_MAX, ...options.limits };
     const { client, call } = resolveConnectOptions({ ...options, limits });
+    this.#streams = new OpenStreams(node, call.idleMs);
     this.#options = client;
     this.#credentials = openCredentials(options);
     this.#call = call;
@@ -116,6 +116,7 @@ export class LibsqlService {
       const stream =
         this.#streams.take(baton, caller, databaseNameOf(call)) ??
         this.#open(cached.client, call, caller, baton);
+      stream.beginRequest();
       try {
         const text = await this.#results.during((keep) => {
           if (type === "cursor") return this.#cursor(stream, request, caller, keep);

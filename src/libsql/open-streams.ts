@@ -1,6 +1,7 @@
 /** Idle streams awaiting their next request, keyed by the baton (continuation token) issued to the client. */
 
 import { randomBytes } from "node:crypto";
+import { CALL_DEFAULTS } from "../client/options.ts";
 import { CONNECTION_KEYS, type ConnectionState } from "../model/connection.ts";
 import { isMain, MAIN } from "../model/databases.ts";
 import { BalsaError, SqlError } from "../model/errors.ts";
@@ -10,8 +11,8 @@ import { UserLimit } from "../std/user-limit.ts";
 import type { SqlStream } from "./sql-stream.ts";
 
 const STREAMS_MAX = 1_000;
-/** Longer than a transaction's idle timeout (5 s), so that the client can learn why its transaction ended. */
-const IDLE_MS_MAX = 10_000;
+/** How long a stream outlasts a transaction's idle timeout, so that the client can learn why its transaction ended. */
+const GRACE_MS = 5_000;
 /** Prefix of a baton that encodes the stream's entire state, so that any node can continue the stream. */
 const FRESH = "new.";
 /** Baton prefix for a stream whose only server-side state is stored SQL. */
@@ -50,9 +51,14 @@ export class OpenStreams {
   readonly #waiting = new Map<string, Waiting>();
   readonly #shares = new UserLimit(STREAMS_MAX);
   readonly #node: number;
+  readonly #idleMs: number;
 
-  /** @param node this node's id, which is embedded in batons, or 0 inside an application */
-  constructor(node = 0) {
+  /**
+   * @param node this node's id, which is embedded in batons, or 0 inside an application
+   * @param idleMs the idle timeout of the streams' transactions
+   */
+  constructor(node = 0, idleMs = CALL_DEFAULTS.idleMs) {
+    this.#idleMs = idleMs;
     this.#node = node;
   }
 
@@ -102,7 +108,7 @@ export class OpenStreams {
       this.#waiting.delete(secret);
       this.#shares.add(caller.user, -1);
       void stream.close();
-    }, IDLE_MS_MAX);
+    }, this.#idleMs + GRACE_MS);
     this.#waiting.set(secret, { stream, caller, timer });
     this.#shares.add(caller.user, 1);
     return secret;

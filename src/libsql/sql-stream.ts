@@ -73,6 +73,8 @@ export class SqlStream {
   isClosed = false;
   /** Whether the current HTTP request closes the stream. */
   isClosing = false;
+  /** The value of `SqlConnection.lostCommits` when the current HTTP request arrived. */
+  #issued = 0;
 
   constructor(parts: SqlStreamParts) {
     this.#parts = parts;
@@ -95,11 +97,16 @@ export class SqlStream {
 
   /** Whether the stream holds nothing but its `state` and stored SQL. */
   get hasOnlyTexts(): boolean {
-    return !this.#connection.isInTransaction && !this.#connection.defersNext;
+    return !this.#connection.acceptsRollback && !this.#connection.defersNext;
   }
 
   get isInTransaction(): boolean {
     return this.#connection.isInTransaction;
+  }
+
+  /** Call this before the first statement of each HTTP request. */
+  beginRequest(): void {
+    this.#issued = this.#connection.lostCommits;
   }
 
   readonly storedText = (id: number): string | undefined => this.#texts.get(id);
@@ -183,6 +190,7 @@ export class SqlStream {
 
   /** Runs a script as a single request. Its last `PRAGMA foreign_keys` stays in effect for the stream. */
   async #runAsOneRequest(texts: string[]): Promise<void> {
+    this.#connection.checkIssued(this.#issued);
     const before = controlOf(texts[0] ?? "").kind === "keys" ? texts.splice(0, 1) : [];
     for (const sql of before) await this.#query({ sql, args: [] });
     await this.#connection.db.exec(texts.join("\n;"));
@@ -198,6 +206,7 @@ export class SqlStream {
     isRestored = false,
   ): Promise<Result> {
     if (!this.#connection.isInTransaction) {
+      this.#connection.checkIssued(this.#issued, sql);
       if (this.isClosing && opensSavepoint(sql)) throw lostSavepoint();
       if (!isRestored && controlOf(sql).kind === "keys") await this.#announceKeys(sql);
     }
@@ -304,6 +313,7 @@ export class SqlStream {
     const reads =
       isReadOnly || !this.#parts.canWrite || given.every(({ sql }) => routeOf(sql) === "read");
     try {
+      this.#connection.checkIssued(this.#issued);
       const results = await (reads ? this.#readAll(given) : this.#connection.batch(given));
       return [DONE, ...results.map((result) => ({ result, error: null })), DONE, SKIPPED];
     } catch (error) {

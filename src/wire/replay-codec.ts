@@ -1,8 +1,9 @@
 /**
- * Codec for optimistic transactions: balsa.v1.Replay, which re-executes a transaction from the start, and its result.
+ * Codec for replayed transactions: balsa.v1.Replay, which re-executes a transaction from the start, and its result.
  * They are wrapped in a Batch and a BatchResult, so nodes forward, queue and deduplicate them like any other write.
  */
 
+import { hash } from "node:crypto";
 import type { Failure } from "../model/errors.ts";
 import { NO_BYTES } from "./codec.ts";
 import { decodeFailure, encodeFailure } from "./failure-codec.ts";
@@ -27,17 +28,29 @@ export interface DecodedReplayResult extends ReplayContext {
   readonly rowids: readonly (readonly Rowid[])[];
 }
 
+/** Length of a SHA-512 hash. For speed, shorter content serves as its own checksum. */
+const HASH_BYTES = 64;
+const EMPTY_CONTENT = Buffer.of(0);
+
 const writer = new MessageWriter();
 
 /** @returns an encoded balsa.v1.Batch */
-export function encodeReplay(replay: Replay): Buffer {
+export function encodeReplay(
+  { timeMs, seed, steps, end }: Omit<Replay, "stepTimesMs">,
+  stepTimesMs: Replay["stepTimesMs"] = [],
+): Buffer {
+  const replay = { timeMs, seed, steps, end, stepTimesMs };
   ReplayCodec.write(replay, writer.start().uint32(BATCH.replay).fork());
   return writer.ldelim().finish();
 }
 
+export function isReplay(batch: Uint8Array): boolean {
+  return batch[0] === BATCH.replay;
+}
+
 /** Decodes a replay, or returns null for any other kind of batch. @throws BalsaError PROTOCOL */
 export function decodeReplay(batch: Uint8Array): Replay | null {
-  if (batch[0] !== BATCH.replay) return null;
+  if (!isReplay(batch)) return null;
   const reader = new MessageReader(batch);
   reader.tag();
   return ReplayCodec.read(reader, reader.uint64());
@@ -64,4 +77,25 @@ export function decodeReplayResult(bytes: Uint8Array): DecodedReplayResult {
     return { ...answer, failure };
   });
   return { ...result, answers, rowids: result.rowids.map(({ rowids }) => rowids) };
+}
+
+/** Appends the time and seed that a step has used to its encoded balsa.v1.BatchResult. */
+export function withContext(result: Uint8Array, context: ReplayContext): Buffer {
+  return Buffer.concat([result, encodeReplayResult({ ...context, answers: [], rowids: [] })]);
+}
+
+/** Returns the argument of `withContext`, or null if the step used neither the time nor the seed. */
+export function contextOf(result: Uint8Array): ReplayContext | null {
+  const reader = new MessageReader(result);
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    if (tag === BATCH_RESULT.replay) return ReplayResultCodec.read(reader, reader.uint64());
+    reader.skip(tag);
+  }
+  return null;
+}
+
+/** Returns a non-empty checksum of a result. It must be collision-resistant, because a collision would cause a lost update. */
+export function checksumOf(content: Uint8Array): Uint8Array {
+  if (content.length === 0) return EMPTY_CONTENT;
+  return content.length < HASH_BYTES ? content : hash("sha512", content, "buffer");
 }

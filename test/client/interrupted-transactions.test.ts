@@ -55,11 +55,14 @@ test("a session read sees everything that a failed optimistic transaction has re
   expect(db.seenIndex).toBe(40);
 });
 
-test("an error thrown after the transaction was lost is reported as the cause of TRANSACTION_ABORTED", async () => {
+test("an error thrown after the transaction was lost for good is reported as the cause of TRANSACTION_ABORTED", async () => {
   const own = new Error("own");
   const failing = db.transaction(async (tx) => {
     await tx.prepare("SELECT 1").query();
-    for (const node of cluster.nodes) for (const stream of node.streams) stream.drop();
+    cluster.answerStep = (_id, stream) => {
+      stream.drop();
+      return true;
+    };
     await expect(tx.prepare("SELECT 1").query()).rejects.toThrow();
     // This error might be based on a write that was never committed.
     throw own;
@@ -114,7 +117,8 @@ test("a callback that throws while calls are in progress leaves no unhandled rej
   expect(unhandled).toEqual([]);
 });
 
-test("a conflict does not cause unhandled rejections in promises created by the callback", async () => {
+test("a conflict rejects every pending statement, and none of them is an unhandled rejection", async () => {
+  const started: Promise<unknown>[] = [];
   let conflicts = 1;
   cluster.answer = ({ steps }, id, stream) => {
     if (steps.length < 2 || conflicts-- <= 0) return false;
@@ -124,29 +128,16 @@ test("a conflict does not cause unhandled rejections in promises created by the 
   const unhandled = await unhandledOf(() =>
     db.transaction(
       async (tx) => {
-        const add = async () => (await insert(tx)).changes;
-        const both = [add(), add()] as const;
-        return (await both[0]) + (await both[1]);
+        const all = [insert(tx), insert(tx), insert(tx)];
+        started.push(...all);
+        for (const statement of all) await statement;
       },
       { locking: "optimistic", retries: 3 },
     ),
   );
+  const outcomes = (await Promise.allSettled(started)).map(({ status }) => status);
+  expect(outcomes.slice(0, 4)).toEqual(["rejected", "rejected", "rejected", "fulfilled"]);
   expect(unhandled).toEqual([]);
-});
-
-test("a read-only transaction is retried if it loses its connection", async () => {
-  let runs = 0;
-  await db.transaction(
-    async (tx) => {
-      runs += 1;
-      await tx.prepare("SELECT 1").query();
-      if (runs > 1) return;
-      for (const node of cluster.nodes) for (const stream of node.streams) stream.drop();
-      await tx.prepare("SELECT 1").query();
-    },
-    { readOnly: true, retries: 3 },
-  );
-  expect(runs).toBe(2);
 });
 
 test("util.inspect prints the result of a statement in a transaction", async () => {

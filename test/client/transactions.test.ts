@@ -148,30 +148,6 @@ test("a transaction's begin request is sent to the leader and retried with the s
   expect(cluster.node(1).of("begin").at(-1)?.sequence).toBe(2);
 });
 
-test("a transaction is aborted when its connection is lost before the commit", async () => {
-  let broken = 0;
-  leader.script = but(({ body }, stream) => {
-    if (body.kind !== "step" || broken > 0) return false;
-    broken += 1;
-    stream.drop();
-    return true;
-  });
-  let runs = 0;
-  const body = async (tx: Transaction) => {
-    runs += 1;
-    await insert(tx);
-  };
-  await expect(db.transaction(body)).rejects.toMatchObject({
-    code: "TRANSACTION_ABORTED",
-    outcome: "not-applied",
-    facts: { reason: "UNAVAILABLE" },
-  });
-  expect([runs, settles().length, steps()]).toEqual([1, 0, ["run"]]);
-  broken = 0;
-  await db.transaction(body, { locking: "pessimistic", retries: 1 });
-  expect(runs).toBe(3);
-});
-
 test("a transaction that was rolled back by a failed statement is not retried", async () => {
   const message = "rolled back by a statement that failed: UNIQUE constraint failed";
   const error = { code: "SQLITE_CONSTRAINT_UNIQUE", message: "UNIQUE constraint failed" };
@@ -197,19 +173,20 @@ test("a transaction that was rolled back by a failed statement is not retried", 
 test("the client resolves a commit whose response was lost by querying its sequence number", async () => {
   leader.script = but((request, stream) => {
     if (!isCommit(request)) return false;
+    cluster.lead(cluster.node(1));
     stream.drop();
     return true;
   });
   const settle: Script = but((request, stream) => {
-    if (!isSettle(request)) return false;
-    stream.send(request.id, { kind: "execute", result: EMPTY, index: 9 });
+    if (request.body.kind === "begin")
+      stream.fail(request.id, "SEQUENCE_EXPIRED", { outcome: "unknown" });
+    else if (isSettle(request))
+      stream.send(request.id, { kind: "execute", result: EMPTY, index: 9 });
+    else return false;
     return true;
   });
   for (const node of cluster.nodes.slice(1)) node.script = settle;
-  const running = db.transaction(insert);
-  await until(() => steps().includes("commit"));
-  cluster.lead(cluster.node(1));
-  await running;
+  await db.transaction(insert);
   const [begin] = leader.of("begin");
   const [asked] = settles();
   expect(asked?.body).toMatchObject({ session: begin?.session, sequence: begin?.sequence });
@@ -221,7 +198,7 @@ test.each([
   ["UNAVAILABLE", "unknown"],
   ["LEADERSHIP_LOST", "unknown"],
 ] as const)(
-  "a commit that fails with %s (outcome %s) is reported as not applied once the nodes confirm that",
+  "a commit that keeps failing with %s (outcome %s) is reported as not applied once the nodes confirm that",
   async (code, outcome) => {
     leader.script = but((request, stream) => {
       if (isCommit(request)) stream.fail(request.id, code, { outcome });

@@ -50,7 +50,7 @@ beforeEach(() => {
     },
   );
   admission = new AdmissionControl(config.limits);
-  const gate = { admit() {}, waiters: () => [] };
+  const gate = { admit() {}, barrier() {}, waiters: () => [] };
   const refusals = { refuseWrite: () => null, refuseRead: () => null };
   writes = new Writes({
     config,

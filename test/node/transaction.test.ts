@@ -7,11 +7,13 @@ import { DEFAULT_LIMITS } from "../../src/model/limits.ts";
 import { AdmissionControl } from "../../src/node/admission.ts";
 import { checkOptions } from "../../src/node/config.ts";
 import { NodeMetrics } from "../../src/node/node-metrics.ts";
+import type { Waiter } from "../../src/node/read/read-gate.ts";
 import type { UnloggedOutcome } from "../../src/node/write/proposals.ts";
 import { Writes } from "../../src/node/write/writes.ts";
 import type { WriteRequest } from "../../src/node/writer-driver/write-request.ts";
 import type { WriterDriver } from "../../src/node/writer-driver/writer-driver.ts";
-import type { RunningTransaction } from "../../src/ports/node-service.ts";
+import type { BeginCall, RunningTransaction } from "../../src/ports/node-service.ts";
+import { encodeReplay } from "../../src/wire/replay-codec.ts";
 import { Clock, FakeEngine, FakeLog, makeDriver, request } from "./fakes.ts";
 
 const NOTHING = new Uint8Array(0);
@@ -82,7 +84,7 @@ describe("an interactive transaction", () => {
       driver,
       admission,
       metrics: new NodeMetrics(clock.environment),
-      gate: { admit: () => undefined },
+      gate: { admit: () => undefined, barrier: (waiter) => void barriers.push(waiter) },
       readers: engine.readers,
       refuseWrite: () => null,
       refuseRead: () => null,
@@ -107,9 +109,40 @@ describe("an interactive transaction", () => {
     expect(begun.map(({ timeMs }) => timeMs)).toEqual([1_000, 1_000, 2_000]);
   });
 
-  function begin(
-    limits: { idleMs?: number; totalMs?: number; batch?: Uint8Array } = {},
-  ): [RunningTransaction, TransactionState] {
+  /** The requests that are waiting for the node to confirm its leadership. */
+  const barriers: Waiter[] = [];
+  const REPLAY = encodeReplay({ timeMs: 0, seed: NOTHING, steps: [], end: "open" });
+
+  it("a replay opens only after the node has confirmed its leadership, and is rolled back otherwise", () => {
+    const [, confirmed] = begin({ batch: REPLAY });
+    answer();
+    expect(confirmed.opened).toBe(false);
+    barriers.pop()?.admit(0);
+    expect(confirmed.opened).toBe(true);
+    const [, deposed] = begin({ batch: REPLAY });
+    answer();
+    answer();
+    barriers.pop()?.refuse(failure("NO_LEADER", "no majority"));
+    expect(deposed).toMatchObject({ opened: false, ended: { code: "NO_LEADER" } });
+    expect(verbs()).toEqual(["begin", "rollback", "begin", "rollback"]);
+  });
+
+  it("a replay ends its earlier attempt and overtakes only the later writes of its own session", () => {
+    const [, earlier] = begin();
+    answer();
+    const waiting = [begin({ sequence: 4 }), begin({ session: 8, sequence: 9 })];
+    waiting.push(begin({ batch: REPLAY }));
+    expect(earlier.ended?.code).toBe("TRANSACTION_ABORTED");
+    for (const at of [1, 2, 0]) {
+      answer();
+      answer();
+      waiting[at]?.[0].cancel();
+    }
+    const begun = engine.writer.jobs.filter(({ action }) => action.kind === "begin");
+    expect(begun.map(({ sequence }) => sequence)).toEqual([3, 9, 3, 4]);
+  });
+
+  function begin(limits: Partial<BeginCall> = {}): [RunningTransaction, TransactionState] {
     const state: TransactionState = { opened: false, ended: null };
     const numbers = { session: 7, sequence: 3, acknowledgedThrough: 2, user: "", timeoutMs: 2_000 };
     const reading = { readOnly: false, consistency: "linearizable", atLeast: 0 } as const;

@@ -1,7 +1,7 @@
 /** Simulated clients that issue sequential numbered writes, optimistic transactions, and linearizable and session reads. */
 
 import type { StatementWithArgs } from "../../src/model/statement.ts";
-import type { Replay, ReplayStep } from "../../src/wire/generated/messages.ts";
+import type { ReplayStep } from "../../src/wire/generated/messages.ts";
 import { decodeReplayResult, encodeReplay } from "../../src/wire/replay-codec.ts";
 import { decodeBatchResult, decodeRowChunk } from "../../src/wire/result-codec.ts";
 import { encodeBatch, encodeStatement } from "../../src/wire/statement-codec.ts";
@@ -15,6 +15,8 @@ export const SCHEMA = [
   "CREATE TABLE IF NOT EXISTS ledger (row INTEGER, counter INTEGER, noise INTEGER, at TEXT)",
   "CREATE TABLE IF NOT EXISTS counter (id INTEGER PRIMARY KEY, value INTEGER NOT NULL)",
 ];
+
+type SimReplay = Parameters<typeof encodeReplay>[0];
 
 const INSERT = "INSERT INTO ledger VALUES (?, ?, random(), datetime('now'))";
 const SELECT = "SELECT coalesce(max(value), 0) AS value FROM counter WHERE id = ?";
@@ -128,7 +130,7 @@ export class SimClient extends SimSession {
 
   /** Commits the transaction with a new counter value, computed from the value that it read. */
   #raise(
-    replay: Omit<Replay, "end">,
+    replay: Omit<SimReplay, "end">,
     key: number,
     seen: ReadonlyMap<number, number>,
     confirmed: () => void,
@@ -156,7 +158,7 @@ export class SimClient extends SimSession {
   }
 
   /** Sends a replay that has no effect. If it fails, the transaction is abandoned. */
-  #repeat(replay: Replay, done: (result: Uint8Array) => void): void {
+  #repeat(replay: SimReplay, done: (result: Uint8Array) => void): void {
     const next = (): void => this.later(5, () => this.next());
     const action = { kind: "batch" as const, batch: encodeReplay(replay) };
     const call = {

@@ -46,8 +46,8 @@ test("a replay and its result survive a round trip", () => {
     rowids: fc.array(fc.array(ROWID)),
   });
   fc.assert(
-    fc.property(REPLAY, result, (replay, answered) => {
-      expect(decodeReplay(encodeReplay(replay))).toEqual(replay);
+    fc.property(REPLAY, fc.array(fc.maxSafeNat()), result, (replay, stepTimesMs, answered) => {
+      expect(decodeReplay(encodeReplay(replay, stepTimesMs))).toEqual({ ...replay, stepTimesMs });
       expect(decodeReplayResult(encodeReplayResult(answered))).toEqual(answered);
     }),
   );

@@ -144,7 +144,7 @@ export function knexClient(database: DatabaseOrUrl): typeof Knex.Client {
       return query;
     }
 
-    /** Knex's implementation would read the rowid of every insert, which causes conflicts in optimistic transactions. */
+    /** Knex's implementation would read the rowid of every insert, which causes conflicts when a transaction is replayed. */
     override processResponse(query: Query, runner: unknown): unknown {
       return query.ids ?? super.processResponse(query, runner);
     }

@@ -123,6 +123,7 @@ class BalsaDriver implements Driver {
 
   /** Begins a transaction and marks the async context, so that writes through the outer `db` are rejected in the callback. */
   async beginTransaction(connection: DatabaseConnection): Promise<void> {
+    enableLazyInsertId();
     const begun = send("begin")(connection);
     const join = reserveScope();
     await begun;
@@ -182,7 +183,6 @@ class Connection implements DatabaseConnection {
     const result = await this.#connection
       .query(sql, parameters.map(toParameter))
       .catch(throwAsSqliteError);
-    if (this.#connection.isRetriable) enableLazyInsertId();
     const { columns, rows, changes } = result;
     // Kysely expects numAffectedRows and insertId only from statements that return no rows.
     if (columns.length > 0) return { rows: rows.map(this.#toRow) as R[] };

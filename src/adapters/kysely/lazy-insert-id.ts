@@ -1,7 +1,7 @@
 /**
  * Keeps Kysely from reading `insertId` unless the application does.
  *
- * An optimistic transaction that has read a generated rowid conflicts with every other insert into the table. Kysely copies the
+ * A transaction that has read a generated rowid cannot be replayed after another insert into the table. Kysely copies the
  * value into each `InsertResult` and has no hook for that step, so this module wraps `InsertQueryBuilder.execute`. Without the
  * wrapper, as in a second copy of Kysely, the results are the same but conflicts are more frequent.
  */

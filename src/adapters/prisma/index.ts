@@ -172,7 +172,7 @@ class PrismaTransaction extends Queryable {
   /** Rolls back the transaction, if it is still open. Prisma also calls this after a failed commit. */
   async rollback(): Promise<void> {
     this.#callbacks.end(this);
-    if (this.#connection.isInTransaction) await this.#send("ROLLBACK");
+    if (this.#connection.acceptsRollback) await this.#send("ROLLBACK");
   }
 
   createSavepoint(name: string): Promise<void> {

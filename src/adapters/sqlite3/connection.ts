@@ -54,7 +54,7 @@ export class Sqlite3Connection {
   /** The equivalent of `sqlite3_changes()`: the number of rows changed by the last INSERT, UPDATE or DELETE. */
   changes = 0;
   readonly #cluster: Cluster;
-  readonly #sql: SqlConnection;
+  readonly sql: SqlConnection;
   readonly #isReadOnly: boolean;
   readonly #events: EventEmitter;
 
@@ -72,7 +72,7 @@ export class Sqlite3Connection {
     cluster.connections += 1;
     this.#cluster = cluster;
     const tracker = new ConnectionTracker({ rowid: 0n, changes: 0, keys: "off" });
-    this.#sql = new SqlConnection(cluster.client, { tracker });
+    this.sql = new SqlConnection(cluster.client, { tracker });
     this.#isReadOnly = isReadOnly;
     this.#events = events;
   }
@@ -81,7 +81,7 @@ export class Sqlite3Connection {
   async check(statement: ParsedStatement): Promise<void> {
     if (!QUERY.test(statement.text) && !ROW_WRITE.test(statement.text)) return;
     const { sql, args } = statement.request(statement.values([]));
-    await this.#sql.query(`EXPLAIN QUERY PLAN ${sql}`, args).catch((error: unknown) => {
+    await this.sql.query(`EXPLAIN QUERY PLAN ${sql}`, args).catch((error: unknown) => {
       // Any other error is reported when the statement is executed.
       if (error instanceof SqlError) throw error;
     });
@@ -105,9 +105,9 @@ export class Sqlite3Connection {
     const start = performance.now();
     let rows: Row[] = [];
     if (onRow !== undefined && !isWrite && QUERY.test(sql)) {
-      for await (const row of this.#sql.iterate(sql, args)) onRow(withNumbers(row));
+      for await (const row of this.sql.iterate(sql, args)) onRow(withNumbers(row));
     } else {
-      const result = await this.#sql.query(sql, args).catch((error: unknown) => {
+      const result = await this.sql.query(sql, args).catch((error: unknown) => {
         if (error instanceof SqlError) this.#recordLastValues(error.facts);
         throw error;
       });
@@ -137,8 +137,8 @@ export class Sqlite3Connection {
     }
     await this.#executeAll(texts.slice(0, start));
     for (const text of whole) callUserCode(() => this.#events.emit("trace", text));
-    await this.#sql.exec(whole.join("\n;"));
-    const { rowid, changes } = this.#sql.state;
+    await this.sql.exec(whole.join("\n;"));
+    const { rowid, changes } = this.sql.state;
     this.#recordLastValues({ lastInsertRowid: rowid, changes });
     await this.#executeAll(texts.slice(end));
   }
@@ -158,7 +158,7 @@ export class Sqlite3Connection {
   /** Closes the connection, rolling back any open transaction. */
   async close(): Promise<void> {
     try {
-      await this.#sql.release();
+      await this.sql.release();
     } finally {
       const cluster = this.#cluster;
       cluster.connections -= 1;

@@ -59,6 +59,7 @@ export class Database extends EventEmitter {
       database: this,
       scheduler: this.#scheduler,
       connection: () => this.#requireOpen(),
+      lostCommits: () => (this.#connection instanceof Error ? 0 : this.#connection.sql.lostCommits),
     };
     this.on("newListener", (event) => {
       if (event === "change")
@@ -169,7 +170,12 @@ export class Database extends EventEmitter {
    */
   exec(sql: string, callback?: DoneCallback): this {
     if (typeof sql !== "string") throw new TypeError("Argument 0 must be a string");
-    return this.#exclusive(callback, () => this.#requireOpen().exec(sql));
+    const issued = this.#owner.lostCommits();
+    return this.#exclusive(callback, () => {
+      const connection = this.#requireOpen();
+      connection.sql.checkIssued(issued, sql);
+      return connection.exec(sql);
+    });
   }
 
   /**

@@ -20,6 +20,8 @@ export type ResultCallback<T> = (this: Statement, error: Error | null, result: T
 export interface StatementOwner {
   readonly database: EventEmitter;
   readonly scheduler: Scheduler;
+  /** See `SqlConnection.lostCommits`. */
+  lostCommits(): number;
   /** @throws Error if the database is closed or could not be opened */
   connection(): Sqlite3Connection;
 }
@@ -231,12 +233,15 @@ export class Statement extends EventEmitter {
     callback: Callback | undefined,
     work: (connection: Sqlite3Connection) => Promise<unknown[]>,
   ): this {
+    const issued = this.#owner.lostCommits();
     this.#enqueue(async () => {
       try {
         // Do not emit the error from `prepare` again for every later call.
         if (this.#isInvalid && callback === undefined) return () => {};
         if (this.#failure !== null) throw this.#failure;
-        const results = await work(this.#owner.connection());
+        const connection = this.#owner.connection();
+        connection.sql.checkIssued(issued, this.sql);
+        const results = await work(connection);
         return () => respond(this, callback, null, ...results);
       } catch (error) {
         return () => respond(this, callback, toDriverError(error));

@@ -11,9 +11,6 @@ import type { SqlConnection } from "../../client/sql-connection.ts";
 import { BalsaError } from "../../model/errors.ts";
 import { clearTimeout, setTimeout } from "../../std/timers.ts";
 
-/** The default `idleMs`, after which the leader rolls back an idle transaction. */
-const IDLE_MS = 5_000;
-
 /** Identifies a transaction. It is created before the BEGIN is sent. */
 export interface Ticket<Owner> {
   readonly owner: Owner;
@@ -29,6 +26,7 @@ interface Waiter<Owner> {
 /** A queue of statements waiting for the connection. `Owner` is the type of the query runners that issue them. */
 export class ConnectionQueue<Owner> {
   readonly #connection: SqlConnection;
+  readonly #idleMs: number;
   readonly #context = new AsyncLocalStorage<Ticket<Owner>>();
   readonly #waiting: Waiter<Owner>[] = [];
   /** The open transaction. */
@@ -39,7 +37,9 @@ export class ConnectionQueue<Owner> {
   /** Whether the open transaction has been idle for too long, probably because it is deadlocked with a queued call. */
   #isStalled = false;
 
-  constructor(connection: SqlConnection) {
+  /** @param idleMs after this time, the leader rolls back an idle transaction */
+  constructor(connection: SqlConnection, idleMs: number) {
+    this.#idleMs = idleMs;
     this.#connection = connection;
   }
 
@@ -102,7 +102,7 @@ export class ConnectionQueue<Owner> {
       this.#idleTimer = setTimeout(() => {
         this.#isStalled = true;
         this.#admit();
-      }, IDLE_MS);
+      }, this.#idleMs);
     } else {
       this.#holder = null;
       this.#isStalled = false;
@@ -111,7 +111,8 @@ export class ConnectionQueue<Owner> {
   }
 
   #admit(): void {
-    if (this.#isStalled) for (const { reject } of this.#waiting.splice(0)) reject(stalled());
+    if (this.#isStalled)
+      for (const { reject } of this.#waiting.splice(0)) reject(stalled(this.#idleMs));
     while (this.#holder === null) {
       const [next] = this.#waiting;
       if (next === undefined || (next.ticket !== null && this.#running > 0)) return;
@@ -123,9 +124,9 @@ export class ConnectionQueue<Owner> {
   }
 }
 
-function stalled(): BalsaError {
+function stalled(idleMs: number): BalsaError {
   const message =
-    `this call is blocked by a transaction on the same data source that has been idle for ${IDLE_MS / 1000} s: ` +
+    `this call is blocked by a transaction on the same data source that has been idle for ${idleMs / 1000} s: ` +
     "if the call belongs to that transaction, use its queryRunner.manager; otherwise commit or roll back the transaction";
   return new BalsaError("NESTED_CALL", message);
 }

@@ -14,6 +14,7 @@ import { NamedPlaceholdersNotSupportedError } from "typeorm/error/NamedPlacehold
 import { BroadcasterResult } from "typeorm/subscriber/BroadcasterResult.js";
 import { throwAsSqliteError, toParameter, withNumbers } from "../../client/better-sqlite3.ts";
 import { type ConnectOptions, connect, type Database } from "../../client/index.ts";
+import { CALL_DEFAULTS } from "../../client/options.ts";
 import { SqlConnection } from "../../client/sql-connection.ts";
 import { opensSavepoint } from "../../client/transaction/savepoints.ts";
 import { type ConnectTarget, toConnectOptions } from "../../client/url.ts";
@@ -88,7 +89,8 @@ class BalsaDriver extends BetterSqlite3Driver {
 
   override async connect(): Promise<void> {
     const db = connect(this.#cluster);
-    this.#open = { db, queue: new ConnectionQueue(new SqlConnection(db)) };
+    const { idleMs = CALL_DEFAULTS.idleMs } = this.#cluster;
+    this.#open = { db, queue: new ConnectionQueue(new SqlConnection(db), idleMs) };
   }
 
   override async disconnect(): Promise<void> {
@@ -106,11 +108,14 @@ class Runner extends BetterSqlite3QueryRunner {
   declare driver: BalsaDriver;
   /** The ticket that `startTransaction` created for its BEGIN statement. */
   #ticket: Ticket<Runner> | null = null;
+  /** The error of a COMMIT that ended this runner's last transaction. The connection may be in another transaction by now. */
+  #lostCommit: QueryFailedError | null = null;
 
   override async startTransaction(isolationLevel?: IsolationLevel): Promise<void> {
     const { queue } = this.driver;
     if (queue.isInTransaction(this)) return super.startTransaction(isolationLevel);
     this.#ticket = queue.enter(this);
+    this.#lostCommit = null;
     try {
       await super.startTransaction(isolationLevel);
     } finally {
@@ -119,7 +124,25 @@ class Runner extends BetterSqlite3QueryRunner {
     }
   }
 
+  override async commitTransaction(): Promise<void> {
+    try {
+      await super.commitTransaction();
+    } catch (error) {
+      const isLost = this.isTransactionActive && !this.driver.queue.isInTransaction(this);
+      if (isLost && error instanceof QueryFailedError) this.#lostCommit = error;
+      this.#forgetEndedTransaction();
+      throw error;
+    }
+  }
+
   override async rollbackTransaction(): Promise<void> {
+    const lost = this.#lostCommit;
+    this.#lostCommit = null;
+    if (lost !== null) {
+      if ((lost.driverError as BalsaError).outcome !== "not-applied") throw lost;
+      await this.broadcaster.broadcast("BeforeTransactionRollback");
+      return this.broadcaster.broadcast("AfterTransactionRollback");
+    }
     try {
       await super.rollbackTransaction();
     } finally {
@@ -127,7 +150,7 @@ class Runner extends BetterSqlite3QueryRunner {
     }
   }
 
-  /** Resets TypeORM's state after a failed BEGIN or ROLLBACK. Otherwise the next `save` would run without a transaction. */
+  /** Resets TypeORM's state after a failed BEGIN, COMMIT or ROLLBACK. Otherwise the next `save` would run without a transaction. */
   #forgetEndedTransaction(): void {
     if (this.driver.queue.isInTransaction(this)) return;
     this.isTransactionActive = false;

@@ -158,11 +158,15 @@ class NamedDigest {
 async function openAtOnce(db: Database, nodes: readonly NamedDigest[]): Promise<number[]> {
   const hold = async (tx: Transaction) => {
     await tx.prepare("SELECT 1").get();
+    const { served } = tx;
     for (const { digest } of nodes) digest.open();
     const indexes = await Promise.all(nodes.map((node) => node.of(node.digest.opened)));
     // Fails if the transaction ended too early.
     await tx.prepare("SELECT 1").get();
-    return indexes;
+    if (tx.served === served) return indexes;
+    // The transaction was replayed, so other writes may have run between the snapshots.
+    const message = "the leader was lost while the nodes opened their snapshots: try again";
+    throw new BalsaError("TRANSACTION_ABORTED", message);
   };
   return db.transaction(hold, { locking: "pessimistic", idleMs: HOLD_MS_MAX });
 }

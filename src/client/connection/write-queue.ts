@@ -69,8 +69,9 @@ export class WriteQueue {
     if (this.#isAdopted) return false;
     const expired = call.session;
     if (expired === this.#session) this.#session = null;
-    // Beginning a transaction has no effect, so it is always safe to retry.
-    if ((call.uncertain && call.kind === "write") || expired === null) return false;
+    // Beginning a transaction has no effect, so it is safe to retry unless an earlier attempt has opened it.
+    if ((call.uncertain && call.kind === "write") || call.isReplay || expired === null)
+      return false;
     call.session = null;
     call.sequence = 0;
     this.add(call);

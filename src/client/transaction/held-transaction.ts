@@ -48,7 +48,7 @@ export class HeldTransaction {
 
   /** Executes statements in the transaction. @throws their errors, or BalsaError TRANSACTION_ABORTED if it has ended */
   async run<T>(use: (tx: Transaction) => Promise<T>): Promise<T> {
-    if (this.#failure !== null) throw this.#over();
+    if (this.#failure !== null) throw this.#over(": send ROLLBACK");
     try {
       return await use(this.#tx);
     } catch (error) {
@@ -60,11 +60,11 @@ export class HeldTransaction {
     }
   }
 
-  /** Commits the transaction. If the commit fails, the transaction is rolled back, but the client must still send ROLLBACK. */
+  /** Commits the transaction. If the commit fails, the transaction has ended too. */
   async commit(): Promise<void> {
     if (this.#failure !== null) {
       await this.rollback();
-      throw this.#over();
+      throw this.#over("");
     }
     this.#finish("commit");
     try {
@@ -87,8 +87,8 @@ export class HeldTransaction {
   }
 
   /** The error for statements after the transaction has failed, which would otherwise take effect outside it. */
-  #over(): BalsaError {
-    const message = "the transaction was rolled back after an earlier error: send ROLLBACK";
+  #over(advice: string): BalsaError {
+    const message = `the transaction was rolled back after an earlier error${advice}`;
     return new BalsaError("TRANSACTION_ABORTED", message, { cause: this.#failure });
   }
 }

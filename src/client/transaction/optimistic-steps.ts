@@ -10,7 +10,12 @@ import type { InnerStepKind, Replay, ReplayStep } from "../../wire/generated/mes
 import type { DecodedReplayResult } from "../../wire/replay-codec.ts";
 import { decodeReplayResult, encodeReplay, type ReplayContext } from "../../wire/replay-codec.ts";
 import { StepRowids } from "./rowids.ts";
-import { NO_NODE, type StepResponse, type TransactionSteps } from "./transaction-steps.ts";
+import {
+  NO_NODE,
+  notAwaited,
+  type StepResponse,
+  type TransactionSteps,
+} from "./transaction-steps.ts";
 import type { Turns } from "./turns.ts";
 
 /** Beyond these limits, the transaction needs pessimistic locking because the cost of replaying it is quadratic. */
@@ -77,7 +82,7 @@ export class OptimisticSteps implements TransactionSteps {
   step(kind: InnerStepKind, batch: Uint8Array): Promise<StepResponse> {
     return new Promise((resolve, reject) => {
       if (this.#end !== null) return reject(this.#end);
-      if (this.#isFinished) return reject(isOver());
+      if (this.#isFinished) return reject(notAwaited());
       this.#steps.push(new Step(kind, batch, resolve, reject));
       this.#bytes += batch.length;
       // A savepoint has no result, so it is sent with the next statement.
@@ -184,18 +189,10 @@ export class OptimisticSteps implements TransactionSteps {
    */
   async #rejectInTurn(steps: readonly Step[], error: BalsaError | SqlError): Promise<void> {
     for (const step of steps) {
-      if (this.#isFinished) return;
       step.reject(error);
       await nextTurn();
     }
   }
-}
-
-function isOver(): BalsaError {
-  return new BalsaError(
-    "INVALID_ARGUMENT",
-    "the transaction has ended: await each statement in it",
-  );
 }
 
 function changedRowid(step: number): BalsaError {

@@ -41,7 +41,7 @@ const offers = new AsyncLocalStorage<Offer>();
 /**
  * Runs a Kysely, Knex, Prisma or TypeORM transaction with optimistic locking, and returns the callback's result.
  *
- * Other writes do not wait for the transaction. After a conflict or a lost leader, the callback runs again up to `retries`
+ * Other writes do not wait for the transaction. After a conflict, the callback runs again up to `retries`
  * times, so it must have no effects outside `tx`. A transaction that committed, or may have committed, is never rerun.
  *
  * @param orm a Kysely or Knex instance, a Prisma client or a TypeORM data source that uses Balsa's adapter

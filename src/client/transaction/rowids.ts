@@ -1,4 +1,4 @@
-/** Tracks the provisional rowids of rows inserted by an optimistic transaction until it commits. */
+/** Tracks the provisional rowids of the rows that a transaction inserts. A replay can change them until the commit. */
 
 import { inspect } from "node:util";
 import type { StatementResult } from "../../model/result.ts";
@@ -8,8 +8,12 @@ import { toInteger } from "../../wire/value-codec.ts";
 
 /** Values of last_insert_rowid() after a step. Another transaction may change them, unless the function has read any of them. */
 export class StepRowids {
-  #values: readonly Rowid[] = [];
+  #values: readonly Rowid[];
   #isRead = false;
+
+  constructor(values: readonly Rowid[] = []) {
+    this.#values = values;
+  }
 
   /** The values that must not change in the next replay. */
   get fixed(): readonly Rowid[] {

@@ -1,27 +1,27 @@
 /**
  * Implements `db.transaction`: runs the function, commits, and reports the outcome as committed, not applied or unknown.
  *
- * A pessimistic transaction holds the leader's writer. An optimistic transaction is not open on any node, so other writes do
+ * A pessimistic transaction holds the leader's writer (held-steps.ts). An optimistic transaction is not open on any node, so other writes do
  * not wait for it (optimistic-steps.ts). See docs/decisions/transactions.md.
  */
 
-import { BalsaError, SqlError } from "../../model/errors.ts";
+import { BalsaError, type SqlError } from "../../model/errors.ts";
 import type { ExecuteResponse } from "../../wire/generated/messages.ts";
 import { isNotApplied } from "../../wire/result-codec.ts";
 import type { Client } from "../client.ts";
-import type { NumberedCall, WriteCall } from "../connection/write-call.ts";
+import type { NumberedCall } from "../connection/write-call.ts";
 import { publishRetry } from "../diagnostics.ts";
 import type { ResolvedCallOptions, ResolvedTransactionOptions } from "../options.ts";
+import { HeldSteps } from "./held-steps.ts";
 import { OpenCalls } from "./open-calls.ts";
 import { OptimisticSteps } from "./optimistic-steps.ts";
 import { checkFunction, type Shared, Transaction } from "./transaction.ts";
-import { abortedBy, endingError, type TransactionStepCall } from "./transaction-call.ts";
+import { abortedBy, endingError } from "./transaction-call.ts";
 import { refuseInside, warnInside } from "./transaction-scope.ts";
-import { type HeldParts, HeldSteps, type TransactionSteps } from "./transaction-steps.ts";
+import type { TransactionEnds, TransactionSteps } from "./transaction-steps.ts";
 
 type Run<T> = (tx: Transaction) => Promise<T>;
 
-const NO_BATCH = new Uint8Array(0);
 /** After this many conflicts, the transaction falls back to pessimistic locking, which cannot conflict. */
 const CONFLICTS_MAX = 5;
 
@@ -114,14 +114,11 @@ async function runHeld<T>(
 ): Promise<T> {
   const { call, readOnly } = options;
   let isCommitting = false;
-  const release = () => {
-    if (steps.begin !== null) client.endTransaction(steps.begin);
-  };
   const shared = share(client, options, ({ onRefusal, onEnd }) => {
     const end: typeof onEnd = (error) => {
       onEnd(error);
       // If the function never returned, the transaction's sequence number would block later writes.
-      if (!isCommitting) release();
+      if (!isCommitting && steps.numbered !== null) client.endTransaction(steps.numbered);
     };
     const onOpen = () => takePlace?.(true);
     return new HeldSteps({ client, options, onOpen, onRefusal, onEnd: end });
@@ -129,27 +126,24 @@ async function runHeld<T>(
   const { steps, interruption } = shared;
   const takePlace: ((isOpening: boolean) => void) | undefined = readOnly
     ? undefined
-    : call.tracker?.order.reserve(
-        () => client.interruption === interruption && steps.open(NO_BATCH),
-      );
+    : call.tracker?.order.reserve(() => client.interruption === interruption && steps.open());
   try {
     // The function may look at `tx.served` before its first query.
-    if (readOnly) await steps.open(NO_BATCH).opened;
+    if (readOnly) await steps.opened();
     const result = await runIn(shared, run);
     if (shared.ended !== null) throw shared.ended;
-    const { begin } = steps;
-    if (readOnly || begin === null) return result;
-    await begin.opened;
+    const { numbered } = steps;
+    if (readOnly || numbered === null) return result;
     isCommitting = true;
-    const commit = client.step(begin, { kind: "commit", batch: NO_BATCH }, call);
-    await outcomeOf(client, commit, begin, call).catch((error: unknown) => {
-      // The commit raced with a cancellation on the node, and a cancelled transaction must not be retried.
-      throw shared.ended?.facts["activity"] === undefined ? error : shared.ended;
-    });
+    try {
+      await steps.step("commit");
+    } catch (error) {
+      await afterFailedCommit(client, numbered, call, error, steps.isCommitUncertain);
+    }
     return result;
   } finally {
     takePlace?.(false);
-    release();
+    steps.close();
   }
 }
 
@@ -218,7 +212,11 @@ async function commitAll(
   // The next transaction need not wait for Raft, because the leader executes its step after this commit.
   steps.close();
   try {
-    steps.committed((await outcomeOf(client, commit, commit, options)).result);
+    const { result } = await commit.promise.catch((error: unknown) => {
+      const isUncertain = commit.uncertain || (error as BalsaError).outcome === "unknown";
+      return afterFailedCommit(client, commit, options, error, isUncertain);
+    });
+    steps.committed(result);
   } finally {
     client.endTransaction(commit);
   }
@@ -227,7 +225,7 @@ async function commitAll(
 function share<S extends TransactionSteps>(
   client: Client,
   options: ResolvedTransactionOptions,
-  makeSteps: (ends: Pick<HeldParts, "onEnd" | "onRefusal">) => S,
+  makeSteps: (ends: TransactionEnds) => S,
 ): Shared<S> {
   const end = (error: BalsaError): void => {
     const isHopeless = options.call.retries === 0 && error.facts["reason"] === "needsWriter";
@@ -251,42 +249,33 @@ function share<S extends TransactionSteps>(
   return shared;
 }
 
-/** Waits for the outcome of the commit, which uses the sequence number of `numbered`. */
-async function outcomeOf(
-  client: Client,
-  commit: TransactionStepCall | WriteCall,
-  numbered: NumberedCall,
-  options: ResolvedCallOptions,
-): Promise<ExecuteResponse> {
-  try {
-    return await commit.promise;
-  } catch (error) {
-    const isOpen = commit.uncertain || (error instanceof BalsaError && error.outcome === "unknown");
-    if (isOpen) return resolveTransaction(client, numbered, options, error);
-    // SQLite's error for a deferred foreign key is reported unchanged.
-    if (error instanceof SqlError) throw error;
-    throw error instanceof BalsaError ? abortedBy(error) : error;
-  }
-}
-
-/** Asks the nodes whether a commit with a lost response was applied. If it was not, they ensure that it never will be. */
-async function resolveTransaction(
+/**
+ * Returns the response to a commit that was applied despite its error, and throws the error to report otherwise. If the outcome
+ * is uncertain, the nodes look it up by the sequence number of `numbered`, and ensure that it can no longer change.
+ */
+async function afterFailedCommit(
   client: Client,
   numbered: NumberedCall,
   options: ResolvedCallOptions,
   cause: unknown,
+  isUncertain: boolean,
 ): Promise<ExecuteResponse> {
-  let response: ExecuteResponse;
-  try {
-    response = await client.resolveTransaction(numbered, options);
-  } catch (error) {
-    if (!(error instanceof BalsaError)) throw error;
-    const message = `there was no response to the transaction's commit, so its outcome is unknown: ${error.message}`;
-    const { code, facts } = error;
-    throw new BalsaError(code, message, { outcome: "unknown", facts, cause: error });
+  if (isUncertain) {
+    const response = await client.resolveTransaction(numbered, options).catch(unknownOutcome);
+    if (!isNotApplied(response.result)) return response;
   }
-  if (!isNotApplied(response.result)) return response;
-  const failed = cause instanceof Error ? cause.message : String(cause);
-  const message = `the transaction was rolled back: ${failed}; it can be retried`;
+  // SQLite's error for a deferred foreign key is reported unchanged.
+  if (!(cause instanceof BalsaError)) throw cause;
+  // Timeouts and cancellations on the node keep their codes, so that they are not retried.
+  const isFinal = cause.code.startsWith("TRANSACTION_") || "activity" in cause.facts;
+  if (!isUncertain || isFinal) throw abortedBy(cause);
+  const message = `the transaction was rolled back: ${cause.message}; it can be retried`;
   throw new BalsaError("TRANSACTION_ABORTED", message, { cause });
+}
+
+function unknownOutcome(error: unknown): never {
+  if (!(error instanceof BalsaError)) throw error;
+  const message = `there was no response to the transaction's commit, so its outcome is unknown: ${error.message}`;
+  const { code, facts } = error;
+  throw new BalsaError(code, message, { outcome: "unknown", facts, cause: error });
 }

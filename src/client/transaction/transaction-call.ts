@@ -26,6 +26,13 @@ export interface BeginTerms extends CallTerms {
   >;
 }
 
+export interface BeginEvents {
+  /** @param result the first step's result as an encoded balsa.v1.BatchResult. If it is empty, the step must be sent separately. */
+  opened(begin: TransactionBeginCall, result: Uint8Array): void;
+  /** Called if no node opens the transaction, or if it ends on the node. */
+  failed(error: BalsaError | SqlError): void;
+}
+
 /**
  * Begins a transaction. It can be retried on another node until the transaction is open. It then stays pending until the
  * transaction ends, and losing the connection ends the transaction. It keeps its sequence number until the outcome is known.
@@ -33,24 +40,26 @@ export interface BeginTerms extends CallTerms {
 export class TransactionBeginCall extends NumberedCall {
   readonly kind = "transaction";
   override readonly keepsNumber = true;
-  /** The first step's result as an encoded balsa.v1.BatchResult. If it is empty, the step must be sent separately. */
-  readonly opened: Promise<Uint8Array>;
-  /** Called when the node ends the transaction. */
-  onEnd: (error: BalsaError | SqlError) => void = () => {};
+  override readonly isReplay: boolean;
   readonly #terms: BeginTerms;
+  readonly #events: BeginEvents;
   /** Set once the transaction is open. */
   served: Served = { node: 0, index: 0, lagMs: null };
-  isOpen = false;
-  #resolve!: (result: Uint8Array) => void;
-  #reject!: (error: BalsaError | SqlError) => void;
+  #isOpen = false;
 
-  constructor(owner: CallOwner, terms: BeginTerms) {
+  /** @param replayed the begin request of the transaction's first attempt, or null if this is the first attempt */
+  constructor(
+    owner: CallOwner,
+    terms: BeginTerms,
+    replayed: NumberedCall | null,
+    events: BeginEvents,
+  ) {
     super(owner, terms);
     this.#terms = terms;
-    this.opened = answerOf((resolve, reject) => {
-      this.#resolve = resolve;
-      this.#reject = reject;
-    });
+    this.#events = events;
+    this.isReplay = replayed !== null;
+    this.session = replayed?.session ?? null;
+    this.sequence = replayed?.sequence ?? 0;
   }
 
   override get readConsistency(): Consistency | null {
@@ -72,17 +81,17 @@ export class TransactionBeginCall extends NumberedCall {
 
   receive(response: ResponseBody): Receipt {
     if (response.kind !== "begin") throw unexpected(response.kind);
-    this.isOpen = true;
+    this.#isOpen = true;
     this.served = servedOf(response);
     // From now on, the node enforces the transaction's timeouts and each step has its own deadline.
     this.deadline = Number.POSITIVE_INFINITY;
     this.saw(response.index);
-    this.#resolve(response.result);
+    this.#events.opened(this, response.result);
     return "more";
   }
 
   override restart(): boolean {
-    return !this.isOpen;
+    return !this.#isOpen;
   }
 
   override get interrupted(): string {
@@ -90,53 +99,44 @@ export class TransactionBeginCall extends NumberedCall {
   }
 
   fail(error: BalsaError | SqlError): void {
-    if (this.isOpen) this.onEnd(error);
-    else this.#reject(error);
+    this.#events.failed(error);
   }
 }
 
-/** A request that executes statements of a transaction. It does not need a sequence number. */
-abstract class StepCall extends Call {
+export interface StepEvents {
+  /** @param result an encoded balsa.v1.BatchResult */
+  done(result: Uint8Array): void;
+  failed(error: BalsaError | SqlError, call: TransactionStepCall): void;
+}
+
+/** A step is never retried by itself, because the outcome of a lost step follows from the outcome of its transaction. */
+export class TransactionStepCall extends Call {
   readonly kind = "step";
-  readonly promise: Promise<ExecuteResponse>;
-  protected readonly batch: Uint8Array;
-  #resolve!: (response: ExecuteResponse) => void;
-  #reject!: (error: BalsaError | SqlError) => void;
-
-  constructor(owner: CallOwner, terms: CallTerms, batch: Uint8Array) {
-    super(owner, terms);
-    this.batch = batch;
-    this.promise = answerOf((resolve, reject) => {
-      this.#resolve = resolve;
-      this.#reject = reject;
-    });
-  }
-
-  receive(response: ResponseBody): Receipt {
-    if (response.kind !== "execute") throw unexpected(response.kind);
-    this.saw(response.index);
-    this.#resolve(response);
-    return "last";
-  }
-
-  fail(error: BalsaError | SqlError): void {
-    this.#reject(error);
-  }
-}
-
-/** A step is never retried, because the outcome of a lost step follows from the outcome of its transaction. */
-export class TransactionStepCall extends StepCall {
   readonly begin: TransactionBeginCall;
-  readonly #step: StepKind;
+  readonly #step: { readonly kind: StepKind; readonly batch: Uint8Array };
+  readonly #events: StepEvents;
 
   constructor(
     begin: TransactionBeginCall,
     terms: CallTerms,
     step: { readonly kind: StepKind; readonly batch: Uint8Array },
+    events: StepEvents,
   ) {
-    super(begin.owner, terms, step.batch);
+    super(begin.owner, terms);
     this.begin = begin;
-    this.#step = step.kind;
+    this.#step = step;
+    this.#events = events;
+  }
+
+  receive(response: ResponseBody): Receipt {
+    if (response.kind !== "execute") throw unexpected(response.kind);
+    this.saw(response.index);
+    this.#events.done(response.result);
+    return "last";
+  }
+
+  fail(error: BalsaError | SqlError): void {
+    this.#events.failed(error, this);
   }
 
   body(now: number): RequestBody {
@@ -144,8 +144,8 @@ export class TransactionStepCall extends StepCall {
     return {
       kind: "step",
       transaction: this.begin.id,
-      step: this.#step,
-      batch: this.batch,
+      step: this.#step.kind,
+      batch: this.#step.batch,
       timeoutMs,
     };
   }
@@ -165,11 +165,37 @@ export class CommitCall extends WriteCall {
 }
 
 /** Replays an optimistic transaction. A replay has no effect, so it can be retried without a sequence number. */
-export class ReplayCall extends StepCall {
+export class ReplayCall extends Call {
+  readonly kind = "step";
+  readonly promise: Promise<ExecuteResponse>;
+  readonly #batch: Uint8Array;
+  #resolve!: (response: ExecuteResponse) => void;
+  #reject!: (error: BalsaError | SqlError) => void;
+
+  constructor(owner: CallOwner, terms: CallTerms, batch: Uint8Array) {
+    super(owner, terms);
+    this.#batch = batch;
+    this.promise = answerOf((resolve, reject) => {
+      this.#resolve = resolve;
+      this.#reject = reject;
+    });
+  }
+
+  receive(response: ResponseBody): Receipt {
+    if (response.kind !== "execute") throw unexpected(response.kind);
+    this.saw(response.index);
+    this.#resolve(response);
+    return "last";
+  }
+
+  fail(error: BalsaError | SqlError): void {
+    this.#reject(error);
+  }
+
   body(now: number): RequestBody {
     return {
       kind: "execute",
-      batch: this.batch,
+      batch: this.#batch,
       session: 0,
       sequence: 0,
       acknowledgedThrough: 0,

@@ -76,7 +76,7 @@ export class TransactionStatement<R extends object = Row> {
   run<N>(...args: Given<N>): Promise<RunResult> {
     return this.#calls.track(async () => {
       const result = await this.#result("run", args);
-      // Copy the properties without reading them, because an optimistic transaction records whether its rowid is read.
+      // Copy the properties without reading them, because the transaction records whether its rowid is read.
       const {
         columns: _columns,
         types: _types,

@@ -22,7 +22,7 @@ import { Savepoints } from "./savepoints.ts";
 import { endingError } from "./transaction-call.ts";
 import { runInScope } from "./transaction-scope.ts";
 import { TransactionStatement } from "./transaction-statement.ts";
-import type { StepResponse, TransactionSteps } from "./transaction-steps.ts";
+import { notAwaited, type StepResponse, type TransactionSteps } from "./transaction-steps.ts";
 
 const NO_BATCH = new Uint8Array(0);
 
@@ -250,12 +250,7 @@ export class Transaction {
   }
 
   #check(): void {
-    if (this.#state === "over") {
-      throw new BalsaError(
-        "INVALID_ARGUMENT",
-        "the transaction has ended: await each statement in it",
-      );
-    }
+    if (this.#state === "over") throw notAwaited();
     const { client, interruption, ended } = this.#shared;
     if (ended !== null) throw ended;
     if (client.interruption !== interruption)

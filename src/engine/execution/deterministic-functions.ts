@@ -49,12 +49,17 @@ export class DeterministicFunctions {
     this.#random = null;
   }
 
+  /** The request's seed if it has generated a random value, and NO_SEED otherwise. */
+  get usedSeed(): Uint8Array {
+    return this.#hasUsedSeed ? this.#seed : NO_SEED;
+  }
+
   /** Call this when the request is about to be logged. @returns the seed to store in its entry */
   logRequest(logTimeMs: number): Uint8Array {
     // The client of an optimistic transaction supplies its own time, which must not advance the time for other clients.
     const nowMs = Math.min(this.#nowMs, logTimeMs);
     if (this.dates.hasReadNow) this.latestNowMs = Math.max(this.latestNowMs, nowMs);
-    return this.#hasUsedSeed ? this.#seed : NO_SEED;
+    return this.usedSeed;
   }
 
   register(database: Database): void {

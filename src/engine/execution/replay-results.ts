@@ -1,21 +1,17 @@
 /** Compares the results of a replayed transaction with the results its client has seen, and collects the new results. */
 
-import { hash } from "node:crypto";
 import { type Failure, failure } from "../../model/errors.ts";
 import type { Limits } from "../../model/limits.ts";
 import type { ExecuteOutcome } from "../../ports/engine.ts";
 import type { Replay, ReplayStep } from "../../wire/generated/messages.ts";
 import type { DecodedAnswer } from "../../wire/replay-codec.ts";
-import { encodeReplayResult, type ReplayContext } from "../../wire/replay-codec.ts";
+import { checksumOf, encodeReplayResult, type ReplayContext } from "../../wire/replay-codec.ts";
 import type { Rowid } from "../../wire/result-codec.ts";
 import { splitRowids } from "../../wire/result-codec.ts";
 
 type Outcome = Extract<ExecuteOutcome, { kind: "answer" | "failure" }>;
 
-/** Length of a SHA-512 hash. For speed, shorter content serves as its own checksum. */
-const HASH_BYTES = 64;
 const NOTHING = Buffer.alloc(0);
-const EMPTY_CONTENT = Buffer.of(0);
 
 export const NEEDS_WRITER = failure(
   "TRANSACTION_ABORTED",
@@ -98,10 +94,4 @@ function isEqual(one: Uint8Array, other: Uint8Array): boolean {
 
 function describe({ code, message, statementIndex }: Failure): Buffer {
   return Buffer.from(`${code} ${statementIndex} ${message}`);
-}
-
-/** Returns a non-empty checksum. It must be collision-resistant, because a collision would cause a lost update. */
-function checksumOf(content: Uint8Array): Uint8Array {
-  if (content.length === 0) return EMPTY_CONTENT;
-  return content.length < HASH_BYTES ? content : hash("sha512", content, "buffer");
 }

@@ -23,6 +23,7 @@ import type {
   WriteContext,
 } from "../../wire/generated/messages.ts";
 import type { ProcedureCall } from "../../wire/procedure-codec.ts";
+import { decodeReplay, isReplay, withContext } from "../../wire/replay-codec.ts";
 import { BatchResultWriter } from "../../wire/result-codec.ts";
 import { type BoundBatch, decodeBatch } from "../../wire/statement-codec.ts";
 import { EngineFault, toStatementFailure } from "../engine-fault.ts";
@@ -128,6 +129,8 @@ export class TransactionExecutor {
   /** The steps executed so far, or null if SQLite has already committed all earlier writes. */
   #early: EarlyStep[] | null = null;
   #earlyBytes = 0;
+  /** If the transaction is a replay, the times that its remaining steps used in the earlier attempt, last step first. */
+  #earlierTimes: number[] = [];
   /** Whether steps may use the fast path. */
   #isFast = false;
 
@@ -154,6 +157,7 @@ export class TransactionExecutor {
    */
   begin(context: WriteContext, batch: Uint8Array, isEarly: boolean): StepOutcome {
     if (isEarly && batch.length > 0 && !this.#requests.mayRunEarly(batch)) return NEEDS_COMMIT;
+    if (isReplay(batch)) return this.#beginReplay(context, batch);
     this.#start(context, isEarly);
     if (batch.length === 0) return DONE;
     const outcome = this.#runNext(batch, context.timeMs);
@@ -163,7 +167,22 @@ export class TransactionExecutor {
     return DONE;
   }
 
+  /** Begins a further attempt of a lost transaction. Its steps get the random values and times of the earlier attempt. */
+  #beginReplay(context: WriteContext, batch: Uint8Array): StepOutcome {
+    let replay: Replay;
+    try {
+      replay = decodeReplay(batch) as Replay;
+    } catch (error) {
+      return { kind: "failure", failure: toStatementFailure(error, 0) };
+    }
+    const seed = replay.seed.length === SEED_BYTES ? Buffer.from(replay.seed) : context.seed;
+    this.#start({ ...context, seed }, false);
+    this.#earlierTimes = replay.stepTimesMs.toReversed();
+    return DONE;
+  }
+
   #start(context: WriteContext, isEarly: boolean): void {
+    this.#earlierTimes = [];
     this.#parts.functions.beginRequest(context.timeMs, context.seed);
     this.#parts.flush();
     this.#begin();
@@ -201,7 +220,7 @@ export class TransactionExecutor {
     switch (step.kind) {
       case "run":
         if (this.#early !== null && !this.#mayRunEarly(step.batch)) return NEEDS_COMMIT;
-        return this.#runNext(step.batch, timeMs);
+        return this.#runNext(step.batch, this.#takeEarlierTime(context) ?? timeMs);
       case "commit":
         return this.#commit(context);
       case "rollback":
@@ -217,6 +236,17 @@ export class TransactionExecutor {
     }
   }
 
+  /** Returns the time for a step that is being replayed, or null for a new step. It stays within the log time. */
+  #takeEarlierTime({ timeMs: beganMs }: WriteContext): number | null {
+    const earlierMs = this.#earlierTimes.pop();
+    if (earlierMs === undefined) return null;
+    if (earlierMs === 0) return beganMs;
+    // The step may see the timestamps of other writes, so its time must not precede them, and later replays must not precede it.
+    const { functions } = this.#parts;
+    functions.latestNowMs = Math.min(beganMs, Math.max(earlierMs, functions.latestNowMs));
+    return functions.latestNowMs;
+  }
+
   #mayRunEarly(batch: Uint8Array): boolean {
     return this.#earlyBytes < EARLY_BYTES_MAX && this.#requests.mayRunEarly(batch);
   }
@@ -230,7 +260,10 @@ export class TransactionExecutor {
       const resultBytes = outcome.kind === "answer" ? outcome.result.length : 0;
       this.#earlyBytes += STEP_BYTES + batch.length + resultBytes;
     }
-    return outcome;
+    const { dates, usedSeed: seed } = this.#parts.functions;
+    if (outcome.kind !== "answer" || (!dates.hasReadNow && seed.length === 0)) return outcome;
+    const context = { timeMs: dates.hasReadNow ? timeMs : 0, seed };
+    return { ...outcome, result: withContext(outcome.result, context) };
   }
 
   /** Executes an encoded balsa.v1.Batch atomically and records it. See `LoggedStep` for `timeMs`. */

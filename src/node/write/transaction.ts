@@ -5,7 +5,8 @@
  */
 
 import { DATABASE_TOKEN_MS, databaseOfUser, tokenTimeout } from "../../model/database-tokens.ts";
-import { type Failure, failure } from "../../model/errors.ts";
+import { type Failure, failure, toFailure } from "../../model/errors.ts";
+import { totalTimeout } from "../../model/transaction-ends.ts";
 import type { WriteAction } from "../../model/write-action.ts";
 import type { Environment, Timer } from "../../ports/environment.ts";
 import type {
@@ -20,6 +21,7 @@ import { Deque } from "../../std/deque.ts";
 import type { AdmissionControl } from "../admission.ts";
 import type { RequestFacts } from "../listable.ts";
 import type { NodeMetrics } from "../node-metrics.ts";
+import type { ReadGate } from "../read/read-gate.ts";
 import {
   type HoldingTransaction,
   NO_OWNER,
@@ -33,6 +35,7 @@ export interface LeaderTransactionParts {
   readonly environment: Environment;
   readonly leader: Pick<WriterLeader, "submit" | "stepQueued" | "abandon" | "cancel">;
   readonly admission: Pick<AdmissionControl, "enterWrite" | "leaveWrite">;
+  readonly gate: Pick<ReadGate, "barrier">;
   readonly metrics: NodeMetrics;
   readonly idleMs: number;
   readonly totalMs: number;
@@ -46,7 +49,7 @@ export class LeaderTransaction implements HoldingTransaction, RunningTransaction
   openedAtMs: number | null = null;
   readonly #parts: LeaderTransactionParts;
   readonly #sink: BeginSink;
-  readonly #call: BeginCall;
+  readonly call: BeginCall;
   readonly #begin: WriteRequest;
   readonly #startedAtMs: number;
   /** Steps that have not been answered yet. */
@@ -65,7 +68,7 @@ export class LeaderTransaction implements HoldingTransaction, RunningTransaction
   ) {
     this.#parts = parts;
     this.#sink = sink;
-    this.#call = call;
+    this.call = call;
     this.#lastBatch = call.batch;
     this.#startedAtMs = parts.metrics.nowMs();
     this.#begin = this.#request({ kind: "begin", batch: call.batch }, deadlineAtMs, {
@@ -79,7 +82,7 @@ export class LeaderTransaction implements HoldingTransaction, RunningTransaction
   /** Queues the transaction behind the pending writes, or fails it if it was refused. */
   start(refusal: Failure | null): void {
     const { admission, leader, environment } = this.#parts;
-    const overload = admission.enterWrite(this.#begin.bytes, this.#call.user);
+    const overload = admission.enterWrite(this.#begin.bytes, this.call.user);
     const error = refusal ?? overload;
     if (error === null) leader.submit(this.#begin);
     else environment.defer(() => this.#begin.fail(error));
@@ -94,7 +97,7 @@ export class LeaderTransaction implements HoldingTransaction, RunningTransaction
     const isLast = step === "commit" || step === "rollback";
     const action = step === "run" ? { kind: step, batch } : { kind: step };
     const request = this.#request(action, deadlineAtMs, sink);
-    const overload = admission.enterWrite(request.bytes, this.#call.user);
+    const overload = admission.enterWrite(request.bytes, this.call.user);
     const refusal = this.#refusal() ?? overload;
     if (refusal !== null) {
       environment.defer(() => {
@@ -136,7 +139,7 @@ export class LeaderTransaction implements HoldingTransaction, RunningTransaction
     this.fail(error);
     if (!hasBegun) return;
     const rollback = this.#request({ kind: "rollback" }, Number.POSITIVE_INFINITY, NO_SINK);
-    this.#parts.admission.enterWrite(rollback.bytes, this.#call.user);
+    this.#parts.admission.enterWrite(rollback.bytes, this.call.user);
     this.#parts.leader.abandon(this, rollback);
   }
 
@@ -153,7 +156,7 @@ export class LeaderTransaction implements HoldingTransaction, RunningTransaction
     };
     return {
       kind: "transaction",
-      sender: this.#call,
+      sender: this.call,
       startedAtMs: this.#startedAtMs,
       sql: { kind: "batch", bytes: action?.kind === "run" ? action.batch : this.#lastBatch },
       cancel: running.some(isFinalStep) ? null : cancel,
@@ -166,7 +169,7 @@ export class LeaderTransaction implements HoldingTransaction, RunningTransaction
   }
 
   #request(action: WriteAction, deadlineAtMs: number, sink: ExecuteSink): WriteRequest {
-    const { session, sequence, acknowledgedThrough, user, token, writeOptions } = this.#call;
+    const { session, sequence, acknowledgedThrough, user, token, writeOptions } = this.call;
     const call = {
       action,
       session,
@@ -190,18 +193,25 @@ export class LeaderTransaction implements HoldingTransaction, RunningTransaction
     this.#state = "open";
     this.openedAtMs = this.#parts.metrics.nowMs();
     const { environment, totalMs } = this.#parts;
-    const isLimited = totalMs > DATABASE_TOKEN_MS && databaseOfUser(this.#call.user) !== null;
+    const isLimited = totalMs > DATABASE_TOKEN_MS && databaseOfUser(this.call.user) !== null;
     this.#totalTimer = isLimited
       ? environment.after(DATABASE_TOKEN_MS, () => this.abort(TOKEN_TIMEOUT))
-      : environment.after(totalMs, () => this.abort(totalTimeout(totalMs)));
+      : environment.after(totalMs, () => this.abort(toFailure(totalTimeout(totalMs))));
     this.#startIdleTimer();
-    this.#sink.opened({ node: this.#parts.id, index, lagMs: 0 }, result);
+    const admit = () => {
+      if (!this.isOver) this.#sink.opened({ node: this.#parts.id, index, lagMs: 0 }, result);
+    };
+    if (!this.#begin.isReplay) return admit();
+    // The client concludes that no earlier attempt has committed, which a deposed leader cannot know.
+    const { deadlineAtMs } = this.#begin;
+    const refuse = (error: Failure) => this.abort(error);
+    this.#parts.gate.barrier({ admit, refuse, deadlineAtMs, cancelled: false });
   }
 
   #answered(request: WriteRequest, error: Failure | null): void {
     const { action } = request.call;
     const { admission, metrics } = this.#parts;
-    admission.leaveWrite(request.bytes, this.#call.user);
+    admission.leaveWrite(request.bytes, this.call.user);
     if (!this.#steps.delete(request)) return;
     if (action.kind === "run") metrics.stepped(request.startedAtMs, error, action.batch);
     if (isFinalStep(request)) this.#close(error);
@@ -259,11 +269,4 @@ function idleTimeout(idleMs: number): Failure {
     limit: "idleMs",
     value: `${idleMs}`,
   });
-}
-
-function totalTimeout(totalMs: number): Failure {
-  const limit = "totalMs, at most --transaction-total-ms";
-  const message = `the transaction was rolled back: it was open for ${totalMs} ms (${limit}); split it into shorter transactions`;
-  const facts = { limit: "totalMs", value: `${totalMs}` };
-  return failure("TRANSACTION_TIMEOUT", message, "not-applied", facts);
 }

@@ -30,7 +30,7 @@ export interface WritesParts {
   readonly driver: WriterDriver;
   readonly admission: AdmissionControl;
   readonly metrics: NodeMetrics;
-  readonly gate: Pick<ReadGate, "admit">;
+  readonly gate: Pick<ReadGate, "admit" | "barrier">;
   readonly readers: Readers;
   /** Returns the reason why this node cannot accept writes right now, or null if it can. */
   refuseWrite(): Failure | null;
@@ -91,12 +91,13 @@ export class Writes {
 
   begin(call: BeginCall, sink: BeginSink): RunningTransaction {
     if (call.readOnly) return this.#beginReadOnly(call, sink);
-    const { config, environment, admission, metrics, refuseWrite } = this.#parts;
+    const { config, environment, admission, gate, metrics, refuseWrite } = this.#parts;
     const transaction = new LeaderTransaction(call, this.#deadlineAtMs(call.timeoutMs), sink, {
       id: config.id,
       environment,
       leader: this.#leader,
       admission,
+      gate,
       metrics,
       idleMs: capped(call.idleMs, config.transactionIdleMs),
       totalMs: capped(call.totalMs, config.transactionTotalMs),

@@ -8,7 +8,12 @@ import { type Failure, failure } from "../../model/errors.ts";
 import { batchBytes } from "../../model/write-action.ts";
 import type { ExecuteOutcome } from "../../ports/engine.ts";
 import type { Deque } from "../../std/deque.ts";
-import { type HoldingTransaction, queueTimeout, type WriteRequest } from "./write-request.ts";
+import {
+  type HoldingTransaction,
+  isSameSession,
+  queueTimeout,
+  type WriteRequest,
+} from "./write-request.ts";
 
 type FailedOutcome = Extract<ExecuteOutcome, { readonly failure: Failure }>;
 
@@ -77,7 +82,10 @@ export class ExclusiveWriter {
     if (first?.stage === "waiting" && (isBegin || first.needsOwnTransaction)) {
       // Starting early only helps if the `begin` includes a first step. An empty `begin` must wait, as the content check expects.
       const mustBeClean =
-        first.needsOwnTransaction || isCommitDue || batchBytes(first.call.action) === 0;
+        first.needsOwnTransaction ||
+        isCommitDue ||
+        first.isReplay ||
+        batchBytes(first.call.action) === 0;
       if (!isClean && mustBeClean) return undefined;
       if (isBegin) this.#holder = first.transaction;
       if (isBegin && !isClean) this.#prefix = "uncommitted";
@@ -105,6 +113,13 @@ export class ExclusiveWriter {
     this.#holder = null;
     this.#prefix = "committed";
     return true;
+  }
+
+  /** Aborts an earlier attempt of the replayed transaction. The node may not have noticed that its connection is lost. */
+  supersede({ call }: WriteRequest): void {
+    const held = this.#holder?.call;
+    if (held?.sequence === call.sequence && isSameSession(held, call))
+      this.abort("its client has begun it again");
   }
 
   abort(reason: string): void {

@@ -2,7 +2,7 @@
 
 import { type Failure, failure } from "../../model/errors.ts";
 import { CancellableQueue, type Deque } from "../../std/deque.ts";
-import type { WriteRequest } from "./write-request.ts";
+import { isSameSession, type WriteRequest } from "./write-request.ts";
 
 /** Maximum requests in flight to the writer process. This is enough to keep its pipe full. */
 const EXECUTING_MAX = 256;
@@ -15,7 +15,15 @@ export class WaitingWrites extends CancellableQueue<WriteRequest> {
 
   override push(request: WriteRequest): void {
     if (request.isSetting) super.unshift([...this.#shiftSettings(), request]);
+    else if (request.isReplay) this.#pushReplay(request);
     else super.push(request);
+  }
+
+  /** Moves the session's later writes behind its replay, because they could change the results that the client has seen. */
+  #pushReplay(replay: WriteRequest): void {
+    const isLater = ({ call }: WriteRequest) =>
+      isSameSession(call, replay.call) && call.sequence > replay.call.sequence;
+    for (const request of [replay, ...this.filter((each) => !isLater(each))]) super.push(request);
   }
 
   override unshift(requests: readonly WriteRequest[]): void {

@@ -5,10 +5,20 @@ import { batchBytes, withoutForeignKeys } from "../../model/write-action.ts";
 import type { ExecuteJob } from "../../ports/engine.ts";
 import type { ExecuteCall, ExecuteSink } from "../../ports/node-service.ts";
 import type { Deque } from "../../std/deque.ts";
+import { isReplay } from "../../wire/replay-codec.ts";
 import type { Listable, RequestFacts } from "../listable.ts";
+
+type SessionCall = Pick<ExecuteCall, "session" | "sequence" | "user" | "writeOptions">;
+
+/** Whether two calls belong to the same session. Session ids are unique only within a database. */
+export function isSameSession(one: SessionCall, other: SessionCall): boolean {
+  if (one.session === 0 || one.session !== other.session || one.user !== other.user) return false;
+  return one.writeOptions?.database === other.writeOptions?.database;
+}
 
 /** An interactive transaction that holds the writer or is waiting for it. */
 export interface HoldingTransaction extends Listable {
+  readonly call: SessionCall;
   /** The monotonic time at which the writer opened the transaction, or null if it is not open yet. */
   readonly openedAtMs: number | null;
   /** Whether the client has received its final response. */
@@ -80,6 +90,12 @@ export class WriteRequest implements Listable {
   get isCall(): boolean {
     const { action } = this.call;
     return action.kind === "batch" && action.isCall === true;
+  }
+
+  /** Whether the request begins a further attempt of a transaction that was lost. */
+  get isReplay(): boolean {
+    const { action } = this.call;
+    return action.kind === "begin" && isReplay(action.batch);
   }
 
   /** Whether this is an intermediate step of a transaction. Only the final step has to wait for Raft. */

@@ -9,6 +9,7 @@
 import { DATABASE_TOKEN_MS, databaseOfUser, tokenTimeout } from "../../model/database-tokens.ts";
 import { type Failure, failure, toFailure } from "../../model/errors.ts";
 import { limitExceeded } from "../../model/limits.ts";
+import { WRITER_EXITED } from "../../model/transaction-ends.ts";
 import type { ExecuteOutcome } from "../../ports/engine.ts";
 import type { Environment, Logger, Timer } from "../../ports/environment.ts";
 import type { Log } from "../../ports/log.ts";
@@ -62,7 +63,6 @@ const SETTING_WAIT_MS = 2_000;
 const LOG_HOLDER_AFTER_MS = 1_000;
 const CANCELLED = "a write was cancelled";
 const MAY_APPLY = "The write may still be applied";
-const WRITER_EXITED = "the writer process exited";
 const TOKEN_DEADLINE = tokenTimeout("DEADLINE_EXCEEDED", "the write was stopped");
 
 export class WriterLeader {
@@ -154,6 +154,7 @@ export class WriterLeader {
 
   submit(request: WriteRequest): void {
     this.#waiting.push(request);
+    if (request.isReplay) this.#exclusive.supersede(request);
     this.#scheduleDeadlineCheck();
     this.#driver.pump();
   }

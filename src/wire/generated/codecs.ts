@@ -3719,6 +3719,10 @@ function Replay$encode(m,w,q){
   }
   if(m.end!=="open")
     w.uint32(40).uint32(tags.REPLAY_END_VALUES.indexOf(m.end))
+  if(m.stepTimesMs!=null&&m.stepTimesMs.length){
+    for(var i=0;i<m.stepTimesMs.length;++i)
+      w.uint32(48).uint64(m.stepTimesMs[i])
+  }
   return w
 }
 function Replay$decode(r,l,e,n){
@@ -3735,7 +3739,7 @@ function Replay$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={timeMs:0,seed:NO_BYTES,steps:[],end:"open"}
+  m={timeMs:0,seed:NO_BYTES,steps:[],end:"open",stepTimesMs:[]}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -3755,6 +3759,23 @@ function Replay$decode(r,l,e,n){
       }
       case 40:{
         m.end=tags.REPLAY_END_VALUES[r.uint64()]??unknownValue("ReplayEnd")
+        break
+      }
+      case 50:case 48:{
+        if(!(m.stepTimesMs&&m.stepTimesMs.length))
+          m.stepTimesMs=[]
+        if((t&7)===2){
+          var c2=r.uint32()+r.pos
+          if(c2>r.len)
+            throw RangeError("index out of range")
+          r.len=c2
+          while(r.pos<c2)
+            m.stepTimesMs.push(r.uint64())
+          if(r.pos!==c2)
+            throw RangeError("index out of range")
+          r.len=c
+        }else
+          m.stepTimesMs.push(r.uint64())
         break
       }
       default:

@@ -597,13 +597,15 @@ export interface WriteOptions {
   readonly database?: string | undefined;
 }
 
-/** All steps of an optimistic transaction so far (docs/decisions/transactions.md). The leader executes them and compares their results with those that the client has received. If they differ, it responds with TRANSACTION_ABORTED. */
+/** All steps of an optimistic transaction so far (docs/decisions/transactions.md). The leader executes them and compares their results with those that the client has received. If they differ, it responds with TRANSACTION_ABORTED. As the batch of a BeginRequest, it has no steps, and marks a further attempt of a transaction that was lost. The client then sends the steps again and compares the results itself. */
 export interface Replay {
   /** time_ms and seed are copied from the last response, and are unset at first */
   readonly timeMs: number;
   readonly seed: Uint8Array;
   readonly steps: readonly ReplayStep[];
   readonly end: ReplayEnd;
+  /** In a BeginRequest, the time that each RUN step reported in the earlier attempt, or 0 if it reported none. */
+  readonly stepTimesMs: readonly number[];
 }
 
 export interface ReplayStep {

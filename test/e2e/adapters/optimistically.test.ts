@@ -165,6 +165,19 @@ describe.each([
     expect(await counter()).toBe(101);
   });
 
+  it("a conflict settles all statements that were sent together", async () => {
+    const tool = await open();
+    const sent: Promise<unknown>[] = [];
+    const together = conflicting((send) => {
+      const three = [1, 2, 3].map(() => send("UPDATE counter SET n = n + 1"));
+      sent.push(...three);
+      return Promise.all(three);
+    });
+    await tool.optimistically(together, RETRIES);
+    const failed = (await Promise.allSettled(sent)).filter(({ status }) => status === "rejected");
+    expect([failed.length, await read(tool.send)]).toEqual([3, 103]);
+  });
+
   it("a job is completed in the tool's transaction, and completing it again rolls back", async () => {
     const tool = await open();
     const jobs = new Jobs(other);

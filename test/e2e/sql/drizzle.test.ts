@@ -211,22 +211,3 @@ test("Drizzle writes fail immediately if they bypass the open transaction or use
   await expect(late()).rejects.toMatchObject({ cause: { message: /the transaction has ended/ } });
   expect(await names()).toEqual([]);
 });
-
-test("a Drizzle transaction interrupted by a leader failure is rerun if retries are enabled, and fails otherwise", async () => {
-  const add = (name: string, retries: number) => {
-    let isFirst = true;
-    return orm.transaction(
-      async (tx) => {
-        await tx.insert(crew).values({ name });
-        if (isFirst) (await cluster.killLeader()).start();
-        isFirst = false;
-        await tx.insert(crew).values({ name: `${name} II` });
-      },
-      { locking: "pessimistic", retries },
-    );
-  };
-  await expect(add("Ada", 0)).rejects.toMatchObject({ code: "TRANSACTION_ABORTED" });
-  await cluster.ready();
-  await add("Eva", 1);
-  expect(await names()).toEqual(["Eva", "Eva II"]);
-});

@@ -140,10 +140,9 @@ describe("transactions", () => {
   it("Knex's commit() rejects if the commit fails", async () => {
     const trx = await k.transaction();
     await add(trx, "lost");
-    const killed = await cluster.killLeader();
+    await trx.raw("INSERT OR ROLLBACK INTO book (rowid) SELECT rowid FROM book").catch(() => {});
     await expect(trx.commit()).rejects.toMatchObject({ code: "TRANSACTION_ABORTED" });
     expect(await titles()).toEqual([]);
-    killed.start();
     const failed = k.transaction((other) => other("book").insert({ title: "orphan", shelf: 9 }));
     await expect(failed).rejects.toMatchObject({ code: "SQLITE_CONSTRAINT_FOREIGNKEY" });
   });

@@ -161,9 +161,16 @@ const TRANSACTIONS: readonly Mutant[] = [
   {
     guards: ["P12"],
     effect: "a commit without an answer counts as rolled back",
-    function: "transaction.ts resolveTransaction",
-    change: { begin: 'throw new BalsaError("TRANSACTION_ABORTED", "no answer", { cause });' },
+    function: "afterFailedCommit",
+    change: { begin: "isUncertain = false;" },
     killedBy: ["client/transactions"],
+  },
+  {
+    guards: ["P11"],
+    effect: "a lost transaction continues although its results have changed",
+    function: "isReproduced",
+    change: { begin: "return true;" },
+    killedBy: ["client/replayed-transactions"],
   },
   {
     guards: ["P13"],

@@ -1,0 +1,333 @@
+/**
+ * The steps of a transaction that a node holds open. If the node, its writer or the connection is lost, the transaction is
+ * replayed: it begins again, and its steps must return the results that the caller has seen (docs/decisions/transactions.md).
+ *
+ * All attempts share one sequence number. A node does not open a transaction whose number has committed, so at most one attempt
+ * takes effect.
+ */
+
+import { BalsaError, type SqlError } from "../../model/errors.ts";
+import { totalTimeout, WRITER_EXITED } from "../../model/transaction-ends.ts";
+import { performance } from "../../std/timers.ts";
+import type { StepKind } from "../../wire/generated/messages.ts";
+import { checksumOf, contextOf, encodeReplay } from "../../wire/replay-codec.ts";
+import { splitRowids } from "../../wire/result-codec.ts";
+import type { Client } from "../client.ts";
+import { answerOf } from "../connection/answer.ts";
+import { RETRY } from "../connection/retry.ts";
+import type { Served } from "../connection/served.ts";
+import { publishRetry } from "../diagnostics.ts";
+import type { ResolvedTransactionOptions } from "../options.ts";
+import { StepRowids } from "./rowids.ts";
+import type { TransactionBeginCall, TransactionStepCall } from "./transaction-call.ts";
+import {
+  NO_NODE,
+  notAwaited,
+  type StepResponse,
+  type TransactionEnds,
+  type TransactionSteps,
+} from "./transaction-steps.ts";
+
+type StepError = BalsaError | SqlError;
+/** An encoded balsa.v1.BatchResult, or an error. */
+type StepOutcome = Uint8Array | StepError;
+
+const NOTHING = new Uint8Array(0);
+/** The size that a step counts for, excluding its batch. It matches the leader's limit on a transaction's size. */
+const STEP_BYTES = 32;
+/** Maximum number of replayed steps in flight. */
+const REPLAY_WINDOW = 32;
+/** Maximum number of replays that are interrupted before any further step completes. */
+const STALLS_MAX = 5;
+/** Like SQLite's errors, these depend only on the statement and the data, so a replay must reproduce them. */
+const REPRODUCIBLE: ReadonlySet<string> = new Set([
+  "REFUSED",
+  "LIMIT_EXCEEDED",
+  "INVALID_ARGUMENT",
+]);
+
+interface Step {
+  readonly kind: StepKind;
+  readonly batch: Uint8Array;
+  readonly resolve: (response: StepResponse) => void;
+  readonly reject: (error: StepError) => void;
+  /** Identifies the outcome that the caller has seen, apart from its rowids. */
+  checksum: string;
+  /** Null if the transaction has not inserted a row yet. */
+  rowids: StepRowids | null;
+  /** The value of 'now', or 0 if the step did not read the clock. */
+  timeMs: number;
+}
+
+/** One execution of the transaction on a node. */
+class Attempt {
+  /** Null until the node has opened the transaction. */
+  open: TransactionBeginCall | null = null;
+  /** The number of steps that have been sent, and of those whose outcomes have been processed. */
+  sent = 0;
+  done = 0;
+  /** Outcomes that have overtaken an earlier step's, by position. */
+  readonly outcomes = new Map<number, StepOutcome>();
+}
+
+export interface HeldParts extends TransactionEnds {
+  readonly client: Client;
+  readonly options: ResolvedTransactionOptions;
+  /** Called before the first begin request is sent. */
+  readonly onOpen: () => void;
+}
+
+export class HeldSteps implements TransactionSteps {
+  /** The first begin request, which owns the sequence number. It is null before the first step. */
+  numbered: TransactionBeginCall | null = null;
+  /** Whether a commit was sent and may have been applied. */
+  isCommitUncertain = false;
+  served: Served = NO_NODE;
+  readonly #parts: HeldParts;
+  /** A step is set to null once it is done, if no replay is possible. */
+  readonly #steps: (Step | null)[] = [];
+  /** The number of steps whose outcomes the caller has seen. */
+  #seen = 0;
+  #bytes = 0;
+  #seed: Uint8Array = NOTHING;
+  #isReplayable = true;
+  /** Null before the first step and after the end. */
+  #attempt: Attempt | null = null;
+  #begin: TransactionBeginCall | null = null;
+  /** When `totalMs` expires, or null before the transaction has opened. */
+  #endsAt: number | null = null;
+  /** The losses that have interrupted a step or a replay since a step last completed. */
+  #stalls: BalsaError[] = [];
+  /** Why the last attempt was lost, or null during the first attempt. */
+  #loss: BalsaError | null = null;
+  /** Why the transaction ended. */
+  #ended: StepError | null = null;
+  #opening: { resolve(): void; reject(error: StepError): void } | null = null;
+
+  constructor(parts: HeldParts) {
+    this.#parts = parts;
+  }
+
+  /** Begins the transaction. `batch` is its first step and may be empty. */
+  open(batch: Uint8Array = NOTHING): void {
+    this.#parts.onOpen();
+    this.numbered = this.#start(batch, this.#parts.options);
+  }
+
+  /** Begins the transaction, and waits until a node has opened it. */
+  opened(): Promise<void> {
+    return answerOf((resolve, reject) => {
+      this.#opening = { resolve, reject };
+      this.open();
+    });
+  }
+
+  step(kind: StepKind, batch: Uint8Array = NOTHING): Promise<StepResponse> {
+    return answerOf((resolve, reject) => {
+      if (this.#ended !== null) return reject(this.#ended);
+      this.#steps.push({ kind, batch, resolve, reject, checksum: "", rowids: null, timeMs: 0 });
+      this.#bytes += STEP_BYTES + batch.length;
+      if (this.#bytes > this.#parts.client.requestLimits.requestBytes) this.#isReplayable = false;
+      if (this.numbered === null) this.open(kind === "run" ? batch : NOTHING);
+      else this.#sendSteps();
+    });
+  }
+
+  async rollback(): Promise<void> {
+    // A snapshot contains only committed data.
+    if (this.numbered !== null && !this.#parts.options.readOnly) await this.step("rollback");
+  }
+
+  /** Rolls back the transaction if it is still open, fails its pending steps, and releases its sequence number. */
+  close(): void {
+    if (this.#seen < this.#steps.length) this.#end(notAwaited());
+    this.#stop();
+    if (this.numbered !== null) this.#parts.client.endTransaction(this.numbered);
+  }
+
+  #start(batch: Uint8Array, options: ResolvedTransactionOptions): TransactionBeginCall {
+    const attempt = new Attempt();
+    this.#attempt = attempt;
+    this.#begin = this.#parts.client.begin(options, batch, this.numbered, {
+      opened: (begin, result) => this.#opened(attempt, begin, result),
+      failed: (error) => this.#attempt === attempt && this.#failed(attempt, error),
+    });
+    return this.#begin;
+  }
+
+  #opened(attempt: Attempt, begin: TransactionBeginCall, result: Uint8Array): void {
+    attempt.open = begin;
+    this.served = begin.served;
+    // A node enforces `totalMs` only for its own attempt.
+    if (this.#endsAt !== null) begin.deadline = this.#endsAt;
+    this.#endsAt ??= performance.now() + this.#parts.options.call.totalMs;
+    this.#opening?.resolve();
+    if (this.#loss === null && result.length > 0) {
+      attempt.sent = 1;
+      this.#answered(attempt, 0, result);
+    } else this.#sendSteps();
+  }
+
+  #sendSteps(): void {
+    const { client, options } = this.#parts;
+    const attempt = this.#attempt;
+    while (attempt?.open != null && this.#attempt === attempt && this.#maySend(attempt)) {
+      const at = attempt.sent++;
+      const step = this.#steps[at] as Step;
+      const wasUncertain = this.isCommitUncertain;
+      if (step.kind === "commit") this.isCommitUncertain = true;
+      client.step(attempt.open, step, options.call, {
+        done: (result) => this.#attempt === attempt && this.#answered(attempt, at, result),
+        failed: (error, call) => {
+          if (this.#attempt !== attempt) return;
+          if (step.kind === "commit" && !mayBeApplied(error, call))
+            this.isCommitUncertain = wasUncertain;
+          this.#stepFailed(attempt, at, error, call);
+        },
+      });
+    }
+  }
+
+  #maySend({ sent, done }: Attempt): boolean {
+    if (done < this.#seen) return sent < Math.min(this.#seen, done + REPLAY_WINDOW);
+    const kind = this.#steps[sent]?.kind;
+    // A commit waits for all results, because the results of a committed transaction cannot be requested again.
+    return kind !== undefined && (kind !== "commit" || done === sent);
+  }
+
+  #stepFailed(attempt: Attempt, at: number, error: StepError, call: TransactionStepCall): void {
+    if (error instanceof BalsaError && !REPRODUCIBLE.has(error.code)) {
+      const hasEnded = isLoss(error) || error.code.startsWith("TRANSACTION_");
+      if (hasEnded || mayBeApplied(error, call) || at < this.#seen)
+        return this.#failed(attempt, error);
+      this.#isReplayable = false;
+    }
+    this.#answered(attempt, at, error);
+  }
+
+  /** Processes outcomes in order, so that the caller sees a new one only after a replay has confirmed all earlier ones. */
+  #answered(attempt: Attempt, at: number, outcome: StepOutcome): void {
+    const { outcomes } = attempt;
+    if (at > attempt.done) return void outcomes.set(at, outcome);
+    for (let next: StepOutcome | undefined = outcome; next; next = outcomes.get(attempt.done)) {
+      const position = attempt.done++;
+      const step = this.#steps[position] as Step;
+      outcomes.delete(position);
+      if (position >= this.#seen) this.#deliver(step, next);
+      else if (!isReproduced(step, next)) return this.#end(this.#conflict(position));
+      if (!this.#isReplayable) this.#steps[position] = null;
+    }
+    this.#sendSteps();
+  }
+
+  #deliver(step: Step, outcome: StepOutcome): void {
+    this.#seen += 1;
+    if (this.#stalls.length > 0) this.#stalls = [];
+    // The begin request is still pending, but its loss no longer matters.
+    if (step.kind === "commit" || step.kind === "rollback") this.#attempt = null;
+    const { checksum, rowids } = summarize(outcome);
+    step.checksum = checksum;
+    if (!(outcome instanceof Uint8Array)) return step.reject(outcome);
+    if (rowids.some((rowid) => rowid !== 0)) step.rowids = new StepRowids(rowids);
+    const context = contextOf(outcome);
+    step.timeMs = context?.timeMs ?? 0;
+    if (context !== null && context.seed.length > 0) this.#seed = context.seed;
+    step.resolve({ result: outcome, rowids: step.rowids });
+  }
+
+  /** Replays the transaction after an attempt has ended, if possible, and ends the transaction otherwise. */
+  #failed(attempt: Attempt, error: StepError): void {
+    if (!(error instanceof BalsaError)) return this.#end(error);
+    const { client, options } = this.#parts;
+    // A begin request retries by itself unless the writer has executed it.
+    const isLost = isLoss(error) && (attempt.open !== null || error.code === "TRANSACTION_ABORTED");
+    if (!isLost) return this.#end(this.#explain(attempt, error));
+    if (attempt.open === null || attempt.done < this.#steps.length) this.#stalls.push(error);
+    const crashes = this.#stalls.filter(({ facts }) => facts["reason"] === WRITER_EXITED).length;
+    if (!this.#isReplayable || crashes > 1 || this.#stalls.length > STALLS_MAX)
+      return this.#end(error);
+    const { call, readOnly } = options;
+    const now = performance.now();
+    this.#endsAt ??= now + call.totalMs;
+    if (now >= this.#endsAt) return this.#end(totalTimeout(call.totalMs));
+    this.#loss = error;
+    publishRetry(call.observed, "replay", error);
+    if (this.#begin !== null) client.abandon(this.#begin);
+    const deadlineMs = Math.min(call.deadlineMs, this.#endsAt - now);
+    this.#start(readOnly ? NOTHING : this.#context(), {
+      ...options,
+      call: { ...call, deadlineMs },
+    });
+  }
+
+  /** Returns the batch that tells the leader which times and random values the earlier attempts used. */
+  #context(): Uint8Array {
+    const runs = (this.#steps.slice(0, this.#seen) as Step[]).filter(({ kind }) => kind === "run");
+    const stepTimesMs = runs.map(({ timeMs }) => timeMs);
+    return encodeReplay({ timeMs: 0, seed: this.#seed, steps: [], end: "open" }, stepTimesMs);
+  }
+
+  /** Returns the error to report for an attempt that failed without being lost. */
+  #explain(attempt: Attempt, error: BalsaError): BalsaError {
+    if (this.#loss === null) return error;
+    const isReplaying = attempt.open === null || attempt.done < this.#seen;
+    if (isReplaying && error.facts["reason"] === "statement") return this.#conflict(attempt.done);
+    if (error.code !== "DEADLINE_EXCEEDED" && error.code !== "SESSION_EXPIRED") return error;
+    if (performance.now() >= (this.#endsAt ?? 0))
+      return totalTimeout(this.#parts.options.call.totalMs);
+    if (!isReplaying) return error;
+    const why = error.code === "SESSION_EXPIRED" ? "its database was replaced" : error.message;
+    return this.#notReplayed(why, { ...error.facts, reason: error.code });
+  }
+
+  #conflict(step: number): BalsaError {
+    const why = "a result that the transaction has seen is different now; it can be retried";
+    return this.#notReplayed(why, { reason: "conflict", step: String(step) });
+  }
+
+  #notReplayed(why: string, facts: BalsaError["facts"]): BalsaError {
+    const message = `the transaction was rolled back, because it was interrupted and could not be replayed: ${why}`;
+    return new BalsaError("TRANSACTION_ABORTED", message, { facts, cause: this.#loss });
+  }
+
+  #end(error: StepError): void {
+    if (this.#ended !== null) return;
+    this.#ended = error;
+    this.#stop();
+    if (this.#endsAt === null) this.#parts.onRefusal(error);
+    else this.#parts.onEnd(error);
+    this.#opening?.reject(error);
+    for (const step of this.#steps.splice(this.#seen)) step?.reject(error);
+  }
+
+  #stop(): void {
+    this.#attempt = null;
+    if (this.#begin !== null) this.#parts.client.abandon(this.#begin);
+  }
+}
+
+/** Whether the error reports that the node, its writer or the connection was lost, rather than a fault of the transaction. */
+function isLoss({ code, facts }: BalsaError): boolean {
+  if (code === "TRANSACTION_ABORTED") return (facts["reason"] ?? "statement") !== "statement";
+  return code === "NO_LEADER" || RETRY[code] === "same" || RETRY[code] === "elsewhere";
+}
+
+function mayBeApplied(error: StepError, call: TransactionStepCall): boolean {
+  return call.uncertain || (error instanceof BalsaError && error.outcome !== "not-applied");
+}
+
+function summarize(outcome: StepOutcome): { checksum: string; rowids: StepRowids["fixed"] } {
+  if (outcome instanceof Uint8Array) {
+    const { content, rowids } = splitRowids(outcome);
+    return { checksum: `=${Buffer.from(checksumOf(content)).toString("latin1")}`, rowids };
+  }
+  const { code, message, statementIndex, facts } = outcome;
+  return { checksum: JSON.stringify([code, message, statementIndex, facts]), rowids: [] };
+}
+
+/** Whether a replayed step has the outcome that the caller has seen. Rowids that the caller has not read take their new values. */
+function isReproduced(step: Step, outcome: StepOutcome): boolean {
+  const { checksum, rowids } = summarize(outcome);
+  if (checksum !== step.checksum) return false;
+  return step.rowids?.update(rowids) ?? rowids.every((rowid) => rowid === 0);
+}

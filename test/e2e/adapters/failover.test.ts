@@ -1,0 +1,256 @@
+/** Tests that the transactions of every adapter survive a failover, and that they end cleanly when they cannot. */
+
+import { createClient } from "@libsql/client/http";
+import { sql as drizzleSql } from "drizzle-orm";
+import knex from "knex";
+import { Kysely, sql as kyselySql } from "kysely";
+import { afterAll, beforeAll, beforeEach, describe, expect, onTestFinished, test } from "vitest";
+import { drizzle } from "../../../src/adapters/drizzle/index.ts";
+import { knexClient } from "../../../src/adapters/knex/index.ts";
+import { BalsaDialect } from "../../../src/adapters/kysely/index.ts";
+import { PrismaBalsa } from "../../../src/adapters/prisma/index.ts";
+import sqlite3 from "../../../src/adapters/sqlite3/index.ts";
+import { BalsaDataSource } from "../../../src/adapters/typeorm/index.ts";
+import { connect, type Database } from "../../../src/client/index.ts";
+import { clusterFetch } from "../../../src/libsql/index.ts";
+import { TestCluster } from "../../../src/testing/cluster.ts";
+import { isSoak } from "../../support/cases.ts";
+import { gate } from "../../support/gate.ts";
+
+const CALLERS = 16;
+const KILLS = isSoak ? 30 : 1;
+
+let cluster: TestCluster;
+let db: Database;
+
+beforeAll(async () => {
+  cluster = await TestCluster.start();
+  db = cluster.connect();
+  await db.exec(
+    `CREATE TABLE item (id INTEGER PRIMARY KEY, n INTEGER, at DEFAULT CURRENT_TIMESTAMP, token DEFAULT (random()))`,
+  );
+});
+afterAll(() => cluster.stop());
+beforeEach(async () => {
+  await cluster.ready();
+  await db.exec("DELETE FROM item");
+});
+
+type Send = (sql: string) => Promise<unknown>;
+
+interface Tool {
+  transaction(run: (send: Send) => Promise<unknown>): Promise<unknown>;
+  /** Executes a statement outside any transaction. */
+  readonly send: Send;
+}
+
+/** Builds a transaction from its parts, and rolls back after any error. */
+async function transact(run: () => Promise<unknown>, end: (isCommit: boolean) => Promise<unknown>) {
+  try {
+    await run();
+    await end(true);
+  } catch (error) {
+    await end(false);
+    throw error;
+  }
+}
+
+const TOOLS: Record<string, (url: string) => Tool | Promise<Tool>> = {
+  "db.transaction"(url) {
+    const client = connect(url);
+    onTestFinished(() => client.close());
+    return {
+      transaction: (run) => client.transaction((tx) => run((sql) => tx.prepare(sql).query())),
+      send: (sql) => client.exec(sql),
+    };
+  },
+  Drizzle(url) {
+    const orm = drizzle(connect(url));
+    onTestFinished(() => orm.$client.close());
+    return {
+      transaction: (run) =>
+        orm.transaction((tx) => run(async (sql) => tx.run(drizzleSql.raw(sql)))),
+      send: async (sql) => orm.run(drizzleSql.raw(sql)),
+    };
+  },
+  Knex(url) {
+    const k = knex({ client: knexClient(url) });
+    onTestFinished(() => k.destroy());
+    return {
+      transaction: (run) => k.transaction((trx) => run(async (sql) => trx.raw(sql))),
+      send: async (sql) => k.raw(sql),
+    };
+  },
+  Kysely(url) {
+    const k = new Kysely({ dialect: new BalsaDialect({ database: url }) });
+    onTestFinished(() => k.destroy());
+    return {
+      transaction: (run) =>
+        k.transaction().execute((trx) => run((sql) => kyselySql.raw(sql).execute(trx))),
+      send: (sql) => kyselySql.raw(sql).execute(k),
+    };
+  },
+  async Prisma(url) {
+    const adapter = await new PrismaBalsa(url).connect();
+    onTestFinished(() => adapter.dispose());
+    const query = (sql: string) => ({ sql, args: [], argTypes: [] });
+    return {
+      async transaction(run) {
+        const tx = await adapter.startTransaction();
+        const end = (isCommit: boolean) => (isCommit ? tx.commit() : tx.rollback());
+        await transact(() => run((sql) => tx.queryRaw(query(sql))), end);
+      },
+      send: (sql) => adapter.executeRaw(query(sql)),
+    };
+  },
+  async TypeORM(url) {
+    const source = await new BalsaDataSource(url).initialize();
+    onTestFinished(() => source.destroy());
+    return {
+      transaction: (run) => source.transaction((manager) => run((sql) => manager.query(sql))),
+      send: (sql) => source.query(sql),
+    };
+  },
+  sqlite3(url) {
+    sqlite3.useCluster("app.db", url);
+    const open = () => {
+      const file = new sqlite3.Database("app.db");
+      const send: Send = (sql) =>
+        new Promise((resolve, reject) =>
+          file.all(sql, (error) => (error ? reject(error) : resolve(0))),
+        );
+      return { send, close: () => new Promise((resolve) => file.close(resolve)) };
+    };
+    const outer = open();
+    onTestFinished(async () => void (await outer.close()));
+    return {
+      async transaction(run) {
+        const { send, close } = open();
+        const end = (isCommit: boolean) => send(isCommit ? "COMMIT" : "ROLLBACK");
+        await transact(() => send("BEGIN").then(() => run(send)), end).finally(close);
+      },
+      send: outer.send,
+    };
+  },
+  libSQL(url) {
+    const fetch = clusterFetch(url);
+    const client = createClient({ url: "http://balsa", fetch });
+    onTestFinished(() => fetch.close());
+    return {
+      async transaction(run) {
+        const tx = await client.transaction("write");
+        const end = (isCommit: boolean) => (isCommit ? tx.commit() : tx.rollback());
+        await transact(() => run((sql) => tx.execute(sql)), end);
+      },
+      send: (sql) => client.execute(sql),
+    };
+  },
+};
+
+const ids = async () => (await db.prepare("SELECT id FROM item ORDER BY id").raw().all()).flat();
+
+/** Resolves once a transaction no longer holds the writer. */
+const writerReleased = () => db.exec("DELETE FROM item WHERE 0");
+
+describe.each(Object.entries(TOOLS))("with %s", (_name, open) => {
+  test("no transaction fails or is lost when the leader is killed while one is open", async () => {
+    const tool = await open(cluster.url);
+    let started = 0;
+    let isDone = false;
+    /** Runs inside the next transaction. */
+    let fault: (() => Promise<void>) | null = null;
+    const callers = Promise.all(
+      Array.from({ length: CALLERS }, async () => {
+        while (!isDone) {
+          await tool.transaction(async (send) => {
+            const id = ++started;
+            await send(`INSERT INTO item (id, n) VALUES (${id}, 0)`);
+            const inject = fault;
+            fault = null;
+            await inject?.();
+            await send(`UPDATE item SET n = n + 1 WHERE id = ${id}`);
+          });
+        }
+      }),
+    );
+    const kill = async () => {
+      for (let round = 0; round < KILLS; round += 1) {
+        const leader = await cluster.leader();
+        const killed = gate();
+        fault = () => leader.kill().then(killed.open);
+        await killed.opened;
+        leader.start();
+        await cluster.ready();
+      }
+    };
+    await Promise.race([callers, kill()]).finally(() => (isDone = true));
+    await callers;
+    const stored = await db.prepare("SELECT count(*) AS rows, sum(n) AS updates FROM item").get();
+    expect(stored).toEqual({ rows: started, updates: started });
+  });
+
+  test("every statement of a lost transaction settles, and later calls work", async () => {
+    const tool = await open(`${cluster.url}?idleMs=400`);
+    let pending: Promise<unknown>[] = [];
+    const opened = gate();
+    const released = opened.opened.then(writerReleased);
+    const lost = tool.transaction(async (send) => {
+      await send("INSERT INTO item (id) VALUES (1)");
+      opened.open();
+      await released;
+      pending = [2, 3, 4].map((id) => send(`INSERT INTO item (id) VALUES (${id})`));
+      await Promise.all(pending);
+    });
+    await expect(lost).rejects.toThrow();
+    const outcomes = await Promise.allSettled(pending);
+    expect(outcomes.map(({ status }) => status)).toEqual(["rejected", "rejected", "rejected"]);
+    await tool.send("INSERT INTO item (id) VALUES (5)");
+    expect(await ids()).toEqual([5]);
+  });
+
+  test("a lost COMMIT is reported, and later calls work", async () => {
+    const tool = await open(`${cluster.url}?idleMs=400`);
+    const opened = gate();
+    const released = opened.opened.then(writerReleased);
+    const lost = tool.transaction(async (send) => {
+      await send("INSERT INTO item (id) VALUES (1)");
+      opened.open();
+      await released;
+    });
+    await expect(lost).rejects.toThrow(/idle for 400 ms|Transaction/);
+    await tool.send("INSERT INTO item (id) VALUES (2)");
+    expect(await ids()).toEqual([2]);
+  });
+});
+
+test("a replay keeps the generated id, time and random value that the caller has seen, and a schema change", async () => {
+  const client = cluster.connect();
+  const insert = "INSERT INTO item (n) VALUES (unixepoch('subsec')) RETURNING *";
+  const opened = gate();
+  const waiting = opened.opened.then(() => client.prepare(insert).get());
+  const seen = await client.transaction(async (tx) => {
+    await tx.exec("CREATE TABLE added (x); INSERT INTO added VALUES (1)");
+    const row = await tx.prepare(insert).get();
+    opened.open();
+    (await cluster.killLeader()).start();
+    return row;
+  });
+  expect(await db.prepare("SELECT * FROM item ORDER BY id").all()).toEqual([seen, await waiting]);
+  expect(await db.prepare("SELECT * FROM added").all()).toEqual([{ x: 1 }]);
+});
+
+test("sqlite3 fails the statements that were queued behind a lost COMMIT", async () => {
+  sqlite3.useCluster("app.db", `${cluster.url}?idleMs=400`);
+  const file = new sqlite3.Database("app.db");
+  const run = (sql: string) =>
+    new Promise((resolve) =>
+      file.run(sql, (error) => resolve((error as { code?: string })?.code ?? "ok")),
+    );
+  await Promise.all([run("BEGIN"), run("INSERT INTO item (id) VALUES (1)")]);
+  await writerReleased();
+  const queued = [run("COMMIT"), run("INSERT INTO item (id) VALUES (2)"), run("ROLLBACK")];
+  expect(await Promise.all(queued)).toEqual(["TRANSACTION_TIMEOUT", "TRANSACTION_ABORTED", "ok"]);
+  expect(await run("INSERT INTO item (id) VALUES (3)")).toBe("ok");
+  await new Promise((resolve) => file.close(resolve));
+  expect(await ids()).toEqual([3]);
+});
