@@ -33,6 +33,7 @@ export const PROBLEMS = {
 
   // Requests.
   WRITER_BLOCKED: { severity: "critical", title: "Writes are blocked" },
+  WRITER_CRASHING: { severity: "warning", title: "The writer keeps crashing" },
   PROCEDURES_NOT_LOADED: { severity: "critical", title: "A node cannot load its procedures" },
   PROCEDURES_DIFFER: { severity: "warning", title: "Nodes have different procedures" },
 

@@ -675,6 +675,7 @@ export class Node implements NodeService {
       ...this.#clock.problems(this.#parts.environment.monotonicMs()),
       ...this.#disk.problems(),
       ...this.activity.problems(),
+      ...this.#driver.problems(this.#config.id),
       ...(this.#parts.problems?.() ?? []),
     ];
   }

@@ -1,11 +1,14 @@
-/** Tests which writer exits are retried with backoff. */
+/** Tests which writer exits are retried with backoff, and which are reported as a problem. */
 
 import { expect, test } from "vitest";
 import { RestartBackoff } from "../../src/node/writer-driver/restart-backoff.ts";
 import type { Environment } from "../../src/ports/environment.ts";
 
-function actionAfter(reason: string) {
-  const backoff = new RestartBackoff({} as Environment, () => {});
+function backoffAt(monotonicMs: () => number): RestartBackoff {
+  return new RestartBackoff({ monotonicMs } as Environment, () => {});
+}
+
+function actionAfter(reason: string, backoff = backoffAt(() => 0)) {
   return backoff.exited({ reason, executing: [], isLowOnSpace: false, nextIndex: 1 });
 }
 
@@ -27,4 +30,21 @@ test.each([
   "SQLITE_IOERR_WRITE: disk I/O error",
 ])("a writer that exited for any other reason is restarted immediately (%s)", (reason) => {
   expect(actionAfter(reason)).toBe("restart");
+});
+
+test("three crashes within five minutes are a problem, even if the writer made progress in between", () => {
+  let minutes = 0;
+  const backoff = backoffAt(() => minutes * 60_000);
+  const crashAt = (at: number, reason = "signal SIGSEGV") => {
+    minutes = at;
+    actionAfter(reason, backoff);
+    backoff.reset();
+    return backoff.problems(2);
+  };
+  expect([crashAt(0), crashAt(3), crashAt(4, "SQLITE_FULL"), crashAt(6)].flat()).toEqual([]);
+  expect(crashAt(7, "exit code 1:\n  oops")).toMatchObject([
+    { code: "WRITER_CRASHING", message: expect.stringMatching(/node 2 .*: exit code 1: oops$/) },
+  ]);
+  minutes = 8;
+  expect(backoff.problems(2)).toEqual([]);
 });

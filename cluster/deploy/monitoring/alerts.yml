@@ -101,6 +101,15 @@ groups:
           description: "`balsa status` shows the details and how to fix the problem."
           runbook_url: "docs/operating/runbooks.md#writes-are-blocked"
 
+      - alert: BalsaWriterCrashing
+        expr: "balsa_problem{code=\"WRITER_CRASHING\"} > 0"
+        for: 5s
+        labels: { severity: warning }
+        annotations:
+          summary: "The writer keeps crashing (reported by {{ $labels.instance }})"
+          description: "`balsa status` shows the details and how to fix the problem."
+          runbook_url: "docs/operating/runbooks.md#the-writer-keeps-crashing"
+
       - alert: BalsaProceduresNotLoaded
         expr: "balsa_problem{code=\"PROCEDURES_NOT_LOADED\"} > 0"
         for: 5s

@@ -6,7 +6,9 @@
  */
 
 import { type Failure, failure } from "../../model/errors.ts";
+import { type Problem, problem } from "../../model/problems.ts";
 import type { Environment, Timer } from "../../ports/environment.ts";
+import type { NodeId } from "../../raft/entry.ts";
 import { backoffMs } from "../../std/backoff.ts";
 import { noSpace } from "../unavailable-errors.ts";
 import type { WriteRequest } from "./write-request.ts";
@@ -26,6 +28,9 @@ const ENGINE_FAULT = /^(SQLITE_|UNKNOWN_SQLITE_|ENGINE)/;
 const CORRUPTION = /^SQLITE_CORRUPT/;
 /** The minimum time between two backoffs for writes that find corruption. */
 const CORRUPTION_INTERVAL_MS = 600_000;
+/** This many crashes within `CRASHES_MINUTES` are a problem. A single faulty request causes two. */
+const CRASHES_MIN = 3;
+const CRASHES_MINUTES = 5;
 
 export interface WriterExit {
   readonly reason: string;
@@ -46,6 +51,8 @@ export class RestartBackoff {
   /** The number of consecutive exits without progress. */
   #exits = 0;
   #corruptionAtMs = Number.NEGATIVE_INFINITY;
+  /** The most recent crashes, latest first. A shortage is not a crash, and is reported as a full disk. */
+  #crashes: readonly { readonly atMs: number; readonly reason: string }[] = [];
 
   /** `onPaused` receives the reason when a backoff begins, and null when the writer has recovered. */
   constructor(environment: Environment, onPaused: (error: Failure | null) => void) {
@@ -62,6 +69,8 @@ export class RestartBackoff {
       return noSpace(`the writer ran out of disk space, file descriptors or processes: ${reason}`);
     }
     this.#exits += 1;
+    const crash = { atMs: this.#environment.monotonicMs(), reason };
+    this.#crashes = [crash, ...this.#crashes].slice(0, CRASHES_MIN);
     if (nextIndex === null) return this.#exits < START_ATTEMPTS_MAX ? "restart" : "halt";
     for (const request of executing) request.crashes += 1;
     const [first] = executing;
@@ -95,6 +104,17 @@ export class RestartBackoff {
     return false;
   }
 
+  /** Reports repeated crashes, even if each new writer makes progress. */
+  problems(id: NodeId): Problem[] {
+    const sinceMs = this.#environment.monotonicMs() - CRASHES_MINUTES * 60_000;
+    const recent = this.#crashes.filter(({ atMs }) => atMs > sinceMs);
+    if (recent.length < CRASHES_MIN) return [];
+    const count = `at least ${CRASHES_MIN} times in the last ${CRASHES_MINUTES} minutes`;
+    const reason = recent[0]?.reason.replaceAll(/\s+/g, " ");
+    const message = `the writer process of node ${id} has crashed ${count}, most recently: ${reason}`;
+    return [problem("WRITER_CRASHING", message, "find the cause in the node's log")];
+  }
+
   /** Calls `restart` after the current delay, and doubles the delay. */
   schedule(error: Failure, restart: () => void): void {
     this.#timer = this.#environment.after(this.#delayMs, restart);
@@ -119,8 +139,9 @@ export class RestartBackoff {
     this.recovered();
   }
 
-  /** Called when the database files have been replaced. */
-  forgetCorruption(): void {
+  /** Called when the database files have been replaced, which repairs any corruption. */
+  forgetCrashes(): void {
+    this.#crashes = [];
     this.#corruptionAtMs = Number.NEGATIVE_INFINITY;
   }
 

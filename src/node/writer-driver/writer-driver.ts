@@ -5,6 +5,7 @@
  */
 
 import type { Failure } from "../../model/errors.ts";
+import type { Problem } from "../../model/problems.ts";
 import type { ClusterSettings } from "../../model/settings.ts";
 import type {
   DigestMismatch,
@@ -14,7 +15,7 @@ import type {
   Verdict,
   Writer,
 } from "../../ports/engine.ts";
-import type { Configuration, EntryId, LogIndex } from "../../raft/entry.ts";
+import type { Configuration, EntryId, LogIndex, NodeId } from "../../raft/entry.ts";
 import { toError } from "../../std/error-message.ts";
 import type { WriterRestart } from "../node-metrics.ts";
 import { RestartBackoff } from "./restart-backoff.ts";
@@ -109,6 +110,10 @@ export class WriterDriver {
     return this.#follower.isApplyingLongWrite;
   }
 
+  problems(id: NodeId): Problem[] {
+    return this.#backoff.problems(id);
+  }
+
   start(onReady: (state: EngineState) => void): void {
     this.#onFirstReady = onReady;
     this.#open();
@@ -145,7 +150,7 @@ export class WriterDriver {
   /** Starts a writer after `suspend`. If the new database is at an earlier index (`stored`), reads wait for it to catch up. */
   resume(stored = this.applied): void {
     this.#shared.applied = Math.min(this.applied, stored);
-    this.#backoff.forgetCorruption();
+    this.#backoff.forgetCrashes();
     if (this.#onStopped !== null) return this.#onStopped();
     this.#open();
   }

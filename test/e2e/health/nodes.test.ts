@@ -14,6 +14,7 @@ const env = { NODE_OPTIONS: `--import=data:text/javascript,${encodeURIComponent(
 
 /** The SQLite processes of a follower. */
 let frozen: number[] = [];
+let crashing: ReturnType<TestCluster["node"]> | null = null;
 
 async function restartWithArchive(cluster: TestCluster, ...ids: number[]): Promise<void> {
   const dir = join(cluster.dir, "archive");
@@ -90,6 +91,25 @@ testFaults({ env }, [
     inject: forgetTransaction,
     repair: async ({ admin }) => {
       for (const { id } of (await admin.activity()).requests) await admin.cancel(id);
+    },
+  },
+  {
+    fault: "a writer that keeps crashing",
+    code: "WRITER_CRASHING",
+    exitCode: 4,
+    tags: ["linux"],
+    async inject(cluster) {
+      const { id } = await cluster.leader();
+      crashing = cluster.node(id);
+      const db = cluster.connect();
+      for (let crash = 0; crash < 3; crash += 1) {
+        for (const pid of childrenOf(crashing.pid ?? -1)) process.kill(pid, "SIGKILL");
+        await db.exec(`CREATE TABLE after_crash_${crash} (a)`);
+      }
+    },
+    async repair() {
+      await crashing?.stop();
+      crashing?.start();
     },
   },
   {
