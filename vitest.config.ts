@@ -49,7 +49,7 @@ export default defineConfig({
     testTimeout: process.env["BALSA_SOAK"] === "1" ? SOAK_TIMEOUT_MS : 120_000,
     hookTimeout: 60_000,
     expect: { poll: { timeout: 30_000 } },
-    setupFiles: ["./test/support/cases.ts"],
+    setupFiles: ["./test/support/cases.ts", "./test/support/child-invariants.ts"],
     coverage: {
       include: ["src/**/*.ts"],
       exclude: ["src/wire/generated/**"],

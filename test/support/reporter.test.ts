@@ -1,4 +1,4 @@
-/** A run fails if a test is skipped for a reason that is not on the list. */
+/** A run fails if a test is skipped for a reason that is not on the list, or if a child process violates an invariant. */
 
 import { spawnSync } from "node:child_process";
 import { mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
@@ -18,7 +18,7 @@ function run(source: string): { status: number | null; lines: string[] } {
   writeFileSync(
     join(dir, "vitest.config.mts"),
     `import { ALLOWED_SKIPS } from "${ROOT}/test/support/allowed-skips.ts";
-    export default { test: { tags: ALLOWED_SKIPS, reporters: ["${ROOT}/test/support/reporter.ts"] } };`,
+    export default { test: { tags: ALLOWED_SKIPS, setupFiles: ["${ROOT}/test/support/child-invariants.ts"], reporters: ["${ROOT}/test/support/reporter.ts"] } };`,
   );
   const argv = ["node_modules/vitest/vitest.mjs", "run"];
   const options = { cwd: dir, env: { PATH: dir }, encoding: "utf8" } as const;
@@ -48,4 +48,14 @@ test("a run fails if a test passes only on retry or is marked as expected to fai
     test.fails("b", () => { throw new Error("known"); });`;
   const { status, lines } = run(source);
   expect([status, lines.at(-1)]).toEqual([1, "0 passed, 2 failed"]);
+});
+
+test("only the test whose child process violates an invariant fails, even if the process recovers", () => {
+  const program = `const { invariant } = await import("${ROOT}/src/std/invariant.ts"); try { invariant(false, "x"); } catch {}`;
+  const argv = ["--import", "tsx", "--input-type=module", "-e", program];
+  const source = `import { execFileSync } from "node:child_process";
+    test("a", () => void execFileSync(process.execPath, ${JSON.stringify(argv)}));
+    test("b", async () => { ${program} });`;
+  const { status, lines } = run(source);
+  expect([status, lines.at(-1)]).toEqual([1, "1 passed, 1 failed"]);
 });
