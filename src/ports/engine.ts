@@ -135,6 +135,8 @@ export interface WriterEvents {
 
 /** A single writer process. It responds to calls in order, and is in follower mode until the first `execute`. */
 export interface Writer {
+  /** A lower bound on the CPU time, in milliseconds, that the writer has spent on the job that it is executing. */
+  readonly busyMs: number;
   /** In leader mode, executes the job in the open transaction, opening one if necessary. */
   execute(job: ExecuteJob): void;
   /** In follower mode, applies and commits entries as one transaction. Must not be called while a leader transaction is open. */

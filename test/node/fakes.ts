@@ -66,6 +66,8 @@ export class FakeWriter implements Writer {
   readonly verdicts: Verdict[] = [];
   readonly commits: EntryId[] = [];
   readonly configurations: Configuration[] = [];
+  /** By default, a job that has no outcome is using the CPU. */
+  busyMs = Number.POSITIVE_INFINITY;
   spaceLimit: SpaceLimit | null = null;
   ended: "killed" | "closed" | null = null;
 

@@ -352,6 +352,38 @@ describe("the writer driver", () => {
     expect(engine.writer.jobs.map((job) => job.id)).toEqual([waiting.request.id]);
   });
 
+  it.each([
+    ["has missed its deadline", 300, ""],
+    ["delays the commit of an earlier write", 30_000, ""],
+    ["has exceeded the limit of a database token", 30_000, "database:a"],
+  ])(
+    "a write that %s replaces the writer only once it has used the CPU",
+    (why, deadlineMs, user) => {
+      lead();
+      const { writer } = engine;
+      writer.busyMs = 5;
+      if (why.includes("earlier")) driver.leader.submit(request().request);
+      const small = request(deadlineMs).request;
+      Object.assign(small.call, { user });
+      driver.leader.submit(small);
+      if (why.includes("earlier")) writer.proposal(0);
+      clock.advance(5_000);
+      expect(writer.ended).toBeNull();
+      writer.busyMs = 100;
+      clock.advance(50);
+      expect(writer.ended).toBe("killed");
+    },
+  );
+
+  it("a writer that hangs without using the CPU is replaced at the node's limit for writes", () => {
+    lead();
+    const { writer } = engine;
+    writer.busyMs = 0;
+    driver.leader.submit(request(300).request);
+    clock.advance(30_100);
+    expect(writer.ended).toBe("killed");
+  });
+
   it("a new writer executes no requests until it has applied all earlier proposals", () => {
     lead();
     driver.leader.submit(request().request);

@@ -250,6 +250,8 @@ export class SimEngine implements Engine, ContentReader {
 const LONG_WRITE_MS = 700;
 
 class SimWriter implements Writer {
+  /** A simulated job never waits for a core. */
+  readonly busyMs = Number.POSITIVE_INFINITY;
   onSettled: () => void = () => {};
   readonly #store: Store;
   readonly #random: Prng;

@@ -1,6 +1,6 @@
 /**
  * Tests linearizability while processes are killed and paused and the network is partitioned. `make soak` runs at least 20,000
- * operations and 34 faults.
+ * operations and every fault twice.
  */
 
 import { afterEach, expect, it } from "vitest";
@@ -9,7 +9,7 @@ import { FaultCluster } from "../support/cluster.ts";
 import { assertLinearizable } from "../support/linearizability.ts";
 import { appendList, register } from "../support/linearizability-models.ts";
 import { Load } from "../support/load.ts";
-import { type FaultName, Nemesis } from "../support/nemesis.ts";
+import { FAULT_NAMES, type FaultName, Nemesis } from "../support/nemesis.ts";
 
 let cluster: FaultCluster;
 
@@ -20,7 +20,13 @@ afterEach((context) => cluster.finish(context));
  * own cluster.
  */
 const RUNS: readonly (readonly FaultName[])[] = [
-  ["kill the leader", "pause the leader", "isolate the leader", "kill a follower"],
+  [
+    "kill the leader",
+    "pause the leader",
+    "isolate the leader",
+    "kill a follower",
+    "starve all processes of CPU time",
+  ],
   ["cut the links from the leader", "kill all", "cut the clients off the leader", "a slow leader"],
 ];
 
@@ -37,7 +43,7 @@ it.for(runs)(
     const nemesis = new Nemesis(cluster, { seed });
     await load.start();
     await expect.poll(() => load.spreadReads, { timeout: 120_000 }).toBeGreaterThan(0);
-    for (const name of isSoak ? nemesis.draw(34) : faults) {
+    for (const name of isSoak ? nemesis.draw(2 * FAULT_NAMES.length) : faults) {
       await load.progress(isSoak ? 500 : 250);
       await nemesis.strike(name);
     }

@@ -7,7 +7,7 @@ import { afterEach, expect, it } from "vitest";
 import { Bank } from "../support/bank.ts";
 import { isSoak, seed } from "../support/cases.ts";
 import { FaultCluster } from "../support/cluster.ts";
-import { type FaultName, Nemesis } from "../support/nemesis.ts";
+import { FAULT_NAMES, type FaultName, Nemesis } from "../support/nemesis.ts";
 
 let cluster: FaultCluster;
 
@@ -27,7 +27,7 @@ it("concurrent transactions stay serializable under faults", { timeout: 900_000 
   const bank = new Bank(cluster, seed);
   await bank.start();
   try {
-    for (const name of isSoak ? nemesis.draw(34) : FAULTS) {
+    for (const name of isSoak ? nemesis.draw(2 * FAULT_NAMES.length) : FAULTS) {
       await bank.progress(isSoak ? 100 : 30);
       await nemesis.strike(name);
     }

@@ -7,6 +7,7 @@
 import { setTimeout as pause } from "node:timers/promises";
 import type { FaultCluster } from "./cluster.ts";
 import { randomOf } from "./random.ts";
+import { starve } from "./starvation.ts";
 
 /** Injects a fault, and returns a function that ends it. */
 type Fault = (cluster: FaultCluster, random: () => number) => Promise<() => Promise<void> | void>;
@@ -56,6 +57,10 @@ export const FAULTS = {
     const id = pick(await cluster.followers(), random);
     cluster.pause(id);
     return () => cluster.resume(id);
+  },
+  "starve all processes of CPU time": async (cluster, random) => {
+    const pids = cluster.ids.flatMap((id) => cluster.pidOf(id) ?? []);
+    return starve(pids, randomOf(Math.floor(random() * 2 ** 31)));
   },
   "isolate the leader": async (cluster) => {
     await isolateLeader(cluster);

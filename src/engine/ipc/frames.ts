@@ -12,7 +12,10 @@ import { Buffer } from "node:buffer";
 import { FrameParser } from "../../std/frame-parser.ts";
 
 export const FRAME_HEADER_BYTES = 9;
-/** The frame type that a child sends after flushing its responses on a poke. The id field holds its memory use in KiB. */
+/**
+ * The frame type that a child sends after flushing its responses on a poke. The id field holds its memory use in KiB, and the
+ * payload is its total CPU time in milliseconds, as a little-endian double.
+ */
 export const POKED = 0;
 /** The type of the first frame sent to a child, which assigns its role. */
 export const BECOME = 0;

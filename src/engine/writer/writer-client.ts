@@ -36,7 +36,7 @@ import type { NamedUsage } from "../ipc/process-engines.ts";
 
 /** A busy writer that has sent nothing for this long is asked to flush its buffered responses. */
 const POKE_MS = 5;
-/** A busy writer's memory use is polled each time this many intervals pass without a frame. */
+/** A busy writer's memory use and CPU time are polled each time this many intervals pass without a frame. */
 const MEMORY_POKES = 5;
 /** How long the writer must be idle after a commit before it checkpoints. */
 const IDLE_MS = 100;
@@ -85,6 +85,8 @@ export class WriterClient implements Writer {
   #dirty = false;
   /** The memory of the open named databases, which does not count against a request. */
   #cacheBytes = 0;
+  /** The process's CPU time at the first and the latest poke since its last response, or null if there has been none. */
+  #cpu: { readonly firstMs: number; readonly latestMs: number } | null = null;
 
   constructor(supply: ChildSupply, events: WriterClientEvents) {
     this.#supply = supply;
@@ -94,6 +96,10 @@ export class WriterClient implements Writer {
   /** The process id, or 0 if the process never started. */
   get pid(): number {
     return this.#child?.pid ?? 0;
+  }
+
+  get busyMs(): number {
+    return this.#cpu === null ? 0 : this.#cpu.latestMs - this.#cpu.firstMs;
   }
 
   start(): void {
@@ -181,10 +187,13 @@ export class WriterClient implements Writer {
     if (this.#state === "killed") return;
     this.#isFlushed = type === POKED;
     if (type === POKED) {
+      const latestMs = Buffer.from(payload).readDoubleLE();
+      this.#cpu = { firstMs: this.#cpu?.firstMs ?? latestMs, latestMs };
       if (this.#isExecuting) this.#events.memoryUsed(id * 1024 - this.#cacheBytes);
       return;
     }
     this.#silentIntervals = 0;
+    this.#cpu = null;
     switch (type) {
       case FROM_WRITER.ready:
         // The WAL may contain pages from an earlier writer.

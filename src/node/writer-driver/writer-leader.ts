@@ -57,6 +57,11 @@ type Handover = { readonly kind: "none" | "drained" } | { readonly kind: "draini
 const DEADLINE_CHECK_INTERVAL_MS = 50;
 /** A request is allowed to run for at least this long, even if its deadline passed while it was queued. */
 const RUN_MS_MIN = 250;
+/**
+ * A request counts as slow only once it has used this much CPU time. Until then, it is waiting for a core or for the disk, and
+ * a new writer would have to wait too, and would add to the load.
+ */
+const SLOW_CPU_MS_MIN = 100;
 /** How long a setting change waits before preempting an open transaction. The wait is doubled for a running statement. */
 const SETTING_WAIT_MS = 2_000;
 /** A blocking request is logged only after this long. If it has run for less, the timeouts are due to a long queue. */
@@ -432,7 +437,8 @@ export class WriterLeader {
       ranMs >= DATABASE_TOKEN_MS && !isImporting && databaseOfUser(head.call.user) !== null;
     const isStopped = isOverToken && this.#overdueWrite === head;
     this.#overdueWrite = isOverToken ? head : null;
-    if (ranMs >= limitMs || isExpired || isStopped) {
+    const isSlow = (this.#shared.state.writer?.busyMs ?? 0) >= SLOW_CPU_MS_MIN;
+    if (ranMs >= limitMs || (isSlow && (isExpired || isStopped))) {
       const limit = `the node's limit is ${limitMs} ms (${what}DeadlineMs, balsa serve --${what}-deadline-ms)`;
       const subject = isImporting ? "import of the procedures" : what;
       const message = `the ${subject} was stopped after ${Math.round(ranMs)} ms; ${limit}`;
@@ -443,7 +449,7 @@ export class WriterLeader {
     // Reads cannot see earlier writes until SQLite commits them, and SQLite cannot commit while `head` is running.
     // A new writer applies those writes first and then re-executes `head`.
     const blocksCommit = this.#lastWritten > this.#shared.committing && head.transaction === null;
-    if (ranMs >= LONG_WRITE_MS && blocksCommit) {
+    if (isSlow && ranMs >= LONG_WRITE_MS && blocksCommit) {
       this.#restartWriter("long_write", "a long write delayed the commit of earlier writes");
     }
     if (ranMs >= RUN_MS_MIN) this.#expireBehind(head, nowMs);

@@ -124,6 +124,15 @@ test("an endless statement does not delay the result of the preceding job", asyn
   for (let id = 1; id <= 40; id += 1) expect((await one.expect("executed")).id).toBe(id);
 });
 
+test("the node sees how much CPU time an endless statement has used", async () => {
+  const one = new WatchedWriter(toyEngine());
+  await one.expect("ready");
+  one.execute(1, "CREATE TABLE t (x)");
+  one.execute(2, ENDLESS);
+  expect(one.writer.busyMs).toBe(0);
+  await expect.poll(() => one.writer.busyMs).toBeGreaterThan(100);
+});
+
 test("a new writer sees the last commit after its predecessor was killed during an endless INSERT", async () => {
   const engine = toyEngine();
   const one = new WatchedWriter(engine);

@@ -59,6 +59,29 @@ describe("endless statements", () => {
     expect(await db.prepare("SELECT count(*) AS n FROM t WHERE n = 99").get()).toEqual({ n: 1 });
   });
 
+  it("small writes that time out while the writer gets no CPU time do not replace it", {
+    tags: ["linux"],
+  }, async () => {
+    const { id } = await cluster.leader();
+    const restarts = async () => {
+      const page = await fetch(`http://${cluster.node(id).endpoint}/metrics`);
+      return (await page.text()).match(/^balsa_writer_restarts_total.*/gm);
+    };
+    const before = await restarts();
+    const children = childrenOf(cluster.node(id).pid ?? -1);
+    for (const pid of children) process.kill(pid, "SIGSTOP");
+    try {
+      for (const n of [1, 2]) {
+        const write = db.with({ deadlineMs: 300 }).sql`INSERT INTO t(n) VALUES (${n})`.run();
+        await expect(write).rejects.toMatchObject({ code: "DEADLINE_EXCEEDED" });
+      }
+    } finally {
+      for (const pid of children) process.kill(pid, "SIGCONT");
+    }
+    await db.prepare("INSERT INTO t(n) VALUES (3)").run();
+    expect(await restarts()).toEqual(before);
+  });
+
   it("an endless read stops when its iteration is abandoned", async () => {
     let seen = 0;
     for await (const _ of db.prepare(`${ENDLESS} SELECT n FROM c`).iterate()) {
