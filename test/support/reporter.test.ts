@@ -18,7 +18,8 @@ function run(source: string): { status: number | null; lines: string[] } {
   writeFileSync(
     join(dir, "vitest.config.mts"),
     `import { ALLOWED_SKIPS } from "${ROOT}/test/support/allowed-skips.ts";
-    export default { test: { tags: ALLOWED_SKIPS, setupFiles: ["${ROOT}/test/support/child-invariants.ts"], reporters: ["${ROOT}/test/support/reporter.ts"] } };`,
+    const setupFiles = ["${ROOT}/test/support/child-invariants.ts"];
+    export default { test: { tags: ALLOWED_SKIPS, setupFiles, reporters: ["${ROOT}/test/support/reporter.ts"] } };`,
   );
   const argv = ["node_modules/vitest/vitest.mjs", "run"];
   const options = { cwd: dir, env: { PATH: dir }, encoding: "utf8" } as const;
