@@ -20,7 +20,7 @@ const SOAK_ONLY = ["test/soak/simulator.test.ts", "test/soak/mutants/mutants.tes
 const ALONE = [
   "test/soak/**/*.test.ts",
   "test/e2e/service-benchmark.test.ts",
-  "test/e2e/cluster/overload.test.ts",
+  "test/e2e/cluster/{overload,small-container}.test.ts",
   "test/e2e/sql/{blobs,deadlines,follower-reads}.test.ts",
   // It installs into the same directory as sqlite3.test.ts.
   "test/e2e/adapters/same-results.test.ts",

@@ -42,6 +42,8 @@ export interface ProcessEngineOptions {
   readonly readersMin?: number;
   /** Maximum number of reader processes. Defaults to 4. */
   readonly readersMax?: number;
+  /** Maximum memory of all reader processes together, in bytes. Unlimited by default. */
+  readonly readersMemoryBytes?: number;
   /** Milliseconds after which a streamed read fails with SNAPSHOT_TOO_OLD. Defaults to 60,000. */
   readonly snapshotMsMax?: number;
   /** Streamed reads fail with SNAPSHOT_TOO_OLD if they cause the WAL to grow to this size in bytes. Defaults to 256 MiB. */
@@ -113,6 +115,7 @@ export class ProcessEngine implements Engine, Compactor {
       readersMax: options.readersMax ?? 4,
       waitingMax: pendingReads,
       memoryBytes,
+      totalMemoryBytes: options.readersMemoryBytes ?? Number.POSITIVE_INFINITY,
       snapshotMsMax: this.#snapshotMsMax,
       databaseBytes: () => fileSize(path) + fileSize(`${path}-wal`) + this.#namedBytes,
     });

@@ -170,6 +170,7 @@ function createEngine(
     dir: config.dir,
     readersMin: config.readersMin,
     readersMax: config.readersMax,
+    readersMemoryBytes: Math.max(memoryShare(), config.limits.memoryBytes),
     snapshotMsMax: config.snapshotMsMax,
     snapshotBytesMax: config.snapshotBytesMax,
     limits: config.limits,
@@ -227,10 +228,16 @@ async function openTrustedLog(
   return log;
 }
 
-/** Returns the writer's memory limit, reduced on small hosts and cgroups to leave room for the node and its readers. */
+/** Returns 40 % of the host's or cgroup's memory. The writer gets one such share, all readers another, and the node the rest. */
+function memoryShare(): number {
+  return 0.4 * Math.min(totalmem(), process.constrainedMemory() || Number.POSITIVE_INFINITY);
+}
+
+/** Returns the memory limit of a process that executes requests, which is reduced on small hosts and cgroups. */
 function defaultMemoryBytes(): number {
-  const share = 0.4 * Math.min(totalmem(), process.constrainedMemory() || Number.POSITIVE_INFINITY);
-  return Math.round(Math.min(DEFAULT_LIMITS.memoryBytes, Math.max(MEMORY_BYTES_MIN, share)));
+  return Math.round(
+    Math.min(DEFAULT_LIMITS.memoryBytes, Math.max(MEMORY_BYTES_MIN, memoryShare())),
+  );
 }
 
 function makeDirectory(dir: string): void {

@@ -4,10 +4,12 @@ import { availableParallelism } from "node:os";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import type { ChildEvents } from "../../src/engine/ipc/child-process.ts";
 import type { ChildSupply } from "../../src/engine/ipc/child-supply.ts";
+import { POKED } from "../../src/engine/ipc/frames.ts";
 import { FROM_READER, TO_READER } from "../../src/engine/ipc/pipe-messages.ts";
 import { ReaderPool } from "../../src/engine/reader/reader-pool.ts";
 import type { Failure } from "../../src/model/errors.ts";
 
+const MIB = 1024 * 1024;
 const EMPTY = new Uint8Array(0);
 
 class FakeChild {
@@ -16,6 +18,7 @@ class FakeChild {
   readonly queries: number[] = [];
   readonly cancelled: number[] = [];
   readonly isGathering = false;
+  isKilled = false;
 
   constructor(pid: number, events: ChildEvents) {
     this.pid = pid;
@@ -32,7 +35,14 @@ class FakeChild {
   }
 
   poke(): void {}
-  kill(): void {}
+
+  kill(): void {
+    this.isKilled = true;
+  }
+
+  report(mib: number): void {
+    this.receive(POKED, mib * 1024);
+  }
 }
 
 class FakeSink {
@@ -67,7 +77,8 @@ function pool(readersMax: number) {
     readersMax,
     waitingMax: 1_000,
     snapshotMsMax: 60_000,
-    memoryBytes: 1024 * 1024,
+    memoryBytes: 200 * MIB,
+    totalMemoryBytes: 200 * MIB,
     databaseBytes: () => 0,
   });
   readers.start();
@@ -162,4 +173,54 @@ test("a user who occupies every reader is preempted by another user's read, but 
   third?.receive(FROM_READER.ready, 0);
   third?.receive(FROM_READER.chunk, third.queries[0] ?? 0);
   expect(other.sink.chunks).toBe(1);
+});
+
+/** Starts two long reads on two readers, which use 150 and 60 MiB. */
+function twoLongReads() {
+  const { children, ask } = pool(4);
+  const older = ask();
+  vi.advanceTimersByTime(20);
+  const younger = ask();
+  vi.advanceTimersByTime(100);
+  const [first, second] = children as [FakeChild, FakeChild];
+  second.receive(FROM_READER.ready, 0);
+  vi.advanceTimersByTime(20);
+  first.report(150);
+  second.report(60);
+  expect([first.isKilled, second.isKilled]).toEqual([false, false]);
+  return { children, first, second, older, younger };
+}
+
+test("if the readers use too much memory together, the younger read waits and the pool stays smaller for a while", () => {
+  const { children, first, second, older, younger } = twoLongReads();
+  first.report(190);
+  expect([first.isKilled, second.isKilled]).toEqual([false, true]);
+  vi.advanceTimersByTime(4_000);
+  expect([children.length, older.sink.failure, younger.sink.failure]).toEqual([2, null, null]);
+  vi.advanceTimersByTime(2_000);
+  expect(children.length).toBe(3);
+  children[2]?.receive(FROM_READER.ready, 0);
+  children[2]?.receive(FROM_READER.last, 1);
+  expect(younger.sink.isDone).toBe(true);
+});
+
+test("to free memory, the pool stops an idle reader before a busy one", () => {
+  const { first, second } = twoLongReads();
+  first.receive(FROM_READER.last, 1);
+  second.report(100);
+  expect([first.isKilled, second.isKilled]).toEqual([true, false]);
+});
+
+test("to free memory, the pool stops a stream only if no read can be retried instead", () => {
+  const one = twoLongReads();
+  one.second.receive(FROM_READER.chunk, 1);
+  one.second.report(100);
+  expect([one.first.isKilled, one.second.isKilled]).toEqual([true, false]);
+  const both = twoLongReads();
+  for (const child of both.children) child.receive(FROM_READER.chunk, 1);
+  both.second.report(100);
+  expect([both.older.sink.failure, both.younger.sink.failure?.code]).toEqual([
+    null,
+    "SNAPSHOT_TOO_OLD",
+  ]);
 });

@@ -47,8 +47,8 @@ export interface ReaderEvents {
   ready(): void;
   /** Called when a query has ended or a chunk has been received. */
   progressed(): void;
-  /** Reports the process's memory use in bytes during a long query. */
-  memoryUsed(reader: ReaderClient, bytes: number): void;
+  /** Called during a long query, when the reader's `memoryBytes` has been updated. */
+  memoryUsed(reader: ReaderClient): void;
   /** The running query has turned out to be a stream, so the queries behind it must move to other readers. */
   redistribute(reader: ReaderClient): void;
   exited(reader: ReaderClient, reason: string): void;
@@ -81,6 +81,8 @@ export class ReaderClient {
   isStalled = false;
   /** True if the first query was past its deadline at the last check. */
   isOverdue = false;
+  /** The resident memory that the process last reported, or 0 if it has never run a long query. */
+  memoryBytes = 0;
 
   constructor(supply: ChildSupply, events: ReaderEvents) {
     this.#supply = supply;
@@ -272,7 +274,8 @@ export class ReaderClient {
     this.#isFlushed = type === POKED;
     switch (type) {
       case POKED:
-        return this.#events.memoryUsed(this, id * 1024);
+        this.memoryBytes = id * 1024;
+        return this.#events.memoryUsed(this);
       case FROM_READER.ready:
         this.isReady = true;
         this.#idleSinceMs = nowMs;

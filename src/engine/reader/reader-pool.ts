@@ -6,6 +6,7 @@
  * - A query that overruns its deadline or keeps running after cancellation is stopped by killing its reader.
  * - If queries are waiting and no reader is free, another process is started, up to `readersMax`.
  *   At that limit, readers are reclaimed from old streams and from streams with slow clients.
+ * - If the readers use too much memory together, some are stopped, and their queries wait for the remaining ones.
  * - Users are served round-robin. If a user has to wait, a reader is reclaimed from a user who occupies more readers.
  */
 
@@ -40,6 +41,8 @@ export interface ReaderPoolOptions {
   readonly snapshotMsMax: number;
   /** Maximum memory that a reader may use while it executes a query. */
   readonly memoryBytes: number;
+  /** Maximum memory of all readers together. A single reader is limited only by `memoryBytes`. */
+  readonly totalMemoryBytes: number;
   databaseBytes(): number;
 }
 
@@ -55,6 +58,10 @@ const PAUSED_MS_MAX = 1_000;
 const RECLAIM_MS = 1_000;
 /** Readers beyond the minimum exit after being idle for this long. */
 const IDLE_MS_MAX = 30_000;
+/** How long the pool stays smaller after its readers have used too much memory together. */
+const REDUCED_MS = 5_000;
+/** The part of a reader's resident memory that is program code, which all processes share. */
+const SHARED_BYTES = 32 * 1024 * 1024;
 const RESTART_MS_MAX = 5_000;
 const CLOSE_MS_MAX = 1_000;
 /** A query fails once this many readers have died while it was assigned to them. */
@@ -68,6 +75,8 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
   readonly #waiting = new QueryQueue((user) => this.#occupiedBy(user).length);
   /** When the queue was last empty, or the set of readers last changed. */
   #pressedSinceMs = 0;
+  /** A temporary limit on the number of readers; see `#shareMemory`. */
+  #reduced = { readersMax: 0, untilMs: 0 };
   #state: "new" | "open" | "suspended" | "closed" = "new";
   #failedStarts = 0;
   #lastExit: string | null = null;
@@ -161,7 +170,7 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
     if (this.#state !== "open" || this.#failedStarts > 0) return false;
     const readers = [...this.#readers];
     if (readers.some((reader) => !reader.isReady)) return true;
-    if (readers.length >= this.#options.readersMax) return false;
+    if (readers.length >= this.#readersMax) return false;
     // Having more readers than CPUs does not make short queries faster.
     const isUseful =
       readers.length < availableParallelism() || readers.every((reader) => reader.isOccupied);
@@ -236,10 +245,10 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
    * Enforces the memory limit. The first time, the query is retried in isolation, because earlier queries may have used the
    * memory.
    */
-  memoryUsed(reader: ReaderClient, bytes: number): void {
-    const query = reader.running;
+  memoryUsed(reader: ReaderClient): void {
+    const { running: query, memoryBytes: bytes } = reader;
     const { memoryBytes } = this.#options;
-    if (query === null || bytes <= memoryBytes) return;
+    if (query === null || bytes <= memoryBytes) return this.#shareMemory();
     query.attempts += 1;
     if (query.started || query.attempts > 1) {
       const subject = `the process that executed the read (${bytes} bytes of memory)`;
@@ -350,6 +359,29 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
 
   // --- processes --------------------------------------------------------------------------------------------------
 
+  get #readersMax(): number {
+    const { readersMax, untilMs } = this.#reduced;
+    return performance.now() < untilMs ? readersMax : this.#options.readersMax;
+  }
+
+  /**
+   * Stops a reader if all of them together use too much memory, and keeps the pool smaller for a while. It chooses the reader
+   * that loses the least work, so the oldest query finishes. A stream comes last, because it cannot be retried.
+   */
+  #shareMemory(): void {
+    const large = [...this.#readers].filter(({ memoryBytes }) => memoryBytes > SHARED_BYTES);
+    const bytes = large.reduce((sum, each) => sum + each.memoryBytes - SHARED_BYTES, SHARED_BYTES);
+    if (large.length < 2 || bytes <= this.#options.totalMemoryBytes) return;
+    const nowMs = performance.now();
+    const loss = (each: ReaderClient) => (each.isStreaming ? Number.MAX_VALUE : each.ranMs(nowMs));
+    const reader = large.reduce((a, b) => (loss(b) <= loss(a) ? b : a));
+    const why = "the reads on this node used too much memory together";
+    if (reader.isStreaming) reader.running?.fail(tooOld(why));
+    if (reader.inFlight > 0)
+      this.#reduced = { readersMax: this.#readers.size - 1, untilMs: nowMs + REDUCED_MS };
+    this.#stop(reader, "memory", why);
+  }
+
   /** Kills a reader in order to stop its running query. Its other queries are retried on other readers. */
   #stop(reader: ReaderClient, cause: "memory" | "deadline", why: string): void {
     this.restarts.add(cause);
@@ -406,9 +438,10 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
   /** Starts readers up to the minimum, with exponential backoff after a failed start. */
   #startMissing(): void {
     if (this.#state !== "open" || this.#restartTimer !== null) return;
+    const readersMin = Math.min(this.#options.readersMin, this.#readersMax);
     if (this.#failedStarts === 0) {
-      while (this.#readers.size < this.#options.readersMin) this.#startReader();
-    } else if (this.#readers.size < this.#options.readersMin) {
+      while (this.#readers.size < readersMin) this.#startReader();
+    } else if (this.#readers.size < readersMin) {
       const delayMs = backoffMs(50, this.#failedStarts, RESTART_MS_MAX);
       this.#restartTimer = setTimeout(() => {
         this.#restartTimer = null;
@@ -421,7 +454,7 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
   #makeRoom(user: string): void {
     const nowMs = performance.now();
     if (nowMs - this.#pressedSinceMs < GROW_MS || this.#failedStarts > 0) return;
-    if (this.grow() || this.#readers.size < this.#options.readersMax) return;
+    if (this.grow() || this.#readers.size < this.#readersMax) return;
     this.#endPausedStream(nowMs);
     this.#endOldStream(nowMs);
     this.#reclaimFor(user, nowMs);
@@ -481,7 +514,9 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
     reader.start();
   }
 
+  /** Returns the pool to its minimum size, as far as its readers are idle. */
   #shrink(): void {
+    this.#startMissing();
     const nowMs = performance.now();
     for (const reader of this.#readers) {
       if (this.#readers.size <= this.#options.readersMin) return;
