@@ -712,9 +712,8 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
     run: (steps: ResolvedCallOptions) => Promise<T>,
   ): Promise<T> {
     const { steps, end } = this.beginOperation(options);
-    const result = run(steps);
-    result.then(end, end);
-    return result;
+    // A second handler on the promise would hide the caller from an error's stack.
+    return run(steps).finally(end);
   }
 
   /**

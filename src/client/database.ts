@@ -9,6 +9,7 @@ import { encodeBatch, encodeScript } from "../wire/statement-codec.ts";
 import type { ClusterStatus } from "./admin/status.ts";
 import { refuseParameters } from "./args.ts";
 import { BlobStore } from "./blob/blob.ts";
+import { traceCallers } from "./caller-stack.ts";
 import { Client } from "./client.ts";
 import { Databases } from "./databases.ts";
 import { observe } from "./diagnostics.ts";
@@ -346,3 +347,5 @@ export class Database {
     await this.close();
   }
 }
+
+traceCallers(Database);

@@ -10,6 +10,7 @@ import {
 } from "../model/databases.ts";
 import { needsAllShards, SHARD_MARK } from "../model/moves.ts";
 import { encodeCatalogChange } from "../wire/catalog-codec.ts";
+import { traceCallers } from "./caller-stack.ts";
 import type { Client, DatabasePlacer } from "./client.ts";
 import { type Load, loadDatabase, type PartSink, readFromCluster } from "./load-database.ts";
 import {
@@ -166,6 +167,8 @@ export class Databases {
     );
   }
 }
+
+traceCallers(Databases);
 
 /** Lists a cluster's catalog, including hidden databases. The node ignores the statement. */
 async function catalogOf(client: Client, options: ResolvedCallOptions): Promise<string[]> {

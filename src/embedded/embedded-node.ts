@@ -8,6 +8,7 @@ import { join } from "node:path";
 import { types } from "node:util";
 import { Worker } from "node:worker_threads";
 import { type ArchiveCredentials, checkCredentials } from "../archive/s3-store.ts";
+import { throwWithCaller, traceCallers } from "../client/caller-stack.ts";
 import type { CallOptions, Database } from "../client/index.ts";
 import { readExtensions } from "../engine/extension/extension-files.ts";
 import { BalsaError, toError } from "../model/errors.ts";
@@ -70,7 +71,7 @@ export async function openNode(given: OrUndefined<EmbeddedNodeOptions>): Promise
     ...threadOptions(THREAD),
   });
   if (archiveCredentials !== undefined) passCredentials(thread, archiveCredentials);
-  const port = await opened(thread);
+  const port = await opened(thread).catch(throwWithCaller);
   return new EmbeddedNode({ thread, options, network, port, peers, extensions });
 }
 
@@ -201,6 +202,8 @@ export class EmbeddedNode {
     clearTimeout(timer);
   }
 }
+
+traceCallers(EmbeddedNode);
 
 function peersOf(given: EmbeddedNodeOptions["peers"]): ReadonlyMap<number, string> {
   if (given === undefined) return new Map();

@@ -1,5 +1,6 @@
 /** The job queue: adds, runs, schedules and manages jobs. */
 
+import { traceCallers } from "../client/caller-stack.ts";
 import type { Database } from "../client/index.ts";
 import { BalsaError } from "../model/errors.ts";
 import { checkNames } from "../model/option-names.ts";
@@ -291,6 +292,8 @@ export class Jobs<Payloads extends object = Record<string, unknown>> {
     return result?.changes === 1;
   }
 }
+
+traceCallers(Jobs);
 
 function ignoreMissingTables(error: unknown): null {
   if (sql.isWithoutJobTables(error)) return null;

@@ -90,7 +90,9 @@ export class BalsaError extends Error {
   readonly statementIndex: number;
 
   constructor(code: BalsaCode, message: string, options: BalsaErrorOptions = {}) {
+    const limit = raiseStackLimit();
     super(message, options.cause === undefined ? {} : { cause: options.cause });
+    Reflect.set(Error, "stackTraceLimit", limit);
     this.code = code;
     this.outcome = options.outcome ?? "not-applied";
     this.facts = options.facts ?? {};
@@ -121,7 +123,9 @@ export class SqlError extends Error {
   readonly #facts: Facts;
 
   constructor(code: string, message: string, statementIndex = 0, facts: Facts = {}) {
+    const limit = raiseStackLimit();
     super(message);
+    Reflect.set(Error, "stackTraceLimit", limit);
     this.#facts = facts;
     this.code = code;
     this.statementIndex = statementIndex;
@@ -131,6 +135,14 @@ export class SqlError extends Error {
   get facts(): Facts {
     return this.#facts;
   }
+}
+
+/** Makes room in the next stack for Balsa's own frames, which would crowd out the caller's. Returns the previous limit. */
+function raiseStackLimit(): number {
+  const limit = Error.stackTraceLimit;
+  // Unlike an assignment, this does not throw if Error is frozen.
+  if (limit > 0) Reflect.set(Error, "stackTraceLimit", limit + 15);
+  return limit;
 }
 
 /** Sets `sql` on a SqlError that does not have it yet, and returns the same error. */

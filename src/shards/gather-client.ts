@@ -2,6 +2,7 @@
 
 import { Worker } from "node:worker_threads";
 import { toBinding } from "../client/args.ts";
+import { answerOf } from "../client/connection/answer.ts";
 import { onAbort } from "../client/on-abort.ts";
 import { byNumber } from "../model/args.ts";
 import { BalsaError, toError } from "../model/errors.ts";
@@ -50,7 +51,7 @@ export class GatheredRows {
   }
 
   #request(request: ToGatherThread): Promise<Row[]> {
-    return new Promise((resolve, reject) => {
+    return answerOf((resolve, reject) => {
       if (this.isClosed) return reject(this.#closedBy);
       this.#thread.postMessage(request);
       this.#pending.push({ resolve, reject });

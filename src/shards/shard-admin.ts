@@ -1,5 +1,6 @@
 /** Adds and removes shards, and moves databases between them. `balsa shards` is built on this. */
 
+import { traceCallers } from "../client/caller-stack.ts";
 import { type ConnectOptions, integerIn } from "../client/options.ts";
 import type { ConnectTarget } from "../client/url.ts";
 import { checkDatabaseName, isDatabaseName, MAIN, noSuchDatabase } from "../model/databases.ts";
@@ -400,6 +401,8 @@ export class ShardAdmin {
     return this.#directory.close();
   }
 }
+
+traceCallers(ShardAdmin);
 
 function checkShardName(name: string): string {
   if (isDatabaseName(name)) return name;

@@ -28,6 +28,7 @@ import type {
 } from "../../wire/generated/messages.ts";
 import { CLUSTER_METHODS } from "../../wire/generated/methods.ts";
 import { MEMBER_STEP_KIND_VALUES } from "../../wire/generated/tags.ts";
+import { traceCallers } from "../caller-stack.ts";
 import { FATAL_CODES } from "../connection/retry.ts";
 import { type ConnectOptions, resolveConnectOptions } from "../options.ts";
 import { type ConnectTarget, toConnectOptions } from "../url.ts";
@@ -506,6 +507,8 @@ export class ClusterAdmin {
     }
   }
 }
+
+traceCallers(ClusterAdmin);
 
 function silentNode(id: number): BalsaError {
   return new BalsaError("UNAVAILABLE", `node ${id} is not responding; see balsa status`);

@@ -10,6 +10,7 @@ import type { StatementResult } from "../../model/result.ts";
 import type { StatementInput } from "../../model/statement.ts";
 import type { Semaphore } from "../../std/semaphore.ts";
 import { encodeBatch, encodeScript } from "../../wire/statement-codec.ts";
+import { traceCallers } from "../caller-stack.ts";
 import type { Client } from "../client.ts";
 import { observe } from "../diagnostics.ts";
 import { onAbort } from "../on-abort.ts";
@@ -176,6 +177,8 @@ export class StagedBlob {
     return { id: Number(id), name, size, sha256, index };
   }
 }
+
+traceCallers(StagedBlob);
 
 /** Uploads a blob's content without publishing it. @throws any error from the source or from a write */
 export async function stage(

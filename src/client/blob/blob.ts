@@ -1,9 +1,11 @@
 /** Implements `db.blob`, which streams values that are too large for one request. */
 
+import { errorMonitor } from "node:events";
 import { Readable } from "node:stream";
 import { BalsaError } from "../../model/errors.ts";
 import { limitExceeded } from "../../model/limits.ts";
 import type { Value } from "../../model/value.ts";
+import { addCaller, currentFrames, traceCallers } from "../caller-stack.ts";
 import type { Client } from "../client.ts";
 import { type CallMethod, observe, observeIterator, shouldObserve } from "../diagnostics.ts";
 import { onAbort } from "../on-abort.ts";
@@ -198,6 +200,9 @@ export class BlobStore {
       this.#bytes(blob, { start, end }, steps),
     );
     const stream = Readable.from(bytes, { objectMode: false }).once("close", operation.end);
+    // Nothing awaits a stream, so its errors get the stack of this call.
+    const frames = currentFrames();
+    stream.once(errorMonitor, (error) => addCaller(error, frames));
     const { signal } = call;
     if (signal !== undefined) {
       const abort = (): unknown => stream.destroy(cancelled(signal.reason));
@@ -316,6 +321,8 @@ export class BlobStore {
     }
   }
 }
+
+traceCallers(BlobStore);
 
 interface BlobRow extends StoredContent {
   readonly id: number;

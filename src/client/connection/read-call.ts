@@ -260,7 +260,7 @@ export class RowStream extends ReadCall implements AsyncIterableIterator<Row, un
     if (this.#error !== null) {
       const error = this.#error;
       this.#error = null;
-      return Promise.reject(error);
+      return answerOf((_resolve, reject) => reject(error));
     }
     if (this.#state === "over") return Promise.resolve({ value: undefined, done: true });
     const promise = answerOf<IteratorResult<Row, undefined>>((resolve, reject) => {

@@ -1,13 +1,19 @@
 /** Pending calls of a transaction. */
 
+import { throwWithCaller } from "../caller-stack.ts";
+
 export class OpenCalls {
-  readonly #open = new Set<Promise<unknown>>();
   #isOver = false;
 
   track<T>(run: () => Promise<T>): Promise<T> {
-    const promise: Promise<T> = run().finally(() => this.#open.delete(promise));
-    if (this.#isOver) promise.catch(() => {});
-    else this.#open.add(promise);
+    const promise: Promise<T> = run().catch((error: unknown) => {
+      try {
+        return throwWithCaller(error);
+      } finally {
+        // This comes last, because a second handler hides the caller from the stack.
+        if (this.#isOver) promise.catch(() => {});
+      }
+    });
     return promise;
   }
 
@@ -17,6 +23,5 @@ export class OpenCalls {
    */
   end(): void {
     this.#isOver = true;
-    for (const promise of this.#open) promise.catch(() => {});
   }
 }
