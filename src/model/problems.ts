@@ -21,6 +21,7 @@ export const PROBLEMS = {
   NO_LEADER: { severity: "critical", title: "The cluster has no leader" },
   NO_SPARE_VOTER: { severity: "critical", title: "The cluster cannot lose a node" },
   TWO_CLUSTERS: { severity: "critical", title: "Nodes belong to two clusters" },
+  UNKNOWN_NODE: { severity: "critical", title: "A node ignores an unknown node" },
   NODE_UNREACHABLE: { severity: "warning", title: "A node is not responding" },
   NODE_BEHIND: { severity: "warning", title: "A node is behind" },
   NOT_SERVING: { severity: "critical", title: "A node is not serving" },

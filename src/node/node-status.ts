@@ -126,15 +126,12 @@ export function idleStatus(id: NodeId, members: readonly NodeId[]): RaftStatus {
  * The estimate ignores message latency, so reads rely on the read gate instead.
  */
 export class ReplicaLag {
-  /** When the last append or heartbeat arrived. */
-  receivedAtMs = Number.NEGATIVE_INFINITY;
   #caughtUpAtMs = Number.NEGATIVE_INFINITY;
   /** The earliest reported leader commit index that this node has not applied yet, and when it was reported. */
   #behind: { index: LogIndex; atMs: number } | null = null;
 
   received(message: Message, applied: LogIndex, nowMs: number): void {
     if (message.kind !== "AppendEntries" && message.kind !== "Heartbeat") return;
-    this.receivedAtMs = nowMs;
     const { leaderCommit } = message;
     if (leaderCommit > applied) this.#behind ??= { index: leaderCommit, atMs: nowMs };
     // Until the leader knows how far this node's log extends, it sends an index below its actual commit index.

@@ -27,6 +27,7 @@ import { Formation } from "./membership/formation.ts";
 import { Membership } from "./membership/membership.ts";
 import { OtherClusters } from "./membership/other-clusters.ts";
 import { PeerDirectory } from "./membership/peer-directory.ts";
+import { PeerTrust } from "./membership/peer-trust.ts";
 import { Revocations } from "./membership/revocations.ts";
 import { RollbackDetection } from "./membership/rollback-detection.ts";
 import { transportHandlers } from "./membership/transport-handlers.ts";
@@ -79,6 +80,7 @@ export class Node implements NodeService {
   readonly #watches: Watches;
   // Members.
   readonly #peers: PeerDirectory;
+  readonly #trust: PeerTrust;
   readonly #formation: Formation;
   readonly #membership: Membership;
   readonly #revocations: Revocations;
@@ -160,16 +162,15 @@ export class Node implements NodeService {
       readers: engine.readers,
     });
     this.activity = this.#createActivity();
+    const { electionMs, peers: listed } = config;
+    const view = { peers: this.#peers, raft: this.#raft, identity: () => this.#identity };
+    const io = { environment, logger, transport };
+    this.#trust = new PeerTrust({ id, listed, electionMs, ...view, ...io });
     this.#formation = this.#createFormation();
     this.#membership = this.#createMembership();
-    this.#revocations = new Revocations({
-      transport: parts.transport,
-      peers: this.#peers,
-      status: () => this.#raft.status(),
-      identity: () => this.#identity,
-    });
+    this.#revocations = new Revocations({ ...view, transport, trust: this.#trust });
     this.#others = this.#createOtherClusters();
-    const detection = { electionMs: config.electionMs, logger, log, withdraw: this.#withdraw };
+    const detection = { electionMs, logger, log, withdraw: this.#withdraw };
     this.#rollbacks = new RollbackDetection({ ...detection, raft: this.#raft, peers: this.#peers });
     this.#versions = this.#createEngineVersions();
     this.#disk = this.#createDiskSpace();
@@ -256,7 +257,7 @@ export class Node implements NodeService {
       log,
       transport,
       identity: () => this.#identity,
-      configuration: () => this.#raft.status().configuration,
+      trust: this.#trust,
       store: (identity, done) => this.#storeIdentity(identity, done),
       formed: () => this.#startRaft(),
       setUnavailable: (reason) => this.#setUnavailable(reason),
@@ -456,11 +457,10 @@ export class Node implements NodeService {
     const handlers = transportHandlers({
       ...shared,
       formation: this.#formation,
-      revocations: this.#revocations,
+      trust: this.#trust,
       others: this.#others,
       failover: this.#failover,
       identity: () => this.#identity,
-      liveLeader: () => this.#liveLeader(),
       received,
       finding: (from, finding) => {
         const part = finding.kind === "content" ? this.#contentCheck : this.#repair;
@@ -475,12 +475,6 @@ export class Node implements NodeService {
     });
     this.#formation.start();
     this.#disk.start();
-  }
-
-  #liveLeader(): NodeId {
-    const silentMs = this.#parts.environment.monotonicMs() - this.#lag.receivedAtMs;
-    const isLive = this.#leadingTerm !== null || silentMs < this.#config.electionMs;
-    return isLive ? this.#raft.status().leader : NO_NODE;
   }
 
   #storeIdentity(identity: Identity, done: () => void): void {
@@ -533,6 +527,7 @@ export class Node implements NodeService {
     this.#watches.sweep();
     this.#storage.sweep();
     this.#membership.sweep();
+    this.#trust.sweep();
     this.#revocations.sweep();
     this.#versions.sweep();
     this.#repair.sweep();
@@ -586,6 +581,7 @@ export class Node implements NodeService {
 
   readonly changeMembers: NodeService["changeMembers"] = (call, sink) =>
     this.#admin.changeMembers(call, sink);
+  readonly vouch: NodeService["vouch"] = (ids) => this.#trust.vouch(ids);
   readonly transferLeadership: NodeService["transferLeadership"] = (call, sink) =>
     this.#admin.transferLeadership(call, sink);
   readonly set: NodeService["set"] = (call, sink) => this.#admin.set(call, sink);
@@ -672,6 +668,7 @@ export class Node implements NodeService {
     return [
       ...(reason === null ? [] : [notServingProblem(this.#config.id, reason)]),
       ...this.#others.problems(),
+      ...this.#trust.problems(),
       ...this.#clock.problems(this.#parts.environment.monotonicMs()),
       ...this.#disk.problems(),
       ...this.activity.problems(),
@@ -695,7 +692,8 @@ export class Node implements NodeService {
 
   isMember(id: NodeId): boolean {
     if (id === this.#config.id) return !this.isRemoved;
-    return memberIds(this.#raft.status().configuration).includes(id);
+    const isListed = memberIds(this.#raft.status().configuration).includes(id);
+    return isListed && (!this.#raft.isStarted || this.#trust.trusts(id));
   }
 
   /** Returns the monitoring values that are not part of the status. */

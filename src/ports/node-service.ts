@@ -164,6 +164,8 @@ export interface NodeService {
   readonly isRemoved: boolean;
   /** Adds, promotes or removes members. Only the leader accepts this call. */
   changeMembers(call: ChangeMembersRequest, sink: ChangeSink): void;
+  /** Makes this node trust the ids as members until it has a leader. */
+  vouch(ids: readonly NodeId[]): void;
   /** Transfers leadership. The next leader executes the pending requests. */
   transferLeadership(call: TransferLeadershipRequest, sink: TransferSink): void;
   /** Sets the cluster's engine version. */

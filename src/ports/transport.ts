@@ -63,6 +63,8 @@ export interface TransportEvents {
 
 /** Sends messages on a best-effort basis: they may be lost, duplicated or reordered, and are dropped if a queue is full. */
 export interface Transport {
+  /** Whether every peer must prove its id with a certificate. */
+  readonly isAuthenticated: boolean;
   start(events: TransportEvents, hello: () => PeerHello): void;
   /** Maintains a connection to each of these peers. Each peer's HOST:PORT addresses are tried in turn. */
   setPeers(peers: ReadonlyMap<NodeId, readonly string[]>): void;

@@ -253,7 +253,10 @@ export class TestCluster {
         await network.change(cut, { isCut: true });
       }
       await issueCertificates(this.#setup, [id]);
-      const node = new TestNode({ id, endpoint, peers: null }, this.#setup);
+      // With TLS, a node that loses its disk is readmitted only by nodes that it knows.
+      const all = [...this.nodes, { id, endpoint }].map((one) => [one.id, one.endpoint] as const);
+      const peers = this.#setup.tls ? new Map(all) : null;
+      const node = new TestNode({ id, endpoint, peers }, this.#setup);
       this.nodes.push(node);
       node.start();
       await this.#changeMembers({ kind: "add", id, address: endpoint });

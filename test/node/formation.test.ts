@@ -2,7 +2,7 @@ import { beforeEach, describe, expect, it } from "vitest";
 import { Formation } from "../../src/node/membership/formation.ts";
 import type { Identity } from "../../src/ports/log.ts";
 import type { FormRequest } from "../../src/ports/transport.ts";
-import { type NodeId, votersOnly } from "../../src/raft/entry.ts";
+import type { NodeId } from "../../src/raft/entry.ts";
 import type { FormResult } from "../../src/wire/generated/messages.ts";
 import { Clock, silent } from "./fakes.ts";
 
@@ -53,7 +53,7 @@ describe("forming a cluster", () => {
       environment: clock.environment,
       logger: silent,
       members,
-      configuration: () => votersOnly([]),
+      trust: { trusts: (peer) => members.includes(peer), current: () => undefined },
       identity: () => peer.identity,
       store: (next, done) => {
         clock.scheduler.after(1, () => {

@@ -15,7 +15,7 @@ function changed(base: Configuration, change: ConfigurationChange): Configuratio
   return result.configuration;
 }
 
-function revoked({ invited = 0, votesFrom = 0, reported = { index: 0, ids: [0] } }) {
+function revoked({ invited = 0, votesFrom = 0, vouched = 0 }) {
   let ids: readonly number[] = [];
   const configuration = { ...votersOnly([1, 2]), removed: [3, 4], index: 10 };
   const revocations = new Revocations({
@@ -25,10 +25,10 @@ function revoked({ invited = 0, votesFrom = 0, reported = { index: 0, ids: [0] }
       },
     },
     peers: { isInvited: (id) => id === invited },
-    status: () => ({ configuration, commitIndex: 12 }),
+    trust: { isVouchedFor: (id) => id === vouched },
+    raft: { status: () => ({ configuration, commitIndex: 12 }) },
     identity: () => ({ votesFrom }),
   });
-  revocations.peerReported(reported);
   revocations.sweep();
   return ids;
 }
@@ -53,9 +53,8 @@ test("a removed member's certificate is revoked unless the member is being added
   expect(revoked({ invited: 3 })).toEqual([4]);
 });
 
-test("a peer's configuration lifts a revocation only if it is newer", () => {
-  expect(revoked({ reported: { index: 11, ids: [1, 2, 4] } })).toEqual([3]);
-  expect(revoked({ reported: { index: 9, ids: [1, 2, 4] } })).toEqual([3, 4]);
+test("a removed member's certificate is accepted once its id has been vouched for", () => {
+  expect(revoked({ vouched: 4 })).toEqual([3]);
 });
 
 test("a new node revokes nothing while it replays the log from before it joined", () => {

@@ -202,6 +202,12 @@ export class FakeNode implements NodeService {
     setImmediate(() => this.onChange(call, sink));
   }
 
+  readonly vouched: number[] = [];
+
+  vouch(ids: readonly number[]): void {
+    this.vouched.push(...ids);
+  }
+
   readonly upgrades: UpgradeCall[] = [];
   onUpgrade: (call: UpgradeCall, sink: UpgradeSink) => void = ({ version }, sink) =>
     sink.done(version || "engine 2", "engine 1");

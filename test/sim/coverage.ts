@@ -78,9 +78,10 @@ export const COVERED = [
 
 /**
  * These events are too rare to be required in every range of seeds. Sessions expire only when several clocks jump in the same
- * direction, and only a few seeds need an operator to choose the correct database or to spot an outdated directory.
+ * direction, and only a few seeds need an operator to choose the correct database, to spot an outdated directory or to
+ * vouch for a node.
  */
-type Seldom = "sessions expired" | "decided by hand";
+type Seldom = "sessions expired" | "decided by hand" | "nodes vouched for";
 
 export type Covered = (typeof COVERED)[number] | Seldom;
 

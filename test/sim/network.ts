@@ -254,6 +254,7 @@ export class SimNetwork {
 }
 
 export class SimTransport implements Transport {
+  readonly isAuthenticated = true;
   readonly id: NodeId;
   readonly incarnation: string;
   events: TransportEvents | null = null;

@@ -36,10 +36,22 @@ export class Operator {
 
   start(): void {
     this.#world.scheduler.after(100 + this.#random.next() * 900, () => {
-      if (!this.#active) return;
       this.start();
-      this.#world.guard(() => this.#act());
+      this.#world.guard(() => this.#vouch());
+      if (this.#active) this.#world.guard(() => this.#act());
     });
+  }
+
+  /** Runs the commands that the status prints, unless the unknown node is not a member. */
+  #vouch(): void {
+    for (const { node } of this.#world.running) {
+      for (const { fix } of node.problems()) {
+        const id = Number(/member vouch --id (\d+)/.exec(fix)?.[1]);
+        if (!this.#isMember(id)) continue;
+        this.#world.coverage.add("nodes vouched for");
+        node.vouch([id]);
+      }
+    }
   }
 
   stop(): void {
@@ -140,12 +152,16 @@ export class Operator {
       this.#busy = false;
     };
     const service = leader.life?.node as NodeService;
+    // Like `balsa member add`, the operator vouches for these nodes to a new member.
+    const before = service.status().members.map(({ id }) => id);
     const expected = this.#random.chance(0.3) ? this.#configuration.index : undefined;
     service.changeMembers(
       { steps, expected, timeoutMs: TIMEOUT_MS },
       {
         done: () => {
           settle();
+          for (const { kind, id } of steps)
+            if (kind === "add") world.host(id).life?.node.vouch(before);
           world.coverage.add(covers);
           for (const { kind, id } of steps) if (kind === "remove") this.#retire(world.host(id));
         },

@@ -29,6 +29,15 @@ groups:
           description: "`balsa status` shows the details and how to fix the problem."
           runbook_url: "docs/operating/runbooks.md#nodes-belong-to-two-clusters"
 
+      - alert: BalsaUnknownNode
+        expr: "balsa_problem{code=\"UNKNOWN_NODE\"} > 0"
+        for: 5s
+        labels: { severity: critical }
+        annotations:
+          summary: "A node ignores an unknown node (reported by {{ $labels.instance }})"
+          description: "`balsa status` shows the details and how to fix the problem."
+          runbook_url: "docs/operating/runbooks.md#a-node-ignores-an-unknown-node"
+
       - alert: BalsaNodeUnreachable
         expr: "balsa_problem{code=\"NODE_UNREACHABLE\"} > 0"
         for: 5s

@@ -48,10 +48,17 @@ export function define(member: Command, output: Output): void {
   add("remove", "remove a node; the leader can be removed too", whole, 30_000)
     .addOption(id())
     .action((options) => removeMember(options, output));
+  add("vouch", "tell a node that another node is a member, if balsa status asks", whole, 10_000)
+    .addOption(id())
+    .requiredOption("--to <id>", "id of the node that ignores it", parseId)
+    .action((options) => vouchForMember(options, output));
 }
 
 const UPDATE_PEERS =
   "warning: list all members in the first node's --peers, or it will form a second cluster if it loses its disk\n";
+const JOIN_WITH_TLS =
+  "With TLS, --join works only if this command uses the admin certificate and reaches the node directly; otherwise restart " +
+  "the node with a --peers list of all members and itself";
 const POLL_MS = 200;
 const MEMBER_PROBLEMS = ["NO_SPARE_VOTER", "NODE_UNREACHABLE"];
 
@@ -133,7 +140,7 @@ async function untilVoter(
       const message =
         `node ${id} has not caught up: no progress for ${deadlineMs} ms. It will still become a voter once it catches up; ` +
         "see balsa member list, or remove it with balsa member remove";
-      throw new CliError(EXIT.failed, message);
+      throw new CliError(EXIT.failed, furthest > 0 ? message : `${message}. ${JOIN_WITH_TLS}`);
     }
     await new Promise((resolve) => setTimeout(resolve, POLL_MS));
   }
@@ -145,6 +152,15 @@ async function promoteMember(options: MemberOptions, output: Output): Promise<vo
     await admin.changeMembers({ steps: [{ kind: "promote", id }] });
     output.out(`node ${id} is a voter\n`);
   });
+}
+
+async function vouchForMember(
+  options: MemberOptions & { readonly to: number },
+  output: Output,
+): Promise<void> {
+  const { id, to } = options;
+  await withAdmin(options, (admin) => admin.vouch({ id, to }));
+  output.out(`node ${to} now trusts node ${id}\n`);
 }
 
 async function removeMember(options: MemberOptions, output: Output): Promise<void> {

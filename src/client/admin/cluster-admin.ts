@@ -195,7 +195,36 @@ export class ClusterAdmin {
       return { kind, id, address, learner };
     });
     const request = { steps: wire, expected };
-    return (await this.#ask(CLUSTER_METHODS.changeMembers, request)).configurationIndex;
+    const added = wire.filter(({ kind }) => kind === "add");
+    const before = added.length === 0 ? [] : (await this.leader()).members;
+    const { configurationIndex } = await this.#ask(CLUSTER_METHODS.changeMembers, request);
+    const ids = before.map(({ id }) => id);
+    // A node started with --join knows no member yet. One started with --peers does, so this call may fail.
+    const introduce = ({ id, address }: MemberStep) =>
+      this.#call({ endpoint: address, node: id }, CLUSTER_METHODS.vouch, { ids }, STATUS_MS_MAX);
+    await Promise.allSettled(added.map(introduce));
+    return configurationIndex;
+  }
+
+  /**
+   * Tells node `to` that node `id` is a member, as the problem UNKNOWN_NODE suggests. Node `to` then votes for that node and
+   * accepts its log, so vouching for a node that is not a member hands the cluster to that node.
+   *
+   * @throws BalsaError REFUSED if there is a leader and `id` is not among its members; UNAVAILABLE if node `to` does not respond
+   * @example
+   * await admin.vouch({ id: 4, to: 3 });
+   */
+  async vouch({ id, to }: { readonly id: number; readonly to: number }): Promise<void> {
+    const nodes = ofOneCluster((await this.status()).nodes, this.#endpoints);
+    const answers = nodes.flatMap(({ status }) => status ?? []);
+    const leader = answers.find(({ role }) => role === "leader");
+    if (leader?.members.every((member) => member.id !== id)) {
+      const message = `node ${id} is not a member, according to the leader, node ${leader.id}`;
+      throw new BalsaError("REFUSED", message);
+    }
+    const target = answers.find((status) => status.id === to);
+    const route = target === undefined ? await this.#routeTo(to) : routeTo(nodes, target);
+    await this.#call(route, CLUSTER_METHODS.vouch, { ids: [id] }, this.#deadlineMs);
   }
 
   /**

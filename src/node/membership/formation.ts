@@ -9,9 +9,9 @@
 import type { Environment, Logger, Timer } from "../../ports/environment.ts";
 import type { Identity, Log, Phase } from "../../ports/log.ts";
 import type { FormRequest, PeerHello, Transport } from "../../ports/transport.ts";
-import type { Configuration, NodeId } from "../../raft/entry.ts";
-import { memberIds } from "../../raft/quorum.ts";
+import type { NodeId } from "../../raft/entry.ts";
 import type { Admission, FormResult, Taken } from "../../wire/generated/messages.ts";
+import type { PeerTrust } from "./peer-trust.ts";
 
 export interface FormationParts {
   readonly environment: Environment;
@@ -21,7 +21,7 @@ export interface FormationParts {
   identity(): Identity;
   store(identity: Identity, done: () => void): void;
   readonly transport: Pick<Transport, "sendForm" | "sendFormResult">;
-  configuration(): Configuration;
+  readonly trust: Pick<PeerTrust, "trusts" | "current">;
   /** Called once, when this node has entered the `formed` phase and Raft can start. */
   formed(): void;
   /** Sets the reason why this node cannot participate in the cluster. Pass null to clear it. */
@@ -114,11 +114,6 @@ export class Formation {
     this.#parts.transport.sendForm(peer, { clusterId, phase, members });
   }
 
-  /** Asks every known peer for its identity and configuration. */
-  askAll(): void {
-    for (const peer of this.#peers.keys()) this.ask(peer);
-  }
-
   formResult(from: NodeId, answer: FormResult): void {
     const view = { phase: answer.phase, clusterId: answer.clusterId, agrees: true };
     this.#peers.set(from, view);
@@ -170,10 +165,12 @@ export class Formation {
         "this node's log was set aside: waiting for the leader to readmit the node",
       );
     } else if (phase === "formed" && peer.clusterId !== null && peer.clusterId !== clusterId) {
-      this.#reportOtherCluster(
+      const text =
         `WRONG_CLUSTER: this directory belongs to cluster ${clusterId}, but ${sender} belongs to ${peer.clusterId}. ` +
-          "Check --dir and --peers on both nodes",
-      );
+        "Check --dir and --peers on both nodes";
+      const { members, trust, logger } = this.#parts;
+      if (members.includes(peer.id) || trust.trusts(peer.id)) this.#reportOtherCluster(text);
+      else logger.warn({}, text);
     } else if (this.#mayForm && peer.phase !== "formed" && !membersAgree) {
       this.#parts.setUnavailable(
         `${sender} was started with --peers ${peer.members.join(",")}, but this node was started with ` +
@@ -208,8 +205,9 @@ export class Formation {
     const identity = this.#parts.identity();
     const others = this.#parts.members.filter((id) => id !== identity.nodeId);
     if (identity.phase === "formed") return this.#notifyForming(others);
-    const formedPeer = [...this.#peers.values()].some(
-      (peer) => peer.phase === "formed" && peer.clusterId === identity.clusterId,
+    const formedPeer = [...this.#peers].some(
+      ([id, { phase, clusterId }]) =>
+        phase === "formed" && clusterId === identity.clusterId && this.#parts.trust.trusts(id),
     );
     if (identity.phase === "forming" && formedPeer) {
       return this.#become({ ...identity, phase: "formed" }, () => {});
@@ -295,14 +293,12 @@ export class Formation {
   #answer(to: NodeId): void {
     const { clusterId, phase, votesFrom } = this.#parts.identity();
     if (clusterId === null) return;
-    const configuration = this.#parts.configuration();
-    const current = { index: configuration.index, ids: memberIds(configuration) };
     this.#parts.transport.sendFormResult(to, {
       clusterId,
       phase,
       removedAt: 0,
       votesFrom,
-      current,
+      current: this.#parts.trust.current(),
     });
   }
 

@@ -106,6 +106,13 @@ export class PeerDirectory {
     return view;
   }
 
+  /** Returns the connected nodes that belong to a cluster. */
+  formed(): { readonly id: NodeId; readonly clusterId: string }[] {
+    return [...this.#views].flatMap(([id, { phase, clusterId }]) =>
+      phase === "formed" && clusterId !== null ? { id, clusterId } : [],
+    );
+  }
+
   /** Returns the connected nodes from this cluster that are no longer members or whose data directory has been replaced. */
   formerMembers(clusterId: string | null): NodeId[] {
     if (this.#configuration === null) return [];

@@ -333,6 +333,9 @@ export class Access {
       if (!includesRole(found.role, needed)) {
         return answer.refused(this.#denied(found.user, needed, path));
       }
+      // A node that needs an operator to vouch may not know which nodes were removed.
+      if (path === CLUSTER_METHODS.vouch.path && identity.kind === "node")
+        return answer.refused(VOUCHED_BY_NODE);
       if (this.#parts.node.isRemoved && MEMBER_ONLY_METHODS.has(path))
         return answer.refused(this.#removed());
       if (needed === "admin" && this.#parts.tls !== null) {
@@ -532,5 +535,9 @@ const BAD_TOKEN = unauthenticated("the token is unknown, was removed or has expi
 const NO_DATABASE_YET = failure(
   "UNAVAILABLE",
   "this node cannot authenticate users because it has no database yet",
+);
+const VOUCHED_BY_NODE = failure(
+  "PERMISSION_DENIED",
+  "a node cannot make or relay a call to vouch: connect directly, with an administrator's credentials",
 );
 const CHANGED = failure("UNAVAILABLE", "the user's role has changed");

@@ -92,6 +92,12 @@ export function clusterService(parts: ClusterServiceParts): UntypedServiceImplem
         failed,
       });
     }),
+    vouch: unary(CLUSTER_METHODS.vouch, ({ ids }, _call, { done }) => {
+      if (ids.length > STEPS_MAX) throw invalid(`cannot vouch for more than ${STEPS_MAX} nodes`);
+      for (const id of ids) checkId(id);
+      node.vouch(ids);
+      done({});
+    }),
     upgradeEngine: unary(CLUSTER_METHODS.upgradeEngine, (request, call, { done, failed }) => {
       const { user, token } = access.callerOf(call);
       const upgrade = { ...withTimeout(request, call), user, token };
@@ -182,10 +188,15 @@ function checkChange(request: ChangeMembersRequest): ChangeMembersRequest {
     throw invalid(`a change cannot have more than ${STEPS_MAX} steps`);
   const steps = request.steps.map((step) => {
     const { kind, id, address } = step;
-    if (id < 1 || id > 2 ** 32) throw invalid(`${id} is not a valid node id`);
+    checkId(id);
     return { ...step, address: kind === "add" ? formatAddress(parseAddress(address)) : "" };
   });
   return { ...request, steps };
+}
+
+/** @throws BalsaError INVALID_ARGUMENT */
+function checkId(id: number): void {
+  if (id < 1 || id > 2 ** 32) throw invalid(`${id} is not a valid node id`);
 }
 
 function invalid(message: string): BalsaError {

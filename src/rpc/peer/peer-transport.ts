@@ -117,6 +117,10 @@ export class PeerTransport implements Transport {
 
   // --- Transport -----------------------------------------------------------------------------------------------
 
+  get isAuthenticated(): boolean {
+    return this.#options.tls?.allowsPlain === false;
+  }
+
   start(events: TransportEvents, hello: () => PeerHello): void {
     this.#events = events;
     this.#hello = hello;

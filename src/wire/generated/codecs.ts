@@ -893,6 +893,105 @@ function ChangeMembersResponse$decode(r,l,e,n){
   return m
 }
 
+export const VouchRequestCodec: Codec<messages.VouchRequest> = new Codec(VouchRequest$encode, VouchRequest$decode);
+function VouchRequest$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.ids!=null&&m.ids.length){
+    w.uint32(10).fork()
+    for(var i=0;i<m.ids.length;++i)
+      w.uint64(m.ids[i])
+    w.ldelim()
+  }
+  return w
+}
+function VouchRequest$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={ids:[]}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:case 8:{
+        if(!(m.ids&&m.ids.length))
+          m.ids=[]
+        if((t&7)===2){
+          var c2=r.uint32()+r.pos
+          if(c2>r.len)
+            throw RangeError("index out of range")
+          r.len=c2
+          while(r.pos<c2)
+            m.ids.push(r.uint64())
+          if(r.pos!==c2)
+            throw RangeError("index out of range")
+          r.len=c
+        }else
+          m.ids.push(r.uint64())
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const VouchResponseCodec: Codec<messages.VouchResponse> = new Codec(VouchResponse$encode, VouchResponse$decode);
+function VouchResponse$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  return w
+}
+function VouchResponse$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
 export const TransferLeadershipRequestCodec: Codec<messages.TransferLeadershipRequest> = new Codec(TransferLeadershipRequest$encode, TransferLeadershipRequest$decode);
 function TransferLeadershipRequest$encode(m,w,q){
   if(q===undefined)q=0

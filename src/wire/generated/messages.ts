@@ -191,6 +191,12 @@ export interface ChangeMembersResponse {
   readonly configurationIndex: number;
 }
 
+export interface VouchRequest {
+  readonly ids: readonly number[];
+}
+
+export interface VouchResponse {}
+
 export interface TransferLeadershipRequest {
   /** 0 selects the voter with the most up-to-date log */
   readonly to: number;
@@ -916,7 +922,7 @@ export interface FormResult {
   readonly current?: CurrentMembers | undefined;
 }
 
-/** The sender's configuration. It lets a lagging node discover that a removed id has been added again. */
+/** The sender's configuration. It vouches for members whose addition the receiver has missed. */
 export interface CurrentMembers {
   readonly index: number;
   readonly ids: readonly number[];

@@ -18,6 +18,14 @@ export const CLUSTER_METHODS = {
     request: codecs.ChangeMembersRequestCodec,
     response: codecs.ChangeMembersResponseCodec,
   },
+  /** Makes this node trust other nodes as members until it has a leader. A node certificate cannot make this call. */
+  vouch: {
+    path: "/balsa.v1.Cluster/Vouch",
+    requestStream: false,
+    responseStream: false,
+    request: codecs.VouchRequestCodec,
+    response: codecs.VouchResponseCodec,
+  },
   /** Transfers leadership to another voter. The old leader responds when the new one is known. */
   transferLeadership: {
     path: "/balsa.v1.Cluster/TransferLeadership",

@@ -13,6 +13,7 @@ export const MEMBER_STATUS = { id: 8, address: 18, role: 24, awaitsVote: 32, con
 export const MEMBER_STEP = { kind: 8, id: 16, address: 26, learner: 32 } as const;
 export const CHANGE_MEMBERS_REQUEST = { steps: 10, expected: 16, timeoutMs: 24 } as const;
 export const CHANGE_MEMBERS_RESPONSE = { configurationIndex: 8 } as const;
+export const VOUCH_REQUEST = { ids: 8 } as const;
 export const TRANSFER_LEADERSHIP_REQUEST = { to: 8, timeoutMs: 16 } as const;
 export const TRANSFER_LEADERSHIP_RESPONSE = { leader: 8 } as const;
 export const VACUUM_RESPONSE = { before: 8, after: 16 } as const;

@@ -6,12 +6,12 @@ import { join } from "node:path";
 import { gzipSync } from "node:zlib";
 import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
 import { exportDatabase } from "../../../src/client/admin/database-export.ts";
-import type { Role, SecurityOptions } from "../../../src/client/index.ts";
+import { ClusterAdmin, type Role, type SecurityOptions } from "../../../src/client/index.ts";
 import { openCredentials } from "../../../src/client/options.ts";
 import { clusterFetch } from "../../../src/libsql/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { createAuthority, issueCertificate } from "../../../src/tls/certificate.ts";
-import { certificateOf, writeCertificates } from "../../../src/tls/certificate-files.ts";
+import { certificateOf, tlsFlags, writeCertificates } from "../../../src/tls/certificate-files.ts";
 import { nodeRole } from "../../../src/tls/identity.ts";
 import { balsa } from "../../cli/command.ts";
 import {
@@ -514,4 +514,36 @@ describe("the certificate of a removed node", () => {
     const ask = () => askLibsql("SELECT 1")(cluster.node(4).endpoint, { tls });
     await vi.waitFor(async () => expect(await ask()).toMatch(/was removed/), WAIT);
   });
+});
+
+test("a node that knows no running member follows a new one after the command that the status prints", async () => {
+  const cluster = await TestCluster.start({ tls: true, directConnections: true });
+  try {
+    await cluster.ready();
+    await cluster.node(3).stop();
+    const [{ endpoint }] = [await cluster.add(), await cluster.add()];
+    for (const id of [1, 2]) await cluster.remove(id);
+    cluster.node(3).start();
+    const command = await cluster.until("no command was printed", 30_000, async () => {
+      const { problems } = await cluster.admin.status();
+      return /balsa (member vouch .*)/.exec(problems.map(({ fix }) => fix).join("\n"))?.[1] ?? null;
+    });
+    const certs = join(cluster.dir, "certs");
+    const run = (holder: string, text: string) =>
+      balsa(...text.split(" "), "--endpoints", endpoint, ...tlsFlags(certs, holder));
+    expect(await run("client-admin", "member vouch --id 9 --to 3")).toMatchObject({ code: 1 });
+    const asRemovedNode = new ClusterAdmin({
+      endpoints: [cluster.node(3).endpoint],
+      tls: certificateOf(certs, "node-1"),
+    });
+    const refused = asRemovedNode.vouch({ id: 9, to: 3 }).finally(() => asRemovedNode.close());
+    await expect(refused).rejects.toMatchObject({ code: "PERMISSION_DENIED" });
+    expect(await run("client-admin", command)).toMatchObject({ code: 0 });
+    await cluster.until("node 3 did not catch up", 30_000, async () => {
+      const { members, lastIndex } = await cluster.admin.leader();
+      return members.find(({ id }) => id === 3)?.matchIndex === lastIndex || null;
+    });
+  } finally {
+    await cluster.stop();
+  }
 });
