@@ -98,8 +98,13 @@ export class Archive {
   // --- base copies ------------------------------------------------------------------------------------------------
 
   /** Lists the objects of all base copies, including incomplete copies. */
-  baseObjects(after?: string): AsyncIterable<StoredObject> {
-    return this.#store.list(`${this.cluster}/base/`, after);
+  async *baseObjects(after?: string): AsyncGenerator<StoredObject> {
+    const top = `${this.cluster}/base/`;
+    for await (const object of this.#store.list(top, after)) {
+      // These keys are read and removed, so they must not lead out of the folder.
+      const { key } = object;
+      if (key.startsWith(top) && !key.split(/[/\\]/).includes("..")) yield object;
+    }
   }
 
   /** Reads a manifest, or returns null if the key does not name one. @throws ArchiveDamaged, or a store error */

@@ -5,8 +5,8 @@
  */
 
 import type { Dirent, Stats } from "node:fs";
-import { mkdir, open, readdir, readFile, rename, rm, rmdir, stat } from "node:fs/promises";
-import { dirname, join } from "node:path";
+import { lstat, mkdir, open, readdir, readFile, rename, rm, rmdir, stat } from "node:fs/promises";
+import { basename, dirname, join } from "node:path";
 import { PRIVATE_DIRECTORY, PRIVATE_FILE, syncPath, writeFully } from "../std/files.ts";
 import { ObjectMissing, type ObjectStore, type StoredObject } from "./store.ts";
 
@@ -30,7 +30,7 @@ export class DirectoryStore implements ObjectStore {
     const folders = key.split("/").slice(0, -1);
     const top = join(this.#root, folders[0] ?? "");
     if (!mayCreateRoot) await this.#requireFolder(top);
-    const path = join(this.#root, key);
+    const path = await this.#pathOf(key);
     this.#partials += 1;
     // Partial files live in the top folder, so that leftovers can be found without scanning the whole archive.
     const partial = join(top, `${PARTIAL}${process.pid}-${this.#partials}-${Date.now()}`);
@@ -77,7 +77,7 @@ export class DirectoryStore implements ObjectStore {
 
   async get(key: string): Promise<Buffer> {
     try {
-      return await readFile(join(this.#root, key));
+      return await readFile(await this.#pathOf(key));
     } catch (error) {
       if (!isMissing(error)) throw error;
       await this.#requireFolder(this.#root);
@@ -108,7 +108,7 @@ export class DirectoryStore implements ObjectStore {
 
   async #read(prefix: string): Promise<Dirent[]> {
     try {
-      const entries = await readdir(join(this.#root, prefix), { withFileTypes: true });
+      const entries = await readdir(await this.#pathOf(prefix), { withFileTypes: true });
       const keyOf = (entry: Dirent) => (entry.isDirectory() ? `${entry.name}/` : entry.name);
       return entries.sort((one, other) => (keyOf(one) < keyOf(other) ? -1 : 1));
     } catch (error) {
@@ -119,7 +119,7 @@ export class DirectoryStore implements ObjectStore {
   }
 
   async remove(key: string): Promise<void> {
-    await rm(join(this.#root, key), { force: true });
+    await rm(join(await this.#pathOf(dirname(key)), basename(key)), { force: true });
     // rmdir removes only empty folders. A concurrent upload into a removed folder fails and is retried.
     for (let folder = dirname(key); folder.includes("/"); folder = dirname(folder)) {
       try {
@@ -137,6 +137,18 @@ export class DirectoryStore implements ObjectStore {
       if (found !== null && Date.now() - found.mtimeMs >= UPLOAD_MS_MAX)
         await this.remove(prefix + name);
     }
+  }
+
+  /** @throws Error if the path contains a symbolic link, with which the archive could make a node read or delete other files */
+  async #pathOf(key: string): Promise<string> {
+    let path = this.#root;
+    for (const name of key.split("/").filter((one) => one !== "" && one !== ".")) {
+      path = join(path, name);
+      const found = await lstat(path).catch(() => null);
+      if (found?.isSymbolicLink() === true)
+        throw new Error(`${path} is a symbolic link, which an archive must not contain: remove it`);
+    }
+    return path;
   }
 
   /** @throws Error if the folder does not exist */

@@ -1,12 +1,14 @@
 /** Tests the directory store and the parsing of archive URLs. */
 
-import { mkdir, mkdtemp, readdir, rm, utimes, writeFile } from "node:fs/promises";
+import { mkdir, mkdtemp, readdir, rm, symlink, utimes, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
+import { Archive } from "../../src/archive/archive.ts";
 import { DirectoryStore } from "../../src/archive/directory-store.ts";
 import { openStore } from "../../src/archive/open-store.ts";
 import { parseS3Url } from "../../src/archive/s3-store.ts";
+import { MemoryStore } from "./memory-store.ts";
 import { expectStore } from "./store-contract.ts";
 
 let dir = "";
@@ -73,4 +75,29 @@ test("an S3 URL specifies the region, endpoint and prefix, and must not contain 
   }
   expect(() => openStore("/srv/backup")).toThrow(/write file:\/\/\/srv\/backup/);
   expect(() => openStore("ftp://id:hidden@host")).toThrow(/^((?!hidden).)*$/);
+});
+
+test("a directory store never follows a symbolic link inside the archive", async () => {
+  const [root, other] = [join(dir, "archive"), join(dir, "other")];
+  await mkdir(join(root, "a"), { recursive: true });
+  await mkdir(other);
+  await writeFile(join(other, "x"), "private");
+  await symlink(other, join(root, "a", "base"));
+  await symlink(root, join(dir, "mounted"));
+  const store = new DirectoryStore(join(dir, "mounted"));
+  const link = /is a symbolic link/;
+  await expect(store.list("a/base/").next()).rejects.toThrow(link);
+  await expect(store.get("a/base/x")).rejects.toThrow(link);
+  await expect(store.put("a/base/y", Buffer.from("y"))).rejects.toThrow(link);
+  await expect(store.remove("a/base/x")).rejects.toThrow(link);
+  expect(await readdir(other)).toEqual(["x"]);
+  await store.put("a/log/1", Buffer.from("y"));
+});
+
+test("a listed key that leads out of the archive is ignored", async () => {
+  const store = new MemoryStore();
+  for (const key of ["c/base/../../x", "c/base/1/x"]) await store.put(key, Buffer.from("x"));
+  const keys = [];
+  for await (const { key } of new Archive(store, "c").baseObjects()) keys.push(key);
+  expect(keys).toEqual(["c/base/1/x"]);
 });

@@ -1,7 +1,7 @@
 /** Tests which SQLite files can be imported. */
 
 import { createHash } from "node:crypto";
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import Database from "better-sqlite3";
@@ -152,6 +152,19 @@ test.each([
     await expect(checkSource()).rejects.toThrow(`${name} cannot be used: no such column: "text"`);
   },
 );
+
+test("a statement that is hidden in a file's schema is refused without being run", async () => {
+  make("CREATE TABLE t (a)");
+  const planted = join(home, "planted.db");
+  const database = new Database(file).unsafeMode(true);
+  database.pragma("writable_schema = ON");
+  const hidden = `; ATTACH '${planted}' AS p; CREATE TABLE p.x (a)`;
+  database.prepare("UPDATE sqlite_schema SET sql = sql || ?").run(hidden);
+  database.close();
+  const outcome = await checkSource().catch(String);
+  expect(existsSync(planted)).toBe(false);
+  expect(outcome).toMatch(/t: ATTACH is not allowed/);
+});
 
 test("a corrupt file is not imported", async () => {
   make("CREATE TABLE t (a)", "CREATE INDEX i ON t (a)", "INSERT INTO t VALUES ('findable')");

@@ -1,6 +1,13 @@
 /** Tests the copies of named databases: packs, single copies, and files that are loaded through the log. */
 
-import { readdirSync, readFileSync, rmSync, truncateSync } from "node:fs";
+import {
+  appendFileSync,
+  existsSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  truncateSync,
+} from "node:fs";
 import Database from "better-sqlite3";
 import { describe, expect, test } from "vitest";
 import { withDatabaseFile } from "../../src/engine/database-file.ts";
@@ -14,7 +21,7 @@ import {
   describe as manifestOf,
   packDatabases,
 } from "../../src/engine/snapshot/snapshot-main.ts";
-import { namedDirectory } from "../../src/engine/state-machine/catalog.ts";
+import { namedDirectory, namedPath } from "../../src/engine/state-machine/catalog.ts";
 import { failureOf, freshPath, openCore, type TestLeader } from "./support/engine-harness.ts";
 import {
   contentsOf,
@@ -39,6 +46,18 @@ describe("a pack", () => {
     checkSnapshot(pack, manifest);
     expect(contentsOf(pack)).toEqual(contentsOf(leader.path));
     expect(openCore({ path: pack }).state).toMatchObject({ appliedIndex: 5, floor: 5 });
+  });
+
+  test("whose catalog has a path as an id is refused, and so is that id anywhere else", async () => {
+    const { pack } = await packOf(leaderWith("a"));
+    const dir = namedDirectory(pack);
+    const [named] = unpack(pack, dir);
+    const bytes = readFileSync(named?.path ?? "");
+    withDatabaseFile(pack, {}, (main) => main.exec("UPDATE balsa_database SET id = '../planted'"));
+    expect(() => catalogOf(pack).map(({ id }) => namedPath(pack, id))).toThrow(/not an integer/);
+    appendFileSync(pack, bytes);
+    expect(() => unpack(pack, dir)).toThrow(/not an integer/);
+    expect(existsSync(`${dir}/../planted.db`)).toBe(false);
   });
 
   test("with a file that is ahead says so, and the receiver applies that entry only once", async () => {

@@ -22,7 +22,7 @@ import type { LogIndex } from "../../raft/entry.ts";
 import { PRIVATE_DIRECTORY, PRIVATE_FILE, syncPathNow } from "../../std/files.ts";
 import { withDatabaseFile } from "../database-file.ts";
 import { isSqliteError } from "../engine-fault.ts";
-import { Catalog, type CatalogRow } from "../state-machine/catalog.ts";
+import { Catalog, type CatalogRow, namedFile } from "../state-machine/catalog.ts";
 
 const HEADER_BYTES = 100;
 const MAGIC = "SQLite format 3\0";
@@ -71,7 +71,7 @@ export function unpack(pack: string, dir: string): (CatalogRow & { readonly path
   if (count === 0 && !listsNamedDatabases(pack)) return [];
   const rows = checkCount(catalogOf(pack), count).map((row) => ({
     ...row,
-    path: join(dir, `${row.id}.db`),
+    path: join(dir, namedFile(row.id)),
   }));
   for (const [at, { path }] of rows.entries()) {
     renameSync(partPath(at), path);

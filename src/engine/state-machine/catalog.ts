@@ -41,7 +41,13 @@ export function namedDirectory(mainPath: string): string {
 }
 
 export function namedPath(mainPath: string, id: number): string {
-  return join(namedDirectory(mainPath), `${id}.db`);
+  return join(namedDirectory(mainPath), namedFile(id));
+}
+
+/** @throws Error unless the id is an integer. A catalog from an archive or a snapshot could otherwise choose any path. */
+export function namedFile(id: number): string {
+  if (Number.isSafeInteger(id)) return `${id}.db`;
+  throw new Error("the catalog of the named databases is damaged: an id is not an integer");
 }
 
 /** Reads and writes the catalog through a connection to main.db, in that connection's transaction. */
