@@ -1,5 +1,7 @@
 /** A command's output: data, messages, errors and progress. With `--json`, messages and errors are also printed as JSON. */
 
+import { terminalText } from "../std/terminal-text.ts";
+import { type Color, colored } from "./colors.ts";
 import { ProgressBar } from "./progress-bar.ts";
 import { errorJson, errorText, type Output, type Streams } from "./result.ts";
 
@@ -14,20 +16,23 @@ export interface OutputOptions {
 export function openOutput(streams: Streams, options: OutputOptions): Output {
   const { isJson, isTerminal, onShow } = options;
   const bar = new ProgressBar();
-  const print = (stream: keyof Streams, text: string) => {
+  const print = (stream: keyof Streams, text: string, color?: Color) => {
     onShow();
     bar.hide();
-    streams[stream](text);
+    const target = stream === "out" ? process.stdout : process.stderr;
+    streams[stream](color === undefined ? text : colored(color, text, target));
   };
   const line = (value: object) => `${JSON.stringify(value)}\n`;
   return {
-    out: (text) => print("out", text),
-    err: (text) => print("err", isJson ? line({ notice: text.trimEnd() }) : text),
+    out: (text) => print("out", terminalText(text)),
+    err: (text, color) =>
+      print("err", terminalText(isJson ? line({ notice: text.trimEnd() }) : text), color),
+    data: (text, color) => print("out", process.stdout.isTTY ? terminalText(text) : text, color),
     error(error, hint = "") {
       const text = isJson
         ? line({ error: errorJson(error, hint) })
         : `balsa: ${errorText(error)}${hint}\n`;
-      print("err", text);
+      print("err", terminalText(text));
     },
     progress(progress) {
       onShow();

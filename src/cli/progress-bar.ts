@@ -2,6 +2,7 @@
 
 import { createRequire } from "node:module";
 import type { SingleBar } from "cli-progress";
+import { terminalText } from "../std/terminal-text.ts";
 
 const require = createRequire(import.meta.url);
 
@@ -51,8 +52,8 @@ export class ProgressBar {
 }
 
 function progressText({ step, done, total = null, unit = "bytes" }: ProgressUpdate): string {
-  // The step may contain a file or table name with control characters.
-  const name = step.replace(/\p{Cc}/gu, " ");
+  // The step may contain a file or table name, and must stay on one line.
+  const name = terminalText(step.replace(/\p{Cc}/gu, " "));
   if (done === undefined) return name;
   const amounts = total === null ? [done] : [Math.min(done, total), total];
   if (unit !== "bytes") return `${amounts.join(" of ")} ${unit}, ${name}`;

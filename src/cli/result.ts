@@ -4,6 +4,7 @@ import type { Command } from "commander";
 import { BalsaError, SqlError } from "../model/errors.ts";
 import { messageOf } from "../std/error-message.ts";
 import { hideSecrets } from "../std/secrets.ts";
+import type { Color } from "./colors.ts";
 import type { ProgressUpdate } from "./progress-bar.ts";
 
 /** The output streams. Data goes to `out`, and everything else to `err`. */
@@ -12,7 +13,12 @@ export interface Streams {
   err(text: string): void;
 }
 
-export interface Output extends Streams {
+/** Escapes control characters, because any text may come from a user of the cluster. */
+export interface Output {
+  out(text: string): void;
+  err(text: string, color?: Color): void;
+  /** Prints rows or SQL to standard output. Unlike `out`, it leaves the text unchanged unless that is a terminal. */
+  data(text: string, color?: Color): void;
   /** Prints an error, followed by an optional hint. */
   error(error: unknown, hint?: string): void;
   /** Shows a progress bar until the next output, if stderr is a terminal. Pass null to remove it. */

@@ -4,6 +4,7 @@ import { createRequire } from "node:module";
 import type * as Csv from "csv-stringify/sync";
 import type { Value } from "../model/value.ts";
 import { cellText, jsonRow } from "./cell.ts";
+import type { Color } from "./colors.ts";
 import type { Output } from "./result.ts";
 import { columnWidths, padded } from "./table.ts";
 
@@ -46,8 +47,8 @@ const MEASURED_ROWS = 500;
 export class RowPrinter {
   readonly #mode: Mode;
   readonly #hasHeaders: boolean;
-  readonly #output: Pick<Output, "out" | "err">;
-  readonly #style: (titles: string) => string;
+  readonly #output: Pick<Output, "data" | "err">;
+  readonly #titleColor: Color | undefined;
   #isFirst = true;
   #hasWarned = false;
   /** Table rows that have not been printed yet. */
@@ -58,15 +59,15 @@ export class RowPrinter {
 
   /**
    * @param hasHeaders whether to print column names; by default only the table modes do
-   * @param style highlights the header line of a table
+   * @param titleColor highlights the header line of a table
    */
   constructor(
     mode: Mode,
-    output: Pick<Output, "out" | "err">,
+    output: Pick<Output, "data" | "err">,
     hasHeaders = mode in TABLES,
-    style = (titles: string) => titles,
+    titleColor?: Color,
   ) {
-    this.#style = style;
+    this.#titleColor = titleColor;
     this.#mode = mode;
     this.#hasHeaders = hasHeaders;
     this.#output = output;
@@ -81,7 +82,7 @@ export class RowPrinter {
     if (this.#mode === "csv") {
       if (this.#isFirst && this.#hasHeaders) this.#csvRows.push([...columns]);
       if (this.#csvRows.push(row.map(plainText)) >= MEASURED_ROWS) this.#printCsv();
-    } else this.#output.out(this.#text(this.#mode, columns, row));
+    } else this.#output.data(this.#text(this.#mode, columns, row));
     this.#isFirst = false;
   }
 
@@ -96,10 +97,10 @@ export class RowPrinter {
     if (isOf(TABLES, this.#mode) && columns.length > 0) {
       const style = TABLES[this.#mode];
       this.#printTable(style, columns);
-      this.#output.out(this.#rule(style.rules[2]));
+      this.#output.data(this.#rule(style.rules[2]));
     }
     if (this.#csvRows.length > 0) this.#printCsv();
-    if (this.#mode === "json" && !this.#isFirst) this.#output.out("]\n");
+    if (this.#mode === "json" && !this.#isFirst) this.#output.data("]\n");
   }
 
   /** Writes NULL as an empty field and the empty string as `""`. A single NULL is `""` too, because readers drop blank lines. */
@@ -107,7 +108,7 @@ export class RowPrinter {
     const csv: typeof Csv = require("csv-stringify/sync");
     const rows = this.#csvRows.splice(0).map((row) => (row.length === 1 ? [row[0] ?? ""] : row));
     const text = csv.stringify(rows, { quoted_match: /^$|\r/ });
-    this.#output.out(text);
+    this.#output.data(text);
     if (this.#hasWarned || !text.includes("\uFFFD")) return;
     this.#hasWarned = true;
     this.#output.err(
@@ -142,21 +143,23 @@ export class RowPrinter {
   }
 
   /** Prints the buffered table rows. */
-  #printTable({ side, rules }: TableStyle, titles: readonly string[]): void {
+  #printTable({ side, rules }: TableStyle, columns: readonly string[]): void {
+    const titles = columns.map(cellText);
     const line = (cells: readonly string[]) => {
       const fields = cells.map((cell, at) => padded(cell, this.#widths?.[at] ?? 0));
       if (side === null) return `${fields.join("  ").trimEnd()}\n`;
       return `${side} ${fields.join(` ${side} `)} ${side}\n`;
     };
-    let head = "";
     if (this.#widths === null) {
       const measured = this.#hasHeaders ? [titles, ...this.#waiting] : this.#waiting;
       this.#widths = columnWidths(measured, titles.length);
-      head = this.#rule(rules[0]);
-      if (this.#hasHeaders)
-        head += `${this.#style(line(titles).slice(0, -1))}\n${this.#rule(rules[1])}`;
+      this.#output.data(this.#rule(rules[0]));
+      if (this.#hasHeaders) {
+        this.#output.data(line(titles), this.#titleColor);
+        this.#output.data(this.#rule(rules[1]));
+      }
     }
-    this.#output.out(head + this.#waiting.map(line).join(""));
+    this.#output.data(this.#waiting.map(line).join(""));
     this.#waiting = [];
   }
 

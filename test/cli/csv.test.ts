@@ -18,7 +18,7 @@ const fieldsOf = async (text: string) => (await read(text)).map(({ fields }) => 
 
 function write(rows: Value[][], err = (_: string) => {}): string {
   let text = "";
-  new RowPrinter("csv", { out: (more) => (text += more), err }).all(["a"], rows);
+  new RowPrinter("csv", { data: (more) => (text += more), err }).all(["a"], rows);
   return text;
 }
 

@@ -12,7 +12,7 @@ const ROWS: readonly (readonly Value[])[] = [
 function print(mode: Mode, rows = ROWS, hasHeaders?: boolean): string {
   let text = "";
   const output = {
-    out: (more: string) => {
+    data: (more: string) => {
       text += more;
     },
     err: () => {},

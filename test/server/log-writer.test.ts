@@ -24,6 +24,16 @@ test("log lines are written in order", async () => {
   expect(readFileSync(path, "utf8")).toBe(lines.join(""));
 });
 
+test("control characters in a log line are escaped", async () => {
+  const path = join(dir, "escaped");
+  const descriptor = openSync(path, "w");
+  const writer = new LogWriter(descriptor);
+  writer.write("no such table: \x1b[2J\x9b\n");
+  await writer.flush(5_000);
+  closeSync(descriptor);
+  expect(readFileSync(path, "utf8")).toBe("no such table: \\u001b[2J\\u009b\n");
+});
+
 test("B7: a full pipe does not block the node, and lost lines are counted", async () => {
   const path = join(dir, "pipe");
   execFileSync("mkfifo", [path]);

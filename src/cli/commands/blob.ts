@@ -3,6 +3,7 @@
 import { createReadStream, createWriteStream, statSync } from "node:fs";
 import { rename, rm } from "node:fs/promises";
 import { resolve } from "node:path";
+import { addAbortSignal } from "node:stream";
 import { pipeline } from "node:stream/promises";
 import type { Command } from "commander";
 import type { BlobInfo } from "../../client/index.ts";
@@ -72,6 +73,11 @@ async function getBlob(
       path === null ? "the output is incomplete" : "no file was written",
       async (signal) => {
         const bytes = db.blob.createReadStream(name);
+        if (path === null && process.stdout.isTTY) {
+          for await (const text of addAbortSignal(signal, bytes).setEncoding("utf8"))
+            output.data(text);
+          return;
+        }
         if (path === null) {
           return pipeline(bytes, process.stdout, { signal, end: false }).catch((error: unknown) => {
             if (!outputEnd.signal.aborted) throw error;

@@ -8,6 +8,7 @@ import type { Command } from "commander";
 import { BalsaError, type ClusterStatus, type Database } from "../../client/index.ts";
 import { isMain } from "../../model/databases.ts";
 import { PRIVATE_FILE } from "../../std/files.ts";
+import { terminalText } from "../../std/terminal-text.ts";
 import { type ConnectionOptions, databaseOptions, withDatabase } from "../connection-options.ts";
 import {
   CliError,
@@ -21,7 +22,6 @@ import {
   type Output,
   startHint,
 } from "../result.ts";
-import { colored } from "../shell/colors.ts";
 import { DOT_COMMANDS } from "../shell/dot-commands.ts";
 import { isInterruption, Shell } from "../shell/shell.ts";
 import { onStopSignals, outputEnd } from "../shutdown.ts";
@@ -176,7 +176,7 @@ function showError(shell: Shell, thrown: unknown): void {
   const text = isInterruption(thrown)
     ? "interrupted"
     : errorText(thrown) + (deadlineHint(thrown) ?? "");
-  shell.output.err(`${shell.signal.aborted ? "\n" : ""}${colored("red", text, process.stderr)}\n`);
+  shell.output.err(`${shell.signal.aborted ? "\n" : ""}${text}\n`, "red");
   const error = causeOf(thrown);
   if (
     shell.isInTransaction &&
@@ -209,6 +209,8 @@ async function completionsOf(db: Database, line: string): Promise<[string[], str
   const text = `SELECT name FROM sqlite_schema WHERE type IN ('table', 'view')
     UNION SELECT c.name FROM sqlite_schema AS t, pragma_table_info(t.name) AS c WHERE t.type IN ('table', 'view')`;
   const rows = await db.with({ consistency: "stale" }).prepare<{ name: string }>(text).all();
-  const names = [...rows.map(({ name }) => name), ...KEYWORDS];
+  // Readline prints the names itself.
+  const printable = rows.map(({ name }) => name).filter((name) => terminalText(name) === name);
+  const names = [...printable.filter((name) => !name.includes("\n")), ...KEYWORDS];
   return [names.filter((name) => name.toLowerCase().startsWith(word.toLowerCase())), word];
 }

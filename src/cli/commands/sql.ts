@@ -130,13 +130,13 @@ async function showChanges(
   try {
     for await (const { columns, rows, index } of db.prepare(sql).with({ signal }).raw().watch()) {
       let text = "";
-      const out = (part: string): void => {
+      const data = (part: string): void => {
         text += part;
       };
-      printerOf(options, { ...output, out }).all(columns, rows);
+      printerOf(options, { ...output, data }).all(columns, rows);
       const count = `${rows.length} ${rows.length === 1 ? "row" : "rows"}`;
-      if (options.json !== true) output.out(`-- ${count} at index ${index}\n${text}\n`);
-      else output.out(`{"index":${index},"rows":[${text.trimEnd().replaceAll("\n", ",")}]}\n`);
+      if (options.json !== true) output.data(`-- ${count} at index ${index}\n${text}\n`);
+      else output.data(`{"index":${index},"rows":[${text.trimEnd().replaceAll("\n", ",")}]}\n`);
     }
   } catch (error) {
     if (!signal.aborted) throw error;

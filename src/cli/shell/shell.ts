@@ -11,12 +11,12 @@ import type { Consistency } from "../../model/statement.ts";
 import { placedStatements, type SplitStatement, tokenize } from "../../model/tokenizer.ts";
 import { PRIVATE_FILE } from "../../std/files.ts";
 import { utf8Lines } from "../../std/utf8.ts";
+import { colored } from "../colors.ts";
 import { DumpInternals } from "../dump-internals.ts";
 import { isQueryPlan, queryPlanText } from "../query-plan.ts";
 import { CliError, EXIT, errorText, exitCodeOf, Interrupted, type Output } from "../result.ts";
 import { type Mode, RowPrinter } from "../row-printer.ts";
 import { untilInterrupt } from "../shutdown.ts";
-import { colored } from "./colors.ts";
 import { commandOf, type Script, type ShellState } from "./dot-commands.ts";
 import { DumpTransaction } from "./dump-transaction.ts";
 import { InsertQueue, LineError, type QueuedInsert } from "./insert-queue.ts";
@@ -75,10 +75,10 @@ export class Shell implements ShellState {
     this.#connection = new SqlConnection(db, { idleMs: IDLE_MS, totalMs: IDLE_MS, ...signal });
     this.#transaction = new DumpTransaction(this.#connection, db, output);
     this.#internals = new DumpInternals(output);
-    this.output = {
-      ...output,
-      out: (text) => (this.#file === null ? output.out(text) : appendFileSync(this.#file.fd, text)),
-    };
+    // Everything that the shell prints to standard output is a result, such as a dump.
+    const data: Output["data"] = (text, color) =>
+      this.#file === null ? output.data(text, color) : appendFileSync(this.#file.fd, text);
+    this.output = { ...output, out: data, data };
     this.isInteractive = isInteractive;
     this.mode = isInteractive ? "column" : "list";
     this.#isRunning = !isInteractive;
@@ -271,8 +271,7 @@ export class Shell implements ShellState {
   /** Executes one statement. `isTyped` is true if it came from the terminal rather than a script. */
   async #execute(statement: SplitStatement, isTyped: boolean): Promise<void> {
     const sql = statement.text;
-    const title = (line: string) => (this.#file === null ? colored("bold", line) : line);
-    const printer = new RowPrinter(this.mode, this.output, this.hasHeaders, title);
+    const printer = new RowPrinter(this.mode, this.output, this.hasHeaders, "bold");
     const control = controlOf(sql);
     const isControl = control.kind !== "none" || opensSavepoint(sql);
     const route = routeOf(sql);

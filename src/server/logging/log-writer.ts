@@ -4,6 +4,7 @@
  */
 
 import pino from "pino";
+import { terminalText } from "../../std/terminal-text.ts";
 
 const BUFFER_BYTES_MAX = 4 * 1024 * 1024;
 
@@ -38,8 +39,9 @@ export class LogWriter {
     this.#destination = destination;
   }
 
+  /** Escapes control characters, because a log quotes users and is read on a terminal sooner or later. */
   write(line: string): void {
-    this.#destination.write(line);
+    this.#destination.write(terminalText(line));
   }
 
   /** Waits until the buffered lines are written or writing fails. @returns false on timeout */

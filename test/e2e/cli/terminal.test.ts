@@ -84,6 +84,25 @@ test("the shell prints a banner and hints, and continues after an error or Ctrl-
   expect(readFileSync(join(home, ".balsa_history"), "utf8")).toContain("SELECT 6 * 7 AS answer;");
 });
 
+test("stored control characters reach the terminal as escapes, from the shell and from a blob", async () => {
+  const title = "\x1b]0;owned\x07";
+  await db.exec(
+    `CREATE TABLE hostile ("hostile${title}"); INSERT INTO hostile VALUES ('${title}')`,
+  );
+  await db.blob.write("hostile", Buffer.from(title));
+  const [shell, blob] = [["shell"], ["blob", "get", "hostile", "-"]].map((argv) =>
+    balsa([...argv, ...flags]),
+  ) as [Terminal, Terminal];
+  await shell.shows(/balsa> $/);
+  shell.type(".mode csv\nSELECT * FROM hostile;\n.dump hostile\n");
+  await shell.shows(/COMMIT;/);
+  await blob.shows(/\\u001b\]0;owned/);
+  expect(shell.screen).toContain("\\u001b]0;owned");
+  expect(shell.screen + blob.screen).not.toContain("\x1b]");
+  await db.exec("DROP TABLE hostile");
+  await db.blob.delete("hostile");
+});
+
 test("a read cancelled by Ctrl-C is listed as slow, and NO_COLOR disables colors", async () => {
   const shell = balsa(["shell", ...flags], { NO_COLOR: "1" });
   await shell.shows(/balsa> $/);

@@ -2,8 +2,10 @@
 
 const CODES = { bold: 1, red: 31, green: 32, yellow: 33 } as const;
 
+export type Color = keyof typeof CODES;
+
 export function colored(
-  color: keyof typeof CODES,
+  color: Color,
   text: string,
   stream: NodeJS.WriteStream = process.stdout,
 ): string {
