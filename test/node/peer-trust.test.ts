@@ -204,6 +204,18 @@ describe("a node that has missed the addition of members", () => {
     expect(cluster.node(3).status().leader).toBe(4);
   });
 
+  test("is readmitted without an operator after losing its disk, if the cluster has no TLS", () => {
+    const cluster = new Cluster();
+    cluster.replaceWithoutNode3(1, 2);
+    const host = cluster.world.host(3);
+    cluster.world.wipe(host);
+    cluster.start(3);
+    cluster.run(15_000);
+    expect(cluster.node(3).status().role).toBe("blank");
+    Object.assign(host.life?.transport ?? {}, { isAuthenticated: false });
+    cluster.until(() => cluster.node(3).isMember(5));
+  });
+
   test("waits for an operator if no known member is alive, and then votes with the log that it has", () => {
     const cluster = new Cluster();
     const { commitIndex } = cluster.node(3).status();

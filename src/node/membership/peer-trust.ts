@@ -51,7 +51,7 @@ export class PeerTrust {
   }
 
   trusts(peer: NodeId): boolean {
-    const { id, listed, raft, identity } = this.#parts;
+    const { listed, raft, transport, identity } = this.#parts;
     const { leader, configuration } = raft.status();
     const isFormed = identity().phase === "formed";
     // The configuration is unknown until Raft starts, and the founding members may since have been removed.
@@ -59,12 +59,11 @@ export class PeerTrust {
     // A leader that has removed itself still has to hand over.
     if (peer === leader || this.isVouchedFor(peer)) return true;
     if (this.#configuration !== null) return isMember(configuration, peer);
+    // Without TLS any node can claim any id, so there is no point in making a new or emptied node wait for an operator.
+    if (!transport.isAuthenticated) return true;
     // The remaining sources can list nodes that were removed long ago, so a report overrides them.
     if (this.#hasNewerReport) return false;
-    if (isFormed && isMember(configuration, peer)) return true;
-    // Without TLS any node can claim any id, so there is no point in making a joining node wait for an operator.
-    const knowsNone = !isFormed && [...listed.keys()].every((one) => one === id);
-    return listed.has(peer) || (knowsNone && !this.#parts.transport.isAuthenticated);
+    return listed.has(peer) || (isFormed && isMember(configuration, peer));
   }
 
   /** Whether an operator, or a configuration that is newer than this node's, says that the id is a member. */
