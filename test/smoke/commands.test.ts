@@ -280,6 +280,7 @@ describe("one cluster", () => {
       const { members } = await cluster.admin.leader();
       return members.find(({ id }) => id === 4)?.caughtUp || null;
     });
+    await succeeds("node 1 now trusts node 4\n", "member", "vouch", "--id", "4", "--to", "1");
     await succeeds("node 4 is a voter\n", "member", "promote", "--id", "4");
     await succeeds("node 4 is now the leader\n", "transfer", "--to", "4", "--deadline-ms", "20000");
     await succeeds(/^node 4 was removed from the cluster/, "member", "remove", "--id", "4");
