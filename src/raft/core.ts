@@ -45,6 +45,8 @@ export class Core {
   role: RaftRole = "follower";
   /** The known leader. Only followLeader may change it. */
   leader: NodeId = NO_NODE;
+  /** The node known to have won the current term. Unlike `leader`, it is kept after an election timeout. */
+  termLeader: NodeId = NO_NODE;
   commitIndex: LogIndex;
   /** The last entry that has been passed to the state machine. */
   applyingIndex: LogIndex;
@@ -126,6 +128,7 @@ export class Core {
 
   /** Enters a new term, in which this node has not voted yet (§5.1). */
   enterTerm(term: Term): void {
+    this.termLeader = NO_NODE;
     invariant(
       term > this.currentTerm,
       `currentTerm would decrease from ${this.currentTerm} to ${term}`,
@@ -148,6 +151,7 @@ export class Core {
 
   /** Sets the known leader, and drops any reads that were forwarded to the previous leader. */
   followLeader(leader: NodeId): void {
+    if (leader !== NO_NODE) this.termLeader = leader;
     if (leader === this.leader) return;
     this.leader = leader;
     for (const context of this.forwarded.takeAll()) this.readsDropped.push(context);

@@ -4,6 +4,7 @@ import type { Core } from "./core.ts";
 import type { EntryId, LogIndex, NodeId } from "./entry.ts";
 import { NO_NODE } from "./entry.ts";
 import type { AppendEntries, Heartbeat, ReadIndexResult } from "./message.ts";
+import { becomeFollower } from "./roles.ts";
 
 export function onAppendEntries(core: Core, message: AppendEntries): void {
   const { log } = core;
@@ -61,7 +62,9 @@ export function onHeartbeat(core: Core, message: Heartbeat): void {
 
 /** Treats part of a message from the leader as a heartbeat that commits no entry and confirms no read. */
 export function onReceiving(core: Core, from: NodeId): void {
-  if (core.role !== "follower" || core.leader !== from) return;
+  if (core.leadership !== null || core.termLeader !== from) return;
+  // A lost packet may have stalled the message for longer than the election timeout.
+  if (core.leader !== from) becomeFollower(core, core.currentTerm, from);
   core.electionElapsed = 0;
   if (core.isStalled) return;
   core.send.push({

@@ -1,7 +1,9 @@
 /** Helpers shared by all gRPC handlers for service definitions, failures and deadlines. */
 
+import type { Http2Stream } from "node:http2";
 import type { Readable } from "node:stream";
 import type { ServerUnaryCall, ServiceDefinition, sendUnaryData } from "@grpc/grpc-js";
+import { observeBacklog, type TrafficListener } from "../client/connection/channel-sockets.ts";
 import { type Failure, failure, toFailure } from "../model/errors.ts";
 import type { LocalStatus } from "../ports/node-service.ts";
 import type { Method } from "../wire/codec.ts";
@@ -38,13 +40,20 @@ export function holdOneMessage(stream: Readable): void {
   }
 }
 
-/** Calls `received` whenever bytes of a request arrive. grpc-js reports only whole messages, so its HTTP/2 stream is observed. */
-export function onRequestBytes(call: object, received: () => void): void {
-  type Layer = { readonly stream?: Readable; readonly nextCall?: Layer } | undefined;
+/** Reports the parts of a call's messages as they move. grpc-js reports only whole messages, so its HTTP/2 stream is observed. */
+export function observeTraffic(call: object, moved: TrafficListener): void {
+  type Layer = { readonly stream?: Http2Stream; readonly nextCall?: Layer } | undefined;
   let layer: Layer = Reflect.get(call, "call");
   while (layer?.nextCall !== undefined) layer = layer.nextCall;
-  // Run first, so that the bytes that complete a message are reported before the message.
-  layer?.stream?.prependListener("data", received);
+  const stream = layer?.stream;
+  if (stream === undefined) return;
+  // Unlike the `data` event, this also sees the bytes that a paused stream buffers.
+  const push = stream.push.bind(stream);
+  stream.push = (chunk: Buffer | null) => {
+    if (chunk !== null) moved("received");
+    return push(chunk);
+  };
+  observeBacklog(stream, moved);
 }
 
 export type UnaryCall = ServerUnaryCall<Buffer, Buffer>;

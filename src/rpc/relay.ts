@@ -37,7 +37,7 @@ import type { Access } from "./access/access.ts";
 import {
   holdOneMessage,
   notRelayed,
-  onRequestBytes,
+  observeTraffic,
   PREFIX_BYTES,
   type UnaryCall,
   type UnaryCallback,
@@ -73,7 +73,7 @@ interface Channel {
   readonly client: Client;
   /** The certificates that gRPC uses whenever it reconnects this channel. */
   readonly context: SecureContext | undefined;
-  /** The open calls, each as a function that is called when bytes that were waiting to be sent have moved. */
+  /** The open calls, each as a function that is called while a slow upload is in progress. */
   readonly calls: Set<() => void>;
   idle?: NodeJS.Timeout;
 }
@@ -222,12 +222,18 @@ export class Relay {
     });
     if (!method.requestStream) return void next.end(call.request);
     holdOneMessage(call);
+    const keepTransactions = () => {
+      const isOpen = this.#streams.has(stop) && !next.writableEnded;
+      if (isOpen && next.writableLength === 0) next.write(EMPTY_FRAME);
+    };
     const arrival = new SlowArrival(() => {
       if (call.isPaused()) return;
       signOfLife();
-      if (next.writableLength === 0) next.write(EMPTY_FRAME);
+      keepTransactions();
     });
-    onRequestBytes(call, () => arrival.received());
+    observeTraffic(call, (event) =>
+      event === "received" ? arrival.received() : keepTransactions(),
+    );
     call.on("data", (message: Buffer) => {
       arrival.reset();
       call.pause();
@@ -245,7 +251,7 @@ export class Relay {
     hop: Hop,
     call: UnaryCall,
     ended: (why: Failure | null) => void,
-    drained: () => void = () => {},
+    uploading: () => void = () => {},
   ): ClientDuplexStream<Buffer, Buffer> {
     const { delegation, clientAddress = "" } = this.#parts.access.callerOf(call);
     const metadata = metadataFor(
@@ -253,7 +259,7 @@ export class Relay {
       call.metadata.get(CLUSTER_ID_KEY)[0]?.toString() || undefined,
     );
     metadata.set(RELAYED_FOR_KEY, clientAddress);
-    const { client, release } = this.#channelTo(hop.address, delegation, drained);
+    const { client, release } = this.#channelTo(hop.address, delegation, uploading);
     const options = { deadline: call.getDeadline() };
     const next = client.makeBidiStreamRequest(path, same, same, metadata, options);
     let why: Failure | null = null;
@@ -282,7 +288,7 @@ export class Relay {
   #channelTo(
     address: string,
     delegation: string | null,
-    drained: () => void,
+    uploading: () => void,
   ): { readonly client: Client; release(isBroken: boolean): void } {
     const key = `${address} ${delegation}`;
     const tls = this.#parts.tls?.credentialsFor(address)?.withToken(delegation) ?? null;
@@ -290,20 +296,23 @@ export class Relay {
     if (kept === undefined || kept.context !== tls?.context) {
       const calls = new Set<() => void>();
       const options = { ...STREAM_OPTIONS, ...KEEPALIVE_OPTIONS };
-      const client = openChannel(address, tls, options, (direction) => {
-        if (direction === "sent") for (const notify of calls) notify();
+      const client = openChannel(address, tls, options, (event) => {
+        if (event === "received") return;
+        // A write to a hung leader blocks too, so vouch for it only until another node is elected.
+        if (event === "blocked" && this.#parts.node.status().leaderAddress !== address) return;
+        for (const notify of calls) notify();
       });
       kept = { client, context: tls?.context, calls };
       this.#channels.set(key, kept);
     }
     const channel = kept;
-    channel.calls.add(drained);
+    channel.calls.add(uploading);
     clearTimeout(channel.idle);
     const forget = () => {
       if (this.#channels.get(key) === channel) this.#channels.delete(key);
     };
     const release = (isBroken: boolean) => {
-      channel.calls.delete(drained);
+      channel.calls.delete(uploading);
       if (isBroken) forget();
       if (channel.calls.size > 0) return;
       const close = () => {

@@ -9,6 +9,7 @@ import {
   bytes,
   heartbeatResult,
   ofKind,
+  requestVote,
   type Subject,
 } from "./raft-harness.ts";
 
@@ -29,6 +30,17 @@ test("a follower does not campaign while a message from its leader is arriving",
   expect(subject.status).toMatchObject({ role: "follower", leader: 2 });
   const result = { kind: "HeartbeatResult", to: 2, term: 5, readPosition: 0, isReceiving: true };
   expect(sent).toMatchObject(Array.from({ length: 3 * electionTicks }, () => result));
+});
+
+test("a pre-candidate follows its leader again when a stalled message continues, unless the term has changed", () => {
+  const subject = aFollower();
+  forLong(subject, () => {});
+  expect(subject.status.role).toBe("preCandidate");
+  subject.raft.step({ kind: "receiving", peer: 2 });
+  expect(subject.status).toMatchObject({ role: "follower", leader: 2 });
+  subject.receive(requestVote({ term: 6, from: 3, transfer: true }));
+  subject.raft.step({ kind: "receiving", peer: 2 });
+  expect(subject.status).toMatchObject({ currentTerm: 6, leader: 0 });
 });
 
 test("a message that is arriving from another node does not delay an election", () => {

@@ -1,10 +1,14 @@
 /** Tests that a message that takes longer to cross a link than a timeout allows is not mistaken for silence. */
 
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
-import { type ConnectOptions, connect } from "../../src/client/index.ts";
+import { openChannel } from "../../src/client/connection/channel.ts";
+import { connect } from "../../src/client/index.ts";
 import { formatAddress } from "../../src/rpc/addresses.ts";
+import { SQL_METHODS } from "../../src/wire/generated/methods.ts";
+import { EMPTY_FRAME } from "../../src/wire/sql-codec.ts";
+import { same } from "../../src/wire/status.ts";
 import { SlowLink } from "../support/slow-link.ts";
-import { FakeNode, serve } from "./fake-node.ts";
+import { encode, FakeNode, serve } from "./fake-node.ts";
 import {
   appendEntries,
   bindListener,
@@ -25,6 +29,12 @@ async function linkTo(address: string): Promise<SlowLink> {
   return link;
 }
 
+function clientOf(link: SlowLink) {
+  const db = connect({ endpoints: [link.address], discover: false });
+  closeLater(() => db.close({ deadlineMs: 0 }));
+  return db;
+}
+
 describe.each(["the leader", "a relay"])("a client with a slow link to %s", (target) => {
   let leader: FakeNode;
   let link: SlowLink;
@@ -43,20 +53,50 @@ describe.each(["the leader", "a relay"])("a client with a slow link to %s", (tar
     link = await linkTo(target === "a relay" ? second : first);
   });
 
-  function client(options: Partial<ConnectOptions> = {}) {
-    const db = connect({ endpoints: [link.address], discover: false, ...options });
-    closeLater(() => db.close({ deadlineMs: 0 }));
-    return db;
-  }
-
   test("a large step arrives on the first attempt, and keeps its transaction from being idle", async () => {
-    await client().transaction(async (tx) => {
+    await clientOf(link).transaction(async (tx) => {
       await tx.batch([{ sql: "INSERT INTO t VALUES (1)" }]);
       await tx.batch([{ sql: "INSERT INTO t VALUES (?)", args: [LARGE] }]);
     });
     expect(leader.transactions).toHaveLength(1);
     expect(leader.transactions[0]?.keptAlive).toBeGreaterThan(1);
   });
+});
+
+test("a large row arrives on the first attempt, but a link that stalls is given up", async () => {
+  const node = Object.assign(new FakeNode(), { chunks: 1, chunkBytes: LARGE.length });
+  const link = await linkTo(formatAddress((await serve(node)).address));
+  const select = clientOf(link).prepare("SELECT 1");
+  await select.all();
+  expect(node.queries).toHaveLength(1);
+  const { connections } = link;
+  select.all().catch(() => {});
+  await eventually(() => expect(node.queries).toHaveLength(2));
+  link.isStalled = true;
+  await eventually(() => expect(link.connections).toBeGreaterThan(connections));
+});
+
+test("empty frames keep a transaction from being idle while the node is waiting for the client to read", async () => {
+  const node = Object.assign(new FakeNode(), { chunks: 10_000, chunkBytes: 64 * 1024 });
+  const client = openChannel(formatAddress((await serve(node)).address), null);
+  closeLater(async () => client.close());
+  const call = client.makeBidiStreamRequest(SQL_METHODS.connect.path, same, same);
+  call.on("error", () => {});
+  const query = { statement: { sql: "SELECT 1" } };
+  call.write(
+    encode("ClientFrame", {
+      requests: [
+        { id: 1, begin: {} },
+        { id: 2, query },
+      ],
+    }),
+  );
+  await eventually(() => expect(node.queries[0]?.holds).toContain(true));
+  await eventually(() => {
+    call.write(EMPTY_FRAME);
+    expect(node.transactions[0]?.keptAlive).toBeGreaterThan(5);
+  }, 50);
+  call.cancel();
 });
 
 test("a peer stays connected while a large message holds up its pings, but not once the bytes stop", async () => {

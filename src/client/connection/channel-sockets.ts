@@ -3,14 +3,21 @@
  * rely on internals of the pinned version, and are covered by tests.
  */
 
-import type { ClientHttp2Session, ClientHttp2Stream } from "node:http2";
+import type { ClientHttp2Session, Http2Stream } from "node:http2";
 import { type Client, connectivityState } from "@grpc/grpc-js";
 import { PROGRESS_MS } from "../../std/slow-arrival.ts";
 import { setTimeout } from "../../std/timers.ts";
 import { CLUSTER_METHODS } from "../../wire/generated/methods.ts";
 
-/** Called when bytes of a response have arrived, or the network has taken bytes that were waiting to be sent. */
-export type TrafficListener = (direction: "received" | "sent") => void;
+/**
+ * - `received`: bytes of a message have arrived.
+ * - `sent`: the kernel has accepted bytes that it had no room for earlier.
+ * - `blocked`: the kernel still has no room. Node does not read from an HTTP/2 connection meanwhile, so silence proves nothing.
+ */
+export type TrafficListener = (event: "received" | "sent" | "blocked") => void;
+
+/** How long a blocked write is reported. Linux resumes it once a third of its buffer is free, which can take seconds. */
+const BLOCKED_MS_MAX = 5_000;
 
 interface GrpcTransport {
   readonly session: ClientHttp2Session;
@@ -62,10 +69,10 @@ export function manageSockets(client: Client, moved: TrafficListener): Client {
 
 function observe(transport: GrpcTransport, listener: TrafficListener): GrpcTransport {
   const { session } = transport;
-  const moved: TrafficListener = (direction) => {
+  const moved: TrafficListener = (event) => {
     // A ping waits behind the data, so it must not time out while the data is moving.
     transport.keepaliveTimer?.refresh();
-    listener(direction);
+    listener(event);
   };
   const request = session.request.bind(session);
   session.request = (headers, options) => {
@@ -73,31 +80,28 @@ function observe(transport: GrpcTransport, listener: TrafficListener): GrpcTrans
     // A load balancer may answer a status request with an error page, which says nothing about the node.
     if (Reflect.get(headers ?? {}, ":path") === CLUSTER_METHODS.status.path) return stream;
     stream.on("data", () => moved("received"));
-    observeBacklog(session, stream, () => moved("sent"));
+    observeBacklog(stream, moved);
     return stream;
   };
   return transport;
 }
 
-/**
- * Calls `drained` whenever the kernel has accepted bytes that it had no room for earlier. Node does not read from an HTTP/2
- * connection while a write is blocked, so this is the only sign of life during that time.
- */
-function observeBacklog(
-  session: ClientHttp2Session,
-  stream: ClientHttp2Stream,
-  drained: () => void,
-) {
+/** Reports `sent` and `blocked`, every `PROGRESS_MS` while the stream has bytes to write. */
+export function observeBacklog(stream: Http2Stream, moved: TrafficListener): void {
   let isSampling = false;
   /** The bytes that the kernel had accepted at the last sample, or Infinity if none were waiting. */
   let blockedAt = Number.POSITIVE_INFINITY;
+  let blockedMs = 0;
   const sample = (): void => {
-    const outer: SocketHandle | null =
-      stream.destroyed || session.destroyed ? null : Reflect.get(session.socket, "_handle");
+    const { session } = stream;
+    if (session === undefined || session.destroyed) return;
+    const outer: SocketHandle | null = Reflect.get(session.socket, "_handle");
     if (outer == null) return;
     const { bytesWritten, writeQueueSize } = outer._parent ?? outer;
     const accepted = bytesWritten - writeQueueSize;
-    if (accepted > blockedAt) drained();
+    blockedMs = accepted === blockedAt ? blockedMs + PROGRESS_MS : 0;
+    if (accepted > blockedAt) moved("sent");
+    else if (writeQueueSize > 0 && blockedMs < BLOCKED_MS_MAX) moved("blocked");
     blockedAt = writeQueueSize > 0 ? accepted : Number.POSITIVE_INFINITY;
     isSampling = stream.writableLength > 0;
     if (isSampling) setTimeout(sample, PROGRESS_MS).unref();

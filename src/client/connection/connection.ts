@@ -139,6 +139,8 @@ export class Connection {
   lastHeardAt = 0;
   /** Like `lastHeardAt`, but only for responses on the stream, since even a leader without a majority shows other signs of life. */
   lastServedAt = 0;
+  /** When a blocked write last kept this process from reading what the node has sent. */
+  lastBlockedAt = 0;
 
   constructor(
     address: string,
@@ -185,9 +187,10 @@ export class Connection {
   /** @param node `leader` asks the node at the address to relay the stream to its leader */
   open(node: "leader" | "any" = "any"): void {
     this.#state = "connecting";
-    const client = openChannel(this.address, this.#tls, this.#channelOptions, (direction) => {
-      this.lastHeardAt = performance.now();
-      if (direction === "received") this.#arrival.received();
+    const client = openChannel(this.address, this.#tls, this.#channelOptions, (event) => {
+      if (event === "blocked") this.lastBlockedAt = performance.now();
+      else this.lastHeardAt = performance.now();
+      if (event === "received") this.#arrival.received();
     });
     this.#client = client;
     this.#connectTimer = setTimeout(() => {

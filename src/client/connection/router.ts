@@ -321,7 +321,8 @@ export class Router implements ConnectionOwner {
       }
       // A timer that fires this late means that this process was suspended, not the node.
       const wasSuspended = performance.now() - now > 2 * timeoutMs;
-      if (wasSuspended || connection.lastHeardAt !== heardAt) return;
+      if (wasSuspended || connection.lastHeardAt !== heardAt || connection.lastBlockedAt > now)
+        return;
       // The node has sent nothing since the probe, so treat it as failed.
       connection.close(
         error !== null && FATAL_CODES.has(error.code) ? error : silentError(member.address),

@@ -45,7 +45,7 @@ import {
 import { type Access, ADDRESS_MAX, type Caller } from "../access/access.ts";
 import type { Charge } from "../access/call-memory.ts";
 import { redactFailure } from "../access/redaction.ts";
-import { holdOneMessage, onRequestBytes, PREFIX_BYTES } from "../grpc-calls.ts";
+import { holdOneMessage, observeTraffic, PREFIX_BYTES } from "../grpc-calls.ts";
 import type { RunningWrite } from "./forwarder.ts";
 import type { RefusalPace } from "./refusal-pace.ts";
 import { detached, RequestInbox, type TurnBudget } from "./request-inbox.ts";
@@ -207,7 +207,8 @@ export class ConnectStream implements QueryOwner {
     call.sendMetadata(metadata);
     // nginx holds headers back until a message follows.
     this.#sendEmpty();
-    onRequestBytes(call, () => {
+    observeTraffic(call, (event) => {
+      if (event !== "received") return this.#transactions.keepAlive();
       this.#arrival.received();
       this.#unanswered.received();
     });

@@ -38,7 +38,7 @@ describe("machines with slow links", { tags: ["root"] }, () => {
 
   async function terms(): Promise<unknown> {
     const { nodes } = JSON.parse(await onClient(MAIN, "status", "--json"));
-    return nodes.map(({ status }: { status: { term: number } | null }) => status?.term);
+    return nodes.map(({ term }: { term: number }) => term);
   }
 
   beforeAll(async () => {
@@ -76,6 +76,7 @@ describe("machines with slow links", { tags: ["root"] }, () => {
 
   test("a transaction with a large step and a large result commits", async () => {
     const before = await terms();
+    expect(before).not.toContain(undefined);
     expect(await scenario("transaction")).toBe(`${BYTES}\n`);
     expect(await terms()).toEqual(before);
   });
