@@ -94,9 +94,12 @@ describe("errors", () => {
     await tx.rollback();
   });
 
-  it("a transaction that is lost in a leader failure is reported to Prisma as retryable", async () => {
+  it("a transaction that cannot be replayed after a leader failure is reported to Prisma as retryable", async () => {
     const tx = await prisma.startTransaction();
     await tx.executeRaw(query("INSERT INTO city (name) VALUES ('Faro')"));
+    // The client does not keep more statements than fit into a request.
+    const large = query(`SELECT 1 -- ${"x".repeat(1_000_000)}`);
+    for (let step = 0; step < 8; step += 1) await tx.queryRaw(large);
     const killed = await cluster.killLeader();
     const conflict = { code: "P2034", cause: { kind: "TransactionWriteConflict" } };
     await expect(tx.commit()).rejects.toMatchObject(conflict);
