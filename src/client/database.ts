@@ -1,5 +1,6 @@
 /** The database that `connect` returns. */
 
+import { traceCallers } from "../model/caller-stack.ts";
 import { databaseNameOf } from "../model/databases.ts";
 import { BalsaError, type SqlError, toError, withSql } from "../model/errors.ts";
 import type { ExecResult, StatementResult } from "../model/result.ts";
@@ -9,7 +10,6 @@ import { encodeBatch, encodeScript } from "../wire/statement-codec.ts";
 import type { ClusterStatus } from "./admin/status.ts";
 import { refuseParameters } from "./args.ts";
 import { BlobStore } from "./blob/blob.ts";
-import { traceCallers } from "./caller-stack.ts";
 import { Client } from "./client.ts";
 import { Databases } from "./databases.ts";
 import { observe } from "./diagnostics.ts";

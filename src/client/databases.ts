@@ -1,5 +1,6 @@
 /** Creates, lists and drops the named databases of a cluster. */
 
+import { traceCallers } from "../model/caller-stack.ts";
 import {
   CATALOG,
   checkDatabaseName,
@@ -10,7 +11,6 @@ import {
 } from "../model/databases.ts";
 import { needsAllShards, SHARD_MARK } from "../model/moves.ts";
 import { encodeCatalogChange } from "../wire/catalog-codec.ts";
-import { traceCallers } from "./caller-stack.ts";
 import type { Client, DatabasePlacer } from "./client.ts";
 import { type Load, loadDatabase, type PartSink, readFromCluster } from "./load-database.ts";
 import {

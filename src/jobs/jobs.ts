@@ -1,7 +1,7 @@
 /** The job queue: adds, runs, schedules and manages jobs. */
 
-import { traceCallers } from "../client/caller-stack.ts";
 import type { Database } from "../client/index.ts";
+import { traceCallers } from "../model/caller-stack.ts";
 import { BalsaError } from "../model/errors.ts";
 import { checkNames } from "../model/option-names.ts";
 import { messageOf, toError } from "../std/error-message.ts";

@@ -1,8 +1,8 @@
 /** Adds and removes shards, and moves databases between them. `balsa shards` is built on this. */
 
-import { traceCallers } from "../client/caller-stack.ts";
 import { type ConnectOptions, integerIn } from "../client/options.ts";
 import type { ConnectTarget } from "../client/url.ts";
+import { traceCallers } from "../model/caller-stack.ts";
 import { checkDatabaseName, isDatabaseName, MAIN, noSuchDatabase } from "../model/databases.ts";
 import { BalsaError } from "../model/errors.ts";
 import { SHARD_MARK } from "../model/moves.ts";

@@ -1,5 +1,6 @@
 /** Administers a cluster's status, membership and leadership. Finds the leader automatically. */
 
+import { traceCallers } from "../../model/caller-stack.ts";
 import {
   type DatabaseRole,
   type DatabaseToken,
@@ -28,7 +29,6 @@ import type {
 } from "../../wire/generated/messages.ts";
 import { CLUSTER_METHODS } from "../../wire/generated/methods.ts";
 import { MEMBER_STEP_KIND_VALUES } from "../../wire/generated/tags.ts";
-import { traceCallers } from "../caller-stack.ts";
 import { FATAL_CODES } from "../connection/retry.ts";
 import { type ConnectOptions, resolveConnectOptions } from "../options.ts";
 import { type ConnectTarget, toConnectOptions } from "../url.ts";

@@ -4,13 +4,13 @@
  */
 
 import { createHash, type Hash } from "node:crypto";
+import { traceCallers } from "../../model/caller-stack.ts";
 import { checkSameDatabase, databaseNameOf } from "../../model/databases.ts";
 import { BalsaError, SqlError } from "../../model/errors.ts";
 import type { StatementResult } from "../../model/result.ts";
 import type { StatementInput } from "../../model/statement.ts";
 import type { Semaphore } from "../../std/semaphore.ts";
 import { encodeBatch, encodeScript } from "../../wire/statement-codec.ts";
-import { traceCallers } from "../caller-stack.ts";
 import type { Client } from "../client.ts";
 import { observe } from "../diagnostics.ts";
 import { onAbort } from "../on-abort.ts";

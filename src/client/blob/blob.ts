@@ -2,10 +2,10 @@
 
 import { errorMonitor } from "node:events";
 import { Readable } from "node:stream";
+import { addCaller, currentFrames, traceCallers } from "../../model/caller-stack.ts";
 import { BalsaError } from "../../model/errors.ts";
 import { limitExceeded } from "../../model/limits.ts";
 import type { Value } from "../../model/value.ts";
-import { addCaller, currentFrames, traceCallers } from "../caller-stack.ts";
 import type { Client } from "../client.ts";
 import { type CallMethod, observe, observeIterator, shouldObserve } from "../diagnostics.ts";
 import { onAbort } from "../on-abort.ts";

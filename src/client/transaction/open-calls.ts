@@ -1,6 +1,6 @@
 /** Pending calls of a transaction. */
 
-import { throwWithCaller } from "../caller-stack.ts";
+import { throwWithCaller } from "../../model/caller-stack.ts";
 
 export class OpenCalls {
   #isOver = false;

@@ -13,7 +13,8 @@ const PRELOAD = `data:text/javascript,process.constrainedMemory=()=>${LIMIT_MIB 
 /** A query that builds a string of this many MiB, and holds it while it counts. */
 function large(mib: number): string {
   return `WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c WHERE x < 300000)
-    SELECT octet_length(group_concat(CASE WHEN x % 64 = 0 AND x <= ${mib * 1024} THEN printf('%.*c', 65536, 'x') END, '')) AS n FROM c`;
+    SELECT octet_length(group_concat(
+      CASE WHEN x % 64 = 0 AND x <= ${mib * 1024} THEN printf('%.*c', 65536, 'x') END, '')) AS n FROM c`;
 }
 
 /** Returns the memory of a process that the kernel cannot reclaim, in MiB. */

@@ -2,10 +2,10 @@
  * Adds the caller to the stack of an error that was created elsewhere, such as in a timer or when a response arrived.
  *
  * In a rejection handler, V8 lists the async functions that await the promise. That costs nothing until a call fails, but works
- * only while each promise in the chain has a single handler. `Statement` avoids even the extra promise (connection/answer.ts).
+ * only while each promise in the chain has a single handler. `Statement` avoids the extra promise with `answerOf`.
  */
 
-import { BalsaError, SqlError } from "../model/errors.ts";
+import { BalsaError, SqlError } from "./errors.ts";
 
 /** Makes the promises returned by a class's methods reject with `addCaller` applied. */
 export function traceCallers({ prototype }: { readonly prototype: object }): void {
@@ -33,7 +33,7 @@ export function currentFrames(below: (...args: never) => unknown = currentFrames
   return typeof holder.stack === "string" ? holder.stack.split("\n").slice(1) : [];
 }
 
-/** Appends the frames that the stack lacks. The application's own errors, such as from a transaction's function, are left alone. */
+/** Appends the frames that the stack lacks. The application's own errors are left alone. */
 export function addCaller(error: unknown, frames: readonly string[]): void {
   if (!(error instanceof BalsaError || error instanceof SqlError)) return;
   const { stack } = error;
