@@ -137,7 +137,7 @@ export class Connection {
 
   /** When the node last sent or accepted any part of a message, or when it was last sent a request after being idle. */
   lastHeardAt = 0;
-  /** Like `lastHeardAt`, but only for responses on the stream, since even a leader without a majority shows other signs of life. */
+  /** Like `lastHeardAt`, but only for responses, since even a leader without a majority shows other signs of life. */
   lastServedAt = 0;
   /** When a blocked write last kept this process from reading what the node has sent. */
   lastBlockedAt = 0;
