@@ -42,7 +42,7 @@ export const BALSA_CODES = {
     "the procedure threw an error and was rolled back; facts.name and facts.code come from that error",
   TRANSACTION_TIMEOUT: "the transaction was open or idle for too long, and was rolled back",
   TRANSACTION_ABORTED:
-    "the transaction was rolled back, because of a conflict or because it could not be replayed after a failover. It can be retried",
+    "the transaction was rolled back, because of a conflict or a failed replay after a failover. It can be retried",
   NESTED_CALL:
     "a write through the client would deadlock with the enclosing transaction; use tx instead",
   CLOSED: "the client or the node is closed",

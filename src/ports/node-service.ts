@@ -42,7 +42,10 @@ export interface ExecuteCall extends Sender {
   readonly writeOptions?: WriteOptions | undefined;
 }
 
-export interface BeginCall extends BeginRequest, Sender {}
+export interface BeginCall extends BeginRequest, Sender {
+  /** Whether the batch marks a further attempt of a transaction that was lost. */
+  readonly isReplay?: boolean;
+}
 
 export interface QueryCall extends QueryRequest {
   /** The user, as in `Sender`. It is absent for the node's own reads. */

@@ -13,7 +13,6 @@ import { Writes } from "../../src/node/write/writes.ts";
 import type { WriteRequest } from "../../src/node/writer-driver/write-request.ts";
 import type { WriterDriver } from "../../src/node/writer-driver/writer-driver.ts";
 import type { BeginCall, RunningTransaction } from "../../src/ports/node-service.ts";
-import { encodeReplay } from "../../src/wire/replay-codec.ts";
 import { Clock, FakeEngine, FakeLog, makeDriver, request } from "./fakes.ts";
 
 const NOTHING = new Uint8Array(0);
@@ -111,15 +110,14 @@ describe("an interactive transaction", () => {
 
   /** The requests that are waiting for the node to confirm its leadership. */
   const barriers: Waiter[] = [];
-  const REPLAY = encodeReplay({ timeMs: 0, seed: NOTHING, steps: [], end: "open" });
 
   it("a replay opens only after the node has confirmed its leadership, and is rolled back otherwise", () => {
-    const [, confirmed] = begin({ batch: REPLAY });
+    const [, confirmed] = begin({ isReplay: true });
     answer();
     expect(confirmed.opened).toBe(false);
     barriers.pop()?.admit(0);
     expect(confirmed.opened).toBe(true);
-    const [, deposed] = begin({ batch: REPLAY });
+    const [, deposed] = begin({ isReplay: true });
     answer();
     answer();
     barriers.pop()?.refuse(failure("NO_LEADER", "no majority"));
@@ -131,7 +129,7 @@ describe("an interactive transaction", () => {
     const [, earlier] = begin();
     answer();
     const waiting = [begin({ sequence: 4 }), begin({ session: 8, sequence: 9 })];
-    waiting.push(begin({ batch: REPLAY }));
+    waiting.push(begin({ isReplay: true }));
     expect(earlier.ended?.code).toBe("TRANSACTION_ABORTED");
     for (const at of [1, 2, 0]) {
       answer();

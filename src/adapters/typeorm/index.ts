@@ -150,7 +150,7 @@ class Runner extends BetterSqlite3QueryRunner {
     }
   }
 
-  /** Resets TypeORM's state after a failed BEGIN, COMMIT or ROLLBACK. Otherwise the next `save` would run without a transaction. */
+  /** Resets TypeORM's state after a failed BEGIN, COMMIT or ROLLBACK. Otherwise `save` would run without a transaction. */
   #forgetEndedTransaction(): void {
     if (this.driver.queue.isInTransaction(this)) return;
     this.isTransactionActive = false;

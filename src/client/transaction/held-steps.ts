@@ -325,7 +325,7 @@ function summarize(outcome: StepOutcome): { checksum: string; rowids: StepRowids
   return { checksum: JSON.stringify([code, message, statementIndex, facts]), rowids: [] };
 }
 
-/** Whether a replayed step has the outcome that the caller has seen. Rowids that the caller has not read take their new values. */
+/** Whether a replayed step has the outcome that the caller has seen. Unread rowids take their new values. */
 function isReproduced(step: Step, outcome: StepOutcome): boolean {
   const { checksum, rowids } = summarize(outcome);
   if (checksum !== step.checksum) return false;

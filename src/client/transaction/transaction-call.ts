@@ -27,7 +27,7 @@ export interface BeginTerms extends CallTerms {
 }
 
 export interface BeginEvents {
-  /** @param result the first step's result as an encoded balsa.v1.BatchResult. If it is empty, the step must be sent separately. */
+  /** @param result the first step's result as an encoded balsa.v1.BatchResult, or empty if the step must be sent again */
   opened(begin: TransactionBeginCall, result: Uint8Array): void;
   /** Called if no node opens the transaction, or if it ends on the node. */
   failed(error: BalsaError | SqlError): void;

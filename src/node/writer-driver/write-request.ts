@@ -3,9 +3,8 @@
 import { type Failure, failure } from "../../model/errors.ts";
 import { batchBytes, withoutForeignKeys } from "../../model/write-action.ts";
 import type { ExecuteJob } from "../../ports/engine.ts";
-import type { ExecuteCall, ExecuteSink } from "../../ports/node-service.ts";
+import type { BeginCall, ExecuteCall, ExecuteSink } from "../../ports/node-service.ts";
 import type { Deque } from "../../std/deque.ts";
-import { isReplay } from "../../wire/replay-codec.ts";
 import type { Listable, RequestFacts } from "../listable.ts";
 
 type SessionCall = Pick<ExecuteCall, "session" | "sequence" | "user" | "writeOptions">;
@@ -18,7 +17,7 @@ export function isSameSession(one: SessionCall, other: SessionCall): boolean {
 
 /** An interactive transaction that holds the writer or is waiting for it. */
 export interface HoldingTransaction extends Listable {
-  readonly call: SessionCall;
+  readonly call: BeginCall;
   /** The monotonic time at which the writer opened the transaction, or null if it is not open yet. */
   readonly openedAtMs: number | null;
   /** Whether the client has received its final response. */
@@ -94,8 +93,7 @@ export class WriteRequest implements Listable {
 
   /** Whether the request begins a further attempt of a transaction that was lost. */
   get isReplay(): boolean {
-    const { action } = this.call;
-    return action.kind === "begin" && isReplay(action.batch);
+    return this.call.action.kind === "begin" && this.transaction?.call.isReplay === true;
   }
 
   /** Whether this is an intermediate step of a transaction. Only the final step has to wait for Raft. */

@@ -32,6 +32,7 @@ import type {
   StepRequest,
   Watch,
 } from "../../wire/generated/messages.ts";
+import { isReplay } from "../../wire/replay-codec.ts";
 import { databaseOf, EMPTY_FRAME, lagOnWire, type ResponseBody } from "../../wire/sql-codec.ts";
 import {
   ADDRESS_KEY,
@@ -347,6 +348,7 @@ export class ConnectStream implements QueryOwner {
     const { user, token } = caller;
     this.#transactions.begin(id, {
       ...request,
+      isReplay: isReplay(request.batch),
       batch: detached(request.batch),
       user,
       token,
