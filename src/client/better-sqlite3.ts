@@ -1,5 +1,6 @@
 /** Converts values and errors for the adapters that emulate better-sqlite3. See docs/decisions/adapters.md. */
 
+import { throwWithCaller } from "../model/caller-stack.ts";
 import { SqlError } from "../model/errors.ts";
 import { type BindValue, Real } from "../model/value.ts";
 
@@ -29,7 +30,8 @@ export function withNumbers<R extends object>(row: R): R {
   return row;
 }
 
-/** Rethrows an error, naming SQLite errors `SqliteError` so that libraries such as Objection recognize them. */
+/** Rethrows an error with its caller. SQLite errors are named `SqliteError`, so that libraries like Objection recognize them. */
 export function throwAsSqliteError(error: unknown): never {
-  throw error instanceof SqlError ? Object.assign(error, { name: "SqliteError" }) : error;
+  if (error instanceof SqlError) Object.assign(error, { name: "SqliteError" });
+  return throwWithCaller(error);
 }

@@ -2,6 +2,7 @@
 
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
+import { Kysely, sql } from "kysely";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import type { Transaction } from "../../../src/client/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
@@ -15,6 +16,8 @@ const shards: typeof import("../../../src/shards/index.ts") = await built("shard
 const archive: typeof import("../../../src/archive/index.ts") = await built("archive");
 const embedded: typeof import("../../../src/embedded/index.ts") = await built("embedded");
 const { Jobs }: typeof import("../../../src/jobs/index.ts") = await built("jobs");
+const { BalsaDialect }: typeof import("../../../src/adapters/kysely/index.ts") =
+  await built("adapters/kysely");
 
 const DOWN = "balsa://127.0.0.1:1?deadlineMs=20";
 const WRONG = "SELECT * FROM missing";
@@ -88,6 +91,10 @@ const CALLS: readonly (readonly [string, () => unknown])[] = [
   ...callsOf("Query", () => db.sql`SELECT ${new Map() as never}`, ["get", "all", "then"]),
   ["Query.finally", () => db.sql`SELECT * FROM missing`.finally(() => {})],
   ["Query, when it is awaited", () => db.sql`SELECT * FROM missing`],
+  [
+    "an adapter",
+    () => sql.raw(WRONG).execute(new Kysely({ dialect: new BalsaDialect({ database: db }) })),
+  ],
   ["a procedure", () => down.procedures<{ a(): void }>().a()],
   ["Database.exec", () => down.exec(WRONG)],
   ["Database.batch", () => down.batch([{ sql: WRONG }])],
@@ -161,7 +168,7 @@ const NOT_CALLED = [
   ...["Query.catch", "ClusterAdmin.status", "ShardAdmin.close", "StagedBlob.discard", "Jobs.stop"],
   ...["EmbeddedNode.barrier", "EmbeddedNode.close"],
 ];
-/** Test tools, and adapters, whose libraries create the errors that the caller sees. */
+/** Test tools, and the methods that an ORM calls. */
 const OTHER = /^(TestCluster|NodeProcess|Drizzle\w+|PrismaBalsa|Balsa\w+)\./;
 
 test.for(CALLS)("an error from %s names its caller", async ([, call]) => {
