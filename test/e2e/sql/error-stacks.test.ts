@@ -118,7 +118,12 @@ const CALLS: readonly (readonly [string, () => unknown])[] = [
     "users",
     "activity",
   ]),
-  ...callsOf("ClusterAdmin", () => admin, ["vacuum", "slowStatements", "archiveRanges"], 1),
+  ...callsOf(
+    "ClusterAdmin",
+    () => admin,
+    ["vacuum", "slowStatements", "archiveRanges", "vouch"],
+    1,
+  ),
   ...callsOf(
     "ClusterAdmin",
     () => admin,
