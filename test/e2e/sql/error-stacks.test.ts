@@ -118,12 +118,7 @@ const CALLS: readonly (readonly [string, () => unknown])[] = [
     "users",
     "activity",
   ]),
-  ...callsOf(
-    "ClusterAdmin",
-    () => admin,
-    ["vacuum", "slowStatements", "archiveRanges", "vouch"],
-    1,
-  ),
+  ...callsOf("ClusterAdmin", () => admin, ["vacuum", "slowStatements", "archiveRanges"], 1),
   ...callsOf(
     "ClusterAdmin",
     () => admin,
@@ -131,6 +126,7 @@ const CALLS: readonly (readonly [string, () => unknown])[] = [
     "a",
   ),
   ...callsOf("ClusterAdmin", () => admin, ["addUser", "addDatabaseToken"], "a", "read"),
+  ["ClusterAdmin.vouch", () => admin.vouch({ id: 4, to: 1 })],
   ["ClusterAdmin.set", () => admin.set("foreign_keys", "on")],
   ["ClusterAdmin.changeMembers", () => admin.changeMembers({ steps: [] })],
   ...callsOf("ShardAdmin", () => shardAdmin, ["status", "rebalance"]),
