@@ -11,7 +11,7 @@ import type { Row } from "../model/value.ts";
 import { withoutForeignKeys } from "../model/write-action.ts";
 import { unreachable } from "../std/invariant.ts";
 import { clearTimeout, performance, setTimeout, sleep } from "../std/timers.ts";
-import type { ExecuteResponse, StepKind, Watch } from "../wire/generated/messages.ts";
+import type { ExecuteResponse, Watch } from "../wire/generated/messages.ts";
 import { isNotApplied, type Rowid } from "../wire/result-codec.ts";
 import { encodeScript, encodeStatement } from "../wire/statement-codec.ts";
 import { awaitArchived } from "./admin/await-archived.ts";
@@ -51,6 +51,7 @@ import {
   ReplayCall,
   ResolveTransactionCall,
   type StepEvents,
+  type StepToSend,
   TransactionBeginCall,
   TransactionStepCall,
 } from "./transaction/transaction-call.ts";
@@ -217,7 +218,7 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
   /** Sends a step immediately on the transaction's connection. */
   step(
     begin: TransactionBeginCall,
-    step: { readonly kind: StepKind; readonly batch: Uint8Array },
+    step: StepToSend,
     options: ResolvedCallOptions,
     events: StepEvents,
   ): void {
@@ -400,7 +401,7 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
     if (this.#closed) return closedError(null);
     if (link.router.conflict !== null) return link.router.conflict;
     if (call.signal?.aborted === true) return cancelledError(call);
-    if (!isCounted(call)) return null;
+    if (!isCounted(call) || call.isReplay) return null;
     const { pendingRequests, pendingBytes } = this.options.limits;
     if (link.pendingRequests >= pendingRequests) {
       return toError(overloaded("client.pendingRequests", pendingRequests));

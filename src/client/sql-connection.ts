@@ -50,7 +50,6 @@ export class SqlConnection {
   readonly #isForOneTransaction: boolean;
   /** Whether further statements are rejected. */
   #isOver = false;
-  /** Resolves when the BEGIN, COMMIT or ROLLBACK in progress has finished. */
   #transition: Promise<void> | null = null;
   #isBeginning = false;
   /** Number of statements waiting for the transition. */
@@ -59,7 +58,7 @@ export class SqlConnection {
   /** Whether the transaction began with IMMEDIATE but has not executed anything, so that no node has opened it yet. */
   #isUnopened = false;
   /**
-   * Why the last COMMIT failed, until the next ROLLBACK or BEGIN. As in SQLite, the transaction stays open after a constraint
+   * Why the last COMMIT failed, until a ROLLBACK, BEGIN or write. As in SQLite, the transaction stays open after a constraint
    * violation, but it rejects other statements. After any other error it is lost, and the connection is in autocommit mode.
    */
   #commitFailure: { readonly error: unknown; readonly isLost: boolean } | null = null;
@@ -135,6 +134,16 @@ export class SqlConnection {
     throw new BalsaError("TRANSACTION_ABORTED", message, { cause: this.#commitFailure?.error });
   }
 
+  /** Forgets a lost transaction, because a later ROLLBACK or COMMIT would otherwise claim that a write had no effect. */
+  beforeWrite(): void {
+    if (this.#commitFailure?.isLost === true) this.#commitFailure = null;
+  }
+
+  /** Resolves when the BEGIN, COMMIT or ROLLBACK in progress has finished. It is null if there is none. */
+  get transition(): Promise<void> | null {
+    return this.#transition;
+  }
+
   /** Waits for a BEGIN, COMMIT or ROLLBACK in progress. */
   async #afterTransition(): Promise<void> {
     const issued = this.#lostCommits;
@@ -203,24 +212,28 @@ export class SqlConnection {
       this.#isUnopened = false;
       return (await open.run(run)) as StatementResult<R>;
     }
+    if (this.#commitFailure !== null && routeOf(sql) !== "read") this.beforeWrite();
     return (await run(this.#db)) as StatementResult<R>;
   }
 
   /** Executes a script atomically, as one request or as one step of the open transaction. */
   async exec(script: string): Promise<void> {
     if (this.#transition !== null) await this.#afterTransition();
+    this.beforeWrite();
     await (this.#transaction()?.run((tx) => tx.exec(script)) ?? this.#db.exec(script));
   }
 
   /** Executes statements atomically, as one request or as one step of the open transaction. */
   async step(statements: readonly StatementInput[]): Promise<void> {
     if (this.#transition !== null) await this.#afterTransition();
+    this.beforeWrite();
     await (this.#transaction()?.run((tx) => tx.batch(statements)) ?? this.#db.batch(statements));
   }
 
   /** Executes a whole transaction atomically as one request. Rows are returned as arrays. */
   async batch(statements: readonly StatementInput[]): Promise<StatementResult<Value[]>[]> {
     this.#transaction();
+    this.beforeWrite();
     const sent = statements.map(inTransaction);
     return this.#db.batch<Value[]>(sent, { raw: true });
   }

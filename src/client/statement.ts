@@ -17,6 +17,7 @@ import type { Served } from "./connection/served.ts";
 import { observe, observeIterator, shouldObserve } from "./diagnostics.ts";
 import { type CallOptions, type ResolvedCallOptions, resolveCallOptions } from "./options.ts";
 import { routeOf, type StatementRoute } from "./sql-text.ts";
+import { withRowid } from "./transaction/rowids.ts";
 import { type WatchResult, watchQuery } from "./watch.ts";
 
 /** Result of any statement. */
@@ -318,8 +319,9 @@ export function toExecResult(
   { integers }: ResolvedCallOptions,
 ): ExecResult {
   const changes = results.reduce((sum, result) => sum + result.changes, 0);
-  const lastInsertRowid = results.at(-1)?.lastInsertRowid ?? (integers === "bigint" ? 0n : 0);
-  return { changes, lastInsertRowid, index, results };
+  const last = results.at(-1) ?? { lastInsertRowid: integers === "bigint" ? 0n : 0 };
+  const result: ExecResult = { changes, lastInsertRowid: 0, index, results };
+  return withRowid(result, "lastInsertRowid", last, (rowid) => rowid);
 }
 
 /** Decodes a response into one result per statement. */

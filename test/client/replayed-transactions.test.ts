@@ -141,20 +141,23 @@ test.each(["SELECT 1", "BAD"])(
   },
 );
 
-test("a replay may change a rowid only if the caller has not read it", async () => {
-  const insert = async (tx: Transaction, reads: boolean) => {
-    const result = await tx.prepare("INSERT").run();
-    if (reads) expect(result.lastInsertRowid).toBe(6);
-    at("commit", () => {
-      data.rowid += 1;
-      failOver();
-    });
-    return result;
-  };
-  expect((await db.transaction((tx) => insert(tx, false))).lastInsertRowid).toBe(6);
-  await expect(db.transaction((tx) => insert(tx, true))).rejects.toMatchObject(ABORTED);
-  expect(received.at(-1)).toBe("resolve");
-});
+test.each(["run", "exec"])(
+  "a replay may change the rowid of %s only if the caller has not read it",
+  async (method) => {
+    const insert = async (tx: Transaction, reads: boolean) => {
+      const result = await (method === "run" ? tx.prepare("INSERT").run() : tx.exec("INSERT"));
+      if (reads) expect(result.lastInsertRowid).toBe(6);
+      at("commit", () => {
+        data.rowid += 1;
+        failOver();
+      });
+      return result;
+    };
+    expect((await db.transaction((tx) => insert(tx, false))).lastInsertRowid).toBe(6);
+    await expect(db.transaction((tx) => insert(tx, true))).rejects.toMatchObject(ABORTED);
+    expect(received.at(-1)).toBe("resolve");
+  },
+);
 
 test("a replay asks for the times and the seed that its steps have used", async () => {
   at("commit", failOver);
@@ -273,11 +276,35 @@ test("a connection returns to autocommit once a lost COMMIT is answered, and fai
   ];
   const settled = Promise.allSettled(early);
   await expect(commit).rejects.toMatchObject({ code: "TRANSACTION_TIMEOUT" });
-  await connection.query("INSERT 4");
+  await connection.query("SELECT 4");
   expect(await settled).toMatchObject(early.map(() => ({ reason: ABORTED })));
-  expect(cluster.executed).toEqual(["INSERT 4"]);
+  expect(cluster.executed).toEqual([]);
   await connection.query("ROLLBACK");
   await expect(connection.query("ROLLBACK")).rejects.toThrow("no transaction is active");
+});
+
+test.each(["COMMIT", "ROLLBACK"])(
+  "a %s after a lost COMMIT does not claim that a later write had no effect",
+  async (end) => {
+    const connection = new SqlConnection(db);
+    await connection.query("BEGIN");
+    await connection.query("INSERT 1");
+    at("commit", (_, id, stream) => stream.fail(id, "TRANSACTION_TIMEOUT"));
+    await expect(connection.query("COMMIT")).rejects.toThrow();
+    await connection.query("INSERT 2");
+    expect(cluster.executed).toEqual(["INSERT 2"]);
+    await expect(connection.query(end)).rejects.toThrow("no transaction is active");
+  },
+);
+
+test("the client's limit on pending requests does not refuse a replay", async () => {
+  const small = connect({ endpoints: cluster.endpoints, limits: { pendingRequests: 3 } });
+  at("commit", failOver);
+  await small.transaction(async (tx) => {
+    for (let step = 0; step < 10; step += 1) await run(tx, "SELECT 1");
+  });
+  await small.close();
+  expect(begins()).toHaveLength(2);
 });
 
 test("a ROLLBACK fails after a COMMIT whose outcome is unknown", async () => {

@@ -42,9 +42,11 @@ function lostAttempt() {
   return { leader, lost };
 }
 
-test("a replay returns the same times and random values, and followers store them too", () => {
+test("every replay returns the same times and random values, and followers store them too", () => {
   const { leader, lost } = lostAttempt();
   expect(lost.contexts[0]).toBeNull();
+  expect(attempt(leader, lost.replay).values).toEqual(lost.values);
+  leader.transact("rollback");
   expect(attempt(leader, lost.replay).values).toEqual(lost.values);
   expect(leader.transact("commit").kind).toBe("proposal");
   expectAgreement(leader);

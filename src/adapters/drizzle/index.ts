@@ -42,6 +42,7 @@ import type {
 import { trackedBy } from "../../client/options.ts";
 import { inTransaction, setForeignKeys } from "../../client/sql-connection.ts";
 import { type DatabaseOrUrl, toDatabase } from "../../client/to-database.ts";
+import { withRowid } from "../../client/transaction/rowids.ts";
 import { controlOf } from "../../model/control-statement.ts";
 import { checkNames } from "../../model/option-names.ts";
 
@@ -275,8 +276,13 @@ function createExecutor(
       return toRow(result) as unknown as { rows: [] };
     }
     const statement = on.prepare(sql);
-    // Drizzle passes this result through unchanged.
-    if (method === "run") return toRow(await statement.run(params)) as unknown as { rows: [] };
+    if (method === "run") {
+      const result = await statement.run(params);
+      const own = toRow({ changes: result.changes, lastInsertRowid: 0, index: result.index });
+      const toId = (id: number | bigint) => toRow({ id }).id;
+      // Drizzle passes this result through unchanged.
+      return withRowid(own, "lastInsertRowid", result, toId) as unknown as { rows: [] };
+    }
     const shaped = isMapped || method === "values" ? statement.raw() : statement;
     if (method !== "get") return { rows: (await shaped.all(params)).map(toRow) };
     const row = await shaped.get(params);

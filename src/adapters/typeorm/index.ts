@@ -4,8 +4,14 @@
  * TypeORM's better-sqlite3 classes build the SQL and change the schema. This file only replaces query execution.
  */
 
-import { AsyncResource } from "node:async_hooks";
-import { DataSource, QueryFailedError, QueryResult, type QueryRunner } from "typeorm";
+import { AsyncLocalStorage, AsyncResource } from "node:async_hooks";
+import {
+  DataSource,
+  type EntityManager,
+  QueryFailedError,
+  QueryResult,
+  type QueryRunner,
+} from "typeorm";
 import type { BaseDataSourceOptions } from "typeorm/data-source/BaseDataSourceOptions.js";
 import { BetterSqlite3Driver } from "typeorm/driver/better-sqlite3/BetterSqlite3Driver.js";
 import { BetterSqlite3QueryRunner } from "typeorm/driver/better-sqlite3/BetterSqlite3QueryRunner.js";
@@ -64,8 +70,18 @@ export class BalsaDataSource extends DataSource {
     // Use a separate async scope, so that only the callback joins the transaction, and not a caller that does not await it.
     const { manager } = this;
     const transaction = manager.transaction.bind(manager) as (...args: unknown[]) => never;
-    manager.transaction = (...args: unknown[]) => AsyncResource.bind(transaction)(...args);
+    manager.transaction = (...args: unknown[]) =>
+      AsyncResource.bind(transaction)(...args.map(trackCallback));
   }
+}
+
+/** The runner of the transaction whose callback has started the running code. */
+const callbacks = new AsyncLocalStorage<Runner>();
+
+function trackCallback(argument: unknown): unknown {
+  if (typeof argument !== "function") return argument;
+  return (manager: EntityManager) =>
+    callbacks.run(manager.queryRunner as Runner, () => argument(manager));
 }
 
 class BalsaDriver extends BetterSqlite3Driver {
@@ -110,12 +126,15 @@ class Runner extends BetterSqlite3QueryRunner {
   #ticket: Ticket<Runner> | null = null;
   /** The error of a COMMIT that ended this runner's last transaction. The connection may be in another transaction by now. */
   #lostCommit: QueryFailedError | null = null;
+  /** The first error of the cluster in this runner's last transaction, or null if there was none or it has committed. */
+  #clusterError: BalsaError | null = null;
 
   override async startTransaction(isolationLevel?: IsolationLevel): Promise<void> {
     const { queue } = this.driver;
     if (queue.isInTransaction(this)) return super.startTransaction(isolationLevel);
     this.#ticket = queue.enter(this);
     this.#lostCommit = null;
+    this.#clusterError = null;
     try {
       await super.startTransaction(isolationLevel);
     } finally {
@@ -127,6 +146,7 @@ class Runner extends BetterSqlite3QueryRunner {
   override async commitTransaction(): Promise<void> {
     try {
       await super.commitTransaction();
+      this.#clusterError = null;
     } catch (error) {
       const isLost = this.isTransactionActive && !this.driver.queue.isInTransaction(this);
       if (isLost && error instanceof QueryFailedError) this.#lostCommit = error;
@@ -204,13 +224,33 @@ class Runner extends BetterSqlite3QueryRunner {
     }
   }
 
+  /**
+   * Fails a statement from a callback whose transaction the cluster has ended. Such a callback may still have branches running,
+   * and their statements would otherwise commit on their own.
+   */
+  #refuseStraggler(): void {
+    if (this.#clusterError === null) return;
+    const message = "the statement was not executed, because its transaction has been rolled back";
+    throw new BalsaError("TRANSACTION_ABORTED", message, { cause: this.#clusterError });
+  }
+
   async #execute(
     sql: string,
     args: Args = [],
     ticket: Ticket<Runner> | null = null,
   ): Promise<QueryResult> {
+    const origin = callbacks.getStore();
     const { columns, rows, changes, lastInsertRowid } = await this.driver.queue
-      .run(this, ticket, (connection) => connection.query(sql, args))
+      .run(this, ticket, async (connection) => {
+        if (origin?.driver === this.driver) {
+          while (connection.transition !== null) await connection.transition;
+          if (!connection.isOpen) origin.#refuseStraggler();
+        }
+        return connection.query(sql, args).catch((error: unknown) => {
+          if (error instanceof BalsaError) this.#clusterError ??= error;
+          throw error;
+        });
+      })
       .catch(throwAsSqliteError);
     const result = new QueryResult();
     if (columns.length > 0) {

@@ -88,6 +88,11 @@ export class Shell implements ShellState {
     return this.#connection.isInTransaction;
   }
 
+  /** See `SqlConnection.lostCommits`. */
+  get lostCommits(): number {
+    return this.#connection.lostCommits;
+  }
+
   get signal(): AbortSignal {
     return this.#stop.signal;
   }
@@ -130,8 +135,14 @@ export class Shell implements ShellState {
     if (path !== null) this.#file = { fd: openSync(path, "w", PRIVATE_FILE), isOnce };
   }
 
-  /** Processes a typed line, executing any statements that it completes. @throws SqlError, BalsaError or CliError */
-  async type(text: string): Promise<void> {
+  /**
+   * Processes a typed line, executing any statements that it completes.
+   *
+   * @param lostCommits the value of `lostCommits` when the line was entered
+   * @throws SqlError, BalsaError or CliError
+   */
+  async type(text: string, lostCommits = this.lostCommits): Promise<void> {
+    if (text.trim() !== "") this.#connection.checkIssued(lostCommits, text);
     this.#stop = new AbortController();
     this.#abandon = new AbortController();
     this.#isRunning = true;
@@ -280,6 +291,7 @@ export class Shell implements ShellState {
       for await (const row of rows) printer.add(rows.columns, row);
       return printer.end(rows.columns);
     }
+    if (route !== "read" && !isControl) this.#connection.beforeWrite();
     const send = () => this.#connection.queryRaw(sql);
     const db = isTyped || route === "read" ? this.db : this.writeDb;
     const { columns, rows, changes } = await (control.kind !== "none"

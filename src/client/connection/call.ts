@@ -118,6 +118,8 @@ export abstract class Call implements Carried {
   link: { readonly shard: string | null } | null = null;
   /** Whether the call stays on its link, even if its database moves. */
   isPinned = false;
+  /** Whether the call repeats a part of a lost transaction. The limits on pending requests do not refuse such a call. */
+  isReplay = false;
   /** Whether a read must be linearizable, regardless of the consistency that its caller chose. */
   needsLatest = false;
 

@@ -24,8 +24,6 @@ export abstract class NumberedCall extends Call {
   sequence = 0;
   /** Whether the sequence number is released explicitly rather than when the call finishes. */
   readonly keepsNumber: boolean = false;
-  /** Whether the call begins a transaction again, with the sequence number of its first attempt. */
-  readonly isReplay: boolean = false;
 }
 
 /** Tries to recover from a batch's failure. Returns null if the error is final. */

@@ -173,7 +173,8 @@ export class HeldSteps implements TransactionSteps {
     const attempt = this.#attempt;
     while (attempt?.open != null && this.#attempt === attempt && this.#maySend(attempt)) {
       const at = attempt.sent++;
-      const step = this.#steps[at] as Step;
+      const { kind, batch } = this.#steps[at] as Step;
+      const step = { kind, batch, isReplay: at < this.#seen };
       const wasUncertain = this.isCommitUncertain;
       if (step.kind === "commit") this.isCommitUncertain = true;
       client.step(attempt.open, step, options.call, {

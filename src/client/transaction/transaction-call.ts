@@ -40,7 +40,6 @@ export interface BeginEvents {
 export class TransactionBeginCall extends NumberedCall {
   readonly kind = "transaction";
   override readonly keepsNumber = true;
-  override readonly isReplay: boolean;
   readonly #terms: BeginTerms;
   readonly #events: BeginEvents;
   /** Set once the transaction is open. */
@@ -103,6 +102,12 @@ export class TransactionBeginCall extends NumberedCall {
   }
 }
 
+export interface StepToSend {
+  readonly kind: StepKind;
+  readonly batch: Uint8Array;
+  readonly isReplay: boolean;
+}
+
 export interface StepEvents {
   /** @param result an encoded balsa.v1.BatchResult */
   done(result: Uint8Array): void;
@@ -113,17 +118,13 @@ export interface StepEvents {
 export class TransactionStepCall extends Call {
   readonly kind = "step";
   readonly begin: TransactionBeginCall;
-  readonly #step: { readonly kind: StepKind; readonly batch: Uint8Array };
+  readonly #step: StepToSend;
   readonly #events: StepEvents;
 
-  constructor(
-    begin: TransactionBeginCall,
-    terms: CallTerms,
-    step: { readonly kind: StepKind; readonly batch: Uint8Array },
-    events: StepEvents,
-  ) {
+  constructor(begin: TransactionBeginCall, terms: CallTerms, step: StepToSend, events: StepEvents) {
     super(begin.owner, terms);
     this.begin = begin;
+    this.isReplay = step.isReplay;
     this.#step = step;
     this.#events = events;
   }

@@ -131,6 +131,8 @@ export class TransactionExecutor {
   #earlyBytes = 0;
   /** If the transaction is a replay, the times that its remaining steps used in the earlier attempt, last step first. */
   #earlierTimes: number[] = [];
+  /** The latest of those times that a step has used again, or 0. */
+  #replayedMs = 0;
   /** Whether steps may use the fast path. */
   #isFast = false;
 
@@ -183,6 +185,7 @@ export class TransactionExecutor {
 
   #start(context: WriteContext, isEarly: boolean): void {
     this.#earlierTimes = [];
+    this.#replayedMs = 0;
     this.#parts.functions.beginRequest(context.timeMs, context.seed);
     this.#parts.flush();
     this.#begin();
@@ -221,8 +224,11 @@ export class TransactionExecutor {
       case "run":
         if (this.#early !== null && !this.#mayRunEarly(step.batch)) return NEEDS_COMMIT;
         return this.#runNext(step.batch, this.#takeEarlierTime(context) ?? timeMs);
-      case "commit":
+      case "commit": {
+        const { functions } = this.#parts;
+        functions.latestNowMs = Math.max(functions.latestNowMs, this.#replayedMs);
         return this.#commit(context);
+      }
       case "rollback":
         this.#context = null;
         this.#rollback();
@@ -241,10 +247,10 @@ export class TransactionExecutor {
     const earlierMs = this.#earlierTimes.pop();
     if (earlierMs === undefined) return null;
     if (earlierMs === 0) return beganMs;
-    // The step may see the timestamps of other writes, so its time must not precede them, and later replays must not precede it.
-    const { functions } = this.#parts;
-    functions.latestNowMs = Math.min(beganMs, Math.max(earlierMs, functions.latestNowMs));
-    return functions.latestNowMs;
+    // The step may see the timestamps of other writes, so its time must not precede them.
+    const { latestNowMs } = this.#parts.functions;
+    this.#replayedMs = Math.min(beganMs, Math.max(earlierMs, latestNowMs, this.#replayedMs));
+    return this.#replayedMs;
   }
 
   #mayRunEarly(batch: Uint8Array): boolean {

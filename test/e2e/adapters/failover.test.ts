@@ -16,6 +16,7 @@ import { clusterFetch } from "../../../src/libsql/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { isSoak } from "../../support/cases.ts";
 import { gate } from "../../support/gate.ts";
+import { childrenOf } from "../../support/process-tree.ts";
 
 const CALLERS = 16;
 const KILLS = isSoak ? 30 : 1;
@@ -152,6 +153,14 @@ const ids = async () => (await db.prepare("SELECT id FROM item ORDER BY id").raw
 /** Resolves once a transaction no longer holds the writer. */
 const writerReleased = () => db.exec("DELETE FROM item WHERE 0");
 
+/** Queues a write behind the open transaction, and kills the leader's writer, so that the write runs before the replay. */
+async function overtake(sql: string): Promise<void> {
+  const write = db.exec(sql);
+  await expect.poll(async () => (await cluster.admin.activity()).requests).toHaveLength(2);
+  for (const child of childrenOf((await cluster.leader()).pid)) process.kill(child, "SIGKILL");
+  await write;
+}
+
 describe.each(Object.entries(TOOLS))("with %s", (_name, open) => {
   test("no transaction fails or is lost when the leader is killed while one is open", async () => {
     const tool = await open(cluster.url);
@@ -208,6 +217,24 @@ describe.each(Object.entries(TOOLS))("with %s", (_name, open) => {
     expect(await ids()).toEqual([5]);
   });
 
+  test("a statement that the callback of a lost transaction sends late does not run in autocommit", async () => {
+    const tool = await open(`${cluster.url}?idleMs=400`);
+    const [opened, ended] = [gate(), gate()];
+    const released = opened.opened.then(writerReleased);
+    let late: Promise<unknown> = Promise.resolve();
+    const lost = tool.transaction(async (send) => {
+      late = ended.opened.then(() => send("INSERT INTO item (id) VALUES (3)"));
+      await send("INSERT INTO item (id) VALUES (1)");
+      opened.open();
+      await released;
+      await send("INSERT INTO item (id) VALUES (2)");
+    });
+    await expect(lost).rejects.toThrow();
+    ended.open();
+    await expect(late).rejects.toThrow();
+    expect(await ids()).toEqual([]);
+  });
+
   test("a lost COMMIT is reported, and later calls work", async () => {
     const tool = await open(`${cluster.url}?idleMs=400`);
     const opened = gate();
@@ -238,6 +265,25 @@ test("a replay keeps the generated id, time and random value that the caller has
   expect(await db.prepare("SELECT * FROM item ORDER BY id").all()).toEqual([seen, await waiting]);
   expect(await db.prepare("SELECT * FROM added").all()).toEqual([{ x: 1 }]);
 });
+
+test.each(["db.transaction", "Drizzle", "Knex", "Kysely", "Prisma"])(
+  "with %s, a transaction survives another client's insert if only its hidden rowid changes",
+  async (name) => {
+    await db.exec("CREATE TABLE IF NOT EXISTS named (key TEXT PRIMARY KEY); DELETE FROM named");
+    const tool = (await TOOLS[name]?.(cluster.url)) as Tool;
+    const opened = gate();
+    const overtaken = opened.opened.then(() => overtake("INSERT INTO named VALUES ('other')"));
+    await tool.transaction(async (send) => {
+      await send("INSERT INTO named VALUES ('own')");
+      opened.open();
+      await overtaken;
+    });
+    expect(await db.prepare("SELECT key FROM named ORDER BY rowid").raw().all()).toEqual([
+      ["other"],
+      ["own"],
+    ]);
+  },
+);
 
 test("sqlite3 fails the statements that were queued behind a lost COMMIT", async () => {
   sqlite3.useCluster("app.db", `${cluster.url}?idleMs=400`);

@@ -61,6 +61,20 @@ function open(argv: readonly string[], env: NodeJS.ProcessEnv = {}): Terminal {
 const balsa = (argv: readonly string[], env: NodeJS.ProcessEnv = {}) =>
   open([process.execPath, MAIN, ...argv], env);
 
+test("the shell does not execute lines that were pasted behind a lost COMMIT", async () => {
+  await db.exec("CREATE TABLE live (x); INSERT INTO live VALUES (1)");
+  const shell = balsa(["shell", ...flags]);
+  await shell.shows(/balsa> $/);
+  shell.type("BEGIN; UPDATE live SET x = 2;\n");
+  await shell.shows(/1 row changed/);
+  const held = (await cluster.admin.activity()).requests.find(({ kind }) => kind === "transaction");
+  await cluster.admin.cancel(held?.id ?? "");
+  shell.type("COMMIT;\nDELETE FROM live;\n");
+  await shell.shows(/the COMMIT before it failed/);
+  expect(await db.prepare("SELECT x FROM live").all()).toEqual([{ x: 1 }]);
+  await db.exec("DROP TABLE live");
+});
+
 test("the shell prints a banner and hints, and continues after an error or Ctrl-C", async () => {
   const shell = balsa(["shell", ...flags]);
   await shell.shows(
