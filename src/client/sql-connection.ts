@@ -5,6 +5,7 @@
  * changes() from one statement to the next. It is built on `db.transaction` and runs one transaction at a time.
  */
 
+import { throwWithCaller } from "../model/caller-stack.ts";
 import type { ConnectionState } from "../model/connection.ts";
 import { type Control, controlOf } from "../model/control-statement.ts";
 import { isMain } from "../model/databases.ts";
@@ -200,7 +201,7 @@ export class SqlConnection {
     }
     const control = this.#control(parsed) ?? this.#savepoint(sql);
     if (control !== null) {
-      await control;
+      await control.catch(throwWithCaller);
       return { ...emptyResult<R>(), lastInsertRowid: this.#tracker.rowid };
     }
     const run = (on: Database | Transaction) => {

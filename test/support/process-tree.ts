@@ -1,12 +1,30 @@
 /** Reads child processes and their resource usage from /proc. */
 
-import { readdirSync, readFileSync } from "node:fs";
+import { readdirSync, readFileSync, readlinkSync } from "node:fs";
 
 /** Returns the processes whose parent is `pid`. */
 export function childrenOf(pid: number): number[] {
   return readdirSync("/proc")
     .map(Number)
     .filter((child) => Number.isInteger(child) && child > 0 && parentOf(child) === pid);
+}
+
+/** Returns the writer process of a node. @throws if it has none */
+export function writerOf(node: number | null): number {
+  const writer = childrenOf(node ?? -1).find(holdsWriterLock);
+  if (writer === undefined) throw new Error(`process ${node} has no writer`);
+  return writer;
+}
+
+function holdsWriterLock(pid: number): boolean {
+  const folder = `/proc/${pid}/fd`;
+  try {
+    return readdirSync(folder).some((fd) =>
+      readlinkSync(`${folder}/${fd}`).endsWith("writer.lock"),
+    );
+  } catch {
+    return false;
+  }
 }
 
 /** Returns null if there is no such process. */

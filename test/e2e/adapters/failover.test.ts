@@ -12,11 +12,12 @@ import { PrismaBalsa } from "../../../src/adapters/prisma/index.ts";
 import sqlite3 from "../../../src/adapters/sqlite3/index.ts";
 import { BalsaDataSource } from "../../../src/adapters/typeorm/index.ts";
 import { connect, type Database } from "../../../src/client/index.ts";
+import { SqlConnection } from "../../../src/client/sql-connection.ts";
 import { clusterFetch } from "../../../src/libsql/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { isSoak } from "../../support/cases.ts";
 import { gate } from "../../support/gate.ts";
-import { childrenOf } from "../../support/process-tree.ts";
+import { writerOf } from "../../support/process-tree.ts";
 
 const CALLERS = 16;
 const KILLS = isSoak ? 30 : 1;
@@ -157,7 +158,7 @@ const writerReleased = () => db.exec("DELETE FROM item WHERE 0");
 async function overtake(sql: string): Promise<void> {
   const write = db.exec(sql);
   await expect.poll(async () => (await cluster.admin.activity()).requests).toHaveLength(2);
-  for (const child of childrenOf((await cluster.leader()).pid)) process.kill(child, "SIGKILL");
+  process.kill(writerOf((await cluster.leader()).pid), "SIGKILL");
   await write;
 }
 
@@ -268,6 +269,7 @@ test("a replay keeps the generated id, time and random value that the caller has
 
 test.each(["db.transaction", "Drizzle", "Knex", "Kysely", "Prisma"])(
   "with %s, a transaction survives another client's insert if only its hidden rowid changes",
+  { tags: ["linux"] },
   async (name) => {
     await db.exec("CREATE TABLE IF NOT EXISTS named (key TEXT PRIMARY KEY); DELETE FROM named");
     const tool = (await TOOLS[name]?.(cluster.url)) as Tool;
@@ -284,6 +286,17 @@ test.each(["db.transaction", "Drizzle", "Knex", "Kysely", "Prisma"])(
     ]);
   },
 );
+
+test("the error of a lost COMMIT has the caller in its stack", async () => {
+  const connection = new SqlConnection(db, { idleMs: 400 });
+  await connection.query("BEGIN");
+  await connection.query("INSERT INTO item (id) VALUES (1)");
+  await writerReleased();
+  const commitOrder = async () => void (await connection.query("COMMIT"));
+  await expect(commitOrder()).rejects.toMatchObject({
+    stack: expect.stringContaining("commitOrder"),
+  });
+});
 
 test("sqlite3 fails the statements that were queued behind a lost COMMIT", async () => {
   sqlite3.useCluster("app.db", `${cluster.url}?idleMs=400`);
