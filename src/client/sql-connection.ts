@@ -136,7 +136,7 @@ export class SqlConnection {
   }
 
   /** Forgets a lost transaction, because a later ROLLBACK or COMMIT would otherwise claim that a write had no effect. */
-  beforeWrite(): void {
+  #beforeWrite(): void {
     if (this.#commitFailure?.isLost === true) this.#commitFailure = null;
   }
 
@@ -213,28 +213,28 @@ export class SqlConnection {
       this.#isUnopened = false;
       return (await open.run(run)) as StatementResult<R>;
     }
-    if (this.#commitFailure !== null && routeOf(sql) !== "read") this.beforeWrite();
+    if (this.#commitFailure !== null && routeOf(sql) !== "read") this.#beforeWrite();
     return (await run(this.#db)) as StatementResult<R>;
   }
 
   /** Executes a script atomically, as one request or as one step of the open transaction. */
   async exec(script: string): Promise<void> {
     if (this.#transition !== null) await this.#afterTransition();
-    this.beforeWrite();
+    this.#beforeWrite();
     await (this.#transaction()?.run((tx) => tx.exec(script)) ?? this.#db.exec(script));
   }
 
   /** Executes statements atomically, as one request or as one step of the open transaction. */
   async step(statements: readonly StatementInput[]): Promise<void> {
     if (this.#transition !== null) await this.#afterTransition();
-    this.beforeWrite();
+    this.#beforeWrite();
     await (this.#transaction()?.run((tx) => tx.batch(statements)) ?? this.#db.batch(statements));
   }
 
   /** Executes a whole transaction atomically as one request. Rows are returned as arrays. */
   async batch(statements: readonly StatementInput[]): Promise<StatementResult<Value[]>[]> {
     this.#transaction();
-    this.beforeWrite();
+    this.#beforeWrite();
     const sent = statements.map(inTransaction);
     return this.#db.batch<Value[]>(sent, { raw: true });
   }

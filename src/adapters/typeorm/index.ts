@@ -128,10 +128,13 @@ class Runner extends BetterSqlite3QueryRunner {
   #lostCommit: QueryFailedError | null = null;
   /** The first error of the cluster in this runner's last transaction, or null if there was none or it has committed. */
   #clusterError: BalsaError | null = null;
+  /** Whether the runner has been released since that error. On SQLite, TypeORM itself lets a released runner go on. */
+  #isAbandoned = false;
 
   override async startTransaction(isolationLevel?: IsolationLevel): Promise<void> {
     const { queue } = this.driver;
     if (queue.isInTransaction(this)) return super.startTransaction(isolationLevel);
+    this.#refuseStraggler();
     this.#ticket = queue.enter(this);
     this.#lostCommit = null;
     this.#clusterError = null;
@@ -168,6 +171,12 @@ class Runner extends BetterSqlite3QueryRunner {
     } finally {
       this.#forgetEndedTransaction();
     }
+  }
+
+  override release(): Promise<void> {
+    // Every call that has joined the transaction releases the runner too.
+    if (this.#clusterError !== null && !this.isTransactionActive) this.#isAbandoned = true;
+    return super.release();
   }
 
   /** Resets TypeORM's state after a failed BEGIN, COMMIT or ROLLBACK. Otherwise `save` would run without a transaction. */
@@ -225,11 +234,12 @@ class Runner extends BetterSqlite3QueryRunner {
   }
 
   /**
-   * Fails a statement from a callback whose transaction the cluster has ended. Such a callback may still have branches running,
-   * and their statements would otherwise commit on their own.
+   * Fails a call that was meant for a transaction that the cluster has ended. Its code may still have branches running, and their
+   * statements would otherwise commit on their own.
    */
   #refuseStraggler(): void {
-    if (this.#clusterError === null) return;
+    if (this.#clusterError === null || !(this.#isAbandoned || callbacks.getStore() === this))
+      return;
     const message = "the statement was not executed, because its transaction has been rolled back";
     throw new BalsaError("TRANSACTION_ABORTED", message, { cause: this.#clusterError });
   }
@@ -239,15 +249,15 @@ class Runner extends BetterSqlite3QueryRunner {
     args: Args = [],
     ticket: Ticket<Runner> | null = null,
   ): Promise<QueryResult> {
-    const origin = callbacks.getStore();
-    const { columns, rows, changes, lastInsertRowid } = await this.driver.queue
+    const { queue } = this.driver;
+    const isInside = queue.isInTransaction(this);
+    const { columns, rows, changes, lastInsertRowid } = await queue
       .run(this, ticket, async (connection) => {
-        if (origin?.driver === this.driver) {
-          while (connection.transition !== null) await connection.transition;
-          if (!connection.isOpen) origin.#refuseStraggler();
-        }
+        // A ROLLBACK in progress may yet report that the transaction was lost.
+        while (isInside && connection.transition !== null) await connection.transition;
+        if (!connection.isOpen) this.#refuseStraggler();
         return connection.query(sql, args).catch((error: unknown) => {
-          if (error instanceof BalsaError) this.#clusterError ??= error;
+          if (isInside && error instanceof BalsaError) this.#clusterError ??= error;
           throw error;
         });
       })

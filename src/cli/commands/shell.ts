@@ -154,16 +154,12 @@ async function executeLines(shell: Shell, input: Interface): Promise<ExitCode> {
   const unsubscribe = onStopSignals(stop, stop);
   // Resetting a closed terminal fails.
   process.stdin.on("error", () => {});
-  // Pasted lines arrive before their predecessors have run.
-  const issued: number[] = [];
-  input.on("line", () => issued.push(shell.lostCommits));
   try {
     input.setPrompt(shell.prompt);
     input.prompt();
     for await (const line of input) {
-      const lostCommits = issued.shift();
       if (!shell.isPending && FOREIGN_COMMAND.test(line)) shell.output.err(HELP_HINT);
-      else await shell.type(line, lostCommits).catch((error: unknown) => showError(shell, error));
+      else await shell.type(line).catch((error: unknown) => showError(shell, error));
       if (shell.isOver || isStopped) break;
       input.setPrompt(shell.prompt);
       input.prompt();

@@ -61,6 +61,7 @@ export class Shell implements ShellState {
   readonly #internals: DumpInternals;
   readonly #typed: Source = { pending: "", line: 0, first: 0, queue: null };
   #isRunning = false;
+  #lostCommitsSeen = 0;
   /** Aborted by the first and second Ctrl-C, respectively. */
   #stop = new AbortController();
   #abandon = new AbortController();
@@ -86,11 +87,6 @@ export class Shell implements ShellState {
 
   get isInTransaction(): boolean {
     return this.#connection.isInTransaction;
-  }
-
-  /** See `SqlConnection.lostCommits`. */
-  get lostCommits(): number {
-    return this.#connection.lostCommits;
   }
 
   get signal(): AbortSignal {
@@ -135,14 +131,9 @@ export class Shell implements ShellState {
     if (path !== null) this.#file = { fd: openSync(path, "w", PRIVATE_FILE), isOnce };
   }
 
-  /**
-   * Processes a typed line, executing any statements that it completes.
-   *
-   * @param lostCommits the value of `lostCommits` when the line was entered
-   * @throws SqlError, BalsaError or CliError
-   */
-  async type(text: string, lostCommits = this.lostCommits): Promise<void> {
-    if (text.trim() !== "") this.#connection.checkIssued(lostCommits, text);
+  /** Processes a typed line, executing any statements that it completes. @throws SqlError, BalsaError or CliError */
+  async type(text: string): Promise<void> {
+    this.#refuseAfterLostCommit(text);
     this.#stop = new AbortController();
     this.#abandon = new AbortController();
     this.#isRunning = true;
@@ -152,6 +143,18 @@ export class Shell implements ShellState {
       this.#isRunning = false;
       this.output.progress(null);
     }
+  }
+
+  /** Requires a ROLLBACK after a lost COMMIT. A line may have been pasted before that error, however late it arrives. */
+  #refuseAfterLostCommit(text: string): void {
+    const { lostCommits } = this.#connection;
+    if (lostCommits === this.#lostCommitsSeen || /^\s*(\.quit|\.exit)?\s*$/.test(text)) return;
+    if (controlOf(text).kind === "rollback") this.#lostCommitsSeen = lostCommits;
+    else
+      throw new CliError(
+        EXIT.failed,
+        "not executed, because the last COMMIT failed: enter ROLLBACK; to continue",
+      );
   }
 
   /** Executes a script until it ends or reaches `.quit`. @throws CliError with the line number of the failed statement */
@@ -291,7 +294,6 @@ export class Shell implements ShellState {
       for await (const row of rows) printer.add(rows.columns, row);
       return printer.end(rows.columns);
     }
-    if (route !== "read" && !isControl) this.#connection.beforeWrite();
     const send = () => this.#connection.queryRaw(sql);
     const db = isTyped || route === "read" ? this.db : this.writeDb;
     const { columns, rows, changes } = await (control.kind !== "none"

@@ -3,8 +3,10 @@
 import { DataSource, EntitySchema } from "typeorm";
 import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
 import { BalsaDataSource } from "../../../src/adapters/typeorm/index.ts";
+import { optimistically } from "../../../src/client/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { clear } from "../../compat/clear.ts";
+import { gate } from "../../support/gate.ts";
 
 const id = { type: Number, primary: true, generated: true } as const;
 const townOf = (name: object) => {
@@ -138,6 +140,47 @@ test("a caller that does not await its transaction does not join it", async () =
   await isOpen;
   await balsa.query("INSERT INTO town (name) VALUES ('Beja')");
   expect([await failed, await names(balsa)]).toEqual(["QueryFailedError", [{ name: "Beja" }]]);
+});
+
+test("late calls through the manager of a lost transaction fail, but other code that it has started keeps working", async () => {
+  const ended = gate();
+  let late: Promise<unknown>[] = [];
+  let unrelated: Promise<unknown> = Promise.resolve();
+  const other = cluster.connect();
+  const lost = optimistically(balsa, async (manager) => {
+    const calls: (() => Promise<unknown>)[] = [
+      () => manager.save("town", { name: "Faro" }),
+      () => manager.insert("town", { name: "Lagos" }),
+    ];
+    late = calls.map((call) => ended.opened.then(call));
+    unrelated = ended.opened.then(() => add(balsa, "Tavira"));
+    await manager.count("town");
+    await other.exec("INSERT INTO town (name) VALUES ('Beja')");
+    await manager.count("town");
+  });
+  await expect(lost).rejects.toMatchObject({ code: "TRANSACTION_ABORTED" });
+  ended.open();
+  const refused = { reason: { code: "TRANSACTION_ABORTED" } };
+  expect(await Promise.allSettled(late)).toMatchObject([refused, refused]);
+  await unrelated;
+  expect(await names(balsa)).toEqual([{ name: "Beja" }, { name: "Tavira" }]);
+});
+
+test("a runner can be reused after a lost transaction until it is released", async () => {
+  const source = await new BalsaDataSource(`${cluster.url}?idleMs=400`, options()).initialize();
+  const [runner, other] = [source.createQueryRunner(), cluster.connect()];
+  for (const name of ["Faro", "Lagos"]) {
+    await runner.startTransaction();
+    await runner.manager.insert("town", { name });
+    // This write runs once the transaction has timed out.
+    await other.exec("DELETE FROM town WHERE 0");
+    await expect(runner.commitTransaction()).rejects.toMatchObject({ code: "TRANSACTION_TIMEOUT" });
+    await runner.rollbackTransaction();
+  }
+  await runner.release();
+  await expect(runner.manager.save("town", { name: "Beja" })).rejects.toThrow("rolled back");
+  expect(await names(source)).toEqual([]);
+  await source.destroy();
 });
 
 test("a call that deadlocks with another caller's transaction fails and has no effect", async () => {

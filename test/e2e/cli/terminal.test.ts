@@ -69,9 +69,11 @@ test("the shell does not execute lines that were pasted behind a lost COMMIT", a
   await shell.shows(/1 row changed/);
   const held = (await cluster.admin.activity()).requests.find(({ kind }) => kind === "transaction");
   await cluster.admin.cancel(held?.id ?? "");
-  shell.type("COMMIT;\nDELETE FROM live;\n");
-  await shell.shows(/the COMMIT before it failed/);
-  expect(await db.prepare("SELECT x FROM live").all()).toEqual([{ x: 1 }]);
+  shell.type("COMMIT;\nBEGIN;\n");
+  await shell.shows(/the last COMMIT failed/);
+  // The rest of a long paste arrives after the error.
+  shell.type("DELETE FROM live;\nROLLBACK;\nINSERT INTO live VALUES (3);\n");
+  await expect.poll(() => db.prepare("SELECT x FROM live").all()).toEqual([{ x: 1 }, { x: 3 }]);
   await db.exec("DROP TABLE live");
 });
 
