@@ -16,6 +16,10 @@ const record = (id: number, incarnation: string) => {
   return { id, address: `n${id}:1`, incarnation, awaitsVote: false };
 };
 
+const trustIn = (trusts: (peer: number) => boolean) => {
+  return { trusts, accepts: trusts, ask: () => true, peerReported() {} };
+};
+
 let dialed: ReadonlyMap<number, readonly string[]>;
 let directory: PeerDirectory;
 
@@ -80,6 +84,7 @@ test("A12: the Raft core resets its progress for a peer with a new incarnation",
   const events = transportHandlers({
     rollbacks: { hello() {}, peerReported() {}, ignores: () => false },
     peers: directory,
+    trust: trustIn(() => true),
     formation: nothing,
     failover: nothing,
     identity: () => own,
@@ -101,16 +106,15 @@ test("A12: the Raft core resets its progress for a peer with a new incarnation",
 });
 
 describe("a peer that is not a member", () => {
-  /** Returns the effects of frames from peer `from` on a node whose live leader is `liveLeader`. */
-  function effectsOf(from: number, liveLeader: number): string[] {
+  /** Returns the effects of frames from peer `from` on a node that trusts the members and `vouched`. */
+  function effectsOf(from: number, vouched: number): string[] {
     const effects: string[] = [];
     const events = transportHandlers({
       rollbacks: { peerReported() {}, ignores: () => false },
       peers: directory,
       formation: { formResult() {}, taken: () => effects.push("taken") },
-      revocations: { peerReported: () => effects.push("members") },
+      trust: trustIn((peer) => directory.isMember(peer) || peer === vouched),
       identity: () => own,
-      liveLeader: () => liveLeader,
       raft: { isStarted: true, step: () => effects.push("raft") },
       received() {},
       finding: () => effects.push("finding"),
@@ -129,19 +133,16 @@ describe("a peer that is not a member", () => {
     events.taken(from, { address: "n:1", incarnation: "own" });
     return effects;
   }
-  const FOLLOWING = ["raft", "removed", "members", "finding", "removed"];
+  const FOLLOWING = ["raft", "removed", "finding", "removed"];
 
-  test("a node that has a leader processes frames from members but ignores frames from non-members", () => {
-    expect(effectsOf(9, 2)).toEqual([]);
-    expect(effectsOf(3, 2)).toEqual([...FOLLOWING, "taken"]);
+  test("a node processes frames from members but ignores frames from untrusted ids", () => {
+    expect(effectsOf(9, 0)).toEqual([]);
+    expect(effectsOf(3, 0)).toEqual([...FOLLOWING, "taken"]);
   });
 
-  test.each([0, 9])(
-    "a node whose leader is %i accepts frames from non-member 9 but does not discard its log",
-    (leader) => {
-      expect(effectsOf(9, leader)).toEqual(FOLLOWING);
-    },
-  );
+  test("a node accepts frames from a trusted non-member but does not discard its log", () => {
+    expect(effectsOf(9, 9)).toEqual(FOLLOWING);
+  });
 
   test("a hello that reuses a member's incarnation does not mark that member as replaced", () => {
     directory.configure(votersOnly([1, 2, 3]));
@@ -190,6 +191,7 @@ test("A12: a node asks a peer with an unknown incarnation for proof of admission
   const events = transportHandlers({
     rollbacks: { hello() {}, peerReported() {}, ignores: () => false },
     peers: directory,
+    trust: trustIn(() => true),
     formation,
     identity: () => own,
     raft: { step: () => {} },
