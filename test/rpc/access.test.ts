@@ -261,3 +261,20 @@ test("a token for one database is admitted over HTTP only by a handler that chec
   expect(await access.http(request)).toMatchObject({ code: "PERMISSION_DENIED" });
   expect(await access.http(request, "database")).toMatchObject({ database: "acme" });
 });
+
+test("only the admin certificate can vouch, because the node's list of users may be outdated", () => {
+  const token = createToken();
+  const vouch = (bearer: string, certificate: string) => {
+    const { sendStatus } = begin("/balsa.v1.Cluster/Vouch", bearer, certificate);
+    return sendStatus.mock.calls[0]?.[0].details ?? "admitted";
+  };
+  const tokens = { [hashToken(token)]: { user: "boss", expiresMs: 0 } };
+  for (const known of [{ roles: { boss: "admin" }, tokens }, null]) {
+    users = known as Users | null;
+    expect(vouch("", "client/admin")).toBe("admitted");
+    expect(vouch(token, "")).toMatch(/only the admin certificate/);
+    expect(vouch(token, "node/9")).toMatch(/only the admin certificate/);
+    expect(vouch("", "client/boss")).toMatch(/only the admin certificate/);
+    expect(vouch("", "node/2")).toMatch(/only the admin certificate/);
+  }
+});

@@ -210,7 +210,8 @@ export class ClusterAdmin {
    * Tells node `to` that node `id` is a member, as the problem UNKNOWN_NODE suggests. Node `to` then votes for that node and
    * accepts its log, so vouching for a node that is not a member hands the cluster to that node.
    *
-   * @throws BalsaError REFUSED if there is a leader and `id` is not among its members; UNAVAILABLE if node `to` does not respond
+   * @throws BalsaError REFUSED if there is a leader and `id` is not among its members; UNAVAILABLE if node `to` does not respond;
+   *   PERMISSION_DENIED if the cluster has TLS and the credentials are not the `admin` certificate
    * @example
    * await admin.vouch({ id: 4, to: 3 });
    */

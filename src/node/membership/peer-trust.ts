@@ -169,5 +169,5 @@ export class PeerTrust {
 }
 
 function vouchAdvice(peer: NodeId, id: NodeId): string {
-  return `only if you know that node ${peer} is a member, run balsa member vouch --id ${peer} --to ${id}`;
+  return `only if you know that node ${peer} is a member, use the admin certificate to run balsa member vouch --id ${peer} --to ${id}`;
 }

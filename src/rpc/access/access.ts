@@ -333,9 +333,7 @@ export class Access {
       if (!includesRole(found.role, needed)) {
         return answer.refused(this.#denied(found.user, needed, path));
       }
-      // A node that needs an operator to vouch may not know which nodes were removed.
-      if (path === CLUSTER_METHODS.vouch.path && identity.kind === "node")
-        return answer.refused(VOUCHED_BY_NODE);
+      if (this.#deniesVouch(path, credentials)) return answer.refused(MAY_NOT_VOUCH);
       if (this.#parts.node.isRemoved && MEMBER_ONLY_METHODS.has(path))
         return answer.refused(this.#removed());
       if (needed === "admin" && this.#parts.tls !== null) {
@@ -345,8 +343,16 @@ export class Access {
     };
     const found = this.#callerOf(credentials);
     if ("role" in found) return decide(found);
+    if (found === NO_DATABASE_YET && this.#deniesVouch(path, credentials))
+      return answer.refused(MAY_NOT_VOUCH);
     const remote = call.getPeer();
     this.#lookUpOrRefuse(credentials, found, remote, { remote, method: path }, decide);
+  }
+
+  /** A node that needs a voucher may not know which users, tokens and nodes were removed. Only `admin` cannot be removed. */
+  #deniesVouch(path: string, credentials: Credentials): boolean {
+    if (path !== CLUSTER_METHODS.vouch.path || this.#parts.tls?.allowsPlain !== false) return false;
+    return credentials.kind !== "certificate" || credentials.user !== FIRST_ADMIN;
   }
 
   /** Handles credentials that are unknown in memory. A token for one database is admitted as soon as it has been read. */
@@ -536,8 +542,8 @@ const NO_DATABASE_YET = failure(
   "UNAVAILABLE",
   "this node cannot authenticate users because it has no database yet",
 );
-const VOUCHED_BY_NODE = failure(
+const MAY_NOT_VOUCH = failure(
   "PERMISSION_DENIED",
-  "a node cannot make or relay a call to vouch: connect directly, with an administrator's credentials",
+  "only the admin certificate can vouch for a node: connect directly to this node with that certificate, and without a token",
 );
 const CHANGED = failure("UNAVAILABLE", "the user's role has changed");
