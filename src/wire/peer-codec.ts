@@ -21,6 +21,9 @@ export const PEER_VERSION = 2;
 
 /** Maximum accepted frame size. Log entries are smaller than 8 MiB, and senders split frames at 1 MB where possible. */
 export const FRAME_BYTES_MAX: number = 16 * 1024 * 1024;
+/** The limit for the frames in which a node describes itself, because the receiver keeps their fields even for untrusted ids. */
+export const HELLO_BYTES_MAX: number = 64 * 1024;
+const IDENTITY_TAGS = [PEER_FRAME.hello, PEER_FRAME.form, PEER_FRAME.formResult];
 
 /** All frames other than Raft messages. */
 type ControlMessage =
@@ -73,7 +76,9 @@ export function encodeRaftFrames(
 
 /** Decodes a frame without its length prefix. @throws BalsaError PROTOCOL if the frame is malformed */
 export function decodePeerFrame(bytes: Uint8Array): PeerMessage {
-  if (isUnknown(bytes)) return {};
+  if (!hasTag(bytes, KNOWN_TAGS)) return {};
+  if (bytes.length > HELLO_BYTES_MAX && hasTag(bytes, IDENTITY_TAGS))
+    throw malformed(`a frame that describes a node has more than ${HELLO_BYTES_MAX} bytes`);
   const { body } = PeerFrameCodec.decode(bytes);
   if (body.kind === "raft") return { kind: "raft", raft: toRaftBatch(body.raft) };
   if (body.kind !== "form") return body;
@@ -83,12 +88,11 @@ export function decodePeerFrame(bytes: Uint8Array): PeerMessage {
   return { kind: "form", form: { ...body.form, phase } };
 }
 
-/** Whether all of the frame's fields are unknown to this version. */
-function isUnknown(bytes: Uint8Array): boolean {
+function hasTag(bytes: Uint8Array, tags: readonly number[]): boolean {
   const reader = new MessageReader(bytes);
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (KNOWN_TAGS.includes(tag)) return false;
+    if (tags.includes(tag)) return true;
     reader.skip(tag);
   }
-  return true;
+  return false;
 }

@@ -152,6 +152,40 @@ describe("a peer that is not a member", () => {
   });
 });
 
+test("only the latest incarnations of an id are kept", () => {
+  for (let at = 0; at < 100; at++) directory.hello(hello(9, `${at}`));
+  expect(["0", "90", "99"].map((one) => directory.knowsAdmission(9, one))).toEqual([
+    false,
+    false,
+    true,
+  ]);
+});
+
+test("what an untrusted id has reported is discarded when it disconnects", () => {
+  const nothing = { forget() {}, gone() {}, disconnected() {}, step() {} };
+  const events = transportHandlers({
+    ...{
+      rollbacks: nothing,
+      formation: nothing,
+      others: nothing,
+      failover: nothing,
+      raft: nothing,
+    },
+    peers: directory,
+    trust: trustIn((peer) => peer === 4),
+  } as unknown as Parameters<typeof transportHandlers>[0]);
+  const kept = [2, 4, 9].map((id) => {
+    directory.hello(hello(id, "a"));
+    events.disconnected(id, "crashed");
+    return [directory.knowsAdmission(id, "a"), directory.addressOf(id)];
+  });
+  expect(kept).toEqual([
+    [true, "n2:1"],
+    [true, "n4:1"],
+    [false, null],
+  ]);
+});
+
 test("A12: a disk that was replaced while its node was disconnected is detected", () => {
   expect(directory.hello(hello(2, "old"))).toBe(false);
   directory.gone(2);

@@ -616,3 +616,15 @@ function spawnPeer(id: number, peer: string): ChildProcess {
   });
   return child;
 }
+
+test("a connection introduces its node once, and is closed if the node describes itself at length", async () => {
+  const [one] = pair(await startPeers(2));
+  const { socket, closed } = await claim(one, "a", true);
+  const hello = { ...helloOf(7), ...ownPlatform(), version: PEER_VERSION, to: 1 };
+  const form = { clusterId: "c".repeat(100_000), phase: "formed", members: [] } as const;
+  socket.write(encodePeerFrame("hello", { ...hello, incarnation: "another" }));
+  socket.write(encodePeerFrame("form", form));
+  await closed;
+  expect(one.recorder.of("hello").filter(({ peer }) => peer.id === 7)).toHaveLength(1);
+  expect(one.recorder.of("form")).toEqual([]);
+});

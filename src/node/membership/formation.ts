@@ -107,6 +107,12 @@ export class Formation {
     );
   }
 
+  /** Discards a disconnected peer's state, unless it is the evidence that keeps this node from forming a second cluster. */
+  forget(peer: NodeId): void {
+    const isEvidence = this.#mayForm && this.#peers.get(peer)?.phase === "formed";
+    if (!isEvidence && !this.#parts.members.includes(peer)) this.#peers.delete(peer);
+  }
+
   /** Asks a peer to resend its identity. */
   ask(peer: NodeId): void {
     const { clusterId, phase, members } = this.#parts.identity();

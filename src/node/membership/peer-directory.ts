@@ -24,6 +24,9 @@ export interface PeerDirectoryOptions {
   readonly peers: ReadonlyMap<NodeId, string>;
 }
 
+/** How many incarnations and dialed addresses are kept for each id. A peer can claim any number of them. */
+const RECENT_MAX = 8;
+
 export class PeerDirectory {
   readonly #options: PeerDirectoryOptions;
   readonly #setPeers: (peers: ReadonlyMap<NodeId, readonly string[]>) => void;
@@ -40,8 +43,8 @@ export class PeerDirectory {
   readonly #memoryBytes = new Map<NodeId, number>();
   /** The address that each node advertises to clients. */
   readonly #addresses = new Map<NodeId, string>();
-  /** Maps each dialed address to the address advertised by the node that answered. The two differ behind a proxy. */
-  readonly #advertisedAt = new Map<string, string>();
+  /** For each node, maps a dialed address to the address that the node advertised there. The two differ behind a proxy. */
+  readonly #advertisedAt = new Map<NodeId, Map<string, string>>();
   readonly #engineVersions = new Map<NodeId, string | null>();
   /** Nodes that an operator is adding. The transport connects to them before they become members. */
   readonly #invited = new Map<NodeId, string>();
@@ -65,7 +68,7 @@ export class PeerDirectory {
    * @returns true if the peer's incarnation has changed
    */
   hello(peer: PeerHello, route?: string): boolean {
-    if (route !== undefined) this.#advertisedAt.set(route, peer.address);
+    if (route !== undefined) setRecent(this.#advertisedAt, peer.id, route, peer.address);
     const { phase, clusterId, incarnation, address } = peer;
     const before = this.#incarnations.get(peer.id);
     this.#incarnations.set(peer.id, incarnation);
@@ -96,6 +99,14 @@ export class PeerDirectory {
   gone(peer: NodeId): void {
     this.#views.delete(peer);
     this.#dial();
+  }
+
+  /** Discards what a disconnected peer has reported, unless the peer is a member, invited or listed in the options. */
+  forget(peer: NodeId): void {
+    if (this.isMember(peer) || this.#invited.has(peer) || this.#options.peers.has(peer)) return;
+    const identities = [this.#incarnations, this.#admittedAt, this.#latest];
+    const facts = [this.#memoryBytes, this.#addresses, this.#advertisedAt, this.#engineVersions];
+    for (const map of [...identities, ...facts]) map.delete(peer);
   }
 
   /** Returns a peer's state, or null if the peer is not connected or its data directory has been replaced. */
@@ -184,8 +195,7 @@ export class PeerDirectory {
   }
 
   #setAdmission(peer: NodeId, incarnation: string, votesFrom: LogIndex): void {
-    const directories = this.#admittedAt.get(peer) ?? new Map<string, LogIndex>();
-    this.#admittedAt.set(peer, directories.set(incarnation, votesFrom));
+    setRecent(this.#admittedAt, peer, incarnation, votesFrom);
     this.#latest.set(peer, Math.max(votesFrom, this.#latest.get(peer) ?? 0));
   }
 
@@ -221,7 +231,7 @@ export class PeerDirectory {
     const advertised = this.#addresses.get(id) ?? record;
     const given = this.#options.peers.get(id) ?? this.#invited.get(id) ?? record ?? advertised;
     const routes = [...new Set([given, advertised])].filter((route) => route !== undefined);
-    const proven = routes.find((route) => this.#advertisedAt.get(route) === advertised);
+    const proven = routes.find((route) => this.#advertisedAt.get(id)?.get(route) === advertised);
     return proven === undefined ? routes : [proven];
   }
 
@@ -231,7 +241,7 @@ export class PeerDirectory {
     const own = this.#addresses.get(id);
     if (own === undefined) return null;
     const known = record ?? this.#options.peers.get(id);
-    const isReached = this.#advertisedAt.get(own) === own && this.routeTo(id) === own;
+    const isReached = this.#advertisedAt.get(id)?.get(own) === own && this.routeTo(id) === own;
     return known !== own && isReached ? own : null;
   }
 
@@ -272,4 +282,10 @@ export class PeerDirectory {
     this.#dialed = dialed;
     this.#setPeers(peers);
   }
+}
+
+/** Sets one of a node's entries, and evicts its oldest entry if it has too many. */
+function setRecent<T>(all: Map<NodeId, Map<string, T>>, id: NodeId, key: string, value: T): void {
+  const others = [...(all.get(id) ?? [])].filter(([other]) => other !== key);
+  all.set(id, new Map([...others.slice(1 - RECENT_MAX), [key, value]]));
 }

@@ -34,6 +34,8 @@ const ASK_MS = 100;
 const PROBLEM_ELECTIONS = 3;
 /** The lower limit for that time, which must exceed the interval between a leader's attempts to admit a node. */
 const PROBLEM_MS_MIN = 2_000;
+/** How many unknown ids are remembered. */
+const UNKNOWN_MAX = 64;
 
 export class PeerTrust {
   readonly #parts: PeerTrustParts;
@@ -78,6 +80,8 @@ export class PeerTrust {
     if (identity().phase === "formed" && !raft.isStarted) return false;
     this.ask();
     const nowMs = environment.monotonicMs();
+    for (const ids of [this.#ignored, this.#logged])
+      if (!ids.has(peer) && ids.size >= UNKNOWN_MAX) ids.clear();
     const before = this.#ignored.get(peer);
     const isSeries = before !== undefined && nowMs - before.lastMs < this.#problemMs;
     const firstMs = isSeries ? before.firstMs : nowMs;

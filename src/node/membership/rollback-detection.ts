@@ -75,6 +75,11 @@ export class RollbackDetection {
     this.sweep();
   }
 
+  /** Discards a disconnected peer's hello, unless it has a claim, which a later hello might no longer prove. */
+  forget(peer: NodeId): void {
+    if (!this.#pending.get(peer)?.claim) this.#pending.delete(peer);
+  }
+
   /** Processes pending hello messages from members. Called when Raft starts, and then periodically. */
   sweep(): void {
     for (const { peer, claim } of this.#pending.values()) {

@@ -21,7 +21,7 @@ export interface TransportHandlersParts {
   readonly formation: Formation;
   readonly trust: PeerTrust;
   readonly others: OtherClusters;
-  readonly rollbacks: Pick<RollbackDetection, "hello" | "peerReported" | "ignores">;
+  readonly rollbacks: Pick<RollbackDetection, "hello" | "peerReported" | "ignores" | "forget">;
   readonly failover: Failover;
   readonly raft: Pick<RaftLoop, "status" | "step" | "isStarted">;
   identity(): Identity;
@@ -85,6 +85,8 @@ export function transportHandlers(parts: TransportHandlersParts): TransportEvent
     disconnected: (peer) => {
       peers.gone(peer);
       parts.others.gone(peer);
+      if (!trust.trusts(peer))
+        for (const part of [peers, formation, parts.rollbacks]) part.forget(peer);
       raft.step({ kind: "unreachable", peer });
       failover.disconnected(peer);
     },

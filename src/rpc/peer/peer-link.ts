@@ -14,6 +14,7 @@ import {
   encodePeerFrame,
   encodeRaftFrames,
   FRAME_BYTES_MAX,
+  HELLO_BYTES_MAX,
   PEER_MAGIC,
   PEER_VERSION,
   type RaftFrame,
@@ -26,9 +27,6 @@ import type { NodeTls } from "../node-tls.ts";
 import { type Platform, platformConflict } from "./platform.ts";
 
 export type PeerConnection = FrameConnection<PeerMessage>;
-
-/** Maximum frame size until a peer has identified itself. */
-const HELLO_BYTES_MAX = 64 * 1024;
 
 /** Timing parameters, all in milliseconds. */
 export interface PeerTiming {

@@ -336,9 +336,6 @@ export class PeerTransport implements Transport {
       case "finding":
         this.#events?.finding(peer, frame.finding, incarnation);
         return;
-      case "hello":
-        this.#events?.hello({ ...toPeerHello(frame.hello), id: peer });
-        return;
       default:
         return;
     }
