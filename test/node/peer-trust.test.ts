@@ -216,6 +216,19 @@ describe("a node that has missed the addition of members", () => {
     cluster.until(() => cluster.node(3).isMember(5));
   });
 
+  test("follows an unknown leader without an operator if the cluster has no TLS, but only while it has no leader", () => {
+    const cluster = new Cluster();
+    cluster.replaceWithoutNode3(1, 2);
+    cluster.kill(5);
+    cluster.start(3);
+    Object.assign(cluster.world.host(3).life?.transport ?? {}, { isAuthenticated: false });
+    cluster.until(() => cluster.node(3).isMember(5));
+    cluster.run(1_000);
+    cluster.receive(3, (events) => events.messages(STRANGER, [heartbeat(STRANGER, 3)], FACTS));
+    cluster.run(100);
+    expectUnharmed(cluster.node(3));
+  });
+
   test("waits for an operator if no known member is alive, and then votes with the log that it has", () => {
     const cluster = new Cluster();
     const { commitIndex } = cluster.node(3).status();

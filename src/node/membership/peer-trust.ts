@@ -46,6 +46,7 @@ export class PeerTrust {
   /** The unknown nodes whose messages were dropped while this node had no leader. */
   readonly #ignored = new Map<NodeId, { readonly firstMs: number; readonly lastMs: number }>();
   readonly #logged = new Set<NodeId>();
+  #leaderHeardAtMs = Number.NEGATIVE_INFINITY;
   #askedAtMs = Number.NEGATIVE_INFINITY;
 
   constructor(parts: PeerTrustParts) {
@@ -60,8 +61,9 @@ export class PeerTrust {
     if (isFormed && !raft.isStarted) return false;
     // A leader that has removed itself still has to hand over.
     if (peer === leader || this.isVouchedFor(peer)) return true;
-    if (this.#configuration !== null) return isMember(configuration, peer);
-    // Without TLS any node can claim any id, so there is no point in making a new or emptied node wait for an operator.
+    // Without TLS any node can claim any id, so there is no point in waiting for an operator.
+    if (this.#configuration !== null)
+      return isMember(configuration, peer) || (!transport.isAuthenticated && !this.#hasLiveLeader);
     if (!transport.isAuthenticated) return true;
     // The remaining sources can list nodes that were removed long ago, so a report overrides them.
     if (this.#hasNewerReport) return false;
@@ -75,10 +77,12 @@ export class PeerTrust {
 
   /** Like `trusts`, but also asks the trusted nodes about an unknown id, and records that its message is dropped. */
   accepts(peer: NodeId): boolean {
+    const { id, environment, logger, raft, transport, identity } = this.#parts;
+    if (peer === raft.status().leader) this.#leaderHeardAtMs = environment.monotonicMs();
     if (this.trusts(peer)) return true;
-    const { id, environment, logger, raft, identity } = this.#parts;
     if (identity().phase === "formed" && !raft.isStarted) return false;
     this.ask();
+    if (!transport.isAuthenticated) return false;
     const nowMs = environment.monotonicMs();
     for (const ids of [this.#ignored, this.#logged])
       if (!ids.has(peer) && ids.size >= UNKNOWN_MAX) ids.clear();
@@ -161,6 +165,13 @@ export class PeerTrust {
     const { raft, identity } = this.#parts;
     const { configuration, commitIndex } = raft.status();
     return raft.isStarted && commitIndex >= identity().votesFrom ? configuration : null;
+  }
+
+  get #hasLiveLeader(): boolean {
+    const { id, raft, environment, electionMs } = this.#parts;
+    const { leader } = raft.status();
+    if (leader === NO_NODE) return false;
+    return leader === id || environment.monotonicMs() - this.#leaderHeardAtMs < electionMs;
   }
 
   get #hasNewerReport(): boolean {
