@@ -137,6 +137,17 @@ describe("a node that no member has vouched for", () => {
     expect(cluster.node(1).problems()).toEqual([]);
   });
 
+  test("is reported as removed if it is a former member that is still running", () => {
+    const cluster = new Cluster();
+    cluster.change("remove", 3);
+    cluster.kill(2, 3);
+    attackFor(8_000, cluster, 1, 3);
+    const [message, fix] = [/was removed/, /^stop node 3; only if .* added again/].map((text) =>
+      expect.stringMatching(text),
+    );
+    expect(cluster.node(1).problems()).toMatchObject([{ code: "UNKNOWN_NODE", message, fix }]);
+  });
+
   test("cannot stop a node by claiming to belong to another cluster", () => {
     const cluster = new Cluster();
     cluster.kill(2, 3);

@@ -77,7 +77,7 @@ export class PeerTrust {
 
   /** Like `trusts`, but also asks the trusted nodes about an unknown id, and records that its message is dropped. */
   accepts(peer: NodeId): boolean {
-    const { id, environment, logger, raft, transport, identity } = this.#parts;
+    const { environment, logger, raft, transport, identity } = this.#parts;
     if (peer === raft.status().leader) this.#leaderHeardAtMs = environment.monotonicMs();
     if (this.trusts(peer)) return true;
     if (identity().phase === "formed" && !raft.isStarted) return false;
@@ -92,8 +92,8 @@ export class PeerTrust {
     this.#ignored.set(peer, { firstMs, lastMs: nowMs });
     if (!this.#logged.has(peer)) {
       this.#logged.add(peer);
-      const what = `ignoring node ${peer} until a known member vouches for it`;
-      logger.warn({ peer }, `${what}; if this lasts, and ${vouchAdvice(peer, id)}`);
+      const { why, fix } = this.#explain(peer);
+      logger.warn({ peer }, `ignoring node ${peer} because ${why}. If this lasts: ${fix}`);
     }
     return false;
   }
@@ -155,9 +155,21 @@ export class PeerTrust {
     const sinceMs = environment.monotonicMs() - this.#problemMs;
     return [...this.#ignored].flatMap(([peer, { firstMs, lastMs }]) => {
       if (firstMs > sinceMs || lastMs <= sinceMs || this.trusts(peer)) return [];
-      const message = `node ${id} has no leader, and ignores node ${peer} because no member that it knows has vouched for it`;
-      return problem("UNKNOWN_NODE", message, vouchAdvice(peer, id));
+      const { why, fix } = this.#explain(peer);
+      const message = `node ${id} has no leader, and ignores node ${peer} because ${why}`;
+      return problem("UNKNOWN_NODE", message, fix);
     });
+  }
+
+  #explain(peer: NodeId): { readonly why: string; readonly fix: string } {
+    const { id, raft } = this.#parts;
+    const vouch = `use the admin certificate to run balsa member vouch --id ${peer} --to ${id}`;
+    if (raft.status().configuration.removed.includes(peer)) {
+      const fix = `stop node ${peer}; only if you know that it was added again, ${vouch}`;
+      return { why: "that node was removed from the cluster", fix };
+    }
+    const fix = `only if you know that node ${peer} is a member, ${vouch}`;
+    return { why: "no known member has vouched for it", fix };
   }
 
   /** This node's configuration, or null until it has committed the entry that admitted it. */
@@ -181,8 +193,4 @@ export class PeerTrust {
   get #problemMs(): number {
     return Math.max(PROBLEM_MS_MIN, PROBLEM_ELECTIONS * this.#parts.electionMs);
   }
-}
-
-function vouchAdvice(peer: NodeId, id: NodeId): string {
-  return `only if you know that node ${peer} is a member, use the admin certificate to run balsa member vouch --id ${peer} --to ${id}`;
 }
