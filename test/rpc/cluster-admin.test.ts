@@ -4,7 +4,7 @@ import { once } from "node:events";
 import { type AddressInfo, connect, createServer } from "node:net";
 import { pipeline } from "node:stream";
 import { afterEach, beforeEach, expect, test } from "vitest";
-import { ClusterAdmin } from "../../src/client/index.ts";
+import { BalsaError, ClusterAdmin } from "../../src/client/index.ts";
 import { formatAddress, parseAddress } from "../../src/rpc/addresses.ts";
 import { FakeNode, failure, MONITOR, serve } from "./fake-node.ts";
 import { closeEverything, closeLater } from "./loopback.ts";
@@ -61,6 +61,25 @@ test.each([
     message: expect.stringMatching(message),
   });
   expect(node.changes).toEqual([]);
+});
+
+test("a new member is told the members before the change, so that the caller need not wait", async () => {
+  const added = await startNode(4);
+  node.onChange = (_call, sink) => sink.done(added.node.vouched.length);
+  const steps = [{ kind: "add", id: 4, address: added.endpoint }] as const;
+  expect(await admin.changeMembers({ steps })).toBe(node.current.members.length);
+});
+
+test("a new member that was unavailable at first is told the members while the change is waiting", async () => {
+  const added = await startNode(4);
+  added.node.vouch = () => {
+    throw new BalsaError("UNAVAILABLE", "starting");
+  };
+  node.onChange = (_call, sink) => {
+    added.node.vouch = () => sink.done(9);
+  };
+  const steps = [{ kind: "add", id: 4, address: added.endpoint }] as const;
+  expect(await admin.changeMembers({ steps })).toBe(9);
 });
 
 test("a refused membership change reports the node's code, message and outcome", async () => {

@@ -63,6 +63,7 @@ const STEP_KINDS = MEMBER_STEP_KIND_VALUES.filter((kind) => kind !== null);
 const ANSWER_MS = 500;
 /** Delay between attempts to find the leader. */
 const PAUSE_MS = 100;
+const VOUCH_PAUSE_MS = 500;
 /** Timeout for a node's status request. */
 const STATUS_MS_MAX = 2_000;
 /** Timeout for the status requests that precede a call to a specific node, which may be busy. */
@@ -197,13 +198,26 @@ export class ClusterAdmin {
     const request = { steps: wire, expected };
     const added = wire.filter(({ kind }) => kind === "add");
     const before = added.length === 0 ? [] : (await this.leader()).members;
-    const { configurationIndex } = await this.#ask(CLUSTER_METHODS.changeMembers, request);
     const ids = before.map(({ id }) => id);
     // A node started with --join knows no member yet. One started with --peers does, so this call may fail.
-    const introduce = ({ id, address }: MemberStep) =>
-      this.#call({ endpoint: address, node: id }, CLUSTER_METHODS.vouch, { ids }, STATUS_MS_MAX);
-    await Promise.allSettled(added.map(introduce));
-    return configurationIndex;
+    const introduce = async (step: MemberStep) => {
+      const route = { endpoint: step.address, node: step.id };
+      const isDone = await this.#call(route, CLUSTER_METHODS.vouch, { ids }, STATUS_MS_MAX).then(
+        () => true,
+        (error: BalsaError) => FATAL_CODES.has(error.code),
+      );
+      if (!isDone) missed.push(step);
+    };
+    const missed: MemberStep[] = [];
+    // Vouching comes first, so that the change completes even if the caller exits. It is repeated for a node that starts late.
+    await Promise.all(added.map(introduce));
+    const timer = setInterval(() => missed.splice(0).forEach(introduce), VOUCH_PAUSE_MS);
+    try {
+      return (await this.#ask(CLUSTER_METHODS.changeMembers, request)).configurationIndex;
+    } finally {
+      clearInterval(timer);
+      await Promise.all(missed.splice(0).map(introduce));
+    }
   }
 
   /**
