@@ -112,6 +112,16 @@ test("the health report for a cluster without a majority suggests balsa recover"
   );
 });
 
+test("without a leader, the voters are counted in the newest configuration", () => {
+  const voters = (...ids: number[]) => ids.map((id) => ({ id, role: "voter" }) as MemberStatus);
+  const lost = { role: "candidate", leader: 0 } as const;
+  const stale = { ...lost, configurationIndex: 0, members: voters(1, 8, 9) };
+  const current = { ...lost, configurationIndex: 7, members: voters(1, 2, 3) };
+  const text = healthText(assess({ nodes: { 1: stale, 2: current, 3: DOWN } }));
+  expect(text).toContain("2 of 3 voters responded");
+  expect(text).not.toContain("balsa recover");
+});
+
 test("the health report does not blame the network when the nodes of a new cluster reject each other's connections", () => {
   const blank = { role: "blank", leader: 0, clusterId: undefined } as const;
   const text = (third: Partial<NodeStatus>) =>

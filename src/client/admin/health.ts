@@ -192,7 +192,10 @@ function noLeader(answers: readonly Answer[], silences: readonly Silence[]): Pro
     const fix = "start the nodes, or correct the endpoints";
     return problem("NO_LEADER", `no node is responding at ${endpoints}`, fix);
   }
-  const { members } = answers.find((one) => one.members.length > 0) ?? first;
+  const newest = [...answers].sort(
+    (one, other) => other.configurationIndex - one.configurationIndex,
+  );
+  const { members } = newest.find((one) => one.members.length > 0) ?? first;
   const voters = members.filter(({ role }) => role === "voter");
   const present = voters.filter((voter) => answers.some(({ id }) => id === voter.id)).length;
   if (answers.every(({ clusterId }) => clusterId === undefined)) {
