@@ -160,8 +160,8 @@ export class Formation {
     } else if (phase === "blank" && peer.phase === "formed") {
       this.#parts.setUnavailable(
         `this node's directory is empty, and the other nodes belong to the existing cluster ${peer.clusterId}: waiting ` +
-          "for the leader to admit this node, which is automatic for an existing member and otherwise requires balsa member add. " +
-          "With TLS, this node must also know a current member, from --peers, balsa member add or balsa member vouch",
+          "for the leader to admit this node, which is automatic for an existing member and otherwise requires " +
+          "balsa member add. With TLS, this node must also know a current member, from --peers or balsa member vouch",
       );
     } else if (
       phase === "lost" &&
