@@ -238,7 +238,14 @@ export class ClusterAdmin {
       throw new BalsaError("REFUSED", message);
     }
     const target = answers.find((status) => status.id === to);
-    const route = target === undefined ? await this.#routeTo(to) : routeTo(nodes, target);
+    // An empty node withholds its status from every user but `admin`.
+    const explain = (error: BalsaError) => {
+      if (error.code !== "UNAVAILABLE") throw error;
+      const message = `${error.message}. With TLS, only the admin certificate can vouch`;
+      throw new BalsaError(error.code, message);
+    };
+    const route =
+      target === undefined ? await this.#routeTo(to).catch(explain) : routeTo(nodes, target);
     await this.#call(route, CLUSTER_METHODS.vouch, { ids: [id] }, this.#deadlineMs);
   }
 
