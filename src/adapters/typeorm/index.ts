@@ -22,6 +22,7 @@ import { throwAsSqliteError, toParameter, withNumbers } from "../../client/bette
 import { type ConnectOptions, connect, type Database } from "../../client/index.ts";
 import { CALL_DEFAULTS } from "../../client/options.ts";
 import { SqlConnection } from "../../client/sql-connection.ts";
+import { routeOf } from "../../client/sql-text.ts";
 import { opensSavepoint } from "../../client/transaction/savepoints.ts";
 import { type ConnectTarget, toConnectOptions } from "../../client/url.ts";
 import { controlOf } from "../../model/control-statement.ts";
@@ -70,18 +71,34 @@ export class BalsaDataSource extends DataSource {
     // Use a separate async scope, so that only the callback joins the transaction, and not a caller that does not await it.
     const { manager } = this;
     const transaction = manager.transaction.bind(manager) as (...args: unknown[]) => never;
-    manager.transaction = (...args: unknown[]) =>
-      AsyncResource.bind(transaction)(...args.map(trackCallback));
+    manager.transaction = (...args: unknown[]) => AsyncResource.bind(transaction)(...args);
+  }
+
+  /** Called by TypeORM. @internal */
+  override createEntityManager(queryRunner?: QueryRunner): EntityManager {
+    const manager = super.createEntityManager(queryRunner);
+    const transaction = manager.transaction.bind(manager) as (...args: unknown[]) => never;
+    manager.transaction = (...args: unknown[]) => transaction(...args.map(trackCallback));
+    return manager;
   }
 }
 
-/** The runner of the transaction whose callback has started the running code. */
-const callbacks = new AsyncLocalStorage<Runner>();
+/** One outermost transaction of a runner. */
+interface Attempt {
+  readonly runner: Runner;
+  /** Set if the cluster has ended the transaction, such as after a conflict or a timeout. */
+  loss: { readonly error: BalsaError; readonly atMs: number } | null;
+}
+
+/** The transaction whose callback has started the running code. */
+const callbacks = new AsyncLocalStorage<Attempt | null>();
+/** Errors after which a transaction continues. */
+const STATEMENT_ERRORS: readonly string[] = ["REFUSED", "INVALID_ARGUMENT", "LIMIT_EXCEEDED"];
 
 function trackCallback(argument: unknown): unknown {
   if (typeof argument !== "function") return argument;
   return (manager: EntityManager) =>
-    callbacks.run(manager.queryRunner as Runner, () => argument(manager));
+    callbacks.run((manager.queryRunner as Runner).attempt, () => argument(manager));
 }
 
 class BalsaDriver extends BetterSqlite3Driver {
@@ -103,10 +120,13 @@ class BalsaDriver extends BetterSqlite3Driver {
     return this.#cluster.integers === "bigint";
   }
 
+  get idleMs(): number {
+    return this.#cluster.idleMs ?? CALL_DEFAULTS.idleMs;
+  }
+
   override async connect(): Promise<void> {
     const db = connect(this.#cluster);
-    const { idleMs = CALL_DEFAULTS.idleMs } = this.#cluster;
-    this.#open = { db, queue: new ConnectionQueue(new SqlConnection(db), idleMs) };
+    this.#open = { db, queue: new ConnectionQueue(new SqlConnection(db), this.idleMs) };
   }
 
   override async disconnect(): Promise<void> {
@@ -116,7 +136,7 @@ class BalsaDriver extends BetterSqlite3Driver {
   }
 
   override createQueryRunner(): QueryRunner {
-    return this.#open?.queue.joined ?? new Runner(this);
+    return this.#open?.queue.joined?.borrow() ?? new Runner(this);
   }
 }
 
@@ -126,18 +146,25 @@ class Runner extends BetterSqlite3QueryRunner {
   #ticket: Ticket<Runner> | null = null;
   /** The error of a COMMIT that ended this runner's last transaction. The connection may be in another transaction by now. */
   #lostCommit: QueryFailedError | null = null;
-  /** The first error of the cluster in this runner's last transaction, or null if there was none or it has committed. */
-  #clusterError: BalsaError | null = null;
-  /** Whether the runner has been released since that error. On SQLite, TypeORM itself lets a released runner go on. */
+  /** The current or last transaction, or null if there has been none. */
+  attempt: Attempt | null = null;
+  /** Whether its owner has released the runner since that transaction was lost. On SQLite, TypeORM lets such a runner go on. */
   #isAbandoned = false;
+  /** The number of calls that have joined a transaction and will release the runner too. */
+  #borrowers = 0;
+
+  borrow(): this {
+    this.#borrowers += 1;
+    return this;
+  }
 
   override async startTransaction(isolationLevel?: IsolationLevel): Promise<void> {
     const { queue } = this.driver;
     if (queue.isInTransaction(this)) return super.startTransaction(isolationLevel);
-    this.#refuseStraggler();
+    this.#refuseStraggler("BEGIN");
     this.#ticket = queue.enter(this);
     this.#lostCommit = null;
-    this.#clusterError = null;
+    this.attempt = { runner: this, loss: null };
     try {
       await super.startTransaction(isolationLevel);
     } finally {
@@ -149,7 +176,7 @@ class Runner extends BetterSqlite3QueryRunner {
   override async commitTransaction(): Promise<void> {
     try {
       await super.commitTransaction();
-      this.#clusterError = null;
+      if (this.attempt !== null) this.attempt.loss = null;
     } catch (error) {
       const isLost = this.isTransactionActive && !this.driver.queue.isInTransaction(this);
       if (isLost && error instanceof QueryFailedError) this.#lostCommit = error;
@@ -174,8 +201,8 @@ class Runner extends BetterSqlite3QueryRunner {
   }
 
   override release(): Promise<void> {
-    // Every call that has joined the transaction releases the runner too.
-    if (this.#clusterError !== null && !this.isTransactionActive) this.#isAbandoned = true;
+    if (this.#borrowers > 0) this.#borrowers -= 1;
+    else if (this.attempt?.loss != null) this.#isAbandoned = true;
     return super.release();
   }
 
@@ -237,11 +264,16 @@ class Runner extends BetterSqlite3QueryRunner {
    * Fails a call that was meant for a transaction that the cluster has ended. Its code may still have branches running, and their
    * statements would otherwise commit on their own.
    */
-  #refuseStraggler(): void {
-    if (this.#clusterError === null || !(this.#isAbandoned || callbacks.getStore() === this))
-      return;
-    const message = "the statement was not executed, because its transaction has been rolled back";
-    throw new BalsaError("TRANSACTION_ABORTED", message, { cause: this.#clusterError });
+  #refuseStraggler(sql: string): void {
+    const attempt = this.#isAbandoned ? this.attempt : callbacks.getStore();
+    if (attempt?.loss == null || attempt.runner.driver !== this.driver) return;
+    // Unrelated work, such as a timer, can inherit the callback's context, so other runners are refused only briefly.
+    const isRecent = performance.now() - attempt.loss.atMs < this.driver.idleMs;
+    const mayWrite = routeOf(sql) !== "read" || beginsTransaction(sql);
+    if (attempt.runner !== this && !(isRecent && mayWrite)) return;
+    const advice = this.#isAbandoned ? "; create a new query runner" : "";
+    const message = `the statement was not executed, because its transaction has been rolled back${advice}`;
+    throw new BalsaError("TRANSACTION_ABORTED", message, { cause: attempt.loss.error });
   }
 
   async #execute(
@@ -250,14 +282,15 @@ class Runner extends BetterSqlite3QueryRunner {
     ticket: Ticket<Runner> | null = null,
   ): Promise<QueryResult> {
     const { queue } = this.driver;
-    const isInside = queue.isInTransaction(this);
+    const attempt = queue.isInTransaction(this) ? this.attempt : null;
     const { columns, rows, changes, lastInsertRowid } = await queue
       .run(this, ticket, async (connection) => {
         // A ROLLBACK in progress may yet report that the transaction was lost.
-        while (isInside && connection.transition !== null) await connection.transition;
-        if (!connection.isOpen) this.#refuseStraggler();
+        while (attempt !== null && connection.transition !== null) await connection.transition;
+        if (!connection.isOpen || callbacks.getStore() !== attempt) this.#refuseStraggler(sql);
         return connection.query(sql, args).catch((error: unknown) => {
-          if (isInside && error instanceof BalsaError) this.#clusterError ??= error;
+          const isLoss = error instanceof BalsaError && !STATEMENT_ERRORS.includes(error.code);
+          if (isLoss && attempt !== null) attempt.loss ??= { error, atMs: performance.now() };
           throw error;
         });
       })

@@ -178,13 +178,12 @@ function showError(shell: Shell, thrown: unknown): void {
     : errorText(thrown) + (deadlineHint(thrown) ?? "");
   shell.output.err(`${shell.signal.aborted ? "\n" : ""}${text}\n`, "red");
   const error = causeOf(thrown);
-  if (
-    shell.isInTransaction &&
+  const isAborted =
     error instanceof BalsaError &&
-    (error.code.startsWith("TRANSACTION") || "activity" in error.facts)
-  ) {
+    (error.code.startsWith("TRANSACTION") || "activity" in error.facts);
+  if (shell.awaitsRollback) shell.output.err("enter ROLLBACK; to continue\n");
+  else if (shell.isInTransaction && isAborted)
     shell.output.err("the transaction was aborted: enter ROLLBACK; to continue\n");
-  }
   if (exitCodeOf(error) === EXIT.noCluster) shell.output.err("try again, or check .status\n");
 }
 

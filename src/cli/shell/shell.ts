@@ -98,6 +98,7 @@ export class Shell implements ShellState {
   }
 
   get writeDb(): Database {
+    this.#refuseAfterLostCommit();
     return this.#connection.db.with({ signal: this.#abandon.signal });
   }
 
@@ -133,7 +134,6 @@ export class Shell implements ShellState {
 
   /** Processes a typed line, executing any statements that it completes. @throws SqlError, BalsaError or CliError */
   async type(text: string): Promise<void> {
-    this.#refuseAfterLostCommit(text);
     this.#stop = new AbortController();
     this.#abandon = new AbortController();
     this.#isRunning = true;
@@ -145,16 +145,14 @@ export class Shell implements ShellState {
     }
   }
 
-  /** Requires a ROLLBACK after a lost COMMIT. A line may have been pasted before that error, however late it arrives. */
-  #refuseAfterLostCommit(text: string): void {
-    const { lostCommits } = this.#connection;
-    if (lostCommits === this.#lostCommitsSeen || /^\s*(\.quit|\.exit)?\s*$/.test(text)) return;
-    if (controlOf(text).kind === "rollback") this.#lostCommitsSeen = lostCommits;
-    else
-      throw new CliError(
-        EXIT.failed,
-        "not executed, because the last COMMIT failed: enter ROLLBACK; to continue",
-      );
+  /** Whether a lost COMMIT has had no ROLLBACK yet. Until then, any input may have been pasted before the error. */
+  get awaitsRollback(): boolean {
+    return this.#connection.lostCommits !== this.#lostCommitsSeen;
+  }
+
+  #refuseAfterLostCommit(): void {
+    if (this.awaitsRollback)
+      throw new CliError(EXIT.failed, "not executed, because the last COMMIT failed");
   }
 
   /** Executes a script until it ends or reaches `.quit`. @throws CliError with the line number of the failed statement */
@@ -287,6 +285,8 @@ export class Shell implements ShellState {
     const sql = statement.text;
     const printer = new RowPrinter(this.mode, this.output, this.hasHeaders, "bold");
     const control = controlOf(sql);
+    if (control.kind === "rollback") this.#lostCommitsSeen = this.#connection.lostCommits;
+    this.#refuseAfterLostCommit();
     const isControl = control.kind !== "none" || opensSavepoint(sql);
     const route = routeOf(sql);
     if (route === "read" && !isControl && !this.isInTransaction && !isQueryPlan(sql)) {

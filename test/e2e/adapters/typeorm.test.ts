@@ -142,7 +142,7 @@ test("a caller that does not await its transaction does not join it", async () =
   expect([await failed, await names(balsa)]).toEqual(["QueryFailedError", [{ name: "Beja" }]]);
 });
 
-test("late calls through the manager of a lost transaction fail, but other code that it has started keeps working", async () => {
+test("a lost transaction's late calls through its manager fail, as do its late writes through the data source", async () => {
   const ended = gate();
   let late: Promise<unknown>[] = [];
   let unrelated: Promise<unknown> = Promise.resolve();
@@ -151,9 +151,10 @@ test("late calls through the manager of a lost transaction fail, but other code 
     const calls: (() => Promise<unknown>)[] = [
       () => manager.save("town", { name: "Faro" }),
       () => manager.insert("town", { name: "Lagos" }),
+      () => add(balsa, "Tavira"),
     ];
     late = calls.map((call) => ended.opened.then(call));
-    unrelated = ended.opened.then(() => add(balsa, "Tavira"));
+    unrelated = ended.opened.then(() => names(balsa));
     await manager.count("town");
     await other.exec("INSERT INTO town (name) VALUES ('Beja')");
     await manager.count("town");
@@ -161,9 +162,9 @@ test("late calls through the manager of a lost transaction fail, but other code 
   await expect(lost).rejects.toMatchObject({ code: "TRANSACTION_ABORTED" });
   ended.open();
   const refused = { reason: { code: "TRANSACTION_ABORTED" } };
-  expect(await Promise.allSettled(late)).toMatchObject([refused, refused]);
-  await unrelated;
-  expect(await names(balsa)).toEqual([{ name: "Beja" }, { name: "Tavira" }]);
+  expect(await Promise.allSettled(late)).toMatchObject([refused, refused, refused]);
+  expect(await unrelated).toEqual([{ name: "Beja" }]);
+  expect(await names(balsa)).toEqual([{ name: "Beja" }]);
 });
 
 test("a runner can be reused after a lost transaction until it is released", async () => {
