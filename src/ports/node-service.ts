@@ -109,7 +109,10 @@ interface AdminSink<Result extends unknown[]> {
   failed(failure: Failure): void;
 }
 
-export type ChangeSink = AdminSink<[configurationIndex: number]>;
+export interface ChangeSink extends AdminSink<[configurationIndex: number]> {
+  /** Returns why the caller may no longer change the members, or null. A change can wait a long time for its new node. */
+  denial?(): Failure | null;
+}
 export type TransferSink = AdminSink<[leader: NodeId]>;
 /** Receives the size of the database in bytes, before and after the vacuum. */
 export type VacuumSink = AdminSink<[before: number, after: number]>;

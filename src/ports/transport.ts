@@ -36,6 +36,8 @@ export interface TransportEvents {
   /** Called when a peer's hello arrives. `route` is the dialed address, or undefined if the peer initiated the connection. */
   hello(peer: PeerHello, route?: string): void;
   messages(from: NodeId, messages: readonly Message[], about: MessageFacts): void;
+  /** Whether the node would act on messages from this id. Large frames from other ids are dropped without being decoded. */
+  trusts(from: NodeId): boolean;
   /** Called repeatedly while a large frame is arriving, which holds up all later messages from that peer. */
   receiving(from: NodeId, incarnation: string): void;
   form(from: NodeId, request: FormRequest): void;

@@ -8,6 +8,9 @@ import { parseFrames } from "../wire/framing.ts";
 /** Idle time after which the kernel sends keepalive probes. */
 const TCP_KEEPALIVE_MS = 10_000;
 
+/** Maximum replies that wait for the kernel to accept them. */
+const REPLIES_MAX = 64;
+
 export interface FrameConnectionEvents<Frame> {
   frame(frame: Frame): void;
   /** Called repeatedly while a frame is arriving slowly. */
@@ -25,6 +28,7 @@ export class FrameConnection<Frame> {
   #frames: Frame[] = [];
   /** Maximum size of one frame. */
   bytesMax: number;
+  #replies = 0;
   #over = false;
 
   /**
@@ -72,6 +76,15 @@ export class FrameConnection<Frame> {
   /** @param taken called when the kernel has accepted the frame */
   write(frame: Buffer, taken?: () => void): void {
     if (!this.#over) this.#socket.write(frame, taken && ((error) => error || taken()));
+  }
+
+  /** Writes a frame that the other side has caused. It is dropped if that side keeps sending without reading. */
+  reply(frame: Buffer): void {
+    if (this.#replies >= REPLIES_MAX) return;
+    this.#replies += 1;
+    this.write(frame, () => {
+      this.#replies -= 1;
+    });
   }
 
   /**

@@ -1,8 +1,7 @@
 /** Tests how the leader manages members: readmission, promotion, requested changes and rejections. */
 
-import { beforeEach, describe, expect, test } from "vitest";
-import type { Failure } from "../../src/model/errors.ts";
-import { failure } from "../../src/model/errors.ts";
+import { beforeEach, describe, expect, test, vi } from "vitest";
+import { type Failure, failure } from "../../src/model/errors.ts";
 import { Membership } from "../../src/node/membership/membership.ts";
 import { PeerDirectory } from "../../src/node/membership/peer-directory.ts";
 import type { Identity, Phase } from "../../src/ports/log.ts";
@@ -445,6 +444,17 @@ describe("a change requested by an operator", () => {
     membership.sweep();
     commit();
     expect(outcome).toBe(21);
+  });
+
+  test("a waiting change fails if its caller's credentials are revoked before the new node responds", () => {
+    const failed = vi.fn();
+    let denial: Failure | null = null;
+    const steps = [{ kind: "add" as const, id: 4, address: "h4:1", learner: false }];
+    membership.change({ steps, timeoutMs: 5_000 }, { done() {}, failed, denial: () => denial });
+    denial = failure("UNAUTHENTICATED", "revoked");
+    sendHello(4, "blank");
+    membership.sweep();
+    expect([proposed, failed.mock.calls]).toEqual([[], [[denial]]]);
   });
 
   test("the error for a change that times out lists the nodes that did not respond", () => {

@@ -69,6 +69,10 @@ export class EventRecorder implements TransportEvents {
     return 0;
   }
   removed(): void {}
+  readonly untrusted = new Set<NodeId>();
+  trusts(peer: NodeId): boolean {
+    return !this.untrusted.has(peer);
+  }
   receiving(peer: NodeId): void {
     this.seen.push({ kind: "receiving", peer });
   }

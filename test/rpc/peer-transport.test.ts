@@ -7,6 +7,7 @@ import { join } from "node:path";
 import { afterEach, describe, expect, test, vi } from "vitest";
 import type { PeerHello } from "../../src/ports/transport.ts";
 import { formatAddress } from "../../src/rpc/addresses.ts";
+import { FrameConnection } from "../../src/rpc/frame-connection.ts";
 import { PeerTransport } from "../../src/rpc/peer/peer-transport.ts";
 import { ownPlatform } from "../../src/rpc/peer/platform.ts";
 import { FRAME_HEADER_BYTES, parseFrames } from "../../src/wire/framing.ts";
@@ -80,6 +81,23 @@ describe("peers", () => {
     received.forEach((payload, at) => {
       expect(Buffer.compare(payload, payloads[at] ?? Buffer.alloc(0))).toBe(0);
     });
+  });
+
+  test("a large frame from an untrusted id is dropped, and its small frames are delivered", async () => {
+    const [one, two] = pair(await startPeers(2));
+    two.recorder.untrusted.add(1);
+    await eventually(() => expect(two.recorder.of("hello")).toHaveLength(2));
+    one.transport.send(2, [appendEntries(1, 2, Buffer.alloc(100_000))], 0);
+    one.transport.send(2, [readIndex(1, 2, 5)], 0);
+    await eventually(() => expect(two.recorder.received()).toEqual([readIndex(1, 2, 5)]));
+  });
+
+  test("a connection queues only a few replies for a peer that does not read them", () => {
+    const socket = { write: vi.fn() };
+    const events = { frame() {}, ended() {} };
+    const connection = new FrameConnection(socket as unknown as Socket, () => null, 1, events);
+    for (let ping = 0; ping < 10_000; ping += 1) connection.reply(Buffer.of(1));
+    expect(socket.write).toHaveBeenCalledTimes(64);
   });
 
   test("cluster formation messages are delivered between peers", async () => {

@@ -346,8 +346,10 @@ export class Membership {
   }
 
   #begin(pending: Pending): void {
-    const { call } = pending;
+    const { call, sink } = pending;
     const { peers } = this.#parts;
+    const denial = sink.denial?.() ?? null;
+    if (denial !== null) return this.#resolve(pending, denial);
     for (const { kind, id } of call.steps) {
       const view = kind === "add" ? peers.view(id) : null;
       if (kind === "add" && view === null) return;

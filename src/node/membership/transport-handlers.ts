@@ -58,6 +58,7 @@ export function transportHandlers(parts: TransportHandlersParts): TransportEvent
       parts.received(from, messages, facts);
       for (const message of messages) raft.step({ kind: "message", message });
     },
+    trusts: (peer) => trust.trusts(peer),
     receiving: (peer, incarnation) => {
       if (!peers.admits(peer, incarnation, parts.identity())) return;
       if (trust.trusts(peer) && !parts.rollbacks.ignores(peer))

@@ -138,6 +138,7 @@ export class Access {
   });
   #waiting = 0;
   /** Keyed by the call's metadata, which is the same object in every layer of gRPC. */
+  readonly #admitted = new WeakMap<Metadata, OpenCall>();
   readonly #callers = new WeakMap<Metadata, Caller>();
   readonly #charges = new WeakMap<Metadata, Charge>();
   readonly #memory: CallMemory;
@@ -207,6 +208,7 @@ export class Access {
         if (credentials.kind !== "none") {
           stream = { credentials, caller, end };
           this.#calls.add(stream);
+          this.#admitted.set(metadata, stream);
         }
         listener.onReceiveMetadata(metadata);
       };
@@ -250,6 +252,12 @@ export class Access {
     const caller = this.#callers.get(metadata);
     invariant(caller !== undefined, "a call bypassed access control");
     return caller;
+  }
+
+  /** Returns an error if a call's credentials have been revoked or changed since it started, and null otherwise. */
+  denialSince({ metadata }: { readonly metadata: Metadata }): Failure | null {
+    const call = this.#admitted.get(metadata);
+    return call === undefined ? null : this.#revocation(call);
   }
 
   /** Returns the reason why the caller may not write, or null if writing is allowed. */
@@ -491,13 +499,18 @@ export class Access {
   }
 
   /** Aborts a call if its token has expired, its user or node was removed, or the user's role has changed. */
-  #check({ credentials, caller, end }: OpenCall): void {
+  #check(call: OpenCall): void {
+    const why = this.#revocation(call);
+    if (why === null) return;
+    this.audit.write("info", { user: call.caller.user }, `disconnected: ${why.message}`);
+    call.end(why);
+  }
+
+  #revocation({ credentials, caller }: OpenCall): Failure | null {
     const now = this.#callerOf(credentials);
-    if ("role" in now && now.role === caller.role && now.user === caller.user) return;
+    if (!("role" in now)) return now;
     // A client reconnects after its role has changed.
-    const why = "role" in now ? CHANGED : now;
-    this.audit.write("info", { user: caller.user }, `disconnected: ${why.message}`);
-    end(why);
+    return now.role === caller.role && now.user === caller.user ? null : CHANGED;
   }
 }
 

@@ -52,7 +52,7 @@ export interface ServedArchiver {
 export interface ClusterServiceParts {
   readonly node: NodeService;
   readonly monitor: Pick<Monitor, "slowStatements" | "usage">;
-  readonly access: Pick<Access, "callerOf" | "audit">;
+  readonly access: Pick<Access, "callerOf" | "denialSince" | "audit">;
   /** Returns the node's snapshot files, or null if they are not available yet. */
   readonly files: () => SnapshotFiles | null;
   /** Null if the node has no archive. */
@@ -89,6 +89,7 @@ export function clusterService(parts: ClusterServiceParts): UntypedServiceImplem
       const change = withTimeout(checkChange(request), call);
       node.changeMembers(change, {
         done: (configurationIndex) => done({ configurationIndex }),
+        denial: () => access.denialSince(call),
         failed,
       });
     }),

@@ -13,7 +13,6 @@ import {
   decodePeerFrame,
   encodePeerFrame,
   encodeRaftFrames,
-  FRAME_BYTES_MAX,
   HELLO_BYTES_MAX,
   PEER_MAGIC,
   PEER_VERSION,
@@ -301,7 +300,7 @@ export class PeerLink {
       if (this.#unanswered === 1) this.roundTrips.observe(performance.now() - this.#pingedAtMs);
       this.#unanswered = 0;
     } else if (frame.kind === "ping")
-      state.connection.write(encodePeerFrame("ping", { answer: true }));
+      state.connection.reply(encodePeerFrame("ping", { answer: true }));
     if (frame.kind === "goodbye") this.#lose("goodbye", "");
   }
 
@@ -336,7 +335,6 @@ export class PeerLink {
     clearTimeout(state.timer);
     const { connection, held } = state;
     const route = this.#text(this.#at);
-    connection.bytesMax = FRAME_BYTES_MAX;
     const pings = setInterval(() => this.#ping(), this.#parts.timing.pingMs);
     this.#state = { kind: "established", hello, connection, pings, sinceMs: performance.now() };
     this.#failingSinceMs = null;
@@ -429,11 +427,15 @@ export class PeerLink {
   }
 }
 
+/** @param isTrusted whether to decode a large frame, which can take many times its size in memory. Otherwise it is ignored. */
 export function peerConnection(
   socket: Socket,
   events: FrameConnectionEvents<PeerMessage>,
+  isTrusted: () => boolean = () => false,
 ): PeerConnection {
-  return new FrameConnection(socket, decodePeerFrame, HELLO_BYTES_MAX, events);
+  const decode = (bytes: Buffer): PeerMessage =>
+    bytes.length <= HELLO_BYTES_MAX || isTrusted() ? decodePeerFrame(bytes) : {};
+  return new FrameConnection(socket, decode, HELLO_BYTES_MAX, events);
 }
 
 function heldBytes(held: readonly RaftFrame[]): number {

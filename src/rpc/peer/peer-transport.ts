@@ -216,11 +216,16 @@ export class PeerTransport implements Transport {
       socket.destroy();
       return;
     }
-    const connection = peerConnection(socket, {
-      frame: (frame) => this.#receive(incoming, frame),
-      receiving: () => this.#receiving(incoming),
-      ended: (reason) => this.#ended(incoming, "crashed", reason),
-    });
+    const isTrusted = (): boolean => this.#events?.trusts(incoming.hello?.id ?? 0) === true;
+    const connection = peerConnection(
+      socket,
+      {
+        frame: (frame) => this.#receive(incoming, frame),
+        receiving: () => this.#receiving(incoming),
+        ended: (reason) => this.#ended(incoming, "crashed", reason),
+      },
+      isTrusted,
+    );
     const timer = setTimeout(() => {
       this.#close(incoming);
       this.#options.logger.debug(
@@ -356,7 +361,7 @@ export class PeerTransport implements Transport {
 
   #reply(incoming: Incoming): void {
     incoming.repliedAtMs = performance.now();
-    incoming.connection.write(encodePeerFrame("ping", { answer: true }));
+    incoming.connection.reply(encodePeerFrame("ping", { answer: true }));
   }
 
   #greet(incoming: Incoming, hello: Hello): void {
