@@ -1,5 +1,5 @@
 /**
- * Compares the rates of writes and reads with those of another built checkout.
+ * Compares the rates of reads, writes and transactions with those of another built checkout.
  *
  * Both clusters run all the time and take the load in turns of a quarter of a second. The speed of a shared machine changes
  * within seconds, so only neighbouring turns can be compared. Two clusters of the same build can differ by 10 % for as long
@@ -16,7 +16,7 @@ const ROWS = 10_000;
 
 type Call = (caller: number, turn: number) => Promise<unknown>;
 
-/** @returns for writes and reads, the median rates, the median ratio own / other, and the ratio of each pair of clusters */
+/** @returns for each metric, the median rates, the median ratio own / other, and the ratio of each pair of clusters */
 export async function compareBuilds(settings: Settings): Promise<Record<string, unknown>[]> {
   // The client and the nodes must be of one build.
   const other: typeof own = await import(join(resolve(settings.against), "test/bench/bed.ts"));
@@ -49,8 +49,16 @@ async function comparePair(settings: Settings, other: typeof own) {
       const select = bed.db.prepare(own.SELECT);
       return (caller, turn) => select.get(((caller * 7919 + turn) % ROWS) + 1);
     });
+    const transactions = beds.map((bed): Call => {
+      return (caller, turn) =>
+        bed.db.transaction(async (tx) => {
+          await tx.prepare(own.SELECT).get(((caller * 7919 + turn) % ROWS) + 1);
+          await tx.prepare(own.INSERT).run(bed.key(), own.TEXT);
+        });
+    });
     const figures = [];
-    for (const [metric, calls] of Object.entries({ read: reads, write: writes })) {
+    const all = { read: reads, write: writes, transaction: transactions };
+    for (const [metric, calls] of Object.entries(all)) {
       for (const call of calls) await closedLoop(64, settings.warmup, call);
       for (const clients of settings.callers) {
         figures.push({ metric, clients, ...(await alternate(calls, clients, settings.rounds)) });

@@ -67,7 +67,7 @@ export const USAGE = `node --import tsx test/bench/main.ts [--metric NAME,NAME] 
   --databases 10000 named databases (databases; at most 1000 for shards)
   --tls            encrypt all connections (not unaryWrite, overload)
   --peers DIR      directory of run.py: measures etcd and dqlite in the same hour (write, readLinearizable)
-  --against DIR    another built checkout: compares the rates of writes and reads of both builds, instead of --metric
+  --against DIR    another built checkout: compares reads, writes and transactions of both builds, instead of --metric
   --pairs 5        pairs of new clusters (--against)
   --rounds 40      turns of each cluster (--against)
 
