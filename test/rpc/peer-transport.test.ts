@@ -512,6 +512,16 @@ describe("two processes with the same id", () => {
     expect(hellos(one)).toHaveLength(3);
   });
 
+  test("only a few processes may wait for an id, however slowly its holder responds", async () => {
+    const [one] = pair(await startPeers(2, { pingMs: 600_000 }));
+    const holder = await claim(one, "holder", false);
+    await eventually(() => expect(holder.kinds()).toContain("hello"));
+    let closed = 0;
+    for (let run = 0; run < 20; run += 1)
+      void (await claim(one, `${run}`, false)).closed.then(() => closed++);
+    await eventually(() => expect(closed).toBe(16));
+  });
+
   test("a process replaces a lower-ranked process that has the same id", async () => {
     const [one] = pair(await startPeers(2));
     const first = await claim(one, "first", true, { incarnation: "weak" });

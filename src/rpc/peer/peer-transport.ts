@@ -86,6 +86,8 @@ interface Incoming {
 
 /** Number of ping intervals without a reply after which a peer is considered disconnected. */
 const ANSWER_PINGS = 3;
+/** Maximum connections that wait for an id while its holder is pinged. */
+const CLAIMANTS_MAX = 4;
 /** Number of ping intervals after which a peer's next ping is overdue. */
 const OVERDUE_PINGS = 1.5;
 
@@ -390,6 +392,17 @@ export class PeerTransport implements Transport {
     incoming.timer = null;
     incoming.hello = hello;
     if (this.#mayClaim(hello, incoming)) this.#admit(incoming, hello);
+    else this.#limitClaimants(hello.id);
+  }
+
+  /** Closes the oldest of the connections that are waiting for an id. Each keeps its decoded hello in memory. */
+  #limitClaimants(peer: NodeId): void {
+    const waiting = [...this.#incoming].filter((one) => !one.isAdmitted && one.hello?.id === peer);
+    for (const claimant of waiting.slice(0, -CLAIMANTS_MAX)) this.#close(claimant);
+    for (const { challenges } of this.#admitted(peer)) {
+      const open = challenges.filter((one) => one === null || this.#incoming.has(one));
+      challenges.splice(0, challenges.length, ...open);
+    }
   }
 
   /** Refuses the connection if its certificate belongs to a removed node. @returns whether it was refused */
@@ -467,7 +480,7 @@ export class PeerTransport implements Transport {
 
   #challenge(incoming: Incoming, claimant: Incoming | null): void {
     incoming.challenges.push(claimant);
-    incoming.connection.write(encodePeerFrame("ping", { answer: false }));
+    incoming.connection.reply(encodePeerFrame("ping", { answer: false }));
     if (incoming.timer === null) this.#awaitAnswer(incoming);
   }
 
