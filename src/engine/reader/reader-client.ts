@@ -31,7 +31,7 @@ const AHEAD_MAX = 4;
 /** How long a cancelled query may keep running. */
 const CANCEL_MS_MAX = 100;
 /** The interval between memory checks during a long query. */
-const MEMORY_MS = 25;
+const MEMORY_MS = 10;
 
 interface SentQuery {
   readonly id: number;

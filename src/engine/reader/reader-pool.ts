@@ -62,6 +62,8 @@ const IDLE_MS_MAX = 30_000;
 const REDUCED_MS = 5_000;
 /** The part of a reader's resident memory that is program code, which all processes share. */
 const SHARED_BYTES = 32 * 1024 * 1024;
+/** The private memory of a reader that has only run short queries, and has therefore not reported its memory use. */
+const IDLE_BYTES = 32 * 1024 * 1024;
 const RESTART_MS_MAX = 5_000;
 const CLOSE_MS_MAX = 1_000;
 /** A query fails once this many readers have died while it was assigned to them. */
@@ -365,21 +367,26 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
   }
 
   /**
-   * Stops a reader if all of them together use too much memory, and keeps the pool smaller for a while. It chooses the reader
+   * Stops readers while all of them together use too much memory, and keeps the pool smaller for a while. It chooses the reader
    * that loses the least work, so the oldest query finishes. A stream comes last, because it cannot be retried.
    */
   #shareMemory(): void {
-    const large = [...this.#readers].filter(({ memoryBytes }) => memoryBytes > SHARED_BYTES);
-    const bytes = large.reduce((sum, each) => sum + each.memoryBytes - SHARED_BYTES, SHARED_BYTES);
-    if (large.length < 2 || bytes <= this.#options.totalMemoryBytes) return;
+    const readers = [...this.#readers];
+    const privateBytes = (each: ReaderClient) =>
+      Math.max(IDLE_BYTES, each.memoryBytes - SHARED_BYTES);
+    const bytes = readers.reduce((sum, each) => sum + privateBytes(each), SHARED_BYTES);
+    if (readers.length < 2 || bytes <= this.#options.totalMemoryBytes) return;
     const nowMs = performance.now();
-    const loss = (each: ReaderClient) => (each.isStreaming ? Number.MAX_VALUE : each.ranMs(nowMs));
-    const reader = large.reduce((a, b) => (loss(b) <= loss(a) ? b : a));
+    const loss = (each: ReaderClient) => {
+      if (each.isStreaming) return Number.MAX_VALUE;
+      return each.inFlight > 0 ? each.ranMs(nowMs) : -each.memoryBytes;
+    };
+    const reader = readers.reduce((a, b) => (loss(b) <= loss(a) ? b : a));
     const why = "the reads on this node used too much memory together";
     if (reader.isStreaming) reader.running?.fail(tooOld(why));
-    if (reader.inFlight > 0)
-      this.#reduced = { readersMax: this.#readers.size - 1, untilMs: nowMs + REDUCED_MS };
+    this.#reduced = { readersMax: readers.length - 1, untilMs: nowMs + REDUCED_MS };
     this.#stop(reader, "memory", why);
+    if (this.#readers.size < readers.length) this.#shareMemory();
   }
 
   /** Kills a reader in order to stop its running query. Its other queries are retried on other readers. */
