@@ -63,14 +63,14 @@ test.each([
   expect(node.changes).toEqual([]);
 });
 
-test("a new member is told the members before the change, so that the caller need not wait", async () => {
+test("a new member receives the member list before the change, so that the caller need not wait", async () => {
   const added = await startNode(4);
   node.onChange = (_call, sink) => sink.done(added.node.vouched.length);
   const steps = [{ kind: "add", id: 4, address: added.endpoint }] as const;
   expect(await admin.changeMembers({ steps })).toBe(node.current.members.length);
 });
 
-test("a new member that was unavailable at first is told the members while the change is waiting", async () => {
+test("a new member that was unavailable at first receives the member list while the change is waiting", async () => {
   const added = await startNode(4);
   added.node.vouch = () => {
     throw new BalsaError("UNAVAILABLE", "starting");

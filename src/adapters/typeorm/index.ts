@@ -148,7 +148,7 @@ class Runner extends BetterSqlite3QueryRunner {
   #lostCommit: QueryFailedError | null = null;
   /** The current or last transaction, or null if there has been none. */
   attempt: Attempt | null = null;
-  /** Whether its owner has released the runner since that transaction was lost. On SQLite, TypeORM lets such a runner go on. */
+  /** Whether its owner has released the runner since that transaction was lost. TypeORM does not reject its use on SQLite. */
   #isAbandoned = false;
   /** The number of calls that have joined a transaction and will release the runner too. */
   #borrowers = 0;

@@ -12,7 +12,7 @@ import { CLUSTER_METHODS } from "../../wire/generated/methods.ts";
 /**
  * - `received`: bytes of a message have arrived.
  * - `sent`: the kernel has accepted bytes that it had no room for earlier.
- * - `blocked`: the kernel still has no room. Node does not read from an HTTP/2 connection meanwhile, so silence proves nothing.
+ * - `blocked`: the kernel still has no room. Node stops reading the HTTP/2 connection, so responses may be unread.
  */
 export type TrafficListener = (event: "received" | "sent" | "blocked") => void;
 
