@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { expect } from "vitest";
 import type { TestCluster } from "../../../src/testing/cluster.ts";
 import { balsa, testFaults } from "../../support/fault-table.ts";
-import { childrenOf } from "../../support/process-tree.ts";
+import { childrenOf, writerOf } from "../../support/process-tree.ts";
 
 /** One SIGUSR2 sets the process's clock a minute ahead, and the next one sets it back. */
 const CLOCK = `const now = Date.now; let off = 0; Date.now = () => now() + off;
@@ -71,6 +71,23 @@ async function writeWithWrongClocks(cluster: TestCluster): Promise<void> {
   shiftClocks(cluster);
 }
 
+/** Kills three successive writer processes of the leader. A backoff can delay the next one, and move the leadership. */
+async function crashWriter(cluster: TestCluster): Promise<void> {
+  const node = await cluster.leader();
+  crashing = node;
+  const db = cluster.connect({ deadlineMs: 30_000 });
+  const killed = new Set<number>();
+  while (killed.size < 3) {
+    const writer = await cluster.until("no new writer was started", 30_000, async () => {
+      const pid = writerOf(node.pid);
+      return killed.has(pid) ? null : pid;
+    });
+    process.kill(writer, "SIGKILL");
+    killed.add(writer);
+    await db.exec(`CREATE TABLE after_crash_${killed.size} (a)`);
+  }
+}
+
 /** Leaves a transaction open until it is cancelled. */
 function forgetTransaction(cluster: TestCluster): void {
   const forgotten = cluster.connect({ deadlineMs: 60_000, silenceMs: 60_000 }).transaction(
@@ -98,15 +115,7 @@ testFaults({ env }, [
     code: "WRITER_CRASHING",
     exitCode: 4,
     tags: ["linux"],
-    async inject(cluster) {
-      const { id } = await cluster.leader();
-      crashing = cluster.node(id);
-      const db = cluster.connect();
-      for (let crash = 0; crash < 3; crash += 1) {
-        for (const pid of childrenOf(crashing.pid ?? -1)) process.kill(pid, "SIGKILL");
-        await db.exec(`CREATE TABLE after_crash_${crash} (a)`);
-      }
-    },
+    inject: crashWriter,
     async repair() {
       await crashing?.stop();
       crashing?.start();
