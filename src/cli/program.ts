@@ -5,7 +5,7 @@
 
 import { Command, CommanderError } from "commander";
 import { bindingFailure } from "../engine/native-binding.ts";
-import { packageVersion } from "../std/package-version.ts";
+import { packageVersion } from "../std/package-files.ts";
 import { hideSecrets } from "../std/secrets.ts";
 import type { ConnectionOptions } from "./connection-options.ts";
 import { openOutput } from "./output.ts";

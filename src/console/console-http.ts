@@ -9,6 +9,7 @@ import { type Failure, failure } from "../model/errors.ts";
 import { limitExceeded } from "../model/limits.ts";
 import { overloaded } from "../model/overload.ts";
 import type { PageHandler } from "../rpc/http/http-handler.ts";
+import { packageFile } from "../std/package-files.ts";
 import { UserLimit } from "../std/user-limit.ts";
 import {
   type AnswerPiece,
@@ -20,7 +21,7 @@ import {
 const BASE = "/console/";
 const API = `${BASE}api/`;
 /** The built page, which is used even when this file runs from source. */
-const FILES = new URL("../../dist/console/web/", import.meta.url);
+const FILES = packageFile("dist/console/web/");
 /** A file name cannot leave the folder, because it has no slash and does not start with a dot. */
 const FILE_NAME = /^\w[\w.-]*\.(\w+)$/;
 const FILE_TYPES: ReadonlyMap<string, string> = new Map([

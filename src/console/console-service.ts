@@ -9,7 +9,7 @@ import { BalsaError, failure, toError, toFailure } from "../model/errors.ts";
 import { CONSISTENCIES } from "../model/statement.ts";
 import { ANONYMOUS, permissionDenied } from "../model/users.ts";
 import { BOOLEAN, integer, oneOf, parseStrictOptions, STRING } from "../model/validation.ts";
-import { packageVersion } from "../std/package-version.ts";
+import { packageVersion } from "../std/package-files.ts";
 import type { CallerClients, ClientLease, ClientPool } from "./caller-clients.ts";
 import { activityOf, backupsOf, describeCluster, restoreCommand } from "./cluster-state.ts";
 import {

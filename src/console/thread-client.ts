@@ -3,6 +3,7 @@
 import { Worker } from "node:worker_threads";
 import { failure } from "../model/errors.ts";
 import { threadOptions } from "../std/own-environment.ts";
+import { threadEntry } from "../std/package-files.ts";
 import {
   type AnswerPiece,
   type ConsoleBackend,
@@ -11,8 +12,7 @@ import {
 } from "./console-answer.ts";
 import type { ConsoleThreadData, FromConsoleThread, ToConsoleThread } from "./thread-main.ts";
 
-const IS_SOURCE = import.meta.url.endsWith(".ts");
-const MAIN = new URL(IS_SOURCE ? "./thread-main.ts" : "./thread-main.js", import.meta.url);
+const MAIN = threadEntry("console/thread-main");
 /** Heap limit of the thread. Exceeding it terminates the thread but not the node. */
 const MEMORY_MIB_MAX = 512;
 /** The thread is stopped after this long without a request. */

@@ -17,6 +17,7 @@ import { definedOf, type OrUndefined } from "../model/option-names.ts";
 import { formatAddress, parseAddress } from "../rpc/addresses.ts";
 import { checkNetwork, type NetworkConfig } from "../server/serve-node.ts";
 import { threadOptions } from "../std/own-environment.ts";
+import { threadEntry } from "../std/package-files.ts";
 import { clearTimeout, setTimeout } from "../std/timers.ts";
 import { connectEmbedded, Replica } from "./embedded-client.ts";
 import { checkEmbeddedOptions, type EmbeddedNodeOptions } from "./embedded-options.ts";
@@ -25,8 +26,7 @@ import { LocalFile } from "./local-file.ts";
 import type { FromNodeThread, NodeThreadData, ToNodeThread } from "./node-thread.ts";
 
 /** The worker's entry point is TypeScript when running from source, and JavaScript when built. */
-const IS_SOURCE = import.meta.url.endsWith(".ts");
-const THREAD = new URL(IS_SOURCE ? "./node-thread.ts" : "./node-thread.js", import.meta.url);
+const THREAD = threadEntry("embedded/node-thread");
 /** After this timeout, `close` terminates the thread and its SQLite processes. */
 const CLOSE_MS_MAX = 12_000;
 

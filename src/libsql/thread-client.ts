@@ -3,12 +3,12 @@
 import { Worker } from "node:worker_threads";
 import type { HttpAnswer, HttpHandler, HttpRequest } from "../rpc/http/http-handler.ts";
 import { threadOptions } from "../std/own-environment.ts";
+import { threadEntry } from "../std/package-files.ts";
 import { combined } from "./combined.ts";
 import { parsePath } from "./paths.ts";
 import type { FromLibsqlThread, LibsqlThreadData, ToLibsqlThread } from "./thread-main.ts";
 
-const IS_SOURCE = import.meta.url.endsWith(".ts");
-const MAIN = new URL(IS_SOURCE ? "./thread-main.ts" : "./thread-main.js", import.meta.url);
+const MAIN = threadEntry("libsql/thread-main");
 /** Heap limit per thread. Exceeding it terminates the thread but not the node. */
 const MEMORY_MIB_MAX = 512;
 /** Any additional users share the existing threads. */

@@ -7,9 +7,9 @@ import { loadSync, type MessageTypeDefinition } from "@grpc/proto-loader";
 import { ReflectionService } from "@grpc/reflection";
 import { protoPath as healthProto } from "grpc-health-check";
 import descriptor from "protobufjs/ext/descriptor/index.js";
+import { packageFile } from "../std/package-files.ts";
 
-/** The path is the same from src/ and from dist/. */
-const PROTO_DIRECTORY = fileURLToPath(new URL("../../proto", import.meta.url));
+const PROTO_DIRECTORY = fileURLToPath(packageFile("proto"));
 
 export function addReflection(grpc: Server): void {
   const files = ["sql.proto", "cluster.proto"].map((name) => join("balsa", "v1", name));

@@ -7,9 +7,10 @@ import { createInterface } from "node:readline";
 import { fileURLToPath } from "node:url";
 import { PRIVATE_FILE } from "../std/files.ts";
 import { ownEnvironment } from "../std/own-environment.ts";
+import { packageFile } from "../std/package-files.ts";
 
 /** The compiled CLI, which is used even when this file runs from source. */
-const MAIN = fileURLToPath(new URL("../../dist/cli/main.js", import.meta.url));
+const MAIN = fileURLToPath(packageFile("dist/cli/main.js"));
 
 /** These variables configure the parent's clients. Nodes receive their TLS settings as flags. */
 const NO_TLS = { BALSA_TLS_CA: undefined, BALSA_TLS_CERT: undefined, BALSA_TLS_KEY: undefined };

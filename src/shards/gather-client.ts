@@ -9,10 +9,10 @@ import { BalsaError, toError } from "../model/errors.ts";
 import type { StatementInput } from "../model/statement.ts";
 import type { Row } from "../model/value.ts";
 import { threadOptions } from "../std/own-environment.ts";
+import { threadEntry } from "../std/package-files.ts";
 import type { FromGatherThread, GatheredPart, ToGatherThread } from "./gather-main.ts";
 
-const IS_SOURCE = import.meta.url.endsWith(".ts");
-const MAIN = new URL(IS_SOURCE ? "./gather-main.ts" : "./gather-main.js", import.meta.url);
+const MAIN = threadEntry("shards/gather-main");
 
 export class GatheredRows {
   /** Whether no database has delivered a result, so that the tables do not exist. */

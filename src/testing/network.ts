@@ -12,6 +12,7 @@ import { join } from "node:path";
 import { Worker } from "node:worker_threads";
 import { removeDirectory } from "../std/files.ts";
 import { threadOptions } from "../std/own-environment.ts";
+import { packageFile } from "../std/package-files.ts";
 import type {
   LinkEnds,
   LinkState,
@@ -19,12 +20,9 @@ import type {
   NetworkCommand,
   NetworkRequest,
 } from "./network-thread.ts";
-import { LINKS_FILE, LINKS_OF, type LinkPorts, TEMPORARY } from "./node-preload.ts";
+import { LINKS_FILE, LINKS_OF, type LinkPorts, PRELOAD, TEMPORARY } from "./node-preload.ts";
 
-/** Resolves a file in the build output, even when this module runs from source. */
-const built = (name: string) => new URL(`../../dist/testing/${name}`, import.meta.url);
-const THREAD = built("network-thread.js");
-const PRELOAD = `--import=${built("node-preload.js").href}`;
+const THREAD = packageFile("dist/testing/network-thread.js");
 
 const HEALED: LinkState = { isCut: false, delayMs: 0, stallChance: 0 };
 
@@ -91,7 +89,7 @@ export class Network {
    * @param temporary a directory that the node removes if this process is killed
    */
   environment(id: number, given: string | undefined, temporary: string | null): NodeJS.ProcessEnv {
-    const options = [given ?? "", PRELOAD].join(" ").trim();
+    const options = [PRELOAD, given ?? ""].join(" ").trim();
     return {
       NODE_OPTIONS: options,
       [LINKS_FILE]: this.#file,

@@ -8,7 +8,10 @@
 import { readFileSync } from "node:fs";
 import { Socket } from "node:net";
 import { removeDirectory } from "../std/files.ts";
+import { packageFile } from "../std/package-files.ts";
 
+/** The option in NODE_OPTIONS that loads this file. */
+export const PRELOAD = `--import=${packageFile("dist/testing/node-preload.js")}`;
 /** Environment variable containing the path of the links file. */
 export const LINKS_FILE = "BALSA_TEST_LINKS";
 /** Environment variable containing this node's ID. */
@@ -26,7 +29,7 @@ const { [LINKS_FILE]: file, [LINKS_OF]: id, [TEMPORARY]: temporary = "[]" } = pr
 if (file !== undefined && id !== undefined) {
   // The node's child processes never connect to other nodes.
   const { NODE_OPTIONS = "" } = process.env;
-  process.env["NODE_OPTIONS"] = NODE_OPTIONS.replace(`--import=${import.meta.url}`, "").trim();
+  process.env["NODE_OPTIONS"] = NODE_OPTIONS.replace(PRELOAD, "").trim();
   delete process.env[LINKS_FILE];
   delete process.env[LINKS_OF];
   delete process.env[TEMPORARY];

@@ -11,7 +11,7 @@ import { FakeCluster } from "./fake-cluster.ts";
 
 const ROOT = new URL("../..", import.meta.url).pathname;
 const APP = `
-  import { connect } from "./src/client/index.ts";
+  import { connect } from "./dist/client/index.js";
   const db = connect({ endpoints: process.argv.slice(2) });
   db.prepare("SELECT 1 AS a").get().then(async (row) => {
     const { leader } = await db.status();

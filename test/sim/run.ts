@@ -8,9 +8,6 @@
 import { existsSync, mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { ReadGate } from "../../src/node/read/read-gate.ts";
-import { Proposals } from "../../src/node/write/proposals.ts";
-import { Writes } from "../../src/node/write/writes.ts";
 import { type InjectedFault, injectFault } from "../support/injected-faults.ts";
 import { BlobClient } from "./blob-client.ts";
 import { CatalogClient } from "./catalog-client.ts";
@@ -194,7 +191,7 @@ class Simulation {
 
   run(): SimReport {
     const { fault } = this.#options;
-    const remove = fault && injectFault(fault, { Proposals, ReadGate, Writes });
+    const remove = fault && injectFault(fault);
     let error = "";
     try {
       this.#phases();

@@ -21,6 +21,7 @@ import {
   on,
   recover,
 } from "../engine/support/named-harness.ts";
+import { bundled } from "../support/bundle.ts";
 import { seed } from "../support/cases.ts";
 import { PowerCut, type RewindOptions } from "../support/power-cut.ts";
 
@@ -32,7 +33,6 @@ const PRELUDE = `
   import { readFileSync, writeSync } from "node:fs";
   import { deserialize } from "node:v8";
   const input = deserialize(readFileSync(0));
-  const engine = (name) => import("${new URL("../../dist/engine/", import.meta.url)}" + name);
   const die = (output) => {
     writeSync(1, JSON.stringify(output));
     process.kill(process.pid, "SIGKILL");
@@ -42,7 +42,7 @@ const PRELUDE = `
 /** Applies entries with one open file. A reader keeps a snapshot of "a", so that closing that file does not sync it. */
 const APPLY = `
   const { default: Database } = await import("better-sqlite3");
-  const { StateMachine } = await engine("state-machine/state-machine.js");
+  const { StateMachine } = await import("${bundled("src/engine/state-machine/state-machine.ts")}");
   const core = new StateMachine({ path: input.path, openDatabases: 1 });
   let reader;
   let floor = 0;
@@ -55,8 +55,8 @@ const APPLY = `
 `;
 
 const INSTALL = `
-  const { SnapshotDirectory } = await engine("snapshot/snapshot-directory.js");
-  const { checkSnapshot } = await engine("snapshot/snapshot-main.js");
+  const { SnapshotDirectory } = await import("${bundled("src/engine/snapshot/snapshot-directory.ts")}");
+  const { checkSnapshot } = await import("${bundled("src/engine/snapshot/snapshot-main.ts")}");
   const directory = new SnapshotDirectory(input.dir);
   checkSnapshot(directory.incoming, input.manifest, [], directory.incomingNamed);
   await directory.keep(input.manifest);

@@ -14,8 +14,9 @@ import type { NodeProcess } from "../../src/server/node-process.ts";
 import { removeDirectory } from "../../src/std/files.ts";
 import { networkOf, TestCluster } from "../../src/testing/cluster.ts";
 import type { Network } from "../../src/testing/network.ts";
+import { bundled } from "./bundle.ts";
 import { ClientLinks } from "./client-links.ts";
-import { faultEnvironment, type InjectedFault } from "./injected-faults.ts";
+import { FAULT_VARIABLE, type InjectedFault } from "./injected-faults.ts";
 import { PowerCut, type PowerCutOptions, type RewindOptions } from "./power-cut.ts";
 
 export interface FaultClusterOptions {
@@ -230,4 +231,10 @@ function killIfAlive(pid: number): void {
   } catch {
     // The process has already exited.
   }
+}
+
+/** Returns the environment that injects the fault into `balsa serve`. */
+function faultEnvironment(fault: InjectedFault): NodeJS.ProcessEnv {
+  const preload = bundled("test/support/faulty-node.ts");
+  return { NODE_OPTIONS: `--import=${preload}`, [FAULT_VARIABLE]: fault };
 }

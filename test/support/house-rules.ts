@@ -115,11 +115,11 @@ const ARROWS: { readonly [module: string]: Arrows } = {
       "@codemirror/state",
       "@codemirror/view",
       "@lezer/highlight",
-      "esbuild",
       "preact",
       "uplot",
     ],
   },
+  bundle: { values: [], types: [], packages: ["esbuild"] },
   // This is the composition root, which assembles a node from its parts.
   server: {
     values: [

@@ -1,12 +1,12 @@
 /**
  * Defines bugs that tests inject into nodes to prove that the checkers would catch them. Each bug replaces one method, so the
- * program itself contains no code for them. Nodes that run in separate processes preload this file.
+ * program itself contains no code for them.
  */
 
 import type { WriteAction } from "../../src/model/write-action.ts";
-import type { ReadGate } from "../../src/node/read/read-gate.ts";
-import type { Proposals } from "../../src/node/write/proposals.ts";
-import type { Writes } from "../../src/node/write/writes.ts";
+import { ReadGate } from "../../src/node/read/read-gate.ts";
+import { Proposals } from "../../src/node/write/proposals.ts";
+import { Writes } from "../../src/node/write/writes.ts";
 import { decodeReplay, encodeReplay } from "../../src/wire/replay-codec.ts";
 
 export type InjectedFault =
@@ -16,17 +16,11 @@ export type InjectedFault =
   | "no-dedup"
   | "skip-read-index";
 
-export interface NodeClasses {
-  readonly Proposals: typeof Proposals;
-  readonly ReadGate: typeof ReadGate;
-  readonly Writes: typeof Writes;
-}
-
 /** @returns a function that removes the fault */
-export function injectFault(fault: InjectedFault, classes: NodeClasses): () => void {
-  const proposals = classes.Proposals.prototype;
-  const gate = classes.ReadGate.prototype;
-  const writes = classes.Writes.prototype;
+export function injectFault(fault: InjectedFault): () => void {
+  const proposals = Proposals.prototype;
+  const gate = ReadGate.prototype;
+  const writes = Writes.prototype;
   const { propose, respond } = proposals;
   const { barrier } = gate;
   const { execute } = writes;
@@ -75,19 +69,4 @@ function withoutResults(action: WriteAction): WriteAction {
   return { kind: "batch", batch: encodeReplay({ ...replay, steps }) };
 }
 
-const VARIABLE = "BALSA_TEST_FAULT";
-
-/** Returns the environment that injects the fault into `balsa serve`. */
-export function faultEnvironment(fault: InjectedFault): NodeJS.ProcessEnv {
-  return { NODE_OPTIONS: `--import=tsx --import=${import.meta.url}`, [VARIABLE]: fault };
-}
-
-const own = process.env[VARIABLE];
-if (own !== undefined) {
-  // The node's child processes must start without the fault.
-  delete process.env["NODE_OPTIONS"];
-  const built = (path: string) =>
-    import(new URL(`../../dist/node/${path}.js`, import.meta.url).href);
-  const modules = ["write/proposals", "read/read-gate", "write/writes"].map(built);
-  injectFault(own as InjectedFault, Object.assign({}, ...(await Promise.all(modules))));
-}
+export const FAULT_VARIABLE = "BALSA_TEST_FAULT";

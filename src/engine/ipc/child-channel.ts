@@ -9,6 +9,7 @@ import { readSync, writeSync } from "node:fs";
 import { performance } from "node:perf_hooks";
 import { Worker } from "node:worker_threads";
 import type { FrameParser } from "../../std/frame-parser.ts";
+import { packageFile } from "../../std/package-files.ts";
 import { FRAME_HEADER_BYTES, parseFrames, type TakeFrame, writeFrameHeader } from "./frames.ts";
 
 /** The file descriptor that carries frames in both directions. */
@@ -59,7 +60,7 @@ export class ChildChannel {
   startWatchdog(): void {
     if (this.#hasWatchdog) return;
     this.#hasWatchdog = true;
-    new Worker(new URL("./watchdog-thread.js", import.meta.url), {
+    new Worker(packageFile("dist/engine/ipc/watchdog-thread.js"), {
       workerData: this.#outbox,
       // A small heap saves memory in every child.
       resourceLimits: { maxOldGenerationSizeMb: 16, maxYoungGenerationSizeMb: 1, stackSizeMb: 1 },

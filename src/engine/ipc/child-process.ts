@@ -7,6 +7,7 @@ import type { Logger } from "../../ports/environment.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { invariant } from "../../std/invariant.ts";
 import { ownEnvironment } from "../../std/own-environment.ts";
+import { packageFile } from "../../std/package-files.ts";
 import { BECOME, FrameBatch, FrameError, parseFrames, type TakeFrame } from "./frames.ts";
 import { type ChildArguments, type ChildRole, encodeJson } from "./pipe-messages.ts";
 
@@ -192,13 +193,6 @@ export class EngineProcess {
 const POKE = Uint8Array.of(1);
 
 /** Children run the built program even if the node runs from source. */
-const ENTRY = entryFor(import.meta.url);
+const ENTRY = fileURLToPath(packageFile("dist/engine/child-main.js"));
 /** Procedures must not require ES modules. With this flag, packages that also ship CommonJS resolve to that instead. */
 const NO_REQUIRE_ESM = "--no-experimental-require-module";
-
-function entryFor(here: string): string {
-  const base = here.endsWith(".ts")
-    ? here.replace(/\/src\/engine\/ipc\/[^/]*$/, "/dist/engine/ipc/")
-    : here;
-  return fileURLToPath(new URL("../child-main.js", base));
-}

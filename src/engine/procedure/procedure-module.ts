@@ -12,6 +12,7 @@ import { MessageChannel, receiveMessageOnPort } from "node:worker_threads";
 import { type Failure, failure } from "../../model/errors.ts";
 import { isReservedName } from "../../model/procedure.ts";
 import { messageOf } from "../../std/error-message.ts";
+import { packageFile } from "../../std/package-files.ts";
 import type { HooksData, ModuleRecording } from "./module-hooks.ts";
 import {
   activeRun,
@@ -93,7 +94,7 @@ export async function importRecorded(code: RecordedCode): Promise<LoadedProcedur
 async function importProcedures(url: string, data: HooksData): Promise<LoadedProcedures> {
   adaptProcess();
   const transferList = data.kind === "record" ? [data.port] : [];
-  register(new URL("./module-hooks.js", import.meta.url), { data, transferList });
+  register(packageFile("dist/engine/procedure/module-hooks.js"), { data, transferList });
   // Importing the module directly would call an exported `then`.
   const wrapper = `export * as exported from ${JSON.stringify(url)}`;
   const { exported } = await import(`data:text/javascript,${encodeURIComponent(wrapper)}`);

@@ -12,6 +12,7 @@ import type { Limits } from "../../model/limits.ts";
 import type { ProcedureStatement, ProcedureTransaction } from "../../model/procedure.ts";
 import type { Value } from "../../model/value.ts";
 import type { ExecuteOutcome } from "../../ports/engine.ts";
+import { threadEntry } from "../../std/package-files.ts";
 import { decodeArguments, encodeReturned, type ProcedureCall } from "../../wire/procedure-codec.ts";
 import { type DecodedResult, decodeBatchResult } from "../../wire/result-codec.ts";
 import { encodeBatch, encodeScript } from "../../wire/statement-codec.ts";
@@ -336,7 +337,7 @@ function thrownFailure(procedure: string, error: unknown): Failure {
   return failure("PROCEDURE_FAILED", message, "not-applied", facts);
 }
 
-const OWN_CODE = new URL("../../", import.meta.url).pathname;
+const OWN_CODE = new URL("..", threadEntry("engine/child-main")).pathname;
 
 /** Returns the innermost stack frame outside Balsa. */
 function locationOf(stack: unknown): string | null {

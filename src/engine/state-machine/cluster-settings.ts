@@ -19,7 +19,7 @@ import {
   withSetting,
 } from "../../model/settings.ts";
 import { invariant } from "../../std/invariant.ts";
-import { packageVersion } from "../../std/package-version.ts";
+import { packageVersion } from "../../std/package-files.ts";
 import { EngineFault, toStatementFailure } from "../engine-fault.ts";
 
 /** The version of Balsa's executor. CONTRIBUTING.md explains when to increment it. */

@@ -7,6 +7,7 @@
 
 import { Worker } from "node:worker_threads";
 import { messageOf } from "../../std/error-message.ts";
+import { packageFile } from "../../std/package-files.ts";
 import { identifyFiles } from "./background-checkpoint.ts";
 
 /** Slots in `control`. */
@@ -117,7 +118,7 @@ export class WalCopier implements Copier {
       reason: this.#reason,
     };
     try {
-      this.#thread = new Worker(program ?? new URL("./checkpointer-main.js", import.meta.url), {
+      this.#thread = new Worker(program ?? packageFile("dist/engine/writer/checkpointer-main.js"), {
         workerData: memory,
         resourceLimits: { maxOldGenerationSizeMb: 16, maxYoungGenerationSizeMb: 1, stackSizeMb: 1 },
         // The thread's file descriptor must stay open after the thread exits.

@@ -8,7 +8,7 @@ import { ANONYMOUS, NO_USERS, type Users } from "../../model/users.ts";
 import type { Monitor } from "../../ports/monitor.ts";
 import type { NodeService } from "../../ports/node-service.ts";
 import type { SnapshotFiles } from "../../ports/snapshot.ts";
-import { packageVersion } from "../../std/package-version.ts";
+import { packageVersion } from "../../std/package-files.ts";
 import type { Method } from "../../wire/codec.ts";
 import {
   ActivityResponseCodec,

@@ -3,7 +3,7 @@
  * and C library, which affect floating-point rounding. The SQLite version is checked separately, as part of the engine version.
  */
 
-import { packageVersion } from "../../std/package-version.ts";
+import { packageVersion } from "../../std/package-files.ts";
 import { processorAndLibrary } from "../../std/processor.ts";
 import type { Hello } from "../../wire/generated/messages.ts";
 import { extensionConflict } from "./extension-sets.ts";

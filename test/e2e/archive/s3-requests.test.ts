@@ -12,6 +12,7 @@ import { promisify } from "node:util";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { openStore } from "../../../src/archive/open-store.ts";
 import { ObjectMissing } from "../../../src/archive/store.ts";
+import { bundled } from "../../support/bundle.ts";
 
 const KEYS = { accessKeyId: "id", secretAccessKey: "SECRET" };
 const CONTENT = Buffer.from("content");
@@ -179,10 +180,10 @@ test("the machine's IAM role is used if there are no keys", async () => {
 test("the SDK is loaded only for a bucket, and prints nothing", async () => {
   const built = (path: string) =>
     JSON.stringify(new URL(`../../../dist/${path}.js`, import.meta.url));
-  const entries = ["archive/index", "embedded/index", "cli/commands/serve", "cli/commands/restore"];
+  const entries = ["archive/index", "embedded/index"];
   const script = `
     import { createRequire } from "node:module";
-    import { openStore } from ${built("archive/open-store")};
+    import { openStore } from "${bundled("src/archive/open-store.ts")}";
     ${entries.map((path) => `import ${built(path)};`).join("")}
     const isLoaded = () => Object.keys(createRequire(process.cwd() + "/").cache).some((path) => path.includes("@aws-sdk"));
     await openStore(${JSON.stringify(`file://${dir}`)}).folders();

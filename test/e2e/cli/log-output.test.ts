@@ -2,8 +2,9 @@
 
 import { spawnSync } from "node:child_process";
 import { expect, test } from "vitest";
+import { bundled } from "../../support/bundle.ts";
 
-const WRITER = new URL("../../../dist/server/logging/log-writer.js", import.meta.url);
+const WRITER = bundled("src/server/logging/log-writer.ts");
 const SCRIPT = `
   import { openSync } from "node:fs";
   import { LogWriter } from "${WRITER}";

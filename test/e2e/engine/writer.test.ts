@@ -2,7 +2,6 @@
 
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { existsSync } from "node:fs";
 import { fileURLToPath } from "node:url";
 import { expect, onTestFinished, test } from "vitest";
 import {
@@ -19,13 +18,6 @@ import { writeSeed } from "../../support/random.ts";
 const ENDLESS =
   "INSERT INTO t WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c) " +
   "SELECT x FROM c WHERE x < 0";
-
-test("dist/ contains the writer's entry point", () => {
-  const loop = fileURLToPath(
-    new URL("../../../dist/engine/writer/writer-main.js", import.meta.url),
-  );
-  expect(existsSync(loop), "run `npm run build` first").toBe(true);
-});
 
 test("a writer executes, commits and applies entries, and returns results in order", async () => {
   const engine = toyEngine();

@@ -1,12 +1,12 @@
 // A child process with toy engines, for testing process management. Batches, payloads and statements are plain SQL text, and
-// chunks are JSON. It uses the compiled writer and reader loops. With --no-readers, it fails to start as a reader.
+// chunks are JSON. It uses the real writer and reader loops. With --no-readers, it fails to start as a reader.
 
 import { join } from "node:path";
 import Database from "better-sqlite3";
-import { takeWriterLock } from "../../../dist/engine/data-dir/writer-lock.js";
-import { awaitRole } from "../../../dist/engine/ipc/child-role.js";
-import { runReader } from "../../../dist/engine/reader/reader-main.js";
-import { runWriter } from "../../../dist/engine/writer/writer-main.js";
+import { takeWriterLock } from "../../../src/engine/data-dir/writer-lock.ts";
+import { awaitRole } from "../../../src/engine/ipc/child-role.ts";
+import { runReader } from "../../../src/engine/reader/reader-main.ts";
+import { runWriter } from "../../../src/engine/writer/writer-main.ts";
 
 const CHUNK_ROWS = 1_000;
 

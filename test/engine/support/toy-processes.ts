@@ -4,13 +4,14 @@ import { fileURLToPath } from "node:url";
 import type { ExecuteJob } from "../../../src/ports/engine.ts";
 import type { Logger } from "../../../src/ports/environment.ts";
 import type { Entry } from "../../../src/raft/entry.ts";
+import { bundled } from "../../support/bundle.ts";
 import { writeSeed } from "../../support/random.ts";
 
 export const SILENT: Logger = { debug() {}, info() {}, warn() {}, error() {} };
 
 export const TOY = [
   process.execPath,
-  fileURLToPath(new URL("toy-child.mjs", import.meta.url)),
+  fileURLToPath(bundled("test/engine/support/toy-child.mjs")),
 ] as const;
 
 export function job(id: number, batch: string | Uint8Array): ExecuteJob {
