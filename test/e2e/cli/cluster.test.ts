@@ -94,14 +94,6 @@ describe("a cluster", () => {
       /-- node 2 has exited .*: 2 of 3 nodes are running, so the cluster still works/,
     );
   });
-
-  test("the nodes exit when balsa cluster is killed", async () => {
-    const cluster = startCluster();
-    const pids = await pidsOf(cluster);
-    cluster.child.kill("SIGKILL");
-    await cluster.ended;
-    await gone(pids);
-  });
 });
 
 describe("a cluster that cannot start", () => {
@@ -139,9 +131,9 @@ describe("a cluster that cannot start", () => {
     expect(err).toMatch(/^balsa: the data directory .*2 is a file, or is inside one/);
   });
 
-  test("balsa cluster stops all its nodes if a directory is in use", async () => {
+  test("balsa cluster stops all its nodes if a directory is in use, and its nodes exit when it is killed", async () => {
     const first = startCluster();
-    await pidsOf(first);
+    const pids = await pidsOf(first);
     const second = new RunningCommand(["cluster", "--dir", dir, "--port", `${port + 3}`]);
     expect((await second.ended).code).toBe(1);
     expect(`${second.out}${second.err}`).toMatch(
@@ -149,5 +141,8 @@ describe("a cluster that cannot start", () => {
     );
     expect(second.out).toMatch(/-- node \d did not start \(exit status 1\); stopping the others/);
     expect(first.child.exitCode).toBeNull();
+    expect(pids.filter(isAlive)).toHaveLength(3);
+    first.child.kill("SIGKILL");
+    await gone(pids);
   });
 });

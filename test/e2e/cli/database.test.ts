@@ -6,7 +6,8 @@ import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
 import type { Database } from "../../../src/client/index.ts";
 import { Jobs } from "../../../src/jobs/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
-import { balsa, killAll, MAIN, RunningCommand } from "../../cli/command.ts";
+import { killAll, MAIN, RunningCommand } from "../../cli/command.ts";
+import { balsa } from "../../cli/in-process.ts";
 import { Terminal } from "../../cli/terminal.ts";
 
 let cluster: TestCluster;

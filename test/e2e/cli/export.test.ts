@@ -8,7 +8,8 @@ import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import type { Database as Client } from "../../../src/client/index.ts";
 import { type Content, readFileContent } from "../../../src/engine/content/content-digest.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
-import { balsa, killAll, RunningCommand, until } from "../../cli/command.ts";
+import { killAll, RunningCommand, until } from "../../cli/command.ts";
+import { balsa } from "../../cli/in-process.ts";
 import { RICH_ROWS, RICH_SCHEMA } from "../../support/rich-database.ts";
 
 let home = "";
@@ -173,10 +174,6 @@ describe("a stopped node", () => {
     expect(readFileContent(path)).toEqual(expected);
     expect(files()).toEqual(before);
     node.start();
-    await until(
-      async () => (await balsa("status", "--json", ...endpoints())).out.includes('"id": 3'),
-      () => "node 3 did not come back",
-    );
     await cluster.caughtUp();
     const none = await balsa("export", join(home, "x.db"), "--dir", home);
     expect(none.code).toBe(2);

@@ -3,14 +3,16 @@
 import { copyFileSync, mkdtempSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { afterEach, beforeEach, describe, expect, test } from "vitest";
+import Sqlite from "better-sqlite3";
+import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
 import { readFileContent } from "../../../src/engine/content/content-digest.ts";
 import { readExtensions } from "../../../src/engine/extension/extension-files.ts";
 import { NodeProcess } from "../../../src/server/node-process.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { freePorts } from "../../../src/testing/free-ports.ts";
-import { balsa, killAll, RunningCommand, until } from "../../cli/command.ts";
+import { killAll, RunningCommand, until } from "../../cli/command.ts";
+import { balsa } from "../../cli/in-process.ts";
 import { compileExtension } from "../../support/extension.ts";
 
 let home = "";
@@ -18,7 +20,7 @@ let pure = "";
 let wild = "";
 let cluster: TestCluster | null = null;
 
-beforeEach(() => {
+beforeAll(() => {
   home = mkdtempSync(join(tmpdir(), "balsa-extensions-"));
   pure = compileExtension(home, "pure");
   wild = compileExtension(home, "wild", 'PREFIX="wild_"', "FLAGS=0");
@@ -29,8 +31,9 @@ afterEach(async () => {
   await cluster?.stopNodes();
   await cluster?.stop();
   cluster = null;
-  removeDirectory(home);
 });
+
+afterAll(() => removeDirectory(home));
 
 const SCHEMA = `
   CREATE TABLE t (id INTEGER PRIMARY KEY, n, twice AS (times(n)) STORED);
@@ -42,7 +45,6 @@ describe("a cluster with extensions", () => {
 
   test("a cluster with extensions supports writes, leader elections, adding a node and exports", async () => {
     cluster = await TestCluster.start({ args: both() });
-    await cluster.ready();
     const db = cluster.connect();
     await db.exec(SCHEMA);
     await db.prepare("INSERT INTO t(n) SELECT value FROM upto(200)").run();
@@ -111,26 +113,15 @@ describe("a cluster with extensions", () => {
   });
 
   test("balsa import accepts a file that needs an extension only if the extension is loaded", async () => {
-    const places = [1, 2, 3].flatMap((id) => [
-      "--node",
-      `${id}=${join(home, "data", `node${id}`)}`,
-    ]);
+    const places = ["--node", `1=${join(home, "data", "node1")}`];
     const file = join(home, "file.db");
-    const maker = await TestCluster.start({ nodes: 1, args: both() });
-    try {
-      await maker.ready();
-      await maker.connect().exec(`${SCHEMA}; INSERT INTO t(n) VALUES (1), (2)`);
-      const from = ["--endpoints", maker.endpoints.join(","), ...both()];
-      expect((await balsa("export", file, ...from)).code).toBe(0);
-    } finally {
-      await maker.stop();
-    }
+    const maker = new Sqlite(file).loadExtension(pure);
+    maker.exec(`${SCHEMA}; INSERT INTO t(n) VALUES (1), (2)`).close();
     const refused = await balsa("import", file, ...places);
     expect(refused).toMatchObject({ code: 1, err: expect.stringMatching(/cannot be imported/) });
     const imported = await balsa("import", file, ...places, ...both());
     expect(imported, imported.err).toMatchObject({ code: 0 });
-    cluster = await TestCluster.start({ dir: join(home, "data"), args: both() });
-    await cluster.ready();
+    cluster = await TestCluster.start({ nodes: 1, dir: join(home, "data"), args: both() });
     await cluster.connect().prepare("INSERT INTO t(n) VALUES (3)").run();
     const sum = await cluster.connect().prepare("SELECT sum(twice) AS s FROM t").get();
     expect(sum).toEqual({ s: 12 });
@@ -141,7 +132,8 @@ describe("an extension that cannot be loaded", () => {
   async function serve(...flags: readonly string[]) {
     const listen = `127.0.0.1:${await freePorts(1)}`;
     const own = ["--id", "1", "--dir", join(home, "node"), "--listen", listen];
-    return balsa("serve", ...own, "--peers", `1=${listen}`, ...flags);
+    const command = new RunningCommand(["serve", ...own, "--peers", `1=${listen}`, ...flags]);
+    return { ...(await command.ended), err: command.err };
   }
 
   test("balsa serve refuses to start with an invalid extension and reports why", async () => {

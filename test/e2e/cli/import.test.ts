@@ -19,7 +19,8 @@ import { readFileContent } from "../../../src/engine/content/content-digest.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { freePorts } from "../../../src/testing/free-ports.ts";
-import { balsa, killAll, RunningCommand, until } from "../../cli/command.ts";
+import { killAll, RunningCommand, until } from "../../cli/command.ts";
+import { balsa } from "../../cli/in-process.ts";
 import { RICH_ROWS, RICH_SCHEMA } from "../../support/rich-database.ts";
 
 let home = "";

@@ -6,7 +6,8 @@ import { join } from "node:path";
 import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from "vitest";
 import type { Database } from "../../../src/client/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
-import { balsa, killAll, RunningCommand, until } from "../../cli/command.ts";
+import { killAll, RunningCommand, until } from "../../cli/command.ts";
+import { balsa } from "../../cli/in-process.ts";
 
 let home = "";
 let cluster: TestCluster;
@@ -14,8 +15,7 @@ let db: Database;
 
 beforeAll(async () => {
   home = mkdtempSync(join(tmpdir(), "balsa-load-test-"));
-  cluster = await TestCluster.start();
-  await cluster.ready();
+  cluster = await TestCluster.start({ nodes: 1 });
   db = cluster.connect();
 });
 

@@ -3,12 +3,11 @@
 import { afterEach, expect, test } from "vitest";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { freePorts } from "../../../src/testing/free-ports.ts";
-import { balsa, killAll } from "../../cli/command.ts";
+import { balsa } from "../../cli/in-process.ts";
 
 let cluster: TestCluster | undefined;
 
 afterEach(async () => {
-  killAll();
   await cluster?.stop();
 });
 

@@ -6,7 +6,8 @@ import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { freePorts } from "../../../src/testing/free-ports.ts";
-import { balsa, killAll, RunningCommand } from "../../cli/command.ts";
+import { killAll, RunningCommand } from "../../cli/command.ts";
+import { balsa } from "../../cli/in-process.ts";
 
 let dir = "";
 let address = "";
@@ -26,17 +27,18 @@ function flags(...more: readonly string[]): string[] {
   return ["serve", ...own, "--log-format", "json", ...more];
 }
 
-test.each(["SIGTERM", "SIGINT", "SIGHUP"] as const)(
-  "a node stops cleanly on %s",
-  async (signal) => {
-    const node = new RunningCommand(flags());
-    await node.prints(/"msg":"listening"/);
-    node.child.kill(signal);
-    expect(await node.ended).toEqual({ code: 0, signal: null });
-    expect(node.out).toBe("");
-    expect(node.err).toMatch(/"msg":"stopped"\}\n$/);
-  },
-);
+async function expectCleanStop(node: RunningCommand, signal: NodeJS.Signals): Promise<void> {
+  node.child.kill(signal);
+  expect(await node.ended).toEqual({ code: 0, signal: null });
+  expect(node.out).toBe("");
+  expect(node.err).toMatch(/"msg":"stopped"\}\n$/);
+}
+
+test("a node stops cleanly on SIGTERM as soon as it is listening", async () => {
+  const node = new RunningCommand(flags());
+  await node.prints(/"msg":"listening"/);
+  await expectCleanStop(node, "SIGTERM");
+});
 
 test("balsa serve --until-eof stops at the end of standard input", async () => {
   const node = new RunningCommand(flags("--until-eof"), "pipe");
@@ -45,11 +47,12 @@ test("balsa serve --until-eof stops at the end of standard input", async () => {
   expect(await node.ended).toEqual({ code: 0, signal: null });
 });
 
-test("a stopped node can be restarted immediately", async () => {
-  for (let run = 0; run < 3; run++) {
+test("a node stops cleanly on SIGINT and SIGHUP, and can be restarted immediately, even after SIGKILL", async () => {
+  for (const signal of ["SIGINT", "SIGKILL", "SIGHUP"] as const) {
     const node = new RunningCommand(flags());
     await node.prints(/"role":"leader"/);
-    node.child.kill(run === 1 ? "SIGKILL" : "SIGTERM");
+    if (signal === "SIGKILL") node.child.kill(signal);
+    else await expectCleanStop(node, signal);
     await node.ended;
   }
 });

@@ -1,13 +1,16 @@
 /** `balsa shell` with a file as its input. */
 
 import { spawnSync } from "node:child_process";
-import { mkdtempSync, readFileSync, writeFileSync } from "node:fs";
+import { once } from "node:events";
+import { createReadStream, mkdtempSync, readFileSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import Sqlite from "better-sqlite3";
-import { afterAll, beforeAll, expect, test } from "vitest";
+import { afterAll, beforeAll, expect, test, vi } from "vitest";
+import { removeDirectory } from "../../../src/std/files.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { MAIN, RunningCommand, until } from "../../cli/command.ts";
+import { balsa } from "../../cli/in-process.ts";
 
 const home = mkdtempSync(join(tmpdir(), "balsa-shell-"));
 let cluster: TestCluster;
@@ -17,15 +20,24 @@ beforeAll(async () => {
   cluster = await TestCluster.start({ nodes: 1, args: ["--read-deadline-ms", "60000"] });
   await cluster.ready();
 });
-afterAll(() => cluster?.stop());
+afterAll(async () => {
+  await cluster?.stop();
+  removeDirectory(home);
+});
 
+/** Runs the shell in this process, with a file as its standard input. */
 async function shell(input: string | Buffer) {
-  const argv = ["shell", "--endpoints", cluster.endpoints.join(",")];
-  const command = new RunningCommand(argv, "pipe");
-  // The shell stops reading after an error.
-  command.child.stdin?.on("error", () => {}).end(input);
-  const { code } = await command.ended;
-  return { code, out: command.out, err: command.err };
+  const path = join(home, "input");
+  writeFileSync(path, input);
+  const file = createReadStream(path);
+  await once(file, "open");
+  const stdin = vi.spyOn(process, "stdin", "get").mockReturnValue(file as never);
+  try {
+    return await balsa("shell", "--endpoints", cluster.endpoints.join(","));
+  } finally {
+    stdin.mockRestore();
+    file.destroy();
+  }
 }
 
 test("the shell prints only results, and stops with status 1 at the first error", async () => {
@@ -69,14 +81,14 @@ test("the shell executes files with multi-line comments and no final semicolon",
 });
 
 test(".output and .once write results to files and respect .headers", async () => {
-  const [all, once] = [join(home, "all.txt"), join(home, "once.csv")];
+  const [all, single] = [join(home, "all.txt"), join(home, "once.csv")];
   const { out } = await shell(
     `.output ${all}\nSELECT 1;\n.print two\n.output\nSELECT 3;\n` +
-      `.header on\n.mode csv\n.once ${once}\nSELECT 4 AS n, 5 AS m;\nSELECT 6 AS n;`,
+      `.header on\n.mode csv\n.once ${single}\nSELECT 4 AS n, 5 AS m;\nSELECT 6 AS n;`,
   );
   expect(out).toBe("3\nn\n6\n");
   expect(readFileSync(all, "utf8")).toBe("1\ntwo\n");
-  expect(readFileSync(once, "utf8")).toBe("n,m\n4,5\n");
+  expect(readFileSync(single, "utf8")).toBe("n,m\n4,5\n");
 });
 
 test("a shell transaction takes effect on COMMIT, but not on ROLLBACK or at the end of input", async () => {

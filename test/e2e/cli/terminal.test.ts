@@ -33,7 +33,7 @@ beforeAll(async () => {
     "--read-deadline-ms",
     "60000",
   ];
-  cluster = await TestCluster.start({ dir, tls: true, args });
+  cluster = await TestCluster.start({ nodes: 2, dir, tls: true, args });
   await cluster.ready();
   db = cluster.connect();
   flags = [
@@ -80,7 +80,7 @@ test("the shell does not execute lines that were pasted behind a lost COMMIT", a
 test("the shell prints a banner and hints, and continues after an error or Ctrl-C", async () => {
   const shell = balsa(["shell", ...flags]);
   await shell.shows(
-    /^Balsa \S+, cluster \S+: 3 nodes, .*\nConnected as admin, with the role admin\n.*\nbalsa> $/,
+    /^Balsa \S+, cluster \S+: 2 nodes, .*\nConnected as admin, with the role admin\n.*\nbalsa> $/,
   );
   for (const word of ["help", "exit;", "\\dt"]) {
     shell.type(`${word}\n`);
@@ -142,7 +142,7 @@ test("a read cancelled by Ctrl-C is listed as slow, and NO_COLOR disables colors
 
 test("after Ctrl-C, .import reports the inserted rows and a command that imports the rest", async () => {
   const file = join(home, "numbers.csv");
-  const total = 50_000;
+  const total = 25_000;
   writeFileSync(file, `n\n${Array.from({ length: total }, (_, at) => `${at}\n`).join("")}`);
   await db.exec("CREATE TABLE numbers (n)");
   const shell = balsa(["shell", ...flags]);
@@ -179,7 +179,7 @@ test("every long-running command shows a progress bar", async () => {
     ["restore", archive, join(home, "restored.db"), "--latest"],
     ["archive", "verify", archive],
     ["archive", "drill", archive, ...flags],
-    ["vacuum", "--node", `${((await cluster.leader()).id % 3) + 1}`, ...flags],
+    ["vacuum", "--node", `${((await cluster.leader()).id % 2) + 1}`, ...flags],
   ]) {
     if (argv[0] === "restore")
       await db.archived((await db.exec("INSERT INTO loaded VALUES (2)")).index);

@@ -2,10 +2,11 @@
 
 import { existsSync, readdirSync } from "node:fs";
 import { join } from "node:path";
-import { afterAll, beforeAll, expect, test } from "vitest";
+import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import type { Database } from "../../../src/client/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
-import { balsa, killAll, until } from "../../cli/command.ts";
+import { until } from "../../cli/command.ts";
+import { balsa } from "../../cli/in-process.ts";
 
 const MIB = 1024 * 1024;
 let cluster: TestCluster;
@@ -17,10 +18,7 @@ beforeAll(async () => {
   db = cluster.connect();
 });
 
-afterAll(async () => {
-  killAll();
-  await cluster?.stop();
-});
+afterAll(() => cluster?.stop());
 
 const endpoints = () => ["--endpoints", cluster.endpoints.join(",")];
 
@@ -32,31 +30,6 @@ async function count(isOver: () => boolean): Promise<number> {
     if (isOver()) return n;
   }
 }
-
-test.each(["SIGKILL", "SIGTERM"] as const)(
-  "a node that is stopped by %s while compacting its database restarts with all its rows",
-  async (signal) => {
-    await db.exec("DROP TABLE IF EXISTS large; CREATE TABLE large (data BLOB)");
-    for (let at = 0; at < 15; at += 1) {
-      await db.prepare("INSERT INTO large VALUES (randomblob(5000000))").run();
-    }
-    const leader = await cluster.leader();
-    const node = cluster.nodes.find(({ id }) => id !== leader.id);
-    if (node === undefined) throw new Error("no follower");
-    const vacuum = balsa("vacuum", "--node", `${node.id}`, ...endpoints());
-    await until(
-      () => existsSync(join(node.dir, "snapshots", "compact.db")),
-      () => "no copy was begun",
-    );
-    await (signal === "SIGKILL" ? node.kill() : node.stop());
-    expect((await vacuum).code).not.toBe(0);
-    await db.prepare("INSERT INTO large VALUES (1)").run();
-    node.start();
-    await cluster.caughtUp();
-    expect(await balsa("verify", "--deep", ...endpoints())).toMatchObject({ code: 0 });
-    expect(readdirSync(join(node.dir, "snapshots"))).toEqual([]);
-  },
-);
 
 test("balsa vacuum reports a node that is down and compacts the others", async () => {
   const leader = await cluster.leader();
@@ -74,7 +47,6 @@ test("balsa vacuum reports a node that is down and compacts the others", async (
 });
 
 test("balsa vacuum shrinks the files of all nodes while reads and writes continue", async () => {
-  await db.exec("DROP TABLE IF EXISTS large");
   await db.exec(`CREATE TABLE counted (n); CREATE TABLE file (name TEXT, data BLOB);
     CREATE VIRTUAL TABLE word USING fts5 (text)`);
   for (let at = 0; at < 8; at += 1) {
@@ -100,4 +72,36 @@ test("balsa vacuum shrinks the files of all nodes while reads and writes continu
   expect(await db.prepare("SELECT count(*) AS n FROM counted").get()).toEqual({ n });
   expect(await db.prepare(rowids).all()).toEqual(before);
   expect(await balsa("verify", "--deep", ...endpoints())).toMatchObject({ code: 0 });
+});
+
+// This comes last, because the other tests would have to compact its data too.
+describe("a large database", () => {
+  beforeAll(async () => {
+    await db.exec("CREATE TABLE large (data BLOB)");
+    for (let at = 0; at < 15; at += 1) {
+      await db.prepare("INSERT INTO large VALUES (randomblob(5000000))").run();
+    }
+    await cluster.caughtUp();
+  });
+
+  test.each(["SIGKILL", "SIGTERM"] as const)(
+    "a node that is stopped by %s while compacting its database restarts with all its rows",
+    async (signal) => {
+      const leader = await cluster.leader();
+      const node = cluster.nodes.find(({ id }) => id !== leader.id);
+      if (node === undefined) throw new Error("no follower");
+      const vacuum = balsa("vacuum", "--node", `${node.id}`, ...endpoints());
+      await until(
+        () => existsSync(join(node.dir, "snapshots", "compact.db")),
+        () => "no copy was begun",
+      );
+      await (signal === "SIGKILL" ? node.kill() : node.stop());
+      expect((await vacuum).code).not.toBe(0);
+      await db.prepare("INSERT INTO large VALUES (1)").run();
+      node.start();
+      await cluster.caughtUp();
+      expect(await balsa("verify", "--deep", ...endpoints())).toMatchObject({ code: 0 });
+      expect(readdirSync(join(node.dir, "snapshots"))).toEqual([]);
+    },
+  );
 });

@@ -4,13 +4,13 @@ import { join } from "node:path";
 import Database from "better-sqlite3";
 import { afterEach, expect, test } from "vitest";
 import { TestCluster } from "../../../src/testing/cluster.ts";
-import { balsa, killAll, until } from "../../cli/command.ts";
+import { until } from "../../cli/command.ts";
+import { balsa } from "../../cli/in-process.ts";
 import { RICH_ROWS, RICH_SCHEMA } from "../../support/rich-database.ts";
 
 let cluster: TestCluster | null = null;
 
 afterEach(async () => {
-  killAll();
   await cluster?.stop();
   cluster = null;
 });

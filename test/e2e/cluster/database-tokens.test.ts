@@ -25,7 +25,7 @@ import {
 } from "../../../src/wire/sql-codec.ts";
 import { encodeBatch, encodeStatement } from "../../../src/wire/statement-codec.ts";
 import { fromGrpc, metadataFor, same } from "../../../src/wire/status.ts";
-import { balsa } from "../../cli/command.ts";
+import { balsa } from "../../cli/in-process.ts";
 import { gate } from "../../support/gate.ts";
 
 const OUTSIDE = outsideDatabase("acme");

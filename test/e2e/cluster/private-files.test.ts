@@ -7,7 +7,7 @@ import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
-import { balsa } from "../../cli/command.ts";
+import { balsa } from "../../cli/in-process.ts";
 
 const home = mkdtempSync(join(tmpdir(), "balsa-private-"));
 const at = (name: string) => join(home, name);
