@@ -1,10 +1,15 @@
 #!/usr/bin/env node
 /** Entry point of the `balsa` command. */
 
+import { withSourcePositions } from "../std/source-positions.ts";
 import { closeSync, fstatSync, writeFileSync } from "node:fs";
 import { isatty } from "node:tty";
 import { runProgram } from "./program.ts";
 import { outputEnd } from "./shutdown.ts";
+
+process.on("uncaughtExceptionMonitor", (error) => {
+  if (typeof error?.stack === "string") error.stack = withSourcePositions(error.stack);
+});
 
 // Exiting here could interrupt a command between two writes.
 process.stdout.on("error", (error) => outputEnd.abort(error));

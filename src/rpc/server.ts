@@ -3,6 +3,7 @@
  * node itself is started and stopped separately.
  */
 
+import { StandardServices } from "./standard-services.ts";
 import { constants, type IncomingHttpHeaders, type ServerHttp2Stream } from "node:http2";
 import type { Socket } from "node:net";
 import { Server, ServerCredentials, status } from "@grpc/grpc-js";
@@ -19,8 +20,6 @@ import type { Address } from "./addresses.ts";
 import { clusterService, type ServedArchiver } from "./admin/cluster-service.ts";
 import { ClientSockets, PING_MS, PING_MS_MAX } from "./client-sockets.ts";
 import { serviceOf } from "./grpc-calls.ts";
-import { addHealth } from "./grpc-health.ts";
-import { addReflection } from "./grpc-reflection.ts";
 import type { HttpHandler, PageHandler } from "./http/http-handler.ts";
 import { HttpService } from "./http/http-service.ts";
 import { Listener } from "./listener.ts";
@@ -54,12 +53,6 @@ const NO_COMPRESSION = {
   "grpc-status": status.UNIMPLEMENTED,
   "grpc-message": "compressed requests are not supported: disable compression in the client",
 };
-
-/** Services whose requests contain only names, each with its maximum size per call in bytes. */
-const SMALL_CALLS = [
-  { prefix: "/grpc.health.", bytesMax: 1024 },
-  { prefix: "/grpc.reflection.", bytesMax: 16 * 1024 },
-];
 
 export interface ServerOptions {
   /** The address to listen on, or a listener that is already bound (so that the port is known before the node is created). */
@@ -122,11 +115,10 @@ export async function startServer(options: ServerOptions): Promise<RunningServer
   const files = () => options.snapshots?.files ?? null;
   const cluster = clusterService({ node, monitor, access, files, archiver });
   grpc.addService(serviceOf(CLUSTER_METHODS), relay.around(CLUSTER_METHODS, cluster));
-  addReflection(grpc);
-  const forgetHealth = addHealth(grpc, node);
+  const standard = new StandardServices(grpc, node, logger);
   const forgetLeader = node.watch(({ leaderAddress }) => forwarder.leads(leaderAddress));
 
-  screenStreams(grpc, access.strangers);
+  screenStreams(grpc, access.strangers, standard);
   const injector = grpc.createConnectionInjector(ServerCredentials.createInsecure());
   const clients = new ClientSockets();
   const { http: handler = null, allowedHosts = [] } = options;
@@ -159,7 +151,7 @@ export async function startServer(options: ServerOptions): Promise<RunningServer
     },
   });
   const stop = async (graceMs = 2000): Promise<void> => {
-    forgetHealth();
+    standard.close();
     forgetLeader();
     access.close();
     listener.stopAccepting();
@@ -184,7 +176,7 @@ type StreamHandler = (
  * the stream, which throws and would crash the process. It has no option to prevent that, to refuse compression or to set
  * per-method size limits, so an internal method is patched.
  */
-function screenStreams(grpc: Server, strangers: Strangers): void {
+function screenStreams(grpc: Server, strangers: Strangers, standard: StandardServices): void {
   const handle: StreamHandler = Reflect.get(grpc, "_streamHandler");
   const handleOpen: StreamHandler = (interceptors, stream, headers) => {
     stream.on("error", () => {});
@@ -197,20 +189,11 @@ function screenStreams(grpc: Server, strangers: Strangers): void {
     if ((headers["grpc-encoding"] ?? "identity") !== "identity") {
       return stream.respond(NO_COMPRESSION, { endStream: true });
     }
-    handle.call(grpc, interceptors, stream, headers);
-    limitSmallCall(stream, headers[":path"] ?? "");
+    standard.prepare(stream, headers[":path"] ?? "", () =>
+      handle.call(grpc, interceptors, stream, headers),
+    );
   };
   Reflect.set(grpc, "_streamHandler", handleOpen);
-}
-
-/** Applies a smaller size limit to health and reflection calls, since gRPC's single limit must allow the largest write. */
-function limitSmallCall(stream: ServerHttp2Stream, path: string): void {
-  let left = SMALL_CALLS.find(({ prefix }) => path.startsWith(prefix))?.bytesMax ?? 0;
-  if (left === 0) return;
-  stream.on("data", ({ length }: Buffer) => {
-    left -= length;
-    if (left < 0) stream.destroy();
-  });
 }
 
 /**

@@ -268,7 +268,6 @@ async function serve(options: ServeOptions, output: Output): Promise<ExitCode> {
   });
   const node = nodeOptions(options);
   prepareDirectory(options.dir);
-  keepHeapSmall();
   const writer = new LogWriter(2);
   const { logLevel: level, logFormat: format } = options;
   const logger = openLogger({ level, format, base: { node: options.id } }, writer);
@@ -277,6 +276,8 @@ async function serve(options: ServeOptions, output: Output): Promise<ExitCode> {
   const unsubscribe = onStopSignals(shutdown.resolve, () => void abandon(writer));
   try {
     const served = await serveNode(node, network, logger).catch(failLocally);
+    // Not earlier, because Node cannot use its precompiled built-in modules once a flag has changed.
+    keepHeapSmall();
     served.node.onHalt = (error) => {
       // Keep running if the log is missing: a supervisor would restart the node on an empty mount point, where a single node
       // would form a new cluster.

@@ -1,5 +1,6 @@
 /** The node's side of a child process. It starts and kills the process, exchanges frames, and reports why it exited. */
 
+import { HEAP_LIMITS_MIB } from "./heap-limits.ts";
 import { type ChildProcess, spawn } from "node:child_process";
 import type { Duplex, Readable } from "node:stream";
 import { fileURLToPath } from "node:url";
@@ -25,8 +26,10 @@ export interface ChildEvents {
   exited(reason: string): void;
 }
 
-/** The heap is limited so that a runaway query kills its own process before the host runs out of memory. */
-const V8_FLAGS = ["--max-semi-space-size=8", "--max-old-space-size=1024", "--stack-size=984"];
+const V8_FLAGS = [
+  ...Object.entries(HEAP_LIMITS_MIB).map(([flag, size]) => `${flag}=${size}`),
+  "--stack-size=984",
+];
 /** How many trailing bytes of standard error are kept to explain why the process exited. */
 const STDERR_BYTES_KEPT = 4_096;
 
@@ -116,7 +119,8 @@ export class EngineProcess {
     // Pipes 3 and 4 are socket pairs whose other ends close on exec, so no other child inherits them.
     const child = spawn(program ?? process.execPath, first, {
       stdio: ["ignore", "ignore", "pipe", "pipe", "pipe"],
-      env: { ...ownEnvironment(), TZ: "UTC", SQLITE_TMPDIR: dir },
+      // A child opens no connections, and Node 20 would parse all extra certificates before it starts.
+      env: { ...ownEnvironment(), TZ: "UTC", SQLITE_TMPDIR: dir, NODE_EXTRA_CA_CERTS: undefined },
     });
     this.#process = child;
     child.on("error", (error) => this.#failed(error));

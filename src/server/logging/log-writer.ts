@@ -3,6 +3,7 @@
  * The buffer is bounded; lines that do not fit are dropped and counted.
  */
 
+import { withSourcePositions } from "../../std/source-positions.ts";
 import pino from "pino";
 import { terminalText } from "../../std/terminal-text.ts";
 
@@ -41,7 +42,7 @@ export class LogWriter {
 
   /** Escapes control characters, because a log quotes users and is read on a terminal sooner or later. */
   write(line: string): void {
-    this.#destination.write(terminalText(line));
+    this.#destination.write(terminalText(withSourcePositions(line)));
   }
 
   /** Waits until the buffered lines are written or writing fails. @returns false on timeout */

@@ -1,0 +1,75 @@
+/** Runs the role of a child process. All modules are loaded before the role is assigned, so that a spare starts quickly. */
+
+import { join } from "node:path";
+import { unreachable } from "../std/invariant.ts";
+import { FileSeal } from "./data-dir/clean-shutdown-seal.ts";
+import { takeWriterLock } from "./data-dir/writer-lock.ts";
+import { runExtensionCheck } from "./extension/extension-check.ts";
+import { awaitRole } from "./ipc/child-role.ts";
+import { runProcedureCheck } from "./procedure/procedure-check.ts";
+import {
+  importRecorded,
+  type LoadedProcedures,
+  NO_PROCEDURES,
+} from "./procedure/procedure-module.ts";
+import { DatabaseReaders } from "./query/database-readers.ts";
+import { runReader } from "./reader/reader-main.ts";
+import { runSnapshotTask } from "./snapshot/snapshot-main.ts";
+import { StateMachine } from "./state-machine/state-machine.ts";
+import { WalCopier } from "./writer/checkpointer-client.ts";
+import { runWriter } from "./writer/writer-main.ts";
+
+// The umask determines the permissions of new database files and SQLite's temporary files.
+process.umask(0o077);
+const given = awaitRole();
+const path = join(given.dir, "main.db");
+switch (given.role) {
+  case "writer": {
+    const seal = new FileSeal(path);
+    const { procedures: code } = given;
+    let procedures: LoadedProcedures = code?.kind === "missing" ? code.reason : NO_PROCEDURES;
+    const loadProcedures = async () => {
+      if (code?.kind !== "recorded") return null;
+      const loaded = await importRecorded(code);
+      const isFailed = typeof loaded === "string";
+      procedures = isFailed ? `the leader cannot load its procedures: ${loaded}` : loaded;
+      return isFailed ? loaded : null;
+    };
+    await runWriter(given, {
+      loadProcedures: code && loadProcedures,
+      takeLock: (onSlow) => takeWriterLock(given.dir, given.lockWaitMs, onSlow),
+      open: () =>
+        new StateMachine({
+          ...given,
+          path,
+          procedures: () => procedures,
+          takeStamps: () => seal.takeStamps(),
+        }),
+      seal,
+      copier: (engine) => {
+        const checkSameFiles = (): void => {
+          engine.detectChange();
+          seal.checkSameFile();
+        };
+        return new WalCopier({ path, checkSameFiles });
+      },
+    });
+    break;
+  }
+  case "reader":
+    runReader(
+      () => new DatabaseReaders({ path, limits: given.limits, extensions: given.extensions }),
+    );
+    break;
+  case "snapshot":
+    await runSnapshotTask(given, path);
+    break;
+  case "extensions":
+    runExtensionCheck(given);
+    break;
+  case "procedures":
+    await runProcedureCheck(given);
+    break;
+  default:
+    unreachable(given.role);
+}
