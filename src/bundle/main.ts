@@ -4,25 +4,35 @@ import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { build, type Metafile, type Plugin } from "esbuild";
 
-/** The files that start a process or a thread, or that Node loads by their path. */
-const PROGRAMS = [
-  "cli/main",
-  "console/thread-main",
-  "embedded/node-thread",
-  "engine/child-main",
-  "engine/ipc/watchdog-thread",
-  "engine/procedure/module-hooks",
-  "engine/writer/checkpointer-main",
-  "libsql/thread-main",
-  "shards/gather-main",
-  "testing/network-thread",
-  "testing/node-preload",
+const manifest = JSON.parse(readFileSync("package.json", "utf8"));
+
+const EXPORTED = Object.values<{ default?: string }>(manifest.exports).flatMap(
+  (entry) => /^\.\/dist\/(.*)\.js$/.exec(entry.default ?? "")?.[1] ?? [],
+);
+
+/**
+ * The entry points, in groups that share their modules. Every entry point splits the chunks of its group further, and each chunk
+ * takes time to load.
+ */
+const GROUPS = [
+  // Procedures run in a child process, and must see the same classes when they import the package.
+  [...EXPORTED, "engine/child-main"],
+  [
+    "cli/main",
+    "console/thread-main",
+    "embedded/node-thread",
+    "engine/procedure/module-hooks",
+    "engine/writer/checkpointer-main",
+    "libsql/thread-main",
+    "shards/gather-main",
+    "testing/network-thread",
+    "testing/node-preload",
+  ],
+  ["engine/ipc/watchdog-thread"],
 ];
 
 /** The dependencies that are needed at every start. All others are loaded from node_modules. */
 const BUNDLED = ["@grpc/grpc-js", "commander", "pino", "valibot"];
-
-const manifest = JSON.parse(readFileSync("package.json", "utf8"));
 
 /**
  * Lets bundled CommonJS load Node's modules without `require`. ES modules lack it, and `createRequire` fails if an application
@@ -42,13 +52,10 @@ const requireBuiltins: Plugin = {
   },
 };
 
-async function buildPackage(): Promise<void> {
-  const exported = Object.values<{ default?: string }>(manifest.exports).flatMap(
-    (entry) => /^\.\/dist\/(.*)\.js$/.exec(entry.default ?? "")?.[1] ?? [],
-  );
+async function buildGroup(entries: readonly string[]): Promise<Metafile> {
   const packages = Object.keys({ ...manifest.dependencies, ...manifest.peerDependencies });
   const { metafile } = await build({
-    entryPoints: [...exported, ...PROGRAMS].map((name) => `src/${name}.ts`),
+    entryPoints: entries.map((name) => `src/${name}.ts`),
     outbase: "src",
     outdir: "dist",
     // `std/package-files.ts` relies on a chunk being as deep in the package as its own source.
@@ -61,9 +68,10 @@ async function buildPackage(): Promise<void> {
     format: "esm",
     target: "node20.19",
     sourcemap: true,
+    sourcesContent: false,
     metafile: true,
   });
-  writeLicenses(metafile, "dist");
+  return metafile;
 }
 
 async function buildConsole(): Promise<void> {
@@ -81,14 +89,14 @@ async function buildConsole(): Promise<void> {
     target: "es2023",
     metafile: true,
   });
-  writeLicenses(metafile, outdir);
+  writeLicenses([metafile], outdir);
 }
 
 /** Writes the licenses of the libraries in a bundle to licenses.txt. */
-function writeLicenses({ inputs }: Metafile, outdir: string): void {
-  const folders = Object.keys(inputs).flatMap(
-    (path) => /.*node_modules\/(?:@[^/]+\/)?[^/]+/.exec(path) ?? [],
-  );
+function writeLicenses(bundles: readonly Metafile[], outdir: string): void {
+  const folders = bundles
+    .flatMap(({ inputs }) => Object.keys(inputs))
+    .flatMap((path) => /.*node_modules\/(?:@[^/]+\/)?[^/]+/.exec(path) ?? []);
   const notices = [...new Set(folders)].sort().map((folder) => {
     const { name, version } = JSON.parse(readFileSync(join(folder, "package.json"), "utf8"));
     const file = readdirSync(folder).find((each) => /^licen[sc]e/i.test(each));
@@ -98,4 +106,5 @@ function writeLicenses({ inputs }: Metafile, outdir: string): void {
   writeFileSync(join(outdir, "licenses.txt"), notices.join(`\n${"-".repeat(80)}\n\n`));
 }
 
-await Promise.all([buildPackage(), buildConsole()]);
+writeLicenses(await Promise.all(GROUPS.map(buildGroup)), "dist");
+await buildConsole();

@@ -1,9 +1,10 @@
 #!/usr/bin/env node
+
 /** Entry point of the `balsa` command. */
 
-import { withSourcePositions } from "../std/source-positions.ts";
 import { closeSync, fstatSync, writeFileSync } from "node:fs";
 import { isatty } from "node:tty";
+import { withSourcePositions } from "../std/source-positions.ts";
 import { runProgram } from "./program.ts";
 import { outputEnd } from "./shutdown.ts";
 

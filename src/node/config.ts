@@ -25,9 +25,9 @@ export interface NodeOptions {
   readonly join?: boolean;
   /** HOST:PORT at which clients and peers reach this node. */
   readonly advertise: string;
-  /** Interval between the leader's heartbeats. Default 100, range 10 to 10,000. */
+  /** Interval between the leader's heartbeats. Default 200, or less if `electionMs` requires it. Range 10 to 10,000. */
   readonly heartbeatMs?: number;
-  /** Election timeout, randomized between this value and twice this value. Default 500, minimum 3 heartbeats. */
+  /** Election timeout, randomized between this value and twice this value. Default 500, minimum 2.5 heartbeats. */
   readonly electionMs?: number;
   readonly limits?: Partial<Limits>;
   /** Minimum and maximum number of reader processes. The defaults are 1 and 4. */
@@ -123,7 +123,7 @@ export const NODE_OPTIONS = {
     STRING,
     v.check((dir) => dir !== "", "must be the path of a directory"),
   ),
-  heartbeatMs: v.optional(integer(10, 10_000), 100),
+  heartbeatMs: v.optional(integer(10, 10_000)),
   electionMs: v.optional(integer(30, 600_000)),
   limits: v.optional(
     v.strictObject(LIMITS, ({ expected }) =>
@@ -154,12 +154,17 @@ export const NODE_OPTIONS = {
   autoVacuum: v.optional(oneOf(AUTO_VACUUM), "none"),
 };
 
+/** A follower must not start an election because one heartbeat is late. */
+const ELECTION_HEARTBEATS_MIN = 2.5;
+
 /** Validates a node's options and fills in the defaults. @throws BalsaError INVALID_ARGUMENT naming the invalid option */
 export function checkOptions(options: NodeOptions, ownEngineVersion: string): NodeConfig {
   const parsed = parseOptions(NODE_OPTIONS, options);
-  const { id, heartbeatMs, readersMin } = parsed;
+  const { id, readersMin, electionMs = 500 } = parsed;
+  const { heartbeatMs = Math.min(200, Math.floor(electionMs / ELECTION_HEARTBEATS_MIN)) } = parsed;
+  const electionMsMin = Math.ceil(ELECTION_HEARTBEATS_MIN * heartbeatMs);
   const dependent = {
-    electionMs: v.optional(integer(3 * heartbeatMs, 600_000), Math.max(500, 5 * heartbeatMs)),
+    electionMs: v.optional(integer(electionMsMin, 600_000), Math.max(500, electionMsMin)),
     readersMax: v.optional(integer(readersMin, 64), Math.max(4, readersMin)),
   };
   const members = [...options.peers.keys()].sort((a, b) => a - b);
@@ -172,6 +177,7 @@ export function checkOptions(options: NodeOptions, ownEngineVersion: string): No
   return {
     ...parsed,
     ...parseOptions(dependent, options),
+    heartbeatMs,
     peers: options.peers,
     members: isJoining ? [] : members,
     advertise: options.advertise,

@@ -42,6 +42,8 @@ export interface DiskSpaceParts {
 
 const CHECK_MS = 250;
 const TIGHT_CHECK_MS = 100;
+/** Applies while space is ample and nothing has been written since the last check. */
+const IDLE_CHECK_MS = 1_000;
 /**
  * The disk is considered full from when usable space drops below the first multiple of the minimum until it reaches the
  * second.
@@ -68,6 +70,7 @@ export class DiskSpace {
   #limit = NO_SPACE_LIMIT;
   #wasLow = false;
   #transferAtMs = Number.NEGATIVE_INFINITY;
+  #checkedIndex = -1;
   #timer: Timer | null = null;
 
   constructor(parts: DiskSpaceParts) {
@@ -167,7 +170,10 @@ export class DiskSpace {
     } else if (usage !== null && usage.missingBytes > 0 && this.#writerFailure === null) {
       disk?.fillReserve(usage);
     }
-    this.#timer = environment.after(this.isTight ? TIGHT_CHECK_MS : CHECK_MS, () => this.start());
+    const isIdle = log.lastIndex() === this.#checkedIndex && !this.isNearlyLow;
+    this.#checkedIndex = log.lastIndex();
+    const delayMs = isIdle ? IDLE_CHECK_MS : CHECK_MS;
+    this.#timer = environment.after(this.isTight ? TIGHT_CHECK_MS : delayMs, () => this.start());
     this.#update();
   }
 

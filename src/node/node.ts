@@ -47,13 +47,12 @@ import { ContentCheck } from "./repair/content-check.ts";
 import { DivergenceRepair } from "./repair/divergence-repair.ts";
 import { StorageMaintenance } from "./snapshot/storage-maintenance.ts";
 import { LogClock } from "./time/log-clock.ts";
-import { PeriodicTimers } from "./time/periodic-timers.ts";
 import { notLeader, notReady, notServing, refuseVacuum } from "./unavailable-errors.ts";
 import { Proposals } from "./write/proposals.ts";
 import { Writes } from "./write/writes.ts";
 import { WriterDriver } from "./writer-driver/writer-driver.ts";
 
-const SWEEP_MS = 100;
+const SWEEP_MS = 200;
 
 export class Node implements NodeService {
   /** Called when the node halts on a fatal error, such as a violated invariant or a disk failure. Set it before start(). */
@@ -112,7 +111,6 @@ export class Node implements NodeService {
   #withdrawnReason: string | null = null;
   #halted = false;
   #stopped = false;
-  readonly #timers: PeriodicTimers;
 
   constructor(config: NodeConfig, parts: NodeParts) {
     const { log, engine, transport, environment, logger } = parts;
@@ -120,7 +118,6 @@ export class Node implements NodeService {
     this.#config = config;
     this.#parts = parts;
     this.#identity = log.identity;
-    this.#timers = new PeriodicTimers(environment);
     this.metrics = new NodeMetrics(environment);
     this.#admission = new AdmissionControl(config.limits);
     this.#peers = new PeerDirectory(config, (peers) => transport.setPeers(peers));
@@ -506,9 +503,10 @@ export class Node implements NodeService {
       install: (snapshot) => this.#storage.install(snapshot),
       broken: (error) => this.#halt(toError(error)),
     });
-    this.#timers.repeat(tickMs(this.#config), () => this.#raft.step({ kind: "tick" }));
-    this.#timers.repeat(SWEEP_MS, () => this.#sweep());
-    this.#timers.repeat(CONFIRM_MS, () => this.#gate.confirm());
+    this.#raft.tickEvery(tickMs(this.#config), [
+      { intervalMs: SWEEP_MS, run: () => this.#sweep() },
+      { intervalMs: CONFIRM_MS, run: () => this.#gate.confirm() },
+    ]);
     if (!this.#repair.mayLead) this.#raft.step({ kind: "abstain", isAbstaining: true });
     this.#membership.changed(this.#raft.status());
     this.#revocations.sweep();
@@ -769,7 +767,6 @@ export class Node implements NodeService {
     this.#storage.stop();
     this.#disk.stop();
     this.#formation.stop();
-    this.#timers.cancel();
   }
 
   /** Transfers leadership, fails pending requests, disconnects from the peers, and closes the engine and the log. */

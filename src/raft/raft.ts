@@ -157,6 +157,16 @@ export class Raft {
       : requestRead(core, leadership, { from: core.id, context });
   }
 
+  /** Returns the number of ticks until the next heartbeat or election: at least one, and at most a heartbeat interval. */
+  ticksUntilDue(): number {
+    const { leadership, options, heartbeatElapsed, electionTimeout, electionElapsed } = this.#core;
+    const left =
+      leadership === null
+        ? electionTimeout - electionElapsed
+        : options.heartbeatTicks - heartbeatElapsed;
+    return Math.max(1, Math.min(left, options.heartbeatTicks));
+  }
+
   status(): RaftStatus {
     const core = this.#core;
     const last = core.log.last;

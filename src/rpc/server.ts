@@ -3,7 +3,6 @@
  * node itself is started and stopped separately.
  */
 
-import { StandardServices } from "./standard-services.ts";
 import { constants, type IncomingHttpHeaders, type ServerHttp2Stream } from "node:http2";
 import type { Socket } from "node:net";
 import { Server, ServerCredentials, status } from "@grpc/grpc-js";
@@ -31,6 +30,7 @@ import { Forwarder } from "./sql/forwarder.ts";
 import { SqlService } from "./sql/sql-service.ts";
 import { DEFAULT_STREAM_BOUNDS, type StreamBounds } from "./sql/stream-bounds.ts";
 import { WriteGate } from "./sql/write-gate.ts";
+import { StandardServices } from "./standard-services.ts";
 
 /** gRPC itself rejects messages above this size, which exceeds the largest configurable request limit (8 MiB). */
 const RECEIVE_BYTES_MAX = 9 * 1024 * 1024;

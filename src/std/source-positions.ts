@@ -21,7 +21,8 @@ function translate(frame: string): string {
   const [position = "", file = "", line, column] = /^([\w/-]+\.js):(\d+):(\d+)/.exec(frame) ?? [];
   try {
     const path = posix.normalize(`dist/${file}.map`);
-    const map = maps.get(path) ?? new SourceMap(JSON.parse(readFileSync(packageFile(path), "utf8")));
+    const map =
+      maps.get(path) ?? new SourceMap(JSON.parse(readFileSync(packageFile(path), "utf8")));
     maps.set(path, map);
     const origin = map.findOrigin(Number(line), Number(column));
     if ("fileName" in origin) {

@@ -6,7 +6,7 @@
 import { join, relative, resolve } from "node:path";
 import { type Command, Option } from "commander";
 import { formatUrl } from "../../client/url.ts";
-import { DevelopmentConsole } from "../../console/development-console.ts";
+import type { DevelopmentConsole } from "../../console/development-console.ts";
 import { NodeFaults } from "../../console/node-faults.ts";
 import type { ExtensionOptions } from "../../model/extension.ts";
 import { FIRST_ADMIN } from "../../model/users.ts";
@@ -201,6 +201,7 @@ class Cluster {
   }
 
   async openConsole(network: Network, port: number): Promise<void> {
+    const { DevelopmentConsole } = await import("../../console/development-console.ts");
     const faults = new NodeFaults({
       nodes: this.#nodes,
       network,

@@ -50,7 +50,7 @@ type Tuning = { readonly [name in keyof NodeOptions]?: IntegerOption };
 
 /** Numeric options, named as in `NodeOptions`, each with its description, default, minimum and maximum. */
 const TIMES = {
-  heartbeatMs: ["interval between the leader's heartbeats", 100, 10, 10_000],
+  heartbeatMs: ["interval between the leader's heartbeats", 200, 10, 10_000],
   electionMs: ["time without a leader before an election", 500, 30, 600_000],
   readDeadlineMs: ["execution time limit for a read", 10_000, 1, DAY_MS],
   writeDeadlineMs: ["execution time limit for a write", 30_000, 1, DAY_MS],

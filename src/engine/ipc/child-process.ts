@@ -1,6 +1,5 @@
 /** The node's side of a child process. It starts and kills the process, exchanges frames, and reports why it exited. */
 
-import { HEAP_LIMITS_MIB } from "./heap-limits.ts";
 import { type ChildProcess, spawn } from "node:child_process";
 import type { Duplex, Readable } from "node:stream";
 import { fileURLToPath } from "node:url";
@@ -10,6 +9,7 @@ import { invariant } from "../../std/invariant.ts";
 import { ownEnvironment } from "../../std/own-environment.ts";
 import { packageFile } from "../../std/package-files.ts";
 import { BECOME, FrameBatch, FrameError, parseFrames, type TakeFrame } from "./frames.ts";
+import { HEAP_LIMITS_MIB } from "./heap-limits.ts";
 import { type ChildArguments, type ChildRole, encodeJson } from "./pipe-messages.ts";
 
 export interface ChildOptions {

@@ -20,6 +20,7 @@ import type { ConfigurationChange } from "../../raft/membership.ts";
 import type { Message } from "../../raft/message.ts";
 import type { ProgressView } from "../../raft/progress.ts";
 import type { Raft } from "../../raft/raft.ts";
+import { type PeriodicTask, TickTimer } from "./tick-timer.ts";
 
 export interface RaftLoopParts {
   readonly log: Log;
@@ -55,6 +56,7 @@ export class RaftLoop {
   readonly #parts: RaftLoopParts;
   #raft: Raft | null = null;
   #events: RaftEvents | null = null;
+  #ticks: TickTimer | null = null;
   #scheduled = false;
   #stopped = false;
   /** When the commit index became due for a broadcast, or null if the followers already have it. */
@@ -68,6 +70,18 @@ export class RaftLoop {
   start(raft: Raft, events: RaftEvents): void {
     this.#raft = raft;
     this.#events = events;
+  }
+
+  /** Starts the core's clock, which also runs the tasks until `stop` is called. */
+  tickEvery(tickMs: number, tasks: readonly PeriodicTask[]): void {
+    this.#ticks = new TickTimer({
+      environment: this.#parts.environment,
+      tickMs,
+      tasks,
+      ticksUntilDue: () => this.#raft?.ticksUntilDue() ?? 1,
+      tick: () => this.#step({ kind: "tick" }),
+    });
+    this.#ticks.start();
   }
 
   get isStarted(): boolean {
@@ -84,6 +98,11 @@ export class RaftLoop {
   }
 
   step(input: Input): void {
+    this.#ticks?.catchUp();
+    this.#step(input);
+  }
+
+  #step(input: Input): void {
     if (this.#stopped || this.#raft === null) return;
     try {
       this.#raft.step(input);
@@ -120,6 +139,7 @@ export class RaftLoop {
   stop(): void {
     this.#stopped = true;
     this.#broadcast?.cancel();
+    this.#ticks?.stop();
   }
 
   /** Performs effects once per event loop turn, so that the entries and messages from that turn are batched. */

@@ -7,11 +7,11 @@ import { type EntryId, votersOnly } from "../../raft/entry.ts";
 import { DEFAULT_RAFT_OPTIONS, Raft } from "../../raft/raft.ts";
 import type { NodeConfig } from "../config.ts";
 
-/** Ticks per heartbeat interval. More ticks spread the election timeouts more evenly. */
-const TICKS_PER_HEARTBEAT = 2;
+const TICK_MS_MAX = 50;
 
-export function tickMs(config: NodeConfig): number {
-  return config.heartbeatMs / TICKS_PER_HEARTBEAT;
+/** Returns the length of a tick. An election timeout has at least ten, so that the random timeouts of the nodes differ. */
+export function tickMs({ heartbeatMs, electionMs }: NodeConfig): number {
+  return heartbeatMs / Math.ceil(heartbeatMs / Math.min(TICK_MS_MAX, electionMs / 10));
 }
 
 /** Whether this entry is in the log or is the most recently truncated entry. */
@@ -43,8 +43,8 @@ export function restoreRaft(
     {
       ...DEFAULT_RAFT_OPTIONS,
       id: config.id,
-      heartbeatTicks: TICKS_PER_HEARTBEAT,
-      electionTicks: Math.max(3, Math.round(config.electionMs / tickMs(config))),
+      heartbeatTicks: Math.round(config.heartbeatMs / tickMs(config)),
+      electionTicks: Math.round(config.electionMs / tickMs(config)),
       delayCommitBroadcast: true,
       random: () => environment.random(),
     },

@@ -39,10 +39,10 @@ export interface StorageMaintenanceParts {
   broken(error: Error): void;
 }
 
-/** Compaction takes about a millisecond, so it runs only on every fifth sweep. */
-const SWEEPS_PER_COMPACTION = 5;
+/** Compaction takes about a millisecond, so it runs only on every other sweep. */
+const SWEEPS_PER_COMPACTION = 2;
 /** A fetched snapshot may still be installed up to this many sweeps after Raft last requested it. */
-const SWEEPS_BEHIND = 50;
+const SWEEPS_BEHIND = 25;
 
 export class StorageMaintenance {
   readonly #parts: StorageMaintenanceParts;

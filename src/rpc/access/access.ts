@@ -144,7 +144,7 @@ export class Access {
   readonly #memory: CallMemory;
   readonly #calls = new Set<OpenCall>();
   readonly #tokens: TokenCache;
-  readonly #sweeper: NodeJS.Timeout;
+  readonly #sweeper: NodeJS.Timeout | undefined;
   readonly #stopWatching: () => void;
 
   constructor(parts: AccessParts) {
@@ -152,7 +152,8 @@ export class Access {
     this.#memory = new CallMemory(parts.callMemoryBytes ?? CALL_MEMORY_BYTES);
     this.audit = new AuditLog(parts.logger);
     this.#tokens = new TokenCache(parts.node);
-    this.#sweeper = setInterval(() => this.#sweep(), SWEEP_MS).unref();
+    // Without TLS, there are no tokens.
+    if (parts.tls !== null) this.#sweeper = setInterval(() => this.#sweep(), SWEEP_MS).unref();
     this.#stopWatching = parts.node.watch(() => this.#sweep());
   }
 

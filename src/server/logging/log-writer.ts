@@ -3,8 +3,8 @@
  * The buffer is bounded; lines that do not fit are dropped and counted.
  */
 
-import { withSourcePositions } from "../../std/source-positions.ts";
 import pino from "pino";
+import { withSourcePositions } from "../../std/source-positions.ts";
 import { terminalText } from "../../std/terminal-text.ts";
 
 const BUFFER_BYTES_MAX = 4 * 1024 * 1024;
