@@ -100,9 +100,10 @@ test("with deferred foreign keys, balsa load inserts child rows after their pare
   const dump = [
     "PRAGMA defer_foreign_keys=TRUE;",
     "BEGIN TRANSACTION;",
-    "CREATE TABLE child(id INTEGER PRIMARY KEY, code REFERENCES t(code));",
+    // Without the indexes for UNIQUE, SQLite would scan both tables for each parent row.
+    "CREATE TABLE child(id INTEGER PRIMARY KEY, code TEXT UNIQUE REFERENCES t(code));",
     ...range(6_000).map((id) => `INSERT INTO child VALUES(${id},'c${id}');`),
-    "CREATE TABLE t(id INTEGER PRIMARY KEY, code TEXT, next REFERENCES t(id));",
+    "CREATE TABLE t(id INTEGER PRIMARY KEY, code TEXT, next UNIQUE REFERENCES t(id));",
     // Rows 1 and 2 reference each other, and every later row references the next one.
     "INSERT INTO t VALUES(1,'c1',2);",
     "INSERT INTO t VALUES(2,'c2',1);",

@@ -13,7 +13,8 @@ import { TestCluster } from "../../../src/testing/cluster.ts";
 import { createAuthority, issueCertificate } from "../../../src/tls/certificate.ts";
 import { certificateOf, tlsFlags, writeCertificates } from "../../../src/tls/certificate-files.ts";
 import { nodeRole } from "../../../src/tls/identity.ts";
-import { balsa } from "../../cli/command.ts";
+import { balsa } from "../../cli/in-process.ts";
+import { isSoak } from "../../support/cases.ts";
 import {
   type Ask,
   askArchive,
@@ -33,7 +34,6 @@ import {
   askWrite,
   SERVED,
 } from "../../support/endpoints.ts";
-import { gate } from "../../support/gate.ts";
 
 type Result = RegExp | typeof SERVED;
 type Expected = { readonly [caller: string]: Result };
@@ -116,6 +116,8 @@ const ENDPOINTS: readonly [string, Expected, Ask][] = [
 describe("a node with certificates", () => {
   let cluster: TestCluster;
   let address = "";
+  /** This takes ten seconds, so it runs during the other tests. */
+  let outlasted: Promise<unknown>;
   const callers = new Map<string, SecurityOptions>();
 
   beforeAll(async () => {
@@ -156,8 +158,23 @@ describe("a node with certificates", () => {
     callers.set("an administrator's token", { tls: { ca }, token: await admin.addToken("admin") });
     callers.set("a member's certificate", { tls: certificateOf(dir, "node-1") });
     callers.set("the certificate of another node", { tls: own });
+    outlasted = outlastStranger().catch((error) => error);
   });
   afterAll(() => cluster?.stop());
+
+  /** Keeps a transaction open until the node has closed a connection without credentials, and then reads in it. */
+  function outlastStranger(): Promise<unknown> {
+    const ca = readFileSync(join(cluster.dir, "certs/ca.pem"));
+    return cluster.connect().transaction(
+      async (tx) => {
+        await tx.prepare("SELECT 1").get();
+        const stranger = connectHttp2(`https://${address}`, { ca }).on("error", () => {});
+        await new Promise((resolve) => stranger.once("close", resolve));
+        return tx.prepare("SELECT 2 AS n").get();
+      },
+      { readOnly: true, idleMs: 20_000, retries: 0 },
+    );
+  }
 
   const cases = ENDPOINTS.flatMap(([endpoint, expected, ask]) => {
     return Object.entries(expected).map(([caller, result]) => ({ endpoint, caller, result, ask }));
@@ -216,20 +233,7 @@ describe("a node with certificates", () => {
   });
 
   test("an unauthenticated connection is eventually closed, and an authenticated one stays open", async () => {
-    const transaction = gate();
-    const open = cluster.connect().transaction(
-      async (tx) => {
-        await tx.prepare("SELECT 1").get();
-        await transaction.opened;
-        return tx.prepare("SELECT 2 AS n").get();
-      },
-      { readOnly: true, idleMs: 20_000 },
-    );
-    const ca = readFileSync(join(cluster.dir, "certs/ca.pem"));
-    const stranger = connectHttp2(`https://${address}`, { ca }).on("error", () => {});
-    await new Promise((resolve) => stranger.once("close", resolve));
-    transaction.open();
-    expect(await open).toEqual({ n: 2 });
+    expect(await outlasted).toEqual({ n: 2 });
   });
 
   test("a peer is refused if its certificate was issued for a different node id", async () => {
@@ -253,7 +257,7 @@ describe("a node with certificates", () => {
   }
 });
 
-describe("three nodes with certificates", () => {
+describe("four nodes with certificates", () => {
   let cluster: TestCluster;
   const as = (token: string, id: number) =>
     cluster.connect({
@@ -268,8 +272,8 @@ describe("three nodes with certificates", () => {
   };
 
   beforeAll(async () => {
-    cluster = await TestCluster.start({ tls: true });
-    await cluster.ready();
+    cluster = await TestCluster.start({ nodes: 4, tls: true, directConnections: true });
+    await cluster.connect().exec("CREATE TABLE t (v)");
   });
   afterAll(() => cluster?.stop());
 
@@ -318,7 +322,7 @@ describe("three nodes with certificates", () => {
 
   test("the leader refuses a token as soon as its removal is acknowledged", async () => {
     const { id, endpoint } = await cluster.leader();
-    for (let round = 0; round < 20; round += 1) {
+    for (let round = 0; round < (isSoak ? 20 : 5); round += 1) {
       await cluster.admin.addUser("brief", "read");
       const db = as(await cluster.admin.addToken("brief"), id);
       await db.prepare("SELECT 1").get();
@@ -436,83 +440,77 @@ describe("three nodes with certificates", () => {
     await db.prepare("SELECT count(*) FROM reports").get();
   });
 
-  test("a removed node stops serving clients, and its certificate no longer grants access", async () => {
-    const { admin } = cluster;
-    await admin.addUser("late", "write");
-    const id = await follower();
-    const certificates = join(cluster.dir, "certs");
-    const late = {
-      tls: { ca: certificateOf(certificates, "").ca },
-      token: await admin.addToken("late"),
+  // The tests in this group continue from each other.
+  describe("the certificate of a removed node", () => {
+    const REVOKED = /was removed from the cluster/;
+    const WAIT = { timeout: 30_000, interval: 50 };
+
+    /** Returns node 1's response to a peer connection that uses node 4's certificate. */
+    const askAsNode4 = () => {
+      const tls = certificateOf(join(cluster.dir, "certs"), "node-4");
+      return askPeer(cluster.node(1).endpoint, { tls }, 4);
     };
-    const removed = { tls: certificateOf(certificates, `node-${id}`) };
-    const [own, leader] = [cluster.node(id).endpoint, (await cluster.leader()).endpoint];
-    expect(await askLibsql("SELECT 1")(own, late)).toBe(SERVED);
-    expect(await askSetting(leader, removed)).toBe(SERVED);
-    await admin.changeMembers({ steps: [{ kind: "remove", id }] });
-    expect(await askSetting(leader, removed)).toMatch(/not a member/);
-    const refused = async () =>
-      expect(await askLibsql("SELECT 1")(own, late)).toMatch(/was removed/);
-    await vi.waitFor(refused, { timeout: 30_000 });
-    expect(await askUnaryWrite(own, late)).not.toBe(SERVED);
-  });
-});
+    const change = (kind: "add" | "remove") => {
+      const address = cluster.node(4).endpoint;
+      return cluster.admin.changeMembers({ steps: [{ kind, id: 4, address }] });
+    };
+    const count = (id: number) =>
+      cluster.connectTo(id).prepare("SELECT count(*) AS n FROM t").get();
 
-describe("the certificate of a removed node", () => {
-  const REVOKED = /was removed from the cluster/;
-  const WAIT = { timeout: 30_000, interval: 50 };
-  let cluster: TestCluster;
+    test("a removed node stops serving clients, and its certificate no longer grants access", async () => {
+      const { admin } = cluster;
+      await admin.addUser("late", "write");
+      const certificates = join(cluster.dir, "certs");
+      const late = {
+        tls: { ca: certificateOf(certificates, "").ca },
+        token: await admin.addToken("late"),
+      };
+      if ((await cluster.leader()).id === 4) await admin.transferLeadership(1);
+      await cluster.caughtUp();
+      const removed = { tls: certificateOf(certificates, "node-4") };
+      const [own, leader] = [cluster.node(4).endpoint, (await cluster.ready()).endpoint];
+      expect(await askLibsql("SELECT 1")(own, late)).toBe(SERVED);
+      expect(await askSetting(leader, removed)).toBe(SERVED);
+      await change("remove");
+      expect(await askSetting(leader, removed)).toMatch(/not a member/);
+      const refused = async () =>
+        expect(await askLibsql("SELECT 1")(own, late)).toMatch(/was removed/);
+      await vi.waitFor(refused, WAIT);
+      expect(await askUnaryWrite(own, late)).not.toBe(SERVED);
+    });
 
-  beforeAll(async () => {
-    cluster = await TestCluster.start({ nodes: 4, tls: true, directConnections: true });
-    await cluster.ready();
-    await cluster.connect().exec("CREATE TABLE t (v)");
-  });
-  afterAll(() => cluster.stop());
+    test("members close the connections of a removed node and refuse new ones, even after a restart", async () => {
+      for (const id of [1, 2, 3]) {
+        const refusal = /refused a peer's connection: .* node 4, which was removed/;
+        await vi.waitFor(() => expect(cluster.node(id).logTail(100)).toMatch(refusal), WAIT);
+      }
+      await cluster.node(4).stop();
+      await cluster.node(1).kill();
+      cluster.node(1).start();
+      await vi.waitFor(async () => expect(await askAsNode4()).toMatch(REVOKED), WAIT);
+    });
 
-  /** Returns node 1's response to a peer connection that uses node 4's certificate. */
-  const askAsNode4 = () => {
-    const tls = certificateOf(join(cluster.dir, "certs"), "node-4");
-    return askPeer(cluster.node(1).endpoint, { tls }, 4);
-  };
-  const change = (kind: "add" | "remove") => {
-    const address = cluster.node(4).endpoint;
-    return cluster.admin.changeMembers({ steps: [{ kind, id: 4, address }] });
-  };
-  const count = (id: number) => cluster.connectTo(id).prepare("SELECT count(*) AS n FROM t").get();
+    test("a node that was down while a removed node rejoined accepts that node as its leader", async () => {
+      await cluster.node(1).stop();
+      cluster.node(4).start();
+      await change("add");
+      await cluster.voter(4);
+      await cluster.admin.transferLeadership(4);
+      await cluster.connect().exec("INSERT INTO t VALUES (1)");
+      cluster.node(1).start();
+      await vi.waitFor(async () => expect(await count(1)).toEqual({ n: 1 }), WAIT);
+    });
 
-  test("members close the connections of a removed node and refuse new ones, even after a restart", async () => {
-    await change("remove");
-    for (const id of [1, 2, 3]) {
-      const refusal = /refused a peer's connection: .* node 4, which was removed/;
-      await vi.waitFor(() => expect(cluster.node(id).logTail(100)).toMatch(refusal), WAIT);
-    }
-    await cluster.node(4).stop();
-    await cluster.node(1).kill();
-    cluster.node(1).start();
-    await vi.waitFor(async () => expect(await askAsNode4()).toMatch(REVOKED), WAIT);
-  });
-
-  test("a node that was down while a removed node rejoined accepts that node as its leader", async () => {
-    await cluster.node(1).stop();
-    cluster.node(4).start();
-    await change("add");
-    await cluster.voter(4);
-    await cluster.admin.transferLeadership(4);
-    await cluster.connect().exec("INSERT INTO t VALUES (1)");
-    cluster.node(1).start();
-    await vi.waitFor(async () => expect(await count(1)).toEqual({ n: 1 }), WAIT);
-  });
-
-  test("a node that was removed while it was down learns of its removal and stops serving clients", async () => {
-    await cluster.node(4).stop();
-    await cluster.leader();
-    await change("remove");
-    await vi.waitFor(async () => expect(await askAsNode4()).toMatch(REVOKED), WAIT);
-    cluster.node(4).start();
-    const tls = certificateOf(join(cluster.dir, "certs"), "client-admin");
-    const ask = () => askLibsql("SELECT 1")(cluster.node(4).endpoint, { tls });
-    await vi.waitFor(async () => expect(await ask()).toMatch(/was removed/), WAIT);
+    test("a node that was removed while it was down learns of its removal and stops serving clients", async () => {
+      await cluster.node(4).stop();
+      await cluster.leader();
+      await change("remove");
+      await vi.waitFor(async () => expect(await askAsNode4()).toMatch(REVOKED), WAIT);
+      cluster.node(4).start();
+      const tls = certificateOf(join(cluster.dir, "certs"), "client-admin");
+      const ask = () => askLibsql("SELECT 1")(cluster.node(4).endpoint, { tls });
+      await vi.waitFor(async () => expect(await ask()).toMatch(/was removed/), WAIT);
+    });
   });
 });
 

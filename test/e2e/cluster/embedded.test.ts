@@ -2,7 +2,16 @@ import { spawn } from "node:child_process";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { afterEach, beforeEach, describe, expect, it, onTestFinished } from "vitest";
+import {
+  afterAll,
+  afterEach,
+  beforeAll,
+  beforeEach,
+  describe,
+  expect,
+  it,
+  onTestFinished,
+} from "vitest";
 import { subscribe } from "../../../src/client/index.ts";
 import type { EmbeddedNode, EmbeddedNodeOptions } from "../../../src/embedded/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
@@ -17,29 +26,33 @@ describe("a node inside an app", () => {
   let dir: string;
   const nodes: EmbeddedNode[] = [];
 
+  beforeAll(async () => {
+    cluster = await TestCluster.start({ nodes: 2 });
+  });
+
+  afterAll(() => cluster?.stop());
+
   beforeEach(async () => {
     dir = mkdtempSync(join(tmpdir(), "balsa-embedded-"));
-    cluster = await TestCluster.start();
-    await cluster.ready();
+    await cluster.reset();
     await cluster.connect().exec("CREATE TABLE t (id INTEGER PRIMARY KEY, n)");
   });
 
   afterEach(async () => {
     await Promise.all(nodes.splice(0).map((node) => node.close()));
-    await cluster.stop();
     rmSync(dir, { recursive: true, force: true });
   });
 
-  /** Opens an embedded node and adds it to the cluster as the fourth voter. */
+  /** Opens an embedded node and adds it to the cluster as the third voter. */
   async function embed(options: Partial<EmbeddedNodeOptions> = {}): Promise<EmbeddedNode> {
     const address = await freeAddress();
     const node = await openNode({
-      ...{ id: 4, dir: join(dir, "node4"), listen: address, join: true, logLevel: "error" },
+      ...{ id: 3, dir: join(dir, "node3"), listen: address, join: true, logLevel: "error" },
       ...options,
     });
     nodes.push(node);
-    await cluster.admin.changeMembers({ steps: [{ kind: "add", id: 4, address: node.address }] });
-    await cluster.voter(4);
+    await cluster.admin.changeMembers({ steps: [{ kind: "add", id: 3, address: node.address }] });
+    await cluster.voter(3);
     // The new voter may not have applied the CREATE TABLE yet.
     await node.barrier();
     return node;
@@ -67,9 +80,9 @@ describe("a node inside an app", () => {
 
   it("an embedded node remains the leader while the app blocks its main thread", async () => {
     const node = await embed();
-    await cluster.admin.transferLeadership(4);
+    await cluster.admin.transferLeadership(3);
     const before = await leaderOf(node);
-    expect(before.id).toBe(4);
+    expect(before.id).toBe(3);
     // Block for three times the maximum election timeout.
     Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 3_000);
     expect(await leaderOf(node)).toEqual(before);
@@ -78,14 +91,14 @@ describe("a node inside an app", () => {
 
   it("closing an embedded node transfers leadership, and its directory can be reopened", async () => {
     const node = await embed();
-    await cluster.admin.transferLeadership(4);
+    await cluster.admin.transferLeadership(3);
     await node.close();
     await node.close();
     await expect(node.db.prepare("SELECT 1").get()).rejects.toMatchObject({ code: "CLOSED" });
     const next = await cluster.leader();
-    expect(next.id).not.toBe(4);
+    expect(next.id).not.toBe(3);
     const again = await openNode({
-      ...{ id: 4, dir: join(dir, "node4"), listen: node.address, join: true, logLevel: "error" },
+      ...{ id: 3, dir: join(dir, "node3"), listen: node.address, join: true, logLevel: "error" },
     });
     nodes.push(again);
     await cluster.connect().prepare("INSERT INTO t VALUES (1, 1)").run();
@@ -95,7 +108,7 @@ describe("a node inside an app", () => {
 
   it("openNode rejects invalid options and can still open the same directory afterwards", async () => {
     const listen = await freeAddress();
-    const base = { id: 4, dir: join(dir, "node4"), join: true, logLevel: "silent" as const };
+    const base = { id: 3, dir: join(dir, "node3"), join: true, logLevel: "silent" as const };
     const open = (options: Partial<EmbeddedNodeOptions>) =>
       openNode({ ...base, listen, ...options }).then((node) => {
         nodes.push(node);
@@ -125,10 +138,10 @@ describe("a node inside an app", () => {
     const address = await freeAddress();
     const source = `
       const { openNode } = await import(${JSON.stringify(BUILT.href)});
-      const dir = ${JSON.stringify(join(dir, "node4"))};
+      const dir = ${JSON.stringify(join(dir, "node3"))};
       // The pipe closes no matter how the test ends.
       process.stdin.resume().once("end", () => process.exit());
-      await openNode({ id: 4, dir, listen: "${address}", join: true, logLevel: "silent" });
+      await openNode({ id: 3, dir, listen: "${address}", join: true, logLevel: "silent" });
       console.log("open");
     `;
     const app = spawn(process.execPath, ["--input-type=module", "-e", source], {
@@ -137,15 +150,15 @@ describe("a node inside an app", () => {
     const exited = new Promise((resolve) => app.once("exit", resolve));
     const open = new Promise((resolve) => app.stdout.once("data", () => resolve("open")));
     expect(await Promise.race([open, exited])).toBe("open");
-    await cluster.admin.changeMembers({ steps: [{ kind: "add", id: 4, address }] });
-    await cluster.voter(4);
-    await cluster.admin.transferLeadership(4);
+    await cluster.admin.changeMembers({ steps: [{ kind: "add", id: 3, address }] });
+    await cluster.voter(3);
+    await cluster.admin.transferLeadership(3);
     app.kill("SIGKILL");
     await exited;
     await cluster.connect().prepare("INSERT INTO t VALUES (1, 1)").run();
     // The kernel releases the locks once all of the node's processes have exited.
     const again = await cluster.until("the directory stayed locked", 10_000, () =>
-      openNode({ id: 4, dir: join(dir, "node4"), listen: address, join: true, logLevel: "error" }),
+      openNode({ id: 3, dir: join(dir, "node3"), listen: address, join: true, logLevel: "error" }),
     );
     nodes.push(again);
     await again.barrier();

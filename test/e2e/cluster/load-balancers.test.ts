@@ -14,14 +14,17 @@ import { join } from "node:path";
 import { text } from "node:stream/consumers";
 import { pathToFileURL } from "node:url";
 import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
-import { runProgram } from "../../../src/cli/program.ts";
 import { ClusterAdmin, connect, type Database } from "../../../src/client/index.ts";
 import { migrate } from "../../../src/migrate/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
+import { balsa as run } from "../../cli/in-process.ts";
+import { isSoak } from "../../support/cases.ts";
 import { blocksRunBy } from "../../support/guide-blocks.ts";
 import { type LoadBalancer, startBalancer } from "../../support/load-balancer.ts";
 
 const deadlineMs = 60_000;
+/** This load balancer has no health checks and picks a node for each call. */
+const HARDEST = "nginx-grpc.conf";
 const dir = mkdtempSync(join(tmpdir(), "balsa-balancer-"));
 const tokens = { admin: "", app: "", reader: "" };
 /** Accepts connections and sends nothing, like a firewall that drops packets. */
@@ -68,14 +71,9 @@ function optionsOf(token: string) {
   return { endpoints: [balancer.endpoint], tls: { ca: balancer.ca }, token, deadlineMs };
 }
 
-async function balsa(...argv: string[]) {
-  let out = "";
-  const print = (more: string) => {
-    out += more;
-  };
+function balsa(...argv: string[]) {
   const connection = ["--endpoints", balancer.endpoint, "--tls-ca", balancer.ca];
-  const all = [...argv, ...connection, "--deadline-ms", `${deadlineMs}`];
-  return { code: await runProgram(all, { out: print, err: print }, false), out };
+  return run(...argv, ...connection, "--deadline-ms", `${deadlineMs}`);
 }
 
 /** Sends one libSQL protocol request on a new connection. */
@@ -247,9 +245,10 @@ for (const block of blocksRunBy("docs/guides/load-balancers.md", import.meta.url
     });
 
     testClients(name);
-    testCommands(name);
+    // Outside the soak, commands go through one load balancer of each kind and of each program.
+    if (isSoak || name === "haproxy-tcp.cfg" || name === HARDEST) testCommands(name);
 
-    test.for(["leader", "follower"])(
+    test.for(isSoak || name === HARDEST ? ["leader", "follower"] : ["leader"])(
       "clients and status requests keep working while the %s is down",
       async (role) => {
         const node = cluster.node(await nodeThat(role));
@@ -268,7 +267,8 @@ for (const block of blocksRunBy("docs/guides/load-balancers.md", import.meta.url
           const silences = nodes.filter(({ status }) => status === null);
           expect(silences).toMatchObject([{ endpoint: node.endpoint }]);
           expect([nodes.length, canLose]).toEqual([3, 0]);
-          expect((await balsa("verify")).out).toContain(`node ${node.id} cannot be compared`);
+          const { out, err } = await balsa("verify");
+          expect(out + err).toContain(`node ${node.id} cannot be compared`);
         } finally {
           node.start();
           await healthy();
@@ -276,8 +276,8 @@ for (const block of blocksRunBy("docs/guides/load-balancers.md", import.meta.url
       },
     );
 
-    // These tests are slow, so they run with only one load balancer. It has no health checks and picks a node for each call.
-    if (name !== "nginx-grpc.conf") return;
+    // These tests are slow, so they run with only one load balancer.
+    if (name !== HARDEST) return;
     test.for(["leader", "follower"])("clients fail over from a %s that hangs", async (role) => {
       await useEverything(`before ${role} hangs`);
       const node = cluster.node(await nodeThat(role));

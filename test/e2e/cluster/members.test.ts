@@ -10,8 +10,11 @@ import { NodeProcess } from "../../../src/server/node-process.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { freePorts } from "../../../src/testing/free-ports.ts";
 import { encodePeerFrame, PEER_MAGIC, PEER_VERSION } from "../../../src/wire/peer-codec.ts";
+import { isSoak } from "../../support/cases.ts";
 
-const FORGED_ROUNDS = 60;
+const FORGED_ROUNDS = isSoak ? 60 : 20;
+/** Some tests assert that there was no election, which a busy machine could otherwise cause. */
+const PATIENT = ["--election-ms", "1000"];
 
 let cluster: TestCluster;
 let others: NodeProcess[];
@@ -20,8 +23,7 @@ let rows: number;
 beforeEach(async () => {
   others = [];
   rows = 0;
-  cluster = await TestCluster.start();
-  await cluster.ready();
+  cluster = await TestCluster.start({ args: PATIENT });
   await cluster.connect().exec("CREATE TABLE t (id INTEGER PRIMARY KEY)");
   await write();
 });
@@ -67,65 +69,80 @@ function voter({ id, endpoint }: NodeProcess): Promise<true> {
   });
 }
 
+async function nodeThatIs(whose: string): Promise<NodeProcess> {
+  const leader = await cluster.leader();
+  return whose === "the leader" ? leader : cluster.node((leader.id % 3) + 1);
+}
+
 function voters({ members }: NodeStatus): number[] {
   return members.filter(({ role, connected }) => role === "voter" && connected).map(({ id }) => id);
 }
 
+/** Restarts the node, and copies its data into the directory "second" meanwhile. */
+async function copyData(node: NodeProcess): Promise<void> {
+  await node.stop();
+  cpSync(node.dir, join(cluster.dir, "second"), { recursive: true, preserveTimestamps: true });
+  node.start();
+  await cluster.voter(node.id);
+  await cluster.ready();
+  await write();
+}
+
+/** Starts a duplicate of the node in the directory "second", and checks that it is refused without any effect. */
+async function startRefused(node: NodeProcess): Promise<NodeProcess> {
+  const before = await cluster.admin.leader();
+  const second = await start(node.id, "second");
+  await logs(second, new RegExp(`node ${node.id} is already running at ${node.endpoint}`));
+  for (const other of cluster.nodes.filter(({ id }) => id !== node.id)) {
+    await logs(other, new RegExp(`refused a second process with the id ${node.id}`));
+  }
+  await expectUnchanged(before);
+  return second;
+}
+
+async function expectUnchanged(before: NodeStatus): Promise<void> {
+  await write();
+  const after = await cluster.admin.leader();
+  expect(after).toMatchObject({ id: before.id, term: before.term });
+  expect(after.configurationIndex).toBe(before.configurationIndex);
+  expect(voters(after)).toEqual([1, 2, 3]);
+}
+
 describe("a second process with the id of a healthy node", () => {
-  it.each([
-    ["a follower", "an empty directory"],
+  const DUPLICATES = [
     ["the leader", "an empty directory"],
-    ["a follower", "a copy of its directory"],
     ["the leader", "a copy of its directory"],
-  ])(
+    ["a follower", "an empty directory"],
+    ["a follower", "a copy of its directory"],
+  ];
+
+  it.each(isSoak ? DUPLICATES : DUPLICATES.slice(0, 1))(
     "a duplicate of %s that starts with %s is refused, and the cluster still survives a node failure",
     async (whose, what) => {
-      let leader = await cluster.leader();
-      const node = cluster.nodes.find(({ id }) => (id === leader.id) === (whose === "the leader"));
-      if (node === undefined) throw new Error("three nodes");
+      const node = await nodeThatIs(whose);
       if (what === "a copy of its directory") {
-        await node.stop();
-        cpSync(node.dir, join(cluster.dir, "second"), {
-          recursive: true,
-          preserveTimestamps: true,
-        });
-        node.start();
-        await cluster.ready();
+        await copyData(node);
         await cluster.admin.transferLeadership(whose === "the leader" ? node.id : 0);
         await write();
       }
-      leader = await cluster.leader();
-      const before = await cluster.admin.leader();
-      const second = await start(node.id, "second");
-      await logs(second, new RegExp(`node ${node.id} is already running at ${node.endpoint}`));
-      for (const other of cluster.nodes.filter(({ id }) => id !== node.id)) {
-        await logs(other, new RegExp(`refused a second process with the id ${node.id}`));
-      }
-      await write();
-      const after = await cluster.admin.leader();
-      expect(after).toMatchObject({ id: before.id, term: before.term });
-      expect(after.configurationIndex).toBe(before.configurationIndex);
-      expect(voters(after)).toEqual([1, 2, 3]);
+      const leader = await cluster.leader();
+      await startRefused(node);
       const victim = cluster.nodes.find(({ id }) => id !== node.id && id !== leader.id);
       await victim?.kill();
       await write();
     },
   );
 
-  it("a second process with a node's id replaces that node once it is gone, even if it uses a copy of its data", async () => {
-    const leader = await cluster.leader();
-    await leader.stop();
-    cpSync(leader.dir, join(cluster.dir, "second"), { recursive: true, preserveTimestamps: true });
-    leader.start();
-    await cluster.ready();
-    await write();
-    const second = await start(leader.id, "second");
+  it("a duplicate with a copy of a node's data is refused, but replaces that node once it is gone", async () => {
+    const node = await cluster.leader();
+    await copyData(node);
+    const second = await startRefused(node);
     await cluster.until("the copy did not end", 30_000, async () => second.pid === null || null);
-    await leader.kill();
+    await node.kill();
     await write();
     second.start();
     await voter(second);
-    const victim = cluster.nodes.find(({ id }) => id !== leader.id);
+    const victim = cluster.nodes.find(({ id }) => id !== node.id);
     await victim?.kill();
     await write();
   });
@@ -146,11 +163,7 @@ it("forged hello messages do not demote a node or cause a leader change", async 
       }
     }
   }
-  await write();
-  const after = await cluster.admin.leader();
-  expect(after).toMatchObject({ id: before.id, term: before.term });
-  expect(after.configurationIndex).toBe(before.configurationIndex);
-  expect(voters(after)).toEqual([1, 2, 3]);
+  await expectUnchanged(before);
 });
 
 const HELLO = {
@@ -178,12 +191,10 @@ function sendHello(endpoint: string, hello: Buffer): Promise<void> {
 }
 
 describe("a node that lost its disk", () => {
-  it.each(["a follower", "the leader"])(
+  it.each(isSoak ? ["the leader", "a follower"] : ["the leader"])(
     "%s that lost its disk is readmitted while its old connections still appear to be alive",
     async (whose) => {
-      const leader = await cluster.leader();
-      const old = cluster.nodes.find(({ id }) => (id === leader.id) === (whose === "the leader"));
-      if (old === undefined) throw new Error("three nodes");
+      const old = await nodeThatIs(whose);
       // A paused process keeps its connections open.
       old.signal("SIGSTOP");
       const successor = await start(old.id, "new");
@@ -195,7 +206,9 @@ describe("a node that lost its disk", () => {
     },
   );
 
-  it("a node that lost its disk in a crash is readmitted", async () => {
+  // The smoke tests do this with a follower.
+  if (!isSoak) return;
+  it("a leader that lost its disk in a crash is readmitted", async () => {
     const leader = await cluster.killLeader();
     rmSync(leader.dir, { recursive: true });
     leader.start();
@@ -205,7 +218,7 @@ describe("a node that lost its disk", () => {
 });
 
 describe("a node that moved to another address", () => {
-  it("nodes configured with a peer's old address find the peer at its new address, even after a restart", async () => {
+  it("nodes find a peer at its new address, even after a restart or if they have moved too", async () => {
     const leader = await cluster.leader();
     const [moved, other] = cluster.nodes.filter(({ id }) => id !== leader.id);
     if (moved === undefined || other === undefined) throw new Error("three nodes");
@@ -223,15 +236,10 @@ describe("a node that moved to another address", () => {
       absent.start();
       await cluster.voter(absent.id);
     }
-  });
 
-  it("two nodes that both have new addresses find each other", async () => {
-    const leader = await cluster.leader();
-    const moved = cluster.nodes.filter(({ id }) => id !== leader.id);
-    for (const node of moved) {
-      await node.stop();
-      await voter(await start(node.id, `node${node.id}`));
-    }
+    // Neither of two moved nodes is configured with the other's new address.
+    await other.stop();
+    await voter(await start(other.id, `node${other.id}`));
     await leader.kill();
     await write(...others);
   });

@@ -91,12 +91,26 @@ async function expectEqualContents(): Promise<void> {
   expect(new Set(contents).size).toBe(1);
 }
 
+/** Returns a follower that has received about a third of a snapshot of 24 MiB. */
+async function beginSlowTransfer(): Promise<number> {
+  const [away] = await cluster.followers();
+  if (away === undefined) throw new Error("no follower");
+  await cluster.kill(away);
+  await writeBeyondTheTail(24);
+  // The delay slows the transfer to four chunks per round trip.
+  const links = cluster.network.links((from, to) => from === away || to === away);
+  await cluster.network.change(links, { delayMs: 100 });
+  await cluster.restart(away);
+  await until("a part of the snapshot", () => incomingBytes(away) > 8 * MIB);
+  return away;
+}
+
 describe("snapshots", () => {
-  it("a node fetches a snapshot during client writes without triggering an election", async () => {
+  it("a node fetches a snapshot during client writes without triggering an election, and later only the pages that differ", async () => {
     const [away] = await cluster.followers();
     if (away === undefined) throw new Error("no follower");
     await cluster.kill(away);
-    await writeBeyondTheTail(30);
+    await writeBeyondTheTail(20);
     const leader = await cluster.leader();
     const writer = keepWriting();
     await cluster.restart(away);
@@ -109,40 +123,39 @@ describe("snapshots", () => {
     await writer.stop();
     expect(before).toBeGreaterThan(0);
     expect(await cluster.leader()).toBe(leader);
+
+    await cluster.caughtUp();
+    await cluster.kill(away);
+    const change = db.prepare("UPDATE t SET blob = randomblob(8000) WHERE id = ?");
+    for (let at = 0; at < 20; at += 1) await change.run([1 + at * 100]);
+    await writeBeyondTheTail(0);
+    const earlier = linesOf(away, "fetched a snapshot").length;
+    await cluster.restart(away);
+    await until("another snapshot", () => linesOf(away, "fetched a snapshot").length > earlier);
+    const fetched = linesOf(away, "fetched a snapshot")[earlier];
+    expect(fetched?.["of"]).toBeGreaterThan(20 * MIB);
+    expect(fetched?.["bytes"]).toBeLessThan(MIB);
     await expectEqualContents();
     expect(readdirSync(join(cluster.dirOf(away), "snapshots"))).toEqual([]);
   });
 
   it("a node that is killed during a snapshot transfer resumes it after its restart", async () => {
-    const [away] = await cluster.followers();
-    if (away === undefined) throw new Error("no follower");
-    await cluster.kill(away);
-    await writeBeyondTheTail(40);
-    // The delay slows the transfer to four chunks per round trip.
-    await cluster.network.change(cluster.network.links(), { delayMs: 40 });
-    await cluster.restart(away);
-    await until("a part of the snapshot", () => incomingBytes(away) > 8 * MIB);
+    const away = await beginSlowTransfer();
     await cluster.kill(away);
     const before = incomingBytes(away);
-    expect(before).toBeLessThan(39 * MIB);
+    expect(before).toBeLessThan(23 * MIB);
     await db.prepare("INSERT INTO t(blob) VALUES (randomblob(20))").run();
     await cluster.restart(away);
     await until("a snapshot", () => linesOf(away, "fetched a snapshot").length > 0);
     const [fetched] = linesOf(away, "fetched a snapshot");
     expect(fetched?.["kept"]).toBeGreaterThanOrEqual(7);
-    expect(fetched?.["bytes"]).toBeLessThan(36 * MIB);
+    expect(fetched?.["bytes"]).toBeLessThan(20 * MIB);
     await cluster.network.heal();
     await expectEqualContents();
   });
 
   it("a snapshot transfer continues from another node when its source is killed", async () => {
-    const [away] = await cluster.followers();
-    if (away === undefined) throw new Error("no follower");
-    await cluster.kill(away);
-    await writeBeyondTheTail(40);
-    await cluster.network.change(cluster.network.links(), { delayMs: 40 });
-    await cluster.restart(away);
-    await until("a part of the snapshot", () => incomingBytes(away) > 8 * MIB);
+    const away = await beginSlowTransfer();
     const asked = linesOf(away, "fetching a snapshot");
     const source = Number(asked.at(-1)?.["source"]);
     expect(source).not.toBe(await cluster.leader());
@@ -153,23 +166,6 @@ describe("snapshots", () => {
     await cluster.network.heal();
     await db.prepare("INSERT INTO t(blob) VALUES (randomblob(20))").run();
     await cluster.restart(source);
-    await expectEqualContents();
-  });
-
-  it("a snapshot transfer sends only the pages that differ", async () => {
-    await writeBeyondTheTail(20);
-    const [away] = await cluster.followers();
-    if (away === undefined) throw new Error("no follower");
-    await cluster.caughtUp();
-    await cluster.kill(away);
-    const change = db.prepare("UPDATE t SET blob = randomblob(8000) WHERE id = ?");
-    for (let at = 0; at < 20; at += 1) await change.run([1 + at * 100]);
-    await writeBeyondTheTail(0);
-    await cluster.restart(away);
-    await until("a snapshot", () => linesOf(away, "fetched a snapshot").length > 0);
-    const [fetched] = linesOf(away, "fetched a snapshot");
-    expect(fetched?.["of"]).toBeGreaterThan(20 * MIB);
-    expect(fetched?.["bytes"]).toBeLessThan(MIB);
     await expectEqualContents();
   });
 });

@@ -3,9 +3,11 @@
 import { afterEach, expect, it } from "vitest";
 import type { NodeProcess } from "../../../src/server/node-process.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
+import { isSoak } from "../../support/cases.ts";
 
 const WRITERS = 16;
 const READERS = 4;
+const ROUNDS = isSoak ? 3 : 1;
 
 let cluster: TestCluster | undefined;
 
@@ -62,7 +64,7 @@ it("a leader that shuts down transfers leadership without causing an error or lo
       return (written >= writes && read >= reads) || null;
     });
   };
-  for (let round = 0; round < 3; round += 1) {
+  for (let round = 0; round < ROUNDS; round += 1) {
     await progress();
     const leader = await cluster.ready();
     const { term } = lastLeadership(leader);

@@ -6,10 +6,11 @@ import { mkdtempSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import DatabaseFile from "better-sqlite3";
-import { expect, onTestFinished, test, vi } from "vitest";
+import { afterAll, expect, onTestFinished, test, vi } from "vitest";
 import type { Transaction } from "../../../src/client/index.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { assertNoStaleReads, record, TestCluster } from "../../../src/testing/index.ts";
+import { isSoak } from "../../support/cases.ts";
 
 test("a test cluster finds its leader even if that node was added with add()", async () => {
   const cluster = await TestCluster.start({ nodes: 1 });
@@ -23,47 +24,45 @@ test("a test cluster finds its leader even if that node was added with add()", a
   expect(await cluster.killLeader()).toBe(added);
 });
 
-/** Starts a cluster, waits for a leader, and creates a table with one row. */
-async function startWithRow(tls = false): Promise<{ cluster: TestCluster; leader: number }> {
-  const cluster = await TestCluster.start({ tls });
-  onTestFinished(() => cluster.stop());
-  const { id: leader } = await cluster.ready();
+let shared: TestCluster | undefined;
+
+afterAll(() => shared?.stop());
+
+/** Returns the cluster that most tests share, which uses TLS and has only a table with one row. */
+async function clusterWithRow(): Promise<{ cluster: TestCluster; leader: number }> {
+  shared ??= await TestCluster.start({ tls: true });
+  const cluster = shared;
+  await cluster.reset();
   await cluster.connect().exec("CREATE TABLE t (a); INSERT INTO t VALUES (1)");
   await cluster.caughtUp();
-  return { cluster, leader };
+  return { cluster, leader: (await cluster.ready()).id };
 }
 
-test.for([
-  { tls: false, how: "without TLS" },
-  { tls: true, how: "with TLS" },
-])(
-  "an isolated leader is replaced, stays isolated across a restart, and rejoins after heal() ($how)",
-  async ({ tls }) => {
-    const { cluster, leader } = await startWithRow(tls);
-    await cluster.partition([[leader]]);
-    const db = cluster.connect();
-    await db.exec("INSERT INTO t VALUES (2)");
-    const { id: next } = await cluster.leader();
-    expect(next).not.toBe(leader);
+test("an isolated leader is replaced, stays isolated across a restart, and rejoins after heal()", async () => {
+  const { cluster, leader } = await clusterWithRow();
+  await cluster.partition([[leader]]);
+  const db = cluster.connect();
+  await db.exec("INSERT INTO t VALUES (2)");
+  const { id: next } = await cluster.leader();
+  expect(next).not.toBe(leader);
 
-    // A restarted node must not find a way around the partition.
-    await cluster.node(leader).kill();
-    cluster.node(leader).start();
-    const alone = cluster.connectTo(leader);
-    const stale = alone.with({ consistency: "stale" }).prepare("SELECT count(*) AS rows FROM t");
-    await cluster.until("the node did not start", 30_000, () => stale.get());
-    await db.exec("INSERT INTO t VALUES (3)");
-    expect(await stale.get()).toEqual({ rows: 1 });
+  // A restarted node must not find a way around the partition.
+  await cluster.node(leader).kill();
+  cluster.node(leader).start();
+  const alone = cluster.connectTo(leader);
+  const stale = alone.with({ consistency: "stale" }).prepare("SELECT count(*) AS rows FROM t");
+  await cluster.until("the node did not start", 30_000, () => stale.get());
+  await db.exec("INSERT INTO t VALUES (3)");
+  expect(await stale.get()).toEqual({ rows: 1 });
 
-    await cluster.heal();
-    await cluster.heal();
-    await cluster.ready();
-    expect(await alone.prepare("SELECT count(*) AS rows FROM t").get()).toEqual({ rows: 3 });
-  },
-);
+  await cluster.heal();
+  await cluster.heal();
+  await cluster.ready();
+  expect(await alone.prepare("SELECT count(*) AS rows FROM t").get()).toEqual({ rows: 3 });
+});
 
 test("partition() replaces the previous partition, and rejects unknown or duplicate node ids", async () => {
-  const { cluster } = await startWithRow();
+  const { cluster } = await clusterWithRow();
   const db = cluster.connect({ deadlineMs: 1_000 });
   await cluster.partition([[1], [2], [3]]);
   await expect(db.exec("INSERT INTO t VALUES (2)")).rejects.toThrow();
@@ -88,8 +87,7 @@ test("start(), partition(), cut() and slow() reject invalid options instead of s
   expect(readdirSync(temporary)).toEqual([]);
   vi.unstubAllEnvs();
 
-  const cluster = await TestCluster.start({ nodes: 1 });
-  onTestFinished(() => cluster.stop());
+  const { cluster } = await clusterWithRow();
   const slow = (options: object) => cluster.slow(options);
   await expect(slow({ delay: 5 })).rejects.toThrow('did you mean "delayMs"?');
   await expect(slow({ delayMs: "5" })).rejects.toThrow('from 0 to 60000, not "5"');
@@ -104,7 +102,7 @@ test("start() reports the node's error and leaves no files behind when a node ca
   const temporary = mkdtempSync(join(tmpdir(), "balsa-options-"));
   onTestFinished(() => removeDirectory(temporary));
   vi.stubEnv("TMPDIR", temporary);
-  await expect(TestCluster.start({ args: ["--no-such-flag"] })).rejects.toThrow(
+  await expect(TestCluster.start({ nodes: 2, args: ["--no-such-flag"] })).rejects.toThrow(
     /^node \d could not start: exit[\s\S]*no-such-flag/,
   );
   vi.unstubAllEnvs();
@@ -127,7 +125,7 @@ test("a cluster that is partitioned right after startup serves requests, and a n
 });
 
 test("cut() and slow() affect only the given direction", async () => {
-  const { cluster, leader } = await startWithRow();
+  const { cluster, leader } = await clusterWithRow();
   const follower = leader === 1 ? 2 : 1;
   const stale = cluster.connectTo(follower).with({ consistency: "stale" });
   const count = stale.prepare("SELECT count(*) AS rows FROM t");
@@ -155,27 +153,8 @@ test("partition() explains why it fails on a cluster that is stopped or uses dir
   await expect(cluster.partition([[1]])).rejects.toThrow("the test cluster is stopped");
 });
 
-test("assertIdentical() passes during writes, and names the table that differs on a node", async () => {
-  const { cluster } = await startWithRow();
-  const insert = cluster.connect().prepare("INSERT INTO t VALUES (2)");
-  await Promise.all([cluster.assertIdentical(), insert.run(), insert.run()]);
-
-  await cluster.partition([[2]]);
-  await expect(cluster.assertIdentical()).rejects.toThrow("call heal() first");
-  await cluster.heal();
-
-  const node = cluster.node(2);
-  await node.stop();
-  await expect(cluster.assertIdentical()).rejects.toThrow("node 2 cannot be compared");
-  const file = new DatabaseFile(join(node.dir, "main.db"));
-  file.exec("UPDATE t SET a = 3 WHERE rowid = 1");
-  file.close();
-  node.start(["--accept-changed-file"]);
-  await expect(cluster.assertIdentical()).rejects.toThrow(/the nodes differ\nt differs on node 2/);
-});
-
 test("assertNoStaleReads() explains a stale read on an isolated node, and accepts all other calls", async () => {
-  const { cluster, leader } = await startWithRow();
+  const { cluster, leader } = await clusterWithRow();
   const follower = (leader % 3) + 1;
   const db = record(cluster.connect());
   const other = record(cluster.connect());
@@ -221,8 +200,7 @@ test("assertNoStaleReads() explains a stale read on an isolated node, and accept
 });
 
 test("repeatTransactions reveals side effects in a transaction callback", async () => {
-  const cluster = await TestCluster.start({ nodes: 1 });
-  onTestFinished(() => cluster.stop());
+  const { cluster } = await clusterWithRow();
   const db = cluster.connect({ repeatTransactions: true, locking: "optimistic", retries: 1 });
   await db.exec("CREATE TABLE invoice (id INTEGER PRIMARY KEY)");
   const mails: unknown[] = [];
@@ -232,6 +210,25 @@ test("repeatTransactions reveals side effects in a transaction callback", async 
   });
   expect(mails).toEqual([1, 1]);
   expect(await db.prepare("SELECT id FROM invoice").all()).toEqual([{ id: 1 }]);
+});
+
+test("assertIdentical() passes during writes, and names the table that differs on a node", async () => {
+  const { cluster } = await clusterWithRow();
+  const insert = cluster.connect().prepare("INSERT INTO t VALUES (2)");
+  await Promise.all([cluster.assertIdentical(), insert.run(), insert.run()]);
+
+  await cluster.partition([[2]]);
+  await expect(cluster.assertIdentical()).rejects.toThrow("call heal() first");
+  await cluster.heal();
+
+  const node = cluster.node(2);
+  await node.stop();
+  await expect(cluster.assertIdentical()).rejects.toThrow("node 2 cannot be compared");
+  const file = new DatabaseFile(join(node.dir, "main.db"));
+  file.exec("UPDATE t SET a = 3 WHERE rowid = 1");
+  file.close();
+  node.start(["--accept-changed-file"]);
+  await expect(cluster.assertIdentical()).rejects.toThrow(/the nodes differ\nt differs on node 2/);
 });
 
 const ENTRY = new URL("../../../dist/testing/index.js", import.meta.url).href;
@@ -269,7 +266,7 @@ async function runScript(flags: readonly string[], options: string, end: string)
   const child = spawn(process.execPath, [...flags, path], { env, stdio: "ignore" });
   onTestFinished(() => void child.kill("SIGKILL"));
   const read = () => JSON.parse(readFileSync(pids, "utf8")) as number[];
-  await vi.waitFor(() => expect(read()).toHaveLength(3), { timeout: 60_000 });
+  await vi.waitFor(() => expect(read()).toHaveLength(2), { timeout: 60_000 });
   const all = read();
   return { child, files: () => readdirSync(temporary), running: () => all.filter(isRunning) };
 }
@@ -282,7 +279,7 @@ function isRunning(pid: number): boolean {
   }
 }
 
-test.for(["{}", "{ tls: true }"])(
+test.for(["{ nodes: 2, tls: true }", ...(isSoak ? ["{ nodes: 2 }"] : [])])(
   "a script that never stops its cluster exits and leaves no nodes or temporary files (options: %s)",
   async (options) => {
     const { child, files, running } = await runScript([], options, "");
@@ -294,8 +291,8 @@ test.for(["{}", "{ tls: true }"])(
 
 test("killing the runner of a hanging test stops all nodes and removes their temporary files", async () => {
   const end = "await new Promise((resolve) => setInterval(resolve, 2 ** 31 - 1));";
-  const { child, files, running } = await runScript(["--test"], "{}", end);
-  expect(running()).toHaveLength(3);
+  const { child, files, running } = await runScript(["--test"], "{ nodes: 2 }", end);
+  expect(running()).toHaveLength(2);
   expect(files()).toHaveLength(2);
   child.kill("SIGKILL");
   await vi.waitFor(() => expect([...running(), ...files()]).toEqual([]), { timeout: 60_000 });

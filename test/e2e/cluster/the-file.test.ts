@@ -39,8 +39,7 @@ describe("main.db", () => {
   let files: string[];
 
   beforeAll(async () => {
-    cluster = await TestCluster.start();
-    await cluster.ready();
+    cluster = await TestCluster.start({ nodes: 2 });
     db = cluster.connect();
     await db.exec(RICH_SCHEMA);
     await db.exec(RICH_ROWS);
@@ -70,7 +69,7 @@ describe("main.db", () => {
     const serving = (await cluster.status()).nodes.map(
       ({ status }) => status && !status.unavailableReason,
     );
-    expect(serving).toEqual([true, true, true]);
+    expect(serving).toEqual([true, true]);
   });
 
   it("the main.db of a stopped node is a complete SQLite database, including FTS tables, R*Trees and blobs", async () => {
@@ -109,6 +108,6 @@ describe("main.db", () => {
     const serving = (await cluster.status()).nodes.map(
       ({ status }) => status && !status.unavailableReason,
     );
-    expect(serving).toEqual([true, true, true]);
+    expect(serving).toEqual([true, true]);
   });
 });

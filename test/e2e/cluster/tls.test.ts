@@ -2,6 +2,7 @@
 
 import { copyFileSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { setTimeout as pause } from "node:timers/promises";
 import { expect, test, vi } from "vitest";
 import { ClusterAdmin, type Database, type TlsOptions } from "../../../src/client/index.ts";
 import type { NodeProcess } from "../../../src/server/node-process.ts";
@@ -9,6 +10,7 @@ import { TestCluster } from "../../../src/testing/cluster.ts";
 import { freePorts } from "../../../src/testing/free-ports.ts";
 import { createAuthority } from "../../../src/tls/certificate.ts";
 import { certificateOf, writeCertificates } from "../../../src/tls/certificate-files.ts";
+import { isSoak } from "../../support/cases.ts";
 import { askRead, servedCertificate } from "../../support/endpoints.ts";
 
 const BUILT = new URL("../../../dist/embedded/index.js", import.meta.url);
@@ -85,10 +87,10 @@ test("all certificates and the CA can be rotated under load without any failed r
 });
 
 test("a follower relays with its new certificate after the previous CA was removed", async () => {
-  const cluster = await TestCluster.start({ tls: true });
+  const cluster = await TestCluster.start({ nodes: 2, tls: true });
   try {
     const leader = await cluster.ready();
-    const endpoints = cluster.endpoints.filter((endpoint) => endpoint !== leader.endpoint).slice(1);
+    const endpoints = cluster.endpoints.filter((endpoint) => endpoint !== leader.endpoint);
     const connect = () => cluster.connect({ endpoints, discover: false, deadlineMs: 30_000 });
     const [trustBoth, replaceCertificates, removePrevious] = (await planRotation(cluster)).steps;
     await trustBoth();
@@ -105,7 +107,7 @@ test("a follower relays with its new certificate after the previous CA was remov
 });
 
 test("an embedded node joins a TLS cluster and reads the existing data", async () => {
-  const cluster = await TestCluster.start({ tls: true });
+  const cluster = await TestCluster.start({ nodes: 1, tls: true });
   const [dir, address] = [join(cluster.dir, "certs"), `127.0.0.1:${await freePorts(1)}`];
   await writeCertificates({ dir, nodes: new Map([[4, []]]), clients: [], days: 1 });
   const node = await openNode({
@@ -167,6 +169,9 @@ function read(dir: string, name: string): string {
   return readFileSync(join(dir, name), "utf8");
 }
 
+/** Throttles each client, so that the load leaves most of the CPU to the nodes that are starting. */
+const PAUSE_MS = 50;
+
 /** Writes through one client that uses all nodes and through one client per node, so that followers forward writes too. */
 class Load {
   leader = 0;
@@ -199,6 +204,7 @@ class Load {
     while (!this.#isOver) {
       await insert.run();
       this.#written += 1;
+      if (!isSoak) await pause(PAUSE_MS);
     }
   }
 

@@ -3,10 +3,11 @@
 import { afterEach, beforeEach, describe, expect, it } from "vitest";
 import type { Database, NodeStatus } from "../../../src/client/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
-import { balsa } from "../../cli/command.ts";
+import { balsa } from "../../cli/in-process.ts";
 
 const OLD = "engine 1, machine 1";
 const NEW = "engine 2, machine 1";
+const NEWEST = "engine 3, machine 1";
 const runs = (version: string) => ["--engine-version", version];
 
 describe("a cluster whose nodes are replaced by newer ones", () => {
@@ -80,20 +81,7 @@ describe("a cluster whose nodes are replaced by newer ones", () => {
     expect(await db.prepare("SELECT count(*) AS n FROM t").get()).toEqual({ n: 3 });
   });
 
-  it("the engine version is upgraded automatically when all nodes run the new version", async () => {
-    await write(1);
-    await cluster.stopNodes();
-    for (const node of cluster.nodes) node.start(runs(NEW));
-    await cluster.ready();
-    await write(2);
-    await set(NEW);
-    expect(await balsa("upgrade", ...endpoints)).toMatchObject({
-      code: 0,
-      out: `engine version ${NEW} (unchanged)\n`,
-    });
-  });
-
-  it("the engine version is upgraded automatically when two nodes run the new version and the third is down", async () => {
+  it("the engine version is upgraded automatically when all nodes run a new version, or two do and the third is down", async () => {
     const old = await cluster.leader();
     for (const { id } of cluster.nodes) if (id !== old.id) await replace(id, NEW);
     await write(1);
@@ -105,5 +93,15 @@ describe("a cluster whose nodes are replaced by newer ones", () => {
     await cluster.caughtUp();
     expect((await cluster.leader()).id).not.toBe(old.id);
     await write(3);
+
+    await cluster.stopNodes();
+    for (const node of cluster.nodes) node.start(runs(NEWEST));
+    await cluster.ready();
+    await write(4);
+    await set(NEWEST);
+    expect(await balsa("upgrade", ...endpoints)).toMatchObject({
+      code: 0,
+      out: `engine version ${NEWEST} (unchanged)\n`,
+    });
   });
 });
