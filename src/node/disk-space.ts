@@ -5,6 +5,7 @@
  * Normal operation resumes as soon as the cause is resolved.
  */
 
+import { alignedDelayMs } from "../std/aligned-interval.ts";
 import type { Failure } from "../model/errors.ts";
 import { NO_SPACE_LIMIT } from "../model/limits.ts";
 import { type Problem, problem } from "../model/problems.ts";
@@ -172,7 +173,7 @@ export class DiskSpace {
     }
     const isIdle = log.lastIndex() === this.#checkedIndex && !this.isNearlyLow;
     this.#checkedIndex = log.lastIndex();
-    const delayMs = isIdle ? IDLE_CHECK_MS : CHECK_MS;
+    const delayMs = isIdle ? alignedDelayMs(environment.wallMs(), IDLE_CHECK_MS) : CHECK_MS;
     this.#timer = environment.after(this.isTight ? TIGHT_CHECK_MS : delayMs, () => this.start());
     this.#update();
   }

@@ -40,7 +40,7 @@ import {
   ReplicaLag,
   StuckFollowers,
 } from "./node-status.ts";
-import { CONFIRM_MS, ReadGate } from "./read/read-gate.ts";
+import { ReadGate } from "./read/read-gate.ts";
 import { Reads } from "./read/reads.ts";
 import { Watches } from "./read/watches.ts";
 import { ContentCheck } from "./repair/content-check.ts";
@@ -51,8 +51,6 @@ import { notLeader, notReady, notServing, refuseVacuum } from "./unavailable-err
 import { Proposals } from "./write/proposals.ts";
 import { Writes } from "./write/writes.ts";
 import { WriterDriver } from "./writer-driver/writer-driver.ts";
-
-const SWEEP_MS = 200;
 
 export class Node implements NodeService {
   /** Called when the node halts on a fatal error, such as a violated invariant or a disk failure. Set it before start(). */
@@ -503,10 +501,8 @@ export class Node implements NodeService {
       install: (snapshot) => this.#storage.install(snapshot),
       broken: (error) => this.#halt(toError(error)),
     });
-    this.#raft.tickEvery(tickMs(this.#config), [
-      { intervalMs: SWEEP_MS, run: () => this.#sweep() },
-      { intervalMs: CONFIRM_MS, run: () => this.#gate.confirm() },
-    ]);
+    this.#raft.tickEvery(tickMs(this.#config), () => this.#sweep());
+    this.#gate.start();
     if (!this.#repair.mayLead) this.#raft.step({ kind: "abstain", isAbstaining: true });
     this.#membership.changed(this.#raft.status());
     this.#revocations.sweep();
@@ -764,6 +760,7 @@ export class Node implements NodeService {
 
   #stopParts(): void {
     this.#raft.stop();
+    this.#gate.stop();
     this.#storage.stop();
     this.#disk.stop();
     this.#formation.stop();

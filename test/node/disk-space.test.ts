@@ -136,7 +136,7 @@ describe("a node that is low on disk space", () => {
     clock.advance(500);
     expect(limit).toEqual({ bytes: 100, reason: expect.stringContaining("disk of node 2") });
     connected = [];
-    clock.advance(1_000);
+    clock.advance(1_100);
     expect(limit).toEqual(NO_SPACE_LIMIT);
   });
 

@@ -5,6 +5,7 @@
  * It also requests a checkpoint when the writer is idle. Deadlines and restarts are left to the node.
  */
 
+import { alignedInterval } from "../../std/aligned-interval.ts";
 import type {
   EngineState,
   ExecuteJob,
@@ -80,7 +81,7 @@ export class WriterClient implements Writer {
   #pokeTimer: NodeJS.Timeout | null = null;
   #idleTimer: NodeJS.Timeout | null = null;
   #closeTimer: NodeJS.Timeout | null = null;
-  #checkTimer: NodeJS.Timeout | null = null;
+  #checkTimer: { cancel(): void } | null = null;
   /** True if there have been commits since the last checkpoint. */
   #dirty = false;
   /** The memory of the open named databases, which does not count against a request. */
@@ -257,10 +258,7 @@ export class WriterClient implements Writer {
   #ready(state: EngineState): void {
     if (state.changed !== undefined) this.#changed();
     else if (this.#state === "open") {
-      this.#checkTimer = setInterval(
-        () => this.#child?.send(TO_WRITER.checkFile, 0),
-        CHECK_MS,
-      ).unref();
+      this.#checkTimer = alignedInterval(() => this.#child?.send(TO_WRITER.checkFile, 0), CHECK_MS);
     }
     this.#events.ready(state);
   }
@@ -343,9 +341,10 @@ export class WriterClient implements Writer {
   }
 
   #stopTimers(): void {
-    for (const timer of [this.#pokeTimer, this.#idleTimer, this.#closeTimer, this.#checkTimer]) {
+    for (const timer of [this.#pokeTimer, this.#idleTimer, this.#closeTimer]) {
       if (timer !== null) clearTimeout(timer);
     }
+    this.#checkTimer?.cancel();
     this.#checkTimer = null;
   }
 }

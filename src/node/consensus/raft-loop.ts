@@ -20,7 +20,7 @@ import type { ConfigurationChange } from "../../raft/membership.ts";
 import type { Message } from "../../raft/message.ts";
 import type { ProgressView } from "../../raft/progress.ts";
 import type { Raft } from "../../raft/raft.ts";
-import { type PeriodicTask, TickTimer } from "./tick-timer.ts";
+import { TickTimer } from "./tick-timer.ts";
 
 export interface RaftLoopParts {
   readonly log: Log;
@@ -72,12 +72,12 @@ export class RaftLoop {
     this.#events = events;
   }
 
-  /** Starts the core's clock, which also runs the tasks until `stop` is called. */
-  tickEvery(tickMs: number, tasks: readonly PeriodicTask[]): void {
+  /** Starts the core's clock, which also calls `sweep` about five times a second until `stop` is called. */
+  tickEvery(tickMs: number, sweep: () => void): void {
     this.#ticks = new TickTimer({
       environment: this.#parts.environment,
       tickMs,
-      tasks,
+      sweep,
       ticksUntilDue: () => this.#raft?.ticksUntilDue() ?? 1,
       tick: () => this.#step({ kind: "tick" }),
     });

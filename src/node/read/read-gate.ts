@@ -5,9 +5,10 @@
  * - A stale read runs immediately, unless the last confirmed read index is older than its staleness bound.
  */
 
+import { alignedDelayMs } from "../../std/aligned-interval.ts";
 import type { Facts, Failure } from "../../model/errors.ts";
 import { failure } from "../../model/errors.ts";
-import type { Environment } from "../../ports/environment.ts";
+import type { Timer, Environment } from "../../ports/environment.ts";
 import type { ReadState } from "../../raft/effect.ts";
 import type { LogIndex } from "../../raft/entry.ts";
 import type { QueryRequest } from "../../wire/generated/messages.ts";
@@ -76,6 +77,7 @@ export class ReadGate {
   #applying: IndexGroup[] = [];
   #scheduled = false;
   #sweeping = false;
+  #confirmTimer: Timer | null = null;
   /** The start time of the last round whose index has been applied. */
   #confirmedAtMs = Number.NEGATIVE_INFINITY;
   #leaderlessSinceMs: number | null = null;
@@ -135,11 +137,23 @@ export class ReadGate {
   }
 
   /**
-   * Confirms that the data is up to date even though no read is waiting. If quorum is lost later, this lets the node serve
-   * bounded-staleness reads until its data is too old.
+   * Confirms periodically that the data is up to date, even though no read is waiting. If quorum is lost later, this lets the
+   * node serve bounded-staleness reads until its data is too old.
    */
+  start(): void {
+    const { environment } = this.#parts;
+    this.#confirmTimer = environment.after(alignedDelayMs(environment.wallMs(), CONFIRM_MS), () => {
+      this.start();
+      this.confirm();
+    });
+  }
+
   confirm(): void {
     if (this.#rounds.size === 0) this.#startRound([]);
+  }
+
+  stop(): void {
+    this.#confirmTimer?.cancel();
   }
 
   // --- rounds -----------------------------------------------------------------------------------------------------

@@ -1,5 +1,6 @@
 /** The outgoing connection to one peer, which carries this node's messages. Reconnects with exponential backoff. */
 
+import { alignedInterval } from "../../std/aligned-interval.ts";
 import type { Socket } from "node:net";
 import type { Logger } from "../../ports/environment.ts";
 import type { LogIndex, NodeId } from "../../raft/entry.ts";
@@ -96,7 +97,7 @@ type State =
       readonly kind: "established";
       readonly hello: Hello;
       readonly connection: PeerConnection;
-      readonly pings: NodeJS.Timeout;
+      readonly pings: { cancel(): void };
       readonly sinceMs: number;
     };
 
@@ -201,7 +202,7 @@ export class PeerLink {
       state.dialing.cancel();
     }
     if (state.kind !== "established") return null;
-    clearInterval(state.pings);
+    state.pings.cancel();
     return state.connection;
   }
 
@@ -335,7 +336,7 @@ export class PeerLink {
     clearTimeout(state.timer);
     const { connection, held } = state;
     const route = this.#text(this.#at);
-    const pings = setInterval(() => this.#ping(), this.#parts.timing.pingMs);
+    const pings = alignedInterval(() => this.#ping(), this.#parts.timing.pingMs);
     this.#state = { kind: "established", hello, connection, pings, sinceMs: performance.now() };
     this.#failingSinceMs = null;
     this.#reported = null;
@@ -408,7 +409,7 @@ export class PeerLink {
   #lose(how: "crashed" | "goodbye", reason: string): void {
     const state = this.#state;
     if (state.kind !== "established") return;
-    clearInterval(state.pings);
+    state.pings.cancel();
     state.connection.destroy();
     if (performance.now() - state.sinceMs > GOOD_AFTER_MS) this.#failures = 0;
     const { peer, logger, events } = this.#parts;
