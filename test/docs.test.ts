@@ -230,7 +230,7 @@ describe("docs/API.md", () => {
     expect(rows.length).toBe(20);
     for (const [, name = "", byDefault = "", from = "", to = ""] of rows) {
       expect(check(name, amountOf(byDefault)), name).toEqual(checkOptions(base, "test"));
-      const least = { "3 heartbeats": 300, "`readersMin`": 1 }[from] ?? amountOf(from);
+      const least = { "`readersMin`": 1 }[from] ?? amountOf(from);
       for (const value of [least, amountOf(to)]) expect(() => check(name, value)).not.toThrow();
       for (const value of [least - 1, amountOf(to) + 1]) {
         expect(() => check(name, value), `${name} ${value}`).toThrow(name);

@@ -1,4 +1,4 @@
-/** Writes the JavaScript of dist/. `tsc` adds the type declarations. See docs/decisions/bundling.md. */
+/** Writes the JavaScript of dist/. `tsc` adds the type declarations. See docs/decisions/footprint.md. */
 
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";

@@ -1,5 +1,4 @@
 #!/usr/bin/env node
-
 /** Entry point of the `balsa` command. */
 
 import { closeSync, fstatSync, writeFileSync } from "node:fs";

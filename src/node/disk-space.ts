@@ -5,7 +5,6 @@
  * Normal operation resumes as soon as the cause is resolved.
  */
 
-import { alignedDelayMs } from "../std/aligned-interval.ts";
 import type { Failure } from "../model/errors.ts";
 import { NO_SPACE_LIMIT } from "../model/limits.ts";
 import { type Problem, problem } from "../model/problems.ts";
@@ -15,6 +14,7 @@ import type { Log } from "../ports/log.ts";
 import type { DiskFacts } from "../ports/transport.ts";
 import { NO_NODE, type NodeId } from "../raft/entry.ts";
 import { memberIds, quorumValue, voterIds } from "../raft/quorum.ts";
+import { alignedDelayMs } from "../std/aligned-interval.ts";
 import { bestSuccessor } from "./consensus/handover.ts";
 import type { RaftLoop } from "./consensus/raft-loop.ts";
 import { notServingProblem } from "./node-status.ts";

@@ -10,6 +10,7 @@ import { compareBuilds } from "./compare-builds.ts";
 import { openConsole } from "./console-metric.ts";
 import { databases } from "./databases-metric.ts";
 import { catchUp, failover, restart } from "./fault-metrics.ts";
+import { footprint } from "./footprint-metric.ts";
 import { halfLoad } from "./half-load-metric.ts";
 import { http } from "./http-metric.ts";
 import { jobs } from "./jobs-metric.ts";
@@ -63,6 +64,7 @@ const METRICS: { readonly [name: string]: (settings: Settings, print: Print) => 
   archive,
   restore,
   reset,
+  footprint,
   jobs,
   databases,
   shards,

@@ -24,6 +24,11 @@ export function processesOf(pid: number): NodeChild[] {
   return children;
 }
 
+/** Returns the process and all processes below it. */
+export function descendantsOf(pid: number): number[] {
+  return [pid, ...childrenOf(pid).flatMap(descendantsOf)];
+}
+
 function childrenOf(pid: number): number[] {
   const children: number[] = [];
   for (const task of namesIn(`/proc/${pid}/task`)) {
@@ -48,6 +53,14 @@ export function cpuUs(pid: number): number {
   const text = textOf(`/proc/${pid}/stat`);
   const fields = text.slice(text.lastIndexOf(")") + 2).split(" ");
   return (Number(fields[11] ?? 0) + Number(fields[12] ?? 0)) * TICK_US;
+}
+
+/** Milliseconds of processor time in the process's live threads. Unlike `cpuUs`, it is not rounded to ticks. */
+export function exactCpuMs(pid: number): number {
+  const nanoseconds = namesIn(`/proc/${pid}/task`).map((task) =>
+    Number(textOf(`/proc/${pid}/task/${task}/schedstat`).split(" ")[0]),
+  );
+  return nanoseconds.reduce((sum, each) => sum + each, 0) / 1e6;
 }
 
 /** Proportional set size, MiB: pages that several processes share are counted once in the sum. 0 if it has ended. */

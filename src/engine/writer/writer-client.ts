@@ -5,7 +5,6 @@
  * It also requests a checkpoint when the writer is idle. Deadlines and restarts are left to the node.
  */
 
-import { alignedInterval } from "../../std/aligned-interval.ts";
 import type {
   EngineState,
   ExecuteJob,
@@ -15,6 +14,7 @@ import type {
   WriterEvents,
 } from "../../ports/engine.ts";
 import type { Configuration, Entry, EntryId } from "../../raft/entry.ts";
+import { alignedInterval } from "../../std/aligned-interval.ts";
 import { invariant } from "../../std/invariant.ts";
 import { encodeConfiguration } from "../../wire/configuration-codec.ts";
 import type { EngineProcess } from "../ipc/child-process.ts";

@@ -5,12 +5,12 @@
  * - A stale read runs immediately, unless the last confirmed read index is older than its staleness bound.
  */
 
-import { alignedDelayMs } from "../../std/aligned-interval.ts";
 import type { Facts, Failure } from "../../model/errors.ts";
 import { failure } from "../../model/errors.ts";
-import type { Timer, Environment } from "../../ports/environment.ts";
+import type { Environment, Timer } from "../../ports/environment.ts";
 import type { ReadState } from "../../raft/effect.ts";
 import type { LogIndex } from "../../raft/entry.ts";
+import { alignedDelayMs } from "../../std/aligned-interval.ts";
 import type { QueryRequest } from "../../wire/generated/messages.ts";
 import type { RaftLoop } from "../consensus/raft-loop.ts";
 

@@ -1,10 +1,10 @@
 /** The outgoing connection to one peer, which carries this node's messages. Reconnects with exponential backoff. */
 
-import { alignedInterval } from "../../std/aligned-interval.ts";
 import type { Socket } from "node:net";
 import type { Logger } from "../../ports/environment.ts";
 import type { LogIndex, NodeId } from "../../raft/entry.ts";
 import type { Message } from "../../raft/message.ts";
+import { alignedInterval } from "../../std/aligned-interval.ts";
 import { backoffMs } from "../../std/backoff.ts";
 import { explainSlowLookup } from "../../std/host-lookup.ts";
 import { Histogram } from "../../std/metrics.ts";
