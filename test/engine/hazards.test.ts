@@ -596,9 +596,13 @@ describe("SQL that could differ between nodes", () => {
     expect(leader.fail(`ALTER TABLE t ${change}`)).toMatchObject({ code });
   });
 
+  // Since version 3.54, SQLite itself rejects any new column name that is an alias of the rowid.
+  const sqliteVersion = new Database(":memory:").prepare("SELECT sqlite_version()").pluck().get();
+  const allowsAliases = Number(`${sqliteVersion}`.split(".")[1]) < 54;
+
   test.each([
-    ["ADD rowid DEFAULT -1", "REFUSED"],
-    ["RENAME COLUMN b TO 'ROWID'", "REFUSED"],
+    ["ADD rowid DEFAULT -1", allowsAliases ? "REFUSED" : "SQLITE_ERROR"],
+    ["RENAME COLUMN b TO 'ROWID'", allowsAliases ? "REFUSED" : "SQLITE_ERROR"],
     ['ADD COLUMN "true" DEFAULT 0', "REFUSED"],
     ["ADD g AS (g)", "SQLITE_ERROR"],
     ["ADD g AS (a IN ((1, 2)))", "SQLITE_ERROR"],
@@ -609,9 +613,8 @@ describe("SQL that could differ between nodes", () => {
         "CREATE TABLE t (a, b); CREATE INDEX i ON t (a) WHERE rowid < 0 AND true",
       );
       expect(leader.fail(`ALTER TABLE t ${change}`)).toMatchObject({ code });
-      leader.exec(
-        "ALTER TABLE t ADD oid; ALTER TABLE t ADD g AS (a); ALTER TABLE t RENAME TO rowid",
-      );
+      if (allowsAliases) leader.exec("ALTER TABLE t ADD oid");
+      leader.exec("ALTER TABLE t ADD g AS (a); ALTER TABLE t RENAME TO rowid");
       expectSameEverywhere(leader);
     },
   );
@@ -669,10 +672,13 @@ describe("SQL that could differ between nodes", () => {
   });
 
   test("the content digest does not mistake a generated column for the rowid", () => {
-    const leader = leaderWith("CREATE TABLE t (a); INSERT INTO t VALUES ('x')");
-    leader.exec("ALTER TABLE t ADD rowid AS (json(a))");
-    leader.commit();
-    expect(readFileContent(leader.path).tables).toMatchObject([{ name: "t", rows: 1 }]);
+    const path = freshPath();
+    // This is what `ALTER TABLE t ADD rowid AS (json(a))` did before SQLite 3.54. Reading the column fails.
+    const file = new Database(path).unsafeMode(true);
+    file.exec(`CREATE TABLE t (a); INSERT INTO t VALUES ('x'); PRAGMA writable_schema = ON;
+      UPDATE sqlite_schema SET sql = 'CREATE TABLE t (a, rowid AS (json(a)))'`);
+    file.close();
+    expect(readFileContent(path).tables).toMatchObject([{ name: "t", rows: 1 }]);
   });
 
   test("the content of a table with a very wide key can be read", () => {

@@ -163,7 +163,8 @@ test("a statement that is hidden in a file's schema is refused without being run
   database.close();
   const outcome = await checkSource().catch(String);
   expect(existsSync(planted)).toBe(false);
-  expect(outcome).toMatch(/t: ATTACH is not allowed/);
+  // Since version 3.54, SQLite itself rejects such a schema.
+  expect(outcome).toMatch(/t: ATTACH is not allowed|malformed database schema \(t\)/);
 });
 
 test("a corrupt file is not imported", async () => {
