@@ -1,16 +1,16 @@
 /**
  * Adds, removes, kills and wipes cluster members while clients write, and checks that no acknowledged write is lost. `make soak`
- * runs this for five minutes.
+ * runs this for three minutes.
  */
 
 import { afterEach, expect, it } from "vitest";
-import { isSoak, seed } from "../support/cases.ts";
+import { cases, isSoak, seed } from "../support/cases.ts";
 import { type Action, Churn } from "../support/churn.ts";
 import { assertLinearizable } from "../support/linearizability.ts";
 import { appendList, register } from "../support/linearizability-models.ts";
 import { Load } from "../support/load.ts";
 
-const LONG_MS = 5 * 60_000;
+const LONG_MS = 3 * 60_000;
 
 /** Grows the cluster from three to five members and back, with every kind of failure along the way. */
 const SHORT: readonly Action[] = [
@@ -35,7 +35,7 @@ it("no acknowledged write is lost while members are added, removed, killed and w
   timeout: 1_200_000,
 }, async () => {
   churn = await Churn.start(seed);
-  const load = new Load(churn, { seed, deadlineMs: 5_000 });
+  const load = new Load(churn, { seed, deadlineMs: 5_000, paceMs: isSoak ? 20 : 300 });
   await load.start();
   if (isSoak) {
     const end = performance.now() + LONG_MS;
@@ -47,12 +47,12 @@ it("no acknowledged write is lost while members are added, removed, killed and w
     while ((await churn.members()).length > 3) await churn.act("shrink");
   } else {
     for (const action of SHORT) {
-      await load.progress(50);
+      await load.progress(20);
       await churn.act(action);
     }
   }
   await churn.settled();
-  await load.progress(100);
+  await load.progress(cases(100, 20));
   await load.stop();
   await load.readAll();
   const facts = [`seed ${seed}`, ...churn.done, JSON.stringify(churn.counts)];

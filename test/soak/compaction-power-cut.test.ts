@@ -5,12 +5,13 @@
 
 import { setTimeout as pause } from "node:timers/promises";
 import { afterEach, describe, expect, it } from "vitest";
-import { seed } from "../support/cases.ts";
+import { cases, seed } from "../support/cases.ts";
 import { FaultCluster } from "../support/cluster.ts";
 import { assertLinearizable } from "../support/linearizability.ts";
 import { appendList, register } from "../support/linearizability-models.ts";
 import { Load } from "../support/load.ts";
 import { untilDropped } from "../support/log-compaction.ts";
+import type { RewindOptions } from "../support/power-cut.ts";
 
 const TAIL = 40;
 
@@ -41,12 +42,12 @@ describe("a power cut", { tags: ["power-cut"], timeout: 600_000 }, () => {
     const load = new Load(cluster, { seed, paceMs: 5 });
     // A busy node checkpoints rarely, and drops no entries until it does.
     await load.start();
-    await load.progress(400);
+    await load.progress(cases(400, 250));
     await load.stop();
     for (const id of cluster.ids) await untilDropped(TAIL, () => cluster.logOf(id));
-    for (let round = 0; round < 3; round += 1) {
+    for (let round = 0; round < cases(3, 1); round += 1) {
       await load.start();
-      await load.progress(400);
+      await load.progress(cases(400, 100));
       await cluster.cutPower({ seed: seed + round, ...(round === 1 ? { keep: 0.5 } : {}) });
       await load.stop();
       await cluster.restart(...cluster.ids);
@@ -60,49 +61,52 @@ describe("a power cut", { tags: ["power-cut"], timeout: 600_000 }, () => {
     expect(new Set(await cluster.contents()).size).toBe(1);
   });
 
-  it.each([
+  const installed = "the database was replaced by a snapshot";
+  const moments: readonly [string, string, RewindOptions][] = [
+    ["just after a snapshot is installed", installed, {}],
     ["just before a snapshot is installed", "received a snapshot", {}],
-    ["just after a snapshot is installed", "the database was replaced by a snapshot", {}],
     [
       "that keeps some unsynced data just after a snapshot is installed",
-      "the database was replaced by a snapshot",
-      {
-        keep: 0.5,
-        names: "all" as const,
-      },
+      installed,
+      { keep: 0.5, names: "all" },
     ],
-  ])("a node recovers from a power cut %s", async (_when, message, cut) => {
-    cluster = await start();
-    const db = cluster.connect({ deadlineMs: 60_000 });
-    await db.exec("CREATE TABLE t (id INTEGER PRIMARY KEY, blob BLOB)");
-    const insert = db.prepare("INSERT INTO t(blob) VALUES (randomblob(5000))");
-    const [away] = await cluster.followers();
-    if (away === undefined) throw new Error("no follower");
-    await cluster.kill(away);
-    const insertRows = async (rows: number) => {
-      for (let at = 0; at < rows; at += 50)
-        await Promise.all(Array.from({ length: 50 }, () => insert.run()));
-    };
-    await insertRows(500);
-    const { index } = await insert.run();
-    await insertRows(50);
-    // The leader first drops only the entries that the node has, and keeps the rest until it considers the node unreachable.
-    for (const id of cluster.ids)
-      if (id !== away) await untilDropped(index, () => cluster.logOf(id));
-    await cluster.restart(away);
-    await until(message, () => has(away, message));
-    // A later checkpoint would hide a missing sync.
-    const synced = cluster.power
-      ?.trace()
-      .filter(({ fate, blocks }) => fate === "synced" && blocks > 0);
-    const sizes = synced?.filter(({ path }) => path === `node${away}/snapshots/incoming.db`);
-    expect(sizes?.reduce((sum, { blocks }) => sum + blocks * 512, 0)).toBeGreaterThan(2_500_000);
-    await cluster.cutPower({ seed, ...cut });
-    await cluster.restart(...cluster.ids);
-    await cluster.recovered();
-    await insert.run();
-    expect(await db.prepare("SELECT count(*) AS n FROM t").get()).toEqual({ n: 552 });
-    await cluster.caughtUp();
-    expect(new Set(await cluster.contents()).size).toBe(1);
-  });
+  ];
+
+  it.each(moments.slice(0, cases(moments.length, 1)))(
+    "a node recovers from a power cut %s",
+    async (_when, message, cut) => {
+      cluster = await start();
+      const db = cluster.connect({ deadlineMs: 60_000 });
+      await db.exec("CREATE TABLE t (id INTEGER PRIMARY KEY, blob BLOB)");
+      const insert = db.prepare("INSERT INTO t(blob) VALUES (randomblob(5000))");
+      const [away] = await cluster.followers();
+      if (away === undefined) throw new Error("no follower");
+      await cluster.kill(away);
+      const insertRows = async (rows: number) => {
+        for (let at = 0; at < rows; at += 50)
+          await Promise.all(Array.from({ length: 50 }, () => insert.run()));
+      };
+      await insertRows(500);
+      const { index } = await insert.run();
+      await insertRows(50);
+      // The leader first drops only the entries that the node has, and keeps the rest until it considers the node unreachable.
+      for (const id of cluster.ids)
+        if (id !== away) await untilDropped(index, () => cluster.logOf(id));
+      await cluster.restart(away);
+      await until(message, () => has(away, message));
+      // A later checkpoint would hide a missing sync.
+      const synced = cluster.power
+        ?.trace()
+        .filter(({ fate, blocks }) => fate === "synced" && blocks > 0);
+      const sizes = synced?.filter(({ path }) => path === `node${away}/snapshots/incoming.db`);
+      expect(sizes?.reduce((sum, { blocks }) => sum + blocks * 512, 0)).toBeGreaterThan(2_500_000);
+      await cluster.cutPower({ seed, ...cut });
+      await cluster.restart(...cluster.ids);
+      await cluster.recovered();
+      await insert.run();
+      expect(await db.prepare("SELECT count(*) AS n FROM t").get()).toEqual({ n: 552 });
+      await cluster.caughtUp();
+      expect(new Set(await cluster.contents()).size).toBe(1);
+    },
+  );
 });

@@ -22,7 +22,7 @@ import {
   recover,
 } from "../engine/support/named-harness.ts";
 import { bundled } from "../support/bundle.ts";
-import { seed } from "../support/cases.ts";
+import { isSoak, seed } from "../support/cases.ts";
 import { PowerCut, type RewindOptions } from "../support/power-cut.ts";
 
 const OPTIONS = { tags: ["power-cut"], timeout: 600_000 };
@@ -104,6 +104,7 @@ test("evictions, loads and drops lose nothing if the power fails after any entry
   const expected = contentsOf(leader.path);
   for (let count = 1; count <= log.length; count += 1) {
     for (const [at, cut] of CUTS.entries()) {
+      if (!isSoak && at !== count % CUTS.length) continue;
       const path = freshPath();
       const dir = dirname(path);
       // A checkpoint follows either every entry, or only some of them.

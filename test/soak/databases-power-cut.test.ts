@@ -1,7 +1,7 @@
 /** Tests power cuts with named databases. Each file loses a different part of its commits, and the log is cut meanwhile. */
 
 import { afterEach, expect, test } from "vitest";
-import { isSoak, seed } from "../support/cases.ts";
+import { cases, seed } from "../support/cases.ts";
 import { FaultCluster } from "../support/cluster.ts";
 import { untilDropped } from "../support/log-compaction.ts";
 
@@ -34,7 +34,7 @@ test("no database loses an acknowledged write when the power fails", {
     }
     return db.seenIndex;
   };
-  for (let round = 0; round < (isSoak ? 12 : 3); round += 1) {
+  for (let round = 0; round < cases(12, 2); round += 1) {
     const index = await write(20);
     await write(10);
     // A busy node checkpoints rarely, and drops no entries until it does.

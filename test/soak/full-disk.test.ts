@@ -6,6 +6,7 @@
 import { statSync } from "node:fs";
 import { afterEach, describe, expect, it } from "vitest";
 import { BalsaError, type Database } from "../../src/client/index.ts";
+import { isSoak } from "../support/cases.ts";
 import { FaultCluster } from "../support/cluster.ts";
 import { balsa } from "../support/fault-table.ts";
 import { SmallDisk } from "../support/small-disk.ts";
@@ -19,9 +20,10 @@ const LIMIT_MS = 60_000;
 let cluster: FaultCluster;
 const disks = new Map<number, SmallDisk>();
 
-async function start(minFreeBytes = MIN_FREE_BYTES): Promise<Database> {
+async function start(minFreeBytes = MIN_FREE_BYTES, nodes = 3): Promise<Database> {
   disks.clear();
   cluster = await FaultCluster.start({
+    nodes,
     args: ["--min-free-bytes", `${minFreeBytes}`],
     onDirectory: (id, dir) => disks.set(id, new SmallDisk(dir, DISK_BYTES)),
     onStopped: () => {
@@ -79,20 +81,6 @@ async function expectRecovered(pids: readonly (number | null)[], items: Items): 
 }
 
 describe("a full disk", { tags: ["root"], timeout: 300_000 }, () => {
-  it("a leader with a full disk transfers leadership to a node with free space, and writes continue", async () => {
-    const items = new Items(await start());
-    await items.write(20);
-    const pids = cluster.ids.map((id) => cluster.pidOf(id));
-    const full = await cluster.leader();
-    disk(full).fill();
-    await cluster.until("the leadership did not move", LIMIT_MS, async () => {
-      return (await cluster.leader()) !== full ? true : null;
-    });
-    await items.write(50);
-    disk(full).empty();
-    await expectRecovered(pids, items);
-  });
-
   it("a follower with a full disk does not delay writes, and catches up later", async () => {
     const items = new Items(await start());
     await items.write(20);
@@ -112,26 +100,6 @@ describe("a full disk", { tags: ["root"], timeout: 300_000 }, () => {
     await expectRecovered(pids, items);
   });
 
-  it("a killed node can restart on a full disk", async () => {
-    const items = new Items(await start());
-    await items.write(20);
-    const [full] = (await cluster.followers()) as [number, number];
-    const writing = items.write(100, 20_000);
-    await cluster.until("nothing was written", LIMIT_MS, async () => {
-      return items.acknowledged.length > 60 ? true : null;
-    });
-    await cluster.kill(full);
-    disk(full).fill();
-    await cluster.restart(full);
-    await writing;
-    await cluster.recovered(LIMIT_MS);
-    expect(disk(full).freeBytes).toBeLessThan(MIN_FREE_BYTES);
-    const pids = cluster.ids.map((id) => cluster.pidOf(id));
-    await items.write(20);
-    disk(full).empty();
-    await expectRecovered(pids, items);
-  });
-
   it("killed nodes can restart on full disks and then drop a table", async () => {
     const db = await start();
     await new Items(db).write(20);
@@ -142,11 +110,18 @@ describe("a full disk", { tags: ["root"], timeout: 300_000 }, () => {
     await db.exec("DROP TABLE item", { deadlineMs: LIMIT_MS });
   });
 
-  it("while all disks are full, writes fail and reads succeed, and writes resume once space is freed", async () => {
+  it("a leader with a full disk transfers leadership, and when all disks are full, only reads succeed until space is freed", async () => {
     const db = await start();
     const items = new Items(db);
     await items.write(20);
     const pids = cluster.ids.map((id) => cluster.pidOf(id));
+    const full = await cluster.leader();
+    disk(full).fill();
+    await cluster.until("the leadership did not move", LIMIT_MS, async () => {
+      return (await cluster.leader()) !== full ? true : null;
+    });
+    await items.write(50);
+
     for (const each of disks.values()) each.fill();
     const impatient = db.with({ deadlineMs: 1_000 });
     const insert = impatient.prepare("INSERT INTO item VALUES (?, randomblob(1000))");
@@ -176,11 +151,34 @@ describe("a full disk", { tags: ["root"], timeout: 300_000 }, () => {
     disk(one).empty();
     await expectRecovered(pids, items);
   });
+
+  if (!isSoak) return;
+
+  it("a node that was killed during writes can restart on a full disk", async () => {
+    const items = new Items(await start());
+    await items.write(20);
+    const [full] = (await cluster.followers()) as [number, number];
+    const writing = items.write(100, 20_000);
+    await cluster.until("nothing was written", LIMIT_MS, async () => {
+      return items.acknowledged.length > 60 ? true : null;
+    });
+    await cluster.kill(full);
+    disk(full).fill();
+    await cluster.restart(full);
+    await writing;
+    await cluster.recovered(LIMIT_MS);
+    expect(disk(full).freeBytes).toBeLessThan(MIN_FREE_BYTES);
+    const pids = cluster.ids.map((id) => cluster.pidOf(id));
+    await items.write(20);
+    disk(full).empty();
+    await expectRecovered(pids, items);
+  });
 });
 
 /** These tests follow the runbook and use the default minimum of free space. */
 describe("recovering from full disks", { tags: ["root"], timeout: 600_000 }, () => {
   const DEFAULT_MIN_BYTES = 64 * MIB;
+  const NODES = isSoak ? 3 : 1;
   /** Inserts about `mib` MiB of small rows, so that a DELETE has to visit every page. */
   const insert = (db: Database, mib: number) =>
     db.exec(`WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < ${mib * 1024})
@@ -228,8 +226,8 @@ describe("recovering from full disks", { tags: ["root"], timeout: 600_000 }, () 
       expect(round).toBeLessThan(200);
   }
 
-  it("disks filled with rows accept writes again after large deletions, and a vacuum reclaims the space", async () => {
-    const db = (await start(DEFAULT_MIN_BYTES)).with({ deadlineMs: LIMIT_MS });
+  it("disks filled with rows accept writes again after large deletions", async () => {
+    const db = (await start(DEFAULT_MIN_BYTES, NODES)).with({ deadlineMs: LIMIT_MS });
     const pids = cluster.ids.map((id) => cluster.pidOf(id));
     expect(await fits(insert(db, 80))).toBe(false);
     await fillWithRows(db);
@@ -241,14 +239,17 @@ describe("recovering from full disks", { tags: ["root"], timeout: 600_000 }, () 
     await fillWithRows(db);
     await db.exec("DELETE FROM item");
     await untilHealthy();
-    expect((await command("vacuum")).exitCode).toBe(0);
-    for (const each of disks.values())
-      expect(each.freeBytes).toBeGreaterThan(2 * DEFAULT_MIN_BYTES);
+    // A single node cannot be vacuumed while it is running.
+    if (NODES > 1) {
+      expect((await command("vacuum")).exitCode).toBe(0);
+      for (const each of disks.values())
+        expect(each.freeBytes).toBeGreaterThan(2 * DEFAULT_MIN_BYTES);
+    }
     await expectRecovered(pids, new Items(db));
   });
 
   it("deletions succeed even when another program repeatedly fills every disk completely", async () => {
-    const db = (await start(DEFAULT_MIN_BYTES)).with({ deadlineMs: LIMIT_MS });
+    const db = (await start(DEFAULT_MIN_BYTES, NODES)).with({ deadlineMs: LIMIT_MS });
     const pids = cluster.ids.map((id) => cluster.pidOf(id));
     for (let round = 0; round < 15; round += 1) await insert(db, 2);
     await db.exec("CREATE TABLE old AS SELECT * FROM item LIMIT 10000");

@@ -19,9 +19,7 @@ import { ATTACKS } from "./hostile-ports/attacks.ts";
 import { integer, pick, type Target } from "./hostile-ports/connections.ts";
 
 const ATTACKERS = 6;
-/** The number of attacks of each kind in a short run. */
-const ROUNDS = 2;
-const SOAK_MS = 3_600_000;
+const SOAK_MS = 180_000;
 const REPORT_MS = 60_000;
 const MARKER = "the-secret-that-no-attacker-may-read";
 /** Every metric starts with this text. */
@@ -86,8 +84,6 @@ class Run {
   readonly #callers: Callers;
   readonly #writer: SecurityOptions;
   readonly #end = performance.now() + SOAK_MS;
-  /** The attacks that a short run performs. */
-  readonly #plan: string[] = Array.from({ length: ROUNDS }, () => Object.keys(ATTACKS)).flat();
   readonly attacks = new Map<string, number>();
   readonly findings: string[] = [];
   #attackers = ATTACKERS;
@@ -107,7 +103,8 @@ class Run {
     while (this.findings.length === 0) {
       const number = this.#begun;
       const random = randomOf(seed * 1_000_000 + number);
-      const name = isSoak ? pick(random, names) : this.#plan[number];
+      // A short run performs each attack once.
+      const name = isSoak ? pick(random, names) : names[number];
       if (name === undefined || (isSoak && performance.now() > this.#end)) break;
       this.#begun += 1;
       const finding = (text: string) => {

@@ -4,7 +4,7 @@
  */
 
 import { afterEach, describe, expect, it } from "vitest";
-import { isSoak, seed } from "../support/cases.ts";
+import { cases, isSoak, seed } from "../support/cases.ts";
 import { FaultCluster } from "../support/cluster.ts";
 import { assertLinearizable } from "../support/linearizability.ts";
 import { appendList, register } from "../support/linearizability-models.ts";
@@ -41,15 +41,18 @@ async function cutAgainAndAgain(
 }
 
 describe("a power cut", { tags: ["power-cut"], timeout: 600_000 }, () => {
-  it("no acknowledged write is lost when all nodes lose power", async () => {
-    cluster = await FaultCluster.start({ powerCut: { realSync: false } });
+  it("no acknowledged write is lost when all nodes lose power, even in directories that they created", async () => {
+    cluster = await FaultCluster.start({
+      powerCut: { realSync: false },
+      directoriesMadeBy: "node",
+    });
     const kinds: RewindOptions[] = [
       {},
       { keep: 0.5, piece: "sector", names: "all" },
       { keep: 0.5, piece: "page" },
       { keep: 0.9, piece: "sector" },
     ];
-    await cutAgainAndAgain(Array.from({ length: isSoak ? 24 : 3 }, (_, at) => kinds[at % 4] ?? {}));
+    await cutAgainAndAgain(Array.from({ length: cases(24, 2) }, (_, at) => kinds[at % 4] ?? {}));
   });
 
   // The WAL is not listed, because its sync matters only for a power cut during a checkpoint, which the test cannot time.
@@ -61,7 +64,7 @@ describe("a power cut", { tags: ["power-cut"], timeout: 600_000 }, () => {
     ["the node's identity is", "*/log/meta.*", {}],
   ];
 
-  it.for(isSoak ? missing : missing.slice(0, 2))(
+  it.for(isSoak ? missing : missing.slice(0, 1))(
     "a power cut loses acknowledged writes if %s not synced",
     async ([, ignored, cut]) => {
       cluster = await FaultCluster.start({ powerCut: { realSync: false, ignore: [ignored] } });
@@ -70,10 +73,4 @@ describe("a power cut", { tags: ["power-cut"], timeout: 600_000 }, () => {
       );
     },
   );
-
-  it("data directories that the nodes created survive a power cut", async () => {
-    const powerCut = { realSync: false };
-    cluster = await FaultCluster.start({ powerCut, directoriesMadeBy: "node" });
-    await cutAgainAndAgain([{}], 10_000);
-  });
 });

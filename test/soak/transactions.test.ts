@@ -13,11 +13,10 @@ let cluster: FaultCluster;
 
 afterEach((context) => cluster.finish(context));
 
+/** The faults of a short run. faults.test.ts has others. */
 const FAULTS: readonly FaultName[] = [
   "kill the leader",
-  "pause the leader",
   "isolate the leader",
-  "pause a follower",
   "reset the clients' connections",
 ];
 

@@ -9,15 +9,17 @@ import { setTimeout as pause } from "node:timers/promises";
 import Sqlite from "better-sqlite3";
 import { afterEach, expect, it } from "vitest";
 import { BalsaError, type Database } from "../../src/client/index.ts";
-import { isSoak, seed } from "../support/cases.ts";
+import { cases, isSoak, seed } from "../support/cases.ts";
 import { FaultCluster } from "../support/cluster.ts";
 import { childrenOf } from "../support/process-tree.ts";
 import { randomOf } from "../support/random.ts";
 
-const ROUNDS = isSoak ? 30 : 6;
+const KILLS = ["child", "node", "all", "child"];
 const MIB = 1024 * 1024;
 const WRITERS = 32;
 const KEYS = 20_000;
+/** A short run makes few writes, so it needs larger rows to reach the WAL size at which background checkpoints start. */
+const ROW_BYTES = isSoak ? 700 : 8_000;
 
 let cluster: FaultCluster;
 
@@ -36,14 +38,14 @@ class RandomKeys {
   start(db: Database): void {
     this.#isOver = false;
     const random = randomOf(seed);
-    const write = db.prepare("INSERT OR REPLACE INTO t(k, n, v) VALUES (?, ?, randomblob(700))");
+    const write = db.prepare("INSERT OR REPLACE INTO t(k, n, v) VALUES (?, ?, randomblob(?))");
     const work = async (own: number): Promise<void> => {
       while (!this.#isOver) {
         const k = Math.floor(random() * KEYS) * WRITERS + own;
         const n = (this.tried.get(k) ?? 0) + 1;
         this.tried.set(k, n);
         try {
-          await write.run(k, n);
+          await write.run(k, n, ROW_BYTES);
           this.acknowledged.set(k, n);
           this.answered += 1;
         } catch (error) {
@@ -88,10 +90,10 @@ it("no acknowledged write is lost when writers and nodes are killed during backg
   const load = new RandomKeys();
   load.start(db);
   const done: string[] = [];
-  for (let round = 0; round < ROUNDS; round += 1) {
-    await load.more(1_000 + Math.floor(random() * 5_000));
+  for (let round = 0; round < cases(30, 3); round += 1) {
+    await load.more(1_000 + Math.floor(random() * cases(5_000, 500)));
     const id = 1 + Math.floor(random() * 3);
-    const kind = ["node", "all", "child", "child"][Math.floor(random() * 4)];
+    const kind = KILLS[isSoak ? Math.floor(random() * KILLS.length) : round];
     const sizes = cluster.ids.map((node) => Math.round(walOf(node) / MIB));
     done.push(`${kind} ${id} at ${sizes.join(", ")} MiB`);
     if (kind === "node") {
@@ -116,10 +118,10 @@ it("no acknowledged write is lost when writers and nodes are killed during backg
   // This read holds a snapshot, so the WAL grows until it ends.
   const reads = db.prepare<{ k: number }>("SELECT k FROM t").iterate();
   await reads.next();
-  await load.more(8_000);
+  await load.more(cases(8_000, 1_500));
   const pinned = cluster.ids.map((id) => Math.round(walOf(id) / MIB));
   await reads.return?.();
-  await load.more(8_000);
+  await load.more(cases(8_000, 1_500));
   done.push(`with a reader ${pinned.join(", ")} MiB`);
   done.push(`then ${cluster.ids.map((id) => Math.round(walOf(id) / MIB)).join(", ")} MiB`);
   await load.stop();

@@ -11,8 +11,9 @@ export const isSoak = process.env["BALSA_SOAK"] === "1";
 
 export const seed = Number(process.env["BALSA_SEED"] || 1);
 
-export function cases(all: number): number {
-  return isSoak ? all : Math.ceil(all / 10);
+/** Returns `all` under `make soak`, and `few` otherwise. */
+export function cases(all: number, few = Math.ceil(all / 10)): number {
+  return isSoak ? all : few;
 }
 
 /** Returns the step size for a loop over all cases, which is 1 under `make soak`. */

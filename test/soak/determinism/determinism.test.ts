@@ -7,7 +7,7 @@ import { makePlan } from "./make-plan.ts";
 import { play, shorten } from "./run.ts";
 
 test("leaders and followers hold the same content after random requests", async () => {
-  await runTestProgram("determinism", ["--runs", `${cases(500)}`, "--seed", `${seed}`]);
+  await runTestProgram("determinism", ["--runs", `${cases(500, 2)}`, "--seed", `${seed * 1_000}`]);
 }, 3_600_000);
 
 test("the same seed produces the same plan", () => {

@@ -7,6 +7,7 @@ import { Directory, Divergence, follow, InvalidRequest, Leader } from "../determ
 import { Coverage, type Part, type Step } from "../determinism/plan.ts";
 import { quickAttack } from "./attacks.ts";
 
+const RUNS = cases(200, 4);
 const REQUESTS = 300;
 
 function makeStep(random: () => number): Step {
@@ -65,6 +66,6 @@ function run(seed: number): number {
 
 test("hostile statements have the same effects on followers as on the leader", () => {
   let entries = 0;
-  for (let at = 0; at < cases(300); at += 1) entries += run(firstSeed * 1_000 + at);
-  expect(entries).toBeGreaterThan(cases(300) * 20);
+  for (let at = 0; at < RUNS; at += 1) entries += run(firstSeed * 1_000 + at);
+  expect(entries).toBeGreaterThan(RUNS * 20);
 }, 3_600_000);

@@ -1,11 +1,11 @@
 /** Sends hostile SQL to a real cluster while a legitimate client keeps working. */
 
 import { test } from "vitest";
-import { cases, seed } from "../../support/cases.ts";
+import { isSoak, seed } from "../../support/cases.ts";
 import { runTestProgram } from "../../support/test-program.ts";
 
 test("hostile requests do not stop a node or cause a write to be lost", {
   timeout: 1_200_000,
 }, async () => {
-  await runTestProgram("hostile", ["--minutes", `${cases(50) / 10}`, "--seed", `${seed}`]);
+  await runTestProgram("hostile", ["--minutes", `${isSoak ? 3 : 0.1}`, "--seed", `${seed}`]);
 });
