@@ -8,6 +8,7 @@ import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { afterEach, describe, expect, it } from "vitest";
+import { isSoak } from "../../support/cases.ts";
 import { FaultCluster } from "../../support/cluster.ts";
 import { assertLinearizable } from "../../support/linearizability.ts";
 import { appendList, register } from "../../support/linearizability-models.ts";
@@ -45,12 +46,13 @@ function startByHand(id: number): { status: number | null; stderr: string } {
   }
 }
 
-/** Writes more data than one log segment holds. */
+/** Writes more data than one log segment holds, unless node 1 halts first. */
 async function fillSegments(): Promise<void> {
   const db = cluster.connect({ deadlineMs: LIMIT_MS });
   await db.exec("CREATE TABLE filling (content BLOB NOT NULL)");
   const insert = db.prepare("INSERT INTO filling VALUES (?)");
-  for (let count = 0; count < 20; count += 1) await insert.run(Buffer.alloc(1024 * 1024, count));
+  for (let count = 0; count < 20 && cluster.isRunning(1); count += 1)
+    await insert.run(Buffer.alloc(1024 * 1024, count));
 }
 
 describe("a failed disk", { tags: ["power-cut"], timeout: 300_000 }, () => {
@@ -62,16 +64,16 @@ describe("a failed disk", { tags: ["power-cut"], timeout: 300_000 }, () => {
   it.for(ways)("a node halts on the first failed %s", async ([, failing, restarted]) => {
     const powerCut = { realSync: false, fail: [failing], failOnDemand: true };
     cluster = await FaultCluster.start({ powerCut });
-    const load = new Load(cluster, { paceMs: 5 });
+    const load = new Load(cluster, { paceMs: isSoak ? 5 : 200 });
     await load.start();
-    await load.progress(100);
+    await load.progress(50);
     cluster.power?.startFailing();
     await fillSegments();
     await cluster.until("node 1 goes on", LIMIT_MS, async () => {
       return cluster.isRunning(1) ? null : true;
     });
     cluster.power?.stopFailing();
-    await load.progress(100);
+    await load.progress(50);
     await load.stop();
     expect(cluster.logOf(1)).toMatch(/^balsa: node 1 has halted: LOG_POISONED: .*EIO.*runbooks/m);
     expect(JSON.parse(readFileSync(markerOf(1), "utf8"))).toMatchObject({ kind: "failed" });

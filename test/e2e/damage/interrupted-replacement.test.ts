@@ -3,7 +3,7 @@
 import { existsSync, mkdirSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import Database from "better-sqlite3";
-import { afterEach, beforeEach, expect, test } from "vitest";
+import { afterAll, beforeAll, expect, test } from "vitest";
 import { copyDatabase } from "../../../src/engine/snapshot/snapshot-main.ts";
 import { openLog } from "../../../src/log/open-log.ts";
 import type { EntryId } from "../../../src/raft/entry.ts";
@@ -13,15 +13,14 @@ import { balsa } from "../../cli/command.ts";
 
 let cluster: TestCluster;
 
-beforeEach(async () => {
+beforeAll(async () => {
   cluster = await TestCluster.start();
-  await cluster.ready();
   await cluster.connect().exec("CREATE TABLE t (v); INSERT INTO t VALUES ('right')");
   await cluster.caughtUp();
   await cluster.stopNodes();
 });
 
-afterEach(() => cluster.stop());
+afterAll(() => cluster.stop());
 
 /** Restarts the log after the snapshot, but leaves the old database in place. */
 async function restartLog({ id, dir }: NodeProcess, mark: EntryId): Promise<void> {
@@ -48,12 +47,12 @@ async function interrupt(node: NodeProcess, name: "ready" | "chosen"): Promise<v
 }
 
 test.each([
-  ["by a snapshot that also restarts the log", "ready"],
-  ["by another node's copy without a log restart", "chosen"],
+  ["by a snapshot that also restarts the log", "ready", 1],
+  ["by another node's copy without a log restart", "chosen", 2],
 ] as const)(
   "a database that was being replaced %s is not exported, and recover completes the replacement",
-  async (_how, name) => {
-    const node = cluster.node(1);
+  async (_how, name, id) => {
+    const node = cluster.node(id);
     await interrupt(node, name);
     const target = join(cluster.dir, "refused.db");
     expect(await balsa("export", target, "--dir", node.dir)).toMatchObject({
@@ -62,11 +61,11 @@ test.each([
     });
     expect(existsSync(target)).toBe(false);
     expect(await balsa("recover", "--dir", node.dir, "--yes")).toMatchObject({ code: 0 });
-    expect(await balsa("export", join(cluster.dir, "a.db"), "--dir", node.dir)).toMatchObject({
+    expect(await balsa("export", join(cluster.dir, `${id}.db`), "--dir", node.dir)).toMatchObject({
       code: 0,
     });
     node.start();
-    const db = cluster.connectTo(1);
+    const db = cluster.connectTo(id).with({ deadlineMs: 60_000 });
     await db.prepare("INSERT INTO t VALUES ('new')").run();
     expect(await db.prepare("SELECT v FROM t ORDER BY rowid").all()).toEqual([
       { v: "right" },

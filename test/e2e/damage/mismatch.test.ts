@@ -1,8 +1,9 @@
+/** Tests a node whose rows differ from those of the others, so that a write has different effects on it. */
+
 import { join } from "node:path";
 import Database from "better-sqlite3";
-import { afterEach, beforeEach, describe, expect, it } from "vitest";
+import { afterAll, beforeAll, beforeEach, describe, expect, it } from "vitest";
 import type { Database as Client, NodeStatus } from "../../../src/client/index.ts";
-import { readFileContent } from "../../../src/engine/content/content-digest.ts";
 import type { NodeProcess } from "../../../src/server/node-process.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 
@@ -12,17 +13,18 @@ describe("a node whose data differs", () => {
   let cluster: TestCluster;
   let db: Client;
 
-  beforeEach(async () => {
+  beforeAll(async () => {
     cluster = await TestCluster.start();
-    await cluster.ready();
-    db = cluster.connect();
+    db = cluster.connect({ deadlineMs: WAIT_MS });
+  });
+  afterAll(() => cluster.stop());
+
+  beforeEach(async () => {
+    await cluster.reset();
     await db.exec(
       "CREATE TABLE t (id INTEGER PRIMARY KEY, n INTEGER); INSERT INTO t VALUES (1, 10), (2, 10)",
     );
-    await cluster.caughtUp();
   });
-
-  afterEach(() => cluster.stop());
 
   async function statusOf(id: number): Promise<NodeStatus | null> {
     const { endpoint } = cluster.node(id);
@@ -41,18 +43,23 @@ describe("a node whose data differs", () => {
     }
   }
 
-  /** Changes the file of a killed node, which has no seal and is therefore not checked. */
-  function change(node: NodeProcess, sql: string): void {
-    const file = new Database(join(node.dir, "main.db"));
-    file.exec(sql);
-    file.close();
+  /** Changes the rows in the file of a killed node, which has no seal and is therefore not checked. */
+  async function diverge(node: NodeProcess): Promise<void> {
+    // A node commits the entries that it has applied before it serves a read.
+    const read = cluster.connectTo(node.id).prepare("SELECT n FROM t");
+    await expect.poll(async () => (await read.query()).node).toBe(node.id);
+    await node.kill();
+    new Database(join(node.dir, "main.db")).exec("UPDATE t SET n = 20").close();
+    node.start();
+    await cluster.ready();
   }
 
-  async function expectEqualFiles(): Promise<void> {
-    await cluster.caughtUp();
-    await cluster.stopNodes();
-    const contents = cluster.nodes.map(({ dir }) => readFileContent(join(dir, "main.db")).digest);
-    expect(new Set(contents).size).toBe(1);
+  async function lead({ id }: NodeProcess): Promise<void> {
+    await cluster.until(`node ${id} did not become the leader`, WAIT_MS, async () => {
+      if ((await cluster.ready()).id === id) return true;
+      await cluster.admin.transferLeadership(id);
+      return null;
+    });
   }
 
   const raise = () => {
@@ -63,10 +70,8 @@ describe("a node whose data differs", () => {
     const leader = await cluster.leader();
     const [diverged] = cluster.nodes.filter(({ id }) => id !== leader.id);
     if (diverged === undefined) throw new Error("three nodes");
-    await diverged.kill();
-    change(diverged, "UPDATE t SET n = 20");
-    diverged.start();
-    await cluster.ready();
+    await diverge(diverged);
+    await lead(leader);
     expect(await raise()).toEqual({ n: 11 });
     await cluster.until("the difference was not found", WAIT_MS, async () => {
       return diverged.logTail(200).includes("the database was replaced by a snapshot") || null;
@@ -75,17 +80,13 @@ describe("a node whose data differs", () => {
     const read = cluster.connectTo(diverged.id).with({ consistency: "stale" });
     expect(await read.prepare("SELECT n FROM t").all()).toEqual([{ n: 11 }, { n: 10 }]);
     expect(await raise()).toEqual({ n: 12 });
-    await expectEqualFiles();
+    await cluster.assertIdentical();
   });
 
   it("a leader whose data has diverged transfers leadership and fetches the majority's database", async () => {
     const first = await cluster.leader();
-    await first.kill();
-    change(first, "UPDATE t SET n = 20");
-    first.start();
-    await cluster.ready();
-    await cluster.admin.transferLeadership(first.id);
-    await cluster.ready();
+    await diverge(first);
+    await lead(first);
     // The wrong result is not detected yet.
     expect(await raise()).toEqual({ n: 21 });
     await cluster.until("the other nodes did not log the majority's digest", WAIT_MS, async () => {
@@ -101,6 +102,6 @@ describe("a node whose data differs", () => {
     for (const node of cluster.nodes) node.start();
     await cluster.ready();
     expect(await raise()).toEqual({ n: 13 });
-    await expectEqualFiles();
+    await cluster.assertIdentical();
   });
 });

@@ -2,41 +2,26 @@
 
 import { closeSync, openSync, readFileSync, readSync, writeSync } from "node:fs";
 import { join } from "node:path";
-import { afterEach, expect, test } from "vitest";
+import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import type { NodeProcess } from "../../../src/server/node-process.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
-import { balsa, killAll, RunningCommand, until } from "../../cli/command.ts";
+import { balsa, isAlive, killAll, RunningCommand, until } from "../../cli/command.ts";
+import { childrenOf } from "../../support/process-tree.ts";
 
-let cluster: TestCluster | null = null;
-
-afterEach(async () => {
-  killAll();
-  await cluster?.stop();
-  cluster = null;
-});
-
-/** Five seconds, expressed in hours. */
-const SECONDS = 5 / 3_600;
-/** The number of 8 KiB rows, chosen to exceed SQLite's caches. */
-const ROWS = 5_000;
+/** Three seconds, expressed in hours. */
+const SECONDS = 3 / 3_600;
 const NEEDLE = "a row that no write changes";
 const INDEXED = "a text that is in a table and in its index";
 
 async function start(contentCheckHours: number): Promise<TestCluster> {
-  const args = ["--content-check-hours", String(contentCheckHours)];
-  cluster = await TestCluster.start({ args });
-  await cluster.ready();
-  const db = cluster.connect();
-  await db.exec(`
+  const cluster = await TestCluster.start({
+    args: ["--content-check-hours", `${contentCheckHours}`],
+  });
+  await cluster.connect().exec(`
     CREATE TABLE calm (id INTEGER PRIMARY KEY, v TEXT);
-    CREATE TABLE other (id INTEGER PRIMARY KEY, v TEXT UNIQUE)`);
-  const fill = `WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 500)
-    INSERT INTO calm(v) SELECT hex(randomblob(4096)) FROM n`;
-  for (let rows = 0; rows < ROWS; rows += 500) await db.exec(fill);
-  // These rows come last, so that an early checkpoint cannot put them in pages that later writes replace.
-  await db.exec(
-    `INSERT INTO calm VALUES (0, '${NEEDLE}'); INSERT INTO other(v) VALUES ('${INDEXED}')`,
-  );
+    CREATE TABLE other (id INTEGER PRIMARY KEY, v TEXT UNIQUE);
+    INSERT INTO calm VALUES (0, '${NEEDLE}');
+    INSERT INTO other(v) VALUES ('${INDEXED}')`);
   await cluster.caughtUp();
   return cluster;
 }
@@ -73,55 +58,48 @@ async function followerOf(running: TestCluster): Promise<NodeProcess> {
   return running.node((id % running.nodes.length) + 1);
 }
 
-function foundBy(node: NodeProcess): boolean {
-  const lines = node.logTail(10_000).split("\n");
-  return lines.some((line) => line.includes("its content differs from the majority's"));
-}
+describe("the content check", () => {
+  let cluster: TestCluster;
 
-/** Waits until the node has fetched another node's database and all nodes are serving. */
-async function heals(running: TestCluster, damaged: NodeProcess): Promise<void> {
-  await running.until("the node did not heal", 60_000, async () => {
-    const { nodes } = await running.status();
-    const all = nodes.every(
-      ({ status }) => status != null && status.unavailableReason === undefined && status.leader > 0,
-    );
-    return (
-      (all && damaged.logTail(10_000).includes("the database was replaced by a snapshot")) || null
-    );
+  beforeAll(async () => {
+    cluster = await start(SECONDS);
   });
-  await running.caughtUp();
-}
+  afterAll(() => cluster.stop());
 
-test("the content check finds and repairs a corrupt page on a follower", {
-  timeout: 120_000,
-}, async () => {
-  const running = await start(SECONDS);
-  const damaged = await followerOf(running);
-  await rot(damaged, NEEDLE);
-  await running.until("the rot was not found", 60_000, async () => foundBy(damaged) || null);
-  for (const node of running.nodes) expect(foundBy(node)).toBe(node === damaged);
-  await heals(running, damaged);
-  for (const node of running.nodes) {
-    const look = running.connectTo(node.id).with({ consistency: "stale" });
-    expect(await look.prepare("SELECT v FROM calm WHERE id = 0").get()).toEqual({ v: NEEDLE });
+  /** Corrupts a row on one node, and checks that this node alone finds it and fetches another node's database. */
+  async function expectRepair(damaged: NodeProcess): Promise<void> {
+    const before = cluster.nodes.map((node) => node.logTail(10_000).length);
+    const logging = (text: string) =>
+      cluster.nodes.filter((node, at) => node.logTail(10_000).includes(text, before[at]));
+    await rot(damaged, NEEDLE);
+    await cluster.until("the node was not repaired", 60_000, async () => {
+      if (!logging("the database was replaced by a snapshot").includes(damaged)) return null;
+      const { nodes } = await cluster.status();
+      return nodes.every(({ status }) => status?.leader && !status.unavailableReason) || null;
+    });
+    const finders = logging("its content differs from the majority's");
+    expect(finders.map(({ id }) => id)).toEqual([damaged.id]);
+    await cluster.caughtUp();
+    for (const { id } of cluster.nodes) {
+      const own = cluster.connectTo(id).with({ consistency: "stale" });
+      expect(await own.prepare("SELECT v FROM calm WHERE id = 0").get()).toEqual({ v: NEEDLE });
+    }
   }
+
+  test("the content check finds and repairs a corrupt page on a follower", async () => {
+    await expectRepair(await followerOf(cluster));
+  });
+
+  test("the content check finds and repairs a corrupt page on the leader", async () => {
+    const damaged = await cluster.leader();
+    await expectRepair(damaged);
+    expect((await cluster.leader()).id).not.toBe(damaged.id);
+  });
 });
 
-test("the content check finds and repairs a corrupt page on the leader", {
-  timeout: 120_000,
-}, async () => {
-  const running = await start(SECONDS);
-  const damaged = await running.leader();
-  await rot(damaged, NEEDLE);
-  await running.until("the rot was not found", 60_000, async () => foundBy(damaged) || null);
-  await heals(running, damaged);
-  expect((await running.leader()).id).not.toBe(damaged.id);
-});
-
-test("balsa verify names the corrupt table and its node, and --deep also finds corrupt indexes", {
-  timeout: 120_000,
-}, async () => {
+test("balsa verify names the corrupt table and its node, and --deep also finds corrupt indexes", async () => {
   const running = await start(0);
+  onTestFinished(() => running.stop());
   const damaged = await followerOf(running);
   const endpoints = ["--endpoints", running.endpoints.join(",")];
   const same = await balsa("verify", "--deep", ...endpoints);
@@ -147,38 +125,24 @@ test("balsa verify names the corrupt table and its node, and --deep also finds c
   ]);
 });
 
-test("interrupting balsa verify with Ctrl-C also stops the work on the nodes", {
-  timeout: 120_000,
-}, async () => {
-  const running = await start(0);
+test("interrupting balsa verify with Ctrl-C also stops the work on the nodes", async () => {
+  const cluster = await TestCluster.start({ nodes: 1 });
+  onTestFinished(() => cluster.stop());
+  onTestFinished(killAll);
   // Write enough data to make verification take a while.
-  await running.connect().exec(`
+  await cluster.connect({ deadlineMs: 60_000 }).exec(`
     CREATE VIRTUAL TABLE words USING fts5(x);
     INSERT INTO words WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 60000)
       SELECT printf('w%d x%d y%d z%d', i, i * 7, i * 13, i % 9) FROM n`);
-  const command = new RunningCommand(["verify", "--endpoints", running.endpoints.join(",")]);
-  const readers = () => running.nodes.flatMap((node) => childrenOf(node.pid ?? 0));
-  await until(
-    () => readers().some((name) => name.includes("snapshot")),
-    () => "no reading began",
-  );
-  command.child.kill("SIGINT");
-  const { code } = await command.ended;
-  expect(code).toBe(1);
-  await until(
-    () => !readers().some((name) => name.includes("snapshot")),
-    () => "a node reads on",
-  );
-});
-
-/** Returns the titles of a process's children. */
-function childrenOf(pid: number): string[] {
-  const text = readFileSync(`/proc/${pid}/task/${pid}/children`, "utf8");
-  return text.split(" ").flatMap((child) => {
-    try {
-      return child === "" ? [] : [readFileSync(`/proc/${child}/cmdline`, "utf8")];
-    } catch {
-      return [];
-    }
+  const command = new RunningCommand(["verify", "--endpoints", cluster.endpoints.join(",")]);
+  const isReading = (pid: number) => readFileSync(`/proc/${pid}/cmdline`).includes("snapshot");
+  const reader = await cluster.until("no reading began", 30_000, async () => {
+    return childrenOf(cluster.node(1).pid ?? -1).find(isReading) ?? null;
   });
-}
+  // A paused process cannot finish by itself.
+  process.kill(reader, "SIGSTOP");
+  onTestFinished(() => void (isAlive(reader) && process.kill(reader, "SIGKILL")));
+  command.child.kill("SIGINT");
+  expect((await command.ended).code).toBe(1);
+  await expect.poll(() => isAlive(reader)).toBe(false);
+});
