@@ -1,9 +1,10 @@
-/** Moves a database under load between two real clusters, and kills the mover or a leader at every step. */
+/** Moves a database under load between two real clusters, and kills the mover or a leader at each step. */
 
 import type { Database } from "balsa";
 import { connectShards, type MoveProgress, ShardAdmin } from "balsa/shards";
 import { TestCluster } from "balsa/testing";
 import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
+import { isSoak } from "../../support/cases.ts";
 import { killMoverAt, LEDGER, LedgerLoad, ownersOf } from "./shard-harness.ts";
 
 const STEPS = [
@@ -17,6 +18,11 @@ const STEPS = [
   "clean-up",
 ] as const;
 const maxPauseMs = 50_000;
+
+type Step = (typeof STEPS)[number];
+
+/** Returns the given steps, or all steps under `make soak`. */
+const stepsOr = (...some: Step[]): readonly Step[] => (isSoak ? STEPS : some);
 
 const clusters = {} as Record<"a" | "b", TestCluster>;
 let admin: ShardAdmin;
@@ -49,7 +55,7 @@ async function expectOwner(shard: string): Promise<void> {
   expect(await admin.status()).toMatchObject({ moves: [], problems: [] });
 }
 
-test.for(STEPS)(
+test.for(stepsOr("catch-up", "release", "activate", "clean-up"))(
   "a move whose mover dies before the step %s can be aborted and resumed",
   async (step) => {
     const load = new LedgerLoad(db);
@@ -77,12 +83,10 @@ test("writes resume by themselves if the mover dies while they wait", async () =
   expect(await ownersOf(admin, "acme")).toEqual([from]);
 });
 
-test.for(
-  STEPS.flatMap((step) => [
-    ["source", step],
-    ["target", step],
-  ]),
-)("a move completes when the %s's leader dies in the step %s", async ([side, at]) => {
+test.for([
+  ...stepsOr("catch-up", "release").map((step) => ["source", step]),
+  ...stepsOr("receive", "activate").map((step) => ["target", step]),
+])("a move completes when the %s's leader dies in the step %s", async ([side, at]) => {
   const cluster = clusters[side === "source" ? from : to];
   const leader = await cluster.ready(60_000);
   const load = new LedgerLoad(db);
@@ -98,24 +102,27 @@ test.for(
   await expectOwner(to);
 });
 
-test.for(STEPS)("a second mover that starts at the step %s leaves one owner", async (at) => {
-  const load = new LedgerLoad(db);
-  const outcomeOf = (move: Promise<void>) =>
-    move.then(
-      () => "moved",
-      (error: Error) => error.message,
+test.for(stepsOr("catch-up", "release", "activate"))(
+  "a second mover that starts at the step %s leaves one owner",
+  async (at) => {
+    const load = new LedgerLoad(db);
+    const outcomeOf = (move: Promise<void>) =>
+      move.then(
+        () => "moved",
+        (error: Error) => error.message,
+      );
+    let second: Promise<string> | undefined;
+    const onProgress = ({ step }: MoveProgress) => {
+      if (step === at) second = outcomeOf(admin.move("acme", to, { maxPauseMs }));
+    };
+    expect(await outcomeOf(admin.move("acme", to, { maxPauseMs, onProgress }))).toMatch(
+      /^moved$|another move has taken over/,
     );
-  let second: Promise<string> | undefined;
-  const onProgress = ({ step }: MoveProgress) => {
-    if (step === at) second = outcomeOf(admin.move("acme", to, { maxPauseMs }));
-  };
-  expect(await outcomeOf(admin.move("acme", to, { maxPauseMs, onProgress }))).toMatch(
-    /^moved$|another move has taken over/,
-  );
-  expect(await second).toBe("moved");
-  await expectOwner(to);
-  await load.finish();
-});
+    expect(await second).toBe("moved");
+    await expectOwner(to);
+    await load.finish();
+  },
+);
 
 test("the nodes of each cluster end with the same data", async () => {
   for (const cluster of Object.values(clusters)) {

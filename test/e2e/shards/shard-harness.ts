@@ -2,11 +2,15 @@
 
 import { spawn } from "node:child_process";
 import { once } from "node:events";
+import { setTimeout as sleep } from "node:timers/promises";
 import type { Database } from "balsa";
 import type { MoveProgress, ShardAdmin } from "balsa/shards";
 import { expect, onTestFinished } from "vitest";
+import { isSoak } from "../../support/cases.ts";
 
 export const LEDGER = "CREATE TABLE ledger (id INTEGER PRIMARY KEY, n INTEGER)";
+/** The pause between the writes of one caller, which leaves CPU time for the move. */
+const PACE_MS = isSoak ? 0 : 40;
 
 /** Starts a move in another process, which dies just before the given step. */
 export async function killMoverAt(
@@ -63,6 +67,7 @@ export class LedgerLoad {
       expect(
         (await reader.sql`SELECT max(id) AS id FROM ledger`.get())?.["id"],
       ).toBeGreaterThanOrEqual(count);
+      await sleep(PACE_MS);
     }
   }
 
