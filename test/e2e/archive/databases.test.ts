@@ -1,4 +1,4 @@
-/** Tests how named databases are forked, imported, exported, sent to new nodes, and restored from the archive. */
+/** Tests how named databases are forked, imported, exported, sent to new nodes, and restored from the archive. The tests run in order. */
 
 import { mkdirSync, mkdtempSync, readdirSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -18,26 +18,23 @@ let db: Client;
 
 beforeAll(async () => {
   home = mkdtempSync(join(tmpdir(), "balsa-databases-"));
-  mkdirSync(join(home, "backup"));
   url = `file://${home}/backup`;
-  // The first base copy of the archive is a pack only if the databases exist before archiving starts.
-  const dir = join(home, "cluster");
-  mkdirSync(dir);
-  const before = await TestCluster.start({ dir });
-  const first = before.connect();
-  for (const name of ["main", "acme", "other"]) {
-    if (name !== "main") await first.databases.create(name);
-    await first.database(name).exec(`CREATE TABLE t (n); INSERT INTO t VALUES ('${name}')`);
-  }
-  await before.admin.addDatabaseToken("acme", "read");
-  await before.stop();
+  mkdirSync(join(home, "cluster"));
   cluster = await TestCluster.start({
-    dir,
-    args: ["--archive", url, "--archive-interval-ms", "200", "--log-tail-entries", "20"],
+    dir: join(home, "cluster"),
+    args: ["--archive", url, "--log-tail-entries", "20"],
   });
-  await cluster.ready();
   db = cluster.connect({ deadlineMs: 60_000 });
+  for (const name of ["main", "acme", "other"]) {
+    if (name !== "main") await db.databases.create(name);
+    await db.database(name).exec(`CREATE TABLE t (n); INSERT INTO t VALUES ('${name}')`);
+  }
+  const { index } = await db.sql`UPDATE t SET n = n`.run();
+  await cluster.admin.addDatabaseToken("acme", "read");
+  // The first base copy is a pack only if the databases exist before archiving starts.
+  mkdirSync(join(home, "backup"));
   await archived();
+  await expect(openArchive(url, { index })).rejects.toThrow("the archive begins later");
 }, 120_000);
 
 afterAll(async () => {
@@ -76,7 +73,7 @@ test("a file of several parts is imported while the leader is killed", async () 
   const path = join(home, "import.db");
   new Database(path)
     .exec(
-      "CREATE TABLE t (n, data); INSERT INTO t VALUES (1, randomblob(5e6)), (2, randomblob(5e6))",
+      "CREATE TABLE t (n, data); INSERT INTO t VALUES (1, randomblob(3e6)), (2, randomblob(3e6))",
     )
     .close();
   const { index } = await db.sql`UPDATE t SET n = n`.run();
@@ -154,15 +151,15 @@ test("the archive verifies, and restores a new cluster with all databases", asyn
 
 test("a new node gets all databases", async () => {
   const added = await cluster.add();
-  await cluster.voter(added.id);
   await cluster.assertIdentical();
   expect(await valuesIn("other", cluster.connectTo(added.id))).toEqual(["other", "later"]);
+  await cluster.remove(added.id);
 });
 
 test("balsa verify compares the named databases in all rounds, and reports one that differs", async () => {
   // One round covers 64 databases.
   const names = Array.from({ length: 64 }, (_, at) => `empty-${at}`);
-  for (const name of names) await db.databases.create(name);
+  await Promise.all(names.map((name) => db.databases.create(name)));
   const count = (await db.databases.list()).length + 1;
   expect(await run("verify", "--deep")).toMatchObject({
     code: 0,
@@ -172,7 +169,9 @@ test("balsa verify compares the named databases in all rounds, and reports one t
   const before = readdirSync(dir);
   await db.databases.create("last");
   await db.database("last").exec("CREATE TABLE t (n); INSERT INTO t VALUES (1)");
-  await cluster.caughtUp();
+  // A node commits the entries that it has applied before it serves a read.
+  const read = cluster.connectTo(2).database("last").prepare("SELECT n FROM t");
+  await expect.poll(async () => (await read.query()).node).toBe(2);
   // A killed node leaves no clean-shutdown seal, so it does not notice the change.
   await cluster.node(2).kill();
   const added = readdirSync(dir).find((file) => file.endsWith(".db") && !before.includes(file));

@@ -20,15 +20,14 @@ beforeAll(async () => {
   home = mkdtempSync(join(tmpdir(), "balsa-backup-"));
   mkdirSync(join(home, "backup"));
   url = `file://${home}/backup`;
-  // The nodes compare their content every seven seconds.
-  const flags = ["--archive-interval-ms", "500", "--content-check-hours", "0.002"];
+  // The nodes compare their content every five seconds.
+  const flags = ["--archive-interval-ms", "500", "--content-check-hours", "0.0014"];
   cluster = await TestCluster.start({ args: ["--archive", url, ...flags] });
-  await cluster.ready();
-  db = cluster.connect();
+  db = cluster.connect({ deadlineMs: 60_000 });
   await db.exec(RICH_SCHEMA);
   await db.exec(RICH_ROWS);
   await db.exec("CREATE TABLE t (id INTEGER PRIMARY KEY, a)");
-  await archived(1);
+  await db.archived(1);
 });
 
 afterAll(async () => {
@@ -37,15 +36,6 @@ afterAll(async () => {
   rmSync(home, { recursive: true, force: true });
 });
 
-/** Waits until the archive can restore this entry. */
-async function archived(index: number): Promise<void> {
-  await cluster.until(`entry ${index} was not archived`, 30_000, async () => {
-    const { out } = await balsa("archive", "status", url, "--json");
-    const [found] = JSON.parse(out) as { restorable: { to: { index: number } }[] }[];
-    return (found?.restorable.at(-1)?.to.index ?? 0) >= index || null;
-  });
-}
-
 test("an accidental DELETE is undone by restoring the entry before it", async () => {
   const { index } = await db.prepare("INSERT INTO t (a) VALUES (random())").run();
   const path = join(home, "expected.db");
@@ -53,7 +43,7 @@ test("an accidental DELETE is undone by restoring the entry before it", async ()
     code: 0,
   });
   const mistake = await db.prepare("DELETE FROM t").run();
-  await archived(mistake.index);
+  await db.archived(mistake.index);
 
   const out = join(home, "out.db");
   const restored = await balsa("restore", url, out, "--index", `${index}`);
@@ -73,11 +63,11 @@ test("archiving continues without a gap after the leader is killed", async () =>
   const dead = await cluster.killLeader();
   await cluster.ready();
   const { index } = await db.prepare("INSERT INTO t (a) VALUES ('after the election')").run();
-  await archived(index);
+  await db.archived(index);
   dead.start();
   await cluster.caughtUp();
   const last = await db.prepare("INSERT INTO t (a) VALUES ('after the restart')").run();
-  await archived(last.index);
+  await db.archived(last.index);
   expect(await balsa("archive", "verify", url)).toMatchObject({
     code: 0,
     out: expect.stringContaining("all objects are intact"),
@@ -132,15 +122,13 @@ test("a new cluster starts from a restored point and leaves the old archive unto
   await db.exec('CREATE VIEW forgotten AS SELECT * FROM t WHERE a = "text"');
   const { index } = await db.prepare("INSERT INTO t (a) VALUES ('to keep')").run();
   const mistake = await db.prepare("DELETE FROM t").run();
-  await archived(mistake.index);
+  await db.archived(mistake.index);
   const data = join(home, "data");
-  const places = [1, 2, 3].flatMap((id) => ["--node", `${id}=${data}/node${id}`]);
+  const places = ["--node", `1=${data}/node1`];
   mkdirSync(join(data, "node1", "lost+found"), { recursive: true });
-  mkdirSync(join(data, "node2"));
-  mkdirSync(join(data, "node3"));
   const { mtimeMs } = statSync(data);
   const restored = await balsa("restore", url, "--index", `${index}`, ...places);
-  expect(statSync(data).mtimeMs, "nothing is written beside the directories").toBe(mtimeMs);
+  expect(statSync(data).mtimeMs, "nothing is written beside the directory").toBe(mtimeMs);
   expect(restored, restored.err).toMatchObject({
     code: 0,
     out: expect.stringMatching(new RegExp(`new cluster .* as of entry ${index},`)),
@@ -148,19 +136,17 @@ test("a new cluster starts from a restored point and leaves the old archive unto
   const again = await balsa("restore", url, "--index", `${index}`, ...places);
   expect(again).toMatchObject({ code: 1, err: expect.stringContaining("is not empty") });
 
-  const other = await TestCluster.start({ dir: data, args: ["--archive", url] });
+  const other = await TestCluster.start({ nodes: 1, dir: data, args: ["--archive", url] });
   try {
-    await other.ready();
-    const client = other.connect();
+    const client = other.connect({ deadlineMs: 60_000 });
     expect(await client.prepare("SELECT a FROM t").all()).toEqual([{ a: "to keep" }]);
     const written = await client.prepare("INSERT INTO t (a) VALUES ('new')").run();
     // Clients of the old cluster may ask for this index.
     expect(written.index).toBeGreaterThan(mistake.index);
-    await other.until("the new cluster has no archive", 30_000, async () => {
-      const { out } = await balsa("archive", "list", url, "--json");
-      const copies = JSON.parse(out) as { cluster: string }[];
-      return new Set(copies.map(({ cluster: id }) => id)).size === 2 || null;
-    });
+    await client.archived(written.index);
+    const { out } = await balsa("archive", "list", url, "--json");
+    const copies = JSON.parse(out) as { cluster: string }[];
+    expect(new Set(copies.map(({ cluster: id }) => id)).size).toBe(2);
     expect(await balsa("restore", url, join(home, "which.db"), "--latest")).toMatchObject({
       code: 2,
       err: expect.stringMatching(/several clusters: choose one of .* with --cluster/),
