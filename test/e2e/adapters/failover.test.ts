@@ -21,6 +21,8 @@ import { writerOf } from "../../support/process-tree.ts";
 
 const CALLERS = 16;
 const KILLS = isSoak ? 30 : 1;
+/** The idle limit of a transaction that is meant to be lost. Its first statement must arrive within this time. */
+const IDLE_MS = 700;
 
 let cluster: TestCluster;
 let db: Database;
@@ -34,9 +36,14 @@ beforeAll(async () => {
 });
 afterAll(() => cluster.stop());
 beforeEach(async () => {
-  await cluster.ready();
+  await restartNodes();
   await db.exec("DELETE FROM item");
 });
+
+function restartNodes(): Promise<unknown> {
+  for (const node of cluster.nodes) node.start();
+  return cluster.ready();
+}
 
 type Send = (sql: string) => Promise<unknown>;
 
@@ -162,6 +169,18 @@ async function overtake(sql: string): Promise<void> {
   await write;
 }
 
+/** Inserts row 1 in a transaction, and calls `rest` inside it once the node has rolled it back for being idle. */
+function loseTransaction(tool: Tool, rest: (send: Send) => unknown = () => {}): Promise<unknown> {
+  const opened = gate();
+  const released = opened.opened.then(writerReleased);
+  return tool.transaction(async (send) => {
+    await send("INSERT INTO item (id) VALUES (1)");
+    opened.open();
+    await released;
+    await rest(send);
+  });
+}
+
 describe.each(Object.entries(TOOLS))("with %s", (_name, open) => {
   test("no transaction fails or is lost when the leader is killed while one is open", async () => {
     const tool = await open(cluster.url);
@@ -185,12 +204,13 @@ describe.each(Object.entries(TOOLS))("with %s", (_name, open) => {
     );
     const kill = async () => {
       for (let round = 0; round < KILLS; round += 1) {
+        await restartNodes();
         const leader = await cluster.leader();
         const killed = gate();
         fault = () => leader.kill().then(killed.open);
         await killed.opened;
-        leader.start();
-        await cluster.ready();
+        const goal = started + CALLERS;
+        await expect.poll(() => started).toBeGreaterThan(goal);
       }
     };
     await Promise.race([callers, kill()]).finally(() => (isDone = true));
@@ -199,53 +219,29 @@ describe.each(Object.entries(TOOLS))("with %s", (_name, open) => {
     expect(stored).toEqual({ rows: started, updates: started });
   });
 
-  test("every statement of a lost transaction settles, and later calls work", async () => {
-    const tool = await open(`${cluster.url}?idleMs=400`);
-    let pending: Promise<unknown>[] = [];
-    const opened = gate();
-    const released = opened.opened.then(writerReleased);
-    const lost = tool.transaction(async (send) => {
-      await send("INSERT INTO item (id) VALUES (1)");
-      opened.open();
-      await released;
-      pending = [2, 3, 4].map((id) => send(`INSERT INTO item (id) VALUES (${id})`));
-      await Promise.all(pending);
-    });
-    await expect(lost).rejects.toThrow();
-    const outcomes = await Promise.allSettled(pending);
-    expect(outcomes.map(({ status }) => status)).toEqual(["rejected", "rejected", "rejected"]);
-    await tool.send("INSERT INTO item (id) VALUES (5)");
-    expect(await ids()).toEqual([5]);
-  });
-
-  test("a statement that the callback of a lost transaction sends late does not run in autocommit", async () => {
-    const tool = await open(`${cluster.url}?idleMs=400`);
-    const [opened, ended] = [gate(), gate()];
-    const released = opened.opened.then(writerReleased);
-    let late: Promise<unknown> = Promise.resolve();
-    const lost = tool.transaction(async (send) => {
-      late = ended.opened.then(() => send("INSERT INTO item (id) VALUES (3)"));
-      await send("INSERT INTO item (id) VALUES (1)");
-      opened.open();
-      await released;
-      await send("INSERT INTO item (id) VALUES (2)");
+  test("the pending and the late statements of a lost transaction all fail, and later calls work", async () => {
+    const tool = await open(`${cluster.url}?idleMs=${IDLE_MS}`);
+    const ended = gate();
+    let statements: Promise<unknown>[] = [];
+    const lost = loseTransaction(tool, (send) => {
+      const insert = (id: number) => send(`INSERT INTO item (id) VALUES (${id})`);
+      const pending = [2, 3, 4].map(insert);
+      statements = [...pending, ended.opened.then(() => insert(5))];
+      return Promise.all(pending);
     });
     await expect(lost).rejects.toThrow();
     ended.open();
-    await expect(late).rejects.toThrow();
-    expect(await ids()).toEqual([]);
+    const outcomes = await Promise.allSettled(statements);
+    expect(outcomes.map(({ status }) => status)).toEqual(Array(4).fill("rejected"));
+    await tool.send("INSERT INTO item (id) VALUES (6)");
+    expect(await ids()).toEqual([6]);
   });
 
   test("a lost COMMIT is reported, and later calls work", async () => {
-    const tool = await open(`${cluster.url}?idleMs=400`);
-    const opened = gate();
-    const released = opened.opened.then(writerReleased);
-    const lost = tool.transaction(async (send) => {
-      await send("INSERT INTO item (id) VALUES (1)");
-      opened.open();
-      await released;
-    });
-    await expect(lost).rejects.toThrow(/idle for 400 ms|Transaction/);
+    const tool = await open(`${cluster.url}?idleMs=${IDLE_MS}`);
+    await expect(loseTransaction(tool)).rejects.toThrow(
+      RegExp(`idle for ${IDLE_MS} ms|Transaction`),
+    );
     await tool.send("INSERT INTO item (id) VALUES (2)");
     expect(await ids()).toEqual([2]);
   });
@@ -288,7 +284,7 @@ test.each(["db.transaction", "Drizzle", "Knex", "Kysely", "Prisma"])(
 );
 
 test("the error of a lost COMMIT has the caller in its stack", async () => {
-  const connection = new SqlConnection(db, { idleMs: 400 });
+  const connection = new SqlConnection(db, { idleMs: IDLE_MS });
   await connection.query("BEGIN");
   await connection.query("INSERT INTO item (id) VALUES (1)");
   await writerReleased();
@@ -299,7 +295,7 @@ test("the error of a lost COMMIT has the caller in its stack", async () => {
 });
 
 test("sqlite3 fails the statements that were queued behind a lost COMMIT", async () => {
-  sqlite3.useCluster("app.db", `${cluster.url}?idleMs=400`);
+  sqlite3.useCluster("app.db", `${cluster.url}?idleMs=${IDLE_MS}`);
   const file = new sqlite3.Database("app.db");
   const run = (sql: string) =>
     new Promise((resolve) =>
