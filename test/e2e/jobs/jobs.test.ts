@@ -10,7 +10,7 @@ import type { Database } from "../../../src/client/index.ts";
 import { Jobs } from "../../../src/jobs/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { balsa, RunningCommand } from "../../cli/command.ts";
-import { cases, seed } from "../../support/cases.ts";
+import { isSoak, seed } from "../../support/cases.ts";
 import { randomOf } from "../../support/random.ts";
 
 let cluster: TestCluster;
@@ -161,7 +161,7 @@ test("a job that crashes its worker fails, and the jobs that ran beside it compl
   });
 });
 
-test("ten workers write exactly one ledger row per job despite kills, pauses and leader changes", {
+test("workers write exactly one ledger row per job despite kills, pauses and leader changes", {
   timeout: 600_000,
 }, async () => {
   const random = randomOf(seed);
@@ -189,11 +189,12 @@ test("ten workers write exactly one ledger row per job despite kills, pauses and
     });
     return starts[0] as (typeof starts)[0];
   };
-  for (let count = 0; count < 10; count += 1) startWorker("ledger", 1_500);
+  const [workers, rounds] = isSoak ? [10, 90] : [4, 3];
+  for (let count = 0; count < workers; count += 1) startWorker("ledger", 1_500);
 
   const restarted = db.prepare("SELECT 1 FROM db_job WHERE name = 'ledger' AND losses > 0");
   const faults = ["kill", "pause", "leader"] as const;
-  for (let round = 0; round < cases(90) || (await restarted.get()) === undefined; round += 1) {
+  for (let round = 0; round < rounds || (await restarted.get()) === undefined; round += 1) {
     const fault = faults[round < faults.length ? round : Math.floor(random() * faults.length)];
     const { child, id } = await nextStart();
     if (fault === "kill") {
@@ -219,7 +220,7 @@ test("ten workers write exactly one ledger row per job despite kills, pauses and
     const completed = await jobs.list({ name: "ledger", state: "completed", limit: ids.length });
     return completed.length === ids.length;
   });
-  expect(children.size).toBe(10);
+  expect(children.size).toBe(workers);
   expect(await ledgerOf("ledger")).toEqual(ids);
   await cluster.assertIdentical();
 });

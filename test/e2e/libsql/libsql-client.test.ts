@@ -1,10 +1,12 @@
-/** The unmodified libSQL client, and Drizzle with its libSQL driver, against a three-node cluster. */
+/** The unmodified libSQL client, Drizzle with its libSQL driver, and Turso's serverless client, against a three-node cluster. */
 
 import { type Client, createClient } from "@libsql/client";
+import { type Connection, connect } from "@tursodatabase/serverless";
 import { count, eq } from "drizzle-orm";
 import { drizzle } from "drizzle-orm/libsql";
 import { integer, sqliteTable, text } from "drizzle-orm/sqlite-core";
-import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
+import { afterAll, beforeAll, beforeEach, describe, expect, onTestFinished, test } from "vitest";
+import { clusterFetch } from "../../../src/libsql/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 
 let cluster: TestCluster;
@@ -12,16 +14,17 @@ let cluster: TestCluster;
 let client: Client;
 /** A client connected to the leader. */
 let other: Client;
+let followerUrl: string;
 
 beforeAll(async () => {
   cluster = await TestCluster.start();
-  const { id } = await cluster.ready();
-  const follower = cluster.nodes.find((node) => node.id !== id);
-  client = createClient({ url: `http://${follower?.endpoint}` });
-  other = createClient({ url: `http://${cluster.node(id).endpoint}` });
 });
 afterAll(() => cluster?.stop());
 beforeEach(async () => {
+  const leader = await cluster.ready();
+  followerUrl = `http://${cluster.node((leader.id % 3) + 1).endpoint}`;
+  client = createClient({ url: followerUrl });
+  other = createClient({ url: `http://${leader.endpoint}` });
   await client.executeMultiple(`
     DROP TABLE IF EXISTS book;
     DROP TABLE IF EXISTS author;
@@ -256,4 +259,74 @@ describe("Drizzle", () => {
     });
     expect((await db.select().from(author)).map(({ name }) => name)).toEqual(["kept"]);
   });
+});
+
+describe("@tursodatabase/serverless", () => {
+  let db: Connection;
+
+  beforeEach(async () => {
+    db = connect({ url: followerUrl });
+    await db.exec(
+      "DROP TABLE IF EXISTS city; CREATE TABLE city (id INTEGER PRIMARY KEY, name TEXT UNIQUE)",
+    );
+  });
+
+  const names = async () => {
+    const rows = await db.all("SELECT name FROM city ORDER BY id");
+    return rows.map((row: { name: string }) => row.name);
+  };
+
+  test("prepared statements write rows and read them back with their columns", async () => {
+    const insert = await db.prepare("INSERT INTO city (name) VALUES (?)");
+    expect(await insert.run(["Lisboa"])).toMatchObject({ changes: 1, lastInsertRowid: 1 });
+    await expect(insert.run(["Lisboa"])).rejects.toMatchObject({
+      code: "SQLITE_CONSTRAINT_UNIQUE",
+    });
+    const select = await db.prepare("SELECT id, name FROM city WHERE name = ?");
+    expect(select.columns().map(({ name }: { name: string }) => name)).toEqual(["id", "name"]);
+    expect(await select.get(["Lisboa"])).toMatchObject({ id: 1, name: "Lisboa" });
+  });
+
+  test("a transaction is atomic and is rolled back if its callback throws", async () => {
+    const add = db.transaction(async (...added: string[]) => {
+      for (const name of added) await db.run("INSERT INTO city (name) VALUES (?)", [name]);
+    });
+    await add("Porto", "Faro");
+    expect(db.inTransaction).toBe(false);
+    await expect(add("Braga", "Faro")).rejects.toMatchObject({ code: "SQLITE_CONSTRAINT_UNIQUE" });
+    expect(db.inTransaction).toBe(false);
+    expect(await names()).toEqual(["Porto", "Faro"]);
+  });
+});
+
+test("with clusterFetch, no write fails, is lost or is duplicated when the leader is killed twice", async () => {
+  const fetch = clusterFetch({ endpoints: cluster.endpoints, deadlineMs: 60_000 });
+  const own = createClient({ url: "http://balsa", fetch });
+  let next = 0;
+  let isOver = false;
+  onTestFinished(() => {
+    isOver = true;
+    return fetch.close();
+  });
+  await own.execute("CREATE TABLE done (n INTEGER)");
+  const write = async () => {
+    while (!isOver) {
+      const n = next++;
+      const insert = { sql: "INSERT INTO done VALUES (?)", args: [n] };
+      if (n % 2 === 0) await own.execute(insert);
+      else await own.batch([insert, "DELETE FROM done WHERE n < 0"], "write");
+    }
+  };
+  const writers = Promise.all(Array.from({ length: 8 }, write));
+  for (let kills = 0; kills < 2; kills += 1) {
+    const least = next + 50;
+    await cluster.until("the writers have stopped", 60_000, async () => next >= least || null);
+    const killed = await cluster.killLeader();
+    killed.start();
+    await cluster.voter(killed.id);
+  }
+  isOver = true;
+  await writers;
+  const { rows } = await own.execute("SELECT count(*), count(DISTINCT n), max(n) FROM done");
+  expect([rows[0]?.[0], rows[0]?.[1], rows[0]?.[2]]).toEqual([next, next, next - 1]);
 });

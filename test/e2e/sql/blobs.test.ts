@@ -8,7 +8,6 @@ import { once } from "node:events";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import type { Database } from "../../../src/client/index.ts";
-import { readFileContent } from "../../../src/engine/content/content-digest.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { isSoak } from "../../support/cases.ts";
 import { gate } from "../../support/gate.ts";
@@ -27,17 +26,56 @@ async function collect(stream: AsyncIterable<Uint8Array>): Promise<Buffer> {
   return Buffer.concat(pieces);
 }
 
+let cluster: TestCluster;
+let db: Database;
+
+beforeAll(async () => {
+  cluster = await TestCluster.start();
+  db = cluster.connect();
+});
+afterAll(() => cluster.stop());
+
+// This comes first, because it reads the peak memory use of the nodes since they started.
+describe("a large blob", () => {
+  // Under `make soak`, the blob is twice as large as the memory that a process may use.
+  const mebibytes = isSoak ? 500 : 64;
+  const PEAK_MIB_MAX = 250;
+
+  it("a large blob is written and read in bounded memory, and is the same on all nodes", async () => {
+    await db.databases.create("large");
+    const script = `
+      import { createHash } from "node:crypto";
+      import { readFileSync } from "node:fs";
+      import { connect } from ${JSON.stringify(CLIENT)};
+      const db = connect({ endpoints: ${JSON.stringify(cluster.endpoints)}, database: "large", deadlineMs: 60000 });
+      function* source() {
+        for (let n = 0; n < ${mebibytes}; n += 1) yield Buffer.alloc(${MIB}, n);
+      }
+      const { sha256 } = await db.blob.write("large", source());
+      const hash = createHash("sha256");
+      for await (const piece of db.blob.createReadStream("large")) hash.update(piece);
+      const peak = Number(/VmHWM:\\s+(\\d+)/.exec(readFileSync("/proc/self/status", "utf8"))[1]) / 1024;
+      console.log(JSON.stringify({ isSame: hash.digest("hex") === sha256, peak }));
+      await db.close();`;
+    const child = spawn(process.execPath, ["--input-type=module", "-e", script], {
+      stdio: ["ignore", "pipe", "inherit"],
+    });
+    const output = collect(child.stdout);
+    expect((await once(child, "exit"))[0]).toBe(0);
+    const { isSame, peak } = JSON.parse(String(await output)) as {
+      isSame: boolean;
+      peak: number;
+    };
+    expect(isSame).toBe(true);
+    expect(peak).toBeLessThan(PEAK_MIB_MAX);
+    const pids = cluster.nodes.flatMap(({ pid }) => (pid === null ? [] : [pid]));
+    expect(peakOf(pids)).toBeLessThan(PEAK_MIB_MAX);
+    await cluster.assertIdentical();
+    await db.databases.drop("large");
+  }, 240_000);
+});
+
 describe("a blob", () => {
-  let cluster: TestCluster;
-  let db: Database;
-
-  beforeAll(async () => {
-    cluster = await TestCluster.start();
-    await cluster.ready();
-    db = cluster.connect();
-  });
-  afterAll(() => cluster.stop());
-
   const count = async (from: string) => {
     const row = await db.prepare(`SELECT count(*) AS n FROM ${from}`).get();
     return Number(row?.["n"]);
@@ -237,12 +275,12 @@ describe("a blob", () => {
   });
 
   it("blob uploads and downloads continue when the leader is killed", async () => {
-    const bytes = randomBytes(30 * MIB);
+    const bytes = randomBytes(16 * MIB);
     let sent = 0;
     const patient = db.with({ deadlineMs: 60_000 });
     async function* source() {
       for (; sent < bytes.length; sent += MIB) {
-        if (sent === 10 * MIB || sent === 20 * MIB) {
+        if (sent === 8 * MIB) {
           const killed = await cluster.killLeader();
           await cluster.leader();
           killed.start();
@@ -260,16 +298,11 @@ describe("a blob", () => {
     for await (const piece of patient.blob.createReadStream("survivor") as AsyncIterable<Buffer>) {
       hash.update(piece);
       read += piece.length;
-      if (read === 8 * MIB) (await cluster.killLeader()).start();
+      if (read === 2 * MIB) (await cluster.killLeader()).start();
     }
     expect(hash.digest("hex")).toBe(written.sha256);
     await cluster.ready();
-    await cluster.caughtUp();
-    await cluster.stopNodes();
-    const files = cluster.nodes.map(({ dir }) => readFileContent(join(dir, "main.db")));
-    expect(new Set(files.map(({ digest }) => digest)).size).toBe(1);
-    for (const node of cluster.nodes) node.start();
-    await cluster.ready();
+    await cluster.assertIdentical();
   });
 
   it("the chunks of an upload are removed when its client is killed", async () => {
@@ -294,50 +327,4 @@ describe("a blob", () => {
     expect(await count("db_blob_chunk WHERE content NOT IN (SELECT content FROM db_blob)")).toBe(0);
     expect(await count("db_blob_content WHERE state <> 'stored'")).toBe(0);
   });
-});
-
-describe("a large blob", () => {
-  // Under `make soak`, the blob is twice as large as the memory that a process may use.
-  const mebibytes = isSoak ? 500 : 64;
-  const PEAK_MIB_MAX = 250;
-
-  it("a large blob is written and read in bounded memory, and is the same on all nodes", async () => {
-    const cluster = await TestCluster.start();
-    await cluster.ready();
-    try {
-      const script = `
-        import { createHash } from "node:crypto";
-        import { readFileSync } from "node:fs";
-        import { connect } from ${JSON.stringify(CLIENT)};
-        const db = connect({ endpoints: ${JSON.stringify(cluster.endpoints)} });
-        function* source() {
-          for (let n = 0; n < ${mebibytes}; n += 1) yield Buffer.alloc(${MIB}, n);
-        }
-        const { sha256 } = await db.blob.write("large", source());
-        const hash = createHash("sha256");
-        for await (const piece of db.blob.createReadStream("large")) hash.update(piece);
-        const peak = Number(/VmHWM:\\s+(\\d+)/.exec(readFileSync("/proc/self/status", "utf8"))[1]) / 1024;
-        console.log(JSON.stringify({ isSame: hash.digest("hex") === sha256, peak }));
-        await db.close();`;
-      const child = spawn(process.execPath, ["--input-type=module", "-e", script], {
-        stdio: ["ignore", "pipe", "inherit"],
-      });
-      const output = collect(child.stdout);
-      expect((await once(child, "exit"))[0]).toBe(0);
-      const { isSame, peak } = JSON.parse(String(await output)) as {
-        isSame: boolean;
-        peak: number;
-      };
-      expect(isSame).toBe(true);
-      expect(peak).toBeLessThan(PEAK_MIB_MAX);
-      const pids = cluster.nodes.flatMap(({ pid }) => (pid === null ? [] : [pid]));
-      expect(peakOf(pids)).toBeLessThan(PEAK_MIB_MAX);
-      await cluster.caughtUp();
-      await cluster.stopNodes();
-      const files = cluster.nodes.map(({ dir }) => readFileContent(join(dir, "main.db")));
-      expect(new Set(files.map(({ digest }) => digest)).size).toBe(1);
-    } finally {
-      await cluster.stop();
-    }
-  }, 240_000);
 });

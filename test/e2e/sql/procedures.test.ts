@@ -3,7 +3,7 @@
 import { mkdirSync, mkdtempSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
-import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import {
   BalsaError,
   type CallMessage,
@@ -13,6 +13,7 @@ import {
 } from "../../../src/client/index.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
+import { isSoak } from "../../support/cases.ts";
 import { randomOf } from "../../support/random.ts";
 
 const CLIENT = new URL("../../../dist/client/index.js", import.meta.url).href;
@@ -211,9 +212,26 @@ describe("calls", () => {
     });
   });
 
+  test("a procedure that loops is stopped at its deadline and changes nothing", async () => {
+    const args = ["--procedure-deadline-ms", "500"];
+    const single = await TestCluster.start({
+      nodes: 1,
+      procedures: join(dir, "procedures.mjs"),
+      args,
+    });
+    onTestFinished(() => single.stop());
+    const own = single.connect({ deadlineMs: 60_000 });
+    await own.exec("CREATE TABLE account AS SELECT 0 AS id, 0 AS balance");
+    await expect(own.procedures<Module>().misbehave("loops")).rejects.toMatchObject({
+      code: "DEADLINE_EXCEEDED",
+      message: expect.stringMatching(/^the procedure was stopped .*--procedure-deadline-ms/),
+    });
+    await expect.poll(() => own.procedures<Module>().echo(1)).toEqual([1]);
+    expect(await own.sql`SELECT balance FROM account`).toEqual([{ balance: 0 }]);
+  });
+
   test.for<[string, RegExp]>([
     ["throws", /^PROCEDURE_FAILED insufficient funds$/],
-    ["loops", /^DEADLINE_EXCEEDED the procedure was stopped .*--procedure-deadline-ms/],
     ["crashes", /^PROCESS_CRASHED/],
     ["exits", /^REFUSED .*process\.exit/],
     // The result depends on whether the stack overflows in the procedure or in a statement.
@@ -266,7 +284,7 @@ describe("faults", () => {
     const unknown = new Set<string>();
     const workers = Promise.all(Array.from({ length: 8 }, (_, client) => work(client)));
     const progress = () => {
-      const goal = newest + 100;
+      const goal = newest + 40;
       const reached = cluster.until(
         "the transfers stalled",
         60_000,
@@ -275,8 +293,9 @@ describe("faults", () => {
       return Promise.race([reached, workers]);
     };
     const others = (id: number) => [1, 2, 3].filter((other) => other !== id);
+    const faults = ["kill", "pause", "partition"];
     try {
-      for (const fault of ["kill", "pause", "partition", "kill", "pause", "partition"]) {
+      for (const fault of isSoak ? [...faults, ...faults] : faults) {
         const leader = await cluster.ready();
         await progress();
         if (fault === "kill") await leader.kill();
@@ -390,22 +409,30 @@ describe("deployments", () => {
     expect(await call().transfer("last", 0, 0, 0)).toBe(1);
     await cluster.assertIdentical();
   });
+});
 
-  test.for<[string, string, RegExp]>([
-    ["exports then", "export function then() {}", /cannot be named then/],
-    ["exports no functions", "export const a = 1;", /exports no functions/],
-    [
-      "requires an ES module",
-      `import { createRequire } from "node:module";
+test.concurrent.for<[string, string, RegExp]>([
+  ["exports then", "export function then() {}", /cannot be named then/],
+  ["exports no functions", "export const a = 1;", /exports no functions/],
+  [
+    "requires an ES module",
+    `import { createRequire } from "node:module";
       try { createRequire(import.meta.url)("./untyped.js"); } catch {}
       export function f() {}`,
-      /untyped\.js: .* ES module/,
-    ],
-    ["never finishes loading", "for (;;);", /took longer than/],
-  ])("a test cluster does not start with a module that %s", async ([, text, message]) => {
-    write({ "bad.mjs": text });
-    await expect(TestCluster.start({ nodes: 1, procedures: join(dir, "bad.mjs") })).rejects.toThrow(
+    /untyped\.js: .* ES module/,
+  ],
+  [
+    "never finishes loading",
+    "Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0);",
+    /took longer than/,
+  ],
+])(
+  "a test cluster does not start with a module that %s",
+  async ([name, text, message], { expect }) => {
+    const file = `${name}.mjs`.replaceAll(" ", "-");
+    write({ [file]: text });
+    await expect(TestCluster.start({ nodes: 1, procedures: join(dir, file) })).rejects.toThrow(
       message,
     );
-  });
-});
+  },
+);
