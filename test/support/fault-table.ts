@@ -30,7 +30,7 @@ export interface Fault {
   repair(cluster: TestCluster): unknown;
 }
 
-const PATIENCE = { timeout: 60_000, interval: 200 };
+const PATIENCE = { timeout: 60_000, interval: 400 };
 
 /** Runs a command in this process. */
 export async function balsa(...argv: string[]): Promise<{ exitCode: number; out: string }> {

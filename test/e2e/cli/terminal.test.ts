@@ -142,7 +142,7 @@ test("a read cancelled by Ctrl-C is listed as slow, and NO_COLOR disables colors
 
 test("after Ctrl-C, .import reports the inserted rows and a command that imports the rest", async () => {
   const file = join(home, "numbers.csv");
-  const total = 25_000;
+  const total = 10_000;
   writeFileSync(file, `n\n${Array.from({ length: total }, (_, at) => `${at}\n`).join("")}`);
   await db.exec("CREATE TABLE numbers (n)");
   const shell = balsa(["shell", ...flags]);

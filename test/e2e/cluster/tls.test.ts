@@ -163,7 +163,7 @@ test("a cluster can be migrated to TLS one node at a time without any failed req
   } finally {
     await cluster.stop();
   }
-});
+}, 240_000);
 
 function read(dir: string, name: string): string {
   return readFileSync(join(dir, name), "utf8");

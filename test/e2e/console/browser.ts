@@ -11,7 +11,10 @@ const WAIT_MS_MAX = 90_000;
 export function launchChromium(): Promise<Browser> {
   const executablePath = execSync("command -v chromium", { encoding: "utf8" }).trim();
   // Subpixel text would have colored edges in a picture, and compresses badly.
-  return chromium.launch({ executablePath, args: ["--disable-lcd-text"] });
+  const text = "--disable-lcd-text";
+  // Emulating a GPU adds a third to the browser's CPU time.
+  const gpu = ["--disable-gpu", "--disable-software-rasterizer"];
+  return chromium.launch({ executablePath, args: [text, ...gpu] });
 }
 
 /** Starts `balsa cluster` on free ports. `url` is the address of its console. */

@@ -11,6 +11,7 @@ import type { Browser, Page } from "playwright-core";
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test } from "vitest";
 import { connect, type Database } from "../../../src/client/index.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
+import { isSoak } from "../../support/cases.ts";
 import { packBalsa } from "../../support/npm-packages.ts";
 import { violations } from "./accessibility.ts";
 import {
@@ -203,9 +204,10 @@ describe("the console of balsa cluster", { tags: ["chromium"] }, () => {
     await shows(page, "Result", "third");
   });
 
-  test("a million rows and a huge value are visibly truncated, and the CSV has every row", async () => {
+  test("a long result and a huge value are visibly truncated, and the CSV has every row", async () => {
+    const rows = isSoak ? 1_000_000 : 100_000;
     await visit(page, "SQL");
-    await runSql(page, numbers(1_000_000));
+    await runSql(page, numbers(rows));
     await shows(page, "Result", "The result is truncated after 1,000 rows.");
     expect(await page.locator("tbody tr").count()).toBe(100);
     await press(page, "Next");
@@ -215,7 +217,7 @@ describe("the console of balsa cluster", { tags: ["chromium"] }, () => {
     const lines = readFileSync(await (await download).path(), "utf8")
       .trim()
       .split(/\r?\n/);
-    expect([lines.length, lines[0], lines.at(-1)]).toEqual([1_000_001, "i", "1000000"]);
+    expect([lines.length, lines[0], lines.at(-1)]).toEqual([rows + 1, "i", `${rows}`]);
 
     await runSql(page, "SELECT hex(zeroblob(1048576)) AS huge");
     await press(page, "2 MiB");

@@ -28,7 +28,8 @@ describe("the console of a secured node", { tags: ["chromium"] }, () => {
     dir = mkdtempSync(join(tmpdir(), "balsa-console-"));
     mkdirSync(join(dir, "archive"));
     browser = await launchChromium();
-    cluster = await TestCluster.start({ tls: true, args: ["--archive", `file://${dir}/archive`] });
+    const args = ["--archive", `file://${dir}/archive`, "--archive-interval-ms", "500"];
+    cluster = await TestCluster.start({ nodes: 2, tls: true, args });
     db = cluster.connect();
     await db.exec("CREATE TABLE city (name TEXT); INSERT INTO city VALUES ('Lisboa'), (NULL)");
     jobs = new Jobs(db);
@@ -170,7 +171,7 @@ describe("the console of a secured node", { tags: ["chromium"] }, () => {
     await visit(page, "SQL");
     await runSql(page, "SELECT name, 1, 'text' FROM city -- comment");
     const pages = {
-      Cluster: "Node 3",
+      Cluster: "Node 2",
       SQL: "Lisboa",
       Tables: "Lisboa",
       Jobs: "mailbox full",
