@@ -34,8 +34,7 @@ let cluster: TestCluster;
 let other: Database;
 
 beforeAll(async () => {
-  cluster = await TestCluster.start();
-  await cluster.ready();
+  cluster = await TestCluster.start({ nodes: 1 });
   other = cluster.connect();
   await other.exec("CREATE TABLE counter (n INTEGER); CREATE TABLE note (id INTEGER PRIMARY KEY)");
 });

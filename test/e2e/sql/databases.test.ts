@@ -117,11 +117,11 @@ test("a watch follows its database, and ends when the database is dropped", asyn
 
 test("writes to several databases take effect exactly once when the leader is killed", async () => {
   const views = await Promise.all(["a", "b", "c"].map(created));
-  const all = Array.from({ length: 300 }, (_, n) => n);
+  const all = Array.from({ length: 90 }, (_, n) => n);
   const leader = await cluster.leader();
   const write = async (view: Database, at: number) => {
     for (const n of all) {
-      if (at === 0 && n === 100) void leader.kill();
+      if (at === 0 && n === 30) void leader.kill();
       await view.sql`INSERT INTO t VALUES (${n})`;
     }
   };

@@ -42,8 +42,7 @@ let orm: DrizzleDatabase<typeof schema>;
 const names = async () => (await orm.select().from(crew).orderBy(crew.id)).map(({ name }) => name);
 
 beforeAll(async () => {
-  cluster = await TestCluster.start();
-  await cluster.ready();
+  cluster = await TestCluster.start({ nodes: 1 });
   db = cluster.connect();
   orm = drizzle(db, { schema });
   await db.exec(`

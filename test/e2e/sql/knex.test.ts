@@ -9,8 +9,7 @@ let cluster: TestCluster;
 let k: Knex;
 
 beforeAll(async () => {
-  cluster = await TestCluster.start();
-  await cluster.ready();
+  cluster = await TestCluster.start({ nodes: 1 });
   k = knex({ client: knexClient(cluster.connect()) });
 });
 afterAll(() => cluster.stop());

@@ -24,7 +24,7 @@ beforeAll(async () => {
   folder = mkdtempSync(join(tmpdir(), "balsa-migrations-"));
   writeFileSync(join(folder, "0001_t.sql"), "CREATE TABLE t (n)");
   writeFileSync(join(folder, "0002_u.sql"), "CREATE TABLE u (n)");
-  cluster = await TestCluster.start();
+  cluster = await TestCluster.start({ nodes: 1 });
   db = connect(cluster.url, { deadlineMs: 60_000 });
 });
 

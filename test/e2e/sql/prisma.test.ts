@@ -16,8 +16,7 @@ const query = (sql: string, args: readonly unknown[] = [], types: readonly strin
 });
 
 beforeAll(async () => {
-  cluster = await TestCluster.start();
-  await cluster.ready();
+  cluster = await TestCluster.start({ nodes: 1 });
   prisma = await new PrismaBalsa({ endpoints: cluster.endpoints }).connect();
 });
 afterAll(async () => {
@@ -100,12 +99,12 @@ describe("errors", () => {
     // The client does not keep more statements than fit into a request.
     const large = query(`SELECT 1 -- ${"x".repeat(1_000_000)}`);
     for (let step = 0; step < 8; step += 1) await tx.queryRaw(large);
-    const killed = await cluster.killLeader();
+    (await cluster.killLeader()).start();
+    await cluster.ready();
     const conflict = { code: "P2034", cause: { kind: "TransactionWriteConflict" } };
     await expect(tx.commit()).rejects.toMatchObject(conflict);
     await tx.rollback();
     expect((await prisma.queryRaw(query("SELECT * FROM city"))).rows).toEqual([]);
-    killed.start();
   });
 });
 

@@ -11,8 +11,7 @@ let cluster: TestCluster;
 let db: Database;
 
 beforeAll(async () => {
-  cluster = await TestCluster.start();
-  await cluster.ready();
+  cluster = await TestCluster.start({ nodes: 1 });
   db = cluster.connect();
 });
 afterAll(() => cluster.stop());

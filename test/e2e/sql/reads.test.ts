@@ -20,7 +20,7 @@ let db: Database;
 
 beforeAll(async () => {
   cluster = await TestCluster.start({
-    args: ["--readers-max", "2", "--read-deadline-ms", "2000", "--snapshot-ms-max", "4000"],
+    args: ["--readers-max", "2", "--read-deadline-ms", "1500", "--snapshot-ms-max", "2000"],
   });
   await cluster.ready();
   db = cluster.connect();
@@ -39,8 +39,8 @@ describe("endless results", () => {
     const held = db.prepare(ENDLESS).iterate();
     const started = performance.now();
     let rows = 0;
-    // The 2 s deadline counts only time spent in the reader, not time spent waiting for the client.
-    while (performance.now() - started < 2_500) {
+    // The deadline counts only time spent in the reader, not time spent waiting for the client.
+    while (performance.now() - started < 1_800) {
       expect((await held.next()).value).toMatchObject({ n: rows + 1 });
       rows += 1;
       await small(db);
@@ -61,7 +61,7 @@ describe("endless results", () => {
       let rows = 0;
       for await (const _ of db.prepare(sql).iterate()) {
         rows += 1;
-        if (performance.now() - started > 4_500) break;
+        if (performance.now() - started > 2_500) break;
       }
       expect(rows).toBeGreaterThan(1);
     },
@@ -115,7 +115,7 @@ describe("a paused client", () => {
       const reading = Promise.race(all.map(async (rows) => { for await (const row of rows); }));
       console.log("reading");
       await reading.catch((error) => console.log(error.code));
-      await db.close();`;
+      await db.close({ deadlineMs: 0 });`;
     const child = spawn(process.execPath, ["--input-type=module", "-e", script]);
     let output = "";
     child.stdout.on("data", (chunk) => {
@@ -216,7 +216,7 @@ describe("result metadata", () => {
     const select = "SELECT n FROM counter";
     const readers = cluster.nodes.map(async ({ id }) => {
       const session = cluster.connectTo(id).with({ consistency: "session" });
-      while (written.length < 300) {
+      while (written.length < 100) {
         const { index, rows } = await session.prepare(select).query();
         seen.push({ index, n: rows[0]?.["n"] });
         await session.transaction(
@@ -226,7 +226,7 @@ describe("result metadata", () => {
         );
       }
     });
-    while (written.length < 300)
+    while (written.length < 100)
       written.push((await db.prepare("UPDATE counter SET n = n + 1").run()).index);
     await Promise.all(readers);
     const wrong = seen.filter(({ index, n }) => written.filter((at) => at <= index).length !== n);

@@ -13,7 +13,7 @@ let cluster: TestCluster;
 let db: Database;
 
 beforeAll(async () => {
-  cluster = await TestCluster.start();
+  cluster = await TestCluster.start({ nodes: 1 });
   db = cluster.connect();
   await db.exec(`
     CREATE TABLE u (id, name); CREATE TABLE p (id, name);

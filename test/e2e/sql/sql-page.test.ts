@@ -1,5 +1,5 @@
 /**
- * Runs the examples in docs/SQL.md on three nodes in three time zones while leaders are killed.
+ * Runs the examples in docs/SQL.md on three nodes in three time zones while leaders are killed. The tests run in order.
  */
 
 import { join } from "node:path";
@@ -44,9 +44,8 @@ describe("docs/SQL.md", () => {
         throw new Error(`${sql}: ${error.message}`);
       });
       // Each node is killed once, including the leader.
-      if (at % third === third - 1) await restart(Math.floor(at / third) + 1);
+      if (at % third === 0) await restart(at / third + 1);
     }
-    await restart(3);
     await db.prepare("PRAGMA foreign_keys = ON").run();
     await db.exec("INSERT INTO seq(v) SELECT datetime('now', 'localtime') || random() FROM a");
     await cluster.caughtUp();

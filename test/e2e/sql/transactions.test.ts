@@ -18,19 +18,21 @@ function caught(call: Promise<unknown>): Promise<BalsaError> {
   );
 }
 
-describe("a transaction", () => {
-  let cluster: TestCluster;
-  let db: Database;
+let cluster: TestCluster;
+let db: Database;
 
+beforeAll(async () => {
+  cluster = await TestCluster.start({ args: ["--write-deadline-ms", "1500"] });
+  db = cluster.connect();
+});
+afterAll(() => cluster.stop());
+
+describe("a transaction", () => {
   beforeAll(async () => {
-    cluster = await TestCluster.start({ args: ["--write-deadline-ms", "1500"] });
-    await cluster.ready();
-    db = cluster.connect();
     await db.exec("CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT, k UNIQUE, v)");
   });
 
   beforeEach(() => db.exec("DELETE FROM t; DELETE FROM sqlite_sequence"));
-  afterAll(() => cluster.stop());
 
   const insertInto = (tx: Transaction, k: unknown) =>
     tx.prepare("INSERT INTO t(k) VALUES (?)").run(k as number);
@@ -300,16 +302,10 @@ describe("a transaction", () => {
 });
 
 describe("a read-only transaction", () => {
-  let cluster: TestCluster;
-  let db: Database;
-
   beforeAll(async () => {
-    cluster = await TestCluster.start();
-    await cluster.ready();
-    db = cluster.connect();
+    await cluster.reset();
     await db.exec("CREATE TABLE t (id INTEGER PRIMARY KEY, k UNIQUE)");
   });
-  afterAll(() => cluster.stop());
 
   const readOnly = { readOnly: true } as const;
   const count = async (tx: Transaction) =>

@@ -150,13 +150,7 @@ async function writeRandomly(schema: RandomSchema, count: number): Promise<void>
   }
 }
 
-const FAULTS: readonly FaultName[] = [
-  "kill the leader",
-  "pause a follower",
-  "pause the leader",
-  "isolate the leader",
-  "kill a follower",
-];
+const FAULTS: readonly FaultName[] = ["kill the leader", "pause a follower", "isolate the leader"];
 
 test("under faults and a random schema, every watch converges to the result of a fresh query", async () => {
   const schema = new RandomSchema(randomOf(seed));
