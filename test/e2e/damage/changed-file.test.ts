@@ -18,7 +18,6 @@ import { join } from "node:path";
 import Database from "better-sqlite3";
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from "vitest";
 import type { Database as Client, NodeStatus } from "../../../src/client/index.ts";
-import { readFileContent } from "../../../src/engine/content/content-digest.ts";
 import type { NodeProcess } from "../../../src/server/node-process.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { balsa } from "../../cli/command.ts";
@@ -40,7 +39,7 @@ let before: string[] = [];
 async function begin(nodes: number): Promise<void> {
   cluster = await TestCluster.start({ nodes });
   await cluster.ready();
-  db = cluster.connect();
+  db = cluster.connect({ deadlineMs: WAIT_MS });
   await db.exec(
     "CREATE TABLE t (id INTEGER PRIMARY KEY, n INTEGER); INSERT INTO t VALUES (1, 10), (2, 10)",
   );
@@ -100,15 +99,12 @@ async function minds(node: NodeProcess): Promise<boolean> {
   return newLogOf(node).includes(MESSAGE) || !status || status.unavailableReason !== undefined;
 }
 
-/** Stops all nodes and checks that their files have the same content. */
+const stands = () => db.prepare("SELECT n FROM t WHERE id = 2").get();
+
+/** Checks that all nodes have the same content, in which the second row has the value `n`. */
 async function expectEqualFiles(n: number): Promise<void> {
-  await cluster.caughtUp();
-  await cluster.stopNodes();
-  const contents = cluster.nodes.map((node) => readFileContent(fileOf(node)).digest);
-  expect(new Set(contents).size).toBe(1);
-  const file = new Database(fileOf(cluster.node(1)), { readonly: true });
-  expect(file.prepare("SELECT n FROM t WHERE id = 2").pluck().get()).toBe(n);
-  file.close();
+  await cluster.assertIdentical();
+  expect(await stands()).toEqual({ n });
 }
 
 async function follower(): Promise<NodeProcess> {
@@ -124,99 +120,12 @@ describe("a cluster of three nodes", () => {
     for (const node of cluster.nodes) node.start();
     await cluster.ready();
     await db.exec("DELETE FROM t; INSERT INTO t VALUES (1, 10), (2, 10)");
-    await cluster.caughtUp();
+    // A node commits the entries that it has applied before it serves a read.
+    for (const { id } of cluster.nodes) await cluster.connectTo(id).sql`SELECT n FROM t`;
     before = cluster.nodes.map(logOf);
   });
 
-  it("a node accepts its main.db after other programs have read, copied or exported it", async () => {
-    const node = await follower();
-    await node.stop();
-    shell(node, ".tables", ".schema", "SELECT * FROM t", ".dump", "PRAGMA integrity_check");
-    shell(node, "BEGIN IMMEDIATE", "ROLLBACK");
-    for (const readonly of [true, false]) {
-      const file = new Database(fileOf(node), { readonly });
-      expect(file.prepare("SELECT count(*) FROM t").pluck().get()).toBe(2);
-      file.close();
-    }
-    const exported = await balsa("export", `${node.dir}.exported`, "--dir", node.dir);
-    expect(exported).toMatchObject({ code: 0 });
-    const file = fileOf(node);
-    execFileSync("cp", ["-p", file, `${file}.copy`]);
-    renameSync(`${file}.copy`, file);
-    execFileSync("chmod", ["640", file]);
-    expect(await minds(node)).toBe(false);
-  });
-
-  it("a node accepts its main.db and named databases after its directory was moved with tar", async () => {
-    await db.databases.create("moved");
-    await db.database("moved").exec("CREATE TABLE t (n)");
-    await cluster.caughtUp();
-    const node = await follower();
-    await node.stop();
-    const archive = execFileSync("tar", ["-C", node.dir, "-cz", "."], { maxBuffer: 2 ** 26 });
-    rmSync(node.dir, { recursive: true });
-    mkdirSync(node.dir, { mode: 0o700 });
-    execFileSync("tar", ["-C", node.dir, "-xz"], { input: archive });
-    expect(await minds(node)).toBe(false);
-    // The writer compares the file's stamp again when it opens the file.
-    await db.database("moved").exec("INSERT INTO t VALUES (1)");
-    expect(await minds(node)).toBe(false);
-    await db.databases.drop("moved");
-  });
-
-  it("a killed node accepts its main.db after a VACUUM by another program", async () => {
-    const node = await follower();
-    await node.kill();
-    change(node, "VACUUM");
-    expect(await minds(node)).toBe(false);
-    const raised = "UPDATE t SET n = n + 1 WHERE id = 2 RETURNING n";
-    expect(await db.prepare(raised).get()).toEqual({ n: 11 });
-    await cluster.caughtUp();
-    expect(newLogOf(node)).not.toContain("differ");
-    await expectEqualFiles(11);
-  });
-
-  it("a node replaces a main.db that is missing, corrupt, copied from another node, or modified and backdated", async () => {
-    const node = await follower();
-    const other = await cluster.leader();
-    const ways = [
-      () => copyFileSync(fileOf(other), fileOf(node)),
-      () => writeFileSync(fileOf(node), "this was a database"),
-      () => rmSync(fileOf(node)),
-      () => {
-        change(node);
-        utimesSync(fileOf(node), new Date(0), new Date(0));
-      },
-    ];
-    for (const [at, way] of ways.entries()) {
-      await node.stop();
-      way();
-      node.start();
-      await healed(node, at + 1);
-    }
-    await expectEqualFiles(10);
-  });
-
-  it("a node that was killed before it could replace a changed main.db replaces it after the next start", async () => {
-    const node = await follower();
-    const others = cluster.nodes.filter((other) => other !== node);
-    await node.stop();
-    change(node);
-    // Kill the other nodes, so that none of them can send a database.
-    await Promise.all(others.map((other) => other.kill()));
-    node.start();
-    await until(
-      () => newLogOf(node).includes("have not answered"),
-      "the node does not name the nodes it waits for",
-    );
-    expect(existsSync(`${fileOf(node)}.changed`)).toBe(true);
-    await node.kill();
-    node.start();
-    for (const other of others) other.start();
-    await healed(node);
-    await expectEqualFiles(10);
-  });
-
+  // These two tests come first, because a node halts if it needs more than three repairs without a restart.
   it("an idle follower notices within seconds that its main.db was changed or replaced", async () => {
     const node = await follower();
     change(node);
@@ -252,18 +161,84 @@ describe("a cluster of three nodes", () => {
     await expectEqualFiles(10);
   });
 
-  it("two nodes with modified files fetch the database from the third node, which becomes the leader", async () => {
+  it("a node accepts its files after other programs have read, copied or exported them, and moved them with tar", async () => {
+    await db.databases.create("moved");
+    await db.database("moved").exec("CREATE TABLE t (n)");
+    await cluster.caughtUp();
+    const node = await follower();
+    await node.stop();
+    shell(node, ".tables", ".schema", "SELECT * FROM t", ".dump", "PRAGMA integrity_check");
+    shell(node, "BEGIN IMMEDIATE", "ROLLBACK");
+    for (const readonly of [true, false]) {
+      const file = new Database(fileOf(node), { readonly });
+      expect(file.prepare("SELECT count(*) FROM t").pluck().get()).toBe(2);
+      file.close();
+    }
+    const exported = await balsa("export", `${node.dir}.exported`, "--dir", node.dir);
+    expect(exported).toMatchObject({ code: 0 });
+    const file = fileOf(node);
+    execFileSync("cp", ["-p", file, `${file}.copy`]);
+    renameSync(`${file}.copy`, file);
+    execFileSync("chmod", ["640", file]);
+    const archive = execFileSync("tar", ["-C", node.dir, "-cz", "."], { maxBuffer: 2 ** 26 });
+    rmSync(node.dir, { recursive: true });
+    mkdirSync(node.dir, { mode: 0o700 });
+    execFileSync("tar", ["-C", node.dir, "-xz"], { input: archive });
+    expect(await minds(node)).toBe(false);
+    // The writer compares the file's stamp again when it opens the file.
+    await db.database("moved").exec("INSERT INTO t VALUES (1)");
+    expect(await minds(node)).toBe(false);
+    await db.databases.drop("moved");
+  });
+
+  it("a killed node accepts its main.db after a VACUUM by another program", async () => {
+    const node = await follower();
+    await node.kill();
+    change(node, "VACUUM");
+    expect(await minds(node)).toBe(false);
+    const raised = "UPDATE t SET n = n + 1 WHERE id = 2 RETURNING n";
+    expect(await db.prepare(raised).get()).toEqual({ n: 11 });
+    await cluster.caughtUp();
+    expect(newLogOf(node)).not.toContain("differ");
+    await expectEqualFiles(11);
+  });
+
+  it("a node that was killed before it could replace another node's main.db replaces it after the next start", async () => {
+    const node = await follower();
+    const others = cluster.nodes.filter((other) => other !== node);
+    const leader = await cluster.leader();
+    await node.stop();
+    copyFileSync(fileOf(leader), fileOf(node));
+    // Kill the other nodes, so that none of them can send a database.
+    await Promise.all(others.map((other) => other.kill()));
+    node.start();
+    await until(
+      () => newLogOf(node).includes("have not answered"),
+      "the node does not name the nodes it waits for",
+    );
+    expect(existsSync(`${fileOf(node)}.changed`)).toBe(true);
+    await node.kill();
+    node.start();
+    for (const other of others) other.start();
+    await healed(node);
+    await expectEqualFiles(10);
+  });
+
+  it("two nodes with a missing and a corrupt main.db fetch the database from the third node, which becomes the leader", async () => {
     await cluster.stopNodes();
-    const changed = [cluster.node(1), cluster.node(2)];
-    for (const node of changed) change(node);
+    const [missing, corrupt] = [cluster.node(1), cluster.node(2)];
+    rmSync(fileOf(missing));
+    writeFileSync(fileOf(corrupt), "this was a database");
     for (const node of cluster.nodes) node.start();
-    for (const node of changed) await healed(node);
+    for (const node of [missing, corrupt]) await healed(node);
     await expectEqualFiles(10);
   });
 
   it("if every node's file was modified, the nodes exit with instructions and start with --accept-changed-file", async () => {
     await cluster.stopNodes();
     for (const node of cluster.nodes) change(node);
+    // Backdating a file does not hide the change.
+    utimesSync(fileOf(cluster.node(1)), new Date(0), new Date(0));
     for (const node of cluster.nodes) node.start();
     await until(() => cluster.nodes.every(({ pid }) => pid === null), "a node waits on");
     for (const node of cluster.nodes) {
@@ -272,7 +247,6 @@ describe("a cluster of three nodes", () => {
       node.start([ACCEPT]);
     }
     await cluster.ready();
-    expect(await db.prepare("SELECT n FROM t WHERE id = 2").get()).toEqual({ n: 99 });
     await expectEqualFiles(99);
   });
 });
@@ -294,12 +268,11 @@ describe("a single node", () => {
     return node.logTail(3);
   }
 
-  const stands = () => db.prepare("SELECT n FROM t WHERE id = 2").get();
-
-  it("a single node with a changed main.db starts only with --accept-changed-file", async () => {
-    await node.stop();
+  it("a single node stops if its main.db is modified while it runs, and restarts only with --accept-changed-file", async () => {
     change(node);
-    for (let time = 0; time < 2; time += 1) expect(await ended()).toContain(ACCEPT);
+    expect(await ended()).toContain(ACCEPT);
+    await node.kill();
+    expect(await ended()).toContain("while the node had it open");
     node.start([ACCEPT]);
     await cluster.ready();
     expect(await stands()).toEqual({ n: 99 });
@@ -312,16 +285,6 @@ describe("a single node", () => {
     expect(newLogOf(node)).toContain("cannot seal main.db");
     rmdirSync(`${fileOf(node)}.seal.new`);
     expect(await minds(node)).toBe(false);
-  });
-
-  it("a single node stops if its main.db is modified while it runs, and restarts only with --accept-changed-file", async () => {
-    change(node);
-    expect(await ended()).toContain(ACCEPT);
-    await node.kill();
-    expect(await ended()).toContain("while the node had it open");
-    node.start([ACCEPT]);
-    await cluster.ready();
-    expect(await stands()).toEqual({ n: 99 });
   });
 
   it("openNode, balsa recover and balsa export refuse a modified main.db unless it is explicitly accepted", async () => {

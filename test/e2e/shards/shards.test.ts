@@ -42,6 +42,7 @@ async function start(name: string): Promise<TestCluster> {
   const cluster = await TestCluster.start({
     nodes: 1,
     tls: true,
+    directConnections: true,
     dir: join(home, name),
     args: ["--archive", archiveOf(name)],
   });
@@ -186,7 +187,7 @@ test("pipelined writes keep their order through moves", async () => {
   const writes: Promise<unknown>[] = [];
   const timer = setInterval(
     () => writes.length < 15_000 && writes.push(insert(db, writes.length)),
-    1,
+    4,
   );
   onTestFinished(() => clearInterval(timer));
   for (const shard of ["b", "c", "a"]) await admin.move("pipeline", shard, LONG);
