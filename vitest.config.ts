@@ -44,6 +44,8 @@ export default defineConfig({
     allowOnly: false,
     tags: ALLOWED_SKIPS,
     pool: "forks",
+    // Node loads the build itself, as it does for users.
+    server: { deps: { external: [/\/dist\//] } },
     // Some unit tests start SQLite processes of their own.
     maxWorkers: 2,
     testTimeout: process.env["BALSA_SOAK"] === "1" ? SOAK_TIMEOUT_MS : 120_000,

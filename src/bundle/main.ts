@@ -52,6 +52,21 @@ const requireBuiltins: Plugin = {
   },
 };
 
+/** Restores the name of each class that esbuild renames. Its `keepNames` would also slow down the creation of every closure. */
+const keepClassNames: Plugin = {
+  name: "keep-class-names",
+  setup({ onLoad }) {
+    onLoad({ filter: /\.ts$/ }, ({ path }) => {
+      const text = readFileSync(path, "utf8");
+      const fixes = [...text.matchAll(/^export (?:abstract )?class (\w+)/gm)].map(
+        ([, name]) =>
+          `if (${name}.name !== "${name}") Object.defineProperty(${name}, "name", { value: "${name}" });`,
+      );
+      return { contents: text + fixes.join("\n"), loader: "ts" };
+    });
+  },
+};
+
 async function buildGroup(entries: readonly string[]): Promise<Metafile> {
   const packages = Object.keys({ ...manifest.dependencies, ...manifest.peerDependencies });
   const { metafile } = await build({
@@ -61,7 +76,7 @@ async function buildGroup(entries: readonly string[]): Promise<Metafile> {
     // `std/package-files.ts` relies on a chunk being as deep in the package as its own source.
     chunkNames: "chunks/[name]-[hash]",
     external: packages.filter((name) => !BUNDLED.includes(name)),
-    plugins: [requireBuiltins],
+    plugins: [requireBuiltins, keepClassNames],
     bundle: true,
     splitting: true,
     platform: "node",

@@ -8,7 +8,9 @@ import { runProgram } from "./program.ts";
 import { outputEnd } from "./shutdown.ts";
 
 process.on("uncaughtExceptionMonitor", (error) => {
-  if (typeof error?.stack === "string") error.stack = withSourcePositions(error.stack);
+  for (const each of [error, error?.cause]) {
+    if (each instanceof Error && each.stack) each.stack = withSourcePositions(each.stack);
+  }
 });
 
 // Exiting here could interrupt a command between two writes.

@@ -1,9 +1,4 @@
-/**
- * The gRPC health service, which is the only service that requires no credentials.
- *
- * Only the service definition of grpc-health-check is used, because its implementation retains every name that was ever
- * watched.
- */
+/** The gRPC health service, which is the only service that requires no credentials. */
 
 import {
   type Server,
@@ -12,54 +7,79 @@ import {
   type sendUnaryData,
   status,
 } from "@grpc/grpc-js";
-import { service } from "grpc-health-check";
 import type { NodeService } from "../ports/node-service.ts";
+import { alignedInterval } from "../std/aligned-interval.ts";
+import {
+  decodeHealthRequest,
+  encodeHealth,
+  encodeHealthList,
+  type HealthRequest,
+  NOT_SERVING,
+  SERVICE_UNKNOWN,
+  SERVING,
+} from "../wire/health-codec.ts";
+import { same } from "../wire/status.ts";
 import { isServing } from "./http/health-checks.ts";
 
 const SERVICES = ["", "balsa.v1.Sql", "balsa.v1.Cluster"];
 /** Health is also polled because some problems, such as an expired certificate, arise without an event. */
 const REFRESH_MS = 1_000;
 
-type Request = { readonly service: string };
-type Response = { readonly status: string };
+function method(name: string, responseStream: boolean) {
+  return {
+    path: `/grpc.health.v1.Health/${name}`,
+    requestStream: false,
+    responseStream,
+    requestSerialize: same,
+    requestDeserialize: decodeHealthRequest,
+    responseSerialize: same,
+    responseDeserialize: same,
+  };
+}
+
+const HEALTH = {
+  check: method("Check", false),
+  watch: method("Watch", true),
+  list: method("List", false),
+};
 
 /** @returns a function that stops the updates and reports every service as NOT_SERVING */
 export function addHealth(
   grpc: Server,
   node: Pick<NodeService, "status" | "problems" | "watch">,
 ): () => void {
-  const watchers = new Set<ServerWritableStream<Request, Response>>();
-  let current: Response = { status: "" };
+  const watchers = new Set<ServerWritableStream<HealthRequest, Buffer>>();
+  let current = NOT_SERVING;
   const report = (serving: boolean) => {
-    const next = serving ? "SERVING" : "NOT_SERVING";
-    if (next === current.status) return;
-    current = { status: next };
-    for (const watcher of watchers) watcher.write(current);
+    const next = serving ? SERVING : NOT_SERVING;
+    if (next === current) return;
+    current = next;
+    for (const watcher of watchers) watcher.write(encodeHealth(current));
   };
   const refresh = () => report(isServing(node) && node.status().leader !== 0);
   refresh();
-  grpc.addService(service, {
-    check({ request }: ServerUnaryCall<Request, Response>, answer: sendUnaryData<Response>) {
-      if (SERVICES.includes(request.service)) answer(null, current);
+  grpc.addService(HEALTH, {
+    check({ request }: ServerUnaryCall<HealthRequest, Buffer>, answer: sendUnaryData<Buffer>) {
+      if (SERVICES.includes(request.service)) answer(null, encodeHealth(current));
       else answer({ code: status.NOT_FOUND, details: "this node has no such service" });
     },
-    watch(call: ServerWritableStream<Request, Response>) {
+    watch(call: ServerWritableStream<HealthRequest, Buffer>) {
       if (!SERVICES.includes(call.request.service)) {
-        call.write({ status: "SERVICE_UNKNOWN" });
+        call.write(encodeHealth(SERVICE_UNKNOWN));
         return;
       }
       watchers.add(call);
       call.on("cancelled", () => watchers.delete(call));
-      call.write(current);
+      call.write(encodeHealth(current));
     },
-    list(_call: unknown, answer: sendUnaryData<object>) {
-      answer(null, { statuses: Object.fromEntries(SERVICES.map((name) => [name, current])) });
+    list(_call: unknown, answer: sendUnaryData<Buffer>) {
+      answer(null, encodeHealthList(SERVICES, current));
     },
   });
   const forget = node.watch(refresh);
-  const timer = setInterval(refresh, REFRESH_MS).unref();
+  const timer = alignedInterval(refresh, REFRESH_MS);
   return () => {
-    clearInterval(timer);
+    timer.cancel();
     forget();
     report(false);
   };

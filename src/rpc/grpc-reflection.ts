@@ -1,32 +1,59 @@
 /** Server reflection, which lets tools such as grpcurl work without the .proto files. */
 
 import { join } from "node:path";
+import { setImmediate as nextTurn } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import type { Server } from "@grpc/grpc-js";
-import { loadSync, type MessageTypeDefinition } from "@grpc/proto-loader";
-import { ReflectionService } from "@grpc/reflection";
-import { protoPath as healthProto } from "grpc-health-check";
-import descriptor from "protobufjs/ext/descriptor/index.js";
+import type { MessageTypeDefinition } from "@grpc/proto-loader";
+import type Descriptor from "protobufjs/ext/descriptor/index.js";
+import type { Logger } from "../ports/environment.ts";
+import { messageOf } from "../std/error-message.ts";
 import { packageFile } from "../std/package-files.ts";
 
-const PROTO_DIRECTORY = fileURLToPath(packageFile("proto"));
+/** Adds the service unless the server has it. A failure is logged, and the next call tries again. */
+export type AddReflection = () => Promise<void>;
 
-export function addReflection(grpc: Server): void {
+/** Reflection is loaded on first use, because that takes a quarter of the time that a node needs to start. */
+export function lazyReflection(grpc: Server, logger: Logger): AddReflection {
+  let added: Promise<void> | null = null;
+  return () => {
+    added ??= addReflection(grpc).catch((error) => {
+      added = null;
+      logger.error({ error: messageOf(error) }, "cannot load gRPC reflection");
+    });
+    return added;
+  };
+}
+
+/** Works in several turns of the event loop, so that the node keeps sending heartbeats. */
+async function addReflection(grpc: Server): Promise<void> {
+  const { default: descriptor } = await import("protobufjs/ext/descriptor/index.js");
+  await nextTurn();
+  const { loadSync } = await import("@grpc/proto-loader");
+  await nextTurn();
+  const { protoPath: healthProto } = await import("grpc-health-check");
+  const { ReflectionService } = await import("@grpc/reflection");
+  await nextTurn();
   const files = ["sql.proto", "cluster.proto"].map((name) => join("balsa", "v1", name));
   const definition = loadSync([...files, healthProto], {
-    includeDirs: [PROTO_DIRECTORY, join(healthProto, "..", "..", "..")],
+    includeDirs: [fileURLToPath(packageFile("proto")), join(healthProto, "..", "..", "..")],
     keepCase: true,
   });
-  // Every type lists the descriptors of all files, and decoding them once per type would slow down the node's start.
+  await nextTurn();
+  // Every type lists the descriptors of all files, so one type is enough.
   const type = definition["balsa.v1.Request"] as MessageTypeDefinition<object, object>;
-  const fileDescriptorProtos = type.fileDescriptorProtos.map(withValidMaps);
-  new ReflectionService({ type: { ...type, fileDescriptorProtos } }).addToServer(grpc);
+  const fileDescriptorProtos = type.fileDescriptorProtos.map((file) =>
+    withValidMaps(descriptor, file),
+  );
+  const service = new ReflectionService({ type: { ...type, fileDescriptorProtos } });
+  await nextTurn();
+  service.addToServer(grpc);
 }
 
 /** Renames map entry types. For a map called `named`, protobufjs generates `Named`, but Go's protobuf requires `NamedEntry`. */
-function withValidMaps(bytes: Buffer): Buffer {
+function withValidMaps(descriptor: typeof Descriptor, bytes: Buffer): Buffer {
   const file = descriptor.FileDescriptorProto.decode(bytes);
-  const rename = ({ field = [], nestedType = [] }: descriptor.IDescriptorProto): void => {
+  const rename = ({ field = [], nestedType = [] }: Descriptor.IDescriptorProto): void => {
     for (const type of nestedType) {
       const map = field.find(({ typeName }) => typeName === type.name);
       if (type.options?.mapEntry !== true || map?.name === undefined) rename(type);
@@ -36,6 +63,6 @@ function withValidMaps(bytes: Buffer): Buffer {
       }
     }
   };
-  (file as descriptor.IFileDescriptorProto).messageType?.forEach(rename);
+  (file as Descriptor.IFileDescriptorProto).messageType?.forEach(rename);
   return Buffer.from(descriptor.FileDescriptorProto.encode(file).finish());
 }

@@ -19,6 +19,8 @@ import type { Address } from "./addresses.ts";
 import { clusterService, type ServedArchiver } from "./admin/cluster-service.ts";
 import { ClientSockets, PING_MS, PING_MS_MAX } from "./client-sockets.ts";
 import { serviceOf } from "./grpc-calls.ts";
+import { addHealth } from "./grpc-health.ts";
+import { type AddReflection, lazyReflection } from "./grpc-reflection.ts";
 import type { HttpHandler, PageHandler } from "./http/http-handler.ts";
 import { HttpService } from "./http/http-service.ts";
 import { Listener } from "./listener.ts";
@@ -30,7 +32,6 @@ import { Forwarder } from "./sql/forwarder.ts";
 import { SqlService } from "./sql/sql-service.ts";
 import { DEFAULT_STREAM_BOUNDS, type StreamBounds } from "./sql/stream-bounds.ts";
 import { WriteGate } from "./sql/write-gate.ts";
-import { StandardServices } from "./standard-services.ts";
 
 /** gRPC itself rejects messages above this size, which exceeds the largest configurable request limit (8 MiB). */
 const RECEIVE_BYTES_MAX = 9 * 1024 * 1024;
@@ -53,6 +54,14 @@ const NO_COMPRESSION = {
   "grpc-status": status.UNIMPLEMENTED,
   "grpc-message": "compressed requests are not supported: disable compression in the client",
 };
+
+const REFLECTION = "/grpc.reflection.";
+
+/** Services whose requests contain only names, each with its maximum size per call in bytes. */
+const SMALL_CALLS = [
+  { prefix: "/grpc.health.", bytesMax: 1024 },
+  { prefix: REFLECTION, bytesMax: 16 * 1024 },
+];
 
 export interface ServerOptions {
   /** The address to listen on, or a listener that is already bound (so that the port is known before the node is created). */
@@ -115,10 +124,10 @@ export async function startServer(options: ServerOptions): Promise<RunningServer
   const files = () => options.snapshots?.files ?? null;
   const cluster = clusterService({ node, monitor, access, files, archiver });
   grpc.addService(serviceOf(CLUSTER_METHODS), relay.around(CLUSTER_METHODS, cluster));
-  const standard = new StandardServices(grpc, node, logger);
+  const forgetHealth = addHealth(grpc, node);
   const forgetLeader = node.watch(({ leaderAddress }) => forwarder.leads(leaderAddress));
 
-  screenStreams(grpc, access.strangers, standard);
+  screenStreams(grpc, access.strangers, lazyReflection(grpc, logger));
   const injector = grpc.createConnectionInjector(ServerCredentials.createInsecure());
   const clients = new ClientSockets();
   const { http: handler = null, allowedHosts = [] } = options;
@@ -151,7 +160,7 @@ export async function startServer(options: ServerOptions): Promise<RunningServer
     },
   });
   const stop = async (graceMs = 2000): Promise<void> => {
-    standard.close();
+    forgetHealth();
     forgetLeader();
     access.close();
     listener.stopAccepting();
@@ -176,7 +185,7 @@ type StreamHandler = (
  * the stream, which throws and would crash the process. It has no option to prevent that, to refuse compression or to set
  * per-method size limits, so an internal method is patched.
  */
-function screenStreams(grpc: Server, strangers: Strangers, standard: StandardServices): void {
+function screenStreams(grpc: Server, strangers: Strangers, addReflection: AddReflection): void {
   const handle: StreamHandler = Reflect.get(grpc, "_streamHandler");
   const handleOpen: StreamHandler = (interceptors, stream, headers) => {
     stream.on("error", () => {});
@@ -189,11 +198,26 @@ function screenStreams(grpc: Server, strangers: Strangers, standard: StandardSer
     if ((headers["grpc-encoding"] ?? "identity") !== "identity") {
       return stream.respond(NO_COMPRESSION, { endStream: true });
     }
-    standard.prepare(stream, headers[":path"] ?? "", () =>
-      handle.call(grpc, interceptors, stream, headers),
-    );
+    const path = headers[":path"] ?? "";
+    const begin = () => {
+      if (stream.destroyed || stream.closed) return void stream.destroy();
+      handle.call(grpc, interceptors, stream, headers);
+      limitSmallCall(stream, path);
+    };
+    if (path.startsWith(REFLECTION)) void addReflection().then(begin);
+    else begin();
   };
   Reflect.set(grpc, "_streamHandler", handleOpen);
+}
+
+/** Applies a smaller size limit to health and reflection calls, since gRPC's single limit must allow the largest write. */
+function limitSmallCall(stream: ServerHttp2Stream, path: string): void {
+  let left = SMALL_CALLS.find(({ prefix }) => path.startsWith(prefix))?.bytesMax ?? 0;
+  if (left === 0) return;
+  stream.on("data", ({ length }: Buffer) => {
+    left -= length;
+    if (left < 0) stream.destroy();
+  });
 }
 
 /**

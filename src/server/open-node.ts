@@ -175,7 +175,7 @@ function createEngine(
     snapshotBytesMax: config.snapshotBytesMax,
     limits: config.limits,
     extensions,
-    procedures: () => procedures?.code,
+    procedures: procedures === null ? undefined : () => procedures.code,
     proceduresFailed: (error) => procedures?.writerFailed(error),
     engineVersion: config.engineVersion,
     engine: encodeEngine(engine),

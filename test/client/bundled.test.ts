@@ -1,7 +1,7 @@
 /** Tests that the client works when esbuild bundles it into an app, without its .proto files and package.json. */
 
 import { execFile } from "node:child_process";
-import { mkdtempSync, readFileSync, rmSync } from "node:fs";
+import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { promisify } from "node:util";
@@ -18,9 +18,6 @@ const APP = `
     console.log(JSON.stringify({ row, leader: leader?.id }));
     await db.close();
   });`;
-/** gRPC is CommonJS and needs `require`, which ES modules lack. This banner is documented in docs/API.md. */
-const BANNER =
-  'import { createRequire } from "node:module"; const require = createRequire(import.meta.url);';
 
 let directory: string;
 let cluster: FakeCluster;
@@ -39,14 +36,14 @@ afterEach(() => {
 });
 
 test.each([
-  ["cjs", "app.cjs", {}],
-  ["esm", "app.mjs", { banner: { js: BANNER } }],
+  ["cjs", "app.cjs"],
+  ["esm", "app.mjs"],
 ] as const)(
   "a client bundled as %s can read a row and the cluster status",
-  async (format, name, more) => {
+  async (format, name) => {
     const outfile = join(directory, name);
     const stdin = { contents: APP, resolveDir: ROOT };
-    const options = { bundle: true, platform: "node", format, outfile, stdin, ...more } as const;
+    const options = { bundle: true, platform: "node", format, outfile, stdin } as const;
     expect((await build(options)).warnings).toEqual([]);
     const { stdout, stderr } = await promisify(execFile)(process.execPath, [
       outfile,
@@ -57,6 +54,9 @@ test.each([
   },
 );
 
-test("docs/API.md documents the banner that an ESM bundle needs", () => {
-  expect(readFileSync(join(ROOT, "docs/API.md"), "utf8")).toContain(BANNER);
+test("bundling keeps the names of the exported classes", async () => {
+  const exported: object = await import(join(ROOT, "dist/client/index.js"));
+  const classes = Object.entries(exported).filter(([, value]) => /^class\b/.test(String(value)));
+  expect(classes.map(([name]) => name)).toContain("Database");
+  for (const [name, value] of classes) expect(value.name).toBe(name);
 });

@@ -43,6 +43,7 @@ afterEach(closeEverything);
 
 interface HealthClient extends Client {
   Check(request: object, answer: (error: Loose, response: Loose) => void): void;
+  List(request: object, answer: (error: Loose, response: Loose) => void): void;
   Watch(request: object): ClientReadableStream<Loose>;
 }
 
@@ -79,6 +80,13 @@ describe("health", () => {
       watch.cancel();
     },
   );
+
+  test("the list of services has the status of each", async () => {
+    const client = healthClient(await serve(new FakeNode()));
+    const serving = { status: "SERVING" };
+    const { statuses } = await ask((answer) => client.List({}, answer));
+    expect(statuses).toEqual({ "": serving, "balsa.v1.Sql": serving, "balsa.v1.Cluster": serving });
+  });
 
   test("a health check for an unknown service fails with NOT_FOUND", async () => {
     const client = healthClient(await serve(new FakeNode()));

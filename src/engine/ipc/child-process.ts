@@ -18,6 +18,8 @@ export interface ChildOptions {
   /** The program and its initial arguments. Defaults to Node.js with the built entry point. */
   readonly command?: readonly string[] | undefined;
   readonly logger: Logger;
+  /** Whether the process may import a procedure module. */
+  readonly runsProcedures?: boolean;
 }
 
 export interface ChildEvents {
@@ -114,13 +116,14 @@ export class EngineProcess {
   }
 
   #spawn(): void {
-    const { command, logger, dir } = this.#options;
+    const { command, logger, dir, runsProcedures } = this.#options;
+    // Node 20 parses all extra certificates before it starts, and only a procedure module could use them.
+    const certificates = runsProcedures === true ? {} : { NODE_EXTRA_CA_CERTS: undefined };
     const [program, ...first] = command ?? [process.execPath, ...V8_FLAGS, NO_REQUIRE_ESM, ENTRY];
     // Pipes 3 and 4 are socket pairs whose other ends close on exec, so no other child inherits them.
     const child = spawn(program ?? process.execPath, first, {
       stdio: ["ignore", "ignore", "pipe", "pipe", "pipe"],
-      // A child opens no connections, and Node 20 would parse all extra certificates before it starts.
-      env: { ...ownEnvironment(), TZ: "UTC", SQLITE_TMPDIR: dir, NODE_EXTRA_CA_CERTS: undefined },
+      env: { ...ownEnvironment(), ...certificates, TZ: "UTC", SQLITE_TMPDIR: dir },
     });
     this.#process = child;
     child.on("error", (error) => this.#failed(error));

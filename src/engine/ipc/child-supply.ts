@@ -97,8 +97,9 @@ export class ChildSupply {
   }
 
   #spawn(): EngineProcess {
-    const { command, logger, given } = this.#options;
-    const child = new EngineProcess({ logger, dir: given.dir, command });
+    const { command, logger, given, procedures } = this.#options;
+    const runsProcedures = procedures !== undefined;
+    const child = new EngineProcess({ logger, dir: given.dir, command, runsProcedures });
     child.start();
     return child;
   }

@@ -17,7 +17,7 @@ const DONE = 1;
 /** Records an unread module or tries out recorded code. Returns the code, or the reason why it cannot be used. */
 export function checkProcedures(procedures: ProcedureCode, logger: Logger): Promise<ProcedureCode> {
   return new Promise((resolve) => {
-    const child = new EngineProcess({ logger, dir: "" });
+    const child = new EngineProcess({ logger, dir: "", runsProcedures: true });
     const overdue = `importing it took longer than ${LOAD_MS_MAX} ms`;
     const timer = setTimeout(() => child.kill(overdue), LOAD_MS_MAX);
     const unused = {

@@ -6,13 +6,14 @@
  */
 
 import { createHook } from "node:async_hooks";
+import { fileURLToPath } from "node:url";
 import { toArgs } from "../../model/args.ts";
 import { BalsaError, type Failure, failure, toError, toFailure } from "../../model/errors.ts";
 import type { Limits } from "../../model/limits.ts";
 import type { ProcedureStatement, ProcedureTransaction } from "../../model/procedure.ts";
 import type { Value } from "../../model/value.ts";
 import type { ExecuteOutcome } from "../../ports/engine.ts";
-import { threadEntry } from "../../std/package-files.ts";
+import { packageFile } from "../../std/package-files.ts";
 import { decodeArguments, encodeReturned, type ProcedureCall } from "../../wire/procedure-codec.ts";
 import { type DecodedResult, decodeBatchResult } from "../../wire/result-codec.ts";
 import { encodeBatch, encodeScript } from "../../wire/statement-codec.ts";
@@ -337,10 +338,13 @@ function thrownFailure(procedure: string, error: unknown): Failure {
   return failure("PROCEDURE_FAILED", message, "not-applied", facts);
 }
 
-const OWN_CODE = new URL("..", threadEntry("engine/child-main")).pathname;
+/** Frames name the build or, with source maps, the source, either as a URL or as a path. */
+const OWN_CODE = ["dist/", "src/"]
+  .map(packageFile)
+  .flatMap((url) => [url.href, fileURLToPath(url)]);
 
 /** Returns the innermost stack frame outside Balsa. */
 function locationOf(stack: unknown): string | null {
   const frames = typeof stack === "string" ? (stack.match(/(?<=^ {4}at ).*/gm) ?? []) : [];
-  return frames.find((frame) => !frame.includes(OWN_CODE)) ?? null;
+  return frames.find((frame) => !OWN_CODE.some((own) => frame.includes(own))) ?? null;
 }

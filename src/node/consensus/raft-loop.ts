@@ -131,6 +131,7 @@ export class RaftLoop {
   }
 
   readIndex(context: number): "accepted" | "refused" {
+    this.#ticks?.catchUp();
     const result = this.#raft?.readIndex(context) ?? "refused";
     this.#schedule();
     return result;

@@ -1,7 +1,7 @@
 /**
  * Delivers Raft's ticks and runs the node's sweep from one timer, because wake-ups are most of what an idle node costs.
  *
- * The timer fires only when a tick can have an effect. The ticks in between are delivered late, but before any other input.
+ * The timer fires only when a tick can have an effect. The ticks in between are delivered before the next message or read.
  */
 
 import type { Environment, Timer } from "../../ports/environment.ts";
