@@ -106,7 +106,7 @@ async function beginSlowTransfer(): Promise<number> {
 }
 
 describe("snapshots", () => {
-  it("a node fetches a snapshot during client writes without triggering an election, and later only the pages that differ", async () => {
+  it("a node fetches a snapshot during client writes without an election, and later only the pages that differ", async () => {
     const [away] = await cluster.followers();
     if (away === undefined) throw new Error("no follower");
     await cluster.kill(away);

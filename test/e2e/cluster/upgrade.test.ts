@@ -81,7 +81,7 @@ describe("a cluster whose nodes are replaced by newer ones", () => {
     expect(await db.prepare("SELECT count(*) AS n FROM t").get()).toEqual({ n: 3 });
   });
 
-  it("the engine version is upgraded automatically when all nodes run a new version, or two do and the third is down", async () => {
+  it("the engine version is upgraded automatically when all nodes are new, or two are and the third is down", async () => {
     const old = await cluster.leader();
     for (const { id } of cluster.nodes) if (id !== old.id) await replace(id, NEW);
     await write(1);

@@ -55,6 +55,13 @@ export async function openConsole(
   return { page, faults };
 }
 
+/** Returns a page to its initial state, which costs much less than opening another. */
+export async function resetPage(page: Page, url: string): Promise<void> {
+  await page.unrouteAll();
+  await page.evaluate("sessionStorage.clear()");
+  await page.goto(url);
+}
+
 export function press(page: Page, name: string | RegExp): Promise<void> {
   return page.getByRole("button", { name, exact: true }).click();
 }

@@ -8,7 +8,16 @@ import type { AddressInfo } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type { Browser, Page } from "playwright-core";
-import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test } from "vitest";
+import {
+  afterAll,
+  afterEach,
+  beforeAll,
+  beforeEach,
+  describe,
+  expect,
+  onTestFinished,
+  test,
+} from "vitest";
 import { connect, type Database } from "../../../src/client/index.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { isSoak } from "../../support/cases.ts";
@@ -18,6 +27,7 @@ import {
   launchChromium,
   openConsole,
   press,
+  resetPage,
   runSql,
   shownLeader,
   shows,
@@ -56,13 +66,18 @@ describe("the console of balsa cluster", { tags: ["chromium"] }, () => {
   });
 
   beforeEach(async () => {
-    ({ page, faults } = await openConsole(browser, playground.url));
+    if (page?.isClosed() === false) await resetPage(page, playground.url);
+    else ({ page, faults } = await openConsole(browser, playground.url));
   });
 
-  afterEach(async () => {
-    await page.close();
-    expect(faults).toEqual([]);
-  });
+  afterEach(() => expect(faults.splice(0)).toEqual([]));
+
+  /** A fake clock cannot be removed, so the next test gets a new page. */
+  async function installClock(): Promise<void> {
+    onTestFinished(() => page.close());
+    await page.clock.install();
+    await page.reload();
+  }
 
   test("the database choice appears with the first named database, and applies to all pages", async () => {
     const choice = page.getByRole("combobox", { name: "Database" });
@@ -165,8 +180,7 @@ describe("the console of balsa cluster", { tags: ["chromium"] }, () => {
   );
 
   test("a live query fails when its server falls silent", async () => {
-    await page.clock.install();
-    await page.reload();
+    await installClock();
     await visit(page, "SQL");
     await typeSql(page, "SELECT 'current'");
     await page.getByLabel("Live").check();
@@ -177,8 +191,7 @@ describe("the console of balsa cluster", { tags: ["chromium"] }, () => {
 
   test("a live query follows writes, and a hidden tab makes no requests", async () => {
     await db.exec("CREATE TABLE score (points); INSERT INTO score VALUES ('first')");
-    await page.clock.install();
-    await page.reload();
+    await installClock();
     await visit(page, "SQL");
     await typeSql(page, "SELECT * FROM score");
     await page.getByLabel("Live").check();

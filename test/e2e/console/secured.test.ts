@@ -5,7 +5,7 @@ import { mkdirSync, mkdtempSync, readdirSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type { Browser, Page } from "playwright-core";
-import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test } from "vitest";
+import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
 import type { Database } from "../../../src/client/index.ts";
 import { Jobs } from "../../../src/jobs/index.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
@@ -13,7 +13,7 @@ import { withResolvers } from "../../../src/std/with-resolvers.ts";
 import { TestCluster } from "../../../src/testing/index.ts";
 import { MAIN, until } from "../../cli/command.ts";
 import { violations } from "./accessibility.ts";
-import { launchChromium, openConsole, press, runSql, shows, visit } from "./browser.ts";
+import { launchChromium, openConsole, press, resetPage, runSql, shows, visit } from "./browser.ts";
 
 describe("the console of a secured node", { tags: ["chromium"] }, () => {
   let dir: string;
@@ -43,6 +43,7 @@ describe("the console of a secured node", { tags: ["chromium"] }, () => {
       () => "the jobs did not fail",
     );
     await worker.stop();
+    ({ page, faults } = await openConsole(browser, `https://${cluster.endpoints[0]}/`));
   }, 120_000);
 
   afterAll(async () => {
@@ -50,13 +51,9 @@ describe("the console of a secured node", { tags: ["chromium"] }, () => {
     await removeDirectory(dir);
   });
 
-  beforeEach(async () => {
-    ({ page, faults } = await openConsole(browser, `https://${cluster.endpoints[0]}/`));
-  });
-
   afterEach(async () => {
-    await page.close();
-    expect(faults).toEqual([]);
+    await resetPage(page, `https://${cluster.endpoints[0]}/`);
+    expect(faults.splice(0)).toEqual([]);
   });
 
   async function submit(token: string): Promise<void> {
