@@ -51,7 +51,6 @@ export async function playOnCluster(plan: DifferentialPlan): Promise<RunReport> 
   let failure: string | null = null;
   const cluster = await Cluster.start(dir, plan.seed);
   const reference = new Reference();
-  const expected = new ContentReader(reference.database);
   try {
     for (const step of plan.steps) {
       if (step.kind === "read") {
@@ -61,7 +60,7 @@ export async function playOnCluster(plan: DifferentialPlan): Promise<RunReport> 
         const answers = reference.play(step, found);
         const { difference, isOver } = compareAnswers(step, answers, found, coverage);
         if (difference === null && isOver) break;
-        failure = difference ?? (await cluster.contentDifference(expected));
+        failure = difference ?? (await cluster.contentDifference(reference.content));
       }
       if (failure !== null) break;
       at += 1;

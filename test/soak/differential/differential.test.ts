@@ -4,24 +4,58 @@ import { readFileSync } from "node:fs";
 import { expect, test } from "vitest";
 import { cases, seed } from "../../support/cases.ts";
 import { runTestProgram } from "../../support/test-program.ts";
+import type { Part, Step } from "../determinism/plan.ts";
 import { EXPLANATIONS } from "./explained.ts";
 import { makePlan } from "./make-plan.ts";
 import { play } from "./run.ts";
 import { shrink } from "./shrink.ts";
 
 test("random requests produce the same results and rows in Balsa as in plain SQLite", async () => {
-  await runTestProgram("differential", ["--runs", `${cases(400)}`, "--seed", `${seed}`]);
+  await runTestProgram("differential", ["--runs", `${cases(400, 4)}`, "--seed", `${seed * 1_000}`]);
 }, 3_600_000);
 
 test("a three-node cluster produces the same results and rows as plain SQLite", async () => {
   await runTestProgram("differential", [
     "--cluster",
     "--runs",
-    `${cases(20)}`,
+    `${cases(15, 1)}`,
     "--seed",
     `${seed}`,
   ]);
 }, 3_600_000);
+
+const script = (sql: string): Step => ({ kind: "script", sql, covers: [] });
+const part = (...texts: string[]): Part => ({
+  kind: "run",
+  statements: texts.map((sql) => ({ sql })),
+  covers: [],
+});
+const rolledBack = (...parts: Part[]): Step => ({ kind: "transaction", parts, commits: false });
+
+const SCHEMA = `CREATE TABLE t (a, b); CREATE INDEX by_a ON t (a); CREATE INDEX by_b ON t (b); ANALYZE;
+  WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 99) INSERT INTO t SELECT 1, -i FROM n;
+  CREATE VIRTUAL TABLE f USING fts5(a); INSERT INTO f VALUES ('one')`;
+/** The order of the rows shows which index was chosen. */
+const PLANNED = "SELECT group_concat(rowid) FROM t WHERE a = 1 AND b BETWEEN -5 AND -1";
+const FAILING = "INSERT INTO t (rowid) VALUES (1)";
+const SECURE_DELETE = "INSERT INTO f (f, rank) VALUES ('secure-delete', 1)";
+
+test.for<[string, Step[]]>([
+  ["ANALYZE is rolled back", [script(`ANALYZE; ${FAILING}`), script(PLANNED)]],
+  ["ANALYZE is rolled back to a savepoint", [rolledBack(part("ANALYZE", FAILING), part(PLANNED))]],
+  ["secure-delete is rolled back", [rolledBack(part(SECURE_DELETE)), script("DELETE FROM f")]],
+  [
+    "ALTER TABLE flushes the buffer of FTS5",
+    [
+      rolledBack(
+        part("INSERT INTO f VALUES ('two')"),
+        part("ALTER TABLE t ADD CONSTRAINT c CHECK (a > 0)"),
+      ),
+    ],
+  ],
+])("the reference agrees with Balsa after %s", ([, steps]) => {
+  expect(play({ seed: 1, steps: [script(SCHEMA), ...steps] }).failure).toBeNull();
+});
 
 test("a run with a mismatch is shrunk to the requests that cause the mismatch", () => {
   const plan = makePlan(2);

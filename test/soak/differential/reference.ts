@@ -12,33 +12,59 @@ import type { Args, BindValue, Value } from "../../../src/model/value.ts";
 import { toRows } from "../../../src/wire/result-codec.ts";
 import type { Part, Step } from "../determinism/plan.ts";
 import { type Answer, done, isRefusal, type StatementAnswer, showRow } from "./answer.ts";
+import { ContentReader } from "./content.ts";
 
 const SCHEMA_CHANGE = /^(CREATE|DROP|ALTER|ANALYZE|REINDEX)\b/i;
 /** Makes SQLite reload the schema and statistics, as a new connection would. */
 const RELOAD = "SAVEPOINT reload; CREATE TEMP TABLE reload(a); ROLLBACK TO reload; RELEASE reload";
 const DONE: Answer = { kind: "done", statements: [] };
 
+/** Opens a new connection to an empty database, or to a copy of a serialized one. */
+function connect(file: Buffer | ":memory:") {
+  const database = new Database(file).defaultSafeIntegers(true);
+  database.exec("CREATE TEMP TABLE scratch(value)");
+  const state = database
+    .prepare<unknown[], [changes: bigint, rowid: bigint, total: bigint]>(
+      "SELECT changes(), last_insert_rowid(), total_changes()",
+    )
+    .raw(true);
+  return { database, state, content: new ContentReader(database) };
+}
+
 export class Reference {
-  readonly database = new Database(":memory:");
-  readonly #state: Database.Statement<unknown[], [changes: bigint, rowid: bigint, total: bigint]>;
+  #connection = connect(":memory:");
 
   /** The last_insert_rowid() left by a failed statement, which Balsa may have aborted at a different row, or null. */
   #leftover: bigint | null = null;
 
-  constructor() {
-    this.database.defaultSafeIntegers(true);
-    this.database.exec("CREATE TEMP TABLE scratch(value)");
-    this.#state = this.database
-      .prepare<unknown[], [bigint, bigint, bigint]>(
-        "SELECT changes(), last_insert_rowid(), total_changes()",
-      )
-      .raw(true);
+  /** Whether the current request has rolled back a transaction, a savepoint or a failed schema change. */
+  #hasRolledBack = false;
+
+  get #database(): Database.Database {
+    return this.#connection.database;
+  }
+
+  /** Valid until the next request. */
+  get content(): ContentReader {
+    return this.#connection.content;
   }
 
   /** `found` is Balsa's result. Requests that Balsa refused are not executed here. */
   play(step: Step, found: readonly Answer[]): readonly Answer[] {
+    this.#hasRolledBack = false;
+    const answers = this.#play(step, found);
+    // A connection can keep the effects of a statement that was rolled back. A new connection defines the state of the file.
+    if (this.#hasRolledBack) {
+      const file = this.#database.serialize();
+      this.close();
+      this.#connection = connect(file);
+    }
+    return answers;
+  }
+
+  #play(step: Step, found: readonly Answer[]): readonly Answer[] {
     // Balsa's client has no connection state, so the last rowid of a request that inserts nothing is 0.
-    this.database.exec("REPLACE INTO temp.scratch(rowid) VALUES (0)");
+    this.#database.exec("REPLACE INTO temp.scratch(rowid) VALUES (0)");
     this.#leftover = null;
     switch (step.kind) {
       case "request":
@@ -57,7 +83,7 @@ export class Reference {
   /** Returns the rows regardless of order, or the error code. */
   read({ sql, args }: StatementWithArgs): string {
     try {
-      const statement = this.database.prepare(sql);
+      const statement = this.#database.prepare(sql);
       const rows = statement.all(...bound(args)) as { [column: string]: Value }[];
       return rows.map(showRow).sort().join("\n");
     } catch (error) {
@@ -66,7 +92,7 @@ export class Reference {
   }
 
   close(): void {
-    this.database.close();
+    this.#database.close();
   }
 
   #request(
@@ -77,45 +103,52 @@ export class Reference {
     if (found !== undefined && isRefusal(found)) return found;
     const isAlone = statements.length === 1 && !continuesOnError;
     if (isAlone && !isExpressionError(found)) return this.#inOrder(statements, found);
-    this.database.exec("BEGIN");
+    this.#database.exec("BEGIN");
     const refused = found?.kind === "done" ? found.statements : [];
     const answer = continuesOnError
       ? this.#each(statements, refused)
       : this.#inOrder(statements, found);
-    if (!this.database.inTransaction) return answer;
+    if (!this.#database.inTransaction) return answer;
     const isAtCommit = found?.kind === "failed" && found.code.endsWith("_FOREIGNKEY");
     if (answer.kind === "done" && (isAtCommit || !isRolledBack(found)))
       return this.#commit() ?? answer;
-    this.database.exec("ROLLBACK");
+    this.#rollBack();
     return answer;
+  }
+
+  /** Reconnecting would end the transaction, so after a rollback to a savepoint the connection reloads the schema. */
+  #rollBack(savepoint?: string): void {
+    this.#hasRolledBack = true;
+    if (savepoint === undefined) this.#database.exec("ROLLBACK");
+    else this.#database.exec(`ROLLBACK TO ${savepoint}; RELEASE ${savepoint}; ${RELOAD}`);
   }
 
   /** Commits, and returns the deferred foreign key error if there is one. */
   #commit(): Answer | null {
     try {
-      this.database.exec("COMMIT");
+      this.#database.exec("COMMIT");
       return null;
     } catch (error) {
-      this.database.exec("ROLLBACK");
+      this.#rollBack();
       return { ...failureOf(error), lost: false };
     }
   }
 
   #transaction(parts: readonly Part[], commits: boolean, found: readonly Answer[]): Answer[] {
     const answers: Answer[] = [DONE];
-    this.database.exec("BEGIN");
+    this.#database.exec("BEGIN");
     for (const part of parts) {
       const answer = this.#part(part, found[answers.length]);
       answers.push(answer);
-      if (!this.database.inTransaction) return answers;
+      if (!this.#database.inTransaction) return answers;
       if (isRolledBack(found[answers.length - 1])) {
         // Balsa rolled the transaction back, so the reference must do the same.
-        this.database.exec("ROLLBACK");
+        this.#rollBack();
         return answers;
       }
     }
     if (!commits) {
-      this.database.exec("ROLLBACK");
+      this.#rollBack();
       // The client does not see this result.
       return answers;
     }
@@ -125,13 +158,13 @@ export class Reference {
   #part(part: Part, found: Answer | undefined): Answer {
     switch (part.kind) {
       case "savepoint":
-        this.database.exec("SAVEPOINT nested");
+        this.#database.exec("SAVEPOINT nested");
         return DONE;
       case "release":
-        this.database.exec("RELEASE nested");
+        this.#database.exec("RELEASE nested");
         return DONE;
       case "rollbackTo":
-        this.database.exec("ROLLBACK TO nested; RELEASE nested");
+        this.#rollBack("nested");
         return DONE;
       case "run":
         return found !== undefined && isRefusal(found) ? found : this.#step(part.statements, found);
@@ -141,10 +174,11 @@ export class Reference {
   /** A step with several statements runs as a nested transaction. */
   #step(statements: readonly StatementWithArgs[], found: Answer | undefined): Answer {
     if (statements.length === 1) return this.#inOrder(statements, found);
-    this.database.exec("SAVEPOINT step");
+    this.#database.exec("SAVEPOINT step");
     const answer = this.#inOrder(statements, found);
-    if (!this.database.inTransaction) return answer;
-    this.database.exec(answer.kind === "done" ? "RELEASE step" : "ROLLBACK TO step; RELEASE step");
+    if (!this.#database.inTransaction) return answer;
+    if (answer.kind === "done") this.#database.exec("RELEASE step");
+    else this.#rollBack("step");
     return answer;
   }
 
@@ -153,7 +187,7 @@ export class Reference {
     const answers: StatementAnswer[] = [];
     for (const statement of statements) {
       const answer = this.#one(statement, found);
-      if (answer.kind === "failed") return { ...answer, lost: !this.database.inTransaction };
+      if (answer.kind === "failed") return { ...answer, lost: !this.#database.inTransaction };
       answers.push(answer);
     }
     this.#reloadAfter(statements);
@@ -165,7 +199,7 @@ export class Reference {
     for (const [at, statement] of statements.entries()) {
       const known = refused[at];
       const answer = known !== undefined && isRefusal(known) ? known : this.#one(statement, known);
-      if (!this.database.inTransaction && answer.kind === "failed")
+      if (!this.#database.inTransaction && answer.kind === "failed")
         return { ...answer, lost: true };
       if (answer.kind === "done") this.#reloadAfter([statement]);
       answers.push(answer);
@@ -174,12 +208,15 @@ export class Reference {
   }
 
   #one(statement: StatementWithArgs, found: Answer | StatementAnswer | undefined): StatementAnswer {
+    const wasInTransaction = this.#database.inTransaction;
     // After such an error, SQLite may keep half of a statement in an open transaction. Balsa keeps nothing.
     const isUndone = isExpressionError(found);
-    if (isUndone) this.database.exec("SAVEPOINT one");
+    if (isUndone) this.#database.exec("SAVEPOINT one");
     const answer = this.#execute(statement);
-    if (isUndone && this.database.inTransaction) {
-      this.database.exec(answer.kind === "failed" ? "ROLLBACK TO one; RELEASE one" : "RELEASE one");
+    if (isUndone && this.#database.inTransaction) {
+      this.#database.exec(
+        answer.kind === "failed" ? "ROLLBACK TO one; RELEASE one" : "RELEASE one",
+      );
     }
     // Balsa then refuses last_insert_rowid(), but the result of a statement that inserts nothing cannot say "unknown".
     if (answer.kind === "done") {
@@ -188,13 +225,17 @@ export class Reference {
         this.#leftover = answer.rowid;
       return answer.rowid === this.#leftover ? { ...answer, rowid: null } : answer;
     }
-    if (isUndone || answer.code.endsWith("_FOREIGNKEY")) this.#leftover = this.#state.get()![1];
+    const isSchemaChange = SCHEMA_CHANGE.test(statement.sql);
+    if (isSchemaChange) this.#database.exec(RELOAD);
+    this.#hasRolledBack ||= isSchemaChange || wasInTransaction !== this.#database.inTransaction;
+    if (isUndone || answer.code.endsWith("_FOREIGNKEY"))
+      this.#leftover = this.#connection.state.get()![1];
     return answer;
   }
 
   #has(text: string): boolean {
     return (
-      this.database.prepare("SELECT 1 FROM sqlite_schema WHERE instr(sql, ?)").get(text) !==
+      this.#database.prepare("SELECT 1 FROM sqlite_schema WHERE instr(sql, ?)").get(text) !==
       undefined
     );
   }
@@ -202,29 +243,27 @@ export class Reference {
   /** In-memory statistics outlive those in the file. Balsa reloads them, so that all nodes choose the same plans. */
   #reloadAfter(statements: readonly StatementWithArgs[]): void {
     if (statements.some(({ sql }) => /^(ANALYZE|DROP|ALTER|CREATE (UNIQUE )?INDEX)\b/.test(sql)))
-      this.database.exec(RELOAD);
+      this.#database.exec(RELOAD);
   }
 
   #execute({ sql, args }: StatementWithArgs): StatementAnswer {
     try {
-      const statement = this.database.prepare(sql);
+      const statement = this.#database.prepare(sql);
+      // The change count of such a statement includes the buffered rows that FTS5 now flushes.
+      const mayFlush =
+        SCHEMA_CHANGE.test(sql) && this.#database.inTransaction && this.#has("USING fts5(");
       if (!statement.reader) {
-        // The change count of such a statement includes the buffered rows that FTS5 now flushes.
-        const mayFlush =
-          SCHEMA_CHANGE.test(sql) && this.database.inTransaction && this.#has("USING fts5(");
         const { changes, lastInsertRowid } = statement.run(...bound(args));
         return done([], mayFlush ? null : changes, lastInsertRowid);
       }
-      const [, , before] = this.#state.get()!;
+      const [, , before] = this.#connection.state.get()!;
       const rows = statement.raw(true).all(...bound(args)) as Value[][];
       const columns = statement.columns().map(({ name }) => name);
       // Compute the result in the same way as run() in better-sqlite3.
-      const [changes, rowid, total] = this.#state.get()!;
-      return done(
-        toRows(columns, rows, false),
-        statement.readonly || total === before ? 0 : changes,
-        rowid,
-      );
+      const [changes, rowid, total] = this.#connection.state.get()!;
+      const count = statement.readonly || total === before ? 0 : changes;
+      // An ALTER TABLE that checks existing rows is a reader too.
+      return done(toRows(columns, rows, false), mayFlush ? null : count, rowid);
     } catch (error) {
       return failureOf(error);
     }

@@ -91,7 +91,6 @@ class Comparison {
   readonly #coverage: Coverage;
   readonly #leader: Leader;
   readonly #reference = new Reference();
-  readonly #expected: ContentReader;
   readonly #eachTime: boolean;
   #path = "";
   #database: Database.Database | null = null;
@@ -107,7 +106,6 @@ class Comparison {
     this.#directory = directory;
     this.#coverage = coverage;
     this.#leader = new Leader({ seed: plan.seed, steps: [] }, directory, coverage);
-    this.#expected = new ContentReader(this.#reference.database);
     this.#eachTime = eachTime;
   }
 
@@ -175,7 +173,7 @@ class Comparison {
   }
 
   #demandSame(found: ContentReader, who: string): void {
-    const difference = contentDifference(this.#expected.read(), found.read(), who);
+    const difference = contentDifference(this.#reference.content.read(), found.read(), who);
     if (difference !== null) throw new Difference("content", difference);
   }
 
