@@ -8,13 +8,16 @@ import { expect, onTestFinished, test } from "vitest";
 
 const ROOT = join(import.meta.dirname, "../..");
 
-/** Runs `source` as a test file with the project's configuration, as if none of the optional programs were installed. */
-function run(source: string): { status: number | null; lines: string[] } {
+/** Runs each source as a test file with the project's configuration, as if none of the optional programs were installed. */
+function run(...sources: string[]): { status: number | null; lines: string[] } {
   const dir = mkdtempSync(join(tmpdir(), "balsa-reporter-"));
   onTestFinished(() => rmSync(dir, { recursive: true }));
   mkdirSync(join(dir, "test"));
   symlinkSync(join(ROOT, "node_modules"), join(dir, "node_modules"));
-  writeFileSync(join(dir, "test/a.test.ts"), `import { test } from "vitest";\n${source}`);
+  for (const [at, source] of sources.entries()) {
+    const file = join(dir, `test/${"ab"[at]}.test.ts`);
+    writeFileSync(file, `import { test } from "vitest";\n${source}`);
+  }
   writeFileSync(
     join(dir, "vitest.config.mts"),
     `import { ALLOWED_SKIPS } from "${ROOT}/test/support/allowed-skips.ts";
@@ -27,11 +30,15 @@ function run(source: string): { status: number | null; lines: string[] } {
   return { status, lines: stdout.trim().split("\n") };
 }
 
-test("a run passes and prints the reason when a test is skipped for an allowed reason", () => {
-  expect(run('test("a", () => {}); test("b", { tags: ["openssl"] }, () => {});')).toEqual({
+test("a run passes when a test is skipped for an allowed reason, and prints the reason and the slowest files", () => {
+  const file = expect.stringMatching(/^ +\d+\.\d s {2}test\/[ab]\.test\.ts$/);
+  expect(run('test("a", () => {});', 'test("b", { tags: ["openssl"] }, () => {});')).toEqual({
     status: 0,
     lines: [
       "skipped 1: needs the program openssl to check certificates",
+      "slowest files:",
+      file,
+      file,
       "1 passed, 0 failed, 1 skipped",
     ],
   });

@@ -1,17 +1,22 @@
-/** Fails the run if a test is retried, or skipped for a reason not in allowed-skips.ts. Prints `N passed, N failed` last. */
+/**
+ * Fails the run if a test is retried, or skipped for a reason not in allowed-skips.ts.
+ * Prints the slowest files, and `N passed, N failed` last.
+ */
 
 import type { Reporter, TestCase, TestModule, Vitest } from "vitest/node";
 import { ALLOWED_SKIPS } from "./allowed-skips.ts";
 
+const SLOWEST_FILES = 10;
+
 export default class SkipReporter implements Reporter {
   /** `vitest -t NAME` skips all other tests. */
   #isFiltered = false;
-  #counts = "";
+  #summary = "";
 
   onInit(vitest: Vitest): void {
     this.#isFiltered = vitest.config.testNamePattern !== undefined;
-    // Print the counts after the output of all other reporters.
-    vitest.onClose(() => console.log(this.#counts));
+    // Print the summary after the output of all other reporters.
+    vitest.onClose(() => console.log(this.#summary));
   }
 
   onTestRunEnd(modules: readonly TestModule[], unhandledErrors: readonly unknown[]): void {
@@ -38,8 +43,22 @@ export default class SkipReporter implements Reporter {
     const failedFiles = modules.filter((module) => module.state() === "failed").length;
     const failed = Math.max(tests.length - passed - allowed, failedFiles) + unhandledErrors.length;
     if (failed > 0) process.exitCode = 1;
-    this.#counts = `${passed} passed, ${failed} failed${allowed > 0 ? `, ${allowed} skipped` : ""}`;
+    const counts = `${passed} passed, ${failed} failed${allowed > 0 ? `, ${allowed} skipped` : ""}`;
+    this.#summary = [...(modules.length > 1 ? slowest(modules) : []), counts].join("\n");
   }
+}
+
+/** The time of a file includes its imports and hooks. */
+function slowest(modules: readonly TestModule[]): string[] {
+  const files = modules.map((module) => {
+    const { collectDuration, duration } = module.diagnostic();
+    return { name: module.relativeModuleId, seconds: (collectDuration + duration) / 1_000 };
+  });
+  const lines = files
+    .sort((one, other) => other.seconds - one.seconds)
+    .slice(0, SLOWEST_FILES)
+    .map(({ name, seconds }) => `${seconds.toFixed(1).padStart(7)} s  ${name}`);
+  return ["slowest files:", ...lines];
 }
 
 function reasonToSkip({ tags }: TestCase): string | undefined {
