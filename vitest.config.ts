@@ -13,8 +13,14 @@ function serial(name: string, include: string[], more: TestUserConfig = {}) {
 /** Random tests have ten times as many cases in the soak. */
 const SOAK_TIMEOUT_MS = 600_000;
 
-/** Files that make sense only with new seeds, or that take hours. */
-const SOAK_ONLY = ["test/soak/simulator.test.ts", "test/soak/mutants/mutants.test.ts"];
+/** Files that make sense only with new seeds. */
+const SOAK_ONLY = ["test/soak/simulator.test.ts"];
+
+/** Unit tests that mock no modules and leave no sockets or timers behind. They share processes, which saves starting one each. */
+const SHARING = [
+  "test/*.test.ts",
+  "test/{archive,engine,log,model,node,raft,sim,wire}/**/*.test.ts",
+];
 
 /** Files that keep both cores busy, or that observe how a node shares its time and memory. The others run two at a time. */
 const ALONE = [
@@ -63,8 +69,17 @@ export default defineConfig({
         extends: true,
         test: {
           name: "unit",
+          include: SHARING,
+          isolate: false,
+          setupFiles: ["./test/support/fresh-modules.ts"],
+        },
+      },
+      {
+        extends: true,
+        test: {
+          name: "unit isolated",
           include: ["test/**/*.test.ts"],
-          exclude: ["test/{smoke,e2e,soak}/**"],
+          exclude: [...SHARING, "test/{smoke,e2e,soak}/**"],
         },
       },
       { extends: true, test: { name: "smoke", include: ["test/smoke/**/*.test.ts"] } },

@@ -248,7 +248,7 @@ test("a transaction whose steps exceed the size of a request is not replayed", a
   await expect(small.transaction(long)).rejects.toMatchObject(ABORTED);
   at("commit", LOSSES["the writer exits"]);
   await db.transaction((tx) => long(tx).then(() => long(tx)));
-  await small.close();
+  await small.close({ deadlineMs: 0 });
 });
 
 test("totalMs spans all attempts", async () => {

@@ -412,7 +412,7 @@ test("requests that exceed the client's limits on pending work are refused immed
     outcome: "not-applied",
     facts: { limit: "client.pendingRequests" },
   });
-  await small.close();
+  await small.close({ deadlineMs: 0 });
   await settled;
 });
 

@@ -2,13 +2,13 @@
 
 import Database from "better-sqlite3";
 import fc from "fast-check";
-import { afterAll, beforeEach, describe, expect, test } from "vitest";
+import { afterAll, beforeEach, describe, expect, test, vi } from "vitest";
 import { DeterministicFunctions } from "../../src/engine/execution/deterministic-functions.ts";
 import { SeededRandom } from "../../src/engine/execution/seeded-random.ts";
 import { cases } from "../support/cases.ts";
 import { writeSeed } from "../support/random.ts";
 
-process.env["TZ"] = "UTC";
+vi.stubEnv("TZ", "UTC");
 const NOW_MS = Date.UTC(2024, 1, 29, 23, 59, 58, 987);
 const NOW = "2024-02-29 23:59:58.987";
 

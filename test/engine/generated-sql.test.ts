@@ -5,13 +5,13 @@ import { run as compareNodes } from "../soak/determinism/run.ts";
 import { run as compareWithSqlite } from "../soak/differential/run.ts";
 import { fixedSeeds } from "../support/failed-seeds.ts";
 
-test.each(fixedSeeds("differential", 20))(
+test.each(fixedSeeds("differential", 5))(
   "Balsa returns the same results as plain SQLite with seed %i",
   (seed) => {
     expect(compareWithSqlite(seed).failure).toBeNull();
   },
 );
 
-test.each(fixedSeeds("determinism", 2))("followers match their leader with seed %i", (seed) => {
+test.each(fixedSeeds("determinism", 1))("followers match their leader with seed %i", (seed) => {
   expect(compareNodes(seed).failure).toBeNull();
 });

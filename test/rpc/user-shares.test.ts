@@ -105,6 +105,11 @@ test.each([
     expect(await askStatus(connectAs("eva"))).toBe(OK);
     expect(await askStatus(connectAs("admin"))).toBe(OK);
 
+    // If a TLS connection closes while Node.js writes to it, the node notices only at its next ping, 40 seconds later.
+    await eventually(async () => {
+      await new Promise((resolve) => ana.ping(resolve));
+      expect(calls.filter((call) => call.readableEnded && !call.closed)).toHaveLength(0);
+    });
     ana.destroy();
     const large = framed(encode("ExecuteRequest", write(LIMIT_BYTES - 256 * KIB)));
     await eventually(async () => {

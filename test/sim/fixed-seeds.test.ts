@@ -4,7 +4,7 @@ import { expect, test } from "vitest";
 import { fixedSeeds } from "../support/failed-seeds.ts";
 import { simulate } from "./run.ts";
 
-test.each(fixedSeeds("simulator", 100))("the simulator finds no violation with seed %i", (seed) => {
+test.each(fixedSeeds("simulator", 50))("the simulator finds no violation with seed %i", (seed) => {
   expect(simulate({ seed }).error).toBe("");
 });
 

@@ -110,7 +110,7 @@ describe("a full disk", { tags: ["root"], timeout: 300_000 }, () => {
     await db.exec("DROP TABLE item", { deadlineMs: LIMIT_MS });
   });
 
-  it("a leader with a full disk transfers leadership, and when all disks are full, only reads succeed until space is freed", async () => {
+  it("a leader with a full disk transfers leadership, and writes fail only while all disks are full", async () => {
     const db = await start();
     const items = new Items(db);
     await items.write(20);

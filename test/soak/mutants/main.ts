@@ -89,7 +89,7 @@ class Copy {
     const output = join(this.#directory, "report.json");
     rmSync(output, { force: true });
     const args = [
-      ...["node_modules/vitest/vitest.mjs", "run", "--project=unit", "--bail=1", "--retry=1"],
+      ...["node_modules/vitest/vitest.mjs", "run", "--project=unit*", "--bail=1", "--retry=1"],
       ...["--reporter=json", `--outputFile=${output}`, "--testTimeout=60000"],
       ...(words === "" ? [] : [`--testNamePattern=\\b${words}\\b`]),
       `test/${name}.test.ts`,
@@ -166,7 +166,6 @@ async function main(): Promise<number> {
     }
   };
   await Promise.all(copies.map(work));
-  // `make soak` shows only the end of the output.
   for (const line of failures) console.log(`failed: ${line}`);
   console.log(`${mutants.length - failures.length} passed, ${failures.length} failed`);
   return failures.length === 0 ? 0 : 1;
