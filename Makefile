@@ -36,9 +36,8 @@ test: build ## check, unit tests, simulator and smoke tests, in about five minut
 e2e: build ## end-to-end tests and short soaks with fixed seeds, in about an hour: SHARD=1/3 for a third
 	@npm run --silent test:e2e -- $(if $(SHARD),--shard $(SHARD))
 
-soak: build ## all tests with more cases and a new seed, in hours: SEED=7 repeats a run, SHARD=1/3 runs a third
-	@seed=$(or $(SEED),$$(node -p 'crypto.randomInt(2, 1e6)')); echo "to repeat this run: make soak SEED=$$seed"; \
-	  BALSA_SEED=$$seed npm run --silent test:soak -- $(if $(SHARD),--shard $(SHARD))
+soak: build ## all tests with more cases and a new seed, in about 90 minutes: SEED=7 repeats or resumes a run
+	@test/soak/run.sh $(SEED)
 
 coverage: build ## lines of src/ that `make test` executes in its own processes; details in build/coverage/index.html
 	@npm run --silent test -- --coverage

@@ -1,12 +1,13 @@
-/** Tests `make install`, on which all other targets depend. */
+/** Tests `make install`, on which all other targets depend, and how `make soak` resumes. */
 
-import { execFileSync } from "node:child_process";
+import { execFileSync, spawnSync } from "node:child_process";
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
 
 const MAKEFILE = join(import.meta.dirname, "../Makefile");
+const SOAK = join(import.meta.dirname, "soak/run.sh");
 const LOCK = "package-lock.json";
 /** npm writes this file after it has installed everything. */
 const INSTALLED = "node_modules/.package-lock.json";
@@ -45,4 +46,27 @@ test("make installs the dependencies if they are missing or if one has the wrong
   expect(install()).toMatch(/^npm ci$/m);
   write(INSTALLED, { "node_modules/better-sqlite3": { version: "11.0.0" } });
   expect(install()).toMatch(/^npm ci$/m);
+});
+
+test("a soak repeats only the parts that have not passed with the same seed and source", () => {
+  const env = { PATH: `${join(dir, "bin")}:${process.env["PATH"]}` };
+  const program = (name: string, script: string) =>
+    writeFileSync(join(dir, "bin", name), `#!/bin/sh\n${script}\n`, { mode: 0o755 });
+  const soak = (seed: string) => {
+    const { status, stdout } = spawnSync(SOAK, [seed], { cwd: dir, env, encoding: "utf8" });
+    return { status, parts: stdout.match(/(?<=^ran ).*/gm) ?? [] };
+  };
+  mkdirSync(join(dir, "test/soak"), { recursive: true });
+  write("test/soak/a.test.ts", {});
+  program("git", "echo one commit");
+  program("npx", 'echo "ran $BALSA_SEED $3"; [ "$3" != --project=smoke ]');
+  const first = soak("7");
+  expect(first.status).toBe(1);
+  expect(first.parts).toContain("7 test/soak/a.test.ts");
+  program("npx", 'echo "ran $BALSA_SEED $3"');
+  expect(soak("7")).toEqual({ status: 0, parts: ["7 --project=smoke"] });
+  expect(soak("7")).toEqual({ status: 0, parts: [] });
+  expect(soak("8").parts).toHaveLength(first.parts.length);
+  program("git", "echo another commit");
+  expect(soak("7")).toEqual({ status: 0, parts: first.parts });
 });

@@ -1,0 +1,21 @@
+#!/usr/bin/env bash
+# `make soak` runs all tests in parts, with all their cases and one seed.
+# It skips the parts that have already passed with the same seed, commit and uncommitted changes.
+set -efuo pipefail
+
+export BALSA_SOAK=1 BALSA_SEED=${1:-$(node -p 'crypto.randomInt(2, 1e6)')}
+source=$({ git rev-parse HEAD && git diff HEAD; } | cksum | tr ' ' -)
+passed=build/soak/$BALSA_SEED-$source
+mkdir -p build/soak
+touch "$passed"
+trap 'exit 130' INT
+echo "to resume this run: make soak SEED=$BALSA_SEED"
+
+failed=
+for part in $(find test/soak -name '*.test.ts' | sort) --project={'unit*',smoke} 'test/e2e/ --shard='{1,2,3}/3; do
+  if grep -qxF -- "$part" "$passed"; then continue; fi
+  echo "--- $part"
+  if npx vitest run $part; then echo "$part" >> "$passed"; else failed+=$'\n'"failed: $part"; fi
+done
+echo "--- after $((SECONDS / 60)) minutes${failed:-, all parts have passed}"
+[[ -z $failed ]] || { echo "to resume this run: make soak SEED=$BALSA_SEED" && exit 1; }
