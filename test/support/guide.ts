@@ -16,6 +16,7 @@ import {
 } from "node:fs";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
 import manifest from "../../package.json" with { type: "json" };
 import { messageOf } from "../../src/std/error-message.ts";
 import { removeDirectory } from "../../src/std/files.ts";
@@ -24,9 +25,16 @@ import { packBalsa } from "./npm-packages.ts";
 import { type Command, Terminal } from "./terminal.ts";
 
 const ROOT = new URL("../..", import.meta.url).pathname;
-/** These packages are slow to install, so they are linked from the checkout into the projects' parent directory. */
-const LINKED = ["better-sqlite3", "@aws-sdk/client-s3", "@types/node"];
+/** These dependencies are slow to install, so they are linked from the checkout into the projects' parent directory. */
+const SLOW = /sqlite3|aws-sdk|grpc|protobuf|x509|pino|prom-client/;
+const LINKED = [
+  ...Object.keys(manifest.dependencies).filter((name) => SLOW.test(name)),
+  "@types/node",
+];
 const REPEAT_MS_MAX = 120_000;
+const REPEAT_PAUSE_MS = 500;
+/** Maximum number of runners that can be used at the same time. */
+const RUNNERS_MAX = 4;
 const TSC = `"${ROOT}node_modules/.bin/tsc" --ignoreConfig --noEmit --strict --checkJs --skipLibCheck \
   --allowImportingTsExtensions --module nodenext --target esnext --types node`;
 const TSX = `"${ROOT}node_modules/.bin/tsx"`;
@@ -39,10 +47,14 @@ const FIND_JOB_AND_BLOB = `if (!(await db.blob.read("kept"))) throw new Error("t
 /** Follows guides one at a time in a temporary directory that holds the packed package. */
 export class GuideRunner {
   readonly #dir = mkdtempSync(join(tmpdir(), "balsa-guides-"));
-  /** The ports are unused between guides, so they lie above the range from which other test files take theirs. */
-  readonly #firstPort = 32_000 + 10 * (process.pid % 76);
+  /** A project that has just installed the package. Each guide starts with a copy. */
+  readonly #template = join(this.#dir, "template");
+  readonly #firstPort: number;
 
-  constructor() {
+  /** @param id a number below `RUNNERS_MAX`, which gives concurrent runners different ports */
+  constructor(id = 0) {
+    // The ports are unused between guides, so they lie above the range from which other test files take theirs.
+    this.#firstPort = 32_000 + 10 * (RUNNERS_MAX * (process.pid % 19) + id);
     const archive = packBalsa(this.#dir);
     execFileSync("tar", ["-xzf", archive], { cwd: this.#dir });
     const root = join(this.#dir, "package");
@@ -51,9 +63,7 @@ export class GuideRunner {
       const path = join(root, name);
       writeFileSync(path, this.#withPorts(readFileSync(path, "utf8")));
     }
-    const installed = Object.entries(manifest.dependencies).filter(
-      ([name]) => !LINKED.includes(name),
-    );
+    const installed = Object.entries(manifest.dependencies).filter(([name]) => !SLOW.test(name));
     const dependencies = Object.fromEntries(installed);
     writeFileSync(join(root, "package.json"), JSON.stringify({ ...manifest, dependencies }));
     for (const name of LINKED) {
@@ -62,12 +72,17 @@ export class GuideRunner {
       symlinkSync(join(ROOT, "node_modules", name), link);
     }
     execFileSync("tar", ["-czf", archive, "package"], { cwd: this.#dir });
+    mkdirSync(this.#template);
+    writeFileSync(join(this.#template, "package.json"), '{ "private": true, "type": "module" }');
+    const env = environmentOfUser(process.env);
+    execFileSync("npm", ["install", archive], { cwd: this.#template, env, stdio: "pipe" });
   }
 
   /** Throws with the location of the first block that does not work as written. `signal` kills the running commands. */
   async follow(blocks: readonly Block[], signal: AbortSignal, env = process.env): Promise<void> {
-    const project = mkdtempSync(join(this.#dir, "project-"));
-    writeFileSync(join(project, "package.json"), '{ "private": true, "type": "module" }');
+    // All guides use the same path, so that they share Node's compile cache.
+    const project = join(this.#dir, "project");
+    execFileSync("cp", ["-Rp", this.#template, project]);
     const terminal = new Terminal(`${project}.sh`, environmentOfUser(env));
     signal.addEventListener("abort", () => void terminal.stop("SIGKILL"));
     const session = new Session(project, this.#withPorts(CLUSTER_URL), terminal, signal);
@@ -75,7 +90,7 @@ export class GuideRunner {
       return { ...block, text: this.#withPorts(block.text).replaceAll("PATH/TO", this.#dir) };
     });
     try {
-      await session.run(`cd "${project}" && npm install ../balsa-${manifest.version}.tgz`);
+      await session.run(`cd "${project}"`);
       for (const [at, block] of local.entries()) await session.follow(block, local[at + 1]);
       await session.checkTypes();
     } finally {
@@ -101,6 +116,8 @@ function environmentOfUser(env: NodeJS.ProcessEnv): NodeJS.ProcessEnv {
   return {
     ...Object.fromEntries(kept),
     PATH: env["PATH"]?.replaceAll(/[^:]*node_modules\/\.bin:/g, ""),
+    // Concurrent guides would compete for the console's default port.
+    BALSA_CONSOLE_PORT: "0",
     NO_COLOR: "1",
     npm_config_audit: "false",
     npm_config_ignore_scripts: "true",
@@ -141,8 +158,10 @@ class Session {
         if (markers.keepsTables !== undefined) await this.#withClient(FIND_JOB_AND_BLOB);
         return;
       } catch (error) {
-        if (Date.now() < deadline && !this.#signal.aborted) continue;
-        throw new Error(`${block.place}: ${messageOf(error)}`);
+        if (Date.now() >= deadline || this.#signal.aborted) {
+          throw new Error(`${block.place}: ${messageOf(error)}`);
+        }
+        await sleep(REPEAT_PAUSE_MS);
       }
     }
   }
