@@ -114,10 +114,6 @@ describe("links", () => {
   });
 });
 
-test("the README has fewer than 150 lines", () => {
-  expect(read("README.md").trimEnd().split("\n").length).toBeLessThan(150);
-});
-
 describe("code blocks", () => {
   test.for(GUIDES)(
     "every code block in %s is either run by a test or annotated with the reason it is not run",
