@@ -1,13 +1,26 @@
 /** Installs Balsa's own package, or packages from the npm registry, into a separate directory for a test. */
 
 import { execFile, execFileSync } from "node:child_process";
-import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { randomUUID } from "node:crypto";
+import {
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from "node:fs";
 import { join } from "node:path";
 import { promisify } from "node:util";
 
 const ROOT = new URL("../..", import.meta.url).pathname;
 
 const PLATFORM = `node-${process.platform}-${process.arch}`;
+
+const STAMP = "installed.txt";
+const FAST = ["--prefer-offline", "--no-audit"];
 
 /** Node 24 and npm. `bin` is the directory of the `node` binary, relative to the installation directory. */
 export const NODE_24 = {
@@ -16,7 +29,7 @@ export const NODE_24 = {
 } as const;
 
 export async function installPackages(dir: string, names: readonly string[]): Promise<void> {
-  await promisify(execFile)("npm", ["install", "--prefix", dir, ...names]);
+  await promisify(execFile)("npm", ["install", "--prefix", dir, ...FAST, ...names]);
 }
 
 /**
@@ -28,12 +41,31 @@ export async function installPackages(dir: string, names: readonly string[]): Pr
  */
 export async function cachedPackages(name: string, names: readonly string[]): Promise<string> {
   const dir = join(ROOT, "build/packages", name);
-  const stamp = join(dir, "installed.txt");
-  if (existsSync(stamp) && readFileSync(stamp, "utf8") === names.join("\n")) return dir;
-  mkdirSync(dir, { recursive: true });
+  const isInstalled = () => {
+    return (
+      existsSync(join(dir, STAMP)) && readFileSync(join(dir, STAMP), "utf8") === names.join("\n")
+    );
+  };
+  if (isInstalled()) return dir;
+  // Another test file may be installing the same packages, so the directory appears only when it is complete.
+  const draft = `${dir}-${randomUUID()}`;
+  mkdirSync(draft, { recursive: true });
+  try {
+    await installWithoutScripts(draft, names);
+    writeFileSync(join(draft, STAMP), names.join("\n"));
+    if (!isInstalled()) {
+      rmSync(dir, { recursive: true, force: true });
+      renameSync(draft, dir);
+    }
+  } finally {
+    rmSync(draft, { recursive: true, force: true });
+  }
+  return dir;
+}
+
+async function installWithoutScripts(dir: string, names: readonly string[]): Promise<void> {
   writeFileSync(join(dir, "package.json"), '{ "private": true, "type": "module" }');
-  const options = ["--ignore-scripts", "--legacy-peer-deps", "--prefer-offline", "--no-audit"];
-  await installPackages(dir, [...options, ...names]);
+  await installPackages(dir, ["--ignore-scripts", "--legacy-peer-deps", ...names]);
   const has = (wanted: string) => names.some((each) => each.startsWith(`${wanted}@`));
   // A version that is installed as another package's dependency has no binary.
   const unbuilt = [
@@ -44,13 +76,10 @@ export async function cachedPackages(name: string, names: readonly string[]): Pr
     rmSync(join(dir, "node_modules", parent, "better-sqlite3"), { recursive: true, force: true });
   }
   if (has("sqlite3")) await compileSqlite3(join(dir, "node_modules/sqlite3"));
-  writeFileSync(stamp, names.join("\n"));
-  return dir;
 }
 
 /** Compiles without optimization, which takes under a minute instead of several. Uses this Node's headers if available. */
 async function compileSqlite3(cwd: string): Promise<void> {
-  if (existsSync(join(cwd, "build/Release/node_sqlite3.node"))) return;
   const prefix = join(process.execPath, "../..");
   const headers = existsSync(join(prefix, "include/node")) ? { npm_config_nodedir: prefix } : {};
   const env = { ...process.env, ...headers, CFLAGS: "-O0", CXXFLAGS: "-O0", JOBS: "2" };
@@ -67,4 +96,21 @@ export function packBalsa(directory: string): string {
     stdio: "pipe",
   });
   return join(directory, name.trim());
+}
+
+/** Unpacks the tarball of `packBalsa` into an app's `node_modules`, and returns the package's directory. */
+export function unpackBalsa(archive: string, app: string): string {
+  const target = join(app, "node_modules/balsa");
+  mkdirSync(target, { recursive: true });
+  execFileSync("tar", ["-xzf", archive, "-C", target, "--strip-components=1"]);
+  return target;
+}
+
+/** Symlinks the packages of this checkout into a `node_modules` directory. */
+export function linkModules(modules: string, except = ""): void {
+  mkdirSync(modules, { recursive: true });
+  for (const name of readdirSync(join(ROOT, "node_modules"))) {
+    if (name === except || (name.startsWith(".") && name !== ".bin")) continue;
+    symlinkSync(join(ROOT, "node_modules", name), join(modules, name));
+  }
 }

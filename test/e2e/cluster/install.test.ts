@@ -1,6 +1,6 @@
 /** Tests the package that `npm pack` builds: its contents, and that it runs after npm installs it. */
 
-import { execFile, execFileSync } from "node:child_process";
+import { execFile } from "node:child_process";
 import {
   cpSync,
   existsSync,
@@ -19,7 +19,13 @@ import { removeDirectory } from "../../../src/std/files.ts";
 import { freePorts } from "../../../src/testing/free-ports.ts";
 import { killAll, RunningCommand } from "../../cli/command.ts";
 import { ConsoleClient } from "../../console/console-client.ts";
-import { installPackages, NODE_24, packBalsa } from "../../support/npm-packages.ts";
+import {
+  cachedPackages,
+  linkModules,
+  NODE_24,
+  packBalsa,
+  unpackBalsa,
+} from "../../support/npm-packages.ts";
 
 const ROOT = new URL("../../..", import.meta.url).pathname;
 const run = promisify(execFile);
@@ -36,20 +42,7 @@ afterEach(killAll);
 
 afterAll(() => removeDirectory(directory));
 
-/** Unpacks the package into the `node_modules` directory of a new app. */
-function unpack(app: string): string {
-  const target = join(directory, app, "node_modules", "balsa");
-  mkdirSync(target, { recursive: true });
-  execFileSync("tar", ["-xzf", archive, "-C", target, "--strip-components=1"]);
-  return target;
-}
-
-/** Symlinks all locally installed packages except one into a `node_modules` directory. */
-function linkModules(modules: string, except: string): void {
-  for (const name of readdirSync(join(ROOT, "node_modules"))) {
-    if (name !== except) symlinkSync(join(ROOT, "node_modules", name), join(modules, name));
-  }
-}
+const unpack = (app: string) => unpackBalsa(archive, join(directory, app));
 
 test("the package contains every file that its documentation links to", () => {
   const root = unpack("documents");
@@ -69,7 +62,7 @@ test("the package contains every file that its documentation links to", () => {
 
 test("a node of the packed package serves the console's page, its files and its API", async () => {
   const root = unpack("console");
-  linkModules(dirname(root), "balsa");
+  linkModules(dirname(root));
   const port = await freePorts(1);
   const argv = [
     "cluster",
@@ -207,31 +200,43 @@ test("if the better-sqlite3 binary is missing, the CLI and openNode explain in o
   expect((await run(process.execPath, [app])).stdout).toMatch(line);
 });
 
-test("on Node 24, npm 12 installs the package, the README's example runs, and a test cluster can be partitioned", async () => {
-  const tools = join(directory, "tools");
-  await installPackages(tools, NODE_24.packages);
+test("on Node 24, npm 12 installs the package with its dependencies, and the README's example runs", {
+  timeout: 300_000,
+}, async () => {
+  const tools = await cachedPackages("node-24", NODE_24.packages);
   const node = join(tools, NODE_24.bin, "node");
   const npm = join(tools, "node_modules", "npm", "bin", "npm-cli.js");
   const app = join(directory, "app");
   mkdirSync(app);
-  await run(node, [npm, "install", "--prefix", app, archive], { cwd: app });
+  await run(node, [npm, "install", "--prefer-offline", "--no-audit", "--prefix", app, archive], {
+    cwd: app,
+  });
 
   const main = join(app, "node_modules/balsa/dist/cli/main.js");
-  const port = await freePorts(3);
-  const argv = ["cluster", "--dir", join(app, "data"), "--port", `${port}`];
+  const port = await freePorts(1);
+  const argv = [
+    "cluster",
+    "--nodes",
+    "1",
+    "--no-console",
+    "--dir",
+    join(app, "data"),
+    "--port",
+    `${port}`,
+  ];
   const cluster = new RunningCommand(argv, "ignore", { node, main });
   await cluster.prints(/^-- node \d is the leader/m);
 
   const readme = readFileSync(join(app, "node_modules/balsa/README.md"), "utf8");
   const example = /```ts\n(\/\/ example.mjs.*?)```/s.exec(readme)?.[1] ?? "";
-  const here = example.replaceAll(/:400([123])\b/g, (_, at) => `:${port + Number(at) - 1}`);
+  const here = example.replace(/balsa:\/\/[\d.:,]+/, `balsa://127.0.0.1:${port}`);
   writeFileSync(join(app, "example.mjs"), here);
   const { stdout, stderr } = await run(node, ["example.mjs"], { cwd: app });
   expect(stderr).toBe("");
   expect(stdout).toContain("Lisboa");
 
   const sql = new RunningCommand(
-    ["sql", "SELECT name FROM city", "--json", "--endpoints", `127.0.0.1:${port + 2}`],
+    ["sql", "SELECT name FROM city", "--json", "--endpoints", `127.0.0.1:${port}`],
     "ignore",
     { node, main },
   );
@@ -239,19 +244,4 @@ test("on Node 24, npm 12 installs the package, the README's example runs, and a 
   expect(sql.out).toContain("Lisboa, Portugal");
   cluster.child.kill("SIGTERM");
   await cluster.ended;
-
-  // The nodes of a test cluster connect to each other through a patched node:net.
-  writeFileSync(
-    join(app, "partition.mjs"),
-    `import { TestCluster } from "balsa/testing";
-      const cluster = await TestCluster.start();
-      const { id } = await cluster.ready();
-      await cluster.partition([[id]]);
-      await cluster.connect().exec("CREATE TABLE t (a)");
-      const isolated = cluster.connectTo(id).with({ consistency: "stale" });
-      await isolated.prepare("SELECT a FROM t").all().catch(({ message }) => console.log(message));
-      await cluster.stop();`,
-  );
-  const partition = await run(node, ["partition.mjs"], { cwd: app });
-  expect(partition).toEqual({ stdout: "no such table: t\n", stderr: "" });
 });

@@ -4,16 +4,18 @@
  */
 
 import { execFileSync } from "node:child_process";
-import { mkdirSync, mkdtempSync, readFileSync, writeFileSync } from "node:fs";
+import { mkdirSync, mkdtempSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
-import { afterAll, expect, test } from "vitest";
+import { afterAll, expect, onTestFinished, test } from "vitest";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { freePorts } from "../../../src/testing/free-ports.ts";
 import { killAll, RunningCommand } from "../../cli/command.ts";
-import { installPackages, NODE_24 } from "../../support/npm-packages.ts";
+import { cachedPackages, NODE_24 } from "../../support/npm-packages.ts";
+import { SmallDisk } from "../../support/small-disk.ts";
 
 const ROOT = new URL("../../..", import.meta.url).pathname;
+const COMPILERS = ["cc", "c++", "gcc", "g++", "make", "python3"];
 
 /** Runs $3 and the arguments after it as user $2 in the directory $1. */
 const ENTER = `
@@ -40,11 +42,7 @@ interface Stage {
 
 const directory = mkdtempSync(join(tmpdir(), "balsa-image-"));
 const enter = join(directory, "enter.sh");
-// Deleting three installations can take minutes on a busy machine.
-afterAll(() => {
-  killAll();
-  removeDirectory(directory);
-}, 600_000);
+afterAll(() => removeDirectory(directory));
 
 /** Returns the arguments with which `unshare` runs a shell script in the stage. */
 function inside({ dir, user, env, folder }: Stage, script: string, ...argv: string[]): string[] {
@@ -69,9 +67,10 @@ function build(dockerfile: string): Stage {
     if (step === "FROM") {
       const [, name = "image"] = /^node:24-\S+(?: AS (\w+))?$/.exec(text) ?? [];
       const dir = join(directory, name);
-      mkdirSync(dir);
-      const path = ["bin", NODE_24.bin, "node_modules/.bin"].map((bin) => `/tools/${bin}`);
-      const env = `export HOME=/root PATH=${path.join(":")}:/usr/bin:/usr/sbin`;
+      mkdirSync(join(dir, "broken"), { recursive: true });
+      for (const program of COMPILERS) symlinkSync("/usr/bin/false", join(dir, "broken", program));
+      const path = [NODE_24.bin, "node_modules/.bin"].map((bin) => `/tools/${bin}`);
+      const env = `export HOME=/root PATH=/broken:${path.join(":")}:/usr/bin:/usr/sbin`;
       stage = { dir, folder: "/", user: "0:0", env, entrypoint: [], command: [] };
       stages.set(name, stage);
       continue;
@@ -120,13 +119,14 @@ test("the Dockerfile builds without a compiler, and its image runs a node", {
   tags: ["root"],
   timeout: 600_000,
 }, async () => {
+  // Installing and deleting tens of thousands of files is much faster in memory.
+  const disk = new SmallDisk(directory, 4 * 2 ** 30);
+  onTestFinished(() => {
+    killAll();
+    disk.unmount();
+  });
   writeFileSync(enter, ENTER);
-  const tools = join(directory, "tools");
-  await installPackages(tools, NODE_24.packages);
-  mkdirSync(join(tools, "bin"));
-  for (const name of ["cc", "c++", "gcc", "g++", "make", "python3"]) {
-    writeFileSync(join(tools, "bin", name), "#!/bin/sh\nexit 1\n", { mode: 0o755 });
-  }
+  symlinkSync(await cachedPackages("node-24", NODE_24.packages), join(directory, "tools"));
   const image = build(readFileSync(join(ROOT, "cluster/deploy/Dockerfile"), "utf8"));
 
   const listen = `127.0.0.1:${await freePorts(1)}`;
