@@ -1,21 +1,13 @@
 /** Runs the example and the test runners of docs/guides/testing.md against the packed package. */
 
 import { execFile } from "node:child_process";
-import {
-  cpSync,
-  mkdirSync,
-  mkdtempSync,
-  readFileSync,
-  rmSync,
-  symlinkSync,
-  writeFileSync,
-} from "node:fs";
+import { cpSync, mkdirSync, mkdtempSync, readFileSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { fakeTimersProgram } from "../../support/fake-timers-program.ts";
-import { packBalsa } from "../../support/npm-packages.ts";
+import { cachedPackages, linkModules, packBalsa, unpackBalsa } from "../../support/npm-packages.ts";
 
 const ROOT = new URL("../../..", import.meta.url).pathname;
 const TIMEOUT_MS = 300_000;
@@ -27,10 +19,10 @@ interface Result {
   readonly output: string;
 }
 
-function run(program: string, args: readonly string[], env: NodeJS.ProcessEnv = {}) {
+function runNode(args: readonly string[], env: NodeJS.ProcessEnv = {}) {
   const options = { cwd: project, env: { ...process.env, ...env }, timeout: TIMEOUT_MS };
   return new Promise<Result>((resolve) => {
-    const child = execFile(program, args, options, (_, stdout, stderr) => {
+    const child = execFile(process.execPath, args, options, (_, stdout, stderr) => {
       resolve({ status: child.exitCode, output: `${stdout}${stderr}` });
     });
   });
@@ -42,13 +34,8 @@ beforeAll(async () => {
     recursive: true,
     filter: (path) => !path.includes("node_modules"),
   });
-  // Skip install scripts, so that SQLite is not recompiled on Node 20.
-  const options = ["--ignore-scripts", "--prefer-offline", "--no-audit", "--no-save"];
-  const packages = [packBalsa(project), "jest@30", "vitest@4"];
-  expect(await run("npm", ["install", ...options, ...packages])).toMatchObject({ status: 0 });
-  const sqlite = "node_modules/better-sqlite3";
-  rmSync(join(project, sqlite), { recursive: true });
-  symlinkSync(join(ROOT, sqlite), join(project, sqlite));
+  unpackBalsa(packBalsa(project), project);
+  linkModules(join(project, "node_modules"));
 }, TIMEOUT_MS);
 
 afterAll(() => removeDirectory(project));
@@ -64,61 +51,50 @@ test("the example's tests detect and explain a stale read that is introduced int
     /replace `(.*?)` with `(.*?)`/.exec(guide) ?? [];
   expect(after).toContain(fresh);
   writeFileSync(path, before + after.replace(fresh, stale));
-  const { status, output } = await run("npm", ["test"]);
+  // The guide's own test runs all of the example's tests on the correct code.
+  const only = "--test-name-pattern=sees a new order immediately";
+  const { status, output } = await runNode(["--import", "tsx", only, "orders.test.ts"]);
   writeFileSync(path, text);
   expect(status).toBe(1);
   expect(output).toMatch(/SELECT \* FROM orders WHERE id = \? {2}\[ 'seen-\d+' \]\s+saw the state/);
-  expect(output).toMatch(/ pass 3\n. fail 1\n/);
+  expect(output).toMatch(/ fail 1\n/);
 });
 
-test.for([
-  {
-    runner: "vitest",
-    imports: 'import { afterAll, beforeAll, test, vi as timers } from "vitest";',
-    args: [],
-  },
-  {
-    runner: "jest",
-    imports: 'import { jest as timers } from "@jest/globals";',
-    args: ["--testRegex", "jest/.*"],
-  },
-])(
-  "test files that each start a cluster can run in parallel in $runner",
-  { timeout: TIMEOUT_MS },
-  async ({ runner, imports, args }) => {
-    mkdirSync(join(project, runner));
-    for (const name of ["one", "two"]) {
-      const path = join(project, runner, `${name}.test.js`);
-      writeFileSync(path, `${imports}\n${TEST}`);
-    }
-    const flags = runner === "vitest" ? ["run", "--dir", runner] : args;
-    const env = runner === "jest" ? { NODE_OPTIONS: "--experimental-vm-modules" } : {};
-    const program = join(project, "node_modules/.bin", runner);
-    const { status, output } = await run(program, [...flags, "--maxWorkers=2"], env);
-    expect({ status, output }).toMatchObject({ status: 0 });
-    expect(output).toMatch(/2 passed/);
-  },
-);
+/** Writes a file that uses the guide's hooks, and one that installs fake timers after its client has connected. */
+function writeTests(runner: "jest" | "vitest", imports: string): void {
+  mkdirSync(join(project, runner));
+  writeFileSync(join(project, runner, "hooks.test.js"), `${imports}\n${TEST}`);
+  writeFileSync(join(project, runner, "timers.test.js"), fakeTimersProgram(runner, "after"));
+}
 
-test.for([
-  { runner: "vitest", when: "after", command: ["node_modules/vitest/vitest.mjs", "run"] },
-  {
-    runner: "jest",
-    when: "after",
-    command: ["--experimental-vm-modules", "node_modules/jest/bin/jest.js"],
-  },
-  { runner: "node", when: "before", command: [] },
-] as const)(
-  "a client survives a leader failure when the fake timers of $runner are installed $when it connects",
-  { timeout: TIMEOUT_MS },
-  async ({ runner, when, command }) => {
-    const file = `timers-${runner}.test.js`;
-    writeFileSync(join(project, file), fakeTimersProgram(runner, when));
-    const result = await run(process.execPath, [...command, file]);
-    rmSync(join(project, file));
-    expect(result).toMatchObject({ status: 0, output: expect.stringMatching(/1 passed|pass 1/) });
-  },
-);
+const BOTH_PASS = { status: 0, output: expect.stringMatching(/2 passed/) };
+
+test("in vitest, parallel test files with their own clusters survive a leader failure under fake timers", {
+  timeout: TIMEOUT_MS,
+}, async () => {
+  writeTests("vitest", 'import { afterAll, beforeAll, test, vi as timers } from "vitest";');
+  const args = ["node_modules/vitest/vitest.mjs", "run", "--dir", "vitest", "--maxWorkers=2"];
+  expect(await runNode(args)).toMatchObject(BOTH_PASS);
+});
+
+test("in jest, parallel test files with their own clusters survive a leader failure under fake timers", {
+  timeout: TIMEOUT_MS,
+}, async () => {
+  writeTests("jest", 'import { jest as timers } from "@jest/globals";');
+  const jest = join(await cachedPackages("jest", ["jest@30"]), "node_modules/jest/bin/jest.js");
+  const args = [jest, "--testRegex", "jest/.*", "--maxWorkers=2"];
+  expect(await runNode(args, { NODE_OPTIONS: "--experimental-vm-modules" })).toMatchObject(
+    BOTH_PASS,
+  );
+});
+
+test("in node:test, a client survives a leader failure if fake timers are installed before it is imported", {
+  timeout: TIMEOUT_MS,
+}, async () => {
+  writeFileSync(join(project, "timers.test.js"), fakeTimersProgram("node", "before"));
+  const result = await runNode(["timers.test.js"]);
+  expect(result).toMatchObject({ status: 0, output: expect.stringMatching(/pass 1/) });
+});
 
 const TEST = `
 import { TestCluster } from "balsa/testing";
