@@ -1,7 +1,7 @@
 /** Builds the release from which the rolling upgrade starts. Its commit is in `previous-release.txt`. */
 
 import { execFile } from "node:child_process";
-import { existsSync, mkdirSync, readFileSync, rmSync } from "node:fs";
+import { mkdirSync, readFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { promisify } from "node:util";
 
@@ -44,18 +44,17 @@ export async function buildPreviousRelease(): Promise<string> {
 
 /** Installs the release's packages unless this checkout has them. Shares better-sqlite3, which takes minutes to compile. */
 async function installPackages(dir: string): Promise<void> {
-  const installed = (path: string): string | undefined => {
-    return existsSync(join(ROOT, path)) ? readJson(ROOT, path, "package.json").version : undefined;
-  };
   const range: string = readJson(dir, "package.json").dependencies["better-sqlite3"];
-  const sharesSqlite = range.split(" || ").includes(installed(SQLITE) ?? "");
+  const sharesSqlite = range.split(" || ").includes(readJson(ROOT, SQLITE, "package.json").version);
   const locked: { [path: string]: { version: string; [flag: string]: unknown } } = readJson(
     dir,
     "package-lock.json",
   ).packages;
+  // Compare the lock files, because the installed packages lack the dependencies of the other version of better-sqlite3.
+  const own = readJson(ROOT, "package-lock.json").packages;
   const isSatisfied = Object.entries(locked).every(([path, { version, ...flags }]) => {
     const isUnused = path === "" || flags["dev"] || flags["optional"] || flags["devOptional"];
-    return isUnused || path === SQLITE || installed(path) === version;
+    return isUnused || path === SQLITE || own[path]?.version === version;
   });
   if (isSatisfied && sharesSqlite) return;
   const flags = ["--omit=dev", "--ignore-scripts", "--prefer-offline", "--no-audit"];

@@ -113,7 +113,7 @@ describe("nodes configured with the StatefulSet's environment variables", {
 
   const survivesLoss = () =>
     expect
-      .poll(() => execute(1, MAIN, "status"), { timeout: 60_000, interval: 200 })
+      .poll(() => execute(1, MAIN, "status"), { timeout: 60_000, interval: 500 })
       .toContain("the cluster can survive the loss of 1 more node");
 
   beforeAll(async () => {
