@@ -28,8 +28,6 @@ const ALONE = [
   "test/e2e/service-benchmark.test.ts",
   "test/e2e/cluster/{overload,small-container}.test.ts",
   "test/e2e/sql/{blobs,deadlines,follower-reads}.test.ts",
-  // It installs into the same directory as sqlite3.test.ts.
-  "test/e2e/adapters/same-results.test.ts",
 ];
 
 /** Starts the guides first, because they take much longer than any other file. */

@@ -1,25 +1,27 @@
 /** Installs Balsa's own package, or packages from the npm registry, into a separate directory for a test. */
 
 import { execFile, execFileSync } from "node:child_process";
-import { randomUUID } from "node:crypto";
 import {
   existsSync,
   mkdirSync,
   readdirSync,
   readFileSync,
-  renameSync,
   rmSync,
   symlinkSync,
   writeFileSync,
 } from "node:fs";
 import { join } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
+import Sqlite from "better-sqlite3";
 
 const ROOT = new URL("../..", import.meta.url).pathname;
 
+const LOCK_MS_MAX = 600_000;
+const LOCK_POLL_MS = 200;
+
 const PLATFORM = `node-${process.platform}-${process.arch}`;
 
-const STAMP = "installed.txt";
 const FAST = ["--prefer-offline", "--no-audit"];
 
 /** Node 24 and npm. `bin` is the directory of the `node` binary, relative to the installation directory. */
@@ -33,7 +35,7 @@ export async function installPackages(dir: string, names: readonly string[]): Pr
 }
 
 /**
- * Installs packages into build/packages/NAME, unless an earlier run already has. Install scripts are disabled, so nothing is
+ * Installs packages into build/packages/NAME, unless another process already has. Install scripts are disabled, so nothing is
  * downloaded from elsewhere. Anything missing, such as a peer dependency, is resolved from this project's node_modules.
  *
  * @param names packages with versions. This project's better-sqlite3 is used unless it is listed. `sqlite3` is compiled.
@@ -41,29 +43,29 @@ export async function installPackages(dir: string, names: readonly string[]): Pr
  */
 export async function cachedPackages(name: string, names: readonly string[]): Promise<string> {
   const dir = join(ROOT, "build/packages", name);
-  const isInstalled = () => {
-    return (
-      existsSync(join(dir, STAMP)) && readFileSync(join(dir, STAMP), "utf8") === names.join("\n")
-    );
-  };
-  if (isInstalled()) return dir;
-  // Another test file may be installing the same packages, so the directory appears only when it is complete.
-  const draft = `${dir}-${randomUUID()}`;
-  mkdirSync(draft, { recursive: true });
-  try {
-    await installWithoutScripts(draft, names);
-    writeFileSync(join(draft, STAMP), names.join("\n"));
-    if (!isInstalled()) {
-      rmSync(dir, { recursive: true, force: true });
-      renameSync(draft, dir);
-    }
-  } finally {
-    rmSync(draft, { recursive: true, force: true });
-  }
+  mkdirSync(dir, { recursive: true });
+  // Another test file may be installing the same packages.
+  const lock = await lockFile(`${dir}.lock`);
+  await installOnce(dir, names).finally(() => lock.close());
   return dir;
 }
 
-async function installWithoutScripts(dir: string, names: readonly string[]): Promise<void> {
+/** Waits for an exclusive lock, which is released when the connection is closed or its process dies. */
+async function lockFile(path: string): Promise<Sqlite.Database> {
+  const lock = new Sqlite(path, { timeout: 0 });
+  for (let waitedMs = 0; ; waitedMs += LOCK_POLL_MS) {
+    try {
+      return lock.exec("BEGIN IMMEDIATE");
+    } catch (error) {
+      if (waitedMs >= LOCK_MS_MAX) throw error;
+      await sleep(LOCK_POLL_MS);
+    }
+  }
+}
+
+async function installOnce(dir: string, names: readonly string[]): Promise<void> {
+  const stamp = join(dir, "installed.txt");
+  if (existsSync(stamp) && readFileSync(stamp, "utf8") === names.join("\n")) return;
   writeFileSync(join(dir, "package.json"), '{ "private": true, "type": "module" }');
   await installPackages(dir, ["--ignore-scripts", "--legacy-peer-deps", ...names]);
   const has = (wanted: string) => names.some((each) => each.startsWith(`${wanted}@`));
@@ -76,6 +78,7 @@ async function installWithoutScripts(dir: string, names: readonly string[]): Pro
     rmSync(join(dir, "node_modules", parent, "better-sqlite3"), { recursive: true, force: true });
   }
   if (has("sqlite3")) await compileSqlite3(join(dir, "node_modules/sqlite3"));
+  writeFileSync(stamp, names.join("\n"));
 }
 
 /** Compiles without optimization, which takes under a minute instead of several. Uses this Node's headers if available. */
