@@ -2,6 +2,7 @@
 
 import { expect, test } from "vitest";
 import { WORKLOADS } from "../bench/service/comparisons.ts";
+import { isSoak } from "../support/cases.ts";
 import { runTestProgram } from "../support/test-program.ts";
 
 const QUICK = "--metric service --callers 2 --rounds 1 --window 0.02 --warmup 0.02";
@@ -13,7 +14,9 @@ test("the service benchmark runs and verifies every workload", async () => {
   expect(output).not.toContain("Balsa lacks");
 });
 
-test("the service benchmark's delays take effect", { tags: ["linux"] }, async () => {
-  const output = await bench("--conditions network,disk --workloads insert");
-  expect(output.match(/^Balsa: .* with the delay/gm)).toHaveLength(2);
-});
+if (isSoak) {
+  test("the service benchmark's delays take effect", { tags: ["linux"] }, async () => {
+    const output = await bench("--conditions network,disk --workloads insert");
+    expect(output.match(/^Balsa: .* with the delay/gm)).toHaveLength(2);
+  });
+}

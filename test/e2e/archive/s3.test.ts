@@ -17,8 +17,8 @@ import { TestCluster } from "../../../src/testing/cluster.ts";
 import { freePorts } from "../../../src/testing/free-ports.ts";
 import { expectRandomRun } from "../../archive/random-run.ts";
 import { expectStore } from "../../archive/store-contract.ts";
-import { killAll, RunningCommand } from "../../cli/command.ts";
-import { cases, seed } from "../../support/cases.ts";
+import { balsa, killAll } from "../../cli/command.ts";
+import { cases, isSoak, seed } from "../../support/cases.ts";
 import { S3_KEY, S3_SECRET, S3Server } from "../../support/s3-server.ts";
 
 const ENVIRONMENT = { AWS_ACCESS_KEY_ID: S3_KEY, AWS_SECRET_ACCESS_KEY: S3_SECRET };
@@ -52,11 +52,15 @@ async function createBucket(name: string): Promise<string> {
   return `s3://${name}/app?endpoint=${encodeURIComponent(server.endpoint)}`;
 }
 
-test("an S3 store writes, lists and removes objects, including more than one page of them", async () => {
+test("an S3 store writes, lists and removes objects", async () => {
   const url = await createBucket("objects");
   const store = openStore(url);
   await expectStore(store);
-  const names = Array.from({ length: 1_100 }, (_, at) => `many/${String(at).padStart(4, "0")}`);
+  // A page holds 1,000 objects. s3-requests.test.ts covers several pages with fewer.
+  const names = Array.from(
+    { length: isSoak ? 1_100 : 20 },
+    (_, at) => `many/${String(at).padStart(4, "0")}`,
+  );
   for (let at = 0; at < names.length; at += 50) {
     await Promise.all(names.slice(at, at + 50).map((key) => store.put(key, Buffer.from("x"))));
   }
@@ -113,18 +117,14 @@ test("an embedded node and openArchive accept a credentials function from the ap
 
 test("a cluster archives to a bucket without exposing credentials in its processes", async () => {
   const url = await createBucket("cluster");
-  const args = ["--archive", url, "--archive-interval-ms", "500"];
-  const cluster = await TestCluster.start({ args, env: ENVIRONMENT });
+  const cluster = await TestCluster.start({ nodes: 1, args: ["--archive", url], env: ENVIRONMENT });
   try {
-    await cluster.ready();
-    const db = cluster.connect();
+    const db = cluster.connect({ deadlineMs: 60_000 });
     await db.exec("CREATE TABLE t (a); INSERT INTO t VALUES (1)");
     const { index } = await db.prepare("INSERT INTO t VALUES (2)").run();
     const file = join(home, "out.db");
-    await cluster.until("nothing was archived", 30_000, async () => {
-      const restoring = new RunningCommand(["restore", url, file, "--index", `${index}`]);
-      return (await restoring.ended).code === 0 || null;
-    });
+    await db.archived(index);
+    expect(await balsa("restore", url, file, "--index", `${index}`)).toMatchObject({ code: 0 });
     for (const { id, pid } of cluster.nodes) {
       expect(readFileSync(`/proc/${pid}/cmdline`, "utf8")).not.toContain(S3_SECRET);
       expect(readFileSync(join(cluster.dir, `node${id}.log`), "utf8")).not.toContain(S3_SECRET);
