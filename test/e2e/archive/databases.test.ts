@@ -1,4 +1,7 @@
-/** Tests how named databases are forked, imported, exported, sent to new nodes, and restored from the archive. The tests run in order. */
+/**
+ * Tests how named databases are forked, imported, exported, sent to new nodes, and restored from the archive.
+ * The tests run in order.
+ */
 
 import { mkdirSync, mkdtempSync, readdirSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";

@@ -224,7 +224,7 @@ describe("a cluster of three nodes", () => {
     await expectEqualFiles(10);
   });
 
-  it("two nodes with a missing and a corrupt main.db fetch the database from the third node, which becomes the leader", async () => {
+  it("two nodes with a missing and a corrupt main.db fetch the database from the third node", async () => {
     await cluster.stopNodes();
     const [missing, corrupt] = [cluster.node(1), cluster.node(2)];
     rmSync(fileOf(missing));

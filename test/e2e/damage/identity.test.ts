@@ -109,7 +109,7 @@ describe("an incorrect data directory", () => {
     },
   );
 
-  it("a node does not serve requests from a directory that predates its readmission, whether it starts alone or with all other nodes", async () => {
+  it("a node does not serve from a directory that predates its readmission, even if all nodes restart", async () => {
     const [, node] = await byRole();
     await node.kill();
     renameSync(node.dir, `${node.dir}.old`);
