@@ -10,6 +10,8 @@ function serial(name: string, include: string[], more: TestUserConfig = {}) {
   return { extends: true, test: { name, include, fileParallelism: false, ...more } } as const;
 }
 
+const IS_SOAK = process.env["BALSA_SOAK"] === "1";
+
 /** Random tests have ten times as many cases in the soak. */
 const SOAK_TIMEOUT_MS = 600_000;
 
@@ -22,26 +24,27 @@ const SHARING = [
   "test/{archive,engine,log,model,node,raft,sim,wire}/**/*.test.ts",
 ];
 
-/** Files that keep both cores busy, or that observe how a node shares its time and memory. The others run two at a time. */
+/** Files that keep both cores busy, or that observe how a process shares its time and memory. The others run three at a time. */
 const ALONE = [
-  "test/soak/**/*.test.ts",
+  ...(IS_SOAK ? ["test/soak/**/*.test.ts"] : []),
   "test/e2e/service-benchmark.test.ts",
   "test/e2e/cluster/{overload,small-container}.test.ts",
+  "test/e2e/engine/writer.test.ts",
   "test/e2e/sql/{blobs,deadlines,follower-reads}.test.ts",
 ];
 
-/** Starts the guides first, because they take much longer than any other file. */
-class GuidesFirst extends BaseSequencer {
+/** Starts the slowest files first, so that no core is left idle at the end. */
+class SlowestFirst extends BaseSequencer {
   override async sort(files: TestSpecification[]) {
     const isLater = ({ moduleId }: TestSpecification) =>
-      Number(!moduleId.endsWith("/guides.test.ts"));
+      Number(!/\/test\/(soak|e2e\/(guides|deployment|shards|damage))\//.test(moduleId));
     return (await super.sort(files)).sort((one, other) => isLater(one) - isLater(other));
   }
 }
 
 export default defineConfig({
   test: {
-    sequence: { sequencer: GuidesFirst },
+    sequence: { sequencer: SlowestFirst },
     reporters: [process.env["BALSA_REPORTER"] ?? "default", "junit", "./test/support/reporter.ts"],
     outputFile: { junit: "build/junit.xml" },
     silent: "passed-only",
@@ -52,7 +55,7 @@ export default defineConfig({
     server: { deps: { external: [/\/dist\//] } },
     // Some unit tests start SQLite processes of their own.
     maxWorkers: 2,
-    testTimeout: process.env["BALSA_SOAK"] === "1" ? SOAK_TIMEOUT_MS : 120_000,
+    testTimeout: IS_SOAK ? SOAK_TIMEOUT_MS : 120_000,
     hookTimeout: 60_000,
     expect: { poll: { timeout: 30_000 } },
     setupFiles: ["./test/support/cases.ts", "./test/support/child-invariants.ts"],
@@ -81,7 +84,17 @@ export default defineConfig({
         },
       },
       { extends: true, test: { name: "smoke", include: ["test/smoke/**/*.test.ts"] } },
-      { extends: true, test: { name: "e2e", include: ["test/e2e/**/*.test.ts"], exclude: ALONE } },
+      {
+        extends: true,
+        test: {
+          name: "e2e",
+          include: ["test/{e2e,soak}/**/*.test.ts"],
+          exclude: [...ALONE, ...SOAK_ONLY],
+          // These tests often wait for an election or a process.
+          maxWorkers: 3,
+          sequence: { groupOrder: 1 },
+        },
+      },
       serial("e2e alone", ALONE, { exclude: SOAK_ONLY }),
       ...FAILED_SOAKS.map(({ file, seed }) => {
         const env = { BALSA_SOAK: "1", BALSA_SEED: `${seed}` };
