@@ -27,17 +27,18 @@ const SHARING = [
 /** Files that keep both cores busy, or that observe how a process shares its time and memory. The others run three at a time. */
 const ALONE = [
   ...(IS_SOAK ? ["test/soak/**/*.test.ts"] : []),
-  "test/e2e/service-benchmark.test.ts",
   "test/e2e/cluster/{overload,small-container}.test.ts",
   "test/e2e/engine/writer.test.ts",
-  "test/e2e/sql/{blobs,deadlines,follower-reads}.test.ts",
+  "test/e2e/sql/{deadlines,follower-reads}.test.ts",
 ];
 
 /** Starts the slowest files first, so that no core is left idle at the end. */
 class SlowestFirst extends BaseSequencer {
   override async sort(files: TestSpecification[]) {
     const isLater = ({ moduleId }: TestSpecification) =>
-      Number(!/\/test\/(soak|e2e\/(guides|deployment|shards|damage))\//.test(moduleId));
+      Number(
+        !/\/test\/(soak|e2e\/(guides|deployment|shards|damage|archive|adapters))\//.test(moduleId),
+      );
     return (await super.sort(files)).sort((one, other) => isLater(one) - isLater(other));
   }
 }
