@@ -161,6 +161,27 @@ test("an insert with FAIL is refused if Balsa finds an error in a row that SQLit
   expect(leader.fail("INSERT OR FAIL INTO t VALUES (json('{'))").code).toBe("SQLITE_ERROR");
 });
 
+test("changes() counts the rows before RAISE(FAIL), even if the insert has not run before", () => {
+  const schema = `
+    CREATE TABLE t (a); CREATE TABLE seen (changes);
+    CREATE TRIGGER stops BEFORE INSERT ON t WHEN new.a = 2 BEGIN SELECT RAISE(FAIL, 'stop'); END`;
+  const insert = "INSERT INTO t VALUES (1), (2)";
+  const record = "INSERT INTO seen VALUES (changes())";
+  const plain = new Database(":memory:").exec(schema);
+  expect(() => plain.exec(insert)).toThrow("stop");
+  expect(plain.exec(record).prepare("SELECT * FROM seen").all()).toEqual([{ changes: 1 }]);
+
+  const leader = new TestLeader();
+  leader.exec(schema);
+  leader.commit();
+  leader.transact("begin");
+  leader.transact({ kind: "run", batch: encodeBatch([{ sql: "SELECT 1" }, { sql: insert }]) });
+  leader.step(record);
+  leader.transact("commit");
+  leader.commit();
+  expect(leader.all("SELECT * FROM seen")).toEqual([{ changes: 1 }]);
+});
+
 test.each([
   ["the statement", "a UNIQUE", "INSERT OR ROLLBACK"],
   ["the table", "a UNIQUE ON CONFLICT ROLLBACK", "INSERT"],

@@ -56,6 +56,8 @@ export const FAILED_SEEDS = {
     17018,
     // An exhausted AUTOINCREMENT was reported as a full disk.
     16541, 17690,
+    // An EXPLAIN reset changes() after an insert that failed with FAIL.
+    7193,
   ],
 } satisfies Record<string, number[]>;
 

@@ -648,6 +648,8 @@ export class RequestExecutor {
           ? this.#runWithoutRows(prepared, args)
           : this.#runRows(prepared, args, progress);
     } catch (error) {
+      // With FAIL, changes() may be nonzero. The checks below may run EXPLAIN, which resets it.
+      if (counts && isViolation(error)) progress.changes = this.#values.changes;
       // Earlier releases logged SQLite's error, so only new requests are checked.
       if (this.keys.user !== null)
         refuseBufferedError(this.#database, prepared, facts, error, progress.transaction !== null);
@@ -667,8 +669,6 @@ export class RequestExecutor {
         if (isNewStep && isStatementError(error))
           this.#maxRowid.checkFailedInsert(prepared.shape, before, progress.rowid, facts);
       }
-      // With FAIL, changes() may be nonzero.
-      if (counts && isViolation(error)) progress.changes = this.#values.changes;
       // SQLite would have stopped before it reached the constraint.
       if (isViolation(error) && this.#database.inTransaction)
         this.#storedDates.check(prepared, facts);
