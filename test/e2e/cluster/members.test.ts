@@ -225,6 +225,9 @@ describe("a node that moved to another address", () => {
     await moved.stop();
     const there = await start(moved.id, `node${moved.id}`);
     await voter(there);
+    // Only another leader records a node's new address.
+    await logs(leader, /a member's address has changed/);
+    await write(there);
     await leader.stop();
     await write();
     leader.start();
