@@ -37,7 +37,9 @@ class SlowestFirst extends BaseSequencer {
   override async sort(files: TestSpecification[]) {
     const isLater = ({ moduleId }: TestSpecification) =>
       Number(
-        !/\/test\/(soak|e2e\/(guides|deployment|shards|damage|archive|adapters))\//.test(moduleId),
+        !/\/test\/(smoke|soak|e2e\/(guides|deployment|shards|damage|archive|adapters))\//.test(
+          moduleId,
+        ),
       );
     return (await super.sort(files)).sort((one, other) => isLater(one) - isLater(other));
   }
