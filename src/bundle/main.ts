@@ -19,6 +19,7 @@ const GROUPS = [
   [...EXPORTED, "engine/child-main"],
   [
     "cli/main",
+    "cli/program-main",
     "console/thread-main",
     "embedded/node-thread",
     "engine/procedure/module-hooks",
@@ -67,7 +68,18 @@ const keepClassNames: Plugin = {
   },
 };
 
-async function buildGroup(entries: readonly string[]): Promise<Metafile> {
+/** Builds the command line without the other commands, so that a node loads 7 chunks instead of 55. */
+const serveOnly: Plugin = {
+  name: "serve-only",
+  setup({ initialOptions, onResolve }) {
+    initialOptions.entryNames = "cli/serve-main";
+    onResolve({ filter: /^\.\/commands\// }, ({ path }) =>
+      path === "./commands/serve.ts" ? null : { path, external: true },
+    );
+  },
+};
+
+async function buildGroup(entries: readonly string[], ...plugins: Plugin[]): Promise<Metafile> {
   const packages = Object.keys({ ...manifest.dependencies, ...manifest.peerDependencies });
   const { metafile } = await build({
     entryPoints: entries.map((name) => `src/${name}.ts`),
@@ -76,7 +88,7 @@ async function buildGroup(entries: readonly string[]): Promise<Metafile> {
     // `std/package-files.ts` relies on a chunk being as deep in the package as its own source.
     chunkNames: "chunks/[name]-[hash]",
     external: packages.filter((name) => !BUNDLED.includes(name)),
-    plugins: [requireBuiltins, keepClassNames],
+    plugins: [...plugins, requireBuiltins, keepClassNames],
     bundle: true,
     splitting: true,
     platform: "node",
@@ -121,5 +133,6 @@ function writeLicenses(bundles: readonly Metafile[], outdir: string): void {
   writeFileSync(join(outdir, "licenses.txt"), notices.join(`\n${"-".repeat(80)}\n\n`));
 }
 
-writeLicenses(await Promise.all(GROUPS.map(buildGroup)), "dist");
+const groups = GROUPS.map((entries) => buildGroup(entries));
+writeLicenses(await Promise.all([...groups, buildGroup(["cli/program-main"], serveOnly)]), "dist");
 await buildConsole();

@@ -3,6 +3,6 @@
 import { FAULT_VARIABLE, type InjectedFault, injectFault } from "./injected-faults.ts";
 
 injectFault(process.env[FAULT_VARIABLE] as InjectedFault);
-await import("../../src/cli/main.ts");
+await import("../../src/cli/program-main.ts");
 // The program exits by itself, and the built one must never start.
 await new Promise(() => {});

@@ -55,9 +55,6 @@ export function runReader(open: () => ReaderEngine): never {
   try {
     loop = new ReaderLoop(channel, open());
     channel.send(FROM_READER.ready, 0);
-    channel.flush();
-    // Start the watchdog late, because a thread is slow to start and an idle reader notices a closed pipe without it.
-    channel.startWatchdog();
     for (;;) loop.turn();
   } catch (error) {
     return channel.end(FROM_READER.fault, 0, Buffer.from(messageOf(error)));
@@ -138,6 +135,8 @@ class ReaderLoop {
     let nowMs = performance.now();
     let checkedAtMs = nowMs;
     for (let query = batch.shift(); query !== undefined; query = batch.shift()) {
+      // A thread is slow to start, and a reader without queries notices a closed pipe without it.
+      this.#channel.startWatchdog();
       this.#channel.flushIfDue(nowMs, HOLD_MS_MAX);
       this.#holdSnapshot(batch.length + 1);
       this.#running = query;
