@@ -3,7 +3,7 @@
 import { describe, expect, test } from "vitest";
 import { cellText, jsonRow, jsonText } from "../../src/cli/cell.ts";
 import { formatTable, padded, right } from "../../src/cli/table.ts";
-import { parseLogRecord, textFormatter } from "../../src/server/logging/log-line.ts";
+import { formatLogRecord, parseLogRecord } from "../../src/server/logging/log-line.ts";
 
 describe("values", () => {
   test("values are printed as SQL literals, with escaped control characters", () => {
@@ -66,7 +66,7 @@ describe("log records", () => {
       '{"level":"warn","time":1700000000123,"a":1,"b":"two words","error":{"d":[]},"msg":"hm"}';
     const record = parseLogRecord(line);
     expect(record).not.toBeNull();
-    expect(record && textFormatter()(record)).toBe(
+    expect(record && formatLogRecord(record)).toBe(
       '[22:13:20.123] WARN: hm {"a":1,"b":"two words","error":{"d":[]}}\n',
     );
   });
@@ -74,9 +74,8 @@ describe("log records", () => {
   test("fields are printed unchanged unless they are hidden", () => {
     const fields = { pid: 7, name: "t", literal: "a\\nb", newline: "a\nb" };
     const record = { level: "info", time: 1, msg: "hm", node: 1 };
-    const format = textFormatter(["node"]);
-    expect(format(record)).toBe("[00:00:00.001] INFO: hm\n");
-    expect(format({ ...record, ...fields })).toBe(
+    expect(formatLogRecord(record, ["node"])).toBe("[00:00:00.001] INFO: hm\n");
+    expect(formatLogRecord({ ...record, ...fields }, ["node"])).toBe(
       `[00:00:00.001] INFO: hm ${JSON.stringify(fields)}\n`,
     );
   });

@@ -139,7 +139,7 @@ const ARROWS: { readonly [module: string]: Arrows } = {
       "console",
     ],
     types: [],
-    packages: ["pino", "pino-pretty", "prom-client", "better-sqlite3"],
+    packages: ["pino", "prom-client", "better-sqlite3"],
   },
   embedded: {
     values: ["std", "model", "tls", "wire", "engine", "archive", "node", "rpc", "client", "server"],

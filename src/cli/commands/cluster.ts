@@ -12,9 +12,9 @@ import type { ExtensionOptions } from "../../model/extension.ts";
 import { FIRST_ADMIN } from "../../model/users.ts";
 import { formatAddress, parseAddress } from "../../rpc/addresses.ts";
 import {
+  formatLogRecord,
   LOG_LEVELS,
   parseLogRecord,
-  textFormatter,
   toNodeEvent,
 } from "../../server/logging/log-line.ts";
 import { type NodeProcess, serveCommand } from "../../server/node-process.ts";
@@ -150,7 +150,6 @@ function certificatesOf({ dir }: ClusterOptions): string {
 
 class Cluster {
   /** Omits the fields that the line's prefix and message already show. */
-  readonly #format = textFormatter(["node", "event"]);
   readonly #output: Output;
   /** Directory of the certificates; null without TLS. */
   readonly #certificates: string | null;
@@ -243,7 +242,8 @@ class Cluster {
   #onLine(id: number, text: string): void {
     const record = parseLogRecord(text);
     if (record === null || isShown(record.level, this.#logLevel)) {
-      this.#output.err(`[${id}] ${record === null ? `${text}\n` : this.#format(record)}`);
+      const line = record === null ? `${text}\n` : formatLogRecord(record, ["node", "event"]);
+      this.#output.err(`[${id}] ${line}`);
     }
     const event = record === null ? null : toNodeEvent(record);
     if (event?.event === "listening") this.#onListening(id);

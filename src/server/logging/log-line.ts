@@ -1,8 +1,5 @@
 /** Parses a node's JSON log records, and formats them as text. */
 
-import { createRequire } from "node:module";
-import type { prettyFactory } from "pino-pretty";
-
 export const LOG_LEVELS = ["debug", "info", "warn", "error", "silent"] as const;
 
 interface LogRecord {
@@ -21,24 +18,12 @@ export function parseLogRecord(line: string): LogRecord | null {
   }
 }
 
-/** Returns a function that formats a record, or its JSON, as one line: `[12:03:04.567] INFO: leadership {"term":3}`. */
-export function textFormatter(
-  hiddenFields: readonly string[] = [],
-): (record: LogRecord | string) => string {
-  // Loaded on demand, because it is not needed by most commands or by nodes that log JSON.
-  const require = createRequire(import.meta.url);
-  const pretty: { prettyFactory: typeof prettyFactory } = require("pino-pretty");
-  return pretty.prettyFactory({
-    colorize: false,
-    singleLine: true,
-    translateTime: "UTC:HH:MM:ss.l",
-    // The fields are formatted here, because pino-pretty unescapes backslashes and treats `pid` and `name` as the logger's own.
-    include: "time,level",
-    messageFormat: ({ time: _time, level: _level, msg = "", ...fields }) => {
-      for (const name of hiddenFields) delete fields[name];
-      return Object.keys(fields).length === 0 ? `${msg}` : `${msg} ${JSON.stringify(fields)}`;
-    },
-  });
+/** Formats a record as one line: `[12:03:04.567] INFO: leadership {"term":3}`. */
+export function formatLogRecord(record: LogRecord, hiddenFields: readonly string[] = []): string {
+  const { time, level, msg = "", ...fields } = record;
+  const shown = Object.entries(fields).filter(([name]) => !hiddenFields.includes(name));
+  const rest = shown.length === 0 ? "" : ` ${JSON.stringify(Object.fromEntries(shown))}`;
+  return `[${new Date(time).toISOString().slice(11, -1)}] ${level.toUpperCase()}: ${msg}${rest}\n`;
 }
 
 /** The log record fields that `balsa cluster` reacts to. `leader` is 0 if no leader is known. */

@@ -2,7 +2,7 @@
 
 import { pino } from "pino";
 import type { Logger } from "../../ports/environment.ts";
-import { type LOG_LEVELS, textFormatter } from "./log-line.ts";
+import { formatLogRecord, type LOG_LEVELS } from "./log-line.ts";
 import type { LogWriter } from "./log-writer.ts";
 
 export const LOG_FORMATS = ["auto", "text", "json"] as const;
@@ -20,8 +20,7 @@ export interface LogOptions {
 
 export function openLogger({ level, format, base }: LogOptions, writer: LogWriter): Logger {
   const isText = format === "text" || (format === "auto" && process.stderr.isTTY === true);
-  const toText = isText ? textFormatter() : null;
-  const target = toText === null ? writer : { write: (line: string) => writer.write(toText(line)) };
+  const asText = { write: (line: string) => writer.write(formatLogRecord(JSON.parse(line))) };
   const formatters = { level: (label: string) => ({ level: label }) };
-  return pino({ level, base, formatters }, target);
+  return pino({ level, base, formatters }, isText ? asText : writer);
 }
