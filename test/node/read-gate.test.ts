@@ -244,6 +244,16 @@ describe("the read gate", () => {
     expect(old.lagMs).toBeNull();
   });
 
+  it("reads are served on a link where every round takes longer than the first timeout", () => {
+    const slow = waiter();
+    gate.admit(read("linearizable"), slow);
+    clock.advance(400);
+    expect(contexts).toHaveLength(2);
+    clock.advance(450);
+    gate.readStates([{ context: contexts[1] ?? 0, index: 5 }]);
+    expect(slow.lagMs).not.toBeNull();
+  });
+
   it("a confirmation's age is measured from the start of its round, however late the response arrives (P7)", () => {
     const first = waiter();
     gate.admit(read("linearizable"), first);

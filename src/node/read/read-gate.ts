@@ -59,8 +59,9 @@ interface IndexGroup {
 
 /** Maximum concurrent read index rounds. Each costs a message per node, so additional reads wait and share the next round. */
 const ROUNDS_MAX = 2;
-/** An unanswered round is retried after this long, in case its messages were lost. */
-const ROUND_MS_MAX = 300;
+/** An unanswered round is retried in case its messages were lost. The timeout adapts to slow links within these limits. */
+const RETRY_MS_MIN = 300;
+const RETRY_MS_MAX = 1_200;
 /** How often a node confirms that its data is up to date, even without reads. */
 export const CONFIRM_MS = 1_000;
 /** Reads are rejected after this long without a leader, so that the client can try another node. */
@@ -70,6 +71,7 @@ const SWEEP_MS = 50;
 export class ReadGate {
   readonly #parts: ReadGateParts;
   #contexts = 0;
+  #retryMs = RETRY_MS_MIN;
   /** Reads that have arrived since the last round began. */
   #gathering: Waiter[] = [];
   #rounds = new Map<number, Round>();
@@ -149,6 +151,7 @@ export class ReadGate {
   }
 
   confirm(): void {
+    this.#sweep();
     if (this.#rounds.size === 0) this.#startRound([]);
   }
 
@@ -190,7 +193,7 @@ export class ReadGate {
     if (raft.readIndex(context) === "refused") return false;
     driver.demandCommitted();
     this.#rounds.set(context, { context, startedAtMs: environment.monotonicMs(), waiters });
-    this.#sweepLater();
+    if (waiters.length > 0) this.#sweepLater();
     return true;
   }
 
@@ -200,6 +203,7 @@ export class ReadGate {
       const round = this.#rounds.get(context);
       if (round === undefined) continue;
       this.#rounds.delete(context);
+      this.#expectRoundOf(this.#parts.environment.monotonicMs() - round.startedAtMs);
       this.#awaitIndex(index, round.startedAtMs, round.waiters);
     }
     if (this.#gathering.length > 0) this.#schedule();
@@ -208,6 +212,10 @@ export class ReadGate {
   /** Moves the reads from these rounds into a new round after the leader has been lost. */
   readsDropped(contexts: readonly number[]): void {
     for (const context of contexts) this.#retry(context);
+  }
+
+  #expectRoundOf(durationMs: number): void {
+    this.#retryMs = Math.min(Math.max(2 * durationMs, RETRY_MS_MIN), RETRY_MS_MAX);
   }
 
   #retry(context: number): void {
@@ -278,7 +286,9 @@ export class ReadGate {
     this.applied(driver.readable);
     for (const round of [...this.#rounds.values()]) {
       round.waiters = expire(round.waiters, nowMs, "a response from a majority", NO_LEADER);
-      if (nowMs - round.startedAtMs > ROUND_MS_MAX) this.#retry(round.context);
+      if (nowMs - round.startedAtMs <= this.#retryMs) continue;
+      this.#expectRoundOf(this.#retryMs);
+      this.#retry(round.context);
     }
     for (const group of this.#applying) {
       if (group.isOptional) this.#release(group.startedAtMs, group.waiters.splice(0));
