@@ -58,6 +58,8 @@ export class NodeMetrics {
   readonly commits = new Histogram();
   readonly writerRestarts = new EventCounter(WRITER_RESTARTS);
   digestMismatches = 0;
+  /** The longest delay of Raft's timer since the monitor reset this. A separate timer would wake an idle node. */
+  eventLoopDelayMs = 0;
   /** Reads that were returned to their clients because they waited too long. */
   readsReturned = 0;
   readonly #clock: CachedClock;

@@ -125,6 +125,7 @@ export class Node implements NodeService {
       environment,
       idleStatus: () => idleStatus(id, this.#identity.members),
       diskFacts: () => this.#disk.facts,
+      expectsEntry: () => this.#driver.leader.isBusy,
     });
     this.#clock = new LogClock({ id, environment, logger, raft: this.#raft });
     this.#proposals = new Proposals({
@@ -501,7 +502,7 @@ export class Node implements NodeService {
       install: (snapshot) => this.#storage.install(snapshot),
       broken: (error) => this.#halt(toError(error)),
     });
-    this.#raft.tickEvery(tickMs(this.#config), () => this.#sweep());
+    this.#raft.tickEvery(tickMs(this.#config), (lateMs) => this.#sweep(lateMs));
     this.#gate.start();
     if (!this.#repair.mayLead) this.#raft.step({ kind: "abstain", isAbstaining: true });
     this.#membership.changed(this.#raft.status());
@@ -514,7 +515,8 @@ export class Node implements NodeService {
     this.#notify();
   }
 
-  #sweep(): void {
+  #sweep(lateMs: number): void {
+    this.metrics.eventLoopDelayMs = Math.max(this.metrics.eventLoopDelayMs, lateMs);
     const nowMs = this.#parts.environment.monotonicMs();
     this.#proposals.expire(nowMs);
     this.#stuck.observe(this.#raft.progress(), this.#raft.status().commitIndex, nowMs);

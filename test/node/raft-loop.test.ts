@@ -31,7 +31,7 @@ class SlowLog extends FakeLog {
   }
 }
 
-function aLoop() {
+function aLoop(expectsEntry = false) {
   const clock = new Clock();
   const log = new SlowLog();
   const stored = logOf();
@@ -56,6 +56,7 @@ function aLoop() {
     environment: clock.environment,
     idleStatus: () => raft.status(),
     diskFacts: () => ({ lowSpace: false }),
+    expectsEntry: () => expectsEntry,
   });
   loop.start(raft, {
     applicable: (index) => applicable.push(index),
@@ -74,8 +75,8 @@ function aLoop() {
 }
 
 /** Creates a leader that node 2 elected in term 6. Its no-op is stored, acknowledged by node 2, and therefore committed. */
-function aLeadingLoop() {
-  const made = aLoop();
+function aLeadingLoop(expectsEntry = false) {
+  const made = aLoop(expectsEntry);
   const { clock, log, stored, loop, sent, receive } = made;
   loop.step({ kind: "campaign" });
   clock.advance(1);
@@ -137,6 +138,14 @@ describe("the Raft loop", () => {
     expect(sent).toEqual([]);
     clock.advance(5);
     // Node 3 has not responded yet, so it will receive the commit index along with its entry.
+    expect(sent).toMatchObject([{ kind: "AppendEntries", to: 2, entries: [], leaderCommit: 1 }]);
+  });
+
+  test("the commit index waits longer, but not indefinitely, for the entry of a write in progress", () => {
+    const { clock, sent } = aLeadingLoop(true);
+    clock.advance(4);
+    expect(sent).toEqual([]);
+    clock.advance(4);
     expect(sent).toMatchObject([{ kind: "AppendEntries", to: 2, entries: [], leaderCommit: 1 }]);
   });
 

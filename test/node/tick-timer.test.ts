@@ -7,6 +7,7 @@ function aTimer(ticksUntilDue: number) {
   const counts = { ticks: 0, sweeps: 0, timers: 0 };
   /** Time for which the process was paused, during which no timer fires. */
   const paused = { ms: 0 };
+  const delays: number[] = [];
   const timer = new TickTimer({
     environment: {
       monotonicMs: () => clock.environment.monotonicMs() + paused.ms,
@@ -18,10 +19,13 @@ function aTimer(ticksUntilDue: number) {
     tickMs: 50,
     ticksUntilDue: () => ticksUntilDue,
     tick: () => counts.ticks++,
-    sweep: () => counts.sweeps++,
+    sweep(lateMs) {
+      counts.sweeps += 1;
+      delays.push(lateMs);
+    },
   });
   timer.start();
-  return { clock, counts, paused, timer };
+  return { clock, counts, delays, paused, timer };
 }
 
 test.each([
@@ -51,6 +55,14 @@ test("a pause of the process counts only as the ticks that were due", () => {
   clock.advance(210);
   timer.catchUp();
   expect(counts.ticks).toBe(4);
+});
+
+test("a sweep receives the longest delay of the timer since the previous sweep", () => {
+  const { clock, delays, paused } = aTimer(1);
+  clock.advance(60);
+  paused.ms = 700;
+  clock.advance(350);
+  expect(delays).toEqual([700, 0]);
 });
 
 test("a stopped timer neither ticks nor sweeps", () => {

@@ -30,6 +30,8 @@ export interface RaftLoopParts {
   idleStatus(): RaftStatus;
   /** Returns the disk state that is sent to peers with each message. */
   diskFacts(): DiskFacts;
+  /** Whether a write or a transaction is in progress, whose entry can carry the commit index. */
+  expectsEntry(): boolean;
 }
 
 export interface RaftEvents {
@@ -48,6 +50,7 @@ export interface RaftEvents {
 
 /** Delay before a new commit index is broadcast to followers, unless it has been piggybacked on an entry by then. */
 const COMMIT_BROADCAST_MS = 2;
+const COMMIT_BROADCAST_EXPECTING_MS = 6;
 /** More than this many rounds of effects without new input indicates a bug. */
 const ROUNDS_MAX = 1000;
 const NOT_RUNNING: ProposalResult = { kind: "refused", reason: "notLeader" };
@@ -73,7 +76,7 @@ export class RaftLoop {
   }
 
   /** Starts the core's clock, which also calls `sweep` about five times a second until `stop` is called. */
-  tickEvery(tickMs: number, sweep: () => void): void {
+  tickEvery(tickMs: number, sweep: (lateMs: number) => void): void {
     this.#ticks = new TickTimer({
       environment: this.#parts.environment,
       tickMs,
@@ -181,8 +184,9 @@ export class RaftLoop {
     this.#broadcast = null;
     const sinceMs = this.#commitUnsentSinceMs;
     if (sinceMs === null) return;
-    const { environment } = this.#parts;
-    const leftMs = sinceMs + COMMIT_BROADCAST_MS - environment.monotonicMs();
+    const { environment, expectsEntry } = this.#parts;
+    const delayMs = expectsEntry() ? COMMIT_BROADCAST_EXPECTING_MS : COMMIT_BROADCAST_MS;
+    const leftMs = sinceMs + delayMs - environment.monotonicMs();
     if (leftMs <= 0) return this.step({ kind: "broadcastCommit" });
     this.#broadcast = environment.after(Math.max(1, leftMs), () => this.#broadcastCommit());
   }

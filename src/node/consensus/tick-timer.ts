@@ -15,12 +15,14 @@ export interface TickTimerParts {
   /** Returns how many ticks may pass before the timer must fire, which is at least one. */
   ticksUntilDue(): number;
   tick(): void;
-  sweep(): void;
+  /** @param lateMs the longest delay of the timer since the previous sweep */
+  sweep(lateMs: number): void;
 }
 
 export class TickTimer {
   readonly #parts: TickTimerParts;
   #sinceSweepMs = 0;
+  #lateMs = 0;
   #timer: Timer | null = null;
   #nextTickAtMs = 0;
   /** The ticks left until the timer fires. No more are delivered, so that a paused process does not blame its peers. */
@@ -35,7 +37,8 @@ export class TickTimer {
     this.#ticksLeft = Math.min(ticksUntilDue(), Math.ceil(SWEEP_MS / tickMs));
     this.#nextTickAtMs = environment.monotonicMs() + tickMs;
     const delayMs = this.#ticksLeft * tickMs;
-    this.#timer = environment.after(delayMs, () => this.#fire(delayMs));
+    const dueAtMs = this.#nextTickAtMs - tickMs + delayMs;
+    this.#timer = environment.after(delayMs, () => this.#fire(delayMs, dueAtMs));
   }
 
   /** Delivers the ticks that have elapsed, so that they are not counted against a timeout that the next input resets. */
@@ -53,13 +56,15 @@ export class TickTimer {
     this.#timer = null;
   }
 
-  #fire(delayMs: number): void {
-    const { tick, sweep } = this.#parts;
+  #fire(delayMs: number, dueAtMs: number): void {
+    const { environment, tick, sweep } = this.#parts;
+    this.#lateMs = Math.max(this.#lateMs, environment.monotonicMs() - dueAtMs);
     for (; this.#ticksLeft > 0; this.#ticksLeft -= 1) tick();
     this.#sinceSweepMs += delayMs;
     if (this.#timer !== null && this.#sinceSweepMs >= SWEEP_MS) {
       this.#sinceSweepMs = 0;
-      sweep();
+      sweep(this.#lateMs);
+      this.#lateMs = 0;
     }
     if (this.#timer !== null) this.start();
   }

@@ -124,6 +124,11 @@ export class WriterLeader {
     return applied === Math.max(this.#parts.log.lastIndex(), this.#lastProposed.index);
   }
 
+  /** Whether a request is executing, or a transaction is open. */
+  get isBusy(): boolean {
+    return this.executing.length > 0 || this.#exclusive.isHeld;
+  }
+
   /** Whether every executed request is covered by a COMMIT. */
   get isClean(): boolean {
     return !this.#group.isOpen && this.executing.length === 0;

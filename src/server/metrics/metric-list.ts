@@ -250,7 +250,7 @@ export const METRICS: readonly Metric[] = [
   },
   gauge(
     "nodejs_eventloop_lag_seconds",
-    "Longest recent event loop delay. Each delay is reported for at least a minute.",
+    "Longest recent event loop delay, sampled five times a second. Each is reported for at least a minute.",
     ({ eventLoopLagMs }) => eventLoopLagMs / 1_000,
   ),
 ];

@@ -2,7 +2,6 @@
 
 import { readdir, stat } from "node:fs/promises";
 import { join } from "node:path";
-import { monitorEventLoopDelay } from "node:perf_hooks";
 import { healthOf } from "../../client/admin/health.ts";
 import type { Failure } from "../../model/errors.ts";
 import { NODE_OVERLOAD_LIMITS } from "../../model/overload.ts";
@@ -21,7 +20,6 @@ import type { MetricSources } from "./metric-list.ts";
 import { ProcessUsageReader } from "./process-usage.ts";
 import { SlowStatements } from "./slow-statements.ts";
 
-const EVENT_LOOP_SAMPLE_MS = 20;
 const EVENT_LOOP_WINDOW_MS = 60_000;
 /** An older measurement of the disk is not reported. */
 const DISK_AGE_MS_MAX = 10_000;
@@ -39,8 +37,7 @@ export class NodeMonitor implements Monitor {
   readonly #processes = new ProcessUsageReader();
   readonly #slow = new SlowStatements();
   readonly #overloads = new EventCounter(NODE_OVERLOAD_LIMITS);
-  readonly #eventLoop = monitorEventLoopDelay({ resolution: EVENT_LOOP_SAMPLE_MS });
-  #previousWindow = { endMs: Number.NEGATIVE_INFINITY, delayNs: 0 };
+  #previousWindow = { endMs: Number.NEGATIVE_INFINITY, delayMs: 0 };
   #leaderChanges = 0;
   #leadership: string | null = null;
   #disk = { atMs: Number.NEGATIVE_INFINITY, size: null as DiskSize | null };
@@ -48,7 +45,6 @@ export class NodeMonitor implements Monitor {
 
   constructor(parts: NodeMonitorParts) {
     this.#parts = parts;
-    this.#eventLoop.enable();
     const { metrics } = parts.node;
     metrics.onSlow = (request) => this.#slow.add(request, metrics.nowMs());
     parts.node.watch(({ leader, term }) => {
@@ -127,18 +123,15 @@ export class NodeMonitor implements Monitor {
     };
   }
 
-  /**
-   * Returns the longest delay in the current and the previous window, so that one scraper cannot hide a delay from another.
-   * The samples include the sampling interval itself.
-   */
+  /** Returns the longest delay in the current and the previous window, so that one scraper cannot hide a delay from another. */
   #eventLoopLagMs(): number {
-    const nowMs = this.#parts.node.metrics.nowMs();
+    const { metrics } = this.#parts.node;
+    const nowMs = metrics.nowMs();
     if (nowMs - this.#previousWindow.endMs >= EVENT_LOOP_WINDOW_MS) {
-      this.#previousWindow = { endMs: nowMs, delayNs: this.#eventLoop.max };
-      this.#eventLoop.reset();
+      this.#previousWindow = { endMs: nowMs, delayMs: metrics.eventLoopDelayMs };
+      metrics.eventLoopDelayMs = 0;
     }
-    const delayNs = Math.max(this.#previousWindow.delayNs, this.#eventLoop.max);
-    return Math.max(0, delayNs / 1e6 - EVENT_LOOP_SAMPLE_MS);
+    return Math.max(this.#previousWindow.delayMs, metrics.eventLoopDelayMs);
   }
 }
 
