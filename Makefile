@@ -62,8 +62,8 @@ bench: build ## measure a cluster on this machine: METRIC=write for one figure
 compat: build ## run applications and other languages' clients: ONLY=Prisma for one, SUITES=DIR adds other projects' test suites
 	@npm run --silent compat -- "$(SUITES)" $(if $(ONLY),"$(ONLY)")
 
-demo: build ## kill the leader of three nodes while they store 135,233 cities
-	@node --import tsx cluster/demo/failover.ts
+demo: build ## kill the leader of three nodes while they store 135,233 cities: ONLY=PT,ES for some countries
+	@node --import tsx cluster/demo/failover.ts $(ONLY)
 
 demo-restore: build ## delete the data and all three nodes, and restore the second before from the archive
 	@node --import tsx cluster/demo/restore.ts

@@ -64,8 +64,7 @@ export function allCities(): readonly City[] {
 }
 
 /** @returns the number of rows in the table */
-export async function loadCities(db: Database): Promise<number> {
-  const cities = allCities();
+export async function loadCities(db: Database, cities: readonly City[]): Promise<number> {
   await db.exec(SCHEMA);
   const start = performance.now();
   let loaded = 0;

@@ -6,13 +6,15 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Database } from "balsa";
 import { leaderOf, TestCluster } from "balsa/testing";
-import { loadCities } from "./cities.ts";
+import { allCities, loadCities } from "./cities.ts";
 import { checkFiles, type FileCheck } from "./file-check.ts";
 import { LEDGER, Writers } from "./ledger.ts";
 import { runQueries } from "./queries.ts";
 import { grouped, say, seconds, showProgress, step } from "./show.ts";
 
-const CITIES = 135_233;
+/** An argument such as `PT,ES` selects countries. */
+const COUNTRIES = process.argv[2]?.split(",");
+const CITIES = allCities().filter(({ country }) => COUNTRIES?.includes(country) ?? true);
 /** Lisbon's id in the data set. */
 const LISBON = 2_267_057;
 const WRITERS = 32;
@@ -40,8 +42,8 @@ async function demo(): Promise<Outcome> {
       say(`node ${id}  ${endpoint}  pid ${pid}  ${id === leader.id ? "leads" : "follows"}`);
     }
 
-    step(2, `${grouped(CITIES)} cities with a full-text and a spatial index`);
-    const loaded = await loadCities(db);
+    step(2, `${grouped(CITIES.length)} cities with a full-text and a spatial index`);
+    const loaded = await loadCities(db, CITIES);
     // Session reads by other clients must see at least the log index of this write.
     const { index } = await db.prepare("UPDATE city SET name = name WHERE id = ?").run(LISBON);
     await cluster.caughtUp(CATCH_UP_MS_MAX);
@@ -120,7 +122,7 @@ function report({ loaded, writers, outageMs, check }: Outcome): boolean {
   const acknowledged = writers.count;
   const result = { loaded, acknowledged, lost, duplicated, outageMs, identical };
   process.stdout.write(`\n${JSON.stringify(result)}\n`);
-  return lost === 0 && duplicated === 0 && invented === 0 && identical && loaded === CITIES;
+  return lost === 0 && duplicated === 0 && invented === 0 && identical && loaded === CITIES.length;
 }
 
 // The cluster's exit handler kills the nodes and removes their files.

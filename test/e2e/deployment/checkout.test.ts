@@ -1,51 +1,36 @@
-/** Runs the README's commands in a copy of the repository. */
+/** Runs the README's commands for a checkout of the repository. */
 
-import { execSync } from "node:child_process";
-import { cpSync, mkdtempSync } from "node:fs";
-import { tmpdir } from "node:os";
-import { join } from "node:path";
-import { expect, onTestFinished, test } from "vitest";
-import { removeDirectory } from "../../../src/std/files.ts";
+import { exec } from "node:child_process";
+import { promisify } from "node:util";
+import { expect, test } from "vitest";
+import { allCities } from "../../../cluster/demo/cities.ts";
+import { isSoak } from "../../support/cases.ts";
 import { blocksRunBy, commandsOf } from "../../support/guide-blocks.ts";
-import { linkModules } from "../../support/npm-packages.ts";
-import { Terminal } from "../../support/terminal.ts";
 
 const ROOT = new URL("../../..", import.meta.url).pathname;
 
-test("the README's commands build the package and run the demo in a fresh copy of the repository", {
-  timeout: 900_000,
-}, async () => {
-  const blocks = blocksRunBy("README.md", import.meta.url).map(commandsOf);
-  const [[demo = "", ...others] = [], [install, pack = "", ...more] = [], ...rest] = blocks;
-  // .ci/run runs both of these commands, and image.test.ts also runs the first.
-  expect([install, ...others, ...more, ...rest]).toEqual([
-    "npm ci",
-    expect.stringMatching(/^make test /),
-  ]);
+const [demo = "", ...others] = blocksRunBy("README.md", import.meta.url).flatMap(commandsOf);
 
-  const copy = mkdtempSync(join(tmpdir(), "balsa-checkout-"));
-  const terminal = new Terminal(join(copy, "terminal.log"), process.env);
-  onTestFinished(() => terminal.stop("SIGKILL").then(() => removeDirectory(copy)));
-  const run = async (text: string) => {
-    const command = terminal.start(`cd "${copy}" && ${text}`);
-    if ((await command.ended) !== 0) throw command.error("failed");
-    return command.stdout;
-  };
-  const without = ["node_modules", "dist", "build", ".git", "data"];
-  const excluded = without.map((name) => `--exclude ${name}`).join(" ");
-  execSync(`tar -c ${excluded} . | tar -x -C "${copy}"`, { cwd: ROOT });
+async function make(command: string, options: string): Promise<string> {
+  const text = command.replace("make", `make --no-print-directory ${options}`);
+  return (await promisify(exec)(text, { cwd: ROOT })).stdout;
+}
 
-  linkModules(join(copy, "node_modules"));
-  // `make` reads npm's list of installed packages, and would install again if better-sqlite3 has another version.
-  cpSync(join(copy, "package-lock.json"), join(copy, "node_modules/.package-lock.json"));
+test("the README's other commands are those that .ci/run and image.test.ts run", () => {
+  expect(others).toEqual([expect.stringMatching(/^make test /), "npm ci", "npm pack --silent"]);
+});
 
-  const output = await run(demo);
-  expect(output).toContain("135,233");
+test("the README's demo builds the package first, and has as many cities as the README says", async () => {
+  expect(await make(demo, "--dry-run")).toMatch(/npm ci.*npm run --silent build.*failover/s);
+  expect(demo).toContain(`${allCities().length.toLocaleString("en")} cities`);
+});
+
+test("the README's demo loses no rows", { timeout: 900_000 }, async () => {
+  // Other tests are using dist/. Every query of the demo finds rows in these countries.
+  const output = await make(demo, `--assume-old=build ONLY=${isSoak ? "" : "PT,CR,KR"}`);
+  expect(output).toMatch(/^\{"loaded":\d{4,},.*"lost":0,"duplicated":0,.*"identical":true\}$/m);
   expect(output).toMatch(/`make cluster`.*console.*\n$/);
   // Progress bars are drawn only on a terminal.
   expect(output).toMatch(/^ +[\d.]+ s +[\d,]+ rows acknowledged/m);
   expect(output).not.toContain("\x1b");
-
-  // The demo has built dist/. image.test.ts checks that `npm pack` builds it too.
-  expect(await run(`npm_config_ignore_scripts=true ${pack}`)).toBe("balsa-0.2.0.tgz\n");
 });
