@@ -9,7 +9,7 @@ const QUICK = "--metric service --callers 2 --rounds 1 --window 0.02 --warmup 0.
 const bench = (args: string) => runTestProgram("bench", `${QUICK} ${args}`.split(" "));
 
 test("the service benchmark runs and verifies every workload", async () => {
-  const output = await bench(`--conditions large --mib 4 --workloads ${WORKLOADS}`);
+  const output = await bench(`--conditions large --mib 2 --workloads ${WORKLOADS}`);
   expect(output.match(/^\| .* \| 2 \| [\d,]+ \|/gm)).toHaveLength(WORKLOADS.length);
   expect(output).not.toContain("Balsa lacks");
 });

@@ -2,6 +2,7 @@
 
 import { createRequire } from "node:module";
 import { join } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
 import { expect, onTestFinished, test } from "vitest";
 import { connect, type Database } from "../../../src/client/index.ts";
 import { ownEngineVersion } from "../../../src/engine/state-machine/cluster-settings.ts";
@@ -9,16 +10,28 @@ import { NodeProcess } from "../../../src/server/node-process.ts";
 import type { TestCluster } from "../../../src/testing/index.ts";
 import { balsa } from "../../cli/command.ts";
 import { buildPreviousRelease } from "../../releases/previous-build.ts";
+import { isSoak } from "../../support/cases.ts";
 
 const WAIT_MS = 90_000;
 const WRITES_PER_STEP = 20;
+const THROTTLE_MS = 100;
 const INSERT = "INSERT INTO event (writer, n, noise) VALUES (?, ?, random())";
+
+/** The writers pause after each write, which saves CPU time. */
+let isThrottled = !isSoak;
+
+/** Runs a step that must meet writes in progress. */
+function underFullLoad<T>(step: () => Promise<T>): Promise<T> {
+  isThrottled = false;
+  return step().finally(() => (isThrottled = !isSoak));
+}
 
 /** Inserts the numbers from 0 until it is stopped or a write fails. Every fifth write is a transaction. */
 function startWriter(db: Database, id: number) {
   const writer = { acknowledged: 0, isRunning: true, error: null as unknown };
   const write = async () => {
     for (; writer.isRunning; writer.acknowledged += 1) {
+      if (isThrottled) await sleep(THROTTLE_MS);
       const n = writer.acknowledged;
       if (n % 5 > 0) await db.prepare(INSERT).run(id, n);
       else await db.transaction((tx) => tx.prepare(INSERT).run(id, n), { retries: 20 });
@@ -67,15 +80,16 @@ test("no writes are lost or fail during a rolling upgrade from the previous rele
   await oldClient.exec("CREATE TABLE event (writer INTEGER, n INTEGER, noise INTEGER)");
 
   const writers = [oldClient, oldClient, db, db].map(startWriter);
-  const awaitWrites = async () => {
-    const goals = writers.map(({ acknowledged }) => acknowledged + WRITES_PER_STEP);
-    await cluster.until("the writers made no progress", WAIT_MS, async () => {
-      return writers.every((one, at) => one.error || one.acknowledged >= goals[at]!) || null;
+  const awaitWrites = () =>
+    underFullLoad(async () => {
+      const goals = writers.map(({ acknowledged }) => acknowledged + WRITES_PER_STEP);
+      await cluster.until("the writers made no progress", WAIT_MS, async () => {
+        return writers.every((one, at) => one.error || one.acknowledged >= goals[at]!) || null;
+      });
+      expect(writers.flatMap(({ error }) => error ?? [])).toEqual([]);
     });
-    expect(writers.flatMap(({ error }) => error ?? [])).toEqual([]);
-  };
   const replace = async (old: NodeProcess) => {
-    await old.stop();
+    await underFullLoad(() => old.stop());
     await awaitWrites();
     const node = new NodeProcess({ ...old.options, args: [] });
     cluster.nodes[old.id - 1] = node;
@@ -95,7 +109,9 @@ test("no writes are lost or fail during a rolling upgrade from the previous rele
     await replace(node);
   }
   await expectNoNamedDatabases(endpoints);
-  const upgraded = await balsa("upgrade", "--majority", "--endpoints", endpoints.join());
+  const upgraded = await underFullLoad(() =>
+    balsa("upgrade", "--majority", "--endpoints", endpoints.join()),
+  );
   expect(upgraded.code, upgraded.err).toBe(0);
   expect(upgraded.out).toContain(`engine version ${ownEngineVersion()} (`);
   await awaitWrites();
