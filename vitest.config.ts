@@ -32,16 +32,18 @@ const ALONE = [
   "test/e2e/sql/{deadlines,follower-reads}.test.ts",
 ];
 
+/** The longest file, and the folders of other slow files. */
+const SLOWEST = [
+  /\/test\/e2e\/guides\//,
+  /\/test\/(smoke|soak|e2e\/(deployment|shards|damage|archive|adapters))\//,
+  /./,
+];
+
 /** Starts the slowest files first, so that no core is left idle at the end. */
 class SlowestFirst extends BaseSequencer {
   override async sort(files: TestSpecification[]) {
-    const isLater = ({ moduleId }: TestSpecification) =>
-      Number(
-        !/\/test\/(smoke|soak|e2e\/(guides|deployment|shards|damage|archive|adapters))\//.test(
-          moduleId,
-        ),
-      );
-    return (await super.sort(files)).sort((one, other) => isLater(one) - isLater(other));
+    const rank = ({ moduleId }: TestSpecification) => SLOWEST.findIndex((it) => it.test(moduleId));
+    return (await super.sort(files)).sort((one, other) => rank(one) - rank(other));
   }
 }
 

@@ -11,6 +11,7 @@ import { delimiter, join } from "node:path";
 import { messageOf } from "../../src/std/error-message.ts";
 import { GuideRunner } from "../support/guide.ts";
 import { type Block, blocksOf, GUIDES } from "../support/guide-blocks.ts";
+import { packBalsa } from "../support/npm-packages.ts";
 import type { Tally } from "./tally.ts";
 
 const CACHE = join(process.env["XDG_CACHE_HOME"] || join(homedir(), ".cache"), "balsa-compat");
@@ -43,7 +44,7 @@ export async function runGuides(only = ""): Promise<Tally> {
     heading.toLowerCase().includes(only.toLowerCase()),
   );
   if (chosen.length === 0) return tally;
-  const runner = new GuideRunner();
+  const runner = new GuideRunner(await packBalsa());
   for (const section of chosen) {
     const [result, reason] = await run(runner, section).catch((error) => {
       return ["failed", `: ${messageOf(error)}`] as const;

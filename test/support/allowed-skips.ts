@@ -31,7 +31,7 @@ export const ALLOWED_SKIPS = [
   needsProgram("systemd-analyze", "to check the systemd unit"),
   needsProgram("zsh", "to check its completion"),
   needsProgram("fish", "to check its completion"),
-  needsProgram("chromium", "to test the console"),
+  needsProgram("chromium-headless-shell", "to test the console"),
   needsProgram("haproxy", "to test a load balancer", PROGRAM_PATH),
   {
     name: "nginx",

@@ -15,13 +15,12 @@ import {
   writeFileSync,
 } from "node:fs";
 import { tmpdir } from "node:os";
-import { dirname, join } from "node:path";
+import { basename, dirname, join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import manifest from "../../package.json" with { type: "json" };
 import { messageOf } from "../../src/std/error-message.ts";
 import { removeDirectory } from "../../src/std/files.ts";
 import { type Block, commandsOf, isFollowed } from "./guide-blocks.ts";
-import { packBalsa } from "./npm-packages.ts";
 import { type Command, Terminal } from "./terminal.ts";
 
 const ROOT = new URL("../..", import.meta.url).pathname;
@@ -33,11 +32,9 @@ const LINKED = [
 ];
 const REPEAT_MS_MAX = 120_000;
 const REPEAT_PAUSE_MS = 500;
-/** Maximum number of runners that can be used at the same time. */
-const RUNNERS_MAX = 4;
 const TSC = `"${ROOT}node_modules/.bin/tsc" --ignoreConfig --noEmit --strict --checkJs --skipLibCheck \
   --allowImportingTsExtensions --module nodenext --target esnext --types node`;
-const TSX = `"${ROOT}node_modules/.bin/tsx"`;
+const TSX = `node --import "${ROOT}node_modules/tsx/dist/loader.mjs"`;
 const CLUSTER_URL = "balsa://127.0.0.1:4001,127.0.0.1:4002,127.0.0.1:4003";
 const STORE_JOB_AND_BLOB = `await jobs.add("kept", null); await db.blob.write("kept", Buffer.of(1))`;
 const FIND_JOB_AND_BLOB = `if (!(await db.blob.read("kept"))) throw new Error("the blob was deleted");
@@ -49,14 +46,12 @@ export class GuideRunner {
   readonly #dir = mkdtempSync(join(tmpdir(), "balsa-guides-"));
   /** A project that has just installed the package. Each guide starts with a copy. */
   readonly #template = join(this.#dir, "template");
-  readonly #firstPort: number;
+  /** The ports are unused between guides, so they lie above the range from which other test files take theirs. */
+  readonly #firstPort = 32_000 + 10 * (process.pid % 76);
 
-  /** @param id a number below `RUNNERS_MAX`, which gives concurrent runners different ports */
-  constructor(id = 0) {
-    // The ports are unused between guides, so they lie above the range from which other test files take theirs.
-    this.#firstPort = 32_000 + 10 * (RUNNERS_MAX * (process.pid % 19) + id);
-    const archive = packBalsa(this.#dir);
-    execFileSync("tar", ["-xzf", archive], { cwd: this.#dir });
+  /** @param packed the tarball of `packBalsa` */
+  constructor(packed: string) {
+    execFileSync("tar", ["-xzf", packed], { cwd: this.#dir });
     const root = join(this.#dir, "package");
     for (const name of readdirSync(root, { recursive: true, encoding: "utf8" })) {
       if (!/\.[jt]s$/.test(name)) continue;
@@ -71,7 +66,9 @@ export class GuideRunner {
       mkdirSync(dirname(link), { recursive: true });
       symlinkSync(join(ROOT, "node_modules", name), link);
     }
-    execFileSync("tar", ["-czf", archive, "package"], { cwd: this.#dir });
+    const archive = join(this.#dir, basename(packed));
+    // npm also accepts a tarball that is not compressed.
+    execFileSync("tar", ["-cf", archive, "package"], { cwd: this.#dir });
     mkdirSync(this.#template);
     writeFileSync(join(this.#template, "package.json"), '{ "private": true, "type": "module" }');
     const env = environmentOfUser(process.env);
@@ -178,7 +175,7 @@ class Session {
     const status = await command.ended;
     if (status !== 0) throw command.error(`ended with status ${status}`);
     // Other tools legitimately report their progress on standard error.
-    const isProgram = /^(node|npx tsx) /.test(text) || text.startsWith(TSX);
+    const isProgram = /^(node|npx tsx) /.test(text);
     if (isProgram && command.stderr !== "") throw command.error("wrote to standard error");
     return command;
   }

@@ -1,11 +1,12 @@
 /** Installs Balsa's own package, or packages from the npm registry, into a separate directory for a test. */
 
-import { execFile, execFileSync } from "node:child_process";
+import { execFile, execFileSync, execSync } from "node:child_process";
 import {
   existsSync,
   mkdirSync,
   readdirSync,
   readFileSync,
+  renameSync,
   rmSync,
   symlinkSync,
   writeFileSync,
@@ -14,6 +15,7 @@ import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
 import Sqlite from "better-sqlite3";
+import manifest from "../../package.json" with { type: "json" };
 
 const ROOT = new URL("../..", import.meta.url).pathname;
 
@@ -41,12 +43,16 @@ export async function installPackages(dir: string, names: readonly string[]): Pr
  * @param names packages with versions. This project's better-sqlite3 is used unless it is listed. `sqlite3` is compiled.
  * @returns the directory
  */
-export async function cachedPackages(name: string, names: readonly string[]): Promise<string> {
+export function cachedPackages(name: string, names: readonly string[]): Promise<string> {
+  return inCache(name, (dir) => installOnce(dir, names));
+}
+
+/** Lets one test file at a time update build/packages/NAME, and returns that directory. */
+async function inCache(name: string, update: (dir: string) => Promise<void>): Promise<string> {
   const dir = join(ROOT, "build/packages", name);
   mkdirSync(dir, { recursive: true });
-  // Another test file may be installing the same packages.
   const lock = await lockFile(`${dir}.lock`);
-  await installOnce(dir, names).finally(() => lock.close());
+  await update(dir).finally(() => lock.close());
   return dir;
 }
 
@@ -89,16 +95,19 @@ async function compileSqlite3(cwd: string): Promise<void> {
   await promisify(execFile)("npm", ["run", "rebuild"], { cwd, env, maxBuffer: 2 ** 26 });
 }
 
-/** Packs the output of `npm run build`, and returns the path of the tarball. */
-export function packBalsa(directory: string): string {
-  // Skip the package's scripts, which would rebuild dist/ while other tests are using it.
-  const options = ["--ignore-scripts", "--pack-destination", directory];
-  const name = execFileSync("npm", ["pack", ...options], {
-    cwd: ROOT,
-    encoding: "utf8",
-    stdio: "pipe",
+/** Packs the output of `npm run build` if a file has changed since the last time, and returns the path of the tarball. */
+export async function packBalsa(): Promise<string> {
+  const name = `balsa-${manifest.version}.tgz`;
+  const cache = await inCache("balsa", async (dir) => {
+    const archive = join(dir, name);
+    const findChanged = `find package.json ${manifest.files.join(" ")} -newer "${archive}"`;
+    if (existsSync(archive) && execSync(findChanged, { cwd: ROOT }).length === 0) return;
+    // Skip the package's scripts, which would rebuild dist/ while other tests are using it.
+    const options = ["--ignore-scripts", "--pack-destination", join(dir, "..")];
+    await promisify(execFile)("npm", ["pack", ...options], { cwd: ROOT });
+    renameSync(join(dir, "..", name), archive);
   });
-  return join(directory, name.trim());
+  return join(cache, name);
 }
 
 /** Unpacks the tarball of `packBalsa` into an app's `node_modules`, and returns the package's directory. */

@@ -6,6 +6,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { removeDirectory } from "../../../src/std/files.ts";
+import { cases } from "../../support/cases.ts";
 import { fakeTimersProgram } from "../../support/fake-timers-program.ts";
 import { cachedPackages, linkModules, packBalsa, unpackBalsa } from "../../support/npm-packages.ts";
 
@@ -34,7 +35,7 @@ beforeAll(async () => {
     recursive: true,
     filter: (path) => !path.includes("node_modules"),
   });
-  unpackBalsa(packBalsa(project), project);
+  unpackBalsa(await packBalsa(), project);
   linkModules(join(project, "node_modules"));
 }, TIMEOUT_MS);
 
@@ -60,31 +61,33 @@ test("the example's tests detect and explain a stale read that is introduced int
   expect(output).toMatch(/ fail 1\n/);
 });
 
-/** Writes a file that uses the guide's hooks, and one that installs fake timers after its client has connected. */
-function writeTests(runner: "jest" | "vitest", imports: string): void {
+/** The soak runs two files in parallel, each with its own cluster. */
+const FILES = cases(2, 1);
+const ALL_PASS = { status: 0, output: expect.stringContaining(`${FILES} passed`) };
+
+function writeTests(runner: "jest" | "vitest"): void {
   mkdirSync(join(project, runner));
-  writeFileSync(join(project, runner, "hooks.test.js"), `${imports}\n${TEST}`);
-  writeFileSync(join(project, runner, "timers.test.js"), fakeTimersProgram(runner, "after"));
+  for (let file = 0; file < FILES; file += 1) {
+    writeFileSync(join(project, runner, `${file}.test.js`), fakeTimersProgram(runner, "after"));
+  }
 }
 
-const BOTH_PASS = { status: 0, output: expect.stringMatching(/2 passed/) };
-
-test("in vitest, parallel test files with their own clusters survive a leader failure under fake timers", {
+test("in vitest, a client and its cluster survive a leader failure under fake timers", {
   timeout: TIMEOUT_MS,
 }, async () => {
-  writeTests("vitest", 'import { afterAll, beforeAll, test, vi as timers } from "vitest";');
+  writeTests("vitest");
   const args = ["node_modules/vitest/vitest.mjs", "run", "--dir", "vitest", "--maxWorkers=2"];
-  expect(await runNode(args)).toMatchObject(BOTH_PASS);
+  expect(await runNode(args)).toMatchObject(ALL_PASS);
 });
 
-test("in jest, parallel test files with their own clusters survive a leader failure under fake timers", {
+test("in jest, a client and its cluster survive a leader failure under fake timers", {
   timeout: TIMEOUT_MS,
 }, async () => {
-  writeTests("jest", 'import { jest as timers } from "@jest/globals";');
+  writeTests("jest");
   const jest = join(await cachedPackages("jest", ["jest@30"]), "node_modules/jest/bin/jest.js");
   const args = [jest, "--testRegex", "jest/.*", "--maxWorkers=2"];
   expect(await runNode(args, { NODE_OPTIONS: "--experimental-vm-modules" })).toMatchObject(
-    BOTH_PASS,
+    ALL_PASS,
   );
 });
 
@@ -95,22 +98,3 @@ test("in node:test, a client survives a leader failure if fake timers are instal
   const result = await runNode(["timers.test.js"]);
   expect(result).toMatchObject({ status: 0, output: expect.stringMatching(/pass 1/) });
 });
-
-const TEST = `
-import { TestCluster } from "balsa/testing";
-
-let cluster;
-beforeAll(async () => {
-  cluster = await TestCluster.start();
-}, 60_000);
-afterAll(() => cluster.stop(), 60_000);
-
-test("a write succeeds after the leader is killed", async () => {
-  timers.useFakeTimers();
-  await cluster.killLeader();
-  await cluster.connect().exec("CREATE TABLE t (a)");
-  await cluster.reset();
-  await cluster.connect().exec("CREATE TABLE t (a)");
-  await cluster.assertIdentical();
-}, 60_000);
-`;

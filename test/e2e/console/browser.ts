@@ -1,15 +1,17 @@
-/** Opens the console in Debian's Chromium, for the tests and for the README's picture. */
+/** Opens the console in Debian's headless Chromium, for the tests and for the README's picture. */
 
 import { execSync } from "node:child_process";
 import { type Browser, type BrowserContextOptions, chromium, type Page } from "playwright-core";
 import { freePorts } from "../../../src/testing/free-ports.ts";
-import { MAIN, RunningCommand, until } from "../../cli/command.ts";
+import { RunningCommand, until } from "../../cli/command.ts";
 
 /** Long enough for a browser and three nodes on a busy machine. */
 const WAIT_MS_MAX = 90_000;
 
 export function launchChromium(): Promise<Browser> {
-  const executablePath = execSync("command -v chromium", { encoding: "utf8" }).trim();
+  const executablePath = execSync("command -v chromium-headless-shell", {
+    encoding: "utf8",
+  }).trim();
   // Subpixel text would have colored edges in a picture, and compresses badly.
   const text = "--disable-lcd-text";
   // Emulating a GPU adds a third to the browser's CPU time.
@@ -18,10 +20,10 @@ export function launchChromium(): Promise<Browser> {
 }
 
 /** Starts `balsa cluster` on free ports. `url` is the address of its console. */
-export async function startPlayground(dir: string, main = MAIN) {
+export async function startPlayground(dir: string) {
   const port = await freePorts(3);
   const argv = ["cluster", "--dir", dir, "--port", `${port}`, "--console-port", "0"];
-  const command = new RunningCommand(argv, "ignore", { node: process.execPath, main });
+  const command = new RunningCommand(argv);
   const stop = async () => {
     command.child.kill("SIGINT");
     await command.ended;
@@ -41,7 +43,12 @@ export async function openConsole(
   url: string,
   options: BrowserContextOptions = {},
 ) {
-  const page = await browser.newPage({ ignoreHTTPSErrors: true, ...options });
+  // Animations would redraw the page all the time.
+  const page = await browser.newPage({
+    ignoreHTTPSErrors: true,
+    reducedMotion: "reduce",
+    ...options,
+  });
   page.setDefaultTimeout(WAIT_MS_MAX);
   const faults: string[] = [];
   page.on("pageerror", (error) => faults.push(error.message));

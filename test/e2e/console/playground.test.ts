@@ -1,8 +1,7 @@
-/** Tests the console of `balsa cluster` in Chromium. The command runs from the packed package. */
+/** Tests the console of `balsa cluster` in Chromium. */
 
-import { execFileSync } from "node:child_process";
 import { once } from "node:events";
-import { mkdtempSync, readFileSync, symlinkSync } from "node:fs";
+import { mkdtempSync, readFileSync } from "node:fs";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 import { tmpdir } from "node:os";
@@ -21,7 +20,6 @@ import {
 import { connect, type Database } from "../../../src/client/index.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { isSoak } from "../../support/cases.ts";
-import { packBalsa } from "../../support/npm-packages.ts";
 import { violations } from "./accessibility.ts";
 import {
   launchChromium,
@@ -39,7 +37,7 @@ import {
 const numbers = (count: number) =>
   `WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT ${count}) SELECT i FROM n`;
 
-describe("the console of balsa cluster", { tags: ["chromium"] }, () => {
+describe("the console of balsa cluster", { tags: ["chromium-headless-shell"] }, () => {
   let dir: string;
   let browser: Browser;
   let playground: Awaited<ReturnType<typeof startPlayground>>;
@@ -49,13 +47,8 @@ describe("the console of balsa cluster", { tags: ["chromium"] }, () => {
 
   beforeAll(async () => {
     dir = mkdtempSync(join(tmpdir(), "balsa-console-"));
-    execFileSync("tar", ["-xzf", packBalsa(dir)], { cwd: dir });
-    symlinkSync(
-      new URL("../../../node_modules", import.meta.url).pathname,
-      join(dir, "node_modules"),
-    );
     browser = await launchChromium();
-    playground = await startPlayground(join(dir, "data"), join(dir, "package/dist/cli/main.js"));
+    playground = await startPlayground(join(dir, "data"));
     db = connect({ endpoints: playground.endpoints });
   }, 240_000);
 

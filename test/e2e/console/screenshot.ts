@@ -20,7 +20,7 @@ const dir = mkdtempSync(join(tmpdir(), "balsa-screenshot-"));
 const playground = await startPlayground(dir);
 try {
   await using browser = await launchChromium();
-  const screen = { viewport: { width: 1280, height: 780 } };
+  const screen = { viewport: { width: 1280, height: 780 }, reducedMotion: null };
   const { page } = await openConsole(browser, playground.url, screen);
   await press(page, "Start sample load");
   // Reloading leaves the warm-up out of the charts.

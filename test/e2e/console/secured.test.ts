@@ -15,7 +15,7 @@ import { MAIN, until } from "../../cli/command.ts";
 import { violations } from "./accessibility.ts";
 import { launchChromium, openConsole, press, resetPage, runSql, shows, visit } from "./browser.ts";
 
-describe("the console of a secured node", { tags: ["chromium"] }, () => {
+describe("the console of a secured node", { tags: ["chromium-headless-shell"] }, () => {
   let dir: string;
   let browser: Browser;
   let cluster: TestCluster;

@@ -11,6 +11,7 @@ import { afterAll, expect, onTestFinished, test } from "vitest";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { freePorts } from "../../../src/testing/free-ports.ts";
 import { killAll, RunningCommand } from "../../cli/command.ts";
+import { isSoak } from "../../support/cases.ts";
 import { cachedPackages, NODE_24 } from "../../support/npm-packages.ts";
 import { SmallDisk } from "../../support/small-disk.ts";
 
@@ -24,6 +25,7 @@ for path in /usr /etc /dev /tools; do mkdir -p "$stage$path"; done
 for path in /usr /etc; do mount --bind -o ro "$path" "$stage$path"; done
 mount --bind /dev "$stage/dev"
 mount --bind -o ro "$tools" "$stage/tools"
+[ ! -d "$stage/node_modules" ] || mount --bind -o ro "${ROOT}node_modules" "$stage/node_modules"
 mkdir -p "$stage/proc" "$stage/root" && mount --rbind /proc "$stage/proc"
 mkdir -p -m 1777 "$stage/tmp"
 for path in /bin /lib /lib64; do [ ! -L "$path" ] || cp -P "$path" "$stage/" 2>/dev/null || true; done
@@ -90,9 +92,14 @@ function build(dockerfile: string): Stage {
         execFileSync("sh", ["-ec", `cp -R ${files.join(" ")} ${join(stage.dir, to)}`]);
         break;
       }
-      case "RUN":
-        execFileSync("unshare", inside(stage, text), { stdio: "pipe" });
+      case "RUN": {
+        // Except in the soak, this stage only checks the lock file, and gets the checkout's packages in /node_modules.
+        const isShared = text === "npm ci --ignore-scripts" && !isSoak;
+        if (isShared) mkdirSync(join(stage.dir, "node_modules"));
+        const script = isShared ? `${text} --dry-run` : text;
+        execFileSync("unshare", inside(stage, script), { stdio: "pipe" });
         break;
+      }
       case "ENV":
         stage.env += `\nexport ${text}`;
         break;
@@ -139,6 +146,8 @@ test("the Dockerfile builds without a compiler, and its image runs a node", {
     { node: "/usr/bin/env", main },
   );
   await node.prints(/"role":"leader"/);
+  const query = `balsa sql --endpoints ${listen} "SELECT upper('served')"`;
+  expect(`${execFileSync("unshare", inside(image, query))}`).toContain("SERVED");
   node.child.kill("SIGTERM");
   expect(await node.ended).toEqual({ code: 0, signal: null });
 });
