@@ -408,6 +408,21 @@ describe("virtual tables that buffer changes until a savepoint", () => {
     expect(indexOf(path)).not.toStrictEqual(indexOf(leader.path));
   });
 
+  test("last_insert_rowid() is refused between a deletion with contentless_delete and the next insert", () => {
+    const leader = leaderWith(`${CONTENTLESS}; CREATE TABLE t (a)`);
+    leader.run("INSERT INTO f(rowid, text) VALUES (1, 'some'), (2, 'words')");
+    const copy = "INSERT INTO t VALUES (last_insert_rowid())";
+    leader.transact("begin");
+    leader.step("DELETE FROM f WHERE rowid = 1");
+    expect(leader.step(copy)).toMatchObject({ failure: { code: "REFUSED" } });
+    // A deletion from an ordinary table does not change the rowid.
+    leader.step("INSERT INTO t VALUES (0)");
+    leader.step("DELETE FROM t");
+    expect(leader.step(copy)).not.toHaveProperty("failure");
+    leader.transact("commit");
+    expectSameEverywhere(leader);
+  });
+
   const CONTENTLESS =
     "CREATE VIRTUAL TABLE f USING fts5(text, content = '', contentless_delete = 1)";
 

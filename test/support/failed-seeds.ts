@@ -58,6 +58,8 @@ export const FAILED_SEEDS = {
     16541, 17690,
     // An EXPLAIN reset changes() after an insert that failed with FAIL.
     7193,
+    // A trigger stored the id of an FTS5 page, which a deletion had left in last_insert_rowid().
+    138622038,
   ],
 } satisfies Record<string, number[]>;
 

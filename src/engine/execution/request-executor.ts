@@ -107,6 +107,7 @@ import {
   type RequestBounds,
   type RequestOutcome,
   type RequestProgress,
+  readsInternalRowid,
   readsNodeState,
   resultTooLarge,
   type TransactionProgress,
@@ -322,6 +323,7 @@ export class RequestExecutor {
       changedSchema: false,
       rowid: transaction?.rowid ?? null,
       isRowidLost: transaction?.isRowidLost === true,
+      isRowidInternal: transaction?.isRowidInternal === true,
       changes: transaction?.changes ?? null,
       connection,
       keys: "default",
@@ -679,6 +681,10 @@ export class RequestExecutor {
     // If a statement inserts nothing and the rowid was not set first, SQLite returns the rowid from an earlier request.
     const hasRowid = rule !== "keeps" && (isSet || changes > 0);
     const rowid = hasRowid ? this.#values.readRowid(info.lastInsertRowid) : 0n;
+    // A DELETE changes the rowid only if a virtual table inserts into its shadow tables.
+    if (hasRowid && (rowid !== progress.rowid || rule === "inserts") && changes > 0)
+      progress.isRowidInternal =
+        counts && prepared.shape.target === null && facts.hasContentlessDelete;
     if (hasRowid) progress.rowid = rowid;
     else this.#values.invalidate();
     // A new virtual table inserts rows into its shadow tables, which SQLite counts.
@@ -694,7 +700,7 @@ export class RequestExecutor {
   /** Sets last_insert_rowid() and changes() if the statement needs them. @returns whether last_insert_rowid() was set */
   #setValues(
     prepared: PreparedStatement,
-    { rowid, isRowidLost, changes, connection, transaction }: RequestProgress,
+    { rowid, isRowidLost, isRowidInternal, changes, connection, transaction }: RequestProgress,
     facts: SchemaFacts,
     rule: RowidRule,
   ): boolean {
@@ -706,9 +712,11 @@ export class RequestExecutor {
         changes: changes ?? connection?.changes ?? null,
       };
       const use = this.#useOf(prepared);
-      // Earlier releases accepted some of these inserts, so only new requests are checked.
-      if (this.keys.user !== null)
+      // Earlier releases accepted some of these statements, so only new requests are checked.
+      if (this.keys.user !== null) {
         refuseBufferedRows(this.#database, prepared, facts, use.triggers);
+        if (use.rowid && isRowidInternal) throw readsInternalRowid();
+      }
       this.#values.set(values, use);
       return true;
     }

@@ -60,6 +60,8 @@ export interface TransactionProgress extends LastValues {
   statement: number;
   /** See `RequestProgress.isRowidLost`. */
   isRowidLost?: boolean;
+  /** See `RequestProgress.isRowidInternal`. */
+  isRowidInternal?: boolean;
   /**
    * Whether the schema has changed. After such a change is rolled back, the connection's state differs from that of a new
    * connection.
@@ -91,6 +93,8 @@ export interface RequestProgress extends LastValues {
   keys: ConnectionKeys;
   /** Whether a failed insert has left last_insert_rowid() unknown, so that the connection's earlier value no longer applies. */
   isRowidLost: boolean;
+  /** Whether last_insert_rowid() may be the id of an FTS5 page, which depends on when FTS5 has flushed its buffer. */
+  isRowidInternal: boolean;
   /** Maximum size of one statement's rows, in bytes. */
   readonly resultBytes: number;
 }
@@ -145,6 +149,13 @@ export function readsNodeState(): BalsaError {
   );
 }
 
+export function readsInternalRowid(): BalsaError {
+  const message =
+    "last_insert_rowid() has no value here, because a DELETE from a full-text table with contentless_delete has overwritten " +
+    "it: read it before the DELETE, or use RETURNING";
+  return new BalsaError("REFUSED", message);
+}
+
 export function changesSchemaInProcedure(): BalsaError {
   const message =
     "CREATE, DROP, ALTER, ANALYZE and REINDEX are not allowed in a procedure; use a migration or db.exec()";
@@ -169,5 +180,6 @@ export function endStep(
   else if (!isSqlite(outcome.failure)) return;
   transaction.rowid = progress.rowid;
   transaction.isRowidLost = progress.isRowidLost;
+  transaction.isRowidInternal = progress.isRowidInternal;
   transaction.changes = progress.changes;
 }
