@@ -60,6 +60,8 @@ export const FAILED_SEEDS = {
     7193,
     // A trigger stored the id of an FTS5 page, which a deletion had left in last_insert_rowid().
     138622038,
+    // SQLite did not check a foreign key with SET NULL in an upsert.
+    138622148,
   ],
 } satisfies Record<string, number[]>;
 
