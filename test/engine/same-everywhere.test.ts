@@ -152,6 +152,16 @@ describe("values that depend on how they are computed", () => {
     expectSameEverywhere(leader);
   });
 
+  test("an AUTOINCREMENT key that a trigger has moved to the end causes SQLITE_FULL", () => {
+    const leader = leaderWith(`
+      CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT, a NOT NULL);
+      CREATE TRIGGER move AFTER INSERT ON t BEGIN UPDATE t SET id = 9223372036854775806; END`);
+    leader.run("INSERT INTO t(a) VALUES (1)");
+    leader.commit();
+    // The ignored row uses up the largest rowid.
+    expect(leader.fail("INSERT OR IGNORE INTO t(a) VALUES (NULL), (2)").code).toBe("SQLITE_FULL");
+  });
+
   test("a value can be as long as the longest JavaScript string, but not longer", () => {
     const leader = leaderWith("CREATE TABLE t (a)");
     const { code } = leader.fail("INSERT INTO t VALUES (length(zeroblob(536870889)))");

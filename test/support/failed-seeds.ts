@@ -55,7 +55,7 @@ export const FAILED_SEEDS = {
     // An insert with ROLLBACK hit an error in a row that SQLite never reached.
     17018,
     // An exhausted AUTOINCREMENT was reported as a full disk.
-    16541, 17690,
+    16541, 17690, 147372992,
     // An EXPLAIN reset changes() after an insert that failed with FAIL.
     7193,
     // A trigger stored the id of an FTS5 page, which a deletion had left in last_insert_rowid().

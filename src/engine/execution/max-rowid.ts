@@ -36,7 +36,7 @@ export const ROWID_REFUSED =
   `a row would have the largest rowid, ${ROWID_MAX}: SQLite would then choose random rowids, which differ between ` +
   "nodes; use a smaller one";
 
-/** The SQL function that the triggers call to report the largest rowid. */
+/** The SQL function that the triggers call for a rowid near the end. Its argument is whether that is the largest one. */
 const REPORT = "balsa_largest_rowid";
 
 /**
@@ -72,8 +72,9 @@ export class MaxRowidGuard {
   /** Installs the guards on a new connection. No transaction may be open. */
   constructor(database: Database, facts: SchemaFacts) {
     this.#database = database;
-    database.function(REPORT, () => {
-      this.#isReported = true;
+    database.function(REPORT, (isLargest) => {
+      this.#wasNearEnd = true;
+      if (isLargest) this.#isReported = true;
       return null;
     });
     this.#loadSchema = database.prepare("SELECT 1 FROM temp.sqlite_schema");
@@ -288,7 +289,9 @@ function triggersOf({
 function triggerOn(table: string, event: string, rowid: string): GuardTrigger {
   const name = `balsa_${event.slice(0, 6).toLowerCase()}_${table}`;
   const head = `CREATE TRIGGER ${quoteName(name)} AFTER ${event} ON main.${quoteName(table)}`;
-  const body = `WHEN ${rowid} = ${ROWID_MAX} BEGIN SELECT ${REPORT}(); SELECT RAISE(FAIL, '${ROWID_REFUSED}'); END`;
+  const isLargest = `${rowid} = ${ROWID_MAX}`;
+  const refuse = `SELECT RAISE(FAIL, '${ROWID_REFUSED}') WHERE ${isLargest}`;
+  const body = `WHEN ${rowid} > ${NEAR_END} BEGIN SELECT ${REPORT}(${isLargest}); ${refuse}; END`;
   return [name, table, `${head} ${body}`];
 }
 
