@@ -5,9 +5,13 @@ import { BaseSequencer, type TestSpecification } from "vitest/node";
 import { ALLOWED_SKIPS } from "./test/support/allowed-skips.ts";
 import { FAILED_SOAKS } from "./test/support/failed-seeds.ts";
 
+function project(name: string, include: string[], more: TestUserConfig = {}) {
+  return { extends: true, test: { name, include, ...more } } as const;
+}
+
 /** Defines a project that runs one file at a time. */
 function serial(name: string, include: string[], more: TestUserConfig = {}) {
-  return { extends: true, test: { name, include, fileParallelism: false, ...more } } as const;
+  return project(name, include, { fileParallelism: false, ...more });
 }
 
 const IS_SOAK = process.env["BALSA_SOAK"] === "1";
@@ -18,11 +22,22 @@ const SOAK_TIMEOUT_MS = 600_000;
 /** Files that make sense only with new seeds. */
 const SOAK_ONLY = ["test/soak/simulator.test.ts"];
 
-/** Unit tests that mock no modules and leave no sockets or timers behind. They share processes, which saves starting one each. */
-const SHARING = [
-  "test/*.test.ts",
-  "test/{archive,engine,log,model,node,raft,sim,wire}/**/*.test.ts",
+/** Unit tests that get a process each, because they mock modules or leave sockets or timers behind. */
+const ISOLATED_UNIT = ["test/{client,jobs,libsql,rpc}/**/*.test.ts"];
+
+/** End-to-end tests that get a process each, because they load other libraries or change the process. */
+const ISOLATED_E2E = [
+  "test/e2e/*.test.ts",
+  "test/e2e/{adapters,console,deployment,guides,releases}/**/*.test.ts",
+  "test/e2e/cluster/{install,testing-guide,test-cluster*}.test.ts",
+  "test/soak/{determinism,differential}/*.test.ts",
 ];
+
+/** All other files share processes, which saves almost a second each. */
+const SHARED = { isolate: false, setupFiles: ["./test/support/fresh-modules.ts"] };
+
+/** End-to-end tests often wait for an election or a process. */
+const THREE_AT_ONCE = { maxWorkers: 3, sequence: { groupOrder: 1 } };
 
 /** Files that keep both cores busy, or that observe how a process shares its time and memory. The others run three at a time. */
 const ALONE = [
@@ -35,14 +50,18 @@ const ALONE = [
 /** The longest file, and the folders of other slow files. */
 const SLOWEST = [
   /\/test\/e2e\/guides\//,
-  /\/test\/(smoke|soak|e2e\/(deployment|shards|damage|archive|adapters))\//,
+  /\/test\/(smoke|soak|sim|rpc|e2e\/(deployment|shards|damage|archive|adapters|health|jobs|cluster))\//,
   /./,
 ];
 
-/** Starts the slowest files first, so that no core is left idle at the end. */
+/**
+ * Starts the slowest files first, so that no core is left idle at the end.
+ * Files that share processes come last, because Vitest reuses a process only for the next file in the queue.
+ */
 class SlowestFirst extends BaseSequencer {
   override async sort(files: TestSpecification[]) {
-    const rank = ({ moduleId }: TestSpecification) => SLOWEST.findIndex((it) => it.test(moduleId));
+    const rank = ({ moduleId, project }: TestSpecification) =>
+      (project.config.isolate ? 0 : SLOWEST.length) + SLOWEST.findIndex((it) => it.test(moduleId));
     return (await super.sort(files)).sort((one, other) => rank(one) - rank(other));
   }
 }
@@ -71,35 +90,18 @@ export default defineConfig({
       reportsDirectory: "build/coverage",
     },
     projects: [
-      {
-        extends: true,
-        test: {
-          name: "unit",
-          include: SHARING,
-          isolate: false,
-          setupFiles: ["./test/support/fresh-modules.ts"],
-        },
-      },
-      {
-        extends: true,
-        test: {
-          name: "unit isolated",
-          include: ["test/**/*.test.ts"],
-          exclude: [...SHARING, "test/{smoke,e2e,soak}/**"],
-        },
-      },
-      { extends: true, test: { name: "smoke", include: ["test/smoke/**/*.test.ts"] } },
-      {
-        extends: true,
-        test: {
-          name: "e2e",
-          include: ["test/{e2e,soak}/**/*.test.ts"],
-          exclude: [...ALONE, ...SOAK_ONLY],
-          // These tests often wait for an election or a process.
-          maxWorkers: 3,
-          sequence: { groupOrder: 1 },
-        },
-      },
+      project("unit", ["test/**/*.test.ts"], {
+        exclude: [...ISOLATED_UNIT, "test/{smoke,e2e,soak}/**"],
+        ...SHARED,
+      }),
+      project("unit isolated", ISOLATED_UNIT),
+      project("smoke", ["test/smoke/**/*.test.ts"]),
+      project("e2e", ["test/{e2e,soak}/**/*.test.ts"], {
+        exclude: [...ISOLATED_E2E, ...ALONE, ...SOAK_ONLY],
+        ...SHARED,
+        ...THREE_AT_ONCE,
+      }),
+      project("e2e isolated", ISOLATED_E2E, { exclude: ALONE, ...THREE_AT_ONCE }),
       serial("e2e alone", ALONE, { exclude: SOAK_ONLY }),
       ...FAILED_SOAKS.map(({ file, seed }) => {
         const env = { BALSA_SOAK: "1", BALSA_SEED: `${seed}` };
