@@ -1,6 +1,7 @@
 /** A scripted node, and gRPC clients generated from the .proto files. */
 
 import { join } from "node:path";
+import { setImmediate as nextTurn } from "node:timers/promises";
 import {
   type Client,
   type ClientDuplexStream,
@@ -422,7 +423,9 @@ export async function settled(figure: () => number): Promise<number> {
   let last = Number.NaN;
   let same = 0;
   await vi.waitFor(
-    () => {
+    async () => {
+      // On a busy machine, an interval may be one turn of the event loop, which is too little for buffered data to move.
+      for (let turn = 0; turn < 50; turn += 1) await nextTurn();
       same = figure() === last ? same + 1 : 0;
       last = figure();
       expect(same).toBeGreaterThanOrEqual(3);

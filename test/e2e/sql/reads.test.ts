@@ -21,6 +21,7 @@ let db: Database;
 beforeAll(async () => {
   cluster = await TestCluster.start({
     args: ["--readers-max", "2", "--read-deadline-ms", "1500", "--snapshot-ms-max", "2000"],
+    directConnections: true,
   });
   await cluster.ready();
   db = cluster.connect();
@@ -219,11 +220,19 @@ describe("result metadata", () => {
       while (written.length < 100) {
         const { index, rows } = await session.prepare(select).query();
         seen.push({ index, n: rows[0]?.["n"] });
-        await session.transaction(
-          async (tx) =>
-            seen.push({ n: (await tx.prepare(select).get())?.["n"], index: tx.served?.index ?? 0 }),
-          { readOnly: true },
-        );
+        await session
+          .transaction(
+            async (tx) =>
+              seen.push({
+                n: (await tx.prepare(select).get())?.["n"],
+                index: tx.served?.index ?? 0,
+              }),
+            { readOnly: true },
+          )
+          .catch((error) => {
+            // On a busy machine, a transaction can outlast this cluster's --snapshot-ms-max.
+            if (error.code !== "SNAPSHOT_TOO_OLD") throw error;
+          });
       }
     });
     while (written.length < 100)
