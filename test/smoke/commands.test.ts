@@ -13,6 +13,7 @@ import { TestCluster } from "../../src/testing/cluster.ts";
 import { freePorts } from "../../src/testing/free-ports.ts";
 import { certificateOf, tlsFlags } from "../../src/tls/certificate-files.ts";
 import { balsa, commandLines, isAlive, killAll, RunningCommand } from "../cli/command.ts";
+import { balsa as inProcess } from "../cli/in-process.ts";
 import { RICH_ROWS, RICH_SCHEMA } from "../support/rich-database.ts";
 
 let home = "";
@@ -33,7 +34,7 @@ describe("one cluster", () => {
   let archive = "";
 
   const run = (...argv: string[]) => balsa(...argv, ...endpoints);
-  const sql = (text: string, ...more: string[]) => run("sql", text, ...more);
+  const sql = (text: string, ...more: string[]) => inProcess("sql", text, ...more, ...endpoints);
   const succeeds = async (out: string | RegExp, ...argv: string[]) => {
     const done = await run(...argv);
     expect(done).toMatchObject({ code: 0 });
@@ -51,7 +52,12 @@ describe("one cluster", () => {
     expect(await balsa("import", file, ...nodes)).toMatchObject({ code: 0 });
     mkdirSync(join(home, "archive"));
     archive = `file://${join(home, "archive")}`;
-    cluster = await TestCluster.start({ dir, tls: true, args: ["--archive", archive] });
+    cluster = await TestCluster.start({
+      dir,
+      tls: true,
+      args: ["--archive", archive],
+      directConnections: true,
+    });
     await cluster.ready();
     certificates = join(dir, "certs");
     const own = tlsFlags(certificates, "client-admin");
@@ -165,7 +171,7 @@ describe("one cluster", () => {
     await succeeds("0001_add_city: applied\n", "migrate", "up", ...dir);
     await succeeds("all migrations are applied\n", "migrate", "up", ...dir);
     await succeeds(/^0001_add_city +\d{4}-.*Z$/m, "migrate", "status", ...dir);
-    expect((await balsa("migrate", "new", "next", ...dir)).out).toMatch(/0002_next\.sql\n$/);
+    expect((await inProcess("migrate", "new", "next", ...dir)).out).toMatch(/0002_next\.sql\n$/);
   });
 
   test("balsa database creates, lists and drops a database", async () => {
@@ -193,9 +199,8 @@ describe("one cluster", () => {
     const { ca } = certificateOf(certificates, "");
     const asShop = (text: string) => {
       vi.stubEnv("BALSA_TOKEN", made.out.trim());
-      const ended = balsa("sql", text, "--endpoints", cluster.endpoints.join(","), "--tls-ca", ca);
-      vi.unstubAllEnvs();
-      return ended;
+      const flags = ["--endpoints", cluster.endpoints.join(","), "--tls-ca", ca];
+      return inProcess("sql", text, ...flags).finally(vi.unstubAllEnvs);
     };
     expect(await asShop("SELECT 1 AS n")).toMatchObject({ code: 0, out: "n\n1\n" });
     const denied = {
@@ -334,14 +339,14 @@ test("balsa cluster reports an election, shows how to restart a killed node and 
   const endpoints = [0, 1, 2].map((at) => `127.0.0.1:${port + at}`).join(",");
   // On a slow machine, the new leader may lose another election, which briefly makes the status 3.
   await vi.waitFor(async () => {
-    const status = await balsa("status", "--endpoints", endpoints);
+    const status = await inProcess("status", "--endpoints", endpoints);
     expect(status).toMatchObject({ code: 1, out: expect.stringMatching(/no answer: UNAVAILABLE/) });
   }, 15_000);
 
   const [, command = ""] = /^-- to restart it, run: balsa (.*)$/m.exec(cluster.out) ?? [];
   const restarted = new RunningCommand(command.split(" "));
   await vi.waitFor(async () => {
-    const status = await balsa("status", "--endpoints", endpoints);
+    const status = await inProcess("status", "--endpoints", endpoints);
     expect(status).toMatchObject({ code: 0, out: expect.not.stringMatching(/no answer/) });
   }, 45_000);
   restarted.child.kill("SIGINT");

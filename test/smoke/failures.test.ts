@@ -25,7 +25,10 @@ let db: Database;
 
 beforeAll(async () => {
   const limits = ["--log-tail-entries", LOG_TAIL, "--max-pending-writes", PENDING_WRITES_MAX];
-  cluster = await TestCluster.start({ args: [...limits.map(String), "--log-level", "debug"] });
+  cluster = await TestCluster.start({
+    args: [...limits.map(String), "--log-level", "debug"],
+    directConnections: true,
+  });
   db = cluster.connect({ deadlineMs: 30_000 });
   await cluster.ready();
 });

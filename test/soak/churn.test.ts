@@ -6,8 +6,6 @@
 import { afterEach, expect, it } from "vitest";
 import { cases, isSoak, seed } from "../support/cases.ts";
 import { type Action, Churn } from "../support/churn.ts";
-import { assertLinearizable } from "../support/linearizability.ts";
-import { appendList, register } from "../support/linearizability-models.ts";
 import { Load } from "../support/load.ts";
 
 const LONG_MS = 3 * 60_000;
@@ -58,11 +56,7 @@ it("no acknowledged write is lost while members are added, removed, killed and w
   const facts = [`seed ${seed}`, ...churn.done, JSON.stringify(churn.counts)];
   facts.push(JSON.stringify(Object.fromEntries(load.failures)));
   try {
-    load.expectNoAnomalies();
-    const cells = assertLinearizable(register, load.registers.operations());
-    const lists = assertLinearizable(appendList, load.lists.operations());
-    const unknown = cells.unknown + lists.unknown;
-    facts.push(`${cells.operations + lists.operations} operations, ${unknown} of unknown outcome`);
+    facts.push(load.expectLinearizable());
     const [first, ...others] = await churn.contents();
     expect(others).toHaveLength(2);
     for (const other of others) expect(other).toBe(first);

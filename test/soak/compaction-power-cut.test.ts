@@ -7,8 +7,6 @@ import { setTimeout as pause } from "node:timers/promises";
 import { afterEach, describe, expect, it } from "vitest";
 import { cases, seed } from "../support/cases.ts";
 import { FaultCluster } from "../support/cluster.ts";
-import { assertLinearizable } from "../support/linearizability.ts";
-import { appendList, register } from "../support/linearizability-models.ts";
 import { Load } from "../support/load.ts";
 import { untilDropped } from "../support/log-compaction.ts";
 import type { RewindOptions } from "../support/power-cut.ts";
@@ -21,7 +19,7 @@ afterEach((context) => cluster?.finish(context));
 
 function start(): Promise<FaultCluster> {
   const args = ["--log-tail-entries", `${TAIL}`, "--log-level", "debug"];
-  return FaultCluster.start({ powerCut: { realSync: false }, args });
+  return FaultCluster.start({ powerCut: { realSync: false }, args, directConnections: true });
 }
 
 function has(id: number, message: string): boolean {
@@ -54,9 +52,7 @@ describe("a power cut", { tags: ["power-cut"], timeout: 600_000 }, () => {
       await cluster.recovered();
     }
     await load.readAll();
-    load.expectNoAnomalies();
-    assertLinearizable(register, load.registers.operations());
-    assertLinearizable(appendList, load.lists.operations());
+    load.expectLinearizable();
     await cluster.caughtUp();
     expect(new Set(await cluster.contents()).size).toBe(1);
   });

@@ -6,8 +6,6 @@
 import { afterEach, expect, it } from "vitest";
 import { cases, isSoak, seed } from "../support/cases.ts";
 import { FaultCluster } from "../support/cluster.ts";
-import { assertLinearizable } from "../support/linearizability.ts";
-import { appendList, register } from "../support/linearizability-models.ts";
 import { Load } from "../support/load.ts";
 import { FAULT_NAMES, type FaultName, Nemesis } from "../support/nemesis.ts";
 
@@ -46,11 +44,7 @@ it("results stay linearizable under faults", { timeout: 900_000 }, async () => {
     JSON.stringify(Object.fromEntries(load.failures)),
   ];
   try {
-    load.expectNoAnomalies();
-    const cells = assertLinearizable(register, load.registers.operations());
-    const lists = assertLinearizable(appendList, load.lists.operations());
-    const unknown = cells.unknown + lists.unknown;
-    facts.push(`${cells.operations + lists.operations} operations, ${unknown} of unknown outcome`);
+    facts.push(load.expectLinearizable());
     if (isSoak) expect(load.answered).toBeGreaterThan(20_000);
     await cluster.caughtUp();
     const [first, ...others] = await cluster.contents();

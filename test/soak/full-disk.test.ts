@@ -16,6 +16,8 @@ const MIB = 1024 * 1024;
 const DISK_BYTES = 224 * MIB;
 const MIN_FREE_BYTES = 8 * MIB;
 const LIMIT_MS = 60_000;
+/** The size of the cluster in tests that treat all nodes alike. */
+const NODES = isSoak ? 3 : 1;
 
 let cluster: FaultCluster;
 const disks = new Map<number, SmallDisk>();
@@ -29,6 +31,7 @@ async function start(minFreeBytes = MIN_FREE_BYTES, nodes = 3): Promise<Database
     onStopped: () => {
       for (const disk of disks.values()) disk.unmount();
     },
+    directConnections: true,
   });
   const db = cluster.connect({ deadlineMs: 30_000 });
   await db.exec("CREATE TABLE item (id INTEGER PRIMARY KEY, content BLOB NOT NULL)");
@@ -101,7 +104,7 @@ describe("a full disk", { tags: ["root"], timeout: 300_000 }, () => {
   });
 
   it("killed nodes can restart on full disks and then drop a table", async () => {
-    const db = await start();
+    const db = await start(MIN_FREE_BYTES, NODES);
     await new Items(db).write(20);
     await cluster.caughtUp(LIMIT_MS);
     await cluster.kill(...cluster.ids);
@@ -178,7 +181,6 @@ describe("a full disk", { tags: ["root"], timeout: 300_000 }, () => {
 /** These tests follow the runbook and use the default minimum of free space. */
 describe("recovering from full disks", { tags: ["root"], timeout: 600_000 }, () => {
   const DEFAULT_MIN_BYTES = 64 * MIB;
-  const NODES = isSoak ? 3 : 1;
   /** Inserts about `mib` MiB of small rows, so that a DELETE has to visit every page. */
   const insert = (db: Database, mib: number) =>
     db.exec(`WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < ${mib * 1024})
@@ -236,7 +238,8 @@ describe("recovering from full disks", { tags: ["root"], timeout: 600_000 }, () 
     );
     await deleteInParts(db, 24_000);
     await untilHealthy();
-    await fillWithRows(db);
+    // The next test also empties a table on a full disk.
+    if (isSoak) await fillWithRows(db);
     await db.exec("DELETE FROM item");
     await untilHealthy();
     // A single node cannot be vacuumed while it is running.

@@ -177,7 +177,11 @@ test("attacks on the ports cannot stop a node, depose the leader, read rows or c
   timeout: SOAK_MS + 600_000,
 }, async () => {
   // A long election timeout keeps other load on this machine from deposing the leader.
-  cluster = await TestCluster.start({ tls: true, args: ["--election-ms", "5000"] });
+  cluster = await TestCluster.start({
+    tls: true,
+    args: ["--election-ms", "5000"],
+    directConnections: true,
+  });
   await cluster.ready();
   const db = cluster.connect();
   await db.exec("CREATE TABLE secret (text); CREATE TABLE ledger (id INTEGER PRIMARY KEY)");

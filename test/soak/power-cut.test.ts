@@ -6,8 +6,6 @@
 import { afterEach, describe, expect, it } from "vitest";
 import { cases, isSoak, seed } from "../support/cases.ts";
 import { FaultCluster } from "../support/cluster.ts";
-import { assertLinearizable } from "../support/linearizability.ts";
-import { appendList, register } from "../support/linearizability-models.ts";
 import { Load } from "../support/load.ts";
 import type { RewindOptions } from "../support/power-cut.ts";
 import { randomOf } from "../support/random.ts";
@@ -32,9 +30,7 @@ async function cutAgainAndAgain(
     await cluster.recovered(recoveryMsMax);
   }
   await load.readAll();
-  load.expectNoAnomalies();
-  assertLinearizable(register, load.registers.operations());
-  assertLinearizable(appendList, load.lists.operations());
+  load.expectLinearizable();
   await cluster.caughtUp();
   const [first, ...others] = await cluster.contents();
   for (const other of others) expect(other).toBe(first);
@@ -45,6 +41,7 @@ describe("a power cut", { tags: ["power-cut"], timeout: 600_000 }, () => {
     cluster = await FaultCluster.start({
       powerCut: { realSync: false },
       directoriesMadeBy: "node",
+      directConnections: true,
     });
     const kinds: RewindOptions[] = [
       {},
@@ -67,7 +64,10 @@ describe("a power cut", { tags: ["power-cut"], timeout: 600_000 }, () => {
   it.for(isSoak ? missing : missing.slice(0, 1))(
     "a power cut loses acknowledged writes if %s not synced",
     async ([, ignored, cut]) => {
-      cluster = await FaultCluster.start({ powerCut: { realSync: false, ignore: [ignored] } });
+      cluster = await FaultCluster.start({
+        powerCut: { realSync: false, ignore: [ignored] },
+        directConnections: true,
+      });
       await expect(cutAgainAndAgain([cut], 10_000)).rejects.toThrow(
         /no leader was elected|not linearizable|ended by itself|has halted|no such table/,
       );

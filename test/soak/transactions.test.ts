@@ -5,7 +5,7 @@
 
 import { afterEach, expect, it } from "vitest";
 import { Bank } from "../support/bank.ts";
-import { isSoak, seed } from "../support/cases.ts";
+import { cases, isSoak, seed } from "../support/cases.ts";
 import { FaultCluster } from "../support/cluster.ts";
 import { FAULT_NAMES, type FaultName, Nemesis } from "../support/nemesis.ts";
 
@@ -27,10 +27,10 @@ it("concurrent transactions stay serializable under faults", { timeout: 900_000 
   await bank.start();
   try {
     for (const name of isSoak ? nemesis.draw(2 * FAULT_NAMES.length) : FAULTS) {
-      await bank.progress(isSoak ? 100 : 30);
+      await bank.progress(cases(100, 15));
       await nemesis.strike(name);
     }
-    await bank.progress(30);
+    await bank.progress(cases(30, 15));
     await bank.finish();
   } finally {
     const results = JSON.stringify(Object.fromEntries(bank.results));

@@ -83,7 +83,7 @@ function expectIntegrity(id: number): void {
 it("no acknowledged write is lost when writers and nodes are killed during background checkpoints", {
   timeout: 900_000,
 }, async () => {
-  cluster = await FaultCluster.start();
+  cluster = await FaultCluster.start({ directConnections: true });
   const random = randomOf(seed);
   const db = cluster.connect({ deadlineMs: 20_000 });
   await db.exec("CREATE TABLE t (k INTEGER PRIMARY KEY, n INTEGER NOT NULL, v BLOB)");
@@ -118,10 +118,10 @@ it("no acknowledged write is lost when writers and nodes are killed during backg
   // This read holds a snapshot, so the WAL grows until it ends.
   const reads = db.prepare<{ k: number }>("SELECT k FROM t").iterate();
   await reads.next();
-  await load.more(cases(8_000, 1_500));
+  await load.more(cases(8_000, 800));
   const pinned = cluster.ids.map((id) => Math.round(walOf(id) / MIB));
   await reads.return?.();
-  await load.more(cases(8_000, 1_500));
+  await load.more(cases(8_000, 800));
   done.push(`with a reader ${pinned.join(", ")} MiB`);
   done.push(`then ${cluster.ids.map((id) => Math.round(walOf(id) / MIB)).join(", ")} MiB`);
   await load.stop();

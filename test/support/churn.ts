@@ -46,7 +46,7 @@ export class Churn {
   }
 
   static async start(seed: number): Promise<Churn> {
-    const cluster = await TestCluster.start({ nodes: MEMBERS_MIN });
+    const cluster = await TestCluster.start({ nodes: MEMBERS_MIN, directConnections: true });
     await cluster.ready();
     return new Churn(cluster, seed);
   }

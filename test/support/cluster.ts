@@ -22,6 +22,8 @@ import { PowerCut, type PowerCutOptions, type RewindOptions } from "./power-cut.
 export interface FaultClusterOptions {
   /** The default is 3. */
   readonly nodes?: number;
+  /** Omits the proxies between the nodes, which only `network` needs. */
+  readonly directConnections?: boolean;
   /** A fault built into every node. */
   readonly fault?: InjectedFault;
   /** Enables tracking of durable data, which `cutPower` needs. */
@@ -39,8 +41,6 @@ export interface FaultClusterOptions {
 const LOG_LINES_SHOWN = 60;
 
 export class FaultCluster {
-  /** The links between the nodes. */
-  readonly network: Network;
   readonly clients: ClientLinks;
   readonly power: PowerCut | null;
   readonly #cluster: TestCluster;
@@ -56,14 +56,13 @@ export class FaultCluster {
   ) {
     this.#home = home;
     this.clients = clients;
-    this.network = networkOf(inner);
     this.power = power;
     this.#cluster = inner;
   }
 
   /** Starts the cluster and waits for a leader. */
   static async start(options: FaultClusterOptions = {}): Promise<FaultCluster> {
-    const { nodes = 3, fault, powerCut, args = [] } = options;
+    const { nodes = 3, fault, powerCut, args = [], directConnections = false } = options;
     const home = mkdtempSync(join(tmpdir(), "balsa-fault-"));
     const dir = join(home, "data");
     mkdirSync(dir);
@@ -75,6 +74,7 @@ export class FaultCluster {
     const inner = await TestCluster.start({
       nodes,
       dir,
+      directConnections,
       args: ["--log-format", "json", ...args],
       env: { ...power?.environment(), ...(fault === undefined ? {} : faultEnvironment(fault)) },
     });
@@ -88,6 +88,11 @@ export class FaultCluster {
       throw error;
     }
     return cluster;
+  }
+
+  /** The links between the nodes. */
+  get network(): Network {
+    return networkOf(this.#cluster);
   }
 
   get ids(): number[] {

@@ -12,7 +12,13 @@ import {
   SqlError,
 } from "../../src/client/index.ts";
 import { History, type Pending } from "./history.ts";
-import type { ListOperation, RegisterOperation } from "./linearizability-models.ts";
+import { assertLinearizable } from "./linearizability.ts";
+import {
+  appendList,
+  type ListOperation,
+  type RegisterOperation,
+  register,
+} from "./linearizability-models.ts";
 import { randomOf } from "./random.ts";
 
 export interface LoadOptions {
@@ -154,10 +160,14 @@ export class Load {
     ]);
   }
 
-  /** Throws if any anomalies were recorded. */
-  expectNoAnomalies(): void {
+  /** Throws if there were anomalies, or if a history is not linearizable. Returns a summary. */
+  expectLinearizable(): string {
     const all = [...new Set(this.anomalies)];
     if (all.length > 0) throw new Error(`unexpected results:\n${all.slice(0, 10).join("\n")}`);
+    const cells = assertLinearizable(register, this.registers.operations());
+    const lists = assertLinearizable(appendList, this.lists.operations());
+    const unknown = cells.unknown + lists.unknown;
+    return `${cells.operations + lists.operations} operations, ${unknown} of unknown outcome`;
   }
 
   async #work(db: Database, client: string): Promise<void> {

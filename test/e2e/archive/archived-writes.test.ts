@@ -20,7 +20,7 @@ beforeAll(async () => {
   url = `file://${home}/backup`;
   // The interval is so long that only a call triggers an upload during the tests.
   const args = ["--archive", url, "--archive-interval-ms", "86400000"];
-  cluster = await TestCluster.start({ args });
+  cluster = await TestCluster.start({ args, directConnections: true });
   await cluster.ready();
   db = cluster.connect();
   const { index } = await db.exec("CREATE TABLE t (id INTEGER PRIMARY KEY, a)");

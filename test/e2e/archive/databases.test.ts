@@ -26,6 +26,7 @@ beforeAll(async () => {
   cluster = await TestCluster.start({
     dir: join(home, "cluster"),
     args: ["--archive", url, "--log-tail-entries", "20"],
+    directConnections: true,
   });
   db = cluster.connect({ deadlineMs: 60_000 });
   for (const name of ["main", "acme", "other"]) {
@@ -141,7 +142,7 @@ test("the archive verifies, and restores a new cluster with all databases", asyn
   const dir = join(home, "restored");
   const places = [1, 2, 3].flatMap((id) => ["--node", `${id}=${join(dir, `node${id}`)}`]);
   expect(await balsa("restore", url, "--latest", ...places)).toMatchObject({ code: 0 });
-  const restored = await TestCluster.start({ dir });
+  const restored = await TestCluster.start({ dir, directConnections: true });
   onTestFinished(() => restored.stop());
   const client = restored.connect();
   expect(await client.databases.list()).toEqual(await db.databases.list());

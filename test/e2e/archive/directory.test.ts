@@ -8,7 +8,7 @@ import { afterAll, beforeAll, expect, test } from "vitest";
 import type { Database as Client } from "../../../src/client/index.ts";
 import { readFileContent } from "../../../src/engine/content/content-digest.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
-import { balsa, killAll } from "../../cli/command.ts";
+import { balsa } from "../../cli/in-process.ts";
 import { RICH_ROWS, RICH_SCHEMA } from "../../support/rich-database.ts";
 
 let home = "";
@@ -22,7 +22,10 @@ beforeAll(async () => {
   url = `file://${home}/backup`;
   // The nodes compare their content every five seconds.
   const flags = ["--archive-interval-ms", "500", "--content-check-hours", "0.0014"];
-  cluster = await TestCluster.start({ args: ["--archive", url, ...flags] });
+  cluster = await TestCluster.start({
+    args: ["--archive", url, ...flags],
+    directConnections: true,
+  });
   db = cluster.connect({ deadlineMs: 60_000 });
   await db.exec(RICH_SCHEMA);
   await db.exec(RICH_ROWS);
@@ -31,7 +34,6 @@ beforeAll(async () => {
 });
 
 afterAll(async () => {
-  killAll();
   await cluster?.stop();
   rmSync(home, { recursive: true, force: true });
 });

@@ -22,7 +22,6 @@ import { cases, isSoak, seed } from "../../support/cases.ts";
 import { S3_KEY, S3_SECRET, S3Server } from "../../support/s3-server.ts";
 
 const ENVIRONMENT = { AWS_ACCESS_KEY_ID: S3_KEY, AWS_SECRET_ACCESS_KEY: S3_SECRET };
-const before = { ...process.env };
 
 let home = "";
 let server: S3Server;
@@ -36,7 +35,6 @@ beforeAll(async () => {
 afterAll(async () => {
   killAll();
   await server?.stop();
-  process.env = before;
   rmSync(home, { recursive: true, force: true });
 });
 
@@ -134,12 +132,12 @@ test("a cluster archives to a bucket without exposing credentials in its process
   }
 });
 
-test("50 random entries can be restored exactly from a bucket after the archiving nodes fail at random", {
+test("random entries can be restored exactly from a bucket after the archiving nodes fail at random", {
   timeout: 1_200_000,
 }, async () => {
   const url = await createBucket("random");
   for (let at = 0; at < cases(10); at += 1) {
     const store = () => openStore(url.replace("/app", `/app${at}`));
-    await expectRandomRun({ seed: seed + at, restores: 50, store });
+    await expectRandomRun({ seed: seed + at, restores: cases(50, 10), store });
   }
 });

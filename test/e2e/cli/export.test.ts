@@ -26,7 +26,7 @@ beforeAll(async () => {
   plain.exec(RICH_ROWS);
   plain.close();
   expected = readFileContent(alone);
-  cluster = await TestCluster.start();
+  cluster = await TestCluster.start({ directConnections: true });
   await cluster.ready();
   db = cluster.connect();
   await db.exec(RICH_SCHEMA);

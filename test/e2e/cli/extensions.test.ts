@@ -44,7 +44,7 @@ describe("a cluster with extensions", () => {
   const both = () => ["--extension", `${pure}#deterministic`, "--extension", wild];
 
   test("a cluster with extensions supports writes, leader elections, adding a node and exports", async () => {
-    cluster = await TestCluster.start({ args: both() });
+    cluster = await TestCluster.start({ args: both(), directConnections: true });
     const db = cluster.connect();
     await db.exec(SCHEMA);
     await db.prepare("INSERT INTO t(n) SELECT value FROM upto(200)").run();
@@ -86,7 +86,10 @@ describe("a cluster with extensions", () => {
   });
 
   test("a node with different extensions is rejected, and the difference is reported", async () => {
-    cluster = await TestCluster.start({ args: ["--extension", `${pure}#deterministic`] });
+    cluster = await TestCluster.start({
+      args: ["--extension", `${pure}#deterministic`],
+      directConnections: true,
+    });
     const leader = await cluster.ready();
     const db = cluster.connect();
     await db.exec(SCHEMA);

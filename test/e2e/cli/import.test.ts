@@ -95,7 +95,7 @@ describe("a cluster with an imported file", () => {
     expect(done.err).toBe("");
     expect(readFileSync(file).equals(bytes)).toBe(true);
 
-    cluster = await TestCluster.start({ dir: join(home, "data") });
+    cluster = await TestCluster.start({ dir: join(home, "data"), directConnections: true });
     await cluster.ready();
     const db = cluster.connect();
     const contentOf = (id: number) => readFileContent(join(home, "data", `node${id}`, "main.db"));
@@ -154,7 +154,9 @@ describe("a cluster with an imported file", () => {
     make("CREATE TABLE t (b)");
     const second = ["--node", `2=${join(home, "data", "node2")}`];
     expect((await balsa("import", file, ...second)).code).toBe(0);
-    await expect(TestCluster.start({ dir: join(home, "data"), nodes: 2 })).rejects.toThrow(
+    await expect(
+      TestCluster.start({ dir: join(home, "data"), nodes: 2, directConnections: true }),
+    ).rejects.toThrow(
       /^the nodes cannot form a cluster: .*starts from the file with SHA-256.*balsa import from the same file/,
     );
   });

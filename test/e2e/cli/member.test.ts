@@ -12,7 +12,7 @@ afterEach(async () => {
 });
 
 test("balsa member and transfer reject impossible changes with status 1 and a reason", async () => {
-  const started = await TestCluster.start();
+  const started = await TestCluster.start({ directConnections: true });
   cluster = started;
   await started.ready();
   const refused = async (pattern: RegExp, command: string) => {

@@ -33,7 +33,7 @@ beforeAll(async () => {
     "--read-deadline-ms",
     "60000",
   ];
-  cluster = await TestCluster.start({ nodes: 2, dir, tls: true, args });
+  cluster = await TestCluster.start({ nodes: 2, dir, tls: true, args, directConnections: true });
   await cluster.ready();
   db = cluster.connect();
   flags = [

@@ -16,7 +16,7 @@ afterEach(async () => {
 });
 
 test("balsa verify confirms that nodes are identical during writes, and reports a table with one flipped bit", async () => {
-  cluster = await TestCluster.start();
+  cluster = await TestCluster.start({ directConnections: true });
   await cluster.ready();
   const db = cluster.connect();
   await db.exec(RICH_SCHEMA);

@@ -180,9 +180,10 @@ describe("a node with certificates", () => {
     return Object.entries(expected).map(([caller, result]) => ({ endpoint, caller, result, ask }));
   });
 
-  test.each(cases)(
+  // The node delays each refusal.
+  test.concurrent.for(cases)(
     "$endpoint responds to $caller with $result",
-    async ({ caller, result, ask }) => {
+    async ({ caller, result, ask }, { expect }) => {
       const answer = await ask(address, callers.get(caller));
       if (result === SERVED) expect(answer).toBe(SERVED);
       else expect(answer).toMatch(result);
@@ -443,7 +444,7 @@ describe("four nodes with certificates", () => {
   // The tests in this group continue from each other.
   describe("the certificate of a removed node", () => {
     const REVOKED = /was removed from the cluster/;
-    const WAIT = { timeout: 30_000, interval: 50 };
+    const WAIT = { timeout: 30_000, interval: 300 };
 
     /** Returns node 1's response to a peer connection that uses node 4's certificate. */
     const askAsNode4 = () => {

@@ -26,6 +26,7 @@ import {
 import { encodeBatch, encodeStatement } from "../../../src/wire/statement-codec.ts";
 import { fromGrpc, metadataFor, same } from "../../../src/wire/status.ts";
 import { balsa } from "../../cli/in-process.ts";
+import { isSoak } from "../../support/cases.ts";
 import { gate } from "../../support/gate.ts";
 
 const OUTSIDE = outsideDatabase("acme");
@@ -44,7 +45,7 @@ let ca = "";
 const tokens = { acme: "", reading: "", secret: "" };
 
 beforeAll(async () => {
-  cluster = await TestCluster.start({ tls: true });
+  cluster = await TestCluster.start({ tls: true, directConnections: true });
   await cluster.ready();
   ca = join(cluster.dir, "certs/ca.pem");
   db = cluster.connect({ deadlineMs: 60_000 });
@@ -166,7 +167,8 @@ describe.each(ROUTES)("through %s", (route) => {
   });
 
   test("every request for another database gets the same error, whether or not it exists", async () => {
-    for (const body of OTHERS.flatMap(requestsFor)) {
+    const names = isSoak || route === "the leader" ? OTHERS : OTHERS.slice(0, 2);
+    for (const body of names.flatMap(requestsFor)) {
       expect(await onStream(tokens.acme, body)).toEqual(OUTSIDE);
       expect(await (unary(tokens.acme, body) ?? OUTSIDE)).toEqual(OUTSIDE);
     }

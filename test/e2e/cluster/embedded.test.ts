@@ -27,7 +27,7 @@ describe("a node inside an app", () => {
   const nodes: EmbeddedNode[] = [];
 
   beforeAll(async () => {
-    cluster = await TestCluster.start({ nodes: 2 });
+    cluster = await TestCluster.start({ nodes: 2, directConnections: true });
   });
 
   afterAll(() => cluster?.stop());

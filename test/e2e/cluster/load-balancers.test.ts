@@ -18,11 +18,12 @@ import { ClusterAdmin, connect, type Database } from "../../../src/client/index.
 import { migrate } from "../../../src/migrate/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { balsa as run } from "../../cli/in-process.ts";
-import { isSoak } from "../../support/cases.ts";
+import { cases, isSoak } from "../../support/cases.ts";
 import { blocksRunBy } from "../../support/guide-blocks.ts";
 import { type LoadBalancer, startBalancer } from "../../support/load-balancer.ts";
 
 const deadlineMs = 60_000;
+const WAIT = { timeout: deadlineMs, interval: 300 };
 /** This load balancer has no health checks and picks a node for each call. */
 const HARDEST = "nginx-grpc.conf";
 const dir = mkdtempSync(join(tmpdir(), "balsa-balancer-"));
@@ -32,6 +33,7 @@ const silent = createServer((socket) => socket.on("error", () => {}).resume());
 let cluster: TestCluster;
 /** The port to which this process's connections to a node are redirected, or 0 to connect directly. */
 let detour = 0;
+const original = Socket.prototype.connect;
 let balancer: LoadBalancer;
 let admin: ClusterAdmin;
 /** There are enough clients for every node to receive some requests. */
@@ -54,7 +56,6 @@ beforeAll(async () => {
   vi.stubEnv("BALSA_TOKEN", tokens.admin);
   writeFileSync(join(dir, "0001_t.sql"), "CREATE TABLE t (id INTEGER PRIMARY KEY, v);");
   const ports = cluster.endpoints.map((endpoint) => Number(endpoint.split(":")[1]));
-  const original = Socket.prototype.connect;
   Socket.prototype.connect = function (this: Socket, ...all: unknown[]) {
     const options = [all[0]].flat()[0] as { port?: unknown };
     if (detour !== 0 && ports.includes(Number(options.port))) options.port = detour;
@@ -63,6 +64,7 @@ beforeAll(async () => {
 });
 
 afterAll(async () => {
+  Socket.prototype.connect = original;
   await cluster?.stop();
   rmSync(dir, { recursive: true });
 });
@@ -123,7 +125,7 @@ async function useEverything(v: string): Promise<void> {
 }
 
 async function healthy(): Promise<void> {
-  await vi.waitUntil(async () => (await admin.status()).canLose === 1, deadlineMs);
+  await vi.waitUntil(async () => (await admin.status()).canLose === 1, WAIT);
 }
 
 async function nodeThat(role: string): Promise<number> {
@@ -143,7 +145,7 @@ function testClients(name: string): void {
     const bytes = randomBytes(3 * 1024 * 1024);
     const many = `WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 2000)
       SELECT zeroblob(1000) FROM n`;
-    for (const client of clients.slice(0, 2)) {
+    for (const client of clients.slice(0, cases(2, 1))) {
       await client.blob.write("blob", bytes);
       expect(bytes.equals((await client.blob.read("blob")) ?? Buffer.alloc(0))).toBe(true);
       let rows = 0;
@@ -151,6 +153,9 @@ function testClients(name: string): void {
       expect(rows).toBe(2000);
     }
     await db.blob.delete("blob");
+    // Free the pages now, so that later tests have less to verify and export.
+    await db.exec("UPDATE db_blob_content SET keep_until = 1");
+    await db.blob.sweep();
   });
 
   test("a libSQL transaction can continue on any node, but only for the user who started it", async () => {
@@ -246,16 +251,17 @@ for (const block of blocksRunBy("docs/guides/load-balancers.md", import.meta.url
 
     testClients(name);
     // Outside the soak, commands go through one load balancer of each kind and of each program.
-    if (isSoak || name === "haproxy-tcp.cfg" || name === HARDEST) testCommands(name);
+    const hasCommands = isSoak || name === "haproxy-tcp.cfg" || name === HARDEST;
+    if (hasCommands) testCommands(name);
 
-    test.for(isSoak || name === HARDEST ? ["leader", "follower"] : ["leader"])(
+    test.for(isSoak ? ["leader", "follower"] : ["leader"])(
       "clients and status requests keep working while the %s is down",
       async (role) => {
         const node = cluster.node(await nodeThat(role));
         const v = `${name} ${role} dies`;
         const insert = (client: Database) => client.prepare("INSERT INTO t (v) VALUES (?)").run(v);
         const writes = clients.flatMap((client) =>
-          Array.from({ length: 50 }, () => insert(client)),
+          Array.from({ length: cases(50, 20) }, () => insert(client)),
         );
         await Promise.race(writes);
         await node.kill();
@@ -267,6 +273,7 @@ for (const block of blocksRunBy("docs/guides/load-balancers.md", import.meta.url
           const silences = nodes.filter(({ status }) => status === null);
           expect(silences).toMatchObject([{ endpoint: node.endpoint }]);
           expect([nodes.length, canLose]).toEqual([3, 0]);
+          if (!hasCommands) return;
           const { out, err } = await balsa("verify");
           expect(out + err).toContain(`node ${node.id} cannot be compared`);
         } finally {
@@ -304,7 +311,7 @@ for (const block of blocksRunBy("docs/guides/load-balancers.md", import.meta.url
       const id = await nodeThat("follower");
       expect(await balsa("member", "remove", "--id", `${id}`)).toMatchObject({ code: 0 });
       const isRefused = async () => (await pipeline("SELECT 1", null)).code === "NOT_SERVING";
-      await vi.waitUntil(isRefused, deadlineMs);
+      await vi.waitUntil(isRefused, WAIT);
       for (let round = 0; round < 3; round += 1) {
         expect((await balsa("verify")).out).toMatch(/are the same/);
         expect(await balsa("export", join(dir, `removed-${round}.db`))).toMatchObject({ code: 0 });

@@ -11,7 +11,7 @@ let cluster: TestCluster;
 let db: Database;
 
 beforeAll(async () => {
-  cluster = await TestCluster.start();
+  cluster = await TestCluster.start({ directConnections: true });
   await cluster.ready();
   await cluster.connect().exec("CREATE TABLE t (a); INSERT INTO t VALUES (1)");
   await cluster.caughtUp();

@@ -23,7 +23,7 @@ let rows: number;
 beforeEach(async () => {
   others = [];
   rows = 0;
-  cluster = await TestCluster.start({ args: PATIENT });
+  cluster = await TestCluster.start({ args: PATIENT, directConnections: true });
   await cluster.connect().exec("CREATE TABLE t (id INTEGER PRIMARY KEY)");
   await write();
 });
@@ -78,7 +78,7 @@ function voters({ members }: NodeStatus): number[] {
   return members.filter(({ role, connected }) => role === "voter" && connected).map(({ id }) => id);
 }
 
-/** Restarts the node, and copies its data into the directory "second" meanwhile. */
+/** Stops the node, copies its data into the directory "second", and starts it again. */
 async function copyData(node: NodeProcess): Promise<void> {
   await node.stop();
   cpSync(node.dir, join(cluster.dir, "second"), { recursive: true, preserveTimestamps: true });

@@ -21,7 +21,7 @@ const home = mkdtempSync(join(tmpdir(), "balsa-monitoring-"));
 let cluster: TestCluster;
 
 beforeAll(async () => {
-  cluster = await TestCluster.start();
+  cluster = await TestCluster.start({ directConnections: true });
   await cluster.ready();
   const db = cluster.connect();
   await db.exec("CREATE TABLE t (a INTEGER PRIMARY KEY)");

@@ -23,7 +23,11 @@ beforeAll(async () => {
   // Create the directories in advance, as an operator would.
   for (const name of ["archive", "data", "data/node1", "imported"]) mkdirSync(at(name));
   const archive = `file://${at("archive")}`;
-  cluster = await TestCluster.start({ dir: at("data"), args: ["--archive", archive] });
+  cluster = await TestCluster.start({
+    dir: at("data"),
+    args: ["--archive", archive],
+    directConnections: true,
+  });
   await cluster.ready();
   const db = cluster.connect();
   await db.exec("CREATE TABLE t (a)");

@@ -9,7 +9,7 @@ describe("the cluster's foreign_keys setting", () => {
   let db: Database;
 
   beforeAll(async () => {
-    cluster = await TestCluster.start();
+    cluster = await TestCluster.start({ directConnections: true });
     await cluster.ready();
     db = cluster.connect();
     await db.exec(

@@ -65,7 +65,7 @@ describe("machines with slow links", { tags: ["root"] }, () => {
     });
     const isHealthy = async () =>
       (await onClient(MAIN, "status")).includes("survive the loss of 1");
-    await vi.waitUntil(isHealthy, { timeout: 60_000, interval: 200 });
+    await vi.waitUntil(isHealthy, { timeout: 60_000, interval: 1_000 });
   });
 
   afterAll(async () => {

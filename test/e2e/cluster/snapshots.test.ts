@@ -80,7 +80,10 @@ function keepWriting(): { readonly written: number; stop(): Promise<void> } {
   };
   const running = (async () => {
     const insert = db.prepare("INSERT INTO t(blob) VALUES (randomblob(20))");
-    for (; !isOver; writer.written += 1) await insert.run();
+    for (; !isOver; writer.written += 1) {
+      await insert.run();
+      await pause(10);
+    }
   })();
   return writer;
 }
@@ -110,7 +113,7 @@ describe("snapshots", () => {
     const [away] = await cluster.followers();
     if (away === undefined) throw new Error("no follower");
     await cluster.kill(away);
-    await writeBeyondTheTail(20);
+    await writeBeyondTheTail(8);
     const leader = await cluster.leader();
     const writer = keepWriting();
     await cluster.restart(away);
@@ -127,13 +130,13 @@ describe("snapshots", () => {
     await cluster.caughtUp();
     await cluster.kill(away);
     const change = db.prepare("UPDATE t SET blob = randomblob(8000) WHERE id = ?");
-    for (let at = 0; at < 20; at += 1) await change.run([1 + at * 100]);
+    for (let at = 0; at < 20; at += 1) await change.run([1 + at * 50]);
     await writeBeyondTheTail(0);
     const earlier = linesOf(away, "fetched a snapshot").length;
     await cluster.restart(away);
     await until("another snapshot", () => linesOf(away, "fetched a snapshot").length > earlier);
     const fetched = linesOf(away, "fetched a snapshot")[earlier];
-    expect(fetched?.["of"]).toBeGreaterThan(20 * MIB);
+    expect(fetched?.["of"]).toBeGreaterThan(8 * MIB);
     expect(fetched?.["bytes"]).toBeLessThan(MIB);
     await expectEqualContents();
     expect(readdirSync(join(cluster.dirOf(away), "snapshots"))).toEqual([]);

@@ -31,7 +31,7 @@ function lastLeadership(node: NodeProcess): Leadership {
 }
 
 it("a leader that shuts down transfers leadership without causing an error or losing a write", async () => {
-  cluster = await TestCluster.start({ args: ["--log-format", "json"] });
+  cluster = await TestCluster.start({ args: ["--log-format", "json"], directConnections: true });
   await cluster.ready();
   const db = cluster.connect();
   await db.exec("CREATE TABLE t (id INTEGER PRIMARY KEY)");

@@ -39,7 +39,7 @@ describe("main.db", () => {
   let files: string[];
 
   beforeAll(async () => {
-    cluster = await TestCluster.start({ nodes: 2 });
+    cluster = await TestCluster.start({ nodes: 2, directConnections: true });
     db = cluster.connect();
     await db.exec(RICH_SCHEMA);
     await db.exec(RICH_ROWS);

@@ -65,7 +65,7 @@ test("a client that uses TLS with a plaintext node gets an error, and the node l
 });
 
 test("all certificates and the CA can be rotated under load without any failed requests", async () => {
-  const cluster = await TestCluster.start({ tls: true });
+  const cluster = await TestCluster.start({ tls: true, directConnections: true });
   try {
     await cluster.ready();
     const load = await Load.start(cluster);
@@ -87,7 +87,7 @@ test("all certificates and the CA can be rotated under load without any failed r
 });
 
 test("a follower relays with its new certificate after the previous CA was removed", async () => {
-  const cluster = await TestCluster.start({ nodes: 2, tls: true });
+  const cluster = await TestCluster.start({ nodes: 2, tls: true, directConnections: true });
   try {
     const leader = await cluster.ready();
     const endpoints = cluster.endpoints.filter((endpoint) => endpoint !== leader.endpoint);
@@ -129,7 +129,7 @@ test("an embedded node joins a TLS cluster and reads the existing data", async (
 });
 
 test("a cluster can be migrated to TLS one node at a time without any failed requests", async () => {
-  const cluster = await TestCluster.start();
+  const cluster = await TestCluster.start({ directConnections: true });
   try {
     await cluster.ready();
     const dir = join(cluster.dir, "certs");

@@ -16,7 +16,7 @@ describe("a cluster whose nodes are replaced by newer ones", () => {
   let endpoints: string[];
 
   beforeEach(async () => {
-    cluster = await TestCluster.start({ args: runs(OLD) });
+    cluster = await TestCluster.start({ args: runs(OLD), directConnections: true });
     await cluster.ready();
     endpoints = ["--endpoints", cluster.endpoints.join(",")];
     db = cluster.connect();

@@ -15,12 +15,13 @@ import {
   writeFileSync,
 } from "node:fs";
 import { join } from "node:path";
+import { setTimeout as pause } from "node:timers/promises";
 import Database from "better-sqlite3";
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from "vitest";
 import type { Database as Client, NodeStatus } from "../../../src/client/index.ts";
 import type { NodeProcess } from "../../../src/server/node-process.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
-import { balsa } from "../../cli/command.ts";
+import { balsa } from "../../cli/in-process.ts";
 
 const BUILT = new URL("../../../dist/embedded/index.js", import.meta.url);
 // Import the built module, because the node's worker thread cannot run TypeScript.
@@ -37,7 +38,7 @@ let db: Client;
 let before: string[] = [];
 
 async function begin(nodes: number): Promise<void> {
-  cluster = await TestCluster.start({ nodes });
+  cluster = await TestCluster.start({ nodes, directConnections: true });
   await cluster.ready();
   db = cluster.connect({ deadlineMs: WAIT_MS });
   await db.exec(
@@ -146,13 +147,16 @@ describe("a cluster of three nodes", () => {
     let isOver = false;
     const writing = (async () => {
       const insert = db.prepare("INSERT INTO t (n) VALUES (?)");
-      for (; !isOver; acknowledged += 1) await insert.run(acknowledged);
+      for (; !isOver; acknowledged += 1) {
+        await insert.run(acknowledged);
+        await pause(10);
+      }
     })();
     await until(() => acknowledged > 50, "nothing was written");
     change(node, "UPDATE t SET n = 99 WHERE id = 2; CREATE TABLE foreign_table (x)");
     await healed(node);
     const [sofar, leader] = [acknowledged, await cluster.leader()];
-    await until(() => acknowledged > sofar + 50, "writes do not go on");
+    await until(() => acknowledged > sofar + 50, "writes did not continue");
     isOver = true;
     await writing;
     const found = await db.prepare("SELECT count(*) - 2 AS n FROM t").get();
@@ -240,7 +244,7 @@ describe("a cluster of three nodes", () => {
     // Backdating a file does not hide the change.
     utimesSync(fileOf(cluster.node(1)), new Date(0), new Date(0));
     for (const node of cluster.nodes) node.start();
-    await until(() => cluster.nodes.every(({ pid }) => pid === null), "a node waits on");
+    await until(() => cluster.nodes.every(({ pid }) => pid === null), "a node did not exit");
     for (const node of cluster.nodes) {
       expect(newLogOf(node)).toContain("The file was also changed on every other voter");
       expect(newLogOf(node)).toContain(ACCEPT);
@@ -264,7 +268,7 @@ describe("a single node", () => {
   /** Starts the node, waits for it to exit, and returns its last log lines. */
   async function ended(...flags: string[]): Promise<string> {
     node.start(flags);
-    await until(() => node.pid === null, "it runs on");
+    await until(() => node.pid === null, "the node did not exit");
     return node.logTail(3);
   }
 

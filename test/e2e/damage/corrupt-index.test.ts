@@ -5,11 +5,11 @@ import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { withDatabaseFile } from "../../../src/engine/database-file.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
-import { balsa } from "../../cli/command.ts";
+import { balsa } from "../../cli/in-process.ts";
 import { filesOf } from "../../engine/support/named-harness.ts";
 
 test("a corrupt index fails only the writes that find it, until it is rebuilt", async () => {
-  const cluster = await TestCluster.start();
+  const cluster = await TestCluster.start({ directConnections: true });
   onTestFinished(() => cluster.stop());
   const db = cluster.connect({ deadlineMs: 60_000 });
   const [bad, good] = [db.database("bad"), db.database("good")];

@@ -10,8 +10,6 @@ import { fileURLToPath } from "node:url";
 import { afterEach, describe, expect, it } from "vitest";
 import { isSoak } from "../../support/cases.ts";
 import { FaultCluster } from "../../support/cluster.ts";
-import { assertLinearizable } from "../../support/linearizability.ts";
-import { appendList, register } from "../../support/linearizability-models.ts";
 import { Load } from "../../support/load.ts";
 
 const MAIN = fileURLToPath(new URL("../../../dist/cli/main.js", import.meta.url));
@@ -63,13 +61,13 @@ describe("a failed disk", { tags: ["power-cut"], timeout: 300_000 }, () => {
 
   it.for(ways)("a node halts on the first failed %s", async ([, failing, restarted]) => {
     const powerCut = { realSync: false, fail: [failing], failOnDemand: true };
-    cluster = await FaultCluster.start({ powerCut });
+    cluster = await FaultCluster.start({ powerCut, directConnections: true });
     const load = new Load(cluster, { paceMs: isSoak ? 5 : 200 });
     await load.start();
     await load.progress(50);
     cluster.power?.startFailing();
     await fillSegments();
-    await cluster.until("node 1 goes on", LIMIT_MS, async () => {
+    await cluster.until("node 1 did not halt", LIMIT_MS, async () => {
       return cluster.isRunning(1) ? null : true;
     });
     cluster.power?.stopFailing();
@@ -84,9 +82,7 @@ describe("a failed disk", { tags: ["power-cut"], timeout: 300_000 }, () => {
     await cluster.restart(1);
     await cluster.recovered();
     await load.readAll();
-    load.expectNoAnomalies();
-    assertLinearizable(register, load.registers.operations());
-    assertLinearizable(appendList, load.lists.operations());
+    load.expectLinearizable();
     await cluster.caughtUp();
     // Without a reboot, the node discarded its log and was readmitted. After a reboot, it kept its log.
     const kept = readdirSync(cluster.dirOf(1)).filter((name) => name.startsWith("log.damaged"));

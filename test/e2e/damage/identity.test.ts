@@ -33,7 +33,7 @@ describe("an incorrect data directory", () => {
   let cluster: TestCluster;
 
   beforeAll(async () => {
-    cluster = await TestCluster.start();
+    cluster = await TestCluster.start({ directConnections: true });
   });
   afterAll(() => cluster.stop());
 
@@ -136,7 +136,7 @@ describe("an incorrect data directory", () => {
   });
 
   it("a node with a directory from another cluster does not join, and reports why", async () => {
-    const foreign = await TestCluster.start();
+    const foreign = await TestCluster.start({ directConnections: true });
     onTestFinished(() => foreign.stop());
     await foreign.stopNodes();
     const mine = cluster.node(2);

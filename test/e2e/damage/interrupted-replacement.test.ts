@@ -9,12 +9,12 @@ import { openLog } from "../../../src/log/open-log.ts";
 import type { EntryId } from "../../../src/raft/entry.ts";
 import type { NodeProcess } from "../../../src/server/node-process.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
-import { balsa } from "../../cli/command.ts";
+import { balsa } from "../../cli/in-process.ts";
 
 let cluster: TestCluster;
 
 beforeAll(async () => {
-  cluster = await TestCluster.start();
+  cluster = await TestCluster.start({ directConnections: true });
   await cluster.connect().exec("CREATE TABLE t (v); INSERT INTO t VALUES ('right')");
   await cluster.caughtUp();
   await cluster.stopNodes();

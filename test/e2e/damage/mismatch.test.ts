@@ -14,7 +14,7 @@ describe("a node whose data differs", () => {
   let db: Client;
 
   beforeAll(async () => {
-    cluster = await TestCluster.start();
+    cluster = await TestCluster.start({ directConnections: true });
     db = cluster.connect({ deadlineMs: WAIT_MS });
   });
   afterAll(() => cluster.stop());

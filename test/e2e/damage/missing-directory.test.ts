@@ -11,7 +11,7 @@ let cluster: TestCluster;
 let db: Database;
 
 beforeAll(async () => {
-  cluster = await TestCluster.start();
+  cluster = await TestCluster.start({ directConnections: true });
   await cluster.ready();
   db = cluster.connect({ deadlineMs: LIMIT_MS });
   await db.exec("CREATE TABLE t (n)");

@@ -20,7 +20,7 @@ function limitFiles(pid: number, count: number | null): void {
 it("a leader that runs out of file descriptors transfers leadership, and recovers when the limit is raised", {
   tags: ["linux"],
 }, async () => {
-  cluster = await FaultCluster.start();
+  cluster = await FaultCluster.start({ directConnections: true });
   const db = cluster.connect({ deadlineMs: 30_000 });
   await db.exec("CREATE TABLE item (id INTEGER PRIMARY KEY, content BLOB NOT NULL)");
   const write = async (count: number) => {

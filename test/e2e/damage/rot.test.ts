@@ -16,6 +16,7 @@ const INDEXED = "a text that is in a table and in its index";
 async function start(contentCheckHours: number): Promise<TestCluster> {
   const cluster = await TestCluster.start({
     args: ["--content-check-hours", `${contentCheckHours}`],
+    directConnections: true,
   });
   await cluster.connect().exec(`
     CREATE TABLE calm (id INTEGER PRIMARY KEY, v TEXT);

@@ -30,7 +30,7 @@ const renew = ({ dir }: TestCluster) => balsa("cert", "--dir", join(dir, "certs"
 const replace = ({ dir }: TestCluster) =>
   balsa("cert", "--dir", join(dir, "certs"), "--replace", "--nodes", "3=127.0.0.1");
 
-testFaults({}, [
+testFaults({ directConnections: true }, [
   {
     fault: "a certificate that expires in a week",
     code: "CERTIFICATE_EXPIRING",

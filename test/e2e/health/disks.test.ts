@@ -114,7 +114,7 @@ async function deleteRows(cluster: TestCluster): Promise<void> {
   await restart(cluster, [2, 3]);
 }
 
-testFaults({ env }, [
+testFaults({ env, directConnections: true }, [
   {
     fault: "a full disk on both followers",
     code: "DISK_FULL",

@@ -19,7 +19,7 @@ let jobs: Jobs;
 const children = new Set<ChildProcess>();
 
 beforeAll(async () => {
-  cluster = await TestCluster.start();
+  cluster = await TestCluster.start({ directConnections: true });
   db = cluster.connect({ deadlineMs: 60_000 });
   jobs = new Jobs(db);
   // The ledger has no unique constraint, so that a duplicate would be stored.

@@ -17,7 +17,7 @@ let other: Client;
 let followerUrl: string;
 
 beforeAll(async () => {
-  cluster = await TestCluster.start();
+  cluster = await TestCluster.start({ directConnections: true });
 });
 afterAll(() => cluster?.stop());
 beforeEach(async () => {

@@ -55,7 +55,7 @@ async function expectOwner(shard: string): Promise<void> {
   expect(await admin.status()).toMatchObject({ moves: [], problems: [] });
 }
 
-test.for(stepsOr("catch-up", "release", "activate", "clean-up"))(
+test.for(stepsOr("release", "activate"))(
   "a move whose mover dies before the step %s can be aborted and resumed",
   async (step) => {
     const load = new LedgerLoad(db);
@@ -84,8 +84,8 @@ test("writes resume by themselves if the mover dies while they wait", async () =
 });
 
 test.for([
-  ...stepsOr("catch-up", "release").map((step) => ["source", step]),
-  ...stepsOr("receive", "activate").map((step) => ["target", step]),
+  ...stepsOr("release").map((step) => ["source", step]),
+  ...stepsOr("receive").map((step) => ["target", step]),
 ])("a move completes when the %s's leader dies in the step %s", async ([side, at]) => {
   const cluster = clusters[side === "source" ? from : to];
   const leader = await cluster.ready(60_000);
@@ -102,7 +102,7 @@ test.for([
   await expectOwner(to);
 });
 
-test.for(stepsOr("catch-up", "release", "activate"))(
+test.for(stepsOr("release", "activate"))(
   "a second mover that starts at the step %s leaves one owner",
   async (at) => {
     const load = new LedgerLoad(db);

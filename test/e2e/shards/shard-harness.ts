@@ -10,7 +10,7 @@ import { isSoak } from "../../support/cases.ts";
 
 export const LEDGER = "CREATE TABLE ledger (id INTEGER PRIMARY KEY, n INTEGER)";
 /** The pause between the writes of one caller, which leaves CPU time for the move. */
-const PACE_MS = isSoak ? 0 : 40;
+const PACE_MS = isSoak ? 0 : 100;
 
 /** Starts a move in another process, which dies just before the given step. */
 export async function killMoverAt(

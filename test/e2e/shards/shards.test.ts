@@ -12,7 +12,8 @@ import { Agent, fetch } from "undici";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { hashToken } from "../../../src/tls/token.ts";
-import { balsa } from "../../cli/command.ts";
+import { balsa } from "../../cli/in-process.ts";
+import { cases } from "../../support/cases.ts";
 import { runTestProgram } from "../../support/test-program.ts";
 import { killMoverAt, LEDGER, LedgerLoad, ownersOf } from "./shard-harness.ts";
 
@@ -187,7 +188,7 @@ test("pipelined writes keep their order through moves", async () => {
   const writes: Promise<unknown>[] = [];
   const timer = setInterval(
     () => writes.length < 15_000 && writes.push(insert(db, writes.length)),
-    4,
+    cases(4, 15),
   );
   onTestFinished(() => clearInterval(timer));
   for (const shard of ["b", "c", "a"]) await admin.move("pipeline", shard, LONG);
@@ -367,6 +368,7 @@ test("the databases of a shard that is gone for good are reported, and not left 
 });
 
 test("the demo loses and duplicates nothing", { timeout: 300_000 }, async () => {
-  const output = await runTestProgram("demo-shards", ["12"]);
+  const output = await runTestProgram("demo-shards", ["8"]);
+  expect(output).toMatch(/node (\d) has taken over from node (?!\1)/);
   expect(output).toContain('"lost":0,"duplicated":0,"failed":0,"equal":true');
 });

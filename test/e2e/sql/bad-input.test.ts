@@ -26,7 +26,7 @@ describe("bad input", () => {
   let db: Database;
 
   beforeAll(async () => {
-    cluster = await TestCluster.start();
+    cluster = await TestCluster.start({ directConnections: true });
     await cluster.ready();
     db = cluster.connect();
     await db.exec(`

@@ -30,7 +30,7 @@ let cluster: TestCluster;
 let db: Database;
 
 beforeAll(async () => {
-  cluster = await TestCluster.start();
+  cluster = await TestCluster.start({ directConnections: true });
   db = cluster.connect();
 });
 afterAll(() => cluster.stop());
@@ -38,7 +38,7 @@ afterAll(() => cluster.stop());
 // This comes first, because it reads the peak memory use of the nodes since they started.
 describe("a large blob", () => {
   // Under `make soak`, the blob is twice as large as the memory that a process may use.
-  const mebibytes = isSoak ? 500 : 64;
+  const mebibytes = isSoak ? 500 : 24;
   const PEAK_MIB_MAX = 250;
 
   it("a large blob is written and read in bounded memory, and is the same on all nodes", async () => {

@@ -33,7 +33,10 @@ describe("a cluster whose clients send hostile requests", () => {
   let pids: readonly (number | null)[];
 
   beforeAll(async () => {
-    cluster = await TestCluster.start({ args: ["--max-memory-bytes", `${MEMORY_BYTES}`] });
+    cluster = await TestCluster.start({
+      args: ["--max-memory-bytes", `${MEMORY_BYTES}`],
+      directConnections: true,
+    });
     await cluster.ready();
     pids = cluster.nodes.map(({ pid }) => pid);
     db = cluster.connect({ deadlineMs: 60_000 });

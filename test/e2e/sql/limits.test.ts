@@ -67,7 +67,7 @@ describe("request limits", () => {
   let unary: Client;
 
   beforeAll(async () => {
-    cluster = await TestCluster.start({ args: FLAGS });
+    cluster = await TestCluster.start({ args: FLAGS, directConnections: true });
     await cluster.ready();
     db = cluster.connect();
     await db.exec("CREATE TABLE t (n)");

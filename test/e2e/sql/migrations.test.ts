@@ -23,7 +23,7 @@ let db: Database;
 let folder = "";
 
 beforeAll(async () => {
-  cluster = await TestCluster.start();
+  cluster = await TestCluster.start({ directConnections: true });
   await cluster.ready();
   db = cluster.connect();
 });

@@ -14,7 +14,7 @@ let cluster: TestCluster;
 let db: Database;
 
 beforeAll(async () => {
-  cluster = await TestCluster.start();
+  cluster = await TestCluster.start({ directConnections: true });
   await cluster.ready();
   db = cluster.connect();
   await db.exec("CREATE TABLE t (k)");

@@ -25,7 +25,7 @@ describe("docs/SQL.md", () => {
   };
 
   beforeAll(async () => {
-    cluster = await TestCluster.start();
+    cluster = await TestCluster.start({ directConnections: true });
     await cluster.ready();
     db = cluster.connect();
   });

@@ -22,7 +22,10 @@ let cluster: TestCluster;
 let db: Database;
 
 beforeAll(async () => {
-  cluster = await TestCluster.start({ args: ["--write-deadline-ms", "1500"] });
+  cluster = await TestCluster.start({
+    args: ["--write-deadline-ms", "1500"],
+    directConnections: true,
+  });
   db = cluster.connect();
 });
 afterAll(() => cluster.stop());

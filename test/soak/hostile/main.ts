@@ -152,7 +152,7 @@ const { values: given } = parseArgs({
     seed: { type: "string", default: "1" },
   },
 });
-const cluster = await TestCluster.start();
+const cluster = await TestCluster.start({ directConnections: true });
 try {
   await cluster.ready();
   await cluster.connect().exec("CREATE TABLE ledger (id INTEGER PRIMARY KEY)");
