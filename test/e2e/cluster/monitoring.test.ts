@@ -21,7 +21,7 @@ const home = mkdtempSync(join(tmpdir(), "balsa-monitoring-"));
 let cluster: TestCluster;
 
 beforeAll(async () => {
-  cluster = await TestCluster.start({ directConnections: true });
+  cluster = await TestCluster.start({ directConnections: true, args: ["--election-ms", "1000"] });
   await cluster.ready();
   const db = cluster.connect();
   await db.exec("CREATE TABLE t (a INTEGER PRIMARY KEY)");
@@ -41,6 +41,9 @@ const eventually = (check: () => Promise<void>) =>
 
 test("every node reports its metrics in the Prometheus text format", async () => {
   let leaders = 0;
+  // The node that served the writes may have lost its leadership since.
+  let writes = 0;
+  const codes: unknown[] = [];
   for (const endpoint of cluster.endpoints) {
     const response = await fetch(`http://${endpoint}/metrics`);
     const metrics = parseMetrics(await response.text());
@@ -60,11 +63,12 @@ test("every node reports its metrics in the Prometheus text format", async () =>
     const processes = metrics.get("process_cpu_seconds_total")?.samples ?? [];
     const names = processes.map(({ labels }) => labels.get("process"));
     if (process.platform === "linux") expect(names).toEqual(["node", "writer", "reader-1"]);
-    if (!isLeader) continue;
-    const codes = metrics.get("balsa_requests_total")?.samples ?? [];
-    expect(codes.find(({ labels }) => labels.get("kind") === "write")?.value).toBeGreaterThan(10);
-    expect(codes.map(({ labels }) => labels.get("code"))).toContain("SQLITE_CONSTRAINT_PRIMARYKEY");
+    const requests = metrics.get("balsa_requests_total")?.samples ?? [];
+    writes += requests.find(({ labels }) => labels.get("kind") === "write")?.value ?? 0;
+    codes.push(...requests.map(({ labels }) => labels.get("code")));
   }
+  expect(writes).toBeGreaterThan(10);
+  expect(codes).toContain("SQLITE_CONSTRAINT_PRIMARYKEY");
   expect(leaders).toBe(1);
 });
 
