@@ -54,7 +54,7 @@ const START_MS_MAX = 60_000;
 const GRACE_MS = 1_000;
 /** The polling interval doubles from the minimum up to the maximum. */
 const POLL_MS_MIN = 5;
-const POLL_MS_MAX = 50;
+const POLL_MS_MAX = 100;
 
 /**
  * Returns a cluster's proxies, for fault injection in Balsa's own tests.
