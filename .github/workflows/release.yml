@@ -12,8 +12,31 @@ jobs:
   ci:
     uses: ./.github/workflows/ci.yml
 
+  extension:
+    strategy:
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm, macos-15, macos-15-intel]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 15
+    env:
+      MACOSX_DEPLOYMENT_TARGET: "11.0"
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 24
+      - name: Build and test the SQLite extension
+        run: |
+          npm ci
+          npm run build
+          npx vitest run test/engine/hooks.test.ts
+      - uses: actions/upload-artifact@v4
+        with:
+          name: extension-${{ matrix.runner }}
+          path: dist/hooks/
+
   publish:
-    needs: ci
+    needs: [ci, extension]
     runs-on: ubuntu-latest
     timeout-minutes: 30
     permissions:
@@ -32,12 +55,17 @@ jobs:
           awk -v version="$version" '/^## / { found = $2 == version && $3 ~ /^\([0-9-]+\)$/; next } found' \
             docs/CHANGELOG.md > "$RUNNER_TEMP/notes.md"
           test -s "$RUNNER_TEMP/notes.md"
-      - name: Pack
+      - run: npm ci && npm run build
+      - uses: actions/download-artifact@v5
+        with:
+          pattern: extension-*
+          merge-multiple: true
+          path: dist/hooks/
+      - name: Pack without building again, which would remove the other platforms' binaries
         run: |
           url=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY
-          npm ci
           npm pkg set repository.type=git "repository.url=git+$url.git" "bugs=$url/issues" "homepage=$url"
-          npm pack
+          npm pack --ignore-scripts
       - name: Publish to npm
         env:
           NPM_TOKEN: ${{ secrets.NPM_TOKEN }}

@@ -1,8 +1,9 @@
 # Builds the image of a Balsa node. Run from the repository root: docker build -f cluster/deploy/Dockerfile -t balsa .
-FROM node:24-bookworm-slim AS package
+# This stage needs a C compiler for Balsa's SQLite extension.
+FROM node:24-bookworm AS package
 WORKDIR /source
 COPY package.json package-lock.json .npmrc ./
-# Compiling TypeScript does not need SQLite, so nothing is compiled or downloaded for it.
+# The build needs only SQLite's headers, so SQLite itself is not compiled or downloaded.
 RUN npm ci --ignore-scripts
 COPY . .
 RUN npm pack

@@ -1,8 +1,9 @@
-/** Writes the JavaScript of dist/. `tsc` adds the type declarations. See docs/decisions/footprint.md. */
+/** Writes the JavaScript and the SQLite extension of dist/. `tsc` adds the type declarations. See docs/decisions/footprint.md. */
 
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { build, type Metafile, type Plugin } from "esbuild";
+import { hooksBinary } from "../engine/hooks/hooks-binary.ts";
 
 const manifest = JSON.parse(readFileSync("package.json", "utf8"));
 
@@ -136,3 +137,4 @@ function writeLicenses(bundles: readonly Metafile[], outdir: string): void {
 const groups = GROUPS.map((entries) => buildGroup(entries));
 writeLicenses(await Promise.all([...groups, buildGroup(["cli/program-main"], serveOnly)]), "dist");
 await buildConsole();
+hooksBinary();

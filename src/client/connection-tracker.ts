@@ -146,7 +146,6 @@ export class ConnectionTracker {
       const { rowid, changes } = call;
       if (rowid !== null) history.rowid = rowid;
       if (rowid !== null || !isCertain) history.isRowidKnown = isKnown;
-      else if (call.isRowidLost) history.isRowidKnown = false;
       if (changes !== null || !isCertain) history.changes = isKnown ? changes : null;
     }
   }
@@ -158,8 +157,6 @@ export class TrackedCall {
   readonly rowidBefore: Rowid;
   /** Null if the call has not set changes(). */
   changes: number | null = null;
-  /** Whether a failed insert made last_insert_rowid() unknown. This is ignored if `rowid` has been set since. */
-  isRowidLost = false;
   keys: ConnectionKeys;
   readonly #state: ConnectionState;
   #rowid: Rowid | StepRowids | null = null;
@@ -194,10 +191,7 @@ export class TrackedCall {
       return response;
     } catch (error) {
       const { lastInsertRowid: rowid, changes } = error instanceof SqlError ? error.facts : {};
-      if (rowid === "unknown") {
-        this.#rowid = null;
-        this.isRowidLost = true;
-      } else if (rowid !== undefined) {
+      if (rowid !== undefined) {
         this.#rowid = Number.isSafeInteger(Number(rowid)) ? Number(rowid) : BigInt(rowid);
       }
       if (changes !== undefined) this.changes = Number(changes);
@@ -207,7 +201,6 @@ export class TrackedCall {
 
   /** Resets the recorded values before the transaction is retried. */
   restart(): void {
-    this.isRowidLost = false;
     this.#rowid = null;
     this.changes = null;
   }

@@ -73,8 +73,7 @@ test.each([
   const database = openWriterConnection(":memory:");
   database.pragma("foreign_keys = ON");
   for (const sql of schema) database.exec(sql);
-  const functions = new DeterministicFunctions();
-  functions.register(database);
+  const functions = new DeterministicFunctions(database);
   const executor = new RequestExecutor(database, {
     space: new SpaceGuard(database, { path: ":memory:", minFreeBytes: 0, limit: () => null }),
     functions,

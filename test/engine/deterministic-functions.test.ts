@@ -1,23 +1,23 @@
 /** The date, time and random functions match SQLite's, except that the log entry determines the current time and the seed. */
 
 import Database from "better-sqlite3";
-import fc from "fast-check";
-import { afterAll, beforeEach, describe, expect, test, vi } from "vitest";
+import { afterAll, afterEach, beforeEach, describe, expect, test } from "vitest";
 import { DeterministicFunctions } from "../../src/engine/execution/deterministic-functions.ts";
 import { SeededRandom } from "../../src/engine/execution/seeded-random.ts";
-import { cases } from "../support/cases.ts";
 import { writeSeed } from "../support/random.ts";
 
-vi.stubEnv("TZ", "UTC");
 const NOW_MS = Date.UTC(2024, 1, 29, 23, 59, 58, 987);
 const NOW = "2024-02-29 23:59:58.987";
 
 const stock = new Database(":memory:");
 const fed = new Database(":memory:");
-const functions = new DeterministicFunctions();
-functions.register(fed);
+const functions = new DeterministicFunctions(fed);
 for (const database of [stock, fed]) database.defaultSafeIntegers(true);
-beforeEach(() => functions.beginRequest(NOW_MS, writeSeed(1)));
+beforeEach(() => {
+  functions.beginRequest(NOW_MS, writeSeed(1));
+  functions.fixClock();
+});
+afterEach(() => functions.releaseClock());
 afterAll(() => {
   stock.close();
   fed.close();
@@ -26,153 +26,6 @@ afterAll(() => {
 function ask(database: Database.Database, expression: string, args: unknown[] = []): unknown {
   return database.prepare(`SELECT ${expression}`).pluck().get(args);
 }
-
-describe("date and time functions", () => {
-  const TIME = fc.oneof(
-    fc.constantFrom<unknown>(
-      null,
-      "2024-02-29",
-      "2024-02-30",
-      "1969-07-20 20:17:40",
-      "2024-03-01T12:00:00.123+02:30",
-      "12:34",
-      "12:34:56.789Z",
-      "-4713-11-24 12:00:00",
-      "9999-12-31 23:59:59.999",
-      "10000-01-01",
-      "nonsense",
-      "",
-      "2024-01-01\0junk",
-      Buffer.from("2024-02-29"),
-      Buffer.from([0xff, 0xfe]),
-      0n,
-      1_709_251_198n,
-      2_460_370n,
-      -1n,
-      2_460_370.25,
-      1e20,
-      Number.POSITIVE_INFINITY,
-    ),
-    fc.date({ noInvalidDate: true }).map((date) => date.toISOString()),
-    fc.bigInt({ min: -(2n ** 40n), max: 2n ** 40n }),
-    fc.double({ noNaN: true, min: -1e7, max: 1e7 }),
-  );
-  const MODIFIER = fc.constantFrom<unknown>(
-    "+1 day",
-    "-3 months",
-    "+1.5 hours",
-    "start of month",
-    "start of year",
-    "weekday 0",
-    "unixepoch",
-    "auto",
-    "julianday",
-    "localtime",
-    "utc",
-    "UTC",
-    "LocalTime",
-    "subsec",
-    "ceiling",
-    "floor",
-    "+0002-01-03",
-    "bogus",
-    null,
-    5n,
-    Buffer.from("+1 day"),
-    "+1 day\0x",
-    "now",
-  );
-  const NAME = fc.constantFrom("date", "time", "datetime", "julianday", "unixepoch");
-  const MODIFIERS = fc.array(MODIFIER, { maxLength: 4 });
-
-  const isShifted = (args: unknown[]) => args.some((arg) => /^(utc|localtime)/i.test(String(arg)));
-
-  /** In SQLite, "utc" cancels a preceding "subsec" unless the time is already in UTC. */
-  const isForgetful = (args: unknown[]) =>
-    args.includes("subsec") && args.some((arg) => /^utc/i.test(String(arg)));
-
-  const same = (name: string, args: unknown[]) => {
-    const call = `${name}(${args.map(() => "?").join(", ")})`;
-    const [ours, theirs] = [ask(fed, call, args), ask(stock, call, args)];
-    // After shifting a date that is out of range, SQLite returns an arbitrary date, whereas Balsa returns NULL.
-    if ((ours === null && isShifted(args)) || isForgetful(args)) return;
-    expect([typeof ours, ours]).toStrictEqual([typeof theirs, theirs]);
-  };
-
-  test("the floor modifier adjusts a nonexistent date as SQLite does, even after a time zone modifier", () => {
-    for (const shift of ["localtime", "utc"]) {
-      for (const end of ["floor", "ceiling"]) same("date", ["2024-02-30", shift, end]);
-    }
-  });
-
-  test("the date functions return the same results as SQLite's", () => {
-    fc.assert(
-      fc.property(NAME, TIME, MODIFIERS, (name, time, modifiers) => {
-        same(name, [time, ...modifiers]);
-      }),
-      { numRuns: cases(3000) },
-    );
-  });
-
-  test("strftime() and timediff() return the same results as SQLite's", () => {
-    const format = fc.constantFrom<unknown>(
-      "%d %e %f %F %G %g %H %I %j %J %k %l %m %M %p %P %R %s %S %T %u %U %V %w %W %Y %%",
-      "%Y",
-      "%x",
-      "",
-      null,
-      "now",
-      "100%",
-      5n,
-    );
-    fc.assert(
-      fc.property(format, TIME, MODIFIERS, (text, time, modifiers) => {
-        same("strftime", [text, time, ...modifiers]);
-      }),
-      { numRuns: cases(1500) },
-    );
-    fc.assert(
-      fc.property(TIME, TIME, (a, b) => same("timediff", [a, b])),
-      { numRuns: cases(500) },
-    );
-  });
-
-  test("common timestamps, modifiers and formats produce the same results as in SQLite", () => {
-    const two = (max: number) => fc.nat(max).map((value) => String(value).padStart(2, "0"));
-    const year = fc.constantFrom("0070", "1969", "1970", "2023", "2024", "2100", "9999");
-    const end = fc.constantFrom("", "Z", ".000", ".999Z", ".057", ".9996");
-    const text = fc
-      .tuple(year, two(13), two(32), fc.constantFrom(" ", "T", ""), two(24), two(60), two(60), end)
-      .map(([y, m, d, gap, h, min, s, rest]) => [
-        `${y}-${m}-${d}${gap && `${gap}${h}:${min}:${s}${rest}`}`,
-      ]);
-    const seconds = fc.bigInt(-9n, 2n ** 38n).map((value) => [value, "unixepoch"]);
-    const shift = fc
-      .tuple(
-        fc.integer({ min: -999_999, max: 999_999 }),
-        fc.constantFrom("second", "minutes", "hour", "days"),
-      )
-      .map((parts) => parts.join(" "));
-    const modifiers = fc.array(fc.oneof(shift, fc.constantFrom("start of day", "start of month")), {
-      maxLength: 2,
-    });
-    const format = fc.constantFrom("%Y-%m", "ä %d.%H:%M:%S!", "%s", "%Y%", "none");
-    fc.assert(
-      fc.property(NAME, format, fc.oneof(text, seconds), modifiers, (name, pattern, time, rest) => {
-        same(name, [...time, ...rest]);
-        same("strftime", [pattern, ...time, ...rest]);
-      }),
-      { numRuns: cases(3000) },
-    );
-  });
-
-  test("a call with the wrong number of arguments raises SQLite's error", () => {
-    for (const call of ["timediff('now')", "random(1)", "randomblob()", "current_date()"]) {
-      expect(() => ask(fed, call), call).toThrow(expect.objectContaining({ code: "SQLITE_ERROR" }));
-    }
-    expect(ask(fed, "strftime()")).toBe(ask(stock, "strftime()"));
-  });
-});
 
 describe("the current time is the entry's log time", () => {
   test.each<[string, unknown]>([
@@ -223,9 +76,7 @@ describe("the current time is the entry's log time", () => {
   });
 
   test("the current time is the log time in triggers, defaults, views and CTEs", () => {
-    const database = new Database(":memory:");
-    functions.register(database);
-    database.exec(`
+    fed.exec(`
       CREATE TABLE t (id INTEGER PRIMARY KEY, at DEFAULT CURRENT_TIMESTAMP, d DEFAULT (date('now')));
       CREATE TABLE log (at, value);
       CREATE TRIGGER tr AFTER INSERT ON t BEGIN
@@ -234,7 +85,7 @@ describe("the current time is the entry's log time", () => {
       CREATE VIEW v AS SELECT time() AS at;
       INSERT INTO t DEFAULT VALUES;
     `);
-    const all = database.prepare(
+    const all = fed.prepare(
       "WITH c AS (SELECT date() AS x) SELECT t.at AS a, d, log.at AS b, v.at AS c, x FROM t, log, v, c",
     );
     expect(all.get()).toStrictEqual({
@@ -244,7 +95,6 @@ describe("the current time is the entry's log time", () => {
       c: "23:59:58",
       x: "2024-02-29",
     });
-    database.close();
   });
 });
 
@@ -303,6 +153,12 @@ describe("random functions", () => {
       for (let bit = 0; bit < 64; bit++, value >>= 1n) ones[bit]! += Number(value & 1n);
     }
     for (const count of ones) expect(Math.abs(count - 2000)).toBeLessThan(250);
+  });
+
+  test("a call with the wrong number of arguments raises SQLite's error", () => {
+    for (const call of ["random(1)", "randomblob()"]) {
+      expect(() => ask(fed, call), call).toThrow(expect.objectContaining({ code: "SQLITE_ERROR" }));
+    }
   });
 
   test("randomblob() returns the same number of bytes as in SQLite", () => {

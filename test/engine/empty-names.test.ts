@@ -24,12 +24,3 @@ test("a trigger stores the same rows as SQLite in a table with an empty name", (
   expect(leader.run(read).rows).toEqual(expected);
   expectSameOnFollowers(leader);
 });
-
-test.each(["g", '""'])("REPLACE is refused if trigger %s needs the rowid of each row", (name) => {
-  const leader = leaderWithSchema(schemaWith("t", name));
-  expect(leader.fail("REPLACE INTO s VALUES (1)")).toMatchObject({
-    code: "REFUSED",
-    message: expect.stringContaining("calls last_insert_rowid()"),
-  });
-  expectSameOnFollowers(leader);
-});

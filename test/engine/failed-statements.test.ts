@@ -138,29 +138,6 @@ describe.each([
   });
 });
 
-test("an insert with FAIL is refused if Balsa finds an error in a row that SQLite would not have reached", () => {
-  const schema = `
-    CREATE TABLE t (a UNIQUE); CREATE TABLE other (a);
-    CREATE TRIGGER fills AFTER INSERT ON other BEGIN INSERT INTO t VALUES (new.a); END`;
-  const rows = "INTO t SELECT iif(value = 3, json('{' || value), 1) FROM json_each('[1, 2, 3]')";
-  const plain = new Database(":memory:").exec(schema);
-  expect(() => plain.exec(`INSERT OR FAIL ${rows}`)).toThrow("UNIQUE");
-  expect(plain.prepare("SELECT a FROM t").all()).toStrictEqual([{ a: 1 }]);
-
-  const leader = new TestLeader();
-  leader.exec(schema);
-  expect(leader.fail(`INSERT OR FAIL ${rows}`)).toMatchObject({
-    code: "REFUSED",
-    message: expect.stringMatching(/^malformed JSON.*use ABORT or IGNORE/),
-  });
-  leader.exec(
-    `CREATE TABLE start (a); CREATE TRIGGER nested AFTER INSERT ON start BEGIN INSERT OR FAIL ${rows}; END`,
-  );
-  expect(leader.fail("INSERT INTO start VALUES (1)").code).toBe("REFUSED");
-  expect(leader.fail(`INSERT ${rows}`).code).toBe("SQLITE_ERROR");
-  expect(leader.fail("INSERT OR FAIL INTO t VALUES (json('{'))").code).toBe("SQLITE_ERROR");
-});
-
 test("changes() counts the rows before RAISE(FAIL), even if the insert has not run before", () => {
   const schema = `
     CREATE TABLE t (a); CREATE TABLE seen (changes);
@@ -182,80 +159,38 @@ test("changes() counts the rows before RAISE(FAIL), even if the insert has not r
   expect(leader.all("SELECT * FROM seen")).toEqual([{ changes: 1 }]);
 });
 
-test.each([
-  ["the statement", "a UNIQUE", "INSERT OR ROLLBACK"],
-  ["the table", "a UNIQUE ON CONFLICT ROLLBACK", "INSERT"],
-])(
-  "an insert is refused if ROLLBACK in %s might have ended SQLite's transaction at an earlier row",
-  (_where, column, verb) => {
-    const schema = `
-    CREATE TABLE t (${column}); CREATE TABLE other (a);
-    CREATE TRIGGER fills AFTER INSERT ON other BEGIN INSERT INTO t VALUES (new.a); END`;
-    const rows = "INTO t SELECT iif(value = 3, json('{' || value), 1) FROM json_each('[1, 2, 3]')";
-    const plain = new Database(":memory:").exec(schema);
-    expect(() => plain.exec(`BEGIN; ${verb} ${rows}`)).toThrow("UNIQUE");
-    expect(plain.inTransaction).toBe(false);
-
-    const leader = new TestLeader();
-    leader.exec(schema);
-    // Outside a transaction, both errors undo the same changes.
-    expect(leader.fail(`${verb} ${rows}`).code).toBe("SQLITE_ERROR");
-    leader.commit();
-    leader.transact("begin");
-    expect(leader.step(`${verb} ${rows}`)).toMatchObject({
-      kind: "failure",
-      failure: {
-        code: "REFUSED",
-        message: expect.stringMatching(/^malformed JSON; with ROLLBACK/),
-      },
-    });
-    expect(leader.step(`INSERT OR ABORT ${rows}`)).toMatchObject({
-      failure: { code: "SQLITE_ERROR" },
-    });
-  },
-);
-
-describe("RAISE in the rows of an insert that Balsa buffers", () => {
-  const schemaWith = (column: string, value: string) => `
-    CREATE TABLE t (${column}); CREATE TABLE lists (list);
-    CREATE TRIGGER fills AFTER INSERT ON lists BEGIN INSERT INTO t SELECT ${value} FROM json_each(new.list); END`;
-  const insert = "INSERT INTO lists VALUES ('[1, 2, 3]')";
+describe("a write to a table that a trigger changes stops at the same row as in SQLite", () => {
+  const rows = (third: string) =>
+    `INTO t(a) SELECT iif(value = 3, ${third}, 1) FROM json_each('[1, 2, 3]')`;
+  const badJson = rows("json('{' || value)");
 
   test.each([
-    ["a", "iif(value = 3, RAISE(IGNORE), value)", "REFUSED"],
-    ["a UNIQUE ON CONFLICT FAIL", "iif(value = 3, RAISE(ABORT, 'three'), 1)", "REFUSED"],
-    ["a UNIQUE ON CONFLICT ROLLBACK", "iif(value = 3, RAISE(ABORT, 'three'), 1)", "REFUSED"],
-    ["a", "iif(value = 3, RAISE(ABORT, 'three'), 1)", "SQLITE_CONSTRAINT_TRIGGER"],
-  ])("an insert into t(%s) of %s fails with %s", (column, value, code) => {
-    const leader = open(SCHEMA + schemaWith(column, value));
-    leader.transact("begin");
-    expect(leader.step(insert)).toMatchObject({ kind: "failure", failure: { code } });
-  });
-
-  test("RAISE(IGNORE) is refused in an UPDATE whose rows Balsa would collect first", () => {
+    ["a UNIQUE", `INSERT OR ROLLBACK ${badJson}`],
+    ["a UNIQUE ON CONFLICT ROLLBACK", `INSERT ${badJson}`],
+    ["a UNIQUE", `INSERT ${badJson}`],
+    ["a", `INSERT ${rows("RAISE(IGNORE)")}`],
+    ["a UNIQUE ON CONFLICT ROLLBACK", `INSERT ${rows("RAISE(ABORT, 'three')")}`],
+    ["a", `INSERT ${rows("RAISE(ABORT, 'three')")}`],
+    ["a", "UPDATE t SET day = '2020-01-01' WHERE iif(a = 8, RAISE(IGNORE), 1)"],
+  ])("with the column %s, a trigger runs %s", (column, body) => {
     const schema = `
-      CREATE TABLE t (a, day); INSERT INTO t(a) VALUES (1), (2), (3); CREATE TABLE lists (list);
-      CREATE TRIGGER stamps AFTER INSERT ON lists BEGIN
-        UPDATE t SET day = '2020-01-01' WHERE iif(a = 3, RAISE(IGNORE), 1);
-      END`;
+      CREATE TABLE t (${column}, day); CREATE INDEX by_day ON t (date(day)); INSERT INTO t(a) VALUES (7), (8), (9);
+      CREATE TABLE start (a); CREATE TRIGGER fills AFTER INSERT ON start BEGIN ${body}; END`;
+    const [write, read] = ["INSERT INTO start VALUES (1)", "SELECT * FROM t"];
+    const plain = new Database(":memory:").exec(`${schema}; BEGIN`);
+    let expected: object = { kind: "answer" };
+    try {
+      plain.exec(write);
+    } catch (error) {
+      const { code } = error as { code: string };
+      expected = { kind: plain.inTransaction ? "failure" : "broken", failure: { code } };
+    }
     const leader = open(SCHEMA + schema);
-    leader.run(insert);
-    const count = "SELECT count(day) AS days FROM t";
-    expect(leader.all(count)).toStrictEqual(
-      new Database(":memory:").exec(`${schema}; ${insert}`).prepare(count).all(),
-    );
-    leader.exec("CREATE INDEX by_day ON t (date(day))");
-    expect(leader.fail(insert).code).toBe("REFUSED");
-  });
-
-  test("RAISE(IGNORE) in a separate statement of the trigger is allowed", () => {
-    const schema = schemaWith("a", "value").replace(
-      "BEGIN",
-      "BEGIN SELECT RAISE(IGNORE) WHERE new.list = '[4]';",
-    );
-    const leader = open(SCHEMA + schema);
-    leader.run(`${insert}, ('[4]')`);
-    expect(leader.all("SELECT sum(a) AS sum FROM t")).toStrictEqual([{ sum: 6 }]);
+    leader.transact("begin");
+    expect(leader.step(write)).toMatchObject(expected);
+    if (!plain.inTransaction) return;
+    leader.transact("commit");
+    expect(leader.all(read)).toStrictEqual(plain.prepare(read).all());
   });
 });
 
@@ -308,6 +243,18 @@ describe("an exhausted AUTOINCREMENT is not reported as a full disk, even if SQL
     expect(leader.batch([{ sql: "UPDATE t SET id = 9223372036854775806 WHERE a = 2" }]).kind).toBe(
       "proposal",
     );
+    expect(leader.batch([{ sql: insert }])).toMatchObject(full);
+  });
+
+  test("in the same statement", () => {
+    const sql = "INSERT INTO t VALUES (9223372036854775806, 1), (NULL, 2), (NULL, 3)";
+    expect(open(SCHEMA + schema).batch([{ sql }])).toMatchObject(full);
+  });
+
+  test("after the fast path has ignored a row", () => {
+    const leader = open(SCHEMA + schema);
+    for (const id of [5n, 6n, 2n ** 63n - 1n])
+      leader.run("INSERT OR IGNORE INTO t VALUES (?, NULL)", [id]);
     expect(leader.batch([{ sql: insert }])).toMatchObject(full);
   });
 

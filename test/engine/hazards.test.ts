@@ -4,9 +4,8 @@
  */
 
 import Database from "better-sqlite3";
-import { describe, expect, test, vi } from "vitest";
+import { describe, expect, test } from "vitest";
 import { readFileContent } from "../../src/engine/content/content-digest.ts";
-import { DateFunctions } from "../../src/engine/execution/date-functions.ts";
 import type { StatementWithArgs } from "../../src/model/statement.ts";
 import { decodeCommand, encodeCommand } from "../../src/wire/log-codec.ts";
 import {
@@ -654,11 +653,10 @@ describe("SQL that could differ between nodes", () => {
     expectSameEverywhere(leader);
   });
 
-  test("strftime rejects a format that is not UTF-8, whose index entry SQLite would not find", () => {
+  test("an index on strftime with a format that is not UTF-8 is the same on all nodes", () => {
     const leader = leaderWith(
       "CREATE TABLE t (a); CREATE INDEX i ON t (strftime(a, '2020-01-01'))",
     );
-    expect(leader.fail("INSERT INTO t VALUES (x'ff')")).toMatchObject({ code: "REFUSED" });
     leader.transact("begin");
     for (const value of ["x'ff'", "'%Y'"]) leader.step(`INSERT INTO t VALUES (${value})`);
     expect(leader.transact("commit").kind).toBe("proposal");
@@ -676,14 +674,6 @@ describe("SQL that could differ between nodes", () => {
     leader.exec(schema);
     leader.exec("CREATE UNIQUE INDEX j ON t (a); CREATE TABLE child (a UNIQUE REFERENCES t (a))");
     expect(leader.fail("CREATE INDEX k ON t (b)")).toMatchObject({ code: "REFUSED" });
-  });
-
-  test("an earlier release's entry with such a strftime format is still applied", () => {
-    const leader = leaderWith("CREATE TABLE t (a)");
-    const earlier = vi.spyOn(DateFunctions.prototype, "call").mockReturnValue("\ufffd");
-    leader.run("INSERT INTO t VALUES (strftime(char(65533), '2020-01-01'))");
-    earlier.mockRestore();
-    expectSameEverywhere(leader);
   });
 
   test("the content digest does not mistake a generated column for the rowid", () => {

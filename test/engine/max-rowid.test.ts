@@ -162,25 +162,16 @@ describe("a statement that temporarily stores the largest rowid", () => {
     expect(leader.fail(`INSERT INTO start VALUES (${MAX})`).code).toBe("REFUSED");
   });
 
-  test("a multi-row insert is rejected if last_insert_rowid() would not reflect the previous row", () => {
-    const leader = leaderWithSchema(`
-      CREATE TABLE p (id INTEGER PRIMARY KEY); CREATE TABLE c (p REFERENCES p ON UPDATE CASCADE)`);
-    const insert = (rows: string) =>
-      leader.script(`INSERT INTO p DEFAULT VALUES; INSERT INTO c ${rows}`);
-    for (const rows of ["VALUES (1), (last_insert_rowid())", "SELECT last_insert_rowid() FROM p"]) {
-      expect(failureOf(insert(rows)).message).toMatch(/insert one row at a time/);
-    }
-    expect(insert("SELECT last_insert_rowid()").kind).toBe("proposal");
-  });
-
-  test("a write that uses the rowid of sqlite_sequence is rejected", () => {
+  test("the largest rowid is rejected in sqlite_sequence", () => {
     const leader = leaderWithSchema("CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT, x)");
+    leader.run("INSERT INTO t VALUES (1, 1)");
     for (const sql of [
       `INSERT INTO sqlite_sequence(rowid, name) VALUES (${MAX}, 'a')`,
       `UPDATE 'sqlite_sequence' SET 'oid' = ${MAX}`,
-      `CREATE TRIGGER tr AFTER INSERT ON t BEGIN INSERT INTO sqlite_sequence(_rowid_) VALUES (${MAX}); END`,
+      `CREATE TRIGGER tr AFTER INSERT ON t BEGIN INSERT INTO sqlite_sequence(_rowid_) VALUES (${MAX}); END;
+       INSERT INTO t VALUES (2, 2)`,
     ]) {
-      expect(leader.fail(sql), sql).toMatchObject({ code: "REFUSED" });
+      expect(failureOf(leader.script(sql)), sql).toMatchObject(REFUSED);
     }
     leader.run("UPDATE sqlite_sequence SET seq = 5");
   });
@@ -268,15 +259,14 @@ describe("the largest rowid after a schema change", () => {
   });
 });
 
-test("last_insert_rowid() is rejected after an insert that failed earlier than it would have in SQLite", () => {
+test("last_insert_rowid() keeps the rowid of a row that a failed insert has rolled back", () => {
   const leader = leaderWithSchema("CREATE TABLE t (id INTEGER PRIMARY KEY, x)");
   leader.transact("begin");
   leader.step("INSERT INTO t VALUES (5, 0)");
   leader.step("REPLACE INTO t(x) SELECT json(column1) FROM (VALUES ('1'), ('{'))");
-  expect(failureOf(leader.step("SELECT last_insert_rowid()")).code).toBe("REFUSED");
-  leader.step("INSERT INTO t VALUES (7, 0)");
-  expect(leader.step("INSERT INTO t(x) VALUES (last_insert_rowid())").kind).toBe("answer");
+  leader.step("UPDATE t SET x = last_insert_rowid()");
   leader.transact("commit");
+  expect(leader.all("SELECT * FROM t")).toEqual([{ id: 5, x: 6 }]);
   expectSameOnFollowers(leader);
 });
 
@@ -301,29 +291,12 @@ test.each([
   },
 );
 
-test("an insert whose rows Balsa would buffer cannot call last_insert_rowid() through a view", () => {
-  const leader = leaderWithSchema(`
-    CREATE TABLE source (n); CREATE TABLE guarded (n); CREATE TABLE plain (n);
-    CREATE TRIGGER tr AFTER DELETE ON source BEGIN INSERT INTO guarded VALUES (0); END;
-    CREATE VIEW v AS SELECT last_insert_rowid() FROM source`);
-  leader.transact("begin");
-  leader.step("INSERT INTO source (rowid) VALUES (7), (8)");
-  expect(failureOf(leader.step("INSERT INTO guarded SELECT * FROM v")).code).toBe("REFUSED");
-  for (const sql of [
-    "INSERT INTO plain SELECT * FROM v",
-    "INSERT INTO guarded SELECT * FROM plain",
-  ])
-    leader.step(sql);
-  leader.transact("commit");
-  expect(leader.all("SELECT n FROM guarded")).toEqual([{ n: 8 }, { n: 1 }]);
-  expectSameOnFollowers(leader);
-});
-
 describe("an insert that fails after SQLite has chosen random rowids", () => {
   const schema =
     "CREATE TABLE far (id INTEGER PRIMARY KEY, x NOT NULL CHECK (x <> 'odd' OR id % 2 = 1))";
   const failing = `INSERT INTO far VALUES (${MAX}, 1), (NULL, 2), (NULL, 'odd'), (3, NULL)`;
   const statements = Array.from({ length: 12 }, () => [
+    "INSERT INTO far(x) VALUES ('first')",
     failing,
     "INSERT INTO far(x) VALUES (last_insert_rowid() || ' ' || changes())",
   ]).flat();
@@ -333,7 +306,7 @@ describe("an insert that fails after SQLite has chosen random rowids", () => {
     leader.transact("begin");
     for (const sql of statements) leader.step(sql);
     expect(leader.transact("commit").kind).toBe("proposal");
-    expect(leader.all("SELECT id FROM far")).toHaveLength(12);
+    expect(leader.all("SELECT id FROM far")).toHaveLength(24);
     expectSameOnFollowers(leader);
   });
 
@@ -341,7 +314,7 @@ describe("an insert that fails after SQLite has chosen random rowids", () => {
     const leader = leaderWithSchema(schema);
     const batch = statements.map((sql) => ({ sql }));
     expect(leader.execute(encodeBatch(batch, undefined, "continue")).kind).toBe("proposal");
-    expect(leader.all("SELECT id FROM far")).toHaveLength(12);
+    expect(leader.all("SELECT id FROM far")).toHaveLength(24);
     expectSameOnFollowers(leader);
   });
 });

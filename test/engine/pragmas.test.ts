@@ -110,7 +110,7 @@ test.each([false, true])(
     const database = open();
     const executor = new RequestExecutor(database, {
       space: new SpaceGuard(database, { path: ":memory:", minFreeBytes: 0, limit: () => null }),
-      functions: new DeterministicFunctions(),
+      functions: new DeterministicFunctions(database),
       flush() {},
       preparedStatements: 10,
       settings: { current: DEFAULT_SETTINGS, areKeysSuspended: false, epoch: 0 },
@@ -222,7 +222,7 @@ test("Balsa's internal tables cannot be read or modified, however their names ar
     .all("SELECT * FROM pragma_table_list(NULL)")
     .filter(({ type }) => type !== "view");
   const own = listed.map(({ name }) => `${name}`).filter((name) => !/^(f$|f_|sqlite_)/.test(name));
-  expect(own).toEqual(expect.arrayContaining(["balsa_meta", "balsa_canary"]));
+  expect(own).toEqual(expect.arrayContaining(["balsa_meta", "balsa_scratch"]));
   for (const name of own.flatMap((each) => [
     each,
     `'${each}'`,

@@ -76,12 +76,11 @@ const STATEMENT = fc.oneof(
 
 class Executor {
   readonly database = openWriterConnection(freshPath());
-  readonly #functions = new DeterministicFunctions();
+  readonly #functions = new DeterministicFunctions(this.database);
   readonly #requests: RequestExecutor;
   plain = 0;
 
   constructor(preparedStatements = 50) {
-    this.#functions.register(this.database);
     this.#requests = new RequestExecutor(this.database, {
       functions: this.#functions,
       space: new SpaceGuard(this.database, {

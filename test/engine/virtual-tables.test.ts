@@ -102,3 +102,10 @@ test("a database can be checked and copied even if an FTS5 table's external cont
   expect(() => inspectDatabase(leader.path)).not.toThrow();
   expect(() => compactDatabase(leader.path, freshPath())).not.toThrow();
 });
+
+test("a rebuild that cannot read its content fails with SQLite's error instead of crashing the writer", () => {
+  const leader = leaderWithSchema("CREATE TABLE t (a)");
+  const script =
+    "CREATE VIRTUAL TABLE f USING fts5(a, content = missing); INSERT INTO f (f) VALUES ('rebuild')";
+  expect(failureOf(leader.script(script)).message).toBe("no such table: main.missing");
+});

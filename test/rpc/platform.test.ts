@@ -1,18 +1,37 @@
 /** Tests that nodes only connect if their platforms match. See also peer-transport.test.ts. */
 
+import { execFileSync } from "node:child_process";
+import { readFileSync } from "node:fs";
 import { afterEach, expect, test } from "vitest";
 import type { Extension } from "../../src/model/extension.ts";
 import { formatAddress } from "../../src/rpc/addresses.ts";
 import { describeExtensions } from "../../src/rpc/peer/extension-sets.ts";
 import { ownPlatform, platformConflict } from "../../src/rpc/peer/platform.ts";
 import { encodePeerFrame, PEER_VERSION } from "../../src/wire/peer-codec.ts";
+import { bundled } from "../support/bundle.ts";
 import { bindListener, closeEverything, eventually, helloOf, startPeerNode } from "./loopback.ts";
 
 afterEach(closeEverything);
 
 test("ownPlatform detects the architecture, C library and SQLite binding", () => {
-  expect(ownPlatform().host).toMatch(/^\S+ (glibc|musl|darwin|win32)$/);
+  expect(ownPlatform().host).toMatch(/^\S+ (glibc|musl|darwin|win32) \(math [0-9a-f]{8}\)$/);
   expect(ownPlatform().engine).toMatch(/^better-sqlite3 \d+\.\d+\.\d+/);
+});
+
+test("a processor without FMA has another fingerprint, because glibc then rounds differently", {
+  tags: ["linux"],
+}, () => {
+  const code = `console.log((await import("${bundled("src/rpc/peer/platform.ts")}")).ownPlatform().host)`;
+  const hostWith = (GLIBC_TUNABLES: string) =>
+    execFileSync(process.execPath, ["--input-type=module", "-e", code], {
+      env: { GLIBC_TUNABLES },
+      encoding: "utf8",
+    }).trim();
+  const { host } = ownPlatform();
+  const usesFma =
+    host.startsWith("x64 glibc") && /\bfma\b/.test(readFileSync("/proc/cpuinfo", "utf8"));
+  expect(hostWith("")).toBe(host);
+  expect(hostWith("glibc.cpu.hwcaps=-FMA,-FMA4,-AVX2") !== host).toBe(usesFma);
 });
 
 test("a different architecture is a platform conflict, but an unknown one is not", () => {

@@ -55,7 +55,7 @@ const ARROWS: { readonly [module: string]: Arrows } = {
   node: { values: ["std", "model", "raft"], types: ["ports", MESSAGES], packages: ["valibot"] },
   rpc: {
     // A follower forwards writes over a client connection.
-    values: ["std", "model", "tls", "wire", "client/connection"],
+    values: ["std", "model", "tls", "wire", "client/connection", "engine/math-fingerprint.ts"],
     types: ["raft", "ports"],
     packages: [
       "@grpc/grpc-js",

@@ -7,6 +7,7 @@
 
 import type { Database, Statement } from "better-sqlite3";
 import { unknownValue } from "../../model/connection.ts";
+import type { Hooks } from "../hooks/hooks.ts";
 import { ROWID_MAX } from "./max-rowid.ts";
 
 /** A value is null if the request has not set it or if it is unknown. */
@@ -19,24 +20,21 @@ export interface LastValues {
 const NO_ROWID = ROWID_MAX;
 
 /** The table never has more than one row. */
-const SCRATCH = "CREATE TEMP TABLE balsa_scratch(value UNIQUE)";
-const REPLACE = "INSERT OR REPLACE INTO temp.balsa_scratch(rowid, value)";
+const SCRATCH = "CREATE TEMP TABLE balsa_scratch(id INTEGER PRIMARY KEY)";
 
 export class ConnectionValues {
-  readonly #setRowid: Statement;
+  readonly #hooks: Hooks;
   readonly #setChanges: Statement;
   readonly #totalChanges: Statement<unknown[], number>;
   readonly #values: Statement<unknown[], [changes: bigint, rowid: bigint]>;
-  /** SQLite's last_insert_rowid(), or null if that value may be left over from another request. */
-  #native: bigint | null = null;
   #ownChanges = 0;
 
-  constructor(database: Database) {
+  constructor(database: Database, hooks: Hooks) {
+    this.#hooks = hooks;
     database.exec(SCRATCH);
-    this.#setRowid = database.prepare(`${REPLACE} VALUES (?, 0)`);
     this.#setChanges = database.prepare(`
       WITH RECURSIVE rest(n) AS (SELECT :changes UNION ALL SELECT n - 1 FROM rest WHERE n > 1)
-      ${REPLACE} SELECT :rowid, 0 FROM rest WHERE n > 0`);
+      REPLACE INTO temp.balsa_scratch SELECT 1 FROM rest WHERE n > 0`);
     this.#totalChanges = database
       .prepare<unknown[], number>("SELECT total_changes()")
       .pluck(true)
@@ -55,17 +53,9 @@ export class ConnectionValues {
     return Number(this.#values.get()?.[0]);
   }
 
-  /** Call this after running any statement other than an insert. */
-  invalidate(): void {
-    this.#native = null;
-  }
-
   /** Sets last_insert_rowid() before an insert, so that `readRowid` can detect whether a row was inserted. */
   setRowid(rowid: bigint | null): void {
-    if (this.#native === (rowid ?? NO_ROWID)) return;
-    this.#native = rowid ?? NO_ROWID;
-    this.#setRowid.run(this.#native);
-    this.#ownChanges += 1;
+    this.#hooks.setRowid(rowid ?? NO_ROWID);
   }
 
   /**
@@ -76,16 +66,16 @@ export class ConnectionValues {
   set({ rowid, changes }: LastValues, reads: { rowid: boolean; changes: boolean }): void {
     if (reads.rowid && rowid === null) throw unknownValue("last_insert_rowid");
     if (reads.changes && changes === null) throw unknownValue("changes");
-    this.setRowid(rowid);
     // The only way to set changes() is to change that many rows.
     const count = reads.changes ? (changes ?? 0) : 0;
-    this.#ownChanges += this.#setChanges.run({ changes: count, rowid: this.#native }).changes;
+    this.#ownChanges += this.#setChanges.run({ changes: count }).changes;
+    this.setRowid(rowid);
   }
 
   /** Returns the rowid after an insert, or null if it is still unset. better-sqlite3 may have rounded the `reported` value. */
   readRowid(reported?: number | bigint): bigint | null {
     const isExact = reported !== undefined && Number.isSafeInteger(reported);
-    this.#native = isExact ? BigInt(reported) : (this.#values.get()?.[1] ?? NO_ROWID);
-    return this.#native === NO_ROWID ? null : this.#native;
+    const rowid = isExact ? BigInt(reported) : (this.#values.get()?.[1] ?? NO_ROWID);
+    return rowid === NO_ROWID ? null : rowid;
   }
 }

@@ -1,15 +1,12 @@
 /**
- * Replaces SQLite's date, time and random functions on the writer's connection.
- *
- * The replacements use the entry's log time and random seed, including in triggers, defaults and views. Readers keep the
- * originals. The date functions are registered as deterministic, so that SQLite evaluates datetime('now') once rather than per
- * row and allows them in indexes. stored-dates.ts prevents indexes from using the clock (docs/decisions/determinism.md).
+ * Gives the writer's connection the entry's log time and random seed, including in triggers, defaults and views
+ * (docs/decisions/determinism.md). The random functions are replaced. The date functions are SQLite's own, with a fixed clock.
  */
 
 import type { Database } from "better-sqlite3";
 import { SqlError } from "../../model/errors.ts";
 import type { SqliteValue } from "../../wire/value-codec.ts";
-import { DATE_FUNCTIONS, DateFunctions } from "./date-functions.ts";
+import { Hooks } from "../hooks/hooks.ts";
 import { SeededRandom } from "./seeded-random.ts";
 
 /** SQLite's maximum value size, which better-sqlite3 sets to the maximum length of a JavaScript string. */
@@ -18,20 +15,27 @@ const BLOB_MAX = 536_870_888;
 export const NO_SEED: Uint8Array = new Uint8Array(0);
 
 export class DeterministicFunctions {
-  readonly dates = new DateFunctions();
+  readonly hooks: Hooks;
   #nowMs = 0;
   #seed: Uint8Array = NO_SEED;
   #hasUsedSeed = false;
+  #clockReadsBefore = 0;
   #statement = 0;
   /** The current statement's random generator, or null until the statement needs a random value. */
   #random: SeededRandom | null = null;
   /** An upper bound on the values of 'now' that logged writes have stored. */
   latestNowMs = 0;
 
+  constructor(database: Database) {
+    this.hooks = new Hooks(database);
+    const varying = { safeIntegers: true, deterministic: false };
+    database.function("random", varying, () => this.#seededRandom().int64());
+    database.function("randomblob", varying, (length: SqliteValue) => this.#blob(length));
+  }
+
   /** Call this before each request. */
   beginRequest(timeMs: number, seed: Uint8Array): void {
-    this.dates.setNow(timeMs);
-    this.#nowMs = timeMs;
+    this.beginStep(timeMs);
     this.#seed = seed;
     this.#hasUsedSeed = false;
     this.beginStatement(0);
@@ -39,8 +43,22 @@ export class DeterministicFunctions {
 
   /** Call this before each step of an interactive transaction. */
   beginStep(timeMs: number): void {
-    this.dates.setNow(timeMs);
     this.#nowMs = timeMs;
+    this.#clockReadsBefore = this.hooks.clockReads;
+  }
+
+  /** Fixes SQLite's clock at the time of the request or step, until `releaseClock` is called. */
+  fixClock(): void {
+    this.hooks.setClock(this.#nowMs);
+  }
+
+  releaseClock(): void {
+    this.hooks.setClock(null);
+  }
+
+  /** Whether the request or step has read the current time. */
+  get hasReadNow(): boolean {
+    return this.hooks.clockReads > this.#clockReadsBefore;
   }
 
   /** Gives the statement its own random stream, which is independent of how many values earlier statements consumed. */
@@ -58,29 +76,8 @@ export class DeterministicFunctions {
   logRequest(logTimeMs: number): Uint8Array {
     // The client of an optimistic transaction supplies its own time, which must not advance the time for other clients.
     const nowMs = Math.min(this.#nowMs, logTimeMs);
-    if (this.dates.hasReadNow) this.latestNowMs = Math.max(this.latestNowMs, nowMs);
+    if (this.hasReadNow) this.latestNowMs = Math.max(this.latestNowMs, nowMs);
     return this.usedSeed;
-  }
-
-  register(database: Database): void {
-    const options = { safeIntegers: true, deterministic: true };
-    for (const name of DATE_FUNCTIONS) {
-      if (name === "timediff") {
-        database.function(name, options, (a: SqliteValue, b: SqliteValue) =>
-          this.dates.call(name, [a, b]),
-        );
-      } else {
-        database.function(name, { ...options, varargs: true }, (...args: SqliteValue[]) =>
-          this.dates.call(name, args),
-        );
-      }
-    }
-    database.function("current_date", options, () => this.dates.current("date"));
-    database.function("current_time", options, () => this.dates.current("time"));
-    database.function("current_timestamp", options, () => this.dates.current("datetime"));
-    const varying = { safeIntegers: true, deterministic: false };
-    database.function("random", varying, () => this.#seededRandom().int64());
-    database.function("randomblob", varying, (length: SqliteValue) => this.#blob(length));
   }
 
   #seededRandom(): SeededRandom {

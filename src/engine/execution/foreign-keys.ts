@@ -48,8 +48,6 @@ export interface KeySettings {
 }
 
 export class ForeignKeys {
-  /** The user who sent the current request. It is null on a follower, which relies on the leader's decisions. */
-  user: string | null = null;
   /** The name of the database for error messages, or null for main. */
   databaseName: string | null = null;
   readonly #database: Database;
@@ -102,10 +100,8 @@ export class ForeignKeys {
     this.#violationsBefore = null;
   }
 
-  /** Call this before each request or transaction step. `isMixed` is true if foreign keys are off for only part of a script. */
-  beginStep(connection: ConnectionState | undefined, isMixed: boolean): void {
-    // A follower skips the steps that failed or only read, so it could start counting later than the leader did.
-    if (this.user === null) return;
+  /** Makes `check` count orphaned rows if this step runs without foreign keys, unless its connection has turned them off. */
+  forbidNewOrphans(connection: ConnectionState | undefined, isMixed: boolean): void {
     const { areKeysSuspended, current } = this.#settings;
     if (!(areKeysSuspended || isMixed) || !current.foreignKeys || connection?.keys === "off")
       return;
@@ -143,9 +139,9 @@ export class ForeignKeys {
   }
 
   /** Whether ON DELETE and ON UPDATE actions must not change rows, because the caller may expect foreign keys to be off. */
-  forbidsActions(keys: ConnectionKeys): boolean {
-    if (keys !== "unknown" || this.user === null || !this.areOn) return false;
-    return this.#settings.current.libsqlKeysOff?.includes(this.user) === true;
+  forbidsActions(keys: ConnectionKeys, user: string): boolean {
+    if (keys !== "unknown" || !this.areOn) return false;
+    return this.#settings.current.libsqlKeysOff?.includes(user) === true;
   }
 
   /**

@@ -8,36 +8,18 @@
 import type { Database, RunResult, Statement } from "better-sqlite3";
 import type { ConnectionKeys } from "../../model/connection.ts";
 import { controlOf, ScriptKeys } from "../../model/control-statement.ts";
-import { BalsaError, type Failure, failure } from "../../model/errors.ts";
+import { BalsaError, failure } from "../../model/errors.ts";
 import { checkStatementCount, type Limits } from "../../model/limits.ts";
 import { scriptStatements } from "../../model/tokenizer.ts";
+import { ANONYMOUS } from "../../model/users.ts";
 import { BatchResultWriter } from "../../wire/result-codec.ts";
 import type { BoundArgs, BoundBatch } from "../../wire/statement-codec.ts";
 import type { SqliteValue } from "../../wire/value-codec.ts";
-import {
-  isStatementError,
-  isViolation,
-  toExhaustion,
-  toStatementFailure,
-} from "../engine-fault.ts";
+import { isSqliteError, isViolation, toExhaustion, toStatementFailure } from "../engine-fault.ts";
 import type { SpaceGuard } from "../state-machine/space-guard.ts";
 import { type ColumnChange, columnChangeOf, rebuildStatements } from "../statement/alter-column.ts";
-import {
-  compileColumns,
-  readsRandomName,
-  refuseRandomName,
-  refuseRebinding,
-} from "../statement/column-names.ts";
 import { mayRollBack, refusalOfFail } from "../statement/conflict-fail.ts";
-import {
-  readsFts5Index,
-  refuseOverFts5Index,
-  refuseUnsafeSecureDelete,
-  unsafeSecureDeletes,
-} from "../statement/fts5-index.ts";
-import { candidateIndexes, refuseSubtypeIndexes } from "../statement/index-functions.ts";
 import type { UndeclaredNames } from "../statement/nondeterministic-names.ts";
-import { refuseOwnData } from "../statement/own-data.ts";
 import { settingOf } from "../statement/pragmas.ts";
 import {
   bindArguments,
@@ -49,14 +31,10 @@ import { SHOWN_SCHEMA } from "../statement/read-only-statement.ts";
 import { checkParameters, checkRequest } from "../statement/request-limits.ts";
 import { type SchemaFacts, SchemaReader } from "../statement/schema-facts.ts";
 import { transactionMarks, withoutTemporary } from "../statement/script.ts";
-import {
-  type ConnectionUse,
-  connectionUseOf,
-  givesOneRow,
-  isShort,
-} from "../statement/statement-program.ts";
+import { connectionUseOf, givesOneRow, isShort } from "../statement/statement-program.ts";
 import {
   addsNoData,
+  changesSchema,
   countsChanges,
   isRead,
   isWithoutEffect,
@@ -70,19 +48,10 @@ import {
 } from "../statement/statement-rules.ts";
 import { SCHEMA_VERBS, shapeOf } from "../statement/statement-shape.ts";
 import { WrittenTables } from "../statement/statement-tables.ts";
-import { refuseOverShadowTable } from "../statement/virtual-tables.ts";
-import {
-  checksKeysFirst,
-  isReordered,
-  refuseBufferedError,
-  refuseBufferedIgnore,
-  refuseBufferedRows,
-} from "./buffered-inserts.ts";
 import { ConnectionValues } from "./connection-values.ts";
 import type { DeterministicFunctions } from "./deterministic-functions.ts";
 import { DroppedTables, droppedTable } from "./drop-table.ts";
 import {
-  actionForbidden,
   clusterWide,
   deferralOf,
   dependsOnKeys,
@@ -94,27 +63,24 @@ import {
   showsKeys,
 } from "./foreign-keys.ts";
 import { Fts5Counter } from "./fts5-counter.ts";
-import { checkWrittenRowid, MaxRowidGuard, ROWID_MAX, withRowids } from "./max-rowid.ts";
+import { MaxRowidGuard } from "./max-rowid.ts";
 import {
   type Broken,
   changesSchemaInProcedure,
   type Done,
   digestOfEffects,
   endStep,
-  explain,
   type Failed,
   isSqlite,
   type RequestBounds,
   type RequestOutcome,
   type RequestProgress,
-  readsInternalRowid,
-  readsNodeState,
   resultTooLarge,
   type TransactionProgress,
   withValues,
 } from "./request-outcome.ts";
 import { SingleWriteFastPath } from "./single-write-fast-path.ts";
-import { refuseStoredCurrentTime, StoredDateGuard } from "./stored-dates.ts";
+import { WriteValidator } from "./write-validator.ts";
 
 /** A statement that has been checked but not yet executed. */
 interface Step {
@@ -177,14 +143,14 @@ export class RequestExecutor {
   readonly #cache: StatementCache;
   readonly #schema: SchemaReader;
   readonly #values: ConnectionValues;
-  readonly #uses = new WeakMap<PreparedStatement, ConnectionUse>();
   readonly #writer = new BatchResultWriter();
   readonly #savepoint: Statement;
   readonly #release: Statement;
   readonly #rollbackTo: Statement;
   readonly #maxRowid: MaxRowidGuard;
-  readonly #storedDates: StoredDateGuard;
   readonly #fastPath: SingleWriteFastPath;
+  /** Null while a log entry is executed. */
+  #validator: WriteValidator | null = null;
   #isOpen = false;
   /** Index of the statement that is currently being checked. */
   #current = 0;
@@ -194,19 +160,17 @@ export class RequestExecutor {
     this.#functions = parts.functions;
     this.#flush = parts.flush;
     this.#space = parts.space;
-    this.#values = new ConnectionValues(database);
+    const { hooks } = parts.functions;
+    this.#values = new ConnectionValues(database, hooks);
     database.exec(SHOWN_SCHEMA);
     this.#cache = new StatementCache(database, "write", {
       size: parts.preparedStatements,
       undeclared: parts.undeclared,
-      withRowids: (shape) =>
-        shape.insertTarget === null ? null : withRowids(shape, this.#schema.facts),
-      clockUses: () => parts.functions.dates.clockUses,
+      hooks,
       epoch: () => this.keys.epoch,
     });
-    this.#storedDates = new StoredDateGuard(database, parts.functions.dates);
     this.#schema = new SchemaReader(database);
-    this.#maxRowid = new MaxRowidGuard(database, this.#schema.facts);
+    this.#maxRowid = new MaxRowidGuard(database, hooks);
     this.keys = new ForeignKeys(database, parts.settings);
     this.dropped = new DroppedTables(database);
     this.fts5 = new Fts5Counter(database);
@@ -214,7 +178,23 @@ export class RequestExecutor {
     this.#savepoint = database.prepare("SAVEPOINT balsa_request");
     this.#release = database.prepare("RELEASE balsa_request");
     this.#rollbackTo = database.prepare("ROLLBACK TO balsa_request");
-    this.#fastPath = new SingleWriteFastPath(database, this.#cache, this.#maxRowid, this.keys);
+    this.#fastPath = new SingleWriteFastPath(database, this.#cache, this.keys);
+    this.validateFor(ANONYMOUS);
+  }
+
+  /** Call this before a new request or transaction, which only the leader executes. */
+  validateFor(user: string): void {
+    this.#validator = new WriteValidator(
+      { database: this.#database, keys: this.keys, values: this.#values },
+      user,
+    );
+    this.#cache.setMode("write");
+  }
+
+  /** Call this before a log entry. Its leader has validated it, possibly by other rules. */
+  skipValidation(): void {
+    this.#validator = null;
+    this.#cache.setMode("replay");
   }
 
   /** True if the transaction is known to be open because a request just ran in it. This is faster than querying SQLite. */
@@ -252,7 +232,15 @@ export class RequestExecutor {
     this.written.add(prepared);
     try {
       this.#maxRowid.beforeWrite(facts);
-      const outcome = this.#fastPath.run(prepared, resultBytesMax, transaction);
+      let outcome: Done;
+      this.#functions.fixClock();
+      try {
+        outcome = this.#fastPath.run(prepared, resultBytesMax, transaction);
+      } finally {
+        this.#functions.releaseClock();
+      }
+      this.#maxRowid.check();
+      this.#maxRowid.hasSeenAllRows = this.#fastPath.changes > 0;
       this.#space.check(prepared.shape.verb === "delete");
       if (transaction !== null) transaction.statement += 1;
       this.#isOpen = true;
@@ -322,7 +310,6 @@ export class RequestExecutor {
       inspected: false,
       changedSchema: false,
       rowid: transaction?.rowid ?? null,
-      isRowidLost: transaction?.isRowidLost === true,
       isRowidInternal: transaction?.isRowidInternal === true,
       changes: transaction?.changes ?? null,
       connection,
@@ -337,9 +324,14 @@ export class RequestExecutor {
     if (guarded) this.#savepoint.run();
     if (transaction === null) this.keys.begin();
     const needsKeys = steps.some(needsKeysOn);
-    this.keys.beginStep(connection, needsKeys && steps.some(({ keys }) => keys === "off"));
-    this.#values.invalidate();
-    const outcome = this.#runSteps(steps, progress, guarded, bounds.resultBytesMax);
+    this.#validator?.beforeStep(connection, needsKeys && steps.some(({ keys }) => keys === "off"));
+    let outcome: RequestOutcome;
+    this.#functions.fixClock();
+    try {
+      outcome = this.#runSteps(steps, progress, guarded, bounds.resultBytesMax);
+    } finally {
+      this.#functions.releaseClock();
+    }
     if (transaction !== null) endStep(transaction, steps.length, progress, outcome);
     if (outcome.kind === "done" || connection === undefined) return outcome;
     // A request that disables foreign keys is first tried with them on, so it can share a transaction. The result rarely differs.
@@ -473,6 +465,7 @@ export class RequestExecutor {
       if (progress.wrote) this.#checkWrite(progress, resultBytesMax);
     } catch (error) {
       this.keys.defer(wasDeferring);
+      this.#functions.hooks.collect();
       const isDueToKeys =
         steps[progress.index]?.keys === "off" && this.keys.areOn && isForeignKeyError(error);
       const reason = isDueToKeys ? keysNeededOff() : this.#reasonOf(error, steps, before);
@@ -484,7 +477,6 @@ export class RequestExecutor {
     if (guarded) this.#release.run();
     this.fts5.afterRequest(this.#schema.facts);
     if (progress.changedSchema) this.#database.exec(RELOAD_SCHEMA);
-    this.#maxRowid.update(this.#schema.facts);
     this.#isOpen = true;
     const result = this.#writer.finish();
     const digest = digestOfEffects(result, changes, steps.length);
@@ -495,8 +487,6 @@ export class RequestExecutor {
   /** Determines which error to report. Call this before the rollback. `before` is total_changes() at the start of the request. */
   #reasonOf(error: unknown, steps: readonly Step[], before: number): unknown {
     if (!isViolation(error)) return error;
-    const refusal = this.#maxRowid.takeRefusal();
-    if (refusal !== null) return refusal;
     // A request with several statements is atomic anyway.
     const [step] = steps;
     if (step === undefined || steps.length > 1 || !this.#database.inTransaction) return error;
@@ -509,11 +499,8 @@ export class RequestExecutor {
 
   /** Runs the checks that apply to the request as a whole. */
   #checkWrite(progress: RequestProgress, resultBytesMax: number): void {
-    refuseOverShadowTable(this.#schema.facts);
-    refuseStoredCurrentTime(this.#schema.facts);
-    // Update the triggers now, while the request can still fail if SQLite rejects one of them.
-    this.#maxRowid.update(this.#schema.facts);
-    if (progress.inspected) throw readsNodeState();
+    const { facts } = this.#schema;
+    this.#validator?.afterWrite(facts, progress);
     if (this.#writer.length > resultBytesMax) throw resultTooLarge(resultBytesMax);
     if (progress.transaction !== null) return;
     // In SQLite, changes() is 0 after a statement fails because of a deferred foreign key.
@@ -568,66 +555,31 @@ export class RequestExecutor {
   #runStatement(step: Step, progress: RequestProgress): void {
     const number = (progress.transaction?.statement ?? 0) + progress.index;
     if (number > 0) this.#functions.beginStatement(number);
-    this.#maxRowid.restoreTriggers();
     const prepared = this.#cache.prepare(step.text, step.classified);
-    const isNew = this.keys.user !== null;
-    if (isNew) refuseOwnData(prepared);
     const args = bindArguments(prepared, step.args);
-    const changesSchema = SCHEMA_VERBS.has(prepared.shape.verb) && !prepared.shape.explain;
-    const facts = onlyDefines(prepared) ? this.#schema.latest : this.#schema.facts;
+    const facts = this.#factsFor(prepared);
     if (facts.deferrable) this.keys.noteDeferrable();
-    if (!onlyDefines(prepared)) {
-      refuseOverShadowTable(facts);
-      refuseStoredCurrentTime(facts);
-    }
-    if (!changesSchema) this.#maxRowid.update(facts);
-    else if (prepared.shape.verb === "alter") {
-      refuseRebinding(this.#database, prepared.shape);
-      this.#maxRowid.dropDateTriggers(facts);
-    }
-    const inspects =
-      prepared.class === "inspection" ||
-      readsFts5Index(this.#database, prepared, facts) ||
-      (!onlyDefines(prepared) && readsRandomName(this.#database, prepared, facts));
-    if (inspects) progress.inspected = true;
-    if (changesSchema || sendsFtsCommand(prepared, facts)) progress.changedSchema = true;
+    const validateResult = this.#validator?.beforeStatement(prepared, facts, progress);
+    if (changesSchema(prepared) || sendsFtsCommand(prepared, facts)) progress.changedSchema = true;
     if (prepared.class === "replicated") {
       progress.wrote = true;
       this.written.add(prepared);
     }
-    const usesKeys = !facts.plain && countsChanges(prepared);
     if (countsChanges(prepared)) this.keys.noteWrite(facts);
-    if (progress.keys === "off" && this.keys.areOn) {
-      // A foreign key action can do more than change rows: it can fail, or fire a trigger that ends the transaction.
-      const differs = usesKeys ? this.#useOf(prepared).keyActions : showsKeys(prepared);
-      if (differs) throw keysNeededOff();
-    }
-    const forbidsActions = usesKeys && this.keys.forbidsActions(progress.keys);
-    const before = forbidsActions ? this.#values.totalChanges : 0;
-    const mayIndex =
-      changesSchema && (prepared.shape.createsIndex || prepared.shape.names.has("unique"));
-    // Only the leader checks new indexes, because an earlier release accepted those that depend on a subtype.
-    const indexes = mayIndex && isNew ? candidateIndexes(this.#database) : null;
-    const unsafe =
-      isNew && sendsFtsCommand(prepared, facts) ? unsafeSecureDeletes(this.#database) : null;
-    if (isNew) refuseBufferedIgnore(this.#database, prepared, facts);
     const changes = this.#execute(prepared, args, progress, facts);
-    // Triggers can also change additional rows, so this check may reject more than necessary.
-    const changedOthers = forbidsActions && this.#values.totalChanges - before > changes;
-    if (changedOthers && this.#useOf(prepared).keyActions) throw actionForbidden();
-    if (unsafe !== null) refuseUnsafeSecureDelete(this.#database, unsafe);
-    if (prepared.class === "replicated" && !changesSchema) prepared.wroteUnder = facts;
-    if (changesSchema) {
+    if (changesSchema(prepared)) {
       this.dropped.schemaChanged();
       this.#cache.clear();
       this.#schema.invalidate(prepared.shape.verb === "create");
-      if (!onlyDefines(prepared)) refuseOverFts5Index(this.#schema.facts);
-      this.fts5.afterSchemaChange(this.#schema.latest);
-      if (prepared.shape.verb === "alter") compileColumns(this.#database, prepared.shape);
-      if (!onlyDefines(prepared) && prepared.shape.verb === "create")
-        refuseRandomName(this.#database, prepared.shape);
-      if (indexes !== null) refuseSubtypeIndexes(this.#database, indexes);
+      this.fts5.afterSchemaChange(this.#factsFor(prepared));
     }
+    validateResult?.(changes, this.#factsFor(prepared));
+    if (prepared.class === "replicated" && !changesSchema(prepared)) prepared.wroteUnder = facts;
+  }
+
+  /** Reading the schema after each definition would make a long script take quadratic time. */
+  #factsFor(prepared: PreparedStatement): SchemaFacts {
+    return onlyDefines(prepared) ? this.#schema.latest : this.#schema.facts;
   }
 
   /** Executes a statement and encodes its result. @returns the number of rows that it changed directly */
@@ -643,56 +595,33 @@ export class RequestExecutor {
     if (counts) progress.changes = 0;
     if (counts) this.#maxRowid.beforeWrite(facts);
     let info: { readonly changes: number; readonly lastInsertRowid?: number | bigint };
-    this.#storedDates.begin();
     try {
       info =
         prepared.columns === null
           ? this.#runWithoutRows(prepared, args)
           : this.#runRows(prepared, args, progress);
     } catch (error) {
-      // With FAIL, changes() may be nonzero. The checks below may run EXPLAIN, which resets it.
+      // With FAIL, changes() may be nonzero.
       if (counts && isViolation(error)) progress.changes = this.#values.changes;
-      // Earlier releases logged SQLite's error, so only new requests are checked.
-      if (this.keys.user !== null)
-        refuseBufferedError(this.#database, prepared, facts, error, progress.transaction !== null);
       // As in SQLite, last_insert_rowid() keeps the rowid of a row that was rolled back.
-      const lacksParent = (error as Partial<Failure>).code === "SQLITE_CONSTRAINT_FOREIGNKEY";
-      const isInserted =
-        isSet && rule !== "keeps" && !(lacksParent && checksKeysFirst(prepared, facts));
-      // If Balsa's triggers changed the order of execution, there is no way to know how far SQLite would have gotten.
-      if (isInserted && (lacksParent || !isViolation(error)) && isReordered(prepared, facts)) {
-        progress.rowid = null;
-        progress.isRowidLost = true;
-      } else if (isInserted) {
-        const before = progress.rowid;
-        progress.rowid = this.#values.readRowid();
-        // Earlier releases logged such failed steps, so only new requests are checked.
-        const isNewStep = progress.transaction !== null && this.keys.user !== null;
-        if (isNewStep && isStatementError(error))
-          this.#maxRowid.checkFailedInsert(prepared.shape, before, progress.rowid, facts);
-      }
-      // SQLite would have stopped before it reached the constraint.
-      if (isViolation(error) && this.#database.inTransaction)
-        this.#storedDates.check(prepared, facts);
+      if (isSet && rule !== "keeps") progress.rowid = this.#values.readRowid();
       throw error;
     }
-    this.#storedDates.check(prepared, facts);
+    this.#functions.hooks.collect();
+    this.#maxRowid.check();
     const { changes } = info;
     // If a statement inserts nothing and the rowid was not set first, SQLite returns the rowid from an earlier request.
-    const hasRowid = rule !== "keeps" && (isSet || changes > 0);
-    const rowid = hasRowid ? this.#values.readRowid(info.lastInsertRowid) : 0n;
-    // A DELETE changes the rowid only if a virtual table inserts into its shadow tables.
-    if (hasRowid && (rowid !== progress.rowid || rule === "inserts") && changes > 0)
-      progress.isRowidInternal =
-        counts && prepared.shape.target === null && facts.hasContentlessDelete;
-    if (hasRowid) progress.rowid = rowid;
-    else this.#values.invalidate();
+    if (rule !== "keeps" && (isSet || changes > 0)) {
+      const rowid = this.#values.readRowid(info.lastInsertRowid);
+      // A DELETE changes the rowid only if a virtual table inserts into its shadow tables.
+      if ((rowid !== progress.rowid || rule === "inserts") && changes > 0)
+        progress.isRowidInternal =
+          counts && prepared.shape.target === null && facts.hasContentlessDelete;
+      progress.rowid = rowid;
+    }
     // A new virtual table inserts rows into its shadow tables, which SQLite counts.
     const isCounted = counts || (rule === "ask" && changes > 0);
     if (isCounted) progress.changes = changes;
-    if (counts) {
-      this.#maxRowid.check(prepared.shape, changes, rowid ?? ROWID_MAX, facts);
-    }
     this.#writer.endResult(isCounted ? changes : null, progress.rowid);
     return changes;
   }
@@ -700,7 +629,7 @@ export class RequestExecutor {
   /** Sets last_insert_rowid() and changes() if the statement needs them. @returns whether last_insert_rowid() was set */
   #setValues(
     prepared: PreparedStatement,
-    { rowid, isRowidLost, isRowidInternal, changes, connection, transaction }: RequestProgress,
+    { rowid, changes, connection, transaction }: RequestProgress,
     facts: SchemaFacts,
     rule: RowidRule,
   ): boolean {
@@ -708,16 +637,10 @@ export class RequestExecutor {
       // Flush virtual tables now. Otherwise they could flush when the statement starts, which would overwrite changes().
       if (facts.needsSavepoint) this.touchSavepoint();
       const values = {
-        rowid: rowid ?? (isRowidLost ? null : (connection?.rowid ?? null)),
+        rowid: rowid ?? connection?.rowid ?? null,
         changes: changes ?? connection?.changes ?? null,
       };
-      const use = this.#useOf(prepared);
-      // Earlier releases accepted some of these statements, so only new requests are checked.
-      if (this.keys.user !== null) {
-        refuseBufferedRows(this.#database, prepared, facts, use.triggers);
-        if (use.rowid && isRowidInternal) throw readsInternalRowid();
-      }
-      this.#values.set(values, use);
+      this.#values.set(values, connectionUseOf(this.#database, prepared));
       return true;
     }
     // Only a caller that can continue after a failure needs the rowid of a failed insert.
@@ -725,12 +648,6 @@ export class RequestExecutor {
     if (rule === "keeps" || (rule === "inserts" && !canContinue)) return false;
     this.#values.setRowid(rowid);
     return true;
-  }
-
-  #useOf(prepared: PreparedStatement): ConnectionUse {
-    const use = this.#uses.get(prepared) ?? connectionUseOf(this.#database, prepared);
-    this.#uses.set(prepared, use);
-    return use;
   }
 
   #runWithoutRows({ statement }: PreparedStatement, args: readonly unknown[]): RunResult {
@@ -743,11 +660,9 @@ export class RequestExecutor {
     args: readonly unknown[],
     { resultBytes, transaction }: RequestProgress,
   ): { readonly changes: number } {
-    const columns = prepared.columns ?? [];
     this.#writer.beginResult(prepared.header);
     for (const row of this.#rowsOf(prepared, args)) {
-      if (prepared.givesRowids) checkWrittenRowid(row.pop());
-      if (columns.length > 0) this.#writer.row(row);
+      this.#writer.row(row);
       if (this.#writer.length > resultBytes) throw resultTooLarge(resultBytes);
       if (transaction?.isOneRowEnough === true && prepared.class === "readonly") break;
     }
@@ -767,24 +682,29 @@ export class RequestExecutor {
     guarded: boolean,
   ): Failed | Broken {
     const exhaustion = toExhaustion(error, index);
+    const refusal = this.#maxRowid.takeRefusal();
     // A write that exhausts a sequence is never logged, so a follower can only have run out of space.
-    if (
-      exhaustion?.code === "NO_SPACE" &&
-      this.keys.user !== null &&
-      this.#maxRowid.isSequenceAtEnd
-    ) {
+    const isAtEnd =
+      this.#validator !== null && (refusal !== null || this.#maxRowid.isSequenceAtEnd);
+    if (exhaustion?.code === "NO_SPACE" && isAtEnd) {
       const message = "an AUTOINCREMENT has reached the largest rowid (sqlite_sequence)";
       const failure = { ...exhaustion, code: "SQLITE_FULL", message } as const;
       return { kind: "broken", failure, exhausted: false };
     }
     if (exhaustion !== null) return { kind: "broken", failure: exhaustion, exhausted: true };
-    const failure = explain(toStatementFailure(error, index));
+    const failure = toStatementFailure(refusal ?? error, index);
     if (!this.#database.inTransaction) return { kind: "broken", failure, exhausted: false };
-    if (guarded) {
-      this.#rollbackTo.run();
-      this.#release.run();
+    try {
+      if (guarded) {
+        this.#rollbackTo.run();
+        this.#release.run();
+      }
+      if (changedSchema) this.schemaUndone();
+    } catch (undoError) {
+      // After some errors, such as a failed 'rebuild', FTS5 fails every further savepoint of the transaction.
+      if (!isSqliteError(undoError) || undoError.code !== "SQLITE_ERROR") throw undoError;
+      return { kind: "broken", failure, exhausted: false };
     }
-    if (changedSchema) this.schemaUndone();
     return { kind: "failure", failure, guarded };
   }
 }

@@ -6,7 +6,6 @@ import { type Limits, limitExceeded } from "../../model/limits.ts";
 import { checksum } from "../../std/crc.ts";
 import type { FailedStatement } from "../../wire/generated/messages.ts";
 import type { LastValues } from "./connection-values.ts";
-import { ROWID_REFUSED } from "./max-rowid.ts";
 
 export type RequestOutcome = Done | Failed | Broken;
 
@@ -58,8 +57,6 @@ export interface RequestBounds {
 export interface TransactionProgress extends LastValues {
   /** The number of the next step's first statement, which selects its stream of random numbers. */
   statement: number;
-  /** See `RequestProgress.isRowidLost`. */
-  isRowidLost?: boolean;
   /** See `RequestProgress.isRowidInternal`. */
   isRowidInternal?: boolean;
   /**
@@ -91,8 +88,6 @@ export interface RequestProgress extends LastValues {
   readonly connection: ConnectionState | undefined;
   /** The caller's `PRAGMA foreign_keys` value for the current statement. */
   keys: ConnectionKeys;
-  /** Whether a failed insert has left last_insert_rowid() unknown, so that the connection's earlier value no longer applies. */
-  isRowidLost: boolean;
   /** Whether last_insert_rowid() may be the id of an FTS5 page, which depends on when FTS5 has flushed its buffer. */
   isRowidInternal: boolean;
   /** Maximum size of one statement's rows, in bytes. */
@@ -121,11 +116,10 @@ export function describe(failure: Failure): string {
 /** Adds the connection values that a failed request leaves behind. As in SQLite, a rollback does not restore them. */
 export function withValues(
   outcome: Failed | Broken,
-  { rowid, changes, isRowidLost }: LastValues & { readonly isRowidLost?: boolean },
+  { rowid, changes }: LastValues,
 ): RequestOutcome {
   const facts = { ...outcome.failure.facts };
   if (rowid !== null) facts["lastInsertRowid"] = String(rowid);
-  else if (isRowidLost === true) facts["lastInsertRowid"] = "unknown";
   if (changes !== null) facts["changes"] = String(changes);
   return { ...outcome, failure: { ...outcome.failure, facts } };
 }
@@ -162,11 +156,6 @@ export function changesSchemaInProcedure(): BalsaError {
   return new BalsaError("REFUSED", message);
 }
 
-/** Converts an error raised by one of Balsa's triggers (max-rowid.ts) to REFUSED. */
-export function explain(failure: Failure): Failure {
-  return failure.message === ROWID_REFUSED ? { ...failure, code: "REFUSED" } : failure;
-}
-
 /** Updates a transaction's progress after one of its steps. */
 export function endStep(
   transaction: TransactionProgress,
@@ -179,7 +168,6 @@ export function endStep(
   // A step that Balsa rejected leaves the values unchanged, as if it had not been sent.
   else if (!isSqlite(outcome.failure)) return;
   transaction.rowid = progress.rowid;
-  transaction.isRowidLost = progress.isRowidLost;
   transaction.isRowidInternal = progress.isRowidInternal;
   transaction.changes = progress.changes;
 }

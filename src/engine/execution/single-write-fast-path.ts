@@ -22,7 +22,6 @@ import type { SchemaFacts } from "../statement/schema-facts.ts";
 import { isAtomic } from "../statement/statement-program.ts";
 import { isPlainWrite, rowidRule } from "../statement/statement-rules.ts";
 import type { ForeignKeys } from "./foreign-keys.ts";
-import { type MaxRowidGuard, ROWID_SUSPECT } from "./max-rowid.ts";
 import {
   type Done,
   digestOfEffects,
@@ -36,23 +35,18 @@ const RESULT_BYTES_MAX = 32;
 export class SingleWriteFastPath {
   readonly #database: Database;
   readonly #cache: StatementCache;
-  readonly #maxRowid: MaxRowidGuard;
   readonly #keys: ForeignKeys;
   readonly #lastRowid: Statement<unknown[], bigint>;
   readonly #batch = new PlainBatchReader();
   readonly #writer = new BatchResultWriter();
   /** Whether SQLite completed the statement in the most recent `run`. */
   hasWritten = false;
+  /** The number of rows that it changed. */
+  changes = 0;
 
-  constructor(
-    database: Database,
-    cache: StatementCache,
-    maxRowid: MaxRowidGuard,
-    keys: ForeignKeys,
-  ) {
+  constructor(database: Database, cache: StatementCache, keys: ForeignKeys) {
     this.#database = database;
     this.#cache = cache;
-    this.#maxRowid = maxRowid;
     this.#keys = keys;
     this.#lastRowid = database.prepare<unknown[], bigint>("SELECT last_insert_rowid()").pluck(true);
   }
@@ -106,7 +100,7 @@ export class SingleWriteFastPath {
    * @throws SQLite's error or BalsaError. If `hasWritten` is true, the statement's changes remain.
    */
   run(
-    { shape, header, fastPlan }: PreparedStatement,
+    { header, fastPlan }: PreparedStatement,
     resultBytesMax: number,
     transaction: TransactionProgress | null,
   ): Done {
@@ -115,14 +109,12 @@ export class SingleWriteFastPath {
     const { statement } = write as PreparedStatement;
     const { changes, lastInsertRowid } = runWith(statement, this.#batch.values);
     this.hasWritten = true;
+    this.changes = changes;
     // If a statement inserts nothing, SQLite still returns the rowid from an earlier request.
     const inserted = inserts && changes > 0;
     const found = inserted ? (lastInsertRowid as number) : 0;
     const isExact = found >= 0 && found <= Number.MAX_SAFE_INTEGER;
     const rowid = isExact ? found : (this.#lastRowid.get() ?? 0n);
-    if (changes !== 1 || found >= ROWID_SUSPECT || shape.verb === "update") {
-      this.#maxRowid.check(shape, changes, BigInt(rowid), facts);
-    }
     if (transaction !== null) {
       this.#keys.noteWrite(facts);
       if (inserted) transaction.rowid = BigInt(rowid);

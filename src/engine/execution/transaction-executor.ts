@@ -266,9 +266,9 @@ export class TransactionExecutor {
       const resultBytes = outcome.kind === "answer" ? outcome.result.length : 0;
       this.#earlyBytes += STEP_BYTES + batch.length + resultBytes;
     }
-    const { dates, usedSeed: seed } = this.#parts.functions;
-    if (outcome.kind !== "answer" || (!dates.hasReadNow && seed.length === 0)) return outcome;
-    const context = { timeMs: dates.hasReadNow ? timeMs : 0, seed };
+    const { hasReadNow, usedSeed: seed } = this.#parts.functions;
+    if (outcome.kind !== "answer" || (!hasReadNow && seed.length === 0)) return outcome;
+    const context = { timeMs: hasReadNow ? timeMs : 0, seed };
     return { ...outcome, result: withContext(outcome.result, context) };
   }
 
@@ -681,19 +681,13 @@ function causeOf(last: Failure, failed: readonly FailedStatement[]): Failure {
 /** Returns the values to log with a failure. A step that Balsa has rejected does not change them. */
 function valuesAfter({ failure }: Failed, open: Open): ValuesAfterError | undefined {
   if (!isSqlite(failure)) return undefined;
-  const { rowid, changes, isRowidLost = false } = open;
-  return {
-    lastInsertRowid: rowid ?? undefined,
-    changes: changes ?? undefined,
-    rowidLost: isRowidLost,
-  };
+  return { lastInsertRowid: open.rowid ?? undefined, changes: open.changes ?? undefined };
 }
 
 function restoreValues(open: Open, values: ValuesAfterError | undefined): void {
   if (values === undefined) return;
   open.rowid = values.lastInsertRowid === undefined ? null : BigInt(values.lastInsertRowid);
   open.changes = values.changes ?? null;
-  open.isRowidLost = values.rowidLost;
 }
 
 function refuseContinuing({ onError }: BoundBatch): void {

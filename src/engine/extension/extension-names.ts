@@ -3,12 +3,11 @@
 import Database from "better-sqlite3";
 import { BalsaError } from "../../model/errors.ts";
 import type { Extension, KnownExtension } from "../../model/extension.ts";
-import { DATE_FUNCTIONS } from "../execution/date-functions.ts";
 import { loadExtensions } from "./extension-files.ts";
 
 /** Functions whose results come from the log or the connection. Replacing them would make nodes diverge. */
 const KEPT_FUNCTIONS: ReadonlySet<string> = new Set([
-  ...DATE_FUNCTIONS,
+  ...["date", "time", "datetime", "julianday", "unixepoch", "strftime", "timediff"],
   ...["current_date", "current_time", "current_timestamp", "random", "randomblob"],
   ...["changes", "total_changes", "last_insert_rowid", "load_extension", "fts3_tokenizer"],
   // These functions implement operators.

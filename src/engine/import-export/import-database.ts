@@ -23,10 +23,12 @@ import { loadExtensions } from "../extension/extension-files.ts";
 import { Catalog } from "../state-machine/catalog.ts";
 import { encodeSettings } from "../state-machine/cluster-settings.ts";
 import { addOwnTables, REQUIRE_CATALOG } from "../state-machine/meta-table.ts";
+import { refuseCursorIdAsContent } from "../statement/fts5-cursor-id.ts";
 import { refuseOverFts5Index, refuseUnsafeSecureDelete } from "../statement/fts5-index.ts";
 import { refuseSubtypeIndexes } from "../statement/index-functions.ts";
 import { type UndeclaredNames, undeclaredNames } from "../statement/nondeterministic-names.ts";
 import {
+  findFts5Cursors,
   findFts5Indexes,
   type SchemaFacts,
   SchemaReader,
@@ -171,9 +173,9 @@ function checkSchema(database: Database.Database, undeclared: UndeclaredNames | 
       .all(),
   );
   const objects = schemaOf(database);
-  refuseOverFts5Index(
-    findFts5Indexes(objects.map(({ type, name, sql }) => schemaObject([type, name, sql ?? ""]))),
-  );
+  const parsed = objects.map(({ type, name, sql }) => schemaObject([type, name, sql ?? ""]));
+  refuseOverFts5Index(findFts5Indexes(parsed));
+  refuseCursorIdAsContent(database, findFts5Cursors(parsed));
   for (const { name, sql } of objects) {
     if (/^balsa_/i.test(name)) {
       throw new Error(

@@ -241,8 +241,7 @@ export class ReplicatedDatabase {
     const { settings, requests, transactions } = this.connection;
     const isFirst = action.kind === "batch" || action.kind === "begin";
     if (isFirst && context.writeOptions?.foreignKeys === false) settings.suspendKeys();
-    if (isFirst) requests.keys.user = context.user;
-    this.connection.functions.dates.isReplaying = false;
+    if (isFirst) requests.validateFor(context.user);
     requests.fts5.isEnabled = true;
     this.begin();
     switch (action.kind) {
@@ -472,8 +471,7 @@ export class ReplicatedDatabase {
     const { settings, requests } = this.connection;
     const { index } = entry;
     const { session, timeMs, digest } = command;
-    requests.keys.user = null;
-    this.connection.functions.dates.isReplaying = true;
+    requests.skipValidation();
     requests.fts5.isEnabled = (command.version ?? 0) >= COMMAND_VERSION_FTS5;
     if (command.writeOptions?.foreignKeys === false) settings.suspendKeys();
     const problem =

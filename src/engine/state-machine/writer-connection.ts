@@ -76,8 +76,7 @@ export class WriterConnection {
     this.meta = new MetaTable(this.database);
     this.settings = new ActiveSettings(this.database);
     this.sessions = new Sessions(this.database, options.sessionLimits);
-    this.functions = new DeterministicFunctions();
-    this.functions.register(this.database);
+    this.functions = new DeterministicFunctions(this.database);
     const { path, mainPath, minFreeBytes = 0, spaceLimit: limit } = options;
     this.space = new SpaceGuard(this.database, { path, mainPath, minFreeBytes, limit });
     const flush = () => this.sessions.flush();

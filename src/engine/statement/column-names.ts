@@ -98,11 +98,27 @@ function parseAlter(text: string) {
 }
 
 /**
- * Call this after ALTER TABLE, which unlike CREATE TABLE does not compile a generated column. The table could then be neither
- * written, checked nor vacuumed. @throws SQLite's error
+ * Applies the checks of CREATE TABLE after ALTER TABLE, which skips some. For example, it accepts strings in double quotes and
+ * generated columns that do not compile. The file could then be neither vacuumed nor exported. @throws SQLite's error
  */
-export function compileColumns(database: Database, { text }: StatementShape): void {
+export function checkAlteredTable(database: Database, { text }: StatementShape): void {
   const { table, verb, column } = parseAlter(text);
+  const find =
+    "SELECT sql FROM main.sqlite_schema WHERE type = 'table' AND lower(name) = ? AND rootpage > 0";
+  const renamed =
+    verb === "rename" && column === null
+      ? nameAt(
+          text,
+          tokenize(text).findLast(({ kind }) => kind !== "semicolon"),
+        )
+      : null;
+  const sql = database
+    .prepare<[string], string>(find)
+    .pluck()
+    .get(renamed ?? table);
+  if (sql === undefined) return;
+  // Compiling the statement is enough. In `temp`, the table can keep its name, which its constraints may use.
+  database.prepare(sql.replace(/^CREATE/i, "CREATE TEMP"));
   if (column !== null && verb !== "drop")
     database.prepare(`SELECT * FROM main.${quoteName(table)}`);
 }

@@ -5,7 +5,6 @@ import type { Database } from "better-sqlite3";
 import { BalsaError } from "../../model/errors.ts";
 import { isOperator, nameOf, tokenize } from "../../model/tokenizer.ts";
 import { ROWID_NAMES } from "../content/table-reader.ts";
-import { OWN_TABLES } from "../own-tables.ts";
 import type { PreparedStatement } from "./prepared-statement.ts";
 import { mayListSchema, TABLE_LIST, unqualify } from "./read-only-statement.ts";
 import { compile, programOf } from "./statement-program.ts";
@@ -16,19 +15,11 @@ const SAMPLES = "sqlite_stat4";
 const SAMPLES_PAGE = `SELECT rootpage FROM main.sqlite_schema WHERE name = '${SAMPLES}'
   AND EXISTS (SELECT 1 FROM main.sqlite_schema WHERE name IN ('balsa_database', 'balsa_token'))`;
 
-/** Checks a new request. Entries in the log are exempt, because earlier releases accepted them. @throws BalsaError REFUSED */
+/** @throws BalsaError REFUSED */
 export function refuseOwnData(prepared: PreparedStatement): void {
   const { names, strings, explain, pragma } = prepared.shape;
   const { database } = prepared.statement;
   refuseChangedMeaning(database, prepared.shape);
-  if (strings.size === 0 && !names.has(SAMPLES)) return;
-  // SQLite accepts names in single quotes too.
-  const own = OWN_TABLES.find((name) => strings.has(name));
-  if (own !== undefined)
-    throw new BalsaError(
-      "REFUSED",
-      `'${own}' is Balsa's own table; if you meant a value, pass it as a parameter`,
-    );
   if (explain || pragma !== null || !(names.has(SAMPLES) || strings.has(SAMPLES))) return;
   const page = database.prepare(SAMPLES_PAGE).pluck().get();
   if (programOf(database, prepared).some(({ opcode, p2 }) => opcode === "OpenRead" && p2 === page))

@@ -4,12 +4,12 @@
  * SQLite executes many pragmas during compilation, even if a syntax error follows, so it never receives the client's own text.
  */
 
-import Database from "better-sqlite3";
 import { BalsaError } from "../../model/errors.ts";
 import { type Pragma, switchValueOf } from "../../model/pragma.ts";
 import { DEFAULT_SETTINGS, isSwitch, type Setting, SWITCHES } from "../../model/settings.ts";
 import { foldCase, quoteText } from "../../model/tokenizer.ts";
 import { ANONYMOUS } from "../../model/users.ts";
+import { builtInNames } from "./allowed-names.ts";
 
 /** See StatementClass in statement-policy.ts. */
 export type PragmaClass = "readonly" | "inspection" | "replicated" | "switch" | "ignored";
@@ -154,17 +154,6 @@ export function shownTableList(moreColumns: readonly string[] = []): string {
 }
 
 const TABLE_PREFIX = "pragma_";
-let sqlitePragmas: ReadonlySet<string> | null = null;
-
-/** Whether SQLite has a pragma with this name. If it does not, `pragma_<name>` is an ordinary identifier. */
-function isKnownToSqlite(pragma: string): boolean {
-  if (sqlitePragmas === null) {
-    const database = new Database(":memory:");
-    sqlitePragmas = new Set(database.prepare<[], string>("PRAGMA pragma_list").pluck().all());
-    database.close();
-  }
-  return sqlitePragmas.has(pragma);
-}
 
 /** Checks a table such as `pragma_table_info`, which runs a pragma. @throws BalsaError REFUSED unless the pragma is read-only */
 export function checkPragmaTable(name: string): void {
@@ -174,7 +163,7 @@ export function checkPragmaTable(name: string): void {
     const advice = `use PRAGMA ${pragma} to read the cluster's setting`;
     throw new BalsaError("REFUSED", `${name} would show the setting of one connection; ${advice}`);
   }
-  if (!isReadable(pragma) && isKnownToSqlite(pragma))
+  if (!isReadable(pragma) && builtInNames().pragmas.has(pragma))
     throw new BalsaError("REFUSED", `${name} is not allowed: ${OTHER_PRAGMAS}`);
 }
 
@@ -183,7 +172,7 @@ export function isNodePragmaTable(name: string): boolean {
   if (!name.startsWith(TABLE_PREFIX)) return false;
   const pragma = name.slice(TABLE_PREFIX.length);
   const isShared = SHARED_PRAGMAS.has(pragma) && PRAGMAS_WITH_ARGUMENT.has(pragma);
-  return !isShared && isKnownToSqlite(pragma);
+  return !isShared && builtInNames().pragmas.has(pragma);
 }
 
 /** Returns the setting that a `switch` pragma requests. @throws BalsaError REFUSED unless the value is ON or OFF */

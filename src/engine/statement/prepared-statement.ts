@@ -9,6 +9,7 @@ import { invariant } from "../../std/invariant.ts";
 import { encodeHeader } from "../../wire/result-codec.ts";
 import type { BoundArgs } from "../../wire/statement-codec.ts";
 import type { SqliteValue } from "../../wire/value-codec.ts";
+import type { Hooks } from "../hooks/hooks.ts";
 import { describedStatement, descriptionQuery, isExecutedByBalsa } from "./describe-statement.ts";
 import type { UndeclaredNames } from "./nondeterministic-names.ts";
 import { readerText, writerText } from "./read-only-statement.ts";
@@ -34,8 +35,6 @@ export interface PreparedStatement extends ClassifiedStatement {
   readonly columns: readonly string[] | null;
   /** Names and declared types of the columns, encoded for a result. */
   readonly header: Uint8Array;
-  /** Whether Balsa has added the rowid as the last column of each row (max-rowid.ts). */
-  readonly givesRowids: boolean;
   /** The schema under which the statement last succeeded as a write, or null if it has not (single-write-fast-path.ts). */
   wroteUnder: SchemaFacts | null;
   /** How the fast path executes the statement. It is null until a second request uses the same text. */
@@ -50,6 +49,8 @@ export interface PreparedStatement extends ClassifiedStatement {
   isShort: boolean | null;
   /** Whether the statement opens an FTS5 index table (fts5-index.ts), or null if that has not been checked. */
   opensFts5Index: boolean | null;
+  /** Cached result of `usesCursorId` in fts5-cursor-id.ts, or null if it has not been computed. */
+  usesCursorId: boolean | null;
   /** Whether the statement has been used since it was last considered for eviction. */
   wasUsed: boolean;
 }
@@ -73,21 +74,18 @@ export interface StatementCacheOptions {
   readonly size?: number;
   /** Names from extensions that a write must not use. Defaults to null. */
   readonly undeclared?: UndeclaredNames | null;
-  /** Rewrites a statement to return the rowid of each written row as its last column. Returns null if that is not needed. */
-  readonly withRowids?: (shape: StatementShape) => string | null;
-  /** Returns how many times the current time has been used. By default, it always returns 0. */
-  readonly clockUses?: () => number;
+  /** The hooks of a connection that executes writes. Defaults to null. */
+  readonly hooks?: Hooks | null;
   /** Returns a number that changes with every pragma that affects compilation. By default, it always returns 0. */
   readonly epoch?: () => number;
 }
 
 export class StatementCache {
   readonly #database: Database;
-  readonly #mode: PolicyMode;
+  #mode: PolicyMode;
   readonly #size: number;
   readonly #undeclared: UndeclaredNames | null;
-  readonly #withRowids: (shape: StatementShape) => string | null;
-  readonly #clockUses: () => number;
+  readonly #hooks: Hooks | null;
   readonly #epoch: () => number;
   readonly #statements = new Map<string, PreparedStatement>();
   /** The epoch in which the cached statements were compiled. */
@@ -96,26 +94,25 @@ export class StatementCache {
   constructor(
     database: Database,
     mode: PolicyMode,
-    {
-      size = 500,
-      undeclared = null,
-      withRowids = () => null,
-      clockUses = () => 0,
-      epoch = () => 0,
-    }: StatementCacheOptions = {},
+    { size = 500, undeclared = null, hooks = null, epoch = () => 0 }: StatementCacheOptions = {},
   ) {
     this.#database = database;
     this.#mode = mode;
     this.#size = size;
     this.#undeclared = undeclared;
-    this.#withRowids = withRowids;
-    this.#clockUses = clockUses;
+    this.#hooks = hooks;
     this.#epoch = epoch;
   }
 
   /** Empties the cache. Call this after a schema change, which may change the result columns. */
   clear(): void {
     this.#statements.clear();
+  }
+
+  /** Switches between new requests and log entries. Statements that were cached during a replay have not been checked. */
+  setMode(mode: "write" | "replay"): void {
+    if (mode === "write" && this.#mode === "replay") this.clear();
+    this.#mode = mode;
   }
 
   /** Makes SQLite reload the schema, and connect to each virtual table again. No query may be running. */
@@ -183,16 +180,10 @@ export class StatementCache {
     const shape = described ? descriptionQuery(this.#columnsOf(described)) : classified.shape;
     // SQLite would apply such a pragma during compilation.
     invariant(policy !== "switch" && policy !== "ignored", `${policy} is never prepared`);
-    const clockUses = this.#clockUses();
-    let statement = this.#database.prepare<unknown[], SqliteValue[]>(this.#sourceOf(shape));
+    const clockReads = this.#clockReads();
+    const statement = this.#database.prepare<unknown[], SqliteValue[]>(this.#sourceOf(shape));
     const definitions = statement.reader ? statement.columns() : [];
-    let columns = statement.reader ? definitions.map(({ name }) => name) : null;
-    // The caller's original text is compiled first, so that error messages refer to it.
-    const extended = this.#withRowids(shape);
-    if (extended !== null) {
-      statement = this.#database.prepare(extended);
-      columns ??= [];
-    }
+    const columns = statement.reader ? definitions.map(({ name }) => name) : null;
     if (columns === null) statement.safeIntegers(false);
     else statement.raw(true);
     const found = statement.readonly ? "readonly" : "replicated";
@@ -205,7 +196,6 @@ export class StatementCache {
       class: sort,
       columns,
       header: encodeHeader(definitions),
-      givesRowids: extended !== null,
       wroteUnder: null,
       fastPlan: null,
       givesOneRow: null,
@@ -213,13 +203,19 @@ export class StatementCache {
       lastBytes: Number.POSITIVE_INFINITY,
       isShort: null,
       opensFts5Index: null,
+      usesCursorId: null,
       wasUsed: false,
     };
     // If the database has statistics, the plan can depend on the current time, so a cached plan could visit rows in another
     // order.
-    const isDated = this.#clockUses() > clockUses;
+    const isDated = this.#clockReads() > clockReads;
     if (text.length <= KEEP_TEXT && !isDated) this.#keep(text, prepared);
     return prepared;
+  }
+
+  #clockReads(): number {
+    this.#hooks?.collect();
+    return this.#hooks?.clockReads ?? 0;
   }
 
   /** Caches a statement, evicting another if the cache is full. */

@@ -10,22 +10,15 @@ import {
   foldCase,
   isOperator,
   nameAt,
-  quoteName,
   type Token,
   tokenize,
   wordOf,
 } from "../../model/tokenizer.ts";
 import { rowidName } from "../content/table-reader.ts";
-import { insertTriggerTable, rowByRowTargets } from "./row-by-row.ts";
 import { sendsFtsCommand } from "./statement-shape.ts";
-import {
-  type StoredDates,
-  type StoredExpressions,
-  storedExpressions,
-} from "./stored-expressions.ts";
 
 /** A summary of the schema. All names are lowercase. */
-export interface SchemaFacts extends Fts5IndexFacts {
+export interface SchemaFacts extends Fts5IndexFacts, Fts5CursorFacts {
   /**
    * Whether the schema has a virtual table. Virtual tables buffer changes until a savepoint or COMMIT, so their shadow tables
    * match across nodes only if every request, including reads, runs in a savepoint.
@@ -42,26 +35,8 @@ export interface SchemaFacts extends Fts5IndexFacts {
   /** Whether any constraint or trigger may resolve a conflict with FAIL, and with ROLLBACK. */
   readonly mayFail: boolean;
   readonly mayRollBack: boolean;
-  /** Whether any view, or any write in a trigger, calls RAISE(IGNORE). */
-  readonly ignoresInWrite: boolean;
   /** Ordinary tables with a rowid. */
   readonly rowidTables: ReadonlyMap<string, RowidColumns>;
-  /** Columns that are an alias of the rowid in some table. */
-  readonly rowidAliases: ReadonlySet<string>;
-  /** Tables whose rows a statement may change without naming the table (see max-rowid.ts). */
-  readonly guardedTables: ReadonlyMap<string, RowidColumns>;
-  /** Indirectly changed tables in which only deletions can be guarded. */
-  readonly deleteGuardedTables: ReadonlyMap<string, RowidColumns>;
-  /** Indirectly changed tables that a trigger fills row by row, and that must not get an INSERT trigger (see row-by-row.ts). */
-  readonly rowByRowTables: ReadonlyMap<string, RowidColumns>;
-  /** Maps each trigger's name to the row-by-row tables that the trigger changes. */
-  readonly rowByRowWriters: ReadonlyMap<string, readonly string[]>;
-  /** Tables with an INSERT trigger in the schema. */
-  readonly insertTriggerTables: ReadonlySet<string>;
-  /** Whether any table or trigger resolves conflicts with REPLACE. */
-  readonly replaces: boolean;
-  /** Tables in which virtual tables store their rows. */
-  readonly shadowTables: ReadonlySet<string>;
   /**
    * A table that SQLite mistakes for a shadow table by name, such as `t_content` next to an external-content FTS5 table `t`.
    * Most programs would be unable to open the file if this table had triggers.
@@ -69,23 +44,10 @@ export interface SchemaFacts extends Fts5IndexFacts {
   readonly mistakenTable: string | null;
   /** The name of an object that puts an index, trigger or foreign key on a shadow table. */
   readonly overShadowTable: string | null;
-  /**
-   * True if there are no triggers, foreign keys, virtual tables or stored dates, so a statement affects only its target
-   * table.
-   */
+  /** True if there are no triggers, foreign keys or virtual tables, so a statement affects only its target table. */
   readonly plain: boolean;
   /** Whether any trigger sends a full-text command that may change connection state. */
   readonly sendsFtsCommand: boolean;
-  /** Tables with a date function in an index, a generated column or a CHECK (see stored-dates.ts). */
-  readonly storedDates: ReadonlyMap<string, DatedTable>;
-  /** See StoredExpressions. */
-  readonly currentTimeIn: string | null;
-}
-
-export interface DatedTable {
-  /** SQL names of the columns that identify a row. */
-  readonly key: readonly string[];
-  readonly dates: readonly StoredDates[];
 }
 
 /** Facts about FTS5's internal index tables, which differ between nodes (see fts5-index.ts). */
@@ -98,12 +60,27 @@ export interface Fts5IndexFacts {
   readonly overFts5Index: string | null;
 }
 
+/** Facts about FTS5's cursor ids, which differ between nodes (see fts5-cursor-id.ts). */
+export interface Fts5CursorFacts {
+  /** The lowercase names of the full-text tables. */
+  readonly fts5Tables: readonly string[];
+  /** Whether any view or trigger may use a cursor id. */
+  readonly mayUseCursorId: boolean;
+  /** The full-text tables with external content. */
+  readonly externalContents: readonly ExternalContent[];
+}
+
+interface ExternalContent {
+  readonly name: string;
+  /** The values of the options `content` and `content_rowid`. */
+  readonly table: string;
+  readonly key: string;
+}
+
 /** Names of a table's rowid. */
 export interface RowidColumns {
   /** An SQL name for the rowid, or undefined if other columns shadow all of its names. */
   readonly rowid: string | undefined;
-  /** Columns that may be an alias for the rowid, spelled as in the schema. */
-  readonly aliases: readonly string[];
 }
 
 export type SchemaRow = [type: string, name: string, sql: string];
@@ -169,11 +146,7 @@ export class SchemaReader {
       this.#known.set(rowid, known?.sql === row[2] ? known : this.#describe(row));
       this.#last = rowid;
     }
-    return summarize(this.#known.values(), (table) => this.#primaryKeyOf(table));
-  }
-
-  #primaryKeyOf(table: string): string[] {
-    return this.#columns.all(table).flatMap(({ name, pk }) => (pk > 0 ? [quoteName(name)] : []));
+    return summarize(this.#known.values());
   }
 
   #describe(row: SchemaRow): Known {
@@ -183,19 +156,13 @@ export class SchemaReader {
   }
 
   #columnsOf(table: string): RowidColumns {
-    const columns = this.#columns.all(table);
-    const aliases = columns.filter(
-      ({ type, pk }) => Number(pk) === 1 && foldCase(type) === "integer",
-    );
-    return { rowid: rowidName(columns), aliases: aliases.map(({ name }) => name) };
+    return { rowid: rowidName(this.#columns.all(table)) };
   }
 }
 
 /** Summarizes the schema in a single pass, because a script may change the schema thousands of times. */
-function summarize(known: Iterable<Known>, primaryKeyOf: (table: string) => string[]): SchemaFacts {
+function summarize(known: Iterable<Known>): SchemaFacts {
   const rowidTables = new Map<string, RowidColumns>();
-  const rowidAliases = new Set<string>();
-  const unnamed = new Set<string>();
   const objects: SchemaObject[] = [];
   const found = {
     needsSavepoint: false,
@@ -205,7 +172,6 @@ function summarize(known: Iterable<Known>, primaryKeyOf: (table: string) => stri
     listsColumns: false,
     mayFail: false,
     mayRollBack: false,
-    ignoresInWrite: false,
     plain: true,
     sendsFtsCommand: false,
   };
@@ -213,13 +179,6 @@ function summarize(known: Iterable<Known>, primaryKeyOf: (table: string) => stri
     objects.push(object);
     const isTrigger = object.type === "trigger";
     if (columns !== null) rowidTables.set(object.name, columns);
-    for (const alias of columns?.aliases ?? []) rowidAliases.add(foldCase(alias));
-    // SQLite does not allow triggers on its internal tables.
-    if (isTrigger) {
-      for (const table of object.changedTables)
-        if (!table.startsWith("sqlite_")) unnamed.add(table);
-    }
-    if (object.changesItself) unnamed.add(object.name);
     found.needsSavepoint ||= object.module !== null;
     found.hasContentlessDelete ||= object.hasContentlessDelete;
     found.deferrable ||= object.deferrable;
@@ -227,64 +186,20 @@ function summarize(known: Iterable<Known>, primaryKeyOf: (table: string) => stri
     found.listsColumns ||= listsColumns;
     found.mayFail ||= object.mayFail;
     found.mayRollBack ||= object.mayRollBack;
-    found.ignoresInWrite ||= object.ignoresInWrite;
     found.sendsFtsCommand ||= object.sendsFtsCommand;
     if (isTrigger || object.references || object.module !== null) found.plain = false;
   }
   const mistaken = new Set(
     objects.flatMap(({ hasOwnContent, name }) => (hasOwnContent ? [] : [`${name}_content`])),
   );
-  const shadows = shadowTables(objects);
-  for (const name of shadows) if (/_(docsize|rowid)$/.test(name)) unnamed.add(name);
-  const rowByRow = findRowByRow(objects, rowidTables);
-  for (const table of rowByRow.rowByRowTables.keys()) unnamed.delete(table);
-  const storedDates = new Map<string, DatedTable>();
-  for (const { table, stored } of objects) {
-    if (stored.dates.length === 0) continue;
-    const columns = rowidTables.get(table);
-    const key = columns === undefined ? primaryKeyOf(table) : columns.rowid ? [columns.rowid] : [];
-    storedDates.set(table, {
-      key,
-      dates: [...(storedDates.get(table)?.dates ?? []), ...stored.dates],
-    });
-  }
   return {
     ...found,
-    ...rowByRow,
-    plain: found.plain && storedDates.size === 0,
-    storedDates,
-    currentTimeIn: objects.find(({ stored }) => stored.currentTimeIn)?.stored.currentTimeIn ?? null,
     rowidTables,
-    rowidAliases,
-    guardedTables: pick(rowidTables, unnamed),
-    deleteGuardedTables: pick(rowidTables, contentsWithoutSizes(shadows)),
-    shadowTables: new Set(shadows),
-    mistakenTable: shadows.find((name) => mistaken.has(name)) ?? null,
+    mistakenTable: shadowTables(objects).find((name) => mistaken.has(name)) ?? null,
     overShadowTable: findOverShadowTable(objects),
     ...findFts5Indexes(objects),
+    ...findFts5Cursors(objects),
   };
-}
-
-function findRowByRow(
-  objects: readonly SchemaObject[],
-  rowidTables: SchemaFacts["rowidTables"],
-): Pick<SchemaFacts, "rowByRowTables" | "rowByRowWriters" | "insertTriggerTables" | "replaces"> {
-  const triggers = objects.filter(({ type }) => type === "trigger");
-  const insertTriggerTables = new Set(triggers.flatMap(({ firesOnInsert }) => firesOnInsert ?? []));
-  const filled = triggers.flatMap(({ fillsRowByRow }) => fillsRowByRow);
-  const rowByRowTables = pick(
-    rowidTables,
-    filled.filter((table) => !insertTriggerTables.has(table)),
-  );
-  const tables = [...rowByRowTables.keys()];
-  const rowByRowWriters = new Map(
-    triggers.map(({ name, changedTables }) => [
-      name,
-      tables.filter((table) => changedTables.has(table)),
-    ]),
-  );
-  const replaces = objects.some((object) => object.replaces);
-  return { rowByRowTables, rowByRowWriters, insertTriggerTables, replaces };
 }
 
 /**
@@ -318,25 +233,6 @@ function findOverShadowTable(objects: readonly SchemaObject[]): string | null {
   return objects.find(({ changedTables }) => intersects(changedTables, shadows))?.name ?? null;
 }
 
-function pick<T>(all: ReadonlyMap<string, T>, names: Iterable<string>): ReadonlyMap<string, T> {
-  const picked = new Map<string, T>();
-  for (const name of names) {
-    const found = all.get(name);
-    if (found !== undefined) picked.set(name, found);
-  }
-  return picked;
-}
-
-/**
- * Finds the `_content` tables of full-text tables that have no `_docsize` table, which is normally where rowids are guarded. An
- * INSERT trigger on a `_content` table would change when SQLite flushes the full-text table's buffered changes.
- */
-function contentsWithoutSizes(shadows: readonly string[]): readonly string[] {
-  const all = new Set(shadows);
-  const contents = shadows.filter((name) => name.endsWith("_content"));
-  return contents.filter((name) => !all.has(name.replace(/content$/, "docsize")));
-}
-
 const NO_FTS5_INDEXES: Fts5IndexFacts = {
   fts5Indexes: new Set(),
   fts5IndexInTriggers: false,
@@ -361,6 +257,34 @@ export function findFts5Indexes(objects: readonly SchemaObject[]): Fts5IndexFact
     ),
     overFts5Index: over?.name ?? null,
   };
+}
+
+export function findFts5Cursors(objects: readonly SchemaObject[]): Fts5CursorFacts {
+  const fts5Tables = objects.flatMap(({ module, name }) => (module === "fts5" ? [name] : []));
+  const mayUse = ({ operands }: SchemaObject) =>
+    mayUseCursorId(fts5Tables, (name) => operands.has(name));
+  return {
+    fts5Tables,
+    mayUseCursorId: objects.some(mayUse),
+    externalContents: objects.flatMap(({ externalContent }) => externalContent ?? []),
+  };
+}
+
+export const FTS5_AUXILIARY = ["bm25", "fts5_get_locale", "highlight", "snippet"];
+
+/** Returns the names that may be columns or functions. A name after FROM, JOIN, INTO or UPDATE is a table. */
+export function operandsOf(text: string, tokens: readonly Token[]): ReadonlySet<string | null> {
+  const word = (at: number) => wordOf(text, tokens[at]);
+  const isOperand = (_: Token, at: number): boolean => {
+    if (word(at - 1) === "from") return word(at - 2) === "distinct";
+    const isCommand = word(at - 3) === "into" && isOperator(text, tokens[at - 1], "(");
+    return !isCommand && !["join", "into", "update"].includes(word(at - 1) ?? "");
+  };
+  return new Set(tokens.filter(isOperand).map((token) => nameAt(text, token)));
+}
+
+export function mayUseCursorId(tables: readonly string[], has: (name: string) => boolean): boolean {
+  return tables.length > 0 && (tables.some(has) || FTS5_AUXILIARY.some(has));
 }
 
 /** Maps each name to the views that mention it. */
@@ -389,95 +313,64 @@ export interface SchemaObject {
   readonly type: string;
   /** The name in lowercase, like all names in this interface. */
   readonly name: string;
-  /** The table that an index belongs to, or the object's own name if it is not an index. */
-  readonly table: string;
-  readonly stored: StoredExpressions;
   /** All words, quoted names and strings of a trigger, view or virtual table. Empty for other objects. */
   readonly mentions: ReadonlySet<string>;
+  /** The names in a trigger or view that may be columns or functions. Empty for other objects. */
+  readonly operands: ReadonlySet<string | null>;
   /** Tables that a trigger changes, or that a trigger, index or foreign key belongs to. */
   readonly changedTables: ReadonlySet<string>;
   /** The module of a virtual table, or null for other objects. */
   readonly module: string | null;
   /** False for a full-text table with the `content` option. */
   readonly hasOwnContent: boolean;
+  readonly externalContent: ExternalContent | null;
   /** Whether the object may be a full-text table with the `contentless_delete` option, which FTS5 lets users abbreviate. */
   readonly hasContentlessDelete: boolean;
   /** Whether the object is an ordinary table with rowids. */
   readonly hasRowids: boolean;
   /** Whether the object has a foreign key. */
   readonly references: boolean;
-  /** Whether SQLite may change rows implicitly, through ON UPDATE CASCADE, SET DEFAULT or ON CONFLICT REPLACE. */
-  readonly changesItself: boolean;
-  readonly replaces: boolean;
-  /** The table of an INSERT trigger, or null for other objects. */
-  readonly firesOnInsert: string | null;
-  /** The tables that a trigger fills row by row (see `rowByRowTargets`). */
-  readonly fillsRowByRow: readonly string[];
   readonly deferrable: boolean;
   readonly usesConnectionState: boolean;
   readonly mayFail: boolean;
   readonly mayRollBack: boolean;
-  readonly ignoresInWrite: boolean;
   /** Whether the object is a trigger that sends a full-text command that may change connection state. */
   readonly sendsFtsCommand: boolean;
 }
 
 const NO_NAMES: ReadonlySet<string> = new Set();
-const NOT_STORED: StoredExpressions = { dates: [], currentTimeIn: null };
 
 export function schemaObject([type, name, sql]: SchemaRow): SchemaObject {
   const tokens = tokenize(sql);
   const words = tokens.map((token) => nameAt(sql, token));
   const names = new Set(words.filter((word) => word !== null));
   const has = (...some: readonly string[]) => some.some((each) => names.has(each));
-  const follows = (first: string, second: string) =>
-    words.some((word, at) => word === first && words[at + 1] === second);
   const isVirtual = type === "table" && words[1] === "virtual";
   const isPlainTable = type === "table" && !isVirtual;
   const isIndex = type === "index";
   const after = (word: string) => tokens.findIndex((token) => wordOf(sql, token) === word) + 1;
   const end = tokens.findLastIndex((token) => isOperator(sql, token, ")"));
+  const content = isVirtual ? optionOf(sql, tokens, "content") : null;
+  const key =
+    (isVirtual ? optionOf(sql, tokens, "content_rowid", "content_".length) : null) ?? "rowid";
   return {
     type,
     name: foldCase(name),
-    table: (isIndex ? nameAt(sql, tokens[after("on")]) : null) ?? foldCase(name),
-    stored:
-      isIndex || isPlainTable
-        ? storedExpressions(isIndex ? "index" : "table", sql, tokens)
-        : NOT_STORED,
+    operands: type === "table" || isIndex ? NO_NAMES : operandsOf(sql, tokens),
+    externalContent: content ? { name, table: content, key } : null,
     mentions: isPlainTable || isIndex ? NO_NAMES : names,
     changedTables: isVirtual || type === "view" ? NO_NAMES : changedTables(type, sql, tokens),
     module: isVirtual ? nameAt(sql, tokens[after("using")]) : null,
-    hasOwnContent: !isVirtual || !hasOption(sql, tokens, "content"),
+    hasOwnContent: content === null,
     hasContentlessDelete: isVirtual && words.some((word) => word?.startsWith("contentl")),
     hasRowids: isPlainTable && !words.includes("without", end + 1),
     references: has("references"),
-    changesItself:
-      isPlainTable &&
-      (follows("update", "cascade") || follows("set", "default") || follows("conflict", "replace")),
-    replaces:
-      follows("conflict", "replace") || follows("replace", "into") || follows("or", "replace"),
-    firesOnInsert: type === "trigger" ? insertTriggerTable(sql, tokens) : null,
-    fillsRowByRow:
-      type === "trigger" && has("last_insert_rowid") ? rowByRowTargets(sql, tokens) : [],
     deferrable: has("deferrable", "deferred"),
     usesConnectionState: has("last_insert_rowid", "changes"),
     mayFail: has("fail"),
     mayRollBack: has("rollback"),
-    ignoresInWrite: has("raise") && ignoresInWrite(type, sql, tokens),
     sendsFtsCommand: type === "trigger" && sendsFtsCommand(sql, tokens),
   };
-}
-
-/** The usual `SELECT RAISE(IGNORE)` in a trigger does not count. */
-function ignoresInWrite(type: string, sql: string, tokens: readonly Token[]): boolean {
-  let isWrite = type === "view";
-  return tokens.some((token, at) => {
-    if (token.kind === "semicolon") isWrite = false;
-    const isFirst = tokens[at - 1]?.kind === "semicolon" || wordOf(sql, tokens[at - 1]) === "begin";
-    isWrite ||= isFirst && wordOf(sql, token) !== "select";
-    return isWrite && wordOf(sql, token) === "raise" && wordOf(sql, tokens[at + 2]) === "ignore";
-  });
 }
 
 /** Collects the tables that an object changes or belongs to. The result may include other words, such as SET. */
@@ -496,8 +389,21 @@ function changedTables(type: string, sql: string, tokens: readonly Token[]): Rea
   return names;
 }
 
-function hasOption(sql: string, tokens: readonly Token[], name: string): boolean {
-  return tokens.some((token, at) => {
-    return nameAt(sql, token) === name && isOperator(sql, tokens[at + 1], "=");
+/** Returns the value of an FTS5 option, whose name may be abbreviated to `lengthMin` letters, or null if it is not set. */
+function optionOf(
+  sql: string,
+  tokens: readonly Token[],
+  name: string,
+  lengthMin = 1,
+): string | null {
+  const at = tokens.findLastIndex((token, index) => {
+    const given = nameAt(sql, token) ?? "";
+    return (
+      given.length >= lengthMin && name.startsWith(given) && isOperator(sql, tokens[index + 1], "=")
+    );
   });
+  const value = tokens[at + 2];
+  return at < 0
+    ? null
+    : (nameAt(sql, value) ?? (value?.kind === "number" ? sql.slice(value.start, value.end) : ""));
 }

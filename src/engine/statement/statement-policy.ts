@@ -5,7 +5,9 @@
  */
 
 import { BalsaError } from "../../model/errors.ts";
-import { ROWID_NAMES } from "../content/table-reader.ts";
+import { tokenize, wordOf } from "../../model/tokenizer.ts";
+import { OWN_TABLES } from "../own-tables.ts";
+import { isNodeFunction, isNodeModule } from "./allowed-names.ts";
 import { refuseUndeclared, type UndeclaredNames } from "./nondeterministic-names.ts";
 import { checkPragmaTable, classifyPragma, isNodePragmaTable } from "./pragmas.ts";
 import {
@@ -15,8 +17,11 @@ import {
   type StatementShape,
 } from "./statement-shape.ts";
 
-/** A `read` runs on one node. A `write` runs on every node, so it must be deterministic. */
-export type PolicyMode = "read" | "write";
+/**
+ * A `read` runs on one node. A `write` runs on every node, so it must be deterministic. A `replay` is a write from the log, which
+ * its leader has already checked.
+ */
+export type PolicyMode = "read" | "write" | "replay";
 
 /**
  * - `replicated`: is appended to the log if it succeeds.
@@ -53,7 +58,7 @@ const REFUSED_VERBS: { readonly [verb: string]: string } = {
 /** The first words of statements that write. Unknown words are left for SQLite to reject. */
 const WRITING_VERBS = new Set([...SCHEMA_VERBS, ...COUNTED_VERBS]);
 
-/** Functions whose results are specific to one node or connection, each mapped to an explanation or an alternative. */
+/** Explanations or alternatives for the functions that are not on the allowlist. */
 const NODE_FUNCTIONS: { readonly [name: string]: string } = {
   total_changes: "it counts changes of one connection; use changes() or RETURNING",
   load_extension: "the operator must load the same extensions on all nodes",
@@ -75,13 +80,9 @@ const NEVER_ON_WRITER = ["total_changes", "optimize"];
 
 export const TEMP_SCHEMA_TABLES = ["sqlite_temp_schema", "sqlite_temp_master"];
 
-/** Tables that describe one node, its file or its connection. */
-const NODE_TABLES = new Set(["dbstat", "sqlite_dbpage", ...TEMP_SCHEMA_TABLES]);
-
 const STATISTICS = /^sqlite_stat[0-9]$/;
-/** Balsa's internal tables, including temporary ones. Log entries are checked too, so own-data.ts refuses any newer tables. */
-const OWN_TABLE =
-  /^balsa_(meta|session|database|token|(temp_)?schema|scratch|canary(_node|_parent|_rowid)?)$/;
+/** Balsa's internal tables, including temporary ones. */
+const INTERNAL_TABLES = new Set([...OWN_TABLES, "balsa_schema", "balsa_scratch"]);
 
 function refused(message: string): BalsaError {
   return new BalsaError("REFUSED", message);
@@ -102,6 +103,25 @@ export function classify(
   mode: PolicyMode,
   undeclared: UndeclaredNames | null = null,
 ): StatementClass {
+  if (mode !== "replay") refuseStatement(shape, mode, undeclared);
+  if (shape.pragma !== null) {
+    const found = classifyPragma(shape.pragma);
+    if (mode !== "read" || found === "readonly" || found === "inspection") return found;
+    if (found === "ignored") return "inspection";
+    throw new DoesNotRead(
+      `PRAGMA ${shape.pragma.name}${shape.pragma.value === null ? "" : " = …"}`,
+    );
+  }
+  if (shape.explain) return "inspection";
+  if (mode === "write" && onlySelects(shape) && describesNode(shape)) return "inspection";
+  return shape.verb === "reindex" ? "replicated" : "sqlite";
+}
+
+function refuseStatement(
+  shape: StatementShape,
+  mode: "read" | "write",
+  undeclared: UndeclaredNames | null,
+): void {
   const { verb } = shape;
   if (verb !== null && Object.hasOwn(REFUSED_VERBS, verb)) throw refused(`${REFUSED_VERBS[verb]}`);
   refuseReservedNames(shape);
@@ -115,30 +135,20 @@ export function classify(
         "without the temp. prefix, or use an ordinary table",
     );
   }
-  if (shape.pragma !== null) {
-    // SQLite executes many pragmas during compilation.
-    if (shape.explain) throw refused("EXPLAIN is not allowed for a PRAGMA");
-    const found = classifyPragma(shape.pragma);
-    if (mode === "write" || found === "readonly" || found === "inspection") return found;
-    if (found === "ignored") return "inspection";
-    throw new DoesNotRead(
-      `PRAGMA ${shape.pragma.name}${shape.pragma.value === null ? "" : " = …"}`,
-    );
-  }
-  if (shape.explain) return "inspection";
+  // SQLite executes many pragmas during compilation.
+  if (shape.pragma !== null && shape.explain) throw refused("EXPLAIN is not allowed for a PRAGMA");
+  if (shape.pragma !== null || shape.explain) return;
   for (const name of [...shape.names, ...shape.strings]) checkPragmaTable(name);
-  if (mode === "write") refuseNodeNames(shape);
-  if (mode === "write" && undeclared !== null) refuseUndeclared(shape, undeclared);
-  if (mode === "write" && onlySelects(shape)) {
-    if (describesNode(shape)) return "inspection";
-  } else if (mode === "write" && readsRootpage(shape)) {
+  if (mode === "read") return;
+  refuseNodeNames(shape);
+  refuseStoredRaise(shape);
+  if (undeclared !== null) refuseUndeclared(shape, undeclared);
+  if (!onlySelects(shape) && readsRootpage(shape)) {
     throw refused(
       "rootpage of sqlite_schema differs between nodes; " +
         "name the columns that you need: type, name, tbl_name, sql",
     );
   }
-  if (shape.verb === "reindex") return "replicated";
-  return "sqlite";
 }
 
 const OLD_FULL_TEXT = ["fts3", "fts4"];
@@ -153,6 +163,21 @@ function refuseOldFullText({ verb, names, strings }: StatementShape): void {
   );
 }
 
+/** VACUUM can copy a table with generated columns only if its expressions compare as equal, which RAISE never does. */
+function refuseStoredRaise({ text, verb, functions }: StatementShape): void {
+  if (!DEFINING_VERBS.has(verb) || !functions.has("raise")) return;
+  const words = tokenize(text).map((token) => wordOf(text, token));
+  if (words[1] === "trigger" || words[1] === "view") return;
+  if (
+    words.some(
+      (word, at) => word === "raise" && /^(abort|fail|ignore|rollback)$/.test(words[at + 2] ?? ""),
+    )
+  )
+    throw refused(
+      "RAISE() in a table or index would keep the file from being vacuumed; use it in a trigger",
+    );
+}
+
 function refuseReservedNames({ verb, names, functions, strings }: StatementShape): void {
   // SQLite accepts names in single quotes too.
   for (const name of DEFINING_VERBS.has(verb) ? [...names, ...strings] : names) {
@@ -165,31 +190,34 @@ function refuseReservedNames({ verb, names, functions, strings }: StatementShape
     if (functions.has(name)) throw refused(`${name}() is not allowed: ${NODE_FUNCTIONS[name]}`);
   }
   for (const own of strings) {
-    if (OWN_TABLE.test(own)) {
+    if (INTERNAL_TABLES.has(own)) {
       throw refused(`'${own}' is Balsa's own table; if you meant a value, pass it as a parameter`);
     }
   }
 }
 
 function isNodeTable(name: string): boolean {
-  return NODE_TABLES.has(name) || isNodePragmaTable(name);
+  // These modules are not tables by themselves, and have their own error.
+  if (OLD_FULL_TEXT.includes(name)) return false;
+  return isNodeModule(name) || TEMP_SCHEMA_TABLES.includes(name) || isNodePragmaTable(name);
 }
 
 /** Whether the rows of this query may differ between nodes. */
 function describesNode(shape: StatementShape): boolean {
   const { temporary, names, strings, functions } = shape;
   if (temporary || readsRootpage(shape) || [...names, ...strings].some(isNodeTable)) return true;
-  return [...functions].some((name) => Object.hasOwn(NODE_FUNCTIONS, name));
+  return [...functions].some(isNodeFunction);
 }
 
 function refuseNodeNames(shape: StatementShape): void {
   const { names, functions, strings } = shape;
-  refuseRowidOfSequence(shape);
   const isQuery = onlySelects(shape);
   for (const name of functions) {
-    if (!Object.hasOwn(NODE_FUNCTIONS, name)) continue;
+    if (!isNodeFunction(name)) continue;
     if (isQuery && !NEVER_ON_WRITER.includes(name)) continue;
-    throw refused(`${name}() is not allowed in a write: ${NODE_FUNCTIONS[name]}`);
+    const why =
+      NODE_FUNCTIONS[name] ?? "it is not known to be deterministic; pass the value as a parameter";
+    throw refused(`${name}() is not allowed in a write: ${why}`);
   }
   if (isQuery) return;
   for (const name of names) {
@@ -210,15 +238,6 @@ function refuseNodeNames(shape: StatementShape): void {
     }
     if (STATISTICS.test(text)) throw refused(statisticsAdvice(text));
   }
-}
-
-/** SQLite does not allow triggers on sqlite_sequence, so Balsa cannot guard it against the largest rowid (max-rowid.ts). */
-function refuseRowidOfSequence({ names, strings, verb }: StatementShape): void {
-  const has = (name: string) => names.has(name) || strings.has(name);
-  if (verb === "select" || !has("sqlite_sequence") || !ROWID_NAMES.some(has)) return;
-  throw refused(
-    "a write cannot set or compare the rowid of sqlite_sequence; use the name column instead",
-  );
 }
 
 export const SCHEMA_TABLES = ["sqlite_schema", "sqlite_master"];

@@ -5,7 +5,6 @@
  */
 
 import type { Database } from "better-sqlite3";
-import { foldCase } from "../../model/tokenizer.ts";
 import { invariant } from "../../std/invariant.ts";
 import type { BoundArgs } from "../../wire/statement-codec.ts";
 import { bindArguments, type PreparedStatement } from "./prepared-statement.ts";
@@ -30,7 +29,7 @@ export interface Instruction {
 export function programOf(
   database: Database,
   prepared: PreparedStatement,
-  text = prepared.givesRowids ? prepared.shape.text : prepared.statement.source,
+  text = prepared.statement.source,
 ): Instruction[] {
   return compile(database, prepared.shape, text);
 }
@@ -180,26 +179,31 @@ export interface ConnectionUse {
   readonly changes: boolean;
   /** Whether the statement includes an ON DELETE or ON UPDATE action of a foreign key. */
   readonly keyActions: boolean;
-  /** Lowercase names of the triggers that the statement may fire. */
-  readonly triggers: readonly string[];
 }
 
 /** The flag that makes an Insert instruction set last_insert_rowid(). */
 const LAST_ROWID = 0x20n;
+const uses = new WeakMap<PreparedStatement, ConnectionUse>();
 
 export function connectionUseOf(database: Database, prepared: PreparedStatement): ConnectionUse {
+  const use = uses.get(prepared) ?? findConnectionUse(database, prepared);
+  uses.set(prepared, use);
+  return use;
+}
+
+function findConnectionUse(database: Database, prepared: PreparedStatement): ConnectionUse {
   // EXPLAIN lists triggers and actions after the statement, in the order in which it encounters them.
   const hasProgram = prepared.shape.pragma === null && !prepared.shape.explain;
   const programs = hasProgram ? splitPrograms(programOf(database, prepared)) : [];
   const setsRowid = ({ opcode, p1, p5 }: Instruction) =>
     opcode === "Insert" ? (p5 & LAST_ROWID) !== 0n : opcode === "VUpdate" && p1 !== 0n;
   // The first instruction of a trigger contains the trigger's name.
-  const names = programs.slice(1).map(([first]) => first?.p4?.match(/^-- TRIGGER (.*)/s)?.[1]);
+  const isAction = ([first]: readonly Instruction[]) =>
+    first?.p4?.startsWith("-- TRIGGER ") !== true;
   return {
     rowid: callsBefore(programs, "last_insert_rowid(0)", setsRowid),
     changes: callsBefore(programs, "changes(0)", ({ opcode }) => opcode === "ResetCount"),
-    keyActions: names.includes(undefined),
-    triggers: names.filter((name) => name !== undefined).map(foldCase),
+    keyActions: programs.slice(1).some(isAction),
   };
 }
 

@@ -2,13 +2,17 @@
 
 import type { ClassifiedStatement, PreparedStatement } from "./prepared-statement.ts";
 import type { SchemaFacts } from "./schema-facts.ts";
-import { COUNTED_VERBS } from "./statement-shape.ts";
+import { COUNTED_VERBS, SCHEMA_VERBS } from "./statement-shape.ts";
 
 const STATE_FUNCTIONS = ["last_insert_rowid", "changes"];
 
 /** Whether the statement processes every table in the schema. */
 export function walksSchema({ shape }: ClassifiedStatement): boolean {
   return shape.verb === "analyze" || shape.verb === "reindex";
+}
+
+export function changesSchema({ shape }: ClassifiedStatement): boolean {
+  return SCHEMA_VERBS.has(shape.verb) && !shape.explain;
 }
 
 /** Whether the statement creates or drops an object without depending on the rest of the schema. */
@@ -65,9 +69,9 @@ export function addsNoData(classified: ClassifiedStatement): boolean {
 export function isPlainWrite(prepared: PreparedStatement, facts: SchemaFacts): boolean {
   const { shape } = prepared;
   const { plain } = shape.parameters;
-  const isCounted = COUNTED_VERBS.has(shape.verb) && !shape.explain && !prepared.givesRowids;
+  const isCounted = COUNTED_VERBS.has(shape.verb) && !shape.explain;
   if (prepared.class !== "replicated" || !isCounted || !plain) return false;
-  if (facts.needsSavepoint || facts.deferrable || facts.storedDates.size > 0) return false;
+  if (facts.needsSavepoint || facts.deferrable) return false;
   if (sendsFtsCommand(prepared, facts)) return false;
   if (facts.usesConnectionState || usesConnectionState(prepared)) return false;
   return rowidRule(prepared, facts) !== "ask";

@@ -49,8 +49,6 @@ export interface StatementShape {
   readonly insertTarget: string | null;
   /** The target table of an INSERT, REPLACE or UPDATE, or null for other statements. */
   readonly target: string | null;
-  /** Columns assigned in a SET clause. The set may also contain other names from that clause. */
-  readonly assigned: ReadonlySet<string>;
   /** Tables in `x IN name`, which reads all columns. */
   readonly wholeTables: ReadonlySet<string | null>;
   /** Whether the statement uses `*` to select all columns. */
@@ -97,7 +95,6 @@ export function shapeOf({ text, tokens }: SplitStatement): StatementShape {
     createsIndex: verb === "create" && (wordAt(at + 1) === "index" || wordAt(at + 1) === "unique"),
     insertTarget,
     target: insertTarget ?? updateTargetOf(text, tokens, at),
-    assigned: assignedIn(text, tokens),
     wholeTables: wholeTables(text, tokens),
     allColumns: tokens.some((_, index) => isColumnsStar(text, tokens, index)),
     sendsFtsCommand: sendsFtsCommand(text, tokens),
@@ -152,25 +149,6 @@ function updateTargetOf(text: string, tokens: readonly Token[], at: number): str
   if (wordOf(text, tokens[position]) === "or") position += 2;
   if (isOperator(text, tokens[position + 1], ".")) position += 2;
   return nameAt(text, tokens[position]);
-}
-
-const AFTER_SET = new Set<string | null>(["where", "from", "returning", "order", "limit", "on"]);
-
-/** Collects the names in all SET clauses (an upsert may have several), except for parenthesized names, which belong to values. */
-function assignedIn(text: string, tokens: readonly Token[]): ReadonlySet<string> {
-  const names = new Set<string>();
-  let depth = 0;
-  let isInSet = false;
-  for (const token of tokens) {
-    const word = depth === 0 ? wordOf(text, token) : null;
-    const name = isInSet ? nameAt(text, token) : null;
-    if (isOperator(text, token, "(")) depth += 1;
-    else if (isOperator(text, token, ")")) depth -= 1;
-    else if (word === "set") isInSet = true;
-    else if (AFTER_SET.has(word)) isInSet = false;
-    else if (name !== null) names.add(name);
-  }
-  return names;
 }
 
 /** Collects the tables used in `x IN name` and `x IN schema.name`. */

@@ -1,15 +1,16 @@
 /**
- * Checks that two nodes will compute the same results. They must have the same SQLite extensions, and the same CPU architecture
- * and C library, which affect floating-point rounding. The SQLite version is checked separately, as part of the engine version.
+ * Checks that two nodes will compute the same results. They must have the same SQLite extensions, and the same CPU architecture,
+ * C library and results of math functions. The SQLite version is checked separately, as part of the engine version.
  */
 
+import { mathFingerprint } from "../../engine/math-fingerprint.ts";
 import { packageVersion } from "../../std/package-files.ts";
 import { processorAndLibrary } from "../../std/processor.ts";
 import type { Hello } from "../../wire/generated/messages.ts";
 import { extensionConflict } from "./extension-sets.ts";
 
 export interface Platform {
-  /** The architecture and C library, such as `x64 glibc`. */
+  /** The architecture, the C library and the fingerprint of its math functions, such as `x64 glibc (math 3f0a91c2)`. */
   readonly host: string;
   /** The SQLite binding and its version, which determines SQLite's version. */
   readonly engine: string;
@@ -21,7 +22,7 @@ let own: Omit<Platform, "extensions"> | null = null;
 
 export function ownPlatform(extensions: readonly string[] = []): Platform {
   own ??= {
-    host: processorAndLibrary(),
+    host: `${processorAndLibrary()} (math ${mathFingerprint()})`,
     engine: `better-sqlite3 ${packageVersion("better-sqlite3")}`,
   };
   return { ...own, extensions };
@@ -35,7 +36,7 @@ export function platformConflict(
   if (other.host !== "" && other.host !== mine.host) {
     return (
       `it runs on ${other.host}, but this node runs on ${mine.host}: their floating-point results differ, ` +
-      "so their data would diverge; run all nodes on the same architecture and C library"
+      "so their data would diverge; run all nodes on the same architecture and C library, and on processors with the same features"
     );
   }
   return extensionConflict(mine.extensions, other.extensions);

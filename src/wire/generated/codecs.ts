@@ -3312,8 +3312,6 @@ function ValuesAfterError$encode(m,w,q){
     w.uint32(8).int64(m.lastInsertRowid)
   if(m.changes!==undefined)
     w.uint32(16).uint64(m.changes)
-  if(m.rowidLost)
-    w.uint32(24).bool(m.rowidLost)
   return w
 }
 function ValuesAfterError$decode(r,l,e,n){
@@ -3330,7 +3328,7 @@ function ValuesAfterError$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={lastInsertRowid:undefined,changes:undefined,rowidLost:false}
+  m={lastInsertRowid:undefined,changes:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -3340,10 +3338,6 @@ function ValuesAfterError$decode(r,l,e,n){
       }
       case 16:{
         m.changes=r.uint64()
-        break
-      }
-      case 24:{
-        m.rowidLost=r.bool()
         break
       }
       default:

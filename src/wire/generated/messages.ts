@@ -525,8 +525,6 @@ export interface LoggedStep {
 export interface ValuesAfterError {
   readonly lastInsertRowid?: number | bigint | undefined;
   readonly changes?: number | undefined;
-  /** whether last_insert_rowid() is unknown, so that the client's earlier value does not apply */
-  readonly rowidLost: boolean;
 }
 
 /** A statement that failed in a batch that continues on error. */

@@ -70,7 +70,9 @@ function build(dockerfile: string): Stage {
       const [, name = "image"] = /^node:24-\S+(?: AS (\w+))?$/.exec(text) ?? [];
       const dir = join(directory, name);
       mkdirSync(join(dir, "broken"), { recursive: true });
-      for (const program of COMPILERS) symlinkSync("/usr/bin/false", join(dir, "broken", program));
+      // The slim images have no compiler.
+      for (const program of text.includes("-slim") ? COMPILERS : [])
+        symlinkSync("/usr/bin/false", join(dir, "broken", program));
       const path = [NODE_24.bin, "node_modules/.bin"].map((bin) => `/tools/${bin}`);
       const env = `export HOME=/root PATH=/broken:${path.join(":")}:/usr/bin:/usr/sbin`;
       stage = { dir, folder: "/", user: "0:0", env, entrypoint: [], command: [] };
@@ -122,7 +124,7 @@ function build(dockerfile: string): Stage {
   return stage;
 }
 
-test("the Dockerfile builds without a compiler, and its image runs a node", {
+test("the Dockerfile installs the package without a compiler, and its image runs a node", {
   tags: ["root"],
   timeout: 600_000,
 }, async () => {

@@ -1,7 +1,7 @@
 /** Lists the intentional differences from plain SQLite, each with the sentence in docs/SQL.md that documents it. */
 
 import type { Coverage, Step } from "../determinism/plan.ts";
-import { type Answer, differenceOf, isEqual, type StatementAnswer } from "./answer.ts";
+import { type Answer, differenceOf } from "./answer.ts";
 
 export interface Explanation {
   readonly name: string;
@@ -12,39 +12,11 @@ export interface Explanation {
 
 export const EXPLANATIONS: readonly Explanation[] = [
   {
-    name: "a statement with two errors reports the other one",
-    documented: "evaluates all rows before writing the first one",
-    applies: (_step, expected, found) => {
-      if (expected.kind === "failed") {
-        // The other error may leave the transaction open, in which case the request continues.
-        const others = found.kind === "failed" ? [found] : found.statements;
-        return others.some((other) => isOtherReason(expected, other));
-      }
-      return (
-        found.kind === "done" &&
-        expected.statements.every((each, at) => {
-          const other = found.statements[at];
-          return other !== undefined && (isEqual(each, other) || isOtherReason(each, other));
-        })
-      );
-    },
-  },
-  {
     name: "SQLITE_FULL ends the request that it is in",
     documented: "an exhausted `AUTOINCREMENT` sequence",
     applies: (_step, _expected, found) => found.kind === "failed" && found.code === "SQLITE_FULL",
   },
 ];
-
-/** Detects the case where SQLite failed to write one row, while Balsa failed to evaluate a later one. */
-function isOtherReason(expected: Answer | StatementAnswer, found: Answer | StatementAnswer) {
-  if (expected.kind !== "failed" || found.kind !== "failed") return false;
-  return (
-    /^SQLITE_(CONSTRAINT|ERROR|FULL|MISMATCH)/.test(expected.code) &&
-    /^SQLITE_(ERROR|TOOBIG)$/.test(found.code) &&
-    expected.code !== found.code
-  );
-}
 
 export interface StepComparison {
   /** This is null if there are no differences, or only intentional ones. */

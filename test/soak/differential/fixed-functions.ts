@@ -14,15 +14,8 @@ const MOMENT = "2024-02-29 10:11:12";
  */
 const SWITCH = /^PRAGMA (?:optimize|foreign_keys = .*)$/gim;
 
-/**
- * SQLite omits an insert's foreign key check if the last trigger that it compiled is that key's SET NULL action
- * (`isSetNullAction` in fkey.c). If the key is the rowid, Balsa's own trigger is compiled later, so only SQLite stores an orphan.
- */
-const NULL_ROWID = /SET NULL(?<=id INTEGER PRIMARY KEY[^;]*FOREIGN KEY \(id\)[^;]*)/g;
-
 const REPLACED: readonly (readonly [RegExp, string])[] = [
   [SWITCH, "SELECT 1"],
-  [NULL_ROWID, "NO ACTION"],
   [/\brandom\(\)/gi, "abs(17)"],
   [/\brandomblob\([^()]*\)/gi, "x'c0ffee'"],
   [/x'6e6f77'|'now'/gi, `'${MOMENT}'`],

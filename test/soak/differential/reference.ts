@@ -34,7 +34,7 @@ function connect(file: Buffer | ":memory:") {
 export class Reference {
   #connection = connect(":memory:");
 
-  /** The last_insert_rowid() left by a failed statement, which Balsa may have aborted at a different row, or null. */
+  /** The last_insert_rowid() left by a deletion with `contentless_delete`, or null. */
   #leftover: bigint | null = null;
 
   /** Whether the current request has rolled back a transaction, a savepoint or a failed schema change. */
@@ -218,7 +218,6 @@ export class Reference {
         answer.kind === "failed" ? "ROLLBACK TO one; RELEASE one" : "RELEASE one",
       );
     }
-    // Balsa then refuses last_insert_rowid(), but the result of a statement that inserts nothing cannot say "unknown".
     if (answer.kind === "done") {
       // With contentless_delete, the rowid is that of an internal page, unless the row was still in the buffer.
       if (/^(DELETE FROM|UPDATE) f\b/.test(statement.sql) && this.#has("contentless_delete"))
@@ -228,8 +227,6 @@ export class Reference {
     const isSchemaChange = SCHEMA_CHANGE.test(statement.sql);
     if (isSchemaChange) this.#database.exec(RELOAD);
     this.#hasRolledBack ||= isSchemaChange || wasInTransaction !== this.#database.inTransaction;
-    if (isUndone || answer.code.endsWith("_FOREIGNKEY"))
-      this.#leftover = this.#connection.state.get()![1];
     return answer;
   }
 

@@ -1,8 +1,8 @@
-/** An insert of several rows that calls last_insert_rowid() either stores the same values as in SQLite, or is refused. */
+/** An insert of several rows that calls last_insert_rowid() stores the same values as in SQLite. */
 
 import Database from "better-sqlite3";
 import { describe, expect, test } from "vitest";
-import { failureOf, leaderWithSchema } from "./support/engine-harness.ts";
+import { leaderWithSchema } from "./support/engine-harness.ts";
 
 const SCHEMA = `
   CREATE TABLE source (id INTEGER PRIMARY KEY, u UNIQUE); INSERT INTO source VALUES (1, 1), (2, 2), (3, 3);
@@ -10,7 +10,6 @@ const SCHEMA = `
   CREATE VIEW rowids AS SELECT last_insert_rowid() AS v FROM source;`;
 const TARGET = "CREATE TABLE target (v, day)";
 
-/** The reasons for which Balsa or SQLite may add triggers to the target. */
 const TARGETS = {
   "a plain table": TARGET,
   "a table that a trigger changes": `${TARGET}; CREATE TRIGGER clear AFTER DELETE ON start BEGIN DELETE FROM target; END`,
@@ -30,7 +29,7 @@ const ROW_BY_ROW = [
   "REPLACE INTO target(v) SELECT v FROM rowids",
   `WITH w AS (SELECT last_insert_rowid() FROM source) ${INTO} SELECT * FROM w`,
 ];
-/** SQLite evaluates these up front too, or they have only one row. */
+/** SQLite evaluates these up front, or they have only one row. */
 const UP_FRONT = [
   `${INTO} SELECT last_insert_rowid()`,
   `${INTO} SELECT last_insert_rowid() FROM source WHERE id = 1`,
@@ -49,20 +48,15 @@ const PLACES: { readonly [place: string]: (insert: string) => string } = {
 };
 
 describe.each(Object.entries(TARGETS))("an insert into %s", (_, target) => {
-  test.each(Object.entries(PLACES))("the insert matches SQLite or is refused %s", (place, wrap) => {
+  test.each(Object.entries(PLACES))("the insert matches SQLite %s", (place, wrap) => {
     const schema = `${SCHEMA} ${target}; INSERT INTO target(rowid, v) VALUES (7, 0)`;
     const read = "SELECT rowid, v FROM target";
     for (const insert of [...ROW_BY_ROW, ...UP_FRONT]) {
       if (insert.startsWith("WITH") && place !== "in a script") continue;
       const leader = leaderWithSchema(schema);
-      const outcome = leader.script(wrap(insert));
-      if (outcome.kind === "proposal" || UP_FRONT.includes(insert)) {
-        const plain = new Database(":memory:").exec(schema).exec(wrap(insert));
-        expect(outcome.kind, insert).toBe("proposal");
-        expect(leader.all(read), insert).toEqual(plain.prepare(read).all());
-      } else {
-        expect(failureOf(outcome).message, insert).toMatch(/insert one row at a time/);
-      }
+      const plain = new Database(":memory:").exec(schema).exec(wrap(insert));
+      leader.exec(wrap(insert));
+      expect(leader.all(read), insert).toEqual(plain.prepare(read).all());
     }
   });
 });

@@ -1,0 +1,144 @@
+/**
+ * The checks that only the leader makes, on a request that is not yet in the log.
+ *
+ * Other nodes and restores execute an entry without a validator. A refusal that is added here, or to `classify` in
+ * statement-policy.ts, therefore never stops the replay of an existing log. A check must not change the connection's state.
+ */
+
+import type { Database } from "better-sqlite3";
+import type { ConnectionState } from "../../model/connection.ts";
+import {
+  checkAlteredTable,
+  readsRandomName,
+  refuseRandomName,
+  refuseRebinding,
+} from "../statement/column-names.ts";
+import {
+  cursorIdRefused,
+  refuseCursorIdAsContent,
+  usesCursorId,
+} from "../statement/fts5-cursor-id.ts";
+import {
+  readsFts5Index,
+  refuseOverFts5Index,
+  refuseUnsafeSecureDelete,
+  unsafeSecureDeletes,
+} from "../statement/fts5-index.ts";
+import { candidateIndexes, refuseSubtypeIndexes } from "../statement/index-functions.ts";
+import { refuseOwnData } from "../statement/own-data.ts";
+import type { PreparedStatement } from "../statement/prepared-statement.ts";
+import type { SchemaFacts } from "../statement/schema-facts.ts";
+import { connectionUseOf } from "../statement/statement-program.ts";
+import {
+  changesSchema,
+  countsChanges,
+  onlyDefines,
+  sendsFtsCommand,
+  usesConnectionState,
+} from "../statement/statement-rules.ts";
+import { refuseOverShadowTable } from "../statement/virtual-tables.ts";
+import type { ConnectionValues } from "./connection-values.ts";
+import { actionForbidden, type ForeignKeys, keysNeededOff, showsKeys } from "./foreign-keys.ts";
+import { type RequestProgress, readsInternalRowid, readsNodeState } from "./request-outcome.ts";
+
+/** Checks a statement that has run, given the rows that it changed directly and the schema after it. */
+export type AfterStatement = (changes: number, facts: SchemaFacts) => void;
+
+export interface WriteValidatorParts {
+  readonly database: Database;
+  readonly keys: ForeignKeys;
+  readonly values: Pick<ConnectionValues, "totalChanges">;
+}
+
+/** All methods throw BalsaError REFUSED or SQLite's error if the request must be rolled back. */
+export class WriteValidator {
+  readonly #parts: WriteValidatorParts;
+  readonly #user: string;
+
+  /** @param user the user who sent the request */
+  constructor(parts: WriteValidatorParts, user: string) {
+    this.#parts = parts;
+    this.#user = user;
+  }
+
+  /** Call this before each request or transaction step. `isMixed` is true if foreign keys are off for only part of a script. */
+  beforeStep(connection: ConnectionState | undefined, isMixed: boolean): void {
+    this.#parts.keys.forbidNewOrphans(connection, isMixed);
+  }
+
+  /** Also sets `progress.inspected` if the statement's rows may differ between nodes. */
+  beforeStatement(
+    prepared: PreparedStatement,
+    facts: SchemaFacts,
+    progress: RequestProgress,
+  ): AfterStatement {
+    const { database } = this.#parts;
+    const { shape } = prepared;
+    refuseOwnData(prepared);
+    if (!onlyDefines(prepared)) refuseOverShadowTable(facts);
+    const isSchemaChange = changesSchema(prepared);
+    const isAlter = isSchemaChange && shape.verb === "alter";
+    if (isAlter) refuseRebinding(database, shape);
+    if (this.#readsNodeState(prepared, facts)) progress.inspected = true;
+    const mayReadRowid = facts.usesConnectionState || usesConnectionState(prepared);
+    if (progress.isRowidInternal && mayReadRowid && connectionUseOf(database, prepared).rowid)
+      throw readsInternalRowid();
+    const checkKeyActions = this.#beforeKeyActions(prepared, facts, progress);
+    const mayIndex = isSchemaChange && (shape.createsIndex || shape.names.has("unique"));
+    const indexes = mayIndex ? candidateIndexes(database) : null;
+    const unsafe = sendsFtsCommand(prepared, facts) ? unsafeSecureDeletes(database) : null;
+    return (changes, after) => {
+      checkKeyActions?.(changes);
+      if (unsafe !== null) refuseUnsafeSecureDelete(database, unsafe);
+      if (!isSchemaChange) return;
+      if (!onlyDefines(prepared)) {
+        refuseOverFts5Index(after);
+        refuseCursorIdAsContent(database, after);
+        if (shape.verb === "create") refuseRandomName(database, shape);
+      }
+      if (isAlter) checkAlteredTable(database, shape);
+      if (indexes !== null) refuseSubtypeIndexes(database, indexes);
+    };
+  }
+
+  /** Call this after the last statement of a request or step that writes. */
+  afterWrite(facts: SchemaFacts, { inspected }: RequestProgress): void {
+    refuseOverShadowTable(facts);
+    if (inspected) throw readsNodeState();
+  }
+
+  /** Whether a query's rows may differ between nodes. A write that reads such values is refused. */
+  #readsNodeState(prepared: PreparedStatement, facts: SchemaFacts): boolean {
+    const { database } = this.#parts;
+    if (prepared.class === "inspection" || readsFts5Index(database, prepared, facts)) return true;
+    if (onlyDefines(prepared)) return false;
+    prepared.usesCursorId ??= usesCursorId(
+      database,
+      prepared.shape,
+      prepared.statement.source,
+      facts,
+    );
+    if (prepared.usesCursorId && prepared.class === "replicated") throw cursorIdRefused();
+    return prepared.usesCursorId || readsRandomName(database, prepared, facts);
+  }
+
+  /** Refuses foreign key actions where the caller has turned foreign keys off, or may have. */
+  #beforeKeyActions(
+    prepared: PreparedStatement,
+    facts: SchemaFacts,
+    progress: RequestProgress,
+  ): ((changes: number) => void) | null {
+    const { keys, values } = this.#parts;
+    const usesKeys = !facts.plain && countsChanges(prepared);
+    const hasActions = () => connectionUseOf(this.#parts.database, prepared).keyActions;
+    // An action can do more than change rows: it can fail, or fire a trigger that ends the transaction.
+    if (progress.keys === "off" && keys.areOn && (usesKeys ? hasActions() : showsKeys(prepared)))
+      throw keysNeededOff();
+    if (!usesKeys || !keys.forbidsActions(progress.keys, this.#user)) return null;
+    const before = values.totalChanges;
+    return (changes) => {
+      // Triggers can also change additional rows, so this check may reject more than necessary.
+      if (values.totalChanges - before > changes && hasActions()) throw actionForbidden();
+    };
+  }
+}

@@ -1,0 +1,66 @@
+/** Loads hooks.c into a connection that executes writes, and wraps its functions. See docs/decisions/hooks.md. */
+
+import { randomInt } from "node:crypto";
+import type { Database, Statement } from "better-sqlite3";
+import { hooksBinary } from "./hooks-binary.ts";
+
+/** The events that hooks.c reports. */
+export const EVENT = {
+  /** SQLite has asked for the current time. */
+  readClock: 1,
+  /** A row of sqlite_sequence was written, or a row whose rowid is within 2^32 of the largest. */
+  movedSequence: 2,
+  /** A row with the rowid 2^63 − 1 was written, even if it was deleted or rolled back afterwards. */
+  wroteLargestRowid: 4,
+} as const;
+
+export class Hooks {
+  readonly #key = randomInt(1, 2 ** 48);
+  readonly #exchange: Statement<[number, number, number | null], number>;
+  readonly #setRowid: Statement<[number, bigint]>;
+  #nowMs: number | null = null;
+  #events = 0;
+  #clockReads = 0;
+
+  /** Call this after loading other extensions, which could replace the hooks. @throws if the binary cannot be loaded */
+  constructor(database: Database, binary = hooksBinary()) {
+    database.loadExtension(binary);
+    this.#exchange = database.prepare("SELECT balsa_take_events(?), balsa_set_clock(?, ?)");
+    this.#exchange.pluck(true).safeIntegers(false);
+    this.#setRowid = database.prepare("SELECT balsa_set_rowid(?, ?)");
+    this.setClock(null);
+  }
+
+  /** A number that grows whenever `collect` finds that SQLite has asked for the time. */
+  get clockReads(): number {
+    return this.#clockReads;
+  }
+
+  /**
+   * Fixes the time, in milliseconds since 1970, and makes UTC the local time zone. This affects all connections of the thread, so
+   * pass null before returning to other code. It also collects the events.
+   */
+  setClock(nowMs: number | null): void {
+    this.#nowMs = nowMs;
+    this.collect();
+  }
+
+  /** Fetches the events from the extension. No statement may be running. */
+  collect(): void {
+    const events = this.#exchange.get(this.#key, this.#key, this.#nowMs) ?? 0;
+    this.#events |= events;
+    if (events & EVENT.readClock) this.#clockReads += 1;
+  }
+
+  /** Returns whether an event has been collected since the last time that it was taken. */
+  take(event: (typeof EVENT)[keyof typeof EVENT]): boolean {
+    const hasHappened = (this.#events & event) !== 0;
+    this.#events &= ~event;
+    return hasHappened;
+  }
+
+  /** Sets last_insert_rowid(). */
+  setRowid(rowid: bigint): void {
+    this.#setRowid.get(this.#key, rowid);
+  }
+}

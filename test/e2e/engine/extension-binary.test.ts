@@ -1,0 +1,40 @@
+/** The binary of Balsa's SQLite extension. test/engine/hooks.test.ts has its behavior. */
+
+import { execFileSync } from "node:child_process";
+import { mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { afterAll, expect, test } from "vitest";
+import { compileHooks } from "../../../src/engine/hooks/hooks-binary.ts";
+import { HOOKS_CHECKS } from "../../engine/support/hooks-checks.ts";
+import { bundled } from "../../support/bundle.ts";
+
+const dir = mkdtempSync(join(tmpdir(), "balsa-hooks-"));
+afterAll(() => rmSync(dir, { recursive: true }));
+
+test("the extension passes its checks under the address and undefined behavior sanitizers", {
+  tags: ["linux"],
+}, () => {
+  const binary = join(dir, "hooks.so");
+  const warnings = ["-Wall", "-Wextra", "-Wno-unused-parameter", "-Werror"];
+  compileHooks(binary, [
+    "-g",
+    "-fsanitize=address,undefined",
+    "-fno-sanitize-recover=all",
+    ...warnings,
+  ]);
+  const code = `
+    const { HOOKS_CHECKS, runHooksCheck } = await import("${bundled("test/engine/support/hooks-checks.ts")}");
+    for (const title of Object.keys(HOOKS_CHECKS)) await runHooksCheck(title, process.argv[1]).then(() => console.log(title))`;
+  const env = {
+    TZ: "Asia/Kolkata",
+    LD_PRELOAD: execFileSync("cc", ["-print-file-name=libasan.so"], { encoding: "utf8" }).trim(),
+    // Node does not free its own memory before it exits.
+    ASAN_OPTIONS: "detect_leaks=0",
+  };
+  const passed = execFileSync(process.execPath, ["--input-type=module", "-e", code, binary], {
+    env,
+    encoding: "utf8",
+  });
+  expect(passed.trim().split("\n")).toEqual(Object.keys(HOOKS_CHECKS));
+});
