@@ -37,8 +37,6 @@ jobs:
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v5
-        with:
-          fetch-depth: 0 # The rolling upgrade test builds the previous release.
       - uses: actions/setup-node@v5
         with:
           node-version: 20
@@ -52,8 +50,6 @@ jobs:
     timeout-minutes: 150
     steps:
       - uses: actions/checkout@v5
-        with:
-          fetch-depth: 0 # The rolling upgrade test builds the previous release.
       - uses: actions/setup-node@v5
         with:
           node-version: 24

@@ -9,6 +9,7 @@
  * base copies, so the listing that checks the newest copy also finds them.
  */
 
+import { BalsaError } from "../model/errors.ts";
 import type { LogIndex, NodeId } from "../raft/entry.ts";
 import { messageOf } from "../std/error-message.ts";
 import {
@@ -24,7 +25,7 @@ import {
   type LogObject,
   type LogRange,
   logObjectName,
-  NewerFormat,
+  OtherFormat,
   parseLogObjectName,
 } from "./log-object.ts";
 import { ObjectMissing, type ObjectStore, type StoredObject } from "./store.ts";
@@ -196,7 +197,7 @@ export class Archive {
 
   /**
    * Runs `read` and reports its errors as corruption, except for errors from steps wrapped in `outside`, which may be
-   * transient. A newer format is reported like a store error, so that callers neither skip nor replace the object.
+   * transient. Another format is not reported as corruption either, so that callers neither skip nor replace the object.
    */
   async #read<T>(
     key: string,
@@ -213,8 +214,8 @@ export class Archive {
     } catch (error) {
       if (isTransient) throw error;
       const address = `${this.#store.name}/${key}`;
-      if (error instanceof NewerFormat) {
-        throw new Error(`a newer version of Balsa is needed to read ${address} (${error.message})`);
+      if (error instanceof OtherFormat) {
+        throw new BalsaError("REFUSED", `cannot read ${address}: ${error.message}`);
       }
       throw new ArchiveDamaged(`${address} cannot be used: ${messageOf(error)}`, { cause: error });
     }

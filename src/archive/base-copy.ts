@@ -9,14 +9,13 @@ import { createHash } from "node:crypto";
 import { promisify } from "node:util";
 import { gunzip, gzip } from "node:zlib";
 import * as v from "valibot";
-import { withCurrentKeys } from "../model/settings.ts";
 import type { OutgoingSnapshot, PackEnd } from "../ports/snapshot.ts";
 import type { LogIndex, NodeId, Term } from "../raft/entry.ts";
 import { completed } from "../std/completed.ts";
 import type { EngineIdentity } from "./engine-identity.ts";
-import { indexText, NewerFormat } from "./log-object.ts";
+import { indexText, OtherFormat } from "./log-object.ts";
 
-const VERSION = 1;
+const VERSION = 2;
 const PIECE_BYTES = 8 * 1024 * 1024;
 const MIB = 1024 * 1024;
 const DIGEST_DIGITS = 16;
@@ -57,7 +56,7 @@ export interface BaseManifest extends EngineIdentity {
   /** Stored size of each piece, so that a listing can detect truncation. */
   readonly pieceBytes: readonly number[];
   /** The store's version of each piece, so that a listing can detect an overwrite. */
-  readonly pieceVersions?: readonly string[];
+  readonly pieceVersions: readonly string[];
   /** Digest of the stored values (`readFileContent(path).digest`). Other nodes have not confirmed it. */
   readonly contentDigest: string;
   /** Null if the archive has every entry between the previous copy and this one. */
@@ -84,6 +83,7 @@ const MANIFEST = v.object({
   through: v.optional(v.object({ index: v.number(), timeMs: v.number() })),
   pieces: v.array(v.string()),
   pieceBytes: v.array(v.number()),
+  pieceVersions: v.array(v.string()),
 });
 
 export function baseFolder({
@@ -150,19 +150,19 @@ function checksumOf(manifest: BaseManifest): string {
   return createHash("sha256").update(JSON.stringify(manifest)).digest("hex");
 }
 
-/** Parses a manifest. @throws NewerFormat, or Error if it is damaged or belongs to a different folder */
+/** Parses a manifest. @throws OtherFormat, or Error if it is damaged or belongs to a different folder */
 export function decodeManifest(cluster: string, folder: string, content: Buffer): BaseManifest {
   const stored = JSON.parse(content.toString()) as BaseManifest & { readonly checksum: string };
   const { checksum, ...manifest } = stored;
   if (checksum !== checksumOf(manifest)) throw new Error("its content is damaged");
-  if (manifest.version !== VERSION) throw new NewerFormat(`format version ${manifest.version}`);
+  if (manifest.version !== VERSION) throw new OtherFormat(manifest.version, VERSION);
   const [issue] = v.safeParse(MANIFEST, manifest, { abortEarly: true }).issues ?? [];
   if (issue !== undefined)
     throw new Error(`its field ${v.getDotPath(issue)} is missing or invalid`);
   if (manifest.cluster !== cluster || baseFolder(manifest) !== folder) {
     throw new Error(`it describes a different copy, from cluster ${manifest.cluster}`);
   }
-  return withCurrentKeys(manifest);
+  return manifest;
 }
 
 /** Decompresses a piece. @throws Error if it does not match its digest in the manifest */

@@ -2,7 +2,6 @@
 
 import { ownEngineVersion } from "../engine/state-machine/cluster-settings.ts";
 import type { Extension } from "../model/extension.ts";
-import { withCurrentKeys } from "../model/settings.ts";
 import { processorAndLibrary } from "../std/processor.ts";
 
 /**
@@ -35,7 +34,7 @@ export function encodeEngine({ engineVersion, platform, extensions }: EngineIden
 }
 
 export function decodeEngine(text: string): EngineIdentity {
-  return withCurrentKeys(JSON.parse(text) as EngineIdentity);
+  return JSON.parse(text) as EngineIdentity;
 }
 
 /** Describes each difference between two engines, such as `x64 musl instead of x64 glibc`. Empty if they are equivalent. */

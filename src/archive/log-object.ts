@@ -18,7 +18,7 @@ import { promisify } from "node:util";
 import { gunzip, gunzipSync, gzip } from "node:zlib";
 import type { Entry, LogIndex, Term } from "../raft/entry.ts";
 import { KIND_CODES, KINDS_BY_CODE } from "../std/entry-kind-codes.ts";
-import { upgradeAdvice } from "../std/upgrade-advice.ts";
+import { upgradeAdvice, versionAdvice } from "../std/upgrade-advice.ts";
 import { readCommitTime } from "../wire/log-codec.ts";
 
 /** Maximum entries per object. A reader remembers this many entries to compare overlapping objects. */
@@ -26,7 +26,7 @@ export const LOG_OBJECT_ENTRIES_MAX = 65_536;
 /** An object is full once it holds this many payload bytes. A single entry may exceed the limit. */
 export const LOG_OBJECT_BYTES = 8 * 1024 * 1024;
 
-const VERSION = 1;
+const VERSION = 2;
 const ENTRY_HEADER_BYTES = 11;
 const DIGEST_DIGITS = 32;
 const LINE_FEED = 10;
@@ -38,8 +38,12 @@ const STEP_BYTES = 1024 * 1024;
 /** Smaller objects are decompressed synchronously, which is faster than using the thread pool. */
 const SMALL_BYTES = 32 * 1024;
 
-/** Thrown when an object is intact but has a format version that this build cannot read. The message names the version. */
-export class NewerFormat extends Error {}
+/** Thrown when an object is intact but has a format version that this build cannot read. The message says what to do. */
+export class OtherFormat extends Error {
+  constructor(found: number, own: number) {
+    super(versionAdvice(found, own, "balsa restore URL FILE --latest"));
+  }
+}
 
 /** The fields encoded in a log object's name. */
 export interface LogRange {
@@ -162,7 +166,7 @@ function lastTimeOf(entries: readonly Entry[]): number {
   return 0;
 }
 
-/** Parses a log object. @throws NewerFormat, or Error if it is damaged or does not match its name */
+/** Parses a log object. @throws OtherFormat, or Error if it is damaged or does not match its name */
 export async function decodeLogObject(
   cluster: string,
   range: LogRange,
@@ -179,7 +183,7 @@ export async function decodeLogObject(
     throw new Error("its content is damaged");
   }
   const header = JSON.parse(line.toString()) as LogObjectHeader;
-  if (header.version !== VERSION) throw new NewerFormat(`format version ${header.version}`);
+  if (header.version !== VERSION) throw new OtherFormat(header.version, VERSION);
   const { first, last } = header;
   if (header.cluster !== cluster || first !== range.first || last !== range.last) {
     throw new Error(`it holds entries ${first} to ${last} of cluster ${header.cluster}`);

@@ -78,8 +78,8 @@ export async function listArchives(
  * await past.close();
  *
  * @throws BalsaError INVALID_ARGUMENT if the target is outside the archive; NO_SUCH_DATABASE if the database did not exist then;
- * REFUSED if required objects are missing or damaged, the archive has forked, or the engine differs; INTERNAL if the replay
- * diverges from the cluster's results; UNAVAILABLE if the archive cannot be read right now, in which case a retry may help
+ * REFUSED if required objects are missing or damaged, the archive has forked, or its format or engine differs; INTERNAL if
+ * the replay diverges from the cluster's results; UNAVAILABLE if the archive cannot be read right now, so a retry may help
  */
 export async function openArchive(
   url: string,

@@ -4,11 +4,13 @@ import { accessSync, constants, statSync } from "node:fs";
 import { createServer } from "node:net";
 import { resolve } from "node:path";
 import { makeDirectoryDurably } from "../log/fs-disk.ts";
+import { checkDirectoryVersion } from "../log/identity-store.ts";
 import { type Address, formatAddress } from "../rpc/addresses.ts";
 import { CliError, EXIT } from "./result.ts";
 
-/** Creates the directory if necessary and checks that it is writable. @throws CliError */
+/** Creates the directory if necessary and checks its format and that it is writable. @throws CliError, LogOpenError */
 export function prepareDirectory(dir: string): void {
+  checkDirectoryVersion(dir);
   try {
     makeDirectoryDurably(resolve(dir));
     if (!statSync(dir).isDirectory()) throw Object.assign(new Error(), { code: "ENOTDIR" });

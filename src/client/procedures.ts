@@ -1,6 +1,5 @@
 /** The object that `db.procedures()` returns, which turns method calls into procedure calls. */
 
-import { BalsaError } from "../model/errors.ts";
 import { isReservedName, type ProcedureTransaction } from "../model/procedure.ts";
 import type { BindValue } from "../model/value.ts";
 import { decodeReturned, encodeCall } from "../wire/procedure-codec.ts";
@@ -16,9 +15,6 @@ export type Procedures<Module> = {
     ? (...args: Args) => Promise<Result>
     : never;
 };
-
-/** The error of a 0.1.0 leader, which skips the call as an unknown field. */
-const OLD_LEADER = "the batch has no statements";
 
 export function proceduresOf<Module>(
   client: Client,
@@ -41,14 +37,6 @@ async function send(
   args: readonly unknown[],
   options: ResolvedCallOptions,
 ): Promise<unknown> {
-  try {
-    const batch = encodeCall(name, args, client.requestLimits.requestBytes);
-    return decodeReturned((await client.write(batch, options)).result);
-  } catch (error) {
-    const isOld = error instanceof BalsaError && error.code === "INVALID_ARGUMENT";
-    if (!isOld || error.message !== OLD_LEADER) throw error;
-    const message = `cannot call ${name}: the leader's version of Balsa does not support procedures; upgrade all nodes`;
-    const facts = { procedure: name };
-    throw new BalsaError("NO_SUCH_PROCEDURE", message, { outcome: error.outcome, facts });
-  }
+  const batch = encodeCall(name, args, client.requestLimits.requestBytes);
+  return decodeReturned((await client.write(batch, options)).result);
 }

@@ -37,8 +37,6 @@ const SHORT_PAUSE_MS = 20;
 const OUTAGE_MS_MAX = 60_000;
 /** The polling interval while the user has too many watches on the node. */
 const LIMIT_POLL_MS = 1_000;
-/** The polling interval on a node that runs version 0.1.0, which cannot wait for changes. */
-const POLL_MS = 250;
 
 const TRIVIAL: StatementWithArgs = { sql: "SELECT 1", args: [] };
 
@@ -208,8 +206,7 @@ class Watch {
       this.#link,
     );
     try {
-      const rows = await call.promise;
-      if (rows.length > 0) await pause(POLL_MS, signal);
+      await call.promise;
       return { index: call.served?.index ?? 0, isInterrupted: false };
     } catch (error) {
       if (hasCode(error, "LIMIT_EXCEEDED") && !isNew) await pause(LIMIT_POLL_MS, signal);

@@ -128,7 +128,7 @@ async function listArchive(admin: ClusterAdmin) {
     try {
       return { ...(await admin.archiveRanges(id)), lagMs: furthest?.lagMs ?? 0 };
     } catch (error) {
-      // This node may run an earlier release, or be unable to reach the archive.
+      // This node may be unable to reach the archive.
       lastError = error;
     }
   }

@@ -159,7 +159,7 @@ export interface ConsoleNodeState {
   /** Why the node is not serving requests, or null if it is. */
   unavailableReason: string | null;
   version: string;
-  /** Null if the node runs an older version. */
+  /** Null if the node did not report them. */
   counters: NodeCounters | null;
 }
 

@@ -19,7 +19,8 @@ export function mathFingerprint(): string {
   const database = new Database(":memory:");
   const row = database
     .prepare(
-      `WITH RECURSIVE n(i, x) AS (VALUES (1, 0.25) UNION ALL SELECT i + 1, 0.25 + i / ${2 * SAMPLES + 1}.0 FROM n WHERE i < ${SAMPLES})
+      `WITH RECURSIVE n(i, x) AS
+         (VALUES (1, 0.25) UNION ALL SELECT i + 1, 0.25 + i / ${2 * SAMPLES + 1}.0 FROM n WHERE i < ${SAMPLES})
        SELECT ${sums.join()} FROM n`,
     )
     .raw()

@@ -5,7 +5,7 @@
  * damaged, the other therefore still contains the last acknowledged identity.
  *
  *    0   8  "BALSAMET"
- *    8   2  version, 1                        (magic, version and CRC have the same place in all versions)
+ *    8   2  version, 2                        (magic, version and CRC have the same place in all versions)
  *   10   2  zero
  *   12   4  number of members, at most 49
  *   16   8  sequence, from 1: the file with the higher one wins
@@ -24,9 +24,10 @@ import { join } from "node:path";
 import type { Identity, Phase } from "../ports/log.ts";
 import { checksum } from "../std/crc.ts";
 import { invariant } from "../std/invariant.ts";
-import { upgradeAdvice } from "../std/upgrade-advice.ts";
+import { versionAdvice } from "../std/upgrade-advice.ts";
 import { type Disk, type DiskFile, readFileNow } from "./disk.ts";
 import { LogCorruptionError, LogOpenError } from "./errors.ts";
+import { FsDisk } from "./fs-disk.ts";
 import { isZero } from "./torn.ts";
 
 const META_BYTES = 512;
@@ -37,7 +38,8 @@ const SEED_BYTES = 32;
 const SEED_AT = VOTES_FROM_AT - SEED_BYTES;
 const MEMBERS_MAX = Math.floor((SEED_AT - MEMBERS_AT) / 8);
 const MAGIC = Buffer.from("BALSAMET", "latin1");
-const VERSION = 1;
+/** Also the version of the data directory as a whole, because it is checked before any file is changed. */
+const VERSION = 2;
 export const IDENTITY_NAMES = ["meta.a", "meta.b"] as const;
 const PHASES: readonly Phase[] = ["blank", "forming", "formed", "lost"];
 const HEX_32 = /^[0-9a-f]{32}$/;
@@ -79,11 +81,10 @@ export interface StoredIdentity {
 export function decodeIdentity(bytes: Buffer, path: string): StoredIdentity | null {
   if (bytes.length !== META_BYTES || !bytes.subarray(0, MAGIC.length).equals(MAGIC)) return null;
   if (bytes.readUInt32LE(CRC_AT) !== checksum(bytes, 0, CRC_AT)) return null;
-  if (bytes.readUInt16LE(8) !== VERSION) {
-    throw new LogOpenError(
-      "UNKNOWN_VERSION",
-      `cannot open ${path}: ${upgradeAdvice("an unknown format version")}`,
-    );
+  const version = bytes.readUInt16LE(8);
+  if (version !== VERSION) {
+    const message = `cannot open ${path}: ${versionAdvice(version, VERSION)}`;
+    throw new LogOpenError("UNKNOWN_VERSION", message);
   }
   const phase = PHASES[bytes[64] as number];
   const count = bytes.readUInt32LE(12);
@@ -123,6 +124,16 @@ export function loadIdentity(disk: Disk, directory: string): StoredIdentity | nu
     throw new LogCorruptionError(damaged, 0, "the node's identity is damaged in both files");
   }
   return newest;
+}
+
+/** Checks a data directory's format without changing or locking it. @throws LogOpenError UNKNOWN_VERSION */
+export function checkDirectoryVersion(dataDir: string): void {
+  try {
+    loadIdentity(new FsDisk(), join(dataDir, "log"));
+  } catch (error) {
+    // A missing or damaged identity is handled when the log is opened.
+    if (error instanceof LogOpenError) throw error;
+  }
 }
 
 /** Checks one of the two identity files. @returns a description of the fault, or null if the file is intact */

@@ -40,21 +40,10 @@ export type SwitchName = keyof typeof SWITCHES;
 
 export const ENGINE_VERSION = "engine_version";
 
-/** Whether a setting is the engine version, which earlier builds logged as `machine_version`. */
-export function isEngineVersion(name: string): boolean {
-  return name === ENGINE_VERSION || name === "machine_version";
-}
-
-/** Renames `machineVersion`, the key under which earlier builds stored `engineVersion` in JSON. */
-export function withCurrentKeys<T extends object>(stored: T): T {
-  const { machineVersion: engineVersion, ...rest } = stored as { machineVersion?: string };
-  return engineVersion === undefined ? stored : ({ ...rest, engineVersion } as T);
-}
-
 /** A setting name prefix. It is followed by a user name, which is empty in a cluster without users. */
 export const LIBSQL_KEYS = "libsql_foreign_keys.";
 
-/** Returns the name under which a SetSettingRequest changes one database's setting. Older nodes refuse such a name. */
+/** Returns the name under which a SetSettingRequest changes one database's setting. */
 export function settingNameIn(database: string, name: string): string {
   return isMain(database) ? name : `database.${database}.${name}`;
 }
@@ -89,7 +78,7 @@ export function withSetting(
     const users = withUsersSetting(settings.users, name, value);
     return typeof users === "string" ? users : { ...settings, users };
   }
-  if (isEngineVersion(name)) {
+  if (name === ENGINE_VERSION) {
     return value === ""
       ? "the engine version must not be empty"
       : { ...settings, engineVersion: value };

@@ -170,19 +170,17 @@ function ascending(ids: Iterable<NodeId>): NodeId[] {
 /*
  * An entry of kind `configuration`:
  *   empty                      leave the joint configuration
- *   byte 0                     version: 1, or 2 if a step has a record
+ *   byte 0                     version, 2
  *   byte 1                     transition: 0 auto, 1 implicit, 2 explicit
  *   then for each step
  *     byte 0                   kind: 0 addVoter, 1 addLearner, 2 remove, 3 update
  *     bytes 1 to 8             id, little-endian
- *     in version 2 then
- *       byte 9                 0: no record; 1: a record; 3: a record of a member that awaits its vote
- *       with a record          u16 length and bytes of the address, u16 length and bytes of the incarnation, ASCII
+ *     byte 9                   0: no record; 1: a record; 3: a record of a member that awaits its vote
+ *     with a record            u16 length and bytes of the address, u16 length and bytes of the incarnation, ASCII
  */
-const VERSION = 1;
-const VERSION_WITH_RECORDS = 2;
+const VERSION = 2;
 const HEADER_BYTES = 2;
-const STEP_BYTES = 9;
+const STEP_BYTES = 10;
 const HAS_RECORD = 1;
 const AWAITS_VOTE = 2;
 const TRANSITIONS: readonly Transition[] = ["auto", "implicit", "explicit"];
@@ -190,14 +188,9 @@ const KINDS: readonly ChangeKind[] = ["addVoter", "addLearner", "remove", "updat
 
 export function encodeChange(change: ConfigurationChange): Uint8Array {
   if (isLeaving(change)) return new Uint8Array(0);
-  const hasRecords = change.steps.some(({ record }) => record !== undefined);
-  const bytes: number[] = [
-    hasRecords ? VERSION_WITH_RECORDS : VERSION,
-    TRANSITIONS.indexOf(change.transition),
-  ];
+  const bytes = [VERSION, TRANSITIONS.indexOf(change.transition)];
   for (const { kind, id, record } of change.steps) {
     bytes.push(KINDS.indexOf(kind), ...eightBytes(id));
-    if (!hasRecords) continue;
     bytes.push(record === undefined ? 0 : HAS_RECORD + (record.awaitsVote ? AWAITS_VOTE : 0));
     if (record !== undefined)
       bytes.push(...ascii(record.address), ...ascii(record.incarnation ?? ""));
@@ -222,14 +215,12 @@ function ascii(text: string): number[] {
 /** Decodes a change. @returns null for an invalid change or an unknown version */
 export function decodeChange(bytes: Uint8Array): ConfigurationChange | null {
   if (bytes.length === 0) return LEAVE_JOINT;
-  const version = bytes[0];
   const transition = TRANSITIONS[bytes[1] ?? TRANSITIONS.length];
-  if (transition === undefined) return null;
-  if (version !== VERSION && version !== VERSION_WITH_RECORDS) return null;
+  if (bytes[0] !== VERSION || transition === undefined) return null;
   const steps: ChangeStep[] = [];
   const reader = new ChangeReader(bytes, HEADER_BYTES);
   while (!reader.isAtEnd) {
-    const step = reader.step(version === VERSION_WITH_RECORDS);
+    const step = reader.step();
     if (step === null) return null;
     steps.push(step);
   }
@@ -251,16 +242,13 @@ class ChangeReader {
     return this.#at >= this.#bytes.length;
   }
 
-  step(mayHaveRecord: boolean): ChangeStep | null {
+  step(): ChangeStep | null {
     if (this.#left < STEP_BYTES) return null;
     const kind = KINDS[this.#view.getUint8(this.#at)];
     const id = Number(this.#view.getBigUint64(this.#at + 1, true));
+    const flags = this.#view.getUint8(this.#at + 9);
     this.#at += STEP_BYTES;
     if (kind === undefined || id === 0 || !Number.isSafeInteger(id)) return null;
-    if (!mayHaveRecord) return { kind, id };
-    if (this.#left < 1) return null;
-    const flags = this.#view.getUint8(this.#at);
-    this.#at += 1;
     if (flags === 0) return { kind, id };
     const address = this.#ascii();
     const incarnation = this.#ascii();

@@ -15,6 +15,7 @@ import { ProcessEngine } from "../engine/process-engine.ts";
 import { ownEngineVersion } from "../engine/state-machine/cluster-settings.ts";
 import { LogUntrustedError } from "../log/errors.ts";
 import { FsDisk, makeDirectoryDurably } from "../log/fs-disk.ts";
+import { checkDirectoryVersion } from "../log/identity-store.ts";
 import { openLog } from "../log/open-log.ts";
 import { rememberCluster, setLogAside, setLoneDatabaseAside } from "../log/set-aside.ts";
 import { BalsaError } from "../model/errors.ts";
@@ -84,6 +85,7 @@ export async function openNode(
   const store =
     config.archive.url === null ? null : openStore(config.archive.url, options.archiveCredentials);
   makeDirectory(config.dir);
+  checkDirectoryVersion(config.dir);
   demandLocalDisk(config.dir);
   const reserve = new DiskReserve(config.dir, config.minFreeBytes);
   const lock = await reserve.withSpace(() => DirectoryLock.take(config.dir));

@@ -12,7 +12,7 @@ import { SnapshotDirectory } from "../engine/snapshot/snapshot-directory.ts";
 import { acceptDatabases, inspectDatabase } from "../engine/snapshot/snapshot-main.ts";
 import { StateMachine } from "../engine/state-machine/state-machine.ts";
 import { FsDisk } from "../log/fs-disk.ts";
-import { loadIdentity } from "../log/identity-store.ts";
+import { checkDirectoryVersion, loadIdentity } from "../log/identity-store.ts";
 import { openLog } from "../log/open-log.ts";
 import { durably } from "../log/seed-log.ts";
 import { successorId } from "../model/cluster-id.ts";
@@ -39,6 +39,7 @@ export async function recoverNode(dir: string, acceptChangedFile = false): Promi
   if (!existsSync(join(dir, "log")) || !existsSync(join(dir, "main.db"))) {
     throw new BalsaError("INVALID_ARGUMENT", `${dir} is not a node's data directory`);
   }
+  checkDirectoryVersion(dir);
   const lock = DirectoryLock.take(dir);
   try {
     return await recover(dir, acceptChangedFile);

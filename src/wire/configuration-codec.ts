@@ -17,7 +17,7 @@ export function recordReplacer(key: string, value: unknown): unknown {
   return key === "incarnation" ? (value ?? "") : value;
 }
 
-/** Decodes a configuration, filling in defaults for fields that older versions did not write. @throws BalsaError PROTOCOL */
+/** Decodes a configuration. @throws BalsaError PROTOCOL */
 export function decodeConfiguration(text: string): Configuration {
   let value: unknown;
   try {
@@ -62,19 +62,19 @@ function ids(fields: Fields, name: string): readonly number[] {
 }
 
 function list(fields: Fields, name: string): readonly unknown[] {
-  const found = fields[name] ?? [];
+  const found = fields[name];
   if (!Array.isArray(found)) throw malformed(name);
   return found;
 }
 
 function whole(fields: Fields, name: string): number {
-  const found = fields[name] ?? 0;
+  const found = fields[name];
   if (!isWhole(found)) throw malformed(name);
   return found;
 }
 
 function text(fields: Fields, name: string): string {
-  const found = fields[name] ?? "";
+  const found = fields[name];
   if (typeof found !== "string" || found.length > 1_000) throw malformed(name);
   return found;
 }

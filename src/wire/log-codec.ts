@@ -10,15 +10,9 @@ import { malformed } from "./message-reader.ts";
 import { MessageWriter } from "./message-writer.ts";
 
 /** The `Command.version` of entries that use no newer required fields. See "Required fields" in CONTRIBUTING.md. */
-const COMMAND_VERSION_BASE = 2;
-/** The `Command.version` of entries that concern a named database. */
-export const COMMAND_VERSION_DATABASES = 3;
-/** The `Command.version` of entries that contain `ValuesAfterError`. */
-export const COMMAND_VERSION_ERRORS = 4;
-/** The `Command.version` of entries whose leader resets FTS5's count of buffered rows (fts5-counter.ts). */
-export const COMMAND_VERSION_FTS5 = 5;
+const COMMAND_VERSION_BASE = 6;
 /** The highest `Command.version` that this build can apply. */
-const COMMAND_VERSION_MAX = 5;
+const COMMAND_VERSION_MAX = 6;
 
 export type LoggedAction = Command["action"];
 
@@ -53,10 +47,7 @@ export function decodeCommand(bytes: Uint8Array): Command {
 
 export function encodeNodeAction(action: NodeAction): Buffer {
   const numbers = { timeMs: 0, seed: new Uint8Array(0), session: 0, sequence: 0 };
-  const isNamed = action.kind === "content" && action.content.from !== undefined;
-  const version = isNamed ? COMMAND_VERSION_DATABASES : undefined;
   return encodeCommand({
-    version,
     ...numbers,
     acknowledgedThrough: 0,
     user: ANONYMOUS,

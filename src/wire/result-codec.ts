@@ -269,16 +269,6 @@ function readChunk<R>(
   return { columns, rows };
 }
 
-/** Returns a chunk without the rows that follow its first row. */
-export function firstRowOf(bytes: Uint8Array): Uint8Array {
-  const reader = new MessageReader(bytes);
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    reader.skip(tag);
-    if (tag === ROWS) break;
-  }
-  return reader.pos === bytes.length ? bytes : bytes.subarray(0, reader.pos);
-}
-
 /** Decodes the declared types in a query's first chunk. This is a separate step because most reads do not use them. */
 export function decodeChunkTypes(bytes: Uint8Array): (string | null)[] {
   const reader = new MessageReader(bytes);

@@ -27,11 +27,6 @@ export const CLUSTER_ID_KEY = "balsa-cluster-id";
 /** The key in a stream's initial metadata that holds the node's advertised HOST:PORT. */
 export const ADDRESS_KEY = "balsa-address";
 
-/** The key in a stream's initial metadata that shows that the node honors a read's `maxWaitMs`. Version 0.1.0 does not. */
-export const MAX_WAIT_KEY = "balsa-max-wait";
-/** The key in a stream's initial metadata that shows that the node has named databases. Version 0.1.0 would use main. */
-export const DATABASES_KEY = "balsa-databases";
-
 /**
  * Metadata key for a node. In a request, it selects the node that must respond: an id, `leader` or `any`. In a stream's initial
  * metadata, it holds the id of the serving node, preceded by the id of any relaying node, as in `2,3`.

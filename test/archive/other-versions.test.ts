@@ -3,9 +3,8 @@
 import { createHash } from "node:crypto";
 import { gunzipSync, gzipSync } from "node:zlib";
 import { afterEach, beforeEach, expect, test } from "vitest";
-import { type BaseManifest, baseFolder } from "../../src/archive/base-copy.ts";
+import { baseFolder } from "../../src/archive/base-copy.ts";
 import { readCoverage } from "../../src/archive/coverage.ts";
-import { decodeEngine, encodeEngine } from "../../src/archive/engine-identity.ts";
 import { ArchivingCluster, CLUSTER } from "./harness.ts";
 import { MemoryStore } from "./memory-store.ts";
 
@@ -24,18 +23,18 @@ beforeEach(async () => {
 
 afterEach(() => cluster.close());
 
-async function replaceManifest(change: (manifest: BaseManifest) => object): Promise<void> {
+async function setManifestVersion(version: number): Promise<void> {
   for (const manifest of await cluster.bases()) {
     await store.remove(`${CLUSTER}/base/${baseFolder(manifest)}/manifest.json`);
-    await cluster.archive.putManifest(change(manifest) as BaseManifest);
+    await cluster.archive.putManifest({ ...manifest, version });
   }
 }
 
-async function raiseLogVersion(): Promise<void> {
+async function setLogVersion(version: number): Promise<void> {
   const { value: range } = await cluster.archive.logs(0).next();
   const key = cluster.archive.logKey(range);
   const bytes = gunzipSync(await store.get(key));
-  bytes.write('"version":2', bytes.indexOf('"version":1'));
+  bytes.write(`"version":${version}`, bytes.indexOf('"version":'));
   const end = bytes.indexOf("\n") + 1;
   const hash = createHash("sha256").update(bytes.subarray(end)).update(bytes.subarray(0, end));
   await store.remove(key);
@@ -43,12 +42,16 @@ async function raiseLogVersion(): Promise<void> {
   await cluster.archive.putLog({ ...range, digest }, gzipSync(bytes));
 }
 
+const EARLIER = /earlier build of Balsa \(format version 1\).*balsa restore.*balsa import/;
+const NEWER = /newer version of Balsa \(format version 3\); upgrade Balsa/;
+
 test.each([
-  ["log object", raiseLogVersion],
-  ["manifest", () => replaceManifest((manifest) => ({ ...manifest, version: 2 }))],
-])("a %s in a newer format requires an upgrade and is left untouched", async (_what, raise) => {
-  await raise();
-  const advice = /^a newer version of Balsa is needed to read .*format version 2/;
+  ["log object", 1, setLogVersion, EARLIER],
+  ["log object", 3, setLogVersion, NEWER],
+  ["manifest", 1, setManifestVersion, EARLIER],
+  ["manifest", 3, setManifestVersion, NEWER],
+])("a %s in format %i is refused and left untouched", async (_what, version, set, advice) => {
+  await set(version);
   await expect(readCoverage(cluster.archive)).rejects.toThrow(advice);
   await expect(cluster.verify()).rejects.toThrow(advice);
   await expect(cluster.restore({ kind: "latest" })).rejects.toThrow(advice);
@@ -57,15 +60,5 @@ test.each([
   cluster.node(1).restart();
   await cluster.pass(5_000);
   expect(store.objects).toEqual(before);
-  expect(cluster.node(1).problems).toContain("a newer version of Balsa is needed");
-});
-
-test("an engine version stored as machineVersion is read from manifests and log entries", async () => {
-  await replaceManifest(({ engineVersion, ...rest }) => ({
-    ...rest,
-    machineVersion: engineVersion,
-  }));
-  expect(await cluster.bases()).toMatchObject([{ engineVersion: cluster.engine.engineVersion }]);
-  const logged = encodeEngine(cluster.engine).replace("engineVersion", "machineVersion");
-  expect(decodeEngine(logged)).toEqual(cluster.engine);
+  expect(cluster.node(1).problems).toMatch(advice);
 });

@@ -616,7 +616,7 @@ describe("a base copy from a diverged node", () => {
 });
 
 test.for([
-  ["action", () => Buffer.from("0802f20100", "hex")],
+  ["action", () => Buffer.from("0806f20100", "hex")],
   [
     "setting",
     (command: Command) => {

@@ -23,7 +23,7 @@ import {
   decodeBatch,
   decodeStatement,
 } from "../../src/wire/statement-codec.ts";
-import { CLUSTER_ID_KEY, MAX_WAIT_KEY, NODE_KEY } from "../../src/wire/status.ts";
+import { CLUSTER_ID_KEY, NODE_KEY } from "../../src/wire/status.ts";
 import type { SqliteValue } from "../../src/wire/value-codec.ts";
 import { headerOf } from "../support/header.ts";
 import { decodeClientFrame, encodeServerFrame } from "../support/sql-frames.ts";
@@ -82,8 +82,6 @@ export class FakeNode {
   statusAsked = 0;
   /** If true, the node accepts requests but never responds. */
   isFrozen = false;
-  /** If false, the node greets clients as version 0.1.0 does. */
-  honorsMaxWait = true;
   /** Fields to override in the node's status. */
   statusOverrides: Partial<StatusResponse> = {};
   script: Script = () => false;
@@ -170,7 +168,6 @@ export class FakeNode {
     const metadata = new Metadata();
     metadata.set(CLUSTER_ID_KEY, this.cluster.id);
     metadata.set(NODE_KEY, `${relay}${this.id}`);
-    if (this.honorsMaxWait) metadata.set(MAX_WAIT_KEY, "1");
     stream.sendMetadata(metadata);
     stream.on("data", (frame: Buffer) => {
       this.frames += 1;

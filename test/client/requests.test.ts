@@ -72,11 +72,6 @@ test("get() cancels the query after the first chunk", async () => {
   expect(cluster.nodes.flatMap((node) => node.of("cancel"))).toHaveLength(1);
 });
 
-test("get() ignores the other rows in the first chunk", async () => {
-  cluster.rows = [[1n], [2n ** 53n + 1n]];
-  expect(await db.with({ integers: "number" }).prepare("SELECT n FROM t").get()).toEqual({ n: 1 });
-});
-
 test("get(), all() and iterate() each report how they consume the rows", async () => {
   const select = db.prepare("SELECT n FROM t");
   await select.get();

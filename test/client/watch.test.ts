@@ -168,11 +168,6 @@ test.each([
   expect(delays).toContain(pauseMs);
 });
 
-test("a watch polls a node that runs the statement instead of waiting, as version 0.1.0 does", async () => {
-  const { values } = await run([row(5, 1n, []), row(6, 2n, [])], [row(5, 9n, [])]);
-  expect(values).toEqual([1, 2]);
-});
-
 test("a new watch ends with the node's error if the user has too many watches", async () => {
   const refused = run([row(5, 1n)], [failure("LIMIT_EXCEEDED")]);
   await expect(refused).rejects.toMatchObject({ code: "LIMIT_EXCEEDED" });

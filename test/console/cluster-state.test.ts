@@ -12,7 +12,7 @@ test("the archive is listed by the first node that is able to, and by the leader
     }),
     archiveRanges: async (id: number) => {
       asked.push(id);
-      if (id !== 1) throw new Error("this node runs an earlier release");
+      if (id !== 1) throw new Error("this node cannot reach the archive");
       return { url: "file:///archive", ranges: [], problems: [] };
     },
   };

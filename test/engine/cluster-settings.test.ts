@@ -1,8 +1,6 @@
 /** Cluster settings are log entries. They have the same effect on the leader, followers and readers, and survive a restart. */
 
 import { expect, test } from "vitest";
-import { decodeSettings } from "../../src/engine/state-machine/cluster-settings.ts";
-import { DEFAULT_SETTINGS, withSetting } from "../../src/model/settings.ts";
 import { BATCH } from "../../src/wire/generated/tags.ts";
 import { decodeCommand, encodeCommand } from "../../src/wire/log-codec.ts";
 import { encodeBatch } from "../../src/wire/statement-codec.ts";
@@ -33,12 +31,6 @@ function family(): TestLeader {
 function count(path: string): unknown {
   return readAll(openReader(path), "SELECT count(*) AS n FROM child")[0];
 }
-
-test("the engine version is also read under the names that earlier builds stored", () => {
-  const expected = { ...DEFAULT_SETTINGS, engineVersion: "1" };
-  expect(decodeSettings('{"machineVersion":"1"}')).toEqual(expected);
-  expect(withSetting(DEFAULT_SETTINGS, { name: "machine_version", value: "1" })).toEqual(expected);
-});
 
 test("foreign keys can be turned off and on for the whole cluster", () => {
   const leader = family();
@@ -190,7 +182,7 @@ test("a node stops at a log entry with an unknown version", () => {
   const leader = family();
   const payload = Buffer.from(leader.log[0]?.payload ?? []);
   // The version is field 1, which comes first.
-  expect([payload[0], payload[1]]).toStrictEqual([8, 2]);
+  expect([payload[0], payload[1]]).toStrictEqual([8, 6]);
   payload[1] = 99;
   const log = [...leader.log, { index: 2, term: 1, kind: "command" as const, payload }];
   const core = openCore({ path: freshPath() });

@@ -22,7 +22,8 @@ test.each([
   "UPDATE note SET number = note",
   "CREATE TABLE copy AS SELECT note FROM note",
   "CREATE VIEW v AS SELECT note AS id FROM note; INSERT INTO hit (found) SELECT * FROM v",
-  "CREATE TRIGGER g AFTER INSERT ON start BEGIN UPDATE hit SET found = (SELECT note FROM note); END; INSERT INTO start VALUES (1)",
+  `CREATE TRIGGER g AFTER INSERT ON start BEGIN UPDATE hit SET found = (SELECT note FROM note); END;
+   INSERT INTO start VALUES (1)`,
   "CREATE VIRTUAL TABLE copy USING fts5(note, content = note)",
   "CREATE VIRTUAL TABLE copy USING fts5(body, con = 'note', content_r = [note])",
   "CREATE VIRTUAL TABLE copy USING fts5(id, content = v); CREATE VIEW v AS SELECT rowid AS rowid, note AS id FROM note",

@@ -7,7 +7,6 @@ import Database from "better-sqlite3";
 import { describe, expect, test } from "vitest";
 import { readFileContent } from "../../src/engine/content/content-digest.ts";
 import type { StatementWithArgs } from "../../src/model/statement.ts";
-import { decodeCommand, encodeCommand } from "../../src/wire/log-codec.ts";
 import {
   freshPath,
   NEW_CONNECTION,
@@ -386,27 +385,6 @@ describe("virtual tables that buffer changes until a savepoint", () => {
     },
   );
 
-  test("a follower does not reset FTS5's count of rows for an entry before version 5", () => {
-    const leader = leaderWith(CONTENTLESS);
-    const plain = new Database(freshPath()).exec(CONTENTLESS);
-    for (const row of ["1, ''", "2, 'some words'"]) {
-      leader.run(`INSERT INTO f(rowid, text) VALUES (${row})`);
-      plain.exec(`INSERT INTO f(rowid, text) VALUES (${row})`);
-    }
-    plain.close();
-    const old = leader.log.map((entry) => {
-      const command = decodeCommand(entry.payload);
-      return { ...entry, payload: encodeCommand({ ...command, version: 2 }) };
-    });
-    const path = freshPath();
-    const follower = openCore({ path });
-    expect(follower.apply(old).mismatch).toBeNull();
-    follower.close();
-    leader.commit();
-    expect(indexOf(path)).toStrictEqual(indexOf(plain.name));
-    expect(indexOf(path)).not.toStrictEqual(indexOf(leader.path));
-  });
-
   test("last_insert_rowid() is refused between a deletion with contentless_delete and the next insert", () => {
     const leader = leaderWith(`${CONTENTLESS}; CREATE TABLE t (a)`);
     leader.run("INSERT INTO f(rowid, text) VALUES (1, 'some'), (2, 'words')");
@@ -474,21 +452,6 @@ describe("virtual tables that buffer changes until a savepoint", () => {
       expectSameEverywhere(leader);
     },
   );
-
-  test("secure-delete can be turned off in tables that an earlier release has left with detail=none", () => {
-    const leader = leaderWith(`
-      CREATE VIRTUAL TABLE f USING fts5(x, detail=none); CREATE VIRTUAL TABLE g USING fts5(x, detail=none)`);
-    const set = (table: string, value: number) =>
-      `INSERT INTO ${table}(${table}, rank) VALUES ('secure-delete', ${value})`;
-    leader.commit();
-    leader.core.close();
-    new Database(leader.path).exec(`${set("f", 1)}; ${set("g", 1)}`).close();
-    leader.reopen();
-    leader.run(set("f", 0));
-    leader.run("INSERT INTO f(f) VALUES ('rebuild')");
-    expect(leader.fail(set("f", 1)).code).toBe("REFUSED");
-    leader.run(set("g", 0));
-  });
 
   test.each([
     "VALUES ('delete', 6, 'd', 'd', NULL), ('rank', NULL, NULL, NULL, 'bm25(0.0, 100.0)')",
@@ -663,19 +626,6 @@ describe("SQL that could differ between nodes", () => {
     expectSameEverywhere(leader);
   });
 
-  test("an earlier release's index on a subtype does not block statements that only mention it", () => {
-    const schema = `CREATE TABLE IF NOT EXISTS t (a, b AS (json_array(a)) STORED UNIQUE);
-      CREATE INDEX IF NOT EXISTS i ON t (b)`;
-    const leader = leaderWith("CREATE TABLE other (a)");
-    leader.commit();
-    leader.core.close();
-    new Database(leader.path).exec(schema).close();
-    leader.reopen();
-    leader.exec(schema);
-    leader.exec("CREATE UNIQUE INDEX j ON t (a); CREATE TABLE child (a UNIQUE REFERENCES t (a))");
-    expect(leader.fail("CREATE INDEX k ON t (b)")).toMatchObject({ code: "REFUSED" });
-  });
-
   test("the content digest does not mistake a generated column for the rowid", () => {
     const path = freshPath();
     // This is what `ALTER TABLE t ADD rowid AS (json(a))` did before SQLite 3.54. Reading the column fails.
@@ -780,7 +730,7 @@ describe("files and processes", () => {
     expect(leader.core.walSize().uncopied).toBe(0);
   });
 
-  test.each([4, 7])("a file with format version %i is rejected and left unchanged", (format) => {
+  test.each([6, 8])("a file with format version %i is rejected and left unchanged", (format) => {
     const path = freshPath();
     openCore({ path }).close();
     const database = new Database(path);

@@ -5,7 +5,6 @@ import { dirname, join } from "node:path";
 import Database from "better-sqlite3";
 import { expect, onTestFinished, test } from "vitest";
 import { ContentSnapshot } from "../../src/engine/content/content-snapshot.ts";
-import { withDatabaseFile } from "../../src/engine/database-file.ts";
 import {
   checkSnapshot,
   copyOne,
@@ -197,14 +196,6 @@ test("balsa recover refuses a node whose log ends before the last entry in its p
   await durably(log, (done) => log.setIdentity({ ...log.identity, ...formed }, done));
   await new Promise<void>((resolve) => log.close(resolve));
   await expect(recoverNode(dir)).rejects.toThrow("entries up to 3, but its log ends at 2");
-});
-
-test("main.db gets a format that earlier releases refuse as soon as it has a named database", () => {
-  const formatOf = ({ path }: TestLeader) =>
-    withDatabaseFile(path, { readonly: true }, (main) =>
-      main.prepare("SELECT format_version FROM balsa_meta").pluck().get(),
-    );
-  expect([leaderWith("main"), leaderWith("a")].map(formatOf)).toEqual([5, 6]);
 });
 
 test("the number of open databases changes neither the results nor the log", () => {

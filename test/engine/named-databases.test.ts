@@ -27,7 +27,7 @@ import { namedDirectory } from "../../src/engine/state-machine/catalog.ts";
 import { tableKey } from "../../src/model/databases.ts";
 import type { Entry } from "../../src/raft/entry.ts";
 import { OpenSessionResponseCodec } from "../../src/wire/generated/codecs.ts";
-import { decodeCommand, encodeNodeAction } from "../../src/wire/log-codec.ts";
+import { encodeNodeAction } from "../../src/wire/log-codec.ts";
 import { encodeBatch } from "../../src/wire/statement-codec.ts";
 import { cases, seed } from "../support/cases.ts";
 import { randomOf } from "../support/random.ts";
@@ -56,11 +56,6 @@ describe("the catalog", () => {
     expect(["main", "a", "b"].map((name) => read(name))).toEqual([[0], [1], [2]]);
     expect(read("main", "SELECT name FROM sqlite_schema WHERE type = 'table'")).toEqual(["t"]);
     expect(contentsOf(follower)).toEqual(contentsOf(leader.path));
-  });
-
-  test("an entry needs version 3 if it concerns a named database", () => {
-    const { log } = leaderWith("main", "a");
-    expect(log.map(({ payload }) => decodeCommand(payload).version)).toEqual([2, 3, 3]);
   });
 
   test.each([

@@ -3,12 +3,10 @@
  * up with the same content and stored responses. Steps that failed or were rolled back leave no changes.
  */
 
-import { crc32 } from "node:zlib";
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import type { StatementWithArgs } from "../../src/model/statement.ts";
 import type { ExecuteOutcome } from "../../src/ports/engine.ts";
-import type { Entry } from "../../src/raft/entry.ts";
 import type { LoggedStep } from "../../src/wire/generated/messages.ts";
 import { decodeCommand, encodeCommand } from "../../src/wire/log-codec.ts";
 import { NOT_APPLIED } from "../../src/wire/result-codec.ts";
@@ -338,58 +336,6 @@ describe("exactly once", () => {
   });
 });
 
-test("a follower executes the failed step of an entry from before version 4", () => {
-  const leader = leaderWith();
-  leader.transact("begin");
-  leader.step("INSERT INTO a(k) VALUES (1)");
-  leader.transact("commit");
-  const entry = leader.log.at(-1) as Entry;
-  const command = decodeCommand(entry.payload);
-  const action = actionOf(entry, "transaction");
-  const first = action.steps[0] as LoggedStep;
-  const applyWith = (failed: string, sql = "INSERT INTO a(k) VALUES (1)") => {
-    const steps = [first, { ...first, batch: encodeBatch([{ sql }]), statement: 1, failed }];
-    const digest = crc32(String(crc32(failed)), command.digest);
-    const payload = encodeCommand({ ...command, digest, action: { ...action, steps } });
-    const core = openCore({ path: freshPath() });
-    return core.apply([...leader.log.slice(0, -1), { ...entry, payload }]).mismatch;
-  };
-  expect(applyWith("SQLITE_CONSTRAINT_UNIQUE")).toBeNull();
-  expect(applyWith("SQLITE_ERROR")?.detail).toContain("the leader's failed with SQLITE_ERROR");
-  expect(applyWith("SQLITE_ERROR", "SELECT 'valid in this release'")).toBeNull();
-  expect(applyWith("SQLITE_ERROR", "DELETE FROM a")?.detail).toContain("it succeeded");
-});
-
-test("a follower keeps the error of a query in a batch from before version 4, even if the query is now valid", () => {
-  const leader = leaderWith();
-  const batchWith = (sql: string) =>
-    encodeBatch([{ sql }, { sql: "INSERT INTO a(k) VALUES (1)" }], undefined, "continue");
-  leader.execute(batchWith("SELECT missing"));
-  const entry = leader.log.at(-1) as Entry;
-  const action = actionOf(entry, "batch");
-  const failed = action.failed.map((statement) => ({ ...statement, values: undefined }));
-  const applyWith = (sql: string) => {
-    const old = { ...action, batch: batchWith(sql), failed };
-    const payload = encodeCommand({ ...decodeCommand(entry.payload), version: 2, action: old });
-    const core = openCore({ path: freshPath() });
-    return core.apply([...leader.log.slice(0, -1), { ...entry, payload }]).mismatch;
-  };
-  expect(applyWith("SELECT 'valid in this release'")).toBeNull();
-  expect(applyWith("DELETE FROM a")?.detail).toBe("other effects");
-});
-
-test("only an entry with an SQLite error needs version 4", () => {
-  const leader = leaderWith();
-  const versions = [1, 1].map((k) => {
-    leader.transact("begin");
-    leader.step(`INSERT INTO a(k) VALUES (${k})`);
-    leader.step("DELETE FROM a WHERE k < 0");
-    leader.transact("commit");
-    return decodeCommand((leader.log.at(-1) as Entry).payload).version;
-  });
-  expect(versions).toEqual([2, 4]);
-});
-
 test("a follower reports a mismatch if a step of a transaction has a different result", () => {
   const leader = leaderWith();
   leader.transact("begin");
@@ -403,7 +349,7 @@ test("a follower reports a mismatch if a step of a transaction has a different r
   const empty = { batch: new Uint8Array(0), statement: 0, failed: "", timeMs: 0 };
   const others = [
     steps.map(() => steps[0] as LoggedStep),
-    steps.map((step) => (step.kind === "run" ? { ...step, failed: "SQLITE_ERROR" } : step)),
+    steps.map((step) => ({ ...step, batch: empty.batch, failed: "SQLITE_ERROR" })),
     steps.slice(0, 1),
     [{ ...empty, kind: "savepoint" as const }, ...steps, { ...empty, kind: "release" as const }],
   ];

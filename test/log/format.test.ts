@@ -149,7 +149,7 @@ describe("the identity format", () => {
   test("an identity is encoded as documented", () => {
     const bytes = encodeIdentity(identity, 8);
     expect(lines(bytes).slice(0, 6)).toEqual([
-      "42414c53414d45540100000003000000",
+      "42414c53414d45540200000003000000",
       "08000000000000000300000000000000",
       "000102030405060708090a0b0c0d0e0f",
       "f0f1f2f3f4f5f6f7f8f9fafbfcfdfeff",
@@ -163,12 +163,16 @@ describe("the identity format", () => {
     expect(decodeIdentity(bytes, "meta.a")).toEqual({ identity, sequence: 8 });
   });
 
-  test("an identity with a different format version is not reported as corrupt", () => {
+  test.each([
+    [1, /earlier build.*balsa export.*balsa import/],
+    [3, /upgrade Balsa/],
+  ])("an identity with format version %i is not reported as corrupt", (version, advice) => {
     const bytes = encodeIdentity(identity, 8);
-    bytes[8] = 2;
+    bytes[8] = version;
     expect(decodeIdentity(bytes, "meta.a")).toBe(null);
     bytes.writeUInt32LE(crc32(bytes.subarray(0, 508)), 508);
     expect(() => decodeIdentity(bytes, "meta.a")).toThrow(LogOpenError);
+    expect(() => decodeIdentity(bytes, "meta.a")).toThrow(advice);
   });
 });
 

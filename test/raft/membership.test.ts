@@ -127,14 +127,14 @@ describe("a configuration change", () => {
       expect(decodeChange(bytes)).toEqual({ transition, steps });
     }
     const golden = encodeChange({ transition: "explicit", steps: [{ kind: "remove", id: 258 }] });
-    expect([...golden]).toEqual([1, 2, 2, 2, 1, 0, 0, 0, 0, 0, 0]);
+    expect([...golden]).toEqual([2, 2, 2, 2, 1, 0, 0, 0, 0, 0, 0, 0]);
     expect(encodeChange(LEAVE_JOINT)).toHaveLength(0);
     expect(decodeChange(new Uint8Array(0))).toEqual(LEAVE_JOINT);
   });
 
   test("decodeChange() returns null for invalid bytes", () => {
-    const broken = [[1], [3, 0], [2, 0, 0], [1, 9], [1, 0, 0], [1, 0, 9, 1, 0, 0, 0, 0, 0, 0, 0]];
-    broken.push([1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
+    const broken = [[2], [1, 0], [3, 0], [2, 0, 0], [2, 9], [2, 0, 9, 1, 0, 0, 0, 0, 0, 0, 0, 0]];
+    broken.push([2, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
     for (const bytes of broken) expect(decodeChange(Uint8Array.from(bytes))).toBeNull();
   });
 });

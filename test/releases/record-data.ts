@@ -140,6 +140,8 @@ const archive = ["--archive", `file://${dir}/archive`, "--archive-interval-ms", 
 const args = [...archive, "--content-check-hours", "0"];
 mkdirSync(join(dir, "archive"));
 const cluster = await TestCluster.start({ dir, args, directConnections: true });
+// The test kit unrefs its nodes and sockets, so Node could exit while `db.archived` is waiting.
+const keepAlive = setInterval(() => {}, WAIT_MS);
 try {
   const db = cluster.connect({ deadlineMs: WAIT_MS, integers: "bigint" });
   // Everything else must follow the first base copy, so that a restore replays it.
@@ -175,6 +177,7 @@ try {
   writeFileSync(join(target, NAMED_ROWS), `${JSON.stringify(namedRows, null, 2)}\n`);
   console.log(`wrote ${target}`);
 } finally {
+  clearInterval(keepAlive);
   await cluster.stop();
   removeDirectory(dir);
 }

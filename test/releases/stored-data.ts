@@ -11,7 +11,7 @@ import { messageType } from "../wire/schema.ts";
 export const DATA = new URL("data", import.meta.url).pathname;
 export const TARBALL = "node-and-archive.tar.gz";
 export const ROWS = "rows.json";
-/** A named database and the file with its rows. Release 0.1.0 has neither. */
+/** A named database and the file with its rows. */
 export const NAMED = "acme";
 export const NAMED_ROWS = "named-rows.json";
 

@@ -301,7 +301,7 @@ describe("the end of a connection", () => {
     });
   });
 
-  test("a node that reaches a peer with another protocol version asks for an upgrade", async () => {
+  test("a node that reaches a peer with another protocol version explains why they cannot connect", async () => {
     const [listener, newer] = [await bindListener(), await bindListener()];
     const hello = { ...helloOf(2), ...ownPlatform(), version: PEER_VERSION + 1, to: 1 };
     newer.open({
@@ -311,7 +311,9 @@ describe("the end of a connection", () => {
     const info = vi.fn();
     const peers = new Map([[2, formatAddress(newer.address)]]);
     startPeerNode({ id: 1, listener, peers, logger: { ...SILENT, info } });
-    await eventually(() => expect(JSON.stringify(info.mock.calls)).toContain("upgrade Balsa"));
+    await eventually(() =>
+      expect(JSON.stringify(info.mock.calls)).toContain("cannot be in one cluster"),
+    );
   });
 
   test("an idle connection stays open as long as its pings are answered", async () => {

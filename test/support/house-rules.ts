@@ -119,7 +119,7 @@ const ARROWS: { readonly [module: string]: Arrows } = {
       "uplot",
     ],
   },
-  bundle: { values: [], types: [], packages: ["esbuild"] },
+  bundle: { values: ["engine/hooks/hooks-binary.ts"], types: [], packages: ["esbuild"] },
   // This is the composition root, which assembles a node from its parts.
   server: {
     values: [

@@ -475,7 +475,7 @@ test("a command survives a round trip and can be decoded by protobufjs", () => {
       const { action } = decoded;
       if (action.kind !== "batch") throw new Error(action.kind);
       const batch = Uint8Array.from(action.batch);
-      expect({ ...decoded, action: { ...action, batch } }).toEqual({ ...command, version: 2 });
+      expect({ ...decoded, action: { ...action, batch } }).toEqual({ ...command, version: 6 });
       expect(encodeCommand(decoded)).toEqual(encodeCommand(command));
     }),
   );
@@ -491,7 +491,7 @@ test("a command survives a round trip and can be decoded by protobufjs", () => {
     action: { kind: "batch", batch, failed: [] },
   });
   expect(decodeByReflection("Command", bytes)).toStrictEqual({
-    version: 2,
+    version: 6,
     timeMs: "5",
     seed: writeSeed(0xffff_ffff),
     batch: { batch: { statements: [{ sql: "x" }] } },
@@ -515,7 +515,7 @@ test("a command is encoded as the documented bytes", () => {
     },
   });
   expect(bytes.toString("hex")).toBe(
-    "08021080d095ffbc31" +
+    "08061080d095ffbc31" +
       `1a2001${"00".repeat(31)}` +
       "280330043802" +
       "4505000000" +
@@ -524,13 +524,13 @@ test("a command is encoded as the documented bytes", () => {
 });
 
 test("a command with an unsupported format version is rejected", () => {
-  expect(() => decodeCommand(Buffer.from([0x08, 0x06]))).toThrow(/version 6.*upgrade Balsa/);
-  expect(() => decodeCommand(Buffer.from([0x08, 0x01]))).toThrow(/format version 1/);
+  expect(() => decodeCommand(Buffer.from([0x08, 0x07]))).toThrow(/version 7.*upgrade Balsa/);
+  expect(() => decodeCommand(Buffer.from([0x08, 0x05]))).toThrow(/format version 5/);
 });
 
 test("a command with an unknown action is refused", () => {
-  // This encodes version 2 followed by an empty field 30.
-  const bytes = Buffer.from("0802f20100", "hex");
+  // This encodes version 6 followed by an empty field 30.
+  const bytes = Buffer.from("0806f20100", "hex");
   expect(() => decodeCommand(bytes)).toThrow(/Command.action is missing.*upgrade Balsa/);
 });
 

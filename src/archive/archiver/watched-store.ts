@@ -11,7 +11,7 @@ import type { LogIndex } from "../../raft/entry.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { isLost } from "../archive.ts";
 import { type BaseManifest, baseFolder, decodePiece } from "../base-copy.ts";
-import { decodeLogObject, indexText, NewerFormat, parseLogObjectName } from "../log-object.ts";
+import { decodeLogObject, indexText, OtherFormat, parseLogObjectName } from "../log-object.ts";
 import type { ObjectStore, StoredObject } from "../store.ts";
 import type { ArchiverParts } from "./archiver-parts.ts";
 
@@ -123,7 +123,7 @@ export class WatchedStore implements Omit<ObjectStore, "folders"> {
   /** Whether a restore from `base` needs the object, and the manifest does not record its current version. */
   #needsDownload(key: string, base: BaseManifest): boolean {
     if (!key.includes(`/${baseFolder(base)}/`)) return key.includes("/log/");
-    return base.pieceVersions?.[pieceOf(key)] !== this.#versions.get(key);
+    return base.pieceVersions[pieceOf(key)] !== this.#versions.get(key);
   }
 
   /** Checks a log object against the digest in its name, or a piece against the manifest. */
@@ -141,7 +141,7 @@ export class WatchedStore implements Omit<ObjectStore, "folders"> {
       else await decodeLogObject(base.cluster, range, content);
     } catch (error) {
       // The object matches its digest, so it is intact.
-      if (error instanceof NewerFormat) return void this.#unverified.delete(key);
+      if (error instanceof OtherFormat) return void this.#unverified.delete(key);
       const facts = { archive: this.name, key, error: messageOf(error) };
       logger.error(facts, "an archived object is damaged; it will be replaced");
       this.#damaged.add(key);

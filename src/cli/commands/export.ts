@@ -13,6 +13,7 @@ import { type NodeRoute, routeTo, untilRelayed } from "../../client/admin/survey
 import { openCredentials } from "../../client/options.ts";
 import { readExtensions } from "../../engine/extension/extension-files.ts";
 import { copyStopped, makePlain } from "../../engine/import-export/export-database.ts";
+import { checkDirectoryVersion } from "../../log/identity-store.ts";
 import type { ExtensionOptions } from "../../model/extension.ts";
 import { PRIVATE_FILE, writeFully } from "../../std/files.ts";
 import {
@@ -100,6 +101,7 @@ async function takeCopy(
   signal: AbortSignal,
 ): Promise<TakenCopy> {
   if (options.dir !== undefined) {
+    checkDirectoryVersion(options.dir);
     output.progress({ step: `copying the database in ${options.dir}` });
     const { index } = await copyStopped(
       options.dir,

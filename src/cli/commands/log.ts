@@ -7,6 +7,7 @@ import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { type Command, Option } from "commander";
 import { DirectoryLock } from "../../engine/data-dir/directory-lock.ts";
+import { checkDirectoryVersion } from "../../log/identity-store.ts";
 import { inspectLog, type LogReport, readEntries, type StartReport } from "../../log/inspect.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { entryJson, entryText } from "../log-entry-text.ts";
@@ -113,6 +114,7 @@ function withLog<T>(dir: string, run: (path: string) => T): T {
     const message = `${dir} is not the data directory of a node: ${path} does not exist`;
     throw new CliError(EXIT.failed, message);
   }
+  checkDirectoryVersion(dir);
   // If there is no lock file, no node has run here, and this read-only command must not create the file.
   const lock = existsSync(join(dir, "node.lock")) ? takeLock(dir) : null;
   try {

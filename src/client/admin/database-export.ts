@@ -2,7 +2,6 @@
 
 import { createHash } from "node:crypto";
 import type { ClientReadableStream } from "@grpc/grpc-js";
-import { isMain } from "../../model/databases.ts";
 import { BalsaError } from "../../model/errors.ts";
 import type { ChannelTls } from "../../tls/credentials.ts";
 import { ExportRequestCodec, ExportResponseCodec } from "../../wire/generated/codecs.ts";
@@ -66,7 +65,7 @@ export async function exportDatabase(
   signal.addEventListener("abort", abort, { once: true });
   try {
     if (signal.aborted) call.cancel();
-    return await receive(call, silence, database, take);
+    return await receive(call, silence, take);
   } catch (error) {
     if (signal.aborted) throw new BalsaError("CANCELLED", "the export was interrupted");
     throw silence.explain(error);
@@ -81,7 +80,6 @@ export async function exportDatabase(
 async function receive(
   call: ClientReadableStream<Buffer>,
   silence: SilenceTimer,
-  database: string | undefined,
   take: (piece: Uint8Array, facts: ExportFacts) => Promise<void>,
 ): Promise<ExportFacts> {
   const digest = createHash("sha256");
@@ -91,8 +89,6 @@ async function receive(
     silence.restart();
     const response = ExportResponseCodec.decode(message as Buffer);
     facts ??= response;
-    if (!isMain(database) && facts.database !== database)
-      throw new BalsaError("PROTOCOL", `node ${facts.node} has no named databases: upgrade it`);
     if (response.data.length === 0) continue;
     received += response.data.length;
     digest.update(response.data);

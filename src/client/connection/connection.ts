@@ -11,14 +11,7 @@ import {
   type Metadata,
   status,
 } from "@grpc/grpc-js";
-import { isMain } from "../../model/databases.ts";
-import {
-  type BalsaCode,
-  BalsaError,
-  type Facts,
-  failure,
-  isBalsaCode,
-} from "../../model/errors.ts";
+import { type BalsaCode, BalsaError, type Facts, isBalsaCode } from "../../model/errors.ts";
 import { CancellableQueue } from "../../std/deque.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { explainSlowLookup } from "../../std/host-lookup.ts";
@@ -26,12 +19,10 @@ import { IdTable } from "../../std/id-table.ts";
 import { SlowArrival } from "../../std/slow-arrival.ts";
 import { clearTimeout, nextTick, performance, setImmediate, setTimeout } from "../../std/timers.ts";
 import type { ChannelTls } from "../../tls/credentials.ts";
-import { isCatalogChange } from "../../wire/catalog-codec.ts";
 import type { Method } from "../../wire/codec.ts";
 import type { Request, StatusResponse } from "../../wire/generated/messages.ts";
 import { CLUSTER_METHODS, SQL_METHODS } from "../../wire/generated/methods.ts";
 import {
-  databaseOf,
   decodeServerFrame,
   EMPTY_FRAME,
   encodeClientFrame,
@@ -43,8 +34,6 @@ import {
   ADDRESS_KEY,
   CLUSTER_ID_KEY,
   connectionError,
-  DATABASES_KEY,
-  MAX_WAIT_KEY,
   metadataFor,
   NODE_KEY,
   same,
@@ -97,8 +86,6 @@ export class Connection {
   node = 0;
   /** Whether the node advertises a different address, which suggests that this address is a load balancer. */
   isIndirect = false;
-  /** Whether the node returns a read that has waited longer than its `maxWaitMs`. */
-  honorsMaxWait = false;
   /** When the node first responded. */
   readyAt = 0;
   /** The nodes that the stream passes through; see `NODE_KEY`. */
@@ -122,8 +109,6 @@ export class Connection {
     ({ connection }) => connection === null,
   );
   #flushScheduled = false;
-  /** Whether the node's version supports named databases. */
-  #supportsDatabases = false;
   #framesInFlight = 0;
   /** Responses that have not been delivered yet. */
   #inbox: ServerResponse[] = [];
@@ -224,8 +209,6 @@ export class Connection {
     this.node = Number(this.#route?.split(",").at(-1) ?? 0);
     this.isIndirect = metadata.get(ADDRESS_KEY).some((address) => address !== this.address);
     this.clusterId = metadata.get(CLUSTER_ID_KEY).join("") || null;
-    this.honorsMaxWait = metadata.get(MAX_WAIT_KEY).length > 0;
-    this.#supportsDatabases = metadata.get(DATABASES_KEY).length > 0;
     this.#state = "ready";
     this.#stopConnectTimer();
     this.lastHeardAt = performance.now();
@@ -382,11 +365,6 @@ export class Connection {
     let bytes = 0;
     for (let item = outbox.first(); item !== undefined; item = outbox.first()) {
       const body = typeof item.body === "function" ? item.body(now) : item.body;
-      if (!this.#supportsDatabases && "isSent" in item && needsDatabases(body)) {
-        outbox.shift();
-        nextTick(() => this.#refuseDatabase(item));
-        continue;
-      }
       bytes += requestSize(body);
       if (requests.length > 0 && bytes > FRAME_BYTES) break;
       requests.push({ id: item.id, body, clientAddress: item.clientAddress });
@@ -394,14 +372,6 @@ export class Connection {
       outbox.shift();
     }
     return encodeClientFrame(requests);
-  }
-
-  /** Fails a request for a named database, which this node would execute on main. */
-  #refuseDatabase(call: Carried): void {
-    if (call.connection !== this) return;
-    this.#release(call);
-    const message = `${this.address}: this version of Balsa has no named databases; upgrade all nodes`;
-    call.owner.refused(call, failure("REFUSED", message), this.address);
   }
 
   #served(): void {
@@ -549,9 +519,4 @@ function toBalsaError(address: string, error: ServiceError | null): BalsaError {
     /protocol error|HTTP\/?1|http status|content-type/i.test(details);
   if (!isOther) return atAddress("UNAVAILABLE", details);
   return atAddress("PROTOCOL", `something other than a Balsa node is listening there (${details})`);
-}
-
-/** Whether a request uses, creates or drops a named database. */
-function needsDatabases(body: RequestBody): boolean {
-  return !isMain(databaseOf(body)) || (body.kind === "execute" && isCatalogChange(body.batch));
 }

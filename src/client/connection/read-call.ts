@@ -9,12 +9,7 @@ import type { Consistency } from "../../model/statement.ts";
 import type { IntegerMode, Row } from "../../model/value.ts";
 import { performance } from "../../std/timers.ts";
 import type { QueryResponse } from "../../wire/generated/messages.ts";
-import {
-  decodeChunkTypes,
-  decodeObjectChunk,
-  decodeRowChunk,
-  firstRowOf,
-} from "../../wire/result-codec.ts";
+import { decodeChunkTypes, decodeObjectChunk, decodeRowChunk } from "../../wire/result-codec.ts";
 import type { RequestBody, ResponseBody } from "../../wire/sql-codec.ts";
 import { peekStatement } from "../../wire/statement-codec.ts";
 import { answerOf } from "./answer.ts";
@@ -185,12 +180,6 @@ abstract class ValueRead<T> extends ReadCall {
 export class FirstRowCall extends ValueRead<Row | undefined> {
   protected override get window(): number {
     return 1;
-  }
-
-  /** A node that runs version 0.1.0 sends a full chunk. The other rows must not be able to fail the call. */
-  protected override take(response: QueryResponse): Receipt {
-    const chunk = firstRowOf(response.chunk);
-    return super.take(chunk === response.chunk ? response : { ...response, chunk });
   }
 
   protected gather(rows: Row[], done: boolean): boolean {

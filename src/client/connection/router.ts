@@ -171,12 +171,12 @@ export class Router implements ConnectionOwner {
     return this.#members.size === 1 && this.#relay === null;
   }
 
-  /** Returns the connections to followers that can take over reads from the leader, and reopens any that are missing. */
+  /** Returns the connections to followers, and reopens any that are missing. */
   followers(): Connection[] {
     this.#reopen();
     const leader = this.leaderConnection?.node;
     const ready = this.#ready.flatMap(({ connection }) => connection ?? []);
-    return ready.filter(({ node, honorsMaxWait }) => honorsMaxWait && node !== leader);
+    return ready.filter(({ node }) => node !== leader);
   }
 
   /** The leader's connection, or null while it is unknown. */

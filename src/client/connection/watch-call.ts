@@ -41,7 +41,7 @@ export class WatchedRowsCall extends AllRowsCall {
   }
 }
 
-/** Waits for a change, on the node that would serve the query. Only a node that runs version 0.1.0 responds with rows. */
+/** Waits for a change, on the node that would serve the query. */
 export class ChangeCall extends AllRowsCall {
   override get isMovable(): boolean {
     return false;

@@ -14,18 +14,10 @@ const RESET = "SAVEPOINT balsa_fts5; ROLLBACK TO balsa_fts5; RELEASE balsa_fts5"
 const EXPIRE_STATEMENTS = "PRAGMA reverse_unordered_selects = OFF";
 
 export class Fts5Counter {
-  /** False while applying an entry before version 5, whose leader left the count alone. */
-  isEnabled = true;
-  #wasUsed = false;
   readonly #database: Database;
 
   constructor(database: Database) {
     this.#database = database;
-  }
-
-  /** Whether this connection has ever intervened, so that its entries need version 5. */
-  get wasUsed(): boolean {
-    return this.#wasUsed;
   }
 
   /** Call this after each successful request or transaction step. */
@@ -42,8 +34,6 @@ export class Fts5Counter {
   }
 
   #run(sql: string, facts: SchemaFacts): void {
-    if (!facts.hasContentlessDelete || !this.isEnabled) return;
-    this.#wasUsed = true;
-    this.#database.exec(sql);
+    if (facts.hasContentlessDelete) this.#database.exec(sql);
   }
 }

@@ -135,7 +135,7 @@ export class RequestExecutor {
   readonly keys: ForeignKeys;
   readonly dropped: DroppedTables;
   readonly written: WrittenTables;
-  readonly fts5: Fts5Counter;
+  readonly #fts5: Fts5Counter;
   readonly #database: Database;
   readonly #functions: DeterministicFunctions;
   readonly #flush: () => void;
@@ -173,7 +173,7 @@ export class RequestExecutor {
     this.#maxRowid = new MaxRowidGuard(database, hooks);
     this.keys = new ForeignKeys(database, parts.settings);
     this.dropped = new DroppedTables(database);
-    this.fts5 = new Fts5Counter(database);
+    this.#fts5 = new Fts5Counter(database);
     this.written = new WrittenTables(database, () => this.keys.epoch);
     this.#savepoint = database.prepare("SAVEPOINT balsa_request");
     this.#release = database.prepare("RELEASE balsa_request");
@@ -475,7 +475,7 @@ export class RequestExecutor {
     // Count before releasing the savepoint, where FTS5 may flush its buffer depending on when SQLite last committed.
     const changes = this.#values.totalChanges - before;
     if (guarded) this.#release.run();
-    this.fts5.afterRequest(this.#schema.facts);
+    this.#fts5.afterRequest(this.#schema.facts);
     if (progress.changedSchema) this.#database.exec(RELOAD_SCHEMA);
     this.#isOpen = true;
     const result = this.#writer.finish();
@@ -571,7 +571,7 @@ export class RequestExecutor {
       this.dropped.schemaChanged();
       this.#cache.clear();
       this.#schema.invalidate(prepared.shape.verb === "create");
-      this.fts5.afterSchemaChange(this.#factsFor(prepared));
+      this.#fts5.afterSchemaChange(this.#factsFor(prepared));
     }
     validateResult?.(changes, this.#factsFor(prepared));
     if (prepared.class === "replicated" && !changesSchema(prepared)) prepared.wroteUnder = facts;

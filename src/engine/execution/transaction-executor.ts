@@ -434,18 +434,8 @@ export class TransactionExecutor {
       this.#runFast(step.batch, bounds.limits) ??
       this.#step(decodeBatch(step.batch), step.batch.length, bounds);
     refuseExhausted(outcome);
-    if (step.failed === "") {
-      if (outcome.kind !== "done") return describe(outcome.failure);
-      this.#note(open, step, outcome);
-      return null;
-    }
-    // Only entries before version 4 contain the batch of a failed step.
-    const isSame = outcome.kind === "failure" && outcome.failure.code === step.failed;
-    if (!isSame && !hasOnlyRead(outcome)) {
-      const found = outcome.kind === "done" ? "it succeeded" : describe(outcome.failure);
-      return `${found}; the leader's failed with ${step.failed}`;
-    }
-    this.#keep(open, step, crc32(step.failed));
+    if (outcome.kind !== "done") return describe(outcome.failure);
+    this.#note(open, step, outcome);
     return null;
   }
 
@@ -502,17 +492,14 @@ export class TransactionExecutor {
     return { ...ending, digest: crc32(result), result, failed };
   }
 
-  /** Runs one statement of a batch. Followers skip it if it failed on the leader, except for SQLite's errors before version 4. */
+  /** Runs one statement of a batch. Followers skip it if it failed on the leader. */
   #runOne(
     batch: BoundBatch,
     batchBytes: number,
     bounds: RequestBounds,
     known: FailedStatement | null,
   ): RequestOutcome {
-    if (known === null || (known.values === undefined && known.code.startsWith("SQLITE_"))) {
-      const outcome = this.#step({ ...batch, script: false }, batchBytes, bounds);
-      if (known === null || !hasOnlyRead(outcome)) return outcome;
-    }
+    if (known === null) return this.#step({ ...batch, script: false }, batchBytes, bounds);
     if (known.savepoint) this.#requests.touchSavepoint();
     restoreValues(this.#current(), known.values);
     const refused = failure(known.code as Failure["code"], known.message);
@@ -702,11 +689,6 @@ function tooLarge({ requestBytes }: Limits): Failure {
   const advice = "its statements form a single log entry, so split the transaction";
   const what = "the transaction";
   return toStatementFailure(limitExceeded("requestBytes", requestBytes, what, advice), 0);
-}
-
-/** Whether a step only read data. An earlier release may have logged an error for a query that this release can execute. */
-function hasOnlyRead(outcome: RequestOutcome): boolean {
-  return outcome.kind === "done" && !outcome.wrote;
 }
 
 /** Running out of space or memory on a follower is a local fault, not a result of the entry. @throws EngineFault */

@@ -20,9 +20,8 @@ import { findDamage } from "../content/find-damage.ts";
 import { withDatabaseFile } from "../database-file.ts";
 import { ROWID_MAX } from "../execution/max-rowid.ts";
 import { loadExtensions } from "../extension/extension-files.ts";
-import { Catalog } from "../state-machine/catalog.ts";
 import { encodeSettings } from "../state-machine/cluster-settings.ts";
-import { addOwnTables, REQUIRE_CATALOG } from "../state-machine/meta-table.ts";
+import { addOwnTables } from "../state-machine/meta-table.ts";
 import { refuseCursorIdAsContent } from "../statement/fts5-cursor-id.ts";
 import { refuseOverFts5Index, refuseUnsafeSecureDelete } from "../statement/fts5-index.ts";
 import { refuseSubtypeIndexes } from "../statement/index-functions.ts";
@@ -310,7 +309,6 @@ export function finishSeed(
     database.pragma("journal_mode = DELETE");
     database.pragma("synchronous = EXTRA");
     addOwnTables(database, at);
-    if (new Catalog(database).count() > 0) database.exec(REQUIRE_CATALOG);
     if (settings !== null)
       database.prepare("UPDATE main.balsa_meta SET settings = ?").run(encodeSettings(settings));
     // A named database may be read before the writer opens it, and a reader would block this change.

@@ -9,7 +9,6 @@ import type { Database, Statement } from "better-sqlite3";
 import { isStagingName } from "../../model/databases.ts";
 import { survivesRestore } from "../../model/moves.ts";
 import type { LogIndex } from "../../raft/entry.ts";
-import { REQUIRE_CATALOG } from "./meta-table.ts";
 
 const CATALOG_SCHEMA = `CREATE TABLE balsa_database(
   name TEXT PRIMARY KEY,
@@ -90,7 +89,6 @@ export class Catalog {
 
   add(name: string, id: number): void {
     if (!this.#hasTable()) this.#database.exec(CATALOG_SCHEMA);
-    this.#prepare(REQUIRE_CATALOG).run();
     this.#prepare("INSERT INTO main.balsa_database (name, id) VALUES (?, ?)").run(name, id);
   }
 

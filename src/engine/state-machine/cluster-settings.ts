@@ -15,7 +15,6 @@ import {
   type Setting,
   SWITCHES,
   type SwitchName,
-  withCurrentKeys,
   withSetting,
 } from "../../model/settings.ts";
 import { invariant } from "../../std/invariant.ts";
@@ -145,7 +144,7 @@ export function encodeSettings(settings: ClusterSettings): string {
 /** Decodes stored settings, using defaults for any that are missing. @throws EngineFault */
 export function decodeSettings(text: string): ClusterSettings {
   try {
-    const found = withCurrentKeys(JSON.parse(text) as Partial<ClusterSettings>);
+    const found = JSON.parse(text) as Partial<ClusterSettings>;
     return { ...DEFAULT_SETTINGS, ...found, engineVersion: found.engineVersion || null };
   } catch (error) {
     throw new EngineFault(`balsa_meta: cannot parse the settings: ${text}`, { cause: error });

@@ -7,15 +7,12 @@
 import type { Database, Statement } from "better-sqlite3";
 import type { Verdict } from "../../ports/engine.ts";
 import type { EntryId } from "../../raft/entry.ts";
-import { upgradeAdvice } from "../../std/upgrade-advice.ts";
+import { versionAdvice } from "../../std/upgrade-advice.ts";
 import { EngineFault, FileChanged, ForeignFile, isSqliteError } from "../engine-fault.ts";
 import { SESSION_SCHEMA } from "./sessions.ts";
 
 /** The format version of Balsa's internal tables. A file with a different version is rejected. */
-const FORMAT_VERSION = 5;
-/** The version of a main.db with a catalog. An earlier build would open such a file, and ignore the named databases. */
-const CATALOG_VERSION = 6;
-export const REQUIRE_CATALOG = `UPDATE main.balsa_meta SET format_version = ${CATALOG_VERSION}`;
+const FORMAT_VERSION = 7;
 
 const META_SCHEMA = `CREATE TABLE IF NOT EXISTS balsa_meta(
   id INTEGER PRIMARY KEY CHECK (id = 1),
@@ -192,9 +189,8 @@ export class MetaTable {
 /** @throws EngineFault if Balsa's tables have a different format version */
 function checkFormat(database: Database): void {
   const format = database.prepare("SELECT format_version FROM main.balsa_meta").pluck(true).get();
-  if (format === undefined || [FORMAT_VERSION, CATALOG_VERSION].includes(Number(format))) return;
-  const what = `format version ${format}`;
-  const why = Number(format) > FORMAT_VERSION ? upgradeAdvice(what) : `${what} is not supported`;
+  if (format === undefined || Number(format) === FORMAT_VERSION) return;
+  const why = versionAdvice(Number(format), FORMAT_VERSION);
   throw new EngineFault(`cannot open the database: ${why}`);
 }
 

@@ -21,18 +21,10 @@ import type {
   CatalogChange,
   Command,
   FailedStatement,
-  LoggedStep,
   Replay,
   WriteContext,
 } from "../../wire/generated/messages.ts";
-import {
-  COMMAND_VERSION_DATABASES,
-  COMMAND_VERSION_ERRORS,
-  COMMAND_VERSION_FTS5,
-  commitTimeOf,
-  encodeCommand,
-  type LoggedAction,
-} from "../../wire/log-codec.ts";
+import { commitTimeOf, encodeCommand, type LoggedAction } from "../../wire/log-codec.ts";
 import {
   callNotAlone,
   containsCall,
@@ -242,7 +234,6 @@ export class ReplicatedDatabase {
     const isFirst = action.kind === "batch" || action.kind === "begin";
     if (isFirst && context.writeOptions?.foreignKeys === false) settings.suspendKeys();
     if (isFirst) requests.validateFor(context.user);
-    requests.fts5.isEnabled = true;
     this.begin();
     switch (action.kind) {
       case "batch":
@@ -312,7 +303,7 @@ export class ReplicatedDatabase {
     }
     named.change(action, context.timeMs);
     const command = commandOf(context, 0, { kind: "catalog", ...action });
-    return this.#propose({ ...command, version: COMMAND_VERSION_DATABASES }, SETTING_DONE);
+    return this.#propose(command, SETTING_DONE);
   }
 
   /** Builds the log entry for SQL that was just executed. */
@@ -348,12 +339,7 @@ export class ReplicatedDatabase {
   #encode(command: Command): Buffer {
     const { id } = this.#parts;
     // The command is extended in place, because a spread is slow.
-    if (id !== undefined)
-      Object.assign(command, { version: COMMAND_VERSION_DATABASES, database: id });
-    if (hasValuesAfterError(command.action))
-      Object.assign(command, { version: COMMAND_VERSION_ERRORS });
-    if (this.connection.requests.fts5.wasUsed)
-      Object.assign(command, { version: COMMAND_VERSION_FTS5 });
+    if (id !== undefined) Object.assign(command, { database: id });
     return encodeCommand(command);
   }
 
@@ -472,7 +458,6 @@ export class ReplicatedDatabase {
     const { index } = entry;
     const { session, timeMs, digest } = command;
     requests.skipValidation();
-    requests.fts5.isEnabled = (command.version ?? 0) >= COMMAND_VERSION_FTS5;
     if (command.writeOptions?.foreignKeys === false) settings.suspendKeys();
     const problem =
       action.kind === "setting" ? this.#storeOf(action.setting).set(action.setting) : null;
@@ -588,15 +573,6 @@ function commandOf(
     digest,
     action,
   };
-}
-
-function hasValuesAfterError(action: LoggedAction): boolean {
-  if (action.kind === "batch") return action.failed.some(hasValues);
-  return action.kind === "transaction" && action.steps.some(hasValues);
-}
-
-function hasValues({ values }: FailedStatement | LoggedStep): boolean {
-  return values !== undefined;
 }
 
 /** Builds the mismatch for an entry that this build cannot decode. */

@@ -2,7 +2,7 @@
 
 import type { Failure } from "../../model/errors.ts";
 import { failure } from "../../model/errors.ts";
-import { isEngineVersion } from "../../model/settings.ts";
+import { ENGINE_VERSION } from "../../model/settings.ts";
 import type { Environment } from "../../ports/environment.ts";
 import type {
   ChangeSink,
@@ -84,7 +84,7 @@ export class AdminRequests {
 
   set(call: SetCall, sink: ExecuteSink): void {
     const { environment, writes, refusal } = this.#parts;
-    const error = refusal() ?? (isEngineVersion(call.name) ? NOT_BY_SETTING : null);
+    const error = refusal() ?? (call.name === ENGINE_VERSION ? NOT_BY_SETTING : null);
     if (error === null) writes.set(call, sink);
     else environment.defer(() => sink.failed(error));
   }

@@ -124,7 +124,7 @@ export class EngineVersions {
     this.sweep();
   }
 
-  /** Sets the initial cluster version once every voter has reported a version, because older builds cannot apply the entry. */
+  /** Sets the initial cluster version once every voter has reported a version. */
   #setFirst({ voters, outgoing }: Configuration): void {
     const isKnown = [...voters, ...outgoing].every((id) => this.#versionOf(id) !== null);
     if (isKnown) this.#raise();

@@ -7,7 +7,6 @@ import type { NodeService } from "../../ports/node-service.ts";
 import type { OutgoingSnapshot, SnapshotFiles } from "../../ports/snapshot.ts";
 import { completed } from "../../std/completed.ts";
 import { ExportRequestCodec, ExportResponseCodec } from "../../wire/generated/codecs.ts";
-import type { ExportResponse } from "../../wire/generated/messages.ts";
 import { encodeStatement } from "../../wire/statement-codec.ts";
 import { toGrpc } from "../../wire/status.ts";
 import { asFailure } from "../grpc-calls.ts";
@@ -36,7 +35,7 @@ export async function serveExport(
     copy = await completed<OutgoingSnapshot>((done) => files.offerOne(atLeast, name, done)).catch(
       unavailable,
     );
-    await send(call, { node: id, database }, copy);
+    await send(call, id, copy);
     call.end();
   } catch (reason) {
     if (!call.cancelled) call.emit("error", toGrpc(asFailure(reason)));
@@ -66,13 +65,9 @@ export function currentIndex(
   });
 }
 
-async function send(
-  call: ExportCall,
-  source: Pick<ExportResponse, "node" | "database">,
-  copy: OutgoingSnapshot,
-): Promise<void> {
+async function send(call: ExportCall, node: number, copy: OutgoingSnapshot): Promise<void> {
   const { index, term, bytes, digest } = copy.manifest;
-  const facts = { index, term, bytes, digest, ...source };
+  const facts = { index, term, bytes, digest, node };
   await write(call, ExportResponseCodec.encode({ ...facts, data: new Uint8Array(0) }));
   const none = { index: 0, term: 0, bytes: 0, digest: "", node: 0 };
   for (let offset = 0; offset < bytes; offset += PIECE_BYTES) {

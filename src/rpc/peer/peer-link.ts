@@ -16,7 +16,6 @@ import {
   encodeRaftFrames,
   HELLO_BYTES_MAX,
   PEER_MAGIC,
-  PEER_VERSION,
   type RaftFrame,
 } from "../../wire/peer-codec.ts";
 import type { SenderFacts } from "../../wire/raft-codec.ts";
@@ -24,7 +23,7 @@ import { type Address, formatAddress } from "../addresses.ts";
 import { type Dialing, dialNode } from "../dial.ts";
 import { FrameConnection, type FrameConnectionEvents } from "../frame-connection.ts";
 import type { NodeTls } from "../node-tls.ts";
-import { type Platform, platformConflict } from "./platform.ts";
+import { type Platform, platformConflict, versionConflict } from "./platform.ts";
 
 export type PeerConnection = FrameConnection<PeerMessage>;
 
@@ -314,15 +313,11 @@ export class PeerLink {
     const state = this.#state;
     if (state.kind !== "dialing" || state.connection === null) return;
     const { peer } = this.#parts;
-    if (hello.version !== PEER_VERSION || hello.id !== peer) {
-      const who = `node ${hello.id} with protocol version ${hello.version}`;
-      const advice = hello.version === PEER_VERSION ? "" : "; upgrade Balsa on the older node";
-      this.#reject(
-        `expected node ${peer} with protocol version ${PEER_VERSION}, but reached ${who}${advice}`,
-      );
+    if (hello.id !== peer) {
+      this.#reject(`expected node ${peer}, but reached node ${hello.id}`);
       return;
     }
-    const conflict = platformConflict(this.#parts.platform, hello);
+    const conflict = versionConflict(hello) ?? platformConflict(this.#parts.platform, hello);
     if (conflict !== null) {
       this.#reject(`node ${peer} cannot be a peer: ${conflict}`);
       return;

@@ -31,7 +31,7 @@ import {
   type PeerTiming,
   peerConnection,
 } from "./peer-link.ts";
-import { ownPlatform, type Platform, platformConflict } from "./platform.ts";
+import { ownPlatform, type Platform, platformConflict, versionConflict } from "./platform.ts";
 
 const MIB = 1024 * 1024;
 
@@ -369,13 +369,12 @@ export class PeerTransport implements Transport {
   #greet(incoming: Incoming, hello: Hello): void {
     const { connection } = incoming;
     const { id, logger } = this.#options;
-    const misled =
-      hello.version !== PEER_VERSION || hello.to !== id || hello.id === id || hello.id === 0;
-    const conflict = platformConflict(this.#platform, hello);
+    const misled = hello.to !== id || hello.id === id || hello.id === 0;
+    const conflict = versionConflict(hello) ?? platformConflict(this.#platform, hello);
     if (misled || conflict !== null) {
       const { version, to } = hello;
       const facts = { remote: connection.remote, version, from: hello.id, to, id };
-      const why = misled ? "it has the wrong version or address, or uses this node's id" : conflict;
+      const why = misled ? "it has the wrong address, or uses this node's id" : conflict;
       logger.warn(facts, `refused a peer's connection: ${why}`);
       // Reply with a hello so that the other side can see which node it has reached.
       this.#refuse(incoming, this.#encodedHello(hello.id));

@@ -7,6 +7,7 @@ import { mathFingerprint } from "../../engine/math-fingerprint.ts";
 import { packageVersion } from "../../std/package-files.ts";
 import { processorAndLibrary } from "../../std/processor.ts";
 import type { Hello } from "../../wire/generated/messages.ts";
+import { PEER_VERSION } from "../../wire/peer-codec.ts";
 import { extensionConflict } from "./extension-sets.ts";
 
 export interface Platform {
@@ -36,8 +37,17 @@ export function platformConflict(
   if (other.host !== "" && other.host !== mine.host) {
     return (
       `it runs on ${other.host}, but this node runs on ${mine.host}: their floating-point results differ, ` +
-      "so their data would diverge; run all nodes on the same architecture and C library, and on processors with the same features"
+      "so their data would diverge; run all nodes on the same architecture and C library, with the same processor features"
     );
   }
   return extensionConflict(mine.extensions, other.extensions);
+}
+
+/** Returns the reason why a node with another protocol version cannot be a peer, or null if the versions match. */
+export function versionConflict({ version }: Pick<Hello, "version">): string | null {
+  if (version === PEER_VERSION) return null;
+  return (
+    `it uses protocol version ${version}, but this node uses ${PEER_VERSION}: their builds cannot be in one cluster; ` +
+    "run the same build on all nodes, or move the data to a new cluster with balsa export and balsa import"
+  );
 }

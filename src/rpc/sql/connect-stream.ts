@@ -34,15 +34,7 @@ import type {
 } from "../../wire/generated/messages.ts";
 import { isReplay } from "../../wire/replay-codec.ts";
 import { databaseOf, EMPTY_FRAME, lagOnWire, type ResponseBody } from "../../wire/sql-codec.ts";
-import {
-  ADDRESS_KEY,
-  CLUSTER_ID_KEY,
-  DATABASES_KEY,
-  MAX_WAIT_KEY,
-  metadataFor,
-  NODE_KEY,
-  toGrpc,
-} from "../../wire/status.ts";
+import { ADDRESS_KEY, CLUSTER_ID_KEY, metadataFor, NODE_KEY, toGrpc } from "../../wire/status.ts";
 import { type Access, ADDRESS_MAX, type Caller } from "../access/access.ts";
 import type { Charge } from "../access/call-memory.ts";
 import { redactFailure } from "../access/redaction.ts";
@@ -203,8 +195,6 @@ export class ConnectStream implements QueryOwner {
     const metadata = metadataFor(id);
     if (clusterId !== undefined) metadata.set(CLUSTER_ID_KEY, clusterId);
     metadata.set(ADDRESS_KEY, address);
-    metadata.set(MAX_WAIT_KEY, "1");
-    metadata.set(DATABASES_KEY, "1");
     call.sendMetadata(metadata);
     // nginx holds headers back until a message follows.
     this.#sendEmpty();

@@ -1913,8 +1913,6 @@ function ExportResponse$encode(m,w,q){
     w.uint32(40).uint64(m.node)
   if(m.data.length>0)
     w.uint32(50).bytes(m.data)
-  if(m.database!==undefined)
-    w.uint32(58).string(m.database)
   return w
 }
 function ExportResponse$decode(r,l,e,n){
@@ -1931,7 +1929,7 @@ function ExportResponse$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={index:0,term:0,bytes:0,digest:"",node:0,data:NO_BYTES,database:undefined}
+  m={index:0,term:0,bytes:0,digest:"",node:0,data:NO_BYTES}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -1957,10 +1955,6 @@ function ExportResponse$decode(r,l,e,n){
       }
       case 50:{
         m.data=r.bytes()
-        break
-      }
-      case 58:{
-        m.database=r.string()
         break
       }
       default:

@@ -313,8 +313,6 @@ export interface ExportResponse {
   readonly digest: string;
   readonly node: number;
   readonly data: Uint8Array;
-  /** repeats the request's, which an earlier release ignores */
-  readonly database?: string | undefined;
 }
 
 export interface SlowStatementsRequest {}
@@ -422,7 +420,7 @@ export interface Command {
   readonly commitMs?: number | undefined;
   /** A JSON description of the engine that executes SQL from this entry on. It is set on at least the first SQL entry of each leader. */
   readonly engine?: string | undefined;
-  /** the id of the named database that the entry changes; needs version 3 */
+  /** the id of the named database that the entry changes */
   readonly database?: number | undefined;
   readonly action:
     | ({ readonly kind: "batch" } & BatchAction)
@@ -483,7 +481,7 @@ export interface LoggedContent {
   readonly index: number;
   /** hex-encoded SHA-256 of the content at that entry, or empty when a check starts */
   readonly digest: string;
-  /** If set when a check starts, it covers the first 64 named databases with at least this id, instead of main. Needs version 3. */
+  /** If set when a check starts, it covers the first 64 named databases with at least this id, instead of main. */
   readonly from?: number | undefined;
 }
 
@@ -509,7 +507,7 @@ export interface TransactionAction {
 
 export interface LoggedStep {
   readonly kind: InnerStepKind;
-  /** Encoded balsa.v1.Batch: the batch of a RUN step, or absent if it only read or, since version 4, failed */
+  /** Encoded balsa.v1.Batch: the batch of a RUN step, or absent if it only read or failed */
   readonly batch: Uint8Array;
   /** position of a RUN step's first statement in the transaction; part of the random seed */
   readonly statement: number;
@@ -521,7 +519,7 @@ export interface LoggedStep {
   readonly values?: ValuesAfterError | undefined;
 }
 
-/** The values that an SQLite error leaves in a transaction. Other nodes take them instead of executing the failed statement, which may have chosen random rowids. A value is unset if the transaction has not produced one. Needs version 4. */
+/** The values that an SQLite error leaves in a transaction. Other nodes take them instead of executing the failed statement, which may have chosen random rowids. A value is unset if the transaction has not produced one. */
 export interface ValuesAfterError {
   readonly lastInsertRowid?: number | bigint | undefined;
   readonly changes?: number | undefined;
@@ -535,7 +533,7 @@ export interface FailedStatement {
   readonly message: string;
   /** whether it ran in a savepoint that was rolled back; false if SQLite failed to prepare it */
   readonly savepoint: boolean;
-  /** set if the error is SQLite's. Before version 4, other nodes executed such a statement */
+  /** set if the error is SQLite's */
   readonly values?: ValuesAfterError | undefined;
 }
 
@@ -597,7 +595,7 @@ export interface MovedToken {
 export interface WriteOptions {
   /** If false, foreign keys are disabled during the write and checked before it commits. Clients can set this only for transactions. */
   readonly foreignKeys?: boolean | undefined;
-  /** The database that the write, session or transaction belongs to. The default is main. Version 0.1.0 ignores this field, so send it only to a node that has "balsa-databases" in the initial metadata of Connect. */
+  /** The database that the write, session or transaction belongs to. The default is main. */
   readonly database?: string | undefined;
 }
 
@@ -691,9 +689,9 @@ export interface QueryRequest {
   readonly timeoutMs: number;
   /** on Connect, the number of chunks that may be sent before a Fetch, or 0 for no limit */
   readonly window: number;
-  /** If the read waits longer than this for a reader process, or for fresh data on a follower, it fails with UNAVAILABLE and the fact "waitedFor". A node that supports this field sends "balsa-max-wait" in the initial metadata of Connect. */
+  /** If the read waits longer than this for a reader process, or for fresh data on a follower, it fails with UNAVAILABLE and the fact "waitedFor". */
   readonly maxWaitMs?: number | undefined;
-  /** On Connect, waits for a change instead of running the statement, and ignores the other fields. The response has no rows, and its index includes the change. Version 0.1.0 ignores this field and runs the statement. */
+  /** On Connect, waits for a change instead of running the statement, and ignores the other fields. The response has no rows, and its index includes the change. */
   readonly watch?: Watch | undefined;
   /** see WriteOptions; "*" returns the names of the databases instead of running the statement */
   readonly database?: string | undefined;

@@ -31,8 +31,8 @@ async function startWithEntry(kind: EntryKind, hex: string) {
 }
 
 test.for([
-  // Version 2, with the empty field 30 as its action.
-  ["an unknown action", "0802f20100"],
+  // Version 6, with the empty field 30 as its action.
+  ["an unknown action", "0806f20100"],
   // Version 99, with an action that this build knows.
   ["a required field that it does not know", "08636200"],
 ] as const)("a node stops serving when it encounters %s", async ([, hex]) => {

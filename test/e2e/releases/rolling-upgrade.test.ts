@@ -1,15 +1,12 @@
-/** Follows the upgrade in docs/guides/change-nodes.md, from the previous release to this build, while clients write. */
+/** Follows the upgrade in docs/guides/change-nodes.md, from another engine version to this build's, while clients write. */
 
-import { createRequire } from "node:module";
-import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { expect, onTestFinished, test } from "vitest";
 import { connect, type Database } from "../../../src/client/index.ts";
 import { ownEngineVersion } from "../../../src/engine/state-machine/cluster-settings.ts";
 import { NodeProcess } from "../../../src/server/node-process.ts";
-import type { TestCluster } from "../../../src/testing/index.ts";
+import { TestCluster } from "../../../src/testing/index.ts";
 import { balsa } from "../../cli/command.ts";
-import { buildPreviousRelease } from "../../releases/previous-build.ts";
 import { isSoak } from "../../support/cases.ts";
 
 const WAIT_MS = 90_000;
@@ -43,43 +40,15 @@ function startWriter(db: Database, id: number) {
   return Object.assign(writer, { ended });
 }
 
-/** An old node ignores the name in a request, so no such request may reach it, either directly or through a follower. */
-async function expectNoNamedDatabases(endpoints: readonly string[]): Promise<void> {
-  for (const endpoint of endpoints) {
-    const db = connect({ endpoints: [endpoint], discover: false, deadlineMs: WAIT_MS });
-    onTestFinished(() => db.close({ deadlineMs: 0 }));
-    const acme = db.database("acme");
-    const requests = {
-      create: () => db.databases.create("acme"),
-      drop: () => db.databases.drop("acme"),
-      write: () => acme.prepare(INSERT).run(-1, 0),
-      transaction: () => acme.transaction((tx) => tx.prepare(INSERT).run(-1, 0)),
-      read: () => acme.prepare("SELECT * FROM event").all(),
-    };
-    for (const [kind, request] of Object.entries(requests)) {
-      await expect(request(), `${kind} through ${endpoint}`).rejects.toMatchObject({
-        message: expect.stringMatching(/upgrade|no database/i),
-      });
-    }
-    await db.close();
-  }
-}
-
-test("no writes are lost or fail during a rolling upgrade from the previous release", {
-  timeout: 900_000,
-}, async () => {
-  const testing = join(await buildPreviousRelease(), "dist/testing/index.js");
-  const previous: { TestCluster: typeof TestCluster } = createRequire(import.meta.url)(testing);
-  // With a different engine version, the upgrade moves the leadership even if both builds execute SQL alike.
+test("no writes are lost or fail during a rolling upgrade", { timeout: 900_000 }, async () => {
   const args = ["--engine-version", "previous release"];
-  const cluster = await previous.TestCluster.start({ args, directConnections: true });
+  const cluster = await TestCluster.start({ args, directConnections: true });
   const { endpoints } = cluster;
   const db = connect({ endpoints, deadlineMs: WAIT_MS });
-  const oldClient = cluster.connect({ deadlineMs: WAIT_MS });
   onTestFinished(() => db.close({ deadlineMs: 0 }).then(() => cluster.stop()));
-  await oldClient.exec("CREATE TABLE event (writer INTEGER, n INTEGER, noise INTEGER)");
+  await db.exec("CREATE TABLE event (writer INTEGER, n INTEGER, noise INTEGER)");
 
-  const writers = [oldClient, oldClient, db, db].map(startWriter);
+  const writers = [db, db, db, db].map(startWriter);
   const awaitWrites = () =>
     underFullLoad(async () => {
       const goals = writers.map(({ acknowledged }) => acknowledged + WRITES_PER_STEP);
@@ -101,30 +70,15 @@ test("no writes are lost or fail during a rolling upgrade from the previous rele
   };
 
   await awaitWrites();
-  const call = db.procedures<{ transfer(): void }>().transfer();
-  await expect(call).rejects.toMatchObject({ code: "NO_SUCH_PROCEDURE", outcome: "not-applied" });
   const leader = await cluster.leader();
   for (const node of cluster.nodes.filter(({ id }) => id !== leader.id)) {
-    await expectNoNamedDatabases(endpoints);
     await replace(node);
   }
-  await expectNoNamedDatabases(endpoints);
   const upgraded = await underFullLoad(() =>
     balsa("upgrade", "--majority", "--endpoints", endpoints.join()),
   );
   expect(upgraded.code, upgraded.err).toBe(0);
   expect(upgraded.out).toContain(`engine version ${ownEngineVersion()} (`);
-  await awaitWrites();
-  // The last old node stops serving at this database's first entry, and applies it after its own upgrade.
-  const upgradedOnes = endpoints.filter((endpoint) => endpoint !== leader.endpoint);
-  const admin = connect({ endpoints: upgradedOnes, discover: false, deadlineMs: WAIT_MS });
-  onTestFinished(() => admin.close({ deadlineMs: 0 }));
-  await admin.databases.create("acme");
-  await admin.database("acme").exec("CREATE TABLE event (writer, n, noise)");
-  await admin.database("acme").prepare(INSERT).run(-1, 0);
-  await cluster.until("the old node did not ask for an upgrade", WAIT_MS, async () => {
-    return /newer version of Balsa/.test(leader.logTail(100)) || null;
-  });
   await awaitWrites();
   await replace(leader);
 

@@ -1,6 +1,6 @@
 /** This build opens the data directory and restores the archive of every release, with the same rows. */
 
-import { existsSync, mkdtempSync, readdirSync, readFileSync } from "node:fs";
+import { mkdtempSync, readdirSync, readFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import Sqlite from "better-sqlite3";
@@ -59,11 +59,8 @@ describe.for(VERSIONS)("the data of release %s", (version) => {
       out: expect.stringContaining(`engine version ${ownEngineVersion()} (`),
     });
     expect(await rowsOf((sql) => db.prepare(sql).all())).toEqual(rows);
-    const named = join(DATA, version, NAMED_ROWS);
-    if (existsSync(named)) {
-      const found = await rowsOf((sql) => db.database(NAMED).prepare(sql).all());
-      expect(found).toEqual(JSON.parse(readFileSync(named, "utf8")));
-    }
+    const named = await rowsOf((sql) => db.database(NAMED).prepare(sql).all());
+    expect(named).toEqual(JSON.parse(readFileSync(join(DATA, version, NAMED_ROWS), "utf8")));
     // The release turned foreign keys off, and that setting must still apply.
     await db.exec("INSERT INTO city (name, country) VALUES ('Nice', 'FR')");
   });

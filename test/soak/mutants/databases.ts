@@ -121,22 +121,6 @@ export const DATABASE_MUTANTS: readonly Mutant[] = [
     killedBy: ["engine/named-databases: deleted only after a complete checkpoint"],
   },
 
-  // 6. An earlier release stops instead of misreading.
-  {
-    guards: ["P39"],
-    effect: "an earlier release would apply a named database's entry to main",
-    function: "ReplicatedDatabase.#encode",
-    change: { call: "assign", becomes: "Object.assign(command, { database: id })" },
-    killedBy: ["engine/named-databases: entries keep the format"],
-  },
-  {
-    guards: ["P39"],
-    effect: "an earlier release would open a main.db with a catalog",
-    function: "Catalog.add",
-    change: { begin: "this.#statements.set(REQUIRE_CATALOG, this.#prepare('SELECT 1'));" },
-    killedBy: ["engine/named-database-crashes: a format that earlier releases refuse"],
-  },
-
   // Packs and loads.
   {
     guards: ["P42"],
