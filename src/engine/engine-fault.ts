@@ -52,11 +52,6 @@ export function isDamage(error: unknown): boolean {
   return cause instanceof ForeignFile || cause instanceof SyntaxError;
 }
 
-/** Whether SQLite would return the same error on every node. */
-export function isStatementError(error: unknown): boolean {
-  return isSqliteError(error) && !isFault(error.code);
-}
-
 /** Whether the error is a constraint violation or was raised by a trigger. */
 export function isViolation(error: unknown): error is Error & { readonly code: string } {
   return isSqliteError(error) && primaryCode(error.code) === "CONSTRAINT";

@@ -14,10 +14,8 @@ import { type Instruction, programOf, splitPrograms } from "./statement-program.
 /** The codes of conflict clauses, found in p2 of a Halt and in p5 of a VUpdate. */
 const ROLLBACK = 1n;
 const FAIL = 3n;
-export const IGNORE = 4n;
-export const INSTEAD_OF_FAIL = "use ABORT or IGNORE instead of FAIL, or write one row at a time";
 const WRITES = new Set(["Clear", "Delete", "IdxInsert", "Insert", "VUpdate"]);
-const clauses = new WeakMap<PreparedStatement, ReadonlySet<bigint>>();
+const rollsBack = new WeakMap<PreparedStatement, boolean>();
 
 /**
  * `message` is SQLite's constraint error. `hasChanges` is true if the statement increased total_changes().
@@ -33,7 +31,7 @@ export function refusalOfFail(
   const programs = splitPrograms(programOf(database, prepared));
   const direct = programs[0]?.filter(({ opcode }) => opcode === "Program").length ?? 0;
   const mayKeep = programs.some((program, at) => {
-    if (isGuard(program) || !failsWith(program, message)) return false;
+    if (!failsWith(program, message)) return false;
     // SQLite does not count changes made by a trigger statement that the error interrupted.
     const isInWrite = at > direct || (at > 0 && program.some(({ opcode }) => WRITES.has(opcode)));
     return hasChanges || isInWrite;
@@ -42,18 +40,7 @@ export function refusalOfFail(
   return new BalsaError(
     "REFUSED",
     `${message}; with FAIL, SQLite would keep the statement's earlier changes, but Balsa has rolled them back: ` +
-      INSTEAD_OF_FAIL,
-  );
-}
-
-/** Whether a constraint or trigger of the statement may stop it with FAIL. */
-export function mayFail(
-  database: Database,
-  prepared: PreparedStatement,
-  facts: SchemaFacts,
-): boolean {
-  return (
-    (facts.mayFail || prepared.shape.names.has("fail")) && clausesOf(database, prepared).has(FAIL)
+      "use ABORT or IGNORE instead of FAIL, or write one row at a time",
   );
 }
 
@@ -63,27 +50,11 @@ export function mayRollBack(
   prepared: PreparedStatement,
   facts: SchemaFacts,
 ): boolean {
-  return (
-    (facts.mayRollBack || prepared.shape.names.has("rollback")) &&
-    clausesOf(database, prepared).has(ROLLBACK)
-  );
-}
-
-/** Returns the conflict clauses with which the statement may halt. */
-function clausesOf(database: Database, prepared: PreparedStatement): ReadonlySet<bigint> {
-  const found =
-    clauses.get(prepared) ??
-    new Set(
-      splitPrograms(programOf(database, prepared))
-        .flatMap((program) => (isGuard(program) ? [] : program))
-        .flatMap(({ opcode, p2 }) => (opcode.startsWith("Halt") ? [p2] : [])),
-    );
-  clauses.set(prepared, found);
+  if (!facts.mayRollBack && !prepared.shape.names.has("rollback")) return false;
+  const isRollback = ({ opcode, p2 }: Instruction) => opcode.startsWith("Halt") && p2 === ROLLBACK;
+  const found = rollsBack.get(prepared) ?? programOf(database, prepared).some(isRollback);
+  rollsBack.set(prepared, found);
   return found;
-}
-
-function isGuard(program: readonly Instruction[]): boolean {
-  return program[0]?.p4?.startsWith("-- TRIGGER balsa_") === true;
 }
 
 function failsWith(program: readonly Instruction[], message: string): boolean {
