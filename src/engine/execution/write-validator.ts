@@ -1,7 +1,7 @@
 /**
  * The checks that only the leader makes, on a request that is not yet in the log.
  *
- * Other nodes and restores execute an entry without a validator. A refusal that is added here, or to `classify` in
+ * Other nodes and restores execute an entry without a validator. A refusal that is added here, or to `refuseStatement` in
  * statement-policy.ts, therefore never stops the replay of an existing log. A check must not change the connection's state.
  */
 

@@ -103,6 +103,7 @@ export function classify(
   mode: PolicyMode,
   undeclared: UndeclaredNames | null = null,
 ): StatementClass {
+  refuseEscape(shape);
   if (mode !== "replay") refuseStatement(shape, mode, undeclared);
   if (shape.pragma !== null) {
     const found = classifyPragma(shape.pragma);
@@ -117,14 +118,24 @@ export function classify(
   return shape.verb === "reindex" ? "replicated" : "sqlite";
 }
 
+/**
+ * Keeps a statement inside its transaction and its database. This also applies to log entries, which may come from a forged
+ * archive, so a new refusal belongs in `refuseStatement` instead.
+ */
+function refuseEscape(shape: StatementShape): void {
+  const { verb } = shape;
+  if (verb !== null && Object.hasOwn(REFUSED_VERBS, verb)) throw refused(`${REFUSED_VERBS[verb]}`);
+  refuseReservedNames(shape);
+  // SQLite executes many pragmas during compilation.
+  if (shape.pragma !== null && shape.explain) throw refused("EXPLAIN is not allowed for a PRAGMA");
+}
+
 function refuseStatement(
   shape: StatementShape,
   mode: "read" | "write",
   undeclared: UndeclaredNames | null,
 ): void {
   const { verb } = shape;
-  if (verb !== null && Object.hasOwn(REFUSED_VERBS, verb)) throw refused(`${REFUSED_VERBS[verb]}`);
-  refuseReservedNames(shape);
   refuseOldFullText(shape);
   if (mode === "read" && verb !== null && WRITING_VERBS.has(verb) && !shape.explain) {
     throw new DoesNotRead(verb.toUpperCase());
@@ -135,8 +146,6 @@ function refuseStatement(
         "without the temp. prefix, or use an ordinary table",
     );
   }
-  // SQLite executes many pragmas during compilation.
-  if (shape.pragma !== null && shape.explain) throw refused("EXPLAIN is not allowed for a PRAGMA");
   if (shape.pragma !== null || shape.explain) return;
   for (const name of [...shape.names, ...shape.strings]) checkPragmaTable(name);
   if (mode === "read") return;
