@@ -2,7 +2,7 @@
  * Runs DROP TABLE without foreign key actions or checks, so that rebuilding a table never deletes the rows that refer to it
  * (docs/decisions/connections.md).
  *
- * SQLite cannot disable foreign keys inside a transaction, so the keys are temporarily pointed at a nonexistent table instead.
+ * SQLite cannot disable single foreign keys, so the keys are temporarily pointed at a nonexistent table instead.
  */
 
 import type { Database } from "better-sqlite3";

@@ -20,7 +20,7 @@ const FOR_A_REQUEST =
   "request; DROP TABLE does not need it, because it keeps the rows that refer to the table";
 
 /**
- * SQLite counts deferred foreign key violations but does not expose the count. If the count is nonzero, dropping a table with a
+ * SQLite counts deferred foreign key violations, but hides a negative count. If the count is nonzero, dropping a table with a
  * deferred key first deletes its rows, which total_changes() reveals.
  */
 const PROBE = `
