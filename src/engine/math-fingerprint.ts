@@ -5,6 +5,7 @@
 
 import Database from "better-sqlite3";
 import { checksum } from "../std/crc.ts";
+import { bindingFailure } from "./native-binding.ts";
 
 /** Each result is between 1/8 and 256 for `x` between 1/4 and 3/4. */
 const CALLS =
@@ -12,11 +13,11 @@ const CALLS =
   log2(9*x) pow(9*x,1.7) sin(x) sinh(x) tan(x) tanh(x)`.split(/\s+/);
 const SAMPLES = 4_000;
 
-/** Returns eight hexadecimal digits. It takes about 10 ms. */
+/** Returns eight hexadecimal digits. It takes about 10 ms. @throws BalsaError UNAVAILABLE if better-sqlite3 has no binary */
 export function mathFingerprint(): string {
   // Scaling makes the last bit of a result part of an integer.
   const sums = CALLS.map((call) => `sum(${call} * ${2n ** 55n} % 65521)`);
-  const database = new Database(":memory:");
+  const database = openScratch();
   const row = database
     .prepare(
       `WITH RECURSIVE n(i, x) AS
@@ -28,4 +29,13 @@ export function mathFingerprint(): string {
   database.close();
   const bytes = Buffer.from(JSON.stringify(row));
   return checksum(bytes, 0, bytes.length).toString(16).padStart(8, "0");
+}
+
+/** This is the first use of SQLite when a node starts. */
+function openScratch(): Database.Database {
+  try {
+    return new Database(":memory:");
+  } catch (error) {
+    throw bindingFailure(error) ?? error;
+  }
 }

@@ -95,9 +95,9 @@ export async function serveNode(
     files === undefined
       ? null
       : new NodeTls({ id, files, host: advertise.host, allowsPlain: insecure, logger });
+  const platform = ownPlatform(describeExtensions(extensions));
   // Bind the port first, so that a duplicate process fails before it touches any files.
   const listener = await Listener.bind({ listen, logger, tls });
-  const platform = ownPlatform(describeExtensions(extensions));
   const transport = new PeerTransport({ id, peers, logger, platform, tls });
   const addressOf = (peer: number) => node?.routeTo(peer) ?? null;
   const snapshots = new SnapshotTransfer({ id, addressOf, logger, tls });

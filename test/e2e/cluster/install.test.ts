@@ -14,10 +14,10 @@ import {
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { promisify } from "node:util";
-import { afterAll, afterEach, beforeAll, expect, test } from "vitest";
+import { afterAll, afterEach, beforeAll, expect, test, vi } from "vitest";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { freePorts } from "../../../src/testing/free-ports.ts";
-import { killAll, RunningCommand } from "../../cli/command.ts";
+import { balsa, killAll, RunningCommand } from "../../cli/command.ts";
 import { ConsoleClient } from "../../console/console-client.ts";
 import { isSoak } from "../../support/cases.ts";
 import {
@@ -199,6 +199,29 @@ test("if the better-sqlite3 binary is missing, the CLI and openNode explain in o
     `import { openNode } from "balsa/embedded"; openNode(${options}).catch((error) => console.log(error.message));`,
   );
   expect((await run(process.execPath, [app])).stdout).toMatch(line);
+});
+
+test("without a binary of Balsa's extension, a node compiles it, or says what to install", async () => {
+  const root = unpack("no-extension");
+  linkModules(dirname(root));
+  await removeDirectory(join(root, "dist/hooks"));
+  const listen = `127.0.0.1:${await freePorts(1)}`;
+  const dir = join(directory, "no-extension", "data");
+  const argv = ["serve", "--id", "1", "--dir", dir, "--listen", listen, "--peers", `1=${listen}`];
+  const serve = () =>
+    new RunningCommand(argv, "ignore", {
+      node: process.execPath,
+      main: join(root, "dist/cli/main.js"),
+    });
+
+  vi.stubEnv("CC", "missing-compiler");
+  const failing = serve();
+  vi.unstubAllEnvs();
+  expect(await failing.ended).toEqual({ code: 1, signal: null });
+  expect(failing.err).toContain("install a C compiler");
+
+  serve();
+  expect((await balsa("sql", "--endpoints", listen, "CREATE TABLE t (a)")).code).toBe(0);
 });
 
 // In every run, deployment/image.test.ts installs the package with npm 12, and guides/ follows the README.
