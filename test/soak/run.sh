@@ -4,7 +4,7 @@
 set -efuo pipefail
 
 export BALSA_SOAK=1 BALSA_SEED=${1:-$(node -p 'crypto.randomInt(2, 1e6)')}
-source=$({ git rev-parse HEAD && git diff HEAD; } | cksum | tr ' ' -)
+source=$({ git rev-parse HEAD && git diff HEAD && git ls-files -oz --exclude-standard | xargs -0 cksum /dev/null; } | cksum | tr ' ' -)
 passed=build/soak/$BALSA_SEED-$source
 mkdir -p build/soak
 touch "$passed"

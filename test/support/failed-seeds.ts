@@ -65,7 +65,10 @@ export const FAILED_SEEDS = {
   ],
 } satisfies Record<string, number[]>;
 
-/** The file and seed of every other randomized test that has failed under `make soak`. `make e2e` reruns each file in full. */
+/**
+ * The file and seed of every other randomized test that has failed under `make soak`. `make e2e` reruns each file in full.
+ * If a file is outside test/{e2e,engine,soak}, also add it to the paths in .ci/run.
+ */
 export const FAILED_SOAKS: readonly { readonly file: string; readonly seed: number }[] = [];
 
 /** Returns the seeds 1 to `count`, plus those that have failed in the past. */

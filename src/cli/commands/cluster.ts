@@ -149,7 +149,6 @@ function certificatesOf({ dir }: ClusterOptions): string {
 }
 
 class Cluster {
-  /** Omits the fields that the line's prefix and message already show. */
   readonly #output: Output;
   /** Directory of the certificates; null without TLS. */
   readonly #certificates: string | null;

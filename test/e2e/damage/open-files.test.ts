@@ -4,6 +4,7 @@ import { execFileSync } from "node:child_process";
 import { readdirSync } from "node:fs";
 import { afterEach, expect, it } from "vitest";
 import { FaultCluster } from "../../support/cluster.ts";
+import { childrenOf } from "../../support/process-tree.ts";
 
 const LIMIT_MS = 60_000;
 let cluster: FaultCluster;
@@ -34,12 +35,9 @@ it("a leader that runs out of file descriptors transfers leadership, and recover
   // Write more than the current and the preallocated segment can hold.
   await write(50);
   expect(await cluster.leader()).not.toBe(leader);
-  const children = execFileSync("pgrep", ["-P", `${pid}`])
-    .toString()
-    .trim()
-    .split("\n");
+  const children = childrenOf(pid);
   limitFiles(pid, 16);
-  for (const child of children) process.kill(Number(child), "SIGKILL");
+  for (const child of children) process.kill(child, "SIGKILL");
   await cluster.until("its writer was not missed", LIMIT_MS, async () => {
     return cluster.logOf(leader).includes("the writer ran out of disk space") || null;
   });
