@@ -1,8 +1,8 @@
 /** Identifies everything besides the database and the log that affects the result of a replay. */
 
+import { ownHost } from "../engine/math-fingerprint.ts";
 import { ownEngineVersion } from "../engine/state-machine/cluster-settings.ts";
 import type { Extension } from "../model/extension.ts";
-import { processorAndLibrary } from "../std/processor.ts";
 
 /**
  * The engine that all nodes of a cluster share.
@@ -11,7 +11,7 @@ import { processorAndLibrary } from "../std/processor.ts";
 export interface EngineIdentity {
   /** The versions of better-sqlite3 (which determines the SQLite version) and of Balsa's writer. */
   readonly engineVersion: string;
-  /** Processor architecture and C library, such as `x64 glibc`. Both affect floating-point rounding. */
+  /** What determines floating-point results, such as `x64 glibc (math 3f0a91c2)`. */
   readonly platform: string;
   readonly extensions: readonly Omit<Extension, "path">[];
 }
@@ -20,7 +20,7 @@ export interface EngineIdentity {
 export function ownEngine(extensions: readonly Extension[]): EngineIdentity {
   return {
     engineVersion: ownEngineVersion(),
-    platform: processorAndLibrary(),
+    platform: ownHost(),
     extensions: extensions.map(({ name, sha256, entry, deterministic }) => {
       return { name, sha256, entry, deterministic };
     }),

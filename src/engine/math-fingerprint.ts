@@ -5,6 +5,7 @@
 
 import Database from "better-sqlite3";
 import { checksum } from "../std/crc.ts";
+import { processorAndLibrary } from "../std/processor.ts";
 import { bindingFailure } from "./native-binding.ts";
 
 /** Each result is between 1/8 and 256 for `x` between 1/4 and 3/4. */
@@ -13,8 +14,19 @@ const CALLS =
   log2(9*x) pow(9*x,1.7) sin(x) sinh(x) tan(x) tanh(x)`.split(/\s+/);
 const SAMPLES = 4_000;
 
-/** Returns eight hexadecimal digits. It takes about 10 ms. @throws BalsaError UNAVAILABLE if better-sqlite3 has no binary */
-export function mathFingerprint(): string {
+let host: string | null = null;
+
+/**
+ * Returns everything that determines floating-point results, such as `x64 glibc (math 3f0a91c2)`.
+ * @throws BalsaError UNAVAILABLE if better-sqlite3 has no binary
+ */
+export function ownHost(): string {
+  host ??= `${processorAndLibrary()} (math ${mathFingerprint()})`;
+  return host;
+}
+
+/** Returns eight hexadecimal digits. It takes about 10 ms. */
+function mathFingerprint(): string {
   // Scaling makes the last bit of a result part of an integer.
   const sums = CALLS.map((call) => `sum(${call} * ${2n ** 55n} % 65521)`);
   const database = openScratch();

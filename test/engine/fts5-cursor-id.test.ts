@@ -21,6 +21,7 @@ test.each([
   "INSERT INTO hit (found) SELECT highlight(note, 0, note, '') FROM note('tea')",
   "UPDATE note SET number = note",
   "CREATE TABLE copy AS SELECT note FROM note",
+  "CREATE VIEW v AS SELECT note FROM note; CREATE TABLE copy AS VALUES (1 IN v)",
   "CREATE VIEW v AS SELECT note AS id FROM note; INSERT INTO hit (found) SELECT * FROM v",
   `CREATE TRIGGER g AFTER INSERT ON start BEGIN UPDATE hit SET found = (SELECT note FROM note); END;
    INSERT INTO start VALUES (1)`,

@@ -109,3 +109,19 @@ test("a rebuild that cannot read its content fails with SQLite's error instead o
     "CREATE VIRTUAL TABLE f USING fts5(a, content = missing); INSERT INTO f (f) VALUES ('rebuild')";
   expect(failureOf(leader.script(script)).message).toBe("no such table: main.missing");
 });
+
+test.each(["INSERT INTO f (rowid, a) VALUES (7, 'ghost')", "INSERT INTO f (f) VALUES ('rebuild')"])(
+  "a migration that recreates a full-text table and then fails leaves the old index intact after %s",
+  (fill) => {
+    const create = "CREATE VIRTUAL TABLE f USING fts5(a, content = t)";
+    const leader = leaderWithSchema(
+      `CREATE TABLE t (a); INSERT INTO t VALUES ('tea'); ${create}; INSERT INTO f (f) VALUES ('rebuild')`,
+    );
+    expect(
+      failureOf(leader.script(`DROP TABLE f; ${create}; ${fill}; DROP TABLE typo`)).message,
+    ).toBe("no such table: typo");
+    leader.run("CREATE TABLE next (a)");
+    expect(leader.all("SELECT rowid FROM f('tea OR ghost')")).toEqual([{ rowid: 1 }]);
+    expectSameOnFollowers(leader);
+  },
+);

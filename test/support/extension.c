@@ -121,6 +121,13 @@ int sqlite3_extension_init(sqlite3 *db, char **error, const sqlite3_api_routines
 #ifdef HANGS
   for (;;) sleep(1);
 #endif
+#ifdef WITH_VFS
+  static sqlite3_vfs copy;
+  copy = *sqlite3_vfs_find(0);
+  copy.zName = "copy";
+  sqlite3_vfs_register(&copy, 1);
+  return SQLITE_OK_LOAD_PERMANENTLY;
+#endif
 #ifdef TAKES
   sqlite3_create_function(db, TAKES, TAKES_COUNT, SQLITE_UTF8 | FLAGS, 0, times, 0, 0);
 #endif

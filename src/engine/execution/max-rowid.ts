@@ -14,7 +14,7 @@ import type { SchemaFacts } from "../statement/schema-facts.ts";
 export const ROWID_MAX = 2n ** 63n - 1n;
 
 /** A single statement could use up the rowids after this one. */
-const NEAR_END = ROWID_MAX - 2n ** 32n;
+export const NEAR_END = ROWID_MAX - 2n ** 32n;
 
 const LARGE_SEQUENCE = `SELECT 1 FROM main.sqlite_sequence WHERE CAST(seq AS INTEGER) > ${NEAR_END}`;
 const SEQUENCE_NAMES = "SELECT lower(name) FROM main.sqlite_sequence WHERE typeof(name) = 'text'";

@@ -15,7 +15,7 @@ import { ANONYMOUS } from "../../model/users.ts";
 import { BatchResultWriter } from "../../wire/result-codec.ts";
 import type { BoundArgs, BoundBatch } from "../../wire/statement-codec.ts";
 import type { SqliteValue } from "../../wire/value-codec.ts";
-import { isSqliteError, isViolation, toExhaustion, toStatementFailure } from "../engine-fault.ts";
+import { isViolation, toExhaustion, toStatementFailure } from "../engine-fault.ts";
 import type { SpaceGuard } from "../state-machine/space-guard.ts";
 import { type ColumnChange, columnChangeOf, rebuildStatements } from "../statement/alter-column.ts";
 import { mayRollBack, refusalOfFail } from "../statement/conflict-fail.ts";
@@ -571,6 +571,8 @@ export class RequestExecutor {
       this.dropped.schemaChanged();
       this.#cache.clear();
       this.#schema.invalidate(prepared.shape.verb === "create");
+      // SQLite tells a new virtual table of a rollback only if it has seen a savepoint. FTS5 would otherwise keep its buffer.
+      if (prepared.shape.names.has("virtual")) this.touchSavepoint();
       this.#fts5.afterSchemaChange(this.#factsFor(prepared));
     }
     validateResult?.(changes, this.#factsFor(prepared));
@@ -694,17 +696,11 @@ export class RequestExecutor {
     if (exhaustion !== null) return { kind: "broken", failure: exhaustion, exhausted: true };
     const failure = toStatementFailure(refusal ?? error, index);
     if (!this.#database.inTransaction) return { kind: "broken", failure, exhausted: false };
-    try {
-      if (guarded) {
-        this.#rollbackTo.run();
-        this.#release.run();
-      }
-      if (changedSchema) this.schemaUndone();
-    } catch (undoError) {
-      // After some errors, such as a failed 'rebuild', FTS5 fails every further savepoint of the transaction.
-      if (!isSqliteError(undoError) || undoError.code !== "SQLITE_ERROR") throw undoError;
-      return { kind: "broken", failure, exhausted: false };
+    if (guarded) {
+      this.#rollbackTo.run();
+      this.#release.run();
     }
+    if (changedSchema) this.schemaUndone();
     return { kind: "failure", failure, guarded };
   }
 }

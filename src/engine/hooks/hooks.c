@@ -4,6 +4,7 @@
  * The first argument of each SQL function is the connection's secret key, so that a client's SQL cannot use them.
  */
 
+#include <sys/time.h>
 #include <time.h>
 #include "sqlite3ext.h"
 SQLITE_EXTENSION_INIT1
@@ -24,19 +25,23 @@ typedef struct {
 
 /* --- the clock ----------------------------------------------------------------------------------------------------------- */
 
-/* SQLite has one clock per process. It is overridden for one thread, and only between two calls of balsa_set_clock(). */
+/* All connections of a VFS share its clock. It is overridden for one thread, and only between two calls of balsa_set_clock(). */
 static _Thread_local struct {
   int is_set;
   int was_read;
   sqlite3_int64 unix_ms;
 } fixed_clock;
 
-static int (*system_clock)(sqlite3_vfs *, sqlite3_int64 *);
-
+/* This does not call the function that it replaces, because one VFS may wrap another. */
 static int read_clock(sqlite3_vfs *vfs, sqlite3_int64 *julian_ms) {
-  if (!fixed_clock.is_set) return system_clock(vfs, julian_ms);
-  fixed_clock.was_read = 1;
-  *julian_ms = fixed_clock.unix_ms + UNIX_EPOCH_MS;
+  struct timeval now;
+  if (fixed_clock.is_set) {
+    fixed_clock.was_read = 1;
+    *julian_ms = UNIX_EPOCH_MS + fixed_clock.unix_ms;
+  } else {
+    if (gettimeofday(&now, NULL) != 0) return SQLITE_ERROR;
+    *julian_ms = UNIX_EPOCH_MS + now.tv_sec * 1000LL + now.tv_usec / 1000;
+  }
   return SQLITE_OK;
 }
 
@@ -45,13 +50,13 @@ static int to_local_time(const void *time, void *fields) {
   return (fixed_clock.is_set ? gmtime_r(time, fields) : localtime_r(time, fields)) == NULL;
 }
 
-static void replace_clock(void) {
-  sqlite3_vfs *vfs = sqlite3_vfs_find(NULL);
-  int (*current)(sqlite3_vfs *, sqlite3_int64 *) = vfs->xCurrentTimeInt64;
-  if (current == read_clock) return;
-  system_clock = current;
+/* An extension may have registered another default VFS, so this asks for that of the connection. Returns 0 on failure. */
+static int replace_clock(sqlite3 *db) {
+  sqlite3_vfs *vfs = NULL;
+  if (sqlite3_file_control(db, "main", SQLITE_FCNTL_VFS_POINTER, &vfs) != SQLITE_OK || vfs->iVersion < 2) return 0;
   vfs->xCurrentTimeInt64 = read_clock;
   sqlite3_test_control(SQLITE_TESTCTRL_LOCALTIME_FAULT, 2, to_local_time);
+  return 1;
 }
 
 /* --- the update hook ----------------------------------------------------------------------------------------------------- */
@@ -59,8 +64,10 @@ static void replace_clock(void) {
 static void on_row(void *data, int operation, const char *schema, const char *table, sqlite3_int64 rowid) {
   Connection *connection = data;
   if (operation == SQLITE_DELETE || sqlite3_stricmp(schema, "main") != 0) return;
-  if (rowid > ROWID_NEAR_END || sqlite3_stricmp(table, "sqlite_sequence") == 0) connection->events |= MOVED_SEQUENCE;
-  if (rowid == ROWID_MAX) connection->events |= WROTE_LARGEST_ROWID;
+  const int is_sequence = sqlite3_stricmp(table, "sqlite_sequence") == 0;
+  if (is_sequence || rowid > ROWID_NEAR_END) connection->events |= MOVED_SEQUENCE;
+  /* SQLite adds its own rows to sqlite_sequence without calling this hook, so they must not get near the largest rowid. */
+  if (rowid == ROWID_MAX || (is_sequence && rowid > ROWID_NEAR_END)) connection->events |= WROTE_LARGEST_ROWID;
 }
 
 /* --- SQL functions ------------------------------------------------------------------------------------------------------- */
@@ -98,8 +105,13 @@ static void set_rowid(sqlite3_context *context, int count, sqlite3_value **args)
 
 int sqlite3_extension_init(sqlite3 *db, char **error, const sqlite3_api_routines *api) {
   SQLITE_EXTENSION_INIT2(api);
+  if (!replace_clock(db)) {
+    *error = sqlite3_mprintf("the connection's VFS has no clock that Balsa can replace");
+    return SQLITE_ERROR;
+  }
+  /* From here on, an error status would unload this library while SQLite points into it. hooks.ts notices a missing function. */
   Connection *connection = sqlite3_malloc(sizeof *connection);
-  if (connection == NULL) return SQLITE_NOMEM;
+  if (connection == NULL) return SQLITE_OK_LOAD_PERMANENTLY;
   connection->key = 0;
   connection->events = 0;
   const int flags = SQLITE_UTF8 | SQLITE_DIRECTONLY;
@@ -107,9 +119,6 @@ int sqlite3_extension_init(sqlite3 *db, char **error, const sqlite3_api_routines
   int status = sqlite3_create_function_v2(db, "balsa_take_events", 1, flags, connection, take_events, NULL, NULL, sqlite3_free);
   if (status == SQLITE_OK) status = sqlite3_create_function(db, "balsa_set_clock", 2, flags, connection, set_clock, NULL, NULL);
   if (status == SQLITE_OK) status = sqlite3_create_function(db, "balsa_set_rowid", 2, flags, connection, set_rowid, NULL, NULL);
-  /* An error status would unload this library while a function points into it. hooks.ts notices the missing function. */
-  if (status != SQLITE_OK) return SQLITE_OK_LOAD_PERMANENTLY;
-  sqlite3_update_hook(db, on_row, connection);
-  replace_clock();
+  if (status == SQLITE_OK) sqlite3_update_hook(db, on_row, connection);
   return SQLITE_OK_LOAD_PERMANENTLY;
 }

@@ -10,7 +10,7 @@ export const EVENT = {
   readClock: 1,
   /** A row of sqlite_sequence was written, or a row whose rowid is within 2^32 of the largest. */
   movedSequence: 2,
-  /** A row with the rowid 2^63 − 1 was written, even if it was deleted or rolled back afterwards. */
+  /** A row with the rowid 2^63 − 1 was written, or one near it in sqlite_sequence, even if it is gone again. */
   wroteLargestRowid: 4,
 } as const;
 

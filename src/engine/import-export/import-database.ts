@@ -18,7 +18,7 @@ import { messageOf } from "../../std/error-message.ts";
 import { fileSize, PRIVATE_FILE, writeFully } from "../../std/files.ts";
 import { findDamage } from "../content/find-damage.ts";
 import { withDatabaseFile } from "../database-file.ts";
-import { ROWID_MAX } from "../execution/max-rowid.ts";
+import { NEAR_END, ROWID_MAX } from "../execution/max-rowid.ts";
 import { loadExtensions } from "../extension/extension-files.ts";
 import { encodeSettings } from "../state-machine/cluster-settings.ts";
 import { addOwnTables } from "../state-machine/meta-table.ts";
@@ -276,9 +276,14 @@ function writesOf(name: string, columns: readonly string[]): string[] {
 
 /** Rejects tables that contain the largest possible rowid, which makes SQLite choose random rowids (max-rowid.ts). */
 function refuseLargestRowid(database: Database.Database, { rowidTables }: SchemaFacts): void {
-  for (const [table, { rowid }] of rowidTables) {
+  for (const [table, { rowid }] of [
+    ...rowidTables,
+    ["sqlite_schema", { rowid: "rowid" }] as const,
+  ]) {
     if (rowid === undefined) continue;
-    const sql = `SELECT 1 FROM main.${quoteName(table)} WHERE ${rowid} = ${ROWID_MAX}`;
+    // The update hook does not see the rows that SQLite adds to its own tables.
+    const limit = table.startsWith("sqlite_") ? NEAR_END : ROWID_MAX;
+    const sql = `SELECT 1 FROM main.${quoteName(table)} WHERE ${rowid} >= ${limit}`;
     if (database.prepare(sql).get() === undefined) continue;
     throw new Error(
       `${table} has a row with the largest rowid, ${ROWID_MAX}, so SQLite would choose random ones: change it to a smaller one`,

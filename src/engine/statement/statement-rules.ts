@@ -18,7 +18,8 @@ export function changesSchema({ shape }: ClassifiedStatement): boolean {
 /** Whether the statement creates or drops an object without depending on the rest of the schema. */
 export function onlyDefines({ shape: { verb, names, explain } }: ClassifiedStatement): boolean {
   const isDefinition = (verb === "create" || verb === "drop") && !explain;
-  return isDefinition && !names.has("select") && !names.has("virtual");
+  const hasQuery = names.has("select") || (names.has("as") && names.has("values"));
+  return isDefinition && !hasQuery && !names.has("virtual");
 }
 
 /** Whether the statement may send a full-text command, such as a merge setting, whose effect survives a rollback. */

@@ -3,9 +3,8 @@
  * C library and results of math functions. The SQLite version is checked separately, as part of the engine version.
  */
 
-import { mathFingerprint } from "../../engine/math-fingerprint.ts";
+import { ownHost } from "../../engine/math-fingerprint.ts";
 import { packageVersion } from "../../std/package-files.ts";
-import { processorAndLibrary } from "../../std/processor.ts";
 import type { Hello } from "../../wire/generated/messages.ts";
 import { PEER_VERSION } from "../../wire/peer-codec.ts";
 import { extensionConflict } from "./extension-sets.ts";
@@ -23,7 +22,7 @@ let own: Omit<Platform, "extensions"> | null = null;
 
 export function ownPlatform(extensions: readonly string[] = []): Platform {
   own ??= {
-    host: `${processorAndLibrary()} (math ${mathFingerprint()})`,
+    host: ownHost(),
     engine: `better-sqlite3 ${packageVersion("better-sqlite3")}`,
   };
   return { ...own, extensions };

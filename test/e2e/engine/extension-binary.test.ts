@@ -8,6 +8,7 @@ import { afterAll, expect, test } from "vitest";
 import { compileHooks } from "../../../src/engine/hooks/hooks-binary.ts";
 import { HOOKS_CHECKS } from "../../engine/support/hooks-checks.ts";
 import { bundled } from "../../support/bundle.ts";
+import { compileExtension } from "../../support/extension.ts";
 
 const dir = mkdtempSync(join(tmpdir(), "balsa-hooks-"));
 afterAll(() => rmSync(dir, { recursive: true }));
@@ -37,4 +38,19 @@ test("the extension passes its checks under the address and undefined behavior s
     encoding: "utf8",
   });
   expect(passed.trim().split("\n")).toEqual(Object.keys(HOOKS_CHECKS));
+});
+
+test("the clock is fixed even if another extension registers a default VFS", () => {
+  const code = `
+    import Database from "better-sqlite3";
+    const { Hooks } = await import("${bundled("src/engine/hooks/hooks.ts")}");
+    const [before, after] = [new Database(":memory:").loadExtension(process.argv[1]), new Database(":memory:")];
+    for (const database of [before, after]) {
+      new Hooks(database).setClock(0);
+      console.log(database.prepare("SELECT date()").pluck().get());
+    }`;
+  const args = ["--input-type=module", "-e", code, compileExtension(dir, "vfs", "WITH_VFS")];
+  expect(execFileSync(process.execPath, args, { encoding: "utf8" })).toBe(
+    "1970-01-01\n1970-01-01\n",
+  );
 });

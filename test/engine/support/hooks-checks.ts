@@ -75,7 +75,7 @@ export const HOOKS_CHECKS: {
       `INSERT INTO f (rowid, x) VALUES (${MAX}, 'x')`,
       `INSERT INTO r VALUES (${MAX}, 0, 1)`,
       `INSERT INTO sqlite_sequence (rowid, name) VALUES (${MAX}, 'x')`,
-      `UPDATE sqlite_sequence SET rowid = ${MAX}`,
+      `UPDATE sqlite_sequence SET rowid = ${MAX - 1n}`,
     ]) {
       assert.deepEqual(eventsOf(subject, sql), ["movedSequence", "wroteLargestRowid"], sql);
     }
