@@ -38,6 +38,7 @@ test.each([
   "ALTER TABLE u ADD c CHECK (c <> ?)",
   "ALTER TABLE u ADD c CHECK (missing(c))",
   "ALTER TABLE u ADD c AS (random())",
+  "ALTER TABLE u ADD c AS (RAISE(IGNORE)) STORED",
 ])("ALTER TABLE fails where CREATE TABLE would: %s", (sql) => {
   const leader = leaderWithSchema(SCHEMA);
   const column = sql.slice(sql.indexOf("ADD") + 4);

@@ -12,6 +12,7 @@ import {
   readsRandomName,
   refuseRandomName,
   refuseRebinding,
+  refuseStoredRaise,
 } from "../statement/column-names.ts";
 import {
   cursorIdRefused,
@@ -96,6 +97,7 @@ export class WriteValidator {
         refuseCursorIdAsContent(database, after);
         if (shape.verb === "create") refuseRandomName(database, shape);
       }
+      refuseStoredRaise(shape);
       if (isAlter) checkAlteredTable(database, shape);
       if (indexes !== null) refuseSubtypeIndexes(database, indexes);
     };

@@ -22,6 +22,7 @@ import { NEAR_END, ROWID_MAX } from "../execution/max-rowid.ts";
 import { loadExtensions } from "../extension/extension-files.ts";
 import { encodeSettings } from "../state-machine/cluster-settings.ts";
 import { addOwnTables } from "../state-machine/meta-table.ts";
+import { refuseStoredRaise } from "../statement/column-names.ts";
 import { refuseCursorIdAsContent } from "../statement/fts5-cursor-id.ts";
 import { refuseOverFts5Index, refuseUnsafeSecureDelete } from "../statement/fts5-index.ts";
 import { refuseSubtypeIndexes } from "../statement/index-functions.ts";
@@ -190,7 +191,9 @@ function checkSchema(database: Database.Database, undeclared: UndeclaredNames | 
     }
     for (const statement of splitStatements(sql)) {
       try {
-        classify(shapeOf(statement), "write", undeclared);
+        const shape = shapeOf(statement);
+        classify(shape, "write", undeclared);
+        refuseStoredRaise(shape);
       } catch (error) {
         throw new Error(`${name}: ${(error as Error).message}`, { cause: error });
       }

@@ -123,6 +123,25 @@ export function checkAlteredTable(database: Database, { text }: StatementShape):
     database.prepare(`SELECT * FROM main.${quoteName(table)}`);
 }
 
+/**
+ * Call this after a schema change. VACUUM can copy a table with generated columns only if its expressions compare as equal,
+ * which RAISE never does. @throws BalsaError REFUSED
+ */
+export function refuseStoredRaise({ text, functions }: StatementShape): void {
+  if (!functions.has("raise")) return;
+  const words = tokenize(text).map((token) => wordOf(text, token));
+  if (words[1] === "trigger" || words[1] === "view") return;
+  if (
+    words.some(
+      (word, at) => word === "raise" && /^(abort|fail|ignore|rollback)$/.test(words[at + 2] ?? ""),
+    )
+  )
+    throw new BalsaError(
+      "REFUSED",
+      "RAISE() in a table or index would keep the file from being vacuumed; use it in a trigger",
+    );
+}
+
 /** Call this before ALTER TABLE. @throws BalsaError REFUSED if it would change the meaning of a name in an index */
 export function refuseRebinding(database: Database, { text }: StatementShape): void {
   const { table, verb, column } = parseAlter(text);

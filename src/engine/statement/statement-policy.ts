@@ -5,7 +5,6 @@
  */
 
 import { BalsaError } from "../../model/errors.ts";
-import { tokenize, wordOf } from "../../model/tokenizer.ts";
 import { OWN_TABLES } from "../own-tables.ts";
 import { isNodeFunction, isNodeModule } from "./allowed-names.ts";
 import { refuseUndeclared, type UndeclaredNames } from "./nondeterministic-names.ts";
@@ -150,7 +149,6 @@ function refuseStatement(
   for (const name of [...shape.names, ...shape.strings]) checkPragmaTable(name);
   if (mode === "read") return;
   refuseNodeNames(shape);
-  refuseStoredRaise(shape);
   if (undeclared !== null) refuseUndeclared(shape, undeclared);
   if (!onlySelects(shape) && readsRootpage(shape)) {
     throw refused(
@@ -170,21 +168,6 @@ function refuseOldFullText({ verb, names, strings }: StatementShape): void {
     `${module.toUpperCase()} tables are not allowed: they write during COMMIT, where an error would stop every node; ` +
       "use FTS5",
   );
-}
-
-/** VACUUM can copy a table with generated columns only if its expressions compare as equal, which RAISE never does. */
-function refuseStoredRaise({ text, verb, functions }: StatementShape): void {
-  if (!DEFINING_VERBS.has(verb) || !functions.has("raise")) return;
-  const words = tokenize(text).map((token) => wordOf(text, token));
-  if (words[1] === "trigger" || words[1] === "view") return;
-  if (
-    words.some(
-      (word, at) => word === "raise" && /^(abort|fail|ignore|rollback)$/.test(words[at + 2] ?? ""),
-    )
-  )
-    throw refused(
-      "RAISE() in a table or index would keep the file from being vacuumed; use it in a trigger",
-    );
 }
 
 function refuseReservedNames({ verb, names, functions, strings }: StatementShape): void {
