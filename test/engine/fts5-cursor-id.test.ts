@@ -26,6 +26,8 @@ test.each([
   `CREATE TRIGGER g AFTER INSERT ON start BEGIN UPDATE hit SET found = (SELECT note FROM note); END;
    INSERT INTO start VALUES (1)`,
   "CREATE VIRTUAL TABLE copy USING fts5(note, content = note)",
+  `CREATE VIEW v AS SELECT note.rowid AS rowid, note AS id FROM note, later;
+   CREATE VIRTUAL TABLE copy USING fts5(id, content = v); CREATE TABLE later (a)`,
   "CREATE VIRTUAL TABLE copy USING fts5(body, con = 'note', content_r = [note])",
   "CREATE VIRTUAL TABLE copy USING fts5(id, content = v); CREATE VIEW v AS SELECT rowid AS rowid, note AS id FROM note",
 ])("a write that depends on the cursor id is refused: %s", (sql) => {

@@ -125,3 +125,27 @@ test.each(["INSERT INTO f (rowid, a) VALUES (7, 'ghost')", "INSERT INTO f (f) VA
     expectSameOnFollowers(leader);
   },
 );
+
+test.each([
+  [
+    "an R*Tree's statistics",
+    `CREATE VIRTUAL TABLE r USING rtree(id, low, high); CREATE VIEW v AS SELECT * FROM r;
+     CREATE TABLE t (a INTEGER, b); CREATE INDEX by_a ON t (a);
+     WITH RECURSIVE n(i) AS (VALUES (1) UNION ALL SELECT i + 1 FROM n WHERE i < 2000) INSERT INTO t SELECT 2001 - i, i FROM n;
+     INSERT INTO r SELECT a, a, a + 1 FROM t WHERE a <= 50 ORDER BY a`,
+    "ANALYZE; INSERT INTO copy SELECT b FROM r JOIN t ON a = id",
+  ],
+  [
+    "a view's columns",
+    "CREATE VIEW v AS SELECT * FROM json_each",
+    "CREATE TABLE json_each (a); INSERT INTO copy SELECT name FROM pragma_table_info('v')",
+  ],
+])(
+  "the leader's checks do not make it keep %s after they have changed",
+  (_what, schema, script) => {
+    const leader = leaderWithSchema(`CREATE TABLE copy (a); ${schema}`);
+    // For a pragma, the leader compiles all views.
+    leader.exec(`PRAGMA user_version = 2; ${script}`);
+    expectSameOnFollowers(leader);
+  },
+);

@@ -38,6 +38,7 @@ import {
   countsChanges,
   isRead,
   isWithoutEffect,
+  leavesStaleCaches,
   onlyDefines,
   type RowidRule,
   rowidRule,
@@ -573,6 +574,7 @@ export class RequestExecutor {
       this.#schema.invalidate(prepared.shape.verb === "create");
       // SQLite tells a new virtual table of a rollback only if it has seen a savepoint. FTS5 would otherwise keep its buffer.
       if (prepared.shape.names.has("virtual")) this.touchSavepoint();
+      if (leavesStaleCaches(prepared)) this.#database.exec(RELOAD_SCHEMA);
       this.#fts5.afterSchemaChange(this.#factsFor(prepared));
     }
     validateResult?.(changes, this.#factsFor(prepared));

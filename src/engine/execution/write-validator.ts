@@ -2,7 +2,8 @@
  * The checks that only the leader makes, on a request that is not yet in the log.
  *
  * Other nodes and restores execute an entry without a validator. A refusal that is added here, or to `refuseStatement` in
- * statement-policy.ts, therefore never stops the replay of an existing log. A check must not change the connection's state.
+ * statement-policy.ts, therefore never stops the replay of an existing log. Compiling a query fills some of SQLite's caches on
+ * the leader alone (see `leavesStaleCaches`); a check must change nothing else.
  */
 
 import type { Database } from "better-sqlite3";
@@ -94,9 +95,10 @@ export class WriteValidator {
       if (!isSchemaChange) return;
       if (!onlyDefines(prepared)) {
         refuseOverFts5Index(after);
-        refuseCursorIdAsContent(database, after);
         if (shape.verb === "create") refuseRandomName(database, shape);
       }
+      // Even a plain CREATE TABLE can make a view compile.
+      if (!onlyDefines(prepared) || after.mayUseCursorId) refuseCursorIdAsContent(database, after);
       refuseStoredRaise(shape);
       if (isAlter) checkAlteredTable(database, shape);
       if (indexes !== null) refuseSubtypeIndexes(database, indexes);
