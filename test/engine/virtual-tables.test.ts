@@ -53,7 +53,7 @@ const MODULES = [
   "fts5 (x, content='')",
   "fts5vocab (missing, row)",
 ];
-/** Each use of the table `$` makes Balsa guard it with other temporary triggers. */
+/** Ways in which a schema can use the table `$`. */
 const USES = [
   "CREATE TRIGGER a AFTER INSERT ON s BEGIN INSERT INTO $ (x) SELECT last_insert_rowid() FROM s; END",
   "CREATE TRIGGER b AFTER DELETE ON s BEGIN UPDATE $ SET x = 1; END",
@@ -139,6 +139,11 @@ test.each([
     "a view's columns",
     "CREATE VIEW v AS SELECT * FROM json_each",
     "CREATE TABLE json_each (a); INSERT INTO copy SELECT name FROM pragma_table_info('v')",
+  ],
+  [
+    "the columns of a view of a dropped table",
+    "CREATE TABLE virtual (a); CREATE VIEW v AS SELECT * FROM virtual",
+    "DROP TABLE virtual; CREATE TABLE virtual (b); INSERT INTO copy SELECT name FROM pragma_table_info('v')",
   ],
 ])(
   "the leader's checks do not make it keep %s after they have changed",

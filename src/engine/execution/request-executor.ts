@@ -38,7 +38,6 @@ import {
   countsChanges,
   isRead,
   isWithoutEffect,
-  leavesStaleCaches,
   onlyDefines,
   type RowidRule,
   rowidRule,
@@ -102,6 +101,8 @@ const RELOAD_SCHEMA = `
   ROLLBACK TO balsa_reload;
   RELEASE balsa_reload;
 `;
+/** Compiling any DROP makes SQLite forget the columns of all views, which is cheaper than a reload. This is never executed. */
+const FORGET_VIEW_COLUMNS = "DROP TABLE IF EXISTS main.balsa_meta";
 /** Signals that the caller must retry the request in a separate transaction. */
 const NEEDS_OWN_TRANSACTION: Failed = {
   kind: "failure",
@@ -572,13 +573,20 @@ export class RequestExecutor {
       this.dropped.schemaChanged();
       this.#cache.clear();
       this.#schema.invalidate(prepared.shape.verb === "create");
-      // SQLite tells a new virtual table of a rollback only if it has seen a savepoint. FTS5 would otherwise keep its buffer.
-      if (prepared.shape.names.has("virtual")) this.touchSavepoint();
-      if (leavesStaleCaches(prepared)) this.#database.exec(RELOAD_SCHEMA);
+      this.#resetCaches(prepared);
       this.#fts5.afterSchemaChange(this.#factsFor(prepared));
     }
     validateResult?.(changes, this.#factsFor(prepared));
     if (prepared.class === "replicated" && !changesSchema(prepared)) prepared.wroteUnder = facts;
+  }
+
+  /** Discards the state that SQLite keeps across a schema change. It depends on what each node has compiled or rolled back. */
+  #resetCaches({ shape }: PreparedStatement): void {
+    // SQLite tells a new virtual table of a rollback only if it has seen a savepoint. FTS5 would otherwise keep its buffer.
+    if (shape.names.has("virtual")) this.touchSavepoint();
+    // An R*Tree reads its statistics only when it is connected.
+    if (shape.verb === "analyze") this.#database.exec(RELOAD_SCHEMA);
+    else this.#database.prepare(FORGET_VIEW_COLUMNS);
   }
 
   /** Reading the schema after each definition would make a long script take quadratic time. */

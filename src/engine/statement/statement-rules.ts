@@ -15,18 +15,6 @@ export function changesSchema({ shape }: ClassifiedStatement): boolean {
   return SCHEMA_VERBS.has(shape.verb) && !shape.explain;
 }
 
-/**
- * Whether a schema change outdates something that SQLite has cached, which depends on what each node has compiled before. An
- * R*Tree reads its statistics only when it is connected, and a view keeps its columns if a new table hides a built-in one.
- */
-export function leavesStaleCaches({
-  shape: { verb, names, strings },
-}: ClassifiedStatement): boolean {
-  const isBuiltInTable = (name: string) =>
-    /^(jsonb?_(each|tree)$|pragma_|fts3tokenize$)/.test(name);
-  return verb === "analyze" || (verb === "create" && [...names, ...strings].some(isBuiltInTable));
-}
-
 /** Whether the statement creates or drops an object without depending on the rest of the schema. */
 export function onlyDefines({ shape: { verb, names, explain } }: ClassifiedStatement): boolean {
   const isDefinition = (verb === "create" || verb === "drop") && !explain;
