@@ -58,7 +58,10 @@ test("a soak repeats only the parts that have not passed with the same seed and 
   };
   mkdirSync(join(dir, "test/soak"), { recursive: true });
   write("test/soak/a.test.ts", {});
-  program("git", "echo one commit");
+  const checkOut = (commit: string) =>
+    program("git", `if [ $1 = ls-files ]; then printf untracked.ts; else echo ${commit}; fi`);
+  write("untracked.ts", {});
+  checkOut("one");
   program("npx", 'echo "ran $BALSA_SEED $3"; [ "$3" != --project=smoke ]');
   const first = soak("7");
   expect(first.status).toBe(1);
@@ -67,6 +70,8 @@ test("a soak repeats only the parts that have not passed with the same seed and 
   expect(soak("7")).toEqual({ status: 0, parts: ["7 --project=smoke"] });
   expect(soak("7")).toEqual({ status: 0, parts: [] });
   expect(soak("8").parts).toHaveLength(first.parts.length);
-  program("git", "echo another commit");
+  write("untracked.ts", { changed: {} });
+  expect(soak("7")).toEqual({ status: 0, parts: first.parts });
+  checkOut("another");
   expect(soak("7")).toEqual({ status: 0, parts: first.parts });
 });
