@@ -147,6 +147,28 @@ describe("the fast path and the full path", () => {
     expect(taken).toBeGreaterThan(cases(200));
   }, 60_000);
 
+  test.each([
+    ["INSERT INTO s (i) VALUES (?)", 2n ** 63n - 1n],
+    ["UPDATE s SET i = ? WHERE i = 2", 2n ** 63n - 1n],
+  ])("the fast path refuses the largest rowid in %s", (sql, rowid) => {
+    const executor = new Executor();
+    executor.run(encodeBatch([{ sql: "INSERT INTO s (i) VALUES (2)" }]), false);
+    executor.run(encodeBatch([{ sql, args: [sql.startsWith("UPDATE") ? 2 : 3] }]), false);
+    const outcome = executor.run(encodeBatch([{ sql, args: [rowid] }]), false);
+    expect(outcome).toMatchObject({ kind: "broken", failure: { code: "REFUSED" } });
+    executor.close();
+  });
+
+  test("a default on the fast path reads the time of the request", () => {
+    const executor = new Executor();
+    for (const k of [1, 2])
+      executor.run(encodeBatch([{ sql: "INSERT INTO a (k) VALUES (?)", args: [k] }]), false);
+    expect(executor.plain).toBe(1);
+    const times = executor.database.prepare("SELECT DISTINCT at FROM a").pluck().all();
+    expect(times).toEqual(["1970-01-01 00:00:01"]);
+    executor.close();
+  });
+
   test("followers can use the full path where the leader used the fast path", () => {
     const leader = new TestLeader();
     for (const sql of SCHEMA) leader.run(sql);

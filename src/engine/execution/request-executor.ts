@@ -186,10 +186,10 @@ export class RequestExecutor {
 
   /** Call this before a new request or transaction, which only the leader executes. */
   validateFor(user: string): void {
-    this.#validator = new WriteValidator(
-      { database: this.#database, keys: this.keys, values: this.#values },
-      user,
-    );
+    if (this.#validator?.user !== user) {
+      const parts = { database: this.#database, keys: this.keys, values: this.#values };
+      this.#validator = new WriteValidator(parts, user);
+    }
     this.#cache.setMode("write");
   }
 
@@ -235,11 +235,13 @@ export class RequestExecutor {
     try {
       this.#maxRowid.beforeWrite(facts);
       let outcome: Done;
-      this.#functions.fixClock();
+      // The two calls into the extension would add a tenth to the cost of a small insert.
+      const needsHooks = prepared.fastPlan?.needsHooks !== false;
+      if (needsHooks) this.#functions.fixClock();
       try {
         outcome = this.#fastPath.run(prepared, resultBytesMax, transaction);
       } finally {
-        this.#functions.releaseClock();
+        if (needsHooks || this.#fastPath.hasLargeRowid) this.#functions.releaseClock();
       }
       this.#maxRowid.check();
       this.#maxRowid.hasSeenAllRows = this.#fastPath.changes > 0;

@@ -19,7 +19,7 @@ import type {
 } from "../statement/prepared-statement.ts";
 import { splitReturning } from "../statement/returning-clause.ts";
 import type { SchemaFacts } from "../statement/schema-facts.ts";
-import { isAtomic } from "../statement/statement-program.ts";
+import { callsFunction, isAtomic } from "../statement/statement-program.ts";
 import { isPlainWrite, rowidRule } from "../statement/statement-rules.ts";
 import type { ForeignKeys } from "./foreign-keys.ts";
 import {
@@ -43,6 +43,8 @@ export class SingleWriteFastPath {
   hasWritten = false;
   /** The number of rows that it changed. */
   changes = 0;
+  /** Whether the row that it inserted may be near the largest rowid. */
+  hasLargeRowid = false;
 
   constructor(database: Database, cache: StatementCache, keys: ForeignKeys) {
     this.#database = database;
@@ -85,13 +87,16 @@ export class SingleWriteFastPath {
 
   #plan(prepared: PreparedStatement, facts: SchemaFacts): FastPlan {
     const inserts = rowidRule(prepared, facts) === "inserts";
-    const none = { facts, write: null, readBack: null, inserts };
+    const none = { facts, write: null, readBack: null, inserts, needsHooks: true };
     if (!isPlainWrite(prepared, facts)) return none;
     const parts =
       prepared.columns === null
         ? { write: prepared, readBack: null }
         : splitReturning(this.#database, this.#cache, prepared, facts);
-    return parts !== null && isAtomic(this.#database, parts.write) ? { ...none, ...parts } : none;
+    if (parts === null || !isAtomic(this.#database, parts.write)) return none;
+    const isPlainInsert = inserts && prepared.shape.insertTarget !== "sqlite_sequence";
+    const needsHooks = !isPlainInsert || callsFunction(this.#database, parts.write);
+    return { ...none, ...parts, needsHooks };
   }
 
   /**
@@ -114,6 +119,7 @@ export class SingleWriteFastPath {
     const inserted = inserts && changes > 0;
     const found = inserted ? (lastInsertRowid as number) : 0;
     const isExact = found >= 0 && found <= Number.MAX_SAFE_INTEGER;
+    this.hasLargeRowid = !isExact;
     const rowid = isExact ? found : (this.#lastRowid.get() ?? 0n);
     if (transaction !== null) {
       this.#keys.noteWrite(facts);

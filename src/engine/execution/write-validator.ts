@@ -54,13 +54,13 @@ export interface WriteValidatorParts {
 
 /** All methods throw BalsaError REFUSED or SQLite's error if the request must be rolled back. */
 export class WriteValidator {
+  /** The user who sent the request. */
+  readonly user: string;
   readonly #parts: WriteValidatorParts;
-  readonly #user: string;
 
-  /** @param user the user who sent the request */
   constructor(parts: WriteValidatorParts, user: string) {
     this.#parts = parts;
-    this.#user = user;
+    this.user = user;
   }
 
   /** Call this before each request or transaction step. `isMixed` is true if foreign keys are off for only part of a script. */
@@ -138,7 +138,7 @@ export class WriteValidator {
     // An action can do more than change rows: it can fail, or fire a trigger that ends the transaction.
     if (progress.keys === "off" && keys.areOn && (usesKeys ? hasActions() : showsKeys(prepared)))
       throw keysNeededOff();
-    if (!usesKeys || !keys.forbidsActions(progress.keys, this.#user)) return null;
+    if (!usesKeys || !keys.forbidsActions(progress.keys, this.user)) return null;
     const before = values.totalChanges;
     return (changes) => {
       // Triggers can also change additional rows, so this check may reject more than necessary.

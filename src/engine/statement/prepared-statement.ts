@@ -64,6 +64,8 @@ export interface FastPlan {
   readonly readBack: PreparedStatement | null;
   /** Whether the statement sets last_insert_rowid() when it changes a row. */
   readonly inserts: boolean;
+  /** Whether the statement may read the clock, or write a row whose rowid SQLite does not return. */
+  readonly needsHooks: boolean;
 }
 
 /** Longer statements are not cached, because they contain literal values and would flood the cache. */

@@ -169,6 +169,13 @@ export function isAtomic(database: Database, prepared: PreparedStatement): boole
   return seeks.length === 0 || database.prepare(PARTIAL_INDEX).get() === undefined;
 }
 
+/** Whether an atomic write calls an SQL function, which includes defaults, checks and indexed expressions. */
+export function callsFunction(database: Database, prepared: PreparedStatement): boolean {
+  return programOf(database, prepared).some(
+    ({ opcode }) => opcode === "Function" || opcode === "PureFunc",
+  );
+}
+
 // --- state of the connection ------------------------------------------------------------------------------------------
 
 /** The connection state that a statement and its triggers depend on. When in doubt, a flag is set to true. */
