@@ -3,6 +3,13 @@
 /** The tables in every database file. */
 export const FILE_TABLES = ["balsa_meta", "balsa_session"];
 /** All of them. Only main.db has the others, once it lists a named database, a token for one, or a move. */
-export const OWN_TABLES = [...FILE_TABLES, "balsa_database", "balsa_token", "balsa_move"];
+export const OWN_TABLES = [
+  ...FILE_TABLES,
+  "balsa_database",
+  "balsa_quarantine",
+  "balsa_saved_entry",
+  "balsa_token",
+  "balsa_move",
+];
 /** The same as an SQL list. */
 export const OWN_TABLES_SQL = `(${OWN_TABLES.map((name) => `'${name}'`).join(", ")})`;

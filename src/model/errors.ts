@@ -37,6 +37,10 @@ export const BALSA_CODES = {
   DATABASE_EXISTS: "the cluster already has a database with that name; facts.database is the name",
   DATABASE_FROZEN: "the database is moving to another shard. Retry later",
   DATABASE_MOVED: "the database has moved to another shard; facts.endpoints has its addresses",
+  DATABASE_REPAIRING:
+    "the node's copy of the database is out of service until it has been repaired. Retry later, or read from another node",
+  DATABASE_BROKEN:
+    "no node has a usable copy of the database; an administrator must repair, restore or drop it",
   NO_SUCH_PROCEDURE: "the leader has no procedure with that name; the message gives the reason",
   PROCEDURE_FAILED:
     "the procedure threw an error and was rolled back; facts.name and facts.code come from that error",

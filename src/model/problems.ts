@@ -26,6 +26,11 @@ export const PROBLEMS = {
   NODE_BEHIND: { severity: "warning", title: "A node is behind" },
   NOT_SERVING: { severity: "critical", title: "A node is not serving" },
 
+  // Single databases.
+  DATABASE_BROKEN: { severity: "critical", title: "A database is broken on all nodes" },
+  DATABASE_REPAIRING: { severity: "warning", title: "A database is out of service on a node" },
+  DATABASE_SET_ASIDE: { severity: "warning", title: "Nodes disagreed about a database" },
+
   // Disks and data directories.
   DIRECTORY_MISSING: { severity: "critical", title: "A data directory is missing or replaced" },
   DISK_FULL: { severity: "critical", title: "A disk is full" },

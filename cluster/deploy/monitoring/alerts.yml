@@ -65,6 +65,33 @@ groups:
           description: "`balsa status` shows the details and how to fix the problem."
           runbook_url: "docs/operating/runbooks.md#a-node-is-not-serving"
 
+      - alert: BalsaDatabaseBroken
+        expr: "balsa_problem{code=\"DATABASE_BROKEN\"} > 0"
+        for: 5s
+        labels: { severity: critical }
+        annotations:
+          summary: "A database is broken on all nodes (reported by {{ $labels.instance }})"
+          description: "`balsa status` shows the details and how to fix the problem."
+          runbook_url: "docs/operating/runbooks.md#a-database-is-broken-on-all-nodes"
+
+      - alert: BalsaDatabaseRepairing
+        expr: "balsa_problem{code=\"DATABASE_REPAIRING\"} > 0"
+        for: 5s
+        labels: { severity: warning }
+        annotations:
+          summary: "A database is out of service on a node (reported by {{ $labels.instance }})"
+          description: "`balsa status` shows the details and how to fix the problem."
+          runbook_url: "docs/operating/runbooks.md#a-database-is-out-of-service-on-a-node"
+
+      - alert: BalsaDatabaseSetAside
+        expr: "balsa_problem{code=\"DATABASE_SET_ASIDE\"} > 0"
+        for: 5s
+        labels: { severity: warning }
+        annotations:
+          summary: "Nodes disagreed about a database (reported by {{ $labels.instance }})"
+          description: "`balsa status` shows the details and how to fix the problem."
+          runbook_url: "docs/operating/runbooks.md#nodes-disagreed-about-a-database"
+
       - alert: BalsaDirectoryMissing
         expr: "balsa_problem{code=\"DIRECTORY_MISSING\"} > 0"
         for: 5s

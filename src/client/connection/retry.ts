@@ -36,6 +36,8 @@ export const RETRY: Readonly<Record<BalsaCode, RetryRule>> = {
   DATABASE_EXISTS: "never",
   DATABASE_FROZEN: "later",
   DATABASE_MOVED: "never",
+  DATABASE_REPAIRING: "later",
+  DATABASE_BROKEN: "never",
   NO_SUCH_PROCEDURE: "never",
   PROCEDURE_FAILED: "never",
   TRANSACTION_TIMEOUT: "never",

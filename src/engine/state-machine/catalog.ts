@@ -1,25 +1,33 @@
 /**
  * The catalog of the named databases: a table in main.db, which the first of them creates.
  *
- * `name` and `id` are replicated. The other columns describe this node's files, and change with every commit to one of them.
+ * `name`, `id` and `verdict` are replicated. The other columns describe this node's files, and change with every commit to one of them.
  */
 
 import { basename, dirname, join } from "node:path";
 import type { Database, Statement } from "better-sqlite3";
 import { isStagingName } from "../../model/databases.ts";
 import { survivesRestore } from "../../model/moves.ts";
+import type { Fault } from "../../model/quarantine.ts";
+import type { Verdict } from "../../ports/engine.ts";
 import type { LogIndex } from "../../raft/entry.ts";
+import { QUARANTINE_SCHEMA, QuarantineTable } from "./quarantine-table.ts";
 
 const CATALOG_SCHEMA = `CREATE TABLE balsa_database(
   name TEXT PRIMARY KEY,
   id INTEGER NOT NULL UNIQUE,
   applied_index INTEGER NOT NULL DEFAULT 0,
   synced_index INTEGER NOT NULL DEFAULT 0,
-  floor INTEGER
-) WITHOUT ROWID`;
+  floor INTEGER,
+  generation INTEGER NOT NULL DEFAULT 0,
+  rebuilt_index INTEGER NOT NULL DEFAULT 0,
+  verdict TEXT
+) WITHOUT ROWID; ${QUARANTINE_SCHEMA}`;
 
-const NEW_FILE = "applied_index = 0, synced_index = 0, floor = NULL";
-const COLUMNS = "name, id, applied_index AS appliedIndex, synced_index AS syncedIndex, floor";
+const NEW_FILE =
+  "applied_index = 0, synced_index = 0, floor = NULL, rebuilt_index = 0, verdict = NULL";
+const SELECT = `SELECT name, id, applied_index AS appliedIndex, synced_index AS syncedIndex, floor, generation,
+  rebuilt_index AS rebuiltIndex, verdict, fault FROM main.balsa_database LEFT JOIN main.balsa_quarantine USING (id)`;
 
 export interface CatalogRow {
   readonly name: string;
@@ -30,7 +38,17 @@ export interface CatalogRow {
   readonly syncedIndex: LogIndex;
   /** A power cut can take only the entries after this index from the file. It is null if the whole file is on disk. */
   readonly floor: LogIndex | null;
+  /** How often the file has been repaired. A connection to an earlier generation is obsolete. */
+  readonly generation: number;
+  /** The index of the last repair that a replay of the log might not reproduce, or 0. */
+  readonly rebuiltIndex: LogIndex;
+  /** The last verdict on the database's entries. */
+  readonly verdict: Verdict | null;
+  /** Why the database is quarantined on this node, or null if it is in service. Its file may then be in any state. */
+  readonly fault: Fault | null;
 }
+
+type StoredRow = Omit<CatalogRow, "verdict" | "fault"> & Record<"verdict" | "fault", string | null>;
 
 /** Returns the directory with the files of the named databases. A copy of main.db under another name has its own. */
 export function namedDirectory(mainPath: string): string {
@@ -51,12 +69,14 @@ export function namedFile(id: number): string {
 
 /** Reads and writes the catalog through a connection to main.db, in that connection's transaction. */
 export class Catalog {
+  readonly quarantine: QuarantineTable;
   readonly #database: Database;
   readonly #statements = new Map<string, Statement>();
   #exists = false;
 
   constructor(database: Database) {
     this.#database = database;
+    this.quarantine = new QuarantineTable(database);
   }
 
   byName(name: string): CatalogRow | undefined {
@@ -82,6 +102,15 @@ export class Catalog {
     return this.#rows("WHERE floor IS NOT NULL ORDER BY floor");
   }
 
+  quarantined(): CatalogRow[] {
+    return this.#rows("WHERE fault NOT NULL");
+  }
+
+  /** Returns the databases that have a `rebuiltIndex`. */
+  rebuilt(): CatalogRow[] {
+    return this.#rows("WHERE rebuilt_index > 0");
+  }
+
   count(): number {
     if (!this.#hasTable()) return 0;
     return this.#prepare("SELECT count(*) FROM main.balsa_database").pluck().get() as number;
@@ -94,10 +123,31 @@ export class Catalog {
 
   /** Points a name to a new file, which is on disk. */
   replace(name: string, id: number): void {
+    this.quarantine.clear(this.byName(name)?.id ?? 0);
     this.#prepare(`UPDATE main.balsa_database SET id = ?, ${NEW_FILE} WHERE name = ?`).run(
       id,
       name,
     );
+  }
+
+  /** Returns a database to service. Its file must be on disk, with the entry `index` as its last. */
+  repaired(id: number, index: LogIndex, rebuiltIndex: LogIndex): void {
+    this.quarantine.clear(id);
+    this.#prepare(
+      `UPDATE main.balsa_database SET applied_index = :index, synced_index = :index, floor = NULL,
+       generation = generation + 1, rebuilt_index = max(rebuilt_index, :rebuiltIndex) WHERE id = :id`,
+    ).run({ id, index, rebuiltIndex });
+  }
+
+  /** Stops expecting the commits that were not synced. Their entries must have been saved. */
+  rewind(id: number): void {
+    const set = "applied_index = synced_index, floor = NULL";
+    this.#prepare(`UPDATE main.balsa_database SET ${set} WHERE id = ?`).run(id);
+  }
+
+  setVerdict(id: number, verdict: Verdict): void {
+    const update = "UPDATE main.balsa_database SET verdict = ? WHERE id = ?";
+    this.#prepare(update).run(JSON.stringify(verdict), id);
   }
 
   /** Records that a file has been replaced, so that no entries are expected in it. */
@@ -118,6 +168,7 @@ export class Catalog {
   }
 
   remove(id: number): void {
+    this.quarantine.clear(id);
     this.#prepare("DELETE FROM main.balsa_database WHERE id = ?").run(id);
   }
 
@@ -143,9 +194,14 @@ export class Catalog {
 
   #rows(clause: string, ...args: unknown[]): CatalogRow[] {
     if (!this.#hasTable()) return [];
-    return this.#prepare(`SELECT ${COLUMNS} FROM main.balsa_database ${clause}`).all(
-      args,
-    ) as CatalogRow[];
+    const rows = this.#prepare(`${SELECT} ${clause}`).all(args) as StoredRow[];
+    return rows.map((row) => {
+      const [verdict, fault] = [
+        row.verdict && JSON.parse(row.verdict),
+        row.fault && JSON.parse(row.fault),
+      ];
+      return Object.assign(row, { verdict, fault });
+    });
   }
 
   /** The table is never dropped, and the writer discards this object when it rolls back. */

@@ -1,0 +1,48 @@
+/** Why a database is out of service on a node, and the errors that its callers get (docs/decisions/quarantine.md). */
+
+import { BalsaError } from "./errors.ts";
+import { runbookOf } from "./problems.ts";
+
+export interface Fault {
+  /**
+   * - `failed`: the file cannot be used, possibly only for a while, or it crashes the writer.
+   * - `corrupt`: SQLite has found corruption.
+   * - `changed`: another program has changed the file.
+   * - `diverged`: an entry had other effects here than on its leader. Either node may be the wrong one.
+   * - `outvoted`: the cluster has chosen the content of other nodes.
+   */
+  readonly cause: "failed" | "corrupt" | "changed" | "diverged" | "outvoted";
+  /** The details, for an operator. They may quote SQL. */
+  readonly reason: string;
+  /** With `diverged`: the entry, and its effects on this node. */
+  readonly mismatch?: { readonly index: number; readonly digest: number; readonly detail: string };
+  /** With `outvoted`: the only nodes whose content may be taken. By default, it can come from any healthy node. */
+  readonly sources?: readonly number[];
+  /** With `outvoted`: whether the content was chosen without a majority. */
+  readonly isDisputed?: boolean;
+}
+
+export interface QuarantineRequest extends Fault {
+  readonly id: number;
+  /** The request is ignored if the file has been repaired since this generation (`CatalogRow`). */
+  readonly generation?: number;
+}
+
+export interface Quarantine extends QuarantineRequest {
+  readonly name: string;
+  readonly generation: number;
+}
+
+/** Builds the error of a node whose copy is out of service. With `fault`, it asks that node to quarantine the database. */
+export function databaseRepairing(name: string, fault?: QuarantineRequest): BalsaError {
+  const message = `this node's copy of database "${name}" is out of service until it has been repaired; see balsa status`;
+  const facts = { database: name, ...(fault && { fault: JSON.stringify(fault) }) };
+  return new BalsaError("DATABASE_REPAIRING", message, { facts });
+}
+
+export function databaseBroken(name: string): BalsaError {
+  const message =
+    `database "${name}" is out of service, because no node has a usable copy; other databases are not affected. ` +
+    `An administrator can repair, export, restore or drop it (${runbookOf("DATABASE_BROKEN")})`;
+  return new BalsaError("DATABASE_BROKEN", message, { facts: { database: name } });
+}
