@@ -77,7 +77,7 @@ export interface WriteResponse extends ExecuteResponse {
 }
 
 /** An action on one cluster's catalog. */
-export type OnCluster = (client: Client) => Promise<void>;
+export type OnCluster = (client: Client, identity?: string) => Promise<void>;
 
 /** Chooses the cluster for each action on a database, and keeps the list of their names. */
 export interface DatabasePlacer {

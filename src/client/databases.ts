@@ -12,7 +12,7 @@ import {
 import { needsAllShards, SHARD_MARK } from "../model/moves.ts";
 import { encodeCatalogChange } from "../wire/catalog-codec.ts";
 import type { Client, DatabasePlacer } from "./client.ts";
-import { type Load, loadDatabase, type PartSink, readFromCluster } from "./load-database.ts";
+import { type LoadTarget, loadDatabase, type PartSink, readFromCluster } from "./load-database.ts";
 import {
   type CallOptions,
   inDatabase,
@@ -92,7 +92,7 @@ export class Databases {
   async create(name: string, { from, ...options }: CreateDatabaseOptions = {}): Promise<void> {
     if (from === undefined) return this.#change("create", name, options);
     checkDatabaseName(from);
-    await Databases.load(this, { name, replace: false }, options, (sink, steps) =>
+    await Databases.load(this, { name, replace: false, from }, options, (sink, steps) =>
       this.#placer.onOwner(
         from,
         steps,
@@ -101,20 +101,27 @@ export class Databases {
     );
   }
 
-  /** Loads a file, which must be a copy of a node's file or have passed `checkSeed`. @internal */
+  /**
+   * Loads a file, which must be a copy of a node's file or have passed `checkSeed`.
+   * @param target `identity` is that of the only database which the file may replace
+   * @internal
+   */
   static async load(
     databases: Databases,
-    { name, replace }: Pick<Load, "name" | "replace">,
+    target: LoadTarget,
     options: CallOptions,
     read: (sink: PartSink, steps: ResolvedCallOptions) => Promise<void>,
   ): Promise<void> {
-    await databases.#run(replace ? "onOwner" : "create", name, options, async (client, steps) => {
+    const { name, replace, from } = target;
+    const kind = replace ? "onOwner" : "create";
+    await databases.#run(kind, name, options, async (client, steps, assigned) => {
       // The leader checks this again, but only after the upload.
       const existing = await catalogOf(client, { ...steps, consistency: "linearizable" });
       const exists = name === MAIN || existing.includes(name);
       if (exists && !replace) throw databaseExists(name);
       if (!exists && replace && !existing.includes(SHARD_MARK)) throw noSuchDatabase(name);
-      const load = { name, replace, placed: databases.#placed, existing };
+      const identity = () => (replace ? target.identity?.() : assigned);
+      const load = { name, replace, from, placed: databases.#placed, identity, existing };
       await loadDatabase(client, { ...load, read: (sink) => read(sink, steps) }, steps);
     });
   }
@@ -147,8 +154,9 @@ export class Databases {
   }
 
   #change(verb: "create" | "drop", name: string, options: CallOptions): Promise<void> {
-    return this.#run(verb, name, options, async (client, steps) => {
-      await client.write(encodeCatalogChange({ verb, name, placed: this.#placed }), steps);
+    return this.#run(verb, name, options, async (client, steps, identity) => {
+      const change = { verb, name, placed: this.#placed, identity };
+      await client.write(encodeCatalogChange(change), steps);
     });
   }
 
@@ -157,13 +165,13 @@ export class Databases {
     kind: "create" | "drop" | "onOwner",
     name: string,
     options: CallOptions,
-    action: (client: Client, steps: ResolvedCallOptions) => Promise<void>,
+    action: (client: Client, steps: ResolvedCallOptions, identity?: string) => Promise<void>,
   ): Promise<void> {
     checkDatabaseName(name);
     const call = resolveCallOptions(this.#options, options);
     refuseInside(this.#client, "a write", call);
     await this.#client.operation(call, (steps) =>
-      this.#placer[kind](name, steps, (client) => action(client, steps)),
+      this.#placer[kind](name, steps, (client, identity) => action(client, steps, identity)),
     );
   }
 }

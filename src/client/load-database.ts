@@ -9,7 +9,7 @@ import { LOAD_BYTES_MAX, STAGING_PREFIX, STAGING_TABLE } from "../model/database
 import { BalsaError } from "../model/errors.ts";
 import { limitExceeded } from "../model/limits.ts";
 import { performance, sleep } from "../std/timers.ts";
-import { encodeCatalogChange } from "../wire/catalog-codec.ts";
+import { encodeCatalogChange, uploadName } from "../wire/catalog-codec.ts";
 import type { CatalogChange } from "../wire/generated/messages.ts";
 import { chooseSource, exportDatabase } from "./admin/database-export.ts";
 import { routeTo } from "./admin/survey.ts";
@@ -26,12 +26,18 @@ export interface Load {
   readonly name: string;
   /** Whether the database exists, and gets the file's content instead of its own. */
   readonly replace: boolean;
+  /** The database that the file is a copy of, if it is not `name`. Dropping that one also drops the upload. */
+  readonly from?: string | undefined;
   /** See `CatalogChange`. */
   readonly placed: true | undefined;
+  /** See `CatalogChange`. It is called after `read`. */
+  identity(): string | undefined;
   /** The names in the catalog, including those of staging databases. */
   readonly existing: readonly string[];
   read(sink: PartSink): Promise<void>;
 }
+
+export type LoadTarget = Pick<Load, "name" | "replace" | "from"> & Partial<Pick<Load, "identity">>;
 
 /** The minimum deadline for copying or assembling a file, which takes seconds per GiB. */
 const FILE_MS_MIN = 120_000;
@@ -41,15 +47,16 @@ const ABANDONED_MS = 86_400_000;
 /** Uploads a file, and creates or replaces a database with it. @param options the options of a call to main */
 export async function loadDatabase(
   client: Client,
-  { name, replace, placed, existing, read }: Load,
+  { name, replace, from = name, placed, identity, existing, read }: Load,
   options: ResolvedCallOptions,
 ): Promise<void> {
   for (const other of existing) if (isAbandoned(other)) await dropStaging(client, other, options);
-  const upload = new FileUpload(client, options, randomBytes(8).toString("hex"));
+  const upload = new FileUpload(client, options, from, randomBytes(8).toString("hex"));
   try {
     await upload.begin();
     await upload.send(read);
-    await upload.load({ verb: replace ? "replace" : "create", name, placed }, FILE_MS_MIN);
+    const verb = replace ? "replace" : "create";
+    await upload.load({ verb, name, placed, identity: identity() }, FILE_MS_MIN);
   } catch (error) {
     await upload.drop();
     throw error;
@@ -65,11 +72,11 @@ export class FileUpload {
   readonly #stored = new Map<number, string>();
   #digest = createHash("sha256");
 
-  /** @param options the options of a call to main @param id ends the staging database's name */
-  constructor(client: Client, options: ResolvedCallOptions, id: string) {
+  /** @param options the options of a call to main; `uploadName` describes the others */
+  constructor(client: Client, options: ResolvedCallOptions, database: string, id: string) {
     this.#client = client;
     this.#options = options;
-    this.#staging = `${STAGING_PREFIX}${Date.now()}-${id}`;
+    this.#staging = uploadName(database, Date.now(), id);
   }
 
   async begin(): Promise<void> {

@@ -7,7 +7,7 @@ import { BalsaError, type Failure, toFailure } from "./errors.ts";
 export const MAIN = "main";
 /** Any query with this as its database returns the names of the named databases. */
 export const CATALOG = "*";
-/** Any query with this as its database returns the catalog's names, and each `MoveRecord` as JSON. */
+/** Any query with this as its database returns the catalog's names and identities, and each `MoveRecord` as JSON. */
 export const CATALOG_WITH_MOVES = "**";
 export const DATABASES_MAX = 10_000;
 /** Maximum size of a file that is loaded into a running cluster. All writes wait while the nodes assemble it. */
@@ -54,6 +54,14 @@ export function nameFailure(name: string | undefined): Failure | null {
 export function databaseExists(name: string): BalsaError {
   const message = `the database "${name}" already exists: choose another name, or drop it first`;
   return new BalsaError("DATABASE_EXISTS", message, { facts: { database: name } });
+}
+
+/** Builds the error for a change that was meant for an earlier or later database with the same name. */
+export function otherDatabase(name: string): BalsaError {
+  const message =
+    `the name "${name}" has been reused, and belongs to a different database on this cluster: ` +
+    "to restore the other one, give it a free name with --as";
+  return new BalsaError("REFUSED", message, { facts: { database: name } });
 }
 
 /** Whether a request that has this `database` field is for the default database. */

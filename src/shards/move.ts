@@ -69,7 +69,7 @@ export async function moveDatabase(
   const secret = randomBytes(32).toString("hex");
   const ticket = ticketOf(secret);
   const route = routeBetween(source, target);
-  const upload = new FileUpload(target.client, { ...target.options, signal }, ticket);
+  const upload = new FileUpload(target.client, { ...target.options, signal }, name, ticket);
   // The files of two nodes can differ in their layout, so the same node is read both times.
   let node: number | undefined;
   const copy = () =>

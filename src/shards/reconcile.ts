@@ -13,7 +13,7 @@ import { finishMove, lostMove } from "./move.ts";
 import { type Inventory, refusal, routeBetween, type Shard, unfinished } from "./shard.ts";
 
 /** Matches the staging database of a move, and captures its ticket. */
-const UPLOAD = /^_\d+-([0-9a-f]{32})$/;
+const UPLOAD = /^_\d+-\w+-([0-9a-f]{32})$/;
 
 export function survey(shards: readonly Shard[]): Promise<Inventory[]> {
   return Promise.all(shards.map((shard) => shard.inventory()));

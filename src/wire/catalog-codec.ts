@@ -1,6 +1,7 @@
 /** Codec for changes to the list of databases. They are wrapped in a Batch, so nodes forward and deduplicate them like writes. */
 
 import { createHash } from "node:crypto";
+import { STAGING_PREFIX } from "../model/databases.ts";
 import { BalsaError } from "../model/errors.ts";
 import { CatalogChangeCodec } from "./generated/codecs.ts";
 import type { CatalogChange, Move } from "./generated/messages.ts";
@@ -34,6 +35,19 @@ export function decodeCatalogChange(batch: Uint8Array): CatalogChange {
 /** Returns the id of a move. Only the mover knows the secret until the source releases the database, so it proves the release. */
 export function ticketOf(secret: string): string {
   return createHash("sha256").update(secret).digest("hex").slice(0, 32);
+}
+
+/** Returns the hidden name of an upload. It has a hash of the database whose data it holds, so that a drop finds it. */
+export function uploadName(database: string, timeMs: number, id: string): string {
+  return `${STAGING_PREFIX}${timeMs}-${tagOf(database)}-${id}`;
+}
+
+export function isUploadOf(database: string, name: string): boolean {
+  return name.startsWith(STAGING_PREFIX) && name.split("-")[1] === tagOf(database);
+}
+
+function tagOf(database: string): string {
+  return createHash("sha256").update(database).digest("hex").slice(0, 12);
 }
 
 /** Builds one step of a move. */

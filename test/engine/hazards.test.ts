@@ -730,7 +730,7 @@ describe("files and processes", () => {
     expect(leader.core.walSize().uncopied).toBe(0);
   });
 
-  test.each([6, 8])("a file with format version %i is rejected and left unchanged", (format) => {
+  test.each([7, 9])("a file with format version %i is rejected and left unchanged", (format) => {
     const path = freshPath();
     openCore({ path }).close();
     const database = new Database(path);

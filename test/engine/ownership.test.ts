@@ -11,6 +11,7 @@ import {
   encodeCatalogChange,
   moveChange,
   ticketOf,
+  uploadName,
 } from "../../src/wire/catalog-codec.ts";
 import type { Move, MovedToken } from "../../src/wire/generated/messages.ts";
 import { cases, seed } from "../support/cases.ts";
@@ -127,6 +128,26 @@ test("a new database replaces the arriving copy of a dropped one, without its to
   expect(target.fail(INSERT, [1], on("a", { user: "database:a", token: TOKEN.sha256 })).code).toBe(
     "UNAUTHENTICATED",
   );
+});
+
+test("a change that is meant for a dropped database is refused for a new one of the same name", () => {
+  const leader = leaderWith();
+  const run = (verb: "create" | "drop" | "replace", identity: string) =>
+    leader.execute(encodeCatalogChange({ verb, name: "a", identity }));
+  expect(run("create", "old").kind).toBe("proposal");
+  expect(run("drop", "old").kind).toBe("proposal");
+  run("create", "new");
+  for (const verb of ["drop", "replace"] as const)
+    expect(failureOf(run(verb, "old")).message).toContain("has been reused");
+});
+
+test("a drop also drops the uploads of that database, and no others", () => {
+  const [own, other] = [uploadName("a", 1, "x"), uploadName("b", 1, "x")];
+  const leader = leaderWith("a", own, other);
+  change(leader, "drop", "a");
+  leader.commit();
+  for (const path of [leader.path, leader.follower(() => 9)])
+    expect([...filesOf(path).keys()]).toEqual(["main", other]);
 });
 
 test("a move cannot continue with a database that was dropped and created again", () => {

@@ -7,11 +7,13 @@ import { join, resolve } from "node:path";
 import { type Command, Option } from "commander";
 import type { AcceptedRisks } from "../../archive/restore.ts";
 import { Databases } from "../../client/databases.ts";
-import { checkLoadSize, type Load } from "../../client/load-database.ts";
+import { checkLoadSize, type LoadTarget } from "../../client/load-database.ts";
+import { withDatabaseFile } from "../../engine/database-file.ts";
 import { readExtensions } from "../../engine/extension/extension-files.ts";
 import { learnNames } from "../../engine/extension/extension-names.ts";
 import { extractDatabase } from "../../engine/import-export/export-database.ts";
 import { checkSeed, copySeed } from "../../engine/import-export/import-database.ts";
+import { Catalog } from "../../engine/state-machine/catalog.ts";
 import { checkDatabaseName, MAIN } from "../../model/databases.ts";
 import type { ExtensionOptions } from "../../model/extension.ts";
 import { type ClusterOption, chooseArchive, clusterOption, URL_TEXT } from "../chosen-archive.ts";
@@ -77,13 +79,16 @@ async function restore(name: string, options: RestoreOptions, output: Output): P
     options.cluster ?? (await withAdmin(options, (admin) => admin.leader())).clusterId;
   const archive = await chooseArchive(options.archive, { cluster });
   const extensions = readExtensions(options.extension ?? []).map(learnNames);
-  const restored = await load({ name: to, replace }, options, output, async (path, signal) => {
+  let identity: string | undefined;
+  const into = { name: to, replace, from: name, identity: () => identity };
+  const restored = await load(into, options, output, async (path, signal) => {
     const result = await restoreFiles(
       { ...options, archive, target, extensions, database: name },
       path,
       output,
       signal,
     );
+    identity = withDatabaseFile(path, {}, (main) => new Catalog(main).identityOf(name));
     extractDatabase(path, name);
     return result;
   });
@@ -114,7 +119,7 @@ export async function importFile(
 
 /** Calls `write` to make a temporary file, and uploads it. A wrong name is reported before `write` is called. */
 function load<T>(
-  target: Pick<Load, "name" | "replace">,
+  target: LoadTarget,
   options: LoadOptions,
   output: Output,
   write: (path: string, signal: AbortSignal) => Promise<T>,

@@ -168,12 +168,14 @@ export class ReadExecutor {
     return { bytes: this.#writer.finish(), done: true };
   }
 
-  /** Like `listDatabases`, with an additional row for each move. */
+  /** Like `listDatabases`, with the identities, and an additional row for each move. */
   listWithMoves(): ReadChunk {
     this.#renewStatements();
-    this.#writer.start(encodeHeader(["name", "move"].map((name) => ({ name, type: "TEXT" }))));
-    for (const { name } of this.#catalog.all()) this.#writer.row([name, null]);
-    for (const move of this.moves.all()) this.#writer.row([null, JSON.stringify(move)]);
+    const columns = ["name", "identity", "move"];
+    this.#writer.start(encodeHeader(columns.map((name) => ({ name, type: "TEXT" }))));
+    for (const { name } of this.#catalog.all())
+      this.#writer.row([name, this.#catalog.identityOf(name) ?? null, null]);
+    for (const move of this.moves.all()) this.#writer.row([null, null, JSON.stringify(move)]);
     return { bytes: this.#writer.finish(), done: true };
   }
 

@@ -1,7 +1,8 @@
 /**
  * The catalog of the named databases: a table in main.db, which the first of them creates.
  *
- * `name`, `id` and `verdict` are replicated. The other columns describe this node's files, and change with every commit to one of them.
+ * `name`, `id`, `identity` and `verdict` are replicated. The other columns describe this node's files, and change with every
+ * commit to one of them.
  */
 
 import { basename, dirname, join } from "node:path";
@@ -16,6 +17,7 @@ import { QUARANTINE_SCHEMA, QuarantineTable } from "./quarantine-table.ts";
 const CATALOG_SCHEMA = `CREATE TABLE balsa_database(
   name TEXT PRIMARY KEY,
   id INTEGER NOT NULL UNIQUE,
+  identity TEXT NOT NULL,
   applied_index INTEGER NOT NULL DEFAULT 0,
   synced_index INTEGER NOT NULL DEFAULT 0,
   floor INTEGER,
@@ -92,6 +94,18 @@ export class Catalog {
     return this.#rows("ORDER BY name");
   }
 
+  /** Returns what distinguishes a database from others that have had its name. Unlike the id, it outlasts a replace or a move. */
+  identityOf(name: string): string | undefined {
+    if (!this.#hasTable()) return undefined;
+    const select = this.#prepare("SELECT identity FROM main.balsa_database WHERE name = ?");
+    return select.pluck().get(name) as string | undefined;
+  }
+
+  /** Returns the hidden databases. */
+  hidden(): CatalogRow[] {
+    return this.#rows("WHERE name GLOB '_*' ORDER BY name");
+  }
+
   ids(): number[] {
     if (!this.#hasTable()) return [];
     return this.#prepare("SELECT id FROM main.balsa_database").pluck().all() as number[];
@@ -116,9 +130,10 @@ export class Catalog {
     return this.#prepare("SELECT count(*) FROM main.balsa_database").pluck().get() as number;
   }
 
-  add(name: string, id: number): void {
+  add(name: string, id: number, identity = `${id}`): void {
     if (!this.#hasTable()) this.#database.exec(CATALOG_SCHEMA);
-    this.#prepare("INSERT INTO main.balsa_database (name, id) VALUES (?, ?)").run(name, id);
+    const insert = "INSERT INTO main.balsa_database (name, id, identity) VALUES (?, ?, ?)";
+    this.#prepare(insert).run(name, id, identity);
   }
 
   /** Points a name to a new file, which is on disk. */

@@ -349,7 +349,7 @@ export class NamedDatabases {
     this.#noteWritten(name);
     if (staging !== undefined) catalog.remove(this.#forget(staging));
     if (verb === "drop") this.#parts.tokens.replaceAll(name, []);
-    if (verb === "create") catalog.add(name, id);
+    if (verb === "create") catalog.add(name, id, change?.identity);
     else if (verb === "drop") catalog.remove(this.#forget(name));
     else {
       this.#forget(name);

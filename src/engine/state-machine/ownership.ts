@@ -5,7 +5,12 @@
  * target activates it only with the secret that the release reveals.
  */
 
-import { checkDatabaseName, databaseExists, isStagingName } from "../../model/databases.ts";
+import {
+  checkDatabaseName,
+  databaseExists,
+  isStagingName,
+  otherDatabase,
+} from "../../model/databases.ts";
 import { BalsaError } from "../../model/errors.ts";
 import {
   copyName,
@@ -15,7 +20,7 @@ import {
   SHARD_MARK,
 } from "../../model/moves.ts";
 import { invariant, unreachable } from "../../std/invariant.ts";
-import { ticketOf } from "../../wire/catalog-codec.ts";
+import { isUploadOf, ticketOf } from "../../wire/catalog-codec.ts";
 import type {
   CatalogAction,
   CatalogChange,
@@ -29,7 +34,7 @@ import type { TokenTable } from "./token-table.ts";
 
 export interface OwnershipParts {
   readonly named: Pick<NamedDatabases, "plan" | "change" | "apply" | "rename">;
-  readonly catalog: Pick<Catalog, "byName">;
+  readonly catalog: Pick<Catalog, "byName" | "identityOf" | "hidden">;
   readonly moves: MoveTable;
   readonly tokens: Pick<TokenTable, "replaceAll">;
 }
@@ -86,10 +91,14 @@ export class Ownership {
   /** Turns a request into the action to log, on the leader. @throws BalsaError if the change is not possible */
   plan(change: CatalogChange, context: WriteContext): CatalogAction {
     const { named } = this.#parts;
-    const { verb, name, move } = change;
+    const { verb, name, move, identity } = change;
     if ((verb === "move") !== (move !== undefined))
       throw new BalsaError("INVALID_ARGUMENT", "the field move belongs to the verb move");
+    if (identity !== undefined && !/^[\w-]{1,64}$/.test(identity))
+      throw new BalsaError("INVALID_ARGUMENT", 'an identity has 1 to 64 letters, digits and "-"');
     if (move === undefined) {
+      const present = verb === "create" ? undefined : this.#parts.catalog.identityOf(name);
+      if (present !== undefined && present !== (identity ?? present)) throw otherDatabase(name);
       const isUnplaced = verb === "create" && change.placed !== true && !isStagingName(name);
       if (isUnplaced && this.#has(SHARD_MARK)) throw needsAllShards("create a database");
       // The directory has found the name free, so a copy that is arriving belongs to a dropped database.
@@ -155,6 +164,7 @@ export class Ownership {
     if (move === undefined) {
       // Any other change to a name aborts its moves. A new database does not inherit the tokens of an arriving copy.
       if (change?.verb === "create") tokens.replaceAll(name, []);
+      if (change?.verb === "drop") this.#dropUploads(name);
       return this.#removeAll(name);
     }
     const { step, ticket, route, secret = null, pauseMs = 0 } = move;
@@ -201,6 +211,13 @@ export class Ownership {
       default:
         unreachable(step);
     }
+  }
+
+  /** Drops what interrupted forks, imports, restores and moves of a database have left behind. */
+  #dropUploads(database: string): void {
+    const { catalog, named } = this.#parts;
+    for (const { name, id } of catalog.hidden())
+      if (isUploadOf(database, name)) named.change({ change: { verb: "drop", name }, id });
   }
 
   /** Gives a hidden copy its name. The database's other records and copies are then obsolete. */

@@ -3488,6 +3488,8 @@ function CatalogChange$encode(m,w,q){
     Move$encode(m.move,w.uint32(98).fork(),q+1).ldelim()
   if(m.placed!==undefined)
     w.uint32(104).bool(m.placed)
+  if(m.identity!==undefined)
+    w.uint32(114).string(m.identity)
   return w
 }
 function CatalogChange$decode(r,l,e,n){
@@ -3504,7 +3506,7 @@ function CatalogChange$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={verb:"create",name:"",staging:undefined,sha256:undefined,move:undefined,placed:undefined}
+  m={verb:"create",name:"",staging:undefined,sha256:undefined,move:undefined,placed:undefined,identity:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -3530,6 +3532,10 @@ function CatalogChange$decode(r,l,e,n){
       }
       case 104:{
         m.placed=r.bool()
+        break
+      }
+      case 114:{
+        m.identity=r.string()
         break
       }
       default:

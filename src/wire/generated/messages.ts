@@ -556,6 +556,8 @@ export interface CatalogChange {
   readonly move?: Move | undefined;
   /** with create: the directory of shards has chosen this cluster. A shard requires it */
   readonly placed?: boolean | undefined;
+  /** Distinguishes a database from others that have had its name. Create and receive assign it, by default at random. Drop and replace are refused if the database has another. */
+  readonly identity?: string | undefined;
 }
 
 /** One step of moving a database to another cluster (docs/decisions/shards.md). */

@@ -135,6 +135,19 @@ test("one database is restored to a past entry without touching the others", asy
   });
 });
 
+test("a database is not replaced with an earlier one of the same name", async () => {
+  const { index } = await db.database("fork-4").sql`INSERT INTO t VALUES ('secret')`.run();
+  await db.databases.drop("fork-4");
+  await db.databases.create("fork-4", { from: "other" });
+  await archived();
+  const point = ["--archive", url, "--index", `${index}`];
+  expect(await run("database", "restore", "fork-4", ...point, "--replace", "--yes")).toMatchObject({
+    code: 1,
+    err: expect.stringContaining("has been reused"),
+  });
+  expect(await valuesIn("fork-4")).toEqual(["other", "later"]);
+});
+
 test("the archive verifies, and restores a new cluster with all databases", async () => {
   await archived();
   expect(await balsa("archive", "verify", url)).toMatchObject({ code: 0 });
