@@ -28,7 +28,13 @@ import {
   OtherFormat,
   parseLogObjectName,
 } from "./log-object.ts";
-import { ObjectMissing, type ObjectStore, type StoredObject } from "./store.ts";
+import {
+  ObjectMissing,
+  ObjectNotAuthentic,
+  type ObjectStore,
+  type StoredObject,
+  type StoreEncryption,
+} from "./store.ts";
 
 export const MANIFEST = "manifest.json";
 
@@ -53,11 +59,13 @@ export class ArchiveDamaged extends Error {
 
 export class Archive {
   readonly cluster: string;
+  readonly encryption: StoreEncryption | undefined;
   readonly #store: Omit<ObjectStore, "folders">;
 
   constructor(store: Omit<ObjectStore, "folders">, cluster: string) {
     this.#store = store;
     this.cluster = cluster;
+    this.encryption = store.encryption;
   }
 
   // --- log --------------------------------------------------------------------------------------------------------
@@ -179,6 +187,18 @@ export class Archive {
     return { index: Number(index), node: Number(node), address: `${this.#store.name}/${key}` };
   }
 
+  /** Returns why a fork marker is ignored, or null if it counts. In an encrypted archive, a name alone proves nothing. */
+  async forkProblem(key: string): Promise<string | null> {
+    if (this.encryption === undefined) return null;
+    try {
+      await this.#get(key);
+      return null;
+    } catch (error) {
+      if (!isLost(error)) throw error;
+      return `${this.#store.name}/${key} cannot be used: ${messageOf(error)}`;
+    }
+  }
+
   async putFork(index: LogIndex, node: NodeId): Promise<void> {
     const content = `${JSON.stringify({ balsa: "fork", cluster: this.cluster, index, node })}\n`;
     const key = `${this.cluster}/base/fork-${indexText(index)}-${node}.json`;
@@ -190,7 +210,7 @@ export class Archive {
     try {
       return await this.#store.get(key);
     } catch (error) {
-      if (isLost(error)) throw error;
+      if (isLost(error) || error instanceof BalsaError) throw error;
       throw new Error(`cannot read ${key}: ${messageOf(error)}`, { cause: error });
     }
   }
@@ -228,9 +248,9 @@ function logFolder(index: LogIndex): string {
   return `${digits.slice(0, 7)}/${digits.slice(7, 10)}/${digits.slice(10, 13)}/`;
 }
 
-/** Whether a store error means that one object is permanently unavailable: missing, on a bad sector, or in cold storage. */
+/** Whether a store error means that one object is permanently unavailable: missing, forged, on a bad sector or in cold storage. */
 export function isLost(error: unknown): boolean {
-  if (error instanceof ObjectMissing) return true;
+  if (error instanceof ObjectMissing || error instanceof ObjectNotAuthentic) return true;
   const { code, name, syscall } = error as NodeJS.ErrnoException;
   const isUnreadable = syscall === "read" && (code === "EIO" || code === "EISDIR");
   return isUnreadable || [code, name].includes("InvalidObjectState");

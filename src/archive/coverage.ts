@@ -6,6 +6,7 @@ import { isError } from "../std/error-message.ts";
 import type { ArchiveRangesResponse } from "../wire/generated/messages.ts";
 import { type Archive, ArchiveDamaged, type ForkMark, type StoredLog } from "./archive.ts";
 import { type BaseManifest, baseFolder, pieceName } from "./base-copy.ts";
+import { ArchiveKeyError } from "./encryption/archive-keys.ts";
 import { LOG_OBJECT_ENTRIES_MAX } from "./log-object.ts";
 import { type KnownDamage, readUsableLog } from "./log-reader.ts";
 import { type ArchiveGap, type ArchivePart, EntryRanges, planCoverage } from "./planner.ts";
@@ -79,7 +80,9 @@ export async function listCopies(
   for await (const { key, bytes } of archive.baseObjects(after)) {
     sizes.set(key, bytes);
     const fork = archive.forkOf(key);
-    if (fork !== null) forks.push(fork);
+    const forged = fork === null ? null : await archive.forkProblem(key);
+    if (forged !== null) damaged.push(forged);
+    else if (fork !== null) forks.push(fork);
     else lastKey = key;
     const manifest = await archive.readManifest(key).catch((error: Error) => error);
     if (manifest === null) continue;
@@ -97,6 +100,9 @@ export async function listCopies(
     }
     sizes.clear();
   }
+  // Without a key for any copy, the archive must not look empty or damaged.
+  const locked = unreadable.findLast(({ error }) => error instanceof ArchiveKeyError);
+  if (locked !== undefined && usable.length === 0) throw locked.error;
   return { manifests, usable, indexes, damaged, unreadable, forks, lastKey };
 }
 

@@ -62,6 +62,8 @@ export interface LogObjectHeader {
   readonly previousTerm: Term;
   /** The latest log time in the object, in milliseconds since the epoch, or 0 if no entry has a timestamp. */
   readonly timeMs: number;
+  /** In an encrypted archive, the `StoreEncryption.salt` of the node that wrote the object. */
+  readonly salt?: string | undefined;
 }
 
 export interface LogObject {
@@ -90,6 +92,7 @@ export function parseLogObjectName(name: string): LogRange | null {
 export class LogObjectWriter {
   readonly #cluster: string;
   readonly #previousTerm: Term;
+  readonly #salt: string | undefined;
   readonly #hash: Hash = createHash("sha256");
   readonly #chunks: Buffer[] = [];
   #first: LogIndex = 0;
@@ -97,9 +100,10 @@ export class LogObjectWriter {
   #timeMs = 0;
   #payloadBytes = 0;
 
-  constructor(cluster: string, previousTerm: Term) {
+  constructor(cluster: string, previousTerm: Term, salt?: string) {
     this.#cluster = cluster;
     this.#previousTerm = previousTerm;
+    this.#salt = salt;
   }
 
   get last(): LogIndex {
@@ -144,6 +148,7 @@ export class LogObjectWriter {
       last: this.#last,
       previousTerm: this.#previousTerm,
       timeMs: this.#timeMs,
+      salt: this.#salt,
     };
     const line = Buffer.from(`${JSON.stringify(header)}\n`);
     const digest = this.#hash.update(line).digest("hex").slice(0, DIGEST_DIGITS);

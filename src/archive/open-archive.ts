@@ -32,6 +32,8 @@ export interface OpenArchiveOptions {
   readonly extensions?: readonly ExtensionOptions[] | undefined;
   /** Supplies the credentials for a bucket. Defaults to the AWS SDK's provider chain, which includes IAM roles. */
   readonly credentials?: ArchiveCredentials | undefined;
+  /** The path of the key file, as with `--archive-key`. Required if the archive is encrypted. */
+  readonly archiveKey?: string | undefined;
   /**
    * Replays writes even if the cluster ran a different SQLite version, platform or set of extensions. Values may then differ.
    * Defaults to false.
@@ -61,9 +63,9 @@ export interface PastDatabase {
 /** Lists the archives at a URL. @throws BalsaError INVALID_ARGUMENT if the URL is invalid or holds no archive */
 export async function listArchives(
   url: string,
-  credentials?: ArchiveCredentials,
+  { credentials, archiveKey }: Pick<OpenArchiveOptions, "credentials" | "archiveKey">,
 ): Promise<Archive[]> {
-  const store = openStore(url, credentials);
+  const store = openStore(url, credentials, archiveKey);
   const clusters = (await store.folders()).filter((name) => /^[0-9a-f]{32}$/.test(name));
   if (clusters.length > 0) return clusters.map((cluster) => new Archive(store, cluster));
   throw new BalsaError("INVALID_ARGUMENT", `${store.name} contains no cluster archive`);
@@ -77,7 +79,8 @@ export async function listArchives(
  * console.log(past.path, past.index, past.warnings);
  * await past.close();
  *
- * @throws BalsaError INVALID_ARGUMENT if the target is outside the archive; NO_SUCH_DATABASE if the database did not exist then;
+ * @throws BalsaError INVALID_ARGUMENT if the target is outside the archive, or a key is missing or wrong;
+ * NO_SUCH_DATABASE if the database did not exist then;
  * REFUSED if required objects are missing or damaged, the archive has forked, or its format or engine differs; INTERNAL if
  * the replay diverges from the cluster's results; UNAVAILABLE if the archive cannot be read right now, so a retry may help
  */
@@ -87,7 +90,9 @@ export async function openArchive(
 ): Promise<PastDatabase> {
   const names = ["at", "index", "database", "cluster", "extensions", "credentials"] as const;
   const risks = ["allowOtherEngine", "acceptFork"] as const;
-  checkNames("openArchive", options, [...names, ...risks]);
+  checkNames("openArchive", options, [...names, "archiveKey", ...risks]);
+  if (options.archiveKey !== undefined && typeof options.archiveKey !== "string")
+    throw invalid("archiveKey", "must be the path of a file");
   for (const risk of risks) {
     if (typeof (options[risk] ?? false) !== "boolean") throw invalid(risk, "must be true or false");
   }
@@ -110,11 +115,12 @@ async function restoreMoment(
     cluster = "",
     extensions: given = [],
     credentials,
+    archiveKey,
     ...risks
   }: OpenArchiveOptions,
 ): Promise<PastDatabase> {
   const { allowOtherEngine = false, acceptFork = false } = risks;
-  const archives = await listArchives(url, credentials);
+  const archives = await listArchives(url, { credentials, archiveKey });
   const [archive, ...others] = archives.filter((one) => one.cluster.startsWith(cluster));
   if (archive === undefined || others.length > 0) {
     const ids = archives.map((one) => one.cluster).join(", ");

@@ -4,15 +4,27 @@ import { fileURLToPath } from "node:url";
 import { BalsaError } from "../model/errors.ts";
 import { messageOf } from "../std/error-message.ts";
 import { DirectoryStore } from "./directory-store.ts";
+import { readKeys } from "./encryption/archive-keys.ts";
+import { EncryptingStore } from "./encryption/encrypting-store.ts";
 import { type ArchiveCredentials, parseS3Url, S3Store } from "./s3-store.ts";
 import type { ObjectStore } from "./store.ts";
 
 /**
  * Opens a directory or bucket.
  * @param credentials for a bucket; defaults to the AWS SDK's provider chain
- * @throws BalsaError INVALID_ARGUMENT if the URL is invalid
+ * @param keyFile the path of the keys, if the archive is encrypted
+ * @throws BalsaError INVALID_ARGUMENT if the URL or the key file is invalid
  */
-export function openStore(url: string, credentials?: ArchiveCredentials): ObjectStore {
+export function openStore(
+  url: string,
+  credentials?: ArchiveCredentials,
+  keyFile?: string,
+): ObjectStore {
+  const keys = keyFile === undefined ? [] : readKeys(keyFile);
+  return new EncryptingStore(openLocation(url, credentials), keys);
+}
+
+function openLocation(url: string, credentials?: ArchiveCredentials): ObjectStore {
   if (url.startsWith("s3:")) return new S3Store(parseS3Url(url), credentials);
   if (!url.startsWith("file:")) {
     throw invalid(url.startsWith("/") ? `write file://${url}` : "unsupported URL scheme");

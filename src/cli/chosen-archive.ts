@@ -5,9 +5,10 @@ import type { Archive } from "../archive/archive.ts";
 import { listArchives } from "../archive/open-archive.ts";
 import { CliError, EXIT, failLocally } from "./result.ts";
 
-/** The `--cluster` option as parsed by commander. */
+/** The `--cluster` and `--archive-key` options as parsed by commander. */
 export interface ClusterOption {
   readonly cluster?: string | undefined;
+  readonly archiveKey?: string | undefined;
 }
 
 export function clusterOption(): Option {
@@ -19,21 +20,23 @@ export const URL_TEXT = "the archive, such as file:///mnt/backup (env: BALSA_ARC
 /** Lists the archives at a URL. @throws CliError if the URL is missing or cannot be read */
 export async function readArchives(
   url: string | undefined = process.env["BALSA_ARCHIVE"],
+  { archiveKey }: ClusterOption,
 ): Promise<Archive[]> {
   if (url === undefined) {
     const message =
       "no archive specified: pass its URL, such as file:///mnt/backup, or set BALSA_ARCHIVE";
     throw new CliError(EXIT.usage, message);
   }
-  return listArchives(url).catch(failLocally);
+  return listArchives(url, { archiveKey }).catch(failLocally);
 }
 
 /** Returns the archive of the given cluster, or the only archive at the URL. @throws CliError unless exactly one matches */
 export async function chooseArchive(
   url: string | undefined,
-  { cluster }: ClusterOption,
+  options: ClusterOption,
 ): Promise<Archive> {
-  const archives = await readArchives(url);
+  const { cluster } = options;
+  const archives = await readArchives(url, options);
   const fitting = archives.filter(
     (one) => cluster === undefined || one.cluster.startsWith(cluster),
   );

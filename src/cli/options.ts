@@ -216,3 +216,14 @@ export function parseTime(text: string): number {
     `"${text}" is not a time with a time zone, such as 2026-12-18T14:05:00Z or 2026-12-18T15:05:00+01:00.`,
   );
 }
+
+export function archiveOption(): Option {
+  const text =
+    "continuously back up the cluster to this location: file:///DIR or s3://BUCKET/PREFIX";
+  return new Option("--archive <url>", text).env("BALSA_ARCHIVE");
+}
+
+export function archiveKeyOption(): Option {
+  const text = "file with the keys of an encrypted archive, one per line; the first encrypts";
+  return new Option("--archive-key <file>", text).env("BALSA_ARCHIVE_KEY");
+}

@@ -51,6 +51,7 @@ const OPTIONS = {
   peers: v.optional(v.pipe(OBJECT, v.check(hasAddresses, "must give HOST:PORT for each id"))),
   join: v.optional(BOOLEAN),
   archive: v.optional(STRING),
+  archiveKey: v.optional(PATH),
   archiveCredentials: v.optional(v.function("must be a function")),
   extensions: v.optional(
     withMessage(v.array(v.object({ path: STRING })), "must be a list of { path }"),

@@ -45,6 +45,8 @@ const MEMORY_BYTES_MIN = 128 * 1024 * 1024;
 export interface ArchivingNodeOptions extends NodeOptions {
   /** Provides the credentials for an S3 archive. Defaults to the AWS SDK's provider chain, which supports IAM roles. */
   readonly archiveCredentials?: ArchiveCredentials;
+  /** The path of a file with the keys that encrypt the archive (docs/operating/reference.md#encryption). There is none by default. */
+  readonly archiveKey?: string;
   /** The path of the module whose exported functions clients can call (docs/guides/procedures.md). There is none by default. */
   readonly procedures?: string;
   /** Whether to reload the procedures when their files change, for development. Default false. */
@@ -82,8 +84,7 @@ export async function openNode(
 ): Promise<RunningNode> {
   const limits = { memoryBytes: defaultMemoryBytes(), ...options.limits };
   const config = checkOptions({ ...options, limits }, ownEngineVersion());
-  const store =
-    config.archive.url === null ? null : openStore(config.archive.url, options.archiveCredentials);
+  const store = storeOf(options);
   makeDirectory(config.dir);
   checkDirectoryVersion(config.dir);
   demandLocalDisk(config.dir);
@@ -150,6 +151,13 @@ export async function openNode(
     lock.release();
     throw error;
   }
+}
+
+function storeOf({ archive, archiveCredentials, archiveKey }: ArchivingNodeOptions) {
+  if (archive !== undefined) return openStore(archive, archiveCredentials, archiveKey);
+  if (archiveKey === undefined) return null;
+  const message = "an archive key is set, but no archive: add --archive (in code: archive)";
+  throw new BalsaError("INVALID_ARGUMENT", message, { facts: { option: "archiveKey" } });
 }
 
 /** Returns the hooks that make the node retain its log for the archiver, including during shutdown. */

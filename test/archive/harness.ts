@@ -9,6 +9,8 @@ import { Archiver } from "../../src/archive/archiver/archiver.ts";
 import { KnownArchives } from "../../src/archive/archiver/known-archives.ts";
 import { listCopies, type RestoreTarget } from "../../src/archive/coverage.ts";
 import { DirectoryStore } from "../../src/archive/directory-store.ts";
+import type { ArchiveKey } from "../../src/archive/encryption/archive-keys.ts";
+import { EncryptingStore } from "../../src/archive/encryption/encrypting-store.ts";
 import { ownEngine } from "../../src/archive/engine-identity.ts";
 import { type AcceptedRisks, restoreDatabase } from "../../src/archive/restore.ts";
 import type { ObjectStore, StoredObject } from "../../src/archive/store.ts";
@@ -99,6 +101,8 @@ export class ArchivingNode {
   /** Modifies each base copy that the node makes, before the copy is checked. */
   damage: (path: string) => void = () => {};
   readonly logged: string[] = [];
+  /** The archive's keys, which take effect when the node next restarts. */
+  keys: readonly ArchiveKey[] = [];
 
   constructor(id: number, cluster: ArchivingCluster, store: ObjectStore) {
     this.id = id;
@@ -139,7 +143,7 @@ export class ArchivingNode {
     const logger: Logger = { debug() {}, info: log, warn: log, error: log };
     const entries = () => cluster.writer.log;
     return new Archiver({
-      store: this.store,
+      store: new EncryptingStore(this.store, this.keys),
       log: {
         firstIndex: () => this.firstIndex,
         term: (index) => entries()[index - 1]?.term ?? 0,

@@ -8,6 +8,7 @@ import { LeaderEngines } from "../engine-guard.ts";
 import { type EngineIdentity, encodeEngine, engineDifferences } from "../engine-identity.ts";
 import { ArchiveView, type ReadDepth, type ReadResult } from "./archive-view.ts";
 import { type ArchiverParts, appliedOf, type Lifecycle } from "./archiver-parts.ts";
+import { EncryptionGuard } from "./encryption-guard.ts";
 import type { ReadableLog } from "./node-log.ts";
 import { PendingAge } from "./pending-age.ts";
 import { foreignHistoryText, nextSituation, type Situation } from "./situation.ts";
@@ -20,6 +21,7 @@ export class ArchiveMonitor {
   /** The node's log. Reading through this wrapper detects engine changes that were made and reverted while no archiver ran. */
   readonly log: ReadableLog;
   readonly #parts: ArchiverParts;
+  readonly #encryption: EncryptionGuard;
   readonly #leaderEngines = new LeaderEngines();
   situation: Situation = { kind: "unread" };
   /** When the whole log after the newest base copy was last listed, or null if there is no valid listing. */
@@ -33,6 +35,7 @@ export class ArchiveMonitor {
   constructor(parts: ArchiverParts, { turn }: Lifecycle, cluster: string) {
     const { log, status } = parts;
     this.#parts = parts;
+    this.#encryption = new EncryptionGuard(parts);
     this.store = new WatchedStore(parts, () => {
       this.listedAtMs = null;
     });
@@ -84,10 +87,16 @@ export class ArchiveMonitor {
     const found = await view.read(depth);
     if (this.store.watchFrom(view.copies.base?.index)) return this.read("all");
     const wasArchived = await this.#checkVolume(depth);
+    await this.#encryption.check(view.copies.base !== null);
     if (depth === "all") this.listedAtMs = startedAtMs;
     const status = this.#parts.status();
     const own = { status, firstIndex: log.firstIndex(), nowMs: environment.monotonicMs() };
     const situation = nextSituation(before, { view, found, wasArchived, ...own });
+    if (situation.kind === "forked" && store.encryption !== undefined) {
+      // A forged name must not make this node store an authentic fork marker.
+      await this.store.verify(view.copies.base, () => true);
+      if (this.listedAtMs === null) return this.read("all");
+    }
     this.situation = situation;
     // Entries from another cluster's history do not count as archived.
     const isOwn = situation.kind !== "forked" && situation.kind !== "ahead";

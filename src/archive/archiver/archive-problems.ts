@@ -23,11 +23,11 @@ export function forkMarkerText(forks: readonly ForkMark[]): string {
   );
 }
 
-/** Returns the archiver's current problems. `failure` is the error message of the last round, if it failed. */
+/** Returns the archiver's current problems. `failure` is the error of the last round, if it failed. */
 export function archiveProblems(
   { environment, intervalMs, status }: ArchiverParts,
   { monitor: { situation, view, age }, bases, copyDueSinceMs }: ArchiveWriter,
-  failure: string | null,
+  failure: { readonly message: string; readonly isKey: boolean } | null,
 ): Problem[] {
   const { base, forks } = view.copies;
   const node = status().id;
@@ -36,8 +36,11 @@ export function archiveProblems(
   const copyAgeMs = base === null ? 0 : environment.wallMs() - base.madeAtMs;
   const found: Problem[] = [];
   if (failure !== null) {
-    const message = `node ${node} cannot archive: ${failure}`;
-    found.push(problem("ARCHIVE_FAILING", message, "make the archive writable for this node"));
+    const message = `node ${node} cannot archive: ${failure.message}`;
+    const fix = failure.isKey
+      ? "restart this node with the archive's keys in its --archive-key file"
+      : "make the archive writable for this node";
+    found.push(problem("ARCHIVE_FAILING", message, fix));
   }
   if (bases.failure !== null) {
     const fix = bases.failure.isDamage

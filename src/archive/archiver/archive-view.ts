@@ -81,6 +81,11 @@ export class ArchiveView {
     return { end: parts[0]?.last ?? 0, gaps };
   }
 
+  /** The header fields of this node's log objects that do not come from its log. */
+  get origin() {
+    return { cluster: this.archive.cluster, salt: this.archive.encryption?.salt };
+  }
+
   /** The last entry in any object, even if a gap precedes it. */
   get last(): LogIndex {
     return Math.max(this.copies.base?.index ?? 0, [...this.#ranges].at(-1)?.last ?? 0);
@@ -217,10 +222,12 @@ export class ArchiveView {
   /** Compares an object with the node's log. @throws a store error, or an error if the object has a newer format */
   async #matchesLog(object: LogRange): Promise<boolean> {
     const { log, turn } = this.#parts;
-    if (await hasSameEntries(log, this.archive.cluster, object, turn)) return true;
-    // The same entries have a different digest in a newer format, which must not be mistaken for a fork.
-    await readUsableLog(this.archive, new Map(), object);
-    return false;
+    if (await hasSameEntries(log, this.origin, object, turn)) return true;
+    // The same entries have a different digest in a newer format or under another key, which must not be mistaken for a fork.
+    const found = await readUsableLog(this.archive, new Map(), object);
+    if (this.archive.encryption === undefined) return false;
+    // Only an authentic object is evidence of a fork. `WatchedStore` reports the others as damaged.
+    return found === null || hasSameEntries(log, found.header, object, turn);
   }
 
   #agree({ first, last }: LogRange): void {

@@ -100,7 +100,7 @@ export class ArchiveWriter {
       // This node cannot append at this point, so list the whole archive to decide what to do next.
       if (view.agreed < end || log.firstIndex() > end + 1) return this.refresh("all");
       const range = { first: end + 1, last: Math.min(applied, view.gapEndAfter(end)) };
-      const writer = await collectEntries(log, view.archive.cluster, range, turn);
+      const writer = await collectEntries(log, view.origin, range, turn);
       const object = writer.seal();
       await view.archive.putLog(object, await writer.compress());
       view.uploaded(object);

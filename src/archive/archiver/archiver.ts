@@ -17,6 +17,7 @@ import { messageOf } from "../../std/error-message.ts";
 import type { ArchiveRangesResponse } from "../../wire/generated/messages.ts";
 import { Archive } from "../archive.ts";
 import { readRanges } from "../coverage.ts";
+import { ArchiveKeyError } from "../encryption/archive-keys.ts";
 import { ArchiveMonitor } from "./archive-monitor.ts";
 import { archiveProblems, forkMarkerText } from "./archive-problems.ts";
 import type { ReadDepth } from "./archive-view.ts";
@@ -68,7 +69,8 @@ export class Archiver {
   /** The round in progress. */
   #round: Promise<void> | null = null;
   /** The last round's error and the number of consecutive failures, or null if the round succeeded. */
-  #failure: { readonly message: string; readonly count: number } | null = null;
+  #failure: { readonly message: string; readonly count: number; readonly isKey: boolean } | null =
+    null;
   /** Earliest start of the next periodic round, and of the next round triggered by `archived`. */
   readonly #notBeforeMs = { periodic: 0, demanded: 0 };
   #timer: Timer | null = null;
@@ -215,8 +217,7 @@ export class Archiver {
   }
 
   problems(): Problem[] {
-    const failure = this.#failure?.message ?? null;
-    return this.#writer === null ? [] : archiveProblems(this.#parts, this.#writer, failure);
+    return this.#writer === null ? [] : archiveProblems(this.#parts, this.#writer, this.#failure);
   }
 
   /** Whether a round, a base copy upload or a cleanup is in progress. */
@@ -290,7 +291,7 @@ export class Archiver {
         logger.warn({ archive: store.name, error: message }, "archiving failed; retrying");
       }
       const count = (this.#failure?.count ?? 0) + 1;
-      this.#failure = { message, count };
+      this.#failure = { message, count, isKey: error instanceof ArchiveKeyError };
       this.#notBeforeMs.periodic = environment.monotonicMs() + backoffMs(500, count, retryMs);
       this.#calls.fail("UNAVAILABLE", this.#explain(0));
     }

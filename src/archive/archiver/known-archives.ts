@@ -13,6 +13,8 @@ interface Checkpoint {
 interface Contents {
   /** The volume on which each archive was found, keyed by archive name. The value is null for a bucket. */
   readonly volumes?: Readonly<Record<string, string | null>>;
+  /** The names of the stores that this node has used with a key. */
+  readonly encrypted?: readonly string[];
   /**
    * The cluster's engine, and the term in which it last changed.
    * This is needed because a change that is reverted before the next copy does not appear in any manifest.

@@ -3,12 +3,20 @@
 import type { Log } from "../../ports/log.ts";
 import type { LogIndex } from "../../raft/entry.ts";
 import { checksum } from "../../std/crc.ts";
-import { LogObjectWriter, type LogRange, logObjectName } from "../log-object.ts";
+import {
+  type LogObjectHeader,
+  LogObjectWriter,
+  type LogRange,
+  logObjectName,
+} from "../log-object.ts";
 
 const CHUNK_BYTES = 256 * 1024;
 const CHUNK_ENTRIES = 4_096;
 
 export type ReadableLog = Pick<Log, "firstIndex" | "term" | "entries">;
+
+/** The header fields that do not come from the log. */
+type Origin = Pick<LogObjectHeader, "cluster" | "salt">;
 
 /**
  * Collects the entries from `first` to `last` into a log object, awaiting `turn` between chunks.
@@ -18,12 +26,12 @@ export type ReadableLog = Pick<Log, "firstIndex" | "term" | "entries">;
  */
 export async function collectEntries(
   log: ReadableLog,
-  cluster: string,
+  { cluster, salt }: Origin,
   { first, last }: Pick<LogRange, "first" | "last">,
   turn: () => Promise<void>,
   ignoreLimit = false,
 ): Promise<LogObjectWriter> {
-  const writer = new LogObjectWriter(cluster, log.term(first - 1));
+  const writer = new LogObjectWriter(cluster, log.term(first - 1), salt);
   for (let next: LogIndex = first; next <= last; next = writer.last + 1) {
     if (next < log.firstIndex()) throw new Error(`entry ${next} is no longer in the log`);
     const count = Math.min(
@@ -41,11 +49,11 @@ export async function collectEntries(
 /** Checks whether the log has the same entries as an object, by recomputing the object's name. The log must cover its range. */
 export async function hasSameEntries(
   log: ReadableLog,
-  cluster: string,
+  origin: Origin,
   range: LogRange,
   turn: () => Promise<void>,
 ): Promise<boolean> {
-  const writer = await collectEntries(log, cluster, range, turn, true);
+  const writer = await collectEntries(log, origin, range, turn, true);
   return logObjectName(writer.seal()) === logObjectName(range);
 }
 

@@ -7,6 +7,7 @@
 
 import { hash } from "node:crypto";
 import { posix } from "node:path";
+import { BalsaError } from "../../model/errors.ts";
 import type { LogIndex } from "../../raft/entry.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { isLost } from "../archive.ts";
@@ -31,6 +32,7 @@ const pieceOf = (key: string) => Number.parseInt(posix.basename(key), 10) - 1;
 
 export class WatchedStore implements Omit<ObjectStore, "folders"> {
   readonly name: string;
+  readonly encryption: ObjectStore["encryption"];
   readonly #parts: ArchiverParts;
   readonly #onDamage: () => void;
   readonly #versions = new Map<string, string>();
@@ -42,6 +44,7 @@ export class WatchedStore implements Omit<ObjectStore, "folders"> {
   constructor(parts: ArchiverParts, onDamage: () => void) {
     this.#onDamage = onDamage;
     this.name = parts.store.name;
+    this.encryption = parts.store.encryption;
     this.#parts = parts;
   }
 
@@ -132,6 +135,8 @@ export class WatchedStore implements Omit<ObjectStore, "folders"> {
     const range = parseLogObjectName(posix.basename(key));
     const version = this.#versions.get(key);
     const content = await store.get(key).catch((error: unknown) => {
+      // An object that needs another key or a newer build is not lost, however often the download fails.
+      if (error instanceof BalsaError) throw error;
       queued.failures += 1;
       if (isLost(error) || queued.failures >= FAILURES_MAX) return Buffer.alloc(0);
       throw error;

@@ -17,7 +17,7 @@ import { MAIN } from "../../model/databases.ts";
 import type { ExtensionOptions } from "../../model/extension.ts";
 import { chooseArchive, URL_TEXT } from "../chosen-archive.ts";
 import { type ConnectionOptions, databaseOptions, withAdmin } from "../connection-options.ts";
-import { extensionOption, parseInteger } from "../options.ts";
+import { archiveKeyOption, extensionOption, parseInteger } from "../options.ts";
 import { CliError, EXIT, type ExitCode, type Finish, failLocally, type Output } from "../result.ts";
 import { checkInterrupt, untilInterrupt, withInterrupt } from "../shutdown.ts";
 import { exportFile } from "./export.ts";
@@ -27,6 +27,7 @@ interface DrillOptions extends ConnectionOptions {
   /** Directory for the copies. */
   readonly scratch: string;
   readonly waitMs: number;
+  readonly archiveKey?: string;
   readonly allowOtherEngine?: boolean;
   readonly extension?: readonly ExtensionOptions[];
 }
@@ -47,6 +48,7 @@ export function defineDrill(command: Command, output: Output, finish: Finish): v
       parseInteger(0, 86_400_000),
       WAIT_MS,
     )
+    .addOption(archiveKeyOption())
     .addOption(extensionOption())
     .addOption(otherEngineOption())
     .action(async (url: string | undefined, options) => {
@@ -63,7 +65,7 @@ async function drill(
   signal: AbortSignal,
 ): Promise<ExitCode> {
   const { clusterId } = await withAdmin(options, (admin) => untilInterrupt(signal, admin.leader()));
-  const archive = await chooseArchive(url, { cluster: clusterId });
+  const archive = await chooseArchive(url, { ...options, cluster: clusterId });
   const extensions = readExtensions(options.extension ?? []).map(learnNames);
   const dir = await mkdtemp(join(options.scratch, "balsa-drill-"));
   try {

@@ -27,7 +27,7 @@ import {
   readArchives,
   URL_TEXT,
 } from "../chosen-archive.ts";
-import { extensionOption } from "../options.ts";
+import { archiveKeyOption, extensionOption } from "../options.ts";
 import { EXIT, type ExitCode, type Finish, type Output } from "../result.ts";
 import { checkInterrupt, withInterrupt } from "../shutdown.ts";
 import { formatTable, right } from "../table.ts";
@@ -53,6 +53,7 @@ export function define(archive: Command, output: Output, finish: Finish): void {
       .description(description)
       .argument("[url]", URL_TEXT)
       .addOption(clusterOption())
+      .addOption(archiveKeyOption())
       .action(async (url: Url, options) => finish(await run(url, options, output)));
   };
   const json = "print the result as JSON";
@@ -211,5 +212,7 @@ function copiesText(indexes: readonly number[]): string {
 
 /** Returns the archive of the selected cluster, or all archives if none is selected. */
 async function archivesOf(url: Url, options: ArchiveOptions): Promise<Archive[]> {
-  return options.cluster === undefined ? readArchives(url) : [await chooseArchive(url, options)];
+  return options.cluster === undefined
+    ? readArchives(url, options)
+    : [await chooseArchive(url, options)];
 }

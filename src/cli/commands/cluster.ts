@@ -24,6 +24,8 @@ import { Network } from "../../testing/network.ts";
 import { certificateOf, tlsFlags, writeCertificates } from "../../tls/certificate-files.ts";
 import {
   acceptOption,
+  archiveKeyOption,
+  archiveOption,
   autoVacuumOption,
   extensionOption,
   formatExtension,
@@ -44,6 +46,8 @@ interface ClusterOptions {
   readonly logLevel: string;
   readonly extension?: readonly ExtensionOptions[];
   readonly procedures?: string;
+  readonly archive?: string;
+  readonly archiveKey?: string;
   readonly autoVacuum?: string;
   readonly acceptChangedFile?: boolean;
   readonly tls?: boolean;
@@ -95,6 +99,8 @@ export function define(command: Command, output: Output, finish: Finish): void {
       "connect the nodes directly, without the console's proxies; for measurements",
     )
     .option("--tls", "encrypt connections, with new certificates in DIR/certs")
+    .addOption(archiveOption())
+    .addOption(archiveKeyOption())
     .addOption(extensionOption())
     .addOption(proceduresOption())
     .addOption(autoVacuumOption())
@@ -185,6 +191,10 @@ class Cluster {
     const { procedures: file } = options;
     const procedures =
       file === undefined ? [] : ["--procedures", resolve(file), "--watch-procedures"];
+    const archive = [
+      ...(options.archive === undefined ? [] : ["--archive", options.archive]),
+      ...(options.archiveKey === undefined ? [] : ["--archive-key", resolve(options.archiveKey)]),
+    ];
     this.#nodes = this.#endpoints.map((endpoint, at) => {
       const id = at + 1;
       const dir = join(options.dir, `${id}`);
@@ -192,7 +202,7 @@ class Cluster {
       const vacuum = autoVacuum === undefined ? [] : ["--auto-vacuum", autoVacuum];
       const accept = options.acceptChangedFile === true ? ["--accept-changed-file"] : [];
       const tls = this.#certificates === null ? [] : tlsFlags(this.#certificates, `node-${id}`);
-      const args = [...extensions, ...procedures, ...vacuum, ...accept, ...tls];
+      const args = [...extensions, ...procedures, ...archive, ...vacuum, ...accept, ...tls];
       const log = (line: string) => this.#onLine(id, line);
       return new LinkedNode({ id, endpoint, dir, log, peers, args }, network);
     });

@@ -19,7 +19,7 @@ import type { ExtensionOptions } from "../../model/extension.ts";
 import { type ClusterOption, chooseArchive, clusterOption, URL_TEXT } from "../chosen-archive.ts";
 import { confirm } from "../confirm.ts";
 import { type ConnectionOptions, withAdmin, withDatabases } from "../connection-options.ts";
-import { extensionOption } from "../options.ts";
+import { archiveKeyOption, extensionOption } from "../options.ts";
 import { CliError, EXIT, type Output } from "../result.ts";
 import { withInterrupt } from "../shutdown.ts";
 import {
@@ -56,6 +56,7 @@ export function defineRestore(command: Command, output: Output): void {
     .option("--yes", "do not ask")
     .option("--archive <url>", URL_TEXT)
     .addOption(clusterOption())
+    .addOption(archiveKeyOption())
     .addOption(extensionOption())
     .addOption(otherEngineOption())
     .addOption(acceptForkOption())
@@ -77,7 +78,7 @@ async function restore(name: string, options: RestoreOptions, output: Output): P
     await confirm(`this discards all later writes to the database ${name}`, name, output);
   const cluster =
     options.cluster ?? (await withAdmin(options, (admin) => admin.leader())).clusterId;
-  const archive = await chooseArchive(options.archive, { cluster });
+  const archive = await chooseArchive(options.archive, { ...options, cluster });
   const extensions = readExtensions(options.extension ?? []).map(learnNames);
   let identity: string | undefined;
   const into = { name: to, replace, from: name, identity: () => identity };

@@ -32,6 +32,7 @@ import { invariant } from "../../std/invariant.ts";
 import { type ClusterOption, chooseArchive, clusterOption, URL_TEXT } from "../chosen-archive.ts";
 import { checkTarget, createDatabaseFile, warnAboutNamed } from "../files.ts";
 import {
+  archiveKeyOption,
   databaseOption,
   extensionOption,
   parseDirectories,
@@ -80,6 +81,7 @@ export function define(command: Command, output: Output, finish: Finish): void {
     .addOption(databaseOption().conflicts("node"))
     .option("--plan", "only show what would be read")
     .addOption(clusterOption())
+    .addOption(archiveKeyOption())
     .addOption(extensionOption())
     .addOption(otherEngineOption())
     .addOption(acceptForkOption())

@@ -19,6 +19,8 @@ import { checkNetwork, serveNode } from "../../server/serve-node.ts";
 import { withResolvers } from "../../std/with-resolvers.ts";
 import {
   acceptOption,
+  archiveKeyOption,
+  archiveOption,
   autoVacuumOption,
   DAY_MS,
   extensionOption,
@@ -121,6 +123,7 @@ interface ServeOptions
   readonly logLevel: LogLevel;
   readonly logFormat: LogFormat;
   readonly extension?: readonly ExtensionOptions[];
+  readonly archiveKey?: string;
   readonly procedures?: string;
   readonly watchProcedures?: boolean;
 }
@@ -150,9 +153,7 @@ export function define(command: Command, output: Output, finish: Finish): void {
   add("--allowed-hosts <list>", hosts, "BALSA_ALLOWED_HOSTS", (text) =>
     text.trim().split(/\s*,\s*/),
   );
-  const archive =
-    "continuously back up the cluster to this location: file:///DIR or s3://BUCKET/PREFIX";
-  add("--archive <url>", archive, "BALSA_ARCHIVE");
+  command.addOption(archiveOption()).addOption(archiveKeyOption());
   for (const option of tlsOptions()) command.addOption(option);
   command
     .option(
@@ -323,6 +324,7 @@ function nodeOptions(options: ServeOptions): Omit<NodeOptions, "advertise"> {
     );
   const others = [
     "archive",
+    "archiveKey",
     "autoVacuum",
     "acceptChangedFile",
     "contentCheckHours",
