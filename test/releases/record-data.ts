@@ -90,6 +90,8 @@ async function resolveTransaction(endpoint: string): Promise<void> {
         encode,
         decode,
         request,
+        // The test kit unrefs its sockets, so only this deadline's timer keeps the process alive.
+        { deadline: Date.now() + WAIT_MS },
         (error, response) => (error === null ? resolve(response) : reject(error)),
       );
     });
@@ -140,8 +142,6 @@ const archive = ["--archive", `file://${dir}/archive`, "--archive-interval-ms", 
 const args = [...archive, "--content-check-hours", "0"];
 mkdirSync(join(dir, "archive"));
 const cluster = await TestCluster.start({ dir, args, directConnections: true });
-// The test kit unrefs its nodes and sockets, so Node could exit while `db.archived` is waiting.
-const keepAlive = setInterval(() => {}, WAIT_MS);
 try {
   const db = cluster.connect({ deadlineMs: WAIT_MS, integers: "bigint" });
   // Everything else must follow the first base copy, so that a restore replays it.
@@ -177,7 +177,6 @@ try {
   writeFileSync(join(target, NAMED_ROWS), `${JSON.stringify(namedRows, null, 2)}\n`);
   console.log(`wrote ${target}`);
 } finally {
-  clearInterval(keepAlive);
   await cluster.stop();
   removeDirectory(dir);
 }
