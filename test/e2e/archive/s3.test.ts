@@ -4,7 +4,7 @@
  * @module-tag micromamba
  */
 
-import { readFileSync, rmSync } from "node:fs";
+import { readFileSync, rmSync, writeFileSync } from "node:fs";
 import { mkdtemp } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -81,7 +81,7 @@ test("an error names the bucket and the reason, but no credentials", async () =>
   await expect(missing.folders()).rejects.toThrow(/s3:\/\/missing\/app .*NoSuchBucket/);
 });
 
-test("an embedded node and openArchive accept a credentials function from the application", async () => {
+test("an embedded node and openArchive accept a credentials function and a key from the application", async () => {
   const url = await createBucket("function");
   // The node's thread needs the built files.
   const built = new URL("../../../dist/embedded/index.js", import.meta.url).href;
@@ -92,6 +92,8 @@ test("an embedded node and openArchive accept a credentials function from the ap
   for (const name of Object.keys(ENVIRONMENT)) delete process.env[name];
   process.env["AWS_EC2_METADATA_DISABLED"] = "true";
   process.env["AWS_SHARED_CREDENTIALS_FILE"] = join(home, "none");
+  const archiveKey = join(home, "archive.key");
+  writeFileSync(archiveKey, "5a".repeat(32));
   const node = await openNode({
     id: 1,
     dir: join(home, "embedded"),
@@ -99,12 +101,17 @@ test("an embedded node and openArchive accept a credentials function from the ap
     peers: { 1: listen },
     archive: url,
     archiveCredentials: credentials,
+    archiveKey,
   });
   try {
     const { index } = await node.db.exec("CREATE TABLE t (a)");
     await node.db.archived(index, { deadlineMs: 60_000 });
     await expect(openArchive(url)).rejects.toThrow(/no credentials for the archive/);
-    const past = await openArchive(url, { credentials });
+    await expect(openArchive(url, { credentials })).rejects.toMatchObject({
+      code: "INVALID_ARGUMENT",
+      facts: { option: "archiveKey" },
+    });
+    const past = await openArchive(url, { credentials, archiveKey });
     expect(past.index).toBeGreaterThanOrEqual(index);
     await past.close();
   } finally {

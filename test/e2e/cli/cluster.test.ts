@@ -1,6 +1,6 @@
 /** How `balsa cluster` starts, restarts and fails. */
 
-import { mkdtempSync, writeFileSync } from "node:fs";
+import { mkdirSync, mkdtempSync, writeFileSync } from "node:fs";
 import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join, relative } from "node:path";
@@ -9,6 +9,7 @@ import { connect } from "../../../src/client/index.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { freePorts } from "../../../src/testing/free-ports.ts";
 import { balsa, isAlive, killAll, RunningCommand, until } from "../../cli/command.ts";
+import { balsa as inProcess } from "../../cli/in-process.ts";
 
 let dir = "";
 let port = 0;
@@ -47,6 +48,47 @@ function gone(pids: readonly number[]): Promise<void> {
 }
 
 describe("a cluster", () => {
+  test("balsa cluster writes an encrypted archive, which every command reads only with its key", async () => {
+    const [archive, key, wrong] = [`file://${dir}/backup`, join(dir, "key"), join(dir, "wrong")];
+    mkdirSync(join(dir, "backup"));
+    writeFileSync(key, "5a".repeat(32));
+    writeFileSync(wrong, "5b".repeat(32));
+    const flags = ["--archive", archive, "--archive-key", key];
+    const cluster = startCluster("--nodes", "1", "--no-console", ...flags);
+    await leaderOf(cluster);
+    const [, url = ""] = await cluster.prints(/^url +(balsa:\S+)$/m);
+    await using db = connect(url);
+    const { index } = await db.exec("CREATE TABLE t (v); INSERT INTO t VALUES ('kept')");
+    await db.archived(index, { deadlineMs: 60_000 });
+    for (const command of [
+      ["archive", "status", archive],
+      ["archive", "list", archive],
+      ["archive", "verify", archive],
+      ["archive", "drill", archive, "--url", url],
+      ["restore", archive, "--latest", join(dir, "restored.db")],
+      [
+        "database",
+        "restore",
+        "main",
+        "--as",
+        "copy",
+        "--latest",
+        "--archive",
+        archive,
+        "--url",
+        url,
+      ],
+    ]) {
+      for (const given of [[], ["--archive-key", wrong]]) {
+        const refused = { code: 2, err: expect.stringMatching(/is encrypted with key \w{16}/) };
+        expect(await inProcess(...command, ...given), `${command}`).toMatchObject(refused);
+      }
+      const { code, err } = await inProcess(...command, "--archive-key", key);
+      expect(code, err).toBe(0);
+    }
+    expect(await db.database("copy").sql`SELECT v FROM t`.all()).toEqual([{ v: "kept" }]);
+  });
+
   test("balsa cluster keeps its data between runs, even with a different log level", async () => {
     const first = startCluster("--nodes", "1");
     await leaderOf(first);
