@@ -248,7 +248,7 @@ function logFolder(index: LogIndex): string {
   return `${digits.slice(0, 7)}/${digits.slice(7, 10)}/${digits.slice(10, 13)}/`;
 }
 
-/** Whether a store error means that one object is permanently unavailable: missing, forged, on a bad sector or in cold storage. */
+/** Whether a store error means that one object is permanently lost: missing, forged, on a bad sector or in cold storage. */
 export function isLost(error: unknown): boolean {
   if (error instanceof ObjectMissing || error instanceof ObjectNotAuthentic) return true;
   const { code, name, syscall } = error as NodeJS.ErrnoException;
