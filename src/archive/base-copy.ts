@@ -5,7 +5,7 @@
  * `manifest.json`, which is written last. A copy without a manifest is ignored.
  */
 
-import { createHash } from "node:crypto";
+import { createHash, createHmac } from "node:crypto";
 import { promisify } from "node:util";
 import { gunzip, gzip } from "node:zlib";
 import * as v from "valibot";
@@ -38,6 +38,8 @@ export interface BaseManifest extends EngineIdentity {
   readonly node: NodeId;
   /** The log index at which that node last fetched its database from another node, as in a repair; 0 if it never did. */
   readonly originIndex: LogIndex;
+  /** In an encrypted archive, that node's `StoreEncryption.salt`. */
+  readonly salt?: string | undefined;
   /** The last entry that the copy contains. */
   readonly index: LogIndex;
   readonly term: Term;
@@ -69,6 +71,7 @@ export type BaseFacts = Pick<
   | "cluster"
   | "node"
   | "originIndex"
+  | "salt"
   | "entryChecksum"
   | "madeAtMs"
   | "contentDigest"
@@ -90,8 +93,11 @@ export function baseFolder({
   index,
   sha256,
   node,
-}: Pick<BaseManifest, "index" | "sha256" | "node">): string {
-  return `${indexText(index)}-${sha256.slice(0, DIGEST_DIGITS)}-${node}`;
+  salt,
+}: Pick<BaseManifest, "index" | "sha256" | "node" | "salt">): string {
+  const digest =
+    salt === undefined ? sha256 : createHmac("sha256", salt).update(sha256).digest("hex");
+  return `${indexText(index)}-${digest.slice(0, DIGEST_DIGITS)}-${node}`;
 }
 
 /** Whether the node that made a copy has since replaced its database, for example after diverging from the majority. */
@@ -113,7 +119,7 @@ export async function writePieces(
   put: (folder: string, name: string, content: Uint8Array) => Promise<string>,
 ): Promise<BaseManifest> {
   const { index, term, bytes, digest: sha256, timeMs = 0, through } = copy.manifest;
-  const folder = baseFolder({ index, sha256, node: facts.node });
+  const folder = baseFolder({ index, sha256, node: facts.node, salt: facts.salt });
   const pieces: string[] = [];
   const pieceBytes: number[] = [];
   const pieceVersions: string[] = [];

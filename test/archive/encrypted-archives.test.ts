@@ -91,6 +91,8 @@ test("with a key, every object is encrypted, and the archive restores exactly", 
 test("the digests in names depend on the key, so they cannot confirm a guess of the content", async () => {
   const digestsWith = async (key: ArchiveKey) => {
     await start(1, key);
+    const [{ sha256 = "" } = {}] = (await listCopies(archiveWith(key))).usable;
+    expect([...bucket.objects.keys()].join()).not.toContain(sha256.slice(0, 16));
     return logNames().flatMap((name) => /[0-9a-f]{32}(?=\.gz)/.exec(name) ?? []);
   };
   const digests = await digestsWith(OLD);

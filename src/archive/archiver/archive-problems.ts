@@ -38,7 +38,7 @@ export function archiveProblems(
   if (failure !== null) {
     const message = `node ${node} cannot archive: ${failure.message}`;
     const fix = failure.isKey
-      ? "restart this node with the archive's keys in its --archive-key file"
+      ? "correct this node's --archive-key or its file, and restart the node"
       : "make the archive writable for this node";
     found.push(problem("ARCHIVE_FAILING", message, fix));
   }

@@ -93,14 +93,14 @@ export class BaseUploader {
 
   async #copy(archive: Archive, { id: node, appliedIndex }: LocalStatus): Promise<BaseManifest> {
     const { files, environment, engine, log } = this.#parts;
-    const { cluster } = archive;
+    const origin = { cluster: archive.cluster, salt: archive.encryption?.salt };
     await archive.removeIncomplete(node);
     if (this.#lifecycle.phase !== "running") throw new Error(STOPPING);
     const originIndex = this.#parts.originIndex();
     const copy = await completed<OutgoingSnapshot>((done) => files.offer(appliedIndex, null, done));
     try {
       const { id, index } = copy.manifest;
-      const own = { cluster, node, originIndex, madeAtMs: environment.wallMs(), missing: null };
+      const own = { ...origin, node, originIndex, madeAtMs: environment.wallMs(), missing: null };
       const checksum = this.#isStopped() ? null : entryChecksum(log, index);
       const check = await completed<CopyCheck>((done) => files.checkCopy(id, done));
       if (check.kind === "damaged") {
