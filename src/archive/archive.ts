@@ -14,10 +14,12 @@ import type { LogIndex, NodeId } from "../raft/entry.ts";
 import { messageOf } from "../std/error-message.ts";
 import {
   type BaseManifest,
+  BaseReader,
   baseFolder,
   decodeManifest,
+  decodePiece,
   encodeManifest,
-  readPieces,
+  pieceName,
 } from "./base-copy.ts";
 import {
   decodeLogObject,
@@ -163,19 +165,14 @@ export class Archive {
     await this.putPiece(baseFolder(manifest), MANIFEST, encodeManifest(manifest));
   }
 
-  /**
-   * Downloads a base copy and passes each piece to `receive`.
-   * @throws ArchiveDamaged, a store error, or whatever `receive` throws
-   */
-  readBase(
-    manifest: BaseManifest,
-    receive: (piece: Uint8Array, at: number) => Promise<void>,
-  ): Promise<void> {
+  /** Opens a base copy. The reader throws ArchiveDamaged, or a store error. */
+  openBase(manifest: BaseManifest): BaseReader {
     const folder = `${this.cluster}/base/${baseFolder(manifest)}/`;
-    return this.#read(folder, (outside) => {
-      const get = (name: string) => outside(this.#get(folder + name));
-      return readPieces(manifest, get, (piece, at) => outside(receive(piece, at)));
-    });
+    return new BaseReader(manifest, (at) =>
+      this.#read(folder, async (outside) =>
+        decodePiece(manifest, at, await outside(this.#get(folder + pieceName(at)))),
+      ),
+    );
   }
 
   // --- forks ------------------------------------------------------------------------------------------------------

@@ -1,23 +1,35 @@
 /**
  * The format of a base copy: an archived copy of the database that a restore starts from.
  *
- * A base copy is a folder named `<log index>-<digest>-<node>`. It holds 8 MiB pieces (`00001.gz` and so on) and
+ * A base copy is a folder named `<log index>-<digest>-<node>`. It holds the pieces of a pack (`00001.gz` and so on) and
  * `manifest.json`, which is written last. A copy without a manifest is ignored.
+ *
+ * Pieces are cut between databases, so that one database can be downloaded alone; only small databases share a piece.
+ * If there are named databases, a last piece lists them, because nodes read the manifest too often for a long list.
  */
 
 import { createHash, createHmac } from "node:crypto";
 import { promisify } from "node:util";
 import { gunzip, gzip } from "node:zlib";
 import * as v from "valibot";
-import type { OutgoingSnapshot, PackEnd } from "../ports/snapshot.ts";
+import type {
+  CheckedPart,
+  CopyCheck,
+  OutgoingSnapshot,
+  PackEnd,
+  PackPart,
+} from "../ports/snapshot.ts";
 import type { LogIndex, NodeId, Term } from "../raft/entry.ts";
 import { completed } from "../std/completed.ts";
 import type { EngineIdentity } from "./engine-identity.ts";
 import { indexText, OtherFormat } from "./log-object.ts";
 
-const VERSION = 2;
-const PIECE_BYTES = 8 * 1024 * 1024;
+const VERSION = 3;
 const MIB = 1024 * 1024;
+const PIECE_BYTES = 8 * MIB;
+/** Maximum size of a piece with several databases. */
+const SHARED_PIECE_BYTES = MIB;
+const MARKED_MAX = 100;
 const DIGEST_DIGITS = 16;
 
 const compress = promisify<Uint8Array, { level: number }, Buffer>(gzip);
@@ -52,15 +64,21 @@ export interface BaseManifest extends EngineIdentity {
   /** When the copy was archived. */
   readonly madeAtMs: number;
   readonly bytes: number;
-  /** Hex-encoded SHA-256 of the database file and of each piece. */
+  /** Hex-encoded SHA-256 of the pack and of each piece. */
   readonly sha256: string;
   readonly pieces: readonly string[];
   /** Stored size of each piece, so that a listing can detect truncation. */
   readonly pieceBytes: readonly number[];
   /** The store's version of each piece, so that a listing can detect an overwrite. */
   readonly pieceVersions: readonly string[];
-  /** Digest of the stored values (`readFileContent(path).digest`). Other nodes have not confirmed it. */
-  readonly contentDigest: string;
+  /** The offset in the pack at which each piece ends, except for the piece that lists the named databases. */
+  readonly pieceEnds: readonly number[];
+  /** The place of main and the result of its check. Other nodes have not confirmed its digest. */
+  readonly main: CheckedPart;
+  /** The place of the file with the catalog alone, or null if there are no named databases. */
+  readonly catalog: PackPart | null;
+  /** The first hundred databases that are damaged or were not checked, starting with the damaged ones. */
+  readonly marked: readonly CheckedPart[];
   /** Null if the archive has every entry between the previous copy and this one. */
   readonly missing: MissingEntries | null;
 }
@@ -74,19 +92,27 @@ export type BaseFacts = Pick<
   | "salt"
   | "entryChecksum"
   | "madeAtMs"
-  | "contentDigest"
   | "missing"
   | keyof EngineIdentity
 >;
 
+const PART = v.object({
+  ...v.entriesFromList(["id", "offset", "bytes"], v.number()),
+  name: v.string(),
+  check: v.object({ kind: v.picklist(["intact", "damaged", "unchecked"]) }),
+});
+
 /** The fields that locate and verify a copy. The checksum detects corruption, but not a manifest that was written incorrectly. */
 const MANIFEST = v.object({
   ...v.entriesFromList(["node", "index", "term", "timeMs", "bytes"], v.number()),
-  ...v.entriesFromList(["cluster", "sha256", "contentDigest"], v.string()),
+  ...v.entriesFromList(["cluster", "sha256"], v.string()),
   through: v.optional(v.object({ index: v.number(), timeMs: v.number() })),
   pieces: v.array(v.string()),
   pieceBytes: v.array(v.number()),
   pieceVersions: v.array(v.string()),
+  pieceEnds: v.array(v.number()),
+  main: PART,
+  marked: v.array(PART),
 });
 
 export function baseFolder({
@@ -115,6 +141,7 @@ export function pieceName(piece: number): string {
 /** Uploads all pieces of a copy. @returns the manifest, which the caller must still publish */
 export async function writePieces(
   copy: OutgoingSnapshot,
+  { main, catalog, named }: Omit<CopyCheck, "engineVersion">,
   facts: BaseFacts,
   put: (folder: string, name: string, content: Uint8Array) => Promise<string>,
 ): Promise<BaseManifest> {
@@ -123,15 +150,46 @@ export async function writePieces(
   const pieces: string[] = [];
   const pieceBytes: number[] = [];
   const pieceVersions: string[] = [];
-  for (let from = 0; from < bytes; from += PIECE_BYTES) {
-    const piece = await readPiece(copy, from, Math.min(PIECE_BYTES, bytes - from));
+  const store = async (piece: Buffer) => {
     const stored = await compress(piece, { level: 1 });
     pieceVersions.push(await put(folder, pieceName(pieces.length), stored));
     pieceBytes.push(stored.length);
     pieces.push(createHash("sha256").update(piece).digest("hex"));
+  };
+  const pieceEnds = cutPieces([main, ...(catalog === null ? [] : [catalog]), ...named]);
+  for (const [at, end] of pieceEnds.entries()) {
+    const from = pieceEnds[at - 1] ?? 0;
+    await store(await readPiece(copy, from, end - from));
   }
-  const rest = { index, term, timeMs, bytes, sha256, pieces, pieceBytes, pieceVersions };
+  if (catalog !== null) await store(Buffer.from(JSON.stringify(named)));
+  const marked = ["damaged", "unchecked"]
+    .flatMap((kind) => [main, ...named].filter(({ check }) => check.kind === kind))
+    .slice(0, MARKED_MAX);
+  const parts = { pieces, pieceBytes, pieceVersions, pieceEnds, main, catalog, marked };
+  const rest = { index, term, timeMs, bytes, sha256, ...parts };
   return { balsa: "base", version: VERSION, ...rest, ...(through && { through }), ...facts };
+}
+
+/** Returns the offsets at which the pieces end. The parts must follow each other without gaps. */
+function cutPieces(parts: readonly PackPart[]): number[] {
+  const ends: number[] = [];
+  let [start, end] = [0, 0];
+  const cut = (at: number) => {
+    if (at > start) ends.push(at);
+    start = at;
+  };
+  for (const { offset, bytes } of parts) {
+    end = offset + bytes;
+    if (end - start > SHARED_PIECE_BYTES) cut(offset);
+    while (end - start > PIECE_BYTES) cut(start + PIECE_BYTES);
+  }
+  cut(end);
+  return ends;
+}
+
+/** Returns the ids of the databases that a copy is known to have in a damaged state. */
+export function damagedIds({ marked }: BaseManifest): number[] {
+  return marked.filter(({ check }) => check.kind === "damaged").map(({ id }) => id);
 }
 
 async function readPiece(copy: OutgoingSnapshot, from: number, bytes: number): Promise<Buffer> {
@@ -182,21 +240,33 @@ export async function decodePiece(
   throw new Error(`${pieceName(at)} is damaged`);
 }
 
-/** Downloads the pieces of a database file in order. @throws Error if a piece or the whole file does not match its digest */
-export async function readPieces(
-  manifest: BaseManifest,
-  get: (name: string) => Promise<Buffer>,
-  receive: (piece: Uint8Array, at: number) => Promise<void>,
-): Promise<void> {
-  const whole = createHash("sha256");
-  let written = 0;
-  for (const at of manifest.pieces.keys()) {
-    const piece = await decodePiece(manifest, at, await get(pieceName(at)));
-    whole.update(piece);
-    await receive(piece, written);
-    written += piece.length;
+/** Reads parts of a base copy. It downloads only their pieces, and each only once if the parts are read in order. */
+export class BaseReader {
+  readonly #manifest: BaseManifest;
+  readonly #download: (at: number) => Promise<Buffer>;
+  #last: { readonly at: number; readonly piece: Buffer } | null = null;
+
+  /** @param download returns a decoded piece */
+  constructor(manifest: BaseManifest, download: (at: number) => Promise<Buffer>) {
+    this.#manifest = manifest;
+    this.#download = download;
   }
-  if (written !== manifest.bytes || whole.digest("hex") !== manifest.sha256) {
-    throw new Error("the database does not match its manifest");
+
+  async named(): Promise<CheckedPart[]> {
+    const { catalog, pieceEnds } = this.#manifest;
+    return catalog === null ? [] : JSON.parse((await this.#download(pieceEnds.length)).toString());
+  }
+
+  async *read({ offset, bytes }: PackPart): AsyncGenerator<Buffer> {
+    const { pieceEnds } = this.#manifest;
+    for (let from = offset; from < offset + bytes; ) {
+      const at = pieceEnds.findIndex((end) => end > from);
+      if (this.#last?.at !== at) this.#last = { at, piece: await this.#download(at) };
+      const start = pieceEnds[at - 1] ?? 0;
+      const some = this.#last.piece.subarray(from - start, offset + bytes - start);
+      if (some.length === 0) throw new Error("the copy does not match its manifest");
+      from += some.length;
+      yield some;
+    }
   }
 }

@@ -39,7 +39,7 @@ export interface ListedCopies {
 
 export interface ArchiveCoverage {
   /**
-   * The restorable ranges.
+   * The restorable ranges. If `first` is after `last`, a copy has entries that the log lacks, and only `latest` is accepted.
    * `lastTimeMs` is the commit time of the last entry in milliseconds since the epoch, or 0 if unknown.
    */
   readonly parts: readonly (ArchivePart & { readonly lastTimeMs: number })[];
@@ -180,10 +180,12 @@ export async function readCoverage(
     const planned = planCoverage(bases, ranges, last);
     const parts = [];
     for (const part of planned.parts) {
-      parts.push({ ...part, lastTimeMs: await lastTimeOf(archive, damage, part) });
+      // A named database may be ahead of its copy's index, so the earliest entries after that index cannot be restored.
+      const first = Math.min(...part.bases.map(indexOfCopy));
+      parts.push({ ...part, first, lastTimeMs: await lastTimeOf(archive, damage, part) });
     }
     if (damage.size > known) continue;
-    const first = parts[0]?.first;
+    const first = planned.parts[0]?.first;
     const before = first === oldest ? [] : [{ first: oldest, last: first ?? last, reason: null }];
     const gaps = [...before, ...planned.gaps];
     return { parts, gaps, damaged: [...damaged, ...log.damaged], forks };
@@ -195,7 +197,7 @@ export async function readRanges(archive: Archive): Promise<Omit<ArchiveRangesRe
   const coverage = await readCoverage(archive);
   const ranges = coverage.parts.map(({ first, last, bases: [base], lastTimeMs }) => {
     const fromMs = base === undefined ? lastTimeMs : timeOfCopy(base);
-    const fromIndex = base === undefined ? first : Math.min(indexOfCopy(base), last);
+    const fromIndex = Math.min(first, last);
     return { fromIndex, toIndex: last, fromMs, toMs: Math.max(fromMs, lastTimeMs) };
   });
   const problems = [
@@ -251,7 +253,8 @@ export function formatTime(timeMs: number): string {
 
 export function gapText({ first, last, reason }: ArchiveGap, { parts }: ArchiveCoverage): string {
   const why = reason ?? "objects were lost or damaged";
-  const to = parts.some((part) => part.first === last) ? last - 1 : last;
+  const next = parts.find(({ bases }) => bases[0]?.index === last);
+  const to = next === undefined ? last : next.first - 1;
   if (to < first)
     return `missing: entry ${last}, whose result is in a copy of the database: ${why}`;
   return `cannot be restored: entries ${first} to ${to}: ${why}`;

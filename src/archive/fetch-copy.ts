@@ -1,85 +1,122 @@
-/** Downloads a base copy and checks its pages and stored values. */
+/** Downloads the wanted databases of a base copy, and checks the pages and stored values of each within its own budget. */
 
-import { open, rm } from "node:fs/promises";
-import { combineDigests } from "../engine/content/content-digest.ts";
-import { checkAndDigest } from "../engine/content/whole-file.ts";
-import { withDatabaseFile } from "../engine/database-file.ts";
-import { isSqliteError } from "../engine/engine-fault.ts";
-import { markOrigin, unpack } from "../engine/snapshot/pack.ts";
-import { namedDirectory } from "../engine/state-machine/catalog.ts";
+import { mkdir, open, rm } from "node:fs/promises";
+import { checkFile, findingText } from "../engine/file-worker/check-file.ts";
+import type { FileWorker } from "../engine/file-worker/file-worker-client.ts";
+import { removeDatabaseFiles } from "../engine/snapshot/pack.ts";
+import { namedDirectory, namedPath } from "../engine/state-machine/catalog.ts";
+import { MAIN } from "../model/databases.ts";
 import type { Extension } from "../model/extension.ts";
-import { PRIVATE_FILE, writeFully } from "../std/files.ts";
+import type { CheckedPart, CheckResult, PackPart } from "../ports/snapshot.ts";
+import { PRIVATE_DIRECTORY, PRIVATE_FILE, writeFully } from "../std/files.ts";
 import { type Archive, ArchiveDamaged } from "./archive.ts";
-import { type BaseManifest, baseFolder } from "./base-copy.ts";
+import { type BaseManifest, type BaseReader, baseFolder } from "./base-copy.ts";
 import { engineDifferences, ownEngine } from "./engine-identity.ts";
 
+/** A database of a base copy. If it is intact, its digest is null unless its values match the one in the manifest. */
+export type FetchedDatabase = Pick<CheckedPart, "id" | "name" | "check">;
+
 export type FetchedCopy =
-  /** The stored values match the digest in the manifest. */
-  | { readonly kind: "verified" }
-  /** The checksums match, but this engine cannot reproduce the digest of the stored values. */
-  | { readonly kind: "unverified" }
-  /** The file matches the upload, but the database it contains is damaged. */
-  | { readonly kind: "damagedPages"; readonly problem: string }
-  /** A piece is missing or corrupt, so the file is incomplete. */
+  | {
+      readonly kind: "fetched";
+      readonly databases: readonly FetchedDatabase[];
+      /** The ids of the databases that were not wanted. */
+      readonly skipped: readonly number[];
+    }
+  /** A piece is missing or corrupt, so the files are incomplete. */
   | { readonly kind: "damagedObjects"; readonly problem: string };
 
 export interface CopyTarget {
-  /** The output file for main, which is overwritten if it exists. Named databases go to its `namedDirectory`. */
+  /**
+   * The output file for main, which is overwritten. If main is not wanted, it gets only the catalog.
+   * Named databases go to its `namedDirectory`.
+   */
   readonly path: string;
   readonly extensions: readonly Extension[];
+  readonly worker: FileWorker;
+  wants(name: string): boolean;
   fetched(bytes: number, total: number): Promise<void>;
 }
 
-/** Downloads a base copy to a file and checks it. @throws a store error or a local disk error */
+/** @throws a store error or a local disk error */
 export async function fetchCopy(
   archive: Archive,
   base: BaseManifest,
-  { path, extensions, fetched }: CopyTarget,
+  target: CopyTarget,
 ): Promise<FetchedCopy> {
-  for (const suffix of ["", "-wal", "-shm"]) await rm(path + suffix, { force: true });
-  const file = await open(path, "wx", PRIVATE_FILE);
+  const { path, wants } = target;
+  removeDatabaseFiles(path);
+  await rm(namedDirectory(path), { recursive: true, force: true });
+  const reader = archive.openBase(base);
   try {
-    await archive.readBase(base, async (piece, at) => {
-      await writeFully(file, piece, at);
-      await fetched(at + piece.length, base.bytes);
-    });
+    const all = [base.main, ...(await reader.named())];
+    const named = all.slice(1).filter(({ name }) => wants(name));
+    const first = (wants(MAIN) ? null : base.catalog) ?? base.main;
+    const total = named.reduce((sum, { bytes }) => sum + bytes, first.bytes);
+    let done = 0;
+    const progress = (bytes: number) => {
+      done += bytes;
+      return target.fetched(done, total);
+    };
+    await download(reader, first, path, progress);
+    const databases = wants(MAIN) ? [await check(base, base.main, path, target)] : [];
+    if (base.catalog !== null) await mkdir(namedDirectory(path), PRIVATE_DIRECTORY);
+    for (const part of named) {
+      await download(reader, part, namedPath(path, part.id), progress);
+      databases.push(await check(base, part, namedPath(path, part.id), target));
+    }
+    const skipped = all.filter(({ name }) => !wants(name)).map(({ id }) => id);
+    return { kind: "fetched", databases, skipped };
   } catch (error) {
     if (!(error instanceof ArchiveDamaged)) throw error;
     return { kind: "damagedObjects", problem: error.message };
+  }
+}
+
+async function download(
+  reader: BaseReader,
+  part: PackPart,
+  path: string,
+  progress: (bytes: number) => Promise<void>,
+): Promise<void> {
+  const file = await open(path, "wx", PRIVATE_FILE);
+  try {
+    let at = 0;
+    for await (const bytes of reader.read(part)) {
+      await writeFully(file, bytes, at);
+      at += bytes.length;
+      await progress(bytes.length);
+    }
   } finally {
     await file.close();
   }
-  return checkFile(path, base, extensions);
 }
 
-function checkFile(
-  path: string,
+/** Checks a file unless the node that made it has marked it. */
+async function check(
   base: BaseManifest,
-  extensions: readonly Extension[],
-): FetchedCopy {
-  const damaged = (why: string): FetchedCopy => ({
-    kind: "damagedPages",
-    problem: `${base.cluster}/base/${baseFolder(base)}/ holds a damaged database: ${why}`,
-  });
+  { id, name, check: stored }: CheckedPart,
+  path: string,
+  { worker, extensions }: CopyTarget,
+): Promise<FetchedDatabase> {
+  if (stored.kind !== "intact") return { id, name, check: stored };
+  const found = await checkFile(worker, { path, check: "quick_check", digest: true });
+  if (found.kind !== "intact" || found.contentDigest === stored.contentDigest)
+    return { id, name, check: found };
   const isSameEngine = engineDifferences(base, ownEngine(extensions)).length === 0;
-  const named = unpack(path, namedDirectory(path));
-  const { through } = base;
-  if (through !== undefined) withDatabaseFile(path, {}, (main) => markOrigin(main, through.index));
-  try {
-    const main = checkAndDigest(path, extensions);
-    if ("damage" in main) return damaged(main.damage);
-    const digests: [string, string][] = [];
-    for (const { name, path: file } of named) {
-      const found = checkAndDigest(file, extensions);
-      if ("damage" in found) return damaged(`database "${name}": ${found.damage}`);
-      digests.push([name, found.digest]);
-    }
-    if (combineDigests(main.digest, digests) === base.contentDigest) return { kind: "verified" };
-    if (!isSameEngine) return { kind: "unverified" };
-    return damaged("its stored values do not match the digest in its manifest");
-  } catch (error) {
-    const isEngineError = isSqliteError(error) && error.code.startsWith("SQLITE_ERROR");
-    if (isEngineError && !isSameEngine) return { kind: "unverified" };
-    throw error;
-  }
+  const reason = "its stored values do not match the digest in its manifest";
+  const differs: CheckResult = isSameEngine
+    ? { kind: "damaged", reason }
+    : { kind: "intact", contentDigest: null };
+  return { id, name, check: differs };
+}
+
+export function isVerified({ check }: FetchedDatabase): boolean {
+  return check.kind === "intact" && check.contentDigest !== null;
+}
+
+/** Describes a database of a copy that is damaged or was not checked. Returns null for an intact one. */
+export function findingIn(base: BaseManifest, { name, check }: FetchedDatabase): string | null {
+  if (check.kind === "intact") return null;
+  return `in ${base.cluster}/base/${baseFolder(base)}/, ${findingText(name, check)}`;
 }

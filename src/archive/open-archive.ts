@@ -6,7 +6,9 @@ import { join } from "node:path";
 import { isDate } from "node:util/types";
 import { readExtensions } from "../engine/extension/extension-files.ts";
 import { learnNames } from "../engine/extension/extension-names.ts";
-import { extractDatabase, makePlain } from "../engine/import-export/export-database.ts";
+import { withFileWorker } from "../engine/file-worker/file-worker-client.ts";
+import { extractDatabase } from "../engine/import-export/export-database.ts";
+import { toPlainFile } from "../engine/import-export/plain-file.ts";
 import { checkDatabaseName, MAIN } from "../model/databases.ts";
 import { BalsaError } from "../model/errors.ts";
 import type { ExtensionOptions } from "../model/extension.ts";
@@ -16,7 +18,7 @@ import { nextTurn } from "../std/timers.ts";
 import { Archive } from "./archive.ts";
 import type { RestoreTarget } from "./coverage.ts";
 import { openStore } from "./open-store.ts";
-import { restoreDatabase } from "./restore.ts";
+import { requireIntact, restoreDatabase } from "./restore.ts";
 import type { ArchiveCredentials } from "./s3-store.ts";
 
 export interface OpenArchiveOptions {
@@ -72,7 +74,7 @@ export async function listArchives(
 }
 
 /**
- * Restores the database as of a past time or log entry to a temporary file. Checking and replaying block the calling thread.
+ * Restores the database as of a past time or log entry to a temporary file. Replaying blocks the calling thread.
  *
  * @example
  * const past = await openArchive("file:///mnt/backup", { at: new Date("2026-12-18T14:05:00Z") });
@@ -136,9 +138,18 @@ async function restoreMoment(
     const path = join(dir, "past.db");
     const events = { planned() {}, fetched: nextTurn, replayed: nextTurn };
     const task = { allowOtherEngine, acceptFork, target, path, database, extensions, events };
-    const { index, timeMs, verifiedIndex, warnings } = await restoreDatabase(archive, task);
-    extractDatabase(path, database);
-    makePlain(path, extensions);
+    const { index, timeMs, verifiedIndex, warnings } = await withFileWorker(
+      { dir, extensions },
+      async (worker) => {
+        const restored = await restoreDatabase(archive, { ...task, worker });
+        requireIntact(restored);
+        extractDatabase(path, database);
+        const warning = await toPlainFile(worker, path, database);
+        return warning === null
+          ? restored
+          : { ...restored, warnings: [...restored.warnings, warning] };
+      },
+    );
     return { path, index, writtenAt: new Date(timeMs), verifiedIndex, warnings, close };
   } catch (error) {
     await close();

@@ -1,22 +1,38 @@
 /**
- * Restores a cluster's database as of any log entry or time in its archive.
+ * Restores one database, or all of them, as of any log entry or time in a cluster's archive.
  *
  * The planned base copy is downloaded and checked, and the log after it is replayed through the writer's own code. If an object
  * is damaged, or the replay from a copy diverges from the cluster's results, the restore is replanned without that object or
- * copy.
+ * copy. When all databases are restored, a named one that fails is left out at first, and then restored alone.
  */
 
+import { renameSync, rmSync } from "node:fs";
+import { withDatabaseFile } from "../engine/database-file.ts";
 import { EngineFault } from "../engine/engine-fault.ts";
+import { checkFile, findingText } from "../engine/file-worker/check-file.ts";
+import type { FileWorker } from "../engine/file-worker/file-worker-client.ts";
+import { extractDatabase } from "../engine/import-export/export-database.ts";
 import { LogReplay, ReplayDiffers } from "../engine/import-export/log-replay.ts";
+import { quarantineIn } from "../engine/snapshot/catalog-file.ts";
+import { markOrigin, removeDatabaseFiles } from "../engine/snapshot/pack.ts";
+import {
+  Catalog,
+  type CatalogRow,
+  namedDirectory,
+  namedPath,
+} from "../engine/state-machine/catalog.ts";
 import { verdictCodec } from "../engine/state-machine/majority-verdict.ts";
+import { isStagingName, MAIN } from "../model/databases.ts";
 import { BalsaError } from "../model/errors.ts";
 import type { KnownExtension } from "../model/extension.ts";
+import { survivesRestore } from "../model/moves.ts";
 import type { ClusterSettings } from "../model/settings.ts";
 import type { DigestMismatch, Verdict } from "../ports/engine.ts";
+import type { DamagedDatabase } from "../ports/snapshot.ts";
 import type { Entry, EntryId, LogIndex } from "../raft/entry.ts";
 import { readCommitTime } from "../wire/log-codec.ts";
 import type { Archive } from "./archive.ts";
-import { baseFolder, isReplaced } from "./base-copy.ts";
+import { type BaseManifest, baseFolder, isReplaced } from "./base-copy.ts";
 import {
   forkText,
   formatTime,
@@ -27,7 +43,13 @@ import {
 } from "./coverage.ts";
 import { EngineGuard, missingExtensions } from "./engine-guard.ts";
 import { ownEngine } from "./engine-identity.ts";
-import { type FetchedCopy, fetchCopy } from "./fetch-copy.ts";
+import {
+  type FetchedCopy,
+  type FetchedDatabase,
+  fetchCopy,
+  findingIn,
+  isVerified,
+} from "./fetch-copy.ts";
 import { type KnownDamage, type ReadLimit, readLog } from "./log-reader.ts";
 
 /** Risks that the user has accepted. Each defaults to false. */
@@ -44,8 +66,11 @@ export interface RestoreOptions extends AcceptedRisks {
   readonly target: RestoreTarget;
   /** The output file for main, which is overwritten. Named databases go to its `namedDirectory`. A failure may leave files. */
   readonly path: string;
-  /** The database that the caller keeps, which the result's checks describe. By default they describe all. */
+  /** The only database to restore. For a named one, `path` gets only the catalog. By default, all are restored. */
   readonly database?: string | undefined;
+  /** The databases to leave out when all are restored. Without main, `path` gets only the catalog. */
+  readonly without?: readonly string[] | undefined;
+  readonly worker: FileWorker;
   readonly extensions: readonly KnownExtension[];
   readonly events: {
     /** Called with the initial plan, and again whenever damage forces a new plan. */
@@ -72,8 +97,10 @@ export interface Restored extends Moment {
    * already wrong on that node.
    */
   readonly matchesManifest: boolean;
-  /** Whether the database has damaged pages, which is possible only with `keepDamaged`. */
+  /** Whether a restored file is damaged: either `keepDamaged` was needed, or the replay has reproduced the cluster's damage. */
   readonly isDamaged: boolean;
+  /** The named databases that could not be restored along with the others. They have no file. */
+  readonly lost: readonly DamagedDatabase[];
   readonly warnings: readonly string[];
   /** The cluster's settings at the restored entry. */
   readonly settings: ClusterSettings;
@@ -82,8 +109,11 @@ export interface Restored extends Moment {
 /** Maximum plausible clock skew between two machines. */
 const AHEAD_MS_MAX = 5_000;
 
+/** A replay of one database is not repeated from ever older copies, because each would take longer. */
+const FAILED_REPLAYS_MAX = 2;
+
 /**
- * Writes the database as of the target to `path`.
+ * Writes the databases as of the target to `path` and its `namedDirectory`.
  *
  * @throws BalsaError INVALID_ARGUMENT if the target is outside the archive; REFUSED if objects are missing or damaged, or a
  * risk was not accepted; INTERNAL if the replay diverges from the cluster's results. Store and disk errors are passed through.
@@ -92,10 +122,78 @@ export async function restoreDatabase(
   archive: Archive,
   options: RestoreOptions,
 ): Promise<Restored> {
+  const { database, without = [] } = options;
+  const needsMain = database === undefined ? !without.includes(MAIN) : database === MAIN;
+  try {
+    const restored = await searchCopies(archive, options, needsMain ? 0 : null);
+    return database === undefined ? await restoreLost(archive, options, restored) : restored;
+  } catch (error) {
+    if (!(error instanceof BalsaError) || database === undefined) throw error;
+    const message = `cannot restore database "${database}": ${error.message}`;
+    throw new BalsaError(error.code, message, {
+      cause: error,
+      facts: { ...error.facts, database },
+    });
+  }
+}
+
+/** @throws BalsaError REFUSED if the restored file is damaged */
+export function requireIntact({ isDamaged, warnings }: Restored): void {
+  if (!isDamaged) return;
+  const advice = "Choose an earlier point, or write the damaged file with balsa restore";
+  throw new BalsaError("REFUSED", `${warnings.join("; ")}. ${advice}`);
+}
+
+/** Restores each database that has failed along with the others on its own, which can use another copy. */
+async function restoreLost(
+  archive: Archive,
+  options: RestoreOptions,
+  restored: Restored,
+): Promise<Restored> {
+  if (restored.lost.length === 0) return restored;
+  const { path, without = [] } = options;
+  const scratch = `${path}.one`;
+  const target = { kind: "index", index: restored.index } as const;
+  const lost: DamagedDatabase[] = [];
+  const warnings = new Set(restored.warnings);
+  let { isDamaged } = restored;
+  for (const one of restored.lost) {
+    const { id, name } = one;
+    removeDatabaseFiles(namedPath(path, id));
+    // An upload is of no use to a new cluster.
+    if (isStagingName(name) && !survivesRestore(name)) continue;
+    try {
+      if (without.includes(name)) throw new BalsaError("REFUSED", one.reason);
+      const alone = { ...options, target, path: scratch, database: name };
+      const result = await searchCopies(archive, alone, id);
+      extractDatabase(scratch, name);
+      renameSync(scratch, namedPath(path, id));
+      withDatabaseFile(path, {}, (main) => new Catalog(main).quarantine.clear(id));
+      for (const warning of result.warnings) warnings.add(warning);
+      isDamaged ||= result.isDamaged;
+    } catch (error) {
+      if (!(error instanceof BalsaError) || error.code === "UNAVAILABLE") throw error;
+      lost.push({ id, name, reason: error.message });
+    } finally {
+      removeDatabaseFiles(scratch);
+      rmSync(namedDirectory(scratch), { recursive: true, force: true });
+    }
+  }
+  return { ...restored, lost, isDamaged, warnings: [...warnings] };
+}
+
+/** @param neededId see `Search` */
+async function searchCopies(
+  archive: Archive,
+  options: RestoreOptions,
+  neededId: number | null,
+): Promise<Restored> {
   const search: Search = {
     avoidsSuspect: options.keepDamaged !== true,
     hasAvoided: false,
     differs: null,
+    neededId,
+    failedReplays: 0,
   };
   // The second attempt allows suspect copies, because no other copy can reach the target.
   for (;;) {
@@ -121,6 +219,10 @@ interface Search {
   hasAvoided: boolean;
   /** The first divergence that caused a copy to be abandoned, if any. */
   differs: ReplayDiffers | null;
+  /** The id of the database that a copy must have intact. For a named database, only a replay can tell which id it has. */
+  neededId: number | null;
+  /** How often a replay has quarantined the database. */
+  failedReplays: number;
 }
 
 /** Returns the reason the planned copy may contain wrong values, or null if there is none. */
@@ -137,7 +239,8 @@ async function restoreFromAny(
 ): Promise<Restored> {
   const { target, events } = options;
   const damage: KnownDamage = new Map();
-  const withDamagedPages: string[] = [];
+  /** The folders of the copies in which the needed database is damaged, and whether it could still be replayed. */
+  const withDamagedPages = new Map<string, boolean>();
   let mayBeDamaged = false;
   // The loop repeats only after finding more damage, or once to allow damaged pages.
   for (;;) {
@@ -146,12 +249,17 @@ async function restoreFromAny(
       plan = await planRestore(archive, target, damage);
     } catch (error) {
       if (!(error instanceof BalsaError)) throw error;
-      if (withDamagedPages.length === 0) throw search.differs ?? error;
+      const usable = [...withDamagedPages].flatMap(([folder, isWhole]) =>
+        isWhole ? [folder] : [],
+      );
+      if (usable.length === 0 || mayBeDamaged) throw search.differs ?? error;
       if (options.keepDamaged !== true) {
-        const advice = "balsa restore --keep-damaged writes a file with the damaged pages";
-        throw new BalsaError(error.code, `${error.message}. ${advice}`);
+        const file = "balsa restore --keep-damaged writes a file with the damaged pages";
+        const others =
+          options.database === undefined ? ", and --without main restores the other databases" : "";
+        throw new BalsaError(error.code, `${error.message}. ${file}${others}`);
       }
-      for (const folder of withDamagedPages.splice(0)) damage.delete(folder);
+      for (const folder of usable) damage.delete(folder);
       mayBeDamaged = true;
       continue;
     }
@@ -162,20 +270,73 @@ async function restoreFromAny(
       continue;
     }
     requirePermitted(plan, target.kind === "time" ? plan.base.index : plan.lastIndex, options);
+    const { base } = plan;
+    const isUsable = ({ check }: FetchedDatabase) =>
+      check.kind !== "damaged" || (mayBeDamaged && check.isIncomplete !== true);
+    /** Avoids the copy if the needed database is damaged in it. */
+    const rejects = (databases: readonly FetchedDatabase[]): boolean => {
+      const found = databases.find(({ id }) => id === search.neededId);
+      if (found?.check.kind !== "damaged" || isUsable(found)) return false;
+      damage.set(baseFolder(base), findingIn(base, found) ?? "");
+      withDamagedPages.set(baseFolder(base), found.check.isIncomplete !== true);
+      return true;
+    };
+    if (rejects(base.marked)) continue;
     events.planned(plan);
-    const copy = await fetchCopy(archive, plan.base, { ...options, fetched: events.fetched });
-    if (copy.kind === "damagedObjects" || (copy.kind === "damagedPages" && !mayBeDamaged)) {
-      damage.set(baseFolder(plan.base), copy.problem);
-      if (copy.kind === "damagedPages") withDamagedPages.push(baseFolder(plan.base));
+    const wants = (name: string) => isWanted(name, options);
+    const copy = await fetchCopy(archive, base, { ...options, wants, fetched: events.fetched });
+    if (copy.kind === "damagedObjects") damage.set(baseFolder(base), copy.problem);
+    if (copy.kind === "damagedObjects" || rejects(copy.databases)) continue;
+    const unusable = copy.databases.filter((one) => !isUsable(one));
+    prepareCatalog(options, base, unusable);
+    const known = damage.size;
+    const skipped = [...copy.skipped, ...unusable.map(({ id }) => id)];
+    const attempt = { archive, damage, plan, options, search };
+    const restored = await replayPlan(attempt, { ...copy, skipped }, withDamagedPages.size > 0);
+    const lost = restored?.lost.find(({ name }) => name === options.database);
+    if (lost !== undefined) {
+      search.neededId = lost.id;
+      if (!rejects(unusable)) avoidFailedCopy(attempt, lost);
       continue;
     }
-    const known = damage.size;
-    const restored = await replayPlan({ archive, damage, plan, options, search }, copy);
     if (restored !== null) return restored;
     if (damage.size === known) {
       throw new BalsaError("UNAVAILABLE", "objects were removed during the restore; try again");
     }
   }
+}
+
+/** Whether a database is replayed. Any hidden one may later become the wanted database. */
+function isWanted(name: string, { database, without = [] }: RestoreOptions): boolean {
+  return isStagingName(name) || (name === (database ?? name) && !without.includes(name));
+}
+
+/** Records in the fetched catalog how far the files reach, and which of them cannot be used. */
+function prepareCatalog(
+  { path }: RestoreOptions,
+  base: BaseManifest,
+  unusable: readonly FetchedDatabase[],
+): void {
+  if (base.catalog === null) return;
+  const damaged = unusable.map((one) => ({ ...one, reason: findingIn(base, one) ?? "" }));
+  withDatabaseFile(path, {}, (main) =>
+    main.transaction(() => {
+      if (base.through !== undefined) markOrigin(main, base.through.index);
+      quarantineIn(main, damaged);
+    })(),
+  );
+}
+
+/** Moves the search to an older copy after a replay has quarantined the database. @throws ReplayDiffers if it gives up */
+function avoidFailedCopy(
+  { damage, plan: { base }, search }: Attempt,
+  { name, reason }: DamagedDatabase,
+): void {
+  const problem = `the log cannot be replayed on database "${name}" from the copy at entry ${base.index}: ${reason}`;
+  search.differs ??= new ReplayDiffers(problem);
+  search.failedReplays += 1;
+  if (search.failedReplays >= FAILED_REPLAYS_MAX) throw search.differs;
+  damage.set(baseFolder(base), problem);
 }
 
 /**
@@ -207,25 +368,54 @@ interface Attempt {
   readonly search: Search;
 }
 
-/** Replays a plan. @returns null if planned entries are unreadable, or if the base copy may have caused a divergence */
-async function replayPlan(attempt: Attempt, copy: FetchedCopy): Promise<Restored | null> {
-  const { damage, plan, options } = attempt;
+/**
+ * Replays a plan.
+ * @param hasAvoidedDamage whether the needed database is damaged in a later copy, which the replay may reproduce
+ * @returns null if planned entries are unreadable, or if the base copy may have caused a divergence
+ */
+async function replayPlan(
+  attempt: Attempt,
+  { databases, skipped }: FetchedCopy & { readonly kind: "fetched" },
+  hasAvoidedDamage: boolean,
+): Promise<Restored | null> {
+  const { damage, plan, options, search } = attempt;
   const { path, extensions, allowOtherEngine = false } = options;
   const guard = new EngineGuard(plan.base, ownEngine(extensions), allowOtherEngine);
   let replay: LogReplay | undefined;
   try {
-    replay = new LogReplay(path, extensions);
+    const wants = (name: string) => isWanted(name, options);
+    replay = new LogReplay(path, extensions, { skipped, wants });
     const end = await replayLog(attempt, replay, guard);
     if (end === null) return null;
     const { at, timeMs, settings } = replay;
     const checkedIndex = replay.checkedIndex(options.database);
+    const all = [{ id: 0, name: MAIN, fault: null }, ...replay.catalog()];
+    const kept = all.filter(({ name }) => name === (options.database ?? name));
+    const lost = lostAmong(kept, options);
+    const ids = new Set(kept.map(({ id }) => id));
+    for (const { id } of lost) ids.delete(id);
+    const used = databases.filter(({ id }) => ids.has(id));
+    const findings = used.flatMap((one) => findingIn(plan.base, one) ?? []);
+    let isDamaged = used.some(({ check }) => check.kind === "damaged");
+    const needed = kept.find(({ id }) => id === search.neededId && ids.has(id));
+    if (hasAvoidedDamage && !isDamaged && needed !== undefined) {
+      const file = needed.id === 0 ? path : namedPath(path, needed.id);
+      const check = await checkFile(options.worker, {
+        path: file,
+        check: "integrity_check",
+        isLive: true,
+      });
+      if (check.kind !== "intact")
+        findings.push(`after the replay, ${findingText(needed.name, check)}`);
+      isDamaged = check.kind === "damaged";
+    }
     const avoided = new Set([...plan.copies.damaged, ...damage.values()]);
     const suspicion = checkedIndex === null ? suspicionOf(plan) : null;
     const warnings = [
       ...(suspicion === null ? [] : [suspicion]),
       ...plan.copies.forks.map(forkText),
       ...[...avoided].map((problem) => `${problem}; the restore did not need it`),
-      ...(copy.kind === "damagedPages" ? [copy.problem] : []),
+      ...findings,
       ...(guard.warning === null ? [] : [guard.warning]),
       ...(at.index < indexOfCopy(plan.base)
         ? [
@@ -234,14 +424,14 @@ async function replayPlan(attempt: Attempt, copy: FetchedCopy): Promise<Restored
         : []),
       ...clockWarnings(plan, end.next?.timeMs ?? timeMs),
     ];
-    const checks = { verifiedIndex: checkedIndex, matchesManifest: copy.kind === "verified" };
-    const isDamaged = copy.kind === "damagedPages";
-    return { index: at.index, timeMs, ...end, plan, ...checks, isDamaged, warnings, settings };
+    const matchesManifest = used.length > 0 && used.every(isVerified);
+    const checks = { verifiedIndex: checkedIndex, matchesManifest, isDamaged, lost };
+    return { index: at.index, timeMs, ...end, plan, ...checks, warnings, settings };
   } catch (error) {
     // Try an older copy, unless a content check has confirmed this one, in which case an older copy would fail in the same way.
-    if (error instanceof ReplayDiffers && replay?.checkedIndex() === null) {
+    if (error instanceof ReplayDiffers && replay?.checkedIndex(options.database) === null) {
       const { index, node } = plan.base;
-      attempt.search.differs ??= error;
+      search.differs ??= error;
       const problem = `node ${node}'s copy at entry ${index} produces results that differ from the cluster's`;
       damage.set(baseFolder(plan.base), problem);
       return null;
@@ -252,6 +442,23 @@ async function replayPlan(attempt: Attempt, copy: FetchedCopy): Promise<Restored
   } finally {
     replay?.close();
   }
+}
+
+/** Returns the named databases that a replay has not restored. @throws BalsaError if `without` has an unknown name */
+function lostAmong(
+  databases: readonly Pick<CatalogRow, "id" | "name" | "fault">[],
+  { database, without = [] }: RestoreOptions,
+): DamagedDatabase[] {
+  const unknown = without.find((one) => !databases.some(({ name }) => name === one));
+  if (database === undefined && unknown !== undefined)
+    throw new BalsaError(
+      "INVALID_ARGUMENT",
+      `there was no database "${unknown}" at that point: check --without`,
+    );
+  return databases.flatMap(({ id, name, fault }) => {
+    const reason = without.includes(name) ? "it was left out with --without" : fault?.reason;
+    return id === 0 || reason === undefined ? [] : [{ id, name, reason }];
+  });
 }
 
 /** Replays the log up to the target. @returns null if the usable log ends before the target */

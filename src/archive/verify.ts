@@ -7,13 +7,25 @@ import { BalsaError } from "../model/errors.ts";
 import type { LogIndex } from "../raft/entry.ts";
 import type { Archive } from "./archive.ts";
 import { type BaseManifest, baseFolder } from "./base-copy.ts";
-import { type ArchiveCoverage, listCopies, readCoverage, requireReadable } from "./coverage.ts";
+import {
+  type ArchiveCoverage,
+  indexOfCopy,
+  listCopies,
+  readCoverage,
+  requireReadable,
+} from "./coverage.ts";
 import { EngineChange } from "./engine-guard.ts";
-import { type CopyTarget, fetchCopy } from "./fetch-copy.ts";
+import {
+  type CopyTarget,
+  type FetchedDatabase,
+  fetchCopy,
+  findingIn,
+  isVerified,
+} from "./fetch-copy.ts";
 import { type KnownDamage, readLog } from "./log-reader.ts";
-import type { EntryRange } from "./planner.ts";
+import type { ArchivePart, EntryRange } from "./planner.ts";
 
-export interface VerifyOptions extends Omit<CopyTarget, "fetched"> {
+export interface VerifyOptions extends Omit<CopyTarget, "fetched" | "wants"> {
   /** Reports that the log has been read up to `index`, out of the given range. */
   progress(index: LogIndex, range: EntryRange): Promise<void>;
 }
@@ -21,20 +33,29 @@ export interface VerifyOptions extends Omit<CopyTarget, "fetched"> {
 export interface Verification extends ArchiveCoverage {
   /** Copies whose stored values match the digest in their manifest. */
   readonly verified: readonly LogIndex[];
-  /** Copies that require a different engine, so only their checksums could be compared. */
+  /** Copies in which a database needs a different engine, so that only its checksums could be compared. */
   readonly unverified: readonly LogIndex[];
   /** Ranges between an engine change and the next base copy, which no single engine can restore. */
   readonly mixed: readonly EntryRange[];
+  /** One line for each database of a copy that is damaged or was not checked. */
+  readonly findings: readonly string[];
+  /** The exceptions to `parts`: ranges in which one database cannot be restored, because no copy before them has it intact. */
+  readonly unrestorable: readonly (EntryRange & { readonly database: string })[];
 }
 
 /** Whether the archive has a problem. A declared gap, or an engine change followed by a base copy, does not count as one. */
 export function hasProblems(
-  found: ArchiveCoverage & Partial<Pick<Verification, "mixed">>,
+  found: ArchiveCoverage & Partial<Pick<Verification, "mixed" | "unrestorable">>,
 ): boolean {
-  const { parts, gaps, damaged, forks, mixed = [] } = found;
+  const { parts, gaps, damaged, forks, mixed = [], unrestorable = [] } = found;
   const isLost = gaps.some(({ reason }) => reason === null);
   const isEndMixed = mixed.some(({ last }) => last === parts.at(-1)?.last);
-  return parts.length === 0 || isLost || isEndMixed || damaged.length > 0 || forks.length > 0;
+  return (
+    parts.length === 0 ||
+    isLost ||
+    isEndMixed ||
+    damaged.length + forks.length + unrestorable.length > 0
+  );
 }
 
 /** Verifies every object. `options.path` is a scratch file, which the caller removes. @throws a store error */
@@ -54,13 +75,24 @@ export async function verifyArchive(
   let change: EngineChange | undefined;
   const range = { first: manifests[0]?.index ?? 0, last: until };
   const progress = (index: LogIndex) => options.progress(index, range);
+  const findings: string[] = [];
+  const damagedIn = new Map<string, FetchedDatabase[]>();
+  const note = (base: BaseManifest, databases: readonly FetchedDatabase[]) => {
+    const bad = databases.filter(({ check }) => check.kind === "damaged");
+    const lines = databases.flatMap((one) => findingIn(base, one) ?? []);
+    if (bad.length > 0 && base.catalog === null)
+      return void damage.set(baseFolder(base), lines.join());
+    findings.push(...lines);
+    damagedIn.set(baseFolder(base), bad);
+    const intact = databases.filter(({ check }) => check.kind === "intact");
+    if (intact.length > 0) (intact.every(isVerified) ? verified : unverified).push(base.index);
+  };
   for (const [at, base] of manifests.entries()) {
     if (usable.includes(base)) {
       const fetched = () => progress(base.index);
-      const copy = await fetchCopy(archive, base, { ...options, fetched });
-      if (copy.kind === "verified") verified.push(base.index);
-      else if (copy.kind === "unverified") unverified.push(base.index);
-      else damage.set(baseFolder(base), copy.problem);
+      const copy = await fetchCopy(archive, base, { ...options, wants: () => true, fetched });
+      if (copy.kind === "damagedObjects") damage.set(baseFolder(base), copy.problem);
+      else note(base, copy.databases);
     }
     // A restore skips a damaged copy and replays the log from the previous one.
     if (change === undefined || (usable.includes(base) && !damage.has(baseFolder(base)))) {
@@ -73,7 +105,22 @@ export async function verifyArchive(
   }
   const coverage = await readCoverage(archive, damage, until);
   const damaged = [...coverage.damaged, ...conflicts];
-  return { ...coverage, damaged, verified, unverified, mixed: mixedRanges(coverage, changes) };
+  const mixed = mixedRanges(coverage, changes);
+  const unrestorable = coverage.parts.flatMap((part) => unrestorableIn(part, damagedIn));
+  return { ...coverage, damaged, verified, unverified, mixed, findings, unrestorable };
+}
+
+/** A database that is damaged in the first copy of a part cannot be restored until a copy has it intact, or no longer has it. */
+function unrestorableIn(
+  { bases, first, last }: ArchivePart,
+  damagedIn: ReadonlyMap<string, readonly FetchedDatabase[]>,
+): Verification["unrestorable"] {
+  const [initially = [], ...later] = bases.map((base) => damagedIn.get(baseFolder(base)) ?? []);
+  return initially.flatMap(({ id, name: database }) => {
+    const healed = bases.slice(1).find((_, at) => !later[at]?.some((one) => one.id === id));
+    const end = healed === undefined ? last : Math.min(last, indexOfCopy(healed) - 1);
+    return end < first ? [] : [{ database, first, last: end }];
+  });
 }
 
 /** Returns the ranges that span an engine change. `changes` is keyed by the index of the preceding base copy. */

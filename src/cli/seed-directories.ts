@@ -3,9 +3,9 @@
 import { existsSync, readdirSync } from "node:fs";
 import { mkdir, mkdtemp, rm } from "node:fs/promises";
 import { join, resolve } from "node:path";
-import { combineDigests } from "../engine/content/content-digest.ts";
 import { DirectoryLock } from "../engine/data-dir/directory-lock.ts";
 import { copySeed, finishSeed } from "../engine/import-export/import-database.ts";
+import type { NamedSeed } from "../engine/import-export/restored-seed.ts";
 import { namedDirectory, namedPath } from "../engine/state-machine/catalog.ts";
 import { seedLog } from "../log/seed-log.ts";
 import type { ClusterSettings } from "../model/settings.ts";
@@ -27,11 +27,9 @@ export interface Seed {
   /** Cluster settings, or null for the defaults. */
   readonly settings: ClusterSettings | null;
   /** The plain files of the named databases that `file` lists in its catalog. */
-  readonly named?: readonly {
-    readonly id: number;
-    readonly file: string;
-    readonly settings: ClusterSettings | null;
-  }[];
+  readonly named?: readonly NamedSeed[];
+  /** Identifies the content: nodes form a cluster only if theirs is the same. Defaults to the SHA-256 of `file`. */
+  readonly digest?: string;
   /** Validates one of the copies before Balsa's tables are added. Throws to reject the file. */
   check?(copy: string): void;
 }
@@ -79,21 +77,20 @@ async function fill(
 ): Promise<string> {
   const [first = ""] = places.values();
   const scratch = await mkdtemp(join(first, "seed-"));
-  const { file, at, settings, check, named = [] } = await source(scratch, signal);
+  const { file, at, settings, check, named = [], ...seed } = await source(scratch, signal);
   const copies = [...places.values()].map((dir) => join(dir, "import.db"));
   const show = (done: number, total: number) => output.progress({ step: "copying", done, total });
   const mainDigest = await copySeed(file, copies, show, signal);
   const mains = [...places.values()].map((dir) => join(dir, "main.db"));
-  const digests: [string, string][] = [];
   for (const main of named.length > 0 ? mains : [])
     await mkdir(namedDirectory(main), PRIVATE_DIRECTORY);
   for (const one of named) {
     const paths = mains.map((main) => namedPath(main, one.id));
-    digests.push([`${one.id}`, await copySeed(one.file, paths, show, signal)]);
+    await copySeed(one.file, paths, show, signal);
     for (const path of paths) finishSeed(path, { index: 0, term: 0 }, one.settings);
   }
   for (const main of named.length > 0 ? mains : []) await syncPath(namedDirectory(main));
-  const digest = combineDigests(mainDigest, digests);
+  const digest = seed.digest ?? mainDigest;
   await rm(scratch, { recursive: true });
   if (copies[0] !== undefined) check?.(copies[0]);
   await checkInterrupt(signal);

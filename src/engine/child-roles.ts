@@ -5,6 +5,7 @@ import { unreachable } from "../std/invariant.ts";
 import { FileSeal } from "./data-dir/clean-shutdown-seal.ts";
 import { takeWriterLock } from "./data-dir/writer-lock.ts";
 import { runExtensionCheck } from "./extension/extension-check.ts";
+import { runFileWorker } from "./file-worker/file-worker-main.ts";
 import { awaitRole } from "./ipc/child-role.ts";
 import { runProcedureCheck } from "./procedure/procedure-check.ts";
 import {
@@ -62,7 +63,7 @@ switch (given.role) {
     );
     break;
   case "snapshot":
-    await runSnapshotTask(given, path);
+    await (given.task?.kind === "files" ? runFileWorker(given) : runSnapshotTask(given, path));
     break;
   case "extensions":
     runExtensionCheck(given);

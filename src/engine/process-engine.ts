@@ -12,7 +12,14 @@ import { DEFAULT_LIMITS, type Limits } from "../model/limits.ts";
 import type { AutoVacuum } from "../model/settings.ts";
 import type { Engine, FileCheck, Readers, Writer, WriterEvents } from "../ports/engine.ts";
 import type { Logger } from "../ports/environment.ts";
-import type { Compactor, Completion, CopyChecker, SnapshotFiles } from "../ports/snapshot.ts";
+import type {
+  Compacted,
+  Compactor,
+  Completion,
+  CopyChecker,
+  DamageReporter,
+  SnapshotFiles,
+} from "../ports/snapshot.ts";
 import type { EntryId, LogIndex } from "../raft/entry.ts";
 import { fileSize } from "../std/files.ts";
 import { FileSeal } from "./data-dir/clean-shutdown-seal.ts";
@@ -135,7 +142,7 @@ export class ProcessEngine implements Engine, Compactor {
     return this.#pool;
   }
 
-  get snapshots(): SnapshotFiles & CopyChecker {
+  get snapshots(): SnapshotFiles & CopyChecker & DamageReporter {
     return this.#snapshots;
   }
 
@@ -168,7 +175,7 @@ export class ProcessEngine implements Engine, Compactor {
     this.#seal.forget();
   }
 
-  compact(done: Completion<EntryId>): { cancel(): void } {
+  compact(done: Completion<Compacted>): { cancel(): void } {
     let copying: { cancel(): void } | null = null;
     let isCancelled = false;
     // A killed writer may still finish a commit, which the copy must include.

@@ -115,7 +115,7 @@ export interface ChangeSink extends AdminSink<[configurationIndex: number]> {
 }
 export type TransferSink = AdminSink<[leader: NodeId]>;
 /** Receives the size of the database in bytes, before and after the vacuum. */
-export type VacuumSink = AdminSink<[before: number, after: number]>;
+export type VacuumSink = AdminSink<[before: number, after: number, skipped: readonly string[]]>;
 /** Receives the cluster's new and previous engine versions. `before` is undefined if no version was set. */
 export type UpgradeSink = AdminSink<[version: string, before: string | undefined]>;
 

@@ -82,6 +82,8 @@ export interface DigestEvents {
   table(table: { readonly name: string; readonly rows: number; readonly hash: string }): void;
   /** Reports one line of output from SQLite's integrity check. */
   damage(line: string): void;
+  /** Reports a database whose integrity check could not be completed. */
+  unchecked(line: string): void;
   /** This is the last event. `digests` is null if there is an error. */
   ended(error: Error | null, digests: SnapshotDigests | null): void;
 }
@@ -109,17 +111,52 @@ export interface SnapshotFiles {
   digest(scope: DigestScope, events: DigestEvents, walBytesMax?: number): RunningDigest;
 }
 
-/** The result of checking a copy of the database. */
-export type CopyCheck =
-  /** `damage` is the first line of output from SQLite's integrity check. */
-  | { readonly kind: "damaged"; readonly damage: string }
-  | {
-      readonly kind: "intact";
-      /** The same digest as `ContentDigests.content`. */
-      readonly contentDigest: string;
-      /** The cluster's engine version, or null if none has been set yet. */
-      readonly engineVersion: string | null;
-    };
+/** The result of checking one database file. */
+export type CheckResult =
+  /** The digest is that of `ContentDigests.content`, or null if it was not requested. */
+  | { readonly kind: "intact"; readonly contentDigest: string | null }
+  /** A file that is incomplete may also lack entries, so no log can be replayed on it. */
+  | { readonly kind: "damaged"; readonly reason: string; readonly isIncomplete?: boolean }
+  /** The check exceeded its budget, crashed, or failed for a reason other than damage. */
+  | { readonly kind: "unchecked"; readonly reason: string };
+
+/** The place of one file in a pack. */
+export interface PackPart {
+  readonly offset: number;
+  readonly bytes: number;
+}
+
+/** A database in a pack, and the result of its check. The id of main is 0. */
+export interface CheckedPart extends PackPart {
+  readonly id: number;
+  readonly name: string;
+  readonly check: CheckResult;
+}
+
+/** The result of checking each database of a pack. */
+export interface CopyCheck {
+  readonly main: CheckedPart;
+  /** The file with the catalog alone. It is null if there are no named databases. */
+  readonly catalog: PackPart | null;
+  readonly named: readonly CheckedPart[];
+  /** The cluster's engine version, or null if none has been set yet. */
+  readonly engineVersion: string | null;
+}
+
+/** A named database whose file on this node is damaged or missing. */
+export interface DamagedDatabase {
+  readonly id: number;
+  readonly name: string;
+  readonly reason: string;
+}
+
+export interface DamageReporter {
+  /**
+   * Sets the listener for the damage that base copies, vacuums and deep digests find in databases that are not quarantined.
+   * A check takes time, so the database may have been dropped or repaired since.
+   */
+  onDamage(listener: (database: DamagedDatabase) => void): void;
+}
 
 export interface CopyChecker {
   /** Runs SQLite's integrity check on a copy from `offer` that has not been released yet. */
@@ -129,10 +166,16 @@ export interface CopyChecker {
 /** Reads a node's entire database while the node keeps running. */
 export type ContentReader = Pick<SnapshotFiles, "digest">;
 
+/** The last entry in a compacted copy. */
+export interface Compacted extends EntryId {
+  /** One line for each named database that was left as it is, with the reason. */
+  readonly skipped: readonly string[];
+}
+
 /** Copies this node's database without its free pages. `Engine.exchange` can then replace the database with the copy. */
 export interface Compactor {
   /** Makes a complete, durable copy. No writer may be open. */
-  compact(done: Completion<EntryId>): { cancel(): void };
+  compact(done: Completion<Compacted>): { cancel(): void };
 }
 
 export interface FetchEvents {

@@ -41,7 +41,7 @@ test("a manifest records the content digest and the engine, and every engine cha
     expect((await bases).at(-1)).toMatchObject({
       ...cluster.engine,
       index: copied,
-      contentDigest: cluster.digests.get(copied),
+      main: { check: { contentDigest: cluster.digests.get(copied) } },
     });
   }
 });
@@ -110,7 +110,7 @@ test("a copy with a damaged index is not published, and the damage is reported u
   expect(cluster.node(1).problems).toMatch(/^ARCHIVE_COPY_FAILING .*from the last 49 hours$/);
   await cluster.pass(2_000);
   expect(await makers()).toEqual([2, 3]);
-  expect(node.problems).toMatch(/^ARCHIVE_COPY_FAILING .*database is damaged: .*by_a$/);
+  expect(node.problems).toMatch(/^ARCHIVE_COPY_FAILING .*database "main" is damaged: .*by_a$/);
   node.damage = () => {};
   await cluster.pass(2_000);
   expect(node.problems).toBe("");

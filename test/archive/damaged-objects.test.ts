@@ -41,16 +41,16 @@ async function fill(cluster: ArchivingCluster, below: (count: number) => number)
     times.set(index, cluster.nowMs);
     if (index === 1 || below(6) === 0) {
       const copy = await cluster.copy();
-      const contentDigest = cluster.digests.get(index) ?? "";
       const facts = {
         cluster: CLUSTER,
         node: 1,
         originIndex: 0,
         madeAtMs: cluster.nowMs,
-        contentDigest,
       };
       const all = { ...facts, ...cluster.engine, entryChecksum: null, missing: null };
-      const manifest = await writePieces(copy, all, (...piece) => archive.putPiece(...piece));
+      const manifest = await writePieces(copy, await cluster.check(copy), all, (...piece) =>
+        archive.putPiece(...piece),
+      );
       await archive.putManifest(manifest);
       const folder = `${CLUSTER}/base/${baseFolder(manifest)}`;
       const keys = [`${folder}/00001.gz`, `${folder}/manifest.json`];

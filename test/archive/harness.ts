@@ -12,20 +12,25 @@ import { DirectoryStore } from "../../src/archive/directory-store.ts";
 import type { ArchiveKey } from "../../src/archive/encryption/archive-keys.ts";
 import { EncryptingStore } from "../../src/archive/encryption/encrypting-store.ts";
 import { ownEngine } from "../../src/archive/engine-identity.ts";
-import { type AcceptedRisks, restoreDatabase } from "../../src/archive/restore.ts";
+import {
+  type AcceptedRisks,
+  type RestoreOptions,
+  restoreDatabase,
+} from "../../src/archive/restore.ts";
 import type { ObjectStore, StoredObject } from "../../src/archive/store.ts";
 import { verifyArchive } from "../../src/archive/verify.ts";
 import { readFileContent } from "../../src/engine/content/content-digest.ts";
+import { checkCopy } from "../../src/engine/snapshot/check-pack.ts";
 import {
-  checkCopy,
   copyDatabase,
   describe,
   type packDatabases,
 } from "../../src/engine/snapshot/snapshot-main.ts";
 import type { Environment, Logger } from "../../src/ports/environment.ts";
 import type { LocalStatus } from "../../src/ports/node-service.ts";
-import type { OutgoingSnapshot } from "../../src/ports/snapshot.ts";
+import type { CopyCheck, OutgoingSnapshot } from "../../src/ports/snapshot.ts";
 import { TestLeader } from "../engine/support/engine-harness.ts";
+import { inlineWorker } from "../engine/support/inline-worker.ts";
 import { writeSeed } from "../support/random.ts";
 
 export const CLUSTER = "0123456789abcdef0123456789abcdef";
@@ -163,7 +168,10 @@ export class ArchivingNode {
         checkCopy: (id, done) => {
           const path = cluster.copyPaths.get(id) ?? "";
           this.damage(path);
-          done(null, checkCopy(path));
+          checkCopy(inlineWorker(), path).then(
+            (check) => done(null, check),
+            (error: Error) => done(error, null),
+          );
         },
         offer: (_atLeast, _id, done) => {
           cluster.copy().then(
@@ -294,6 +302,10 @@ export class ArchivingCluster {
     };
   }
 
+  check({ manifest }: OutgoingSnapshot): Promise<CopyCheck> {
+    return checkCopy(inlineWorker(), this.copyPaths.get(manifest.id) ?? "");
+  }
+
   /** Starts recording the requests of all nodes, such as `put KEY`. This replaces any injected faults. */
   record(): string[] {
     const requests: string[] = [];
@@ -319,11 +331,15 @@ export class ArchivingCluster {
   }
 
   /** Restores a target. @returns the restore's result and the SHA-256 of the restored content */
-  async restore(target: RestoreTarget, risks: AcceptedRisks = {}, archive = this.archive) {
+  async restore(
+    target: RestoreTarget,
+    risks: AcceptedRisks & Pick<RestoreOptions, "database" | "without"> = {},
+    archive = this.archive,
+  ) {
     this.#copies += 1;
     const path = `${this.writer.path}-restored${this.#copies}`;
     const events = { planned() {}, fetched: async () => {}, replayed: async () => {} };
-    const options = { ...risks, target, path, extensions: [], events };
+    const options = { ...risks, target, path, extensions: [], worker: inlineWorker(), events };
     const restored = await restoreDatabase(archive, options);
     return { ...restored, path, digest: readFileContent(path).digest };
   }
@@ -339,6 +355,11 @@ export class ArchivingCluster {
 
   verify(archive = this.archive) {
     const path = `${this.writer.path}-verified`;
-    return verifyArchive(archive, { path, extensions: [], progress: async () => {} });
+    return verifyArchive(archive, {
+      path,
+      extensions: [],
+      worker: inlineWorker(),
+      progress: async () => {},
+    });
   }
 }

@@ -3,6 +3,7 @@
 import { readFileSync } from "node:fs";
 import Database from "better-sqlite3";
 import { expect, onTestFinished, test } from "vitest";
+import { readFileContent } from "../../src/engine/content/content-digest.ts";
 import { ContentSnapshot } from "../../src/engine/content/content-snapshot.ts";
 import { withDatabaseFile } from "../../src/engine/database-file.ts";
 import { extractDatabase } from "../../src/engine/import-export/export-database.ts";
@@ -26,7 +27,7 @@ test("a restore to any entry or time has exactly the databases of that moment", 
   const cluster = await ArchivingCluster.open();
   onTestFinished(() => cluster.close());
   const { writer } = cluster;
-  const moments: { index: number; timeMs: number; contents: unknown }[] = [];
+  const moments: { index: number; timeMs: number; contents: ReturnType<typeof contentsOf> }[] = [];
   const step = (run: () => unknown) => {
     cluster.nowMs += 1_000;
     writer.timeMs = cluster.nowMs;
@@ -97,6 +98,12 @@ test("a restore to any entry or time has exactly the databases of that moment", 
       at % 3 === 2 ? ({ kind: "time", timeMs } as const) : ({ kind: "index", index } as const);
     const { path } = await cluster.restore(target);
     expect(contentsOf(path), JSON.stringify(target)).toEqual(contents);
+    for (const { name, digest } of (moments.length - at) % 5 === 1 ? contents : []) {
+      const alone = await cluster.restore(target, { database: name });
+      expect(readFileContent(filesOf(alone.path).get(name) ?? "").digest, `${name} ${index}`).toBe(
+        digest,
+      );
+    }
   }
 });
 

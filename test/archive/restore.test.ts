@@ -286,17 +286,19 @@ describe("a copy with a damaged page", () => {
   async function putDamagedCopy(): Promise<void> {
     const copy = await cluster.copy();
     const path = cluster.copyPaths.get(copy.manifest.id) ?? "";
-    const contentDigest = readFileContent(path).digest;
+    const check = await cluster.check(copy);
     const bytes = await readFile(path);
     bytes.fill(0, bytes.length - 4_096);
     const manifest = { ...copy.manifest, digest: createHash("sha256").update(bytes).digest("hex") };
     const read: typeof copy.read = (at, count, done) => done(null, bytes.subarray(at, at + count));
     const [first] = await cluster.bases();
     const { cluster: id, node, madeAtMs, missing } = first as BaseManifest;
-    const facts = { ...cluster.engine, cluster: id, node, madeAtMs, missing, contentDigest };
+    const facts = { ...cluster.engine, cluster: id, node, madeAtMs, missing };
     const put = cluster.archive.putPiece.bind(cluster.archive);
     const all = { ...facts, originIndex: 0, entryChecksum: null };
-    await cluster.archive.putManifest(await writePieces({ ...copy, manifest, read }, all, put));
+    await cluster.archive.putManifest(
+      await writePieces({ ...copy, manifest, read }, check, all, put),
+    );
   }
 
   test("verify reports the damaged copy, and a restore uses it only on request and as a last resort", async () => {
@@ -304,7 +306,7 @@ describe("a copy with a damaged page", () => {
     await cluster.pass(2_000);
     const [good] = await cluster.bases();
     await putDamagedCopy();
-    const problem = expect.stringContaining("holds a damaged database");
+    const problem = expect.stringContaining('database "main" is damaged');
     expect(await cluster.verify()).toMatchObject({ damaged: [problem], gaps: [], verified: [1] });
     const latest = { kind: "latest" } as const;
     for (const keepDamaged of [false, true]) {
@@ -485,10 +487,10 @@ describe("checks", () => {
       await other.pass(2_000);
       const [copy] = await other.bases();
       if (copy === undefined) throw new Error("the other cluster has an archive");
-      await other.archive.readBase(copy, async (piece) => {
+      for await (const piece of other.archive.openBase(copy).read(copy.main)) {
         const stored = gzipSync(piece, { level: 1 });
         await cluster.archive.putPiece(baseFolder(copy), pieceName(0), stored);
-      });
+      }
       await cluster.archive.putManifest({ ...copy, missing: null });
       const message = /two different versions of log entry 3:/;
       await expect(cluster.restore({ kind: "latest" })).rejects.toThrow(message);

@@ -11,13 +11,14 @@ import { writePieces } from "../../src/archive/base-copy.ts";
 import { DirectoryStore } from "../../src/archive/directory-store.ts";
 import { ownEngine } from "../../src/archive/engine-identity.ts";
 import { LogObjectWriter, parseLogObjectName } from "../../src/archive/log-object.ts";
-import { readFileContent } from "../../src/engine/content/content-digest.ts";
+import { checkCopy } from "../../src/engine/snapshot/check-pack.ts";
 import { copyDatabase, describe } from "../../src/engine/snapshot/snapshot-main.ts";
 import { StateMachine } from "../../src/engine/state-machine/state-machine.ts";
 import type { WriteAction } from "../../src/model/write-action.ts";
 import type { OutgoingSnapshot } from "../../src/ports/snapshot.ts";
 import type { Entry } from "../../src/raft/entry.ts";
 import { encodeBatch } from "../../src/wire/statement-codec.ts";
+import { inlineWorker } from "../engine/support/inline-worker.ts";
 import { writeSeed } from "../support/random.ts";
 import { Bed, INSERT, TEXT } from "./bed.ts";
 import { closedLoop, median, rounded } from "./measure.ts";
@@ -107,11 +108,13 @@ class ArchiveWriter {
     const facts = {
       ...own,
       ...ownEngine([]),
-      contentDigest: readFileContent(path).digest,
       missing: null,
     };
-    const base = await writePieces(copy, facts, (folder, name, content) =>
-      this.#archive.putPiece(folder, name, content),
+    const base = await writePieces(
+      copy,
+      await checkCopy(inlineWorker(), path),
+      facts,
+      (folder, name, content) => this.#archive.putPiece(folder, name, content),
     );
     await this.#archive.putManifest(base);
     rmSync(path);

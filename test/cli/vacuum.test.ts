@@ -45,7 +45,7 @@ test("a lagging node is compacted only after it has applied all committed writes
   const compactedAt: number[] = [];
   vi.spyOn(follower, "vacuum").mockImplementation((sink) => {
     compactedAt.push(follower.current.appliedIndex);
-    sink.done(2, 1);
+    sink.done(2, 1, []);
   });
   expect(await vacuum(follower)).toMatchObject({ code: 0 });
   expect(compactedAt).toEqual([11]);

@@ -6,7 +6,13 @@ import { compareContents, differenceText } from "../../src/client/admin/compare-
 test("a table that is missing on a node has a null hash there", () => {
   const table = { name: "t", rows: 1, hash: "ab" };
   const compared = compareContents(
-    [[table], [table], []].map((tables, at) => ({ node: at + 1, index: 1, tables, damage: [] })),
+    [[table], [table], []].map((tables, at) => ({
+      node: at + 1,
+      index: 1,
+      tables,
+      damage: [],
+      unchecked: [],
+    })),
   );
   expect(compared[0]?.nodes[2]?.hash).toBeNull();
   expect(compared.map(differenceText)).toEqual([

@@ -45,7 +45,8 @@ class FakeDigest {
       opened: (at) => this.received.push(at),
       progress: (table, rows) => this.received.push([table, rows]),
       table: (table) => this.received.push(table),
-      damage: (line) => this.received.push(line),
+      damage() {},
+      unchecked() {},
       ended: (error) => {
         this.error = error as BalsaError | null;
       },

@@ -20,11 +20,9 @@ import { readExtensions } from "../../src/engine/extension/extension-files.ts";
 import { learnNames } from "../../src/engine/extension/extension-names.ts";
 import { makePlain } from "../../src/engine/import-export/export-database.ts";
 import { checkSeed } from "../../src/engine/import-export/import-database.ts";
+import { checkCopy, checkSnapshot } from "../../src/engine/snapshot/check-pack.ts";
 import {
   acceptDatabases,
-  checkCopy,
-  checkSnapshot,
-  compactDatabase,
   copyDatabase,
   copyOne,
   describe as describeCopy,
@@ -33,6 +31,7 @@ import {
 import type { ExtensionOptions, KnownExtension } from "../../src/model/extension.ts";
 import { compileExtension } from "../support/extension.ts";
 import { freshPath, openCore, openReader, readAll, TestLeader } from "./support/engine-harness.ts";
+import { compactDatabase, inlineWorker } from "./support/inline-worker.ts";
 import { change, load, on } from "./support/named-harness.ts";
 
 let dir = "";
@@ -107,7 +106,7 @@ describe("an extension that is declared deterministic", () => {
     const copy = join(dir, "copy.db");
     const at = await copyDatabase(made.path, copy);
     const manifest = describeCopy(at, copy, join(dir, "hashes"));
-    expect(() => checkSnapshot(copy, manifest, [declared])).not.toThrow();
+    expect(await checkSnapshot(inlineWorker([declared]), copy, manifest)).toEqual([]);
     makePlain(copy, [declared]);
     // The statistics for Balsa's internal tables are removed along with the tables.
     const tables = (path: string) =>
@@ -132,7 +131,8 @@ describe("an extension that is declared deterministic", () => {
     made.core.detectChange();
     const [pack, copy] = [freshPath(), freshPath()];
     await packDatabases(made.path, pack);
-    expect(checkCopy(pack, extensions).kind).toBe("intact");
+    const { main, named } = await checkCopy(inlineWorker(extensions), pack);
+    expect([main, ...named].map(({ check }) => check.kind)).toEqual(["intact", "intact"]);
     await copyOne(made.path, "a", copy);
     expect(load(made, "create", "b", readFileSync(copy)).kind).toBe("proposal");
     expect(made.run("DELETE FROM t WHERE lower(n, 1) = 2", [], on("b")).changes).toBe(1);

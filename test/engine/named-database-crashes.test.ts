@@ -5,8 +5,8 @@ import { dirname, join } from "node:path";
 import Database from "better-sqlite3";
 import { expect, onTestFinished, test } from "vitest";
 import { ContentSnapshot } from "../../src/engine/content/content-snapshot.ts";
+import { checkSnapshot } from "../../src/engine/snapshot/check-pack.ts";
 import {
-  checkSnapshot,
   copyOne,
   describe as manifestOf,
   packDatabases,
@@ -18,6 +18,7 @@ import { recoverNode } from "../../src/server/recover-node.ts";
 import { OpenSessionResponseCodec } from "../../src/wire/generated/codecs.ts";
 import { NamedFiles, watchSyncs } from "../sim/named-files.ts";
 import { freshPath, onlyResult, openCore, TestLeader } from "./support/engine-harness.ts";
+import { inlineWorker } from "./support/inline-worker.ts";
 import {
   change,
   contentsOf,
@@ -188,7 +189,7 @@ test("a content check does not read a file that is ahead of main.db", () => {
 test("balsa recover refuses a node whose log ends before the last entry in its pack", async () => {
   const path = freshPath();
   const at = await packDatabases(leaderWithFileAhead().path, path);
-  checkSnapshot(path, manifestOf(at, path, `${path}.hashes`));
+  await checkSnapshot(inlineWorker(), path, manifestOf(at, path, `${path}.hashes`));
   const dir = dirname(path);
   await seedLog(dir, 1, "e".repeat(64), at);
   const log = openLog({ dir: join(dir, "log"), nodeId: 1 });

@@ -12,14 +12,14 @@ import {
 import { basename } from "node:path";
 import Database from "better-sqlite3";
 import { describe, expect, test, vi } from "vitest";
+import { inspectFile } from "../../src/engine/content/whole-file.ts";
 import { FileSeal } from "../../src/engine/data-dir/clean-shutdown-seal.ts";
 import { withDatabaseFile } from "../../src/engine/database-file.ts";
 import { FileChanged } from "../../src/engine/engine-fault.ts";
+import { compactAll } from "../../src/engine/snapshot/compact.ts";
 import { catalogOf } from "../../src/engine/snapshot/pack.ts";
 import {
   acceptDatabases,
-  checkCopy,
-  compactNamed,
   copyOne,
   packDatabases,
 } from "../../src/engine/snapshot/snapshot-main.ts";
@@ -32,6 +32,7 @@ import { encodeBatch } from "../../src/wire/statement-codec.ts";
 import { cases, seed } from "../support/cases.ts";
 import { randomOf } from "../support/random.ts";
 import { failureOf, freshPath, openCore, TestLeader } from "./support/engine-harness.ts";
+import { inlineWorker } from "./support/inline-worker.ts";
 import {
   change,
   contentsOf,
@@ -172,7 +173,10 @@ describe("requests", () => {
     leader.commit();
     expect(contentsOf(leader.path)[1]?.digest).not.toBe(before);
     expect(contentsOf(leader.follower())).toEqual(contentsOf(leader.path));
-    expect(checkCopy(filesOf(leader.path).get("a") as string).kind).toBe("intact");
+    const path = filesOf(leader.path).get("a") as string;
+    expect(inspectFile({ path, check: "integrity_check", digest: true, isLive: true }).kind).toBe(
+      "intact",
+    );
   });
 
   test("log time never goes backward across databases or restarts", () => {
@@ -475,7 +479,7 @@ describe("faults", () => {
     const rowids = () => read("a", "SELECT rowid FROM t");
     expect(rowids()).toEqual([3]);
     leader.core.close();
-    await compactNamed(leader.path, `${leader.path}.copy`);
+    await compactAll(inlineWorker(), leader.path, `${leader.path}.copy`);
     leader.reopen();
     expect(leader.core.namedUsage().diskBytes).toBeLessThan(100_000);
     leader.run("INSERT INTO t VALUES (3)", [], on("a"));

@@ -1,28 +1,31 @@
 /** Tests the copies of named databases: packs, single copies, and files that are loaded through the log. */
 
 import {
-  appendFileSync,
   existsSync,
   readdirSync,
   readFileSync,
   rmSync,
+  statSync,
   truncateSync,
+  writeFileSync,
 } from "node:fs";
 import Database from "better-sqlite3";
 import { describe, expect, test } from "vitest";
 import { withDatabaseFile } from "../../src/engine/database-file.ts";
 import { makePlain } from "../../src/engine/import-export/export-database.ts";
 import { finishSeed } from "../../src/engine/import-export/import-database.ts";
-import { catalogOf, unpack } from "../../src/engine/snapshot/pack.ts";
+import { checkCopy, checkSnapshot } from "../../src/engine/snapshot/check-pack.ts";
+import { compactAll } from "../../src/engine/snapshot/compact.ts";
+import { catalogOf, finishPack, readContents, unpack } from "../../src/engine/snapshot/pack.ts";
 import {
-  checkCopy,
-  checkSnapshot,
   copyOne,
   describe as manifestOf,
   packDatabases,
 } from "../../src/engine/snapshot/snapshot-main.ts";
-import { namedDirectory, namedPath } from "../../src/engine/state-machine/catalog.ts";
+import { Catalog, namedDirectory, namedPath } from "../../src/engine/state-machine/catalog.ts";
 import { failureOf, freshPath, openCore, type TestLeader } from "./support/engine-harness.ts";
+import { addColumn, FILE_FAULTS, UNREBUILDABLE_COLUMN } from "./support/file-faults.ts";
+import { inlineWorker } from "./support/inline-worker.ts";
 import {
   contentsOf,
   crashAtCommit,
@@ -43,7 +46,7 @@ describe("a pack", () => {
     const leader = leaderWith("main", "a", "b");
     const { pack, manifest } = await packOf(leader);
     expect(manifest.through).toBeUndefined();
-    checkSnapshot(pack, manifest);
+    await checkSnapshot(inlineWorker(), pack, manifest);
     expect(contentsOf(pack)).toEqual(contentsOf(leader.path));
     expect(openCore({ path: pack }).state).toMatchObject({ appliedIndex: 5, floor: 5 });
   });
@@ -51,12 +54,14 @@ describe("a pack", () => {
   test("whose catalog has a path as an id is refused, and so is that id anywhere else", async () => {
     const { pack } = await packOf(leaderWith("a"));
     const dir = namedDirectory(pack);
-    const [named] = unpack(pack, dir);
-    const bytes = readFileSync(named?.path ?? "");
-    withDatabaseFile(pack, {}, (main) => main.exec("UPDATE balsa_database SET id = '../planted'"));
-    expect(() => catalogOf(pack).map(({ id }) => namedPath(pack, id))).toThrow(/not an integer/);
-    appendFileSync(pack, bytes);
+    const contents = readContents(pack);
+    const named = contents.named.map((part) => ({
+      ...part,
+      id: "../planted" as unknown as number,
+    }));
+    finishPack(pack, { ...contents, named });
     expect(() => unpack(pack, dir)).toThrow(/not an integer/);
+    expect(() => namedPath(pack, named[0]?.id ?? 0)).toThrow(/not an integer/);
     expect(existsSync(`${dir}/../planted.db`)).toBe(false);
   });
 
@@ -69,32 +74,98 @@ describe("a pack", () => {
     survive();
     const { pack, manifest } = await packOf(leader);
     expect(manifest).toMatchObject({ index: 2, through: { index: 3, timeMs: leader.timeMs } });
-    checkSnapshot(pack, manifest);
+    await checkSnapshot(inlineWorker(), pack, manifest);
     const core = openCore({ path: pack });
     expect(core.state.originIndex).toBe(3);
     expect(core.apply(leader.log.slice(2)).mismatch).toBeNull();
     expect(readersOf(pack).read("a")).toEqual([1]);
   });
 
-  test("has a content digest that covers the named databases", async () => {
-    const leader = leaderWith("a");
-    const before = checkCopy((await packOf(leader)).pack);
+  test("has a content digest for each database", async () => {
+    const leader = leaderWith("a", "b");
+    const digests = async () => {
+      const { main, named } = await checkCopy(inlineWorker(), (await packOf(leader)).pack);
+      return Object.fromEntries([main, ...named].map(({ name, check }) => [name, check]));
+    };
+    const before = await digests();
     leader.run("INSERT INTO t VALUES (1)", [], on("a"));
     leader.commit();
-    const after = checkCopy((await packOf(leader)).pack);
-    expect([before.kind, after.kind]).toEqual(["intact", "intact"]);
+    const after = await digests();
+    expect(after).toEqual({ ...before, a: { kind: "intact", contentDigest: expect.any(String) } });
     expect(after).not.toEqual(before);
   });
 
-  test("is neither made nor unpacked without one of its files", async () => {
-    const leader = leaderWith("a");
-    const { pack } = await packOf(leader);
-    const header = readFileSync(pack);
-    truncateSync(pack, header.readUInt16BE(16) * header.readUInt32BE(28));
-    expect(() => unpack(pack, namedDirectory(pack))).toThrow("its catalog lists 1");
-    rmSync(filesOf(leader.path).get("a") as string);
-    await expect(packOf(leader)).rejects.toThrow();
+  test("is refused if it lacks a database of its catalog", async () => {
+    const { pack, manifest } = await packOf(leaderWith("a"));
+    truncateSync(pack, readContents(pack).main.bytes);
+    const cut = manifestOf(manifest, pack, `${pack}.hashes`);
+    await expect(checkSnapshot(inlineWorker(), pack, cut)).rejects.toThrow(
+      'lacks the database "a"',
+    );
   });
+
+  test.each(Object.entries(FILE_FAULTS))(
+    "with a file that %s marks only that database, and the receiver quarantines it",
+    async (_, spoil) => {
+      const leader = leaderWith("main", "a", "bad", "c");
+      const others = contentsOf(leader.path).filter(({ name }) => name !== "bad");
+      leader.core.close();
+      spoil(filesOf(leader.path).get("bad") as string);
+      const { pack, manifest } = await packOf(leader);
+      const reported: string[] = [];
+      const { named } = await checkCopy(inlineWorker(), pack, ({ name }) => reported.push(name));
+      expect(named.filter(({ check }) => check.kind !== "intact")).toMatchObject([{ name: "bad" }]);
+      expect(reported).toEqual(["bad"]);
+
+      const findings = await checkSnapshot(inlineWorker(), pack, manifest);
+      expect(findings).toEqual([expect.stringContaining('database "bad" is damaged')]);
+      expect(catalogOf(pack).filter(({ fault }) => fault !== null)).toMatchObject([
+        { name: "bad" },
+      ]);
+      withDatabaseFile(pack, {}, (main) =>
+        main.exec("DELETE FROM balsa_database WHERE name = 'bad'"),
+      );
+      expect(contentsOf(pack)).toEqual(others);
+    },
+  );
+
+  test("keeps a quarantined database quarantined, with its file and its saved entries", async () => {
+    const leader = leaderWith("a");
+    leader.core.close();
+    const fault = { cause: "diverged", reason: "other effects" } as const;
+    const id = catalogOf(leader.path)[0]?.id ?? 0;
+    withDatabaseFile(leader.path, {}, (main) => {
+      const { quarantine } = new Catalog(main);
+      quarantine.set(id, fault);
+      quarantine.save(id, { index: 3, term: 1, kind: "command", payload: Buffer.of(1) });
+    });
+    const { pack, manifest } = await packOf(leader);
+    await checkSnapshot(inlineWorker(), pack, manifest);
+    expect(catalogOf(pack)).toMatchObject([{ fault }]);
+    expect(
+      withDatabaseFile(pack, {}, (main) => new Catalog(main).quarantine.savedRange(id, 0)),
+    ).toMatchObject({ count: 1 });
+    expect(contentsOf(pack)).toEqual(contentsOf(leader.path));
+  });
+});
+
+test("a vacuum names the databases that it cannot compact, and compacts the others", async () => {
+  const leader = leaderWith("good", "quoted", "missing", "garbage");
+  for (const name of ["good", "quoted"])
+    leader.script("INSERT INTO t VALUES (zeroblob(2e5)); DELETE FROM t", on(name));
+  leader.commit();
+  leader.core.close();
+  const fileOf = (name: string) => filesOf(leader.path).get(name) as string;
+  addColumn(fileOf("quoted"), UNREBUILDABLE_COLUMN);
+  rmSync(fileOf("missing"));
+  writeFileSync(fileOf("garbage"), "garbage".repeat(1_000));
+  const { skipped } = await compactAll(inlineWorker(), leader.path, freshPath());
+  expect(skipped.map((line) => /"(\w+)"/.exec(line)?.[1]).sort()).toEqual([
+    "garbage",
+    "missing",
+    "quoted",
+  ]);
+  expect(statSync(fileOf("good")).size).toBeLessThan(100_000);
 });
 
 test("a reader does not block the first write to a database of a restored cluster", () => {

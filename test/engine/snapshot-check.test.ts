@@ -13,14 +13,12 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import Database from "better-sqlite3";
 import { expect, onTestFinished, test } from "vitest";
-import {
-  checkSnapshot,
-  copyDatabase,
-  describe as manifestOf,
-} from "../../src/engine/snapshot/snapshot-main.ts";
+import { checkSnapshot } from "../../src/engine/snapshot/check-pack.ts";
+import { copyDatabase, describe as manifestOf } from "../../src/engine/snapshot/snapshot-main.ts";
 import { StateMachine } from "../../src/engine/state-machine/state-machine.ts";
 import { encodeBatch } from "../../src/wire/statement-codec.ts";
 import { writeSeed } from "../support/random.ts";
+import { inlineWorker } from "./support/inline-worker.ts";
 import { job } from "./support/toy-processes.ts";
 
 function fresh(): string {
@@ -61,7 +59,7 @@ async function aCopy() {
 test("a copy passes verification and ends at the entry named in its manifest", async () => {
   const { path, expected } = await aCopy();
   expect(expected).toMatchObject({ index: 501, term: 2 });
-  expect(() => checkSnapshot(path, expected)).not.toThrow();
+  expect(await checkSnapshot(inlineWorker(), path, expected)).toEqual([]);
 });
 
 test("E5: a copy is a consistent snapshot even if it is taken during writes", async () => {
@@ -92,7 +90,7 @@ test("E5: a copy is a consistent snapshot even if it is taken during writes", as
 test("E9: a snapshot with the wrong length is rejected", async () => {
   const { path, expected } = await aCopy();
   writeFileSync(path, readFileSync(path).subarray(0, expected.bytes - 4096));
-  expect(() => checkSnapshot(path, expected)).toThrow(/bytes instead of/);
+  await expect(checkSnapshot(inlineWorker(), path, expected)).rejects.toThrow(/bytes instead of/);
 });
 
 test("E9: a snapshot with one changed byte is rejected", async () => {
@@ -103,7 +101,7 @@ test("E9: a snapshot with one changed byte is rejected", async () => {
   expect(at).toBeGreaterThan(0);
   writeSync(file, Buffer.from("O"), 0, 1, at);
   closeSync(file);
-  expect(() => checkSnapshot(path, expected)).toThrow("the digest differs");
+  await expect(checkSnapshot(inlineWorker(), path, expected)).rejects.toThrow("the digest differs");
 });
 
 test("E9: a snapshot of a corrupt database is rejected", async () => {
@@ -113,15 +111,15 @@ test("E9: a snapshot of a corrupt database is rejected", async () => {
   bytes.fill(0xff, expected.bytes - 4096, expected.bytes - 4096 + 16);
   writeFileSync(path, bytes);
   const damaged = manifestOf(expected, path, `${path}.hashes`);
-  expect(() => checkSnapshot(path, damaged)).toThrow(/damaged|malformed/);
+  await expect(checkSnapshot(inlineWorker(), path, damaged)).rejects.toThrow(/damaged|malformed/);
 });
 
 test("E9: a snapshot taken at a different log entry is rejected", async () => {
   const { path, expected } = await aCopy();
-  expect(() => checkSnapshot(path, { ...expected, index: 500 })).toThrow(
+  await expect(checkSnapshot(inlineWorker(), path, { ...expected, index: 500 })).rejects.toThrow(
     "it holds entry 501 of term 2",
   );
-  expect(() => checkSnapshot(path, { ...expected, term: 3 })).toThrow(
+  await expect(checkSnapshot(inlineWorker(), path, { ...expected, term: 3 })).rejects.toThrow(
     "it holds entry 501 of term 2",
   );
 });

@@ -6,7 +6,12 @@ import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import type { ChildEvents } from "../../src/engine/ipc/child-process.ts";
 import type { ChildSupply } from "../../src/engine/ipc/child-supply.ts";
-import { FROM_SNAPSHOT, type SnapshotTask } from "../../src/engine/ipc/pipe-messages.ts";
+import {
+  decodeJson,
+  encodeJson,
+  FROM_FILE_WORKER,
+  type SnapshotTask,
+} from "../../src/engine/ipc/pipe-messages.ts";
 import { SnapshotDirectory } from "../../src/engine/snapshot/snapshot-directory.ts";
 import { ProcessSnapshotFiles } from "../../src/engine/snapshot/snapshot-files.ts";
 import type { IncomingSnapshot, SnapshotManifest } from "../../src/ports/snapshot.ts";
@@ -27,20 +32,27 @@ function files(verdict: string) {
   const dir = mkdtempSync(join(tmpdir(), "balsa-files-"));
   onTestFinished(() => rmSync(dir, { recursive: true, force: true }));
   const directory = new SnapshotDirectory(dir);
-  const tasks: SnapshotTask[] = [];
+  const jobs: string[] = [];
+  const results: Record<string, unknown> = {
+    verifyAndUnpack: [],
+    inspectFile: { kind: "intact" },
+    readMainState: manifest,
+  };
   const supply = {
-    run: (task: SnapshotTask, events: ChildEvents) => {
-      tasks.push(task);
-      setImmediate(() => {
-        const type = verdict === "" ? FROM_SNAPSHOT.done : FROM_SNAPSHOT.fault;
-        events.frame(type, 0, Buffer.from(verdict === "" ? "{}" : verdict));
-        events.exited("ended");
-      });
-      return { kill: () => undefined };
-    },
+    run: (_task: SnapshotTask, events: ChildEvents) => ({
+      send: (_type: number, _id: number, payload: Uint8Array) => {
+        const { name } = decodeJson<{ name: string }>(payload);
+        jobs.push(name);
+        const type = verdict === "" ? FROM_FILE_WORKER.done : FROM_FILE_WORKER.failed;
+        setImmediate(() =>
+          events.frame(type, 0, encodeJson({ result: results[name], message: verdict })),
+        );
+      },
+      kill: events.exited,
+    }),
   } as unknown as ChildSupply;
   const options = { directory, supply, logger: silent, keepMs: 1_000, taskMsMax: 10_000 };
-  return { directory, tasks, snapshots: new ProcessSnapshotFiles(options) };
+  return { directory, jobs, snapshots: new ProcessSnapshotFiles(options) };
 }
 
 async function fetched(snapshots: ProcessSnapshotFiles): Promise<Error | null> {
@@ -54,11 +66,9 @@ async function fetched(snapshots: ProcessSnapshotFiles): Promise<Error | null> {
 }
 
 test("a fetched snapshot is renamed to its final name only after it has been verified", async () => {
-  const { directory, tasks, snapshots } = files("");
+  const { directory, jobs, snapshots } = files("");
   expect(await fetched(snapshots)).toBeNull();
-  const { index, term, bytes, digest } = manifest;
-  const { incoming: path, incomingNamed: named } = directory;
-  expect(tasks).toEqual([{ kind: "check", path, named, expected: { index, term, bytes, digest } }]);
+  expect(jobs).toEqual(["verifyAndUnpack", "inspectFile", "readMainState", "finishReceiving"]);
   expect(existsSync(directory.ready(manifest))).toBe(true);
 });
 

@@ -8,15 +8,12 @@ import Database from "better-sqlite3";
 import { expect, test } from "vitest";
 import { readFileContent } from "../../src/engine/content/content-digest.ts";
 import { findDamage } from "../../src/engine/content/find-damage.ts";
-import { checkAndDigest } from "../../src/engine/content/whole-file.ts";
+import { inspectFile } from "../../src/engine/content/whole-file.ts";
 import { makePlain } from "../../src/engine/import-export/export-database.ts";
 import { checkSeed, finishSeed } from "../../src/engine/import-export/import-database.ts";
-import {
-  checkCopy,
-  compactDatabase,
-  inspectDatabase,
-} from "../../src/engine/snapshot/snapshot-main.ts";
+import { inspectDatabase } from "../../src/engine/snapshot/snapshot-main.ts";
 import { freshPath, openCore, TestLeader } from "./support/engine-harness.ts";
+import { compactDatabase } from "./support/inline-worker.ts";
 
 function rowsOf(path: string, sql: string): unknown[] {
   const database = new Database(path, { readonly: true });
@@ -46,8 +43,11 @@ test.each([FAILING_COLUMN, "b NOT NULL DEFAULT (-NULL)"])(
     leader.commit();
     const [path, compact] = [leader.follower(), freshPath()];
     const { digest } = readFileContent(path);
-    expect(checkAndDigest(path, [])).toEqual({ digest });
-    expect(checkCopy(path)).toMatchObject({ kind: "intact", contentDigest: digest });
+    for (const check of ["quick_check", "integrity_check"] as const)
+      expect(inspectFile({ path, check, digest: true })).toEqual({
+        kind: "intact",
+        contentDigest: digest,
+      });
     compactDatabase(path, compact);
     makePlain(compact);
     checkSeed(compact, compact);

@@ -4,13 +4,13 @@ import { beforeEach, describe, expect, it } from "vitest";
 import type { Failure } from "../../src/model/errors.ts";
 import { failure } from "../../src/model/errors.ts";
 import { Vacuum } from "../../src/node/snapshot/vacuum.ts";
-import type { EntryId } from "../../src/raft/entry.ts";
+import type { Compacted } from "../../src/ports/snapshot.ts";
 import { FakeEngine, silent } from "./fakes.ts";
 
 describe("compacting a node's database", () => {
   let calls: string[];
   let refusal: Failure | null;
-  let copied: (error: Error | null, mark: EntryId | null) => void;
+  let copied: (error: Error | null, mark: Compacted | null) => void;
   let exchanged: (error: Error | null) => void;
   let vacuum: Vacuum;
 
@@ -50,7 +50,7 @@ describe("compacting a node's database", () => {
   it("a vacuum replaces the file with a compacted copy, and the node then resumes applying entries", () => {
     vacuum.run(sink);
     expect(calls).toEqual(BEGIN);
-    copied(null, { index: 7, term: 2 });
+    copied(null, { index: 7, term: 2, skipped: [] });
     exchanged(null);
     expect(calls).toEqual([...BEGIN, "exchange 7", "replaced 7", ...END, "done"]);
     expect(vacuum.isInProgress).toBe(false);
@@ -83,7 +83,7 @@ describe("compacting a node's database", () => {
     vacuum.run(sink);
     vacuum.afterwards(() => calls.push("reseed"));
     expect(calls).toEqual(BEGIN);
-    copied(null, { index: 7, term: 2 });
+    copied(null, { index: 7, term: 2, skipped: [] });
     exchanged(null);
     expect(calls).toContain("reseed");
     vacuum.afterwards(() => calls.push("at once"));

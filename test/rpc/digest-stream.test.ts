@@ -51,9 +51,11 @@ test("a digest stream reports that it is ready, takes its snapshot on request, t
   events.progress("t", 4_096);
   events.table({ name: "t", rows: 5_000, hash: "ab" });
   events.damage("row 3 missing from index i");
+  events.unchecked("too costly");
   events.ended(null, { index: 7, content: null, all: "", next: 9 });
   expect(await digest.content).toEqual({
     next: 9,
+    unchecked: ["too costly"],
     node: 1,
     index: 12,
     tables: [{ name: "t", rows: 5_000, hash: "ab" }],

@@ -226,7 +226,7 @@ export class FakeNode implements NodeService {
   }
 
   vacuum(sink: VacuumSink): void {
-    sink.done(4_096, 2_048);
+    sink.done(4_096, 2_048, []);
   }
 
   transferLeadership(call: TransferLeadershipRequest, sink: TransferSink): void {

@@ -56,9 +56,10 @@ const APPLY = `
 
 const INSTALL = `
   const { SnapshotDirectory } = await import("${bundled("src/engine/snapshot/snapshot-directory.ts")}");
-  const { checkSnapshot } = await import("${bundled("src/engine/snapshot/snapshot-main.ts")}");
+  const { checkSnapshot } = await import("${bundled("src/engine/snapshot/check-pack.ts")}");
+  const { inlineWorker } = await import("${bundled("test/engine/support/inline-worker.ts")}");
   const directory = new SnapshotDirectory(input.dir);
-  checkSnapshot(directory.incoming, input.manifest, [], directory.incomingNamed);
+  await checkSnapshot(inlineWorker(), directory.incoming, input.manifest, directory.incomingNamed);
   await directory.keep(input.manifest);
   directory.onStep = (step) => input.steps-- === 0 && die(step);
   await directory[input.how](input.manifest);

@@ -2,6 +2,7 @@
 
 import type { LocalStatus } from "../../ports/node-service.ts";
 import { messageOf } from "../../std/error-message.ts";
+import { damagedIds } from "../base-copy.ts";
 import { LOG_OBJECT_BYTES } from "../log-object.ts";
 import type { ArchiveMonitor } from "./archive-monitor.ts";
 import type { ReadDepth } from "./archive-view.ts";
@@ -122,17 +123,28 @@ export class ArchiveWriter {
     // Without a leader the nodes may disagree about their ranks, and two of them would start a copy.
     const isReady = this.monitor.followsLeader(status) && !status.unavailableReason;
     if (!isReady || !this.bases.canStart) return false;
+    // The only way to confirm that this node's main has been repaired is to make and check another copy.
+    const mayRetest = situation.kind === "continuing" && view.agreed > 0;
+    return (mayRetest && this.bases.failure?.isDamage === true) || this.#isOwnTurn(status, nowMs);
+  }
+
+  /** Whether the archive needs a base copy, and this node should not wait for another node to make it. */
+  #isOwnTurn(status: LocalStatus, nowMs: number): boolean {
+    const { view, situation } = this.monitor;
     const rank = rankOf(status);
     if (situation.kind === "needsCopy") {
       return nowMs - situation.sinceMs >= situation.waitMs + rank * URGENT_COPY_TAKEOVER_MS;
     }
-    if (situation.kind !== "continuing" || view.agreed === 0) return false;
-    // The only way to confirm that this node's database has been repaired is to make and check another copy.
-    if (this.bases.failure?.isDamage) return true;
+    if (situation.kind !== "continuing" || view.agreed === 0 || this.copyDueSinceMs === null)
+      return false;
+    const { base } = view.copies;
     // Other nodes cannot know that this node has replaced its database, so there is no point in waiting for them.
-    if (isDue && this.monitor.isReplaced(view.copies.base)) return true;
+    if (this.monitor.isReplaced(base)) return true;
+    // Another node may have an intact file where this node's last copy had a damaged one.
+    const wasDamaged = base?.node === status.id && damagedIds(base).length > 0;
+    const place = wasDamaged && status.members.length > 1 ? rank + 2 : rank;
     const takeoverMs = this.monitor.hasNewEngine ? URGENT_COPY_TAKEOVER_MS : COPY_TAKEOVER_MS;
-    return isDue && nowMs - (this.copyDueSinceMs ?? nowMs) >= rank * takeoverMs;
+    return nowMs - this.copyDueSinceMs >= place * takeoverMs;
   }
 
   #isCopyOutdated({ appliedIndex }: LocalStatus): boolean {
@@ -145,7 +157,7 @@ export class ArchiveWriter {
 
   /** Publishes the uploaded base copy, if there is one, and starts a new copy if one is due. */
   async advanceCopy(): Promise<void> {
-    const { logger, status } = this.#parts;
+    const { environment, logger, status } = this.#parts;
     const { view, situation } = this.monitor;
     const { upload } = this.bases;
     if (upload.kind === "uploaded") {
@@ -168,7 +180,9 @@ export class ArchiveWriter {
       }
       this.bases.finish();
     }
-    if (this.shouldStartCopy()) this.bases.start(view.archive, status());
+    const isStarting = this.shouldStartCopy();
+    const isNeeded = isStarting && this.#isOwnTurn(status(), environment.monotonicMs());
+    if (isStarting) this.bases.start(view.archive, status(), isNeeded);
     else if (upload.kind === "uploaded" && this.monitor.situation.kind === "continuing")
       void this.#cleanUp();
   }

@@ -1,5 +1,7 @@
 /** Copies the database, checks the copy and uploads its pieces in the background. */
 
+import { findingText } from "../../engine/file-worker/check-file.ts";
+import { MAIN } from "../../model/databases.ts";
 import type { LocalStatus } from "../../ports/node-service.ts";
 import type { CopyCheck, OutgoingSnapshot } from "../../ports/snapshot.ts";
 import { backoffMs } from "../../std/backoff.ts";
@@ -20,7 +22,7 @@ interface CopyFailure {
   readonly message: string;
   readonly count: number;
   readonly notBeforeMs: number;
-  /** Whether the cause was damage to this node's database. */
+  /** Whether the cause was damage to this node's copy of main. */
   readonly isDamage: boolean;
 }
 
@@ -58,16 +60,23 @@ export class BaseUploader {
     if (!this.failure?.isDamage) this.failure = null;
   }
 
-  /** Starts a copy. Requires `canStart`. */
-  start(archive: Archive, status: LocalStatus): void {
-    this.upload = { kind: "copying", done: this.#run(archive, status) };
+  /**
+   * Starts a copy. Requires `canStart`.
+   * @param isNeeded false if the copy only tests whether main has been repaired
+   */
+  start(archive: Archive, status: LocalStatus, isNeeded: boolean): void {
+    this.upload = { kind: "copying", done: this.#run(archive, status, isNeeded) };
   }
 
-  async #run(archive: Archive, status: LocalStatus): Promise<void> {
+  async #run(archive: Archive, status: LocalStatus, isNeeded: boolean): Promise<void> {
     const startedAtMs = this.#parts.environment.monotonicMs();
     try {
-      this.upload = { kind: "uploaded", manifest: await this.#copy(archive, status) };
-      this.failure = null;
+      const manifest = await this.#copy(archive, status, isNeeded);
+      this.upload = { kind: "uploaded", manifest };
+      const { check } = manifest.main;
+      if (check.kind === "damaged")
+        this.#recordFailure(new DatabaseDamaged(findingText(MAIN, check)), startedAtMs);
+      else this.failure = null;
       this.#onUploaded();
     } catch (error) {
       if (!this.#isStopped()) {
@@ -82,7 +91,9 @@ export class BaseUploader {
   #recordFailure(error: unknown, startedAtMs: number): void {
     const { environment, logger } = this.#parts;
     const { retryMs } = timingOf(this.#parts);
-    const message = `a copy of the database was not archived: ${messageOf(error)}`;
+    const what =
+      error instanceof DatabaseDamaged ? "an intact copy of main" : "a copy of the database";
+    const message = `${what} was not archived: ${messageOf(error)}`;
     if (message !== this.failure?.message) logger.warn({}, `${message}; retrying`);
     const count = (this.failure?.count ?? 0) + 1;
     const nowMs = environment.monotonicMs();
@@ -91,8 +102,12 @@ export class BaseUploader {
     this.failure = { message, count, notBeforeMs, isDamage: error instanceof DatabaseDamaged };
   }
 
-  async #copy(archive: Archive, { id: node, appliedIndex }: LocalStatus): Promise<BaseManifest> {
-    const { files, environment, engine, log } = this.#parts;
+  async #copy(
+    archive: Archive,
+    { id: node, appliedIndex }: LocalStatus,
+    isNeeded: boolean,
+  ): Promise<BaseManifest> {
+    const { files, environment, engine, log, logger } = this.#parts;
     const origin = { cluster: archive.cluster, salt: archive.encryption?.salt };
     await archive.removeIncomplete(node);
     if (this.#lifecycle.phase !== "running") throw new Error(STOPPING);
@@ -103,14 +118,17 @@ export class BaseUploader {
       const own = { ...origin, node, originIndex, madeAtMs: environment.wallMs(), missing: null };
       const checksum = this.#isStopped() ? null : entryChecksum(log, index);
       const check = await completed<CopyCheck>((done) => files.checkCopy(id, done));
-      if (check.kind === "damaged") {
-        throw new DatabaseDamaged(`this node's database is damaged: ${check.damage}`);
-      }
-      const { contentDigest } = check;
+      const { main, named } = check;
+      // A copy with a damaged main is worth publishing only for the sake of other databases.
+      if (main.check.kind === "damaged" && (named.length === 0 || !isNeeded))
+        throw new DatabaseDamaged(findingText(MAIN, main.check));
+      for (const { name, check: found } of [main, ...named])
+        if (found.kind !== "intact")
+          logger.warn({ database: name }, `${findingText(name, found)}; it is archived as it is`);
       // A very early copy may predate the entry that records the cluster's engine version.
       const engineVersion = check.engineVersion ?? engine.engineVersion;
-      const facts = { ...own, ...engine, engineVersion, contentDigest, entryChecksum: checksum };
-      return await writePieces(copy, facts, async (folder, name, content) => {
+      const facts = { ...own, ...engine, engineVersion, entryChecksum: checksum };
+      return await writePieces(copy, check, facts, async (folder, name, content) => {
         await this.#lifecycle.turn();
         return archive.putPiece(folder, name, content);
       });

@@ -6,7 +6,7 @@
  */
 
 import type { Archive } from "../archive.ts";
-import type { BaseManifest } from "../base-copy.ts";
+import { type BaseManifest, damagedIds } from "../base-copy.ts";
 import { listCopies, requireReadable, timeOfCopy } from "../coverage.ts";
 
 /** Minimum number of complete base copies to keep. */
@@ -28,6 +28,16 @@ function firstToKeep(bases: readonly BaseManifest[], keepMs: number): BaseManife
     if (next === undefined || timeOfCopy(next) > oldestMs) break;
     first += 1;
   }
+  // A database that is damaged in one copy is restored from the copy before it.
+  const before = bases.slice(first - 1, first).flatMap(damagedIds);
+  if (
+    first > 0 &&
+    bases
+      .slice(first, first + 1)
+      .flatMap(damagedIds)
+      .some((id) => !before.includes(id))
+  )
+    first -= 1;
   const kept = bases[first];
   // If that copy is more recent, the objects before it are still within the retention period, even if they look damaged.
   return kept !== undefined && timeOfCopy(kept) <= oldestMs ? kept : null;

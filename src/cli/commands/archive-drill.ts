@@ -21,7 +21,7 @@ import { archiveKeyOption, extensionOption, parseInteger } from "../options.ts";
 import { CliError, EXIT, type ExitCode, type Finish, failLocally, type Output } from "../result.ts";
 import { checkInterrupt, untilInterrupt, withInterrupt } from "../shutdown.ts";
 import { exportFile } from "./export.ts";
-import { otherEngineOption, restoreCluster } from "./restore.ts";
+import { otherEngineOption, reportLost, restoreCluster } from "./restore.ts";
 
 interface DrillOptions extends ConnectionOptions {
   /** Directory for the copies. */
@@ -77,10 +77,12 @@ async function drill(
     const { allowOtherEngine = false } = options;
     const target = { kind: "index", index } as const;
     const task = { archive, target, extensions, allowOtherEngine };
-    await restoreCluster(task, new Map([[1, node]]), output);
+    const result = await restoreCluster(task, new Map([[1, node]]), output);
+    const status = reportLost(result, [], output);
     const restored = join(node, "main.db");
     const { database = MAIN } = options;
-    const others = countNamed(restored);
+    if (result.lost.some(({ name }) => name === database)) return status;
+    const others = countNamed(restored) - result.lost.length;
     extractDatabase(restored, database);
     const tookMs = Math.round(performance.now() - began);
     await checkInterrupt(signal);
@@ -91,7 +93,9 @@ async function drill(
     });
     if (contents[0]?.digest !== contents[1]?.digest) {
       const names = differing?.map(({ name }) => name).join(", ") || "the schema";
-      output.out(`the restored database differs from the cluster's at entry ${index}: ${names}\n`);
+      output.out(
+        `the restored database "${database}" differs from the cluster's at entry ${index}: ${names}\n`,
+      );
       return EXIT.failed;
     }
     const which = others === 0 ? "" : ` of ${database}`;
@@ -100,7 +104,7 @@ async function drill(
     );
     if (others > 0)
       output.out(`other databases, restored but not compared with a running node: ${others}\n`);
-    return EXIT.ok;
+    return status;
   } finally {
     await rm(dir, { recursive: true, force: true });
   }

@@ -16,9 +16,11 @@ import {
   timeOfCopy,
 } from "../../archive/coverage.ts";
 import { engineDifferences, ownEngine } from "../../archive/engine-identity.ts";
+import { findingIn } from "../../archive/fetch-copy.ts";
 import type { EntryRange } from "../../archive/planner.ts";
 import { hasProblems, type Verification, verifyArchive } from "../../archive/verify.ts";
 import { readExtensions } from "../../engine/extension/extension-files.ts";
+import { withFileWorker } from "../../engine/file-worker/file-worker-client.ts";
 import type { Extension, ExtensionOptions } from "../../model/extension.ts";
 import {
   type ClusterOption,
@@ -76,7 +78,7 @@ async function showStatus(url: Url, options: ArchiveOptions, output: Output): Pr
     const coverage = await readCoverage(archive);
     if (hasProblems(coverage)) status = EXIT.failed;
     if (options.json === true) found.push(statusOf(archive, coverage));
-    else output.out(statusText(archive, coverage));
+    else output.out(statusText(archive, coverage) + indented(markedLines(coverage)));
   }
   if (options.json === true) output.out(`${JSON.stringify(found, null, 2)}\n`);
   else
@@ -89,7 +91,13 @@ function statusOf({ cluster }: Archive, { parts, ...problems }: ArchiveCoverage)
     from: { index: part.first, time: firstTime(part) },
     to: { index: part.last, time: formatTime(part.lastTimeMs) },
   }));
-  return { cluster, restorable, ...problems };
+  return { cluster, restorable, ...problems, marked: markedLines({ parts }) };
+}
+
+/** Describes the databases that are damaged or unchecked in the newest copy. */
+function markedLines({ parts }: Pick<ArchiveCoverage, "parts">): string[] {
+  const base = parts.at(-1)?.bases.at(-1);
+  return base?.marked.flatMap((part) => findingIn(base, part) ?? []) ?? [];
 }
 
 function firstTime({ bases: [first] }: ArchiveCoverage["parts"][number]): string {
@@ -100,6 +108,10 @@ function statusText({ cluster }: Archive, coverage: ArchiveCoverage): string {
   const { parts, gaps, damaged, forks } = coverage;
   const ranges = parts.map((part) => {
     const to = `entry ${part.last} (${formatTime(part.lastTimeMs)})`;
+    if (part.first > part.last) {
+      const ahead = `some named databases have writes up to entry ${part.first}`;
+      return { ...part, text: `can be restored only with --latest: ${to}; ${ahead}` };
+    }
     return { ...part, text: `can be restored: entry ${part.first} (${firstTime(part)}) to ${to}` };
   });
   const holes = gaps.map((gap) => ({ ...gap, text: gapText(gap, coverage) }));
@@ -162,7 +174,9 @@ async function verify(url: Url, options: ArchiveOptions, output: Output): Promis
       };
       const path = join(dir, "copy.db");
       for (const archive of archives) {
-        const found = await verifyArchive(archive, { path, extensions, progress });
+        const found = await withFileWorker({ dir, extensions, signal }, (worker) =>
+          verifyArchive(archive, { path, extensions, worker, progress }),
+        );
         output.out(statusText(archive, found) + indented(checkedLines(found, extensions)));
         if (hasProblems(found)) status = EXIT.failed;
       }
@@ -175,11 +189,18 @@ async function verify(url: Url, options: ArchiveOptions, output: Output): Promis
 
 /** Describes what `verify` did and did not check. */
 function checkedLines(found: Verification, extensions: readonly Extension[]): string[] {
-  const { parts, verified, unverified, mixed } = found;
+  const { parts, verified, unverified, mixed, findings, unrestorable } = found;
   const lines = mixed.map(
     ({ first, last }) =>
       `entries ${first} to ${last} can be restored only with --allow-other-engine: the engine changed after the preceding copy`,
   );
+  for (const { database, first, last } of unrestorable) {
+    const why = "no copy before them has it intact";
+    lines.push(
+      `database "${database}" cannot be restored at entries ${first} to ${last}, unless it was replaced: ${why}`,
+    );
+  }
+  for (const finding of findings) lines.push(finding);
   const own = ownEngine(extensions);
   const engines = new Map<string, number[]>();
   for (const base of parts.flatMap(({ bases }) => bases)) {
@@ -196,9 +217,10 @@ function checkedLines(found: Verification, extensions: readonly Extension[]): st
       `stored values were not compared in ${copiesText(unverified)}: that requires the cluster's engine`,
     );
   }
+  const except = findings.length > 0 ? ", except as noted" : "";
   if (verified.length > 0)
     lines.push(
-      `pages are intact in ${copiesText(verified)}; stored values were compared only with the uploading node's`,
+      `pages are intact in ${copiesText(verified)}${except}; stored values were compared only with the uploading node's`,
     );
   if (hasProblems(found)) return lines;
   const intact = `all objects are intact up to entry ${parts.at(-1)?.last}: their checksums match`;

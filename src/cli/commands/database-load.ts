@@ -3,14 +3,15 @@
 import { createReadStream, statSync } from "node:fs";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
-import { join, resolve } from "node:path";
+import { dirname, join, resolve } from "node:path";
 import { type Command, Option } from "commander";
-import type { AcceptedRisks } from "../../archive/restore.ts";
+import { type AcceptedRisks, requireIntact } from "../../archive/restore.ts";
 import { Databases } from "../../client/databases.ts";
 import { checkLoadSize, type LoadTarget } from "../../client/load-database.ts";
 import { withDatabaseFile } from "../../engine/database-file.ts";
 import { readExtensions } from "../../engine/extension/extension-files.ts";
 import { learnNames } from "../../engine/extension/extension-names.ts";
+import { withFileWorker } from "../../engine/file-worker/file-worker-client.ts";
 import { extractDatabase } from "../../engine/import-export/export-database.ts";
 import { checkSeed, copySeed } from "../../engine/import-export/import-database.ts";
 import { Catalog } from "../../engine/state-machine/catalog.ts";
@@ -83,12 +84,11 @@ async function restore(name: string, options: RestoreOptions, output: Output): P
   let identity: string | undefined;
   const into = { name: to, replace, from: name, identity: () => identity };
   const restored = await load(into, options, output, async (path, signal) => {
-    const result = await restoreFiles(
-      { ...options, archive, target, extensions, database: name },
-      path,
-      output,
-      signal,
+    const task = { ...options, archive, target, extensions, database: name };
+    const result = await withFileWorker({ dir: dirname(path), extensions, signal }, (worker) =>
+      restoreFiles({ ...task, worker }, path, output, signal),
     );
+    requireIntact(result);
     identity = withDatabaseFile(path, {}, (main) => new Catalog(main).identityOf(name));
     extractDatabase(path, name);
     return result;

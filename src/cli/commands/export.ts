@@ -1,30 +1,44 @@
 /**
  * `balsa export`: copies the database at one log index into a plain SQLite file while the cluster stays online. The file is
- * renamed into place only after it is complete and verified.
+ * renamed into place only after it is complete and verified. With `--all`, this is done for one database after another.
  */
 
-import { statSync } from "node:fs";
+import { mkdirSync, statSync } from "node:fs";
 import { open } from "node:fs/promises";
-import { resolve } from "node:path";
-import type { Command } from "commander";
+import { dirname, join, resolve } from "node:path";
+import { type Command, Option } from "commander";
 import { chooseSource, exportDatabase } from "../../client/admin/database-export.ts";
 import { ofOneCluster } from "../../client/admin/status.ts";
 import { type NodeRoute, routeTo, untilRelayed } from "../../client/admin/survey.ts";
+import { Databases } from "../../client/databases.ts";
 import { openCredentials } from "../../client/options.ts";
 import { readExtensions } from "../../engine/extension/extension-files.ts";
-import { copyStopped, makePlain } from "../../engine/import-export/export-database.ts";
+import { type FileWorker, withFileWorker } from "../../engine/file-worker/file-worker-client.ts";
+import { copyStopped, listStopped } from "../../engine/import-export/export-database.ts";
+import { toPlainFile } from "../../engine/import-export/plain-file.ts";
 import { checkDirectoryVersion } from "../../log/identity-store.ts";
+import { MAIN } from "../../model/databases.ts";
 import type { ExtensionOptions } from "../../model/extension.ts";
-import { PRIVATE_FILE, writeFully } from "../../std/files.ts";
+import { PRIVATE_DIRECTORY, PRIVATE_FILE, writeFully } from "../../std/files.ts";
 import {
   type ConnectionOptions,
   databaseOptions,
   securityOf,
   withAdmin,
+  withDatabase,
 } from "../connection-options.ts";
 import { checkTarget, createDatabaseFile, warnAboutNamed } from "../files.ts";
 import { extensionOption, parseId } from "../options.ts";
-import { CliError, EXIT, failLocally, type Output } from "../result.ts";
+import {
+  CliError,
+  EXIT,
+  type ExitCode,
+  errorText,
+  type Finish,
+  failLocally,
+  Interrupted,
+  type Output,
+} from "../result.ts";
 import { checkInterrupt } from "../shutdown.ts";
 
 interface ExportOptions extends ConnectionOptions {
@@ -47,15 +61,20 @@ interface TakenCopy {
 
 const STATUS_MS_MAX = 5_000;
 
-export function define(command: Command, output: Output): void {
+export function define(command: Command, output: Output, finish: Finish): void {
   command
     .description(
       "copy the database into a plain SQLite file, as of one log index, while the cluster stays online",
     )
-    .argument("<file>", "file to create")
+    .argument("<file>", "file to create; with --all, the directory for the files")
     .option("--force", "replace an existing file");
   databaseOptions(command, "between messages from the node", 600_000);
   command
+    .addOption(
+      new Option("--all", "copy every database to NAME.db, each as of its own log index").conflicts(
+        "database",
+      ),
+    )
     .option("--node <id>", "node to copy from (default: a follower)", parseId)
     .option("--stale", "copy even if the node has no leader; the data may be stale")
     .option("--dir <dir>", "instead of --endpoints: data directory of a stopped node")
@@ -63,19 +82,71 @@ export function define(command: Command, output: Output): void {
     .addOption(extensionOption())
     .option("--json", "print the result as JSON")
     .action(async (file: string, options) => {
-      await exportFile(file, options, output);
+      if (options.all === true) finish(await exportAll(file, options, output));
+      else await exportFile(file, options, output);
     });
 }
 
 /** Exports the database, and returns the index of the last log entry included in the file. */
-export async function exportFile(
+export function exportFile(
   target: string,
   options: ExportOptions,
   output: Output,
 ): Promise<number> {
+  const extensions = readExtensions(options.extension ?? []);
+  return withFileWorker({ dir: dirname(resolve(target)), extensions }, (worker) =>
+    exportOne(target, options, output, worker),
+  );
+}
+
+/** Exports every database. One that fails is reported, and does not stop the others. */
+async function exportAll(dir: string, options: ExportOptions, output: Output): Promise<ExitCode> {
+  const extensions = readExtensions(options.extension ?? []);
+  if (options.dir !== undefined) checkDirectoryVersion(options.dir);
+  const named =
+    options.dir === undefined
+      ? await listRunning(options, output)
+      : await listStopped(options.dir, options.acceptChangedFile).catch(failLocally);
+  const targets = [MAIN, ...named].map(
+    (database) => [database, join(dir, `${database}.db`)] as const,
+  );
+  mkdirSync(dir, { recursive: true, mode: PRIVATE_DIRECTORY });
+  for (const [, target] of targets) checkTarget(resolve(target), options.force === true);
+  const failed: string[] = [];
+  await withFileWorker({ dir: resolve(dir), extensions }, async (worker) => {
+    for (const [database, target] of targets) {
+      await exportOne(target, { ...options, database }, output, worker).catch((error) => {
+        if (error instanceof Interrupted) throw error;
+        output.err(`database "${database}" was not exported: ${errorText(error)}\n`);
+        failed.push(database);
+      });
+    }
+  });
+  if (failed.length === 0) return EXIT.ok;
+  output.err(
+    `${failed.length} of ${targets.length} databases were not exported: ${failed.join(", ")}\n`,
+  );
+  return EXIT.failed;
+}
+
+function listRunning(options: ExportOptions, output: Output): Promise<string[]> {
+  return withDatabase(options, async ({ databases }) => {
+    if (await Databases.isOneShard(databases))
+      output.err(
+        "warning: this cluster is one shard; run the command for each of the others too\n",
+      );
+    return databases.list();
+  });
+}
+
+async function exportOne(
+  target: string,
+  options: ExportOptions,
+  output: Output,
+  worker: FileWorker,
+): Promise<number> {
   const path = resolve(target);
   checkTarget(path, options.force === true);
-  const extensions = readExtensions(options.extension ?? []);
   const { index, from } = await createDatabaseFile(
     path,
     options.force === true,
@@ -83,7 +154,8 @@ export async function exportFile(
       const taken = await takeCopy(options, part, output, signal);
       output.progress({ step: "checking and compacting the copy" });
       if (options.database === undefined) warnAboutNamed(part, output);
-      makePlain(part, extensions);
+      const warning = await toPlainFile(worker, part, options.database ?? MAIN);
+      if (warning !== null) output.err(`warning: ${warning}\n`);
       await checkInterrupt(signal);
       return taken;
     },

@@ -3,7 +3,8 @@
  * cluster.
  */
 
-import { join, resolve } from "node:path";
+import { createHash } from "node:crypto";
+import { dirname, join, resolve } from "node:path";
 import { type Command, Option } from "commander";
 import type { Archive } from "../../archive/archive.ts";
 import {
@@ -15,17 +16,12 @@ import {
   timeOfCopy,
 } from "../../archive/coverage.ts";
 import { type AcceptedRisks, type Restored, restoreDatabase } from "../../archive/restore.ts";
-import { withDatabaseFile } from "../../engine/database-file.ts";
 import { readExtensions } from "../../engine/extension/extension-files.ts";
 import { learnNames } from "../../engine/extension/extension-names.ts";
-import {
-  extractDatabase,
-  makePlain,
-  makePlainInPlace,
-  pragmaSettingsOf,
-} from "../../engine/import-export/export-database.ts";
-import { catalogOf } from "../../engine/snapshot/pack.ts";
-import { namedPath } from "../../engine/state-machine/catalog.ts";
+import { type FileWorker, withFileWorker } from "../../engine/file-worker/file-worker-client.ts";
+import { extractDatabase, makePlainInPlace } from "../../engine/import-export/export-database.ts";
+import { toPlainFile } from "../../engine/import-export/plain-file.ts";
+import { prepareSeed } from "../../engine/import-export/restored-seed.ts";
 import { MAIN } from "../../model/databases.ts";
 import type { ExtensionOptions, KnownExtension } from "../../model/extension.ts";
 import { invariant } from "../../std/invariant.ts";
@@ -52,6 +48,7 @@ export interface TargetOptions {
 interface RestoreOptions extends TargetOptions, ClusterOption, AcceptedRisks {
   readonly plan?: boolean;
   readonly database?: string;
+  readonly without?: readonly string[];
   /** Data directories of a new cluster, by node id. */
   readonly node?: DataDirectories;
   readonly force?: boolean;
@@ -79,6 +76,11 @@ export function define(command: Command, output: Output, finish: Finish): void {
       parseDirectories,
     )
     .addOption(databaseOption().conflicts("node"))
+    .option(
+      "--without <database>",
+      "with --node: leave a database out; main is then empty, and a named database is out of service",
+      (name: string, earlier: string[] = []) => [...earlier, name],
+    )
     .option("--plan", "only show what would be read")
     .addOption(clusterOption())
     .addOption(archiveKeyOption())
@@ -159,6 +161,11 @@ async function restore(
   if ((file === undefined) === (places === undefined)) {
     throw new CliError(EXIT.usage, "specify either the file to create or --node for a new cluster");
   }
+  if (options.without !== undefined && places === undefined)
+    throw new CliError(
+      EXIT.usage,
+      "--without needs --node; to restore one database, use --database",
+    );
   const task = { ...options, archive, target, extensions };
   if (places !== undefined) {
     if (options.keepDamaged === true) {
@@ -173,20 +180,26 @@ async function restore(
       options,
       output,
     );
-    return EXIT.ok;
+    if (options.without?.includes(MAIN))
+      output.err("warning: main is empty, because it was left out with --without\n");
+    return reportLost(restored, options.without ?? [], output);
   }
   const path = resolve(file ?? "");
   checkTarget(path, options.force === true);
-  const restored = await createDatabaseFile(path, options.force === true, async (part, signal) => {
-    const database = options.database ?? MAIN;
-    const result = await restoreFiles({ ...task, database }, part, output, signal);
-    if (options.database === undefined && !result.isDamaged) warnAboutNamed(part, output);
-    extractDatabase(part, database);
-    if (result.isDamaged) makePlainInPlace(part);
-    else makePlain(part, extensions);
-    await checkInterrupt(signal);
-    return result;
-  });
+  const database = options.database ?? MAIN;
+  const restored = await createDatabaseFile(path, options.force === true, (part, signal) =>
+    withFileWorker({ dir: dirname(path), extensions, signal }, async (worker) => {
+      const result = await restoreFiles({ ...task, database, worker }, part, output, signal);
+      if (options.database === undefined && !result.isDamaged) warnAboutNamed(part, output);
+      extractDatabase(part, database);
+      if (result.isDamaged) makePlainInPlace(part);
+      const warning = result.isDamaged ? null : await toPlainFile(worker, part, database);
+      await checkInterrupt(signal);
+      if (warning === null) return result;
+      output.err(`warning: ${warning}\n`);
+      return { ...result, warnings: [...result.warnings, warning] };
+    }),
+  );
   const what = restored.isDamaged ? "the DAMAGED database" : "the database";
   reportRestore(`${file}: ${what}`, restored, { ...options, path }, output);
   if (!restored.isDamaged) return EXIT.ok;
@@ -194,10 +207,24 @@ async function restore(
   return EXIT.failed;
 }
 
+/** Names the databases that a new cluster lacks. @returns `failed` if one is damaged or unintentionally missing */
+export function reportLost(
+  { lost, isDamaged }: Restored,
+  without: readonly string[],
+  output: Output,
+): ExitCode {
+  for (const { name, reason } of lost)
+    output.err(
+      `database "${name}" was NOT restored, and is out of service until it is replaced or dropped: ${reason}\n`,
+    );
+  return isDamaged || lost.some(({ name }) => !without.includes(name)) ? EXIT.failed : EXIT.ok;
+}
+
 interface Task extends AcceptedRisks {
   readonly archive: Archive;
   readonly target: RestoreTarget;
   readonly database?: string | undefined;
+  readonly without?: readonly string[] | undefined;
   readonly extensions: readonly KnownExtension[];
 }
 
@@ -211,21 +238,20 @@ export async function restoreCluster(
   output: Output,
 ): Promise<Restored> {
   let restored: Restored | undefined;
-  const source = async (scratch: string, signal: AbortSignal) => {
-    const file = join(scratch, "restored.db");
-    restored = await restoreFiles(task, file, output, signal);
-    makePlain(file, task.extensions, true);
-    const named = [];
-    for (const { id } of catalogOf(file)) {
-      await checkInterrupt(signal);
-      const path = namedPath(file, id);
-      named.push({ id, file: path, settings: withDatabaseFile(path, {}, pragmaSettingsOf) });
-      makePlain(path, task.extensions);
-    }
-    const at = { index: restored.plan.archivedIndex + INDEXES_SKIPPED, term: 1 };
-    // The first leader records its own engine version.
-    return { file, at, named, settings: { ...restored.settings, engineVersion: null } };
-  };
+  const { archive, extensions } = task;
+  const source = (scratch: string, signal: AbortSignal) =>
+    withFileWorker({ dir: scratch, extensions, signal }, async (worker) => {
+      const file = join(scratch, "restored.db");
+      const result = await restoreFiles({ ...task, worker }, file, output, signal);
+      const { named, lost, contents } = await prepareSeed(worker, file, result.lost);
+      restored = { ...result, lost };
+      const at = { index: result.plan.archivedIndex + INDEXES_SKIPPED, term: 1 };
+      // The pages may differ between machines that restore the same point.
+      const facts = JSON.stringify([archive.cluster, result.index, contents]);
+      const digest = createHash("sha256").update(facts).digest("hex");
+      // The first leader records its own engine version.
+      return { file, at, named, digest, settings: { ...result.settings, engineVersion: null } };
+    });
   await seedDirectories(places, source, output);
   invariant(restored !== undefined, "the seed was restored");
   return restored;
@@ -233,7 +259,7 @@ export async function restoreCluster(
 
 /** Restores main to `path`, and the named databases beside it. The files still have Balsa's tables. */
 export async function restoreFiles(
-  { archive, ...task }: Task,
+  { archive, ...task }: Task & { readonly worker: FileWorker },
   path: string,
   output: Output,
   signal: AbortSignal,
@@ -295,10 +321,14 @@ export function reportRestore(
   const time = formatTime(timeMs);
   if (json) {
     const replayed = index - plan.base.index;
-    const result = { path, index, time, replayed, verifiedIndex, damaged, warnings };
+    const lost = restored.lost.map(({ name }) => name);
+    const result = { path, index, time, replayed, verifiedIndex, damaged, lost, warnings };
     return output.out(`${JSON.stringify(result)}\n`);
   }
-  output.out(`${what} as of entry ${index}, committed at ${time}\n`);
+  const except = restored.lost.map(({ name }) => name).join(", ");
+  output.out(
+    `${what} as of entry ${index}, committed at ${time}${except && `, WITHOUT ${except}`}\n`,
+  );
   if (next !== null) {
     output.out(`first write not included: entry ${next.index} (${formatTime(next.timeMs)})\n`);
   }

@@ -77,9 +77,12 @@ async function compactAll(
     try {
       if (members.length > 1) await stepDown(admin, id);
       state.current = id;
-      const { before, after } = await withAdmin(options, (longRunning) => longRunning.vacuum(id));
+      const { before, after, skipped } = await withAdmin(options, (longRunning) =>
+        longRunning.vacuum(id),
+      );
       state.compacted.push(id);
       output.out(`node ${id}: ${before} bytes before, ${after} after\n`);
+      for (const line of skipped) output.err(`warning: node ${id}: ${line}\n`);
     } catch (error) {
       // After any other error, such as a timeout or a broken connection, the node may still be compacting.
       if (!(error instanceof BalsaError) || error.code !== "UNAVAILABLE") throw error;

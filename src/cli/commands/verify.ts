@@ -56,7 +56,11 @@ function report(
   const isSame = differing.length === 0;
   const index = contents[0]?.index ?? 0;
   if (json) {
-    const damage = contents.map(({ node: id, damage: lines }) => ({ id, lines }));
+    const damage = contents.map(({ node: id, damage: lines, unchecked }) => ({
+      id,
+      lines,
+      unchecked,
+    }));
     const result = { same: isSame, index, tables, ...(deep ? { damage } : {}) };
     output.out(`${JSON.stringify(result, null, 2)}\n`);
   } else {
@@ -64,8 +68,12 @@ function report(
     for (const { node, damage } of damaged) {
       for (const line of damage) output.out(`node ${node} is damaged: ${line}\n`);
     }
+    const unchecked = contents.flatMap((one) =>
+      one.unchecked.map((line) => `node ${one.node}: ${line}\n`),
+    );
+    for (const line of unchecked) output.out(line);
     const ids = contents.map(({ node }) => node).join(", ");
-    const checked = deep && damaged.length === 0 ? ", and undamaged" : "";
+    const checked = deep && damaged.length + unchecked.length === 0 ? ", and undamaged" : "";
     const databases = tables.filter(({ name }) => name.endsWith(SCHEMA_NAME)).length;
     const where = databases > 1 ? `in ${databases} databases, from` : "at";
     const what = `${tables.length - databases} tables ${where} log index ${index}`;

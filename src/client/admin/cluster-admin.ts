@@ -399,13 +399,17 @@ export class ClusterAdmin {
   /**
    * Vacuums a node's database to return its free space to the file system. `deadlineMs` applies to the whole operation.
    *
-   * @returns the size of the database before and after, in bytes
+   * @returns the size of the database before and after, in bytes, and a line for each named database that was left as it is
    * @throws BalsaError REFUSED if the node is the leader, is already being vacuumed or is not a member; UNAVAILABLE if it does
    *   not respond
    * @example
    * const { before, after } = await admin.vacuum(2);
    */
-  async vacuum(id: number): Promise<{ readonly before: number; readonly after: number }> {
+  async vacuum(id: number): Promise<{
+    readonly before: number;
+    readonly after: number;
+    readonly skipped: readonly string[];
+  }> {
     return this.#call(await this.#routeTo(id), CLUSTER_METHODS.vacuum, {}, this.#deadlineMs);
   }
 

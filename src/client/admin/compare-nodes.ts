@@ -48,11 +48,11 @@ export async function readContents(options: ReadContentsOptions): Promise<NodeCo
   let contents = await readRound(options, undefined);
   for (let from = nextRound(contents); from !== undefined; from = nextRound(contents)) {
     const round = await readRound(options, from);
-    contents = contents.map(({ node, index, tables, damage }) => {
+    contents = contents.map(({ node, index, tables, damage, unchecked }) => {
       const more = round.find((content) => content.node === node);
       if (more === undefined) throw new Error(`node ${node} is no longer a member; try again`);
       const all = { tables: [...tables, ...more.tables], damage: [...damage, ...more.damage] };
-      return { node, index, ...all, next: more.next };
+      return { node, index, ...all, unchecked: [...unchecked, ...more.unchecked], next: more.next };
     });
   }
   return contents;

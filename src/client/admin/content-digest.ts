@@ -36,6 +36,8 @@ export interface NodeContent {
   readonly tables: readonly TableDigest[];
   /** Problems found by SQLite's integrity check, if it was requested. */
   readonly damage: readonly string[];
+  /** One line for each database whose integrity check could not be completed. */
+  readonly unchecked: readonly string[];
   /** Set if further named databases remain. */
   readonly next?: number | undefined;
 }
@@ -104,6 +106,7 @@ export class ContentDigest {
   async #receive(ready: () => void, opened: (index: number) => void): Promise<NodeContent> {
     const tables: TableDigest[] = [];
     const damage: string[] = [];
+    const unchecked: string[] = [];
     let [node, at] = [0, 0];
     let done: DigestResponse | null = null;
     try {
@@ -118,6 +121,7 @@ export class ContentDigest {
           tables.push({ name, rows, hash });
           this.onTable(name, rows);
         } else if (kind === "damage") damage.push(response.damage);
+        else if (kind === "unchecked") unchecked.push(response.damage);
         else if (kind === "done") done = response;
         else if (kind === "opened") {
           at = response.index;
@@ -129,6 +133,6 @@ export class ContentDigest {
       this.#client.close();
     }
     if (done === null) throw new BalsaError("PROTOCOL", "the response is incomplete");
-    return { node, index: at, tables, damage, next: done.next };
+    return { node, index: at, tables, damage, unchecked, next: done.next };
   }
 }

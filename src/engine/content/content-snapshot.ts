@@ -19,7 +19,6 @@ import {
   type TableContent,
   unreadable,
 } from "./content-digest.ts";
-import { findDamage } from "./find-damage.ts";
 
 const ROUND_DATABASES = 64;
 const BUSY_TIMEOUT_MS = 1_000;
@@ -118,15 +117,6 @@ export class ContentSnapshot {
     };
     const isReadable = found.every(({ content }) => content !== null);
     return { content: isReadable ? combine("content") : null, all: combine("all") };
-  }
-
-  /** Runs SQLite's integrity check on the databases of this round, and yields its findings. */
-  *findDamage(): Iterable<string> {
-    if (this.#from === undefined) yield* findDamage(this.#main, "integrity_check");
-    for (const { name, database } of this.#named) {
-      const lines = database === null ? [LOST] : findDamage(database, "integrity_check");
-      for (const line of lines) yield `database "${name}": ${line}`;
-    }
   }
 
   close(): void {

@@ -52,8 +52,7 @@ export function startDigest(
         } else if (type === FROM_DIGEST.progress) at = decodeJson(payload) as typeof at;
         else if (type === FROM_DIGEST.table) {
           events.table(decodeJson(payload) as { name: string; rows: number; hash: string });
-        } else if (type === FROM_DIGEST.damage) events.damage(decodeText(payload));
-        else if (type === FROM_DIGEST.done) digests = decodeJson(payload) as SnapshotDigests;
+        } else if (type === FROM_DIGEST.done) digests = decodeJson(payload) as SnapshotDigests;
         else reason = decodeText(payload);
       },
       exited: (how) => {
@@ -85,7 +84,7 @@ export function startDigest(
   };
 }
 
-function tooOld(walBytes: number): BalsaError {
+export function tooOld(walBytes: number): BalsaError {
   const message =
     `the WAL has grown to ${walBytes} bytes during the comparison; ` +
     "compare the nodes when there are fewer writes";

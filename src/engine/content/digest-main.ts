@@ -13,17 +13,11 @@ import { type ContentEvents, ContentSnapshot } from "./content-snapshot.ts";
 
 /** The interval between progress messages. */
 const PROGRESS_MS = 500;
-/** Maximum number of integrity check lines to report. */
-const DAMAGE_LINES_MAX = 100;
 /** The process runs at low priority, so that it does not take CPU time from the node and its writer. */
 const NICE = 10;
 
 /** Computes the digest and exits. */
-export function runDigestTask(
-  given: ChildArguments,
-  path: string,
-  { deep, from }: DigestScope,
-): never {
+export function runDigestTask(given: ChildArguments, path: string, { from }: DigestScope): never {
   let mayOpen = false;
   const channel = new ChildChannel((type) => {
     if (type === TO_DIGEST.open) mayOpen = true;
@@ -37,7 +31,6 @@ export function runDigestTask(
     channel.flush();
     setPriority(NICE);
     const digests = snapshot.read(reportTo(channel));
-    if (deep) reportDamage(snapshot.findDamage(), channel);
     return channel.end(FROM_DIGEST.done, 0, encodeJson(digests));
   } catch (error) {
     return channel.end(FROM_DIGEST.fault, 0, Buffer.from(messageOf(error)));
@@ -59,13 +52,4 @@ function reportTo(channel: ChildChannel): ContentEvents {
       channel.flush();
     },
   };
-}
-
-function reportDamage(lines: Iterable<string>, channel: ChildChannel): void {
-  let left = DAMAGE_LINES_MAX;
-  for (const line of lines) {
-    channel.send(FROM_DIGEST.damage, 0, Buffer.from(line));
-    left -= 1;
-    if (left === 0) return;
-  }
 }

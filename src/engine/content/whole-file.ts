@@ -1,31 +1,51 @@
 /** Wrappers around SQLite operations that act on a whole database file. */
 
-import Database from "better-sqlite3";
+import type Database from "better-sqlite3";
 import type { Extension } from "../../model/extension.ts";
-import { createPrivateFile } from "../../std/files.ts";
+import type { CheckResult } from "../../ports/snapshot.ts";
+import { messageOf } from "../../std/error-message.ts";
+import { createPrivateFile, fileSize } from "../../std/files.ts";
 import { withDatabaseFile } from "../database-file.ts";
 import { isSqliteError } from "../engine-fault.ts";
-import { loadExtensions } from "../extension/extension-files.ts";
 import { readContent } from "./content-digest.ts";
 import { findDamage } from "./find-damage.ts";
 
-/** Checks the pages of a file. Returns the first problem found, or the content digest if the file is intact. */
-export function checkAndDigest(
-  path: string,
-  extensions: readonly Extension[],
-): { readonly damage: string } | { readonly digest: string } {
-  const database = new Database(path, { fileMustExist: true });
+export interface Inspection {
+  readonly path: string;
+  /** The check to run, if any. `integrity_check` also compares the indexes with their tables. */
+  readonly check: "quick_check" | "integrity_check" | null;
+  /** Whether to read all stored values and compute their digest. */
+  readonly digest?: boolean;
+  /** Whether the file belongs to a running node, and must therefore only be read. */
+  readonly isLive?: boolean;
+  /** How many problems to report, each on its own line. Defaults to 1. */
+  readonly linesMax?: number;
+}
+
+const LINE_LENGTH_MAX = 500;
+
+/** Checks a file. A schema can make this take any time, so call it through `checkFile`. */
+export function inspectFile(
+  { path, check, digest = false, isLive = false, linesMax = 1 }: Inspection,
+  extensions: readonly Extension[] = [],
+): CheckResult {
+  if (fileSize(path) === 0) return { kind: "damaged", reason: "its file is missing or empty" };
+  const lines: string[] = [];
+  const oneLine = (text: string) => text.replaceAll("\n", " ").slice(0, LINE_LENGTH_MAX);
+  let contentDigest: string | null = null;
   try {
-    loadExtensions(database, extensions);
-    const [damage] = findDamage(database, "quick_check");
-    if (damage !== undefined) return { damage: damage.replaceAll("\n", " ") };
-    return { digest: readContent(database).digest };
+    withDatabaseFile(path, { extensions, readonly: isLive }, (database) => {
+      for (const line of check === null ? [] : findDamage(database, check))
+        if (lines.push(oneLine(line)) === linesMax) break;
+      if (digest && lines.length === 0) contentDigest = readContent(database).digest;
+    });
   } catch (error) {
-    if (!isSqliteError(error) || !/^SQLITE_(CORRUPT|NOTADB)/.test(error.code)) throw error;
-    return { damage: error.message };
-  } finally {
-    database.close();
+    const reason = oneLine(messageOf(error));
+    if (isSqliteError(error) && /^SQLITE_(CORRUPT|NOTADB)/.test(error.code)) lines.push(reason);
+    else if (lines.length === 0) return { kind: "unchecked", reason };
   }
+  if (lines.length > 0) return { kind: "damaged", reason: lines.join("\n") };
+  return { kind: "intact", contentDigest };
 }
 
 type SchemaRow = [rowid: bigint, type: string, name: string];

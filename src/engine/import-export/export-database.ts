@@ -15,25 +15,43 @@ import { FileSeal } from "../data-dir/clean-shutdown-seal.ts";
 import { DirectoryLock } from "../data-dir/directory-lock.ts";
 import { withDatabaseFile } from "../database-file.ts";
 import { FILE_TABLES, OWN_TABLES } from "../own-tables.ts";
-import { removeDatabaseFiles } from "../snapshot/pack.ts";
+import { catalogOf, removeDatabaseFiles } from "../snapshot/pack.ts";
 import { SnapshotDirectory } from "../snapshot/snapshot-directory.ts";
 import { copyOne } from "../snapshot/snapshot-main.ts";
 import { Catalog, namedDirectory, namedPath } from "../state-machine/catalog.ts";
 import { decodeSettings } from "../state-machine/cluster-settings.ts";
 
-/**
- * Copies a database of a stopped node.
- *
- * @returns the database's last applied entry
- * @throws BalsaError INVALID_ARGUMENT if there is no database; UNAVAILABLE if the node is running, or may be about to replace
- * the database; FILE_CHANGED if another program changed it and `acceptsChangedFile` is false
- */
-export async function copyStopped(
+/** Copies a database of a stopped node. @returns the database's last applied entry @throws like `withStopped` */
+export function copyStopped(
   dir: string,
   to: string,
   acceptsChangedFile = false,
   database: string = MAIN,
 ): Promise<EntryId> {
+  return withStopped(dir, acceptsChangedFile, (path) => copyOne(path, database, to));
+}
+
+/** Returns the names of a stopped node's named databases. @throws like `withStopped` */
+export function listStopped(dir: string, acceptsChangedFile = false): Promise<string[]> {
+  return withStopped(dir, acceptsChangedFile, async (path) =>
+    catalogOf(path, true)
+      .map(({ name }) => name)
+      .filter((name) => !isStagingName(name))
+      .sort(),
+  );
+}
+
+/**
+ * Locks the directory of a stopped node, and calls `use` with the path of its main.db.
+ *
+ * @throws BalsaError INVALID_ARGUMENT if there is no database; UNAVAILABLE if the node is running, or may be about to replace
+ * the database; FILE_CHANGED if another program changed it and `acceptsChangedFile` is false
+ */
+async function withStopped<T>(
+  dir: string,
+  acceptsChangedFile: boolean,
+  use: (path: string) => Promise<T>,
+): Promise<T> {
   const path = join(dir, "main.db");
   if (!existsSync(path)) {
     throw new BalsaError(
@@ -58,7 +76,7 @@ export async function copyStopped(
           "copy this one as it is with --accept-changed-file",
       );
     }
-    return await copyOne(path, database, to);
+    return await use(path);
   } finally {
     lock.release();
   }
@@ -103,20 +121,16 @@ export function pragmaSettingsOf(database: Database.Database): ClusterSettings |
  * Removes Balsa's tables from a copy of a database. The file is then rebuilt, because previously freed pages may contain
  * token hashes and stored results. This requires disk space for a second copy.
  *
- * @param keepsCatalog whether the file becomes the main.db of a new cluster with the same named databases
  * @throws BalsaError INTERNAL if the result is damaged
  */
-export function makePlain(
-  path: string,
-  extensions: readonly Extension[] = [],
-  keepsCatalog = false,
-): void {
+export function makePlain(path: string, extensions: readonly Extension[] = []): void {
   const rebuilt = `${path}.rebuilt`;
   try {
     withDatabaseFile(path, { extensions }, (database) => {
       database.pragma("journal_mode = DELETE");
       database.pragma("foreign_keys = OFF");
-      dropOwnTables(database, keepsCatalog);
+      database.pragma("secure_delete = ON");
+      dropOwnTables(database);
       checkIntegrity(database, path);
       vacuumInto(database, rebuilt);
     });
@@ -127,7 +141,22 @@ export function makePlain(
   }
 }
 
-/** Removes Balsa's tables from a copy that is too damaged to be rebuilt. Their content may remain in free pages. */
+/**
+ * Removes Balsa's tables from a restored file without rebuilding it, so that it can seed a new cluster. A catalog is kept.
+ * @returns the pragma settings that the file had
+ */
+export function stripForSeed(path: string): ClusterSettings | null {
+  return withDatabaseFile(path, {}, (database) => {
+    const settings = pragmaSettingsOf(database);
+    database.pragma("synchronous = OFF");
+    database.pragma("journal_mode = DELETE");
+    database.pragma("foreign_keys = OFF");
+    dropOwnTables(database, true);
+    return settings;
+  });
+}
+
+/** Removes Balsa's tables from a copy that cannot be rebuilt. Their content may remain in free pages. */
 export function makePlainInPlace(path: string): void {
   withDatabaseFile(path, {}, (database) => {
     database.pragma("journal_mode = DELETE");
@@ -137,7 +166,7 @@ export function makePlainInPlace(path: string): void {
   });
 }
 
-/** @param keepsCatalog see `makePlain` */
+/** @param keepsCatalog whether the file seeds a new cluster with the same named databases */
 export function dropOwnTables(database: Database.Database, keepsCatalog = false): void {
   database.transaction(() => {
     if (keepsCatalog) new Catalog(database).restart();

@@ -2,6 +2,7 @@
  * Replays log entries on a copy of a database, using the same code as a node's writer.
  *
  * Each entry's effects are checked against the leader's digest, and the database against every content digest in the log.
+ * The entries of databases that are not wanted are skipped, and their files are not needed.
  */
 
 import { MAIN } from "../../model/databases.ts";
@@ -10,9 +11,10 @@ import type { KnownExtension } from "../../model/extension.ts";
 import type { ClusterSettings } from "../../model/settings.ts";
 import type { DigestMismatch, Verdict } from "../../ports/engine.ts";
 import type { Entry, EntryId, LogIndex } from "../../raft/entry.ts";
+import { commitTimeOf, decodeCommand, encodeCommand } from "../../wire/log-codec.ts";
 import { ContentSnapshot } from "../content/content-snapshot.ts";
-import { withDatabaseFile } from "../database-file.ts";
-import { Catalog } from "../state-machine/catalog.ts";
+import { catalogOf } from "../snapshot/pack.ts";
+import type { CatalogRow } from "../state-machine/catalog.ts";
 import { contentCodec } from "../state-machine/majority-verdict.ts";
 import { StateMachine } from "../state-machine/state-machine.ts";
 
@@ -32,6 +34,17 @@ export function unknownEntryError(index: LogIndex, detail: string): BalsaError {
   return new BalsaError("PROTOCOL", message);
 }
 
+/** Which databases a replay skips. */
+export interface ReplayScope {
+  /** The ids of the databases that exist at the start and are skipped. That of main is 0; the catalog is still replayed. */
+  readonly skipped: Iterable<number>;
+  /** Whether to replay a database that is created later. */
+  wants(name: string): boolean;
+}
+
+const EVERYTHING: ReplayScope = { skipped: [], wants: () => true };
+const NO_PAYLOAD = new Uint8Array(0);
+
 export class LogReplay {
   readonly #path: string;
   readonly #extensions: readonly KnownExtension[];
@@ -40,9 +53,15 @@ export class LogReplay {
   #check: { readonly index: number; readonly snapshot: ContentSnapshot } | null = null;
   /** The last entry at which each database matched a logged content digest, by id. */
   readonly #checked = new Map<number, LogIndex>();
+  readonly #scope: ReplayScope;
+  readonly #skipped: Set<number>;
+  /** The log time of the last skipped entry. */
+  #skippedMs = 0;
 
   /** @throws EngineFault if the file is not a node's database */
-  constructor(path: string, extensions: readonly KnownExtension[] = []) {
+  constructor(path: string, extensions: readonly KnownExtension[] = [], scope = EVERYTHING) {
+    this.#scope = scope;
+    this.#skipped = new Set(scope.skipped);
     this.#path = path;
     this.#extensions = extensions;
     this.#engine = new StateMachine({ path, extensions });
@@ -56,7 +75,7 @@ export class LogReplay {
 
   /** The log time of the last entry, in milliseconds since 1970. */
   get timeMs(): number {
-    return this.#engine.state.timeMs;
+    return Math.max(this.#engine.state.timeMs, this.#skippedMs);
   }
 
   /** The cluster's settings as of the last entry. */
@@ -64,15 +83,17 @@ export class LogReplay {
     return this.#engine.state.settings;
   }
 
+  /** Returns the named databases as of the last entry. One that has a fault lacks entries. */
+  catalog(): CatalogRow[] {
+    return catalogOf(this.#path, true);
+  }
+
   /**
    * Returns the last entry at which a database matched a logged content digest, or null if no digest has been compared.
    * Without a name, it returns the lowest result of all databases.
    */
   checkedIndex(database?: string): LogIndex | null {
-    const named = withDatabaseFile(this.#path, { readonly: true }, (main) =>
-      new Catalog(main).all(),
-    );
-    const indexes = [{ name: MAIN, id: 0 }, ...named]
+    const indexes = [{ name: MAIN, id: 0 }, ...this.catalog()]
       .filter(({ name }) => name === (database ?? name))
       .map(({ id }) => this.#checked.get(id) ?? -1);
     return indexes.length === 0 || indexes.includes(-1) ? null : Math.min(...indexes);
@@ -98,10 +119,26 @@ export class LogReplay {
 
   #applyAll(entries: readonly Entry[]): DigestMismatch | null {
     if (entries.length === 0) return null;
-    const { mismatch } = this.#engine.apply(entries);
+    const { mismatch } = this.#engine.apply(entries.map((entry) => this.#narrow(entry)));
     if (mismatch?.isUnknown === true) throw unknownEntryError(mismatch.index, mismatch.detail);
     if (this.#engine.walSize().uncopied > WAL_BYTES_MAX) this.#engine.checkpoint();
     return mismatch;
+  }
+
+  /** Replaces an entry of a skipped database with a no-op. */
+  #narrow(entry: Entry): Entry {
+    if (entry.kind !== "command" || this.#scope === EVERYTHING) return entry;
+    const command = decodeCommand(entry.payload);
+    const { action, database = 0 } = command;
+    if (action.kind === "catalog" && action.change?.move === undefined) {
+      if (!this.#scope.wants(action.change?.name ?? "")) this.#skipped.add(action.id);
+    }
+    if (!this.#skipped.has(database) || action.kind === "content") return entry;
+    // Without main's other entries, its sessions would reject these.
+    if (database === 0 && (action.kind === "catalog" || action.kind === "setting"))
+      return { ...entry, payload: encodeCommand({ ...command, session: 0 }) };
+    this.#skippedMs = Math.max(this.#skippedMs, commitTimeOf(command));
+    return { ...entry, kind: "noop", payload: NO_PAYLOAD };
   }
 
   /** Sets the majority verdict to use when applying the disputed entries. */
@@ -116,6 +153,9 @@ export class LogReplay {
     const snapshot = new ContentSnapshot(this.#path, this.#extensions, from);
     this.#check = { index, snapshot };
     snapshot.open();
+    const lost = new Set(this.catalog().flatMap(({ id, fault }) => (fault === null ? [] : [id])));
+    // The digest covers the whole round.
+    if (snapshot.ids.some((id) => this.#skipped.has(id) || lost.has(id))) this.#endSnapshot();
   }
 
   #endCheck(index: number, digest: string): void {
@@ -124,8 +164,12 @@ export class LogReplay {
     const found = snapshot.read().content;
     this.#endSnapshot();
     if (found !== digest) {
+      const names = this.catalog()
+        .filter(({ id }) => snapshot.ids.includes(id))
+        .map(({ name }) => name);
       throw new ReplayDiffers(
-        `the content before entry ${index} differs from that of the cluster: its digest is ${found} instead of ${digest}`,
+        `the content before entry ${index} differs from that of the cluster in ${names.join(" or ") || MAIN}: ` +
+          `its digest is ${found} instead of ${digest}`,
       );
     }
     for (const id of snapshot.ids) this.#checked.set(id, index - 1);

@@ -105,6 +105,10 @@ export const FROM_READER = {
 /** Frames from a snapshot process to the node. The process sends one of them and then exits. */
 export const FROM_SNAPSHOT = { done: 1, fault: 2 } as const;
 
+/** Frames between a file worker and its client. Each job gets one response. */
+export const TO_FILE_WORKER = { job: 1 } as const;
+export const FROM_FILE_WORKER = { ready: 1, done: 2, failed: 3 } as const;
+
 /** Frames between the node and the digest process. */
 export const TO_DIGEST = { open: 1 } as const;
 export const FROM_DIGEST = {
@@ -112,9 +116,8 @@ export const FROM_DIGEST = {
   opened: 2,
   progress: 3,
   table: 4,
-  damage: 5,
-  done: 6,
-  fault: 7,
+  done: 5,
+  fault: 6,
 } as const;
 
 export type ChildRole = "writer" | "reader" | "snapshot" | "extensions" | "procedures";
@@ -130,27 +133,13 @@ export type SnapshotTask =
     }
   /** Copies all pages without hashing them, as the starting point for fetching a snapshot. */
   | { readonly kind: "seed"; readonly to: string }
-  /** Copies the database without its free pages, and responds with its last applied entry. */
-  | { readonly kind: "compact"; readonly to: string }
   /** Computes the content digest (see digest-main.ts). */
   | ({ readonly kind: "digest" } & DigestScope)
   /** Checks the database, which no other process may have open, and responds with its last applied entry. */
   | { readonly kind: "inspect" }
   | { readonly kind: "accept"; readonly lastIndex: number }
-  /** Checks the copy at `path`, computes its content digest, and responds with a CopyCheck. */
-  | { readonly kind: "checkCopy"; readonly path: string }
-  /** Verifies the pack at `path` against the expected values, moves its named databases into `named`, and syncs all files. */
-  | {
-      readonly kind: "check";
-      readonly path: string;
-      readonly named: string;
-      readonly expected: SnapshotFacts;
-    };
-
-export interface SnapshotFacts extends EntryId {
-  readonly bytes: number;
-  readonly digest: string;
-}
+  /** Runs the jobs of a file worker. */
+  | { readonly kind: "files" };
 
 /** The first message to a child, encoded as JSON. */
 export interface ChildArguments {

@@ -1,50 +1,90 @@
 /**
- * A pack is the snapshot of all databases in one file: main.db, followed by the named databases in the order of their ids.
- * It needs no table of contents, because an SQLite file states its own size. Without named databases, it is just main.db.
+ * A pack is the snapshot of all databases in one file. Without named databases, it is just main.db. Otherwise it has:
  *
- * main.db is copied first, so no file lacks an entry up to its index. The other files may have later entries.
+ *   main.db
+ *   the catalog file     Balsa's tables of main.db alone, so that a named database can be restored without main's data
+ *   the named databases  in the order of their ids; a damaged one may have any bytes, or none
+ *   `PackContents`       as JSON, followed by its length as a 32-bit big-endian number
+ *
+ * The size of an SQLite file is even, and that of a pack with named databases is odd, so no user's data can pass for contents.
+ * main.db is copied first, so no intact file lacks an entry up to its index. The other files may have later entries.
  */
 
 import {
+  appendFileSync,
   closeSync,
   fstatSync,
   ftruncateSync,
   mkdirSync,
   openSync,
   readSync,
-  renameSync,
   rmSync,
   writeFileSync,
 } from "node:fs";
 import { join } from "node:path";
 import type { Database } from "better-sqlite3";
+import type { PackPart } from "../../ports/snapshot.ts";
 import type { LogIndex } from "../../raft/entry.ts";
-import { PRIVATE_DIRECTORY, PRIVATE_FILE, syncPathNow } from "../../std/files.ts";
+import { fileSize, PRIVATE_DIRECTORY, PRIVATE_FILE, syncPathNow } from "../../std/files.ts";
 import { withDatabaseFile } from "../database-file.ts";
-import { isSqliteError } from "../engine-fault.ts";
 import { Catalog, type CatalogRow, namedFile } from "../state-machine/catalog.ts";
 
-const HEADER_BYTES = 100;
-const MAGIC = "SQLite format 3\0";
+const LENGTH_BYTES = 4;
 const BUFFER_BYTES = 1024 * 1024;
 
-interface Part {
-  readonly offset: number;
-  readonly bytes: number;
+export interface PackedDatabase extends PackPart {
+  readonly id: number;
+  readonly name: string;
+  /** The last entry in the file, or 0 if it has a problem. */
+  readonly index: LogIndex;
+  /** Why the file is no usable copy of the database. Null does not mean that its pages have been checked. */
+  readonly problem: string | null;
 }
 
-/** Returns the named databases of a main.db in the order in which a pack contains them. */
-export function catalogOf(mainPath: string): CatalogRow[] {
-  const rows = withDatabaseFile(mainPath, {}, (database) => new Catalog(database).all());
+export interface PackContents {
+  readonly main: PackPart;
+  /** Null if there are no named databases. */
+  readonly catalog: PackPart | null;
+  readonly named: readonly PackedDatabase[];
+}
+
+/** Returns the named databases in the order of their ids. @param isLive whether a writer may have the file open */
+export function catalogOf(mainPath: string, isLive = false): CatalogRow[] {
+  const rows = withDatabaseFile(mainPath, { readonly: isLive }, (main) => new Catalog(main).all());
   return rows.sort((one, other) => one.id - other.id);
 }
 
-/** Appends a database file, which must not have a WAL. */
-export function appendToPack(pack: string, path: string): void {
-  withFile(path, "r", (from) => {
-    const [part, ...others] = partsOf(from);
-    if (part === undefined || others.length > 0) throw new Error(`${path} is not one database`);
-    withFile(pack, "a", (to) => copyPart(from, part, to));
+/** Appends a file, which must not have a WAL, and removes it. */
+export function moveIntoPack(pack: string, path: string): PackPart {
+  const [offset, bytes] = [fileSize(pack), fileSize(path)];
+  withFile(path, "r", (from) =>
+    withFile(pack, "a", (to) => copyPart(from, { offset: 0, bytes }, to)),
+  );
+  removeDatabaseFiles(path);
+  return { offset, bytes };
+}
+
+export function finishPack(pack: string, contents: PackContents): void {
+  const text = JSON.stringify(contents);
+  const isOdd = (fileSize(pack) + Buffer.byteLength(text)) % 2 === 1;
+  const json = Buffer.from(isOdd ? text : `${text}\n`);
+  const length = Buffer.alloc(LENGTH_BYTES);
+  length.writeUInt32BE(json.length);
+  appendFileSync(pack, Buffer.concat([json, length]));
+}
+
+export function readContents(pack: string): PackContents {
+  return withFile(pack, "r", (file) => {
+    const { size } = fstatSync(file);
+    if (size % 2 === 0) return { main: { offset: 0, bytes: size }, catalog: null, named: [] };
+    const read = (offset: number, bytes: number) => {
+      if (offset < 0) throw new Error("the copy of the database is truncated");
+      const buffer = Buffer.alloc(bytes);
+      readSync(file, buffer, 0, bytes, offset);
+      return buffer;
+    };
+    const bytes = read(size - LENGTH_BYTES, LENGTH_BYTES).readUInt32BE();
+    return JSON.parse(read(size - LENGTH_BYTES - bytes, bytes).toString());
   });
 }
 
@@ -52,56 +92,38 @@ export function appendToPack(pack: string, path: string): void {
  * Moves the named databases out of a pack into a new directory, and syncs them. Only main.db is left in the pack's file.
  * The pack shrinks as it is read, so this needs extra space only for the largest database.
  *
- * @returns the catalog, with the path of each file. If it is empty, the directory was not created.
- * @throws Error if the pack does not match its catalog
+ * @returns the databases with their paths. If there are none, the directory was not created.
  */
-export function unpack(pack: string, dir: string): (CatalogRow & { readonly path: string })[] {
+export function unpack(pack: string, dir: string): (PackedDatabase & { readonly path: string })[] {
   rmSync(dir, { recursive: true, force: true });
-  const partPath = (at: number) => join(dir, `${at}.part`);
-  const count = withFile(pack, "r+", (file) => {
-    const named = partsOf(file).slice(1);
-    if (named.length > 0) mkdirSync(dir, PRIVATE_DIRECTORY);
-    for (const [at, part] of [...named.entries()].reverse()) {
-      withFile(partPath(at), "w", (to) => copyPart(file, part, to));
+  const { main, named } = readContents(pack);
+  if (named.length === 0) return [];
+  const files = named.map((part) => ({ ...part, path: join(dir, namedFile(part.id)) }));
+  mkdirSync(dir, PRIVATE_DIRECTORY);
+  withFile(pack, "r+", (file) => {
+    for (const part of [...files].reverse()) {
+      withFile(part.path, "w", (to) => copyPart(file, part, to));
       ftruncateSync(file, part.offset);
     }
-    return named.length;
+    ftruncateSync(file, main.bytes);
   });
-  // If main.db is too damaged to read its catalog, the caller's integrity check reports that.
-  if (count === 0 && !listsNamedDatabases(pack)) return [];
-  const rows = checkCount(catalogOf(pack), count).map((row) => ({
-    ...row,
-    path: join(dir, namedFile(row.id)),
-  }));
-  for (const [at, { path }] of rows.entries()) {
-    renameSync(partPath(at), path);
-    syncPathNow(path);
-  }
-  if (count > 0) syncPathNow(dir);
-  return rows;
+  for (const { path } of files) syncPathNow(path);
+  syncPathNow(dir);
+  return files;
 }
 
-/** Calls `use` for each database of a pack, which stays unchanged. `name` is null for main, which comes first. */
-export function forEachInPack(
-  pack: string,
-  use: (path: string, name: string | null) => void,
-): void {
-  const path = `${pack}.part`;
-  withFile(pack, "r", (file) => {
-    const parts = partsOf(file);
-    if (parts.length === 1) return use(pack, null);
-    let rows: CatalogRow[] = [];
-    try {
-      for (const [at, part] of parts.entries()) {
-        removeDatabaseFiles(path);
-        withFile(path, "w", (to) => copyPart(file, part, to));
-        if (at === 0) rows = checkCount(catalogOf(path), parts.length - 1);
-        use(path, rows[at - 1]?.name ?? null);
-      }
-    } finally {
-      removeDatabaseFiles(path);
-    }
-  });
+/** Copies one part of a pack to a file, which is overwritten. */
+export function extractPart({
+  pack,
+  part,
+  to,
+}: {
+  pack: string;
+  part: PackPart;
+  to: string;
+}): void {
+  removeDatabaseFiles(to);
+  withFile(pack, "r", (from) => withFile(to, "w", (file) => copyPart(from, part, file)));
 }
 
 /** Records that the receiver did not execute these entries itself, so that it does not vote on their digests. */
@@ -113,53 +135,7 @@ export function removeDatabaseFiles(path: string): void {
   for (const suffix of ["", "-wal", "-shm", "-journal"]) rmSync(path + suffix, { force: true });
 }
 
-/** @throws Error if the file of a named database lacks entries that the catalog expects */
-export function checkComplete({ name, appliedIndex }: CatalogRow, index: LogIndex): void {
-  if (index >= appliedIndex) return;
-  throw new Error(
-    `the file of database "${name}" is at log index ${index} instead of ${appliedIndex}`,
-  );
-}
-
-function listsNamedDatabases(mainPath: string): boolean {
-  try {
-    return catalogOf(mainPath).length > 0;
-  } catch (error) {
-    if (isSqliteError(error) && /^SQLITE_(CORRUPT|NOTADB)/.test(error.code)) return false;
-    throw error;
-  }
-}
-
-function checkCount(rows: CatalogRow[], count: number): CatalogRow[] {
-  if (rows.length === count) return rows;
-  throw new Error(
-    `the copy contains ${count} named databases, but its catalog lists ${rows.length}`,
-  );
-}
-
-/** Finds the databases by their headers (https://www.sqlite.org/fileformat2.html#the_database_header). */
-function partsOf(file: number): Part[] {
-  const { size } = fstatSync(file);
-  const header = Buffer.alloc(HEADER_BYTES);
-  const parts: Part[] = [];
-  for (let offset = 0; offset < size; ) {
-    const isHeader =
-      readSync(file, header, 0, HEADER_BYTES, offset) === HEADER_BYTES &&
-      header.toString("latin1", 0, MAGIC.length) === MAGIC;
-    const pageBytes = header.readUInt16BE(16);
-    const bytes = (pageBytes === 1 ? 65_536 : pageBytes) * header.readUInt32BE(28);
-    if (!isHeader || bytes === 0 || offset + bytes > size) {
-      // The remaining bytes count as part of the last database, whose own checks then fail.
-      const last = parts.pop()?.offset ?? 0;
-      return [...parts, { offset: last, bytes: size - last }];
-    }
-    parts.push({ offset, bytes });
-    offset += bytes;
-  }
-  return parts;
-}
-
-function copyPart(from: number, { offset, bytes }: Part, to: number): void {
+function copyPart(from: number, { offset, bytes }: PackPart, to: number): void {
   const buffer = Buffer.allocUnsafe(Math.min(bytes, BUFFER_BYTES));
   for (let done = 0; done < bytes; ) {
     const count = readSync(from, buffer, 0, Math.min(buffer.length, bytes - done), offset + done);

@@ -11,10 +11,13 @@ import { BalsaError, toError } from "../../model/errors.ts";
 import { overloaded } from "../../model/overload.ts";
 import type { Logger } from "../../ports/environment.ts";
 import type {
+  Compacted,
   Compactor,
   Completion,
   CopyCheck,
   CopyChecker,
+  DamagedDatabase,
+  DamageReporter,
   DigestEvents,
   DigestScope,
   IncomingSnapshot,
@@ -26,10 +29,14 @@ import type {
 import type { EntryId, LogIndex } from "../../raft/entry.ts";
 import { PRIVATE_FILE, writeFully } from "../../std/files.ts";
 import { PAGE_HASH_BYTES, PAGES_IN_CHUNK } from "../../wire/snapshot-sizes.ts";
+import { withDeepCheck } from "../content/deep-check.ts";
 import { startDigest } from "../content/digest-client.ts";
-import type { EngineProcess } from "../ipc/child-process.ts";
+import { ProcessFileWorker } from "../file-worker/file-worker-client.ts";
+import type { ChildEvents } from "../ipc/child-process.ts";
 import type { ChildSupply } from "../ipc/child-supply.ts";
 import { decodeJson, decodeText, FROM_SNAPSHOT, type SnapshotTask } from "../ipc/pipe-messages.ts";
+import { checkCopy, checkSnapshot } from "./check-pack.ts";
+import { compactAll } from "./compact.ts";
 import type { SnapshotDirectory } from "./snapshot-directory.ts";
 
 export interface SnapshotFilesOptions {
@@ -52,6 +59,11 @@ const RESERVE_BYTES = 64 * 1024 * 1024;
 const SEED_BYTES_MIN = 1024 * 1024;
 const HASHES_IN_CHUNK_BYTES = PAGES_IN_CHUNK * PAGE_HASH_BYTES;
 
+/** A child process, or a file worker. */
+interface Task {
+  kill(why: string): void;
+}
+
 interface Copy {
   /** The database in the copy, or null for a pack of all databases. */
   readonly database: string | null;
@@ -66,12 +78,12 @@ interface Copy {
   expiry: NodeJS.Timeout | null;
 }
 
-export class ProcessSnapshotFiles implements SnapshotFiles, Compactor, CopyChecker {
+export class ProcessSnapshotFiles implements SnapshotFiles, Compactor, CopyChecker, DamageReporter {
   readonly #options: SnapshotFilesOptions;
   readonly #copies = new Set<Copy>();
   /** The copy that is being written. Concurrent requests wait for it. */
   #making: Promise<Copy> | null = null;
-  readonly #tasks = new Set<EngineProcess>();
+  readonly #tasks = new Set<Task>();
   #digests = 0;
   #idle: (() => void)[] = [];
   #incoming: IncomingFile | null = null;
@@ -81,9 +93,14 @@ export class ProcessSnapshotFiles implements SnapshotFiles, Compactor, CopyCheck
   #receiving: Promise<unknown> = Promise.resolve();
   #suspended = false;
   #closed = false;
+  #onDamage: (database: DamagedDatabase) => void = () => {};
 
   constructor(options: SnapshotFilesOptions) {
     this.#options = options;
+  }
+
+  onDamage(listener: (database: DamagedDatabase) => void): void {
+    this.#onDamage = listener;
   }
 
   // --- copies for other nodes ---------------------------------------------------------------------------------
@@ -125,7 +142,9 @@ export class ProcessSnapshotFiles implements SnapshotFiles, Compactor, CopyCheck
   async #checkCopy(id: string): Promise<CopyCheck> {
     const copy = [...this.#copies].find(({ manifest }) => manifest.id === id);
     if (copy === undefined) throw new Error("the copy of the database was removed");
-    return (await this.#run({ kind: "checkCopy", path: copy.path })) as CopyCheck;
+    // The damage in a stale copy says nothing about the files that have replaced its source.
+    const onDamage = (found: DamagedDatabase) => copy.isStale || this.#onDamage(found);
+    return this.#withWorker((worker) => checkCopy(worker, copy.path, onDamage));
   }
 
   #use(copy: Copy): OutgoingSnapshot {
@@ -266,17 +285,13 @@ export class ProcessSnapshotFiles implements SnapshotFiles, Compactor, CopyCheck
   }
 
   async #check(manifest: SnapshotManifest): Promise<void> {
-    const { directory } = this.#options;
-    const { index, term, bytes, digest } = manifest;
-    const expected = { index, term, bytes, digest };
+    const { directory, logger } = this.#options;
     this.#begun = null;
     try {
-      await this.#run({
-        kind: "check",
-        path: directory.incoming,
-        named: directory.incomingNamed,
-        expected,
-      });
+      const findings = await this.#withWorker((worker) =>
+        checkSnapshot(worker, directory.incoming, manifest, directory.incomingNamed),
+      );
+      for (const finding of findings) logger.warn({}, `in the received snapshot, ${finding}`);
       await directory.keep(manifest);
     } catch (error) {
       await directory.removeIncoming();
@@ -293,18 +308,20 @@ export class ProcessSnapshotFiles implements SnapshotFiles, Compactor, CopyCheck
     await this.#run({ kind: "accept", lastIndex });
   }
 
-  compact(done: Completion<EntryId>): { cancel(): void } {
+  compact(done: Completion<Compacted>): { cancel(): void } {
     notify(this.#compact(), done);
     return { cancel: () => this.#stopTasks(() => {}) };
   }
 
-  async #compact(): Promise<EntryId> {
+  async #compact(): Promise<Compacted> {
     const { directory } = this.#options;
     await directory.create();
     // The compacted file must not be installed along with the named databases of another node.
     await directory.removeReady();
     try {
-      const mark = (await this.#run({ kind: "compact", to: directory.compact })) as EntryId;
+      const mark = await this.#withWorker((worker) =>
+        compactAll(worker, directory.database, directory.compact, this.#onDamage),
+      );
       await directory.keep(mark, directory.compact);
       return mark;
     } catch (error) {
@@ -328,20 +345,27 @@ export class ProcessSnapshotFiles implements SnapshotFiles, Compactor, CopyCheck
     }
     this.#digests += 1;
     const { supply, directory } = this.#options;
-    return startDigest(
-      {
-        supply,
-        walPath: `${directory.database}-wal`,
-        started: (child) => this.#tasks.add(child),
-        ended: (child) => {
-          this.#digests -= 1;
-          this.#forget(child);
-        },
+    const parts = {
+      supply,
+      walPath: `${directory.database}-wal`,
+      started: (child: Task) => this.#tasks.add(child),
+      ended: (child: Task) => this.#forget(child),
+    };
+    const counted: DigestEvents = {
+      ...events,
+      ended: (error, digests) => {
+        this.#digests -= 1;
+        events.ended(error, digests);
       },
-      scope,
-      events,
-      walBytesMax,
-    );
+    };
+    const start = (inner: DigestEvents) => startDigest(parts, scope, inner, walBytesMax);
+    if (!scope.deep) return start(counted);
+    const deep = {
+      mainPath: directory.database,
+      withWorker: (use: (worker: ProcessFileWorker) => Promise<void>) => this.#withWorker(use),
+      onDamage: this.#onDamage,
+    };
+    return withDeepCheck(deep, scope, counted, start);
   }
 
   #refuseDigest(): BalsaError | null {
@@ -381,7 +405,22 @@ export class ProcessSnapshotFiles implements SnapshotFiles, Compactor, CopyCheck
     });
   }
 
-  #forget(child: EngineProcess): void {
+  async #withWorker<T>(use: (worker: ProcessFileWorker) => Promise<T>): Promise<T> {
+    if (this.#closed) throw new Error("the node is closing");
+    if (this.#suspended) throw new Error("the database is being replaced");
+    const { supply, taskMsMax } = this.#options;
+    const start = (events: ChildEvents) => supply.run({ kind: "files" }, events);
+    const worker = new ProcessFileWorker(start, { runMsMax: taskMsMax });
+    this.#tasks.add(worker);
+    try {
+      return await use(worker);
+    } finally {
+      await worker.kill("its work is done");
+      this.#forget(worker);
+    }
+  }
+
+  #forget(child: Task): void {
     this.#tasks.delete(child);
     if (this.#tasks.size > 0) return;
     for (const idle of this.#idle.splice(0)) idle();

@@ -1,16 +1,16 @@
-/** The main function of a snapshot process, which copies the database or checks a copy, and then exits. */
+/** The main function of a snapshot process, which copies or inspects a node's databases, and then exits. */
 
 import { createHash } from "node:crypto";
-import { closeSync, openSync, readSync, rmSync, statfsSync, statSync, writeSync } from "node:fs";
-import { dirname } from "node:path";
+import { closeSync, openSync, readSync, statSync, writeSync } from "node:fs";
+import { copyFile } from "node:fs/promises";
 import { crc32 } from "node:zlib";
 import Database from "better-sqlite3";
 import { isMain, noSuchDatabase } from "../../model/databases.ts";
 import type { Extension, KnownExtension } from "../../model/extension.ts";
-import type { CopyCheck, PackEnd, SnapshotManifest } from "../../ports/snapshot.ts";
+import type { PackEnd, SnapshotManifest } from "../../ports/snapshot.ts";
 import type { Configuration, EntryId } from "../../raft/entry.ts";
 import { messageOf } from "../../std/error-message.ts";
-import { createPrivateFile, syncPathNow } from "../../std/files.ts";
+import { createPrivateFile, fileSize } from "../../std/files.ts";
 import { invariant, unreachable } from "../../std/invariant.ts";
 import { decodeConfiguration } from "../../wire/configuration-codec.ts";
 import {
@@ -18,42 +18,26 @@ import {
   SNAPSHOT_CHUNK_BYTES,
   SNAPSHOT_PAGE_BYTES,
 } from "../../wire/snapshot-sizes.ts";
-import { combineDigests, readContent } from "../content/content-digest.ts";
 import { runDigestTask } from "../content/digest-main.ts";
 import { findDamage } from "../content/find-damage.ts";
-import { vacuumInto } from "../content/whole-file.ts";
 import { openDatabaseFile, withDatabaseFile } from "../database-file.ts";
-import { isSqliteError } from "../engine-fault.ts";
-import { loadExtensions } from "../extension/extension-files.ts";
+import { ForeignFile, isDamage } from "../engine-fault.ts";
 import { ChildChannel } from "../ipc/child-channel.ts";
-import {
-  type ChildArguments,
-  encodeJson,
-  FROM_SNAPSHOT,
-  type SnapshotFacts,
-} from "../ipc/pipe-messages.ts";
-import { Catalog, namedDirectory, namedPath } from "../state-machine/catalog.ts";
-import { decodeSettings } from "../state-machine/cluster-settings.ts";
+import { type ChildArguments, encodeJson, FROM_SNAPSHOT } from "../ipc/pipe-messages.ts";
+import { Catalog, type CatalogRow, namedPath } from "../state-machine/catalog.ts";
 import { openWriterConnection } from "../state-machine/writer-connection.ts";
+import { writeCatalogFile } from "./catalog-file.ts";
 import {
-  appendToPack,
   catalogOf,
-  checkComplete,
-  forEachInPack,
+  finishPack,
   markOrigin,
+  moveIntoPack,
+  type PackedDatabase,
   removeDatabaseFiles,
-  unpack,
 } from "./pack.ts";
 
 /** The number of SQLite pages copied per event loop turn. */
-const COPY_PAGES = 4_096;
-/**
- * The free space that must remain after making a compacted copy. It is small, because such copies are made when the disk is
- * full.
- */
-const RESERVE_BYTES = 4 * 1024 * 1024;
-/** A smaller named database is compacted only if it has free pages. */
-const FRAGMENTED_BYTES_MIN = 1024 * 1024;
+export const COPY_PAGES = 4_096;
 
 /** Executes the task and exits. @param path the path of the node's database */
 export async function runSnapshotTask(given: ChildArguments, path: string): Promise<never> {
@@ -63,7 +47,7 @@ export async function runSnapshotTask(given: ChildArguments, path: string): Prom
   try {
     channel.startWatchdog();
     const { task } = given;
-    invariant(task !== undefined, "a snapshot process has a task");
+    invariant(task !== undefined && task.kind !== "files", "a snapshot process has a task");
     switch (task.kind) {
       case "copy": {
         const { database, to, hashes } = task;
@@ -75,19 +59,11 @@ export async function runSnapshotTask(given: ChildArguments, path: string): Prom
       case "seed":
         await copyDatabase(path, task.to);
         return done({});
-      case "compact":
-        await compactNamed(path, task.to, given.extensions);
-        return done(compactDatabase(path, task.to, given.extensions));
       case "accept":
         acceptDatabases(path, task.lastIndex, given.extensions);
         return done({});
       case "inspect":
         return done(inspectDatabase(path, given.extensions));
-      case "checkCopy":
-        return done(checkCopy(task.path, given.extensions));
-      case "check":
-        checkSnapshot(task.path, task.expected, given.extensions, task.named);
-        return done({});
       default:
         return unreachable(task);
     }
@@ -111,18 +87,71 @@ export function packDatabases(path: string, to: string): Promise<CopiedState> {
       markOrigin(copy, at.index);
       new Catalog(copy).syncedAll();
     });
+    const rows = catalogOf(to);
+    if (rows.length === 0) return at;
     const through = { index: at.index, timeMs: at.timeMs ?? 0 };
     const part = `${to}.part`;
-    for (const row of catalogOf(to)) {
-      const { index, timeMs = 0 } = await copyDatabase(namedPath(path, row.id), part);
-      checkComplete(row, index);
+    const main = { offset: 0, bytes: statSync(to).size };
+    writeCatalogFile(to, part);
+    const catalog = moveIntoPack(to, part);
+    const named: PackedDatabase[] = [];
+    for (const row of rows) {
+      const { index, timeMs = 0, problem } = await copyNamed(path, row, part);
       through.index = Math.max(through.index, index);
       through.timeMs = Math.max(through.timeMs, timeMs);
-      appendToPack(to, part);
-      removeDatabaseFiles(part);
+      named.push({ id: row.id, name: row.name, ...moveIntoPack(to, part), index, problem });
     }
+    finishPack(to, { main, catalog, named });
     return through.index > at.index || through.timeMs > (at.timeMs ?? 0) ? { ...at, through } : at;
   });
+}
+
+/** Copies a named database for a pack. A file that is no usable copy of the database is copied as it is. */
+async function copyNamed(
+  mainPath: string,
+  row: CatalogRow,
+  to: string,
+): Promise<Pick<PackedDatabase, "index" | "problem"> & { readonly timeMs?: number }> {
+  const path = namedPath(mainPath, row.id);
+  let problem = row.fault && `it is quarantined: ${row.fault.reason}`;
+  try {
+    if (problem === null) {
+      const at = await copyDatabase(path, to);
+      return at.index < row.appliedIndex
+        ? { index: 0, problem: incompleteText(row, at.index) }
+        : { ...at, problem };
+    }
+  } catch (error) {
+    if (!isOfSource(error) && fileSize(path) > 0) throw error;
+    problem = fileSize(path) > 0 ? messageOf(error) : "its file is missing or empty";
+  }
+  removeDatabaseFiles(to);
+  await copyPages(path, to).catch(async () => {
+    removeDatabaseFiles(to);
+    await copyFile(path, to).catch(() => createPrivateFile(to));
+  });
+  return { index: 0, problem };
+}
+
+/** Whether an error from a copy is caused by the file that was read, rather than by the host. */
+function isOfSource(error: unknown): boolean {
+  const { code = "" } = error as NodeJS.ErrnoException;
+  return isDamage(error) || /^SQLITE_(CANTOPEN|IOERR_(SHORT_)?READ)/.test(code);
+}
+
+/** Copies a file with the commits in its WAL, without parsing its schema. */
+async function copyPages(path: string, to: string): Promise<void> {
+  createPrivateFile(to);
+  const database = new Database(path, { readonly: true, fileMustExist: true });
+  try {
+    await database.exec("BEGIN; PRAGMA schema_version").backup(to, { progress: () => COPY_PAGES });
+  } finally {
+    database.close();
+  }
+}
+
+function incompleteText({ appliedIndex }: CatalogRow, index: number): string {
+  return `its file is at log index ${index} instead of ${appliedIndex}`;
 }
 
 /** Copies one database without blocking the writer. @throws BalsaError NO_SUCH_DATABASE */
@@ -135,7 +164,8 @@ export async function copyOne(path: string, name: string, to: string): Promise<C
     const row = new Catalog(main).byName(name);
     if (row === undefined) throw noSuchDatabase(name);
     const at = await copyDatabase(namedPath(path, row.id), to);
-    checkComplete(row, at.index);
+    if (at.index < row.appliedIndex)
+      throw new Error(`database "${name}" is damaged: ${incompleteText(row, at.index)}`);
     // The file has all of its entries up to the index of main.db.
     return at.index > mainAt.index ? at : mainAt;
   } finally {
@@ -160,61 +190,6 @@ export async function copyDatabase(
   } finally {
     database.close();
   }
-}
-
-/** Copies the database without its free pages, preserving rowids. @throws Error if it is damaged */
-export function compactDatabase(
-  path: string,
-  to: string,
-  extensions: readonly Extension[] = [],
-): EntryId {
-  withDatabaseFile(path, { readonly: true, extensions }, (database) => {
-    checkSpace(sizeOf(database).usedBytes, dirname(to));
-    vacuumInto(database, to);
-  });
-  const at = inspectDatabase(to, extensions);
-  syncPathNow(to);
-  return at;
-}
-
-/**
- * Compacts the named databases while no writer runs. Each copy is written back in one transaction, which is safe for readers
- * and in a crash, and needs no swap of files.
- */
-export async function compactNamed(
-  mainPath: string,
-  copyPath: string,
-  extensions: readonly Extension[] = [],
-): Promise<void> {
-  const rows = withDatabaseFile(mainPath, { readonly: true }, (main) => new Catalog(main).all());
-  for (const { id } of rows) {
-    const path = namedPath(mainPath, id);
-    const isCopied = withDatabaseFile(path, { readonly: true, extensions }, (database) => {
-      const { usedBytes, freeBytes } = sizeOf(database);
-      if (freeBytes === 0 && usedBytes < FRAGMENTED_BYTES_MIN) return false;
-      checkSpace(2 * usedBytes, dirname(copyPath));
-      vacuumInto(database, copyPath);
-      return true;
-    });
-    if (!isCopied) continue;
-    inspectDatabase(copyPath, extensions);
-    const copy = new Database(copyPath, { readonly: true });
-    await copy.backup(path, { progress: () => COPY_PAGES }).finally(() => copy.close());
-    removeDatabaseFiles(copyPath);
-    withDatabaseFile(path, {}, (database) => database.pragma("wal_checkpoint(TRUNCATE)"));
-  }
-}
-
-function sizeOf(database: Database.Database): { usedBytes: number; freeBytes: number } {
-  const number = (pragma: string) => Number(database.pragma(pragma, { simple: true }));
-  const freeBytes = number("freelist_count") * number("page_size");
-  return { usedBytes: number("page_count") * number("page_size") - freeBytes, freeBytes };
-}
-
-function checkSpace(needed: number, dir: string): void {
-  const { bavail, bsize } = statfsSync(dir);
-  if (bavail * bsize >= needed + RESERVE_BYTES) return;
-  throw new Error(`no space for a compact copy: ${bavail * bsize} bytes free, ${needed} needed`);
 }
 
 /** Computes the checksums of chunks, the hashes of pages, and the digest of the whole copy. */
@@ -249,70 +224,6 @@ function hashPages(chunk: Uint8Array): Buffer {
     hash.copy(hashes, page * PAGE_HASH_BYTES, 0, PAGE_HASH_BYTES);
   }
   return hashes;
-}
-
-/** Checks a pack, and moves its named databases into the directory `named`. @throws Error if it is not the expected snapshot */
-export function checkSnapshot(
-  path: string,
-  expected: SnapshotFacts,
-  extensions: readonly Extension[] = [],
-  named = namedDirectory(path),
-): void {
-  const { size } = statSync(path);
-  if (size !== expected.bytes) throw new Error(`${size} bytes instead of ${expected.bytes}`);
-  const digest = createHash("sha256");
-  for (const chunk of chunksOf(path)) digest.update(chunk);
-  if (digest.digest("hex") !== expected.digest) throw new Error("the digest differs");
-  let throughIndex = expected.index;
-  for (const row of unpack(path, named)) {
-    const { index } = inspectDatabase(row.path, extensions);
-    checkComplete(row, index);
-    throughIndex = Math.max(throughIndex, index);
-  }
-  checkDatabase(path, expected, extensions);
-  if (throughIndex > expected.index)
-    withDatabaseFile(path, {}, (copy) => markOrigin(copy, throughIndex));
-  syncPathNow(path);
-}
-
-/** Checks all databases of a pack, including their indexes, and reads all of their values. */
-export function checkCopy(pack: string, extensions: readonly Extension[] = []): CopyCheck {
-  const checks: [name: string | null, check: CopyCheck][] = [];
-  forEachInPack(pack, (path, name) => checks.push([name, checkOneCopy(path, extensions)]));
-  const named: [string, string][] = [];
-  for (const [name, check] of checks) {
-    if (check.kind === "damaged")
-      return name === null ? check : { ...check, damage: `database "${name}": ${check.damage}` };
-    if (name !== null) named.push([name, check.contentDigest]);
-  }
-  const main = checks[0]?.[1];
-  invariant(main?.kind === "intact", "a pack begins with main.db");
-  return { ...main, contentDigest: combineDigests(main.contentDigest, named) };
-}
-
-function checkOneCopy(path: string, extensions: readonly Extension[]): CopyCheck {
-  const database = new Database(path, { readonly: true });
-  try {
-    loadExtensions(database, extensions);
-    const damage = firstDamage(database);
-    if (damage !== undefined) return { kind: "damaged", damage };
-    const settings = database.prepare<[], string | null>("SELECT settings FROM main.balsa_meta");
-    const { engineVersion } = decodeSettings(settings.pluck().get() ?? "{}");
-    return { kind: "intact", contentDigest: readContent(database).digest, engineVersion };
-  } finally {
-    database.close();
-    for (const suffix of ["-wal", "-shm"]) rmSync(path + suffix, { force: true });
-  }
-}
-
-function firstDamage(database: Database.Database): string | undefined {
-  try {
-    const [damage] = findDamage(database, "integrity_check");
-    return damage;
-  } catch (error) {
-    if (isSqliteError(error) && error.code.startsWith("SQLITE_CORRUPT")) return error.message;
-    throw error;
-  }
 }
 
 /** Checks the database. @returns the last applied entry @throws Error if the database is damaged */
@@ -371,17 +282,6 @@ export function acceptDatabases(
   });
 }
 
-function checkDatabase(path: string, expected: EntryId, extensions: readonly Extension[]): void {
-  try {
-    const { index, term } = inspectDatabase(path, extensions);
-    if (index !== expected.index || term !== expected.term) {
-      throw new Error(`it holds entry ${index} of term ${term}`);
-    }
-  } finally {
-    for (const suffix of ["-wal", "-shm"]) rmSync(path + suffix, { force: true });
-  }
-}
-
 function readState(database: Database.Database): CopiedState {
   const row = database
     .prepare<unknown[], [number, number, string | null, number]>(
@@ -389,7 +289,7 @@ function readState(database: Database.Database): CopiedState {
     )
     .raw(true)
     .get();
-  if (row === undefined) throw new Error("balsa_meta is empty: this is not a Balsa database");
+  if (row === undefined) throw new ForeignFile("balsa_meta is empty: this is not a Balsa database");
   const [index, term, configuration, timeMs] = row;
   return {
     index,
@@ -399,7 +299,7 @@ function readState(database: Database.Database): CopiedState {
   };
 }
 
-function* chunksOf(path: string): Generator<Buffer> {
+export function* chunksOf(path: string): Generator<Buffer> {
   const file = openSync(path, "r");
   try {
     for (;;) {

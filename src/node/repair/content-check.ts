@@ -225,6 +225,7 @@ export class ContentCheck {
           logger.error({ table: name, hash }, "a table is damaged");
       },
       damage() {},
+      unchecked() {},
       ended: (error, digests) => {
         if (this.#reading !== digest) return;
         this.#reading = null;

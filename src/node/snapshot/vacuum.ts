@@ -8,7 +8,7 @@ import { failure } from "../../model/errors.ts";
 import type { Engine } from "../../ports/engine.ts";
 import type { Logger } from "../../ports/environment.ts";
 import type { VacuumSink } from "../../ports/node-service.ts";
-import type { Compactor } from "../../ports/snapshot.ts";
+import type { Compacted, Compactor } from "../../ports/snapshot.ts";
 import type { EntryId } from "../../raft/entry.ts";
 import type { WriterDriver } from "../writer-driver/writer-driver.ts";
 
@@ -69,7 +69,7 @@ export class Vacuum {
     this.#copying?.cancel();
   }
 
-  #exchange(mark: EntryId, before: number, sink: VacuumSink): void {
+  #exchange({ skipped, ...mark }: Compacted, before: number, sink: VacuumSink): void {
     const { engine, logger, replaced, broken } = this.#parts;
     engine.exchange(mark, (error) => {
       if (error !== null) {
@@ -78,8 +78,8 @@ export class Vacuum {
       replaced(mark);
       this.#end();
       const after = engine.readers.databaseBytes();
-      logger.info({ ...mark, before, after }, "the database has been compacted");
-      sink.done(before, after);
+      logger.info({ ...mark, before, after, skipped }, "the database has been compacted");
+      sink.done(before, after, skipped);
     });
   }
 

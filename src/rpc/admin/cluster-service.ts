@@ -130,7 +130,8 @@ export function clusterService(parts: ClusterServiceParts): UntypedServiceImplem
     }),
     vacuum: (_call: UnaryCall, callback: UnaryCallback) => {
       node.vacuum({
-        done: (before, after) => callback(null, VacuumResponseCodec.encode({ before, after })),
+        done: (before, after, skipped) =>
+          callback(null, VacuumResponseCodec.encode({ before, after, skipped })),
         failed: (why) => refuse(callback, why),
       });
     },

@@ -54,6 +54,7 @@ export function serveDigest(
       progress: (table, rows) => send("progress", { table, rows }),
       table: ({ name, rows, hash }) => send("table", { table: name, rows, hash }),
       damage: (damage) => send("damage", { damage }),
+      unchecked: (damage) => send("unchecked", { damage }),
       ended: (error, digests) => {
         if (error === null) send("done", { next: digests?.next });
         end(error);

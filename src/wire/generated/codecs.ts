@@ -1133,6 +1133,10 @@ function VacuumResponse$encode(m,w,q){
     w.uint32(8).uint64(m.before)
   if(m.after)
     w.uint32(16).uint64(m.after)
+  if(m.skipped!=null&&m.skipped.length){
+    for(var i=0;i<m.skipped.length;++i)
+      w.uint32(26).string(m.skipped[i])
+  }
   return w
 }
 function VacuumResponse$decode(r,l,e,n){
@@ -1149,7 +1153,7 @@ function VacuumResponse$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={before:0,after:0}
+  m={before:0,after:0,skipped:[]}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -1159,6 +1163,12 @@ function VacuumResponse$decode(r,l,e,n){
       }
       case 16:{
         m.after=r.uint64()
+        break
+      }
+      case 26:{
+        if(!(m.skipped&&m.skipped.length))
+          m.skipped=[]
+        m.skipped.push(r.string())
         break
       }
       default:

@@ -12,7 +12,7 @@ export type ActivityKind = "read" | "write" | "transaction" | "readTransaction";
 
 export type ActivityState = "waiting" | "running" | "idle" | "committing";
 
-export type DigestResponseKind = "ready" | "opened" | "progress" | "table" | "damage" | "done";
+export type DigestResponseKind = "ready" | "opened" | "progress" | "table" | "damage" | "done" | "unchecked";
 
 /** How the client consumes the rows. */
 export type StatementWanted = "stream" | "first" | "all" | "watched";
@@ -214,6 +214,8 @@ export interface VacuumResponse {
   /** database size in bytes */
   readonly before: number;
   readonly after: number;
+  /** a line for each named database that was left as it is, with the reason */
+  readonly skipped: readonly string[];
 }
 
 export interface UpgradeEngineRequest {

@@ -105,6 +105,14 @@ test("an export has one database, and warns if it was not named", async () => {
   expect([valuesOf(one), valuesOf(main)]).toEqual([["other"], ["main"]]);
 });
 
+test("balsa export --all copies every database", async () => {
+  const dir = join(home, "all");
+  const names = ["main", ...(await db.databases.list())];
+  expect(await run("export", dir, "--all")).toMatchObject({ code: 0 });
+  expect(readdirSync(dir).sort()).toEqual(names.map((name) => `${name}.db`).sort());
+  for (const name of names) expect(valuesOf(join(dir, `${name}.db`))).toEqual(await valuesIn(name));
+});
+
 test("one database is restored to a past entry without touching the others", async () => {
   const { index } = await db.database("acme").sql`INSERT INTO t VALUES ('kept')`.run();
   await db.database("acme").sql`DELETE FROM t`;

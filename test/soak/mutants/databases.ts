@@ -132,7 +132,7 @@ export const DATABASE_MUTANTS: readonly Mutant[] = [
   {
     guards: ["P42"],
     effect: "the receiver of a pack does not record its last entry",
-    function: "checkSnapshot",
+    function: "finishReceiving",
     change: { call: "markOrigin" },
     killedBy: ["engine/named-database-crashes: balsa recover refuses"],
   },

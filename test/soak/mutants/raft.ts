@@ -494,7 +494,7 @@ const SNAPSHOTS: readonly Mutant[] = [
     guards: ["E9"],
     effect: "a damaged copy of a database is accepted",
     function: "checkSnapshot",
-    change: { begin: "return;" },
+    change: { begin: "return [];" },
     killedBy: ["engine/snapshot-check: E9"],
   },
 ];

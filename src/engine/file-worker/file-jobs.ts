@@ -1,0 +1,43 @@
+/** The jobs of a file worker. Each takes an input and the extensions. Inputs and results must survive JSON encoding. */
+
+import type { Extension } from "../../model/extension.ts";
+import { inspectFile } from "../content/whole-file.ts";
+import { makePlain, stripForSeed } from "../import-export/export-database.ts";
+import { readMainState } from "../snapshot/catalog-file.ts";
+import { compactFile, writeBack } from "../snapshot/compact-file.ts";
+import { catalogOf, extractPart, readContents } from "../snapshot/pack.ts";
+import { finishReceiving, verifyAndUnpack } from "../snapshot/receive-pack.ts";
+
+const JOBS = {
+  inspectFile,
+  readCatalog: ({ path, isLive }: { path: string; isLive?: boolean }) => catalogOf(path, isLive),
+  readMainState,
+  readContents,
+  extractPart,
+  verifyAndUnpack,
+  finishReceiving,
+  compactFile,
+  writeBack,
+  makePlain,
+  stripForSeed,
+};
+
+export type JobName = keyof typeof JOBS;
+export type JobInput<N extends JobName> = Parameters<(typeof JOBS)[N]>[0];
+export type JobResult<N extends JobName> = Awaited<ReturnType<(typeof JOBS)[N]>>;
+
+/** The error that a job has thrown. */
+export interface JobError {
+  readonly message: string;
+  readonly code: string | undefined;
+  readonly isBalsaError: boolean;
+}
+
+export async function runJob<N extends JobName>(
+  name: N,
+  input: JobInput<N>,
+  extensions: readonly Extension[],
+): Promise<JobResult<N>> {
+  const job = JOBS[name] as (input: unknown, extensions: readonly Extension[]) => JobResult<N>;
+  return job(input, extensions);
+}

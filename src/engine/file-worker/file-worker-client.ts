@@ -1,0 +1,216 @@
+/**
+ * Runs jobs on database files in a child process, and kills it if a job exceeds its budget (docs/decisions/damaged-copies.md).
+ *
+ * A schema can make one SQLite call run for hours or crash. One process serves many jobs, and is replaced after it has died.
+ */
+
+import { type BalsaCode, BalsaError } from "../../model/errors.ts";
+import type { Extension } from "../../model/extension.ts";
+import { DEFAULT_LIMITS } from "../../model/limits.ts";
+import { asBuffer } from "../../std/bytes.ts";
+import { invariant } from "../../std/invariant.ts";
+import { type ChildEvents, EngineProcess } from "../ipc/child-process.ts";
+import { POKED } from "../ipc/frames.ts";
+import { decodeJson, encodeJson, FROM_FILE_WORKER, TO_FILE_WORKER } from "../ipc/pipe-messages.ts";
+import type { JobError, JobInput, JobName, JobResult } from "./file-jobs.ts";
+
+/** The result of a job that exceeded its budget or crashed its process. */
+export class Abandoned {
+  readonly reason: string;
+
+  constructor(reason: string) {
+    this.reason = reason;
+  }
+}
+
+/** Runs one job at a time. Both methods reject with the job's own error, or if the worker has been closed. */
+export interface FileWorker {
+  readonly isClosed: boolean;
+  /** Runs a job that evaluates none of a user's expressions. */
+  run<N extends JobName>(name: N, input: JobInput<N>): Promise<JobResult<N>>;
+  /** Runs a job within the budget for a file of this size. */
+  attempt<N extends JobName>(
+    name: N,
+    input: JobInput<N>,
+    bytes: number,
+  ): Promise<JobResult<N> | Abandoned>;
+}
+
+export interface Budget {
+  /** CPU time is limited instead of real time, so that a busy machine gives the same result. */
+  readonly cpuMs: number;
+  readonly cpuMsPerMiB: number;
+  readonly memoryBytes: number;
+  /** The limit on the real time of `run`. */
+  readonly runMsMax: number;
+}
+
+const MIB = 1024 * 1024;
+const BUDGET: Budget = {
+  cpuMs: 2_000,
+  cpuMsPerMiB: 500,
+  memoryBytes: 1024 * MIB,
+  runMsMax: Number.POSITIVE_INFINITY,
+};
+/** A job that only waits, such as for a hanging disk, ends after this multiple of its CPU time. */
+const REAL_TIME_FACTOR = 50;
+const POKE_MS = 100;
+
+type Child = Pick<EngineProcess, "send" | "poke" | "kill">;
+
+interface Job {
+  resolve(result: unknown): void;
+  reject(error: Error): void;
+  /** Null if the job has no budget. */
+  readonly cpuMsMax: number | null;
+  /** The process's CPU time when the job was first measured. */
+  firstCpuMs: number | null;
+  /** Set once the process has been killed because of this job. */
+  excess: string | null;
+  readonly timer: NodeJS.Timeout;
+}
+
+export class ProcessFileWorker implements FileWorker {
+  readonly #start: (events: ChildEvents) => Child;
+  readonly #budget: Budget;
+  #child: Child | null = null;
+  /** A process that fails before it is ready says nothing about a file. */
+  #isReady = false;
+  #exited: Promise<void> = Promise.resolve();
+  #job: Job | null = null;
+  #whyClosed: string | null = null;
+
+  /** @param start starts a process for the task `files` */
+  constructor(start: (events: ChildEvents) => Child, budget: Partial<Budget> = {}) {
+    this.#start = start;
+    this.#budget = { ...BUDGET, ...budget };
+  }
+
+  get isClosed(): boolean {
+    return this.#whyClosed !== null;
+  }
+
+  run<N extends JobName>(name: N, input: JobInput<N>): Promise<JobResult<N>> {
+    return this.#send(name, input, null) as Promise<JobResult<N>>;
+  }
+
+  attempt<N extends JobName>(name: N, input: JobInput<N>, bytes: number) {
+    const { cpuMs, cpuMsPerMiB } = this.#budget;
+    const cpuMsMax = Math.round(cpuMs + (cpuMsPerMiB * bytes) / MIB);
+    return this.#send(name, input, cpuMsMax) as Promise<JobResult<N> | Abandoned>;
+  }
+
+  /** Makes the current job and all later ones reject. Resolves when the process has exited. */
+  kill(why: string): Promise<void> {
+    this.#whyClosed ??= why;
+    this.#child?.kill(why);
+    return this.#exited;
+  }
+
+  #send(name: JobName, input: unknown, cpuMsMax: number | null): Promise<unknown> {
+    invariant(this.#job === null, "a file worker runs one job at a time");
+    if (this.#whyClosed !== null) return Promise.reject(new Error(this.#whyClosed));
+    const child = this.#child ?? this.#spawn();
+    child.send(TO_FILE_WORKER.job, 0, encodeJson({ name, input }));
+    const realMsMax = cpuMsMax === null ? this.#budget.runMsMax : REAL_TIME_FACTOR * cpuMsMax;
+    let waitedMs = 0;
+    const timer = setInterval(() => {
+      waitedMs += POKE_MS;
+      if (waitedMs > realMsMax) this.#exceed(`it took more than ${realMsMax} ms`);
+      else if (cpuMsMax !== null && this.#isReady) child.poke();
+    }, POKE_MS);
+    return new Promise((resolve, reject) => {
+      this.#job = { resolve, reject, cpuMsMax, firstCpuMs: null, excess: null, timer };
+    });
+  }
+
+  #spawn(): Child {
+    let exited = () => {};
+    this.#exited = new Promise((resolve) => {
+      exited = resolve;
+    });
+    this.#isReady = false;
+    this.#child = this.#start({
+      frame: (type, id, payload) => this.#receive(type, id, payload),
+      exited: (reason) => {
+        this.#child = null;
+        const job = this.#takeJob();
+        if (this.#isReady && this.#whyClosed === null && job?.cpuMsMax != null)
+          job.resolve(new Abandoned(job.excess ?? reason));
+        else job?.reject(new Error(reason));
+        exited();
+      },
+    });
+    return this.#child;
+  }
+
+  #receive(type: number, id: number, payload: Uint8Array): void {
+    // The job of a killed process ends with its exit, so that the next job gets a new process.
+    if (this.#job?.excess !== null) return;
+    if (type === FROM_FILE_WORKER.ready) this.#isReady = true;
+    else if (type === POKED) this.#measure(this.#job, asBuffer(payload).readDoubleLE(), id * 1024);
+    else if (type === FROM_FILE_WORKER.failed)
+      this.#takeJob()?.reject(errorOf(decodeJson(payload)));
+    else this.#takeJob()?.resolve(decodeJson<{ result: unknown }>(payload).result);
+  }
+
+  #measure(job: Job, cpuMs: number, memoryBytes: number): void {
+    if (job.cpuMsMax === null) return;
+    job.firstCpuMs ??= cpuMs;
+    if (memoryBytes > this.#budget.memoryBytes)
+      this.#exceed(`it needs more than ${this.#budget.memoryBytes / MIB} MiB of memory`);
+    else if (cpuMs - job.firstCpuMs > job.cpuMsMax)
+      this.#exceed(`it needs more than ${job.cpuMsMax} ms of CPU time`);
+  }
+
+  #exceed(why: string): void {
+    if (this.#job !== null) this.#job.excess ??= why;
+    this.#child?.kill(why);
+  }
+
+  #takeJob(): Job | null {
+    const job = this.#job;
+    clearInterval(job?.timer);
+    this.#job = null;
+    return job;
+  }
+}
+
+function errorOf({ message, code, isBalsaError }: JobError): Error {
+  if (isBalsaError) return new BalsaError(code as BalsaCode, message);
+  return Object.assign(new Error(message), { code });
+}
+
+export interface FileWorkerOptions {
+  /** The directory for SQLite's temporary files. */
+  readonly dir: string;
+  readonly extensions: readonly Extension[];
+  /** Kills the worker. */
+  readonly signal?: AbortSignal | undefined;
+  readonly budget?: Partial<Budget>;
+}
+
+const SILENT = { debug() {}, info() {}, warn() {}, error() {} };
+
+/** Provides a worker outside a node. Its process starts with the first job, and has exited when this function returns. */
+export async function withFileWorker<T>(
+  { dir, extensions, signal, budget }: FileWorkerOptions,
+  use: (worker: FileWorker) => Promise<T>,
+): Promise<T> {
+  const known = extensions.map((one) => ({ functions: [], collations: [], modules: [], ...one }));
+  const given = { dir, extensions: known, limits: DEFAULT_LIMITS, lockWaitMs: 0, walBytesMax: 0 };
+  const worker = new ProcessFileWorker((events) => {
+    const child = new EngineProcess({ logger: SILENT, dir });
+    child.start();
+    child.become({ ...given, role: "snapshot", task: { kind: "files" } }, events);
+    return child;
+  }, budget);
+  const abort = () => void worker.kill("it was interrupted");
+  signal?.addEventListener("abort", abort);
+  try {
+    return await use(worker);
+  } finally {
+    signal?.removeEventListener("abort", abort);
+    await worker.kill("its work is done");
+  }
+}

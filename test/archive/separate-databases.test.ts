@@ -1,0 +1,233 @@
+/** Tests that base copies and restores treat each database separately, so that a bad one does not affect the others. */
+
+import { existsSync, readFileSync, writeFileSync } from "node:fs";
+import { dirname, join } from "node:path";
+import { afterEach, beforeEach, expect, test } from "vitest";
+import { Archive } from "../../src/archive/archive.ts";
+import { hasProblems } from "../../src/archive/verify.ts";
+import { runProgram } from "../../src/cli/program.ts";
+import { readFileContent } from "../../src/engine/content/content-digest.ts";
+import { withDatabaseFile } from "../../src/engine/database-file.ts";
+import { catalogOf, readContents } from "../../src/engine/snapshot/pack.ts";
+import { packDatabases } from "../../src/engine/snapshot/snapshot-main.ts";
+import { freshPath } from "../engine/support/engine-harness.ts";
+import { addColumn, damageTable, UNREBUILDABLE_COLUMN } from "../engine/support/file-faults.ts";
+import { change, filesOf, on } from "../engine/support/named-harness.ts";
+import { ArchivingCluster, CLUSTER, FaultyStore } from "./harness.ts";
+
+const DAY_MS = 86_400_000;
+const LATEST = { kind: "latest" } as const;
+const NAMES = ["main", "a", "bad"];
+let cluster: ArchivingCluster;
+
+beforeEach(async () => {
+  cluster = await ArchivingCluster.open();
+  cluster.makeCopy = packDatabases;
+  for (const name of NAMES) {
+    if (name !== "main") change(cluster.writer, "create", name);
+    write(name, "CREATE TABLE t (n); CREATE INDEX i ON t (n)");
+  }
+});
+
+afterEach(() => cluster.close());
+
+function write(name: string, sql = "INSERT INTO t (n) VALUES (random())"): number {
+  const { writer } = cluster;
+  writer.timeMs = cluster.nowMs;
+  expect(writer.script(sql, on(name)).kind).toBe("proposal");
+  writer.commit();
+  cluster.node(1).applied = writer.log.length;
+  return writer.log.length;
+}
+
+/** Archives a base copy, and then a write to each database. `spoil` changes the copy of one database, but not its size. */
+async function archiveDay(name?: string, spoil = damageTable): Promise<void> {
+  cluster.alterCopy = (pack) => {
+    const { main, named } = readContents(pack);
+    const part = name === "main" ? main : named.find((one) => one.name === name);
+    if (part === undefined) return;
+    const [bytes, file] = [readFileSync(pack), freshPath()];
+    writeFileSync(file, bytes.subarray(part.offset, part.offset + part.bytes));
+    spoil(file);
+    bytes.set(readFileSync(file), part.offset);
+    writeFileSync(pack, bytes);
+  };
+  cluster.nowMs += DAY_MS;
+  write("a");
+  await cluster.pass(3_000);
+  for (const each of NAMES) write(each);
+  await cluster.pass(3_000);
+}
+
+function digestsIn(path: string, names = NAMES): string[] {
+  return names.map((name) => readFileContent(filesOf(path).get(name) ?? "").digest);
+}
+
+function expectRestored(path: string, names = NAMES): void {
+  expect(digestsIn(path, names)).toEqual(digestsIn(cluster.writer.path, names));
+}
+
+async function balsa(...args: string[]) {
+  let text = "";
+  const add = (more: string) => {
+    text += more;
+  };
+  const code = await runProgram([...args], { out: add, err: add });
+  return { code, text };
+}
+
+async function restoreNode(...args: string[]) {
+  const dir = join(dirname(freshPath()), "node");
+  const result = await balsa(
+    "restore",
+    `file://${cluster.dir}`,
+    "--latest",
+    "--node",
+    `1=${dir}`,
+    ...args,
+  );
+  return { ...result, path: join(dir, "main.db") };
+}
+
+test("the restore of one database downloads no large database, and replays no other one", async () => {
+  for (const name of ["main", "bad"]) write(name, "INSERT INTO t VALUES (randomblob(1e6))");
+  await archiveDay();
+  let bytes = 0;
+  const store = new FaultyStore(cluster.store);
+  store.get = async (key) => {
+    const content = await cluster.store.get(key);
+    bytes += content.length;
+    return content;
+  };
+  const restored = await cluster.restore(LATEST, { database: "a" }, new Archive(store, CLUSTER));
+  expectRestored(restored.path, ["a"]);
+  expect(restored).toMatchObject({
+    index: cluster.writer.log.length,
+    timeMs: cluster.writer.timeMs,
+    matchesManifest: true,
+  });
+  expect(bytes).toBeLessThan(100_000);
+  expect(existsSync(filesOf(restored.path).get("bad") ?? "")).toBe(false);
+});
+
+test("many small databases share a piece, and the manifest does not list them", async () => {
+  for (let n = 0; n < 10; n += 1) change(cluster.writer, "create", `small-${n}`);
+  await archiveDay();
+  const [base] = await cluster.bases();
+  expect(base?.pieces).toHaveLength(2);
+  expect(JSON.stringify(base)).not.toContain("small-");
+});
+
+test.each(["bad", "main"])(
+  "%s is restored from an older copy if the newer ones mark it as damaged",
+  async (name) => {
+    for (const spoiled of [undefined, name, name]) await archiveDay(spoiled);
+    const marks = (await cluster.bases()).map(({ marked }) => marked.map((part) => part.name));
+    expect(marks).toEqual([[], [name], [name]]);
+    const all = await cluster.restore(LATEST);
+    expectRestored(all.path);
+    expect(all).toMatchObject({ lost: [], isDamaged: false });
+    expect(catalogOf(all.path).map(({ fault }) => fault)).toEqual([null, null]);
+    expectRestored((await cluster.restore(LATEST, { database: name })).path, [name]);
+    const found = await cluster.verify();
+    expect(found.findings).toEqual(
+      [1, 2].map(() => expect.stringContaining(`database "${name}" is damaged`)),
+    );
+    expect(hasProblems(found)).toBe(false);
+  },
+);
+
+test("a database that no copy has intact is reported, and a new cluster gets the others", async () => {
+  await archiveDay("bad");
+  const last = cluster.writer.log.length;
+  await expect(cluster.restore(LATEST, { database: "bad" })).rejects.toThrow(
+    /^cannot restore database "bad": .*--keep-damaged/,
+  );
+  const { code, text, path } = await restoreNode();
+  expect(text).toContain('database "bad" was NOT restored');
+  expect(code).toBe(1);
+  expectRestored(path, ["main", "a"]);
+  expect(catalogOf(path).filter(({ fault }) => fault !== null)).toMatchObject([{ name: "bad" }]);
+
+  await archiveDay();
+  const found = await cluster.verify();
+  expect(found.unrestorable).toEqual([{ database: "bad", first: found.parts[0]?.first, last }]);
+  expect(hasProblems(found)).toBe(true);
+  await expect(
+    cluster.restore({ kind: "index", index: last }, { database: "bad" }),
+  ).rejects.toThrow();
+  await cluster.restore({ kind: "index", index: last + 1 }, { database: "bad" });
+});
+
+test("a damaged main does not keep the named databases from being archived and restored", async () => {
+  await archiveDay("main");
+  expect(cluster.node(1).problems).toMatch(/^ARCHIVE_COPY_FAILING .*database "main" is damaged/);
+  expect(await cluster.bases()).toHaveLength(1);
+  expectRestored((await cluster.restore(LATEST, { database: "a" })).path, ["a"]);
+  await expect(cluster.restore(LATEST)).rejects.toThrow("--without main");
+  const { code, path } = await restoreNode("--without", "main");
+  expect(code).toBe(0);
+  expectRestored(path, ["a", "bad"]);
+  expect(readFileContent(path).tables).toEqual([]);
+  await expect(cluster.restore(LATEST, { without: ["main", "typo"] })).rejects.toThrow(
+    'no database "typo"',
+  );
+});
+
+test("damage that the replay from an older copy reproduces is reported", async () => {
+  // A stored value loses its subtype, so this index misses the JSON value below.
+  cluster.writer.core.close();
+  withDatabaseFile(filesOf(cluster.writer.path).get("bad") ?? "", {}, (file) =>
+    file.exec("CREATE INDEX broken ON t (n) WHERE subtype(n) = 0"),
+  );
+  cluster.writer.reopen();
+  await archiveDay();
+  write("bad", "INSERT INTO t VALUES (json('[1]'))");
+  await archiveDay();
+  const warnings = expect.arrayContaining([
+    expect.stringMatching(/after the replay, database "bad" is damaged/),
+  ]);
+  expect(await cluster.restore(LATEST)).toMatchObject({ isDamaged: true, warnings });
+  expect(await cluster.restore(LATEST, { database: "a" })).toMatchObject({ isDamaged: false });
+});
+
+test("a database that SQLite cannot rebuild is restored to a file and to a node", async () => {
+  cluster.writer.core.close();
+  addColumn(filesOf(cluster.writer.path).get("bad") ?? "", UNREBUILDABLE_COLUMN);
+  cluster.writer.reopen();
+  await archiveDay();
+  const node = await restoreNode();
+  expect(node.code).toBe(0);
+  expectRestored(node.path);
+  const file = freshPath();
+  const { code, text } = await balsa(
+    "restore",
+    `file://${cluster.dir}`,
+    file,
+    "--latest",
+    "--database",
+    "bad",
+  );
+  expect([code, text]).toEqual([
+    0,
+    expect.stringContaining('database "bad" was neither checked nor compacted'),
+  ]);
+  expect([readFileContent(file).digest]).toEqual(digestsIn(cluster.writer.path, ["bad"]));
+});
+
+test("verify lists exactly the entries that a restore accepts, even if a database is ahead of its copy", async () => {
+  cluster.makeCopy = (from, to) => {
+    const packing = packDatabases(from, to);
+    for (const name of ["a", "a"]) write(name);
+    return packing;
+  };
+  await archiveDay();
+  const { first = 0, last = 0 } = (await cluster.verify()).parts[0] ?? {};
+  for (let index = 1; index <= last + 1; index += 1) {
+    const isAccepted = await cluster.restore({ kind: "index", index }).then(
+      () => true,
+      () => false,
+    );
+    expect(isAccepted, `entry ${index}`).toBe(index >= first && index <= last);
+  }
+});
