@@ -41,6 +41,7 @@ import {
   type RestorePlan,
   type RestoreTarget,
 } from "./coverage.ts";
+import { ArchiveKeyError } from "./encryption/archive-keys.ts";
 import { EngineGuard, missingExtensions } from "./engine-guard.ts";
 import { ownEngine } from "./engine-identity.ts";
 import {
@@ -144,6 +145,12 @@ export function requireIntact({ isDamaged, warnings }: Restored): void {
   throw new BalsaError("REFUSED", `${warnings.join("; ")}. ${advice}`);
 }
 
+/** Whether an error concerns what the archive holds, rather than access to it. Only then may a restore work around it. */
+function isAboutContent(error: unknown): error is BalsaError {
+  const isKey = error instanceof ArchiveKeyError;
+  return !isKey && error instanceof BalsaError && error.code !== "UNAVAILABLE";
+}
+
 /** Restores each database that has failed along with the others on its own, which can use another copy. */
 async function restoreLost(
   archive: Archive,
@@ -172,7 +179,7 @@ async function restoreLost(
       for (const warning of result.warnings) warnings.add(warning);
       isDamaged ||= result.isDamaged;
     } catch (error) {
-      if (!(error instanceof BalsaError) || error.code === "UNAVAILABLE") throw error;
+      if (!isAboutContent(error)) throw error;
       lost.push({ id, name, reason: error.message });
     } finally {
       removeDatabaseFiles(scratch);
@@ -200,7 +207,7 @@ async function searchCopies(
     try {
       return await restoreFromAny(archive, options, search);
     } catch (error) {
-      if (!(error instanceof BalsaError) || error.code === "UNAVAILABLE") throw error;
+      if (!isAboutContent(error)) throw error;
       const { avoidsSuspect, hasAvoided, differs } = search;
       if (avoidsSuspect && hasAvoided)
         Object.assign(search, { avoidsSuspect: false, differs: null });
@@ -248,7 +255,7 @@ async function restoreFromAny(
     try {
       plan = await planRestore(archive, target, damage);
     } catch (error) {
-      if (!(error instanceof BalsaError)) throw error;
+      if (!isAboutContent(error)) throw error;
       const usable = [...withDamagedPages].flatMap(([folder, isWhole]) =>
         isWhole ? [folder] : [],
       );

@@ -1,9 +1,12 @@
 /** Tests that base copies and restores treat each database separately, so that a bad one does not affect the others. */
 
+import { randomBytes } from "node:crypto";
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { Archive } from "../../src/archive/archive.ts";
+import { ArchiveKey, ArchiveKeyError } from "../../src/archive/encryption/archive-keys.ts";
+import { EncryptingStore } from "../../src/archive/encryption/encrypting-store.ts";
 import { hasProblems } from "../../src/archive/verify.ts";
 import { runProgram } from "../../src/cli/program.ts";
 import { readFileContent } from "../../src/engine/content/content-digest.ts";
@@ -134,6 +137,24 @@ test.each(["bad", "main"])(
       [1, 2].map(() => expect.stringContaining(`database "${name}" is damaged`)),
     );
     expect(hasProblems(found)).toBe(false);
+  },
+);
+
+test.each(["bad", "main"])(
+  "a restore that needs an older copy of %s asks for that copy's key, instead of giving the database up",
+  async (name) => {
+    const [old, current] = [new ArchiveKey(randomBytes(32)), new ArchiveKey(randomBytes(32))];
+    const restoreWith = (...keys: ArchiveKey[]) =>
+      cluster.restore(LATEST, {}, new Archive(new EncryptingStore(cluster.store, keys), CLUSTER));
+    const node = cluster.node(1);
+    node.keys = [old];
+    node.restart();
+    await archiveDay();
+    node.keys = [current, old];
+    node.restart();
+    await archiveDay(name);
+    await expect(restoreWith(current)).rejects.toThrow(ArchiveKeyError);
+    expectRestored((await restoreWith(current, old)).path);
   },
 );
 
