@@ -223,7 +223,7 @@ describe("docs/API.md", () => {
     const rows = [
       ...page.matchAll(/^\| `(\w+)` \| \w+ \| (\d[^|]*) \| ([^|]+) \| (\d[^|]*) \|$/gm),
     ];
-    expect(rows.length).toBe(20);
+    expect(rows.length).toBe(21);
     for (const [, name = "", byDefault = "", from = "", to = ""] of rows) {
       expect(check(name, amountOf(byDefault)), name).toEqual(checkOptions(base, "test"));
       const least = { "`readersMin`": 1 }[from] ?? amountOf(from);

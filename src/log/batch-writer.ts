@@ -99,6 +99,8 @@ export class BatchWriter {
   #position: number;
   #spare: Segment | null;
   #preparing = false;
+  /** Whether the active segment ends as soon as the next one is ready. */
+  #isEnding = false;
   /** Whether the disk was last reported as full. */
   #isFull = false;
   /** True while waiting to retry on a full disk. #preparing stays true during the wait. */
@@ -170,6 +172,11 @@ export class BatchWriter {
     let lowest = this.#writing?.firstIndex ?? Number.POSITIVE_INFINITY;
     for (const batch of this.#full) lowest = Math.min(lowest, batch.firstIndex);
     return Math.min(lowest, this.#gathering?.firstIndex ?? Number.POSITIVE_INFINITY);
+  }
+
+  /** Makes the next batch start a new segment, unless it would have to wait for one. */
+  endSegment(): void {
+    this.#isEnding = true;
   }
 
   addHardState(state: HardState): void {
@@ -252,8 +259,9 @@ export class BatchWriter {
     if (this.#writing !== null || this.#state === "failed") return;
     const batch = this.#full[0] ?? this.#gathering;
     if (batch === null) return;
-    const fits = this.#active !== null && this.#position + batch.length <= this.#active.bytes;
     const needed = alignUp(batch.length + HEAD_BYTES_MAX, BATCH_ALIGNMENT);
+    const isEnded = this.#isEnding && (this.#spare?.bytes ?? 0) >= needed;
+    const fits = !isEnded && this.#position + batch.length <= (this.#active?.bytes ?? 0);
     if (!fits && !this.#spareHas(needed)) return;
     if (this.#full.length > 0) this.#full.shift();
     else this.#gathering = null;
@@ -302,6 +310,7 @@ export class BatchWriter {
     const segment = this.#spare;
     invariant(segment !== null, "no segment is prepared");
     this.#spare = null;
+    this.#isEnding = false;
     segment.segmentId = 1 + Math.floor(this.#random() * (Number.MAX_SAFE_INTEGER - 1));
     const closed = batch.close();
     const head = Buffer.alloc(HEAD_BYTES_MAX + BATCH_HEADER_BYTES);

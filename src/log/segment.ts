@@ -26,6 +26,11 @@ export function segmentNumber(name: string): number | null {
   return match === null ? null : Number.parseInt(match[1] as string, 16);
 }
 
+/** Returns the number of the segment whose torn write a file preserves, or null for any other file. */
+export function brokenSegment(name: string): number | null {
+  return name.endsWith(".broken") ? Number.parseInt(name, 16) : null;
+}
+
 /** Whether the file is a segment that was still being filled with zeros when the node crashed. */
 export function isUnfinished(name: string): boolean {
   return name.endsWith(".new");

@@ -5,7 +5,7 @@
  * It also fails if one of its files is no longer on disk, because writes to a deleted file succeed but store nothing.
  */
 
-import { dirname } from "node:path";
+import { dirname, join } from "node:path";
 import type { Identity, Log } from "../ports/log.ts";
 import type { Entry, EntryId, HardState } from "../raft/entry.ts";
 import { invariant } from "../std/invariant.ts";
@@ -33,7 +33,7 @@ import type { IdentityStore } from "./identity-store.ts";
 import { writeMarker } from "./marker.ts";
 import { RecentEntries } from "./recent-entries.ts";
 import { Scrub } from "./scrub.ts";
-import type { Segment } from "./segment.ts";
+import { brokenSegment, type Segment } from "./segment.ts";
 import { applyMask, maskOf } from "./torn.ts";
 
 /** Maximum bytes in a single read of consecutive entries. */
@@ -80,6 +80,8 @@ export class SegmentedLog implements Log {
   #isDropping = false;
   #isMarking = false;
   #isFull = false;
+  /** A lower bound for the indexes in the current segment. */
+  #currentFrom = 1;
   /** The directory's version when all files were last checked. */
   #directoryVersion = Number.NaN;
   readonly #scrub: Scrub | null;
@@ -109,7 +111,10 @@ export class SegmentedLog implements Log {
         disk: parts.disk,
         random: parts.random,
         events: {
-          begun: (segment) => this.#segments.set(segment.number, segment),
+          begun: (segment) => {
+            this.#segments.set(segment.number, segment);
+            this.#currentFrom = Number.POSITIVE_INFINITY;
+          },
           confirm: (segment) => this.#confirm(segment),
           durable: (batch, segment, at) => this.#durable(batch, segment, at),
           full: (isFull) => {
@@ -219,6 +224,26 @@ export class SegmentedLog implements Log {
       this.#dropSegments();
       done();
     });
+  }
+
+  rotate(done: () => void): void {
+    invariant(this.#closing === null, "rotation of a closed log");
+    if (this.#failed) return;
+    this.#removeBroken();
+    if (this.#currentFrom > this.#index.base.index) return this.#disk.defer(done);
+    this.#writer.endSegment();
+    this.compactTo(this.#index.base.index, done);
+  }
+
+  #removeBroken(): void {
+    const oldest = this.#segments.keys().next().value ?? 0;
+    try {
+      for (const name of this.#disk.listNow(this.#directory))
+        if ((brokenSegment(name) ?? oldest) < oldest)
+          this.#disk.removeNow(join(this.#directory, name));
+    } catch {
+      // The log does not depend on these files, and the next rotation tries again.
+    }
   }
 
   tailFrom(entries: number, bytes: number): number {
@@ -342,6 +367,7 @@ export class SegmentedLog implements Log {
 
   #durable(batch: Batch, segment: Segment, at: number): void {
     const { entryIndexes, entryOffsets } = batch;
+    this.#currentFrom = Math.min(this.#currentFrom, batch.firstIndex);
     for (let i = 0; i < entryIndexes.length; i += 1) {
       const offset = at + (entryOffsets[i] as number);
       this.#index.place(entryIndexes[i] as number, segment.number, offset);

@@ -52,6 +52,8 @@ export interface NodeOptions {
   readonly logTailBytes?: number;
   /** Maximum log size, in bytes, that the leader retains for lagging followers. Default 1 GiB, range 4 KiB to 1 TiB. */
   readonly logHoldBytes?: number;
+  /** The time within which a write leaves the log's files, so that dropped data is erased. The default of 0 sets no limit. */
+  readonly logKeepHours?: number;
   /** Interval between corruption checks of the sealed log segments. Default 3,600,000; 0 disables the checks. */
   readonly scrubIntervalMs?: number;
   /** Interval between content checks, which compare all nodes' data and repair corruption. Default 24; 0 disables them. */
@@ -145,6 +147,7 @@ export const NODE_OPTIONS = {
   logTailEntries: v.optional(integer(1, 10_000_000), 100_000),
   logTailBytes: v.optional(integer(4096, TIB), 64 * MIB),
   logHoldBytes: v.optional(integer(4096, TIB), 1024 * MIB),
+  logKeepHours: v.optional(number(0, 8_760), 0),
   scrubIntervalMs: v.optional(integer(0, DAY_MS), 3_600_000),
   contentCheckHours: v.optional(number(0, 8_760), 24),
   minFreeBytes: v.optional(integer(0, TIB), 64 * MIB),
@@ -186,6 +189,7 @@ export function checkOptions(options: NodeOptions, ownEngineVersion: string): No
       tailEntries: parsed.logTailEntries,
       tailBytes: parsed.logTailBytes,
       holdBytes: parsed.logHoldBytes,
+      keepMs: parsed.logKeepHours * 3_600_000,
     },
     contentCheckMs: parsed.contentCheckHours * 3_600_000,
     isReadLocally: options.isReadLocally === true,

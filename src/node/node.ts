@@ -522,6 +522,7 @@ export class Node implements NodeService {
     this.#stuck.observe(this.#raft.progress(), this.#raft.status().commitIndex, nowMs);
     this.#watches.sweep();
     this.#storage.sweep();
+    this.#writes.periodic.sweep();
     this.#membership.sweep();
     this.#trust.sweep();
     this.#revocations.sweep();

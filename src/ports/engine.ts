@@ -234,6 +234,8 @@ export interface Engine {
   readonly verdicts: VerdictCodec;
   /** Encoding of content checks in the log. */
   readonly contents: ContentCodec;
+  /** Returns the log time of a command, or 0 if it has none. @throws BalsaError PROTOCOL */
+  readCommitTime(payload: Uint8Array): number;
 }
 
 export interface VerdictCodec {

@@ -43,6 +43,11 @@ export interface Log extends LogReader {
   compactTo(index: LogIndex, done: () => void): void;
   /** Drops all entries, even those after `base`, so that the next entry follows `base`. `done` runs once this is durable. */
   restart(base: EntryId, done: () => void): void;
+  /**
+   * Starts a new segment if the current one holds dropped entries, because only whole segments are deleted, and never the
+   * current one. Also deletes the remains of torn writes to deleted segments.
+   */
+  rotate(done: () => void): void;
   /** Returns the first index of the longest log suffix that stays within both limits. */
   tailFrom(entries: number, bytes: number): LogIndex;
   /** Durably replaces the identity. */

@@ -16,13 +16,15 @@ import {
   resolveConnectOptions,
 } from "../client/options.ts";
 import { type ConnectTarget, toConnectOptions } from "../client/url.ts";
-import { databaseExists, isMain, MAIN, noSuchDatabase } from "../model/databases.ts";
-import { BalsaError, SqlError } from "../model/errors.ts";
-import { DIRECTORY } from "../model/moves.ts";
+import { databaseExists, isMain, isStagingName, MAIN, noSuchDatabase } from "../model/databases.ts";
+import { BalsaError } from "../model/errors.ts";
+import { DIRECTORY, SHARD_MARK } from "../model/moves.ts";
 import type { StatementInput } from "../model/statement.ts";
 import { activation, moveChange, ticketOf } from "../wire/catalog-codec.ts";
-import { place } from "./placement.ts";
-import { hasCode, ignore, onShard, refusal, Shard, type ShardRow } from "./shard.ts";
+import { dropEverywhere } from "./drop.ts";
+import { DROPPED_SCHEMA, type Mark, publishShards, readMark, rowsIfAny } from "./mark.ts";
+import { type Placement, place } from "./placement.ts";
+import { hasCode, type Inventory, onShard, refusal, Shard, type ShardRow } from "./shard.ts";
 
 /** A placement gets a new version whenever clients must learn of it, which is why it is replaced rather than updated. */
 const SCHEMA = `
@@ -40,21 +42,11 @@ const SCHEMA = `
     id TEXT NOT NULL,
     created INTEGER NOT NULL,
     pinned INTEGER NOT NULL
-  )`;
+  );
+  ${DROPPED_SCHEMA}`;
 
 /** Maximum number of moves to follow in search of a database. */
 const HOPS_MAX = 16;
-
-export interface Placement {
-  readonly version: number;
-  readonly name: string;
-  readonly shard: string;
-  /** Distinguishes the database from earlier ones with the same name. */
-  readonly id: string;
-  /** 0 while the name is only reserved. */
-  readonly created: 0 | 1;
-  readonly pinned: 0 | 1;
-}
 
 /** Like `resolveConnectOptions`, for a client of all shards. */
 export function resolveShardOptions(target: ConnectTarget, more: ConnectOptions | undefined) {
@@ -110,11 +102,9 @@ export class Directory implements DatabasePlacer {
   /** Returns the shards without the checks of `shards`. There are none if the cluster has no directory. */
   async listedShards(options = this.#options): Promise<Shard[]> {
     try {
-      const rows = await this.db(options).sql<ShardRow>`SELECT * FROM shard ORDER BY name`.all();
+      const rows = await shardRows(this.db(options));
       return rows.map((row) => this.shard(row, options));
     } catch (error) {
-      const isEmpty = error instanceof SqlError && error.message.includes("no such table");
-      if (isEmpty || hasCode(error, "NO_SUCH_DATABASE")) return [];
       throw this.#first === null ? error : onShard(this.#first, error);
     }
   }
@@ -124,7 +114,8 @@ export class Directory implements DatabasePlacer {
     const shards = await this.listedShards(options);
     if (shards.length === 0)
       throw refusal(
-        "this cluster has no list of shards: connect to the first shard, or begin with balsa shards add",
+        "this cluster has no list of shards: connect to the first shard, or begin with balsa shards add. " +
+          "If the first shard is lost, run balsa shards replace NAME=gone here",
       );
     this.#first = shards.find(({ cluster }) => cluster === this.cluster)?.name ?? null;
     if (this.#first !== null) return shards;
@@ -147,41 +138,53 @@ export class Directory implements DatabasePlacer {
     return new Shard(row, client, { ...this.#options, deadlineMs, signal });
   }
 
-  /** Asks the cluster at these endpoints for its id. */
+  /** Asks the cluster at these endpoints for its id and its voters. */
   async identify(name: string, given: string | readonly string[], weight: number): Promise<Shard> {
     const { endpoints } = resolveConnectOptions({ endpoints: given }).client;
     const client = new Client({ ...this.#home.options, endpoints });
     try {
       await new Database(client, this.#options).ready();
-      return this.shard({
-        name,
-        cluster: client.routes.home.router.clusterId ?? "",
-        endpoints: endpoints.join(),
-        weight,
-      });
     } catch (error) {
       throw onShard(name, error);
     } finally {
       await client.close();
     }
+    const cluster = client.routes.home.router.clusterId ?? "";
+    const row = { name, cluster, endpoints: endpoints.join(), weight };
+    return this.shard({ ...row, endpoints: await this.shard(row).currentEndpoints() });
   }
 
-  async initialize(first: Shard): Promise<void> {
-    await (await first.createIfMissing(DIRECTORY)).exec(SCHEMA);
+  /** @param id that of the lost directory that this one replaces */
+  async initialize(first: Shard, id?: string): Promise<void> {
+    const db = await first.createIfMissing(DIRECTORY);
+    await db.exec(SCHEMA);
+    if (id !== undefined) await db.sql`UPDATE directory SET id = ${id}`.run();
   }
 
   async id(): Promise<string> {
     return (await this.db().sql<{ id: string }>`SELECT id FROM directory`.get())?.id ?? "";
   }
 
+  /** Returns the mark of the cluster to which this object connects. */
+  ownMark(): Promise<Mark | null> {
+    const writeOptions = { database: SHARD_MARK };
+    return readMark(new Database(this.#home, { ...this.#options, writeOptions }));
+  }
+
+  /** Copies the list of shards to all of them, so that any can rebuild the directory. */
+  async publish(): Promise<void> {
+    await publishShards(await this.shards(), this.cluster ?? "");
+  }
+
   /** Builds the statements that record a shard and its databases. With `INSERT`, they fail if a name is taken. */
   registration(
-    { name, cluster, endpoints, weight }: ShardRow,
-    databases: readonly string[],
+    { shard, names }: Pick<Inventory, "shard" | "names">,
     verb: "INSERT" | "REPLACE",
   ): StatementInput[] {
-    const sql = `${verb} INTO placement SELECT NULL, value, ?, coalesce(old.id, hex(randomblob(16))), 1, coalesce(pinned, 0)
-      FROM json_each(?) LEFT JOIN placement AS old ON name = value`;
+    const { name, cluster, endpoints, weight } = shard;
+    const databases = [...names].filter(([database]) => !isStagingName(database));
+    const sql = `${verb} INTO placement SELECT NULL, value ->> 0, ?, value ->> 1, 1, coalesce(pinned, 0)
+      FROM json_each(?) LEFT JOIN placement AS old ON name = value ->> 0`;
     return [
       {
         sql: `${verb} INTO shard VALUES (?, ?, ?, coalesce((SELECT weight FROM shard WHERE name = ?), ?))`,
@@ -235,7 +238,7 @@ export class Directory implements DatabasePlacer {
     const shard =
       reserved.shard === chosen.name ? chosen : byName(await this.shards(options), reserved.shard);
     try {
-      await run(shard.client).catch(async (error: unknown) => {
+      await run(shard.client, reserved.id).catch(async (error: unknown) => {
         if (!hasCode(error, "DATABASE_MOVED")) throw error;
         // While the name is only reserved, a redirect can only be that of a dropped database.
         if ((await this.find(name, options))?.version !== reserved.version)
@@ -243,10 +246,13 @@ export class Directory implements DatabasePlacer {
         await shard.change(
           moveChange(name, { step: "forget", ticket: ticketOf(error.facts["secret"] ?? "") }),
         );
-        await run(shard.client);
+        await run(shard.client, reserved.id);
       });
     } catch (error) {
-      if (hasCode(error, "DATABASE_EXISTS")) await this.point(reserved, shard.name, options);
+      const isCreated =
+        hasCode(error, "DATABASE_EXISTS") &&
+        (await shard.inventory()).names.get(name) === reserved.id;
+      if (isCreated) await this.point(reserved, shard.name, options);
       throw onShard(shard.name, error);
     }
     await this.point(reserved, shard.name, options);
@@ -256,15 +262,8 @@ export class Directory implements DatabasePlacer {
     );
   }
 
-  /** Removes the name last, so that repeating an interrupted call completes it. */
-  async drop(name: string, options: ResolvedCallOptions, run: OnCluster): Promise<void> {
-    if (name === MAIN) return run(this.#home);
-    await this.shards(options);
-    const placement = await this.find(name, options);
-    if (placement?.created !== 1) throw noSuchDatabase(name);
-    await this.onOwner(name, options, run).catch(ignore("NO_SUCH_DATABASE"));
-    await this.db(options)
-      .sql`DELETE FROM placement WHERE name = ${name} AND id = ${placement.id}`.run();
+  drop(name: string, options: ResolvedCallOptions, run: OnCluster): Promise<void> {
+    return name === MAIN ? run(this.#home) : dropEverywhere(this, name, options);
   }
 
   onOwner(name: string, options: ResolvedCallOptions, run: OnCluster): Promise<void> {
@@ -291,6 +290,17 @@ export class Directory implements DatabasePlacer {
       }
     }
   }
+}
+
+function shardRows(directory: Database): Promise<ShardRow[]> {
+  return rowsIfAny(directory.sql<ShardRow>`SELECT * FROM shard ORDER BY name`.all());
+}
+
+/** @throws BalsaError REFUSED if a cluster holds a directory. A restored copy does not count: it lists another cluster. */
+export async function requireNoDirectory(shard: Shard): Promise<void> {
+  const rows = await shard.named(shardRows(shard.database(DIRECTORY)));
+  if (rows.some(({ cluster }) => cluster === shard.cluster))
+    throw refusal(`the cluster at ${shard.endpoints} is a first shard: connect to that one`);
 }
 
 /** @throws BalsaError INVALID_ARGUMENT if there is no such shard */

@@ -5,14 +5,11 @@
  */
 
 import { randomBytes } from "node:crypto";
-import { pauseMs as backoffMs, RETRY } from "../client/connection/retry.ts";
 import { checkLoadSize, FileUpload, readFromCluster } from "../client/load-database.ts";
-import { BalsaError } from "../model/errors.ts";
 import { copyName, type MoveRecord } from "../model/moves.ts";
-import { performance, sleep } from "../std/timers.ts";
 import { activation, moveChange, ticketOf } from "../wire/catalog-codec.ts";
 import { byName, type Directory } from "./directory.ts";
-import { ignore, refusal, routeBetween, type Shard } from "./shard.ts";
+import { hasCode, refusal, routeBetween, type Shard } from "./shard.ts";
 
 /** A database, and the names of the shards between which it moves. */
 export interface PlannedMove {
@@ -81,6 +78,7 @@ export async function moveDatabase(
     // Checked after the first step, which keeps a drained target from being removed unnoticed.
     if (byName(await directory.shards(), target.name).weight === 0)
       throw refusal(`shard "${target.name}" is drained: give it a weight with balsa shards add`);
+    const identity = (await source.inventory()).names.get(name);
     const bytes = await sizeOf(source, name);
     checkLoadSize(bytes, "leave it in place, and move other databases");
     onStep("copy");
@@ -90,9 +88,10 @@ export async function moveDatabase(
     await source.change(moveChange(name, { step: "freeze", ticket, pauseMs }));
     onStep("catch-up");
     await copy();
-    const tokens = await askLeader(source, (admin) => admin.databaseTokens(name));
+    const tokens = await source.askLeader((admin) => admin.databaseTokens(name));
     onStep("receive");
-    await upload.load(moveChange(name, { step: "receive", ticket, route, tokens }), pauseMs);
+    const receive = moveChange(name, { step: "receive", ticket, route, tokens });
+    await upload.load({ ...receive, identity }, pauseMs);
     onStep("release");
     await source.change(moveChange(name, { step: "release", ticket, secret }));
   } catch (error) {
@@ -137,8 +136,11 @@ export async function finishMove(
   if (placement?.shard === source.name && placement.created === 1)
     await directory.point(placement, target.name);
   onStep("clean-up");
-  // The source keeps its copy until a restore of the target would include the database. REFUSED means that it has no archive.
-  await target.client.archived(index, target.options).catch(ignore("REFUSED"));
+  // The source keeps its copy until a restore of the target would include the database.
+  await target.client.archived(index, target.options).catch(async (error: unknown) => {
+    if (!hasCode(error, "REFUSED") || (await target.askLeader((admin) => admin.leader())).archive)
+      throw error;
+  });
   await source.dropIfExists(copyName(ticket));
 }
 
@@ -151,7 +153,7 @@ export function lostMove(name: string, source: Shard, target: Shard): string {
 /** @throws BalsaError REFUSED if a database would lose its backups or users on the target, or behave differently there */
 export async function checkCompatible(source: Shard, target: Shard): Promise<void> {
   const describe = (shard: Shard) =>
-    askLeader(shard, async (admin) => ({ ...(await admin.leader()), users: await admin.users() }));
+    shard.askLeader(async (admin) => ({ ...(await admin.leader()), users: await admin.users() }));
   const [from, to] = await Promise.all([describe(source), describe(target)]);
   const lacking = from.users.find(
     ({ name, role }) => !to.users.some((user) => user.name === name && user.role === role),
@@ -170,27 +172,6 @@ export async function checkCompatible(source: Shard, target: Shard): Promise<voi
     throw refusal(
       `databases cannot move from shard "${source.name}" to "${target.name}", which ${problem}`,
     );
-}
-
-/** Repeats a read-only administrative call until the deadline, because `ClusterAdmin` fails if the leader dies during a call. */
-async function askLeader<T>(
-  shard: Shard,
-  ask: Parameters<typeof shard.withAdmin<T>>[0],
-): Promise<T> {
-  for (const beganMs = performance.now(); ; ) {
-    try {
-      return await shard.withAdmin(ask);
-    } catch (error) {
-      const spentMs = performance.now() - beganMs;
-      if (
-        !(error instanceof BalsaError) ||
-        RETRY[error.code] === "never" ||
-        spentMs >= shard.options.deadlineMs
-      )
-        throw error;
-      await sleep(backoffMs(spentMs));
-    }
-  }
 }
 
 async function sizeOf(shard: Shard, name: string): Promise<number> {

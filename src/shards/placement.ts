@@ -3,6 +3,18 @@
 import { createHash } from "node:crypto";
 import { BalsaError } from "../model/errors.ts";
 
+/** A database's row in the directory. */
+export interface Placement {
+  readonly version: number;
+  readonly name: string;
+  readonly shard: string;
+  /** The database's identity, which its shard's catalog has too. */
+  readonly id: string;
+  /** 0 while the name is only reserved. */
+  readonly created: 0 | 1;
+  readonly pinned: 0 | 1;
+}
+
 const HASH_BYTES = 6;
 
 /**

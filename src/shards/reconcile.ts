@@ -5,23 +5,25 @@
  */
 
 import { isDeepStrictEqual } from "node:util";
-import { isStagingName } from "../model/databases.ts";
-import { copyName, type MoveRecord } from "../model/moves.ts";
+import { copyName, type MoveRecord, SHARD_MARK } from "../model/moves.ts";
 import { activation, moveChange } from "../wire/catalog-codec.ts";
-import type { Directory, Placement } from "./directory.ts";
+import type { Directory } from "./directory.ts";
+import { describeRevived, findRevived, removalOf } from "./drop.ts";
+import { addDropped, readDropped } from "./mark.ts";
 import { finishMove, lostMove } from "./move.ts";
-import { type Inventory, refusal, routeBetween, type Shard, unfinished } from "./shard.ts";
+import type { Placement } from "./placement.ts";
+import {
+  type Inventory,
+  ownedBy,
+  refusal,
+  routeBetween,
+  type Shard,
+  survey,
+  unfinished,
+} from "./shard.ts";
 
 /** Matches the staging database of a move, and captures its ticket. */
 const UPLOAD = /^_\d+-\w+-([0-9a-f]{32})$/;
-
-export function survey(shards: readonly Shard[]): Promise<Inventory[]> {
-  return Promise.all(shards.map((shard) => shard.inventory()));
-}
-
-export function ownedBy({ names }: Inventory): string[] {
-  return [...names].filter((name) => !isStagingName(name));
-}
 
 function ownersOf(name: string, inventories: readonly Inventory[]): string[] {
   return inventories.filter(({ names }) => names.has(name)).map(({ shard }) => shard.name);
@@ -64,10 +66,10 @@ export async function reconcile(directory: Directory): Promise<void> {
   }
   await updateRedirects(before, after, listed);
   for (const placement of placements) {
-    const [owner, other] = ownersOf(placement.name, after);
-    const isCurrent = owner === placement.shard && placement.created === 1;
-    if (owner !== undefined && other === undefined && !isCurrent)
-      await directory.point(placement, owner);
+    const [owner, other] = after.filter(({ names }) => names.has(placement.name));
+    if (owner?.names.get(placement.name) !== placement.id || other !== undefined) continue;
+    if (owner.shard.name !== placement.shard || placement.created === 0)
+      await directory.point(placement, owner.shard.name);
   }
 }
 
@@ -96,8 +98,9 @@ function remainsOfMoves(before: readonly Inventory[], after: readonly Inventory[
   const hasEnded = (ticket: string | undefined) => ticket !== undefined && !running.has(ticket);
   return before.map(({ shard, names, moves }) => ({
     shard,
+    names,
     copies: moves.filter(({ state, ticket }) => state === "arriving" && hasEnded(ticket)),
-    uploads: [...names].filter((name) => hasEnded(UPLOAD.exec(name)?.[1])),
+    uploads: [...names.keys()].filter((name) => hasEnded(UPLOAD.exec(name)?.[1])),
   }));
 }
 
@@ -121,7 +124,7 @@ export async function resolveCopy(
 ): Promise<void> {
   const shards = await directory.shards();
   const [before, after] = [await survey(shards), await survey(shards)];
-  for (const { shard, copies } of remainsOfMoves(before, after)) {
+  for (const { shard, names, copies } of remainsOfMoves(before, after)) {
     const name = copies.find((copy) => copy.ticket === ticket)?.name;
     if (name === undefined) continue;
     if (isUsed && !isMissing(name, [...before, ...after]))
@@ -129,7 +132,8 @@ export async function resolveCopy(
         `a shard has the database "${name}": drop it there first, with balsa database drop --this-cluster`,
       );
     await shard.change(moveChange(name, { step: isUsed ? "reclaim" : "cancel", ticket }));
-    if (isUsed) await directory.db().batch(directory.registration(shard, [name], "REPLACE"));
+    const used = { shard, names: new Map([[name, names.get(copyName(ticket)) ?? ""]]) };
+    if (isUsed) await directory.db().batch(directory.registration(used, "REPLACE"));
     return;
   }
   throw refusal("there is no leftover copy with that id: see balsa shards status");
@@ -142,11 +146,13 @@ function isMissing(name: string, inventories: readonly Inventory[]): boolean {
   );
 }
 
-/** Describes the databases that are on several shards or none, or that the directory lacks. */
+/** Describes the databases that are on several shards or none, that the directory lacks, or that were dropped. */
 export function findProblems(
   placements: readonly Placement[],
   inventories: readonly Inventory[],
+  dropped: ReadonlySet<string>,
 ): string[] {
+  const revived = findRevived(inventories, placements, dropped);
   const created = new Set(placements.filter((each) => each.created === 1).map(({ name }) => name));
   const reserved = new Set(placements.map(({ name }) => name));
   const lost = departures(inventories).flatMap(({ source, move, hasCopy }) => {
@@ -157,6 +163,7 @@ export function findProblems(
   });
   const others = [...new Set([...created, ...inventories.flatMap(ownedBy)])].flatMap((name) => {
     const owners = ownersOf(name, inventories);
+    if (revived.some((each) => each.name === name)) return [];
     if (owners.length > 1) return duplicate(name, owners);
     if (isMissing(name, inventories))
       return `the database "${name}" is on no shard: unless a copy or another shard has it, run balsa database drop --yes`;
@@ -172,7 +179,7 @@ export function findProblems(
         return `${what}: run balsa shards resolve ${ticket} use, or discard`;
       }),
   );
-  return [...lost, ...inDoubt, ...others];
+  return [...revived.map(describeRevived), ...lost, ...inDoubt, ...others];
 }
 
 function duplicate(name: string, owners: readonly string[]): string {
@@ -182,13 +189,22 @@ function duplicate(name: string, owners: readonly string[]): string {
 
 /**
  * Gives each database one owner after some shards have been restored, and records the shards in the directory.
- * @throws BalsaError REFUSED if two shards have the same database, because only the operator knows which data to give up
+ * @param keep the names of dropped databases that are to be served again
+ * @throws BalsaError REFUSED if a shard has another dropped database, or two have the same one, because only the operator
+ *   knows which data to give up
  */
 export async function adoptShards(
   directory: Directory,
   shards: readonly Shard[],
   gone: readonly string[],
+  keep: readonly string[],
 ): Promise<void> {
+  const db = directory.db();
+  const records = [db, ...shards.map((shard) => shard.database(SHARD_MARK))];
+  const dropped = new Set((await Promise.all(records.map(readDropped))).flat());
+  for (const { shard, names, moves } of await survey(shards))
+    for (const move of moves)
+      if (dropped.has(names.get(copyName(move.ticket)) ?? "")) await shard.change(removalOf(move));
   // A restored directory may lack the names of databases that still exist.
   const known = await directory.listedShards();
   const isIntact = known.some(({ cluster }) => cluster === directory.cluster);
@@ -207,6 +223,9 @@ export async function adoptShards(
       await source.change(moveChange(name, { step: isDropped ? "forget" : "reclaim", ticket }));
   }
   const inventories = await survey(shards);
+  const revived = findRevived(inventories, await directory.placements(), dropped);
+  const unwanted = revived.filter(({ name }) => !keep.includes(name));
+  if (unwanted.length > 0) throw refusal(unwanted.map(describeRevived).join("\n"));
   const duplicates = [...new Set(inventories.flatMap(ownedBy))].flatMap((name) => {
     const owners = ownersOf(name, inventories);
     return owners.length > 1 ? duplicate(name, owners) : [];
@@ -218,9 +237,15 @@ export async function adoptShards(
     if (isMissing(name, [...sources, ...targets, ...inventories]))
       await source.change(moveChange(name, { step: "forget", ticket }));
   }
-  const db = directory.db();
+  for (const { identity } of revived) dropped.delete(identity);
+  for (const record of records) {
+    for (const { identity } of revived)
+      await record.sql`DELETE FROM dropped WHERE identity = ${identity}`.run();
+    await addDropped(record, [...dropped]);
+  }
   await db.batch([
-    ...inventories.flatMap((each) => directory.registration(each.shard, ownedBy(each), "REPLACE")),
+    ...inventories.flatMap((each) => directory.registration(each, "REPLACE")),
+    db.sql`DELETE FROM placement WHERE id IN dropped`,
     // These names stay listed, so that their loss is reported.
     ...gone.flatMap((name) => [
       db.sql`REPLACE INTO placement SELECT NULL, name, ${shards[0]?.name ?? ""}, id, created, 0

@@ -1,6 +1,6 @@
 /** Adds and removes shards, and moves databases between them. `balsa shards` is built on this. */
 
-import { type ConnectOptions, integerIn } from "../client/options.ts";
+import { type ConnectOptions, integerIn, invalid } from "../client/options.ts";
 import type { ConnectTarget } from "../client/url.ts";
 import { traceCallers } from "../model/caller-stack.ts";
 import { checkDatabaseName, isDatabaseName, MAIN, noSuchDatabase } from "../model/databases.ts";
@@ -9,7 +9,9 @@ import { SHARD_MARK } from "../model/moves.ts";
 import { checkNames } from "../model/option-names.ts";
 import { messageOf } from "../std/error-message.ts";
 import { moveChange } from "../wire/catalog-codec.ts";
-import { byName, Directory, resolveShardOptions } from "./directory.ts";
+import { byName, Directory, requireNoDirectory, resolveShardOptions } from "./directory.ts";
+import { describeRevived, findRevived } from "./drop.ts";
+import { addDropped, markShard, readDropped } from "./mark.ts";
 import {
   checkCompatible,
   type MoveOptions,
@@ -18,8 +20,8 @@ import {
   type PlannedMove,
 } from "./move.ts";
 import { place } from "./placement.ts";
-import { adoptShards, findProblems, ownedBy, reconcile, resolveCopy, survey } from "./reconcile.ts";
-import { hasCode, refusal, type Shard, unfinished } from "./shard.ts";
+import { adoptShards, findProblems, reconcile, resolveCopy } from "./reconcile.ts";
+import { hasCode, ownedBy, refusal, type Shard, survey, unfinished } from "./shard.ts";
 
 export interface ShardsStatus {
   readonly shards: readonly {
@@ -34,7 +36,7 @@ export interface ShardsStatus {
   readonly moves: readonly PlannedMove[];
   /** The databases that `rebalance` leaves in place. */
   readonly pinned: readonly string[];
-  /** Describes each shard that did not respond, and each database that does not have exactly one owner. */
+  /** Describes each shard that did not respond or has outdated endpoints, and each database without exactly one owner. */
   readonly problems: readonly string[];
 }
 
@@ -56,7 +58,7 @@ const WEIGHT_MAX = 1_000_000;
 /**
  * Administers a set of shards (docs/guides/shards.md). This is a preview.
  *
- * Changes need the admin role, and those that move databases need all shards to be available. Any call can be repeated after an
+ * Changes need the admin role, and all shards to be available. Any call can be repeated after an
  * interruption. Errors from a shard have its name in `facts.shard`.
  *
  * @example
@@ -106,41 +108,60 @@ export class ShardAdmin {
           `shard "${name}" exists at ${known.endpoints}: choose another name, or use balsa shards replace`,
         );
       await directory.db().sql`UPDATE shard SET weight = ${weight} WHERE name = ${name}`.run();
-      return;
+      return directory.publish();
     }
     checkDistinct([...shards, shard]);
     if (isFirst && shard.cluster !== directory.cluster)
       throw refusal(
         "the first shard must be the cluster that you connect to: add that cluster first",
       );
-    if (isFirst) await directory.initialize(shard);
-    await shard.mark(await directory.id());
-    const databases = new Set(ownedBy(await shard.inventory()));
+    if (!isFirst) await requireNoDirectory(shard);
+    else if ((await directory.ownMark()) === null) await directory.initialize(shard);
+    else await directory.shards();
+    await markShard(shard, await directory.id());
+    const inventory = await shard.inventory();
     const taken = (await directory.placements()).filter(
-      (each) => databases.has(each.name) && each.shard !== name,
+      (each) => inventory.names.has(each.name) && each.shard !== name,
     );
-    if (taken.length > 0) {
-      await shard.dropIfExists(SHARD_MARK);
-      throw refusal(
+    const dropped = await readDropped(directory.db());
+    const problems = findRevived([inventory], [], new Set(dropped)).map(describeRevived);
+    if (taken.length > 0)
+      problems.push(
         `other shards have databases of the same names: drop ${taken.map((each) => each.name).join(", ")} on one side`,
       );
+    if (problems.length > 0) {
+      await shard.dropIfExists(SHARD_MARK);
+      throw refusal(problems.join("\n"));
     }
-    await directory.db().batch(directory.registration(shard, [...databases], "INSERT"));
+    await addDropped(shard.database(SHARD_MARK), dropped);
+    await directory.db().batch(directory.registration(inventory, "INSERT"));
+    await directory.publish();
   }
 
   /**
    * Records the shards' new addresses, or the clusters that were restored in their place. Pass all that have changed.
-   * Null removes a shard that no longer exists.
+   * Null removes a shard that no longer exists. If that is the first, the shard to which this object connects rebuilds the
+   * directory, and becomes the first.
    *
-   * @throws BalsaError REFUSED if a replaced cluster is still running, or if a database is on two shards
+   * @param options `keep` names the dropped databases that a restored shard is to serve again
+   * @throws BalsaError REFUSED if a replaced cluster is still running, a database is on two shards, or a shard has a dropped one
    * @example
    * await shardAdmin.replace({ b: "db-10,db-11,db-12" });
    */
-  async replace(endpoints: {
-    readonly [shard: string]: string | readonly string[] | null;
-  }): Promise<void> {
+  async replace(
+    endpoints: {
+      readonly [shard: string]: string | readonly string[] | null;
+    },
+    options: { readonly keep?: readonly string[] | undefined } = {},
+  ): Promise<void> {
+    checkNames("replace", options, ["keep"]);
+    const { keep = [] } = options;
+    if (!Array.isArray(keep)) throw invalid("keep", "must be an array of database names");
     const directory = this.#directory;
-    const byShard = new Map((await directory.listedShards()).map((shard) => [shard.name, shard]));
+    const listed = await directory.listedShards();
+    const lost = listed.length === 0 ? await directory.ownMark() : null;
+    const known = lost?.shards.map((row) => directory.shard(row)) ?? listed;
+    const byShard = new Map(known.map((shard) => [shard.name, shard]));
     if (byShard.size === 0) await directory.shards();
     for (const [name, given] of Object.entries(endpoints)) {
       const old = byShard.get(checkShardName(name));
@@ -153,16 +174,25 @@ export class ShardAdmin {
       else byShard.set(name, shard);
     }
     const shards = checkDistinct([...byShard.values()]);
-    if (!shards.some(({ cluster }) => cluster === directory.cluster))
+    const own = shards.find(({ cluster }) => cluster === directory.cluster);
+    if (own === undefined)
       throw refusal(
         "the cluster that you connect to has been restored too: pass its shard as well",
       );
-    for (const shard of shards) await shard.mark(await directory.id());
+    if (lost !== null && shards.some(({ cluster }) => cluster === lost.first.cluster))
+      throw refusal(
+        `connect to the first shard at ${lost.first.endpoints}, or pass ${lost.first.name}=gone if it is lost`,
+      );
+    for (const shard of shards) if (shard !== own) await requireNoDirectory(shard);
+    if (lost !== null) await directory.initialize(own, lost.directoryId);
+    for (const shard of shards) await markShard(shard, await directory.id());
     await adoptShards(
       directory,
       shards,
       Object.keys(endpoints).filter((name) => !byShard.has(name)),
+      keep,
     );
+    await directory.publish();
     await reconcile(directory);
   }
 
@@ -206,6 +236,8 @@ export class ShardAdmin {
       ),
     );
     const inventories = answers.filter((each) => each !== undefined);
+    const dropped = new Set(await readDropped(this.#directory.db()));
+    const outdated = await Promise.all(inventories.map(({ shard }) => endpointProblems(shard)));
     return {
       shards: shards.map(({ name, endpoints, weight }, at) => {
         const inventory = answers[at];
@@ -224,7 +256,10 @@ export class ShardAdmin {
         })),
       ),
       pinned: placements.filter(({ pinned }) => pinned === 1).map(({ name }) => name),
-      problems: outages.length > 0 ? outages : findProblems(placements, inventories),
+      problems: [
+        ...(outages.length > 0 ? outages : findProblems(placements, inventories, dropped)),
+        ...outdated.flat(),
+      ],
     };
   }
 
@@ -313,6 +348,7 @@ export class ShardAdmin {
         { sql: "UPDATE shard SET weight = 0 WHERE name = ?", args: [drained] },
         { sql: "UPDATE placement SET pinned = 0 WHERE shard = ?", args: [drained] },
       ]);
+      await directory.publish();
     }
     const plan = (await directory.placements())
       .filter(
@@ -389,6 +425,7 @@ export class ShardAdmin {
       { sql: "DELETE FROM placement WHERE shard = ? AND NOT created", args: [name] },
       { sql: "DELETE FROM shard WHERE name = ?", args: [name] },
     ]);
+    await directory.publish();
   }
 
   /**
@@ -421,6 +458,19 @@ function checkDistinct(shards: Shard[]): Shard[] {
       );
   }
   return shards;
+}
+
+async function endpointProblems(shard: Shard): Promise<string[]> {
+  try {
+    const current = await shard.currentEndpoints();
+    if (current === shard.endpoints) return [];
+    const advice = `run balsa shards replace ${shard.name}=${current}`;
+    return [
+      `the members of shard "${shard.name}" have changed, so new clients may not find it: ${advice}`,
+    ];
+  } catch (error) {
+    return [messageOf(error)];
+  }
 }
 
 async function isRunning(shard: Shard): Promise<boolean> {

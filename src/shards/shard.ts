@@ -3,11 +3,13 @@
 import { ClusterAdmin } from "../client/admin/cluster-admin.ts";
 import { NodeCalls } from "../client/admin/survey.ts";
 import type { Client } from "../client/client.ts";
+import { pauseMs, RETRY } from "../client/connection/retry.ts";
 import { Database } from "../client/database.ts";
 import type { ResolvedCallOptions } from "../client/options.ts";
-import { CATALOG_WITH_MOVES } from "../model/databases.ts";
+import { CATALOG_WITH_MOVES, isStagingName } from "../model/databases.ts";
 import { type BalsaCode, BalsaError, toError, toFailure } from "../model/errors.ts";
-import { copyName, type MoveRecord, SHARD_MARK } from "../model/moves.ts";
+import { copyName, type MoveRecord } from "../model/moves.ts";
+import { performance, sleep } from "../std/timers.ts";
 import { encodeCatalogChange } from "../wire/catalog-codec.ts";
 import type { CatalogChange, MoveRoute } from "../wire/generated/messages.ts";
 
@@ -25,8 +27,8 @@ export interface ShardRow {
 /** A shard's catalog at one moment. */
 export interface Inventory {
   readonly shard: Shard;
-  /** The databases that the shard owns, and its hidden ones. */
-  readonly names: ReadonlySet<string>;
+  /** The databases that the shard owns, and its hidden ones, each with its identity. */
+  readonly names: ReadonlyMap<string, string>;
   readonly moves: readonly MoveRecord[];
 }
 
@@ -54,7 +56,7 @@ export class Shard implements ShardRow {
 
   /** @returns the log index of the change */
   async change(change: CatalogChange): Promise<number> {
-    return (await this.#named(this.client.write(encodeCatalogChange(change), this.options))).index;
+    return (await this.named(this.client.write(encodeCatalogChange(change), this.options))).index;
   }
 
   async createIfMissing(name: string): Promise<Database> {
@@ -67,29 +69,44 @@ export class Shard implements ShardRow {
   }
 
   async inventory(): Promise<Inventory> {
-    type Listed = { name: string | null; move: string | null };
-    const rows = await this.#named(
+    type Listed = { name: string | null; identity: string; move: string | null };
+    const rows = await this.named(
       this.database(CATALOG_WITH_MOVES).prepare<Listed>("SELECT name").all(),
     );
     return {
       shard: this,
-      names: new Set(rows.flatMap(({ name }) => name ?? [])),
+      names: new Map(
+        rows.flatMap(({ name, identity }) => (name === null ? [] : [[name, identity]])),
+      ),
       moves: rows.flatMap(({ move }) => (move === null ? [] : (JSON.parse(move) as MoveRecord))),
     };
   }
 
-  /** Makes the cluster create databases only through this directory. @throws BalsaError REFUSED if it belongs to another */
-  async mark(directoryId: string): Promise<void> {
-    const db = await this.createIfMissing(SHARD_MARK);
-    const [, , found] = await db.batch([
-      db.sql`CREATE TABLE IF NOT EXISTS directory (id TEXT)`,
-      db.sql`INSERT OR IGNORE INTO directory (rowid, id) VALUES (1, ${directoryId})`,
-      db.sql`SELECT id FROM directory`,
-    ]);
-    if (found?.rows[0]?.["id"] === directoryId) return;
-    throw refusal(
-      `the cluster at ${this.endpoints} is a shard of another directory: connect to its first shard`,
-    );
+  /**
+   * Returns the endpoints that the shard should be listed under: those that are still members, and all other voters.
+   * If none is a member's address, they are those of a load balancer, and stay as they are.
+   */
+  async currentEndpoints(): Promise<string> {
+    const { members } = await this.askLeader((admin) => admin.leader());
+    const kept = this.endpoints
+      .split(",")
+      .filter((endpoint) => members.some(({ address }) => address === endpoint));
+    const voters = members.flatMap(({ role, address }) => (role === "voter" && address) || []);
+    return kept.length === 0 ? this.endpoints : [...new Set([...kept, ...voters])].join();
+  }
+
+  /** Repeats a read-only administrative call until the deadline, because `ClusterAdmin` fails if the leader dies meanwhile. */
+  async askLeader<T>(ask: (admin: ClusterAdmin) => Promise<T>): Promise<T> {
+    for (const beganMs = performance.now(); ; ) {
+      try {
+        return await this.withAdmin(ask);
+      } catch (error) {
+        const spentMs = performance.now() - beganMs;
+        const isFinal = !(error instanceof BalsaError) || RETRY[error.code] === "never";
+        if (isFinal || spentMs >= this.options.deadlineMs) throw error;
+        await sleep(pauseMs(spentMs));
+      }
+    }
   }
 
   async withAdmin<T>(use: (admin: ClusterAdmin) => Promise<T>): Promise<T> {
@@ -98,14 +115,23 @@ export class Shard implements ShardRow {
       endpoints,
       deadlineMs: this.options.deadlineMs,
     });
-    return this.#named(use(admin)).finally(() => admin.close());
+    return this.named(use(admin)).finally(() => admin.close());
   }
 
-  #named<T>(call: Promise<T>): Promise<T> {
+  /** Adds the shard's name to the error of a call. */
+  named<T>(call: Promise<T>): Promise<T> {
     return call.catch((error: unknown) => {
       throw onShard(this.name, error);
     });
   }
+}
+
+export function survey(shards: readonly Shard[]): Promise<Inventory[]> {
+  return Promise.all(shards.map((shard) => shard.inventory()));
+}
+
+export function ownedBy({ names }: Inventory): string[] {
+  return [...names.keys()].filter((name) => !isStagingName(name));
 }
 
 /** Returns the moves that have begun on a shard and not ended. The last step of a move drops the source's copy. */
@@ -134,9 +160,9 @@ export function hasCode(error: unknown, code: BalsaCode): error is BalsaError {
 }
 
 /** Returns a handler for `catch` that rethrows all other errors. */
-export function ignore(code: BalsaCode): (error: unknown) => void {
+export function ignore(...codes: BalsaCode[]): (error: unknown) => void {
   return (error) => {
-    if (!hasCode(error, code)) throw error;
+    if (!codes.some((code) => hasCode(error, code))) throw error;
   };
 }
 

@@ -1,8 +1,11 @@
 /** Tests that retention removes old objects but keeps everything needed to restore within the retention period. */
 
+import { constants, gunzipSync } from "node:zlib";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { removeExpired } from "../../src/archive/archiver/retention.ts";
 import { baseFolder } from "../../src/archive/base-copy.ts";
+import { packDatabases } from "../../src/engine/snapshot/snapshot-main.ts";
+import { change, on } from "../engine/support/named-harness.ts";
 import { ArchivingCluster, CLUSTER } from "./harness.ts";
 import { MemoryStore } from "./memory-store.ts";
 
@@ -54,6 +57,31 @@ test("every point in the retention period can be restored, and older objects are
   }
   const timeMs = cluster.nowMs - cluster.keepMs;
   expect((await cluster.restore({ kind: "time", timeMs })).timeMs).toBeLessThanOrEqual(timeMs);
+});
+
+test("a dropped database has left every object four days after the retention period", async () => {
+  const marker = "erase-me@example.com";
+  const kindsWithMarker = async () => {
+    const kinds = new Set<string | undefined>();
+    for (const key of await keys()) {
+      const object = await cluster.store.get(key);
+      const at = object.indexOf(Buffer.of(0x1f, 0x8b, 8));
+      const options = { finishFlush: constants.Z_SYNC_FLUSH };
+      if ((at < 0 ? object : gunzipSync(object.subarray(at), options)).includes(marker))
+        kinds.add(key.split("/")[1]);
+    }
+    return [...kinds];
+  };
+  cluster.keepMs = DAY_MS;
+  cluster.makeCopy = packDatabases;
+  cluster.node(1).restart();
+  change(cluster.writer, "create", "acme");
+  cluster.writer.script(`CREATE TABLE t AS SELECT '${marker}' AS a`, on("acme"));
+  await days(1);
+  change(cluster.writer, "drop", "acme");
+  expect(await kindsWithMarker()).toEqual(["base", "log"]);
+  await days(1 + 4);
+  expect(await kindsWithMarker()).toEqual([]);
 });
 
 test("a forward clock jump removes at most two base copies, and never the last two", async () => {

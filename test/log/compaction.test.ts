@@ -71,6 +71,36 @@ describe("compaction", () => {
     expect(third.hardState).toEqual(hard(4));
   });
 
+  test("a rotation ends only a segment with dropped entries, and a power cut during it loses nothing", () => {
+    const { bench, log } = filled(3);
+    const rotate = () => {
+      const disks: SimulatedDisk[] = [];
+      log.rotate(() => {});
+      do disks.push(bench.disk.clone());
+      while (bench.step());
+      return disks;
+    };
+    const has = (name: string) => bench.disk.paths().includes(`${DIR}/${name}`);
+    bench.disk.createNow(`${DIR}/1-40-0.broken`).closeNow();
+    rotate();
+    expect(segments(bench.disk)).toBe(2);
+    compact(bench, log, 2);
+    const disks = rotate();
+    expect([segments(bench.disk), has("1-40-0.broken")]).toEqual([3, true]);
+    compact(bench, log, 3);
+    rotate();
+    expect([segments(bench.disk), has("00000001.wal"), has("1-40-0.broken")]).toEqual([
+      2,
+      false,
+      false,
+    ]);
+    for (const [seed, disk] of disks.entries()) {
+      disk.crash();
+      const found = new Bench(seed, disk).open(SMALL);
+      expect(found.entries(3, 4, 1e9).map(describeEntry)).toEqual([describeEntry(entry(3, 2))]);
+    }
+  });
+
   test("a missing first segment is reported as corruption if the log was never compacted", () => {
     const { bench } = filled(40);
     bench.disk.removeNow(`${DIR}/00000001.wal`);

@@ -1,6 +1,13 @@
 import { beforeEach, describe, expect, it, test } from "vitest";
 import { Compaction } from "../../src/node/snapshot/compaction.ts";
+import type { Entry } from "../../src/raft/entry.ts";
 import type { ProgressView } from "../../src/raft/progress.ts";
+import {
+  decodeCommand,
+  encodeCommand,
+  encodeNodeAction,
+  readCommitTime,
+} from "../../src/wire/log-codec.ts";
 import { FakeLog, silent } from "./fakes.ts";
 
 /** A log of one-byte entries, from base + 1 to last. */
@@ -55,7 +62,9 @@ test("entries are retained for archiving, up to the archive's limit", () => {
   const compaction = new Compaction({
     log,
     logger: silent,
-    limits: { tailEntries: 100, tailBytes: 100, holdBytes: 100 },
+    limits: { tailEntries: 100, tailBytes: 100, holdBytes: 100, keepMs: 0 },
+    engine: { readCommitTime },
+    wallMs: () => 0,
     raft: { progress: () => [] },
     archiveHold: () => hold,
   });
@@ -70,6 +79,43 @@ test("entries are retained for archiving, up to the archive's limit", () => {
   expect(log.cuts).toEqual([299, 500, 900]);
 });
 
+test("old entries leave the tail with the untimed ones that follow them, unless the archive needs them", () => {
+  const command = decodeCommand(
+    encodeNodeAction({ kind: "verdict", verdict: { index: 1, digest: 0, detail: "" } }),
+  );
+  const times = [0, 100, 0, 200, 0, 0, 900, 0, 1_000, 0];
+  const log = new CountingLog();
+  log.last = times.length;
+  log.entries = (index): Entry[] => {
+    const timeMs = times[index - 1] ?? 0;
+    const payload = encodeCommand({ ...command, timeMs });
+    return [{ index, term: 1, kind: timeMs === 0 ? "noop" : "command", payload }];
+  };
+  let [nowMs, from] = [1_000, 3];
+  const compaction = new Compaction({
+    log,
+    logger: silent,
+    limits: { tailEntries: 100, tailBytes: 100, holdBytes: 100, keepMs: 2_000 },
+    raft: { progress: () => [] },
+    engine: { readCommitTime },
+    wallMs: () => nowMs,
+    archiveHold: () => ({ from, bytes: 100 }),
+  });
+  const firstAfterRuns = () => {
+    for (let run = 0; run < 2; run += 1) compaction.run();
+    log.durable();
+    return log.firstIndex();
+  };
+  compaction.checkpointed(log.last);
+  expect(firstAfterRuns()).toBe(3);
+  from = 100;
+  expect(firstAfterRuns()).toBe(7);
+  nowMs = 1_400;
+  expect(firstAfterRuns()).toBe(9);
+  nowMs = 2_000;
+  expect(firstAfterRuns()).toBe(11);
+});
+
 describe("the log's tail", () => {
   let log: CountingLog;
   let peers: ProgressView[];
@@ -81,7 +127,9 @@ describe("the log's tail", () => {
     compaction = new Compaction({
       log,
       logger: silent,
-      limits: { tailEntries: 100, tailBytes: 1_000_000, holdBytes: 400 },
+      limits: { tailEntries: 100, tailBytes: 1_000_000, holdBytes: 400, keepMs: 0 },
+      engine: { readCommitTime },
+      wallMs: () => 0,
       raft: { progress: () => peers },
     });
   });

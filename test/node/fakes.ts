@@ -29,6 +29,7 @@ import type { ExecuteCall } from "../../src/ports/node-service.ts";
 import type { Input, RaftStatus } from "../../src/raft/effect.ts";
 import type { Configuration, Entry, EntryId } from "../../src/raft/entry.ts";
 import type { ProgressView } from "../../src/raft/progress.ts";
+import { readCommitTime } from "../../src/wire/log-codec.ts";
 import { SimEnvironment } from "../sim/environment.ts";
 import { Prng } from "../sim/prng.ts";
 import { Scheduler } from "../sim/scheduler.ts";
@@ -127,6 +128,7 @@ export class FakeWriter implements Writer {
 export class FakeEngine implements Engine {
   readonly writers: FakeWriter[] = [];
   readonly verdicts = verdictCodec;
+  readonly readCommitTime = readCommitTime;
   readonly contents = contentCodec;
   readonly readers: Readers = {
     query: () => ({ fetch() {}, cancel() {} }),
@@ -199,6 +201,9 @@ export class FakeLog implements Log {
   append(): void {}
   compactTo(): void {}
   restart(): void {}
+  rotate(done: () => void): void {
+    done();
+  }
   tailFrom(_entries: number, _bytes: number): number {
     return 1;
   }

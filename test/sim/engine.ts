@@ -25,6 +25,7 @@ import type {
   SnapshotDigests,
 } from "../../src/ports/snapshot.ts";
 import type { Configuration, Entry, EntryId, LogIndex } from "../../src/raft/entry.ts";
+import { readCommitTime } from "../../src/wire/log-codec.ts";
 import type { BlobRow } from "./checkers/whole-blobs.ts";
 import type { SimEnvironment } from "./environment.ts";
 import type { Prng } from "./prng.ts";
@@ -94,6 +95,7 @@ export interface SimSnapshot {
 export class SimEngine implements Engine, ContentReader {
   readonly readers: Readers;
   readonly verdicts = verdictCodec;
+  readonly readCommitTime = readCommitTime;
   readonly contents = contentCodec;
   /** Called when SQLite has committed up to this entry. */
   onApplied: (last: EntryId) => void = () => {};

@@ -2,8 +2,16 @@
 
 import { type Command, Option } from "commander";
 import { healthOf } from "../../client/admin/health.ts";
+import { Databases } from "../../client/databases.ts";
 import type { ClusterAdmin, MemberStatus, NodeStatus } from "../../client/index.ts";
-import { type ConnectionOptions, connectionOptions, withAdmin } from "../connection-options.ts";
+import { messageOf } from "../../std/error-message.ts";
+import {
+  type ConnectionOptions,
+  clientOptions,
+  connectionOptions,
+  withAdmin,
+  withDatabase,
+} from "../connection-options.ts";
 import { healthText, problemText } from "../health-text.ts";
 import { parseHostPort, parseId } from "../options.ts";
 import { CliError, EXIT, type Output } from "../result.ts";
@@ -110,6 +118,7 @@ async function addMember(options: AddOptions, output: Output): Promise<void> {
     if (learner) return output.out(`node ${id} is a learner\n`);
     await untilVoter(admin, options, output);
     output.out(`node ${id} is a voter\n`);
+    await updateDirectory(members, options, output);
   });
 }
 
@@ -149,8 +158,10 @@ async function untilVoter(
 async function promoteMember(options: MemberOptions, output: Output): Promise<void> {
   const { id } = options;
   return withAdmin(options, async (admin) => {
+    const { members } = await admin.leader();
     await admin.changeMembers({ steps: [{ kind: "promote", id }] });
     output.out(`node ${id} is a voter\n`);
+    await updateDirectory(members, options, output);
   });
 }
 
@@ -166,6 +177,7 @@ async function vouchForMember(
 async function removeMember(options: MemberOptions, output: Output): Promise<void> {
   const { id } = options;
   return withAdmin(options, async (admin) => {
+    const { members } = await admin.leader();
     await admin.changeMembers({ steps: [{ kind: "remove", id }] });
     const { nodes } = await admin.status();
     const others = nodes.flatMap(({ status }) =>
@@ -175,7 +187,27 @@ async function removeMember(options: MemberOptions, output: Output): Promise<voi
     // If the leader was removed, a new one has not been elected yet.
     const left = healthOf(others, []).problems.filter(({ code }) => MEMBER_PROBLEMS.includes(code));
     output.err(left.map(problemText).join(""));
+    await updateDirectory(members, options, output);
   });
+}
+
+/** Records a shard's new addresses. A failure is only a warning, because the members have changed regardless. */
+async function updateDirectory(
+  before: readonly MemberStatus[],
+  options: ConnectionOptions,
+  output: Output,
+): Promise<void> {
+  const addresses = before.flatMap(({ address }) => address ?? []);
+  // The given endpoints may only name the node that was removed.
+  const all = { ...options, endpoints: [...new Set([...options.endpoints, ...addresses])] };
+  try {
+    if (!(await withDatabase(all, (db) => Databases.isOneShard(db.databases)))) return;
+    const { followMembers } = await import("../../shards/follow-members.ts");
+    await followMembers(clientOptions(all), addresses);
+  } catch (error) {
+    const advice = "if this cluster is a shard, run balsa shards status to update its addresses";
+    output.err(`warning: ${advice}: ${messageOf(error)}\n`);
+  }
 }
 
 /**

@@ -183,6 +183,8 @@ export function define(command: Command, output: Output, finish: Finish): void {
   };
   const check = "hours between content checks across all nodes; 0 disables them (default: 24)";
   add("--content-check-hours <n>", check, "BALSA_CONTENT_CHECK_HOURS", Number).helpGroup("Times:");
+  const keep = "hours within which a write leaves the log's files; 0 sets no limit (default: 0)";
+  add("--log-keep-hours <n>", keep, "BALSA_LOG_KEEP_HOURS", Number).helpGroup("Times:");
   for (const [name, time] of Object.entries(TIMES)) addInteger("Times:", name, time);
   for (const [name, size] of Object.entries(RESOURCES)) addInteger("Resources:", name, size);
   for (const [key, what] of Object.entries(LIMITS)) {
@@ -328,6 +330,7 @@ function nodeOptions(options: ServeOptions): Omit<NodeOptions, "advertise"> {
     "autoVacuum",
     "acceptChangedFile",
     "contentCheckHours",
+    "logKeepHours",
     "engineVersion",
     "procedures",
     "watchProcedures",

@@ -11,6 +11,7 @@ import { formatTable, right } from "../table.ts";
 interface ShardsOptions extends ConnectionOptions {
   readonly weight?: number;
   readonly json?: boolean;
+  readonly keep?: string;
   readonly to?: string;
   readonly unpin?: boolean;
   readonly abort?: boolean;
@@ -73,10 +74,9 @@ export function define(shards: Command, output: Output): void {
     .option("--dry-run", "only list the moves")
     .addOption(pause());
   subcommand("remove", "remove a drained shard", remove).argument("<name>", "shard to remove");
-  subcommand("replace", "record restored clusters or new addresses", replace).argument(
-    "<shards...>",
-    "NAME=HOST:PORT,… for each shard that has changed, or NAME=gone",
-  );
+  subcommand("replace", "record restored clusters or new addresses", replace)
+    .argument("<shards...>", "NAME=HOST:PORT,… for each shard that has changed, or NAME=gone")
+    .option("--keep <names>", "dropped databases that a restored shard is to serve again: NAME,…");
   subcommand("resolve", "use or discard a leftover copy that status reports", resolve)
     .argument("<id>", "id of the copy")
     .argument("<choice>", "use or discard");
@@ -107,6 +107,7 @@ async function replace(context: Context, ...pairs: string[]): Promise<void> {
     throw new CliError(EXIT.usage, "specify each shard as NAME=HOST:PORT,…");
   await context.admin.replace(
     Object.fromEntries(entries.map(([name, to]) => [name, to === "gone" ? null : to])),
+    { keep: context.options.keep?.split(",") },
   );
   await status(context);
 }

@@ -1,12 +1,14 @@
 /**
  * Truncates the start of the log once its entries are durable in the database file.
  * A tail is retained so that a node can catch up from a brief outage without a snapshot. The leader retains additional entries
- * for lagging followers.
+ * for lagging followers. If the log has an age limit, old entries are not retained, so that deleted data leaves the disk.
  */
 
+import type { Engine } from "../../ports/engine.ts";
 import type { Logger } from "../../ports/environment.ts";
 import type { Log, LogHold } from "../../ports/log.ts";
 import type { LogIndex } from "../../raft/entry.ts";
+import { messageOf } from "../../std/error-message.ts";
 import type { RaftLoop } from "../consensus/raft-loop.ts";
 
 export interface CompactionLimits {
@@ -15,6 +17,8 @@ export interface CompactionLimits {
   readonly tailBytes: number;
   /** Maximum payload bytes retained for lagging followers. */
   readonly holdBytes: number;
+  /** The time within which an entry leaves the disk, or 0 for no limit. */
+  readonly keepMs: number;
 }
 
 export interface CompactionParts {
@@ -22,6 +26,8 @@ export interface CompactionParts {
   readonly logger: Logger;
   readonly limits: CompactionLimits;
   readonly raft: Pick<RaftLoop, "progress">;
+  readonly engine: Pick<Engine, "readCommitTime">;
+  wallMs(): number;
   /** Whether disk space is so low that the tail should be shortened. */
   isDiskTight?(): boolean;
   /** Returns the entries that the archive still needs, or null if there are none. */
@@ -33,11 +39,21 @@ const SLACK = 1.125;
 
 const TIGHT_TAIL = { tailEntries: 10_000, tailBytes: 2 * 1024 * 1024 };
 
+/**
+ * These are fractions of `keepMs`. An entry expires, and at the next check its segment is ended. That segment is deleted when its
+ * last entry has expired too, so the total is at most two ages and three intervals.
+ */
+const AGE_PART = 1 / 4;
+const INTERVAL_PART = 1 / 8;
+
 export class Compaction {
   readonly #parts: CompactionParts;
   /** All entries up to this index are durable in the main database file. */
   #checkpoint: LogIndex = 0;
   #isBusy = false;
+  /** The entries up to this index are too old for the tail. */
+  #expired: LogIndex = 0;
+  #expiredAtMs = Number.NEGATIVE_INFINITY;
 
   constructor(parts: CompactionParts) {
     this.#parts = parts;
@@ -56,9 +72,11 @@ export class Compaction {
   run(): void {
     const { log, logger } = this.#parts;
     const base = log.firstIndex() - 1;
-    if (this.#isBusy || this.#checkpoint <= base) return;
-    if (this.#beforeTail(SLACK) <= base) return;
-    const wanted = Math.min(this.#beforeTail(1), this.#checkpoint);
+    if (this.#isBusy) return;
+    if (this.#isExpiryDue()) return this.#expire();
+    if (this.#checkpoint <= base) return;
+    if (this.#expired <= base && this.#beforeTail(SLACK) <= base) return;
+    const wanted = Math.min(Math.max(this.#expired, this.#beforeTail(1)), this.#checkpoint);
     const index = this.#keepForArchive(this.#keepForFollowers(wanted, base));
     if (index <= base) return;
     this.#isBusy = true;
@@ -66,6 +84,44 @@ export class Compaction {
       this.#isBusy = false;
       logger.debug({ index, checkpoint: this.#checkpoint }, "dropped the oldest log entries");
     });
+  }
+
+  #isExpiryDue(): boolean {
+    const { limits, wallMs } = this.#parts;
+    if (limits.keepMs === 0 || this.#checkpoint === 0) return false;
+    return Math.abs(wallMs() - this.#expiredAtMs) >= limits.keepMs * INTERVAL_PART;
+  }
+
+  #expire(): void {
+    const { log, logger, limits, wallMs } = this.#parts;
+    this.#expiredAtMs = wallMs();
+    try {
+      this.#expired = this.#lastBefore(this.#expiredAtMs - limits.keepMs * AGE_PART);
+    } catch (error) {
+      logger.warn({ error: messageOf(error) }, "cannot read the age of the log's entries");
+    }
+    this.#isBusy = true;
+    log.rotate(() => {
+      this.#isBusy = false;
+    });
+  }
+
+  /** Finds the last checkpointed entry up to a log time. An entry without a time counts as old as the one before it. */
+  #lastBefore(timeMs: number): LogIndex {
+    const { log, engine } = this.#parts;
+    const timeOf = (index: LogIndex) => {
+      const [entry] = log.entries(index, index + 1, 0);
+      return entry?.kind === "command" ? engine.readCommitTime(entry.payload) : 0;
+    };
+    let [low, high] = [log.firstIndex() - 1, Math.min(this.#checkpoint, log.lastIndex())];
+    while (low < high) {
+      const middle = Math.ceil((low + high) / 2);
+      let timed = middle;
+      while (timed > low + 1 && timeOf(timed) === 0) timed -= 1;
+      if (timeOf(timed) <= timeMs) low = middle;
+      else high = timed - 1;
+    }
+    return low;
   }
 
   /** Returns the index of the last entry before the tail, with the tail size scaled by `factor`. */

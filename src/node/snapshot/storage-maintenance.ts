@@ -57,7 +57,17 @@ export class StorageMaintenance {
     const { environment, logger, log, engine, fetcher, compactor, raft, driver } = parts;
     const { limits, pause, broken, archiveHold, isDiskTight } = parts;
     this.#parts = parts;
-    this.#compaction = new Compaction({ log, logger, limits, raft, archiveHold, isDiskTight });
+    const wallMs = () => environment.wallMs();
+    this.#compaction = new Compaction({
+      log,
+      logger,
+      limits,
+      raft,
+      engine,
+      wallMs,
+      archiveHold,
+      isDiskTight,
+    });
     this.#restore = new SnapshotRestore({
       environment,
       logger,

@@ -22,6 +22,7 @@ import { ReadTransaction } from "../read/read-transaction.ts";
 import { NO_OWNER, type WriteOwner, WriteRequest } from "../writer-driver/write-request.ts";
 import type { WriterDriver } from "../writer-driver/writer-driver.ts";
 import type { WriterLeader } from "../writer-driver/writer-leader.ts";
+import { PeriodicWrite } from "./periodic-write.ts";
 import { LeaderTransaction } from "./transaction.ts";
 
 export interface WritesParts {
@@ -39,13 +40,14 @@ export interface WritesParts {
 }
 
 export class Writes {
+  readonly periodic: PeriodicWrite;
   readonly #parts: WritesParts;
   readonly #leader: WriterLeader;
   readonly #owner: WriteOwner;
   #nextId = 0;
 
   constructor(parts: WritesParts) {
-    const { driver, admission, metrics } = parts;
+    const { config, environment, driver, admission, metrics } = parts;
     this.#parts = parts;
     this.#leader = driver.leader;
     this.#owner = {
@@ -55,6 +57,10 @@ export class Writes {
       },
       cancelled: (request, error) => this.#leader.cancel(request, error),
     };
+    const write = (call: ExecuteCall) => {
+      if (parts.refuseWrite() === null) this.execute(call, { done() {}, failed() {} });
+    };
+    this.periodic = new PeriodicWrite({ config, environment, write });
   }
 
   execute(call: ExecuteCall, sink: ExecuteSink): { cancel(): void } {

@@ -1,0 +1,160 @@
+/** Tests that a dropped database is erased and stays dropped, and that the directory outlives machines. They run in order. */
+
+import { mkdirSync, mkdtempSync, readdirSync, readFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import type { Database } from "balsa";
+import { connectShards, ShardAdmin } from "balsa/shards";
+import { TestCluster } from "balsa/testing";
+import { afterAll, beforeAll, expect, test } from "vitest";
+import { removeDirectory } from "../../../src/std/files.ts";
+import { balsa } from "../../cli/in-process.ts";
+import { killMoverAt } from "./shard-harness.ts";
+
+const PATIENT = { deadlineMs: 60_000 };
+const MARKER = "ERASETHISCUSTOMER";
+const home = mkdtempSync(join(tmpdir(), "balsa-drops-"));
+const archive = `file://${join(home, "archive")}`;
+const started: TestCluster[] = [];
+const clients: { close(): Promise<void> }[] = [];
+let [a, b] = [] as unknown as [TestCluster, TestCluster];
+let admin: ShardAdmin;
+let shards: Database;
+
+async function start(name: string, ...args: string[]): Promise<TestCluster> {
+  const dir = join(home, name);
+  mkdirSync(dir, { recursive: true });
+  const cluster = await TestCluster.start({ nodes: 1, directConnections: true, dir, args });
+  started.push(cluster);
+  return cluster;
+}
+
+function connectTo({ url }: TestCluster): void {
+  [admin, shards] = [new ShardAdmin(url, PATIENT), connectShards(url, PATIENT)];
+  clients.push(admin, shards);
+}
+
+async function signUp(name: string, text: string): Promise<number> {
+  await shards.databases.create(name);
+  return (await shards.database(name).exec(`CREATE TABLE t AS SELECT '${text}' AS text`)).index;
+}
+
+const textOf = async (name: string) => (await shards.database(name).sql`SELECT * FROM t`.raw())[0];
+
+/**
+ * The log may XOR an entry with a mask that repeats every 512 bytes. XORing a file with itself at that distance removes the mask,
+ * and the spaces turn the marker into lowercase.
+ */
+function hasMarker(file: Buffer): boolean {
+  const words = new Int32Array(new Uint8Array(file).buffer, 0, file.length >> 2);
+  for (let at = 0; at + 128 < words.length; at += 1)
+    words[at] = (words[at] as number) ^ (words[at + 128] as number);
+  return file.includes(MARKER) || Buffer.from(words.buffer).includes(MARKER.toLowerCase());
+}
+
+/** Returns the files below a directory that contain the marker. */
+function filesWithMarker(dir: string): string[] {
+  return readdirSync(join(home, dir), { recursive: true, encoding: "utf8" }).filter((name) => {
+    try {
+      return hasMarker(readFileSync(join(home, dir, name)));
+    } catch (error) {
+      if (/^(ENOENT|EISDIR)$/.test((error as NodeJS.ErrnoException).code ?? "")) return false;
+      throw error;
+    }
+  });
+}
+
+beforeAll(async () => {
+  mkdirSync(new URL(archive));
+  [a, b] = await Promise.all([start("a", "--archive", archive), start("b")]);
+  connectTo(a);
+  await admin.add("a", a.endpoints);
+}, 120_000);
+
+afterAll(async () => {
+  await Promise.all(clients.map((client) => client.close()));
+  await Promise.all(started.map((cluster) => cluster.stop()));
+  removeDirectory(home);
+});
+
+test("a dropped database leaves every file of all shards, including an idle log and an interrupted move's upload", async () => {
+  await admin.add("b", b.endpoints, { weight: 1_000_000 });
+  await signUp("erased", MARKER + " ".repeat(512));
+  await signUp("kept", "keep-me@example.com");
+  await killMoverAt("receive", a.url, "erased", "a");
+  for (const dir of ["a", "b"])
+    for (const part of ["log", "databases"])
+      await expect.poll(() => filesWithMarker(`${dir}/node1/${part}`)).not.toEqual([]);
+  await shards.databases.drop("erased");
+  for (const cluster of [a, b]) await cluster.node(1).stop();
+  a.node(1).start(["--log-keep-hours", "0.001", "--archive-interval-ms", "200"]);
+  b.node(1).start(["--log-keep-hours", "0.001"]);
+  for (const dir of ["a", "b"])
+    await expect.poll(() => filesWithMarker(dir), { interval: 500, timeout: 60_000 }).toEqual([]);
+  expect(await textOf("kept")).toEqual(["keep-me@example.com"]);
+  expect(await admin.status()).toMatchObject({ moves: [], problems: [] });
+});
+
+test("a restored first shard serves a dropped database only on request, and never under a reused name", async () => {
+  await admin.add("b", b.endpoints, { weight: 1 });
+  await admin.add("a", a.endpoints, { weight: 1_000_000 });
+  await signUp("mistake", "wanted");
+  const index = await signUp("acme", "old");
+  await shards.database("acme").archived(index);
+  for (const name of ["mistake", "acme", "kept"]) await shards.databases.drop(name);
+  await admin.drain("a");
+  await signUp("acme", "new");
+  await a.stopNodes();
+  const node = `1=${join(home, "a2/node1")}`;
+  expect((await balsa("restore", archive, "--index", `${index}`, "--node", node)).code).toBe(0);
+  a = await start("a2");
+  connectTo(a);
+  const replace = (...more: string[]) =>
+    balsa(
+      "shards",
+      "replace",
+      `a=${a.endpoints}`,
+      "--url",
+      a.url,
+      "--deadline-ms",
+      "60000",
+      ...more,
+    );
+  expect((await replace()).err).toMatch(/"acme" that was dropped.*"mistake" that was dropped/s);
+  expect((await replace("--keep", "mistake,acme")).err).toContain('"acme" is on shards a and b');
+  await a.connect(PATIENT).databases.drop("acme");
+  expect(await replace("--keep", "mistake")).toMatchObject({ code: 0 });
+  expect(await shards.databases.list()).toEqual(["acme", "mistake"]);
+  expect([await textOf("acme"), await textOf("mistake")]).toEqual([["new"], ["wanted"]]);
+});
+
+test("the directory follows a shard's members, and reports a change that it has missed", async () => {
+  const added = await b.add();
+  await b.voter(added.id);
+  expect((await admin.status()).problems).toEqual([
+    expect.stringContaining(`balsa shards replace b=${b.node(1).endpoint},${added.endpoint}`),
+  ]);
+  const removal = await balsa("member", "remove", "--id", "1", "--endpoints", b.node(1).endpoint);
+  expect(removal.code).toBe(0);
+  await b.node(1).kill();
+  expect(await admin.status()).toMatchObject({
+    shards: [{}, { endpoints: [added.endpoint] }],
+    problems: [],
+  });
+});
+
+test("a surviving shard rebuilds the directory, but only once the first shard is gone", async () => {
+  const { endpoints } = (await admin.status()).shards[1] ?? { endpoints: [] };
+  const survivor = new ShardAdmin({ endpoints, ...PATIENT });
+  shards = connectShards({ endpoints, ...PATIENT });
+  clients.push(survivor, shards);
+  await expect(survivor.replace({ a: null })).rejects.toThrow("still running");
+  await expect(survivor.replace({})).rejects.toThrow("connect to the first shard");
+  await expect(survivor.add("b", endpoints)).rejects.toThrow("NAME=gone");
+  await a.stopNodes();
+  await survivor.replace({ a: null });
+  await signUp("later", "after the loss");
+  expect(await shards.databases.list()).toEqual(["acme", "later"]);
+  expect(await textOf("acme")).toEqual(["new"]);
+  expect(await survivor.status()).toMatchObject({ shards: [{ name: "b" }], problems: [] });
+});
