@@ -768,6 +768,7 @@ function isRepeated(call: Call): call is WriteCall {
 
 function ruleFor(call: Call, { code }: Failure): RetryRule {
   if (code === "DATABASE_FROZEN" && call.isPinned) return "never";
+  if (code === "DATABASE_REPAIRING" && call.readConsistency !== null) return "elsewhere";
   if (code !== "NO_SPACE") return isBalsaCode(code) ? RETRY[code] : "never";
   const now = performance.now();
   call.noSpaceAt ??= now;

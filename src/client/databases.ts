@@ -137,6 +137,13 @@ export class Databases {
     await this.#change("drop", name, options);
   }
 
+  /** Returns the leader's quarantined copy of a database to service; see `balsa database repair`. @internal */
+  static repair(databases: Databases, name: string): Promise<void> {
+    return databases.#run("onOwner", name, {}, async (client, steps) => {
+      await client.write(encodeCatalogChange({ verb: "repair", name }), steps);
+    });
+  }
+
   /**
    * Returns the names of the databases other than main, in alphabetical order. This is a read, with this view's consistency.
    *

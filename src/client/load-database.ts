@@ -184,7 +184,7 @@ export async function readFromCluster(
       const own = nodes.filter(
         ({ status }) => clusterId === undefined || status?.clusterId === clusterId,
       );
-      const source = chooseSource(own, preferred) ?? chooseSource(own);
+      const source = chooseSource(own, preferred) ?? chooseSource(own, undefined, request.database);
       preferred = undefined;
       if (source === undefined) throw new BalsaError("UNAVAILABLE", "no node can be copied");
       const call = { ...request, ...routeTo(nodes, source), signal };

@@ -7,7 +7,9 @@
 import Database from "better-sqlite3";
 import { BalsaError, type Failure, failure, SqlError, toFailure } from "../model/errors.ts";
 import { runbookOf } from "../model/problems.ts";
+import type { Fault } from "../model/quarantine.ts";
 import { isFault, primaryCode } from "../model/sqlite-codes.ts";
+import { messageOf } from "../std/error-message.ts";
 
 /** An error that terminates the writer process. The next writer recovers from the database file and the log. */
 export class EngineFault extends Error {
@@ -26,6 +28,33 @@ export class FileChanged extends EngineFault {}
 
 /** The file is not a Balsa database. */
 export class ForeignFile extends EngineFault {}
+
+/** A fault that concerns only one database, which its node then quarantines. */
+export class DatabaseFault extends EngineFault {
+  readonly fault: Fault;
+
+  constructor(fault: Fault) {
+    super(fault.reason);
+    this.fault = fault;
+  }
+}
+
+/** Errors that mean that the host is short of disk space, memory or file descriptors. */
+const SHORTAGE = /^(SQLITE_(FULL|NOMEM|IOERR_NOMEM)|NO_SPACE|ENOSPC|EDQUOT|EMFILE|ENFILE)$/;
+
+/**
+ * Classifies an error from using one database. Returns null for a shortage, which would hit the other databases too.
+ * @param isShort whether the host is short of something, in which case SQLite may report only that a file operation failed
+ */
+export function faultOf(error: unknown, isShort: () => boolean): Fault | null {
+  if (error instanceof DatabaseFault) return error.fault;
+  const reason = messageOf(error);
+  if (error instanceof FileChanged) return { cause: "changed", reason };
+  const cause = error instanceof Error ? (error.cause ?? error) : error;
+  const code = `${(cause as { code?: unknown } | null)?.code}`;
+  if (SHORTAGE.test(code) || (/^SQLITE_(IOERR|CANTOPEN)/.test(code) && isShort())) return null;
+  return { cause: /^SQLITE_(CORRUPT|NOTADB)/.test(code) ? "corrupt" : "failed", reason };
+}
 
 /**
  * Applies an entry, and returns SQLite's error message if the file is corrupt. The node treats corruption like any other

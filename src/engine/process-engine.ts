@@ -5,7 +5,6 @@
  * holds on that file.
  */
 
-import { existsSync } from "node:fs";
 import { join } from "node:path";
 import type { KnownExtension } from "../model/extension.ts";
 import { DEFAULT_LIMITS, type Limits } from "../model/limits.ts";
@@ -18,9 +17,10 @@ import type {
   Completion,
   CopyChecker,
   DamageReporter,
+  DatabaseChecker,
   SnapshotFiles,
 } from "../ports/snapshot.ts";
-import type { EntryId, LogIndex } from "../raft/entry.ts";
+import type { EntryId } from "../raft/entry.ts";
 import { fileSize } from "../std/files.ts";
 import { readCommitTime } from "../wire/log-codec.ts";
 import { FileSeal } from "./data-dir/clean-shutdown-seal.ts";
@@ -144,7 +144,7 @@ export class ProcessEngine implements Engine, Compactor {
     return this.#pool;
   }
 
-  get snapshots(): SnapshotFiles & CopyChecker & DamageReporter {
+  get snapshots(): SnapshotFiles & CopyChecker & DamageReporter & DatabaseChecker {
     return this.#snapshots;
   }
 
@@ -158,12 +158,8 @@ export class ProcessEngine implements Engine, Compactor {
   }
 
   /** Checks whether the database file has changed since a node closed it. Call this before opening a writer. */
-  checkFile(...args: Parameters<FileSeal["check"]>): FileCheck {
-    return this.#seal.check(...args);
-  }
-
-  hasNamedDatabases(): boolean {
-    return existsSync(namedDirectory(this.#directory.database));
+  checkFile(): FileCheck {
+    return this.#seal.check();
   }
 
   /** Checks the file and returns its last applied entry. Call this before opening a writer. @throws Error if the check fails */
@@ -171,9 +167,9 @@ export class ProcessEngine implements Engine, Compactor {
     return this.#snapshots.inspect();
   }
 
-  /** Accepts the files in their current state. @throws Error if that of a named database is missing or damaged */
-  async acceptFile(lastIndex: LogIndex): Promise<void> {
-    await this.#snapshots.accept(lastIndex);
+  /** Accepts main.db in its current state. */
+  async acceptFile(): Promise<void> {
+    await this.#snapshots.accept();
     this.#seal.forget();
   }
 
@@ -235,6 +231,8 @@ export class ProcessEngine implements Engine, Compactor {
       applied: (last, mismatch) => events.applied(last, mismatch),
       committed: (last) => events.committed(last),
       recovered: (next) => events.recovered?.(next),
+      health: (health) => events.health?.(health),
+      using: (id) => events.using?.(id),
       tablesWritten: (tables) => events.tablesWritten?.(tables),
       settings: (settings) => events.settings(settings),
       checkpointed: (index) => {

@@ -97,7 +97,7 @@ export function tableKey(database: string, table?: string): string {
   return table === undefined ? `${database}\0` : `${database}\0\0${table}`;
 }
 
-/** Reports a change by another program. `what` begins with "database" if it concerns a named database. */
+/** Reports a change by another program. */
 export function modifiedExternally(what: string, mainPath = "main.db"): string {
-  return `${what.startsWith("database") ? "named database" : mainPath} was modified externally: ${what}`;
+  return `${mainPath} was modified externally: ${what}`;
 }

@@ -15,11 +15,13 @@ export interface Fault {
   /** The details, for an operator. They may quote SQL. */
   readonly reason: string;
   /** With `diverged`: the entry, and its effects on this node. */
-  readonly mismatch?: { readonly index: number; readonly digest: number; readonly detail: string };
+  readonly mismatch?:
+    | { readonly index: number; readonly digest: number; readonly detail: string }
+    | undefined;
   /** With `outvoted`: the only nodes whose content may be taken. By default, it can come from any healthy node. */
-  readonly sources?: readonly number[];
+  readonly sources?: readonly number[] | undefined;
   /** With `outvoted`: whether the content was chosen without a majority. */
-  readonly isDisputed?: boolean;
+  readonly isDisputed?: boolean | undefined;
 }
 
 export interface QuarantineRequest extends Fault {

@@ -10,7 +10,12 @@ import { integer, number, oneOf, parseOptions, STRING } from "../model/validatio
 import type { Engine } from "../ports/engine.ts";
 import type { DataDisk, Environment, Logger } from "../ports/environment.ts";
 import type { Log, LogHold } from "../ports/log.ts";
-import type { Compactor, ContentReader, SnapshotFetcher } from "../ports/snapshot.ts";
+import type {
+  Compactor,
+  ContentReader,
+  DatabaseChecker,
+  SnapshotFetcher,
+} from "../ports/snapshot.ts";
 import type { Transport } from "../ports/transport.ts";
 import type { NodeId } from "../raft/entry.ts";
 import type { CompactionLimits } from "./snapshot/compaction.ts";
@@ -217,6 +222,8 @@ export interface NodeParts {
   readonly compactor?: Compactor;
   /** If omitted, this node does not participate in content checks. */
   readonly contentReader?: ContentReader;
+  /** If omitted, a corrupt database that no other node can repair is tried again without a check. */
+  readonly checker?: DatabaseChecker;
   /** Returns the log entries that the archive still needs, or null if there are none. Omitted if archiving is off. */
   readonly archiveHold?: () => LogHold | null;
   /** Called during shutdown, after the node has stopped applying entries. The log stays readable until `done` is called. */

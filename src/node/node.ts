@@ -14,6 +14,7 @@ import type { Raft } from "../raft/raft.ts";
 import { toError } from "../std/error-message.ts";
 import { NodeActivity } from "./activity.ts";
 import { AdmissionControl } from "./admission.ts";
+import { Availability } from "./availability.ts";
 import type { NodeConfig, NodeParts } from "./config.ts";
 import { Failover } from "./consensus/failover.ts";
 import { Handover } from "./consensus/handover.ts";
@@ -43,8 +44,7 @@ import {
 import { ReadGate } from "./read/read-gate.ts";
 import { Reads } from "./read/reads.ts";
 import { Watches } from "./read/watches.ts";
-import { ContentCheck } from "./repair/content-check.ts";
-import { DivergenceRepair } from "./repair/divergence-repair.ts";
+import { NodeRepairs } from "./repair/node-repairs.ts";
 import { StorageMaintenance } from "./snapshot/storage-maintenance.ts";
 import { LogClock } from "./time/log-clock.ts";
 import { notLeader, notReady, notServing, refuseVacuum } from "./unavailable-errors.ts";
@@ -55,6 +55,8 @@ import { WriterDriver } from "./writer-driver/writer-driver.ts";
 export class Node implements NodeService {
   /** Called when the node halts on a fatal error, such as a violated invariant or a disk failure. Set it before start(). */
   onHalt: (error: Error) => void = () => {};
+  /** Takes a named database out of service. */
+  readonly quarantine: WriterDriver["quarantine"] = (request) => this.#driver.quarantine(request);
   readonly reloadWriter = (): void => this.#driver.reload();
 
   readonly metrics: NodeMetrics;
@@ -87,8 +89,7 @@ export class Node implements NodeService {
   readonly #admin: AdminRequests;
   // Storage.
   readonly #storage: StorageMaintenance;
-  readonly #repair: DivergenceRepair;
-  readonly #contentCheck: ContentCheck;
+  readonly #repairs: NodeRepairs;
   readonly #disk: DiskSpace;
 
   readonly #lag = new ReplicaLag();
@@ -103,11 +104,7 @@ export class Node implements NodeService {
   #leadingTerm: number | null = null;
   /** The role, leader and term when subscribers were last notified. */
   #leadership: string | null = null;
-  /** Why this node is not serving, or null if it is. */
-  #unavailableReason: string | null = null;
-  /** Why this node has stopped participating in Raft until it is restarted, or null if it is still participating. */
-  #withdrawnReason: string | null = null;
-  #halted = false;
+  readonly #availability: Availability;
   #stopped = false;
 
   constructor(config: NodeConfig, parts: NodeParts) {
@@ -117,6 +114,7 @@ export class Node implements NodeService {
     this.#parts = parts;
     this.#identity = log.identity;
     this.metrics = new NodeMetrics(environment);
+    this.#availability = new Availability(logger, () => this.#notify());
     this.#admission = new AdmissionControl(config.limits);
     this.#peers = new PeerDirectory(config, (peers) => transport.setPeers(peers));
     this.#raft = new RaftLoop({
@@ -128,7 +126,9 @@ export class Node implements NodeService {
       expectsEntry: () => this.#driver.leader.isBusy,
     });
     this.#clock = new LogClock({ id, environment, logger, raft: this.#raft });
+    const explain = (why: Failure) => this.#repairs.databases.explain(why);
     this.#proposals = new Proposals({
+      explain,
       raft: this.#raft,
       metrics: this.metrics,
       notLeader: () => this.#notLeader(),
@@ -147,11 +147,13 @@ export class Node implements NodeService {
       readers: engine.readers,
       refuseWrite: () => this.#refuseWrite(),
       refuseRead,
+      explain,
     });
     const reading = { id, environment, gate: this.#gate, driver: this.#driver, refuseRead };
     this.#watches = new Watches(reading);
     this.#reads = new Reads({
       ...reading,
+      explain,
       readDeadlineMs: config.readDeadlineMs,
       admission: this.#admission,
       metrics: this.metrics,
@@ -174,8 +176,7 @@ export class Node implements NodeService {
     this.#failover = this.#createFailover();
     this.#admin = this.#createAdminRequests();
     this.#storage = this.#createStorageMaintenance();
-    this.#repair = this.#createDivergenceRepair();
-    this.#contentCheck = this.#createContentCheck();
+    this.#repairs = this.#createRepairs();
   }
 
   // --- components -------------------------------------------------------------------------------------------------
@@ -192,7 +193,7 @@ export class Node implements NodeService {
       writeDeadlineMs: this.#config.writeDeadlineMs,
       procedureDeadlineMs: this.#config.procedureDeadlineMs,
       isReadLocally: this.#config.isReadLocally,
-      admit: (entries) => this.#contentCheck.admit(entries),
+      admit: (entries) => this.#repairs.contents.admit(entries),
       isLowOnSpace: () => this.#disk.isLow,
       memoryBytes: () => this.#peers.leastMemoryBytes(this.#config.limits.memoryBytes),
       idOf: (request) => this.activity.idOf(request),
@@ -212,15 +213,17 @@ export class Node implements NodeService {
         },
         opened: (state) => {
           this.#watches.applied(state.appliedIndex, null);
-          this.#repair.opened(state);
+          this.#repairs.node.opened(state);
+          this.#repairs.databases.writerReplaced();
         },
+        health: (health) => this.#repairs.databases.changed(health),
         diverged: (mismatch) => {
           if (mismatch.isUnknown !== true) this.metrics.digestMismatches += 1;
-          this.#repair.diverged(mismatch);
+          this.#repairs.node.diverged(mismatch);
         },
         externallyChanged: (what) => {
           // If the whole directory is gone, a repair would create a database without a log.
-          if (log.checkFiles()) this.#repair.externallyChanged(what);
+          if (log.checkFiles()) this.#repairs.node.externallyChanged(what);
         },
         spaceUsed: (bytes) => this.#disk.spaceUsed(bytes),
         restarted: (cause) => this.metrics.writerRestarts.add(cause),
@@ -256,7 +259,7 @@ export class Node implements NodeService {
       trust: this.#trust,
       store: (identity, done) => this.#storeIdentity(identity, done),
       formed: () => this.#startRaft(),
-      setUnavailable: (reason) => this.#setUnavailable(reason),
+      setUnavailable: (reason) => this.#availability.set("formation", reason),
     });
   }
 
@@ -274,7 +277,7 @@ export class Node implements NodeService {
       driver: this.#driver,
       identity: () => this.#identity,
       notLeader: () => this.#notLeader(),
-      setUnavailable: (reason) => this.#setUnavailable(reason),
+      setUnavailable: (reason) => this.#availability.set("removed", reason),
     });
   }
 
@@ -284,11 +287,7 @@ export class Node implements NodeService {
       clusterId: () => (this.#identity.phase === "formed" ? this.#identity.clusterId : null),
       isMember: (id) => this.isMember(id),
       knowsMembers: () => this.#raft.isStarted,
-      changed: () => {
-        const reason = this.#others.unavailableReason;
-        if (reason !== null) this.#parts.logger.error({}, reason);
-        this.#notify();
-      },
+      changed: () => this.#availability.set("replaced", this.#others.unavailableReason),
     });
   }
 
@@ -304,11 +303,13 @@ export class Node implements NodeService {
       peers: this.#peers,
       raft: this.#raft,
       writes: this.#writes,
-      handOver: (to) => {
-        if (!this.#handover.isInProgress) this.#handover.to(to, electionMs, () => {});
-      },
+      handOver: this.#handOver,
     });
   }
+
+  readonly #handOver = (to: NodeId): void => {
+    if (!this.#handover.isInProgress) this.#handover.to(to, this.#config.electionMs, () => {});
+  };
 
   #createDiskSpace(): DiskSpace {
     const { environment, logger, log, disk } = this.#parts;
@@ -347,7 +348,7 @@ export class Node implements NodeService {
       environment: this.#parts.environment,
       raft: this.#raft,
       mayLead: (dead) =>
-        this.#repair.mayLead && this.#versions.mayLead() && this.#disk.mayLead(dead),
+        this.#repairs.node.mayLead && this.#versions.mayLead() && this.#disk.mayLead(dead),
     });
   }
 
@@ -378,63 +379,54 @@ export class Node implements NodeService {
       driver: this.#driver,
       archiveHold: () => (this.#disk.isNearlyLow ? null : (this.#parts.archiveHold?.() ?? null)),
       isDiskTight: () => this.#disk.isTight,
-      replaced: (mark) => {
-        this.#contentCheck.replaced();
-        this.#repair.replaced(mark);
-      },
+      replaced: (mark) => this.#repairs.replaced(mark),
       refuseVacuum: () => this.#refuseRead() ?? refuseVacuum(this.#raft.status()),
       pause: (why) => {
         this.#gate.applyPaused(why);
-        const isAbstaining = why !== null || !this.#repair.mayLead;
+        const isAbstaining = why !== null || !this.#repairs.node.mayLead;
         this.#raft.step({ kind: "abstain", isAbstaining });
       },
       broken: (error) => this.#halt(error),
     });
   }
 
-  #createDivergenceRepair(): DivergenceRepair {
-    const { environment, logger, log, engine, transport } = this.#parts;
-    const { id, electionMs } = this.#config;
-    return new DivergenceRepair({
-      id,
-      electionMs,
-      environment,
-      logger,
-      log,
+  #createRepairs(): NodeRepairs {
+    const { environment, logger, log, engine, transport, fetcher, checker, contentReader } =
+      this.#parts;
+    const { id, electionMs, contentCheckMs } = this.#config;
+    const runsClusterVersion = (voter: NodeId) => this.#versions.runsClusterVersion(voter);
+    return new NodeRepairs({
+      ...{
+        id,
+        electionMs,
+        contentCheckMs,
+        environment,
+        logger,
+        log,
+        transport,
+        fetcher,
+        checker,
+        contentReader,
+      },
       verdicts: engine.verdicts,
-      transport,
+      contents: engine.contents,
       raft: this.#raft,
       driver: this.#driver,
-      stopServing: () => this.#refuseAll(this.#notServing()),
-      restore: (sources, atLeast) => this.#storage.repair(sources, atLeast),
-      setUnavailable: (reason) => this.#setUnavailable(reason),
-      halt: (error) => this.#halt(error),
-    });
-  }
-
-  #createContentCheck(): ContentCheck {
-    const { environment, logger, engine, transport, contentReader } = this.#parts;
-    const { id, contentCheckMs } = this.#config;
-    const runsClusterVersion = (voter: NodeId) => this.#versions.runsClusterVersion(voter);
-    return new ContentCheck({
-      id,
-      contentCheckMs,
-      environment,
-      logger,
-      contents: engine.contents,
-      transport,
-      contentReader,
-      raft: this.#raft,
       writes: this.#writes,
       clusterId: () => this.#identity.clusterId,
+      isServing: () => this.#refuseRead() === null,
+      stopServing: () => this.#refuseAll(this.#notServing()),
+      setUnavailable: (reason) => this.#availability.set("repair", reason),
+      restore: (sources, atLeast) => this.#storage.repair(sources, atLeast),
+      handOver: this.#handOver,
+      halt: (error) => this.#halt(error),
       mayBegin: () =>
         this.#refuseWrite() === null &&
         !this.#disk.isLow &&
         voterIds(this.#raft.status().configuration).every(runsClusterVersion),
       resumeApplying: () => this.#driver.applicable(this.#driver.applicableIndex),
-      differs: (at, sources) => {
+      countMismatch: () => {
         this.metrics.digestMismatches += 1;
-        this.#repair.contentDiffers(at, sources);
       },
     });
   }
@@ -447,7 +439,7 @@ export class Node implements NodeService {
     const shared = { peers: this.#peers, raft: this.#raft, rollbacks: this.#rollbacks };
     const received = incomingMessages(this.#parts, {
       ...{ ...shared, disk: this.#disk, clock: this.#clock, lag: this.#lag, driver: this.#driver },
-      hasLeftRaft: () => this.#stopped || this.#withdrawnReason !== null,
+      hasLeftRaft: () => this.#hasLeftRaft,
       withdraw: this.#withdraw,
     });
     const handlers = transportHandlers({
@@ -458,10 +450,7 @@ export class Node implements NodeService {
       failover: this.#failover,
       identity: () => this.#identity,
       received,
-      finding: (from, finding) => {
-        const part = finding.kind === "content" ? this.#contentCheck : this.#repair;
-        part.received(from, finding);
-      },
+      finding: (from, finding) => this.#repairs.received(from, finding),
       removed: (index) => this.#membership.removed(index),
     });
     transport.start(handlers, () => helloOf(this.#config, this.#identity, this.#rollbacks.known()));
@@ -504,7 +493,7 @@ export class Node implements NodeService {
     });
     this.#raft.tickEvery(tickMs(this.#config), (lateMs) => this.#sweep(lateMs));
     this.#gate.start();
-    if (!this.#repair.mayLead) this.#raft.step({ kind: "abstain", isAbstaining: true });
+    if (!this.#repairs.node.mayLead) this.#raft.step({ kind: "abstain", isAbstaining: true });
     this.#membership.changed(this.#raft.status());
     this.#revocations.sweep();
     this.#versions.started();
@@ -527,8 +516,7 @@ export class Node implements NodeService {
     this.#trust.sweep();
     this.#revocations.sweep();
     this.#versions.sweep();
-    this.#repair.sweep();
-    this.#contentCheck.sweep();
+    this.#repairs.sweep();
     this.#others.sweep();
     this.#rollbacks.sweep();
   }
@@ -561,9 +549,7 @@ export class Node implements NodeService {
     this.#failover.changed(status);
     // This node may be elected next, so it applies its backlog during the election.
     if (status.leader === NO_NODE) this.#driver.expedite();
-    if (!this.#repair.isDiverged && !this.#membership.isRemoved) {
-      this.#formation.leaderChanged(status.leader !== NO_NODE);
-    }
+    this.#formation.leaderChanged(status.leader !== NO_NODE);
     this.#handover.changed(status);
     this.#versions.sweep();
     this.#notify();
@@ -611,30 +597,28 @@ export class Node implements NodeService {
   /** Returns the error to reject reads with, or null if this node is serving reads. */
   #refuseRead(): Failure | null {
     if (this.#isOutOfService || this.#membership.isRemoved) return this.#notServing();
-    return this.#raft.isStarted ? null : notReady(this.#unavailableReason, this.status());
+    return this.#raft.isStarted ? null : notReady(this.#availability.reason, this.status());
   }
 
   get #isOutOfService(): boolean {
-    const isExcluded = this.#withdrawnReason !== null || this.#others.unavailableReason !== null;
-    return this.#repair.isDiverged || this.#stopped || isExcluded;
+    return this.#stopped || this.#availability.isOutOfService;
+  }
+
+  get #hasLeftRaft(): boolean {
+    return this.#stopped || this.#availability.has("withdrawn");
   }
 
   /** Why this node is not serving, or null if it is. */
   get #reason(): string | null {
-    return (
-      this.#others.unavailableReason ??
-      this.#withdrawnReason ??
-      this.#unavailableReason ??
-      this.#disk.unavailableReason
-    );
+    return this.#availability.reason ?? this.#disk.unavailableReason;
   }
 
   #notServing(): Failure {
-    return notServing(this.#reason, this.#stopped && !this.#halted);
+    return notServing(this.#reason, this.#stopped && !this.#availability.has("halted"));
   }
 
   #notLeader(): Failure {
-    if (!this.#raft.isStarted) return notReady(this.#unavailableReason, this.status());
+    if (!this.#raft.isStarted) return notReady(this.#availability.reason, this.status());
     return notLeader(this.#raft.status(), (id) => this.#peers.addressOf(id));
   }
 
@@ -646,8 +630,14 @@ export class Node implements NodeService {
       proceduresVersion: this.#parts.proceduresVersion?.() ?? null,
       config: this.#config,
       identity: this.#identity,
-      raft: this.#withdrawnReason === null ? raft : { ...raft, role: "follower", leader: NO_NODE },
-      phase: this.#halted ? "halted" : this.#raft.isStarted ? "running" : "waiting",
+      raft: this.#availability.has("withdrawn")
+        ? { ...raft, role: "follower", leader: NO_NODE }
+        : raft,
+      phase: this.#availability.has("halted")
+        ? "halted"
+        : this.#raft.isStarted
+          ? "running"
+          : "waiting",
       appliedIndex: this.#driver.applied,
       lagMs: this.#leadingTerm ? 0 : this.#lag.lagMs(this.#parts.environment.monotonicMs()),
       databaseBytes: this.#parts.engine.readers.databaseBytes(),
@@ -664,6 +654,7 @@ export class Node implements NodeService {
     const reason = this.#reason === this.#disk.unavailableReason ? null : this.#reason;
     return [
       ...(reason === null ? [] : [notServingProblem(this.#config.id, reason)]),
+      ...this.#repairs.databases.problems(),
       ...this.#others.problems(),
       ...this.#trust.problems(),
       ...this.#clock.problems(this.#parts.environment.monotonicMs()),
@@ -682,9 +673,14 @@ export class Node implements NodeService {
     return this.#membership.isRemoved;
   }
 
-  /** The log index at which this node last fetched its database from another node, or 0 if it never has. */
+  /** The log index at which this node last fetched a database from another node, or 0 if it never has. */
   get originIndex(): number {
-    return this.#repair.originIndex;
+    return Math.max(this.#repairs.node.originIndex, this.#repairs.databases.fetchedIndex);
+  }
+
+  /** See `DatabaseHealth`. */
+  get rebuiltIndex(): number {
+    return this.#repairs.databases.rebuiltIndex;
   }
 
   isMember(id: NodeId): boolean {
@@ -713,13 +709,6 @@ export class Node implements NodeService {
     for (const changed of this.#subscribers) changed(status);
   }
 
-  #setUnavailable(reason: string | null): void {
-    if (reason === this.#unavailableReason) return;
-    this.#unavailableReason = reason;
-    if (reason !== null) this.#parts.logger.error({}, reason);
-    this.#notify();
-  }
-
   // --- stopping ---------------------------------------------------------------------------------------------------
 
   /** Fails all pending requests. */
@@ -734,23 +723,19 @@ export class Node implements NodeService {
 
   /** Leaves Raft and stops serving. The process keeps running to report the reason, and the files are left untouched. */
   readonly #withdraw = (reason: string): void => {
-    if (this.#stopped || this.#withdrawnReason !== null) return;
-    this.#withdrawnReason = reason;
+    if (this.#hasLeftRaft) return;
     this.#leadingTerm = null;
     this.#stopParts();
-    this.#parts.logger.error({}, `this node has stopped voting and serving: ${reason}`);
+    this.#availability.set("withdrawn", reason);
     this.#refuseAll(this.#notServing());
-    this.#notify();
   };
 
   #halt(error: Error): void {
-    if (this.#halted || this.#stopped) return;
-    this.#withdrawnReason = null;
-    this.#halted = true;
+    if (this.#stopped) return;
     this.#stopped = true;
     this.#stopParts();
     const reason = `halted: ${error.message}`;
-    this.#setUnavailable(reason);
+    this.#availability.set("halted", reason);
     this.#refuseAll(failure("NOT_SERVING", reason));
     if (this.#parts.log.missingFile !== null) {
       // The process keeps running to report the problem. Kill the writer, because a clean shutdown would write to whatever file
@@ -765,13 +750,14 @@ export class Node implements NodeService {
     this.#raft.stop();
     this.#gate.stop();
     this.#storage.stop();
+    this.#repairs.databases.stop();
     this.#disk.stop();
     this.#formation.stop();
   }
 
   /** Transfers leadership, fails pending requests, disconnects from the peers, and closes the engine and the log. */
   stop(done: () => void): void {
-    if (this.#stopped || this.#withdrawnReason !== null) this.#end(done);
+    if (this.#hasLeftRaft) this.#end(done);
     else this.#handover.start(() => this.#end(done));
   }
 

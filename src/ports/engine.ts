@@ -1,6 +1,7 @@
 /** A node's view of the replicated state machine: one writer process and the readers. Implemented in src/engine. */
 
 import type { Failure } from "../model/errors.ts";
+import type { Quarantine, QuarantineRequest } from "../model/quarantine.ts";
 import type { ClusterSettings } from "../model/settings.ts";
 import type { WriteAction } from "../model/write-action.ts";
 import type { Configuration, Entry, EntryId, LogIndex } from "../raft/entry.ts";
@@ -102,7 +103,35 @@ export interface SpaceLimit {
   readonly reason: string;
 }
 
+/** The named databases that need attention on this node (docs/decisions/quarantine.md). */
+export interface DatabaseHealth {
+  readonly quarantined: readonly (Quarantine & { readonly failedRepair?: FailedRepair })[];
+  /** The copies that this node gave up without a majority against them, until an operator deletes them. */
+  readonly setAside: readonly { readonly name: string; readonly path: string }[];
+  /** The archive needs a base copy at or after this index, because a replay might not reproduce a repair. */
+  readonly rebuiltIndex: LogIndex;
+}
+
+/** A request to return a quarantined database to service, by applying its saved entries. */
+export interface RepairJob extends Pick<Quarantine, "id" | "generation"> {
+  /** Identifies the job in a `FailedRepair`. */
+  readonly attempt: number;
+  /** The path of a copy that first replaces the file. The node must have applied all entries that the copy contains. */
+  readonly copy?: string;
+  /** Whether the copy was chosen without a majority, so that the file is set aside instead of deleted. */
+  readonly isDisputed?: boolean;
+}
+
+export interface FailedRepair {
+  readonly attempt: number;
+  readonly reason: string;
+}
+
 export interface WriterEvents {
+  /** Called after the first `quarantine`, and after each change. A quarantine may be lost if the writer then exits. */
+  health?(health: DatabaseHealth): void;
+  /** After `trace`: the writer is about to use this named database, or has finished using it if the id is 0. */
+  using?(id: number): void;
   /** The entries of the next `applied` or `committed` event changed no other tables than these. */
   tablesWritten?(tables: readonly string[]): void;
   /** The process has locked and opened the file. */
@@ -148,6 +177,12 @@ export interface Writer {
   commit(last: EntryId): void;
   /** Replays entries that named databases have lost. Start without entries, and continue as `recovered` asks. */
   recover?(entries: readonly Entry[]): void;
+  /** Takes named databases out of service. */
+  quarantine?(requests: readonly QuarantineRequest[]): void;
+  /** Starts a repair as soon as no transaction is open. A `health` event reports the result. */
+  repair?(job: RepairJob): void;
+  /** Turns the `using` event on for a few seconds, so that a crash can be attributed to a database. */
+  trace?(): void;
   /** In follower mode, makes the writer skip the digest comparison for the entries covered by this verdict. */
   settle(verdict: Verdict): void;
   /** Stores the configuration with the next commit. */
@@ -239,14 +274,16 @@ export interface Engine {
 }
 
 export interface VerdictCodec {
-  encode(verdict: Omit<Verdict, "at">): Uint8Array;
-  /** @returns null for any other entry */
+  /** @param database the id of a named database, if the verdict concerns only its entries */
+  encode(verdict: Omit<Verdict, "at">, database?: number): Uint8Array;
+  /** @returns null for any other entry, including a verdict on a named database */
   read(entry: Entry): Verdict | null;
 }
 
-/** A step of a content check: either its start (`index` is 0), or the digest of the content before entry `index`. */
+/** A step of a content check: either its start (`index` is 0), or the digests of the content before entry `index`. */
 export interface ContentStep {
   readonly index: LogIndex;
+  /** A JSON object with a digest for each database by id, or empty at the start. */
   readonly digest: string;
   /** At the start of a check, see `DigestScope`. */
   readonly from?: number | undefined;

@@ -17,6 +17,8 @@ export interface SnapshotManifest extends EntryId {
   readonly timeMs?: number;
   /** Set only for this node's own copies, and only if a named database is ahead of main.db. */
   readonly through?: PackEnd;
+  /** Set only for this node's own copy of one database, if the file was unusable and has been copied as it is. */
+  readonly problem?: string;
 }
 
 /** The last entry and log time in any named database of a pack. */
@@ -78,6 +80,8 @@ export interface DigestEvents {
   opened(at: EntryId): void;
   /** Reports how many rows of a table have been read so far. Called every second, even without progress. */
   progress(table: string, rows: number): void;
+  /** Called before a database is read, without digests, and after it. The id of main is 0. */
+  database?(id: number, digests: ContentDigests | null): void;
   /** Reports a table, in the same order on all nodes. `hash` is a hex SHA-256, or the reason that the table is unreadable. */
   table(table: { readonly name: string; readonly rows: number; readonly hash: string }): void;
   /** Reports one line of output from SQLite's integrity check. */
@@ -100,6 +104,10 @@ export interface SnapshotFiles {
   offer(atLeast: LogIndex, id: string | null, done: Completion<OutgoingSnapshot>): void;
   /** Like `offer`, for the file of one database instead of a pack. */
   offerOne(atLeast: LogIndex, database: string, done: Completion<OutgoingSnapshot>): void;
+  /** Provides a new copy of a named database for a repair. It fails if the database is quarantined, or is found damaged. */
+  offerChecked(id: number, done: Completion<OutgoingSnapshot>): void;
+  /** Like `receive`, for such a copy. It replaces the previous one. @returns the path of its file */
+  receiveDatabase(manifest: SnapshotManifest, done: Completion<IncomingSnapshot>): string;
   /** Returns the id of a partially fetched snapshot, or null if there is none. */
   begun(): string | null;
   /** Starts receiving a snapshot. Only one can be received at a time. */
@@ -184,10 +192,30 @@ export interface FetchEvents {
   failed(reason: string): void;
 }
 
+export interface DatabaseFetchEvents {
+  /** The source has checked its copy, and the transfer begins. */
+  offered(): void;
+  /** The file at the path `copy` is complete and durable. It has all of the database's entries up to `index`, and no others. */
+  ready(index: LogIndex, copy: string): void;
+  failed(reason: string): void;
+}
+
+export interface DatabaseChecker {
+  /** Checks this node's file of a named database. It fails if the file is damaged, but not if the check is too costly. */
+  checkDatabase(id: number, done: (error: Error | null) => void): void;
+}
+
 /** Fetches snapshots from other nodes, one at a time. */
 export interface SnapshotFetcher {
   /** Fetches a snapshot as of `atLeast` or later. Exactly one event follows, unless the fetch is cancelled. */
   fetch(from: NodeId, atLeast: LogIndex, events: FetchEvents): { cancel(): void };
+  /** Like `fetch`, for one named database. It can run at the same time. */
+  fetchDatabase?(
+    from: NodeId,
+    id: number,
+    atLeast: LogIndex,
+    events: DatabaseFetchEvents,
+  ): { cancel(): void };
 }
 
 /** Exchanges snapshots with other nodes. */

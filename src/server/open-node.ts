@@ -107,26 +107,17 @@ export async function openNode(
       engine.recover({ index: dropped, term: log.term(dropped) }, holds),
     );
     const [{ identity }, { logger }] = [log, parts];
-    const file = { id: config.id, identity, engine, holds, logger, lastIndex: log.lastIndex() };
+    const file = { id: config.id, identity, engine, holds, logger };
     await reserve.withSpace(() => checkFileAtStart(file, options.acceptChangedFile === true));
-    const { snapshots, ...rest } = parts;
-    const environment = realEnvironment;
-    const own = { log, engine, compactor: engine, environment, fetcher: snapshots };
-    const files = engine.snapshots;
-    const status = () => node.status();
-    const originIndex = () => node.originIndex;
-    const archiving = { log, environment, logger, files, status, originIndex, engine: build };
-    const archiver = store === null ? null : createArchiver(config, { store, ...archiving });
-    const logTime = new LogTimeCheck(log);
-    const problems = () => [
-      ...(archiver?.problems() ?? []),
-      ...logTime.problems(node),
-      ...(procedures?.problems() ?? []),
-      ...(parts.problems?.() ?? []),
-    ];
-    const proceduresVersion = () => procedures?.version ?? null;
-    const outside = { contentReader: files, problems, proceduresVersion, ...hooksOf(archiver) };
-    const node: Node = new Node(config, { ...own, ...rest, ...outside, disk: reserve });
+    const { snapshots } = parts;
+    const { node, archiver } = createNode(config, parts, {
+      log,
+      engine,
+      build,
+      store,
+      procedures,
+      reserve,
+    });
     snapshots.start(engine.snapshots, () => node.status());
     // Keep the original method, because `stop` below overwrites it.
     const stopNode = node.stop.bind(node);
@@ -151,6 +142,47 @@ export async function openNode(
     lock.release();
     throw error;
   }
+}
+
+interface OpenedParts {
+  readonly log: Log;
+  readonly engine: ProcessEngine;
+  readonly build: EngineIdentity;
+  readonly store: ReturnType<typeof storeOf>;
+  readonly procedures: ProcedureFile | null;
+  readonly reserve: DiskReserve;
+}
+
+/** Creates a node and its archiver, which depend on each other. */
+function createNode(
+  config: NodeConfig,
+  { snapshots, ...network }: NetworkParts,
+  opened: OpenedParts,
+) {
+  const { log, engine, build, store, procedures, reserve } = opened;
+  const [environment, files] = [realEnvironment, engine.snapshots];
+  const archiver =
+    store &&
+    createArchiver(config, {
+      ...{ store, log, environment, logger: network.logger, files, engine: build },
+      status: () => node.status(),
+      originIndex: () => node.originIndex,
+      rebuiltIndex: () => node.rebuiltIndex,
+    });
+  const logTime = new LogTimeCheck(log);
+  const node: Node = new Node(config, {
+    ...{ log, engine, compactor: engine, environment, fetcher: snapshots, ...network },
+    ...{ contentReader: files, checker: files, disk: reserve, ...hooksOf(archiver) },
+    proceduresVersion: () => procedures?.version ?? null,
+    problems: () => [
+      ...(archiver?.problems() ?? []),
+      ...logTime.problems(node),
+      ...(procedures?.problems() ?? []),
+      ...(network.problems?.() ?? []),
+    ],
+  });
+  files.onDamage(({ id, reason }) => node.quarantine({ id, cause: "corrupt", reason }));
+  return { node, archiver };
 }
 
 function storeOf({ archive, archiveCredentials, archiveKey }: ArchivingNodeOptions) {

@@ -9,7 +9,7 @@ import { join } from "node:path";
 import { FileSeal } from "../engine/data-dir/clean-shutdown-seal.ts";
 import { DirectoryLock } from "../engine/data-dir/directory-lock.ts";
 import { SnapshotDirectory } from "../engine/snapshot/snapshot-directory.ts";
-import { acceptDatabases, inspectDatabase } from "../engine/snapshot/snapshot-main.ts";
+import { acceptDatabase, inspectDatabase } from "../engine/snapshot/snapshot-main.ts";
 import { StateMachine } from "../engine/state-machine/state-machine.ts";
 import { FsDisk } from "../log/fs-disk.ts";
 import { checkDirectoryVersion, loadIdentity } from "../log/identity-store.ts";
@@ -68,10 +68,11 @@ async function recover(dir: string, acceptChangedFile: boolean): Promise<Recover
     const found = seal.check();
     if (found.kind === "changed" && !acceptChangedFile) throw fileChangedError(dir, found.what);
     if (found.kind === "changed") inspectDatabase(path);
-    if (acceptChangedFile) acceptDatabases(path, lastIndex);
+    if (acceptChangedFile) acceptDatabase(path);
+    const stamps = seal.sealedStamps();
     seal.forget();
     // Update the database before the log, so that the command can be rerun after a crash between the two.
-    const engine = new StateMachine({ path });
+    const engine = new StateMachine({ path, takeStamps: () => stamps });
     try {
       demandMatchingLog(log, engine.state);
       const { appliedIndex, appliedTerm, originIndex } = engine.state;

@@ -32,6 +32,12 @@ export function decodeCatalogChange(batch: Uint8Array): CatalogChange {
   );
 }
 
+/** Returns the database that an encoded balsa.v1.Batch repairs, or null if it does anything else. @throws BalsaError */
+export function repairedName(batch: Uint8Array): string | null {
+  const change = isCatalogChange(batch) ? decodeCatalogChange(batch) : null;
+  return change?.verb === "repair" ? change.name : null;
+}
+
 /** Returns the id of a move. Only the mover knows the secret until the source releases the database, so it proves the release. */
 export function ticketOf(secret: string): string {
   return createHash("sha256").update(secret).digest("hex").slice(0, 32);

@@ -45,25 +45,27 @@ export function decodeCommand(bytes: Uint8Array): Command {
   }
 }
 
-export function encodeNodeAction(action: NodeAction): Buffer {
+export function encodeNodeAction(action: NodeAction, database?: number): Buffer {
   const numbers = { timeMs: 0, seed: new Uint8Array(0), session: 0, sequence: 0 };
   return encodeCommand({
     ...numbers,
     acknowledgedThrough: 0,
     user: ANONYMOUS,
     digest: 0,
+    database,
     action,
   });
 }
 
 /**
- * Decodes a node action, or returns null for any other command. Nearly all other commands have a log time, so they are ruled out
- * without being decoded.
+ * Decodes a node action, or returns null for any other command and for a verdict on a named database. Nearly all other
+ * commands have a log time, so they are ruled out without being decoded.
  * @throws BalsaError PROTOCOL
  */
 export function decodeNodeAction(payload: Uint8Array): NodeAction | null {
   if (hasLogTime(payload)) return null;
-  const { action } = decodeCommand(payload);
+  const { action, database } = decodeCommand(payload);
+  if (database !== undefined) return null;
   return action.kind === "verdict" || action.kind === "content" ? action : null;
 }
 

@@ -17,6 +17,7 @@ import {
   filesOf,
   leaderWith,
   load,
+  loggedDigests,
   on,
 } from "../engine/support/named-harness.ts";
 import { ArchivingCluster } from "./harness.ts";
@@ -50,7 +51,7 @@ test("a restore to any entry or time has exactly the databases of that moment", 
     propose({ index: 0, digest: "", from: 0 });
     const snapshot = new ContentSnapshot(writer.path, [], 0);
     const { index } = snapshot.open();
-    propose({ index, digest: snapshot.read().content ?? "", from: 0 });
+    propose({ index, digest: loggedDigests(snapshot), from: 0 });
     snapshot.close();
   };
 
@@ -129,7 +130,7 @@ test("a database counts as verified only by the round of a content check that co
     const index = snapshot.open().index + 1;
     for (const step of [
       { index: 0, digest: "", from },
-      { index, digest: snapshot.read().content ?? "" },
+      { index, digest: loggedDigests(snapshot) },
     ]) {
       const payload = contentCodec.encode(step);
       leader.log.push({ index: leader.log.length + 1, term: 1, kind: "command", payload });

@@ -435,7 +435,7 @@ describe("checks", () => {
     insert("a");
     const begun = propose(contentCodec.encode({ index: 0, digest: "" }));
     insert("b");
-    const digest = cluster.digests.get(2) ?? "";
+    const digest = JSON.stringify({ 0: cluster.digests.get(2) });
     propose(contentCodec.encode({ index: begun, digest }));
     insert("c");
     await cluster.pass(2_000);
@@ -578,7 +578,7 @@ describe("a base copy from a diverged node", () => {
     propose(
       contentCodec.encode({
         index: propose(contentCodec.encode({ index: 0, digest: "" })),
-        digest,
+        digest: JSON.stringify({ 0: digest }),
       }),
     );
     await cluster.pass(2_000);

@@ -22,7 +22,6 @@ import { makePlain } from "../../src/engine/import-export/export-database.ts";
 import { checkSeed } from "../../src/engine/import-export/import-database.ts";
 import { checkCopy, checkSnapshot } from "../../src/engine/snapshot/check-pack.ts";
 import {
-  acceptDatabases,
   copyDatabase,
   copyOne,
   describe as describeCopy,
@@ -139,7 +138,6 @@ describe("an extension that is declared deterministic", () => {
     made.commit();
     made.core.close();
     expect(compactDatabase(made.path, freshPath(), extensions).index).toBe(made.log.length);
-    acceptDatabases(made.path, made.log.length, extensions);
   });
 
   test("a file that needs an extension can be imported only if the extension is loaded", async () => {

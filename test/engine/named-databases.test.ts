@@ -15,19 +15,12 @@ import { describe, expect, test, vi } from "vitest";
 import { inspectFile } from "../../src/engine/content/whole-file.ts";
 import { FileSeal } from "../../src/engine/data-dir/clean-shutdown-seal.ts";
 import { withDatabaseFile } from "../../src/engine/database-file.ts";
-import { FileChanged } from "../../src/engine/engine-fault.ts";
 import { compactAll } from "../../src/engine/snapshot/compact.ts";
 import { catalogOf } from "../../src/engine/snapshot/pack.ts";
-import {
-  acceptDatabases,
-  copyOne,
-  packDatabases,
-} from "../../src/engine/snapshot/snapshot-main.ts";
+import { copyOne } from "../../src/engine/snapshot/snapshot-main.ts";
 import { namedDirectory } from "../../src/engine/state-machine/catalog.ts";
 import { tableKey } from "../../src/model/databases.ts";
-import type { Entry } from "../../src/raft/entry.ts";
 import { OpenSessionResponseCodec } from "../../src/wire/generated/codecs.ts";
-import { encodeNodeAction } from "../../src/wire/log-codec.ts";
 import { encodeBatch } from "../../src/wire/statement-codec.ts";
 import { cases, seed } from "../support/cases.ts";
 import { randomOf } from "../support/random.ts";
@@ -37,6 +30,7 @@ import {
   change,
   contentsOf,
   crashAtCommit,
+  faultsOf,
   filesOf,
   leaderWith,
   load,
@@ -218,7 +212,7 @@ describe("requests", () => {
 
 describe("faults", () => {
   test.each(["missing", "an older copy"])(
-    "a file that is %s is neither written, read nor recovered",
+    "a file that is %s is neither written nor read",
     (fault) => {
       const leader = leaderWith("a");
       const file = filesOf(leader.path).get("a") as string;
@@ -232,10 +226,9 @@ describe("faults", () => {
       if (fault === "missing") rmSync(file);
       else restore();
       leader.reopen();
-      expect(() => leader.run("INSERT INTO t VALUES (3)", [], on("a"))).toThrow(FileChanged);
-      expect(() => leader.core.recover([])).toThrow(FileChanged);
+      expect(leader.fail("INSERT INTO t VALUES (3)", [], on("a")).code).toBe("DATABASE_REPAIRING");
       expect(() => readersOf(leader.path).read("a")).toThrow(
-        expect.objectContaining({ code: "NOT_SERVING" }),
+        expect.objectContaining({ code: "DATABASE_REPAIRING" }),
       );
     },
   );
@@ -255,20 +248,20 @@ describe("faults", () => {
     withDatabaseFile(file, {}, (database) => database.prepare("SELECT * FROM t").all());
     leader.core.detectChange();
     withDatabaseFile(file, {}, (database) => database.exec("INSERT INTO t VALUES (1)"));
-    expect(() => leader.core.detectChange()).toThrow(/^databases\/\d+\.db/);
-    expect(() => leader.run("INSERT INTO t VALUES (2)", [], on("a"))).toThrow(FileChanged);
+    expect(faultsOf(leader.core)).toMatch(/^a: another program wrote/);
+    expect(leader.fail("INSERT INTO t VALUES (2)", [], on("a")).code).toBe("DATABASE_REPAIRING");
   });
 
   test.each([
     ["schema", 100, 400],
     ["format number", 47, 48],
-  ])("a file with a damaged %s counts as changed, so that the node is repaired", (_, from, to) => {
+  ])("a file with a damaged %s is quarantined", (_, from, to) => {
     const leader = leaderWith("a");
     leader.core.close();
     const file = filesOf(leader.path).get("a") as string;
     writeFileSync(file, readFileSync(file).fill(0xff, from, to));
     leader.reopen();
-    expect(() => leader.run("INSERT INTO t VALUES (1)", [], on("a"))).toThrow(FileChanged);
+    expect(leader.fail("INSERT INTO t VALUES (1)", [], on("a")).code).toBe("DATABASE_REPAIRING");
   });
 
   test.each(["", "not a database"])(
@@ -278,7 +271,7 @@ describe("faults", () => {
       leader.core.close();
       writeFileSync(filesOf(leader.path).get("a") as string, text);
       expect(() => readersOf(leader.path).read("a")).toThrow(
-        expect.objectContaining({ code: "NOT_SERVING" }),
+        expect.objectContaining({ code: "DATABASE_REPAIRING" }),
       );
     },
   );
@@ -290,7 +283,7 @@ describe("faults", () => {
     writeFileSync(file, readFileSync(file).fill(0xff, (page - 1) * 4096, page * 4096));
     const { read } = readersOf(leader.path);
     const close = vi.spyOn(Database.prototype, "close").mockClear();
-    expect(() => read("a")).toThrow(expect.objectContaining({ code: "NOT_SERVING" }));
+    expect(() => read("a")).toThrow(expect.objectContaining({ code: "DATABASE_REPAIRING" }));
     expect(close).toHaveBeenCalledOnce();
     close.mockRestore();
   });
@@ -303,12 +296,12 @@ describe("faults", () => {
     leader.core.close();
     lose(filesOf(leader.path).get("a") as string);
     leader.reopen();
-    expect(() => leader.core.detectChange()).toThrow('"a", is missing or empty');
+    expect(faultsOf(leader.core)).toBe("a: its file is missing or empty");
   });
 
   test.each([
-    ["an older copy", /"d7", is at log index \d+ instead of/],
-    ["another file", /"d7", is damaged/],
+    ["an older copy", /^d7: its file is at log index \d+ instead of/],
+    ["another file", /^d7: .*not a database/],
   ])(
     "a file that was swapped for %s without a seal is noticed at the first check",
     async (kind, error) => {
@@ -329,7 +322,7 @@ describe("faults", () => {
         expect(statSync(file).ctimeMs).toBeGreaterThan(closedMs);
       });
       leader.reopen();
-      expect(() => leader.core.detectChange()).toThrow(error);
+      expect(faultsOf(leader.core)).toMatch(error);
     },
   );
 
@@ -346,7 +339,7 @@ describe("faults", () => {
       other.exec("PRAGMA locking_mode = EXCLUSIVE; BEGIN EXCLUSIVE; COMMIT");
       leader.core.detectChange();
     });
-    expect(() => leader.core.detectChange()).toThrow("is at log index");
+    expect(faultsOf(leader.core)).toMatch("is at log index");
   });
 
   test("the checks cycle through all closed files", () => {
@@ -357,56 +350,19 @@ describe("faults", () => {
     for (const file of [files.at(-1), files[0]] as string[]) {
       const { atime, mtimeMs } = statSync(file);
       utimesSync(file, atime, mtimeMs / 1_000 - 1);
-      expect(() => [1, 2].map(() => leader.core.detectChange())).toThrow(basename(file));
+      leader.core.detectChange();
+      leader.core.detectChange();
+      expect(`${leader.core.health.quarantined.at(-1)?.id}.db`).toBe(basename(file));
     }
   });
 
-  test("an operator can give up a lost file by accepting an empty one, which skips the log", () => {
-    const leader = leaderWith("a", "b");
-    const path = leader.follower();
-    leader.run("INSERT INTO t VALUES (1)", [], on("a"));
-    const file = filesOf(path).get("a") as string;
-    rmSync(file);
-    expect(() => acceptDatabases(path, 5)).toThrow(`put an empty file at ${file}`);
-    writeFileSync(file, "");
-    acceptDatabases(path, 5);
-    const core = openCore({ path });
-    expect(core.recover([])).toBeNull();
-    expect(core.apply(leader.log.slice(4)).mismatch).toBeNull();
-    expect(core.state).toMatchObject({ appliedIndex: 5, originIndex: 5 });
-    expect(readersOf(path).read("a", "SELECT name FROM sqlite_schema")).toEqual([]);
-  });
-
-  test("an accepted older copy has no sessions, and its pack counts as made at that time", async () => {
-    const leader = leaderWith("a");
-    leader.transact("openSession", on("a"));
-    leader.commit();
-    const restore = saved(filesOf(leader.path).get("a") as string);
-    leader.run("INSERT INTO t VALUES (1)", [], on("a"));
-    leader.commit();
-    new FileSeal(leader.path).close(leader.core);
-    restore();
-    const nowMs = leader.timeMs + 60_000;
-    const clock = vi.spyOn(Date, "now").mockReturnValue(nowMs);
-    acceptDatabases(leader.path, leader.log.length);
-    clock.mockRestore();
-    expect(contentsOf(leader.path)[1]?.sessions).toEqual([]);
-    expect((await packDatabases(leader.path, freshPath())).through?.timeMs).toBe(nowMs);
-  });
-
-  test("a file that is ahead of the log is not written until it has been accepted", () => {
+  test("a file that is ahead of the log is not written", () => {
     const leader = leaderWith("a");
     leader.core.close();
     const file = filesOf(leader.path).get("a") as string;
     withDatabaseFile(file, {}, (newer) => newer.exec("UPDATE balsa_meta SET applied_index = 99"));
     leader.reopen();
-    expect(() => leader.run("INSERT INTO t VALUES (1)", [], on("a"))).toThrow(FileChanged);
-    leader.core.close();
-    acceptDatabases(leader.path, leader.log.length);
-    leader.reopen();
-    leader.run("INSERT INTO t VALUES (1)", [], on("a"));
-    leader.commit();
-    expect(readersOf(leader.path).read("a")).toEqual([1]);
+    expect(leader.fail("INSERT INTO t VALUES (1)", [], on("a")).code).toBe("DATABASE_REPAIRING");
   });
 
   test("a file that an earlier writer left with a WAL is watched too", () => {
@@ -416,7 +372,7 @@ describe("faults", () => {
     leader.core.detectChange();
     const file = filesOf(leader.path).get("a") as string;
     withDatabaseFile(file, {}, (database) => database.exec("INSERT INTO t VALUES (1)"));
-    expect(() => leader.core.detectChange()).toThrow(FileChanged);
+    expect(faultsOf(leader.core)).toMatch(/^a: another program wrote/);
   });
 
   test("a load is refused unless the other nodes have space for its file", async () => {
@@ -437,9 +393,9 @@ describe("faults", () => {
     const file = filesOf(leader.path).get("d7") as string;
     expect(catalogOf(leader.path).filter(({ floor }) => floor !== null)).toEqual([]);
     withDatabaseFile(file, {}, (database) => database.prepare("SELECT * FROM t").all());
-    expect(seal.check()).toEqual({ kind: "intact" });
+    expect(seal.hasChanged(basename(file))).toBe(false);
     withDatabaseFile(file, {}, (database) => database.exec("INSERT INTO t VALUES (1)"));
-    expect(seal.check()).toMatchObject({ what: expect.stringContaining(basename(file)) });
+    expect([seal.check().kind, seal.hasChanged(basename(file))]).toEqual(["intact", true]);
   });
 
   test("a writer takes the stamps from an intact seal, and notices a change that follows", () => {
@@ -454,7 +410,7 @@ describe("faults", () => {
     expect(seal.close(unchanged)).toBeNull();
     expect(seal.break().kind).toBe("intact");
     utimesSync(filesOf(leader.path).get("d7") as string, 1, 1);
-    expect(() => open().detectChange()).toThrow(FileChanged);
+    expect(open().health.quarantined).toMatchObject([{ name: "d7", cause: "changed" }]);
   });
 
   test.each(["a", "b"])("the seal ignores a new file, but not the removal of %s", (name) => {
@@ -463,9 +419,10 @@ describe("faults", () => {
     seal.close(leader.core);
     const extra = `${namedDirectory(leader.path)}/1.db`;
     writeFileSync(extra, "");
-    expect(seal.check().kind).toBe("intact");
-    for (const file of [extra, filesOf(leader.path).get(name) as string]) rmSync(file);
-    expect(seal.check().kind).toBe("changed");
+    const removed = filesOf(leader.path).get(name) as string;
+    expect([extra, removed].filter((file) => seal.hasChanged(basename(file)))).toEqual([]);
+    for (const file of [extra, removed]) rmSync(file);
+    expect(seal.hasChanged(basename(removed))).toBe(true);
   });
 
   test("a vacuum shrinks a file beneath its reader, and keeps its rowids", async () => {
@@ -527,38 +484,6 @@ describe("faults", () => {
     leader.commit();
     expect(leader.core.state.floor).toBe(0);
   });
-
-  test.each([1, 2, 3, 4])(
-    "a crash at commit %i of an entry under a verdict does not lose the verdict",
-    (count) => {
-      const leader = leaderWith("a");
-      leader.core.close();
-      const file = new Database(filesOf(leader.path).get("a"));
-      file.exec("INSERT INTO t VALUES (1)");
-      file.close();
-      leader.reopen();
-      leader.run("INSERT INTO t SELECT count(*) + 7 FROM t RETURNING n", [], on("a"));
-      const path = freshPath();
-      let core = openCore({ path });
-      const { found: digest = 0, detail = "" } = core.apply(leader.log).mismatch ?? {};
-      const verdict = { index: 3, digest, detail, at: 4 };
-      const payload = encodeNodeAction({ kind: "verdict", verdict });
-      const log: Entry[] = [...leader.log, { index: 4, term: 2, kind: "command", payload }];
-      core.settle(verdict);
-      const survive = crashAtCommit(count);
-      expect(() => core.apply(log.slice(2))).toThrow("crashed");
-      survive();
-      core.close();
-      core = openCore({ path });
-      // A node passes the verdict on only if the writer stops.
-      if (core.apply(log.slice(core.state.appliedIndex)).mismatch !== null) {
-        core.settle(verdict);
-        expect(core.apply(log.slice(core.state.appliedIndex)).mismatch).toBeNull();
-      }
-      expect(core.state).toMatchObject({ appliedIndex: 4, settled: verdict });
-      expect(readersOf(path).read("a")).toEqual([7]);
-    },
-  );
 
   /** Returns a leader that has run random requests on five databases, with a cache of two. */
   function randomHistory(random: () => number): TestLeader {

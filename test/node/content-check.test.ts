@@ -81,7 +81,10 @@ function begin(voters: readonly number[], clusterId = "80000000"): void {
       },
     },
     resumeApplying: () => events.push("applying continues"),
-    differs: (at, sources) => events.push(`differs at ${at.index}, take one of ${sources}`),
+    differs: ({ at, id, sources, isDisputed }) =>
+      events.push(
+        `${id === 0 ? "" : `${id} `}differs at ${at.index}, take one of ${sources}${isDisputed ? " (disputed)" : ""}`,
+      ),
   });
 }
 
@@ -103,11 +106,21 @@ function finish(
   index = role === "leader" ? 10 : 5,
 ): void {
   reading?.opened({ index, term: 1 });
+  reading?.database?.(0, { content, all });
   reading?.ended(null, { content, all, index });
 }
 
+const ofMain = (digest: string) => JSON.stringify({ 0: digest });
+
 function receive(from: number, index: number, detail: string, asks = false): void {
-  check.received(from, { index, term: 1, kind: "content", digest: 0, detail, asks });
+  check.received(from, {
+    index,
+    term: 1,
+    kind: "content",
+    digest: 0,
+    detail: ofMain(detail),
+    asks,
+  });
 }
 
 describe("a leader", () => {
@@ -156,12 +169,14 @@ describe("a leader", () => {
       term: 2,
       kind: "content",
       digest: 0,
-      detail: "same",
+      detail: ofMain("same"),
       asks: false,
     });
     check.sweep();
     check.sweep();
-    expect(proposed.slice(1)).toEqual([contentCodec.encode({ index: 11, digest: "content same" })]);
+    expect(proposed.slice(1)).toEqual([
+      contentCodec.encode({ index: 11, digest: ofMain("content same") }),
+    ]);
   });
 });
 
@@ -192,7 +207,14 @@ describe("a follower", () => {
   it("a follower sends its content digest to all voters and resends it to any that have not responded", () => {
     check.admit([beginning(6)]);
     finish("same");
-    const finding = { index: 6, term: 1, kind: "content", digest: 0, detail: "same", asks: true };
+    const finding = {
+      index: 6,
+      term: 1,
+      kind: "content",
+      digest: 0,
+      detail: ofMain("same"),
+      asks: true,
+    };
     expect(sent).toEqual([
       { to: 2, finding },
       { to: 3, finding },
@@ -216,12 +238,12 @@ describe("a follower", () => {
     expect(events.at(-1)).toBe("differs at 6, take one of 2,3");
   });
 
-  it("a content check without a majority result does not select a node to restore from", () => {
+  it("without a majority or the digest of the leader, no node is selected to restore from", () => {
     begin([1, 2]);
     check.admit([beginning(6)]);
     finish("one");
     receive(2, 6, "other");
-    expect(events.at(-1)).toBe("differs at 6, take one of ");
+    expect(events.at(-1)).toBe("differs at 6, take one of  (disputed)");
   });
 
   it("a new leader does not use the digest from an earlier check for a later check", () => {
@@ -230,6 +252,7 @@ describe("a follower", () => {
     role = "leader";
     check.admit([beginning(6), beginning(9)]);
     check.admit([beginning(9)]);
+    reading?.database?.(0, { content: "old", all: "old" });
     reading?.ended(null, { content: "old", all: "old", index: 5 });
     receive(2, 9, "new", true);
     receive(3, 9, "new", true);
@@ -267,7 +290,7 @@ describe("a follower", () => {
     confirmed();
     role = "leader";
     check.sweep();
-    expect(proposed).toEqual([contentCodec.encode({ index: 6, digest: "content same" })]);
+    expect(proposed).toEqual([contentCodec.encode({ index: 6, digest: ofMain("content same") })]);
   });
 });
 
@@ -278,4 +301,62 @@ it("a content digest is not logged if a table is corrupt", () => {
   role = "leader";
   check.sweep();
   expect(proposed).toEqual([]);
+});
+
+describe("a round of named databases", () => {
+  function read(digests: Record<number, string>): void {
+    check.admit([beginning(6)]);
+    reading?.opened({ index: 5, term: 1 });
+    for (const [id, all] of Object.entries(digests))
+      reading?.database?.(Number(id), { content: all, all });
+    events = [];
+  }
+  const end = () => reading?.ended(null, { content: null, all: "", index: 5 });
+  const answer = (from: number, digests: Record<number, string>, digest = 0) =>
+    check.received(from, {
+      index: 6,
+      term: 1,
+      kind: "content",
+      digest,
+      detail: JSON.stringify(digests),
+      asks: false,
+    });
+
+  it("each database is compared on its own, and only the confirmed digests are logged", () => {
+    read({ 7: "a", 8: "wrong", 9: "c" });
+    end();
+    answer(2, { 7: "a", 8: "b" });
+    answer(3, { 7: "other", 8: "b" });
+    expect(events).toEqual(["8 differs at 6, take one of 2,3"]);
+    role = "leader";
+    check.sweep();
+    expect(proposed).toEqual([contentCodec.encode({ index: 6, digest: '{"7":"a"}' })]);
+  });
+
+  it("without a majority, the leader's content is chosen once every voter has answered", () => {
+    begin([1, 2, 3, 4]);
+    read({ 7: "a" });
+    end();
+    answer(2, { 7: "b" }, 1);
+    answer(3, { 7: "c" });
+    expect(events).toEqual([]);
+    answer(4, { 7: "d" });
+    expect(events).toEqual(["7 differs at 6, take one of 2 (disputed)"]);
+  });
+
+  it("a database whose check never ends is skipped, and the others are still compared", () => {
+    read({ 7: "wrong" });
+    reading?.database?.(8, null);
+    for (let seconds = 0; seconds <= 61; seconds += 1) {
+      reading?.progress("t", 0);
+      clock.advance(1_000);
+    }
+    for (const node of [2, 3]) answer(node, { 7: "a" });
+    expect(events).toEqual(["cancelled", "7 differs at 6, take one of 2,3"]);
+    role = "leader";
+    untilReading();
+    reading?.ready();
+    transaction?.opened({ node: 1, index: 10, lagMs: 0 }, new Uint8Array(0));
+    expect(proposed).toEqual([contentCodec.encode({ index: 0, digest: "", from: 9 })]);
+  });
 });

@@ -194,10 +194,7 @@ describe("starting with a changed file", () => {
       },
     };
     const holds = ({ index }: EntryId) => index <= 4;
-    return checkFileAtStart(
-      { id: 1, identity, logger: silent, engine, holds, lastIndex: 4 },
-      isAccepted,
-    );
+    return checkFileAtStart({ id: 1, identity, logger: silent, engine, holds }, isAccepted);
   }
 
   it("a node starts despite a modified file if its database or its data directory lists other voters", async () => {

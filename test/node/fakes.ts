@@ -284,6 +284,7 @@ export function makeDriver(
       checkpointed() {},
       settings() {},
       opened() {},
+      health() {},
       diverged() {},
       externallyChanged() {},
       spaceUsed() {},

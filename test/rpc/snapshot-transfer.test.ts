@@ -56,6 +56,15 @@ class MemoryFiles implements SnapshotFiles {
     return { open() {}, cancel() {} };
   }
 
+  offerChecked(_id: number, done: Completion<OutgoingSnapshot>): void {
+    this.offer(0, null, done);
+  }
+
+  receiveDatabase(...args: Parameters<SnapshotFiles["receive"]>): string {
+    this.receive(...args);
+    return "copy";
+  }
+
   offerOne(): void {
     throw new Error("a transfer uses only packs");
   }

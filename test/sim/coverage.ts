@@ -69,6 +69,9 @@ export const COVERED = [
   "databases loaded",
   "databases dropped",
   "databases recovered",
+  "databases quarantined",
+  "databases fetched",
+  "databases broken everywhere",
   "programs replaced",
   "engine version changed",
   "upgrades requested",
@@ -81,7 +84,11 @@ export const COVERED = [
  * direction, and only a few seeds need an operator to choose the correct database, to spot an outdated directory or to
  * vouch for a node.
  */
-type Seldom = "sessions expired" | "decided by hand" | "nodes vouched for";
+type Seldom =
+  | "sessions expired"
+  | "decided by hand"
+  | "verdicts on a database"
+  | "nodes vouched for";
 
 export type Covered = (typeof COVERED)[number] | Seldom;
 

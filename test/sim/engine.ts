@@ -4,13 +4,16 @@ import { EngineFault, FileChanged } from "../../src/engine/engine-fault.ts";
 import type { ReaderEngine, WriterEngine } from "../../src/engine/ipc/process-engines.ts";
 import { contentCodec, verdictCodec } from "../../src/engine/state-machine/majority-verdict.ts";
 import { toFailure } from "../../src/model/errors.ts";
+import type { QuarantineRequest } from "../../src/model/quarantine.ts";
 import type { ClusterSettings } from "../../src/model/settings.ts";
 import type {
+  DatabaseHealth,
   Engine,
   ExecuteJob,
   QuerySink,
   ReaderLimits,
   Readers,
+  RepairJob,
   RunningQuery,
   Verdict,
   Writer,
@@ -66,7 +69,17 @@ export interface Store {
   bytes(): number;
   content(): Content;
   /** Returns the digests of the replicated content as of the last commit, or null if a file is ahead of main.db. */
-  digests(from?: number): ContentDigests | null;
+  digests(from?: number, events?: Pick<DigestEvents, "database">): ContentDigests | null;
+  /** Finds a named database. */
+  locate?(name: string): { readonly id: number; readonly path: string } | undefined;
+  /** A named database that crashes each writer or each content check that uses it. */
+  poison?: { readonly id: number; readonly crashes: "writer" | "check" } | undefined;
+  /** Returns the first damage in a named database, or null if it is intact. */
+  findDamage?(id: number): string | null;
+  /** Returns a copy of a named database, or null if it is not in service. */
+  copyDatabase?(id: number): { readonly index: LogIndex; readonly data: Buffer } | null;
+  /** Stores such a copy, and returns its path. */
+  keepDatabase?(data: Buffer): string;
   /** Modifies the content as another program would. Returns false if that is not possible right now. */
   changeData(): boolean;
   /** Whether the database contains such a modification, or was detected as modified. */
@@ -108,6 +121,7 @@ export class SimEngine implements Engine, ContentReader {
   /** Called when named databases have turned out to lack entries. */
   onRecovered: () => void = () => {};
   appliedIndex: LogIndex = 0;
+  health: DatabaseHealth | null = null;
   readonly #store: Store;
   readonly #random: Prng;
   readonly #environment: SimEnvironment;
@@ -131,6 +145,10 @@ export class SimEngine implements Engine, ContentReader {
   openWriter(events: WriterEvents): Writer {
     const watched: WriterEvents = {
       ...events,
+      health: (health) => {
+        this.health = health;
+        events.health?.(health);
+      },
       changed: (what) => {
         this.onChanged();
         events.changed(what);
@@ -199,12 +217,21 @@ export class SimEngine implements Engine, ContentReader {
     this.#digest = {
       open: () => {
         later(5, () => {
-          const found = this.#store.digests(from);
+          const read: [number, ContentDigests | null][] = [];
+          const found = this.#store.digests(from, { database: (...args) => read.push(args) });
           if (found === null) return end(new Error("a database is ahead"), null);
           const digests = { ...found, index: this.appliedIndex };
           this.onContentRead();
           events.opened({ index: this.appliedIndex, term: 0 });
-          later(300, () => end(null, digests));
+          later(300, () => {
+            const { poison } = this.#store;
+            for (const [id, each] of from === undefined ? [[0, found] as const] : read) {
+              events.database?.(id, each);
+              if (poison?.id === id && poison.crashes === "check")
+                return end(new Error("crashed"), null);
+            }
+            end(null, digests);
+          });
         });
       },
       cancel: () => end(new Error("cancelled"), null),
@@ -215,6 +242,19 @@ export class SimEngine implements Engine, ContentReader {
   #applied(last: EntryId): void {
     this.appliedIndex = last.index;
     this.onApplied(last);
+  }
+
+  checkDatabase(id: number, done: (error: Error | null) => void): void {
+    this.#environment.after(this.#random.next() * 100, () => {
+      const damage = this.#store.findDamage?.(id) ?? null;
+      done(damage === null ? null : new Error(damage));
+    });
+  }
+
+  /** Ends the writer and the reader. The node starts new ones. */
+  crash(): void {
+    this.#writer?.kill();
+    this.die();
   }
 
   die(): void {
@@ -262,6 +302,8 @@ class SimWriter implements Writer {
   readonly #engineVersion: string;
   #engine: WriterEngine | null = null;
   #settings: ClusterSettings | null = null;
+  #health: DatabaseHealth | undefined | null = null;
+  #isTraced = false;
   #dead = false;
   /** The time at which the writer becomes free. This serializes its commands. */
   #freeAtMs = 0;
@@ -286,6 +328,10 @@ class SimWriter implements Writer {
       if (this.#dead) return;
       if (before !== null && !before.#dead) return this.#open(before);
       this.#engine = this.#store.openWriter(this.#engineVersion);
+      this.#engine.trace = (id) => {
+        if (this.#isTraced) this.#events.using?.(id);
+        this.#crashIfPoisoned(id);
+      };
       const { state } = this.#engine;
       this.#settings = state.settings;
       const { changed } = this.#store;
@@ -303,6 +349,7 @@ class SimWriter implements Writer {
       if (this.#dead || this.#engine === null) return;
       try {
         run(this.#engine);
+        this.#reportHealth();
       } catch (error) {
         if (!(error instanceof EngineFault)) throw error;
         if (error instanceof FileChanged) return this.#changed(error.message);
@@ -310,6 +357,38 @@ class SimWriter implements Writer {
         this.#events.exited(error.message);
       }
     });
+  }
+
+  #crashIfPoisoned(id: number | undefined): void {
+    const { poison } = this.#store;
+    // No handler treats this code as the fault of a database.
+    if (poison?.crashes === "writer" && poison.id === id)
+      throw new EngineFault("signal SIGSEGV", { code: "SQLITE_NOMEM" });
+  }
+
+  #reportHealth(): void {
+    const health = this.#engine?.health;
+    if (health === undefined || this.#health === null || health === this.#health) return;
+    this.#health = health;
+    this.#events.health?.(health);
+  }
+
+  quarantine(requests: readonly QuarantineRequest[]): void {
+    // Without requests, this would only use up random numbers.
+    if (requests.length === 0 && this.#store.locate === undefined) return;
+    this.#do((engine) => {
+      this.#health ??= undefined;
+      engine.quarantine?.(requests);
+    });
+  }
+
+  repair(job: RepairJob): void {
+    this.trace();
+    this.#do((engine) => engine.repair?.(job));
+  }
+
+  trace(): void {
+    this.#isTraced = true;
   }
 
   /** Reports an external modification, after which the writer executes nothing more. */
@@ -325,7 +404,10 @@ class SimWriter implements Writer {
       this.#freeAtMs = Math.max(this.#freeAtMs, this.#environment.monotonicMs()) + LONG_WRITE_MS;
     }
     this.#do((engine) => {
+      if (this.#store.poison !== undefined)
+        this.#crashIfPoisoned(this.#store.locate?.(job.writeOptions?.database ?? "")?.id);
       const outcome = engine.execute(job);
+      this.#reportHealth();
       this.#events.executed(job.id, outcome);
     });
   }

@@ -8,6 +8,8 @@
 import { existsSync, mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { withDatabaseFile } from "../../src/engine/database-file.ts";
+import { encodeCatalogChange } from "../../src/wire/catalog-codec.ts";
 import { type InjectedFault, injectFault } from "../support/injected-faults.ts";
 import { BlobClient } from "./blob-client.ts";
 import { CatalogClient } from "./catalog-client.ts";
@@ -24,16 +26,20 @@ import { Prng } from "./prng.ts";
 import { RefusedClient } from "./refused-client.ts";
 import type { SimSession } from "./sim-session.ts";
 import { SqliteStore } from "./sqlite-store.ts";
+import { VICTIM, VictimClient } from "./victim-client.ts";
 import { SimClient, type WorkloadParts } from "./workload.ts";
 import { World } from "./world.ts";
 
-export const ENGINES = ["model", "sqlite", "databases"] as const;
+export const ENGINES = ["model", "sqlite", "databases", "victim"] as const;
 export type SimEngineKind = (typeof ENGINES)[number];
 
 export interface SimOptions extends Choice {
   readonly seed: number;
   readonly fault?: InjectedFault;
-  /** `model` is fast, `sqlite` uses the real executor, and `databases` adds named databases. By default, the seed decides. */
+  /**
+   * `model` is fast, `sqlite` uses the real executor, `databases` adds named databases, and `victim` adds one that gets broken.
+   * By default, the seed decides.
+   */
   readonly engine?: SimEngineKind;
   /** The length of the fault phase in virtual milliseconds. The default is 12,000, or 4,000 with named databases. */
   readonly faultsMs?: number;
@@ -103,8 +109,16 @@ const PACES_MS = [10, 40, 80, 80, 160];
 /** Each node keeps its own number of named databases open, because reopening a file must never change a result. */
 const CACHE_SIZES = [1, 2, 2, 8, 8, 8];
 
+/** Events that are counted by their log lines. */
+const LOGGED = [
+  ["databases quarantined", "quarantined a database"],
+  ["databases fetched", "fetching a quarantined database"],
+  ["verdicts on a database", "for an entry of a database"],
+] as const;
+
 function engineOf({ engine, seed }: SimOptions): SimEngineKind {
-  return engine ?? (seed % 8 === 0 ? "sqlite" : seed % 32 === 28 ? "databases" : "model");
+  const named = seed % 32 === 28 ? "databases" : seed % 32 === 12 ? "victim" : "model";
+  return engine ?? (seed % 8 === 0 ? "sqlite" : named);
 }
 
 export function simulate(options: SimOptions): SimReport {
@@ -132,6 +146,7 @@ class Simulation {
   readonly #adversary: Adversary;
   readonly #operator: Operator | null;
   readonly #clients: readonly SimSession[];
+  readonly #victim: VictimClient | null;
   readonly #blobs = new WholeBlobs();
 
   /** `directory` holds the real database files, and is null for the model. */
@@ -139,7 +154,8 @@ class Simulation {
     const { seed } = options;
     this.#options = options;
     const random = new Prng(seed, "shape");
-    const hasNamed = engineOf(options) === "databases";
+    const hasVictim = engineOf(options) === "victim";
+    const hasNamed = hasVictim || engineOf(options) === "databases";
     this.#size = hasNamed ? SMALL : LARGE;
     const founders = random.pick(this.#size.founders);
     const hasSpares = random.chance(this.#size.changing);
@@ -154,7 +170,7 @@ class Simulation {
             new Prng(seed, `cache${id}`).pick(CACHE_SIZES),
           );
     this.#world = new World({ seed, founders, hosts, makeStore });
-    this.#adversary = new Adversary(this.#world, seed, options);
+    this.#adversary = new Adversary(this.#world, seed, options, hasVictim);
     const isOperated = hasSpares && options.without?.has("operator") !== true;
     this.#operator = isOperated ? new Operator(this.#world, new Prng(seed, "operator")) : null;
     let rows = 0;
@@ -180,7 +196,16 @@ class Simulation {
       );
     });
     if (hasNamed)
-      clients.push(new CatalogClient({ ...parts, random: new Prng(seed, "catalog") }, ["a", "b"]));
+      clients.push(
+        new CatalogClient({ ...parts, random: new Prng(seed, "catalog") }, [
+          "a",
+          "b",
+          ...(hasVictim ? [VICTIM] : []),
+        ]),
+      );
+    this.#victim = hasVictim
+      ? new VictimClient({ ...parts, random: new Prng(seed, VICTIM) })
+      : null;
     if (directory !== null)
       clients.push(new RefusedClient({ ...parts, random: new Prng(seed, "refused") }, hasNamed));
     // The model has no blobs, and named databases add nothing to their test.
@@ -208,6 +233,7 @@ class Simulation {
     const world = this.#world;
     for (const host of world.founders) world.start(host);
     for (const client of this.#clients) client.start();
+    this.#victim?.start();
     this.#until(3_000, () => this.#history.acknowledged > 0);
     this.#adversary.start();
     this.#operator?.start();
@@ -225,6 +251,7 @@ class Simulation {
     mendAll(world);
     this.#mustProgress("a healthy cluster makes progress");
     for (const client of this.#clients) client.stop();
+    if (this.#victim !== null) this.#healVictim(this.#victim);
     this.#until(CONVERGENCE_MS, () => this.#isQuiet());
     demand(this.#isQuiet(), "convergence", () => JSON.stringify(this.#indexes()));
     this.#compareDatabases();
@@ -242,6 +269,51 @@ class Simulation {
     mendAll(world);
     this.#until(HEALING_MS, () => changed().length === 0);
     for (const host of changed()) world.replaceByHand(host);
+  }
+
+  /** After a single fault, the nodes must repair the victim. After more, an administrator may have to drop it. */
+  #healVictim(victim: VictimClient): void {
+    const world = this.#world;
+    const isInService = () =>
+      this.#members().every(({ life }) => life?.engine.health?.quarantined.length === 0);
+    const goal = victim.acknowledged.length + 3;
+    const isHealed = () => victim.acknowledged.length >= goal && isInService();
+    this.#until(HEALING_MS, isHealed);
+    victim.stop();
+    const { voters } = world.referee.configurations.last.configuration;
+    if (world.victimFaults <= 1 && this.#operator === null && voters.length === 3) {
+      // A difference that the last write has revealed needs time too.
+      this.#until(2_000, () => false);
+      this.#until(HEALING_MS, () => isInService() && this.#isQuiet());
+      demand(isHealed(), "one bad copy is repaired", () =>
+        JSON.stringify(world.running.map(({ node }) => node.problems())),
+      );
+      const path = world.host(1).store.locate?.(VICTIM)?.path ?? "";
+      const stored = withDatabaseFile(path, { readonly: true }, (file) =>
+        file.prepare("SELECT number FROM t").pluck().all(),
+      );
+      const lost = victim.acknowledged.filter((number) => !stored.includes(number));
+      return demand(lost.length === 0, "a repair loses no acknowledged write", () => `${lost}`);
+    }
+    const action = {
+      kind: "batch",
+      batch: encodeCatalogChange({ verb: "drop", name: VICTIM }),
+    } as const;
+    const drop = {
+      action,
+      session: 0,
+      sequence: 0,
+      acknowledgedThrough: 0,
+      user: "",
+      timeoutMs: 1_000,
+    };
+    const isDropped = () =>
+      this.#members().every(({ store }) => store.locate?.(VICTIM) === undefined);
+    for (let attempt = 0; attempt < 40 && !isDropped(); attempt += 1) {
+      for (const { node } of world.running) node.execute(drop, { done() {}, failed() {} });
+      this.#until(500, () => false);
+    }
+    demand(isDropped(), "a broken database can be dropped", () => JSON.stringify(this.#indexes()));
   }
 
   #mustProgress(property: string): void {
@@ -316,6 +388,8 @@ class Simulation {
       line.includes("its content differs from the majority's"),
     );
     coverage.add("contents found damaged", damaged.length);
+    for (const [name, text] of LOGGED)
+      coverage.add(name, lines.filter((line) => line.includes(text)).length);
     coverage.add("engine version changed", Math.max(0, referee.versions.changes - 1));
     trace.event("end", scheduler.steps, scheduler.nowMs, acknowledged, reads);
     return {

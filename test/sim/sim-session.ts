@@ -35,7 +35,6 @@ export const RETRY = new Set([
   "DEADLINE_EXCEEDED",
   "CLOSED",
   "NOT_SERVING",
-  "NO_SPACE",
 ]);
 
 export interface Write {

@@ -7,13 +7,14 @@ import { copyFileSync, existsSync, renameSync, rmSync, statSync, writeFileSync }
 import { join } from "node:path";
 import Database from "better-sqlite3";
 import { ContentSnapshot } from "../../src/engine/content/content-snapshot.ts";
+import { findDamage } from "../../src/engine/content/find-damage.ts";
 import { withDatabaseFile } from "../../src/engine/database-file.ts";
 import type { ReaderEngine, WriterEngine } from "../../src/engine/ipc/process-engines.ts";
 import { DatabaseReaders } from "../../src/engine/query/database-readers.ts";
 import { markOrigin } from "../../src/engine/snapshot/pack.ts";
 import { Catalog, namedDirectory, namedPath } from "../../src/engine/state-machine/catalog.ts";
 import { StateMachine } from "../../src/engine/state-machine/state-machine.ts";
-import type { ContentDigests } from "../../src/ports/snapshot.ts";
+import type { ContentDigests, DigestEvents } from "../../src/ports/snapshot.ts";
 import type { EntryId, LogIndex } from "../../src/raft/entry.ts";
 import { decodeConfiguration } from "../../src/wire/configuration-codec.ts";
 import { type BlobRow, LOOK_AT_BLOBS, LOST_CONTENTS } from "./checkers/whole-blobs.ts";
@@ -35,6 +36,7 @@ export class SqliteStore implements Store {
   readonly #openMax: number;
   #kept: EntryId | null = null;
   #keptNamed: FileContents = new Map();
+  poison: Store["poison"];
   changed = "";
   checkpointIndex: LogIndex = 0;
 
@@ -121,13 +123,13 @@ export class SqliteStore implements Store {
   copy(): SimSnapshot {
     const database = new Database(this.#path, { readonly: true });
     const { mark, configuration } = readMark(database);
-    const files = new Catalog(database).all().map(({ id, appliedIndex }) => {
-      const { index } = withDatabaseFile(
-        namedPath(this.#path, id),
-        { readonly: true },
-        readMark,
-      ).mark;
-      return { index, isComplete: index >= appliedIndex };
+    const files = new Catalog(database).all().map(({ id, appliedIndex, fault }) => {
+      const index = this.#indexOf(id);
+      // The receiver of a real snapshot quarantines a file that cannot be read.
+      return {
+        index: index ?? 0,
+        isComplete: index === null || fault !== null || index >= appliedIndex,
+      };
     });
     const main = modified(database.serialize(), (copy) => {
       markOrigin(copy, Math.max(mark.index, ...files.map(({ index }) => index)));
@@ -136,6 +138,53 @@ export class SqliteStore implements Store {
     });
     database.close();
     return { mark, configuration, data: { main, named: this.#named.copy() } satisfies Pack };
+  }
+
+  /** Returns null if the file of a named database cannot be read. */
+  #indexOf(id: number): LogIndex | null {
+    try {
+      return withDatabaseFile(namedPath(this.#path, id), { readonly: true }, readMark).mark.index;
+    } catch {
+      return null;
+    }
+  }
+
+  #catalog<T>(read: (catalog: Catalog, main: Database.Database) => T): T | undefined {
+    if (!existsSync(this.#path)) return undefined;
+    return withDatabaseFile(this.#path, { readonly: true }, (main) =>
+      read(new Catalog(main), main),
+    );
+  }
+
+  locate(name: string) {
+    const row = this.#catalog((catalog) => catalog.byName(name));
+    return row && { id: row.id, path: namedPath(this.#path, row.id) };
+  }
+
+  findDamage(id: number): string | null {
+    try {
+      const check = (file: Database.Database) => [...findDamage(file, "integrity_check")];
+      return withDatabaseFile(namedPath(this.#path, id), { readonly: true }, check)[0] ?? null;
+    } catch (error) {
+      return String(error);
+    }
+  }
+
+  copyDatabase(id: number) {
+    const [row, at = 0] =
+      this.#catalog((catalog, main) => [catalog.byId(id), readMark(main).mark.index] as const) ??
+      [];
+    const index = this.#indexOf(id) ?? -1;
+    if (row?.fault !== null || index < row.appliedIndex) return null;
+    const data = withDatabaseFile(namedPath(this.#path, id), { readonly: true }, (file) =>
+      file.serialize(),
+    );
+    return { index: Math.max(index, at), data };
+  }
+
+  keepDatabase(data: Buffer): string {
+    writeFileSync(`${this.#path}.copy`, data);
+    return `${this.#path}.copy`;
   }
 
   keep(snapshot: SimSnapshot): void {
@@ -170,11 +219,11 @@ export class SqliteStore implements Store {
     return existsSync(this.#path) ? statSync(this.#path).size : 0;
   }
 
-  digests(from?: number): ContentDigests | null {
+  digests(from?: number, events: Pick<DigestEvents, "database"> = {}): ContentDigests | null {
     const snapshot = new ContentSnapshot(this.#path, [], from);
     try {
       snapshot.open();
-      return snapshot.read();
+      return snapshot.read(events);
     } catch (error) {
       if (String(error).includes("already has later entries")) return null;
       throw error;
@@ -201,7 +250,7 @@ export class SqliteStore implements Store {
 
 function tablesOf(database: Database.Database): Record<string, unknown[]> {
   const exists = database.prepare("SELECT 1 FROM sqlite_schema WHERE name = ?");
-  const names = ["ledger", "counter", "scratch", "balsa_session", "db_blob_content"];
+  const names = ["ledger", "counter", "scratch", "t", "balsa_session", "db_blob_content"];
   return Object.fromEntries(
     names
       .filter((name) => exists.get(name) !== undefined)

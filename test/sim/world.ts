@@ -69,6 +69,8 @@ export class World {
   readonly intents = new Set<readonly MemberStep[]>();
   /** The machines that stay off permanently. */
   readonly givenUp = new Set<Host>();
+  /** How often a node's copy of the victim database has been broken, or lost with its disk. */
+  victimFaults = 0;
   error: unknown = null;
   readonly #options: WorldOptions;
   readonly #founders: readonly NodeId[];
@@ -264,11 +266,13 @@ export class World {
       random: new Prng(seed, `fetcher${label}`),
       store: host.store,
       sourceOf: (from) => this.#source(from, host.id),
+      damaged: (from, id, reason) =>
+        this.host(from).life?.node.quarantine({ id, cause: "corrupt", reason }),
     });
     const logger = new SimLogger(this.lines, () => this.#stamp(host));
     const config = this.#configOf(host);
     const parts = { log, engine, transport, fetcher, environment, logger };
-    const node = new Node(config, { ...parts, contentReader: engine });
+    const node = new Node(config, { ...parts, contentReader: engine, checker: engine });
     node.onHalt = (error) => this.#halted(host, error);
     host.life = { node, log, environment, transport, engine, view };
     host.paused = false;
@@ -387,6 +391,7 @@ export class World {
 
   /** Records that the node has lost its disk. */
   #lost(host: Host): void {
+    this.victimFaults += 1;
     host.incarnation = "";
     host.rollbackWitness = null;
     this.network.onlyHellos.delete(host.id);

@@ -2,6 +2,7 @@
 
 import { closeSync, openSync, readdirSync, readSync, writeSync } from "node:fs";
 import { join } from "node:path";
+import Database from "better-sqlite3";
 
 /** Flips one bit in the oldest log segment, after the first batch header, where the data has long been durable. */
 export function damageLog(directory: string, random: () => number): void {
@@ -19,4 +20,14 @@ export function damageLog(directory: string, random: () => number): void {
   } finally {
     closeSync(file);
   }
+}
+
+/** Adds an index on `t (n)` that lacks the existing rows. Deleting one of them then fails with SQLITE_CORRUPT_INDEX. */
+export function corruptIndex(path: string): void {
+  const database = new Database(path).unsafeMode();
+  database.exec(`
+    CREATE INDEX broken ON t (n) WHERE 0;
+    PRAGMA writable_schema = ON;
+    UPDATE sqlite_schema SET sql = 'CREATE INDEX broken ON t (n)' WHERE name = 'broken'`);
+  database.close();
 }

@@ -2,6 +2,7 @@
  * A SQLite extension for tests that provides a function, a collation and a table-valued module. Compile-time definitions produce
  * broken builds that a node must refuse.
  */
+#include <signal.h>
 #include <sqlite3ext.h>
 #include <string.h>
 #include <unistd.h>
@@ -30,6 +31,17 @@ static void regexp(sqlite3_context *context, int count, sqlite3_value **values) 
   (void)count;
   if (pattern && text) sqlite3_result_int(context, strncmp(pattern, text, strlen(pattern)) == 0);
 }
+
+#ifdef WITH_CRASH
+/* crash_if(path) crashes if the file path.PID exists, where PID is that of the parent process. Otherwise it returns 0. */
+static void crash_if(sqlite3_context *context, int count, sqlite3_value **values) {
+  char *path = sqlite3_mprintf("%s.%d", sqlite3_value_text(values[0]), getppid());
+  (void)count;
+  if (access(path, F_OK) == 0) kill(getpid(), SIGKILL);
+  sqlite3_free(path);
+  sqlite3_result_int(context, 0);
+}
+#endif
 
 /* The collation "backwards" compares strings starting from their ends. */
 static int backwards(void *data, int aBytes, const void *a, int bBytes, const void *b) {
@@ -127,6 +139,9 @@ int sqlite3_extension_init(sqlite3 *db, char **error, const sqlite3_api_routines
   copy.zName = "copy";
   sqlite3_vfs_register(&copy, 1);
   return SQLITE_OK_LOAD_PERMANENTLY;
+#endif
+#ifdef WITH_CRASH
+  sqlite3_create_function(db, "crash_if", 1, SQLITE_UTF8 | FLAGS, 0, crash_if, 0, 0);
 #endif
 #ifdef TAKES
   sqlite3_create_function(db, TAKES, TAKES_COUNT, SQLITE_UTF8 | FLAGS, 0, times, 0, 0);

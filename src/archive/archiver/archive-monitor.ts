@@ -57,10 +57,16 @@ export class ArchiveMonitor {
     return this.hasNewEngine || this.isReplaced(this.view.copies.base);
   }
 
-  /** Whether this node made the copy and has since replaced its database. */
+  /** Whether this node made the copy and has since replaced a database, or the copy precedes a repair that is not logged. */
   isReplaced(copy: BaseManifest | null): boolean {
-    const { status, originIndex } = this.#parts;
-    return copy !== null && isReplaced(copy, { node: status().id, originIndex: originIndex() });
+    const { status, originIndex, rebuiltIndex } = this.#parts;
+    if (copy === null) return false;
+    // A copy at the index of the repair may precede it, but only the next entry can have a newer one.
+    const rebuilt = rebuiltIndex?.() ?? 0;
+    const isOutdated =
+      copy.index < rebuilt ||
+      (copy.index === rebuilt && rebuilt > 0 && status().appliedIndex > rebuilt);
+    return isOutdated || isReplaced(copy, { node: status().id, originIndex: originIndex() });
   }
 
   /** The last entry in this node's history that is known to be restorable. */

@@ -18,6 +18,8 @@ export interface ArchiverParts {
   status(): LocalStatus;
   /** Returns the log index at which this node last fetched its database from another node, or 0 if it never did. */
   originIndex(): LogIndex;
+  /** See `DatabaseHealth`. */
+  rebuiltIndex?(): LogIndex;
   /** Maximum delay before an entry is uploaded. */
   readonly intervalMs: number;
   /** Maximum payload bytes of unarchived entries that the log retains. */

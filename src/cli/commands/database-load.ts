@@ -96,9 +96,9 @@ async function restore(name: string, options: RestoreOptions, output: Output): P
   reportRestore(`${to}: the database ${name}`, restored, {}, output);
 }
 
-/** Creates a database from an SQLite file, after the checks of `balsa import`. */
+/** Creates or replaces a database from an SQLite file, after the checks of `balsa import`. */
 export async function importFile(
-  name: string,
+  target: Pick<LoadTarget, "name" | "replace">,
   file: string,
   options: LoadOptions,
   output: Output,
@@ -106,7 +106,7 @@ export async function importFile(
   const source = resolve(file);
   const extensions = readExtensions(options.extension ?? []).map(learnNames);
   checkLoadSize(statSync(source, { throwIfNoEntry: false })?.size ?? 0);
-  await load({ name, replace: false }, options, output, async (path, signal) => {
+  await load(target, options, output, async (path, signal) => {
     await copySeed(
       source,
       [path],

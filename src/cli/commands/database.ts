@@ -1,6 +1,7 @@
 /** `balsa database`: creates, lists, drops and restores the named databases of a cluster. */
 
 import { type Command, Option } from "commander";
+import { Databases } from "../../client/databases.ts";
 import { checkDatabaseName } from "../../model/databases.ts";
 import { confirm } from "../confirm.ts";
 import {
@@ -10,13 +11,15 @@ import {
   withDatabases,
 } from "../connection-options.ts";
 import { extensionOption } from "../options.ts";
-import type { Output } from "../result.ts";
+import { CliError, EXIT, type Output } from "../result.ts";
 import { defineRestore, importFile, type LoadOptions } from "./database-load.ts";
 import { defineToken } from "./database-token.ts";
 
 interface CreateOptions extends LoadOptions {
   readonly from?: string;
   readonly file?: string;
+  readonly replace?: boolean;
+  readonly yes?: boolean;
 }
 
 interface ListOptions extends ConnectionOptions {
@@ -31,7 +34,7 @@ interface DropOptions extends ConnectionOptions {
 
 export function define(databases: Command, output: Output): void {
   databases.description(
-    "create, list, drop and restore named databases (docs/guides/databases.md)",
+    "create, list, drop, repair and restore named databases (docs/guides/databases.md)",
   );
   const add = (name: string, description: string): Command =>
     connectionOptions(databases.command(name).description(description), "for each request", 10_000);
@@ -41,6 +44,8 @@ export function define(databases: Command, output: Output): void {
     .addOption(
       new Option("--file <file>", "SQLite file to import, of up to 1 GiB").conflicts("from"),
     )
+    .option("--replace", "with --file: replace the content of an existing database, after asking")
+    .option("--yes", "do not ask")
     .addOption(extensionOption())
     .action((name, options) => create(name, options, output));
   add("list", "list the databases other than main")
@@ -52,15 +57,29 @@ export function define(databases: Command, output: Output): void {
     .option("--yes", "do not ask")
     .option("--this-cluster", "on a shard, delete only this cluster's copy")
     .action((name, options) => drop(name, options, output));
+  connectionOptions(databases.command("repair"), "for the repair", 600_000)
+    .description(
+      "rebuild the indexes of a database that is broken on all nodes, and apply its saved writes",
+    )
+    .argument("<name>", "database to repair")
+    .action(async (name, options) => {
+      await withDatabases(options, (db) => Databases.repair(db.databases, name));
+      output.out(
+        `database ${name} is in service on the leader; other nodes repair their copies from there\n`,
+      );
+    });
   defineRestore(add("restore", "restore one database to a point in time from the archive"), output);
   defineToken(databases, output);
 }
 
 async function create(name: string, options: CreateOptions, output: Output): Promise<void> {
-  const { file, from } = options;
-  if (file !== undefined) await importFile(name, file, options, output);
+  const { file, from, replace = false } = options;
+  if (replace && file === undefined) throw new CliError(EXIT.usage, "--replace requires --file");
+  if (replace && options.yes !== true)
+    await confirm(`this discards all data of the database ${name}`, name, output);
+  if (file !== undefined) await importFile({ name, replace }, file, options, output);
   else await withDatabases(options, (db) => db.databases.create(name, { from }));
-  output.out(`created database ${name}\n`);
+  output.out(`${replace ? "replaced" : "created"} database ${name}\n`);
 }
 
 async function list({ prefix, json, ...options }: ListOptions, output: Output): Promise<void> {

@@ -57,6 +57,8 @@ interface TakenCopy {
   readonly index: number;
   /** Where the copy came from, for use in messages. */
   readonly from: string;
+  /** Why the database is quarantined, and which writes the copy lacks. */
+  readonly problem?: string | undefined;
 }
 
 const STATUS_MS_MAX = 5_000;
@@ -117,14 +119,14 @@ async function exportAll(dir: string, options: ExportOptions, output: Output): P
     for (const [database, target] of targets) {
       await exportOne(target, { ...options, database }, output, worker).catch((error) => {
         if (error instanceof Interrupted) throw error;
-        output.err(`database "${database}" was not exported: ${errorText(error)}\n`);
+        output.err(`database "${database}" was not exported intact: ${errorText(error)}\n`);
         failed.push(database);
       });
     }
   });
   if (failed.length === 0) return EXIT.ok;
   output.err(
-    `${failed.length} of ${targets.length} databases were not exported: ${failed.join(", ")}\n`,
+    `${failed.length} of ${targets.length} databases were not exported intact: ${failed.join(", ")}\n`,
   );
   return EXIT.failed;
 }
@@ -147,19 +149,27 @@ async function exportOne(
 ): Promise<number> {
   const path = resolve(target);
   checkTarget(path, options.force === true);
-  const { index, from } = await createDatabaseFile(
+  const { index, from, problem } = await createDatabaseFile(
     path,
     options.force === true,
     async (part, signal) => {
       const taken = await takeCopy(options, part, output, signal);
       output.progress({ step: "checking and compacting the copy" });
       if (options.database === undefined) warnAboutNamed(part, output);
-      const warning = await toPlainFile(worker, part, options.database ?? MAIN);
+      const warning = await toPlainFile(worker, part, options.database ?? MAIN).catch((error) => {
+        if (taken.problem === undefined) throw error;
+        return `the file is damaged and has been kept as it is, with Balsa's tables: ${errorText(error)}`;
+      });
       if (warning !== null) output.err(`warning: ${warning}\n`);
       await checkInterrupt(signal);
       return taken;
     },
   );
+  if (problem !== undefined)
+    throw new CliError(
+      EXIT.failed,
+      `${target} was written from ${from}, where the database is out of service: ${problem}`,
+    );
   const bytes = statSync(path).size;
   if (options.json === true) output.out(`${JSON.stringify({ path, index, bytes, from })}\n`);
   else output.out(`${target}: copy of ${from} at log index ${index}, ${bytes} bytes\n`);
@@ -175,13 +185,13 @@ async function takeCopy(
   if (options.dir !== undefined) {
     checkDirectoryVersion(options.dir);
     output.progress({ step: `copying the database in ${options.dir}` });
-    const { index } = await copyStopped(
+    const { index, problem } = await copyStopped(
       options.dir,
       path,
       options.acceptChangedFile,
       options.database,
     ).catch(failLocally);
-    return { index, from: options.dir };
+    return { index, from: options.dir, problem };
   }
   const { route, address } = await chooseNode(options);
   const { stale = false, deadlineMs: silenceMs } = options;
@@ -195,17 +205,18 @@ async function takeCopy(
       tls: openCredentials(securityOf(options)),
       database: options.database,
       stale,
+      asIs: true,
       silenceMs,
       signal,
     };
-    const { index, node } = await untilRelayed(() =>
+    const { index, node, problem } = await untilRelayed(() =>
       exportDatabase(request, async (piece, { bytes }) => {
         await writeFully(file, piece, received);
         received += piece.length;
         output.progress({ step, done: received, total: bytes });
       }),
     );
-    return { index, from: `node ${node} at ${address}` };
+    return { index, from: `node ${node} at ${address}`, problem };
   } finally {
     await file.close();
   }
@@ -215,7 +226,7 @@ async function chooseNode(options: ExportOptions): Promise<{ route: NodeRoute; a
   const { node } = options;
   const all = await withAdmin({ ...options, deadlineMs: STATUS_MS_MAX }, (admin) => admin.status());
   const nodes = ofOneCluster(all.nodes, options.endpoints);
-  const found = chooseSource(nodes, node);
+  const found = chooseSource(nodes, node, options.database);
   if (found !== undefined) return { route: routeTo(nodes, found), address: found.address };
   const states = nodes.map(({ endpoint, status, error }) => {
     if (status === null) return `${endpoint}: ${error.message}`;

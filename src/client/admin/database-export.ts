@@ -2,10 +2,11 @@
 
 import { createHash } from "node:crypto";
 import type { ClientReadableStream } from "@grpc/grpc-js";
+import { MAIN } from "../../model/databases.ts";
 import { BalsaError } from "../../model/errors.ts";
 import type { ChannelTls } from "../../tls/credentials.ts";
 import { ExportRequestCodec, ExportResponseCodec } from "../../wire/generated/codecs.ts";
-import type { ExportResponse } from "../../wire/generated/messages.ts";
+import type { ExportResponse, Problem } from "../../wire/generated/messages.ts";
 import { CLUSTER_METHODS } from "../../wire/generated/methods.ts";
 import { metadataFor, same } from "../../wire/status.ts";
 import { openChannel } from "../connection/channel.ts";
@@ -19,6 +20,8 @@ export interface ExportOptions extends NodeRoute {
   readonly database?: string | undefined;
   /** Exports the node's current file, even if the node cannot confirm that the file is up to date. */
   readonly stale: boolean;
+  /** Exports the file even if the database is quarantined on the node. */
+  readonly asIs?: boolean;
   /** Maximum time to wait for data, in milliseconds. It includes the time that the node needs to copy the file. */
   readonly silenceMs: number;
   readonly signal: AbortSignal;
@@ -29,17 +32,30 @@ export interface ExportFacts {
   /** The file reflects exactly the log entries up to this index. */
   readonly index: number;
   readonly bytes: number;
+  /** With `asIs`: why the database is quarantined, and which writes the file lacks. */
+  readonly problem?: string | undefined;
 }
 
-/** Chooses the node to copy from. Without an id, it prefers the most up-to-date follower, to keep load off the leader. */
-export function chooseSource(nodes: readonly EndpointStatus[], id?: number) {
+/**
+ * Chooses the node to copy from. Without an id, it prefers the most up-to-date follower, to keep load off the leader. It avoids
+ * nodes that have quarantined the database. If all have, it takes the leader, whose file usually has the most writes.
+ */
+export function chooseSource(nodes: readonly EndpointStatus[], id?: number, database = MAIN) {
   const serving = nodes.flatMap(({ status }) =>
     status && status.unavailableReason === undefined ? [status] : [],
   );
   if (id !== undefined) return serving.find((status) => status.id === id);
-  const followers = serving.filter(({ role }) => role === "follower");
+  const isOut = ({ code, message }: Problem) =>
+    /^DATABASE_(REPAIRING|BROKEN)$/.test(code) && message.startsWith(`database "${database}"`);
+  const followers = serving.filter(
+    ({ role, problems }) => role === "follower" && !problems.some(isOut),
+  );
   followers.sort((a, b) => b.appliedIndex - a.appliedIndex);
-  return followers[0] ?? serving.find(({ role }) => role === "leader");
+  return (
+    followers[0] ??
+    serving.find(({ role }) => role === "leader") ??
+    serving.find(({ role }) => role === "follower")
+  );
 }
 
 /**
@@ -51,12 +67,12 @@ export async function exportDatabase(
   options: ExportOptions,
   take: (piece: Uint8Array, facts: ExportFacts) => Promise<void>,
 ): Promise<ExportFacts> {
-  const { endpoint, tls, database, stale, signal } = options;
+  const { endpoint, tls, database, stale, asIs, signal } = options;
   const client = openChannel(endpoint, tls, {
     "grpc.keepalive_time_ms": 30_000,
     "grpc.keepalive_timeout_ms": 10_000,
   });
-  const request = ExportRequestCodec.encode({ stale, database });
+  const request = ExportRequestCodec.encode({ stale, database, asIs });
   const metadata = metadataFor(options.node, options.cluster);
   const { path } = CLUSTER_METHODS.export;
   const call = client.makeServerStreamRequest(path, same, same, request, metadata, {});
@@ -99,6 +115,6 @@ async function receive(
     const message = `the received copy is incomplete or corrupt: ${received} of ${facts?.bytes ?? "?"} bytes`;
     throw new BalsaError("PROTOCOL", message);
   }
-  const { node, index, bytes } = facts;
-  return { node, index, bytes };
+  const { node, index, bytes, problem } = facts;
+  return { node, index, bytes, problem };
 }

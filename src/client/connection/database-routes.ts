@@ -100,6 +100,7 @@ export class DatabaseRoutes {
     const link = currentLink(call);
     const name = call.writeOptions?.database;
     if (name === undefined || why.facts["database"] !== name) return false;
+    if (why.code === "DATABASE_REPAIRING" && call.readConsistency !== null) return false;
     const isMissing =
       why.code === "NO_SUCH_DATABASE" && link !== this.home && !this.#lookedUp.has(call);
     if (!(isMissing || isMoving(link, why)) || !call.restart()) return false;
@@ -219,10 +220,14 @@ export class DatabaseRoutes {
   }
 }
 
-/** A restored copy of the source, such as a staging cluster, has another id. It must not lead clients to the real database. */
+/**
+ * Whether writes must wait for a move, or likewise for a repair.
+ * A restored copy of the source, such as a staging cluster, has another id. It must not lead clients to the real database.
+ */
 function isMoving({ router }: ClusterLink, { code, facts }: Failure): boolean {
   return (
     code === "DATABASE_FROZEN" ||
+    code === "DATABASE_REPAIRING" ||
     (code === "DATABASE_MOVED" && facts["source"] === router.clusterId)
   );
 }

@@ -5,7 +5,7 @@
 
 import Database from "better-sqlite3";
 import type { Extension } from "../../model/extension.ts";
-import type { ContentDigests, SnapshotDigests } from "../../ports/snapshot.ts";
+import type { ContentDigests, DigestEvents, SnapshotDigests } from "../../ports/snapshot.ts";
 import type { EntryId } from "../../raft/entry.ts";
 import { isSqliteError } from "../engine-fault.ts";
 import { loadExtensions } from "../extension/extension-files.ts";
@@ -24,7 +24,9 @@ const ROUND_DATABASES = 64;
 const BUSY_TIMEOUT_MS = 1_000;
 const LOST = "the file is missing, outdated or not a database";
 
-export interface ContentEvents extends Pick<ReadTablesOptions, "progress"> {
+export interface ContentEvents
+  extends Pick<ReadTablesOptions, "progress">,
+    Pick<DigestEvents, "database"> {
   /** Called after each table. The tables of a named database are reported as `database/table`. */
   table?(table: TableContent): void;
 }
@@ -34,8 +36,8 @@ export class ContentSnapshot {
   readonly #path: string;
   readonly #extensions: readonly Extension[];
   readonly #from: number | undefined;
-  /** The named databases of this round. A file that is missing, outdated or not a database has no connection. */
-  readonly #named: { readonly name: string; readonly database: Database.Database | null }[] = [];
+  /** The named databases of this round. One that is quarantined, or whose file is unusable, has no connection. */
+  readonly #named: (CatalogRow & { readonly database: Database.Database | null })[] = [];
   #catalog: CatalogRow[] = [];
   #index = 0;
 
@@ -53,7 +55,7 @@ export class ContentSnapshot {
     this.#index = at.index;
     this.#catalog = new Catalog(this.#main).all().sort((one, other) => one.id - other.id);
     for (const row of this.#remaining().slice(0, this.#from === undefined ? 0 : ROUND_DATABASES)) {
-      this.#named.push({ name: row.name, database: this.#openNamed(row) });
+      this.#named.push({ ...row, database: row.fault === null ? this.#openNamed(row) : null });
     }
     return at;
   }
@@ -102,13 +104,21 @@ export class ContentSnapshot {
   #readMain(events: ContentEvents): ContentDigests {
     const { content, all } = digestsOf(readAll(this.#main, "", events));
     const ids = this.#catalog.map(({ name, id }) => [name, `${id}`] as const);
-    return { content, all: combineDigests(all, ids) };
+    const digests = { content, all: combineDigests(all, ids) };
+    events.database?.(0, digests);
+    return digests;
   }
 
   #readNamed(events: ContentEvents): ContentDigests {
-    const found = this.#named.map(({ name, database }) => {
-      if (database !== null) return { name, ...digestsOf(readAll(database, `${name}/`, events)) };
-      events.table?.({ name: `${name}/${SCHEMA_NAME}`, rows: 0, hash: `unreadable: ${LOST}` });
+    const found = this.#named.map(({ id, name, fault, database }) => {
+      if (database !== null) {
+        events.database?.(id, null);
+        const digests = digestsOf(readAll(database, `${name}/`, events));
+        events.database?.(id, digests);
+        return { name, ...digests };
+      }
+      const hash = `unreadable: ${fault === null ? LOST : "the database is quarantined"}`;
+      events.table?.({ name: `${name}/${SCHEMA_NAME}`, rows: 0, hash });
       return { name, content: null, all: "unreadable" };
     });
     const combine = (kind: keyof ContentDigests) => {

@@ -6,6 +6,7 @@
 
 import { BalsaError } from "../../model/errors.ts";
 import type {
+  ContentDigests,
   DigestEvents,
   DigestScope,
   RunningDigest,
@@ -50,6 +51,8 @@ export function startDigest(
           isOpened = true;
           events.opened(decodeJson(payload) as { index: number; term: number });
         } else if (type === FROM_DIGEST.progress) at = decodeJson(payload) as typeof at;
+        else if (type === FROM_DIGEST.database)
+          events.database?.(...decodeJson<[number, ContentDigests | null]>(payload));
         else if (type === FROM_DIGEST.table) {
           events.table(decodeJson(payload) as { name: string; rows: number; hash: string });
         } else if (type === FROM_DIGEST.done) digests = decodeJson(payload) as SnapshotDigests;

@@ -40,6 +40,10 @@ export function runDigestTask(given: ChildArguments, path: string, { from }: Dig
 function reportTo(channel: ChildChannel): ContentEvents {
   let reportedMs = performance.now();
   return {
+    database(...args) {
+      channel.send(FROM_DIGEST.database, 0, encodeJson(args));
+      channel.flush();
+    },
     table(table) {
       channel.send(FROM_DIGEST.table, 0, encodeJson(table));
       channel.flushIfDue();

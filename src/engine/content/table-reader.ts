@@ -63,7 +63,8 @@ export function storedNames(database: Database): string[] {
   return database
     .prepare<unknown[], string>(
       `SELECT name FROM main.sqlite_schema
-       WHERE type = 'table' AND rootpage > 0 AND name NOT IN ('balsa_meta', 'balsa_database')`,
+       WHERE type = 'table' AND rootpage > 0 
+         AND name NOT IN ('balsa_meta', 'balsa_database', 'balsa_quarantine', 'balsa_saved_entry')`,
     )
     .pluck(true)
     .all();

@@ -27,7 +27,7 @@ import { FileChanged } from "../engine-fault.ts";
 import type { WriterEngine } from "../ipc/process-engines.ts";
 import { namedDirectory } from "../state-machine/catalog.ts";
 import { decodeSettings, encodeSettings } from "../state-machine/cluster-settings.ts";
-import { changeSince, encodeStamps, isRoundedTime } from "./file-stamps.ts";
+import { changedSince, encodeStamps, isRoundedTime } from "./file-stamps.ts";
 
 export const SEAL_SUFFIX = ".seal";
 export const CHANGED_SUFFIX = ".changed";
@@ -50,7 +50,7 @@ export class FileSeal {
   #inode: bigint | null = null;
   /** The file's size at the last check. */
   #bytes = 0n;
-  /** The stamps of the named databases, if `break` has found them intact. */
+  /** The stamps of the named databases, from the seal that `break` has removed. */
   #stamps: string | null = null;
 
   /** Called before each disk operation. Tests throw from it to simulate a crash. */
@@ -61,8 +61,8 @@ export class FileSeal {
     this.#path = path;
   }
 
-  /** Compares the files with their seal. @param skipsNamed decides from the sealed state whether to compare only main.db */
-  check(skipsNamed?: (state: EngineState | null) => boolean): FileCheck {
+  /** Compares main.db with its seal. */
+  check(): FileCheck {
     const changed = this.#read(CHANGED_SUFFIX);
     const text = this.#read(SEAL_SUFFIX);
     const seal = parse(text ?? "");
@@ -73,17 +73,26 @@ export class FileSeal {
       return { kind: "changed", what: words, state: toState(state) ?? toState(seal?.["state"]) };
     }
     if (text === null) return { kind: "unsealed" };
-    const { version, bytes, modifiedNs, state, named } = seal ?? {};
+    const { version, bytes, modifiedNs, state } = seal ?? {};
     if (version !== VERSION || !isNumber(bytes) || !isNumber(modifiedNs)) {
       const isLater = typeof version === "number" && version > VERSION;
       const why = isLater ? `it has version ${version}` : "it cannot be read";
       return { kind: "unreadable", why: `${this.#path}${SEAL_SUFFIX}: ${why}` };
     }
-    const stamps = typeof named === "string" ? named : JSON.stringify(named ?? []);
-    const what =
-      this.#difference(bytes, modifiedNs) ??
-      (skipsNamed?.(toState(state)) ? null : changeSince(namedDirectory(this.#path), stamps));
+    const what = this.#difference(bytes, modifiedNs);
     return what === null ? { kind: "intact" } : { kind: "changed", what, state: toState(state) };
+  }
+
+  /** Whether the file of a named database has changed since it was sealed. */
+  hasChanged(file: string): boolean {
+    const stamps = this.sealedStamps();
+    return stamps !== null && changedSince(namedDirectory(this.#path), stamps).includes(file);
+  }
+
+  /** Returns the stamps of the named databases at the last shutdown, or null if there is no seal. */
+  sealedStamps(): string | null {
+    const named = parse(this.#read(SEAL_SUFFIX) ?? "")?.["named"];
+    return typeof named === "string" ? named : null;
   }
 
   /**
@@ -92,14 +101,13 @@ export class FileSeal {
    */
   break(): FileCheck {
     const found = this.check();
-    const named = found.kind === "intact" ? parse(this.#read(SEAL_SUFFIX) ?? "")?.["named"] : null;
-    this.#stamps = typeof named === "string" ? named : null;
+    this.#stamps = found.kind === "intact" ? this.sealedStamps() : null;
     if (found.kind === "changed") this.note(found.what, found.state);
     else if (found.kind !== "unsealed") this.#remove(SEAL_SUFFIX);
     return found;
   }
 
-  /** Returns the stamps that `break` has verified, which saves reading them again. Later calls return null. */
+  /** Returns the stamps of the named databases at the last shutdown, for the writer to compare. Later calls return null. */
   takeStamps(): string | null {
     const stamps = this.#stamps;
     this.#stamps = null;

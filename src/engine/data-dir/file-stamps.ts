@@ -50,33 +50,31 @@ function* namesIn(dir: string, suffix: string): Generator<string> {
   }
 }
 
-/** Returns the stamps of a directory's databases as text for `changeSince`. */
+/** Returns the stamps of a directory's databases as text for `changedSince`. */
 export function encodeStamps(dir: string): string {
   return JSON.stringify(Array.from(eachStamp(dir), ([name, stamp]) => [name, stamp]));
 }
 
-/** Like `firstChange`, for the result of `encodeStamps`. The text is parsed only if a stamp or the order of files differs. */
-export function changeSince(dir: string, encoded: string): string | null {
+/** Like `changedFiles`, for the result of `encodeStamps`. The text is parsed only if a stamp or the order of files differs. */
+export function changedSince(dir: string, encoded: string): string[] {
   let at = 1;
   for (const [name, stamp] of eachStamp(dir)) {
     const text = JSON.stringify([name, stamp]);
     if (!encoded.startsWith(text, at)) break;
     at += text.length + 1;
   }
-  return at === encoded.length ? null : firstChange(dir, JSON.parse(encoded));
+  return at === encoded.length ? [] : changedFiles(dir, JSON.parse(encoded));
 }
 
-/** Describes the first file whose stamp differs from the expected one, or returns null if none does. */
-export function firstChange(dir: string, expected: Iterable<[string, Stamp]>): string | null {
-  for (const [name, [bytes, modifiedMs]] of expected) {
-    if (modifiedMs === null) continue;
+/** Returns the names of the files whose stamps differ from the expected ones. */
+export function changedFiles(dir: string, expected: readonly [string, Stamp][]): string[] {
+  return expected.flatMap(([name, [bytes, modifiedMs]]) => {
+    if (modifiedMs === null) return [];
     const [foundBytes, foundMs] = stampOf(`${dir}/${name}`);
     const isSameTime =
       foundMs === modifiedMs || (foundMs !== null && isRoundedTime(foundMs, modifiedMs));
-    if (foundBytes !== bytes || !isSameTime)
-      return `databases/${name} was written or removed after the node had closed it`;
-  }
-  return null;
+    return foundBytes === bytes && isSameTime ? [] : [name];
+  });
 }
 
 /** Returns the size of a directory's databases, including their WALs. */
@@ -114,7 +112,7 @@ export class ClosedFiles {
 
   /**
    * @param ids the databases that should have a file. A missing file gets the stamp of an empty one, and is inspected first.
-   * @param sealed a result of `encodeStamps` that has just been verified, or null to read the directory
+   * @param sealed the result of `encodeStamps` at the last shutdown, or null to read the directory
    */
   constructor(dir: string, ids: readonly number[], sealed: string | null) {
     const run = (sql: string, json: string) => this.#database.prepare(sql).run(json);

@@ -18,7 +18,7 @@ import { FILE_TABLES, OWN_TABLES } from "../own-tables.ts";
 import { catalogOf, removeDatabaseFiles } from "../snapshot/pack.ts";
 import { SnapshotDirectory } from "../snapshot/snapshot-directory.ts";
 import { copyOne } from "../snapshot/snapshot-main.ts";
-import { Catalog, namedDirectory, namedPath } from "../state-machine/catalog.ts";
+import { Catalog, namedDirectory, namedFile, namedPath } from "../state-machine/catalog.ts";
 import { decodeSettings } from "../state-machine/cluster-settings.ts";
 
 /** Copies a database of a stopped node. @returns the database's last applied entry @throws like `withStopped` */
@@ -27,13 +27,13 @@ export function copyStopped(
   to: string,
   acceptsChangedFile = false,
   database: string = MAIN,
-): Promise<EntryId> {
-  return withStopped(dir, acceptsChangedFile, (path) => copyOne(path, database, to));
+): Promise<EntryId & { readonly problem?: string }> {
+  return withStopped(dir, acceptsChangedFile, database, (path) => copyOne(path, database, to));
 }
 
 /** Returns the names of a stopped node's named databases. @throws like `withStopped` */
 export function listStopped(dir: string, acceptsChangedFile = false): Promise<string[]> {
-  return withStopped(dir, acceptsChangedFile, async (path) =>
+  return withStopped(dir, acceptsChangedFile, MAIN, async (path) =>
     catalogOf(path, true)
       .map(({ name }) => name)
       .filter((name) => !isStagingName(name))
@@ -50,6 +50,7 @@ export function listStopped(dir: string, acceptsChangedFile = false): Promise<st
 async function withStopped<T>(
   dir: string,
   acceptsChangedFile: boolean,
+  database: string,
   use: (path: string) => Promise<T>,
 ): Promise<T> {
   const path = join(dir, "main.db");
@@ -68,11 +69,11 @@ async function withStopped<T>(
           "Start the node once to complete the replacement",
       );
     }
-    const found = new FileSeal(path).check();
-    if (found.kind === "changed" && !acceptsChangedFile) {
+    const change = acceptsChangedFile ? null : externalChange(path, database);
+    if (change !== null) {
       throw new BalsaError(
         "FILE_CHANGED",
-        `${modifiedExternally(found.what, path)}. Copy another node's database, or ` +
+        `${change}. Copy another node's database, or ` +
           "copy this one as it is with --accept-changed-file",
       );
     }
@@ -80,6 +81,17 @@ async function withStopped<T>(
   } finally {
     lock.release();
   }
+}
+
+/** Describes how another program has changed main.db or this database since the node stopped, or returns null. */
+function externalChange(path: string, name: string): string | null {
+  const seal = new FileSeal(path);
+  const found = seal.check();
+  if (found.kind === "changed") return modifiedExternally(found.what, path);
+  if (isMain(name)) return null;
+  const row = withDatabaseFile(path, { readonly: true }, (main) => new Catalog(main).byName(name));
+  const isChanged = row !== undefined && seal.hasChanged(namedFile(row.id));
+  return isChanged ? modifiedExternally("its size or time differs", namedPath(path, row.id)) : null;
 }
 
 /**

@@ -58,7 +58,7 @@ export function adoptMoved(path: string, nowMs: number): void {
     database.pragma("journal_mode = DELETE");
     database.pragma("synchronous = EXTRA");
     database.exec(
-      "UPDATE main.balsa_meta SET applied_index = 0, applied_term = 0, origin_index = 0",
+      "UPDATE main.balsa_meta SET applied_index = 0, applied_term = 0, origin_index = 0, settled = NULL",
     );
   });
 }

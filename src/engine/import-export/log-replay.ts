@@ -101,7 +101,7 @@ export class LogReplay {
 
   /**
    * Applies the next entries. @returns the first entry whose effects differ (it is not applied), or null if all match
-   * @throws ReplayDiffers if the database does not match a logged content digest
+   * @throws ReplayDiffers if main does not match a logged content digest. A named database is quarantined instead
    */
   apply(entries: readonly Entry[]): DigestMismatch | null {
     let done = 0;
@@ -153,26 +153,25 @@ export class LogReplay {
     const snapshot = new ContentSnapshot(this.#path, this.#extensions, from);
     this.#check = { index, snapshot };
     snapshot.open();
-    const lost = new Set(this.catalog().flatMap(({ id, fault }) => (fault === null ? [] : [id])));
-    // The digest covers the whole round.
-    if (snapshot.ids.some((id) => this.#skipped.has(id) || lost.has(id))) this.#endSnapshot();
+    if (snapshot.ids.every((id) => this.#skipped.has(id))) this.#endSnapshot();
   }
 
   #endCheck(index: number, digest: string): void {
     if (this.#check?.index !== index) return;
     const { snapshot } = this.#check;
-    const found = snapshot.read().content;
+    const expected: Record<number, string | undefined> = JSON.parse(digest);
+    const found = new Map<number, string | null>();
+    snapshot.read({ database: (id, digests) => found.set(id, digests?.content ?? null) });
     this.#endSnapshot();
-    if (found !== digest) {
-      const names = this.catalog()
-        .filter(({ id }) => snapshot.ids.includes(id))
-        .map(({ name }) => name);
-      throw new ReplayDiffers(
-        `the content before entry ${index} differs from that of the cluster in ${names.join(" or ") || MAIN}: ` +
-          `its digest is ${found} instead of ${digest}`,
-      );
+    for (const [id, content] of found) {
+      if (expected[id] === undefined || this.#skipped.has(id)) continue;
+      const reason =
+        `the content before entry ${index} differs from that of the cluster${id === 0 ? ` in ${MAIN}` : ""}: ` +
+        `its digest is ${content} instead of ${expected[id]}`;
+      if (content === expected[id]) this.#checked.set(id, index - 1);
+      else if (id === 0) throw new ReplayDiffers(reason);
+      else this.#engine.quarantine([{ id, cause: "outvoted", reason }]);
     }
-    for (const id of snapshot.ids) this.#checked.set(id, index - 1);
   }
 
   #endSnapshot(): void {

@@ -30,6 +30,7 @@ import type { ProcedureCode } from "../procedure/procedure-module.ts";
  *   `copying` if the request should be repeated. Their id is 1, or 0 if the writer started the checkpoint itself.
  * - `configure`, `settle`, `limitSpace` and `checkFile` have no response. `spaceUsed` follows `ready` and `checkFile`.
  * - `reportTables` has no response. While it is on, `tablesWritten` precedes `applied` and `committed` if the tables are known.
+ * - `quarantine`, `repair` and `trace` have no response. `health` and `using` can precede any other frame.
  * - After `changed`, the writer responds only to `close`.
  * - `proceduresLoaded` is sent once, before the response to the first procedure call. It contains the error or null.
  * - `copierFailed` is sent once, if the background checkpointer fails.
@@ -46,6 +47,9 @@ export const TO_WRITER = {
   limitSpace: 9,
   reportTables: 10,
   recover: 11,
+  quarantine: 12,
+  repair: 13,
+  trace: 14,
 } as const;
 export const FROM_WRITER = {
   ready: 1,
@@ -65,6 +69,8 @@ export const FROM_WRITER = {
   tablesWritten: 15,
   recovered: 16,
   namedUsage: 17,
+  health: 18,
+  using: 19,
 } as const;
 
 /** The first byte of the response to a step in a read-only transaction. A BatchResult or a Failure follows. */
@@ -118,6 +124,7 @@ export const FROM_DIGEST = {
   table: 4,
   done: 5,
   fault: 6,
+  database: 7,
 } as const;
 
 export type ChildRole = "writer" | "reader" | "snapshot" | "extensions" | "procedures";
@@ -127,7 +134,8 @@ export type SnapshotTask =
   /** Copies `database` to `to`, or packs all databases if it is null. Writes the hashes, and responds with a SnapshotManifest. */
   | {
       readonly kind: "copy";
-      readonly database: string | null;
+      /** A name, or the id of a named database. */
+      readonly database: string | number | null;
       readonly to: string;
       readonly hashes: string;
     }
@@ -137,7 +145,7 @@ export type SnapshotTask =
   | ({ readonly kind: "digest" } & DigestScope)
   /** Checks the database, which no other process may have open, and responds with its last applied entry. */
   | { readonly kind: "inspect" }
-  | { readonly kind: "accept"; readonly lastIndex: number }
+  | { readonly kind: "accept" }
   /** Runs the jobs of a file worker. */
   | { readonly kind: "files" };
 

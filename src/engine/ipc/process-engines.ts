@@ -1,10 +1,13 @@
 /** The interfaces through which the writer's and readers' main loops drive SQLite. */
 
+import type { QuarantineRequest } from "../../model/quarantine.ts";
 import type {
+  DatabaseHealth,
   DigestMismatch,
   EngineState,
   ExecuteJob,
   ExecuteOutcome,
+  RepairJob,
   SpaceLimit,
   Verdict,
 } from "../../ports/engine.ts";
@@ -32,7 +35,13 @@ export interface WriterEngine {
   readonly space?: EngineSpace;
   /** Whether named databases have commits that only a further `checkpoint` will sync. */
   readonly hasUnsynced?: boolean;
+  /** This is the same object until something changes. */
+  readonly health?: DatabaseHealth;
+  /** If set, it is called like `WriterEvents.using`. */
+  trace?: ((id: number) => void) | null;
   namedUsage?(): NamedUsage;
+  quarantine?(requests: readonly QuarantineRequest[]): void;
+  repair?(job: RepairJob): void;
   execute(job: ExecuteJob, delayMs?: () => number): ExecuteOutcome;
   apply(entries: readonly Entry[]): {
     readonly last: EntryId;

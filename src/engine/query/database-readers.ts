@@ -8,8 +8,9 @@ import {
   isMain,
   MAIN,
 } from "../../model/databases.ts";
-import { BalsaError } from "../../model/errors.ts";
-import { isDamage } from "../engine-fault.ts";
+import { BalsaError, SqlError } from "../../model/errors.ts";
+import { databaseRepairing, type Fault } from "../../model/quarantine.ts";
+import { faultOf, isDamage } from "../engine-fault.ts";
 import type { ReaderEngine } from "../ipc/process-engines.ts";
 import { type CatalogRow, namedPath } from "../state-machine/catalog.ts";
 import {
@@ -32,11 +33,13 @@ export class DatabaseReaders implements ReaderEngine {
   readonly #options: DatabaseReadersOptions;
   readonly #main: ReadExecutor;
   /** Keyed by name, and ordered by last use. */
-  readonly #open = new Map<string, { readonly id: number; readonly executor: ReadExecutor }>();
+  readonly #open = new Map<string, { readonly row: CatalogRow; readonly executor: ReadExecutor }>();
   /** The named databases that have a snapshot until `release`. */
   readonly #held = new Map<string, ReadExecutor>();
   #isHeld = false;
   #current: ReadExecutor;
+  /** The database of the latest query. */
+  #name = MAIN;
 
   /** @param options `path` is that of main.db */
   constructor(options: DatabaseReadersOptions) {
@@ -61,7 +64,22 @@ export class DatabaseReaders implements ReaderEngine {
     // The name may belong to a new database before the node learns that the token has ended with the old one.
     if (token !== undefined && this.#main.tokens.find(token)?.database !== (database ?? MAIN))
       throw new BalsaError("UNAUTHENTICATED", "the token was removed while the request waited");
-    return this.#current.start(statement);
+    this.#name = database ?? MAIN;
+    try {
+      return this.#current.start(statement);
+    } catch (error) {
+      throw this.#explain(error);
+    }
+  }
+
+  /** Turns corruption in a named database into an error that makes the node quarantine it. */
+  #explain(error: unknown): unknown {
+    const row = this.#open.get(this.#name)?.row;
+    const isCorrupt =
+      error instanceof SqlError && /^SQLITE_(CORRUPT(_INDEX)?|NOTADB)$/.test(error.code);
+    return row !== undefined && isCorrupt
+      ? unusable(row, { cause: "corrupt", reason: error.message })
+      : error;
   }
 
   /** Returns tokens as JSON. @param keys hashes of tokens, or names of databases; a hash is too long to be a name */
@@ -79,35 +97,41 @@ export class DatabaseReaders implements ReaderEngine {
   /** Takes the snapshot of main.db first. While it is held, no checkpoint can complete, so the file is not deleted. */
   #use(name: string): ReadExecutor {
     const row = this.#main.findDatabase(name);
-    if (this.#open.get(name)?.id !== row?.id) this.#close(name);
-    if (row === undefined) throw this.#main.moves.missing(name);
-    const open = this.#open.get(name) ?? { id: row.id, executor: this.#connect(row) };
-    this.#open.delete(name);
-    this.#open.set(name, open);
-    const { executor } = open;
-    if (this.#isHeld) executor.hold();
-    if (executor.readAppliedIndex() < row.appliedIndex) {
+    const known = this.#open.get(name)?.row;
+    if (known?.id !== row?.id || known?.generation !== row?.generation || row?.fault !== null)
       this.#close(name);
-      throw incomplete(name, "has lost writes");
+    if (row === undefined) throw this.#main.moves.missing(name);
+    if (row.fault !== null) throw databaseRepairing(name);
+    let executor: ReadExecutor;
+    try {
+      const open = this.#open.get(name) ?? { row, executor: this.#connect(row) };
+      this.#open.delete(name);
+      this.#open.set(name, open);
+      executor = open.executor;
+      if (this.#isHeld) executor.hold();
+      if (executor.readAppliedIndex() < row.appliedIndex)
+        throw unusable(row, { cause: "failed", reason: "its file has lost writes" });
+    } catch (error) {
+      this.#close(name);
+      const fault = isDamage(error) ? faultOf(error, () => true) : null;
+      throw fault === null ? error : unusable(row, fault);
     }
     if (this.#isHeld) this.#held.set(name, executor);
     return executor;
   }
 
-  #connect({ name, id }: CatalogRow): ReadExecutor {
+  #connect(row: CatalogRow): ReadExecutor {
     const { path: mainPath, openMax = OPEN_MAX } = this.#options;
     const [oldest] = this.#open.keys();
     if (oldest !== undefined && this.#open.size >= openMax) this.#close(oldest);
-    const path = namedPath(mainPath, id);
-    if (!existsSync(path)) throw incomplete(name, "is missing");
+    const path = namedPath(mainPath, row.id);
+    if (!existsSync(path)) throw unusable(row, { cause: "failed", reason: "its file is missing" });
     const database = openForReading(path);
     try {
-      const executor = new ReadExecutor({ ...this.#options, path, cacheKiB: CACHE_KIB }, database);
-      executor.readAppliedIndex();
-      return executor;
+      return new ReadExecutor({ ...this.#options, path, cacheKiB: CACHE_KIB }, database);
     } catch (error) {
       database.close();
-      throw isDamage(error) ? incomplete(name, "is damaged") : error;
+      throw error;
     }
   }
 
@@ -118,7 +142,11 @@ export class DatabaseReaders implements ReaderEngine {
   }
 
   next(step?: Uint8Array): ReadChunk {
-    return this.#current.next(step);
+    try {
+      return this.#current.next(step);
+    } catch (error) {
+      throw this.#explain(error);
+    }
   }
 
   stop(): void {
@@ -141,8 +169,8 @@ export class DatabaseReaders implements ReaderEngine {
   closeDropped(): void {
     if (this.#isHeld) return;
     this.#current = this.#main;
-    for (const [name, { id }] of this.#open)
-      if (!existsSync(namedPath(this.#options.path, id))) this.#close(name);
+    for (const [name, { row }] of this.#open)
+      if (!existsSync(namedPath(this.#options.path, row.id))) this.#close(name);
   }
 
   close(): void {
@@ -151,9 +179,6 @@ export class DatabaseReaders implements ReaderEngine {
   }
 }
 
-function incomplete(name: string, what: string): BalsaError {
-  return new BalsaError(
-    "NOT_SERVING",
-    `this node's file of database "${name}" ${what}; try another node`,
-  );
+function unusable({ name, id, generation }: CatalogRow, fault: Fault): BalsaError {
+  return databaseRepairing(name, { ...fault, id, generation });
 }

@@ -4,6 +4,7 @@
  *   outgoing-<n>.db, .hashes   copies for other nodes; deleted at a restart
  *   incoming.db, .json         a snapshot that is being fetched, and its manifest
  *   databases-<index>-<term>/  the named databases that belong to a ready or chosen snapshot, or to the incoming one
+ *   repair-<n>.db              the copy of a quarantined database that is being fetched; deleted at a restart
  *   compact.db                 a copy of the database without free pages, while it is written
  *   ready-<index>-<term>.db    a complete, checked and durable snapshot
  *   chosen-<index>-<term>.db   replaces the database, and the log stays; the next start finishes an interrupted replacement
@@ -63,6 +64,10 @@ export class SnapshotDirectory {
 
   get incomingManifest(): string {
     return join(this.path, "incoming.json");
+  }
+
+  repair(number: number): string {
+    return join(this.path, `repair-${number}.db`);
   }
 
   get compact(): string {

@@ -4,9 +4,10 @@
  * Child processes copy and check entire files, while this class reads and writes individual chunks.
  */
 
-import { constants } from "node:fs";
+import { createHash } from "node:crypto";
+import { constants, createReadStream } from "node:fs";
 import { type FileHandle, open, readFile, rm, stat, statfs, writeFile } from "node:fs/promises";
-import { isMain } from "../../model/databases.ts";
+import { MAIN } from "../../model/databases.ts";
 import { BalsaError, toError } from "../../model/errors.ts";
 import { overloaded } from "../../model/overload.ts";
 import type { Logger } from "../../ports/environment.ts";
@@ -18,6 +19,7 @@ import type {
   CopyChecker,
   DamagedDatabase,
   DamageReporter,
+  DatabaseChecker,
   DigestEvents,
   DigestScope,
   IncomingSnapshot,
@@ -27,16 +29,19 @@ import type {
   SnapshotManifest,
 } from "../../ports/snapshot.ts";
 import type { EntryId, LogIndex } from "../../raft/entry.ts";
-import { PRIVATE_FILE, writeFully } from "../../std/files.ts";
+import { PRIVATE_FILE, syncPath, writeFully } from "../../std/files.ts";
 import { PAGE_HASH_BYTES, PAGES_IN_CHUNK } from "../../wire/snapshot-sizes.ts";
 import { withDeepCheck } from "../content/deep-check.ts";
 import { startDigest } from "../content/digest-client.ts";
+import { checkFile } from "../file-worker/check-file.ts";
 import { ProcessFileWorker } from "../file-worker/file-worker-client.ts";
 import type { ChildEvents } from "../ipc/child-process.ts";
 import type { ChildSupply } from "../ipc/child-supply.ts";
 import { decodeJson, decodeText, FROM_SNAPSHOT, type SnapshotTask } from "../ipc/pipe-messages.ts";
+import { namedPath } from "../state-machine/catalog.ts";
 import { checkCopy, checkSnapshot } from "./check-pack.ts";
 import { compactAll } from "./compact.ts";
+import { removeDatabaseFiles } from "./pack.ts";
 import type { SnapshotDirectory } from "./snapshot-directory.ts";
 
 export interface SnapshotFilesOptions {
@@ -66,7 +71,7 @@ interface Task {
 
 interface Copy {
   /** The database in the copy, or null for a pack of all databases. */
-  readonly database: string | null;
+  readonly database: string | number | null;
   readonly manifest: SnapshotManifest;
   readonly path: string;
   readonly hashesPath: string;
@@ -78,7 +83,9 @@ interface Copy {
   expiry: NodeJS.Timeout | null;
 }
 
-export class ProcessSnapshotFiles implements SnapshotFiles, Compactor, CopyChecker, DamageReporter {
+export class ProcessSnapshotFiles
+  implements SnapshotFiles, Compactor, CopyChecker, DamageReporter, DatabaseChecker
+{
   readonly #options: SnapshotFilesOptions;
   readonly #copies = new Set<Copy>();
   /** The copy that is being written. Concurrent requests wait for it. */
@@ -89,6 +96,7 @@ export class ProcessSnapshotFiles implements SnapshotFiles, Compactor, CopyCheck
   #incoming: IncomingFile | null = null;
   #begun: string | null = null;
   #copyNumber = 0;
+  #repairPath: string | null = null;
   /** Serializes calls to `receive`, because they use the same file. */
   #receiving: Promise<unknown> = Promise.resolve();
   #suspended = false;
@@ -116,7 +124,7 @@ export class ProcessSnapshotFiles implements SnapshotFiles, Compactor, CopyCheck
   async #offer(
     atLeast: LogIndex,
     id: string | null,
-    database: string | null,
+    database: Copy["database"],
   ): Promise<OutgoingSnapshot> {
     const current = [...this.#copies].filter((copy) => !copy.isStale && copy.database === database);
     for (const copy of current) {
@@ -133,6 +141,39 @@ export class ProcessSnapshotFiles implements SnapshotFiles, Compactor, CopyCheck
       this.#making = null;
     });
     return this.#use(await this.#making);
+  }
+
+  offerChecked(id: number, done: Completion<OutgoingSnapshot>): void {
+    notify(this.#offerChecked(id), done);
+  }
+
+  /** An earlier copy is never reused, because the database may have been repaired since. */
+  async #offerChecked(id: number): Promise<OutgoingSnapshot> {
+    for (const copy of this.#copies) if (copy.database === id) copy.isStale = true;
+    const offer = await this.#offer(0, null, id);
+    const { path = "" } = [...this.#copies].find((copy) => copy.manifest === offer.manifest) ?? {};
+    try {
+      const damage = offer.manifest.problem ?? (await this.#damageIn(path));
+      if (damage === null) return offer;
+      this.#onDamage({ id, name: "", reason: damage });
+      throw new Error(`its copy is unusable too: ${damage}`);
+    } catch (error) {
+      offer.release();
+      throw error;
+    }
+  }
+
+  checkDatabase(id: number, done: (error: Error | null) => void): void {
+    const checked = this.#damageIn(namedPath(this.#options.directory.database, id));
+    notify(checked, (error, damage) => done(damage === null ? error : new Error(damage)));
+  }
+
+  /** A file that is too costly to check counts as intact. */
+  async #damageIn(path: string): Promise<string | null> {
+    const check = await this.#withWorker((worker) =>
+      checkFile(worker, { path, check: "integrity_check", isLive: true }),
+    );
+    return check.kind === "damaged" ? check.reason : null;
   }
 
   checkCopy(id: string, done: Completion<CopyCheck>): void {
@@ -163,12 +204,13 @@ export class ProcessSnapshotFiles implements SnapshotFiles, Compactor, CopyCheck
         released = true;
         copy.users -= 1;
         if (copy.users > 0) return;
-        copy.expiry = setTimeout(() => void this.#drop(copy), this.#options.keepMs).unref();
+        const keepMs = typeof copy.database === "number" ? 0 : this.#options.keepMs;
+        copy.expiry = setTimeout(() => void this.#drop(copy), keepMs).unref();
       },
     };
   }
 
-  async #make(database: string | null): Promise<Copy> {
+  async #make(database: Copy["database"]): Promise<Copy> {
     const { directory, logger } = this.#options;
     for (const copy of [...this.#copies]) {
       if (this.#copies.size >= COPIES_MAX && copy.users === 0) await this.#drop(copy);
@@ -176,7 +218,7 @@ export class ProcessSnapshotFiles implements SnapshotFiles, Compactor, CopyCheck
     if (this.#copies.size >= COPIES_MAX) throw new Error("too many snapshots are being fetched");
     await directory.create();
     // The size of a named database is unknown here. If its copy fills the disk, it is removed.
-    const isNamed = database !== null && !isMain(database);
+    const isNamed = database !== null && database !== MAIN;
     await this.#checkSpace(isNamed ? 0 : await directory.databasesBytes());
     this.#copyNumber += 1;
     const path = directory.outgoing(this.#copyNumber);
@@ -213,7 +255,7 @@ export class ProcessSnapshotFiles implements SnapshotFiles, Compactor, CopyCheck
     if (copy.users > 0 || !this.#copies.delete(copy)) return;
     if (copy.expiry !== null) clearTimeout(copy.expiry);
     await Promise.all([copy.file.close(), copy.hashes.close()]);
-    await removeFiles(copy.path, copy.hashesPath);
+    await removeFiles(copy.path, `${copy.path}-wal`, `${copy.path}-shm`, copy.hashesPath);
   }
 
   // --- fetching a snapshot ------------------------------------------------------------------------------------
@@ -263,6 +305,26 @@ export class ProcessSnapshotFiles implements SnapshotFiles, Compactor, CopyCheck
     return incoming;
   }
 
+  /** Each copy has its own path, so that a writer never installs a later, incomplete one in its place. */
+  receiveDatabase(manifest: SnapshotManifest, done: Completion<IncomingSnapshot>): string {
+    if (this.#repairPath !== null) removeDatabaseFiles(this.#repairPath);
+    this.#repairPath = this.#options.directory.repair(++this.#copyNumber);
+    notify(this.#receiveDatabase(manifest, this.#repairPath), done);
+    return this.#repairPath;
+  }
+
+  async #receiveDatabase(manifest: SnapshotManifest, path: string): Promise<IncomingSnapshot> {
+    await this.#options.directory.create();
+    await this.#checkSpace(manifest.bytes);
+    const check = async () => {
+      const digest = createHash("sha256");
+      for await (const chunk of createReadStream(path)) digest.update(chunk);
+      if (digest.digest("hex") !== manifest.digest) throw new Error("the digest differs");
+      await syncPath(path);
+    };
+    return new IncomingFile(await open(path, "wx+", PRIVATE_FILE), manifest, { check, ended() {} });
+  }
+
   async #checkSpace(bytes: number): Promise<void> {
     const { bavail, bsize } = await statfs(this.#options.directory.path);
     const needed = bytes + RESERVE_BYTES;
@@ -304,8 +366,8 @@ export class ProcessSnapshotFiles implements SnapshotFiles, Compactor, CopyCheck
     return (await this.#run({ kind: "inspect" })) as EntryId;
   }
 
-  async accept(lastIndex: LogIndex): Promise<void> {
-    await this.#run({ kind: "accept", lastIndex });
+  async accept(): Promise<void> {
+    await this.#run({ kind: "accept" });
   }
 
   compact(done: Completion<Compacted>): { cancel(): void } {

@@ -6,13 +6,14 @@ import { copyFile } from "node:fs/promises";
 import { crc32 } from "node:zlib";
 import Database from "better-sqlite3";
 import { isMain, noSuchDatabase } from "../../model/databases.ts";
-import type { Extension, KnownExtension } from "../../model/extension.ts";
+import type { Extension } from "../../model/extension.ts";
 import type { PackEnd, SnapshotManifest } from "../../ports/snapshot.ts";
 import type { Configuration, EntryId } from "../../raft/entry.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { createPrivateFile, fileSize } from "../../std/files.ts";
 import { invariant, unreachable } from "../../std/invariant.ts";
 import { decodeConfiguration } from "../../wire/configuration-codec.ts";
+import { readCommitTime } from "../../wire/log-codec.ts";
 import {
   PAGE_HASH_BYTES,
   SNAPSHOT_CHUNK_BYTES,
@@ -25,7 +26,6 @@ import { ForeignFile, isDamage } from "../engine-fault.ts";
 import { ChildChannel } from "../ipc/child-channel.ts";
 import { type ChildArguments, encodeJson, FROM_SNAPSHOT } from "../ipc/pipe-messages.ts";
 import { Catalog, type CatalogRow, namedPath } from "../state-machine/catalog.ts";
-import { openWriterConnection } from "../state-machine/writer-connection.ts";
 import { writeCatalogFile } from "./catalog-file.ts";
 import {
   catalogOf,
@@ -60,7 +60,7 @@ export async function runSnapshotTask(given: ChildArguments, path: string): Prom
         await copyDatabase(path, task.to);
         return done({});
       case "accept":
-        acceptDatabases(path, task.lastIndex, given.extensions);
+        acceptDatabase(path);
         return done({});
       case "inspect":
         return done(inspectDatabase(path, given.extensions));
@@ -77,6 +77,7 @@ interface CopiedState extends EntryId {
   readonly configuration: Configuration | null;
   readonly timeMs?: number;
   readonly through?: PackEnd;
+  readonly problem?: string;
 }
 
 /** Copies all databases into one file (pack.ts) without blocking the writer. */
@@ -154,23 +155,50 @@ function incompleteText({ appliedIndex }: CatalogRow, index: number): string {
   return `its file is at log index ${index} instead of ${appliedIndex}`;
 }
 
-/** Copies one database without blocking the writer. @throws BalsaError NO_SUCH_DATABASE */
-export async function copyOne(path: string, name: string, to: string): Promise<CopiedState> {
-  if (isMain(name)) return copyDatabase(path, to);
+/**
+ * Copies one database, given by its name or id, without blocking the writer. An unusable file is copied as it is.
+ * @throws BalsaError NO_SUCH_DATABASE
+ */
+export async function copyOne(
+  path: string,
+  name: string | number,
+  to: string,
+): Promise<CopiedState> {
+  if (typeof name === "string" && isMain(name)) return copyDatabase(path, to);
   const main = openDatabaseFile(path, { readonly: true });
   try {
     main.exec("BEGIN");
-    const mainAt = readState(main);
-    const row = new Catalog(main).byName(name);
-    if (row === undefined) throw noSuchDatabase(name);
-    const at = await copyDatabase(namedPath(path, row.id), to);
-    if (at.index < row.appliedIndex)
-      throw new Error(`database "${name}" is damaged: ${incompleteText(row, at.index)}`);
+    const [mainAt, catalog] = [readState(main), new Catalog(main)];
+    const row = typeof name === "string" ? catalog.byName(name) : catalog.byId(name);
+    if (row === undefined) throw noSuchDatabase(`${name}`);
+    const { problem, ...at } = await copyNamed(path, row, to);
+    if (problem !== null)
+      return { ...mainAt, problem: `${problem}. ${lackingText(catalog, row, to)}` };
     // The file has all of its entries up to the index of main.db.
-    return at.index > mainAt.index ? at : mainAt;
+    return at.index > mainAt.index ? { ...mainAt, ...at } : mainAt;
   } finally {
     main.close();
   }
+}
+
+/** Says which acknowledged writes the copy of an unusable file lacks. */
+function lackingText(
+  { quarantine }: Catalog,
+  { id, appliedIndex }: CatalogRow,
+  copy: string,
+): string {
+  let index: number;
+  try {
+    index = withDatabaseFile(copy, {}, readState).index;
+  } catch {
+    return "The file cannot be read, so any write may be missing";
+  }
+  const saved = quarantine.savedRange(id, index);
+  if (index < appliedIndex) return `The file lacks all writes after log entry ${index}`;
+  if (saved === null) return "The file has all acknowledged writes";
+  const [first] = quarantine.saved(id, index);
+  const since = new Date(readCommitTime(first?.payload ?? new Uint8Array(0))).toISOString();
+  return `The file lacks the writes since ${since}: ${saved.count} log entries between ${saved.first} and ${saved.last}`;
 }
 
 /** Copies all pages from a consistent snapshot without blocking the writer. The snapshot is held until `andThen` resolves. */
@@ -238,47 +266,11 @@ export function inspectDatabase(path: string, extensions: readonly Extension[] =
   });
 }
 
-/**
- * Accepts the databases as they are. A named one may be an older or a newer copy, or empty. The entries in the log do not fit
- * such a file, so it skips them all. A new origin makes the archive start over from a copy.
- *
- * @throws Error if a file is missing or damaged
- */
-export function acceptDatabases(
-  mainPath: string,
-  lastIndex: number,
-  extensions: readonly KnownExtension[] = [],
-): void {
-  withDatabaseFile(mainPath, {}, (main) => {
+/** Accepts main.db as it is. A new origin makes the archive start over from a copy. */
+export function acceptDatabase(path: string): void {
+  withDatabaseFile(path, {}, (main) => {
     main.pragma("synchronous = FULL");
-    const catalog = new Catalog(main);
-    const raiseOrigin = main.prepare(
-      "UPDATE main.balsa_meta SET origin_index = max(origin_index, applied_index, ?)",
-    );
-    // The files of a snapshot can be ahead of the log.
-    const origin = Number(main.prepare("SELECT origin_index FROM main.balsa_meta").pluck().get());
-    raiseOrigin.run(0);
-    for (const { name, id, syncedIndex } of catalog.all()) {
-      const path = namedPath(mainPath, id);
-      try {
-        if (statSync(path).size > 0) {
-          const { index } = inspectDatabase(path, extensions);
-          if (index >= syncedIndex && index <= Math.max(lastIndex, origin)) continue;
-        }
-      } catch (error) {
-        const advice = `to give up its data, put an empty file at ${path}`;
-        throw new Error(
-          `the file of database "${name}" is unusable (${messageOf(error)}); ${advice}`,
-        );
-      }
-      raiseOrigin.run(lastIndex);
-      const file = openWriterConnection(path, { extensions });
-      // Session ids must not be issued twice, and a restore to an earlier time must not start from this file.
-      file.exec(`BEGIN; DELETE FROM main.balsa_session;
-        UPDATE main.balsa_meta SET applied_index = ${lastIndex}, time_ms = ${Date.now()}, next_session = 1; COMMIT`);
-      file.close();
-      catalog.forgetProgress(id);
-    }
+    main.exec("UPDATE main.balsa_meta SET origin_index = max(origin_index, applied_index)");
   });
 }
 

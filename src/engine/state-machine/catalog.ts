@@ -12,7 +12,7 @@ import { survivesRestore } from "../../model/moves.ts";
 import type { Fault } from "../../model/quarantine.ts";
 import type { Verdict } from "../../ports/engine.ts";
 import type { LogIndex } from "../../raft/entry.ts";
-import { QUARANTINE_SCHEMA, QuarantineTable } from "./quarantine-table.ts";
+import { QUARANTINE_SCHEMA, QuarantineTable } from "../quarantine/quarantine-table.ts";
 
 const CATALOG_SCHEMA = `CREATE TABLE balsa_database(
   name TEXT PRIMARY KEY,
@@ -61,6 +61,11 @@ export function namedDirectory(mainPath: string): string {
 
 export function namedPath(mainPath: string, id: number): string {
   return join(namedDirectory(mainPath), namedFile(id));
+}
+
+/** Returns where a copy is kept that the node gave up without a majority against it. */
+export function asidePath(mainPath: string, id: number): string {
+  return `${namedPath(mainPath, id)}-aside`;
 }
 
 /** @throws Error unless the id is an integer. A catalog from an archive or a snapshot could otherwise choose any path. */
@@ -163,11 +168,6 @@ export class Catalog {
   setVerdict(id: number, verdict: Verdict): void {
     const update = "UPDATE main.balsa_database SET verdict = ? WHERE id = ?";
     this.#prepare(update).run(JSON.stringify(verdict), id);
-  }
-
-  /** Records that a file has been replaced, so that no entries are expected in it. */
-  forgetProgress(id: number): void {
-    this.#prepare(`UPDATE main.balsa_database SET ${NEW_FILE} WHERE id = ?`).run(id);
   }
 
   /** Records that all files start over with a new log, and removes the staging databases. */

@@ -67,7 +67,7 @@ export class VerdictState {
 }
 
 /** Compares two effects by digest, or by `detail` if they have no digest. */
-function isSame(one: EntryEffect, other: EntryEffect): boolean {
+export function isSame(one: EntryEffect, other: EntryEffect): boolean {
   return one.digest === other.digest && (one.digest !== 0 || one.detail === other.detail);
 }
 
@@ -86,7 +86,7 @@ export function compare(
 // --- codecs for entries that a node proposes without its state machine -----------------------------------------------
 
 export const verdictCodec: VerdictCodec = {
-  encode: (verdict) => encodeNodeAction({ kind: "verdict", verdict }),
+  encode: (verdict, database) => encodeNodeAction({ kind: "verdict", verdict }, database),
   read: (entry) => {
     const found = read(entry);
     return found?.kind === "verdict" ? { ...found.verdict, at: entry.index } : null;

@@ -4,9 +4,11 @@
  * These files commit before main.db, whose catalog records how far each has got and whether that is on disk. A file can
  * therefore be ahead of main.db, and then skips the entries that it has. After a power cut it can also be behind, and then needs
  * the entries after its floor again.
+ *
+ * A file that fails is quarantined, and its entries are saved instead of applied (docs/decisions/quarantine.md).
  */
 
-import { existsSync, mkdirSync, readdirSync, rmSync, statSync } from "node:fs";
+import { closeSync, existsSync, mkdirSync, openSync, readdirSync, rmSync, statSync } from "node:fs";
 import { dirname, join } from "node:path";
 import type { Database } from "better-sqlite3";
 import {
@@ -20,19 +22,28 @@ import {
 } from "../../model/databases.ts";
 import { BalsaError } from "../../model/errors.ts";
 import { limitExceeded } from "../../model/limits.ts";
-import type { EntryId, LogIndex } from "../../raft/entry.ts";
+import { databaseRepairing, type Fault } from "../../model/quarantine.ts";
+import type { DigestMismatch } from "../../ports/engine.ts";
+import type { Entry, EntryId, LogIndex } from "../../raft/entry.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { fileSize, PRIVATE_DIRECTORY, syncPathNow } from "../../std/files.ts";
-import type { CatalogAction, CatalogChange, WriteContext } from "../../wire/generated/messages.ts";
-import { ClosedFiles, firstChange, type Stamp, stampOf } from "../data-dir/file-stamps.ts";
+import type {
+  CatalogAction,
+  CatalogChange,
+  Command,
+  WriteContext,
+} from "../../wire/generated/messages.ts";
+import { decodeCommand } from "../../wire/log-codec.ts";
+import { ClosedFiles, changedFiles, changedSince, stampOf } from "../data-dir/file-stamps.ts";
 import { withDatabaseFile } from "../database-file.ts";
-import { FileChanged, isDamage, isSqliteError } from "../engine-fault.ts";
+import { DatabaseFault, FileChanged, faultOf, isDamage, isSqliteError } from "../engine-fault.ts";
 import { adopt, adoptMoved, assemble } from "../import-export/load-database.ts";
 import type { NamedUsage } from "../ipc/process-engines.ts";
+import { Quarantines } from "../quarantine/quarantines.ts";
 import { removeDatabaseFiles } from "../snapshot/pack.ts";
 import { type Catalog, type CatalogRow, namedDirectory, namedPath } from "./catalog.ts";
 import type { MoveTable } from "./move-table.ts";
-import type { ReplicatedDatabase } from "./replicated-database.ts";
+import type { DatabaseAction, Difference, ReplicatedDatabase } from "./replicated-database.ts";
 import type { SpaceGuard } from "./space-guard.ts";
 import type { TokenTable } from "./token-table.ts";
 
@@ -41,12 +52,16 @@ export interface NamedDatabasesParts {
   readonly catalog: Catalog;
   readonly tokens: Pick<TokenTable, "replaceAll">;
   readonly moves: Pick<MoveTable, "missing">;
-  readonly space: Pick<SpaceGuard, "requireAmple">;
+  readonly space: Pick<SpaceGuard, "requireAmple" | "isAmple">;
   /** How many files stay open. Files with an open transaction are not closed, even beyond this number. */
   readonly openMax: number;
   readonly takeStamps?: (() => string | null) | undefined;
   /** Opens a file, and creates it if it is missing. */
   connect(path: string, id: number): ReplicatedDatabase;
+  /** Begins a transaction in main.db unless one is open. */
+  begin(): void;
+  /** See `WriterEvents.using`. */
+  trace(id: number): void;
 }
 
 interface Open {
@@ -54,9 +69,9 @@ interface Open {
   readonly id: number;
   readonly database: ReplicatedDatabase;
   readonly inode: number | undefined;
+  /** The entries that a follower has applied in the open transaction. */
+  entries: Entry[];
 }
-
-type Listed = Pick<CatalogRow, "name" | "id">;
 
 /** Maximum number of files that one call to `sync` writes to disk, since the writer waits for each. */
 const SYNCS_MAX = 32;
@@ -69,8 +84,16 @@ const STAMPS_PER_CHECK = 100;
 const INSPECTIONS_PER_CHECK = 4;
 /** The most memory that an open file keeps between requests: its page cache, schema and statements. */
 const OPEN_BYTES = 2.5 * 1024 * 1024;
+const MISSING: Fault = { cause: "failed", reason: "its file is missing or empty" };
+const CHANGED: Fault = {
+  cause: "changed",
+  reason: "another program wrote to its file after the node had closed it",
+};
 
 export class NamedDatabases {
+  readonly quarantines: Quarantines;
+  /** The database whose interactive transaction resumes after the current commit. It must stay open. */
+  resuming: number | undefined;
   readonly #parts: NamedDatabasesParts;
   /** Keyed by id, and ordered by last use. */
   readonly #open = new Map<number, Open>();
@@ -81,18 +104,25 @@ export class NamedDatabases {
   readonly #floors = new Map<number, LogIndex>();
   /** The databases that an earlier writer left unsynced, and that may therefore have lost commits. */
   readonly #inherited = new Map<number, CatalogRow>();
+  /** Those that have lost commits, starting with the lowest floor. It is null until `recover` has looked for them. */
+  #behind: Map<number, CatalogRow> | null = null;
   /** The files that were synced since the last commit, which the next commit records. */
   readonly #synced = new Set<number>();
   /** The names of the databases that were changed since the last call to `takeWritten`, or null if there are too many. */
   #written: Set<string> | null = new Set();
   #mayHaveUnlisted = true;
+  /** The database of the innermost `attempt`, or 0. */
+  #using = 0;
   readonly #dir: string;
   readonly #closed: ClosedFiles;
 
   constructor(parts: NamedDatabasesParts) {
     this.#parts = parts;
     this.#dir = namedDirectory(parts.mainPath);
-    this.#closed = new ClosedFiles(this.#dir, parts.catalog.ids(), parts.takeStamps?.() ?? null);
+    this.quarantines = new Quarantines(parts.catalog, parts.mainPath);
+    const sealed = parts.takeStamps?.() ?? null;
+    this.#closed = new ClosedFiles(this.#dir, parts.catalog.ids(), sealed);
+    if (sealed !== null) this.#quarantineChanged(changedSince(this.#dir, sealed));
     for (const row of parts.catalog.unsynced()) {
       this.#floors.set(row.id, row.floor ?? 0);
       this.#inherited.set(row.id, row);
@@ -128,83 +158,121 @@ export class NamedDatabases {
 
   /**
    * Returns a database for a request, and includes it in the next commit.
-   * @throws BalsaError if the name is not in the catalog, or FileChanged if its file is missing or has lost entries
+   * @throws BalsaError if the name is not in the catalog, or the database is quarantined
    */
   byName(name: string): ReplicatedDatabase {
-    const open = this.#openByName.get(name);
-    if (open !== undefined) return this.#touch(open);
-    const row = this.#parts.catalog.byName(name);
-    if (row === undefined) throw this.#parts.moves.missing(name);
-    return this.#touch(this.#openFile(row, row.appliedIndex));
+    const id = this.#openByName.get(name)?.id ?? this.#parts.catalog.byName(name)?.id;
+    if (id === undefined) throw this.#parts.moves.missing(name);
+    const database = this.byId(id);
+    if (database === null) throw databaseRepairing(name);
+    return database;
   }
 
-  /** Like `byName`, for a log entry. Returns null if there is no such database. */
+  /** Like `byName`, but returns null if there is no such database, or if it is quarantined. */
   byId(id: number): ReplicatedDatabase | null {
-    const open = this.#open.get(id);
-    if (open !== undefined) return this.#touch(open);
-    const row = this.#parts.catalog.byId(id);
-    return row === undefined ? null : this.#touch(this.#openFile(row, row.appliedIndex));
+    if (this.quarantines.has(id)) return null;
+    const known = this.#open.get(id);
+    if (known !== undefined && this.#touched.has(known)) return known.database;
+    const row = known === undefined ? this.#parts.catalog.byId(id) : this.#inherited.get(id);
+    if (known === undefined && row === undefined) return null;
+    // Recovery may have opened the file before it was complete.
+    if (row !== undefined && !this.#use(id, () => this.open(row, row.appliedIndex))) return null;
+    this.touch(id);
+    return this.#open.get(id)?.database ?? null;
   }
 
-  #touch(open: Open): ReplicatedDatabase {
-    if (this.#touched.has(open)) return open.database;
-    // `behind` may have opened the file without this check.
-    requireIndex(
-      open,
-      open.database.applied.index,
-      this.#inherited.get(open.id)?.appliedIndex ?? 0,
-    );
+  /** Includes an open database in the next commit. */
+  touch(id: number): void {
+    const open = this.#open.get(id) as Open;
     this.#touched.add(open);
-    this.#open.delete(open.id);
-    this.#open.set(open.id, open);
+    this.#open.delete(id);
+    this.#open.set(id, open);
+  }
+
+  /**
+   * Opens a file unless it is open. Call this inside `attempt`. The caller commits the file.
+   * @param atLeast the index that the file must have reached
+   */
+  open({ name, id }: CatalogRow, atLeast: LogIndex): ReplicatedDatabase {
+    let open = this.#open.get(id);
+    if (open === undefined) {
+      this.#evict(this.#parts.openMax - 1);
+      const path = this.#path(id);
+      const inode = inodeOf(path);
+      if (fileSize(path) === 0) throw new DatabaseFault(MISSING);
+      if (changedFiles(this.#dir, this.#closed.find(`${id}.db`)).length > 0)
+        throw new DatabaseFault(CHANGED);
+      this.#closed.remove(`${id}.db`);
+      open = { name, id, inode, database: this.#parts.connect(path, id), entries: [] };
+      this.#open.set(id, open);
+      this.#openByName.set(name, open);
+      open.database.connection.requests.keys.databaseName = name;
+      open.database.load();
+    }
+    requireIndex(open.database.applied.index, atLeast);
     return open.database;
   }
 
-  /** @param atLeast the index that the file must have reached */
-  #openFile({ name, id }: CatalogRow, atLeast: LogIndex): Open {
-    this.#evict(this.#parts.openMax - 1);
-    const path = this.#path(id);
-    const inode = inodeOf(path);
-    if (fileSize(path) === 0) throw changed({ name, id }, "is missing or empty");
-    this.#requireUnchanged(this.#closed.find(`${id}.db`));
-    this.#closed.remove(`${id}.db`);
-    let database: ReplicatedDatabase | undefined;
-    try {
-      database = this.#parts.connect(path, id);
-      database.connection.requests.keys.databaseName = name;
-      database.load();
-      const open = { name, id, inode, database };
-      requireIndex(open, database.applied.index, atLeast);
-      this.#open.set(id, open);
-      this.#openByName.set(name, open);
-      return open;
-    } catch (error) {
-      database?.close();
-      throw isDamage(error) ? changed({ name, id }, `is damaged: ${messageOf(error)}`) : error;
+  /**
+   * Applies an entry on a follower, or saves it if its database is quarantined or fails now.
+   * @returns null unless the entry is unknown to this build, or the catalog has diverged
+   */
+  applyEntry(
+    id: number,
+    entry: Entry,
+    command: Command,
+    action: DatabaseAction,
+  ): Difference | null {
+    const database = this.byId(id);
+    let difference = null as Difference | null;
+    if (database === null) {
+      if (this.quarantines.has(id)) this.save(id, entry);
+      else {
+        const detail = "its database does not exist";
+        difference = {
+          mismatch: { index: entry.index, expected: command.digest, found: 0, detail },
+          keep: null,
+        };
+      }
+    } else if (entry.index > database.applied.index) {
+      this.#open.get(id)?.entries.push(entry);
+      this.#use(id, () => {
+        const found = database.apply(entry, command, action);
+        if (found !== null && found.mismatch.isUnknown !== true) throw diverged(found.mismatch);
+        difference = found;
+      });
     }
+    return difference;
   }
 
   /** Closes the least recently used files until `count` are left. */
   #evict(count: number): void {
     for (const open of this.#open.values()) {
       if (this.#open.size <= count || this.#touched.has(open)) return;
-      this.#check(open);
-      try {
-        // Closing does this too, but not while a reader has the file open.
-        open.database.connection.wal.truncateUnlessRead();
-      } catch (error) {
-        if (!isSqliteError(error) || error.code !== "SQLITE_FULL") throw error;
-      }
-      this.#close(open);
+      if (open.id === this.resuming) continue;
+      this.#use(open.id, () => {
+        this.#check(open);
+        try {
+          // Closing does this too, but not while a reader has the file open.
+          open.database.connection.wal.truncateUnlessRead();
+        } catch (error) {
+          if (!isSqliteError(error) || error.code !== "SQLITE_FULL") throw error;
+        }
+        this.#close(open);
+      });
     }
   }
 
   #close(open: Open): void {
     open.database.close();
-    this.#closed.add(`${open.id}.db`, stampOf(this.#path(open.id)));
+    if (!this.quarantines.has(open.id)) this.#stamp(open.id);
     this.#open.delete(open.id);
     this.#openByName.delete(open.name);
     this.#touched.delete(open);
+  }
+
+  #stamp(id: number): void {
+    this.#closed.add(`${id}.db`, stampOf(this.#path(id)));
   }
 
   /** Rolls back and closes all files. */
@@ -217,20 +285,92 @@ export class NamedDatabases {
     for (const open of this.#touched) this.#close(open);
     this.#evict(0);
     const files = this.#closed.all();
-    this.#requireUnchanged(files);
+    this.#quarantineChanged(changedFiles(this.#dir, files));
     for (const [name, [, modifiedMs]] of files) if (modifiedMs === null) this.#inspect(name);
     this.sync(Number.POSITIVE_INFINITY);
     this.close();
   }
 
+  // --- faults -------------------------------------------------------------------------------------------------
+
+  /** Runs code that uses only one database. @returns that database's fault, or null if there was none */
+  attempt(id: number, use: () => unknown): Fault | null {
+    const outer = this.#using;
+    this.#using = id;
+    this.#parts.trace(id);
+    let fault: Fault | null = null;
+    try {
+      use();
+    } catch (error) {
+      fault = this.faultOf(error);
+    }
+    this.#using = outer;
+    this.#parts.trace(outer);
+    return fault;
+  }
+
+  /** @throws the error if it is due to the host */
+  faultOf(error: unknown): Fault {
+    const fault = faultOf(error, () => isOutOfDescriptors() || !this.#parts.space.isAmple());
+    if (fault === null) throw error;
+    return fault;
+  }
+
+  /** Like `attempt`, but quarantines the database if it fails. @returns whether the code succeeded */
+  #use(id: number, use: () => unknown): boolean {
+    const fault = this.attempt(id, use);
+    if (fault !== null) this.fail(id, fault);
+    return fault === null;
+  }
+
+  /** Quarantines a database and rolls it back. A follower saves the entries that this undoes. */
+  fail(id: number, fault: Fault): void {
+    const entries = this.#open.get(id)?.entries ?? [];
+    this.quarantines.add({ id, ...fault });
+    this.discard(id);
+    for (const entry of entries) this.save(id, entry);
+  }
+
+  /** Rolls back and closes a quarantined database, and stops watching its file. */
+  discard(id: number): void {
+    const open = this.#open.get(id);
+    if (open !== undefined) this.#close(open);
+    this.#closed.remove(`${id}.db`);
+  }
+
+  /** Saves an entry of a quarantined database in the open transaction of main.db. */
+  save(id: number, entry: Entry): void {
+    this.#parts.begin();
+    this.#parts.catalog.quarantine.save(id, entry);
+    // Its live queries must move to another node.
+    this.#noteWritten(this.quarantines.get(id)?.name ?? "");
+  }
+
+  /** Call this when the catalog records that a closed file is complete and on disk. */
+  repaired({ id, name }: CatalogRow): void {
+    this.#forgetProgress(id);
+    this.quarantines.remove(id);
+    this.#stamp(id);
+    this.#noteWritten(name);
+  }
+
   // --- changes by other programs ------------------------------------------------------------------------------
 
-  /** Checks the open files, and the next few closed ones. @throws FileChanged */
+  /** Checks the open files, and the next few closed ones. */
   detectChange(): void {
-    for (const open of this.#open.values()) this.#check(open);
+    for (const open of this.#open.values()) {
+      const { id } = open;
+      const fault = this.quarantines.has(id) ? null : this.attempt(id, () => this.#check(open));
+      if (fault !== null) this.quarantines.add({ id, ...fault });
+      // The requests that a leader has executed are committed first.
+      if (this.quarantines.has(id) && !this.#touched.has(open)) this.discard(id);
+    }
     const due = this.#closed.toInspect(INSPECTIONS_PER_CHECK);
-    this.#requireUnchanged([...due, ...this.#closed.next(STAMPS_PER_CHECK)]);
+    this.#quarantineChanged(
+      changedFiles(this.#dir, [...due, ...this.#closed.next(STAMPS_PER_CHECK)]),
+    );
     for (const [name] of due) this.#inspect(name);
+    this.quarantines.checkSetAside();
   }
 
   /**
@@ -238,39 +378,44 @@ export class NamedDatabases {
    * reveal a swapped file, and a killed writer leaves WALs, which keep their files from being stamped.
    */
   #inspect(name: string): void {
-    const path = join(this.#dir, name);
-    const row = /^\d+\.db$/.test(name)
-      ? this.#parts.catalog.byId(Number.parseInt(name, 10))
-      : undefined;
-    if (row !== undefined && fileSize(path) === 0) throw changed(row, "is missing or empty");
-    try {
-      withDatabaseFile(path, { timeout: 0 }, (database) => {
-        if (row !== undefined) requireIndex(row, indexOf(database), row.syncedIndex);
-        database.pragma("wal_checkpoint(TRUNCATE)");
-      });
-    } catch (error) {
-      if (error instanceof FileChanged) throw error;
-      // The writer's own connection decides, because it has the extensions.
-      if (row !== undefined && isDamage(error)) return void this.#openFile(row, row.syncedIndex);
-      // Other problems, such as a lock or a full disk, are temporary.
-      if (row !== undefined) return this.#closed.postpone(name);
-    }
-    this.#closed.add(name, stampOf(path));
+    const row = this.#rowOf(name);
+    if (row === undefined || this.quarantines.has(row.id)) return this.#closed.remove(name);
+    const path = this.#path(row.id);
+    this.#use(row.id, () => {
+      if (fileSize(path) === 0) throw new DatabaseFault(MISSING);
+      try {
+        withDatabaseFile(path, { timeout: 0 }, (database) => {
+          requireIndex(indexOf(database), row.syncedIndex);
+          database.pragma("wal_checkpoint(TRUNCATE)");
+        });
+        this.#stamp(row.id);
+      } catch (error) {
+        if (error instanceof DatabaseFault) throw error;
+        // The writer's own connection decides, because it has the extensions.
+        if (isDamage(error)) this.open(row, row.syncedIndex);
+        // Other problems, such as a lock or a full disk, are temporary.
+        else this.#closed.postpone(name);
+      }
+    });
   }
 
+  /** @throws FileChanged */
   #check(open: Open): void {
     if (inodeOf(this.#path(open.id)) !== open.inode)
-      throw changed(open, "was removed or replaced while the node had it open");
-    try {
-      open.database.detectChange();
-    } catch (error) {
-      throw error instanceof FileChanged ? changed(open, `has changed: ${error.message}`) : error;
+      throw new FileChanged("its file was removed or replaced while the node had it open");
+    open.database.detectChange();
+  }
+
+  #quarantineChanged(files: readonly string[]): void {
+    for (const file of files) {
+      const id = this.#rowOf(file)?.id;
+      if (id === undefined) this.#closed.remove(file);
+      else this.fail(id, fileSize(this.#path(id)) === 0 ? MISSING : CHANGED);
     }
   }
 
-  #requireUnchanged(stamps: Iterable<[string, Stamp]>): void {
-    const what = firstChange(this.#dir, stamps);
-    if (what !== null) throw new FileChanged(what);
+  #rowOf(file: string): CatalogRow | undefined {
+    return /^\d+\.db$/.test(file) ? this.#parts.catalog.byId(Number.parseInt(file, 10)) : undefined;
   }
 
   // --- creating and dropping ----------------------------------------------------------------------------------
@@ -330,15 +475,18 @@ export class NamedDatabases {
       verb === "drop" ? listed === id : (listed === undefined) === (verb === "create");
     if (!isPossible || (staging !== undefined && catalog.byName(staging) === undefined))
       return `the catalog differs for "${name}"`;
-    try {
-      if (verb !== "drop")
-        this.#createFile(id, staging === undefined ? null : this.byName(staging), change);
-    } catch (error) {
-      removeDatabaseFiles(this.#path(id));
-      if (!(error instanceof BalsaError)) throw error;
-      return error.message;
+    let fault: Fault | null = this.quarantines.early.get(id) ?? null;
+    if (verb !== "drop" && fault === null) {
+      const source = staging === undefined ? null : this.byId(catalog.byName(staging)?.id ?? 0);
+      fault = this.attempt(id, () => {
+        if (source === null && staging !== undefined)
+          throw new Error("the upload of its file is quarantined");
+        this.#createFile(id, source, change);
+      });
+      if (fault !== null) removeDatabaseFiles(this.#path(id));
     }
     this.change({ change, id });
+    if (fault !== null) this.fail(id, fault);
     return null;
   }
 
@@ -361,6 +509,7 @@ export class NamedDatabases {
   rename(name: string, to: string): void {
     this.#parts.catalog.rename(name, to);
     for (const each of [name, to]) this.#noteWritten(each);
+    this.quarantines.update(this.#parts.catalog.byName(to)?.id ?? 0, { name: to });
     const open = this.#openByName.get(name);
     if (open === undefined) return;
     open.name = to;
@@ -374,10 +523,14 @@ export class NamedDatabases {
     const { id = 0 } = this.#parts.catalog.byName(name) ?? {};
     const open = this.#open.get(id);
     if (open !== undefined) this.#close(open);
-    this.#floors.delete(id);
-    this.#inherited.delete(id);
+    this.#forgetProgress(id);
+    this.quarantines.remove(id);
     this.#mayHaveUnlisted = true;
     return id;
+  }
+
+  #forgetProgress(id: number): void {
+    for (const ids of [this.#floors, this.#inherited, this.#synced]) ids.delete(id);
   }
 
   /**
@@ -405,7 +558,7 @@ export class NamedDatabases {
     // Closing the only connection moves everything into the file, and syncs it.
     this.#parts.connect(path, id).close();
     syncPathNow(dir);
-    this.#closed.add(`${id}.db`, stampOf(path));
+    this.#stamp(id);
   }
 
   /** Deletes the files that are not in the catalog. All commits of main.db must be on disk, or it might list them again. */
@@ -435,19 +588,23 @@ export class NamedDatabases {
   commit(last: EntryId, before: LogIndex): void {
     const { catalog } = this.#parts;
     this.recordSynced();
-    for (const { name, id, database } of this.#touched) {
+    for (const open of this.#touched) {
+      const { name, id, database } = open;
       this.#noteWritten(name);
       // Without new entries the file keeps its index, because no replay could restore a later one after a power cut.
-      if (last.index === before) {
-        database.commit(database.applied);
-        continue;
-      }
+      const at = last.index === before ? database.applied : last;
       // A file that is ahead has only skipped entries. The writer that committed them may not have synced them.
-      if (database.applied.index <= last.index) database.commit(last);
+      const commit = () => database.applied.index <= at.index && database.commit(at);
+      // A leader cannot save its requests, so they are left to the next writer.
+      if (database.hasProposals) commit();
+      else if (!this.#use(id, commit)) continue;
+      open.entries = [];
+      if (last.index === before) continue;
       catalog.committed(id, last.index, before);
       if (!this.#floors.has(id)) this.#floors.set(id, before);
     }
     this.#touched.clear();
+    this.quarantines.save();
   }
 
   /** Raises the floors of the synced files, in the open transaction of main.db. */
@@ -468,12 +625,12 @@ export class NamedDatabases {
       if (this.#synced.has(id)) continue;
       const row = this.#inherited.get(id);
       // Such a file keeps its floor until it has been recovered.
-      if (row !== undefined && this.#isBehind(row)) break;
+      if (row !== undefined && this.#isBehind(row) && !this.#isLost(id)) break;
       if (this.#syncWal(id) || row !== undefined) count += 1;
       this.#inherited.delete(id);
       this.#synced.add(id);
     }
-    if (this.#synced.size > before) syncPathNow(this.#dir);
+    if (this.#synced.size > before && existsSync(this.#dir)) syncPathNow(this.#dir);
     return this.#synced.size > 0;
   }
 
@@ -495,27 +652,78 @@ export class NamedDatabases {
       syncPathNow(`${this.#path(id)}-wal`);
       return true;
     } catch (error) {
-      if ((error as NodeJS.ErrnoException).code !== "ENOENT") throw error;
+      if ((error as NodeJS.ErrnoException).code !== "ENOENT" && !this.quarantines.has(id))
+        throw error;
       return false;
     }
   }
 
   // --- recovering from a power cut ----------------------------------------------------------------------------
 
-  /** Returns the databases whose files have lost commits, starting with the lowest floor. */
-  findBehind(): CatalogRow[] {
-    return [...this.#inherited.values()].filter((row) => this.#isBehind(row));
+  /**
+   * Restores the commits that a power cut has taken, as `StateMachine.recover` describes. The entries of a quarantined database
+   * are saved instead.
+   *
+   * @param applied the index of main.db
+   */
+  recover(entries: readonly Entry[], applied: LogIndex): LogIndex | null {
+    this.#behind ??= new Map([...this.#inherited].filter(([, row]) => this.#isBehind(row)));
+    const [first] = this.#behind.values();
+    const last = entries.at(-1);
+    if (first === undefined) return null;
+    if (last === undefined) return (first.floor ?? 0) + 1;
+    const lacking = new Map<number, [Entry, Command][]>();
+    for (const entry of entries) {
+      const command = entry.kind === "command" ? decodeCommand(entry.payload) : null;
+      const id = command?.database ?? 0;
+      if (command === null || !this.#behind.has(id) || command.action.kind === "verdict") continue;
+      if (lacking.get(id)?.push([entry, command]) === undefined)
+        lacking.set(id, [[entry, command]]);
+    }
+    const isComplete = last.index >= applied;
+    for (const [id, row] of this.#behind) {
+      const own = lacking.get(id) ?? [];
+      if (this.quarantines.has(id)) for (const [entry] of own) this.save(id, entry);
+      else if (isComplete || own.length > 0) {
+        // The entries before this step must then be saved too.
+        if (!this.#use(id, () => this.#replay(row, own, last))) return (first.floor ?? 0) + 1;
+      }
+    }
+    if (!isComplete) return last.index + 1;
+    for (const id of this.#behind.keys()) {
+      if (!this.quarantines.has(id)) continue;
+      this.#parts.begin();
+      this.#parts.catalog.rewind(id);
+      this.#forgetProgress(id);
+    }
+    this.#behind.clear();
+    return null;
   }
 
+  #replay(row: CatalogRow, entries: readonly [Entry, Command][], { index, term }: EntryId): void {
+    const database = this.open(row, row.syncedIndex);
+    for (const [entry, command] of entries) {
+      const difference = database.replay(entry, command);
+      if (difference !== null) throw diverged(difference.mismatch);
+    }
+    if (database.applied.index < index) database.commit({ index, term });
+  }
+
+  /** Whether a file may have lost commits. */
   #isBehind(row: CatalogRow): boolean {
-    if (!this.#open.has(row.id) && storedIndex(this.#path(row.id)) >= row.appliedIndex)
-      return false;
-    return this.behind(row).applied.index < row.appliedIndex;
+    const { id, syncedIndex, appliedIndex } = row;
+    if (this.quarantines.has(id)) return true;
+    let index = 0;
+    this.#use(id, () => {
+      index = this.#open.has(id) ? 0 : storedIndex(this.#path(id));
+      if (index < appliedIndex) index = this.open(row, syncedIndex).applied.index;
+    });
+    return index < appliedIndex;
   }
 
-  /** Like `byId`, for a file that may have lost the commits that were not synced. The caller commits it. */
-  behind(row: CatalogRow): ReplicatedDatabase {
-    return (this.#open.get(row.id) ?? this.#openFile(row, row.syncedIndex)).database;
+  /** Whether a file is quarantined, and no recovery is saving its entries. */
+  #isLost(id: number): boolean {
+    return this.quarantines.has(id) && this.#behind?.has(id) !== true;
   }
 
   // --- live queries -------------------------------------------------------------------------------------------
@@ -540,12 +748,30 @@ export class NamedDatabases {
   }
 }
 
-function requireIndex(file: Listed, index: LogIndex, atLeast: LogIndex): void {
-  if (index < atLeast) throw changed(file, `is at log index ${index} instead of ${atLeast}`);
+export function diverged({ index, found: digest, detail }: DigestMismatch): DatabaseFault {
+  const reason = `log entry ${index} had other effects here than on its leader: ${detail}`;
+  return new DatabaseFault({ cause: "diverged", reason, mismatch: { index, digest, detail } });
 }
 
-function changed({ name, id }: Listed, what: string): FileChanged {
-  return new FileChanged(`databases/${id}.db, the file of database "${name}", ${what}`);
+function requireIndex(index: LogIndex, atLeast: LogIndex): void {
+  if (index >= atLeast) return;
+  throw new DatabaseFault({
+    cause: "failed",
+    reason: `its file is at log index ${index} instead of ${atLeast}`,
+  });
+}
+
+function isOutOfDescriptors(): boolean {
+  const files: number[] = [];
+  try {
+    // A database needs three, and a checkpoint one more.
+    while (files.length < 4) files.push(openSync(process.execPath, "r"));
+    return false;
+  } catch (error) {
+    return /^E[MN]FILE$/.test((error as NodeJS.ErrnoException).code ?? "");
+  } finally {
+    for (const file of files) closeSync(file);
+  }
 }
 
 function indexOf(database: Database): LogIndex {

@@ -106,6 +106,10 @@ export class ReplicatedDatabase {
   applied: EntryId = { index: 0, term: 0 };
   /** The log time of the last entry. */
   timeMs = 0;
+  /** The last verdict under which the file has applied entries. */
+  settled: Verdict | null = null;
+  /** Whether the open transaction has requests that this node executed as leader. */
+  hasProposals = false;
   #nextSession = 1;
   #isBegun = false;
   /** The reason that the open transaction was lost, or null if it is intact. */
@@ -128,6 +132,7 @@ export class ReplicatedDatabase {
     settings.load(stored.settings);
     this.applied = stored.applied;
     this.timeMs = stored.timeMs;
+    this.settled = stored.settled;
     functions.latestNowMs = stored.timeMs;
     this.#nextSession = stored.nextSession;
     sessions.load(stored.applied.index);
@@ -177,6 +182,7 @@ export class ReplicatedDatabase {
     sessions.committed();
     settings.resumeKeys();
     this.applied = last;
+    this.hasProposals = false;
     this.#isBegun = false;
   }
 
@@ -198,6 +204,7 @@ export class ReplicatedDatabase {
   setVerdict(verdict: Verdict): void {
     this.begin();
     this.connection.meta.setVerdict(verdict);
+    this.settled = verdict;
   }
 
   /** Does nothing while a transaction is open. @throws FileChanged if another program has written to the file */
@@ -338,6 +345,7 @@ export class ReplicatedDatabase {
 
   #encode(command: Command): Buffer {
     const { id } = this.#parts;
+    this.hasProposals = true;
     // The command is extended in place, because a spread is slow.
     if (id !== undefined) Object.assign(command, { database: id });
     return encodeCommand(command);
@@ -481,17 +489,17 @@ export class ReplicatedDatabase {
     return null;
   }
 
-  /** Applies an entry again if the file has lost it. @returns false if it has different effects now */
-  replay(entry: Entry, command: Command): boolean {
+  /** Like `apply`, for an entry that the file may have already. It commits as needed. */
+  replay(entry: Entry, command: Command): Difference | null {
     const { index, term } = entry;
     const { action } = command;
     if (index <= this.applied.index || action.kind === "verdict" || action.kind === "content")
-      return true;
+      return null;
     // The term of the preceding entry is unknown, but only that of main.db is ever used.
     if (needsOwnTransaction(command)) this.commit({ index: index - 1, term });
-    if (this.apply(entry, command, action) !== null) return false;
-    if (needsOwnTransaction(command)) this.commit({ index, term });
-    return true;
+    const difference = this.apply(entry, command, action);
+    if (difference === null && needsOwnTransaction(command)) this.commit({ index, term });
+    return difference;
   }
 
   #keep(index: number, command: Command, result: Uint8Array): void {

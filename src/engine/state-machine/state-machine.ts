@@ -6,10 +6,11 @@
  */
 
 import { databaseOfUser, outsideDatabase } from "../../model/database-tokens.ts";
-import { isMain, isStagingName } from "../../model/databases.ts";
+import { isMain, isStagingName, noSuchDatabase } from "../../model/databases.ts";
 import { BalsaError, type Failure, failure, toFailure } from "../../model/errors.ts";
 import type { KnownExtension } from "../../model/extension.ts";
 import { DEFAULT_LIMITS, type Limits, NO_SPACE_LIMIT } from "../../model/limits.ts";
+import { databaseRepairing, type QuarantineRequest } from "../../model/quarantine.ts";
 import type { AutoVacuum } from "../../model/settings.ts";
 import {
   ANONYMOUS,
@@ -20,23 +21,27 @@ import {
   userOfToken,
 } from "../../model/users.ts";
 import type {
+  DatabaseHealth,
   DigestMismatch,
   EngineState,
   ExecuteJob,
   ExecuteOutcome,
+  RepairJob,
   Verdict,
 } from "../../ports/engine.ts";
 import type { Configuration, Entry, EntryId, LogIndex } from "../../raft/entry.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { invariant } from "../../std/invariant.ts";
-import { isActivation, isCatalogChange } from "../../wire/catalog-codec.ts";
+import { isActivation, isCatalogChange, repairedName } from "../../wire/catalog-codec.ts";
 import { decodeConfiguration, encodeConfiguration } from "../../wire/configuration-codec.ts";
 import type { Command } from "../../wire/generated/messages.ts";
 import { commitTimeOf, decodeCommand } from "../../wire/log-codec.ts";
-import { EngineFault, FileChanged } from "../engine-fault.ts";
+import { SETTING_DONE } from "../../wire/result-codec.ts";
+import { EngineFault, FileChanged, isSqliteError } from "../engine-fault.ts";
 import type { EngineSpace, NamedUsage } from "../ipc/process-engines.ts";
 import { type LoadedProcedures, NO_PROCEDURES } from "../procedure/procedure-module.ts";
-import { Catalog, type CatalogRow } from "./catalog.ts";
+import { Repairs } from "../quarantine/repairs.ts";
+import { Catalog } from "./catalog.ts";
 import { compare, VerdictState } from "./majority-verdict.ts";
 import { MoveTable } from "./move-table.ts";
 import { NamedDatabases } from "./named-databases.ts";
@@ -92,14 +97,14 @@ const TOKEN_ENDED = failure(
 
 /** Throws EngineFault if the file or the host fails. The instance must not be used after that. */
 export class StateMachine {
+  trace: ((id: number) => void) | null = null;
   readonly #options: StateMachineOptions;
   #main: ReplicatedDatabase;
   #named: NamedDatabases;
   #ownership: Ownership;
+  #repairs: Repairs;
   /** The database in which an interactive transaction is open. */
   #holder: ReplicatedDatabase | null = null;
-  /** The named databases that have lost entries, by id. It is null until `recover` has looked for them. */
-  #behind: Map<number, CatalogRow> | null = null;
   /** The log time of the last entry in any database. */
   #timeMs = 0;
   readonly #verdicts = new VerdictState();
@@ -111,6 +116,8 @@ export class StateMachine {
   #configuration: Configuration | null = null;
   /** The open transaction contains requests that are not in the log yet. */
   #leading = false;
+  /** Whether a database has failed with such requests, which only a new writer can apply or save. */
+  #hasLostRequests = false;
   /** Whether this writer produced the most recent SQL entry, in which case its engine is already recorded in the log. */
   #isEngineLogged = false;
   #spaceLimit = NO_SPACE_LIMIT;
@@ -137,7 +144,12 @@ export class StateMachine {
   constructor(options: StateMachineOptions) {
     this.#options = options;
     this.#main = this.#connectMain();
-    [this.#named, this.#ownership] = this.#load();
+    [this.#named, this.#ownership, this.#repairs] = this.#load();
+    if (this.#named.quarantines.hasUnsaved) this.#commit(this.#main.applied);
+  }
+
+  get health(): DatabaseHealth {
+    return this.#named.quarantines.health;
   }
 
   get state(): EngineState {
@@ -176,6 +188,9 @@ export class StateMachine {
     let database: ReplicatedDatabase;
     try {
       database = this.#databaseOf(context);
+      const name =
+        job.action.kind === "batch" && database === main ? repairedName(job.action.batch) : null;
+      if (name !== null) return this.#rebuild(name);
     } catch (error) {
       if (!(error instanceof BalsaError)) throw error;
       return { kind: "failure", failure: toFailure(error) };
@@ -186,6 +201,7 @@ export class StateMachine {
     try {
       outcome = database.execute(job, context);
     } catch (error) {
+      if (database !== main) return this.#failed(database, job, error);
       // If the file has been changed, no transaction has begun, and `apply` must report the change too.
       if (error instanceof FileChanged) this.#leading = wasLeading;
       throw error;
@@ -195,6 +211,29 @@ export class StateMachine {
     this.#leading = true;
     this.#timeMs = database.timeMs;
     return outcome;
+  }
+
+  /** Quarantines a named database if a request has found a fault in it. Any other error is due to the request. */
+  #failed(
+    database: ReplicatedDatabase,
+    { writeOptions }: ExecuteJob,
+    error: unknown,
+  ): ExecuteOutcome {
+    if (!(error instanceof EngineFault || isSqliteError(error))) throw error;
+    this.#named.fail(database.id ?? 0, this.#named.faultOf(error));
+    this.#hasLostRequests ||= database.hasProposals || this.#holder !== null;
+    const why = toFailure(databaseRepairing(writeOptions?.database ?? ""));
+    return { kind: this.#hasLostRequests ? "broken" : "failure", failure: why };
+  }
+
+  /** Repairs a database on an administrator's request. Nothing is logged, because the other nodes fetch the result. */
+  #rebuild(name: string): ExecuteOutcome {
+    if (this.#leading) return { kind: "needsOwnTransaction" };
+    const row = new Catalog(this.#main.connection.database).byName(name);
+    if (row === undefined && !isMain(name)) throw noSuchDatabase(name);
+    if (row !== undefined) this.#repairs.rebuild(row, this.#main.applied);
+    this.#commit(this.#main.applied);
+    return { kind: "answer", result: SETTING_DONE, index: 0 };
   }
 
   #databaseOf(job: ExecuteJob): ReplicatedDatabase {
@@ -210,9 +249,12 @@ export class StateMachine {
     this.#ownership.admit(name, job);
     const database = this.#named.byName(name);
     // A leader has applied its whole log. A file that is still ahead would not commit its writes.
-    if (database.applied.index > this.#main.applied.index)
-      throw new FileChanged(`database "${name}" has entries that are not in the log`);
-    return database;
+    if (database.applied.index <= this.#main.applied.index) return database;
+    this.#named.fail(database.id ?? 0, {
+      cause: "changed",
+      reason: "its file has entries that are not in the log",
+    });
+    throw databaseRepairing(name);
   }
 
   /** Rechecks the role and token, which may be revoked while a request is waiting, but never during an open transaction. */
@@ -244,13 +286,18 @@ export class StateMachine {
    */
   commit(last: EntryId, committed = (): void => {}): void {
     invariant(last.index >= this.#main.applied.index, "the applied index must not decrease");
+    if (this.#hasLostRequests)
+      throw new EngineFault("a database has failed in the open transaction");
     const holder = this.#holder;
     const interrupted = holder?.connection.transactions.interrupt() ?? null;
     this.#commit(last);
+    this.#named.resuming = holder?.id;
+    this.#maintain();
     committed();
+    this.#named.resuming = undefined;
     if (holder === null || interrupted === null) return;
     this.#leading = true;
-    if (holder.id !== undefined) this.#named.byId(holder.id);
+    if (holder.id !== undefined) this.#named.touch(holder.id);
     holder.resume(interrupted);
   }
 
@@ -262,6 +309,25 @@ export class StateMachine {
     main.timeMs = this.#timeMs;
     main.commit(last);
     this.#leading = false;
+  }
+
+  /** Stores new quarantines and runs the waiting repairs, unless a leader's transaction is open. */
+  #maintain(): void {
+    if (this.#leading) return;
+    const main = this.#main;
+    if (this.#repairs.jobs.length > 0) this.#repairs.run(main.applied);
+    if (this.#named.quarantines.hasUnsaved || main.connection.database.inTransaction)
+      this.#commit(main.applied);
+  }
+
+  quarantine(requests: readonly QuarantineRequest[]): void {
+    for (const request of requests) this.#named.quarantines.add(request);
+    this.#maintain();
+  }
+
+  repair(job: RepairJob): void {
+    this.#repairs.jobs.push(job);
+    this.#maintain();
   }
 
   /** Returns the tables that may have changed since the last call, or null if any table may have. Call it after a commit. */
@@ -297,6 +363,7 @@ export class StateMachine {
     if (to < entries.length && applied.mismatch === null) {
       applied = this.#applyTogether(entries.slice(to));
     }
+    this.#maintain();
     return applied;
   }
 
@@ -314,9 +381,7 @@ export class StateMachine {
     const found = difference?.mismatch ?? null;
     if (found?.isUnknown === true) return { last: this.#main.applied, mismatch: found };
     const isFirst = index === verdict.index;
-    // A named database may have committed this entry before a crash.
-    const isSettled = found === null && this.#verdicts.check(verdict, index) === null;
-    const mismatch = isFirst && !isSettled ? compare(verdict, found) : null;
+    const mismatch = isFirst ? compare(verdict, found) : null;
     const command = entry.kind === "command" ? decodeCommand(entry.payload) : null;
     if (mismatch !== null || difference?.keep === null) {
       this.#reopen();
@@ -324,12 +389,6 @@ export class StateMachine {
     } else difference?.keep();
     if (command !== null) this.#timeMs = Math.max(this.#timeMs, commitTimeOf(command));
     if (isFirst) this.#main.setVerdict(verdict);
-    // `recover` checks entries against the leader's digests, so a power cut must not take this entry from a named database.
-    const database = command?.database === undefined ? null : this.#named.byId(command.database);
-    if (database !== null) {
-      if (isFirst) this.#main.commit(this.#main.applied);
-      this.#named.commitDurably(database, { index, term });
-    }
     this.#commit({ index, term });
     if (isFirst) this.#verdicts.applied = verdict;
     return { last: this.#main.applied, mismatch: null };
@@ -358,24 +417,22 @@ export class StateMachine {
       return unknownEntry(entry, messageOf(error));
     }
     const { index, term } = entry;
-    const { action, digest: expected } = command;
+    const { action } = command;
     if (action.kind === "content") return null;
     if (action.kind === "verdict") {
+      if (command.database !== undefined) {
+        this.#repairs.applyVerdict(command.database, { ...action.verdict, at: index });
+        return null;
+      }
       const mismatch = this.#verdicts.check(action.verdict, index);
       return mismatch && { mismatch, keep: null };
     }
     const isApart = needsOwnTransaction(command) || this.#named.isCommitDue;
     if (isApart && before.index > this.#main.applied.index) this.#commit(before);
-    const database =
-      command.database === undefined ? this.#main : this.#named.byId(command.database);
-    if (database === null) {
-      return {
-        mismatch: { index, expected, found: 0, detail: "its database does not exist" },
-        keep: null,
-      };
-    }
     const difference =
-      index > database.applied.index ? database.apply(entry, command, action) : null;
+      command.database === undefined
+        ? this.#main.apply(entry, command, action)
+        : this.#named.applyEntry(command.database, entry, command, action);
     if (difference !== null) return difference;
     this.#timeMs = Math.max(this.#timeMs, commitTimeOf(command));
     if (command.writeOptions?.foreignKeys === false && !this.#verdicts.covers(index))
@@ -402,37 +459,12 @@ export class StateMachine {
    * entries, and then with the entries from the returned index on, up to the applied index.
    *
    * @returns the index of the next entry that is needed, or null when all files are complete
-   * @throws FileChanged if a file cannot be completed
    */
   recover(entries: readonly Entry[]): LogIndex | null {
-    this.#behind ??= new Map(this.#named.findBehind().map((row) => [row.id, row]));
-    const [first] = this.#behind.values();
-    if (first === undefined) return null;
-    const last = entries.at(-1);
-    if (last === undefined) return (first.floor ?? 0) + 1;
-    const lacking = new Map<CatalogRow, [Entry, Command][]>();
-    for (const entry of entries) {
-      const command = entry.kind === "command" ? decodeCommand(entry.payload) : null;
-      const row = this.#behind.get(command?.database ?? 0);
-      if (command === null || row === undefined) continue;
-      if (lacking.get(row)?.push([entry, command]) === undefined)
-        lacking.set(row, [[entry, command]]);
-    }
-    const isComplete = last.index >= this.#main.applied.index;
-    for (const row of isComplete ? this.#behind.values() : lacking.keys()) {
-      const database = this.#named.behind(row);
-      for (const [entry, command] of lacking.get(row) ?? []) {
-        if (database.replay(entry, command)) continue;
-        throw new FileChanged(
-          `database "${row.name}" has other results for entry ${entry.index} than before`,
-        );
-      }
-      if (database.applied.index < last.index)
-        database.commit({ index: last.index, term: last.term });
-    }
-    if (!isComplete) return last.index + 1;
-    this.#behind.clear();
-    return null;
+    const next = this.#named.recover(entries, this.#main.applied.index);
+    if (next === null) this.#repairs.confirmAll();
+    this.#maintain();
+    return next;
   }
 
   // --- the files ----------------------------------------------------------------------------------------------
@@ -454,6 +486,7 @@ export class StateMachine {
     }
     // On a full disk, even this commit could fail, so the floor rises only with the next entry.
     if (this.#named.sync() && space.isAmple()) this.#commit(this.#main.applied);
+    this.#maintain();
     const checkpoint = wal.checkpoint();
     if (checkpoint.complete) this.#named.removeUnlisted();
     if (checkpoint.complete && isTooLarge) wal.truncateUnlessRead();
@@ -464,6 +497,7 @@ export class StateMachine {
   detectChange(): void {
     this.#main.detectChange();
     this.#named.detectChange();
+    this.#maintain();
   }
 
   get hasUnsynced(): boolean {
@@ -479,7 +513,11 @@ export class StateMachine {
     const { database, wal, space } = this.#main.connection;
     this.#main.rollback();
     this.#named.shutDown();
-    if (space.isAmple()) database.transaction(() => this.#named.recordSynced())();
+    const record = database.transaction(() => {
+      this.#named.recordSynced();
+      this.#named.quarantines.save();
+    });
+    if (space.isAmple()) record();
     return wal.empty();
   }
 
@@ -491,6 +529,7 @@ export class StateMachine {
 
   /** Rolls back, and replaces the connection. */
   #reopen(): void {
+    const [{ quarantined }, { jobs }] = [this.health, this.#repairs];
     this.#named.close();
     this.#main.rollback();
     this.#main.detectChange();
@@ -501,7 +540,9 @@ export class StateMachine {
       this.close();
       this.#main = this.#connectMain();
     }
-    [this.#named, this.#ownership] = this.#load();
+    [this.#named, this.#ownership, this.#repairs] = this.#load();
+    for (const request of quarantined) this.#named.quarantines.add(request);
+    this.#repairs.jobs.push(...jobs);
     if (configuration !== null) this.configure(configuration);
   }
 
@@ -517,7 +558,7 @@ export class StateMachine {
   }
 
   /** Reads the committed state of main.db. @returns the databases in its catalog */
-  #load(): [NamedDatabases, Ownership] {
+  #load(): [NamedDatabases, Ownership, Repairs] {
     const { configuration, originIndex, settled, timeMs } = this.#main.load();
     const { meta, database } = this.#main.connection;
     meta.claim(database);
@@ -533,8 +574,24 @@ export class StateMachine {
     const { tokens } = this.#main;
     const tables = { catalog: new Catalog(database), moves: new MoveTable(database), tokens };
     const { space } = this.#main.connection;
-    const named = new NamedDatabases({ ...tables, mainPath, openMax, connect, space, takeStamps });
-    return [named, new Ownership({ ...tables, named })];
+    const begin = () => this.#main.begin();
+    const trace = (id: number) => this.trace?.(id);
+    const named = new NamedDatabases({
+      ...tables,
+      mainPath,
+      openMax,
+      connect,
+      space,
+      takeStamps,
+      begin,
+      trace,
+    });
+    const { extensions = [] } = this.#options;
+    return [
+      named,
+      new Ownership({ ...tables, named }),
+      new Repairs({ catalog: tables.catalog, mainPath, extensions, named, begin }),
+    ];
   }
 }
 

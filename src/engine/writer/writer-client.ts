@@ -5,9 +5,11 @@
  * It also requests a checkpoint when the writer is idle. Deadlines and restarts are left to the node.
  */
 
+import type { QuarantineRequest } from "../../model/quarantine.ts";
 import type {
   EngineState,
   ExecuteJob,
+  RepairJob,
   SpaceLimit,
   Verdict,
   Writer,
@@ -148,6 +150,20 @@ export class WriterClient implements Writer {
     this.#child?.send(TO_WRITER.settle, 0, encodeJson(verdict));
   }
 
+  quarantine(requests: readonly QuarantineRequest[]): void {
+    if (this.#state !== "open") return;
+    this.#child?.send(TO_WRITER.quarantine, 0, encodeJson(requests));
+  }
+
+  repair(job: RepairJob): void {
+    if (this.#state !== "open") return;
+    this.#child?.send(TO_WRITER.repair, 0, encodeJson(job));
+  }
+
+  trace(): void {
+    if (this.#state === "open") this.#child?.send(TO_WRITER.trace, 0);
+  }
+
   limitSpace(limit: SpaceLimit): void {
     if (this.#state !== "open") return;
     this.#child?.send(TO_WRITER.limitSpace, 0, encodeJson(limit));
@@ -221,6 +237,20 @@ export class WriterClient implements Writer {
       case FROM_WRITER.recovered:
         this.#countAnswer();
         return this.#events.recovered?.(decodeJson(payload));
+      default:
+        return this.#report(type, id, payload);
+    }
+  }
+
+  /** Handles a frame that does not answer a request, apart from those of checkpoints. */
+  #report(type: number, id: number, payload: Uint8Array): void {
+    switch (type) {
+      case FROM_WRITER.health:
+        // A checkpoint makes the change durable.
+        if (this.#state === "open") this.#retryCheckpoint(false, IDLE_MS);
+        return this.#events.health?.(decodeJson(payload));
+      case FROM_WRITER.using:
+        return this.#events.using?.(decodeJson(payload));
       case FROM_WRITER.tablesWritten:
         return this.#events.tablesWritten?.(decodeJson(payload));
       case FROM_WRITER.settings:

@@ -8,6 +8,7 @@
 import { performance } from "node:perf_hooks";
 import type { ClusterSettings } from "../../model/settings.ts";
 import type {
+  DatabaseHealth,
   ExecuteJob,
   ExecuteOutcome,
   FileCheck,
@@ -46,6 +47,8 @@ const UNCOMMITTED_MS_MAX = 1_000;
 /** A write that finishes within this delay uses its log time as its commit time, which keeps its entry small. */
 const LOGGED_DELAY_MS_MIN = 20;
 
+/** How long the writer reports which database it is using. Each report costs a system call. */
+const TRACE_MS = 10_000;
 /** The time limit for the checkpointer to stop. The node kills a writer that does not close within 5 s. */
 const STOP_MS_MAX = 4_000;
 
@@ -170,6 +173,9 @@ class WriterLoop {
   /** True while a write is waiting for its own SQLite transaction. The writes behind it must not overtake it. */
   #isWriteWaiting = false;
   #reportsTables = false;
+  /** The health that was last sent to the node. Null until the node has passed on the quarantines of earlier writers. */
+  #health: DatabaseHealth | undefined | null = null;
+  #traceUntilMs = 0;
 
   constructor(
     { walBytesMax }: ChildArguments,
@@ -185,14 +191,22 @@ class WriterLoop {
     this.#sendSpaceUsed();
   }
 
-  run({ type, id, payload }: Call): void {
+  run(call: Call): void {
+    this.#run(call);
+    this.#sendHealth();
+  }
+
+  #run({ type, id, payload }: Call): void {
     const channel = this.#channel;
     const engine = this.#engine;
     const nowMs = performance.now();
     channel.flushIfDue(nowMs);
+    if (nowMs > this.#traceUntilMs) engine.trace = null;
     switch (type) {
       case TO_WRITER.execute: {
         const outcome = this.#execute(decodeJob(id, payload), nowMs);
+        // The node may replace this writer as soon as it has the outcome.
+        this.#sendHealth();
         return channel.sendParts(FROM_WRITER.executed, id, encodeOutcome(outcome));
       }
       case TO_WRITER.apply: {
@@ -217,6 +231,14 @@ class WriterLoop {
         const next = engine.recover?.(decodeEntries(payload)) ?? null;
         return channel.send(FROM_WRITER.recovered, 0, encodeJson(next));
       }
+      case TO_WRITER.quarantine:
+        this.#health ??= undefined;
+        return engine.quarantine?.(decodeJson(payload));
+      case TO_WRITER.repair:
+        this.#trace(nowMs);
+        return engine.repair?.(decodeJson(payload));
+      case TO_WRITER.trace:
+        return this.#trace(nowMs);
       case TO_WRITER.configure:
         return engine.configure(decodeConfiguration(decodeText(payload)));
       case TO_WRITER.settle:
@@ -257,6 +279,21 @@ class WriterLoop {
     this.#uncommittedMs += tookMs;
     this.#busyUntilMs = job.timeMs + waitedMs + tookMs;
     return outcome;
+  }
+
+  #trace(nowMs: number): void {
+    this.#traceUntilMs = nowMs + TRACE_MS;
+    this.#engine.trace = (id) => {
+      this.#channel.send(FROM_WRITER.using, 0, encodeJson(id));
+      this.#channel.flush();
+    };
+  }
+
+  #sendHealth(): void {
+    const { health } = this.#engine;
+    if (this.#health === null || health === this.#health) return;
+    this.#health = health;
+    this.#channel.send(FROM_WRITER.health, 0, encodeJson(health));
   }
 
   #sendSpaceUsed(): void {

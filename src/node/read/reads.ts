@@ -23,6 +23,8 @@ export interface ReadsParts {
   readonly driver: { readonly applied: LogIndex };
   /** Returns the error to reject reads with, or null if this node is serving reads. */
   refuseRead(): Failure | null;
+  /** See `DatabaseRepair.explain`. */
+  explain?(why: Failure): Failure;
 }
 
 export class Reads {
@@ -186,8 +188,9 @@ export class PendingQuery implements RunningQuery, Waiter, QuerySink, Listable, 
 
   failed(failure: Failure): void {
     if (this.#ended) return;
-    this.#end(failure);
-    this.#sink.failed(failure);
+    const why = this.#parts.explain?.(failure) ?? failure;
+    this.#end(why);
+    this.#sink.failed(why);
   }
 
   #leave(): void {

@@ -1,11 +1,11 @@
 /**
- * Compares the entire database across all nodes, once a day by default (docs/decisions/divergence.md).
+ * Compares each database across all nodes, once a day by default (docs/decisions/divergence.md).
  *
  * 1. The leader pauses writes, logs the start of the check, and takes a snapshot of its database.
  * 2. Each follower takes a snapshot of its own database just before it applies that entry.
- * 3. Each node reads its snapshot in a separate process and sends the digest to the voters.
- * 4. A node whose digest differs from the majority's fetches the database from a node in that majority (divergence-repair.ts).
- * 5. The leader logs the digest, so that a restored copy can be compared with it.
+ * 3. Each node reads its snapshot in a separate process and sends a digest of each database to the voters.
+ * 4. A node whose digest differs from the majority's fetches that database from a node in the majority.
+ * 5. The leader logs the digests that a majority has confirmed, so that a restored copy can be compared with them.
  *
  * The first round covers main. If there are named databases, further rounds follow, each for a few of them.
  * The state of a check is not persisted, so a node that restarts skips the current check.
@@ -16,10 +16,10 @@ import type { ContentCodec } from "../../ports/engine.ts";
 import type { Environment, Logger } from "../../ports/environment.ts";
 import type { BeginCall } from "../../ports/node-service.ts";
 import type {
+  ContentDigests,
   ContentReader,
   DigestEvents,
   RunningDigest,
-  SnapshotDigests,
 } from "../../ports/snapshot.ts";
 import type { Transport } from "../../ports/transport.ts";
 import type { Entry, EntryId, LogIndex, NodeId } from "../../raft/entry.ts";
@@ -27,7 +27,7 @@ import { voterIds } from "../../raft/quorum.ts";
 import type { Finding } from "../../wire/generated/messages.ts";
 import type { RaftLoop } from "../consensus/raft-loop.ts";
 import type { Writes } from "../write/writes.ts";
-import { countVotes } from "./divergence-vote.ts";
+import { countVotes, UNKNOWN } from "./divergence-vote.ts";
 
 export interface ContentCheckParts {
   readonly id: NodeId;
@@ -46,14 +46,34 @@ export interface ContentCheckParts {
   mayBegin(): boolean;
   /** Resumes applying the entries that `admit` held back. */
   resumeApplying(): void;
-  /** Called when this node's content differs from the majority's. `sources` lists that majority, or is empty if there is none. */
-  differs(at: EntryId, sources: readonly NodeId[]): void;
+  differs(difference: ContentDifference): void;
+}
+
+/** A database whose content on this node is not the cluster's. */
+export interface ContentDifference {
+  /** The entry that began the check. */
+  readonly at: EntryId;
+  /** The database's id, or 0 for main. */
+  readonly id: number;
+  /** The nodes that have the right content. It is empty if an administrator must choose. */
+  readonly sources: readonly NodeId[];
+  /** Whether there was no majority, so that the content of the check's leader counts. */
+  readonly isDisputed: boolean;
+}
+
+/** What this node has read in one round. */
+interface Reading {
+  /** The last entry in the snapshot. */
+  readonly index: LogIndex;
+  readonly digests: ReadonlyMap<number, ContentDigests>;
 }
 
 /** Time limit for taking a snapshot. In the meantime, the leader pauses writes and followers stop applying entries. */
 const HOLD_MS_MAX = 2_000;
 /** A check is abandoned if the WAL grows by this much while it runs, because a large WAL slows reads and fills the disk. */
 const WAL_BYTES_MAX = 1024 ** 3;
+/** A database is skipped if no further row of it has been read for this long. */
+const STALL_MS_MAX = 60_000;
 /** Interval between requests for missing digests. */
 const ASK_MS = 2_000;
 /** A check that could not start is retried after this fraction of the interval. */
@@ -92,11 +112,13 @@ export class ContentCheck {
   /** Whether this follower has stopped applying entries while it takes its snapshot. */
   #isHeld = false;
   /** The most recently computed digests, which may belong to an earlier check. Read them through `#own`. */
-  #digests: SnapshotDigests | null = null;
+  #digests: Reading | null = null;
   readonly #found = new Map<NodeId, Finding>();
   #askedAtMs = 0;
-  /** Whether a majority has the same content as this node. */
-  #isConfirmed = false;
+  /** For each database whose comparison has ended, whether a majority has the same content as this node. */
+  readonly #confirmed = new Map<number, boolean>();
+  /** Whether this node began the last check. */
+  #hasBegun = false;
   /** The index of the most recent check whose digest has been logged. */
   #logged: LogIndex = 0;
 
@@ -105,8 +127,12 @@ export class ContentCheck {
   }
 
   /** This node's digests for the current check. They are comparable only if they were taken just before the check's entry. */
-  get #own(): SnapshotDigests | null {
-    return this.#digests?.index === this.#at.index - 1 ? this.#digests : null;
+  get #own(): Reading["digests"] | null {
+    return this.#digests?.index === this.#at.index - 1 ? this.#digests.digests : null;
+  }
+
+  get #isDecided(): boolean {
+    return this.#confirmed.size === this.#own?.size;
   }
 
   /** Discards the digests of the old file after the database has been replaced with another node's. */
@@ -122,7 +148,7 @@ export class ContentCheck {
     const nowMs = environment.monotonicMs();
     const isLeader = raft.status().role === "leader";
     if (isLeader && this.#isHeld) this.#giveUp();
-    if (this.#isConfirmed && isLeader) this.#log();
+    if (isLeader && this.#isDecided) this.#log();
     if (nowMs >= this.#askedAtMs + ASK_MS) this.#ask();
     if (contentCheckMs === 0) return;
     this.#dueAtMs ??= this.#nextAfter(0);
@@ -152,6 +178,7 @@ export class ContentCheck {
           const result = raft.propose(contents.encode({ index: 0, digest: "", from }));
           if (result.kind === "refused") return digest.cancel();
           this.#began(result.last);
+          this.#hasBegun = true;
           digest.open();
         },
         // This is also called when `release` ends the transaction.
@@ -202,7 +229,8 @@ export class ContentCheck {
   #began({ index, term }: EntryId): void {
     this.#at = { index, term };
     this.#digests = null;
-    this.#isConfirmed = false;
+    this.#confirmed.clear();
+    this.#hasBegun = false;
     this.#round = null;
     const { contentCheckMs } = this.#parts;
     if (contentCheckMs > 0) this.#dueAtMs = this.#nextAfter(contentCheckMs / 2);
@@ -212,29 +240,49 @@ export class ContentCheck {
   #read(from: number | undefined, ready: (digest: RunningDigest) => void): void {
     const { contentReader, logger, environment, contentCheckMs } = this.#parts;
     this.#reading?.cancel();
+    const digests = new Map<number, ContentDigests>();
+    let index = -1;
+    /** The named database that is being read. */
+    let current: number | null = null;
+    let position = { text: "", sinceMs: environment.monotonicMs() };
     const events: DigestEvents = {
       ready: () => {
         if (digest !== undefined && this.#reading === digest) ready(digest);
       },
-      opened: () => {
+      opened: (at) => {
+        index = at.index;
         if (this.#reading === digest) this.#released();
       },
-      progress() {},
+      progress: (table, rows) => {
+        const [text, nowMs] = [`${current} ${table} ${rows}`, environment.monotonicMs()];
+        if (text !== position.text) position = { text, sinceMs: nowMs };
+        else if (current !== null && nowMs - position.sinceMs > STALL_MS_MAX) digest?.cancel();
+      },
+      database: (id, found) => {
+        current = found === null ? id : null;
+        if (found !== null) digests.set(id, found);
+      },
       table: ({ name, hash }) => {
         if (hash.startsWith("unreadable"))
           logger.error({ table: name, hash }, "a table is damaged");
       },
       damage() {},
       unchecked() {},
-      ended: (error, digests) => {
+      ended: (error, all) => {
         if (this.#reading !== digest) return;
         this.#reading = null;
         this.#released();
-        this.#digests = digests;
+        this.#digests = error === null || current !== null ? { index, digests } : null;
+        // A database that cannot be read to the end does not keep the later ones from being checked.
+        const next = current === null ? all?.next : current + 1;
         const dueAtMs = environment.monotonicMs() + Math.min(ROUND_MS, contentCheckMs);
-        if (digests?.next !== undefined) this.#round = { from: digests.next, dueAtMs };
-        if (error === null) this.#ask();
-        else logger.warn({ reason: error.message }, "this node is skipping the content check");
+        if (next !== undefined) this.#round = { from: next, dueAtMs };
+        if (error !== null)
+          logger.warn(
+            { reason: error.message, database: current },
+            "this node is skipping the content check",
+          );
+        this.#ask();
       },
     };
     const digest = contentReader?.digest({ deep: false, from }, events, WAL_BYTES_MAX);
@@ -264,7 +312,7 @@ export class ContentCheck {
   #ask(): void {
     const { id, raft, environment } = this.#parts;
     this.#askedAtMs = environment.monotonicMs();
-    if (this.#own === null || this.#isConfirmed) return;
+    if (this.#own === null || this.#isDecided) return;
     for (const voter of voterIds(raft.status().configuration)) {
       if (voter !== id && !this.#isForCurrentCheck(this.#found.get(voter))) this.#send(voter, true);
     }
@@ -272,9 +320,12 @@ export class ContentCheck {
   }
 
   #send(to: NodeId, asks: boolean): void {
-    if (this.#own === null) return;
-    const effect = { kind: "content", digest: 0, detail: this.#own.all } as const;
-    this.#parts.transport.sendFinding(to, { ...this.#at, ...effect, asks });
+    if (this.#own !== null) this.#parts.transport.sendFinding(to, this.#finding(this.#own, asks));
+  }
+
+  #finding(own: Reading["digests"], asks: boolean): Finding {
+    const detail = JSON.stringify(Object.fromEntries([...own].map(([id, { all }]) => [id, all])));
+    return { ...this.#at, kind: "content", digest: Number(this.#hasBegun), detail, asks };
   }
 
   #isForCurrentCheck(finding: Finding | undefined): finding is Finding {
@@ -282,31 +333,57 @@ export class ContentCheck {
   }
 
   #compare(): void {
-    const { id, raft, logger, differs } = this.#parts;
-    if (this.#own === null || this.#isConfirmed) return;
-    const digests = new Map([[id, this.#own.all]]);
-    for (const [node, finding] of this.#found) {
-      if (this.#isForCurrentCheck(finding)) digests.set(node, finding.detail);
-    }
-    const vote = countVotes(raft.status().configuration, digests);
-    if (vote.kind === "open") return;
-    const majority = vote.kind === "majority" ? vote.key : null;
-    this.#isConfirmed = majority === this.#own.all;
-    if (this.#isConfirmed) return logger.info({ ...this.#at }, "the content check found no damage");
-    this.#digests = null;
-    const sources = [...digests].filter(([, digest]) => digest === majority);
-    differs(
-      this.#at,
-      sources.map(([node]) => node),
+    const { id: self, raft, logger, differs } = this.#parts;
+    const own = this.#own;
+    if (own === null || this.#isDecided) return;
+    const { configuration } = raft.status();
+    const findings = [...this.#found, [self, this.#finding(own, false)] as const]
+      .filter(([, finding]) => this.#isForCurrentCheck(finding))
+      .map(([node, { digest, detail }]) => ({
+        node,
+        isLeader: digest === 1,
+        digests: parseDigests(detail),
+      }));
+    const isComplete = voterIds(configuration).every((voter) =>
+      findings.some(({ node }) => node === voter),
     );
+    for (const [id, { all }] of own) {
+      if (this.#confirmed.has(id)) continue;
+      const digests = new Map(findings.map(({ node, digests }) => [node, digests[id] ?? UNKNOWN]));
+      const vote = countVotes(configuration, digests);
+      if (vote.kind !== "majority" && !isComplete) continue;
+      const isDisputed = vote.kind !== "majority";
+      const chosen = isDisputed ? findings.find(({ isLeader }) => isLeader)?.digests[id] : vote.key;
+      this.#confirmed.set(id, !isDisputed && chosen === all);
+      if (
+        chosen === all ||
+        [...digests.values()].every((other) => other === all || other === UNKNOWN)
+      )
+        continue;
+      const sources = [...digests].filter(([, digest]) => digest === chosen).map(([node]) => node);
+      differs({ at: this.#at, id, sources, isDisputed });
+    }
+    if (this.#isDecided && [...this.#confirmed.values()].every(Boolean))
+      logger.info({ ...this.#at }, "the content check found no damage");
   }
 
   #log(): void {
     const { contents, raft } = this.#parts;
     const { index } = this.#at;
-    const digest = this.#own?.content ?? null;
-    if (digest === null || this.#logged >= index) return;
-    const result = raft.propose(contents.encode({ index, digest }));
-    if (result.kind === "accepted") this.#logged = index;
+    if (this.#logged >= index) return;
+    const confirmed = [...(this.#own ?? [])]
+      .filter(([id, { content }]) => content !== null && this.#confirmed.get(id))
+      .map(([id, { content }]) => [id, content]);
+    if (confirmed.length === 0) return;
+    const digest = JSON.stringify(Object.fromEntries(confirmed));
+    if (raft.propose(contents.encode({ index, digest })).kind === "accepted") this.#logged = index;
+  }
+}
+
+function parseDigests(text: string): { readonly [id: number]: string | undefined } {
+  try {
+    return Object(JSON.parse(text));
+  } catch {
+    return {};
   }
 }

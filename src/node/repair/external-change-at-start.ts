@@ -9,7 +9,7 @@ import { BalsaError } from "../../model/errors.ts";
 import type { EngineState, FileCheck } from "../../ports/engine.ts";
 import type { Logger } from "../../ports/environment.ts";
 import type { Identity } from "../../ports/log.ts";
-import { type EntryId, type LogIndex, type NodeId, votersOnly } from "../../raft/entry.ts";
+import { type EntryId, type NodeId, votersOnly } from "../../raft/entry.ts";
 import { voterIds } from "../../raft/quorum.ts";
 import { changedAlone } from "./divergence-messages.ts";
 
@@ -18,13 +18,10 @@ export interface FileAtStartParts {
   readonly identity: Pick<Identity, "phase" | "members">;
   readonly logger: Logger;
   readonly engine: {
-    checkFile(skipsNamed: (state: EngineState | null) => boolean): FileCheck;
-    hasNamedDatabases?(): boolean;
+    checkFile(): FileCheck;
     inspectFile(): Promise<EntryId>;
-    acceptFile(lastIndex: LogIndex): Promise<void>;
+    acceptFile(): Promise<void>;
   };
-  /** The last entry in the log. */
-  readonly lastIndex: LogIndex;
   /** Whether this entry is in the log or is the most recently truncated entry. */
   holds(mark: EntryId): boolean;
 }
@@ -39,14 +36,10 @@ export async function checkFileAtStart(
     const voters = voterIds(state?.configuration ?? votersOnly(identity.members));
     return identity.phase === "formed" && [...voters].some((voter) => voter !== id);
   };
-  // The writer checks all files again, so the named databases matter here only if startup might not simply continue.
-  const found = engine.checkFile((state) => !isAccepted && canRepair(state));
+  const found = engine.checkFile();
   if (found.kind === "unreadable") {
     logger.warn({ why: found.why }, "cannot determine whether main.db was modified externally");
   }
-  // A node that was killed has left no seal, so the writer would be the first to notice a replaced named database.
-  if (found.kind === "unsealed" && isAccepted && engine.hasNamedDatabases?.() === true)
-    return accept(parts, "database files may have been replaced since the node was killed");
   if (found.kind !== "changed") return;
   const { what, state } = found;
   logger.error({ what }, "main.db was modified externally");
@@ -54,10 +47,7 @@ export async function checkFileAtStart(
   if (!canRepair(state)) throw new BalsaError("FILE_CHANGED", changedAlone(what));
 }
 
-async function accept(
-  { engine, logger, holds, lastIndex }: FileAtStartParts,
-  what: string,
-): Promise<void> {
+async function accept({ engine, logger, holds }: FileAtStartParts, what: string): Promise<void> {
   let at: EntryId;
   try {
     at = await engine.inspectFile();
@@ -68,7 +58,7 @@ async function accept(
     const { index, term } = at;
     throw notAccepted(what, `it is at log entry ${index} of term ${term}, which is not in the log`);
   }
-  await engine.acceptFile(lastIndex).catch((error: Error) => {
+  await engine.acceptFile().catch((error: Error) => {
     throw notAccepted(what, error.message);
   });
   logger.warn({ what, ...at }, "accepted main.db as it is");

@@ -18,6 +18,8 @@ export interface ProposalsParts {
   readonly raft: Pick<RaftLoop, "propose" | "status">;
   readonly metrics: NodeMetrics;
   notLeader(): Failure;
+  /** See `DatabaseRepair.explain`. */
+  explain?(why: Failure): Failure;
   /** Admits the waiter once all previously acknowledged writes are known to be committed. */
   barrier(waiter: Waiter): void;
 }
@@ -114,7 +116,7 @@ export class Proposals {
       outcome.kind === "answer"
         ? // Index 0 marks a duplicate of a write that is not committed yet, so its entry is at or before `seen`.
           { kind: "result", bytes: outcome.result, index: outcome.index || seen.index }
-        : { kind: "failure", failure: outcome.failure };
+        : { kind: "failure", failure: this.#parts.explain?.(outcome.failure) ?? outcome.failure };
     const isImmediate =
       outcome.kind === "answer"
         ? request.isProvisional

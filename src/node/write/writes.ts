@@ -37,6 +37,8 @@ export interface WritesParts {
   refuseWrite(): Failure | null;
   /** Returns the reason why this node cannot serve reads right now, or null if it can. */
   refuseRead(): Failure | null;
+  /** See `DatabaseRepair.explain`. */
+  explain?(why: Failure): Failure;
 }
 
 export class Writes {
@@ -119,7 +121,11 @@ export class Writes {
     const { readDeadlineMs } = config;
     const timeoutMs = call.timeoutMs > 0 ? call.timeoutMs : readDeadlineMs;
     const deadlineAtMs = environment.monotonicMs() + timeoutMs;
-    const transaction = new ReadTransaction(deadlineAtMs, sink, {
+    const explaining: BeginSink = {
+      opened: (...args) => sink.opened(...args),
+      failed: (why) => sink.failed(this.#parts.explain?.(why) ?? why),
+    };
+    const transaction = new ReadTransaction(deadlineAtMs, explaining, {
       id: config.id,
       environment,
       user: call.user,

@@ -1,8 +1,8 @@
 /**
  * Decides when to restart the writer process after it exits.
  * Most exits cause an immediate restart. Exponential backoff applies if the system is out of disk space, file descriptors or
- * processes, or if the same log entry keeps crashing the writer. A request that crashes the writer twice is rejected.
- * The node halts only if it cannot open its database at startup.
+ * processes, or if the same log entry keeps crashing the writer. A request that crashes the writer twice is rejected, and
+ * a named database that does so is quarantined. The node halts only if it cannot open its database at startup.
  */
 
 import { type Failure, failure } from "../../model/errors.ts";
@@ -36,6 +36,8 @@ export interface WriterExit {
   readonly reason: string;
   /** The requests that were executing, in order. Empty if the process was applying entries, committing or idle. */
   readonly executing: readonly WriteRequest[];
+  /** Whether the process is known to have been opening, repairing or applying entries to one named database. */
+  readonly isInDatabase?: boolean;
   /** Whether the disk is nearly full. */
   readonly isLowOnSpace: boolean;
   /** The first entry that has not been applied, or null if no writer has opened the database yet. */
@@ -64,13 +66,18 @@ export class RestartBackoff {
    * Classifies an exit and returns the action to take. A `Failure` means a restart with backoff and explains why.
    * The requests that were executing are retried one at a time, so that a second crash identifies the culprit.
    */
-  exited({ reason, executing, isLowOnSpace, nextIndex }: WriterExit): Failure | "restart" | "halt" {
+  exited(exit: WriterExit): Failure | "restart" | "quarantine" | "halt" {
+    const { reason, executing, isLowOnSpace, nextIndex } = exit;
     if (SHORTAGE.test(reason) || (isLowOnSpace && POSSIBLE_SHORTAGE.test(reason))) {
       return noSpace(`the writer ran out of disk space, file descriptors or processes: ${reason}`);
     }
     this.#exits += 1;
     const crash = { atMs: this.#environment.monotonicMs(), reason };
     this.#crashes = [crash, ...this.#crashes].slice(0, CRASHES_MIN);
+    if (exit.isInDatabase === true) {
+      this.#exits = 0;
+      return "quarantine";
+    }
     if (nextIndex === null) return this.#exits < START_ATTEMPTS_MAX ? "restart" : "halt";
     for (const request of executing) request.crashes += 1;
     const [first] = executing;
@@ -94,8 +101,8 @@ export class RestartBackoff {
 
   /**
    * The first write that finds corruption causes a backoff, so that another node can lead and execute it. This node is then
-   * repaired when it applies that write. If corruption comes up again, all nodes probably have it, such as a corrupt index,
-   * and more backoffs would only stop the writes to other tables and databases.
+   * repaired when it applies that write. If corruption comes up again, all nodes probably have it, such as a corrupt index in
+   * main, and more backoffs would only stop the writes to other tables and databases.
    */
   #isKnownCorruption(): boolean {
     const nowMs = this.#environment.monotonicMs();

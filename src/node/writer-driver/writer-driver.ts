@@ -6,11 +6,14 @@
 
 import type { Failure } from "../../model/errors.ts";
 import type { Problem } from "../../model/problems.ts";
+import type { QuarantineRequest } from "../../model/quarantine.ts";
 import type { ClusterSettings } from "../../model/settings.ts";
 import type {
+  DatabaseHealth,
   DigestMismatch,
   Engine,
   EngineState,
+  RepairJob,
   SpaceLimit,
   Verdict,
   Writer,
@@ -39,6 +42,8 @@ export interface WriterDriverEvents {
   settings(settings: ClusterSettings): void;
   /** A writer has opened the database. */
   opened(state: EngineState): void;
+  /** Reports the named databases that need attention. */
+  health(health: DatabaseHealth): void;
   /** The writer stopped before an entry whose effects differ from the leader's. */
   diverged(mismatch: DigestMismatch): void;
   /** The writer stopped because another program modified the database. */
@@ -78,6 +83,12 @@ export class WriterDriver {
   #isRecovered = false;
   /** The tables that the writer has reported for its next commit, or null if it has not. */
   #tablesWritten: readonly string[] | null = null;
+  /** The quarantines that each new writer receives, because its predecessor may not have stored them. */
+  #quarantines: readonly QuarantineRequest[] = [];
+  /** Whether the previous writer crashed. */
+  #isAfterCrash = false;
+  /** The named database that the writer is using, or 0. A writer reports this only after a crash and during a repair. */
+  #using = 0;
   #overdue = { index: 0, untilMs: Number.NEGATIVE_INFINITY };
 
   constructor(parts: WriterDriverParts) {
@@ -151,6 +162,7 @@ export class WriterDriver {
   resume(stored = this.applied): void {
     this.#shared.applied = Math.min(this.applied, stored);
     this.#backoff.forgetCrashes();
+    this.#quarantines = [];
     if (this.#onStopped !== null) return this.#onStopped();
     this.#open();
   }
@@ -160,6 +172,27 @@ export class WriterDriver {
     const { kind } = this.#shared.state;
     const isWorking = kind === "starting" || kind === "following" || kind === "leading";
     if (isWorking) this.#replace("reload", "the procedures have changed");
+  }
+
+  /** Replaces a leading writer, so that an entry which the node has just proposed is applied before any further request. */
+  reapply(reason: string): void {
+    if (this.#shared.state.kind === "leading") this.#replace("rollback", reason);
+  }
+
+  /** Takes a named database out of service. */
+  quarantine(request: QuarantineRequest): void {
+    if (this.#quarantines.some(({ id }) => id === request.id)) return;
+    this.#quarantines = [...this.#quarantines, request];
+    const { kind, writer } = this.#shared.state;
+    if (kind !== "starting") writer?.quarantine?.([request]);
+  }
+
+  /** @returns false if no writer can take the job now */
+  repair(job: RepairJob): boolean {
+    const { kind, writer } = this.#shared.state;
+    if (kind !== "following" && kind !== "leading") return false;
+    writer.repair?.(job);
+    return true;
   }
 
   /** Stores the configuration in the database. Must be called before the corresponding log entry is applied. */
@@ -289,12 +322,23 @@ export class WriterDriver {
         if (this.#shared.state.writer === writer) handle(...args);
       };
     let opened: EngineState | null = null;
+    this.#using = 0;
     const writer: Writer = engine.openWriter({
       ready: ifCurrent((state) => {
         opened = state;
+        if (this.#isAfterCrash) writer.trace?.();
+        this.#isAfterCrash = false;
+        writer.quarantine?.(this.#quarantines);
         const mayLackEntries = (state.floor ?? state.appliedIndex) < state.appliedIndex;
         if (this.#isRecovered || !mayLackEntries || state.changed !== undefined) this.#ready(state);
         else writer.recover?.([]);
+      }),
+      health: ifCurrent((health) => {
+        this.#quarantines = health.quarantined;
+        events.health(health);
+      }),
+      using: ifCurrent((id) => {
+        this.#using = id;
       }),
       recovered: ifCurrent((next) => this.#recover(opened as EngineState, next)),
       executed: ifCurrent((id, outcome) => this.leader.executed(id, outcome)),
@@ -401,15 +445,23 @@ export class WriterDriver {
     const { events, logger, isLowOnSpace } = this.#parts;
     this.#shared.state = { kind: "exited", writer: null };
     if (this.#onStopped !== null) return this.#onStopped();
+    this.#isAfterCrash = true;
     const action = this.#backoff.exited({
       reason,
       executing: this.leader.executing.toArray(),
+      isInDatabase: this.#using !== 0,
       isLowOnSpace: isLowOnSpace(),
       nextIndex: this.#onFirstReady === null ? this.applied + 1 : null,
     });
     if (action === "halt")
       return events.broken(new Error(`the writer process keeps exiting: ${reason}`));
-    if (action === "restart") {
+    if (action === "quarantine")
+      this.quarantine({
+        id: this.#using,
+        cause: "failed",
+        reason: `it crashed the writer: ${reason}`,
+      });
+    if (action === "restart" || action === "quarantine") {
       this.#follower.writerCrashed();
       return this.#replace("crash", `it exited: ${reason}`);
     }

@@ -9,8 +9,10 @@ import type { StatusResponse } from "../../wire/generated/messages.ts";
 /** The codes whose messages describe only the request itself or the cluster's leadership. So do all of SQLite's. */
 const SHOWN_CODES: ReadonlySet<string> = new Set<BalsaCode>([
   "CANCELLED",
+  "DATABASE_BROKEN",
   "DATABASE_FROZEN",
   "DATABASE_MOVED",
+  "DATABASE_REPAIRING",
   "INVALID_ARGUMENT",
   "LEADERSHIP_LOST",
   "LIMIT_EXCEEDED",

@@ -2,7 +2,8 @@
 
 import type { ServerWritableStream } from "@grpc/grpc-js";
 import { checkDatabaseName, MAIN } from "../../model/databases.ts";
-import { BalsaError } from "../../model/errors.ts";
+import { BalsaError, type Failure } from "../../model/errors.ts";
+import { databaseRepairing } from "../../model/quarantine.ts";
 import type { NodeService } from "../../ports/node-service.ts";
 import type { OutgoingSnapshot, SnapshotFiles } from "../../ports/snapshot.ts";
 import { completed } from "../../std/completed.ts";
@@ -28,13 +29,19 @@ export async function serveExport(
   let copy: OutgoingSnapshot | null = null;
   try {
     if (files === null) throw new BalsaError("UNAVAILABLE", "the node is not ready or is stopping");
-    const { stale, database } = ExportRequestCodec.decode(call.request);
+    const { stale, database, asIs = false } = ExportRequestCodec.decode(call.request);
     const { id, appliedIndex } = node.status();
     const name = checkDatabaseName(database ?? MAIN);
-    const atLeast = stale ? appliedIndex : await currentIndex(node, READ_MS_MAX, database);
+    const atLeast = stale
+      ? appliedIndex
+      : await currentIndex(node, READ_MS_MAX, database).catch((why: Failure) => {
+          if (asIs && /^DATABASE_(REPAIRING|BROKEN)$/.test(why.code)) return currentIndex(node);
+          throw why;
+        });
     copy = await completed<OutgoingSnapshot>((done) => files.offerOne(atLeast, name, done)).catch(
       unavailable,
     );
+    if (copy.manifest.problem !== undefined && !asIs) throw databaseRepairing(name);
     await send(call, id, copy);
     call.end();
   } catch (reason) {
@@ -66,8 +73,8 @@ export function currentIndex(
 }
 
 async function send(call: ExportCall, node: number, copy: OutgoingSnapshot): Promise<void> {
-  const { index, term, bytes, digest } = copy.manifest;
-  const facts = { index, term, bytes, digest, node };
+  const { index, term, bytes, digest, problem } = copy.manifest;
+  const facts = { index, term, bytes, digest, node, problem };
   await write(call, ExportResponseCodec.encode({ ...facts, data: new Uint8Array(0) }));
   const none = { index: 0, term: 0, bytes: 0, digest: "", node: 0 };
   for (let offset = 0; offset < bytes; offset += PIECE_BYTES) {

@@ -3,7 +3,7 @@
 import type { Socket } from "node:net";
 import type { Logger } from "../../ports/environment.ts";
 import type { LocalStatus } from "../../ports/node-service.ts";
-import type { OutgoingSnapshot, SnapshotFiles } from "../../ports/snapshot.ts";
+import type { Completion, OutgoingSnapshot, SnapshotFiles } from "../../ports/snapshot.ts";
 import { asBuffer } from "../../std/bytes.ts";
 import type { GetSnapshot } from "../../wire/generated/messages.ts";
 import type { SnapshotMessage } from "../../wire/snapshot-codec.ts";
@@ -119,7 +119,7 @@ export class SnapshotSource {
       () => this.#send({ kind: "keepAlive", keepAlive: {} }),
       KEEP_ALIVE_MS,
     );
-    this.#parts.files.offer(want.atLeast, want.begun || null, (error, snapshot) => {
+    const offered: Completion<OutgoingSnapshot> = (error, snapshot) => {
       if (this.#waiting !== null) clearInterval(this.#waiting);
       if (this.#over) return snapshot?.release();
       if (snapshot === null) return this.#refuse(error?.message ?? "could not copy the database");
@@ -128,7 +128,10 @@ export class SnapshotSource {
       const facts = { to: want.from, index, bytes, again: want.begun === snapshot.manifest.id };
       this.#parts.logger.info(facts, "sending a snapshot");
       this.#send({ kind: "manifest", manifest: snapshot.manifest });
-    });
+    };
+    if (want.database === undefined)
+      this.#parts.files.offer(want.atLeast, want.begun || null, offered);
+    else this.#parts.files.offerChecked(want.database, offered);
   }
 
   #refuse(reason: string): void {

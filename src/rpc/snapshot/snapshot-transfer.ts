@@ -7,6 +7,7 @@ import type { Socket } from "node:net";
 import type { Logger } from "../../ports/environment.ts";
 import type { LocalStatus } from "../../ports/node-service.ts";
 import type {
+  DatabaseFetchEvents,
   FetchEvents,
   SnapshotFiles,
   SnapshotManifest,
@@ -38,13 +39,16 @@ interface Started {
   status(): LocalStatus;
 }
 
+type Receive = (files: SnapshotFiles, ...args: Parameters<SnapshotFiles["receive"]>) => void;
+
 export class SnapshotTransfer implements SnapshotTransport {
   readonly #options: SnapshotTransferOptions;
   readonly #sendsMax: number;
   readonly #silenceMs: number;
   readonly #sources = new Set<SnapshotSource>();
   #started: Started | null = null;
-  #fetching: { cancel(): void } | null = null;
+  /** The latest fetch of a snapshot, and that of a single database. */
+  readonly #fetching = new Map<"snapshot" | "database", Fetch>();
 
   constructor(options: SnapshotTransferOptions) {
     this.#options = options;
@@ -63,7 +67,7 @@ export class SnapshotTransfer implements SnapshotTransport {
 
   stop(done: () => void): void {
     this.#started = null;
-    this.#fetching?.cancel();
+    for (const fetch of this.#fetching.values()) fetch.cancel();
     for (const source of [...this.#sources]) source.destroy();
     setImmediate(done);
   }
@@ -92,7 +96,29 @@ export class SnapshotTransfer implements SnapshotTransport {
 
   fetch(from: NodeId, atLeast: LogIndex, events: FetchEvents): { cancel(): void } {
     const fetch = new Fetch(from, atLeast, events, this.#options.logger);
-    this.#fetching = fetch;
+    this.#fetching.set("snapshot", fetch);
+    return this.#dial(fetch, (files, ...args) => files.receive(...args));
+  }
+
+  fetchDatabase(
+    from: NodeId,
+    id: number,
+    atLeast: LogIndex,
+    events: DatabaseFetchEvents,
+  ): { cancel(): void } {
+    let path = "";
+    const inner: FetchEvents = { ...events, ready: ({ index }) => events.ready(index, path) };
+    const fetch = new Fetch(from, atLeast, inner, this.#options.logger);
+    this.#fetching.set("database", fetch);
+    const receive: Receive = (files, ...args) => {
+      events.offered();
+      path = files.receiveDatabase(...args);
+    };
+    return this.#dial(fetch, receive, id);
+  }
+
+  #dial(fetch: Fetch, receive: Receive, database?: number): Fetch {
+    const { from } = fetch;
     const started = this.#started;
     const address = this.#options.addressOf(from);
     if (started === null || address === null) {
@@ -107,13 +133,18 @@ export class SnapshotTransfer implements SnapshotTransport {
       },
       connected: (socket) => {
         clearTimeout(timer);
-        fetch.receiver = this.#receive(socket, fetch, started);
+        fetch.receiver = this.#receive(socket, fetch, started, { receive, database });
       },
     });
     return fetch;
   }
 
-  #receive(socket: Socket, fetch: Fetch, { files, status }: Started): SnapshotReceiver {
+  #receive(
+    socket: Socket,
+    fetch: Fetch,
+    { files, status }: Started,
+    { receive, database }: { receive: Receive; database: number | undefined },
+  ): SnapshotReceiver {
     socket.write(SNAPSHOT_MAGIC);
     const { from, atLeast } = fetch;
     const want = {
@@ -123,10 +154,11 @@ export class SnapshotTransfer implements SnapshotTransport {
       to: from,
       atLeast,
       begun: files.begun() ?? "",
+      database,
     };
     const receiver = new SnapshotReceiver(socket, want, {
       silenceMs: this.#silenceMs,
-      receive: (manifest, done) => files.receive(manifest, done),
+      receive: (manifest, done) => receive(files, manifest, done),
       ready: (manifest, counts) => fetch.ready(manifest, { ...counts }),
       failed: (reason) => fetch.fail(reason),
     });

@@ -1865,6 +1865,8 @@ function ExportRequest$encode(m,w,q){
     w.uint32(8).bool(m.stale)
   if(m.database!==undefined)
     w.uint32(18).string(m.database)
+  if(m.asIs!==undefined)
+    w.uint32(24).bool(m.asIs)
   return w
 }
 function ExportRequest$decode(r,l,e,n){
@@ -1881,7 +1883,7 @@ function ExportRequest$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={stale:false,database:undefined}
+  m={stale:false,database:undefined,asIs:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -1891,6 +1893,10 @@ function ExportRequest$decode(r,l,e,n){
       }
       case 18:{
         m.database=r.string()
+        break
+      }
+      case 24:{
+        m.asIs=r.bool()
         break
       }
       default:
@@ -1923,6 +1929,8 @@ function ExportResponse$encode(m,w,q){
     w.uint32(40).uint64(m.node)
   if(m.data.length>0)
     w.uint32(50).bytes(m.data)
+  if(m.problem!==undefined)
+    w.uint32(58).string(m.problem)
   return w
 }
 function ExportResponse$decode(r,l,e,n){
@@ -1939,7 +1947,7 @@ function ExportResponse$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={index:0,term:0,bytes:0,digest:"",node:0,data:NO_BYTES}
+  m={index:0,term:0,bytes:0,digest:"",node:0,data:NO_BYTES,problem:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -1965,6 +1973,10 @@ function ExportResponse$decode(r,l,e,n){
       }
       case 50:{
         m.data=r.bytes()
+        break
+      }
+      case 58:{
+        m.problem=r.string()
         break
       }
       default:
@@ -6130,6 +6142,8 @@ function Finding$encode(m,w,q){
     w.uint32(42).string(m.detail)
   if(m.asks)
     w.uint32(48).bool(m.asks)
+  if(m.database!==undefined)
+    w.uint32(56).uint64(m.database)
   return w
 }
 function Finding$decode(r,l,e,n){
@@ -6146,7 +6160,7 @@ function Finding$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={index:0,term:0,kind:undefined,digest:0,detail:"",asks:false}
+  m={index:0,term:0,kind:undefined,digest:0,detail:"",asks:false,database:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -6172,6 +6186,10 @@ function Finding$decode(r,l,e,n){
       }
       case 48:{
         m.asks=r.bool()
+        break
+      }
+      case 56:{
+        m.database=r.uint64()
         break
       }
       default:
@@ -6568,6 +6586,8 @@ function GetSnapshot$encode(m,w,q){
     w.uint32(40).uint64(m.atLeast)
   if(m.begun)
     w.uint32(50).string(m.begun)
+  if(m.database!==undefined)
+    w.uint32(56).uint64(m.database)
   return w
 }
 function GetSnapshot$decode(r,l,e,n){
@@ -6584,7 +6604,7 @@ function GetSnapshot$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={version:0,clusterId:undefined,from:0,to:0,atLeast:0,begun:""}
+  m={version:0,clusterId:undefined,from:0,to:0,atLeast:0,begun:"",database:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -6610,6 +6630,10 @@ function GetSnapshot$decode(r,l,e,n){
       }
       case 50:{
         m.begun=r.string()
+        break
+      }
+      case 56:{
+        m.database=r.uint64()
         break
       }
       default:

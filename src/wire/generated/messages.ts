@@ -19,7 +19,7 @@ export type StatementWanted = "stream" | "first" | "all" | "watched";
 
 export type ConnectionStateKeys = "default" | "off" | "unknown";
 
-export type CatalogChangeVerb = "create" | "drop" | "replace" | "move";
+export type CatalogChangeVerb = "create" | "drop" | "replace" | "move" | "repair";
 
 export type MoveStep = "leave" | "freeze" | "receive" | "release" | "activate" | "cancel" | "forget" | "reclaim" | "redirect";
 
@@ -304,6 +304,8 @@ export interface ExportRequest {
   readonly stale: boolean;
   /** defaults to main */
   readonly database?: string | undefined;
+  /** copy the file even if the database is quarantined */
+  readonly asIs?: boolean | undefined;
 }
 
 export interface ExportResponse {
@@ -315,6 +317,8 @@ export interface ExportResponse {
   readonly digest: string;
   readonly node: number;
   readonly data: Uint8Array;
+  /** with as_is: why the database is quarantined, and which writes the file lacks */
+  readonly problem?: string | undefined;
 }
 
 export interface SlowStatementsRequest {}
@@ -481,7 +485,7 @@ export interface Setting {
 export interface LoggedContent {
   /** the entry that started the check, or 0 if this entry starts one */
   readonly index: number;
-  /** hex-encoded SHA-256 of the content at that entry, or empty when a check starts */
+  /** a JSON object with the content digest of each confirmed database by id; main is 0 */
   readonly digest: string;
   /** If set when a check starts, it covers the first 64 named databases with at least this id, instead of main. */
   readonly from?: number | undefined;
@@ -934,12 +938,14 @@ export interface Finding {
   /** the entry's term */
   readonly term: number;
   readonly kind: FindingKind;
-  /** the sender's digest for KIND_DIFFERS, or 0 if there is none */
+  /** KIND_DIFFERS: the sender's digest, or 0. KIND_CONTENT: 1 if the sender began the check */
   readonly digest: number;
-  /** why there is no digest (KIND_DIFFERS), or the content digest (KIND_CONTENT) */
+  /** why there is no digest (KIND_DIFFERS), or JSON with a digest by database id (KIND_CONTENT) */
   readonly detail: string;
   /** requests the receiver's finding */
   readonly asks: boolean;
+  /** The id of a named database, if the finding concerns only that (docs/decisions/quarantine.md). KIND_AGREES then means that it is in service, and the digest is the number of the sender's quarantined databases. KIND_UNKNOWN means that it is quarantined. */
+  readonly database?: number | undefined;
 }
 
 export interface RaftMessages {
@@ -1006,6 +1012,8 @@ export interface GetSnapshot {
   readonly atLeast: number;
   /** id of a partially fetched snapshot to resume, or empty if there is none */
   readonly begun: string;
+  /** the id of the only database to send, after the source has checked it */
+  readonly database?: number | undefined;
 }
 
 export interface WireSnapshotManifest {

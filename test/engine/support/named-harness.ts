@@ -4,6 +4,7 @@ import { createHash } from "node:crypto";
 import { rmSync, writeFileSync } from "node:fs";
 import { expect, onTestFinished, vi } from "vitest";
 import { readContent } from "../../../src/engine/content/content-digest.ts";
+import type { ContentSnapshot } from "../../../src/engine/content/content-snapshot.ts";
 import { withDatabaseFile } from "../../../src/engine/database-file.ts";
 import { DatabaseReaders } from "../../../src/engine/query/database-readers.ts";
 import { catalogOf } from "../../../src/engine/snapshot/pack.ts";
@@ -80,6 +81,13 @@ export function contentsOf(path: string) {
   );
 }
 
+/** Returns what a leader logs after a content check of this snapshot. */
+export function loggedDigests(snapshot: ContentSnapshot): string {
+  const found: Record<number, unknown> = {};
+  snapshot.read({ database: (id, digests) => Object.assign(found, { [id]: digests?.content }) });
+  return JSON.stringify(found);
+}
+
 export function readersOf(path: string, openMax?: number) {
   const readers = new DatabaseReaders({ path, openMax });
   onTestFinished(() => readers.close());
@@ -91,18 +99,24 @@ export function readersOf(path: string, openMax?: number) {
   return { readers, read };
 }
 
-/** Makes the given one of the following SQLite commits fail, as if the writer had died just before it. */
+/** Makes the given one of the following SQLite commits fail, and all later ones, as if the writer had died just before it. */
 export function crashAtCommit(count: number): () => void {
   const { commit } = MetaTable.prototype;
   const spy = vi.spyOn(MetaTable.prototype, "commit").mockImplementation(function (
     this: MetaTable,
     ...args
   ) {
-    if (spy.mock.calls.length === count) throw new Error("crashed");
+    if (spy.mock.calls.length >= count && count > 0) throw new Error("crashed");
     commit.apply(this, args);
   });
   onTestFinished(() => spy.mockRestore());
   return () => spy.mockRestore();
+}
+
+/** Checks the files, and lists the quarantined databases with their reasons. */
+export function faultsOf(core: StateMachine): string {
+  core.detectChange();
+  return core.health.quarantined.map(({ name, reason }) => `${name}: ${reason}`).join("\n");
 }
 
 /** Returns a function that puts the file back into its current state. */

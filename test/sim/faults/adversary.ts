@@ -6,6 +6,7 @@
 
 import { Prng } from "../prng.ts";
 import type { World } from "../world.ts";
+import { breakDatabase } from "./database-faults.ts";
 import { clog, cut, heal, replay, reset, slowLink, storm } from "./network-faults.ts";
 import { clock, crash, pause, wipe } from "./process-faults.ts";
 import {
@@ -42,6 +43,7 @@ const FAULTS = {
   garble,
   "change-data": changeData,
   "older-copy": restoreOlderCopy,
+  "break-database": breakDatabase,
 } as const;
 
 export type FaultKind = keyof typeof FAULTS;
@@ -60,6 +62,7 @@ const WEIGHTS: { readonly [kind in FaultKind]?: number } = {
   "change-data": 3,
   "older-copy": 2,
   storm: 2,
+  "break-database": 8,
 };
 /** The kinds that every seed uses. */
 const ALWAYS: ReadonlySet<FaultKind> = new Set(["crash", "heal"]);
@@ -82,12 +85,14 @@ export class Adversary {
   #number = 0;
   #active = true;
 
-  constructor(world: World, seed: number, choice: Choice) {
+  constructor(world: World, seed: number, choice: Choice, hasVictim: boolean) {
     this.#world = world;
     this.#seed = seed;
     this.#choice = choice;
     this.#random = new Prng(seed, "faults");
-    const kinds = FAULT_KINDS.filter((kind) => ALWAYS.has(kind) || this.#random.chance(0.6));
+    const kinds = FAULT_KINDS.filter((kind) =>
+      kind === "break-database" ? hasVictim : ALWAYS.has(kind) || this.#random.chance(0.6),
+    );
     this.#deck = kinds.flatMap((kind) => Array<FaultKind>(WEIGHTS[kind] ?? 1).fill(kind));
   }
 

@@ -72,8 +72,8 @@ export const DATABASE_MUTANTS: readonly Mutant[] = [
   {
     guards: ["P1"],
     effect: "a file that has lost commits is not recovered",
-    function: "NamedDatabases.findBehind",
-    change: { begin: "return [];" },
+    function: "NamedDatabases.recover",
+    change: { begin: "return null;" },
     killedBy: ["engine/named-database-crashes: a recovery is completed"],
   },
   {

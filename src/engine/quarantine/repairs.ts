@@ -1,0 +1,216 @@
+/**
+ * Returns quarantined databases to service (docs/decisions/quarantine.md).
+ *
+ * Every repair ends in the same way: the saved entries are applied, the file is synced, and only then does the catalog forget
+ * them. Before that, a repair may replace the file with another node's copy, or rebuild its indexes.
+ */
+
+import { existsSync, mkdirSync, renameSync, rmSync } from "node:fs";
+import { dirname } from "node:path";
+import { BalsaError } from "../../model/errors.ts";
+import type { Extension } from "../../model/extension.ts";
+import { runbookOf } from "../../model/problems.ts";
+import type { Fault } from "../../model/quarantine.ts";
+import type { DigestMismatch, RepairJob, Verdict } from "../../ports/engine.ts";
+import type { Entry, EntryId } from "../../raft/entry.ts";
+import { PRIVATE_DIRECTORY, syncPathNow } from "../../std/files.ts";
+import { decodeCommand } from "../../wire/log-codec.ts";
+import { findDamage } from "../content/find-damage.ts";
+import { withDatabaseFile } from "../database-file.ts";
+import { DatabaseFault } from "../engine-fault.ts";
+import { removeDatabaseFiles } from "../snapshot/pack.ts";
+import { asidePath, type Catalog, type CatalogRow, namedPath } from "../state-machine/catalog.ts";
+import { compare, isSame } from "../state-machine/majority-verdict.ts";
+import { diverged, type NamedDatabases } from "../state-machine/named-databases.ts";
+import type { ReplicatedDatabase } from "../state-machine/replicated-database.ts";
+
+export interface RepairsParts {
+  readonly mainPath: string;
+  readonly extensions: readonly Extension[];
+  readonly catalog: Catalog;
+  readonly named: NamedDatabases;
+  /** Begins a transaction in the file with the catalog. */
+  begin(): void;
+}
+
+/** A repair that is interrupted keeps all but this many of the entries that it has applied. */
+const ENTRIES_PER_COMMIT = 1_000;
+
+export class Repairs {
+  readonly #parts: RepairsParts;
+  /** The jobs that wait for a moment without a transaction. */
+  jobs: RepairJob[] = [];
+
+  constructor(parts: RepairsParts) {
+    this.#parts = parts;
+    this.confirmAll();
+  }
+
+  /** Schedules the repairs that verdicts have called for, in case an earlier attempt was interrupted or came too early. */
+  confirmAll(): void {
+    for (const { id, verdict } of this.#parts.catalog.quarantined())
+      if (verdict !== null) this.#confirm(id, verdict);
+  }
+
+  /** Applies a verdict on one database. It covers that database's entries from `verdict.index` up to `verdict.at`. */
+  applyVerdict(id: number, verdict: Verdict): void {
+    const { catalog, named, begin } = this.#parts;
+    const row = catalog.byId(id);
+    // Several leaders may log a verdict on the same entry.
+    if (row === undefined || (row.verdict?.at ?? 0) > verdict.index) return;
+    begin();
+    catalog.setVerdict(id, verdict);
+    const { cause } = named.quarantines.get(id) ?? {};
+    // After a crash, the file can be ahead of the catalog, and have the verdict already.
+    const isWrong =
+      cause === undefined
+        ? (named.byId(id)?.settled?.at ?? 0) < verdict.at
+        : cause === "diverged" && !this.#confirm(id, verdict);
+    if (isWrong) named.quarantines.set({ id, ...outvoted(verdict) });
+  }
+
+  /** Schedules a repair if the majority found the same effects as this node. */
+  #confirm(id: number, verdict: Verdict): boolean {
+    const { mismatch, generation = 0 } = this.#parts.named.quarantines.get(id) ?? {};
+    if (mismatch?.index !== verdict.index || !isSame(mismatch, verdict)) return false;
+    this.jobs.push({ id, generation, attempt: 0 });
+    return true;
+  }
+
+  /**
+   * Runs the waiting jobs. No transaction may be open, and the catalog must be committed afterward.
+   * @param at the last applied entry
+   */
+  run(at: EntryId): void {
+    const { catalog, named } = this.#parts;
+    const due = this.jobs.filter(({ id }) => id !== named.resuming);
+    this.jobs = this.jobs.filter(({ id }) => id === named.resuming);
+    for (const { id, generation, attempt, copy, isDisputed = false } of due) {
+      const row = catalog.byId(id);
+      let isReplaced = false;
+      const fault =
+        row?.generation === generation && named.quarantines.has(id)
+          ? this.#repair(row, at, isDisputed, () => {
+              if (copy === undefined) return row.appliedIndex;
+              this.#replace(id, copy, isDisputed);
+              isReplaced = true;
+              return 0;
+            })
+          : null;
+      if (copy !== undefined) removeDatabaseFiles(copy);
+      if (fault === null) continue;
+      // Otherwise the file is still the one with the first fault.
+      if (isReplaced || fault.cause === "diverged") named.quarantines.set({ id, ...fault });
+      named.quarantines.update(id, { failedRepair: { attempt, reason: fault.reason } });
+    }
+  }
+
+  /** Accepts a quarantined file as it is, apart from its indexes. It is called like `run`. @throws BalsaError REFUSED */
+  rebuild(row: CatalogRow, at: EntryId): void {
+    const { named, mainPath, extensions } = this.#parts;
+    if (!named.quarantines.has(row.id)) return;
+    const fault = this.#repair(row, at, true, () => {
+      withDatabaseFile(namedPath(mainPath, row.id), { extensions }, (database) => {
+        database.exec("REINDEX");
+        const [damage] = findDamage(database, "integrity_check");
+        if (damage !== undefined) throw new Error(damage);
+      });
+      return row.appliedIndex;
+    });
+    if (fault === null) return;
+    const advice = `try another node's copy, or restore the database (${runbookOf("DATABASE_BROKEN")})`;
+    throw new BalsaError(
+      "REFUSED",
+      `the leader's copy of database "${row.name}" cannot be repaired: ${fault.reason}; ${advice}`,
+    );
+  }
+
+  /**
+   * @param prepare changes the closed file, and returns the index that it must have reached
+   * @returns null if the database is in service again
+   */
+  #repair(row: CatalogRow, at: EntryId, isRebuilt: boolean, prepare: () => number): Fault | null {
+    const { catalog, named, begin } = this.#parts;
+    const { id } = row;
+    named.discard(id);
+    const fault = named.attempt(id, () => {
+      const database = this.#applySaved(row, prepare());
+      if (row.verdict !== null && (database.settled?.at ?? 0) < row.verdict.at)
+        throw new DatabaseFault(outvoted(row.verdict));
+      if (database.applied.index > at.index)
+        throw new Error("the file has entries that are not in the log");
+      named.commitDurably(database, at);
+    });
+    named.discard(id);
+    if (fault !== null) return fault;
+    begin();
+    catalog.repaired(id, at.index, isRebuilt ? at.index : 0);
+    named.repaired(row);
+    return null;
+  }
+
+  /** The old file goes first, so that no process combines it with the WAL of the new one. */
+  #replace(id: number, copy: string, isDisputed: boolean): void {
+    const { mainPath } = this.#parts;
+    const path = namedPath(mainPath, id);
+    if (!existsSync(copy)) throw new Error("the copy has been removed");
+    if (!existsSync(dirname(path))) mkdirSync(dirname(path), PRIVATE_DIRECTORY);
+    if (isDisputed && existsSync(path)) {
+      withDatabaseFile(path, { timeout: 0 }, (database) =>
+        database.pragma("wal_checkpoint(PASSIVE)"),
+      );
+      renameSync(path, asidePath(mainPath, id));
+    }
+    rmSync(path, { force: true, recursive: true });
+    removeDatabaseFiles(path);
+    for (const dir of [dirname(path), dirname(mainPath)]) syncPathNow(dir);
+    renameSync(copy, path);
+  }
+
+  #applySaved(row: CatalogRow, atLeast: number): ReplicatedDatabase {
+    const { catalog, named } = this.#parts;
+    const { id, verdict } = row;
+    let database = named.open(row, atLeast);
+    let count = 0;
+    for (const entry of catalog.quarantine.saved(id, database.applied.index)) {
+      if (verdict !== null && entry.index >= verdict.index && entry.index < verdict.at) {
+        database = this.#applyUnderVerdict(row, database, entry, verdict);
+        continue;
+      }
+      const difference = database.replay(entry, decodeCommand(entry.payload));
+      if (difference !== null) throw diverged(difference.mismatch);
+      if (++count % ENTRIES_PER_COMMIT === 0) database.commit(entry);
+    }
+    return database;
+  }
+
+  /** Applies an entry whatever its digest, and skips it if it fails. Only the verdict's own entry is compared. */
+  #applyUnderVerdict(
+    row: CatalogRow,
+    before: ReplicatedDatabase,
+    entry: Entry,
+    verdict: Verdict,
+  ): ReplicatedDatabase {
+    const { named } = this.#parts;
+    const { index, term } = entry;
+    before.commit({ index: index - 1, term });
+    const difference = before.replay(entry, decodeCommand(entry.payload));
+    const found: DigestMismatch | null = difference?.mismatch ?? null;
+    if (found?.isUnknown === true) throw diverged(found);
+    if (index === verdict.index && compare(verdict, found) !== null)
+      throw new DatabaseFault(outvoted(verdict));
+    if (difference?.keep === null) named.discard(row.id);
+    else difference?.keep();
+    const database = named.open(row, 0);
+    if (index === verdict.index) database.setVerdict(verdict);
+    database.commit({ index, term });
+    return database;
+  }
+}
+
+function outvoted({ index }: Verdict): Fault {
+  return {
+    cause: "outvoted",
+    reason: `a majority of the nodes found other effects for log entry ${index}`,
+  };
+}

@@ -1,0 +1,447 @@
+/**
+ * Decides how to repair the databases that this node has quarantined (docs/decisions/quarantine.md).
+ *
+ * The node asks the other voters about each one, and fetches it from a voter that has it in service. If an entry had other
+ * effects here than on its leader, the voters' answers first decide which side is wrong.
+ */
+
+import { type Failure, toFailure } from "../../model/errors.ts";
+import { type Problem, problem } from "../../model/problems.ts";
+import { databaseBroken, type Quarantine, type QuarantineRequest } from "../../model/quarantine.ts";
+import type { DatabaseHealth, RepairJob, VerdictCodec } from "../../ports/engine.ts";
+import type { Environment, Logger } from "../../ports/environment.ts";
+import type { DatabaseChecker, SnapshotFetcher } from "../../ports/snapshot.ts";
+import type { Transport } from "../../ports/transport.ts";
+import type { LogIndex, NodeId } from "../../raft/entry.ts";
+import { isVoter, voterIds } from "../../raft/quorum.ts";
+import { backoffMs } from "../../std/backoff.ts";
+import type { Finding } from "../../wire/generated/messages.ts";
+import type { RaftLoop } from "../consensus/raft-loop.ts";
+import type { WriterDriver } from "../writer-driver/writer-driver.ts";
+import { AS_LOGGED, countVotes, type FindingKey, keyOfPeer } from "./divergence-vote.ts";
+
+export interface DatabaseRepairParts {
+  readonly id: NodeId;
+  readonly environment: Environment;
+  readonly logger: Logger;
+  readonly verdicts: VerdictCodec;
+  readonly transport: Pick<Transport, "sendFinding">;
+  readonly fetcher: Pick<SnapshotFetcher, "fetchDatabase">;
+  readonly checker: DatabaseChecker | undefined;
+  readonly raft: Pick<RaftLoop, "status" | "propose">;
+  readonly driver: Pick<WriterDriver, "applied" | "quarantine" | "repair" | "reapply" | "expedite">;
+  /** Whether the node as a whole is serving. */
+  isServing(): boolean;
+  /** The index at which this node last fetched all databases. It did not apply the earlier entries itself. */
+  originIndex(): LogIndex;
+  handOver(to: NodeId): void;
+}
+
+/** A quarantined database. */
+interface Outage {
+  quarantine: Quarantine;
+  /** The entry that the voters are asked about. Their copies must have reached it. */
+  readonly index: LogIndex;
+  readonly sinceMs: number;
+  askedAtMs: number;
+  /** When the next repair may start. */
+  dueAtMs: number;
+  failures: number;
+  /** How often the node has tried its own file again. */
+  retries: number;
+  /** Why the last repair failed, or null. */
+  lastError: string | null;
+}
+
+/** The only repair in progress. */
+type Attempt = { readonly outage: Outage; readonly number: number } & (
+  | { readonly stage: "checking" | "writing" }
+  | {
+      readonly stage: "fetching";
+      readonly source: NodeId;
+      offeredAtMs: number | null;
+      cancel(): void;
+    }
+  /** The copy has entries that this node has not applied yet. */
+  | {
+      readonly stage: "waiting";
+      readonly index: LogIndex;
+      readonly job: Pick<RepairJob, "copy" | "isDisputed">;
+    }
+);
+
+type Plan =
+  | { readonly kind: "fetch"; readonly sources: readonly NodeId[]; readonly isDisputed: boolean }
+  /** Answers or a verdict are still to come. */
+  | { readonly kind: "wait" }
+  /** No voter has a copy that this node could take. */
+  | { readonly kind: "none" };
+
+interface Answer {
+  readonly finding: Finding;
+  readonly atMs: number;
+}
+
+/** The interval between questions, which grows once a database has been quarantined for `LONG_MS`. */
+const ASK_MS = 200;
+const ASK_SLOWLY_MS = 2_000;
+const LONG_MS = 5_000;
+const ANSWER_LASTS_MS = 3 * ASK_SLOWLY_MS;
+/** Maximum number of databases that one sweep asks about. */
+const QUESTIONS_MAX = 16;
+const DELAY_MS_MIN = 250;
+const DELAY_MS_MAX = 30_000;
+/** A database that fails again within this time after its repair is repaired with a backoff. */
+const RECURRENCE_MS = 600_000;
+/** Without a healthy node, the own file is tried again this often. Each attempt may crash the writer. */
+const RETRIES_MAX = 3;
+/** A leader hands over if it has not installed an intact copy this long after a node has offered it. */
+const HAND_OVER_MS = 2_000;
+/** A status names at most this many databases for each problem. */
+const PROBLEMS_MAX = 10;
+
+export class DatabaseRepair {
+  readonly #parts: DatabaseRepairParts;
+  #health: DatabaseHealth = { quarantined: [], setAside: [], rebuiltIndex: 0 };
+  /** By id, and ordered by the time of their last question. */
+  readonly #outages = new Map<number, Outage>();
+  /** The voters' latest findings, by database id. */
+  readonly #answers = new Map<number, Map<NodeId, Answer>>();
+  /** The databases that were repaired recently, by id. */
+  readonly #repaired = new Map<
+    number,
+    { readonly atMs: number; readonly failures: number; readonly retries: number }
+  >();
+  /** The entry and term of the last verdict that this node has proposed, by database id. */
+  readonly #proposed = new Map<number, string>();
+  #attempt: Attempt | null = null;
+  #attempts = 0;
+  /** The index of the last copy that this node has fetched since it started, or 0. */
+  fetchedIndex: LogIndex = 0;
+
+  constructor(parts: DatabaseRepairParts) {
+    this.#parts = parts;
+  }
+
+  get rebuiltIndex(): LogIndex {
+    return this.#health.rebuiltIndex;
+  }
+
+  get #nowMs(): number {
+    return this.#parts.environment.monotonicMs();
+  }
+
+  // --- events from the writer and the readers ---------------------------------------------------------------------
+
+  changed(health: DatabaseHealth): void {
+    const { logger } = this.#parts;
+    this.#health = health;
+    const listed = new Map(health.quarantined.map((each) => [each.id, each]));
+    for (const [id, outage] of this.#outages) {
+      const { quarantine, failures, retries } = outage;
+      const now = listed.get(id);
+      if (now?.generation === quarantine.generation && now.reason === quarantine.reason) continue;
+      if (now === undefined)
+        logger.info({ database: quarantine.name }, "the database is no longer quarantined");
+      this.#outages.delete(id);
+      this.#repaired.set(id, { atMs: this.#nowMs, failures: failures + 1, retries });
+      if (this.#attempt?.outage === outage) this.stop();
+    }
+    for (const quarantine of health.quarantined) {
+      const outage = this.#outages.get(quarantine.id) ?? this.#admit(quarantine);
+      const { failedRepair } = quarantine;
+      outage.quarantine = quarantine;
+      if (failedRepair !== undefined) this.#failed(failedRepair.attempt, failedRepair.reason);
+    }
+  }
+
+  #admit(quarantine: Quarantine): Outage {
+    const { driver, logger } = this.#parts;
+    const { id, name: database, cause, reason, mismatch } = quarantine;
+    logger.error({ database, cause, reason }, "quarantined a database");
+    const sinceMs = this.#nowMs;
+    const { failures = 0, retries = 0 } = this.#repaired.get(id) ?? {};
+    const [index, dueAtMs] = [mismatch?.index ?? driver.applied, sinceMs + delayMs(failures)];
+    const askedAtMs = Number.NEGATIVE_INFINITY;
+    const outage = {
+      quarantine,
+      index,
+      sinceMs,
+      askedAtMs,
+      dueAtMs,
+      failures,
+      retries,
+      lastError: null,
+    };
+    this.#outages.set(id, outage);
+    return outage;
+  }
+
+  /** Called when a new writer has started. It does not know the jobs of the earlier one. */
+  writerReplaced(): void {
+    if (this.#attempt?.stage === "writing") this.#failed(this.#attempt.number, "the writer exited");
+  }
+
+  /** Abandons the repair in progress. */
+  stop(): void {
+    if (this.#attempt?.stage === "fetching") this.#attempt.cancel();
+    this.#attempt = null;
+  }
+
+  /** Acts on the failure of a request, and returns the failure for its caller. */
+  explain(why: Failure): Failure {
+    if (why.code !== "DATABASE_REPAIRING") return why;
+    const { fault, ...facts } = why.facts;
+    if (fault !== undefined) this.#parts.driver.quarantine(JSON.parse(fault) as QuarantineRequest);
+    for (const outage of this.#outages.values()) {
+      const { name } = outage.quarantine;
+      if (name === facts["database"] && this.#isBroken(outage))
+        return toFailure(databaseBroken(name));
+    }
+    return { ...why, facts };
+  }
+
+  // --- findings ---------------------------------------------------------------------------------------------------
+
+  received(from: NodeId, database: number, finding: Finding): void {
+    const { transport, raft } = this.#parts;
+    if (finding.asks) transport.sendFinding(from, this.#ownFinding(database, finding.index));
+    if (!isVoter(raft.status().configuration, from)) return;
+    const answers = this.#answers.get(database) ?? new Map<NodeId, Answer>();
+    const { index: own = finding.index } = this.#outages.get(database) ?? {};
+    // A question about another entry says nothing new, unless it reveals that the sender's copy is out of service.
+    if (finding.index === own || finding.asks) answers.set(from, { finding, atMs: this.#nowMs });
+    this.#answers.set(database, answers);
+    if (finding.kind === "differs") this.#logVerdict(database, finding);
+  }
+
+  #ownFinding(database: number, index: LogIndex): Finding {
+    const { driver, isServing, originIndex } = this.#parts;
+    const about = { database, index, term: 0, digest: 0, detail: "", asks: false };
+    if (!isServing()) return { ...about, kind: "notYet" };
+    const quarantine = this.#outages.get(database)?.quarantine;
+    // A snapshot includes the quarantines of its source, which must not count twice.
+    if (quarantine?.mismatch?.index === index && index > originIndex())
+      return { ...about, ...quarantine.mismatch, kind: "differs" };
+    if (quarantine !== undefined) return { ...about, kind: "unknown" };
+    if (index <= driver.applied) return { ...about, kind: "agrees", digest: this.#outages.size };
+    driver.expedite();
+    return { ...about, kind: "notYet" };
+  }
+
+  /** Returns the recent findings of all voters on an entry, including this node's. */
+  #findings(database: number, index: LogIndex): Map<NodeId, FindingKey> {
+    const { id, raft } = this.#parts;
+    const found = new Map<NodeId, FindingKey>();
+    for (const voter of voterIds(raft.status().configuration)) {
+      const answer = this.#answers.get(database)?.get(voter);
+      const isRecent = answer !== undefined && this.#nowMs - answer.atMs < ANSWER_LASTS_MS;
+      const finding =
+        voter === id ? this.#ownFinding(database, index) : isRecent ? answer.finding : null;
+      if (finding === null) continue;
+      const isOther = finding.index !== index;
+      const key = keyOfPeer(
+        isOther ? { ...finding, kind: finding.asks ? "unknown" : "notYet" } : finding,
+      );
+      if (key !== null) found.set(voter, key);
+    }
+    return found;
+  }
+
+  /** On the leader, logs a verdict if a majority has found these effects for the entry. */
+  #logVerdict(database: number, finding: Finding): void {
+    const { raft, verdicts, driver, logger } = this.#parts;
+    const { role, currentTerm, configuration } = raft.status();
+    const { index, digest, detail } = finding;
+    if (role !== "leader" || this.#proposed.get(database) === `${index} ${currentTerm}`) return;
+    const vote = countVotes(configuration, this.#findings(database, index));
+    if (vote.kind !== "majority" || vote.key !== keyOfPeer(finding)) return;
+    if (raft.propose(verdicts.encode({ index, digest, detail }, database)).kind === "refused")
+      return;
+    this.#proposed.set(database, `${index} ${currentTerm}`);
+    logger.warn({ database, index }, "logging the majority's digest for an entry of a database");
+    driver.reapply("a verdict was logged");
+  }
+
+  #plan({ quarantine, index }: Outage): Plan {
+    const { id, raft } = this.#parts;
+    const { configuration, leader } = raft.status();
+    const findings = this.#findings(quarantine.id, index);
+    const isComplete = voterIds(configuration).every(
+      (voter) => voter === id || findings.has(voter),
+    );
+    let isDisputed = quarantine.isDisputed === true;
+    if (quarantine.cause === "diverged") {
+      const vote = countVotes(configuration, findings);
+      if (vote.kind === "majority" ? vote.key !== AS_LOGGED : !isComplete) return { kind: "wait" };
+      isDisputed = vote.kind !== "majority";
+    }
+    const sources = [...findings]
+      .filter(([voter, key]) => key === AS_LOGGED && quarantine.sources?.includes(voter) !== false)
+      .map(([voter]) => voter);
+    // The leader is the busiest node, but without a majority, its copy is the one that has answered the clients.
+    const rank = (voter: NodeId) => Number((voter === leader) !== isDisputed);
+    sources.sort((one, other) => rank(one) - rank(other));
+    if (sources.length > 0) return { kind: "fetch", sources, isDisputed };
+    return { kind: isComplete ? "none" : "wait" };
+  }
+
+  #mayRetry({ quarantine: { cause }, retries }: Outage): boolean {
+    return (cause === "failed" || cause === "corrupt") && retries < RETRIES_MAX;
+  }
+
+  /** Whether callers should stop waiting. The node may still find later that its own file works again. */
+  #isBroken(outage: Outage): boolean {
+    const isUntried = outage.retries === 0 && this.#mayRetry(outage);
+    return !isUntried && this.#attempt?.outage !== outage && this.#plan(outage).kind === "none";
+  }
+
+  // --- repairing --------------------------------------------------------------------------------------------------
+
+  /** Must be called periodically. */
+  sweep(): void {
+    if (this.#outages.size + this.#answers.size + this.#repaired.size === 0) return;
+    const nowMs = this.#nowMs;
+    for (const [id, { atMs }] of this.#repaired)
+      if (nowMs - atMs > RECURRENCE_MS) this.#repaired.delete(id);
+    for (const [id, answers] of this.#answers)
+      if ([...answers.values()].every(({ atMs }) => nowMs - atMs > ANSWER_LASTS_MS))
+        this.#answers.delete(id);
+    if (!this.#parts.isServing()) return;
+    let questions = 0;
+    for (const outage of [...this.#outages.values()]) {
+      const intervalMs = nowMs - outage.sinceMs > LONG_MS ? ASK_SLOWLY_MS : ASK_MS;
+      if (nowMs - outage.askedAtMs >= intervalMs && questions++ < QUESTIONS_MAX) this.#ask(outage);
+      if (this.#attempt === null && nowMs >= outage.dueAtMs) this.#start(outage);
+    }
+    const attempt = this.#attempt;
+    if (attempt?.stage === "waiting" && attempt.index <= this.#parts.driver.applied)
+      this.#write(attempt, attempt.job);
+    if (attempt?.stage === "fetching" && nowMs - (attempt.offeredAtMs ?? nowMs) > HAND_OVER_MS)
+      this.#handOver(attempt.outage, attempt.source);
+  }
+
+  #ask(outage: Outage): void {
+    const { id, raft, transport } = this.#parts;
+    const database = outage.quarantine.id;
+    outage.askedAtMs = this.#nowMs;
+    this.#outages.delete(database);
+    this.#outages.set(database, outage);
+    const own = this.#ownFinding(database, outage.index);
+    for (const to of voterIds(raft.status().configuration))
+      if (to !== id) transport.sendFinding(to, { ...own, asks: true });
+  }
+
+  #start(outage: Outage): void {
+    const plan = this.#plan(outage);
+    if (plan.kind === "fetch") {
+      const source = plan.sources[outage.failures % plan.sources.length] as NodeId;
+      return this.#fetch(outage, source, plan.isDisputed);
+    }
+    const isWaiting = plan.kind === "wait" && this.#nowMs - outage.sinceMs < LONG_MS;
+    if (isWaiting || !this.#mayRetry(outage)) return;
+    outage.retries += 1;
+    const attempt: Attempt = { outage, number: ++this.#attempts, stage: "checking" };
+    const { id, cause } = outage.quarantine;
+    const { checker } = this.#parts;
+    if (cause !== "corrupt" || checker === undefined) return this.#write(attempt, {});
+    this.#attempt = attempt;
+    checker.checkDatabase(id, (error) => {
+      if (error !== null) this.#failed(attempt.number, error.message);
+      else if (this.#attempt === attempt) this.#write(attempt, {});
+    });
+  }
+
+  #fetch(outage: Outage, source: NodeId, isDisputed: boolean): void {
+    const { fetcher, driver } = this.#parts;
+    const number = ++this.#attempts;
+    const { id, name: database } = outage.quarantine;
+    const attempt: Attempt = {
+      outage,
+      number,
+      stage: "fetching",
+      source,
+      offeredAtMs: null,
+      cancel: () => fetch?.cancel(),
+    };
+    this.#attempt = attempt;
+    this.#parts.logger.info({ database, from: source }, "fetching a quarantined database");
+    const fetch = fetcher.fetchDatabase?.(source, id, Math.max(outage.index, driver.applied), {
+      offered: () => {
+        attempt.offeredAtMs = this.#nowMs;
+      },
+      ready: (index, copy) => {
+        this.fetchedIndex = index;
+        this.#attempt = { outage, number, stage: "waiting", index, job: { copy, isDisputed } };
+        driver.expedite();
+      },
+      failed: (reason) => {
+        if (attempt.offeredAtMs !== null) this.#handOver(outage, source);
+        this.#failed(number, `node ${source}: ${reason}`);
+      },
+    });
+  }
+
+  #write({ outage, number }: Attempt, job: Pick<RepairJob, "copy" | "isDisputed">): void {
+    const { id, generation } = outage.quarantine;
+    this.#attempt = { outage, number, stage: "writing" };
+    if (!this.#parts.driver.repair({ ...job, id, generation, attempt: number }))
+      this.#failed(number, "the writer is not running");
+  }
+
+  #failed(number: number, reason: string): void {
+    if (this.#attempt?.number !== number) return;
+    const { outage } = this.#attempt;
+    this.#attempt = null;
+    outage.failures += 1;
+    outage.dueAtMs = this.#nowMs + delayMs(outage.failures);
+    outage.lastError = reason;
+    this.#parts.logger.warn(
+      { database: outage.quarantine.name, reason },
+      "could not repair a database",
+    );
+  }
+
+  /** Moves leadership to a node with an intact copy. It must have fewer quarantined databases, so that leadership settles. */
+  #handOver({ quarantine }: Outage, to: NodeId): void {
+    const { finding } = this.#answers.get(quarantine.id)?.get(to) ?? {};
+    const isBetter = finding?.kind === "agrees" && finding.digest < this.#outages.size;
+    if (isBetter && this.#parts.raft.status().role === "leader") this.#parts.handOver(to);
+  }
+
+  // --- status -----------------------------------------------------------------------------------------------------
+
+  problems(): Problem[] {
+    const { id } = this.#parts;
+    const outages = [...this.#outages.values()];
+    const others = outages.length - PROBLEMS_MAX;
+    const quarantined = outages
+      .sort((one, other) => one.quarantine.id - other.quarantine.id)
+      .slice(0, PROBLEMS_MAX)
+      .map((outage) => {
+        const { name, reason } = outage.quarantine;
+        const why = `${reason}${others > 0 ? ` (as are ${others} others that are not listed)` : ""}`;
+        if (this.#isBroken(outage)) {
+          const message = `database "${name}" is broken, and node ${id} has found no usable copy: ${why}`;
+          return problem(
+            "DATABASE_BROKEN",
+            message,
+            `run balsa database repair ${name}, or export, restore or drop it`,
+          );
+        }
+        const failure =
+          outage.lastError === null ? "" : `; the last repair failed: ${outage.lastError}`;
+        const message = `database "${name}" is out of service on node ${id}: ${why}${failure}`;
+        return problem("DATABASE_REPAIRING", message, "start all voters, and wait for the repair");
+      });
+    const setAside = this.#health.setAside.slice(0, PROBLEMS_MAX).map(({ name, path }) => {
+      const message = `no majority agreed on the content of database "${name}", so node ${id} has set its copy aside`;
+      return problem("DATABASE_SET_ASIDE", message, `examine ${path}, and then delete it`);
+    });
+    return [...quarantined, ...setAside];
+  }
+}
+
+function delayMs(failures: number): number {
+  return failures === 0 ? 0 : backoffMs(DELAY_MS_MIN, failures - 1, DELAY_MS_MAX);
+}

@@ -1,0 +1,198 @@
+/**
+ * Breaks one database in several ways, on one follower, on the leader and on all nodes. Another database is written throughout.
+ * The last test restores it from the archive, so the tests run in order.
+ */
+
+import { existsSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { afterAll, beforeAll, expect, test } from "vitest";
+import type { Database } from "../../../src/client/index.ts";
+import { withDatabaseFile } from "../../../src/engine/database-file.ts";
+import { removeDatabaseFiles } from "../../../src/engine/snapshot/pack.ts";
+import type { NodeProcess } from "../../../src/server/node-process.ts";
+import { TestCluster } from "../../../src/testing/cluster.ts";
+import { balsa } from "../../cli/in-process.ts";
+import { filesOf } from "../../engine/support/named-harness.ts";
+import { isSoak } from "../../support/cases.ts";
+import { corruptIndex } from "../../support/damage.ts";
+import { compileExtension } from "../../support/extension.ts";
+import { writerOf } from "../../support/process-tree.ts";
+
+const WAIT_MS = 60_000;
+let home = "";
+let extension = "";
+let cluster: TestCluster;
+let db: Database;
+let databases = 0;
+let goodRows = 0;
+
+beforeAll(async () => {
+  home = mkdtempSync(join(tmpdir(), "balsa-containment-"));
+  for (const name of ["cluster", "backup"]) mkdirSync(join(home, name));
+  extension = `${compileExtension(home, "crash", "WITH_CRASH")}#deterministic`;
+  cluster = await TestCluster.start({
+    dir: join(home, "cluster"),
+    // The elections are slow, so that pausing the leader for a fault does not cause one.
+    args: ["--archive", `file://${home}/backup`, "--extension", extension, "--election-ms", "5000"],
+    directConnections: true,
+  });
+  db = cluster.connect({ deadlineMs: WAIT_MS });
+  await db.databases.create("good");
+  await db.database("good").exec("CREATE TABLE t (n)");
+}, 120_000);
+
+afterAll(async () => {
+  await cluster?.stop();
+  rmSync(home, { recursive: true, force: true });
+});
+
+const run = (...args: string[]) => balsa(...args, "--endpoints", cluster.endpoints.join());
+const numbersIn = (path: string) =>
+  withDatabaseFile(path, { readonly: true }, (file) =>
+    file.prepare("SELECT n FROM t ORDER BY rowid").pluck().all(),
+  );
+const fileOf = (node: NodeProcess, name: string) =>
+  filesOf(join(node.dir, "main.db")).get(name) as string;
+const writeGood = () => db.database("good").sql`INSERT INTO t VALUES (${++goodRows})`.run();
+
+async function problems(): Promise<string[]> {
+  const { nodes } = await cluster.status();
+  const all = nodes.flatMap(
+    ({ status }) => status?.problems.map(({ code }) => code) ?? "no status",
+  );
+  return all.filter((code) => code !== "WRITER_CRASHING");
+}
+
+const HARMS = {
+  "does not open": (path: string) => {
+    removeDatabaseFiles(path);
+    writeFileSync(path, "not a database");
+  },
+  "has a corrupt index": (path: string) => corruptIndex(path),
+  diverges: (path: string, id: number) =>
+    withDatabaseFile(path, {}, (file) => file.exec(`UPDATE t SET n = n + ${id}`)),
+};
+
+/** Creates a database with the rows 1 and 2, and harms it behind the backs of some nodes. */
+async function broken(
+  harm: keyof typeof HARMS | null,
+  where: "a follower" | "the leader" | "all nodes",
+) {
+  const name = `bad-${++databases}`;
+  await db.databases.create(name);
+  await db.database(name).exec("CREATE TABLE t (n); INSERT INTO t VALUES (1), (2)");
+  await cluster.caughtUp();
+  const leader = await cluster.leader();
+  const follower = cluster.nodes.find((node) => node !== leader) as NodeProcess;
+  const nodes = { "a follower": [follower], "the leader": [leader], "all nodes": cluster.nodes }[
+    where
+  ];
+  for (const node of harm === null ? [] : nodes) {
+    // A running writer would notice the change at once.
+    const writer = writerOf(node.pid);
+    node.signal("SIGSTOP");
+    process.kill(writer, "SIGKILL");
+    HARMS[harm as keyof typeof HARMS](fileOf(node, name), node.id);
+    node.signal("SIGCONT");
+  }
+  // This needs the index, and its result depends on the rows.
+  const write = () => db.database(name).sql`DELETE FROM t WHERE rowid = 1 RETURNING n`.run();
+  return { name, nodes, leader, write };
+}
+
+async function expectRepaired(name: string, rows: readonly number[]): Promise<void> {
+  await writeGood();
+  const stored = () => cluster.nodes.map((node) => numbersIn(fileOf(node, name)));
+  await expect.poll(stored, { timeout: WAIT_MS }).toEqual([rows, rows, rows]);
+  const isOut = async () => (await problems()).filter((code) => code !== "DATABASE_SET_ASIDE");
+  await expect.poll(isOut, { timeout: WAIT_MS }).toEqual([]);
+  expect((await db.database(name).sql`SELECT n FROM t`.raw()).flat()).toEqual(rows);
+}
+
+const ONE_NODE = [
+  ["does not open", "a follower"],
+  ["has a corrupt index", "the leader"],
+  ["diverges", "the leader"],
+  ["does not open", "the leader"],
+  ["has a corrupt index", "a follower"],
+  ["diverges", "a follower"],
+] as const;
+
+test.each(ONE_NODE.slice(0, isSoak ? undefined : 3))(
+  "a database that %s on %s is repaired",
+  async (harm, where) => {
+    const { name, write } = await broken(harm, where);
+    await write();
+    await expectRepaired(name, [2]);
+    expect(await problems()).toEqual([]);
+  },
+);
+
+test("if all nodes differ, they take the leader's copy and set theirs aside", async () => {
+  const { name, leader, write } = await broken("diverges", "all nodes");
+  await write();
+  await expectRepaired(name, [2 + leader.id]);
+  expect(await problems()).toEqual(["DATABASE_SET_ASIDE", "DATABASE_SET_ASIDE"]);
+  for (const node of cluster.nodes.filter((one) => one !== leader)) {
+    const aside = `${fileOf(node, name)}-aside`;
+    expect(numbersIn(aside)).toEqual([1 + node.id, 2 + node.id]);
+    removeDatabaseFiles(aside);
+  }
+  await expect.poll(problems).toEqual([]);
+});
+
+test("a write that crashes the writer is rejected by a leader, and makes a follower fetch the database", async () => {
+  const { name, leader } = await broken(null, "all nodes");
+  const crash = (nodes: readonly NodeProcess[]) => {
+    const marker = join(home, `crash-${nodes.length}`);
+    for (const { pid } of nodes) writeFileSync(`${marker}.${pid}`, "");
+    return db.database(name).sql`INSERT INTO t VALUES (crash_if(${marker}))`.run();
+  };
+  await expect(crash(cluster.nodes)).rejects.toMatchObject({ code: "PROCESS_CRASHED" });
+  await crash(cluster.nodes.filter((node) => node !== leader));
+  await expectRepaired(name, [1, 2, 0]);
+});
+
+test("an index that is corrupt on all nodes causes no election, and can be repaired without losing a write", async () => {
+  const { name, write } = await broken("has a corrupt index", "all nodes");
+  const { term } = await cluster.admin.leader();
+  await db.database(name).sql`INSERT INTO t VALUES (3)`.run();
+  await expect(write()).rejects.toMatchObject({ code: "DATABASE_BROKEN", outcome: "not-applied" });
+  await writeGood();
+  await expect
+    .poll(() => run("status"))
+    .toMatchObject({ code: 1, out: expect.stringContaining(`"${name}" is broken`) });
+  expect(await cluster.admin.leader()).toMatchObject({ term });
+  expect(await run("database", "repair", name)).toMatchObject({ code: 0 });
+  await write();
+  await expectRepaired(name, [2, 3]);
+});
+
+test("a database that opens on no node can be exported and replaced, and does not hold back the archive", async () => {
+  const { name, write } = await broken("does not open", "all nodes");
+  await expect(write()).rejects.toMatchObject({ code: "DATABASE_BROKEN" });
+  await expect(db.database(name).sql`SELECT 1`.get()).rejects.toMatchObject({
+    code: "DATABASE_BROKEN",
+  });
+  const file = join(home, "export.db");
+  const exported = await run("export", "--database", name, file);
+  expect(exported).toMatchObject({
+    code: 1,
+    err: expect.stringContaining("any write may be missing"),
+  });
+  expect(existsSync(file)).toBe(true);
+
+  await db.archived((await writeGood()).index);
+  const restored = join(home, "good.db");
+  const archive = [`file://${home}/backup`, "--extension", extension];
+  expect(
+    await balsa("restore", ...archive, "--latest", "--database", "good", restored),
+  ).toMatchObject({ code: 0 });
+  expect(numbersIn(restored)).toEqual(Array.from({ length: goodRows }, (_, at) => at + 1));
+
+  expect(
+    await run("database", "create", name, "--file", restored, "--replace", "--yes"),
+  ).toMatchObject({ code: 0 });
+  await expectRepaired(name, numbersIn(restored) as number[]);
+});

@@ -1,0 +1,346 @@
+/** Tests that a named database fails alone in the state machine, keeps its entries, and returns to service. */
+
+import { existsSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { basename } from "node:path";
+import { describe, expect, onTestFinished, test } from "vitest";
+import { ContentSnapshot } from "../../src/engine/content/content-snapshot.ts";
+import { withDatabaseFile } from "../../src/engine/database-file.ts";
+import { copyOne } from "../../src/engine/snapshot/snapshot-main.ts";
+import { verdictCodec } from "../../src/engine/state-machine/majority-verdict.ts";
+import type { StateMachine } from "../../src/engine/state-machine/state-machine.ts";
+import type { Entry } from "../../src/raft/entry.ts";
+import { encodeCatalogChange } from "../../src/wire/catalog-codec.ts";
+import { corruptIndex } from "../support/damage.ts";
+import { failureOf, freshPath, openCore, type TestLeader } from "./support/engine-harness.ts";
+import {
+  change,
+  contentsOf,
+  crashAtCommit,
+  filesOf,
+  leaderWith,
+  load,
+  on,
+  readersOf,
+  recover,
+  saved,
+} from "./support/named-harness.ts";
+
+const INSERT = "INSERT INTO t VALUES (?)";
+/** Its result depends on the rows so far, so it reveals a difference. */
+const COUNT = "INSERT INTO t SELECT count(*) + 100 FROM t RETURNING n";
+
+const fileOf = (path: string) => filesOf(path).get("a") as string;
+const causes = ({ health }: StateMachine) =>
+  health.quarantined.map(({ name, cause }) => `${name} ${cause}`);
+const addRow = (file: string) =>
+  withDatabaseFile(file, {}, (other) => other.exec("INSERT INTO t VALUES (-1)"));
+const savedEntries = (path: string) =>
+  withDatabaseFile(path, {}, (main) =>
+    main.prepare("SELECT count(*) FROM balsa_saved_entry WHERE id > 0").pluck().get(),
+  );
+
+function repair(core: StateMachine, more: { copy?: string; isDisputed?: boolean } = {}): void {
+  const [{ id = 0, generation = 0 } = {}] = core.health.quarantined;
+  core.repair({ id, generation, attempt: 1, ...more });
+}
+
+async function copyOf(path: string): Promise<string> {
+  const copy = freshPath();
+  await copyOne(path, "a", copy);
+  return copy;
+}
+
+function catchUp(core: StateMachine, log: readonly Entry[]): void {
+  expect(core.apply(log.slice(core.state.appliedIndex)).mismatch).toBeNull();
+  expect(core.state.appliedIndex).toBe(log.length);
+}
+
+/** Returns a leader with three databases, and the path of a stopped follower. */
+function pair(): { leader: TestLeader; path: string } {
+  const leader = leaderWith("main", "a", "b");
+  leader.run(INSERT, [1], on("a"));
+  leader.commit();
+  return { leader, path: leader.follower() };
+}
+
+function writeAll(leader: TestLeader): void {
+  for (const name of ["a", "b", "main", "a"]) leader.run(COUNT, [], on(name));
+  leader.commit();
+}
+
+describe("on a follower", () => {
+  const FAULTS: [string, string, (file: string) => unknown][] = [
+    ["is missing", "failed", rmSync],
+    ["is not a database", "corrupt", (file) => writeFileSync(file, "not a database")],
+    [
+      "has a damaged schema",
+      "corrupt",
+      (file) => writeFileSync(file, readFileSync(file).fill(0xff, 100, 400)),
+    ],
+    ["has another row", "diverged", addRow],
+  ];
+
+  test.each(FAULTS)(
+    "a database that %s is quarantined alone, and repaired from an earlier copy",
+    async (_, cause, harm) => {
+      const { leader, path } = pair();
+      const copy = await copyOf(leader.path);
+      harm(fileOf(path));
+      writeAll(leader);
+      let core = openCore({ path });
+      catchUp(core, leader.log);
+      const { read } = readersOf(path);
+      expect([causes(core), read("b"), read("main")]).toEqual([[`a ${cause}`], [100], [100]]);
+      expect(() => read("a")).toThrow(expect.objectContaining({ code: "DATABASE_REPAIRING" }));
+      // The log may now be compacted, and the node restarted.
+      expect(core.checkpoint()).toEqual({ complete: true });
+      expect(core.state.floor).toBe(leader.log.length);
+      core.close();
+      core = openCore({ path });
+      repair(core, { copy });
+      expect([causes(core), savedEntries(path), read("a")]).toEqual([[], 0, [1, 101, 102]]);
+      writeAll(leader);
+      catchUp(core, leader.log);
+      expect(contentsOf(path)).toEqual(contentsOf(leader.path));
+    },
+  );
+
+  test("the entries of a failing database that precede the failure in the same batch are saved too", async () => {
+    const { leader, path } = pair();
+    const copy = await copyOf(leader.path);
+    addRow(fileOf(path));
+    leader.run(INSERT, [2], on("a"));
+    writeAll(leader);
+    const core = openCore({ path });
+    catchUp(core, leader.log);
+    repair(core, { copy });
+    expect(contentsOf(path)).toEqual(contentsOf(leader.path));
+  });
+
+  test("ANALYZE stores the same statistics in main, whatever a node has quarantined", () => {
+    const { leader, path } = pair();
+    rmSync(fileOf(path));
+    writeAll(leader);
+    leader.exec("ANALYZE");
+    leader.commit();
+    catchUp(openCore({ path }), leader.log);
+    const [own, other] = [path, leader.path].map((each) => {
+      const snapshot = new ContentSnapshot(each, []);
+      onTestFinished(() => snapshot.close());
+      snapshot.open();
+      return snapshot.read();
+    });
+    expect(own).toEqual(other);
+  });
+
+  test("a reader does not keep using the file that a repair has replaced", async () => {
+    const { leader, path } = pair();
+    addRow(fileOf(path));
+    const { read } = readersOf(path);
+    expect(read("a")).toEqual([-1, 1]);
+    writeAll(leader);
+    const core = openCore({ path });
+    catchUp(core, leader.log);
+    repair(core, { copy: await copyOf(leader.path), isDisputed: true });
+    expect(read("a")).toEqual([1, 101, 102]);
+    const [{ path: aside = "" } = {}] = core.health.setAside;
+    expect(
+      withDatabaseFile(aside, {}, (old) => old.prepare("SELECT min(n) FROM t").pluck().get()),
+    ).toBe(-1);
+    expect(core.health.rebuiltIndex).toBe(leader.log.length);
+    change(leader, "drop", "a");
+    catchUp(core, leader.log);
+    core.checkpoint();
+    expect([existsSync(aside), core.health.setAside]).toEqual([false, []]);
+  });
+
+  test("a file that comes back is completed from the saved entries, but an outdated one is not", () => {
+    const leader = leaderWith("main", "a", "b");
+    const path = leader.follower();
+    const outdated = saved(fileOf(path));
+    writeAll(leader);
+    let core = openCore({ path });
+    catchUp(core, leader.log);
+    core.emptyWal();
+    core.close();
+    const current = saved(fileOf(path));
+    outdated();
+    writeAll(leader);
+    core = openCore({ path });
+    catchUp(core, leader.log);
+    repair(core);
+    expect(core.health.quarantined[0]?.failedRepair?.reason).toMatch(
+      /is at log index \d+ instead of/,
+    );
+    current();
+    repair(core);
+    expect(contentsOf(path)).toEqual(contentsOf(leader.path));
+  });
+
+  test("the entries that a power cut has taken are saved if their file is quarantined", () => {
+    const leader = leaderWith("main", "a", "b");
+    leader.core.checkpoint();
+    const [file, cut] = [fileOf(leader.path), saved(fileOf(leader.path))];
+    writeAll(leader);
+    const expected = contentsOf(leader.path);
+    leader.core.close();
+    writeFileSync(file, "not a database");
+    leader.reopen();
+    recover(leader.core, leader.log, 0, 1);
+    leader.core.checkpoint();
+    expect([causes(leader.core), leader.core.state.floor]).toEqual([
+      ["a corrupt"],
+      leader.log.length,
+    ]);
+    cut();
+    repair(leader.core);
+    expect(contentsOf(leader.path)).toEqual(expected);
+  });
+
+  test("a database that is loaded from a quarantined upload is quarantined", async () => {
+    const { leader, path } = pair();
+    load(leader, "create", "c", readFileSync(await copyOf(leader.path)));
+    const core = openCore({ path });
+    catchUp(core, leader.log.slice(0, -2));
+    rmSync(filesOf(path).get("_s") as string);
+    core.detectChange();
+    catchUp(core, leader.log);
+    expect([causes(core), savedEntries(path)]).toEqual([["c failed"], 0]);
+  });
+
+  test("a request that is older than the last repair does not quarantine the database again", () => {
+    const { path } = pair();
+    const core = openCore({ path });
+    const id = Number.parseInt(basename(fileOf(path)), 10);
+    const request = { id, generation: 0, cause: "failed", reason: "" } as const;
+    core.quarantine([request]);
+    repair(core);
+    core.quarantine([request]);
+    expect(causes(core)).toEqual([]);
+  });
+});
+
+describe("a verdict on one database", () => {
+  /** Returns a leader with an extra row, and a follower that has found other effects. The log ends with the verdict. */
+  function dispute() {
+    const { leader, path } = pair();
+    leader.core.close();
+    addRow(fileOf(leader.path));
+    leader.reopen();
+    leader.run(COUNT, [], on("a"));
+    // This violates the constraint on the follower, which skips it.
+    leader.run(INSERT, [101], on("a"));
+    leader.run(INSERT, [5], on("a"));
+    leader.commit();
+    const core = openCore({ path });
+    catchUp(core, leader.log);
+    const [{ id = 0, mismatch } = {}] = core.health.quarantined;
+    const payload = verdictCodec.encode({ index: 0, digest: 0, detail: "", ...mismatch }, id);
+    const log = () =>
+      leader.log.push({ index: leader.log.length + 1, term: 1, kind: "command", payload });
+    log();
+    return { leader, path, core, log };
+  }
+
+  test("the majority returns to service, the old leader takes its copy, and a repeated verdict changes nothing", async () => {
+    const { leader, path, core, log } = dispute();
+    const own = await copyOf(leader.path);
+    catchUp(core, leader.log);
+    expect([causes(core), readersOf(path).read("a")]).toEqual([[], [1, 5, 101]]);
+    leader.reopen();
+    expect(causes(leader.core)).toEqual(["a outvoted"]);
+    repair(leader.core, { copy: own });
+    expect(causes(leader.core)).toEqual(["a outvoted"]);
+    repair(leader.core, { copy: await copyOf(path) });
+    log();
+    leader.reopen();
+    writeAll(leader);
+    catchUp(core, leader.log);
+    expect([causes(core), causes(leader.core)]).toEqual([[], []]);
+    expect(contentsOf(leader.follower(() => 100))).toEqual(contentsOf(leader.path));
+    expect(contentsOf(path)).toEqual(contentsOf(leader.path));
+  });
+
+  test.each([1, 2, 3, 4, 5, 6, 7, 8, 9])(
+    "a crash at commit %i does not lose the verdict",
+    (count) => {
+      const { leader, path, core } = dispute();
+      const survive = crashAtCommit(count);
+      try {
+        catchUp(core, leader.log);
+        expect(causes(core)).toEqual(["a diverged"]);
+      } catch (error) {
+        expect(error).toMatchObject({ message: "crashed" });
+      }
+      survive();
+      core.close();
+      const next = openCore({ path });
+      recover(next, leader.log);
+      catchUp(next, leader.log);
+      expect([causes(next), readersOf(path).read("a")]).toEqual([[], [1, 5, 101]]);
+    },
+  );
+});
+
+describe("on the leader", () => {
+  const DELETE = "DELETE FROM t WHERE rowid = 1";
+  const repairByAdmin = (leader: TestLeader) =>
+    leader.execute(encodeCatalogChange({ verb: "repair", name: "a" }));
+
+  function withCorruptIndex(): TestLeader {
+    const { leader } = pair();
+    leader.core.close();
+    corruptIndex(fileOf(leader.path));
+    leader.reopen();
+    return leader;
+  }
+
+  test("a write that finds corruption does not disturb the open transactions of other databases", () => {
+    const leader = withCorruptIndex();
+    leader.run(INSERT, [1], on("b"));
+    const refusal = { kind: "failure", failure: { code: "DATABASE_REPAIRING" } };
+    for (const sql of [DELETE, "SELECT 1"])
+      expect(leader.batch([{ sql }], on("a"))).toMatchObject(refusal);
+    leader.run(INSERT, [2], on("b"));
+    leader.commit();
+    expect([causes(leader.core), readersOf(leader.path).read("b")]).toEqual([
+      ["a corrupt"],
+      [1, 2],
+    ]);
+  });
+
+  test("the acknowledged writes before the corruption are saved, and a repair by an administrator applies them", () => {
+    const leader = withCorruptIndex();
+    leader.run(INSERT, [7], on("a"));
+    expect(leader.batch([{ sql: DELETE }], on("a")).kind).toBe("broken");
+    expect(() => leader.commit()).toThrow("has failed in the open transaction");
+    const { quarantined } = leader.core.health;
+    leader.core.close();
+    leader.core = openCore({ path: leader.path });
+    leader.core.quarantine(quarantined);
+    catchUp(leader.core, leader.log);
+    expect(savedEntries(leader.path)).toBe(1);
+    leader.run(INSERT, [1], on("b"));
+    expect(repairByAdmin(leader).kind).toBe("answer");
+    expect([causes(leader.core), readersOf(leader.path).read("a")]).toEqual([[], [1, 7]]);
+    expect(leader.run(DELETE, [], on("a")).changes).toBe(1);
+  });
+
+  test("a database that cannot be repaired can be replaced or dropped", async () => {
+    const { leader } = pair();
+    const copy = await copyOf(leader.path);
+    leader.core.close();
+    for (const name of ["a", "b"])
+      writeFileSync(filesOf(leader.path).get(name) as string, "not a database");
+    leader.reopen();
+    leader.core.detectChange();
+    expect(failureOf(repairByAdmin(leader))).toMatchObject({
+      code: "REFUSED",
+      message: expect.stringContaining("not a database"),
+    });
+    expect(load(leader, "replace", "a", readFileSync(copy)).kind).toBe("proposal");
+    change(leader, "drop", "b");
+    leader.commit();
+    expect([causes(leader.core), readersOf(leader.path).read("a")]).toEqual([[], [1]]);
+  });
+});

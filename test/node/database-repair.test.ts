@@ -1,0 +1,184 @@
+/** Tests how one node decides to repair a quarantined database, and when its leadership moves. */
+
+import { beforeEach, expect, test } from "vitest";
+import { verdictCodec } from "../../src/engine/state-machine/majority-verdict.ts";
+import { toFailure } from "../../src/model/errors.ts";
+import { databaseRepairing, type Fault } from "../../src/model/quarantine.ts";
+import { DatabaseRepair } from "../../src/node/repair/database-repair.ts";
+import type { DatabaseFetchEvents } from "../../src/ports/snapshot.ts";
+import type { RaftStatus } from "../../src/raft/effect.ts";
+import { votersOnly } from "../../src/raft/entry.ts";
+import type { Finding } from "../../src/wire/generated/messages.ts";
+import { Clock, silent } from "./fakes.ts";
+
+const ID = 7;
+const DIVERGED: Fault = {
+  cause: "diverged",
+  reason: "",
+  mismatch: { index: 10, digest: 5, detail: "" },
+};
+const CHANGED: Fault = { cause: "changed", reason: "" };
+
+let clock: Clock;
+let events: string[];
+let fetch: DatabaseFetchEvents | undefined;
+let state: { leader: number; applied: number; origin: number };
+let repair: DatabaseRepair;
+
+beforeEach(() => {
+  [clock, events, fetch] = [new Clock(), [], undefined];
+  state = { leader: 1, applied: 10, origin: 0 };
+  const role = () => (state.leader === 1 ? "leader" : "follower");
+  repair = new DatabaseRepair({
+    id: 1,
+    environment: clock.environment,
+    logger: silent,
+    verdicts: verdictCodec,
+    transport: { sendFinding() {} },
+    checker: undefined,
+    fetcher: {
+      fetchDatabase: (from, _id, _atLeast, given) => {
+        events.push(`fetch from ${from}`);
+        fetch = given;
+        return { cancel() {} };
+      },
+    },
+    raft: {
+      status: () =>
+        ({
+          role: role(),
+          leader: state.leader,
+          currentTerm: 1,
+          configuration: votersOnly([1, 2, 3]),
+        }) as RaftStatus,
+      propose: () => {
+        events.push("verdict");
+        return { kind: "accepted", first: { index: 11, term: 1 }, last: { index: 11, term: 1 } };
+      },
+    },
+    driver: {
+      get applied() {
+        return state.applied;
+      },
+      quarantine() {},
+      repair: ({ copy = "own file", isDisputed }) =>
+        events.push(`install ${copy}${isDisputed ? ", set aside" : ""}`) > 0,
+      reapply() {},
+      expedite() {},
+    },
+    isServing: () => true,
+    originIndex: () => state.origin,
+    handOver: (to) => events.push(`hand over to ${to}`),
+  });
+});
+
+function quarantine(fault: Fault): void {
+  repair.changed({
+    quarantined: [{ ...fault, id: ID, name: "a", generation: 0 }],
+    setAside: [],
+    rebuiltIndex: 0,
+  });
+}
+
+function answer(from: number, kind: Finding["kind"], digest = 0): void {
+  repair.received(from, ID, {
+    database: ID,
+    index: 10,
+    term: 0,
+    kind,
+    digest,
+    detail: "",
+    asks: false,
+  });
+  repair.sweep();
+}
+
+function pass(ms: number): void {
+  clock.advance(ms);
+  repair.sweep();
+}
+
+const codeForCallers = () => repair.explain(toFailure(databaseRepairing("a"))).code;
+
+test("a copy is installed only once the node has applied all entries in it", () => {
+  quarantine(CHANGED);
+  answer(2, "agrees");
+  fetch?.ready(12, "copy");
+  pass(100);
+  expect(events).toEqual(["fetch from 2"]);
+  state.applied = 12;
+  pass(100);
+  expect(events.at(-1)).toBe("install copy");
+});
+
+test("a diverged node fetches nothing while the silent voter could confirm its result", () => {
+  state.leader = 2;
+  quarantine(DIVERGED);
+  answer(2, "agrees");
+  pass(1_000);
+  answer(3, "differs", 5);
+  expect([events, codeForCallers()]).toEqual([[], "DATABASE_REPAIRING"]);
+});
+
+test("without a majority, a diverged node takes the leader's copy and sets its own aside", () => {
+  state.leader = 3;
+  quarantine(DIVERGED);
+  answer(2, "differs", 6);
+  answer(3, "agrees");
+  fetch?.ready(10, "copy");
+  pass(100);
+  expect(events).toEqual(["fetch from 3", "install copy, set aside"]);
+});
+
+test("a leader logs one verdict when a majority has the same other effects", () => {
+  answer(2, "differs", 5);
+  answer(3, "differs", 6);
+  expect(events).toEqual([]);
+  for (const node of [3, 2]) answer(node, "differs", 5);
+  expect(events).toEqual(["verdict"]);
+});
+
+test("a quarantine that came with a snapshot does not count as a vote", () => {
+  state.origin = 10;
+  quarantine(DIVERGED);
+  answer(2, "differs", 5);
+  expect(events).toEqual([]);
+});
+
+test.each([
+  [0, ["hand over to 2"]],
+  [1, []],
+])(
+  "a leader with a slow transfer from a node with %i quarantined databases does this: %j",
+  (count, expected) => {
+    quarantine(CHANGED);
+    answer(2, "agrees", count);
+    pass(3_000);
+    expect(events).toEqual(["fetch from 2"]);
+    fetch?.offered();
+    pass(2_100);
+    expect(events.slice(1)).toEqual(expected);
+  },
+);
+
+test("a database is broken once every voter has quarantined it, and a changed file is never accepted automatically", () => {
+  quarantine(CHANGED);
+  answer(2, "unknown");
+  expect(codeForCallers()).toBe("DATABASE_REPAIRING");
+  answer(3, "unknown");
+  expect([codeForCallers(), repair.problems()[0]?.code, events]).toEqual([
+    "DATABASE_BROKEN",
+    "DATABASE_BROKEN",
+    [],
+  ]);
+});
+
+test("a file that crashes the writer is tried again only three times", () => {
+  quarantine({ cause: "failed", reason: "" });
+  for (let round = 0; round < 10; round += 1) {
+    for (const node of [2, 3]) answer(node, "unknown");
+    repair.writerReplaced();
+    clock.advance(60_000);
+  }
+  expect(events).toEqual(Array(3).fill("install own file"));
+});
