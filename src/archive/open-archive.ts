@@ -74,7 +74,7 @@ export async function listArchives(
 }
 
 /**
- * Restores the database as of a past time or log entry to a temporary file. Replaying blocks the calling thread.
+ * Restores the database as of a past time or log entry to a temporary file. Checking and replaying run in a child process.
  *
  * @example
  * const past = await openArchive("file:///mnt/backup", { at: new Date("2026-12-18T14:05:00Z") });

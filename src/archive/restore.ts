@@ -12,7 +12,8 @@ import { EngineFault } from "../engine/engine-fault.ts";
 import { checkFile, findingText } from "../engine/file-worker/check-file.ts";
 import type { FileWorker } from "../engine/file-worker/file-worker-client.ts";
 import { extractDatabase } from "../engine/import-export/export-database.ts";
-import { LogReplay, ReplayDiffers } from "../engine/import-export/log-replay.ts";
+import { ReplayDiffers } from "../engine/import-export/log-replay.ts";
+import { ReplayClient } from "../engine/import-export/replay-client.ts";
 import { quarantineIn } from "../engine/snapshot/catalog-file.ts";
 import { markOrigin, removeDatabaseFiles } from "../engine/snapshot/pack.ts";
 import {
@@ -129,11 +130,14 @@ export async function restoreDatabase(
     const restored = await searchCopies(archive, options, needsMain ? 0 : null);
     return database === undefined ? await restoreLost(archive, options, restored) : restored;
   } catch (error) {
-    if (!(error instanceof BalsaError) || database === undefined) throw error;
-    const message = `cannot restore database "${database}": ${error.message}`;
+    // When all databases are restored, only the replay of main can fail the restore.
+    const isOfMain = needsMain && error instanceof BalsaError && error.code === "INTERNAL";
+    if (!(error instanceof BalsaError) || (database === undefined && !isOfMain)) throw error;
+    const advice = database === undefined ? " (--without main restores the others)" : "";
+    const message = `cannot restore database "${database ?? MAIN}"${advice}: ${error.message}`;
     throw new BalsaError(error.code, message, {
       cause: error,
-      facts: { ...error.facts, database },
+      facts: { ...error.facts, database: database ?? MAIN },
     });
   }
 }
@@ -388,34 +392,15 @@ async function replayPlan(
   const { damage, plan, options, search } = attempt;
   const { path, extensions, allowOtherEngine = false } = options;
   const guard = new EngineGuard(plan.base, ownEngine(extensions), allowOtherEngine);
-  let replay: LogReplay | undefined;
+  const wants = (name: string) => isWanted(name, options);
+  const replay = new ReplayClient(options.worker, path, { skipped, wants });
   try {
-    const wants = (name: string) => isWanted(name, options);
-    replay = new LogReplay(path, extensions, { skipped, wants });
     const end = await replayLog(attempt, replay, guard);
     if (end === null) return null;
-    const { at, timeMs, settings } = replay;
-    const checkedIndex = replay.checkedIndex(options.database);
-    const all = [{ id: 0, name: MAIN, fault: null }, ...replay.catalog()];
-    const kept = all.filter(({ name }) => name === (options.database ?? name));
-    const lost = lostAmong(kept, options);
-    const ids = new Set(kept.map(({ id }) => id));
-    for (const { id } of lost) ids.delete(id);
-    const used = databases.filter(({ id }) => ids.has(id));
-    const findings = used.flatMap((one) => findingIn(plan.base, one) ?? []);
-    let isDamaged = used.some(({ check }) => check.kind === "damaged");
-    const needed = kept.find(({ id }) => id === search.neededId && ids.has(id));
-    if (hasAvoidedDamage && !isDamaged && needed !== undefined) {
-      const file = needed.id === 0 ? path : namedPath(path, needed.id);
-      const check = await checkFile(options.worker, {
-        path: file,
-        check: "integrity_check",
-        isLive: true,
-      });
-      if (check.kind !== "intact")
-        findings.push(`after the replay, ${findingText(needed.name, check)}`);
-      isDamaged = check.kind === "damaged";
-    }
+    const { at } = replay;
+    const { timeMs, settings, checkedIndex, named } = await replay.describe(options.database);
+    await replay.close();
+    const { findings, ...state } = await assessFiles(attempt, databases, named, hasAvoidedDamage);
     const avoided = new Set([...plan.copies.damaged, ...damage.values()]);
     const suspicion = checkedIndex === null ? suspicionOf(plan) : null;
     const warnings = [
@@ -431,12 +416,14 @@ async function replayPlan(
         : []),
       ...clockWarnings(plan, end.next?.timeMs ?? timeMs),
     ];
-    const matchesManifest = used.length > 0 && used.every(isVerified);
-    const checks = { verifiedIndex: checkedIndex, matchesManifest, isDamaged, lost };
+    const checks = { verifiedIndex: checkedIndex, ...state };
     return { index: at.index, timeMs, ...end, plan, ...checks, warnings, settings };
   } catch (error) {
     // Try an older copy, unless a content check has confirmed this one, in which case an older copy would fail in the same way.
-    if (error instanceof ReplayDiffers && replay?.checkedIndex(options.database) === null) {
+    if (
+      error instanceof ReplayDiffers &&
+      (await replay.describe(options.database)).checkedIndex === null
+    ) {
       const { index, node } = plan.base;
       search.differs ??= error;
       const problem = `node ${node}'s copy at entry ${index} produces results that differ from the cluster's`;
@@ -447,8 +434,34 @@ async function replayPlan(
     const message = `the log cannot be replayed on the copy at entry ${plan.base.index}: ${error.message}`;
     throw new BalsaError("INTERNAL", message, { cause: error });
   } finally {
-    replay?.close();
+    await replay.close();
   }
+}
+
+/** Determines which databases a replay has restored, and what is known about their files. */
+async function assessFiles(
+  { plan, options, search }: Attempt,
+  fetched: readonly FetchedDatabase[],
+  named: readonly CatalogRow[],
+  hasAvoidedDamage: boolean,
+): Promise<Pick<Restored, "lost" | "isDamaged" | "matchesManifest"> & { findings: string[] }> {
+  const all = [{ id: 0, name: MAIN, fault: null }, ...named];
+  const kept = all.filter(({ name }) => name === (options.database ?? name));
+  const lost = lostAmong(kept, options);
+  const ids = new Set(kept.map(({ id }) => id));
+  for (const { id } of lost) ids.delete(id);
+  const used = fetched.filter(({ id }) => ids.has(id));
+  const findings = used.flatMap((one) => findingIn(plan.base, one) ?? []);
+  let isDamaged = used.some(({ check }) => check.kind === "damaged");
+  const needed = kept.find(({ id }) => id === search.neededId && ids.has(id));
+  if (hasAvoidedDamage && !isDamaged && needed !== undefined) {
+    const path = needed.id === 0 ? options.path : namedPath(options.path, needed.id);
+    const check = await checkFile(options.worker, { path, check: "integrity_check" });
+    if (check.kind !== "intact")
+      findings.push(`after the replay, ${findingText(needed.name, check)}`);
+    isDamaged = check.kind === "damaged";
+  }
+  return { lost, isDamaged, findings, matchesManifest: used.length > 0 && used.every(isVerified) };
 }
 
 /** Returns the named databases that a replay has not restored. @throws BalsaError if `without` has an unknown name */
@@ -471,11 +484,12 @@ function lostAmong(
 /** Replays the log up to the target. @returns null if the usable log ends before the target */
 async function replayLog(
   attempt: Attempt,
-  replay: LogReplay,
+  replay: ReplayClient,
   guard: EngineGuard,
 ): Promise<Pick<Restored, "next"> | null> {
   const { archive, damage, plan, options } = attempt;
   const { base } = plan;
+  await replay.apply([]);
   if (replay.at.index !== base.index || replay.at.term !== base.term) {
     const message = `the copy at entry ${base.index} holds entry ${replay.at.index}`;
     throw new BalsaError("INTERNAL", message);
@@ -508,12 +522,12 @@ function firstAfter(entries: readonly Entry[], limitMs: number): Moment | null {
 /** Applies entries. If an entry's effects differ from those on the leader, the majority's result in the log is authoritative. */
 async function applyAll(
   attempt: Attempt,
-  replay: LogReplay,
+  replay: ReplayClient,
   entries: readonly Entry[],
 ): Promise<void> {
   let resolvedIndex = 0;
   for (let rest = entries; rest.length > 0; ) {
-    const mismatch = replay.apply(rest);
+    const mismatch = await replay.apply(rest);
     if (mismatch === null) return;
     const verdict = await findVerdict(attempt, replay.at, mismatch.index);
     if (verdict === null || resolvedIndex === mismatch.index) throw divergenceError(mismatch);

@@ -333,13 +333,13 @@ export class ArchivingCluster {
   /** Restores a target. @returns the restore's result and the SHA-256 of the restored content */
   async restore(
     target: RestoreTarget,
-    risks: AcceptedRisks & Pick<RestoreOptions, "database" | "without"> = {},
+    risks: AcceptedRisks & Partial<Pick<RestoreOptions, "database" | "without" | "worker">> = {},
     archive = this.archive,
   ) {
     this.#copies += 1;
     const path = `${this.writer.path}-restored${this.#copies}`;
     const events = { planned() {}, fetched: async () => {}, replayed: async () => {} };
-    const options = { ...risks, target, path, extensions: [], worker: inlineWorker(), events };
+    const options = { worker: inlineWorker(), ...risks, target, path, extensions: [], events };
     const restored = await restoreDatabase(archive, options);
     return { ...restored, path, digest: readFileContent(path).digest };
   }

@@ -11,10 +11,14 @@ import { hasProblems } from "../../src/archive/verify.ts";
 import { runProgram } from "../../src/cli/program.ts";
 import { readFileContent } from "../../src/engine/content/content-digest.ts";
 import { withDatabaseFile } from "../../src/engine/database-file.ts";
+import { endReplay, type ReplayBatch } from "../../src/engine/import-export/replay-jobs.ts";
 import { catalogOf, readContents } from "../../src/engine/snapshot/pack.ts";
 import { packDatabases } from "../../src/engine/snapshot/snapshot-main.ts";
+import type { Entry } from "../../src/raft/entry.ts";
+import { decodeCommand, encodeCommand } from "../../src/wire/log-codec.ts";
 import { freshPath } from "../engine/support/engine-harness.ts";
 import { addColumn, damageTable, UNREBUILDABLE_COLUMN } from "../engine/support/file-faults.ts";
+import { abandoningWorker } from "../engine/support/inline-worker.ts";
 import { change, filesOf, on } from "../engine/support/named-harness.ts";
 import { ArchivingCluster, CLUSTER, FaultyStore } from "./harness.ts";
 
@@ -25,12 +29,16 @@ let cluster: ArchivingCluster;
 
 beforeEach(async () => {
   cluster = await ArchivingCluster.open();
+  createDatabases();
+});
+
+function createDatabases(): void {
   cluster.makeCopy = packDatabases;
   for (const name of NAMES) {
     if (name !== "main") change(cluster.writer, "create", name);
     write(name, "CREATE TABLE t (n); CREATE INDEX i ON t (n)");
   }
-});
+}
 
 afterEach(() => cluster.close());
 
@@ -39,7 +47,7 @@ function write(name: string, sql = "INSERT INTO t (n) VALUES (random())"): numbe
   writer.timeMs = cluster.nowMs;
   expect(writer.script(sql, on(name)).kind).toBe("proposal");
   writer.commit();
-  cluster.node(1).applied = writer.log.length;
+  for (const node of cluster.nodes) node.applied = writer.log.length;
   return writer.log.length;
 }
 
@@ -180,6 +188,26 @@ test("a database that no copy has intact is reported, and a new cluster gets the
   await cluster.restore({ kind: "index", index: last + 1 }, { database: "bad" });
 });
 
+test("after a copy with a damaged database another node makes the next one, and retention keeps the one before", async () => {
+  await cluster.close();
+  cluster = await ArchivingCluster.open(3);
+  cluster.keepMs = DAY_MS;
+  for (const node of cluster.nodes) node.restart();
+  createDatabases();
+  for (const spoiled of [undefined, "bad", undefined, undefined]) {
+    await archiveDay(spoiled);
+    cluster.nowMs += 3_600_000;
+    await cluster.pass(2_000);
+  }
+  const copies = (await cluster.bases()).map(({ node, marked }) => [node, marked.length]);
+  expect(copies).toEqual([
+    [2, 0],
+    [2, 1],
+    [3, 0],
+    [expect.any(Number), 0],
+  ]);
+});
+
 test("a damaged main does not keep the named databases from being archived and restored", async () => {
   await archiveDay("main");
   expect(cluster.node(1).problems).toMatch(/^ARCHIVE_COPY_FAILING .*database "main" is damaged/);
@@ -193,6 +221,44 @@ test("a damaged main does not keep the named databases from being archived and r
   await expect(cluster.restore(LATEST, { without: ["main", "typo"] })).rejects.toThrow(
     'no database "typo"',
   );
+});
+
+test("a database that diverges in the replay is never presented as restored, and the others are exact", async () => {
+  await archiveDay();
+  const { log } = cluster.writer;
+  const entry = log[write("bad") - 1] as Entry;
+  const command = decodeCommand(entry.payload);
+  log[entry.index - 1] = {
+    ...entry,
+    payload: encodeCommand({ ...command, digest: command.digest + 1 }),
+  };
+  for (const name of NAMES) write(name);
+  await cluster.pass(3_000);
+  const { path, lost } = await cluster.restore(LATEST);
+  expectRestored(path, ["main", "a"]);
+  expect(lost).toMatchObject([{ name: "bad" }]);
+  await expect(cluster.restore(LATEST, { database: "bad" })).rejects.toThrow(
+    'cannot restore database "bad"',
+  );
+});
+
+test("a database whose entry crashes the replay is reported, and the others are restored exactly", async () => {
+  await archiveDay();
+  const fatal = write("bad");
+  for (const name of NAMES) write(name);
+  await cluster.pass(3_000);
+  const worker = abandoningWorker((input) => {
+    const { path = "", entries = [] } = input as Partial<ReplayBatch>;
+    if (!entries.some(({ index, kind }) => index === fatal && kind === "command")) return null;
+    endReplay(path);
+    return "signal SIGSEGV";
+  });
+  const { path, lost } = await cluster.restore(LATEST, { worker });
+  expectRestored(path, ["main", "a"]);
+  expect(lost).toMatchObject([
+    { name: "bad", reason: expect.stringContaining(`entry ${fatal} crashes the replay`) },
+  ]);
+  expect(existsSync(filesOf(path).get("bad") ?? "")).toBe(false);
 });
 
 test("damage that the replay from an older copy reproduces is reported", async () => {

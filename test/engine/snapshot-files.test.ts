@@ -3,15 +3,11 @@
 import { existsSync, mkdtempSync, readdirSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { deserialize, serialize } from "node:v8";
 import { expect, onTestFinished, test } from "vitest";
 import type { ChildEvents } from "../../src/engine/ipc/child-process.ts";
 import type { ChildSupply } from "../../src/engine/ipc/child-supply.ts";
-import {
-  decodeJson,
-  encodeJson,
-  FROM_FILE_WORKER,
-  type SnapshotTask,
-} from "../../src/engine/ipc/pipe-messages.ts";
+import { FROM_FILE_WORKER, type SnapshotTask } from "../../src/engine/ipc/pipe-messages.ts";
 import { SnapshotDirectory } from "../../src/engine/snapshot/snapshot-directory.ts";
 import { ProcessSnapshotFiles } from "../../src/engine/snapshot/snapshot-files.ts";
 import type { IncomingSnapshot, SnapshotManifest } from "../../src/ports/snapshot.ts";
@@ -41,11 +37,11 @@ function files(verdict: string) {
   const supply = {
     run: (_task: SnapshotTask, events: ChildEvents) => ({
       send: (_type: number, _id: number, payload: Uint8Array) => {
-        const { name } = decodeJson<{ name: string }>(payload);
+        const { name } = deserialize(payload);
         jobs.push(name);
         const type = verdict === "" ? FROM_FILE_WORKER.done : FROM_FILE_WORKER.failed;
         setImmediate(() =>
-          events.frame(type, 0, encodeJson({ result: results[name], message: verdict })),
+          events.frame(type, 0, serialize(verdict === "" ? results[name] : { message: verdict })),
         );
       },
       kill: events.exited,

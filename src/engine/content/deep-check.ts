@@ -16,9 +16,11 @@ import type { FileWorker, ProcessFileWorker } from "../file-worker/file-worker-c
 import { namedPath } from "../state-machine/catalog.ts";
 import { tooOld, WAL_BYTES_MAX } from "./digest-client.ts";
 
+type KillableWorker = FileWorker & Pick<ProcessFileWorker, "kill">;
+
 export interface DeepCheckParts {
   readonly mainPath: string;
-  withWorker(use: (worker: ProcessFileWorker) => Promise<void>): Promise<void>;
+  withWorker(use: (worker: KillableWorker) => Promise<void>): Promise<void>;
   onDamage(database: DamagedDatabase): void;
 }
 
@@ -33,7 +35,7 @@ export function withDeepCheck(
   events: DigestEvents,
   start: (events: DigestEvents) => RunningDigest,
 ): RunningDigest {
-  let worker: ProcessFileWorker | undefined;
+  let worker: KillableWorker | undefined;
   let why: BalsaError | null = null;
   const stop = (error: BalsaError) => {
     why ??= error;

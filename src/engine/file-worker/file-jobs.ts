@@ -1,8 +1,9 @@
-/** The jobs of a file worker. Each takes an input and the extensions. Inputs and results must survive JSON encoding. */
+/** The jobs of a file worker. Each takes an input and the extensions. Inputs and results must be plain data. */
 
-import type { Extension } from "../../model/extension.ts";
+import type { KnownExtension } from "../../model/extension.ts";
 import { inspectFile } from "../content/whole-file.ts";
 import { makePlain, stripForSeed } from "../import-export/export-database.ts";
+import { describeReplay, endReplay, replayEntries } from "../import-export/replay-jobs.ts";
 import { readMainState } from "../snapshot/catalog-file.ts";
 import { compactFile, writeBack } from "../snapshot/compact-file.ts";
 import { catalogOf, extractPart, readContents } from "../snapshot/pack.ts";
@@ -20,6 +21,9 @@ const JOBS = {
   writeBack,
   makePlain,
   stripForSeed,
+  replayEntries,
+  describeReplay,
+  endReplay,
 };
 
 export type JobName = keyof typeof JOBS;
@@ -36,8 +40,8 @@ export interface JobError {
 export async function runJob<N extends JobName>(
   name: N,
   input: JobInput<N>,
-  extensions: readonly Extension[],
+  extensions: readonly KnownExtension[],
 ): Promise<JobResult<N>> {
-  const job = JOBS[name] as (input: unknown, extensions: readonly Extension[]) => JobResult<N>;
+  const job = JOBS[name] as (input: unknown, extensions: readonly KnownExtension[]) => JobResult<N>;
   return job(input, extensions);
 }

@@ -4,6 +4,7 @@
  * A schema can make one SQLite call run for hours or crash. One process serves many jobs, and is replaced after it has died.
  */
 
+import { deserialize, serialize } from "node:v8";
 import { type BalsaCode, BalsaError } from "../../model/errors.ts";
 import type { Extension } from "../../model/extension.ts";
 import { DEFAULT_LIMITS } from "../../model/limits.ts";
@@ -11,7 +12,7 @@ import { asBuffer } from "../../std/bytes.ts";
 import { invariant } from "../../std/invariant.ts";
 import { type ChildEvents, EngineProcess } from "../ipc/child-process.ts";
 import { POKED } from "../ipc/frames.ts";
-import { decodeJson, encodeJson, FROM_FILE_WORKER, TO_FILE_WORKER } from "../ipc/pipe-messages.ts";
+import { FROM_FILE_WORKER, TO_FILE_WORKER } from "../ipc/pipe-messages.ts";
 import type { JobError, JobInput, JobName, JobResult } from "./file-jobs.ts";
 
 /** The result of a job that exceeded its budget or crashed its process. */
@@ -28,11 +29,11 @@ export interface FileWorker {
   readonly isClosed: boolean;
   /** Runs a job that evaluates none of a user's expressions. */
   run<N extends JobName>(name: N, input: JobInput<N>): Promise<JobResult<N>>;
-  /** Runs a job within the budget for a file of this size. */
+  /** Runs a job within the budget for a file of this size. With null, only a crash abandons it. */
   attempt<N extends JobName>(
     name: N,
     input: JobInput<N>,
-    bytes: number,
+    bytes: number | null,
   ): Promise<JobResult<N> | Abandoned>;
 }
 
@@ -61,7 +62,7 @@ type Child = Pick<EngineProcess, "send" | "poke" | "kill">;
 interface Job {
   resolve(result: unknown): void;
   reject(error: Error): void;
-  /** Null if the job has no budget. */
+  /** Null for `run`, and infinite for an attempt without a budget. */
   readonly cpuMsMax: number | null;
   /** The process's CPU time when the job was first measured. */
   firstCpuMs: number | null;
@@ -94,9 +95,10 @@ export class ProcessFileWorker implements FileWorker {
     return this.#send(name, input, null) as Promise<JobResult<N>>;
   }
 
-  attempt<N extends JobName>(name: N, input: JobInput<N>, bytes: number) {
+  attempt<N extends JobName>(name: N, input: JobInput<N>, bytes: number | null) {
     const { cpuMs, cpuMsPerMiB } = this.#budget;
-    const cpuMsMax = Math.round(cpuMs + (cpuMsPerMiB * bytes) / MIB);
+    const cpuMsMax =
+      bytes === null ? Number.POSITIVE_INFINITY : Math.round(cpuMs + (cpuMsPerMiB * bytes) / MIB);
     return this.#send(name, input, cpuMsMax) as Promise<JobResult<N> | Abandoned>;
   }
 
@@ -111,13 +113,13 @@ export class ProcessFileWorker implements FileWorker {
     invariant(this.#job === null, "a file worker runs one job at a time");
     if (this.#whyClosed !== null) return Promise.reject(new Error(this.#whyClosed));
     const child = this.#child ?? this.#spawn();
-    child.send(TO_FILE_WORKER.job, 0, encodeJson({ name, input }));
+    child.send(TO_FILE_WORKER.job, 0, serialize({ name, input }));
     const realMsMax = cpuMsMax === null ? this.#budget.runMsMax : REAL_TIME_FACTOR * cpuMsMax;
     let waitedMs = 0;
     const timer = setInterval(() => {
       waitedMs += POKE_MS;
       if (waitedMs > realMsMax) this.#exceed(`it took more than ${realMsMax} ms`);
-      else if (cpuMsMax !== null && this.#isReady) child.poke();
+      else if (Number.isFinite(cpuMsMax) && this.#isReady) child.poke();
     }, POKE_MS);
     return new Promise((resolve, reject) => {
       this.#job = { resolve, reject, cpuMsMax, firstCpuMs: null, excess: null, timer };
@@ -150,12 +152,13 @@ export class ProcessFileWorker implements FileWorker {
     if (type === FROM_FILE_WORKER.ready) this.#isReady = true;
     else if (type === POKED) this.#measure(this.#job, asBuffer(payload).readDoubleLE(), id * 1024);
     else if (type === FROM_FILE_WORKER.failed)
-      this.#takeJob()?.reject(errorOf(decodeJson(payload)));
-    else this.#takeJob()?.resolve(decodeJson<{ result: unknown }>(payload).result);
+      this.#takeJob()?.reject(errorOf(deserialize(payload)));
+    else this.#takeJob()?.resolve(deserialize(payload));
   }
 
   #measure(job: Job, cpuMs: number, memoryBytes: number): void {
-    if (job.cpuMsMax === null) return;
+    // The response to a poke can arrive during the next job.
+    if (job.cpuMsMax === null || !Number.isFinite(job.cpuMsMax)) return;
     job.firstCpuMs ??= cpuMs;
     if (memoryBytes > this.#budget.memoryBytes)
       this.#exceed(`it needs more than ${this.#budget.memoryBytes / MIB} MiB of memory`);

@@ -1,14 +1,10 @@
 /** The main function of a file worker's process, which runs jobs until it is killed. */
 
+import { deserialize, serialize } from "node:v8";
 import { BalsaError } from "../../model/errors.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { ChildChannel } from "../ipc/child-channel.ts";
-import {
-  type ChildArguments,
-  decodeJson,
-  encodeJson,
-  FROM_FILE_WORKER,
-} from "../ipc/pipe-messages.ts";
+import { type ChildArguments, FROM_FILE_WORKER } from "../ipc/pipe-messages.ts";
 import { type JobError, type JobInput, type JobName, runJob } from "./file-jobs.ts";
 
 interface Request {
@@ -18,7 +14,7 @@ interface Request {
 
 export async function runFileWorker({ extensions }: ChildArguments): Promise<never> {
   const requests: Request[] = [];
-  const channel = new ChildChannel((_type, _id, payload) => requests.push(decodeJson(payload)));
+  const channel = new ChildChannel((_type, _id, payload) => requests.push(deserialize(payload)));
   channel.startWatchdog();
   channel.send(FROM_FILE_WORKER.ready, 0);
   for (;;) {
@@ -26,12 +22,12 @@ export async function runFileWorker({ extensions }: ChildArguments): Promise<nev
     for (const { name, input } of requests.splice(0)) {
       try {
         const result = await runJob(name, input, extensions);
-        channel.send(FROM_FILE_WORKER.done, 0, encodeJson({ result }));
+        channel.send(FROM_FILE_WORKER.done, 0, serialize(result));
       } catch (error) {
         const { code } = error as NodeJS.ErrnoException;
         const isBalsaError = error instanceof BalsaError;
         const failure: JobError = { message: messageOf(error), code, isBalsaError };
-        channel.send(FROM_FILE_WORKER.failed, 0, encodeJson(failure));
+        channel.send(FROM_FILE_WORKER.failed, 0, serialize(failure));
       }
     }
   }

@@ -2,7 +2,6 @@
  * Replays log entries on a copy of a database, using the same code as a node's writer.
  *
  * Each entry's effects are checked against the leader's digest, and the database against every content digest in the log.
- * The entries of databases that are not wanted are skipped, and their files are not needed.
  */
 
 import { MAIN } from "../../model/databases.ts";
@@ -11,7 +10,6 @@ import type { KnownExtension } from "../../model/extension.ts";
 import type { ClusterSettings } from "../../model/settings.ts";
 import type { DigestMismatch, Verdict } from "../../ports/engine.ts";
 import type { Entry, EntryId, LogIndex } from "../../raft/entry.ts";
-import { commitTimeOf, decodeCommand, encodeCommand } from "../../wire/log-codec.ts";
 import { ContentSnapshot } from "../content/content-snapshot.ts";
 import { catalogOf } from "../snapshot/pack.ts";
 import type { CatalogRow } from "../state-machine/catalog.ts";
@@ -34,17 +32,6 @@ export function unknownEntryError(index: LogIndex, detail: string): BalsaError {
   return new BalsaError("PROTOCOL", message);
 }
 
-/** Which databases a replay skips. */
-export interface ReplayScope {
-  /** The ids of the databases that exist at the start and are skipped. That of main is 0; the catalog is still replayed. */
-  readonly skipped: Iterable<number>;
-  /** Whether to replay a database that is created later. */
-  wants(name: string): boolean;
-}
-
-const EVERYTHING: ReplayScope = { skipped: [], wants: () => true };
-const NO_PAYLOAD = new Uint8Array(0);
-
 export class LogReplay {
   readonly #path: string;
   readonly #extensions: readonly KnownExtension[];
@@ -53,15 +40,10 @@ export class LogReplay {
   #check: { readonly index: number; readonly snapshot: ContentSnapshot } | null = null;
   /** The last entry at which each database matched a logged content digest, by id. */
   readonly #checked = new Map<number, LogIndex>();
-  readonly #scope: ReplayScope;
-  readonly #skipped: Set<number>;
-  /** The log time of the last skipped entry. */
-  #skippedMs = 0;
+  readonly #skipped = new Set<number>();
 
   /** @throws EngineFault if the file is not a node's database */
-  constructor(path: string, extensions: readonly KnownExtension[] = [], scope = EVERYTHING) {
-    this.#scope = scope;
-    this.#skipped = new Set(scope.skipped);
+  constructor(path: string, extensions: readonly KnownExtension[] = []) {
     this.#path = path;
     this.#extensions = extensions;
     this.#engine = new StateMachine({ path, extensions });
@@ -75,7 +57,7 @@ export class LogReplay {
 
   /** The log time of the last entry, in milliseconds since 1970. */
   get timeMs(): number {
-    return Math.max(this.#engine.state.timeMs, this.#skippedMs);
+    return this.#engine.state.timeMs;
   }
 
   /** The cluster's settings as of the last entry. */
@@ -119,26 +101,15 @@ export class LogReplay {
 
   #applyAll(entries: readonly Entry[]): DigestMismatch | null {
     if (entries.length === 0) return null;
-    const { mismatch } = this.#engine.apply(entries.map((entry) => this.#narrow(entry)));
+    const { mismatch } = this.#engine.apply(entries);
     if (mismatch?.isUnknown === true) throw unknownEntryError(mismatch.index, mismatch.detail);
     if (this.#engine.walSize().uncopied > WAL_BYTES_MAX) this.#engine.checkpoint();
     return mismatch;
   }
 
-  /** Replaces an entry of a skipped database with a no-op. */
-  #narrow(entry: Entry): Entry {
-    if (entry.kind !== "command" || this.#scope === EVERYTHING) return entry;
-    const command = decodeCommand(entry.payload);
-    const { action, database = 0 } = command;
-    if (action.kind === "catalog" && action.change?.move === undefined) {
-      if (!this.#scope.wants(action.change?.name ?? "")) this.#skipped.add(action.id);
-    }
-    if (!this.#skipped.has(database) || action.kind === "content") return entry;
-    // Without main's other entries, its sessions would reject these.
-    if (database === 0 && (action.kind === "catalog" || action.kind === "setting"))
-      return { ...entry, payload: encodeCommand({ ...command, session: 0 }) };
-    this.#skippedMs = Math.max(this.#skippedMs, commitTimeOf(command));
-    return { ...entry, kind: "noop", payload: NO_PAYLOAD };
+  /** Excludes databases from content checks, because their entries are left out. The id of main is 0. */
+  skip(ids: readonly number[]): void {
+    for (const id of ids) this.#skipped.add(id);
   }
 
   /** Sets the majority verdict to use when applying the disputed entries. */

@@ -13,7 +13,10 @@ import { decodeSettings } from "../state-machine/cluster-settings.ts";
 const LEFT_EMPTY = ["balsa_session", "balsa_saved_entry"];
 
 /** Quarantines databases in a copy of main.db. One that is already quarantined keeps its fault. */
-export function quarantineIn(copy: Database.Database, databases: readonly DamagedDatabase[]): void {
+export function quarantineIn(
+  copy: Database.Database,
+  databases: readonly Omit<DamagedDatabase, "name">[],
+): void {
   const catalog = new Catalog(copy);
   for (const { id, reason } of databases)
     if (catalog.byId(id)?.fault === null) catalog.quarantine.set(id, { cause: "corrupt", reason });

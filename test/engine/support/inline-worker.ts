@@ -1,17 +1,31 @@
 /** A file worker that runs its jobs in the test's own process and has no budget, which saves starting a process. */
 
 import { runJob } from "../../../src/engine/file-worker/file-jobs.ts";
-import type { FileWorker } from "../../../src/engine/file-worker/file-worker-client.ts";
+import { Abandoned, type FileWorker } from "../../../src/engine/file-worker/file-worker-client.ts";
 import { compactFile } from "../../../src/engine/snapshot/compact-file.ts";
 import { inspectDatabase } from "../../../src/engine/snapshot/snapshot-main.ts";
-import type { Extension } from "../../../src/model/extension.ts";
+import type { Extension, KnownExtension } from "../../../src/model/extension.ts";
 import type { EntryId } from "../../../src/raft/entry.ts";
 
-export function inlineWorker(extensions: readonly Extension[] = []): FileWorker {
+export function inlineWorker(extensions: readonly KnownExtension[] = []): FileWorker {
   return {
     isClosed: false,
     run: (name, input) => runJob(name, input, extensions),
     attempt: (name, input) => runJob(name, input, extensions),
+  };
+}
+
+/** Like `inlineWorker`, but abandons an attempt if `reasonFor` returns a reason for its input. */
+export function abandoningWorker(reasonFor: (input: unknown) => string | null): FileWorker {
+  const inner = inlineWorker();
+  return {
+    ...inner,
+    attempt: (name, input, bytes) => {
+      const reason = reasonFor(input);
+      return reason === null
+        ? inner.attempt(name, input, bytes)
+        : Promise.resolve(new Abandoned(reason));
+    },
   };
 }
 

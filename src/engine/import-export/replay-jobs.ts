@@ -1,0 +1,55 @@
+/** The jobs with which a file worker replays the log. replay-client.ts sends them. */
+
+import type { KnownExtension } from "../../model/extension.ts";
+import type { DigestMismatch, Verdict } from "../../ports/engine.ts";
+import type { Entry, EntryId } from "../../raft/entry.ts";
+import { EngineFault } from "../engine-fault.ts";
+import { LogReplay, ReplayDiffers } from "./log-replay.ts";
+
+export interface ReplayBatch {
+  /** The file with the catalog, which stays open until `endReplay`. */
+  readonly path: string;
+  readonly entries: readonly Entry[];
+  /** The ids of further databases whose entries are left out. */
+  readonly skipped: readonly number[];
+  readonly verdict: Verdict | null;
+}
+
+export type ReplayedBatch =
+  | { readonly kind: "applied"; readonly at: EntryId; readonly mismatch: DigestMismatch | null }
+  /** The content differs from the cluster's, or the engine has failed. */
+  | { readonly kind: "differs" | "fault"; readonly message: string };
+
+const replays = new Map<string, LogReplay>();
+
+export function replayEntries(
+  { path, entries, skipped, verdict }: ReplayBatch,
+  extensions: readonly KnownExtension[],
+): ReplayedBatch {
+  try {
+    const replay = replays.get(path) ?? new LogReplay(path, extensions);
+    replays.set(path, replay);
+    replay.skip(skipped);
+    if (verdict !== null) replay.settle(verdict);
+    const mismatch = replay.apply(entries);
+    return { kind: "applied", at: replay.at, mismatch };
+  } catch (error) {
+    if (error instanceof ReplayDiffers) return { kind: "differs", message: error.message };
+    if (error instanceof EngineFault) return { kind: "fault", message: error.message };
+    throw error;
+  }
+}
+
+/** Describes an open replay. @param database the database that `checkedIndex` refers to, or undefined for all */
+export function describeReplay({ path, database }: { path: string; database: string | undefined }) {
+  const replay = replays.get(path);
+  if (replay === undefined) throw new Error("the replay has ended");
+  const { timeMs, settings } = replay;
+  return { timeMs, settings, checkedIndex: replay.checkedIndex(database), named: replay.catalog() };
+}
+
+export function endReplay(path: string): void {
+  const replay = replays.get(path);
+  replays.delete(path);
+  replay?.close();
+}
