@@ -1,11 +1,12 @@
 /** Tests that a named database fails alone in the state machine, keeps its entries, and returns to service. */
 
-import { existsSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { basename } from "node:path";
+import { existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { basename, join } from "node:path";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { ContentSnapshot } from "../../src/engine/content/content-snapshot.ts";
 import { withDatabaseFile } from "../../src/engine/database-file.ts";
 import { copyOne } from "../../src/engine/snapshot/snapshot-main.ts";
+import { namedDirectory } from "../../src/engine/state-machine/catalog.ts";
 import { verdictCodec } from "../../src/engine/state-machine/majority-verdict.ts";
 import type { StateMachine } from "../../src/engine/state-machine/state-machine.ts";
 import type { Entry } from "../../src/raft/entry.ts";
@@ -104,6 +105,26 @@ describe("on a follower", () => {
       expect(contentsOf(path)).toEqual(contentsOf(leader.path));
     },
   );
+
+  test("a drop erases the saved entries from the free pages and the WAL of main.db", () => {
+    const { leader, path } = pair();
+    const marker = "erase-me@example.com";
+    rmSync(fileOf(path));
+    for (let n = 0; n < 50; n += 1) leader.run(INSERT, [marker.repeat(10 * n + 1)], on("a"));
+    leader.commit();
+    const core = openCore({ path });
+    const filesWithMarker = () => {
+      catchUp(core, leader.log);
+      core.checkpoint();
+      const dir = namedDirectory(path);
+      const files = [path, `${path}-wal`, ...readdirSync(dir).map((name) => join(dir, name))];
+      return files.filter((file) => readFileSync(file).includes(marker));
+    };
+    expect(filesWithMarker()).toContain(path);
+    change(leader, "drop", "a");
+    leader.commit();
+    expect(filesWithMarker()).toEqual([]);
+  });
 
   test("the entries of a failing database that precede the failure in the same batch are saved too", async () => {
     const { leader, path } = pair();

@@ -58,12 +58,12 @@ export class QuarantineTable {
   /** Returns a database to service, and deletes its saved entries. */
   clear(id: number): void {
     for (const table of ["balsa_quarantine", "balsa_saved_entry"])
-      this.#prepare(`DELETE FROM main.${table} WHERE id = ?`).run(id);
+      this.#erasing(`DELETE FROM main.${table} WHERE id = ?`, id);
   }
 
   save(id: number, { index, term, payload }: Entry): void {
     const insert = "INSERT OR IGNORE INTO main.balsa_saved_entry VALUES (?, ?, ?, ?)";
-    this.#prepare(insert).run(index, id, term, payload);
+    this.#erasing(insert, index, id, term, payload);
   }
 
   /** Yields the saved entries after an index, in log order. */
@@ -83,6 +83,16 @@ export class QuarantineTable {
        WHERE id = ? AND log_index > ?`,
     ).get(id, after);
     return range === undefined || range.count === 0 ? null : range;
+  }
+
+  /** Zeroes the space that a statement frees, so that no saved entry outlasts a drop. Inserts free space in page splits. */
+  #erasing(sql: string, ...args: unknown[]): void {
+    this.#database.pragma("secure_delete = ON");
+    try {
+      this.#prepare(sql).run(args);
+    } finally {
+      this.#database.pragma("secure_delete = OFF");
+    }
   }
 
   #prepare<Row>(sql: string) {

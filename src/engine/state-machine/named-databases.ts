@@ -561,10 +561,13 @@ export class NamedDatabases {
     this.#stamp(id);
   }
 
-  /** Deletes the files that are not in the catalog. All commits of main.db must be on disk, or it might list them again. */
-  removeUnlisted(): void {
+  /**
+   * Deletes the files that are not in the catalog. All commits of main.db must be on disk, or it might list them again.
+   * @returns whether a database may have been dropped since the last call
+   */
+  removeUnlisted(): boolean {
     const dir = this.#dir;
-    if (!this.#mayHaveUnlisted || !existsSync(dir)) return;
+    if (!this.#mayHaveUnlisted || !existsSync(dir)) return false;
     this.#mayHaveUnlisted = false;
     const listed = new Set(this.#parts.catalog.ids());
     for (const name of readdirSync(dir)) {
@@ -573,6 +576,7 @@ export class NamedDatabases {
       this.#closed.remove(name);
       rmSync(join(dir, name), { force: true });
     }
+    return true;
   }
 
   // --- committing and syncing ---------------------------------------------------------------------------------

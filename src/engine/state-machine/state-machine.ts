@@ -121,6 +121,8 @@ export class StateMachine {
   /** Whether this writer produced the most recent SQL entry, in which case its engine is already recorded in the log. */
   #isEngineLogged = false;
   #spaceLimit = NO_SPACE_LIMIT;
+  /** Whether the WAL of main.db may have old pages with the saved entries of a dropped database. */
+  #hasDroppedInWal = false;
 
   readonly space: EngineSpace = {
     setLimit: (limit) => {
@@ -488,8 +490,10 @@ export class StateMachine {
     if (this.#named.sync() && space.isAmple()) this.#commit(this.#main.applied);
     this.#maintain();
     const checkpoint = wal.checkpoint();
-    if (checkpoint.complete) this.#named.removeUnlisted();
-    if (checkpoint.complete && isTooLarge) wal.truncateUnlessRead();
+    if (!checkpoint.complete) return checkpoint;
+    if (this.#named.removeUnlisted()) this.#hasDroppedInWal = true;
+    if ((isTooLarge || this.#hasDroppedInWal) && wal.truncateUnlessRead())
+      this.#hasDroppedInWal = false;
     return checkpoint;
   }
 

@@ -80,11 +80,11 @@ export class WalState {
   }
 
   /** Copies and truncates the WAL like `empty`, but waits only for short reads. */
-  truncateUnlessRead(): void {
+  truncateUnlessRead(): boolean {
     const usualMs = this.#database.pragma("busy_timeout", { simple: true });
     this.#database.pragma(`busy_timeout = ${SHORT_READ_MS}`);
     try {
-      this.empty();
+      return this.empty();
     } finally {
       this.#database.pragma(`busy_timeout = ${usualMs}`);
     }
