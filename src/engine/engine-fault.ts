@@ -99,6 +99,16 @@ export function toExhaustion(error: unknown, statementIndex: number): Failure | 
   return { ...sqliteFailure(error), statementIndex };
 }
 
+/**
+ * Returns the failure of a schema change that has stored SQL which SQLite cannot parse again, such as a view named IF, or null for
+ * other errors. SQLite reports corruption, although a rollback leaves the file intact.
+ */
+export function toSchemaFailure(error: unknown, statementIndex: number): Failure | null {
+  const isUnreadable =
+    isSqliteError(error) && error.message.startsWith("malformed database schema");
+  return isUnreadable ? { ...sqliteFailure(error), statementIndex } : null;
+}
+
 /** Converts a statement error to a failure, and rethrows unrelated errors. @throws EngineFault if the error is a fault */
 export function toStatementFailure(error: unknown, statementIndex: number): Failure {
   if (error instanceof BalsaError || error instanceof SqlError) {

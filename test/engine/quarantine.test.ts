@@ -2,6 +2,7 @@
 
 import { existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { basename, join } from "node:path";
+import Sqlite from "better-sqlite3";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { ContentSnapshot } from "../../src/engine/content/content-snapshot.ts";
 import { withDatabaseFile } from "../../src/engine/database-file.ts";
@@ -364,4 +365,18 @@ describe("on the leader", () => {
     leader.commit();
     expect([causes(leader.core), readersOf(leader.path).read("a")]).toEqual([[], [1]]);
   });
+});
+
+test.each([
+  ["a", "CREATE VIEW IF NOT EXISTS IF AS SELECT 1"],
+  ["a", "CREATE INDEX IF NOT EXISTS IF ON t(n)"],
+  ["main", "CREATE TABLE IF NOT EXISTS IF(n)"],
+])("in %s, %s fails as in SQLite, and is not taken for a fault", (name, sql) => {
+  const leader = leaderWith("main", "a");
+  const plain = new Sqlite(":memory:");
+  expect(() => plain.exec(`CREATE TABLE t(n); ${sql}`)).toThrow("malformed database schema");
+  plain.close();
+  const failure = { code: "SQLITE_CORRUPT" };
+  expect(leader.batch([{ sql }], on(name))).toMatchObject({ kind: "broken", failure });
+  expect(causes(leader.core)).toEqual([]);
 });

@@ -182,3 +182,15 @@ test("a file that crashes the writer is tried again only three times", () => {
   }
   expect(events).toEqual(Array(3).fill("install own file"));
 });
+
+test("a request that finds corruption is retried, unless the database has just been repaired", () => {
+  const fault: Fault = { cause: "corrupt", reason: "malformed" };
+  const found = toFailure(databaseRepairing("a", { ...fault, id: ID }));
+  expect(repair.explain(found).code).toBe("DATABASE_REPAIRING");
+  quarantine(fault);
+  repair.changed({ quarantined: [], setAside: [], rebuiltIndex: 0 });
+  expect(repair.explain(found)).toMatchObject({ code: "SQLITE_CORRUPT", outcome: "not-applied" });
+  expect(codeForCallers()).toBe("DATABASE_REPAIRING");
+  pass(3_600_000);
+  expect(repair.explain(found).code).toBe("DATABASE_REPAIRING");
+});

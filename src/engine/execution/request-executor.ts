@@ -15,7 +15,7 @@ import { ANONYMOUS } from "../../model/users.ts";
 import { BatchResultWriter } from "../../wire/result-codec.ts";
 import type { BoundArgs, BoundBatch } from "../../wire/statement-codec.ts";
 import type { SqliteValue } from "../../wire/value-codec.ts";
-import { isViolation, toExhaustion, toStatementFailure } from "../engine-fault.ts";
+import { isViolation, toExhaustion, toSchemaFailure, toStatementFailure } from "../engine-fault.ts";
 import { resetQuarantineStatistics } from "../quarantine/quarantine-table.ts";
 import type { SpaceGuard } from "../state-machine/space-guard.ts";
 import { type ColumnChange, columnChangeOf, rebuildStatements } from "../statement/alter-column.ts";
@@ -708,6 +708,8 @@ export class RequestExecutor {
       return { kind: "broken", failure, exhausted: false };
     }
     if (exhaustion !== null) return { kind: "broken", failure: exhaustion, exhausted: true };
+    const unreadable = this.#validator !== null && changedSchema && toSchemaFailure(error, index);
+    if (unreadable) return { kind: "broken", failure: unreadable, exhausted: false };
     const failure = toStatementFailure(refusal ?? error, index);
     if (!this.#database.inTransaction) return { kind: "broken", failure, exhausted: false };
     if (guarded) {

@@ -222,9 +222,11 @@ export class StateMachine {
     error: unknown,
   ): ExecuteOutcome {
     if (!(error instanceof EngineFault || isSqliteError(error))) throw error;
-    this.#named.fail(database.id ?? 0, this.#named.faultOf(error));
+    const id = database.id ?? 0;
+    this.#named.fail(id, this.#named.faultOf(error));
     this.#hasLostRequests ||= database.hasProposals || this.#holder !== null;
-    const why = toFailure(databaseRepairing(writeOptions?.database ?? ""));
+    const name = writeOptions?.database ?? "";
+    const why = toFailure(databaseRepairing(name, this.#named.quarantines.get(id)));
     return { kind: this.#hasLostRequests ? "broken" : "failure", failure: why };
   }
 

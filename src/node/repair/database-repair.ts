@@ -5,7 +5,7 @@
  * effects here than on its leader, the voters' answers first decide which side is wrong.
  */
 
-import { type Failure, toFailure } from "../../model/errors.ts";
+import { type Failure, failure, toFailure } from "../../model/errors.ts";
 import { type Problem, problem } from "../../model/problems.ts";
 import { databaseBroken, type Quarantine, type QuarantineRequest } from "../../model/quarantine.ts";
 import type { DatabaseHealth, RepairJob, VerdictCodec } from "../../ports/engine.ts";
@@ -192,7 +192,13 @@ export class DatabaseRepair {
   explain(why: Failure): Failure {
     if (why.code !== "DATABASE_REPAIRING") return why;
     const { fault, ...facts } = why.facts;
-    if (fault !== undefined) this.#parts.driver.quarantine(JSON.parse(fault) as QuarantineRequest);
+    if (fault !== undefined) {
+      const request = JSON.parse(fault) as QuarantineRequest;
+      this.#parts.driver.quarantine(request);
+      // The statement itself may be the cause, so that each retry would need another repair.
+      if (request.cause === "corrupt" && this.#repaired.has(request.id))
+        return failure("SQLITE_CORRUPT", `${request.reason}, even after a repair of the database`);
+    }
     for (const outage of this.#outages.values()) {
       const { name } = outage.quarantine;
       if (name === facts["database"] && this.#isBroken(outage))
@@ -429,9 +435,9 @@ export class DatabaseRepair {
             `run balsa database repair ${name}, or export, restore or drop it`,
           );
         }
-        const failure =
+        const last =
           outage.lastError === null ? "" : `; the last repair failed: ${outage.lastError}`;
-        const message = `database "${name}" is out of service on node ${id}: ${why}${failure}`;
+        const message = `database "${name}" is out of service on node ${id}: ${why}${last}`;
         return problem("DATABASE_REPAIRING", message, "start all voters, and wait for the repair");
       });
     const setAside = this.#health.setAside.slice(0, PROBLEMS_MAX).map(({ name, path }) => {
