@@ -156,6 +156,8 @@ export interface DamagedDatabase {
   readonly id: number;
   readonly name: string;
   readonly reason: string;
+  /** The generation of the file that was checked. A report is obsolete if the file has been repaired since. */
+  readonly generation?: number;
 }
 
 export interface DamageReporter {

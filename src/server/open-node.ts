@@ -181,7 +181,7 @@ function createNode(
       ...(network.problems?.() ?? []),
     ],
   });
-  files.onDamage(({ id, reason }) => node.quarantine({ id, cause: "corrupt", reason }));
+  files.onDamage(({ name: _, ...found }) => node.quarantine({ ...found, cause: "corrupt" }));
   return { node, archiver };
 }
 

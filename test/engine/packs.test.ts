@@ -112,10 +112,10 @@ describe("a pack", () => {
       leader.core.close();
       spoil(filesOf(leader.path).get("bad") as string);
       const { pack, manifest } = await packOf(leader);
-      const reported: string[] = [];
-      const { named } = await checkCopy(inlineWorker(), pack, ({ name }) => reported.push(name));
+      const reported: unknown[] = [];
+      const { named } = await checkCopy(inlineWorker(), pack, (found) => reported.push(found));
       expect(named.filter(({ check }) => check.kind !== "intact")).toMatchObject([{ name: "bad" }]);
-      expect(reported).toEqual(["bad"]);
+      expect(reported).toMatchObject([{ name: "bad", generation: 0 }]);
 
       const findings = await checkSnapshot(inlineWorker(), pack, manifest);
       expect(findings).toEqual([expect.stringContaining('database "bad" is damaged')]);

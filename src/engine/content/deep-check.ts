@@ -83,9 +83,9 @@ async function checkRound(
   const list = () => worker.run("readCatalog", { path: mainPath, isLive: true });
   const round =
     from === undefined
-      ? [{ id: 0, name: MAIN, fault: null }]
+      ? [{ id: 0, name: MAIN, fault: null, generation: 0 }]
       : (await list()).filter(({ id }) => id >= from && id < next);
-  for (const { id, name, fault } of round) {
+  for (const { id, name, fault, generation } of round) {
     if (fault !== null) events.damage(`database "${name}" is quarantined: ${fault.reason}`);
     const path = id === 0 ? mainPath : namedPath(mainPath, id);
     const how = { check: "integrity_check", isLive: true, linesMax: LINES_MAX } as const;
@@ -99,6 +99,6 @@ async function checkRound(
     }
     const lines = check.reason.split("\n");
     for (const line of lines) events.damage(`database "${name}": ${line}`);
-    if (id !== 0 && fault === null) onDamage({ id, name, reason: lines[0] ?? "" });
+    if (id !== 0 && fault === null) onDamage({ id, name, reason: lines[0] ?? "", generation });
   }
 }

@@ -66,13 +66,14 @@ export async function checkCopy(
     const path = await extract(catalog ?? contents.main);
     const { engineVersion } = await worker.run("readMainState", path);
     const listed = await worker.run("readCatalog", { path });
-    const inService = new Set(listed.flatMap((row) => (row.fault === null ? [row.id] : [])));
+    const rows = new Map(listed.map((row) => [row.id, row]));
     const main = { ...contents.main, id: 0, name: MAIN, check: await inspect(contents.main) };
     const named: CheckedPart[] = [];
     for (const { id, name, offset, bytes, problem } of contents.named) {
       const check = incomplete(problem) ?? (await inspect({ offset, bytes }));
-      if (check.kind === "damaged" && inService.has(id))
-        onDamage({ id, name, reason: check.reason });
+      const row = rows.get(id);
+      if (check.kind === "damaged" && row?.fault === null)
+        onDamage({ id, name, reason: check.reason, generation: row.generation });
       named.push({ id, name, offset, bytes, check });
     }
     return { main, catalog, named, engineVersion };
