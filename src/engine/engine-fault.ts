@@ -100,8 +100,8 @@ export function toExhaustion(error: unknown, statementIndex: number): Failure | 
 }
 
 /**
- * Returns the failure of a schema change that has stored SQL which SQLite cannot parse again, such as a view named IF, or null for
- * other errors. SQLite reports corruption, although a rollback leaves the file intact.
+ * Returns the failure of a schema change that has stored SQL which SQLite cannot parse again, such as a view named IF, or null
+ * for other errors. SQLite reports corruption, although a rollback leaves the file intact.
  */
 export function toSchemaFailure(error: unknown, statementIndex: number): Failure | null {
   const isUnreadable =

@@ -179,5 +179,5 @@ test("a node fetches a named database again that was changed while the node was 
     deadlineMs: 60_000,
   });
   expect(await valuesIn(own.database("changed"))).toEqual([]);
-  expect(follower.logTail(200)).toContain("named database was modified externally");
+  expect(follower.logTail(200)).toContain("quarantined a database");
 });
