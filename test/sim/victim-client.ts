@@ -18,6 +18,8 @@ const EXPECTED = new Set([
   "DATABASE_BROKEN",
   "NO_SUCH_DATABASE",
   "PROCESS_CRASHED",
+  // Corruption that recurs soon after a repair (docs/decisions/quarantine.md).
+  "SQLITE_CORRUPT",
   "SQLITE_ERROR",
 ]);
 
