@@ -81,6 +81,7 @@ import {
   withValues,
 } from "./request-outcome.ts";
 import { SingleWriteFastPath } from "./single-write-fast-path.ts";
+import { RELOAD_SCHEMA, ViewState } from "./view-state.ts";
 import { WriteValidator } from "./write-validator.ts";
 
 /** A statement that has been checked but not yet executed. */
@@ -95,15 +96,6 @@ interface Step {
 }
 
 const NO_ARGS: BoundArgs = { kind: "positional", values: [] };
-/** Forces SQLite to reload its schema by rolling back a schema change. */
-const RELOAD_SCHEMA = `
-  SAVEPOINT balsa_reload;
-  CREATE TEMP TABLE balsa_reload(value);
-  ROLLBACK TO balsa_reload;
-  RELEASE balsa_reload;
-`;
-/** Compiling any DROP makes SQLite forget the columns of all views, which is cheaper than a reload. This is never executed. */
-const FORGET_VIEW_COLUMNS = "DROP TABLE IF EXISTS main.balsa_meta";
 /** Signals that the caller must retry the request in a separate transaction. */
 const NEEDS_OWN_TRANSACTION: Failed = {
   kind: "failure",
@@ -145,6 +137,7 @@ export class RequestExecutor {
   readonly #space: SpaceGuard;
   readonly #cache: StatementCache;
   readonly #schema: SchemaReader;
+  readonly #views: ViewState;
   readonly #values: ConnectionValues;
   readonly #writer = new BatchResultWriter();
   readonly #savepoint: Statement;
@@ -173,6 +166,7 @@ export class RequestExecutor {
       epoch: () => this.keys.epoch,
     });
     this.#schema = new SchemaReader(database);
+    this.#views = new ViewState(database);
     this.#maxRowid = new MaxRowidGuard(database, hooks);
     this.keys = new ForeignKeys(database, parts.settings);
     this.dropped = new DroppedTables(database);
@@ -560,6 +554,9 @@ export class RequestExecutor {
   #runStatement(step: Step, progress: RequestProgress): void {
     const number = (progress.transaction?.statement ?? 0) + progress.index;
     if (number > 0) this.#functions.beginStatement(number);
+    const hasInvalidView =
+      !onlyDefines(step.classified) && this.#views.hasInvalidView(this.#schema.facts);
+    if (hasInvalidView) this.#views.reload();
     const prepared = this.#cache.prepare(step.text, step.classified);
     const args = bindArguments(prepared, step.args);
     const facts = this.#factsFor(prepared);
@@ -571,6 +568,8 @@ export class RequestExecutor {
       this.written.add(prepared);
     }
     if (countsChanges(prepared)) this.keys.noteWrite(facts);
+    // This comes last, because preparing and checking the statement also compile views.
+    if (hasInvalidView || this.#views.isChangedBy(prepared, facts)) this.#views.reload();
     const changes = this.#execute(prepared, args, progress, facts);
     if (changesSchema(prepared)) {
       this.dropped.schemaChanged();
@@ -590,7 +589,7 @@ export class RequestExecutor {
     if (shape.verb === "analyze") resetQuarantineStatistics(this.#database);
     // An R*Tree reads its statistics only when it is connected.
     if (shape.verb === "analyze") this.#database.exec(RELOAD_SCHEMA);
-    else this.#database.prepare(FORGET_VIEW_COLUMNS);
+    else this.#views.forgetColumns();
   }
 
   /** Reading the schema after each definition would make a long script take quadratic time. */

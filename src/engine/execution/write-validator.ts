@@ -3,7 +3,7 @@
  *
  * Other nodes and restores execute an entry without a validator. A refusal that is added here, or to `refuseStatement` in
  * statement-policy.ts, therefore never stops the replay of an existing log. Compiling a query fills some of SQLite's caches on
- * the leader alone until the next schema change; a check must change nothing else.
+ * the leader alone (see view-state.ts); a check must change nothing else.
  */
 
 import type { Database } from "better-sqlite3";

@@ -41,13 +41,18 @@ function randomAmong(
   });
 }
 
+/** Whether SQLite rejected the SQL itself. An unknown collation has an extended code. */
+export function isCompileError(error: unknown): boolean {
+  return isSqliteError(error) && error.code.startsWith("SQLITE_ERROR");
+}
+
 /** Returns no names for a view that cannot be compiled. */
 function columnsOf(database: Database, table: string): string[] {
   const select = "SELECT name FROM temp.pragma_table_xinfo(?, 'main')";
   try {
     return database.prepare<[string], string>(select).pluck().all(table);
   } catch (error) {
-    if (isSqliteError(error) && error.code === "SQLITE_ERROR") return [];
+    if (isCompileError(error)) return [];
     throw error;
   }
 }

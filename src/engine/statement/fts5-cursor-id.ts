@@ -8,7 +8,7 @@
 import type { Database } from "better-sqlite3";
 import { BalsaError } from "../../model/errors.ts";
 import { onlyStatement, quoteName, tokenize } from "../../model/tokenizer.ts";
-import { isSqliteError } from "../engine-fault.ts";
+import { isCompileError } from "./column-names.ts";
 import {
   FTS5_AUXILIARY,
   type Fts5CursorFacts,
@@ -102,7 +102,7 @@ function orNothing(compileQuery: () => Instruction[]): Instruction[] {
   try {
     return compileQuery();
   } catch (error) {
-    if (isSqliteError(error) && error.code === "SQLITE_ERROR") return [];
+    if (isCompileError(error)) return [];
     throw error;
   }
 }

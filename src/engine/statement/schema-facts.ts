@@ -48,6 +48,10 @@ export interface SchemaFacts extends Fts5IndexFacts, Fts5CursorFacts {
   readonly plain: boolean;
   /** Whether any trigger sends a full-text command that may change connection state. */
   readonly sendsFtsCommand: boolean;
+  /** The INSTEAD OF UPDATE and INSTEAD OF DELETE triggers. */
+  readonly viewTriggers: ReadonlySet<string>;
+  /** The views that may use an unknown collation or a trigger's row (see view-state.ts). */
+  readonly suspectViews: readonly string[];
 }
 
 /** Facts about FTS5's internal index tables, which differ between nodes (see fts5-index.ts). */
@@ -174,6 +178,8 @@ function summarize(known: Iterable<Known>): SchemaFacts {
     mayRollBack: false,
     plain: true,
     sendsFtsCommand: false,
+    viewTriggers: new Set<string>(),
+    suspectViews: [] as string[],
   };
   for (const { object, columns, listsColumns } of known) {
     objects.push(object);
@@ -187,6 +193,8 @@ function summarize(known: Iterable<Known>): SchemaFacts {
     found.mayFail ||= object.mayFail;
     found.mayRollBack ||= object.mayRollBack;
     found.sendsFtsCommand ||= object.sendsFtsCommand;
+    if (object.isViewTrigger) found.viewTriggers.add(object.name);
+    if (object.isSuspectView) found.suspectViews.push(object.name);
     if (isTrigger || object.references || object.module !== null) found.plain = false;
   }
   const mistaken = new Set(
@@ -336,9 +344,14 @@ export interface SchemaObject {
   readonly mayRollBack: boolean;
   /** Whether the object is a trigger that sends a full-text command that may change connection state. */
   readonly sendsFtsCommand: boolean;
+  /** Whether the object is an INSTEAD OF UPDATE or INSTEAD OF DELETE trigger. */
+  readonly isViewTrigger: boolean;
+  /** Whether the object is a view with `new.`, `old.` or a collation that is not built in. */
+  readonly isSuspectView: boolean;
 }
 
 const NO_NAMES: ReadonlySet<string> = new Set();
+const BUILT_IN_COLLATIONS = ["binary", "nocase", "rtrim"];
 
 export function schemaObject([type, name, sql]: SchemaRow): SchemaObject {
   const tokens = tokenize(sql);
@@ -353,6 +366,12 @@ export function schemaObject([type, name, sql]: SchemaRow): SchemaObject {
   const content = isVirtual ? optionOf(sql, tokens, "content") : null;
   const key =
     (isVirtual ? optionOf(sql, tokens, "content_rowid", "content_".length) : null) ?? "rowid";
+  const isInsteadOf = (word: string | null, at: number) =>
+    word === "instead" && words[at + 1] === "of" && words[at + 2] !== "insert";
+  const isSuspect = (word: string | null, at: number) =>
+    word === "collate"
+      ? !BUILT_IN_COLLATIONS.includes(words[at + 1] ?? "")
+      : (word === "new" || word === "old") && isOperator(sql, tokens[at + 1], ".");
   return {
     type,
     name: foldCase(name),
@@ -370,6 +389,8 @@ export function schemaObject([type, name, sql]: SchemaRow): SchemaObject {
     mayFail: has("fail"),
     mayRollBack: has("rollback"),
     sendsFtsCommand: type === "trigger" && sendsFtsCommand(sql, tokens),
+    isViewTrigger: type === "trigger" && words.some(isInsteadOf),
+    isSuspectView: type === "view" && words.some(isSuspect),
   };
 }
 

@@ -5,6 +5,7 @@
  */
 
 import type { Database } from "better-sqlite3";
+import { foldCase } from "../../model/tokenizer.ts";
 import { invariant } from "../../std/invariant.ts";
 import type { BoundArgs } from "../../wire/statement-codec.ts";
 import { bindArguments, type PreparedStatement } from "./prepared-statement.ts";
@@ -186,10 +187,14 @@ export interface ConnectionUse {
   readonly changes: boolean;
   /** Whether the statement includes an ON DELETE or ON UPDATE action of a foreign key. */
   readonly keyActions: boolean;
+  /** The lowercase names of the triggers that the statement may fire, directly or indirectly. */
+  readonly triggers: ReadonlySet<string>;
 }
 
 /** The flag that makes an Insert instruction set last_insert_rowid(). */
 const LAST_ROWID = 0x20n;
+/** The first instruction of a trigger contains this text, followed by the trigger's name. */
+const TRIGGER = "-- TRIGGER ";
 const uses = new WeakMap<PreparedStatement, ConnectionUse>();
 
 export function connectionUseOf(database: Database, prepared: PreparedStatement): ConnectionUse {
@@ -204,13 +209,13 @@ function findConnectionUse(database: Database, prepared: PreparedStatement): Con
   const programs = hasProgram ? splitPrograms(programOf(database, prepared)) : [];
   const setsRowid = ({ opcode, p1, p5 }: Instruction) =>
     opcode === "Insert" ? (p5 & LAST_ROWID) !== 0n : opcode === "VUpdate" && p1 !== 0n;
-  // The first instruction of a trigger contains the trigger's name.
-  const isAction = ([first]: readonly Instruction[]) =>
-    first?.p4?.startsWith("-- TRIGGER ") !== true;
+  const labels = programs.slice(1).map(([first]) => first?.p4 ?? "");
+  const triggers = labels.filter((label) => label.startsWith(TRIGGER));
   return {
     rowid: callsBefore(programs, "last_insert_rowid(0)", setsRowid),
     changes: callsBefore(programs, "changes(0)", ({ opcode }) => opcode === "ResetCount"),
-    keyActions: programs.slice(1).some(isAction),
+    keyActions: triggers.length < labels.length,
+    triggers: new Set(triggers.map((label) => foldCase(label.slice(TRIGGER.length)))),
   };
 }
 
