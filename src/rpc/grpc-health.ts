@@ -56,11 +56,19 @@ export function addHealth(
     current = next;
     for (const watcher of watchers) watcher.write(encodeHealth(current));
   };
-  const refresh = () => report(isServing(node) && node.status().leader !== 0);
+  let isStale = false;
+  const refresh = () => {
+    isStale = false;
+    report(isServing(node) && node.status().leader !== 0);
+  };
+  const latest = () => {
+    if (isStale) refresh();
+    return current;
+  };
   refresh();
   grpc.addService(HEALTH, {
     check({ request }: ServerUnaryCall<HealthRequest, Buffer>, answer: sendUnaryData<Buffer>) {
-      if (SERVICES.includes(request.service)) answer(null, encodeHealth(current));
+      if (SERVICES.includes(request.service)) answer(null, encodeHealth(latest()));
       else answer({ code: status.NOT_FOUND, details: "this node has no such service" });
     },
     watch(call: ServerWritableStream<HealthRequest, Buffer>) {
@@ -68,19 +76,24 @@ export function addHealth(
         call.write(encodeHealth(SERVICE_UNKNOWN));
         return;
       }
+      call.write(encodeHealth(latest()));
       watchers.add(call);
       call.on("cancelled", () => watchers.delete(call));
-      call.write(encodeHealth(current));
     },
     list(_call: unknown, answer: sendUnaryData<Buffer>) {
-      answer(null, encodeHealthList(SERVICES, current));
+      answer(null, encodeHealthList(SERVICES, latest()));
     },
   });
   const forget = node.watch(refresh);
-  const timer = alignedInterval(refresh, REFRESH_MS);
+  const timer = alignedInterval(() => {
+    // Without watchers, the next call refreshes the status, so that an idle node does not have to.
+    if (watchers.size > 0) refresh();
+    else isStale = true;
+  }, REFRESH_MS);
   return () => {
     timer.cancel();
     forget();
+    isStale = false;
     report(false);
   };
 }

@@ -15,8 +15,12 @@ const MAIN = fileURLToPath(packageFile("dist/cli/main.js"));
 /** These variables configure the parent's clients. Nodes receive their TLS settings as flags. */
 const NO_TLS = { BALSA_TLS_CA: undefined, BALSA_TLS_CERT: undefined, BALSA_TLS_KEY: undefined };
 
-/** Several nodes share one host, where parallel garbage collection in one node would slow down the others. */
-const V8_FLAGS = ["--single-threaded-gc"];
+const V8_FLAGS = [
+  // Several nodes share one host, where parallel garbage collection in one node would slow down the others.
+  "--single-threaded-gc",
+  // Skips the full collections that V8 runs soon after startup, which free only about 3 MiB per node.
+  "--no-memory-reducer-for-small-heaps",
+];
 
 export interface NodeProcessOptions {
   readonly id: number;

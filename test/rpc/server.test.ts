@@ -11,6 +11,7 @@ import descriptor from "protobufjs/ext/descriptor/index.js";
 import { afterEach, describe, expect, test } from "vitest";
 import { ClusterAdmin } from "../../src/client/index.ts";
 import { BalsaError } from "../../src/model/errors.ts";
+import { problem } from "../../src/model/problems.ts";
 import { formatAddress } from "../../src/rpc/addresses.ts";
 import { NodeTls } from "../../src/rpc/node-tls.ts";
 import { PeerTransport } from "../../src/rpc/peer/peer-transport.ts";
@@ -80,6 +81,14 @@ describe("health", () => {
       watch.cancel();
     },
   );
+
+  test("a health check finds a problem that arose without an event, even if nothing watches", async () => {
+    const node = new FakeNode();
+    const client = healthClient(await serve(node));
+    node.reported = [problem("CERTIFICATE_INVALID", "the certificate has expired", "renew it")];
+    const check = () => ask((answer) => client.Check({ service: "" }, answer));
+    await expect.poll(check).toEqual({ status: "NOT_SERVING" });
+  });
 
   test("the list of services has the status of each", async () => {
     const client = healthClient(await serve(new FakeNode()));
