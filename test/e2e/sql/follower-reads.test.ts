@@ -4,6 +4,7 @@ import { afterAll, afterEach, beforeAll, beforeEach, expect, it } from "vitest";
 import type { Database } from "../../../src/client/index.ts";
 import type { NodeProcess } from "../../../src/server/node-process.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
+import { Load } from "../../support/load.ts";
 
 const ENDLESS_READ =
   "WITH RECURSIVE c(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM c) SELECT count(*) FROM c";
@@ -70,6 +71,26 @@ it.for(["linearizable", "session"] as const)(
     await expect.poll(() => writeAndRead(client)).toBe(leader);
   },
 );
+
+it("reads that move to followers are linearizable, even while one follower is cut off from the leader", async () => {
+  await occupy(leader);
+  const connect = () => cluster.connect({ deadlineMs: 300_000, silenceMs: 300_000 });
+  const load = new Load({ ids: [], connect }, { clients: 6, keys: 2, paceMs: 0 });
+  await load.start();
+  try {
+    await load.progress(200);
+    await cluster.partition([[faulty.id], [leader, healthy.id]]);
+    await load.progress(200);
+  } finally {
+    await cluster.heal();
+    await load.stop();
+  }
+  await load.readAll();
+  // The leader's only reader was occupied throughout, so followers served every read.
+  expect(await nodesWithRunningReads()).toContain(leader);
+  expect([...load.failures]).toEqual([]);
+  load.expectLinearizable();
+});
 
 it("a client that was given only the leader's address finds the only free node", async () => {
   await Promise.all([occupy(leader), occupy(faulty.id)]);
