@@ -40,33 +40,55 @@ describe("a large blob", () => {
   // Under `make soak`, the blob is twice as large as the memory that a process may use.
   const mebibytes = isSoak ? 500 : 24;
   const PEAK_MIB_MAX = 250;
+  /** Limits the client's live buffers, because the smaller blob would fit within the peak even if it were buffered. */
+  const BUFFERED_MIB_MAX = 12;
 
   it("a large blob is written and read in bounded memory, and is the same on all nodes", async () => {
     await db.databases.create("large");
     const script = `
       import { createHash } from "node:crypto";
+      import { once } from "node:events";
       import { readFileSync } from "node:fs";
       import { connect } from ${JSON.stringify(CLIENT)};
       const db = connect({ endpoints: ${JSON.stringify(cluster.endpoints)}, database: "large", deadlineMs: 60000 });
+      let buffered = 0;
+      function measure() {
+        // The second collection waits until the first has freed its buffers.
+        gc();
+        gc();
+        buffered = Math.max(buffered, process.memoryUsage().arrayBuffers / ${MIB});
+      }
       function* source() {
         for (let n = 0; n < ${mebibytes}; n += 1) yield Buffer.alloc(${MIB}, n);
+        measure();
       }
       const { sha256 } = await db.blob.write("large", source());
       const hash = createHash("sha256");
-      for await (const piece of db.blob.createReadStream("large")) hash.update(piece);
+      // Without backpressure, this stream would fetch the whole blob while the other one is read.
+      const stalled = db.blob.createReadStream("large");
+      await once(stalled, "readable");
+      let read = 0;
+      for await (const piece of db.blob.createReadStream("large")) {
+        hash.update(piece);
+        read += piece.length;
+        if (read === ${mebibytes * MIB}) measure();
+      }
+      stalled.destroy();
       const peak = Number(/VmHWM:\\s+(\\d+)/.exec(readFileSync("/proc/self/status", "utf8"))[1]) / 1024;
-      console.log(JSON.stringify({ isSame: hash.digest("hex") === sha256, peak }));
+      console.log(JSON.stringify({ isSame: hash.digest("hex") === sha256, peak, buffered }));
       await db.close();`;
-    const child = spawn(process.execPath, ["--input-type=module", "-e", script], {
+    const child = spawn(process.execPath, ["--expose-gc", "--input-type=module", "-e", script], {
       stdio: ["ignore", "pipe", "inherit"],
     });
     const output = collect(child.stdout);
     expect((await once(child, "exit"))[0]).toBe(0);
-    const { isSame, peak } = JSON.parse(String(await output)) as {
+    const { isSame, peak, buffered } = JSON.parse(String(await output)) as {
       isSame: boolean;
       peak: number;
+      buffered: number;
     };
     expect(isSame).toBe(true);
+    expect(buffered).toBeLessThan(BUFFERED_MIB_MAX);
     expect(peak).toBeLessThan(PEAK_MIB_MAX);
     const pids = cluster.nodes.flatMap(({ pid }) => (pid === null ? [] : [pid]));
     expect(peakOf(pids)).toBeLessThan(PEAK_MIB_MAX);
