@@ -3,15 +3,18 @@
 import { execFile } from "node:child_process";
 import { createHash } from "node:crypto";
 import { once } from "node:events";
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from "node:http";
 import type { AddressInfo } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { promisify } from "node:util";
-import { afterEach, beforeEach, expect, test, vi } from "vitest";
+import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
 import { openStore } from "../../../src/archive/open-store.ts";
 import { ObjectMissing } from "../../../src/archive/store.ts";
+import { connect } from "../../../src/client/index.ts";
+import { freePorts } from "../../../src/testing/free-ports.ts";
+import { balsa, killAll, RunningCommand } from "../../cli/command.ts";
 import { bundled } from "../../support/bundle.ts";
 
 const KEYS = { accessKeyId: "id", secretAccessKey: "SECRET" };
@@ -201,4 +204,42 @@ test("the SDK is loaded only for a bucket, and prints nothing", async () => {
   };
   const run = promisify(execFile)(process.execPath, ["--input-type=module", "-e", script], { env });
   expect(await run).toEqual({ stdout: "false\ntrue\n", stderr: "" });
+});
+
+test("balsa serve and balsa restore do not load the SDK for an archive in a directory", async () => {
+  const preload = join(dir, "preload.cjs");
+  writeFileSync(
+    preload,
+    `const isLoaded = () => Object.keys(require.cache).some((path) => path.includes("@aws-sdk"));
+    process.on("exit", () => require("node:fs").writeSync(2, "SDK loaded: " + isLoaded()));`,
+  );
+  vi.stubEnv("NODE_OPTIONS", `--require ${preload}`);
+  mkdirSync(join(dir, "archive"));
+  const archive = `file://${join(dir, "archive")}`;
+  const listen = `127.0.0.1:${await freePorts(1)}`;
+  const flags = ["--id", "1", "--dir", join(dir, "data"), "--listen", listen];
+  const node = new RunningCommand([
+    "serve",
+    ...flags,
+    "--peers",
+    `1=${listen}`,
+    "--archive",
+    archive,
+  ]);
+  onTestFinished(killAll);
+  const db = connect({ endpoints: [listen], deadlineMs: 60_000 });
+  onTestFinished(() => db.close());
+  await db.exec("CREATE TABLE t (a)");
+  await db.archived(db.seenIndex);
+  node.child.kill("SIGTERM");
+  await node.ended;
+  expect(node.err).toMatch(/SDK loaded: false$/);
+
+  const restore = (from: string) =>
+    balsa("restore", from, join(dir, "restored.db"), "--latest", "--force");
+  expect(await restore(archive)).toMatchObject({
+    code: 0,
+    err: expect.stringMatching(/SDK loaded: false$/),
+  });
+  expect((await restore(url)).err).toMatch(/SDK loaded: true$/);
 });
