@@ -61,6 +61,17 @@ test("the package contains every file that its documentation links to", () => {
   expect(missing).toEqual([]);
 });
 
+// CI installs with --ignore-scripts, so it would never run such a script.
+test("the package has no scripts that npm runs during an installation", () => {
+  const root = unpack("scripts");
+  const { scripts } = JSON.parse(readFileSync(join(root, "package.json"), "utf8"));
+  const isRunByInstall = (name: string) =>
+    /^((pre|post)?(install|prepare|dependencies)|prepublish)$/.test(name);
+  expect(Object.keys(scripts).filter(isRunByInstall)).toEqual([]);
+  // npm runs node-gyp for a package with this file.
+  expect(existsSync(join(root, "binding.gyp"))).toBe(false);
+});
+
 test("a node of the packed package serves the console's page, its files and its API", async () => {
   const root = unpack("console");
   linkModules(dirname(root));
