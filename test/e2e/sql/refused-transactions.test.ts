@@ -38,9 +38,10 @@ async function exchange(stream: ClientDuplexStream<object, Loose>, requests: rea
   const frames = on(stream, "data", { signal: AbortSignal.timeout(60_000) });
   stream.write({ requests });
   const answers: Loose[] = [];
-  while (answers.length < requests.length) {
-    const [{ responses }] = (await frames.next()).value;
+  // Leaving the loop removes the listeners that `on` added to the stream.
+  for await (const [{ responses }] of frames) {
     answers.push(...responses);
+    if (answers.length >= requests.length) break;
   }
   return answers;
 }
