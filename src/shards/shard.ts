@@ -95,7 +95,7 @@ export class Shard implements ShardRow {
     return kept.length === 0 ? this.endpoints : [...new Set([...kept, ...voters])].join();
   }
 
-  /** Repeats a read-only administrative call until the deadline, because `ClusterAdmin` fails if the leader dies meanwhile. */
+  /** Retries a read-only admin call until the deadline. `ClusterAdmin` itself does not retry if the leader fails mid-call. */
   async askLeader<T>(ask: (admin: ClusterAdmin) => Promise<T>): Promise<T> {
     for (const beganMs = performance.now(); ; ) {
       try {

@@ -27,20 +27,23 @@ function fileWithRows(): string {
 test.each<[string, Partial<Budget>]>([
   ["CPU time", { cpuMs: 150, cpuMsPerMiB: 0 }],
   ["memory", { memoryBytes: 1024 * 1024 }],
-])("a check that needs too much %s is abandoned, and the worker goes on", async (what, budget) => {
-  const [costly, plain] = [fileWithRows(), fileWithRows()];
-  addColumn(costly, COSTLY_COLUMN);
-  await withFileWorker({ dir: dirname(costly), extensions: [], budget }, async (worker) => {
-    const reason = expect.stringContaining(`of ${what}`);
-    expect(await checkFile(worker, { path: costly, check: "quick_check" })).toEqual({
-      kind: "unchecked",
-      reason,
+])(
+  "a check that exceeds its %s budget is aborted, and the next check succeeds",
+  async (what, budget) => {
+    const [costly, plain] = [fileWithRows(), fileWithRows()];
+    addColumn(costly, COSTLY_COLUMN);
+    await withFileWorker({ dir: dirname(costly), extensions: [], budget }, async (worker) => {
+      const reason = expect.stringContaining(`of ${what}`);
+      expect(await checkFile(worker, { path: costly, check: "quick_check" })).toEqual({
+        kind: "unchecked",
+        reason,
+      });
+      expect(await worker.run("inspectFile", { path: plain, check: "quick_check" })).toMatchObject({
+        kind: "intact",
+      });
     });
-    expect(await worker.run("inspectFile", { path: plain, check: "quick_check" })).toMatchObject({
-      kind: "intact",
-    });
-  });
-});
+  },
+);
 
 /** Starts a check in a fake process, which exits when it is killed. */
 function startCheck() {
