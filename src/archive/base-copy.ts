@@ -24,7 +24,7 @@ import { completed } from "../std/completed.ts";
 import type { EngineIdentity } from "./engine-identity.ts";
 import { indexText, OtherFormat } from "./log-object.ts";
 
-const VERSION = 3;
+const VERSION = 4;
 const MIB = 1024 * 1024;
 const PIECE_BYTES = 8 * MIB;
 /** Maximum size of a piece with several databases. */
@@ -59,7 +59,7 @@ export interface BaseManifest extends EngineIdentity {
   readonly entryChecksum: number | null;
   /** Log time of that entry, in milliseconds since the epoch. */
   readonly timeMs: number;
-  /** If present, earlier points cannot be restored from this copy, because a named database has later entries. */
+  /** If present, earlier points cannot be restored from this copy, because a database has later entries. */
   readonly through?: PackEnd;
   /** When the copy was archived. */
   readonly madeAtMs: number;
@@ -75,8 +75,7 @@ export interface BaseManifest extends EngineIdentity {
   readonly pieceEnds: readonly number[];
   /** The place of main and the result of its check. Other nodes have not confirmed its digest. */
   readonly main: CheckedPart;
-  /** The place of the file with the catalog alone, or null if there are no named databases. */
-  readonly catalog: PackPart | null;
+  readonly catalog: PackPart;
   /** The first hundred databases that are damaged or were not checked, starting with the damaged ones. */
   readonly marked: readonly CheckedPart[];
   /** Null if the archive has every entry between the previous copy and this one. */
@@ -112,6 +111,7 @@ const MANIFEST = v.object({
   pieceVersions: v.array(v.string()),
   pieceEnds: v.array(v.number()),
   main: PART,
+  catalog: v.object({ offset: v.number(), bytes: v.number() }),
   marked: v.array(PART),
 });
 
@@ -156,12 +156,12 @@ export async function writePieces(
     pieceBytes.push(stored.length);
     pieces.push(createHash("sha256").update(piece).digest("hex"));
   };
-  const pieceEnds = cutPieces([main, ...(catalog === null ? [] : [catalog]), ...named]);
+  const pieceEnds = cutPieces([main, catalog, ...named]);
   for (const [at, end] of pieceEnds.entries()) {
     const from = pieceEnds[at - 1] ?? 0;
     await store(await readPiece(copy, from, end - from));
   }
-  if (catalog !== null) await store(Buffer.from(JSON.stringify(named)));
+  if (named.length > 0) await store(Buffer.from(JSON.stringify(named)));
   const marked = ["damaged", "unchecked"]
     .flatMap((kind) => [main, ...named].filter(({ check }) => check.kind === kind))
     .slice(0, MARKED_MAX);
@@ -253,8 +253,9 @@ export class BaseReader {
   }
 
   async named(): Promise<CheckedPart[]> {
-    const { catalog, pieceEnds } = this.#manifest;
-    return catalog === null ? [] : JSON.parse((await this.#download(pieceEnds.length)).toString());
+    const { pieces, pieceEnds } = this.#manifest;
+    if (pieces.length === pieceEnds.length) return [];
+    return JSON.parse((await this.#download(pieceEnds.length)).toString());
   }
 
   async *read({ offset, bytes }: PackPart): AsyncGenerator<Buffer> {

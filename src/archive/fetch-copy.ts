@@ -4,8 +4,7 @@ import { mkdir, open, rm } from "node:fs/promises";
 import { checkFile, findingText } from "../engine/file-worker/check-file.ts";
 import type { FileWorker } from "../engine/file-worker/file-worker-client.ts";
 import { removeDatabaseFiles } from "../engine/snapshot/pack.ts";
-import { namedDirectory, namedPath } from "../engine/state-machine/catalog.ts";
-import { MAIN } from "../model/databases.ts";
+import { catalogPath, databasePath, namedDirectory } from "../engine/state-machine/catalog.ts";
 import type { Extension } from "../model/extension.ts";
 import type { CheckedPart, CheckResult, PackPart } from "../ports/snapshot.ts";
 import { PRIVATE_DIRECTORY, PRIVATE_FILE, writeFully } from "../std/files.ts";
@@ -27,10 +26,7 @@ export type FetchedCopy =
   | { readonly kind: "damagedObjects"; readonly problem: string };
 
 export interface CopyTarget {
-  /**
-   * The output file for main, which is overwritten. If main is not wanted, it gets only the catalog.
-   * Named databases go to its `namedDirectory`.
-   */
+  /** The output file for main, which is overwritten. The catalog and the named databases go to its `namedDirectory`. */
   readonly path: string;
   readonly extensions: readonly Extension[];
   readonly worker: FileWorker;
@@ -50,21 +46,20 @@ export async function fetchCopy(
   const reader = archive.openBase(base);
   try {
     const all = [base.main, ...(await reader.named())];
-    const named = all.slice(1).filter(({ name }) => wants(name));
-    const first = (wants(MAIN) ? null : base.catalog) ?? base.main;
-    const total = named.reduce((sum, { bytes }) => sum + bytes, first.bytes);
+    const wanted = all.filter(({ name }) => wants(name));
+    const total = wanted.reduce((sum, { bytes }) => sum + bytes, base.catalog.bytes);
     let done = 0;
     const progress = (bytes: number) => {
       done += bytes;
       return target.fetched(done, total);
     };
-    await download(reader, first, path, progress);
-    const databases = wants(MAIN) ? [await check(base, base.main, path, target)] : [];
-    if (base.catalog !== null) await mkdir(namedDirectory(path), PRIVATE_DIRECTORY);
-    for (const part of named) {
-      await download(reader, part, namedPath(path, part.id), progress);
-      databases.push(await check(base, part, namedPath(path, part.id), target));
-    }
+    await mkdir(namedDirectory(path), PRIVATE_DIRECTORY);
+    const files = wanted.map((part) => ({ ...part, path: databasePath(path, part.id) }));
+    const parts = [{ ...base.catalog, path: catalogPath(path) }, ...files];
+    for (const part of parts.sort((one, other) => one.offset - other.offset))
+      await download(reader, part, part.path, progress);
+    const databases: FetchedDatabase[] = [];
+    for (const part of files) databases.push(await check(base, part, part.path, target));
     const skipped = all.filter(({ name }) => !wants(name)).map(({ id }) => id);
     return { kind: "fetched", databases, skipped };
   } catch (error) {

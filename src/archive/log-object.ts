@@ -26,7 +26,7 @@ export const LOG_OBJECT_ENTRIES_MAX = 65_536;
 /** An object is full once it holds this many payload bytes. A single entry may exceed the limit. */
 export const LOG_OBJECT_BYTES = 8 * 1024 * 1024;
 
-const VERSION = 2;
+const VERSION = 3;
 const ENTRY_HEADER_BYTES = 11;
 const DIGEST_DIGITS = 32;
 const LINE_FEED = 10;

@@ -3,7 +3,7 @@
  *
  * The planned base copy is downloaded and checked, and the log after it is replayed through the writer's own code. If an object
  * is damaged, or the replay from a copy diverges from the cluster's results, the restore is replanned without that object or
- * copy. When all databases are restored, a named one that fails is left out at first, and then restored alone.
+ * copy. When all databases are restored, one that fails is left out at first, and then restored alone.
  */
 
 import { renameSync, rmSync } from "node:fs";
@@ -19,11 +19,12 @@ import { markOrigin, removeDatabaseFiles } from "../engine/snapshot/pack.ts";
 import {
   Catalog,
   type CatalogRow,
+  catalogPath,
+  databasePath,
   namedDirectory,
-  namedPath,
 } from "../engine/state-machine/catalog.ts";
 import { verdictCodec } from "../engine/state-machine/majority-verdict.ts";
-import { isStagingName, MAIN } from "../model/databases.ts";
+import { isStagingName } from "../model/databases.ts";
 import { BalsaError } from "../model/errors.ts";
 import type { KnownExtension } from "../model/extension.ts";
 import { survivesRestore } from "../model/moves.ts";
@@ -66,11 +67,11 @@ export interface AcceptedRisks {
 
 export interface RestoreOptions extends AcceptedRisks {
   readonly target: RestoreTarget;
-  /** The output file for main, which is overwritten. Named databases go to its `namedDirectory`. A failure may leave files. */
+  /** The output file for main, which is overwritten. The other files go to its `namedDirectory`. A failure may leave files. */
   readonly path: string;
-  /** The only database to restore. For a named one, `path` gets only the catalog. By default, all are restored. */
+  /** The only database to restore. By default, all are restored. */
   readonly database?: string | undefined;
-  /** The databases to leave out when all are restored. Without main, `path` gets only the catalog. */
+  /** The databases to leave out when all are restored. */
   readonly without?: readonly string[] | undefined;
   readonly worker: FileWorker;
   readonly extensions: readonly KnownExtension[];
@@ -101,7 +102,7 @@ export interface Restored extends Moment {
   readonly matchesManifest: boolean;
   /** Whether a restored file is damaged: either `keepDamaged` was needed, or the replay has reproduced the cluster's damage. */
   readonly isDamaged: boolean;
-  /** The named databases that could not be restored along with the others. They have no file. */
+  /** The databases that could not be restored along with the others. They have no file. */
   readonly lost: readonly DamagedDatabase[];
   readonly warnings: readonly string[];
   /** The cluster's settings at the restored entry. */
@@ -124,20 +125,15 @@ export async function restoreDatabase(
   archive: Archive,
   options: RestoreOptions,
 ): Promise<Restored> {
-  const { database, without = [] } = options;
-  const needsMain = database === undefined ? !without.includes(MAIN) : database === MAIN;
+  const { database } = options;
   try {
-    const restored = await searchCopies(archive, options, needsMain ? 0 : null);
+    const restored = await searchCopies(archive, options, null);
     return database === undefined ? await restoreLost(archive, options, restored) : restored;
   } catch (error) {
-    // When all databases are restored, only the replay of main can fail the restore.
-    const isOfMain = needsMain && error instanceof BalsaError && error.code === "INTERNAL";
-    if (!(error instanceof BalsaError) || (database === undefined && !isOfMain)) throw error;
-    const advice = database === undefined ? " (--without main restores the others)" : "";
-    const message = `cannot restore database "${database ?? MAIN}"${advice}: ${error.message}`;
-    throw new BalsaError(error.code, message, {
+    if (!(error instanceof BalsaError) || database === undefined) throw error;
+    throw new BalsaError(error.code, `cannot restore database "${database}": ${error.message}`, {
       cause: error,
-      facts: { ...error.facts, database: database ?? MAIN },
+      facts: { ...error.facts, database },
     });
   }
 }
@@ -170,7 +166,7 @@ async function restoreLost(
   let { isDamaged } = restored;
   for (const one of restored.lost) {
     const { id, name } = one;
-    removeDatabaseFiles(namedPath(path, id));
+    removeDatabaseFiles(databasePath(path, id));
     // An upload is of no use to a new cluster.
     if (isStagingName(name) && !survivesRestore(name)) continue;
     try {
@@ -178,8 +174,8 @@ async function restoreLost(
       const alone = { ...options, target, path: scratch, database: name };
       const result = await searchCopies(archive, alone, id);
       extractDatabase(scratch, name);
-      renameSync(scratch, namedPath(path, id));
-      withDatabaseFile(path, {}, (main) => new Catalog(main).quarantine.clear(id));
+      renameSync(scratch, databasePath(path, id));
+      withDatabaseFile(catalogPath(path), {}, (file) => new Catalog(file).quarantine.clear(id));
       for (const warning of result.warnings) warnings.add(warning);
       isDamaged ||= result.isDamaged;
     } catch (error) {
@@ -230,7 +226,7 @@ interface Search {
   hasAvoided: boolean;
   /** The first divergence that caused a copy to be abandoned, if any. */
   differs: ReplayDiffers | null;
-  /** The id of the database that a copy must have intact. For a named database, only a replay can tell which id it has. */
+  /** The id of the database that a copy must have intact. Only a replay can tell which id it has. */
   neededId: number | null;
   /** How often a replay has quarantined the database. */
   failedReplays: number;
@@ -266,9 +262,7 @@ async function restoreFromAny(
       if (usable.length === 0 || mayBeDamaged) throw search.differs ?? error;
       if (options.keepDamaged !== true) {
         const file = "balsa restore --keep-damaged writes a file with the damaged pages";
-        const others =
-          options.database === undefined ? ", and --without main restores the other databases" : "";
-        throw new BalsaError(error.code, `${error.message}. ${file}${others}`);
+        throw new BalsaError(error.code, `${error.message}. ${file}`);
       }
       for (const folder of usable) damage.delete(folder);
       mayBeDamaged = true;
@@ -328,12 +322,11 @@ function prepareCatalog(
   base: BaseManifest,
   unusable: readonly FetchedDatabase[],
 ): void {
-  if (base.catalog === null) return;
   const damaged = unusable.map((one) => ({ ...one, reason: findingIn(base, one) ?? "" }));
-  withDatabaseFile(path, {}, (main) =>
-    main.transaction(() => {
-      if (base.through !== undefined) markOrigin(main, base.through.index);
-      quarantineIn(main, damaged);
+  withDatabaseFile(catalogPath(path), {}, (catalog) =>
+    catalog.transaction(() => {
+      if (base.through !== undefined) markOrigin(catalog, base.through.index);
+      quarantineIn(catalog, damaged);
     })(),
   );
 }
@@ -398,9 +391,14 @@ async function replayPlan(
     const end = await replayLog(attempt, replay, guard);
     if (end === null) return null;
     const { at } = replay;
-    const { timeMs, settings, checkedIndex, named } = await replay.describe(options.database);
+    const {
+      timeMs,
+      settings,
+      checkedIndex,
+      databases: rows,
+    } = await replay.describe(options.database);
     await replay.close();
-    const { findings, ...state } = await assessFiles(attempt, databases, named, hasAvoidedDamage);
+    const { findings, ...state } = await assessFiles(attempt, databases, rows, hasAvoidedDamage);
     const avoided = new Set([...plan.copies.damaged, ...damage.values()]);
     const suspicion = checkedIndex === null ? suspicionOf(plan) : null;
     const warnings = [
@@ -411,7 +409,7 @@ async function replayPlan(
       ...(guard.warning === null ? [] : [guard.warning]),
       ...(at.index < indexOfCopy(plan.base)
         ? [
-            `the archived log ends here, but some named databases have writes up to entry ${indexOfCopy(plan.base)}`,
+            `the archived log ends here, but some databases have writes up to entry ${indexOfCopy(plan.base)}`,
           ]
         : []),
       ...clockWarnings(plan, end.next?.timeMs ?? timeMs),
@@ -442,11 +440,10 @@ async function replayPlan(
 async function assessFiles(
   { plan, options, search }: Attempt,
   fetched: readonly FetchedDatabase[],
-  named: readonly CatalogRow[],
+  rows: readonly CatalogRow[],
   hasAvoidedDamage: boolean,
 ): Promise<Pick<Restored, "lost" | "isDamaged" | "matchesManifest"> & { findings: string[] }> {
-  const all = [{ id: 0, name: MAIN, fault: null }, ...named];
-  const kept = all.filter(({ name }) => name === (options.database ?? name));
+  const kept = rows.filter(({ name }) => name === (options.database ?? name));
   const lost = lostAmong(kept, options);
   const ids = new Set(kept.map(({ id }) => id));
   for (const { id } of lost) ids.delete(id);
@@ -455,7 +452,7 @@ async function assessFiles(
   let isDamaged = used.some(({ check }) => check.kind === "damaged");
   const needed = kept.find(({ id }) => id === search.neededId && ids.has(id));
   if (hasAvoidedDamage && !isDamaged && needed !== undefined) {
-    const path = needed.id === 0 ? options.path : namedPath(options.path, needed.id);
+    const path = databasePath(options.path, needed.id);
     const check = await checkFile(options.worker, { path, check: "integrity_check" });
     if (check.kind !== "intact")
       findings.push(`after the replay, ${findingText(needed.name, check)}`);
@@ -464,7 +461,7 @@ async function assessFiles(
   return { lost, isDamaged, findings, matchesManifest: used.length > 0 && used.every(isVerified) };
 }
 
-/** Returns the named databases that a replay has not restored. @throws BalsaError if `without` has an unknown name */
+/** Returns the databases that a replay has not restored. @throws BalsaError if `without` has an unknown name */
 function lostAmong(
   databases: readonly Pick<CatalogRow, "id" | "name" | "fault">[],
   { database, without = [] }: RestoreOptions,
@@ -477,7 +474,7 @@ function lostAmong(
     );
   return databases.flatMap(({ id, name, fault }) => {
     const reason = without.includes(name) ? "it was left out with --without" : fault?.reason;
-    return id === 0 || reason === undefined ? [] : [{ id, name, reason }];
+    return reason === undefined ? [] : [{ id, name, reason }];
   });
 }
 

@@ -80,7 +80,7 @@ export async function verifyArchive(
   const note = (base: BaseManifest, databases: readonly FetchedDatabase[]) => {
     const bad = databases.filter(({ check }) => check.kind === "damaged");
     const lines = databases.flatMap((one) => findingIn(base, one) ?? []);
-    if (bad.length > 0 && base.catalog === null)
+    if (bad.length > 0 && databases.length === 1)
       return void damage.set(baseFolder(base), lines.join());
     findings.push(...lines);
     damagedIn.set(baseFolder(base), bad);

@@ -3,7 +3,6 @@
 import { existsSync, statSync } from "node:fs";
 import { rename, rm } from "node:fs/promises";
 import { dirname } from "node:path";
-import { countNamed } from "../engine/import-export/export-database.ts";
 import { namedDirectory } from "../engine/state-machine/catalog.ts";
 import { syncPath } from "../std/files.ts";
 import { CliError, EXIT, type Output } from "./result.ts";
@@ -45,8 +44,7 @@ async function removeDatabase(path: string): Promise<void> {
 }
 
 /** Keeps a copy of main from being mistaken for a copy of the whole cluster. */
-export function warnAboutNamed(copy: string, output: Output): void {
-  const count = countNamed(copy);
+export function warnAboutNamed(count: number, output: Output): void {
   if (count === 0) return;
   output.err(
     `warning: this covers only main; for one of the ${count} named databases, use --database\n`,

@@ -1,6 +1,6 @@
 /** Formats log entries as text with truncated values, or as JSON lines. */
 
-import { isMain } from "../model/databases.ts";
+import { CATALOG, isMain } from "../model/databases.ts";
 import { ANONYMOUS } from "../model/users.ts";
 import type { Entry } from "../raft/entry.ts";
 import { type ConfigurationChange, decodeChange } from "../raft/membership.ts";
@@ -34,7 +34,8 @@ export function entryText(entry: Entry, onUndecodable = (): void => {}): string 
 
 function commandText({ timeMs, session, sequence, user, writeOptions, action }: Command): string {
   const sender = user === ANONYMOUS ? "" : ` user ${user}`;
-  const database = isMain(writeOptions?.database) ? "" : ` database ${writeOptions?.database}`;
+  const name = writeOptions?.database;
+  const database = isMain(name) || name === CATALOG ? "" : ` database ${name}`;
   const time = new Date(timeMs).toISOString() + sender + database;
   const owner = session === 0 ? "no session" : `session ${session} sequence ${sequence}`;
   switch (action.kind) {

@@ -16,7 +16,7 @@ export const MIB = 1024 * 1024;
 export function acceptOption(): Option {
   return new Option(
     "--accept-changed-file",
-    "use a main.db that another program has changed; all nodes must then have the same content (check: balsa verify)",
+    "use files that another program has changed; all nodes must then have the same content (check: balsa verify)",
   );
 }
 

@@ -4,14 +4,17 @@ import { existsSync, readdirSync } from "node:fs";
 import { mkdir, mkdtemp, rm } from "node:fs/promises";
 import { join, resolve } from "node:path";
 import { DirectoryLock } from "../engine/data-dir/directory-lock.ts";
-import { copySeed, finishSeed } from "../engine/import-export/import-database.ts";
-import type { NamedSeed } from "../engine/import-export/restored-seed.ts";
-import { namedDirectory, namedPath } from "../engine/state-machine/catalog.ts";
+import {
+  copySeed,
+  createCatalogSeed,
+  finishSeed,
+} from "../engine/import-export/import-database.ts";
+import type { DatabaseSeed } from "../engine/import-export/restored-seed.ts";
+import { catalogPath, databasePath, namedDirectory } from "../engine/state-machine/catalog.ts";
 import { seedLog } from "../log/seed-log.ts";
 import type { ClusterSettings } from "../model/settings.ts";
 import type { EntryId } from "../raft/entry.ts";
 import { PRIVATE_DIRECTORY, syncPath } from "../std/files.ts";
-import { renameDurably } from "./files.ts";
 import { CliError, EXIT, type Output } from "./result.ts";
 import { checkInterrupt, withInterrupt } from "./shutdown.ts";
 import { prepareDirectory } from "./start-checks.ts";
@@ -20,17 +23,17 @@ import { prepareDirectory } from "./start-checks.ts";
 export type DataDirectories = ReadonlyMap<number, string>;
 
 export interface Seed {
-  /** A plain SQLite file. */
-  readonly file: string;
-  /** The log position assigned to the file's contents. */
+  /** Plain SQLite files. */
+  readonly databases: readonly DatabaseSeed[];
+  /** A catalog that lists them. By default, there is only main. */
+  readonly catalog?: string;
+  /** The log position assigned to the files' contents. */
   readonly at: EntryId;
   /** Cluster settings, or null for the defaults. */
   readonly settings: ClusterSettings | null;
-  /** The plain files of the named databases that `file` lists in its catalog. */
-  readonly named?: readonly NamedSeed[];
-  /** Identifies the content: nodes form a cluster only if theirs is the same. Defaults to the SHA-256 of `file`. */
+  /** Identifies the content: nodes form a cluster only if theirs is the same. Defaults to the SHA-256 of the last file. */
   readonly digest?: string;
-  /** Validates one of the copies before Balsa's tables are added. Throws to reject the file. */
+  /** Validates one copy of each file before Balsa's tables are added. Throws to reject the file. */
   check?(copy: string): void;
 }
 
@@ -77,28 +80,28 @@ async function fill(
 ): Promise<string> {
   const [first = ""] = places.values();
   const scratch = await mkdtemp(join(first, "seed-"));
-  const { file, at, settings, check, named = [], ...seed } = await source(scratch, signal);
-  const copies = [...places.values()].map((dir) => join(dir, "import.db"));
+  const { databases, catalog, at, settings, check, ...seed } = await source(scratch, signal);
   const show = (done: number, total: number) => output.progress({ step: "copying", done, total });
-  const mainDigest = await copySeed(file, copies, show, signal);
   const mains = [...places.values()].map((dir) => join(dir, "main.db"));
-  for (const main of named.length > 0 ? mains : [])
-    await mkdir(namedDirectory(main), PRIVATE_DIRECTORY);
-  for (const one of named) {
-    const paths = mains.map((main) => namedPath(main, one.id));
-    await copySeed(one.file, paths, show, signal);
+  for (const main of mains) await mkdir(namedDirectory(main), PRIVATE_DIRECTORY);
+  let sha256 = "";
+  for (const one of databases) {
+    const paths = mains.map((main) => databasePath(main, one.id));
+    sha256 = await copySeed(one.file, paths, show, signal);
+    check?.(paths[0] ?? "");
+    await checkInterrupt(signal);
     for (const path of paths) finishSeed(path, { index: 0, term: 0 }, one.settings);
   }
-  for (const main of named.length > 0 ? mains : []) await syncPath(namedDirectory(main));
-  const digest = seed.digest ?? mainDigest;
+  const catalogs = mains.map(catalogPath);
+  if (catalog === undefined) for (const path of catalogs) createCatalogSeed(path);
+  else await copySeed(catalog, catalogs, show, signal);
+  for (const path of catalogs) finishSeed(path, at, settings);
   await rm(scratch, { recursive: true });
-  if (copies[0] !== undefined) check?.(copies[0]);
-  await checkInterrupt(signal);
-  for (const copy of copies) finishSeed(copy, at, settings);
+  const digest = seed.digest ?? sha256;
   for (const [id, dir] of places) {
     await checkInterrupt(signal);
-    // Write the log last, because a node does not use the database without it.
-    await renameDurably(join(dir, "import.db"), join(dir, "main.db"));
+    for (const path of [namedDirectory(join(dir, "main.db")), dir]) await syncPath(path);
+    // Write the log last, because a node does not use the databases without it.
     await seedLog(dir, id, digest, at);
   }
   return digest;

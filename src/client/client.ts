@@ -3,6 +3,7 @@
  * signal, or when the client closes. All objects derived from one `connect` call share a client.
  */
 
+import { CATALOG } from "../model/databases.ts";
 import type { SqlError } from "../model/errors.ts";
 import { BalsaError, type Failure, isBalsaCode, toError, toFailure } from "../model/errors.ts";
 import { DEFAULT_LIMITS, type Limits } from "../model/limits.ts";
@@ -11,6 +12,7 @@ import type { Row } from "../model/value.ts";
 import { withoutForeignKeys } from "../model/write-action.ts";
 import { unreachable } from "../std/invariant.ts";
 import { clearTimeout, performance, setTimeout, sleep } from "../std/timers.ts";
+import { isCatalogChange } from "../wire/catalog-codec.ts";
 import type { ExecuteResponse, Watch } from "../wire/generated/messages.ts";
 import { isNotApplied, type Rowid } from "../wire/result-codec.ts";
 import { encodeScript, encodeStatement } from "../wire/statement-codec.ts";
@@ -169,7 +171,11 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
   }
 
   #write(batch: Uint8Array, options: ResolvedCallOptions): Promise<ExecuteResponse> {
-    return this.#submit(new WriteCall(this, termsOf(batch, options), batch, this.#withBlobTables))
+    // The catalog has its own sessions, so that it can be changed while main is out of service.
+    const own = isCatalogChange(batch)
+      ? { ...options, writeOptions: { database: CATALOG } }
+      : options;
+    return this.#submit(new WriteCall(this, termsOf(batch, own), batch, this.#withBlobTables))
       .promise;
   }
 

@@ -1,9 +1,10 @@
-/** The application's read-only connection to its node's database file. Reconnects when a snapshot replaces the file. */
+/** The application's read-only connection to its node's database file. Reconnects when the node replaces the file. */
 
 import { statSync } from "node:fs";
 import Database from "better-sqlite3";
 import { loadExtensions } from "../engine/extension/extension-files.ts";
 import { ConnectionFunctions } from "../engine/query/connection-functions.ts";
+import { Catalog, catalogPath } from "../engine/state-machine/catalog.ts";
 import { refuseChangedMeaning } from "../engine/statement/own-data.ts";
 import { SchemaWatch } from "../engine/statement/prepared-statement.ts";
 import {
@@ -12,8 +13,10 @@ import {
   readingText,
   SHOWN_SCHEMA,
 } from "../engine/statement/read-only-statement.ts";
+import { MAIN } from "../model/databases.ts";
 import { BalsaError, SqlError } from "../model/errors.ts";
 import type { Extension } from "../model/extension.ts";
+import { databaseRepairing } from "../model/quarantine.ts";
 import type { ColumnDefinition } from "../model/result.ts";
 import { isError } from "../std/error-message.ts";
 import { performance } from "../std/timers.ts";
@@ -50,6 +53,12 @@ export class LocalFile {
   readonly #path: string;
   readonly #extensions: readonly Extension[];
   #connection: Connection | null = null;
+  /** The connection to the catalog, which records how far the node has got, and whether main is in service. */
+  #catalog: {
+    readonly database: Database.Database;
+    readonly rows: Catalog;
+    readonly inode: bigint;
+  } | null = null;
   #schema: object = {};
   #inode = 0n;
   #checkAtMs = 0;
@@ -103,7 +112,7 @@ export class LocalFile {
   has(index: number): boolean {
     try {
       this.advance();
-      return indexOf(this.#connection ?? this.#open()) >= index;
+      return indexOf(this.#openCatalog()) >= index && this.#isComplete();
     } catch {
       return false;
     }
@@ -125,9 +134,37 @@ export class LocalFile {
   refresh(): void {
     const isOpen = this.#connection !== null;
     if (isOpen && this.#inTransaction) return;
+    const inode = inodeOf(this.#path);
+    this.#requireInService();
     this.#checkAtMs = performance.now() + CHECK_MS;
-    const inode = this.#inodeNow();
     if (!isOpen || (inode !== undefined && inode !== this.#inode)) this.#open();
+  }
+
+  /** @throws BalsaError DATABASE_REPAIRING if the node has quarantined main */
+  #requireInService(): void {
+    if (this.#openCatalog().rows.main().fault === null) return;
+    this.#checkAtMs = 0;
+    throw databaseRepairing(MAIN);
+  }
+
+  /** Whether main.db has every entry up to the catalog's index. It may have lost some in a power cut. */
+  #isComplete(): boolean {
+    const { appliedIndex } = this.#openCatalog().rows.main();
+    return indexOf(this.#connection ?? this.#open()) >= appliedIndex;
+  }
+
+  #openCatalog() {
+    if (this.#closed) throw closed();
+    const path = catalogPath(this.#path);
+    const inode = inodeOf(path);
+    if (this.#catalog !== null && this.#catalog.inode === (inode ?? this.#catalog.inode))
+      return this.#catalog;
+    this.#catalog?.database.close();
+    this.#catalog = null;
+    if (inode === undefined) throw noDatabase();
+    const database = new Database(path, { readonly: true, timeout: BUSY_TIMEOUT_MS });
+    this.#catalog = { database, rows: new Catalog(database), inode };
+    return this.#catalog;
   }
 
   /**
@@ -213,15 +250,14 @@ export class LocalFile {
   close(): void {
     this.#closed = true;
     this.#drop();
+    this.#catalog?.database.close();
   }
 
   #open(): Connection {
-    if (this.#closed) throw new BalsaError("CLOSED", "the node was closed");
+    if (this.#closed) throw closed();
     this.#drop();
-    const inode = this.#inodeNow();
-    if (inode === undefined) {
-      throw new BalsaError("UNAVAILABLE", "this node has no database yet: await node.barrier()");
-    }
+    const inode = inodeOf(this.#path);
+    if (inode === undefined) throw noDatabase();
     const database = new Database(this.#path, { readonly: true, timeout: BUSY_TIMEOUT_MS });
     new ConnectionFunctions(database);
     loadExtensions(database, this.#extensions);
@@ -236,11 +272,6 @@ export class LocalFile {
     return connection;
   }
 
-  /** Returns the file's inode without opening it, because closing a descriptor would release SQLite's POSIX locks. */
-  #inodeNow(): bigint | undefined {
-    return statSync(this.#path, { bigint: true, throwIfNoEntry: false })?.ino;
-  }
-
   #drop(): void {
     const old = this.#connection;
     this.#connection = null;
@@ -250,6 +281,19 @@ export class LocalFile {
       // An iterator is still open. The connection closes when the iterator is garbage-collected.
     }
   }
+}
+
+/** Returns a file's inode without opening it, because closing a descriptor would release SQLite's POSIX locks. */
+function inodeOf(path: string): bigint | undefined {
+  return statSync(path, { bigint: true, throwIfNoEntry: false })?.ino;
+}
+
+function closed(): BalsaError {
+  return new BalsaError("CLOSED", "the node was closed");
+}
+
+function noDatabase(): BalsaError {
+  return new BalsaError("UNAVAILABLE", "this node has no database yet: await node.barrier()");
 }
 
 /** Reconnects the virtual tables before each execution (see `checksIntegrity`). */
@@ -271,7 +315,7 @@ function withReconnect(database: Database.Database, prepared: Prepared): Prepare
   };
 }
 
-function indexOf({ database }: Connection): number {
+function indexOf({ database }: Pick<Connection, "database">): number {
   return Number(database.prepare("SELECT applied_index FROM main.balsa_meta").pluck(true).get());
 }
 

@@ -36,6 +36,7 @@ switch (given.role) {
       procedures = isFailed ? `the leader cannot load its procedures: ${loaded}` : loaded;
       return isFailed ? loaded : null;
     };
+    let copier: WalCopier | undefined;
     await runWriter(given, {
       loadProcedures: code && loadProcedures,
       takeLock: (onSlow) => takeWriterLock(given.dir, given.lockWaitMs, onSlow),
@@ -45,14 +46,16 @@ switch (given.role) {
           path,
           procedures: () => procedures,
           takeStamps: () => seal.takeStamps(),
+          mainClosed: () => copier?.release(),
         }),
       seal,
       copier: (engine) => {
-        const checkSameFiles = (): void => {
+        const checkSameFiles = (): boolean => {
           engine.detectChange();
-          seal.checkSameFile();
+          return engine.walSize().all > 0;
         };
-        return new WalCopier({ path, checkSameFiles });
+        copier = new WalCopier({ path, checkSameFiles });
+        return copier;
       },
     });
     break;

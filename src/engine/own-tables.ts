@@ -2,7 +2,7 @@
 
 /** The tables in every database file. */
 export const FILE_TABLES = ["balsa_meta", "balsa_session"];
-/** All of them. Only main.db has the others, once it lists a named database, a token for one, or a move. */
+/** All of them. Only catalog.db has the others. */
 export const OWN_TABLES = [
   ...FILE_TABLES,
   "balsa_database",

@@ -34,7 +34,7 @@ import { contentCodec, verdictCodec } from "./state-machine/majority-verdict.ts"
 import { WriterClient } from "./writer/writer-client.ts";
 
 export interface ProcessEngineOptions {
-  /** The data directory, which contains `main.db` and `writer.lock`. It must already exist. */
+  /** The data directory, which contains `catalog.db`, `main.db` and `writer.lock`. It must already exist. */
   readonly dir: string;
   readonly logger: Logger;
   readonly limits?: Limits;
@@ -167,7 +167,7 @@ export class ProcessEngine implements Engine, Compactor {
     return this.#snapshots.inspect();
   }
 
-  /** Accepts main.db in its current state. */
+  /** Accepts catalog.db in its current state. */
   async acceptFile(): Promise<void> {
     await this.#snapshots.accept();
     this.#seal.forget();
@@ -259,7 +259,7 @@ export class ProcessEngine implements Engine, Compactor {
       },
       unsealed: (why) => {
         const lost =
-          "cannot seal main.db, so the next start will not detect changes made by other programs";
+          "cannot seal catalog.db, so the next start will not detect changes made by other programs";
         this.#logger.warn({ why }, lost);
       },
       pinned: (bytes) => this.#pinned(writer, bytes),

@@ -5,7 +5,7 @@
  * damaged, the other therefore still contains the last acknowledged identity.
  *
  *    0   8  "BALSAMET"
- *    8   2  version, 2                        (magic, version and CRC have the same place in all versions)
+ *    8   2  version, 3                        (magic, version and CRC have the same place in all versions)
  *   10   2  zero
  *   12   4  number of members, at most 49
  *   16   8  sequence, from 1: the file with the higher one wins
@@ -39,7 +39,7 @@ const SEED_AT = VOTES_FROM_AT - SEED_BYTES;
 const MEMBERS_MAX = Math.floor((SEED_AT - MEMBERS_AT) / 8);
 const MAGIC = Buffer.from("BALSAMET", "latin1");
 /** Also the version of the data directory as a whole, because it is checked before any file is changed. */
-const VERSION = 2;
+const VERSION = 3;
 export const IDENTITY_NAMES = ["meta.a", "meta.b"] as const;
 const PHASES: readonly Phase[] = ["blank", "forming", "formed", "lost"];
 const HEX_32 = /^[0-9a-f]{32}$/;

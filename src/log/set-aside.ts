@@ -15,6 +15,7 @@ import { loadIdentity } from "./identity-store.ts";
 
 /** The database is copied only if the free space is at least this multiple of its size. */
 const FREE_FACTOR = 2;
+const FILES = ["catalog.db", "main.db"];
 const ASIDE = /^log\.damaged-([0-9]+)$/;
 
 /** Renames the log directory. @returns the new path. @throws any file system error */
@@ -24,6 +25,10 @@ export function setLogAside(dataDir: string): string {
   renameSync(join(dataDir, "log"), to);
   new FsDisk().syncDirectoryNow(dataDir);
   return to;
+}
+
+function hasDatabase(dir: string): boolean {
+  return FILES.some((name) => existsSync(join(dir, name)));
 }
 
 function asideNumbers(dataDir: string): number[] {
@@ -42,10 +47,10 @@ function asideNumbers(dataDir: string): number[] {
 export function setLoneDatabaseAside(dataDir: string): string | null {
   const log = join(dataDir, "log");
   const hasLog = existsSync(log) && readdirSync(log).length > 0;
-  if (hasLog || !existsSync(join(dataDir, "main.db"))) return null;
+  if (hasLog || !hasDatabase(dataDir)) return null;
   const newest = Math.max(0, ...asideNumbers(dataDir));
   // If the node crashed between moving the log and moving the database, `rememberCluster` finishes the job.
-  if (newest > 0 && !existsSync(join(dataDir, `log.damaged-${newest}`, "main.db"))) return null;
+  if (newest > 0 && !hasDatabase(join(dataDir, `log.damaged-${newest}`))) return null;
   const to = join(dataDir, `log.damaged-${newest + 1}`);
   mkdirSync(to, PRIVATE_DIRECTORY);
   new FsDisk().syncDirectoryNow(dataDir);
@@ -77,14 +82,15 @@ function clusterOf(directory: string): string | null {
 
 /** Moves the database and its WAL aside, so that an operator can recover the data if no leader is left. */
 async function setDatabaseAside(dataDir: string, aside: string): Promise<void> {
-  const [database, kept] = [join(dataDir, "main.db"), join(aside, "main.db")];
+  const kept = join(aside, "main.db");
   const named = join(dataDir, "databases");
   if (existsSync(named)) await rename(named, join(aside, "databases"));
-  // Move the database last, because a new database must not find the old one's companion files.
-  for (const suffix of ["-wal", ".seal", ".changed", ""]) {
-    if (existsSync(database + suffix)) await rename(database + suffix, kept + suffix);
+  // Move each file after its companions, which a new file must not find.
+  for (const name of FILES) {
+    await rm(join(dataDir, `${name}-shm`), { force: true });
+    for (const file of ["-wal", ".seal", ".changed", ""].map((suffix) => name + suffix))
+      if (existsSync(join(dataDir, file))) await rename(join(dataDir, file), join(aside, file));
   }
-  await rm(`${database}-shm`, { force: true });
   const disk = new FsDisk();
   disk.syncDirectoryNow(aside);
   disk.syncDirectoryNow(dataDir);

@@ -3,9 +3,14 @@
 import { showValue } from "../std/secrets.ts";
 import { BalsaError, type Failure, toFailure } from "./errors.ts";
 
-/** The default database. It always exists, and holds the catalog of the named databases. */
+/** The default database. It always exists. */
 export const MAIN = "main";
-/** Any query with this as its database returns the names of the named databases. */
+/** The id of main. Each replacement of its content takes the next id below `FIRST_NAMED_ID`. */
+export const MAIN_ID = 1;
+export const FIRST_NAMED_ID = 2 ** 20;
+/** Stands for the catalog where a database's id is expected. */
+export const CATALOG_ID = 0;
+/** The database of catalog changes and their sessions. Any query on it returns the names of the named databases. */
 export const CATALOG = "*";
 /** Any query with this as its database returns the catalog's names and identities, and each `MoveRecord` as JSON. */
 export const CATALOG_WITH_MOVES = "**";
@@ -69,6 +74,10 @@ export function isMain(name: string | undefined): name is undefined | typeof MAI
   return name === undefined || name === MAIN;
 }
 
+export function isMainId(id: number): boolean {
+  return id >= MAIN_ID && id < FIRST_NAMED_ID;
+}
+
 /** Returns the name of the database that a call with these options uses. */
 export function databaseNameOf(options: {
   readonly writeOptions?: { readonly database?: string | undefined } | undefined;
@@ -98,6 +107,6 @@ export function tableKey(database: string, table?: string): string {
 }
 
 /** Reports a change by another program. */
-export function modifiedExternally(what: string, mainPath = "main.db"): string {
-  return `${mainPath} was modified externally: ${what}`;
+export function modifiedExternally(what: string, path = "catalog.db"): string {
+  return `${path} was modified externally: ${what}`;
 }

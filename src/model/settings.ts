@@ -69,6 +69,19 @@ export function isSwitch(name: string): name is SwitchName {
   return Object.hasOwn(SWITCHES, name);
 }
 
+/** Whether each database has its own value of a setting. The catalog has the other settings. */
+export function isOfDatabase(name: string): boolean {
+  return isSwitch(name) || name.startsWith(LIBSQL_KEYS);
+}
+
+/** Returns the catalog's settings, with those of a database in place of the defaults. */
+export function combineSettings(
+  catalog: ClusterSettings,
+  database: ClusterSettings,
+): ClusterSettings {
+  return { ...database, engineVersion: catalog.engineVersion, users: catalog.users };
+}
+
 /** Changes one setting. @returns the new settings, or an error message if this build does not recognize the name or value */
 export function withSetting(
   settings: ClusterSettings,

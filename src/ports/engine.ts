@@ -148,7 +148,7 @@ export interface WriterEvents {
   recovered?(next: LogIndex | null): void;
   /** The settings have changed. Called before the commit that stores them. */
   settings(settings: ClusterSettings): void;
-  /** All entries up to `index` are durable: in main.db even without its WAL, and in the named databases. */
+  /** All entries up to `index` are durable: in the catalog and in all databases. */
   checkpointed(index: LogIndex): void;
   /** Another program wrote to the file. Pending requests were not executed, and later requests will not be executed either. */
   changed(what: string): void;

@@ -15,13 +15,13 @@ export interface SnapshotManifest extends EntryId {
   readonly digest: string;
   /** The entry's log time in milliseconds since 1970. It is set only for this node's own copies. */
   readonly timeMs?: number;
-  /** Set only for this node's own copies, and only if a named database is ahead of main.db. */
+  /** Set only for this node's own copies, and only if a database is ahead of the catalog. */
   readonly through?: PackEnd;
   /** Set only for this node's own copy of one database, if the file was unusable and has been copied as it is. */
   readonly problem?: string;
 }
 
-/** The last entry and log time in any named database of a pack. */
+/** The last entry and log time in any database of a pack. */
 export interface PackEnd {
   readonly index: LogIndex;
   readonly timeMs: number;
@@ -69,7 +69,7 @@ export interface SnapshotDigests extends ContentDigests {
 export interface DigestScope {
   /** Whether to also run SQLite's integrity check. */
   readonly deep: boolean;
-  /** Selects the first few named databases whose id is at least this, instead of main. */
+  /** Selects the first few named databases whose id is at least this, instead of the catalog and main. */
   readonly from?: number | undefined;
 }
 
@@ -80,7 +80,7 @@ export interface DigestEvents {
   opened(at: EntryId): void;
   /** Reports how many rows of a table have been read so far. Called every second, even without progress. */
   progress(table: string, rows: number): void;
-  /** Called before a database is read, without digests, and after it. The id of main is 0. */
+  /** Called before a database is read, without digests, and after it. The id of the catalog is 0. */
   database?(id: number, digests: ContentDigests | null): void;
   /** Reports a table, in the same order on all nodes. `hash` is a hex SHA-256, or the reason that the table is unreadable. */
   table(table: { readonly name: string; readonly rows: number; readonly hash: string }): void;
@@ -104,7 +104,7 @@ export interface SnapshotFiles {
   offer(atLeast: LogIndex, id: string | null, done: Completion<OutgoingSnapshot>): void;
   /** Like `offer`, for the file of one database instead of a pack. */
   offerOne(atLeast: LogIndex, database: string, done: Completion<OutgoingSnapshot>): void;
-  /** Provides a new copy of a named database for a repair. It fails if the database is quarantined, or is found damaged. */
+  /** Provides a new copy of a database for a repair. It fails if the database is quarantined, or is found damaged. */
   offerChecked(id: number, done: Completion<OutgoingSnapshot>): void;
   /** Like `receive`, for such a copy. It replaces the previous one. @returns the path of its file */
   receiveDatabase(manifest: SnapshotManifest, done: Completion<IncomingSnapshot>): string;
@@ -134,7 +134,7 @@ export interface PackPart {
   readonly bytes: number;
 }
 
-/** A database in a pack, and the result of its check. The id of main is 0. */
+/** A database in a pack, and the result of its check. */
 export interface CheckedPart extends PackPart {
   readonly id: number;
   readonly name: string;
@@ -144,14 +144,13 @@ export interface CheckedPart extends PackPart {
 /** The result of checking each database of a pack. */
 export interface CopyCheck {
   readonly main: CheckedPart;
-  /** The file with the catalog alone. It is null if there are no named databases. */
-  readonly catalog: PackPart | null;
+  readonly catalog: PackPart;
   readonly named: readonly CheckedPart[];
   /** The cluster's engine version, or null if none has been set yet. */
   readonly engineVersion: string | null;
 }
 
-/** A named database whose file on this node is damaged or missing. */
+/** A database whose file on this node is damaged or missing. */
 export interface DamagedDatabase {
   readonly id: number;
   readonly name: string;

@@ -8,8 +8,10 @@ import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { FileSeal } from "../engine/data-dir/clean-shutdown-seal.ts";
 import { DirectoryLock } from "../engine/data-dir/directory-lock.ts";
+import { catalogOf } from "../engine/snapshot/pack.ts";
 import { SnapshotDirectory } from "../engine/snapshot/snapshot-directory.ts";
-import { acceptDatabase, inspectDatabase } from "../engine/snapshot/snapshot-main.ts";
+import { acceptFiles, inspectCatalog } from "../engine/snapshot/snapshot-main.ts";
+import { CATALOG_FILE, catalogPath } from "../engine/state-machine/catalog.ts";
 import { StateMachine } from "../engine/state-machine/state-machine.ts";
 import { FsDisk } from "../log/fs-disk.ts";
 import { checkDirectoryVersion, loadIdentity } from "../log/identity-store.ts";
@@ -36,7 +38,7 @@ export interface RecoveredNode {
  * the database was modified externally and `acceptChangedFile` is false; any error from opening the log or database
  */
 export async function recoverNode(dir: string, acceptChangedFile = false): Promise<RecoveredNode> {
-  if (!existsSync(join(dir, "log")) || !existsSync(join(dir, "main.db"))) {
+  if (!existsSync(join(dir, "log")) || !existsSync(join(dir, CATALOG_FILE))) {
     throw new BalsaError("INVALID_ARGUMENT", `${dir} is not a node's data directory`);
   }
   checkDirectoryVersion(dir);
@@ -66,10 +68,14 @@ async function recover(dir: string, acceptChangedFile: boolean): Promise<Recover
     const path = join(dir, "main.db");
     const seal = new FileSeal(path);
     const found = seal.check();
-    if (found.kind === "changed" && !acceptChangedFile) throw fileChangedError(dir, found.what);
-    if (found.kind === "changed") inspectDatabase(path);
-    if (acceptChangedFile) acceptDatabase(path);
-    const stamps = seal.sealedStamps();
+    if (found.kind === "changed" && !acceptChangedFile)
+      throw fileChangedError(catalogPath(path), found.what);
+    if (found.kind === "changed") inspectCatalog(path);
+    const [main] = catalogOf(path, true);
+    if (main !== undefined && seal.hasChanged(main.id) && !acceptChangedFile)
+      throw fileChangedError(path, "its size or time differs");
+    if (acceptChangedFile) acceptFiles(path);
+    const stamps = acceptChangedFile ? null : seal.sealedStamps();
     seal.forget();
     // Update the database before the log, so that the command can be rerun after a crash between the two.
     const engine = new StateMachine({ path, takeStamps: () => stamps });
@@ -99,10 +105,10 @@ async function recover(dir: string, acceptChangedFile: boolean): Promise<Recover
   }
 }
 
-function fileChangedError(dir: string, what: string): BalsaError {
+function fileChangedError(path: string, what: string): BalsaError {
   return new BalsaError(
     "FILE_CHANGED",
-    `${modifiedExternally(what, `${dir}/main.db`)}. Choose another node or restore the original file. To ` +
+    `${modifiedExternally(what, path)}. Choose another node or restore the original file. To ` +
       "accept the modified file, add --accept-changed-file",
   );
 }

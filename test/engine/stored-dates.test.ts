@@ -3,7 +3,6 @@
 import Database from "better-sqlite3";
 import { describe, expect, test } from "vitest";
 import { readFileContent } from "../../src/engine/content/content-digest.ts";
-import { inspectDatabase } from "../../src/engine/snapshot/snapshot-main.ts";
 import {
   expectSameOnFollowers,
   freshPath,
@@ -12,7 +11,7 @@ import {
   openReader,
   readAll,
 } from "./support/engine-harness.ts";
-import { compactDatabase } from "./support/inline-worker.ts";
+import { compactDatabase, inspectDatabase } from "./support/inline-worker.ts";
 
 const TABLE = "CREATE TABLE t (id INTEGER PRIMARY KEY, at, other DEFAULT (date('now')))";
 

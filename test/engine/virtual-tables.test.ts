@@ -1,14 +1,13 @@
 /** Tests uses of virtual tables that SQLite accepts, but that would make nodes diverge or fail at COMMIT. */
 
 import { expect, test } from "vitest";
-import { inspectDatabase } from "../../src/engine/snapshot/snapshot-main.ts";
 import {
   expectSameOnFollowers,
   failureOf,
   freshPath,
   leaderWithSchema,
 } from "./support/engine-harness.ts";
-import { compactDatabase } from "./support/inline-worker.ts";
+import { compactDatabase, inspectDatabase } from "./support/inline-worker.ts";
 
 test.each(["CREATE VIRTUAL TABLE f USING fts4(x)", `CREATE VIRTUAL TABLE f USING "FTS3"(x)`])(
   "%s is rejected because FTS3 and FTS4 tables write during COMMIT",

@@ -11,9 +11,8 @@ import { findDamage } from "../../src/engine/content/find-damage.ts";
 import { inspectFile } from "../../src/engine/content/whole-file.ts";
 import { makePlain } from "../../src/engine/import-export/export-database.ts";
 import { checkSeed, finishSeed } from "../../src/engine/import-export/import-database.ts";
-import { inspectDatabase } from "../../src/engine/snapshot/snapshot-main.ts";
 import { freshPath, openCore, TestLeader } from "./support/engine-harness.ts";
-import { compactDatabase } from "./support/inline-worker.ts";
+import { compactDatabase, inspectDatabase } from "./support/inline-worker.ts";
 
 function rowsOf(path: string, sql: string): unknown[] {
   const database = new Database(path, { readonly: true });

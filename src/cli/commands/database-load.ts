@@ -14,8 +14,8 @@ import { learnNames } from "../../engine/extension/extension-names.ts";
 import { withFileWorker } from "../../engine/file-worker/file-worker-client.ts";
 import { extractDatabase } from "../../engine/import-export/export-database.ts";
 import { checkSeed, copySeed } from "../../engine/import-export/import-database.ts";
-import { Catalog } from "../../engine/state-machine/catalog.ts";
-import { checkDatabaseName, MAIN } from "../../model/databases.ts";
+import { Catalog, catalogPath } from "../../engine/state-machine/catalog.ts";
+import { checkDatabaseName } from "../../model/databases.ts";
 import type { ExtensionOptions } from "../../model/extension.ts";
 import { type ClusterOption, chooseArchive, clusterOption, URL_TEXT } from "../chosen-archive.ts";
 import { confirm } from "../confirm.ts";
@@ -70,11 +70,6 @@ async function restore(name: string, options: RestoreOptions, output: Output): P
   for (const one of [name, to]) checkDatabaseName(one);
   if (options.as === undefined && !replace)
     throw new CliError(EXIT.usage, "specify either --as NAME for a new database, or --replace");
-  if (to === MAIN)
-    throw new CliError(
-      EXIT.usage,
-      "main cannot be replaced: choose another name with --as, or use balsa restore",
-    );
   if (replace && options.yes !== true)
     await confirm(`this discards all later writes to the database ${name}`, name, output);
   const cluster =
@@ -89,7 +84,9 @@ async function restore(name: string, options: RestoreOptions, output: Output): P
       restoreFiles({ ...task, worker }, path, output, signal),
     );
     requireIntact(result);
-    identity = withDatabaseFile(path, {}, (main) => new Catalog(main).identityOf(name));
+    identity = withDatabaseFile(catalogPath(path), {}, (file) =>
+      new Catalog(file).identityOf(name),
+    );
     extractDatabase(path, name);
     return result;
   });

@@ -63,6 +63,8 @@ interface TakenCopy {
 
 const STATUS_MS_MAX = 5_000;
 
+const COUNT_MS = 2_000;
+
 export function define(command: Command, output: Output, finish: Finish): void {
   command
     .description(
@@ -80,7 +82,7 @@ export function define(command: Command, output: Output, finish: Finish): void {
     .option("--node <id>", "node to copy from (default: a follower)", parseId)
     .option("--stale", "copy even if the node has no leader; the data may be stale")
     .option("--dir <dir>", "instead of --endpoints: data directory of a stopped node")
-    .option("--accept-changed-file", "with --dir: copy a main.db that another program has changed")
+    .option("--accept-changed-file", "with --dir: copy a file that another program has changed")
     .addOption(extensionOption())
     .option("--json", "print the result as JSON")
     .action(async (file: string, options) => {
@@ -141,6 +143,17 @@ function listRunning(options: ExportOptions, output: Output): Promise<string[]> 
   });
 }
 
+/** Counts the named databases for a warning, which must not make an export fail. */
+async function countOthers(options: ExportOptions): Promise<number> {
+  const listed =
+    options.dir === undefined
+      ? withDatabase(options, ({ databases }) =>
+          databases.list({ consistency: "stale", deadlineMs: COUNT_MS }),
+        )
+      : listStopped(options.dir, true);
+  return (await listed.catch(() => [])).length;
+}
+
 async function exportOne(
   target: string,
   options: ExportOptions,
@@ -155,7 +168,7 @@ async function exportOne(
     async (part, signal) => {
       const taken = await takeCopy(options, part, output, signal);
       output.progress({ step: "checking and compacting the copy" });
-      if (options.database === undefined) warnAboutNamed(part, output);
+      if (options.database === undefined) warnAboutNamed(await countOthers(options), output);
       const warning = await toPlainFile(worker, part, options.database ?? MAIN).catch((error) => {
         if (taken.problem === undefined) throw error;
         return `the file is damaged and has been kept as it is, with Balsa's tables: ${errorText(error)}`;

@@ -6,6 +6,7 @@ import type { Command } from "commander";
 import { readExtensions } from "../../engine/extension/extension-files.ts";
 import { learnNames } from "../../engine/extension/extension-names.ts";
 import { checkSeed } from "../../engine/import-export/import-database.ts";
+import { MAIN_ID } from "../../model/databases.ts";
 import type { ExtensionOptions } from "../../model/extension.ts";
 import { extensionOption, parseDirectories } from "../options.ts";
 import { CliError, EXIT, type Output } from "../result.ts";
@@ -47,7 +48,7 @@ async function importFile(
     output.progress({ step: "checking the copy" });
     checkSeed(path, copy, extensions);
   };
-  const seed = { file: path, ...BEGIN, check };
+  const seed = { databases: [{ id: MAIN_ID, file: path, settings: null }], ...BEGIN, check };
   const digest = await seedDirectories(places, async () => seed, output);
   for (const [id, dir] of places)
     output.out(`${dir}: node ${id} will start with the contents of ${file}\n`);

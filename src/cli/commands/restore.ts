@@ -19,11 +19,17 @@ import { type AcceptedRisks, type Restored, restoreDatabase } from "../../archiv
 import { readExtensions } from "../../engine/extension/extension-files.ts";
 import { learnNames } from "../../engine/extension/extension-names.ts";
 import { type FileWorker, withFileWorker } from "../../engine/file-worker/file-worker-client.ts";
-import { extractDatabase, makePlainInPlace } from "../../engine/import-export/export-database.ts";
+import {
+  countNamed,
+  extractDatabase,
+  makePlainInPlace,
+} from "../../engine/import-export/export-database.ts";
 import { toPlainFile } from "../../engine/import-export/plain-file.ts";
 import { prepareSeed } from "../../engine/import-export/restored-seed.ts";
+import { catalogPath } from "../../engine/state-machine/catalog.ts";
 import { MAIN } from "../../model/databases.ts";
 import type { ExtensionOptions, KnownExtension } from "../../model/extension.ts";
+import { DEFAULT_SETTINGS } from "../../model/settings.ts";
 import { invariant } from "../../std/invariant.ts";
 import { type ClusterOption, chooseArchive, clusterOption, URL_TEXT } from "../chosen-archive.ts";
 import { checkTarget, createDatabaseFile, warnAboutNamed } from "../files.ts";
@@ -78,7 +84,7 @@ export function define(command: Command, output: Output, finish: Finish): void {
     .addOption(databaseOption().conflicts("node"))
     .option(
       "--without <database>",
-      "with --node: leave a database out; main is then empty, and a named database is out of service",
+      "with --node: leave a database out; it is out of service until it is replaced",
       (name: string, earlier: string[] = []) => [...earlier, name],
     )
     .option("--plan", "only show what would be read")
@@ -180,8 +186,6 @@ async function restore(
       options,
       output,
     );
-    if (options.without?.includes(MAIN))
-      output.err("warning: main is empty, because it was left out with --without\n");
     return reportLost(restored, options.without ?? [], output);
   }
   const path = resolve(file ?? "");
@@ -190,7 +194,7 @@ async function restore(
   const restored = await createDatabaseFile(path, options.force === true, (part, signal) =>
     withFileWorker({ dir: dirname(path), extensions, signal }, async (worker) => {
       const result = await restoreFiles({ ...task, database, worker }, part, output, signal);
-      if (options.database === undefined && !result.isDamaged) warnAboutNamed(part, output);
+      if (options.database === undefined) warnAboutNamed(countNamed(part), output);
       extractDatabase(part, database);
       if (result.isDamaged) makePlainInPlace(part);
       const warning = result.isDamaged ? null : await toPlainFile(worker, part, database);
@@ -243,21 +247,22 @@ export async function restoreCluster(
     withFileWorker({ dir: scratch, extensions, signal }, async (worker) => {
       const file = join(scratch, "restored.db");
       const result = await restoreFiles({ ...task, worker }, file, output, signal);
-      const { named, lost, contents } = await prepareSeed(worker, file, result.lost);
+      const { databases, lost, contents } = await prepareSeed(worker, file, result.lost);
       restored = { ...result, lost };
       const at = { index: result.plan.archivedIndex + INDEXES_SKIPPED, term: 1 };
       // The pages may differ between machines that restore the same point.
       const facts = JSON.stringify([archive.cluster, result.index, contents]);
       const digest = createHash("sha256").update(facts).digest("hex");
       // The first leader records its own engine version.
-      return { file, at, named, digest, settings: { ...result.settings, engineVersion: null } };
+      const settings = { ...DEFAULT_SETTINGS, users: result.settings.users };
+      return { databases, catalog: catalogPath(file), at, digest, settings };
     });
   await seedDirectories(places, source, output);
   invariant(restored !== undefined, "the seed was restored");
   return restored;
 }
 
-/** Restores main to `path`, and the named databases beside it. The files still have Balsa's tables. */
+/** Restores main to `path`, and the catalog and the named databases beside it. The files still have Balsa's tables. */
 export async function restoreFiles(
   { archive, ...task }: Task & { readonly worker: FileWorker },
   path: string,

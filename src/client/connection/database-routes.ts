@@ -5,7 +5,7 @@
  * when it follows its database, so it still takes effect once.
  */
 
-import { isDatabaseName, noSuchDatabase } from "../../model/databases.ts";
+import { databaseNameOf, isDatabaseName, MAIN, noSuchDatabase } from "../../model/databases.ts";
 import { type Failure, failure, toFailure } from "../../model/errors.ts";
 import { performance, setTimeout, sleep } from "../../std/timers.ts";
 import { activation, encodeCatalogChange } from "../../wire/catalog-codec.ts";
@@ -86,9 +86,8 @@ export class DatabaseRoutes {
 
   /** Takes over a call that cannot be sent yet, and dispatches it later. Returns false if it can be sent. */
   defers(call: Call): boolean {
-    const name = call.writeOptions?.database;
-    if (name === undefined) return false;
-    if (this.refresh !== null && !this.#routes.has(name) && isDatabaseName(name)) {
+    const name = databaseNameOf(call);
+    if (this.refresh !== null && name !== MAIN && !this.#routes.has(name) && isDatabaseName(name)) {
       this.#lookUp(call, name, this.home);
       return true;
     }
@@ -98,8 +97,8 @@ export class DatabaseRoutes {
   /** Takes over a call that was rejected because of a move, and dispatches it later. Returns false for any other rejection. */
   refused(call: Call, why: Failure): boolean {
     const link = currentLink(call);
-    const name = call.writeOptions?.database;
-    if (name === undefined || why.facts["database"] !== name) return false;
+    const name = databaseNameOf(call);
+    if (why.facts["database"] !== name) return false;
     if (why.code === "DATABASE_REPAIRING" && call.readConsistency !== null) return false;
     const isMissing =
       why.code === "NO_SUCH_DATABASE" && link !== this.home && !this.#lookedUp.has(call);
@@ -184,8 +183,9 @@ export class DatabaseRoutes {
 
   /** Whether any write to a database is still on a connection. It may yet be rejected, and must not be overtaken. */
   #hasStragglers(name: string): boolean {
-    for (const { kind, connection, writeOptions } of this.#owner.pending())
-      if (kind === "write" && connection !== null && writeOptions?.database === name) return true;
+    for (const call of this.#owner.pending())
+      if (call.kind === "write" && call.connection !== null && databaseNameOf(call) === name)
+        return true;
     return false;
   }
 

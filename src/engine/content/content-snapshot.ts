@@ -1,15 +1,16 @@
 /**
- * The snapshot that one round of a content check reads. The first round reads main.db, and each later one the next few named
- * databases, because all of a round's snapshots must be taken while writes are paused.
+ * The snapshot that one round of a content check reads. The first round reads the catalog and main, and each later one the next
+ * few named databases, because all of a round's snapshots must be taken while writes are paused.
  */
 
 import Database from "better-sqlite3";
+import { CATALOG_ID, isMainId } from "../../model/databases.ts";
 import type { Extension } from "../../model/extension.ts";
 import type { ContentDigests, DigestEvents, SnapshotDigests } from "../../ports/snapshot.ts";
 import type { EntryId } from "../../raft/entry.ts";
 import { isSqliteError } from "../engine-fault.ts";
 import { loadExtensions } from "../extension/extension-files.ts";
-import { Catalog, type CatalogRow, namedPath } from "../state-machine/catalog.ts";
+import { Catalog, type CatalogRow, catalogPath, databasePath } from "../state-machine/catalog.ts";
 import {
   combineDigests,
   digestsOf,
@@ -23,6 +24,7 @@ import {
 const ROUND_DATABASES = 64;
 const BUSY_TIMEOUT_MS = 1_000;
 const LOST = "the file is missing, outdated or not a database";
+const UNREADABLE: ContentDigests = { content: null, all: "unreadable" };
 
 export interface ContentEvents
   extends Pick<ReadTablesOptions, "progress">,
@@ -32,12 +34,12 @@ export interface ContentEvents
 }
 
 export class ContentSnapshot {
-  readonly #main: Database.Database;
+  readonly #catalogFile: Database.Database;
   readonly #path: string;
   readonly #extensions: readonly Extension[];
   readonly #from: number | undefined;
-  /** The named databases of this round. One that is quarantined, or whose file is unusable, has no connection. */
-  readonly #named: (CatalogRow & { readonly database: Database.Database | null })[] = [];
+  /** The databases of this round. One that is quarantined, or whose file is unusable, has no connection. */
+  readonly #databases: (CatalogRow & { readonly database: Database.Database | null })[] = [];
   #catalog: CatalogRow[] = [];
   #index = 0;
 
@@ -46,29 +48,31 @@ export class ContentSnapshot {
     this.#path = path;
     this.#extensions = extensions;
     this.#from = from;
-    this.#main = this.#connect(path);
+    this.#catalogFile = this.#connect(catalogPath(path));
   }
 
-  /** Takes the snapshot. @throws Error if a file is ahead of main.db, so that its content cannot be compared */
+  /** Takes the snapshot. @throws Error if a file is ahead of the catalog, so that its content cannot be compared */
   open(): EntryId {
-    const at = begin(this.#main);
+    const at = begin(this.#catalogFile);
     this.#index = at.index;
-    this.#catalog = new Catalog(this.#main).all().sort((one, other) => one.id - other.id);
-    for (const row of this.#remaining().slice(0, this.#from === undefined ? 0 : ROUND_DATABASES)) {
-      this.#named.push({ ...row, database: row.fault === null ? this.#openNamed(row) : null });
+    this.#catalog = new Catalog(this.#catalogFile).all();
+    for (const row of this.#remaining().slice(0, this.#from === undefined ? 1 : ROUND_DATABASES)) {
+      this.#databases.push({ ...row, database: row.fault === null ? this.#openListed(row) : null });
     }
     return at;
   }
 
-  /** Returns the named databases of this round and of all later ones. */
+  /** Returns the databases of this round and of all later ones. */
   #remaining(): CatalogRow[] {
-    return this.#catalog.filter(({ id }) => id >= (this.#from ?? 0));
+    return this.#catalog.filter(
+      ({ id }) => this.#from === undefined || (id >= this.#from && !isMainId(id)),
+    );
   }
 
-  #openNamed({ name, id, appliedIndex }: CatalogRow): Database.Database | null {
+  #openListed({ name, id, appliedIndex }: CatalogRow): Database.Database | null {
     let database: Database.Database | undefined;
     try {
-      database = this.#connect(namedPath(this.#path, id));
+      database = this.#connect(databasePath(this.#path, id));
       const { index } = begin(database);
       if (index > this.#index) throw new Error(`database "${name}" already has later entries`);
       if (index >= appliedIndex) return database;
@@ -87,40 +91,42 @@ export class ContentSnapshot {
     return database;
   }
 
-  /** The ids of this round's databases. That of main is 0. */
+  /** The ids of this round's databases. */
   get ids(): number[] {
-    if (this.#from === undefined) return [0];
-    return this.#remaining()
-      .slice(0, this.#named.length)
-      .map(({ id }) => id);
+    return this.#databases.map(({ id }) => id);
   }
 
   read(events: ContentEvents = {}): SnapshotDigests {
-    const next = this.#remaining()[this.#named.length]?.id;
+    const next = this.#remaining()[this.#databases.length]?.id;
     const digests = this.#from === undefined ? this.#readMain(events) : this.#readNamed(events);
     return { ...digests, index: this.#index, ...(next !== undefined && { next }) };
   }
 
   #readMain(events: ContentEvents): ContentDigests {
-    const { content, all } = digestsOf(readAll(this.#main, "", events));
     const ids = this.#catalog.map(({ name, id }) => [name, `${id}`] as const);
-    const digests = { content, all: combineDigests(all, ids) };
-    events.database?.(0, digests);
-    return digests;
+    const catalog = combineDigests(digestsOf(readAll(this.#catalogFile, "", {})).all, ids);
+    events.database?.(CATALOG_ID, { content: null, all: catalog });
+    const [{ content, all } = UNREADABLE] = this.#readEach(events);
+    return { content, all: combineDigests(all, [["catalog", catalog]]) };
   }
 
-  #readNamed(events: ContentEvents): ContentDigests {
-    const found = this.#named.map(({ id, name, fault, database }) => {
+  #readEach(events: ContentEvents): (ContentDigests & { readonly name: string })[] {
+    return this.#databases.map(({ id, name, fault, database }) => {
+      const prefix = isMainId(id) ? "" : `${name}/`;
       if (database !== null) {
         events.database?.(id, null);
-        const digests = digestsOf(readAll(database, `${name}/`, events));
+        const digests = digestsOf(readAll(database, prefix, events));
         events.database?.(id, digests);
         return { name, ...digests };
       }
       const hash = `unreadable: ${fault === null ? LOST : "the database is quarantined"}`;
-      events.table?.({ name: `${name}/${SCHEMA_NAME}`, rows: 0, hash });
-      return { name, content: null, all: "unreadable" };
+      events.table?.({ name: prefix + SCHEMA_NAME, rows: 0, hash });
+      return { name, ...UNREADABLE };
     });
+  }
+
+  #readNamed(events: ContentEvents): ContentDigests {
+    const found = this.#readEach(events);
     const combine = (kind: keyof ContentDigests) => {
       const digests = found.map((one) => [one.name, one[kind] ?? ""] as const);
       return combineDigests("", digests);
@@ -130,8 +136,8 @@ export class ContentSnapshot {
   }
 
   close(): void {
-    for (const { database } of this.#named) database?.close();
-    this.#main.close();
+    for (const { database } of this.#databases) database?.close();
+    this.#catalogFile.close();
   }
 }
 

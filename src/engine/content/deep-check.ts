@@ -1,6 +1,6 @@
 /** Follows one round of a digest with SQLite's integrity check of the same databases, each within its own budget. */
 
-import { MAIN } from "../../model/databases.ts";
+import { isMainId } from "../../model/databases.ts";
 import { BalsaError } from "../../model/errors.ts";
 import type {
   DamagedDatabase,
@@ -13,7 +13,7 @@ import { messageOf } from "../../std/error-message.ts";
 import { fileSize } from "../../std/files.ts";
 import { checkFile, findingText } from "../file-worker/check-file.ts";
 import type { FileWorker, ProcessFileWorker } from "../file-worker/file-worker-client.ts";
-import { namedPath } from "../state-machine/catalog.ts";
+import { catalogPath, databasePath } from "../state-machine/catalog.ts";
 import { tooOld, WAL_BYTES_MAX } from "./digest-client.ts";
 
 type KillableWorker = FileWorker & Pick<ProcessFileWorker, "kill">;
@@ -80,25 +80,23 @@ async function checkRound(
   from: number | undefined,
   next = Number.POSITIVE_INFINITY,
 ): Promise<void> {
-  const list = () => worker.run("readCatalog", { path: mainPath, isLive: true });
-  const round =
-    from === undefined
-      ? [{ id: 0, name: MAIN, fault: null, generation: 0 }]
-      : (await list()).filter(({ id }) => id >= from && id < next);
+  const list = () => worker.run("readCatalog", { path: catalogPath(mainPath), isLive: true });
+  const round = (await list()).filter(({ id }) =>
+    from === undefined ? isMainId(id) : id >= from && id < next && !isMainId(id),
+  );
   for (const { id, name, fault, generation } of round) {
     if (fault !== null) events.damage(`database "${name}" is quarantined: ${fault.reason}`);
-    const path = id === 0 ? mainPath : namedPath(mainPath, id);
+    const path = databasePath(mainPath, id);
     const how = { check: "integrity_check", isLive: true, linesMax: LINES_MAX } as const;
     const check = await checkFile(worker, { path, ...how });
     // A database may be dropped during the round.
-    if (check.kind === "intact" || (id !== 0 && !(await list()).some((row) => row.id === id)))
-      continue;
+    if (check.kind === "intact" || !(await list()).some((row) => row.id === id)) continue;
     if (check.kind === "unchecked") {
       events.unchecked(findingText(name, check));
       continue;
     }
     const lines = check.reason.split("\n");
     for (const line of lines) events.damage(`database "${name}": ${line}`);
-    if (id !== 0 && fault === null) onDamage({ id, name, reason: lines[0] ?? "", generation });
+    if (fault === null) onDamage({ id, name, reason: lines[0] ?? "", generation });
   }
 }

@@ -1,8 +1,8 @@
 /**
- * Detects whether another program has modified the database file (docs/decisions/divergence.md).
+ * Detects whether another program has modified the catalog (docs/decisions/divergence.md).
  *
- *   main.db.seal      the sizes and mtimes of all databases after a clean shutdown; removed before the node resumes writing
- *   main.db.changed   marks a file that was found to be modified and has not been replaced since
+ *   catalog.db.seal      the sizes and mtimes of all files after a clean shutdown; removed before the node resumes writing
+ *   catalog.db.changed   marks a file that was found to be modified and has not been replaced since
  */
 
 import { randomInt } from "node:crypto";
@@ -18,14 +18,14 @@ import {
   utimesSync,
   writeSync,
 } from "node:fs";
-import { dirname } from "node:path";
+import { dirname, relative } from "node:path";
 import type { EngineState, FileCheck, Verdict } from "../../ports/engine.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { fileSize, PRIVATE_FILE, syncPathNow } from "../../std/files.ts";
 import { decodeConfiguration, encodeConfiguration } from "../../wire/configuration-codec.ts";
 import { FileChanged } from "../engine-fault.ts";
 import type { WriterEngine } from "../ipc/process-engines.ts";
-import { namedDirectory } from "../state-machine/catalog.ts";
+import { catalogPath, databasePath, namedDirectory } from "../state-machine/catalog.ts";
 import { decodeSettings, encodeSettings } from "../state-machine/cluster-settings.ts";
 import { changedSince, encodeStamps, isRoundedTime } from "./file-stamps.ts";
 
@@ -46,22 +46,23 @@ interface FileFacts {
 
 export class FileSeal {
   readonly #path: string;
+  readonly #mainPath: string;
   /** The inode of the file that the writer has open. */
   #inode: bigint | null = null;
   /** The file's size at the last check. */
   #bytes = 0n;
-  /** The stamps of the named databases, from the seal that `break` has removed. */
+  /** The stamps of the databases, from the seal that `break` has removed. */
   #stamps: string | null = null;
 
   /** Called before each disk operation. Tests throw from it to simulate a crash. */
   onStep: (step: string) => void = () => {};
 
-  /** @param path the path of the database file */
-  constructor(path: string) {
-    this.#path = path;
+  constructor(mainPath: string) {
+    this.#path = catalogPath(mainPath);
+    this.#mainPath = mainPath;
   }
 
-  /** Compares main.db with its seal. */
+  /** Compares the catalog with its seal. */
   check(): FileCheck {
     const changed = this.#read(CHANGED_SUFFIX);
     const text = this.#read(SEAL_SUFFIX);
@@ -83,13 +84,14 @@ export class FileSeal {
     return what === null ? { kind: "intact" } : { kind: "changed", what, state: toState(state) };
   }
 
-  /** Whether the file of a named database has changed since it was sealed. */
-  hasChanged(file: string): boolean {
-    const stamps = this.sealedStamps();
-    return stamps !== null && changedSince(namedDirectory(this.#path), stamps).includes(file);
+  /** Whether the file of a database has changed since it was sealed. */
+  hasChanged(id: number): boolean {
+    const [stamps, dir] = [this.sealedStamps(), namedDirectory(this.#mainPath)];
+    const file = relative(dir, databasePath(this.#mainPath, id));
+    return stamps !== null && changedSince(dir, stamps).includes(file);
   }
 
-  /** Returns the stamps of the named databases at the last shutdown, or null if there is no seal. */
+  /** Returns the stamps of the databases at the last shutdown, or null if there is no seal. */
   sealedStamps(): string | null {
     const named = parse(this.#read(SEAL_SUFFIX) ?? "")?.["named"];
     return typeof named === "string" ? named : null;
@@ -107,7 +109,7 @@ export class FileSeal {
     return found;
   }
 
-  /** Returns the stamps of the named databases at the last shutdown, for the writer to compare. Later calls return null. */
+  /** Returns the stamps of the databases at the last shutdown, for the writer to compare. Later calls return null. */
   takeStamps(): string | null {
     const stamps = this.#stamps;
     this.#stamps = null;
@@ -177,7 +179,7 @@ export class FileSeal {
     try {
       syncPathNow(this.#path);
       const seal = { version: VERSION, bytes: `${bytes}`, modifiedNs: `${modifiedNs}` };
-      const named = encodeStamps(namedDirectory(this.#path));
+      const named = encodeStamps(namedDirectory(this.#mainPath), this.#mainPath);
       this.#write(SEAL_SUFFIX, JSON.stringify({ ...seal, state: toJson(state), named }));
       return null;
     } catch (error) {

@@ -1,9 +1,10 @@
 /**
- * Detects whether another program has written to the file of a named database while no writer had it open.
+ * Detects whether another program has written to the file of a database while no writer had it open.
  * clean-shutdown-seal.ts carries the stamps over a restart.
  */
 
 import { existsSync, opendirSync, type Stats, statSync } from "node:fs";
+import { join, relative } from "node:path";
 import Database from "better-sqlite3";
 import { fileSize } from "../../std/files.ts";
 
@@ -50,12 +51,13 @@ function* namesIn(dir: string, suffix: string): Generator<string> {
   }
 }
 
-/** Returns the stamps of a directory's databases as text for `changedSince`. */
-export function encodeStamps(dir: string): string {
-  return JSON.stringify(Array.from(eachStamp(dir), ([name, stamp]) => [name, stamp]));
+/** Returns the stamps of a directory's databases and of main.db as text for `changedSince`. */
+export function encodeStamps(dir: string, mainPath: string): string {
+  const stamps = Array.from(eachStamp(dir), ([name, stamp]) => [name, stamp]);
+  return JSON.stringify([...stamps, [relative(dir, mainPath), stampOf(mainPath)]]);
 }
 
-/** Like `changedFiles`, for the result of `encodeStamps`. The text is parsed only if a stamp or the order of files differs. */
+/** Like `changedFiles`, for the result of `encodeStamps`. The text is parsed only from the first stamp that differs. */
 export function changedSince(dir: string, encoded: string): string[] {
   let at = 1;
   for (const [name, stamp] of eachStamp(dir)) {
@@ -63,14 +65,14 @@ export function changedSince(dir: string, encoded: string): string[] {
     if (!encoded.startsWith(text, at)) break;
     at += text.length + 1;
   }
-  return at === encoded.length ? [] : changedFiles(dir, JSON.parse(encoded));
+  return at === encoded.length ? [] : changedFiles(dir, JSON.parse(`[${encoded.slice(at)}`));
 }
 
 /** Returns the names of the files whose stamps differ from the expected ones. */
 export function changedFiles(dir: string, expected: readonly [string, Stamp][]): string[] {
   return expected.flatMap(([name, [bytes, modifiedMs]]) => {
     if (modifiedMs === null) return [];
-    const [foundBytes, foundMs] = stampOf(`${dir}/${name}`);
+    const [foundBytes, foundMs] = stampOf(join(dir, name));
     const isSameTime =
       foundMs === modifiedMs || (foundMs !== null && isRoundedTime(foundMs, modifiedMs));
     return foundBytes === bytes && isSameTime ? [] : [name];

@@ -16,7 +16,6 @@ import { BatchResultWriter } from "../../wire/result-codec.ts";
 import type { BoundArgs, BoundBatch } from "../../wire/statement-codec.ts";
 import type { SqliteValue } from "../../wire/value-codec.ts";
 import { isViolation, toExhaustion, toSchemaFailure, toStatementFailure } from "../engine-fault.ts";
-import { resetQuarantineStatistics } from "../quarantine/quarantine-table.ts";
 import type { SpaceGuard } from "../state-machine/space-guard.ts";
 import { type ColumnChange, columnChangeOf, rebuildStatements } from "../statement/alter-column.ts";
 import { mayRollBack, refusalOfFail } from "../statement/conflict-fail.ts";
@@ -586,7 +585,6 @@ export class RequestExecutor {
   #resetCaches({ shape }: PreparedStatement): void {
     // SQLite tells a new virtual table of a rollback only if it has seen a savepoint. FTS5 would otherwise keep its buffer.
     if (shape.names.has("virtual")) this.touchSavepoint();
-    if (shape.verb === "analyze") resetQuarantineStatistics(this.#database);
     // An R*Tree reads its statistics only when it is connected.
     if (shape.verb === "analyze") this.#database.exec(RELOAD_SCHEMA);
     else this.#views.forgetColumns();

@@ -27,7 +27,7 @@ import {
   unsafeSecureDeletes,
 } from "../statement/fts5-index.ts";
 import { candidateIndexes, refuseSubtypeIndexes } from "../statement/index-functions.ts";
-import { refuseOwnData } from "../statement/own-data.ts";
+import { refuseChangedMeaning } from "../statement/own-data.ts";
 import type { PreparedStatement } from "../statement/prepared-statement.ts";
 import type { SchemaFacts } from "../statement/schema-facts.ts";
 import { connectionUseOf } from "../statement/statement-program.ts";
@@ -76,7 +76,7 @@ export class WriteValidator {
   ): AfterStatement {
     const { database } = this.#parts;
     const { shape } = prepared;
-    refuseOwnData(prepared);
+    refuseChangedMeaning(prepared.statement.database, prepared.shape);
     if (!onlyDefines(prepared)) refuseOverShadowTable(facts);
     const isSchemaChange = changesSchema(prepared);
     const isAlter = isSchemaChange && shape.verb === "alter";

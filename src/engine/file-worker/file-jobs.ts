@@ -4,15 +4,15 @@ import type { KnownExtension } from "../../model/extension.ts";
 import { inspectFile } from "../content/whole-file.ts";
 import { makePlain, stripForSeed } from "../import-export/export-database.ts";
 import { describeReplay, endReplay, replayEntries } from "../import-export/replay-jobs.ts";
-import { readMainState } from "../snapshot/catalog-file.ts";
+import { readCatalogState } from "../snapshot/catalog-file.ts";
 import { compactFile, writeBack } from "../snapshot/compact-file.ts";
-import { catalogOf, extractPart, readContents } from "../snapshot/pack.ts";
+import { extractPart, readCatalog, readContents } from "../snapshot/pack.ts";
 import { finishReceiving, verifyAndUnpack } from "../snapshot/receive-pack.ts";
 
 const JOBS = {
   inspectFile,
-  readCatalog: ({ path, isLive }: { path: string; isLive?: boolean }) => catalogOf(path, isLive),
-  readMainState,
+  readCatalog,
+  readCatalogState,
   readContents,
   extractPart,
   verifyAndUnpack,

@@ -3,7 +3,7 @@
 import { existsSync, renameSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import type Database from "better-sqlite3";
-import { isMain, isStagingName, MAIN, modifiedExternally } from "../../model/databases.ts";
+import { isStagingName, MAIN, modifiedExternally } from "../../model/databases.ts";
 import { BalsaError } from "../../model/errors.ts";
 import type { Extension } from "../../model/extension.ts";
 import { type ClusterSettings, DEFAULT_SETTINGS } from "../../model/settings.ts";
@@ -14,11 +14,11 @@ import { vacuumInto } from "../content/whole-file.ts";
 import { FileSeal } from "../data-dir/clean-shutdown-seal.ts";
 import { DirectoryLock } from "../data-dir/directory-lock.ts";
 import { withDatabaseFile } from "../database-file.ts";
-import { FILE_TABLES, OWN_TABLES } from "../own-tables.ts";
+import { FILE_TABLES } from "../own-tables.ts";
 import { catalogOf, removeDatabaseFiles } from "../snapshot/pack.ts";
 import { SnapshotDirectory } from "../snapshot/snapshot-directory.ts";
 import { copyOne } from "../snapshot/snapshot-main.ts";
-import { Catalog, namedDirectory, namedFile, namedPath } from "../state-machine/catalog.ts";
+import { Catalog, catalogPath, databasePath, namedDirectory } from "../state-machine/catalog.ts";
 import { decodeSettings } from "../state-machine/cluster-settings.ts";
 
 /** Copies a database of a stopped node. @returns the database's last applied entry @throws like `withStopped` */
@@ -33,10 +33,10 @@ export function copyStopped(
 
 /** Returns the names of a stopped node's named databases. @throws like `withStopped` */
 export function listStopped(dir: string, acceptsChangedFile = false): Promise<string[]> {
-  return withStopped(dir, acceptsChangedFile, MAIN, async (path) =>
+  return withStopped(dir, acceptsChangedFile, null, async (path) =>
     catalogOf(path, true)
       .map(({ name }) => name)
-      .filter((name) => !isStagingName(name))
+      .filter((name) => name !== MAIN && !isStagingName(name))
       .sort(),
   );
 }
@@ -50,14 +50,14 @@ export function listStopped(dir: string, acceptsChangedFile = false): Promise<st
 async function withStopped<T>(
   dir: string,
   acceptsChangedFile: boolean,
-  database: string,
+  database: string | null,
   use: (path: string) => Promise<T>,
 ): Promise<T> {
   const path = join(dir, "main.db");
-  if (!existsSync(path)) {
+  if (!existsSync(catalogPath(path))) {
     throw new BalsaError(
       "INVALID_ARGUMENT",
-      `${dir} is not a node's data directory: it has no main.db`,
+      `${dir} is not a node's data directory: it has no catalog.db`,
     );
   }
   const lock = DirectoryLock.take(dir);
@@ -83,41 +83,41 @@ async function withStopped<T>(
   }
 }
 
-/** Describes how another program has changed main.db or this database since the node stopped, or returns null. */
-function externalChange(path: string, name: string): string | null {
+/** Describes how another program has changed the catalog or this database since the node stopped, or returns null. */
+function externalChange(path: string, name: string | null): string | null {
   const seal = new FileSeal(path);
   const found = seal.check();
-  if (found.kind === "changed") return modifiedExternally(found.what, path);
-  if (isMain(name)) return null;
-  const row = withDatabaseFile(path, { readonly: true }, (main) => new Catalog(main).byName(name));
-  const isChanged = row !== undefined && seal.hasChanged(namedFile(row.id));
-  return isChanged ? modifiedExternally("its size or time differs", namedPath(path, row.id)) : null;
+  if (found.kind === "changed") return modifiedExternally(found.what, catalogPath(path));
+  const row = catalogOf(path, true).find((one) => one.name === name);
+  const isChanged = row !== undefined && seal.hasChanged(row.id);
+  return isChanged
+    ? modifiedExternally("its size or time differs", databasePath(path, row.id))
+    : null;
 }
 
 /**
- * Reduces a restored main.db and its named databases to one database, whose file is at `path` afterwards.
+ * Reduces restored files to one database, whose file is at `path` afterwards.
  * @throws BalsaError NO_SUCH_DATABASE
  */
 export function extractDatabase(path: string, name: string): void {
-  if (!isMain(name)) {
-    const row = withDatabaseFile(path, {}, (main) => new Catalog(main).byName(name));
-    if (row === undefined) {
-      const message = `there was no database "${name}" at that point: check the name, or choose another point`;
-      throw new BalsaError("NO_SUCH_DATABASE", message, { facts: { database: name } });
-    }
-    const named = namedPath(path, row.id);
-    // A file that was closed under a reader still has commits in its WAL. This moves them into the file, or throws.
-    withDatabaseFile(named, {}, (database) => database.pragma("journal_mode = DELETE"));
+  const row = catalogOf(path).find((one) => one.name === name);
+  if (row === undefined) {
+    const message = `there was no database "${name}" at that point: check the name, or choose another point`;
+    throw new BalsaError("NO_SUCH_DATABASE", message, { facts: { database: name } });
+  }
+  const file = databasePath(path, row.id);
+  // A file that was closed under a reader still has commits in its WAL. This moves them into the file, or throws.
+  withDatabaseFile(file, {}, (database) => database.pragma("journal_mode = DELETE"));
+  if (file !== path) {
     removeDatabaseFiles(path);
-    renameSync(named, path);
+    renameSync(file, path);
   }
   rmSync(namedDirectory(path), { recursive: true, force: true });
 }
 
-/** Returns the number of named databases that a copy of main.db lists. */
+/** Returns the number of named databases in the catalog of a restored main.db. */
 export function countNamed(path: string): number {
-  const rows = withDatabaseFile(path, {}, (main) => new Catalog(main).all());
-  return rows.filter(({ name }) => !isStagingName(name)).length;
+  return catalogOf(path).filter(({ name }) => name !== MAIN && !isStagingName(name)).length;
 }
 
 /** Returns the pragma settings in a copy of a node's file, with defaults for all other settings, or null for a plain file. */
@@ -131,7 +131,7 @@ export function pragmaSettingsOf(database: Database.Database): ClusterSettings |
 
 /**
  * Removes Balsa's tables from a copy of a database. The file is then rebuilt, because previously freed pages may contain
- * token hashes and stored results. This requires disk space for a second copy.
+ * stored results. This requires disk space for a second copy.
  *
  * @throws BalsaError INTERNAL if the result is damaged
  */
@@ -154,7 +154,7 @@ export function makePlain(path: string, extensions: readonly Extension[] = []): 
 }
 
 /**
- * Removes Balsa's tables from a restored file without rebuilding it, so that it can seed a new cluster. A catalog is kept.
+ * Removes Balsa's tables from a restored file without rebuilding it, so that it can seed a new cluster. A catalog keeps its lists.
  * @returns the pragma settings that the file had
  */
 export function stripForSeed(path: string): ClusterSettings | null {
@@ -163,7 +163,9 @@ export function stripForSeed(path: string): ClusterSettings | null {
     database.pragma("synchronous = OFF");
     database.pragma("journal_mode = DELETE");
     database.pragma("foreign_keys = OFF");
-    dropOwnTables(database, true);
+    const catalog = new Catalog(database);
+    if (catalog.exists) catalog.restart();
+    dropOwnTables(database);
     return settings;
   });
 }
@@ -178,13 +180,9 @@ export function makePlainInPlace(path: string): void {
   });
 }
 
-/** @param keepsCatalog whether the file seeds a new cluster with the same named databases */
-export function dropOwnTables(database: Database.Database, keepsCatalog = false): void {
+export function dropOwnTables(database: Database.Database): void {
   database.transaction(() => {
-    if (keepsCatalog) new Catalog(database).restart();
-    for (const name of keepsCatalog ? FILE_TABLES : OWN_TABLES) {
-      database.exec(`DROP TABLE IF EXISTS main.${name}`);
-    }
+    for (const name of FILE_TABLES) database.exec(`DROP TABLE IF EXISTS main.${name}`);
   })();
 }
 

@@ -15,11 +15,12 @@ import type { ClusterSettings } from "../../model/settings.ts";
 import { quoteName, splitStatements } from "../../model/tokenizer.ts";
 import type { EntryId } from "../../raft/entry.ts";
 import { messageOf } from "../../std/error-message.ts";
-import { fileSize, PRIVATE_FILE, writeFully } from "../../std/files.ts";
+import { createPrivateFile, fileSize, PRIVATE_FILE, writeFully } from "../../std/files.ts";
 import { findDamage } from "../content/find-damage.ts";
 import { withDatabaseFile } from "../database-file.ts";
 import { NEAR_END, ROWID_MAX } from "../execution/max-rowid.ts";
 import { loadExtensions } from "../extension/extension-files.ts";
+import { Catalog } from "../state-machine/catalog.ts";
 import { encodeSettings } from "../state-machine/cluster-settings.ts";
 import { addOwnTables } from "../state-machine/meta-table.ts";
 import { refuseStoredRaise } from "../statement/column-names.ts";
@@ -304,6 +305,12 @@ function schemaOf(database: Database.Database) {
     .all();
 }
 
+/** Creates a catalog that lists only main. Call `finishSeed` next. */
+export function createCatalogSeed(path: string): void {
+  createPrivateFile(path);
+  withDatabaseFile(path, {}, (file) => new Catalog(file).create());
+}
+
 /**
  * Durably adds Balsa's tables to a checked copy, as if it had applied the entry `at`.
  * @param settings the cluster's settings, or null for the defaults
@@ -319,7 +326,7 @@ export function finishSeed(
     addOwnTables(database, at);
     if (settings !== null)
       database.prepare("UPDATE main.balsa_meta SET settings = ?").run(encodeSettings(settings));
-    // A named database may be read before the writer opens it, and a reader would block this change.
+    // A database may be read before the writer opens it, and a reader would block this change.
     database.pragma("journal_mode = WAL");
   });
 }

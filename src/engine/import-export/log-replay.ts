@@ -4,7 +4,6 @@
  * Each entry's effects are checked against the leader's digest, and the database against every content digest in the log.
  */
 
-import { MAIN } from "../../model/databases.ts";
 import { BalsaError } from "../../model/errors.ts";
 import type { KnownExtension } from "../../model/extension.ts";
 import type { ClusterSettings } from "../../model/settings.ts";
@@ -65,7 +64,7 @@ export class LogReplay {
     return this.#engine.state.settings;
   }
 
-  /** Returns the named databases as of the last entry. One that has a fault lacks entries. */
+  /** Returns the databases as of the last entry. One that has a fault lacks entries. */
   catalog(): CatalogRow[] {
     return catalogOf(this.#path, true);
   }
@@ -75,15 +74,15 @@ export class LogReplay {
    * Without a name, it returns the lowest result of all databases.
    */
   checkedIndex(database?: string): LogIndex | null {
-    const indexes = [{ name: MAIN, id: 0 }, ...this.catalog()]
+    const indexes = this.catalog()
       .filter(({ name }) => name === (database ?? name))
       .map(({ id }) => this.#checked.get(id) ?? -1);
     return indexes.length === 0 || indexes.includes(-1) ? null : Math.min(...indexes);
   }
 
   /**
-   * Applies the next entries. @returns the first entry whose effects differ (it is not applied), or null if all match
-   * @throws ReplayDiffers if main does not match a logged content digest. A named database is quarantined instead
+   * Applies the next entries. A database is quarantined if their effects differ, or if it does not match a logged content digest.
+   * @returns the first entry whose effects on the catalog differ (it is not applied), or null if all match
    */
   apply(entries: readonly Entry[]): DigestMismatch | null {
     let done = 0;
@@ -107,7 +106,7 @@ export class LogReplay {
     return mismatch;
   }
 
-  /** Excludes databases from content checks, because their entries are left out. The id of main is 0. */
+  /** Excludes databases from content checks, because their entries are left out. */
   skip(ids: readonly number[]): void {
     for (const id of ids) this.#skipped.add(id);
   }
@@ -119,8 +118,8 @@ export class LogReplay {
 
   #beginCheck(index: number, from: number | undefined): void {
     this.#endSnapshot();
-    // A named database may already have later entries.
-    if (from !== undefined && index <= this.#engine.state.originIndex) return;
+    // A database may already have later entries.
+    if (index <= this.#engine.state.originIndex) return;
     const snapshot = new ContentSnapshot(this.#path, this.#extensions, from);
     this.#check = { index, snapshot };
     snapshot.open();
@@ -137,10 +136,9 @@ export class LogReplay {
     for (const [id, content] of found) {
       if (expected[id] === undefined || this.#skipped.has(id)) continue;
       const reason =
-        `the content before entry ${index} differs from that of the cluster${id === 0 ? ` in ${MAIN}` : ""}: ` +
+        `the content before entry ${index} differs from that of the cluster: ` +
         `its digest is ${content} instead of ${expected[id]}`;
       if (content === expected[id]) this.#checked.set(id, index - 1);
-      else if (id === 0) throw new ReplayDiffers(reason);
       else this.#engine.quarantine([{ id, cause: "outvoted", reason }]);
     }
   }
@@ -150,7 +148,7 @@ export class LogReplay {
     this.#check = null;
   }
 
-  /** Closes the databases. Only a named one can keep a WAL. */
+  /** Closes the databases. They may keep their WALs. */
   close(): void {
     this.#endSnapshot();
     this.#engine.close();

@@ -1,21 +1,20 @@
 /**
  * Replays the log for some of the databases, in a file worker. The entries of the others are skipped, so their files are not
- * needed. A named database whose entry crashes the worker is quarantined, and the replay continues without it.
+ * needed. A database whose entry crashes the worker is quarantined, and the replay continues without it.
  */
 
-import { MAIN } from "../../model/databases.ts";
 import type { DigestMismatch, Verdict } from "../../ports/engine.ts";
 import type { Entry, EntryId } from "../../raft/entry.ts";
-import { commitTimeOf, decodeCommand, encodeCommand } from "../../wire/log-codec.ts";
+import { commitTimeOf, decodeCommand } from "../../wire/log-codec.ts";
 import { withDatabaseFile } from "../database-file.ts";
 import { EngineFault } from "../engine-fault.ts";
 import { Abandoned, type FileWorker } from "../file-worker/file-worker-client.ts";
 import { quarantineIn } from "../snapshot/catalog-file.ts";
-import { ReplayDiffers } from "./log-replay.ts";
+import { catalogPath } from "../state-machine/catalog.ts";
 
 /** Which databases a replay skips. */
 export interface ReplayScope {
-  /** The ids of the databases that exist at the start and are skipped. That of main is 0; the catalog is still replayed. */
+  /** The ids of the databases that exist at the start and are skipped. */
   readonly skipped: readonly number[];
   /** Whether to replay a database that is created later. */
   wants(name: string): boolean;
@@ -36,7 +35,7 @@ export class ReplayClient {
   /** The last applied entry. It is known once `apply` has been called, even without entries. */
   at: EntryId = { index: 0, term: 0 };
 
-  /** @param path the file with the catalog */
+  /** @param path the path of main.db */
   constructor(worker: FileWorker, path: string, scope: ReplayScope) {
     this.#worker = worker;
     this.#path = path;
@@ -44,7 +43,7 @@ export class ReplayClient {
     this.#skipped = new Set(scope.skipped);
   }
 
-  /** Like `LogReplay.apply`. @throws ReplayDiffers, or EngineFault if main cannot be replayed */
+  /** Like `LogReplay.apply`. @throws EngineFault if the catalog cannot be replayed */
   async apply(entries: readonly Entry[]): Promise<DigestMismatch | null> {
     const result = await this.#send(entries);
     if (!(result instanceof Abandoned)) return result;
@@ -62,8 +61,8 @@ export class ReplayClient {
   async #quarantine(entry: Entry, { reason: why }: Abandoned): Promise<DigestMismatch | null> {
     const id = entry.kind === "command" ? decodeCommand(entry.payload).database : undefined;
     const reason = `entry ${entry.index} crashes the replay: ${why}`;
-    if (id === undefined) throw new EngineFault(`in database "${MAIN}", ${reason}`);
-    withDatabaseFile(this.#path, {}, (main) => quarantineIn(main, [{ id, reason }]));
+    if (id === undefined) throw new EngineFault(`in the catalog, ${reason}`);
+    withDatabaseFile(catalogPath(this.#path), {}, (file) => quarantineIn(file, [{ id, reason }]));
     this.#skipped.add(id);
     return this.#sendOrThrow([entry]);
   }
@@ -83,10 +82,7 @@ export class ReplayClient {
     this.#sentSkipped = result instanceof Abandoned ? 0 : this.#skipped.size;
     if (result instanceof Abandoned) return result;
     this.#verdict = null;
-    if (result.kind !== "applied")
-      throw result.kind === "differs"
-        ? new ReplayDiffers(result.message)
-        : new EngineFault(result.message);
+    if (result.kind === "fault") throw new EngineFault(result.message);
     this.at = result.at;
     return result.mismatch;
   }
@@ -95,14 +91,11 @@ export class ReplayClient {
   #narrow(entry: Entry): Entry {
     if (entry.kind !== "command") return entry;
     const command = decodeCommand(entry.payload);
-    const { action, database = 0 } = command;
+    const { action, database } = command;
     if (action.kind === "catalog" && action.change?.move === undefined) {
       if (!this.#scope.wants(action.change?.name ?? "")) this.#skipped.add(action.id);
     }
-    if (!this.#skipped.has(database) || action.kind === "content") return entry;
-    // Without main's other entries, its sessions would reject these.
-    if (database === 0 && (action.kind === "catalog" || action.kind === "setting"))
-      return { ...entry, payload: encodeCommand({ ...command, session: 0 }) };
+    if (database === undefined || !this.#skipped.has(database)) return entry;
     this.#skippedMs = Math.max(this.#skippedMs, commitTimeOf(command));
     return { ...entry, kind: "noop", payload: NO_PAYLOAD };
   }

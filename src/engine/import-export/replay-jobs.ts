@@ -4,10 +4,10 @@ import type { KnownExtension } from "../../model/extension.ts";
 import type { DigestMismatch, Verdict } from "../../ports/engine.ts";
 import type { Entry, EntryId } from "../../raft/entry.ts";
 import { EngineFault } from "../engine-fault.ts";
-import { LogReplay, ReplayDiffers } from "./log-replay.ts";
+import { LogReplay } from "./log-replay.ts";
 
 export interface ReplayBatch {
-  /** The file with the catalog, which stays open until `endReplay`. */
+  /** The path of main.db. The files stay open until `endReplay`. */
   readonly path: string;
   readonly entries: readonly Entry[];
   /** The ids of further databases whose entries are left out. */
@@ -17,8 +17,7 @@ export interface ReplayBatch {
 
 export type ReplayedBatch =
   | { readonly kind: "applied"; readonly at: EntryId; readonly mismatch: DigestMismatch | null }
-  /** The content differs from the cluster's, or the engine has failed. */
-  | { readonly kind: "differs" | "fault"; readonly message: string };
+  | { readonly kind: "fault"; readonly message: string };
 
 const replays = new Map<string, LogReplay>();
 
@@ -34,7 +33,6 @@ export function replayEntries(
     const mismatch = replay.apply(entries);
     return { kind: "applied", at: replay.at, mismatch };
   } catch (error) {
-    if (error instanceof ReplayDiffers) return { kind: "differs", message: error.message };
     if (error instanceof EngineFault) return { kind: "fault", message: error.message };
     throw error;
   }
@@ -45,7 +43,12 @@ export function describeReplay({ path, database }: { path: string; database: str
   const replay = replays.get(path);
   if (replay === undefined) throw new Error("the replay has ended");
   const { timeMs, settings } = replay;
-  return { timeMs, settings, checkedIndex: replay.checkedIndex(database), named: replay.catalog() };
+  return {
+    timeMs,
+    settings,
+    checkedIndex: replay.checkedIndex(database),
+    databases: replay.catalog(),
+  };
 }
 
 export function endReplay(path: string): void {

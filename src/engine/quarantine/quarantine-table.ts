@@ -7,10 +7,6 @@ import type { Database } from "better-sqlite3";
 import type { Fault } from "../../model/quarantine.ts";
 import type { Entry, LogIndex } from "../../raft/entry.ts";
 
-/**
- * ANALYZE must store the same statistics on every node. So the tables have no index and are never empty, and their row counts
- * are overwritten by `RESET_STATISTICS`.
- */
 export const QUARANTINE_SCHEMA = `
   CREATE TABLE balsa_quarantine(id INTEGER PRIMARY KEY, fault TEXT NOT NULL);
   CREATE TABLE balsa_saved_entry(
@@ -18,19 +14,7 @@ export const QUARANTINE_SCHEMA = `
     id INTEGER NOT NULL,
     term INTEGER NOT NULL,
     payload BLOB NOT NULL
-  );
-  INSERT INTO balsa_quarantine VALUES (-1, 'null');
-  INSERT INTO balsa_saved_entry VALUES (0, -1, 0, x'')`;
-
-const RESET_STATISTICS =
-  "UPDATE main.sqlite_stat1 SET stat = '1' WHERE tbl IN ('balsa_quarantine', 'balsa_saved_entry')";
-const HAS_STATISTICS =
-  "SELECT count(*) = 2 FROM main.sqlite_schema WHERE name IN ('sqlite_stat1', 'balsa_quarantine')";
-
-/** Call this after ANALYZE. */
-export function resetQuarantineStatistics(database: Database): void {
-  if (database.prepare(HAS_STATISTICS).pluck().get()) database.exec(RESET_STATISTICS);
-}
+  )`;
 
 /** The number of a database's saved entries, and their lowest and highest index. */
 export interface SavedRange {

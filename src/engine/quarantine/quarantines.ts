@@ -8,10 +8,12 @@ import { asidePath, type Catalog } from "../state-machine/catalog.ts";
 /** The reason can quote a statement, and every status repeats it. */
 const REASON_LENGTH_MAX = 500;
 
+type Reported = DatabaseHealth["quarantined"][number];
+
 export class Quarantines {
   readonly #catalog: Catalog;
   readonly #mainPath: string;
-  readonly #all = new Map<number, Quarantine & { readonly failedRepair?: FailedRepair }>();
+  readonly #all = new Map<number, Reported>();
   readonly #unsaved = new Set<number>();
   /** Requests for databases that do not exist yet, because the entry that creates them has crashed the writer. */
   readonly early = new Map<number, QuarantineRequest>();
@@ -24,7 +26,7 @@ export class Quarantines {
       if (fault !== null) this.#all.set(id, { ...fault, id, name, generation });
   }
 
-  get(id: number): Quarantine | undefined {
+  get(id: number): Reported | undefined {
     return this.#all.get(id);
   }
 
@@ -100,7 +102,11 @@ export class Quarantines {
       .map(({ id, name }) => ({ name, path: asidePath(this.#mainPath, id) }))
       .filter(({ path }) => existsSync(path));
     const rebuiltIndex = rebuilt.reduce((last, row) => Math.max(last, row.rebuiltIndex), 0);
-    this.#health = { quarantined: [...this.#all.values()], setAside, rebuiltIndex };
+    // A replacement ends with its own commit, unless its file is missing.
+    const quarantined = [...this.#all.values()].filter(
+      ({ cause, failedRepair }) => cause !== "replaced" || failedRepair !== undefined,
+    );
+    this.#health = { quarantined, setAside, rebuiltIndex };
     return this.#health;
   }
 }

@@ -5,12 +5,12 @@
  * them. Before that, a repair may replace the file with another node's copy, or rebuild its indexes.
  */
 
-import { existsSync, mkdirSync, renameSync, rmSync } from "node:fs";
+import { constants, copyFileSync, existsSync, mkdirSync, renameSync, rmSync } from "node:fs";
 import { dirname } from "node:path";
 import { BalsaError } from "../../model/errors.ts";
 import type { Extension } from "../../model/extension.ts";
 import { runbookOf } from "../../model/problems.ts";
-import type { Fault } from "../../model/quarantine.ts";
+import type { Fault, Quarantine } from "../../model/quarantine.ts";
 import type { DigestMismatch, RepairJob, Verdict } from "../../ports/engine.ts";
 import type { Entry, EntryId } from "../../raft/entry.ts";
 import { PRIVATE_DIRECTORY, syncPathNow } from "../../std/files.ts";
@@ -19,10 +19,17 @@ import { findDamage } from "../content/find-damage.ts";
 import { withDatabaseFile } from "../database-file.ts";
 import { DatabaseFault } from "../engine-fault.ts";
 import { removeDatabaseFiles } from "../snapshot/pack.ts";
-import { asidePath, type Catalog, type CatalogRow, namedPath } from "../state-machine/catalog.ts";
+import {
+  asidePath,
+  type Catalog,
+  type CatalogRow,
+  databasePath,
+  namedPath,
+} from "../state-machine/catalog.ts";
 import { compare, isSame } from "../state-machine/majority-verdict.ts";
-import { diverged, type NamedDatabases } from "../state-machine/named-databases.ts";
+import type { NamedDatabases } from "../state-machine/named-databases.ts";
 import type { ReplicatedDatabase } from "../state-machine/replicated-database.ts";
+import { diverged } from "./file-faults.ts";
 
 export interface RepairsParts {
   readonly mainPath: string;
@@ -77,12 +84,26 @@ export class Repairs {
     return true;
   }
 
+  get isDue(): boolean {
+    return this.jobs.length > 0 || this.#replaced() !== undefined;
+  }
+
+  /** Returns main's quarantine if its new content is waiting to be installed. */
+  #replaced(): Quarantine | undefined {
+    const { quarantines, mainId } = this.#parts.named;
+    const found = quarantines.get(mainId);
+    return found?.cause === "replaced" && found.failedRepair === undefined ? found : undefined;
+  }
+
   /**
    * Runs the waiting jobs. No transaction may be open, and the catalog must be committed afterward.
    * @param at the last applied entry
    */
   run(at: EntryId): void {
     const { catalog, named } = this.#parts;
+    const replaced = this.#replaced();
+    if (replaced !== undefined)
+      this.jobs.push({ id: replaced.id, generation: replaced.generation, attempt: 0 });
     const due = this.jobs.filter(({ id }) => id !== named.resuming);
     this.jobs = this.jobs.filter(({ id }) => id === named.resuming);
     for (const { id, generation, attempt, copy, isDisputed = false } of due) {
@@ -91,8 +112,9 @@ export class Repairs {
       const fault =
         row?.generation === generation && named.quarantines.has(id)
           ? this.#repair(row, at, isDisputed, () => {
-              if (copy === undefined) return row.appliedIndex;
-              this.#replace(id, copy, isDisputed);
+              const source = copy ?? this.#newContent(id);
+              if (source === null) return row.appliedIndex;
+              this.#replace(id, source, isDisputed);
               isReplaced = true;
               return 0;
             })
@@ -110,7 +132,9 @@ export class Repairs {
     const { named, mainPath, extensions } = this.#parts;
     if (!named.quarantines.has(row.id)) return;
     const fault = this.#repair(row, at, true, () => {
-      withDatabaseFile(namedPath(mainPath, row.id), { extensions }, (database) => {
+      if (named.quarantines.get(row.id)?.cause === "replaced")
+        throw new Error("the content that replaces it is missing");
+      withDatabaseFile(databasePath(mainPath, row.id), { extensions }, (database) => {
         database.exec("REINDEX");
         const [damage] = findDamage(database, "integrity_check");
         if (damage !== undefined) throw new Error(damage);
@@ -149,10 +173,20 @@ export class Repairs {
     return null;
   }
 
+  /** Returns a copy of the content that replaces main, if any. The original stays, in case a crash interrupts the repair. */
+  #newContent(id: number): string | null {
+    const { mainPath, named } = this.#parts;
+    if (named.quarantines.get(id)?.cause !== "replaced") return null;
+    const path = namedPath(mainPath, id);
+    copyFileSync(path, `${path}-copy`, constants.COPYFILE_FICLONE);
+    syncPathNow(`${path}-copy`);
+    return `${path}-copy`;
+  }
+
   /** The old file goes first, so that no process combines it with the WAL of the new one. */
   #replace(id: number, copy: string, isDisputed: boolean): void {
     const { mainPath } = this.#parts;
-    const path = namedPath(mainPath, id);
+    const path = databasePath(mainPath, id);
     if (!existsSync(copy)) throw new Error("the copy has been removed");
     if (!existsSync(dirname(path))) mkdirSync(dirname(path), PRIVATE_DIRECTORY);
     if (isDisputed && existsSync(path)) {

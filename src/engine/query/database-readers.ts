@@ -1,18 +1,12 @@
 /** Executes each query on the connection to its database, and keeps the most recently used connections open. */
 
 import { existsSync } from "node:fs";
-import {
-  CATALOG,
-  CATALOG_WITH_MOVES,
-  isDatabaseName,
-  isMain,
-  MAIN,
-} from "../../model/databases.ts";
+import { CATALOG, CATALOG_WITH_MOVES, isDatabaseName, MAIN } from "../../model/databases.ts";
 import { BalsaError, SqlError } from "../../model/errors.ts";
 import { databaseRepairing, type Fault } from "../../model/quarantine.ts";
 import { faultOf, isDamage } from "../engine-fault.ts";
 import type { ReaderEngine } from "../ipc/process-engines.ts";
-import { type CatalogRow, namedPath } from "../state-machine/catalog.ts";
+import { type CatalogRow, catalogPath, databasePath } from "../state-machine/catalog.ts";
 import {
   openForReading,
   type ReadChunk,
@@ -31,10 +25,10 @@ const CACHE_KIB = 2_048;
 
 export class DatabaseReaders implements ReaderEngine {
   readonly #options: DatabaseReadersOptions;
-  readonly #main: ReadExecutor;
+  readonly #catalog: ReadExecutor;
   /** Keyed by name, and ordered by last use. */
   readonly #open = new Map<string, { readonly row: CatalogRow; readonly executor: ReadExecutor }>();
-  /** The named databases that have a snapshot until `release`. */
+  /** The databases that have a snapshot until `release`. */
   readonly #held = new Map<string, ReadExecutor>();
   #isHeld = false;
   #current: ReadExecutor;
@@ -44,27 +38,29 @@ export class DatabaseReaders implements ReaderEngine {
   /** @param options `path` is that of main.db */
   constructor(options: DatabaseReadersOptions) {
     this.#options = options;
-    this.#main = new ReadExecutor(options);
-    this.#current = this.#main;
+    this.#catalog = new ReadExecutor({ path: catalogPath(options.path), cacheKiB: CACHE_KIB });
+    this.#current = this.#catalog;
   }
 
-  /** A file has all of its entries up to the index of main.db, and it may have later ones. */
+  /** A file has all of its entries up to the index of the catalog, and it may have later ones. */
   get appliedIndex(): number {
-    return Math.max(this.#main.appliedIndex, this.#current.appliedIndex);
+    return Math.max(this.#catalog.appliedIndex, this.#current.appliedIndex);
   }
 
   /** @param token see `databaseToken` in `QueryCall` */
-  start(statement: Uint8Array, database?: string, token?: string): ReadChunk {
-    this.#current = this.#main;
+  start(statement: Uint8Array, database: string = MAIN, token?: string): ReadChunk {
+    this.#current = this.#catalog;
     if (database === CATALOG && statement.length > 0)
-      return token === undefined ? this.#main.listDatabases() : this.#listTokens(token.split(","));
+      return token === undefined
+        ? this.#catalog.listDatabases()
+        : this.#listTokens(token.split(","));
     if (database === CATALOG_WITH_MOVES && statement.length > 0 && token === undefined)
-      return this.#main.listWithMoves();
-    if (!isMain(database)) this.#current = this.#held.get(database) ?? this.#use(database);
+      return this.#catalog.listWithMoves();
+    this.#current = this.#held.get(database) ?? this.#use(database);
     // The name may belong to a new database before the node learns that the token has ended with the old one.
-    if (token !== undefined && this.#main.tokens.find(token)?.database !== (database ?? MAIN))
+    if (token !== undefined && this.#catalog.tokens.find(token)?.database !== database)
       throw new BalsaError("UNAUTHENTICATED", "the token was removed while the request waited");
-    this.#name = database ?? MAIN;
+    this.#name = database;
     try {
       return this.#current.start(statement);
     } catch (error) {
@@ -72,7 +68,7 @@ export class DatabaseReaders implements ReaderEngine {
     }
   }
 
-  /** Turns corruption in a named database into an error that makes the node quarantine it. */
+  /** Turns corruption into an error that makes the node quarantine it. */
   #explain(error: unknown): unknown {
     const row = this.#open.get(this.#name)?.row;
     const isCorrupt =
@@ -84,23 +80,23 @@ export class DatabaseReaders implements ReaderEngine {
 
   /** Returns tokens as JSON. @param keys hashes of tokens, or names of databases; a hash is too long to be a name */
   #listTokens(keys: readonly string[]): ReadChunk {
-    const main = this.#main;
-    main.readAppliedIndex();
+    const catalog = this.#catalog;
+    catalog.readAppliedIndex();
     const tokens = keys.flatMap((key) => {
-      if (!isDatabaseName(key)) return main.tokens.find(key) ?? [];
-      if (key !== MAIN && main.findDatabase(key) === undefined) throw main.moves.missing(key);
-      return main.tokens.of(key);
+      if (!isDatabaseName(key)) return catalog.tokens.find(key) ?? [];
+      if (catalog.findDatabase(key) === undefined) throw catalog.moves.missing(key);
+      return catalog.tokens.of(key);
     });
     return { bytes: Buffer.from(JSON.stringify(tokens)), done: true };
   }
 
-  /** Takes the snapshot of main.db first. While it is held, no checkpoint can complete, so the file is not deleted. */
+  /** Takes the snapshot of the catalog first. While it is held, no checkpoint can complete, so the file is not deleted. */
   #use(name: string): ReadExecutor {
-    const row = this.#main.findDatabase(name);
+    const row = this.#catalog.findDatabase(name);
     const known = this.#open.get(name)?.row;
     if (known?.id !== row?.id || known?.generation !== row?.generation || row?.fault !== null)
       this.#close(name);
-    if (row === undefined) throw this.#main.moves.missing(name);
+    if (row === undefined) throw this.#catalog.moves.missing(name);
     if (row.fault !== null) throw databaseRepairing(name);
     let executor: ReadExecutor;
     try {
@@ -122,13 +118,14 @@ export class DatabaseReaders implements ReaderEngine {
 
   #connect(row: CatalogRow): ReadExecutor {
     const { path: mainPath, openMax = OPEN_MAX } = this.#options;
-    const [oldest] = this.#open.keys();
-    if (oldest !== undefined && this.#open.size >= openMax) this.#close(oldest);
-    const path = namedPath(mainPath, row.id);
+    const named = [...this.#open.keys()].filter((name) => name !== MAIN);
+    if (row.name !== MAIN && named.length >= openMax) this.#close(named[0] ?? "");
+    const path = databasePath(mainPath, row.id);
     if (!existsSync(path)) throw unusable(row, { cause: "failed", reason: "its file is missing" });
     const database = openForReading(path);
     try {
-      return new ReadExecutor({ ...this.#options, path, cacheKiB: CACHE_KIB }, database);
+      const cache = row.name === MAIN ? {} : { cacheKiB: CACHE_KIB };
+      return new ReadExecutor({ ...this.#options, path, ...cache }, database);
     } catch (error) {
       database.close();
       throw error;
@@ -155,12 +152,12 @@ export class DatabaseReaders implements ReaderEngine {
 
   hold(): void {
     this.#isHeld = true;
-    this.#main.hold();
+    this.#catalog.hold();
   }
 
   release(): void {
     this.#isHeld = false;
-    this.#main.release();
+    this.#catalog.release();
     if (this.#held.size === 0) return;
     for (const executor of this.#held.values()) executor.release();
     this.#held.clear();
@@ -168,14 +165,14 @@ export class DatabaseReaders implements ReaderEngine {
 
   closeDropped(): void {
     if (this.#isHeld) return;
-    this.#current = this.#main;
+    this.#current = this.#catalog;
     for (const [name, { row }] of this.#open)
-      if (!existsSync(namedPath(this.#options.path, row.id))) this.#close(name);
+      if (!existsSync(databasePath(this.#options.path, row.id))) this.#close(name);
   }
 
   close(): void {
     for (const name of this.#open.keys()) this.#close(name);
-    this.#main.close();
+    this.#catalog.close();
   }
 }
 

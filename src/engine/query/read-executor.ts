@@ -79,7 +79,7 @@ export function openForReading(path: string): Database.Database {
 export class ReadExecutor {
   readonly #database: Database.Database;
   readonly #catalog: Catalog;
-  /** Only main.db has tokens and moves. */
+  /** Only the catalog has tokens and moves. */
   readonly tokens: TokenReader;
   readonly moves: MoveTable;
   readonly #cache: StatementCache;
@@ -154,17 +154,17 @@ export class ReadExecutor {
     }
   }
 
-  /** Looks up a named database in main.db, and updates `appliedIndex`. */
+  /** Looks up a database in the catalog, and updates `appliedIndex`. */
   findDatabase(name: string): CatalogRow | undefined {
     this.#renewStatements();
     return this.#catalog.byName(name);
   }
 
-  /** Returns the names of the named databases in main.db as one chunk. */
+  /** Returns the names of the named databases in the catalog as one chunk. */
   listDatabases(): ReadChunk {
     this.#renewStatements();
     this.#writer.start(encodeHeader([{ name: "name", type: "TEXT" }]));
-    for (const { name } of this.#catalog.all()) this.#writer.row([name]);
+    for (const { name } of this.#catalog.named()) this.#writer.row([name]);
     return { bytes: this.#writer.finish(), done: true };
   }
 
@@ -173,7 +173,7 @@ export class ReadExecutor {
     this.#renewStatements();
     const columns = ["name", "identity", "move"];
     this.#writer.start(encodeHeader(columns.map((name) => ({ name, type: "TEXT" }))));
-    for (const { name } of this.#catalog.all())
+    for (const { name } of this.#catalog.named())
       this.#writer.row([name, this.#catalog.identityOf(name) ?? null, null]);
     for (const move of this.moves.all()) this.#writer.row([null, null, JSON.stringify(move)]);
     return { bytes: this.#writer.finish(), done: true };

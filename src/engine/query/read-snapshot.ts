@@ -8,7 +8,7 @@ import { BatchResultWriter } from "../../wire/result-codec.ts";
 import { type BoundStatement, decodeBatch } from "../../wire/statement-codec.ts";
 import { isSqliteError } from "../engine-fault.ts";
 import { STEP_ANSWER } from "../ipc/pipe-messages.ts";
-import { refuseOwnData } from "../statement/own-data.ts";
+import { refuseChangedMeaning } from "../statement/own-data.ts";
 import {
   bindArguments,
   type PreparedStatement,
@@ -123,7 +123,7 @@ export function prepareQuery(
     checkParameters(classified.shape.parameters.count, limits);
     prepared = cache.prepare(text, classified);
   }
-  refuseOwnData(prepared);
+  refuseChangedMeaning(prepared.statement.database, prepared.shape);
   if (checksIntegrity(prepared.shape)) cache.reconnectTables();
   return prepared;
 }

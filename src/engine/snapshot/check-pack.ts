@@ -1,7 +1,7 @@
 /** Checks each database of a pack within its own budget: before the pack is archived, and after it has been received. */
 
 import { rm } from "node:fs/promises";
-import { MAIN } from "../../model/databases.ts";
+import { join } from "node:path";
 import type {
   CheckedPart,
   CheckResult,
@@ -12,13 +12,14 @@ import type {
 } from "../../ports/snapshot.ts";
 import { checkFile, findingText } from "../file-worker/check-file.ts";
 import type { FileWorker } from "../file-worker/file-worker-client.ts";
-import { namedDirectory } from "../state-machine/catalog.ts";
+import { CATALOG_FILE, namedDirectory } from "../state-machine/catalog.ts";
+import type { PackedDatabase } from "./pack.ts";
 
 /**
- * Checks a received pack, and moves its named databases into the directory `dir`. A damaged one is quarantined.
+ * Checks a received pack, and moves all files but main.db into the directory `dir`. A damaged database is quarantined.
  *
  * @returns a line for each database that is damaged or was not checked
- * @throws Error if it is not the expected snapshot, or if main.db is damaged
+ * @throws Error if it is not the expected snapshot, or if its catalog is damaged
  */
 export async function checkSnapshot(
   worker: FileWorker,
@@ -28,12 +29,11 @@ export async function checkSnapshot(
 ): Promise<string[]> {
   const { bytes, digest } = expected;
   const files = await worker.run("verifyAndUnpack", { pack, dir, bytes, digest });
-  const main = await checkFile(worker, { path: pack, check: "quick_check" });
-  if (main.kind === "damaged") throw new Error(findingText(MAIN, main));
-  const { index, term } = await worker.run("readMainState", pack);
+  const catalog = join(dir, CATALOG_FILE);
+  const { index, term } = await checkCatalog(worker, catalog);
   if (index !== expected.index || term !== expected.term)
     throw new Error(`it holds entry ${index} of term ${term}`);
-  const findings = main.kind === "intact" ? [] : [findingText(MAIN, main)];
+  const findings: string[] = [];
   const damaged: DamagedDatabase[] = [];
   let last = index;
   for (const { id, name, path, problem, index: fileIndex } of files) {
@@ -43,7 +43,7 @@ export async function checkSnapshot(
     if (check.kind === "damaged") damaged.push({ id, name, reason: check.reason });
   }
   const [ids, throughIndex] = [files.map(({ id }) => id), last > index ? last : null];
-  await worker.run("finishReceiving", { path: pack, ids, damaged, throughIndex });
+  await worker.run("finishReceiving", { path: catalog, ids, damaged, throughIndex });
   return findings;
 }
 
@@ -56,31 +56,36 @@ export async function checkCopy(
   const contents = await worker.run("readContents", pack);
   const { catalog } = contents;
   const scratch = `${pack}.part`;
-  const extract = async (part: PackPart) => {
-    if (catalog !== null) await worker.run("extractPart", { pack, part, to: scratch });
-    return catalog === null ? pack : scratch;
-  };
-  const inspect = async (part: PackPart) =>
-    checkFile(worker, { path: await extract(part), check: "integrity_check", digest: true });
+  const extract = (part: PackPart) => worker.run("extractPart", { pack, part, to: scratch });
   try {
-    const path = await extract(catalog ?? contents.main);
-    const { engineVersion } = await worker.run("readMainState", path);
-    const listed = await worker.run("readCatalog", { path });
+    await extract(catalog);
+    const { engineVersion } = await checkCatalog(worker, scratch);
+    const listed = await worker.run("readCatalog", { path: scratch });
     const rows = new Map(listed.map((row) => [row.id, row]));
-    const main = { ...contents.main, id: 0, name: MAIN, check: await inspect(contents.main) };
-    const named: CheckedPart[] = [];
-    for (const { id, name, offset, bytes, problem } of contents.named) {
-      const check = incomplete(problem) ?? (await inspect({ offset, bytes }));
+    const inspect = async ({ id, name, offset, bytes, problem }: PackedDatabase) => {
+      if (problem === null) await extract({ offset, bytes });
+      const how = { path: scratch, check: "integrity_check", digest: true } as const;
+      const check = incomplete(problem) ?? (await checkFile(worker, how));
       const row = rows.get(id);
       if (check.kind === "damaged" && row?.fault === null)
         onDamage({ id, name, reason: check.reason, generation: row.generation });
-      named.push({ id, name, offset, bytes, check });
-    }
+      return { id, name, offset, bytes, check };
+    };
+    const main = await inspect(contents.main);
+    const named: CheckedPart[] = [];
+    for (const part of contents.named) named.push(await inspect(part));
     return { main, catalog, named, engineVersion };
   } finally {
-    for (const path of [scratch, `${scratch}-wal`, `${scratch}-shm`, `${pack}-wal`, `${pack}-shm`])
+    for (const path of [scratch, `${scratch}-wal`, `${scratch}-shm`])
       await rm(path, { force: true });
   }
+}
+
+/** @throws Error if the catalog is damaged */
+async function checkCatalog(worker: FileWorker, path: string) {
+  const check = await checkFile(worker, { path, check: "integrity_check" });
+  if (check.kind === "damaged") throw new Error(`its catalog is damaged: ${check.reason}`);
+  return worker.run("readCatalogState", path);
 }
 
 function incomplete(problem: string | null): CheckResult | null {

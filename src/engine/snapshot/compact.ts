@@ -6,7 +6,7 @@ import { messageOf } from "../../std/error-message.ts";
 import { fileSize, syncPath } from "../../std/files.ts";
 import { checkFile } from "../file-worker/check-file.ts";
 import { Abandoned, type FileWorker } from "../file-worker/file-worker-client.ts";
-import { namedPath } from "../state-machine/catalog.ts";
+import { catalogPath, namedPath } from "../state-machine/catalog.ts";
 
 /**
  * Compacts the named databases in place, and writes a durable, compact copy of main.db to `to`.
@@ -19,7 +19,8 @@ export async function compactAll(
   onDamage: (database: DamagedDatabase) => void = () => {},
 ): Promise<Compacted> {
   const skipped: string[] = [];
-  const rows = await worker.run("readCatalog", { path: mainPath, isLive: true });
+  const catalog = catalogPath(mainPath);
+  const [main, ...rows] = await worker.run("readCatalog", { path: catalog, isLive: true });
   for (const { id, name, fault } of rows) {
     const path = namedPath(mainPath, id);
     try {
@@ -33,10 +34,11 @@ export async function compactAll(
       skipped.push(`database "${name}" was not compacted: ${reason}`);
     }
   }
+  if (main?.fault !== null) throw new Error(`database "${MAIN}" is quarantined`);
   await compactAndCheck(worker, mainPath, to, false).catch((error) => {
     throw rows.length === 0 ? error : new Error(`database "${MAIN}": ${messageOf(error)}`);
   });
-  const { index, term } = await worker.run("readMainState", to);
+  const { index, term } = await worker.run("readCatalogState", catalog);
   await syncPath(to);
   return { index, term, skipped };
 }

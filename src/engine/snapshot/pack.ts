@@ -1,13 +1,13 @@
 /**
- * A pack is the snapshot of all databases in one file. Without named databases, it is just main.db. Otherwise it has:
+ * A pack is the snapshot of all databases in one file:
  *
- *   main.db
- *   the catalog file     Balsa's tables of main.db alone, so that a named database can be restored without main's data
- *   the named databases  in the order of their ids; a damaged one may have any bytes, or none
+ *   main.db              first, so that a receiver can compare its pages with those of its own main.db
+ *   catalog.db
+ *   the named databases  in the order of their ids
  *   `PackContents`       as JSON, followed by its length as a 32-bit big-endian number
  *
- * The size of an SQLite file is even, and that of a pack with named databases is odd, so no user's data can pass for contents.
- * main.db is copied first, so no intact file lacks an entry up to its index. The other files may have later entries.
+ * A damaged database may have any bytes, or none.
+ * The catalog's snapshot is taken first, so no intact file lacks an entry up to its index. The files may have later entries.
  */
 
 import {
@@ -27,7 +27,13 @@ import type { PackPart } from "../../ports/snapshot.ts";
 import type { LogIndex } from "../../raft/entry.ts";
 import { fileSize, PRIVATE_DIRECTORY, PRIVATE_FILE, syncPathNow } from "../../std/files.ts";
 import { withDatabaseFile } from "../database-file.ts";
-import { Catalog, type CatalogRow, namedFile } from "../state-machine/catalog.ts";
+import {
+  CATALOG_FILE,
+  Catalog,
+  type CatalogRow,
+  catalogPath,
+  namedFile,
+} from "../state-machine/catalog.ts";
 
 const LENGTH_BYTES = 4;
 const BUFFER_BYTES = 1024 * 1024;
@@ -42,16 +48,25 @@ export interface PackedDatabase extends PackPart {
 }
 
 export interface PackContents {
-  readonly main: PackPart;
-  /** Null if there are no named databases. */
-  readonly catalog: PackPart | null;
+  readonly main: PackedDatabase;
+  readonly catalog: PackPart;
   readonly named: readonly PackedDatabase[];
 }
 
-/** Returns the named databases in the order of their ids. @param isLive whether a writer may have the file open */
+/** Returns all databases in the order of their ids. @param isLive whether a writer may have the file open */
 export function catalogOf(mainPath: string, isLive = false): CatalogRow[] {
-  const rows = withDatabaseFile(mainPath, { readonly: isLive }, (main) => new Catalog(main).all());
-  return rows.sort((one, other) => one.id - other.id);
+  return readCatalog({ path: catalogPath(mainPath), isLive });
+}
+
+/** Like `catalogOf`, for the path of the catalog itself. */
+export function readCatalog({
+  path,
+  isLive = false,
+}: {
+  path: string;
+  isLive?: boolean;
+}): CatalogRow[] {
+  return withDatabaseFile(path, { readonly: isLive }, (file) => new Catalog(file).all());
 }
 
 /** Appends a file, which must not have a WAL, and removes it. */
@@ -65,9 +80,7 @@ export function moveIntoPack(pack: string, path: string): PackPart {
 }
 
 export function finishPack(pack: string, contents: PackContents): void {
-  const text = JSON.stringify(contents);
-  const isOdd = (fileSize(pack) + Buffer.byteLength(text)) % 2 === 1;
-  const json = Buffer.from(isOdd ? text : `${text}\n`);
+  const json = Buffer.from(JSON.stringify(contents));
   const length = Buffer.alloc(LENGTH_BYTES);
   length.writeUInt32BE(json.length);
   appendFileSync(pack, Buffer.concat([json, length]));
@@ -76,7 +89,6 @@ export function finishPack(pack: string, contents: PackContents): void {
 export function readContents(pack: string): PackContents {
   return withFile(pack, "r", (file) => {
     const { size } = fstatSync(file);
-    if (size % 2 === 0) return { main: { offset: 0, bytes: size }, catalog: null, named: [] };
     const read = (offset: number, bytes: number) => {
       if (offset < 0) throw new Error("the copy of the database is truncated");
       const buffer = Buffer.alloc(bytes);
@@ -89,27 +101,25 @@ export function readContents(pack: string): PackContents {
 }
 
 /**
- * Moves the named databases out of a pack into a new directory, and syncs them. Only main.db is left in the pack's file.
- * The pack shrinks as it is read, so this needs extra space only for the largest database.
+ * Moves the catalog and the named databases out of a pack into a new directory, and syncs them. Only main.db is left in the
+ * pack's file. The pack shrinks as it is read, so this needs extra space only for the largest database.
  *
- * @returns the databases with their paths. If there are none, the directory was not created.
+ * @returns all databases with their paths
  */
 export function unpack(pack: string, dir: string): (PackedDatabase & { readonly path: string })[] {
   rmSync(dir, { recursive: true, force: true });
-  const { main, named } = readContents(pack);
-  if (named.length === 0) return [];
+  const { main, catalog, named } = readContents(pack);
   const files = named.map((part) => ({ ...part, path: join(dir, namedFile(part.id)) }));
+  const moved = [{ ...catalog, path: join(dir, CATALOG_FILE) }, ...files];
   mkdirSync(dir, PRIVATE_DIRECTORY);
   withFile(pack, "r+", (file) => {
-    for (const part of [...files].reverse()) {
+    for (const part of moved.toReversed()) {
       withFile(part.path, "w", (to) => copyPart(file, part, to));
       ftruncateSync(file, part.offset);
     }
-    ftruncateSync(file, main.bytes);
   });
-  for (const { path } of files) syncPathNow(path);
-  syncPathNow(dir);
-  return files;
+  for (const { path } of [...moved, { path: pack }, { path: dir }]) syncPathNow(path);
+  return [{ ...main, path: pack }, ...files];
 }
 
 /** Copies one part of a pack to a file, which is overwritten. */

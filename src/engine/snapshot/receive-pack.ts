@@ -7,7 +7,7 @@ import type { LogIndex } from "../../raft/entry.ts";
 import { syncPathNow } from "../../std/files.ts";
 import { withDatabaseFile } from "../database-file.ts";
 import { quarantineIn } from "./catalog-file.ts";
-import { catalogOf, markOrigin, unpack } from "./pack.ts";
+import { markOrigin, readCatalog, unpack } from "./pack.ts";
 import { chunksOf } from "./snapshot-main.ts";
 
 interface Received extends Pick<SnapshotManifest, "bytes" | "digest"> {
@@ -15,7 +15,7 @@ interface Received extends Pick<SnapshotManifest, "bytes" | "digest"> {
   readonly dir: string;
 }
 
-/** Moves the named databases of a pack into `dir`. @throws Error if the pack does not have this size and digest */
+/** Moves the catalog and the named databases of a pack into `dir`. @throws Error if the pack does not have this size and digest */
 export function verifyAndUnpack({ pack, dir, bytes, digest }: Received) {
   const { size } = statSync(pack);
   if (size !== bytes) throw new Error(`${size} bytes instead of ${bytes}`);
@@ -26,23 +26,24 @@ export function verifyAndUnpack({ pack, dir, bytes, digest }: Received) {
 }
 
 interface Unpacked {
+  /** The path of the catalog. */
   readonly path: string;
   /** The ids of the files that the pack had. */
   readonly ids: readonly number[];
   readonly damaged: readonly DamagedDatabase[];
-  /** The last entry in any file, if that is not the one of main.db. */
+  /** The last entry in any file, if that is not the one of the catalog. */
   readonly throughIndex: LogIndex | null;
 }
 
-/** Durably records in an unpacked main.db what its files are like. @throws Error if the pack lacked a database */
+/** Durably records in an unpacked catalog what its files are like. @throws Error if the pack lacked a database */
 export function finishReceiving({ path, ids, damaged, throughIndex }: Unpacked): void {
   const packed = new Set(ids);
-  const absent = catalogOf(path).find(({ id }) => !packed.has(id));
+  const absent = readCatalog({ path }).find(({ id }) => !packed.has(id));
   if (absent !== undefined) throw new Error(`the copy lacks the database "${absent.name}"`);
-  withDatabaseFile(path, {}, (main) =>
-    main.transaction(() => {
-      if (throughIndex !== null) markOrigin(main, throughIndex);
-      quarantineIn(main, damaged);
+  withDatabaseFile(path, {}, (catalog) =>
+    catalog.transaction(() => {
+      if (throughIndex !== null) markOrigin(catalog, throughIndex);
+      quarantineIn(catalog, damaged);
     })(),
   );
   syncPathNow(path);

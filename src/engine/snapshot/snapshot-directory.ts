@@ -3,7 +3,7 @@
  *
  *   outgoing-<n>.db, .hashes   copies for other nodes; deleted at a restart
  *   incoming.db, .json         a snapshot that is being fetched, and its manifest
- *   databases-<index>-<term>/  the named databases that belong to a ready or chosen snapshot, or to the incoming one
+ *   databases-<index>-<term>/  the catalog and named databases of a ready or chosen snapshot, or of the incoming one
  *   repair-<n>.db              the copy of a quarantined database that is being fetched; deleted at a restart
  *   compact.db                 a copy of the database without free pages, while it is written
  *   ready-<index>-<term>.db    a complete, checked and durable snapshot
@@ -12,12 +12,12 @@
 
 import { existsSync } from "node:fs";
 import { mkdir, readdir, rename, rm, stat } from "node:fs/promises";
-import { join } from "node:path";
+import { basename, join } from "node:path";
 import type { EntryId } from "../../raft/entry.ts";
 import { PRIVATE_DIRECTORY, syncPath } from "../../std/files.ts";
 import { CHANGED_SUFFIX, SEAL_SUFFIX } from "../data-dir/clean-shutdown-seal.ts";
 import { takeWriterLock } from "../data-dir/writer-lock.ts";
-import { namedDirectory } from "../state-machine/catalog.ts";
+import { CATALOG_FILE, catalogPath, namedDirectory } from "../state-machine/catalog.ts";
 
 const RECURSIVE = { recursive: true, force: true };
 const LOCK_MS_MAX = 10_000;
@@ -158,18 +158,33 @@ export class SnapshotDirectory {
     // Take the lock to exclude any writer left behind by a killed node.
     const lock = takeWriterLock(this.#dataDir, LOCK_MS_MAX, () => undefined);
     try {
+      const [catalog, incoming] = [
+        catalogPath(this.database),
+        join(this.#named(mark), CATALOG_FILE),
+      ];
+      // Remove these before the renames, because the old WALs and seal do not belong to the new files.
+      const obsolete = [this.database, ...(existsSync(incoming) ? [catalog] : [])]
+        .flatMap((file) => [`${file}-wal`, `${file}-shm`])
+        .concat(catalog + SEAL_SUFFIX, catalog + CHANGED_SUFFIX);
+      for (const file of obsolete) {
+        this.onStep(`remove ${basename(file)}`);
+        await rm(file, { force: true });
+      }
+      this.onStep("sync the removal");
+      await syncPath(this.#dataDir);
+      if (existsSync(incoming)) {
+        this.onStep("rename the catalog");
+        await rename(incoming, catalog);
+        await syncPath(this.#dataDir);
+        await syncPath(this.#named(mark));
+      }
       if (existsSync(this.#named(mark))) {
         this.onStep("remove the named databases");
         await rm(namedDirectory(this.database), RECURSIVE);
         this.onStep("rename the named databases");
         await rename(this.#named(mark), namedDirectory(this.database));
       }
-      // Remove these before the rename, because the old WAL and seal do not belong to the new file.
-      for (const suffix of ["-wal", "-shm", SEAL_SUFFIX, CHANGED_SUFFIX]) {
-        this.onStep(`remove ${suffix}`);
-        await rm(this.database + suffix, { force: true });
-      }
-      this.onStep("sync the removal");
+      this.onStep("sync the named databases");
       await syncPath(this.#dataDir);
       // Otherwise, a power cut could bring back the directory's old name, and the next start would delete it under its new one.
       await syncPath(this.path);

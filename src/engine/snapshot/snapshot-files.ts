@@ -7,7 +7,7 @@
 import { createHash } from "node:crypto";
 import { constants, createReadStream } from "node:fs";
 import { type FileHandle, open, readFile, rm, stat, statfs, writeFile } from "node:fs/promises";
-import { MAIN } from "../../model/databases.ts";
+import { isMainId, MAIN } from "../../model/databases.ts";
 import { BalsaError, toError } from "../../model/errors.ts";
 import { overloaded } from "../../model/overload.ts";
 import type { Logger } from "../../ports/environment.ts";
@@ -38,7 +38,7 @@ import { ProcessFileWorker } from "../file-worker/file-worker-client.ts";
 import type { ChildEvents } from "../ipc/child-process.ts";
 import type { ChildSupply } from "../ipc/child-supply.ts";
 import { decodeJson, decodeText, FROM_SNAPSHOT, type SnapshotTask } from "../ipc/pipe-messages.ts";
-import { namedPath } from "../state-machine/catalog.ts";
+import { databasePath } from "../state-machine/catalog.ts";
 import { checkCopy, checkSnapshot } from "./check-pack.ts";
 import { compactAll } from "./compact.ts";
 import { removeDatabaseFiles } from "./pack.ts";
@@ -164,7 +164,7 @@ export class ProcessSnapshotFiles
   }
 
   checkDatabase(id: number, done: (error: Error | null) => void): void {
-    const checked = this.#damageIn(namedPath(this.#options.directory.database, id));
+    const checked = this.#damageIn(databasePath(this.#options.directory.database, id));
     notify(checked, (error, damage) => done(damage === null ? error : new Error(damage)));
   }
 
@@ -218,7 +218,8 @@ export class ProcessSnapshotFiles
     if (this.#copies.size >= COPIES_MAX) throw new Error("too many snapshots are being fetched");
     await directory.create();
     // The size of a named database is unknown here. If its copy fills the disk, it is removed.
-    const isNamed = database !== null && database !== MAIN;
+    const isNamed =
+      typeof database === "number" ? !isMainId(database) : (database ?? MAIN) !== MAIN;
     await this.#checkSpace(isNamed ? 0 : await directory.databasesBytes());
     this.#copyNumber += 1;
     const path = directory.outgoing(this.#copyNumber);

@@ -1,12 +1,11 @@
 /** The main function of a snapshot process, which copies or inspects a node's databases, and then exits. */
 
 import { createHash } from "node:crypto";
-import { closeSync, openSync, readSync, statSync, writeSync } from "node:fs";
+import { closeSync, openSync, readSync, writeSync } from "node:fs";
 import { copyFile } from "node:fs/promises";
 import { crc32 } from "node:zlib";
 import Database from "better-sqlite3";
-import { isMain, noSuchDatabase } from "../../model/databases.ts";
-import type { Extension } from "../../model/extension.ts";
+import { noSuchDatabase } from "../../model/databases.ts";
 import type { PackEnd, SnapshotManifest } from "../../ports/snapshot.ts";
 import type { Configuration, EntryId } from "../../raft/entry.ts";
 import { messageOf } from "../../std/error-message.ts";
@@ -25,10 +24,8 @@ import { openDatabaseFile, withDatabaseFile } from "../database-file.ts";
 import { ForeignFile, isDamage } from "../engine-fault.ts";
 import { ChildChannel } from "../ipc/child-channel.ts";
 import { type ChildArguments, encodeJson, FROM_SNAPSHOT } from "../ipc/pipe-messages.ts";
-import { Catalog, type CatalogRow, namedPath } from "../state-machine/catalog.ts";
-import { writeCatalogFile } from "./catalog-file.ts";
+import { Catalog, type CatalogRow, catalogPath, databasePath } from "../state-machine/catalog.ts";
 import {
-  catalogOf,
   finishPack,
   markOrigin,
   moveIntoPack,
@@ -39,7 +36,7 @@ import {
 /** The number of SQLite pages copied per event loop turn. */
 export const COPY_PAGES = 4_096;
 
-/** Executes the task and exits. @param path the path of the node's database */
+/** Executes the task and exits. @param path the path of main.db */
 export async function runSnapshotTask(given: ChildArguments, path: string): Promise<never> {
   if (given.task?.kind === "digest") return runDigestTask(given, path, given.task);
   const channel = new ChildChannel(() => undefined);
@@ -60,10 +57,10 @@ export async function runSnapshotTask(given: ChildArguments, path: string): Prom
         await copyDatabase(path, task.to);
         return done({});
       case "accept":
-        acceptDatabase(path);
+        acceptFiles(path);
         return done({});
       case "inspect":
-        return done(inspectDatabase(path, given.extensions));
+        return done(inspectCatalog(path));
       default:
         return unreachable(task);
     }
@@ -81,39 +78,45 @@ interface CopiedState extends EntryId {
 }
 
 /** Copies all databases into one file (pack.ts) without blocking the writer. */
-export function packDatabases(path: string, to: string): Promise<CopiedState> {
-  // The snapshot of main.db blocks complete checkpoints, so the writer deletes none of the files that it lists.
-  return copyDatabase(path, to, async (at) => {
-    withDatabaseFile(to, {}, (copy) => {
-      markOrigin(copy, at.index);
-      new Catalog(copy).syncedAll();
-    });
-    const rows = catalogOf(to);
-    if (rows.length === 0) return at;
+export async function packDatabases(path: string, to: string): Promise<CopiedState> {
+  const file = openDatabaseFile(catalogPath(path), { readonly: true });
+  try {
+    // This snapshot blocks complete checkpoints, so the writer deletes none of the files that it lists.
+    file.exec("BEGIN");
+    const [at, catalog] = [readState(file), new Catalog(file)];
     const through = { index: at.index, timeMs: at.timeMs ?? 0 };
-    const part = `${to}.part`;
-    const main = { offset: 0, bytes: statSync(to).size };
-    writeCatalogFile(to, part);
-    const catalog = moveIntoPack(to, part);
-    const named: PackedDatabase[] = [];
-    for (const row of rows) {
-      const { index, timeMs = 0, problem } = await copyNamed(path, row, part);
+    const copy = async (row: CatalogRow, target: string) => {
+      const { index, timeMs = 0, problem } = await copyListed(path, row, target);
       through.index = Math.max(through.index, index);
       through.timeMs = Math.max(through.timeMs, timeMs);
-      named.push({ id: row.id, name: row.name, ...moveIntoPack(to, part), index, problem });
-    }
-    finishPack(to, { main, catalog, named });
+      return { id: row.id, name: row.name, index, problem };
+    };
+    const main = { ...(await copy(catalog.main(), to)), offset: 0, bytes: fileSize(to) };
+    const part = `${to}.part`;
+    await backUp(file, part);
+    withDatabaseFile(part, {}, (own) => {
+      markOrigin(own, at.index);
+      new Catalog(own).syncedAll();
+    });
+    const contents = { main, catalog: moveIntoPack(to, part), named: [] as PackedDatabase[] };
+    for (const row of catalog.all().slice(1))
+      contents.named.push({ ...(await copy(row, part)), ...moveIntoPack(to, part) });
+    finishPack(to, contents);
     return through.index > at.index || through.timeMs > (at.timeMs ?? 0) ? { ...at, through } : at;
-  });
+  } finally {
+    file.close();
+  }
 }
 
-/** Copies a named database for a pack. A file that is no usable copy of the database is copied as it is. */
-async function copyNamed(
+/** Copies a database that the catalog lists. A file that is no usable copy of the database is copied as it is. */
+async function copyListed(
   mainPath: string,
   row: CatalogRow,
   to: string,
-): Promise<Pick<PackedDatabase, "index" | "problem"> & { readonly timeMs?: number }> {
-  const path = namedPath(mainPath, row.id);
+): Promise<
+  Pick<PackedDatabase, "index" | "problem"> & Partial<Pick<CopiedState, "term" | "timeMs">>
+> {
+  const path = databasePath(mainPath, row.id);
   let problem = row.fault && `it is quarantined: ${row.fault.reason}`;
   try {
     if (problem === null) {
@@ -142,13 +145,18 @@ function isOfSource(error: unknown): boolean {
 
 /** Copies a file with the commits in its WAL, without parsing its schema. */
 async function copyPages(path: string, to: string): Promise<void> {
-  createPrivateFile(to);
   const database = new Database(path, { readonly: true, fileMustExist: true });
   try {
-    await database.exec("BEGIN; PRAGMA schema_version").backup(to, { progress: () => COPY_PAGES });
+    await backUp(database.exec("BEGIN; PRAGMA schema_version"), to);
   } finally {
     database.close();
   }
+}
+
+/** Copies the pages of the connection's open transaction, so that writes do not restart the copy. */
+async function backUp(database: Database.Database, to: string): Promise<void> {
+  createPrivateFile(to);
+  await database.backup(to, { progress: () => COPY_PAGES });
 }
 
 function incompleteText({ appliedIndex }: CatalogRow, index: number): string {
@@ -164,20 +172,19 @@ export async function copyOne(
   name: string | number,
   to: string,
 ): Promise<CopiedState> {
-  if (typeof name === "string" && isMain(name)) return copyDatabase(path, to);
-  const main = openDatabaseFile(path, { readonly: true });
+  const file = openDatabaseFile(catalogPath(path), { readonly: true });
   try {
-    main.exec("BEGIN");
-    const [mainAt, catalog] = [readState(main), new Catalog(main)];
+    file.exec("BEGIN");
+    const [listedAt, catalog] = [readState(file), new Catalog(file)];
     const row = typeof name === "string" ? catalog.byName(name) : catalog.byId(name);
     if (row === undefined) throw noSuchDatabase(`${name}`);
-    const { problem, ...at } = await copyNamed(path, row, to);
+    const { problem, index, term = 0, timeMs = 0 } = await copyListed(path, row, to);
     if (problem !== null)
-      return { ...mainAt, problem: `${problem}. ${lackingText(catalog, row, to)}` };
-    // The file has all of its entries up to the index of main.db.
-    return at.index > mainAt.index ? { ...mainAt, ...at } : mainAt;
+      return { ...listedAt, problem: `${problem}. ${lackingText(catalog, row, to)}` };
+    // The file has all of its entries up to the index of the catalog.
+    return index > listedAt.index ? { ...listedAt, index, term, timeMs } : listedAt;
   } finally {
-    main.close();
+    file.close();
   }
 }
 
@@ -201,20 +208,13 @@ function lackingText(
   return `The file lacks the writes since ${since}: ${saved.count} log entries between ${saved.first} and ${saved.last}`;
 }
 
-/** Copies all pages from a consistent snapshot without blocking the writer. The snapshot is held until `andThen` resolves. */
-export async function copyDatabase(
-  path: string,
-  to: string,
-  andThen = async (at: CopiedState) => at,
-): Promise<CopiedState> {
-  createPrivateFile(to);
+/** Copies all pages from a consistent snapshot without blocking the writer. */
+export async function copyDatabase(path: string, to: string): Promise<CopiedState> {
   const database = openDatabaseFile(path, { readonly: true });
   try {
-    database.exec("BEGIN");
-    const at = readState(database);
-    // The backup uses the connection's transaction, so writes do not restart it.
-    await database.backup(to, { progress: () => COPY_PAGES });
-    return await andThen(at);
+    const at = readState(database.exec("BEGIN"));
+    await backUp(database, to);
+    return at;
   } finally {
     database.close();
   }
@@ -254,23 +254,22 @@ function hashPages(chunk: Uint8Array): Buffer {
   return hashes;
 }
 
-/** Checks the database. @returns the last applied entry @throws Error if the database is damaged */
-export function inspectDatabase(path: string, extensions: readonly Extension[] = []): EntryId {
-  // Constraints and indexes may call extension functions.
-  return withDatabaseFile(path, { extensions }, (database) => {
+/** Checks the catalog. @returns the last applied entry @throws Error if it is damaged */
+export function inspectCatalog(mainPath: string): EntryId {
+  return withDatabaseFile(catalogPath(mainPath), {}, (database) => {
     const [damage] = findDamage(database, "quick_check");
-    if (damage !== undefined) throw new Error(`the database is damaged: ${damage}`);
+    if (damage !== undefined) throw new Error(`the catalog is damaged: ${damage}`);
     database.prepare("SELECT count(*) FROM main.balsa_session").get();
     const { index, term } = readState(database);
     return { index, term };
   });
 }
 
-/** Accepts main.db as it is. A new origin makes the archive start over from a copy. */
-export function acceptDatabase(path: string): void {
-  withDatabaseFile(path, {}, (main) => {
-    main.pragma("synchronous = FULL");
-    main.exec("UPDATE main.balsa_meta SET origin_index = max(origin_index, applied_index)");
+/** Accepts the files as they are. A new origin makes the archive start over from a copy. */
+export function acceptFiles(mainPath: string): void {
+  withDatabaseFile(catalogPath(mainPath), {}, (catalog) => {
+    catalog.pragma("synchronous = FULL");
+    catalog.exec("UPDATE main.balsa_meta SET origin_index = max(origin_index, applied_index)");
   });
 }
 

@@ -1,5 +1,5 @@
 /**
- * The catalog of the named databases: a table in main.db, which the first of them creates.
+ * The list of all databases: a table in catalog.db, which no client's SQL ever opens.
  *
  * `name`, `id`, `identity` and `verdict` are replicated. The other columns describe this node's files, and change with every
  * commit to one of them.
@@ -7,7 +7,7 @@
 
 import { basename, dirname, join } from "node:path";
 import type { Database, Statement } from "better-sqlite3";
-import { isStagingName } from "../../model/databases.ts";
+import { isMainId, isStagingName, MAIN, MAIN_ID } from "../../model/databases.ts";
 import { survivesRestore } from "../../model/moves.ts";
 import type { Fault } from "../../model/quarantine.ts";
 import type { Verdict } from "../../ports/engine.ts";
@@ -24,7 +24,8 @@ const CATALOG_SCHEMA = `CREATE TABLE balsa_database(
   generation INTEGER NOT NULL DEFAULT 0,
   rebuilt_index INTEGER NOT NULL DEFAULT 0,
   verdict TEXT
-) WITHOUT ROWID; ${QUARANTINE_SCHEMA}`;
+) WITHOUT ROWID; ${QUARANTINE_SCHEMA};
+INSERT INTO balsa_database (name, id, identity) VALUES ('${MAIN}', ${MAIN_ID}, '${MAIN}')`;
 
 const NEW_FILE =
   "applied_index = 0, synced_index = 0, floor = NULL, rebuilt_index = 0, verdict = NULL";
@@ -34,7 +35,7 @@ const SELECT = `SELECT name, id, applied_index AS appliedIndex, synced_index AS 
 export interface CatalogRow {
   readonly name: string;
   readonly id: number;
-  /** The index of main.db's last commit that included the file. A file at an earlier index has lost entries. */
+  /** The index of the catalog's last commit that included the file. A file at an earlier index has lost entries. */
   readonly appliedIndex: LogIndex;
   /** The index of the file's last commit that is known to be on disk. */
   readonly syncedIndex: LogIndex;
@@ -59,31 +60,59 @@ export function namedDirectory(mainPath: string): string {
     : `${mainPath}.databases`;
 }
 
+export const CATALOG_FILE = "catalog.db";
+
+/** Returns the catalog that belongs to main.db. That of a copy under another name is in the copy's `namedDirectory`. */
+export function catalogPath(mainPath: string): string {
+  const dir = basename(mainPath) === "main.db" ? dirname(mainPath) : namedDirectory(mainPath);
+  return join(dir, CATALOG_FILE);
+}
+
+export function databasePath(mainPath: string, id: number): string {
+  return isMainId(id) ? mainPath : namedPath(mainPath, id);
+}
+
+/** Like `databasePath`, except that for main, it returns where new content waits until it replaces main.db. */
 export function namedPath(mainPath: string, id: number): string {
   return join(namedDirectory(mainPath), namedFile(id));
 }
 
 /** Returns where a copy is kept that the node gave up without a majority against it. */
 export function asidePath(mainPath: string, id: number): string {
-  return `${namedPath(mainPath, id)}-aside`;
+  return `${databasePath(mainPath, id)}-aside`;
 }
 
 /** @throws Error unless the id is an integer. A catalog from an archive or a snapshot could otherwise choose any path. */
 export function namedFile(id: number): string {
   if (Number.isSafeInteger(id)) return `${id}.db`;
-  throw new Error("the catalog of the named databases is damaged: an id is not an integer");
+  throw new Error("the catalog is damaged: an id is not an integer");
 }
 
-/** Reads and writes the catalog through a connection to main.db, in that connection's transaction. */
+/** Reads and writes the catalog through a connection to catalog.db, in that connection's transaction. */
 export class Catalog {
   readonly quarantine: QuarantineTable;
   readonly #database: Database;
   readonly #statements = new Map<string, Statement>();
-  #exists = false;
 
   constructor(database: Database) {
     this.#database = database;
     this.quarantine = new QuarantineTable(database);
+  }
+
+  get exists(): boolean {
+    const select = "SELECT 1 FROM main.sqlite_schema WHERE name = 'balsa_database'";
+    return this.#prepare(select).get() !== undefined;
+  }
+
+  /** Creates the tables, and lists main. */
+  create(): void {
+    this.#database.transaction(() => this.#database.exec(CATALOG_SCHEMA))();
+  }
+
+  main(): CatalogRow {
+    const row = this.byName(MAIN);
+    if (row === undefined) throw new Error("the catalog is damaged: it does not list main");
+    return row;
   }
 
   byName(name: string): CatalogRow | undefined {
@@ -94,14 +123,18 @@ export class Catalog {
     return this.#rows("WHERE id = ?", id)[0];
   }
 
-  /** Returns all rows, sorted by name. */
+  /** Returns all rows in the order of their ids, which starts with main. */
   all(): CatalogRow[] {
-    return this.#rows("ORDER BY name");
+    return this.#rows("ORDER BY id");
+  }
+
+  /** Returns the rows other than main's, sorted by name. */
+  named(): CatalogRow[] {
+    return this.#rows("WHERE name <> ? ORDER BY name", MAIN);
   }
 
   /** Returns what distinguishes a database from others that have had its name. Unlike the id, it outlasts a replace or a move. */
   identityOf(name: string): string | undefined {
-    if (!this.#hasTable()) return undefined;
     const select = this.#prepare("SELECT identity FROM main.balsa_database WHERE name = ?");
     return select.pluck().get(name) as string | undefined;
   }
@@ -112,7 +145,6 @@ export class Catalog {
   }
 
   ids(): number[] {
-    if (!this.#hasTable()) return [];
     return this.#prepare("SELECT id FROM main.balsa_database").pluck().all() as number[];
   }
 
@@ -130,13 +162,12 @@ export class Catalog {
     return this.#rows("WHERE rebuilt_index > 0");
   }
 
+  /** Returns the number of databases other than main. */
   count(): number {
-    if (!this.#hasTable()) return 0;
-    return this.#prepare("SELECT count(*) FROM main.balsa_database").pluck().get() as number;
+    return this.#prepare("SELECT count(*) - 1 FROM main.balsa_database").pluck().get() as number;
   }
 
   add(name: string, id: number, identity = `${id}`): void {
-    if (!this.#hasTable()) this.#database.exec(CATALOG_SCHEMA);
     const insert = "INSERT INTO main.balsa_database (name, id, identity) VALUES (?, ?, ?)";
     this.#prepare(insert).run(name, id, identity);
   }
@@ -172,7 +203,6 @@ export class Catalog {
 
   /** Records that all files start over with a new log, and removes the staging databases. */
   restart(): void {
-    if (!this.#hasTable()) return;
     for (const { name, id } of this.all())
       if (isStagingName(name) && !survivesRestore(name)) this.remove(id);
     this.#database.exec(`UPDATE main.balsa_database SET ${NEW_FILE}`);
@@ -201,14 +231,12 @@ export class Catalog {
 
   /** Records the same for all files. */
   syncedAll(): void {
-    if (this.#hasTable())
-      this.#database.exec(
-        "UPDATE main.balsa_database SET synced_index = applied_index, floor = NULL",
-      );
+    this.#database.exec(
+      "UPDATE main.balsa_database SET synced_index = applied_index, floor = NULL",
+    );
   }
 
   #rows(clause: string, ...args: unknown[]): CatalogRow[] {
-    if (!this.#hasTable()) return [];
     const rows = this.#prepare(`${SELECT} ${clause}`).all(args) as StoredRow[];
     return rows.map((row) => {
       const [verdict, fault] = [
@@ -217,14 +245,6 @@ export class Catalog {
       ];
       return Object.assign(row, { verdict, fault });
     });
-  }
-
-  /** The table is never dropped, and the writer discards this object when it rolls back. */
-  #hasTable(): boolean {
-    this.#exists ||=
-      this.#prepare("SELECT 1 FROM main.sqlite_schema WHERE name = 'balsa_database'").get() !==
-      undefined;
-    return this.#exists;
   }
 
   #prepare(sql: string): Statement {

@@ -12,7 +12,7 @@ import { EngineFault, FileChanged, ForeignFile, isSqliteError } from "../engine-
 import { SESSION_SCHEMA } from "./sessions.ts";
 
 /** The format version of Balsa's internal tables. A file with a different version is rejected. */
-const FORMAT_VERSION = 8;
+const FORMAT_VERSION = 9;
 
 const META_SCHEMA = `CREATE TABLE IF NOT EXISTS balsa_meta(
   id INTEGER PRIMARY KEY CHECK (id = 1),

@@ -1,4 +1,4 @@
-/** The databases that are moving to or from this cluster, or have left it: a table in main.db, which the first move creates. */
+/** The databases that are moving to or from this cluster, or have left it: a table in catalog.db, which the first move creates. */
 
 import type { Database } from "better-sqlite3";
 import { noSuchDatabase } from "../../model/databases.ts";
@@ -14,7 +14,7 @@ const MOVE_SCHEMA = `CREATE TABLE IF NOT EXISTS balsa_move(
   PRIMARY KEY (name, ticket)
 ) WITHOUT ROWID`;
 
-/** Reads and writes the table through a connection to main.db, in that connection's transaction. */
+/** Reads and writes the table through a connection to catalog.db, in that connection's transaction. */
 export class MoveTable {
   readonly #database: Database;
 

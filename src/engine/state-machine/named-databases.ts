@@ -1,20 +1,21 @@
 /**
- * Opens, commits and syncs the files of the named databases (docs/decisions/named-databases.md).
+ * Opens, commits and syncs the files of all databases, including main (docs/decisions/named-databases.md).
  *
- * These files commit before main.db, whose catalog records how far each has got and whether that is on disk. A file can
- * therefore be ahead of main.db, and then skips the entries that it has. After a power cut it can also be behind, and then needs
+ * These files commit before the catalog, which records how far each has got and whether that is on disk. A file can
+ * therefore be ahead of the catalog, and then skips the entries that it has. After a power cut it can also be behind, and then needs
  * the entries after its floor again.
  *
  * A file that fails is quarantined, and its entries are saved instead of applied (docs/decisions/quarantine.md).
  */
 
-import { closeSync, existsSync, mkdirSync, openSync, readdirSync, rmSync, statSync } from "node:fs";
-import { dirname, join } from "node:path";
-import type { Database } from "better-sqlite3";
+import { existsSync, mkdirSync, readdirSync, rmSync, statSync } from "node:fs";
+import { dirname, join, relative } from "node:path";
 import {
   checkDatabaseName,
   DATABASES_MAX,
   databaseExists,
+  FIRST_NAMED_ID,
+  isMainId,
   isStagingName,
   MAIN,
   noSuchDatabase,
@@ -23,7 +24,6 @@ import {
 import { BalsaError } from "../../model/errors.ts";
 import { limitExceeded } from "../../model/limits.ts";
 import { databaseRepairing, type Fault } from "../../model/quarantine.ts";
-import type { DigestMismatch } from "../../ports/engine.ts";
 import type { Entry, EntryId, LogIndex } from "../../raft/entry.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { fileSize, PRIVATE_DIRECTORY, syncPathNow } from "../../std/files.ts";
@@ -39,13 +39,31 @@ import { withDatabaseFile } from "../database-file.ts";
 import { DatabaseFault, FileChanged, faultOf, isDamage, isSqliteError } from "../engine-fault.ts";
 import { adopt, adoptMoved, assemble } from "../import-export/load-database.ts";
 import type { NamedUsage } from "../ipc/process-engines.ts";
+import {
+  CHANGED,
+  diverged,
+  indexOf,
+  inodeOf,
+  isOutOfDescriptors,
+  MISSING,
+  REPLACED,
+  requireIndex,
+  storedIndex,
+} from "../quarantine/file-faults.ts";
 import { Quarantines } from "../quarantine/quarantines.ts";
 import { removeDatabaseFiles } from "../snapshot/pack.ts";
-import { type Catalog, type CatalogRow, namedDirectory, namedPath } from "./catalog.ts";
+import {
+  type Catalog,
+  type CatalogRow,
+  databasePath,
+  namedDirectory,
+  namedPath,
+} from "./catalog.ts";
 import type { MoveTable } from "./move-table.ts";
 import type { DatabaseAction, Difference, ReplicatedDatabase } from "./replicated-database.ts";
 import type { SpaceGuard } from "./space-guard.ts";
 import type { TokenTable } from "./token-table.ts";
+import type { WriterConnection } from "./writer-connection.ts";
 
 export interface NamedDatabasesParts {
   readonly mainPath: string;
@@ -53,13 +71,15 @@ export interface NamedDatabasesParts {
   readonly tokens: Pick<TokenTable, "replaceAll">;
   readonly moves: Pick<MoveTable, "missing">;
   readonly space: Pick<SpaceGuard, "requireAmple" | "isAmple">;
-  /** How many files stay open. Files with an open transaction are not closed, even beyond this number. */
+  /** How many files stay open besides main.db. Files with an open transaction are not closed, even beyond this number. */
   readonly openMax: number;
   readonly takeStamps?: (() => string | null) | undefined;
   /** Opens a file, and creates it if it is missing. */
   connect(path: string, id: number): ReplicatedDatabase;
-  /** Begins a transaction in main.db unless one is open. */
+  /** Begins a transaction in the catalog unless one is open. */
   begin(): void;
+  /** Called after the connection to main.db has been closed. */
+  mainClosed?: (() => void) | undefined;
   /** See `WriterEvents.using`. */
   trace(id: number): void;
 }
@@ -84,14 +104,10 @@ const STAMPS_PER_CHECK = 100;
 const INSPECTIONS_PER_CHECK = 4;
 /** The most memory that an open file keeps between requests: its page cache, schema and statements. */
 const OPEN_BYTES = 2.5 * 1024 * 1024;
-const MISSING: Fault = { cause: "failed", reason: "its file is missing or empty" };
-const CHANGED: Fault = {
-  cause: "changed",
-  reason: "another program wrote to its file after the node had closed it",
-};
 
 export class NamedDatabases {
   readonly quarantines: Quarantines;
+  mainId: number;
   /** The database whose interactive transaction resumes after the current commit. It must stay open. */
   resuming: number | undefined;
   readonly #parts: NamedDatabasesParts;
@@ -121,12 +137,39 @@ export class NamedDatabases {
     this.#dir = namedDirectory(parts.mainPath);
     this.quarantines = new Quarantines(parts.catalog, parts.mainPath);
     const sealed = parts.takeStamps?.() ?? null;
-    this.#closed = new ClosedFiles(this.#dir, parts.catalog.ids(), sealed);
+    this.mainId = parts.catalog.main().id;
+    const ids = parts.catalog.ids().filter((id) => id !== this.mainId);
+    this.#closed = new ClosedFiles(this.#dir, ids, sealed);
     if (sealed !== null) this.#quarantineChanged(changedSince(this.#dir, sealed));
     for (const row of parts.catalog.unsynced()) {
       this.#floors.set(row.id, row.floor ?? 0);
       this.#inherited.set(row.id, row);
     }
+    this.openMain();
+  }
+
+  /** The connection to main.db, which is open unless main is quarantined or the node is shutting down. */
+  get main(): ReplicatedDatabase | undefined {
+    return this.#open.get(this.mainId)?.database;
+  }
+
+  /** Uses main's connection outside a request. Returns undefined if main is quarantined, or fails now. */
+  inMain<T>(use: (connection: WriterConnection) => T): T | undefined {
+    const { main, mainId: id } = this;
+    if (main === undefined || this.quarantines.has(id)) return undefined;
+    try {
+      return use(main.connection);
+    } catch (error) {
+      this.quarantines.add({ id, ...this.faultOf(error) });
+      return undefined;
+    }
+  }
+
+  /** Opens main.db unless main is quarantined. The file may still lack commits that `recover` restores. */
+  openMain(): void {
+    if (this.main !== undefined || this.quarantines.has(this.mainId)) return;
+    const row = this.#parts.catalog.main();
+    this.#use(row.id, () => this.open(row, row.syncedIndex));
   }
 
   /** The index up to which all files are on disk, according to the last commit. It is infinite if that holds for all entries. */
@@ -141,17 +184,27 @@ export class NamedDatabases {
 
   usage(): NamedUsage {
     let diskBytes = this.#closed.totalBytes;
-    for (const id of this.#open.keys()) diskBytes += stampOf(this.#path(id))[0];
-    return { diskBytes, memoryBytes: this.#open.size * OPEN_BYTES };
+    for (const id of this.#open.keys()) if (!isMainId(id)) diskBytes += stampOf(this.#path(id))[0];
+    return { diskBytes, memoryBytes: this.#openCount * OPEN_BYTES };
+  }
+
+  /** The number of open files other than main.db. */
+  get #openCount(): number {
+    return this.#open.size - Number(this.#open.has(this.mainId));
   }
 
   #path(id: number): string {
-    return namedPath(this.#parts.mainPath, id);
+    return databasePath(this.#parts.mainPath, id);
+  }
+
+  /** Returns the name of a file's stamp, which is its path from the directory of the named databases. */
+  #file(id: number): string {
+    return relative(this.#dir, this.#path(id));
   }
 
   /** Whether all of the cache is taken by open transactions. */
   get isCommitDue(): boolean {
-    return this.#touched.size >= this.#parts.openMax;
+    return this.#touched.size >= this.#parts.openMax && this.#openCount > 0;
   }
 
   // --- using a database ---------------------------------------------------------------------------------------
@@ -196,13 +249,13 @@ export class NamedDatabases {
   open({ name, id }: CatalogRow, atLeast: LogIndex): ReplicatedDatabase {
     let open = this.#open.get(id);
     if (open === undefined) {
-      this.#evict(this.#parts.openMax - 1);
+      if (!isMainId(id)) this.#evict(this.#parts.openMax - 1);
       const path = this.#path(id);
       const inode = inodeOf(path);
       if (fileSize(path) === 0) throw new DatabaseFault(MISSING);
-      if (changedFiles(this.#dir, this.#closed.find(`${id}.db`)).length > 0)
+      if (changedFiles(this.#dir, this.#closed.find(this.#file(id))).length > 0)
         throw new DatabaseFault(CHANGED);
-      this.#closed.remove(`${id}.db`);
+      this.#closed.remove(this.#file(id));
       open = { name, id, inode, database: this.#parts.connect(path, id), entries: [] };
       this.#open.set(id, open);
       this.#openByName.set(name, open);
@@ -245,26 +298,31 @@ export class NamedDatabases {
     return difference;
   }
 
-  /** Closes the least recently used files until `count` are left. */
+  /** Closes the least recently used files other than main.db until `count` are left. */
   #evict(count: number): void {
     for (const open of this.#open.values()) {
-      if (this.#open.size <= count || this.#touched.has(open)) return;
-      if (open.id === this.resuming) continue;
-      this.#use(open.id, () => {
-        this.#check(open);
-        try {
-          // Closing does this too, but not while a reader has the file open.
-          open.database.connection.wal.truncateUnlessRead();
-        } catch (error) {
-          if (!isSqliteError(error) || error.code !== "SQLITE_FULL") throw error;
-        }
-        this.#close(open);
-      });
+      if (this.#openCount <= count || this.#touched.has(open)) return;
+      if (open.id !== this.resuming && !isMainId(open.id)) this.#checkAndClose(open);
     }
+  }
+
+  #checkAndClose(open: Open): void {
+    this.#use(open.id, () => {
+      this.#check(open);
+      const { wal } = open.database.connection;
+      try {
+        // Closing does this too, but not while a reader has the file open.
+        wal.truncateUnlessRead();
+      } catch (error) {
+        if (!isSqliteError(error) || error.code !== "SQLITE_FULL") throw error;
+      }
+      this.#close(open);
+    });
   }
 
   #close(open: Open): void {
     open.database.close();
+    if (isMainId(open.id)) this.#parts.mainClosed?.();
     if (!this.quarantines.has(open.id)) this.#stamp(open.id);
     this.#open.delete(open.id);
     this.#openByName.delete(open.name);
@@ -272,7 +330,7 @@ export class NamedDatabases {
   }
 
   #stamp(id: number): void {
-    this.#closed.add(`${id}.db`, stampOf(this.#path(id)));
+    this.#closed.add(this.#file(id), stampOf(this.#path(id)));
   }
 
   /** Rolls back and closes all files. */
@@ -283,7 +341,7 @@ export class NamedDatabases {
   /** Rolls back, and then closes and syncs all files, so that the next start has nothing to check. */
   shutDown(): void {
     for (const open of this.#touched) this.#close(open);
-    this.#evict(0);
+    for (const open of this.#open.values()) this.#checkAndClose(open);
     const files = this.#closed.all();
     this.#quarantineChanged(changedFiles(this.#dir, files));
     for (const [name, [, modifiedMs]] of files) if (modifiedMs === null) this.#inspect(name);
@@ -335,10 +393,10 @@ export class NamedDatabases {
   discard(id: number): void {
     const open = this.#open.get(id);
     if (open !== undefined) this.#close(open);
-    this.#closed.remove(`${id}.db`);
+    this.#closed.remove(this.#file(id));
   }
 
-  /** Saves an entry of a quarantined database in the open transaction of main.db. */
+  /** Saves an entry of a quarantined database in the open transaction of the catalog. */
   save(id: number, entry: Entry): void {
     this.#parts.begin();
     this.#parts.catalog.quarantine.save(id, entry);
@@ -352,6 +410,7 @@ export class NamedDatabases {
     this.quarantines.remove(id);
     this.#stamp(id);
     this.#noteWritten(name);
+    this.#mayHaveUnlisted ||= isMainId(id);
   }
 
   // --- changes by other programs ------------------------------------------------------------------------------
@@ -401,7 +460,8 @@ export class NamedDatabases {
 
   /** @throws FileChanged */
   #check(open: Open): void {
-    if (inodeOf(this.#path(open.id)) !== open.inode)
+    const found = statSync(this.#path(open.id), { throwIfNoEntry: false });
+    if (found?.ino !== open.inode || found?.size === 0)
       throw new FileChanged("its file was removed or replaced while the node had it open");
     open.database.detectChange();
   }
@@ -415,7 +475,10 @@ export class NamedDatabases {
   }
 
   #rowOf(file: string): CatalogRow | undefined {
-    return /^\d+\.db$/.test(file) ? this.#parts.catalog.byId(Number.parseInt(file, 10)) : undefined;
+    const id = file === this.#file(this.mainId) ? this.mainId : Number.parseInt(file, 10);
+    return Number.isSafeInteger(id) && file === this.#file(id)
+      ? this.#parts.catalog.byId(id)
+      : undefined;
   }
 
   // --- creating and dropping ----------------------------------------------------------------------------------
@@ -427,10 +490,13 @@ export class NamedDatabases {
     if (!isStagingName(name)) checkDatabaseName(name);
     const row = catalog.byName(name);
     if (verb === "create") {
-      if (row !== undefined || name === MAIN) throw databaseExists(name);
+      if (row !== undefined) throw databaseExists(name);
     } else {
-      if (name === MAIN)
-        throw new BalsaError("REFUSED", "the database main cannot be dropped or replaced");
+      if (name === MAIN && verb !== "replace")
+        throw new BalsaError(
+          "REFUSED",
+          "the database main cannot be dropped, but its content can be replaced",
+        );
       if (row === undefined) throw noSuchDatabase(name);
       if (verb === "drop") return { change: { verb, name }, id: row.id };
     }
@@ -445,14 +511,15 @@ export class NamedDatabases {
       const advice = "drop a database, or use another cluster";
       throw limitExceeded("databases", DATABASES_MAX, "the number of databases", advice);
     }
-    let id = 1 + Buffer.from(seed).readUIntLE(0, ID_BYTES);
+    let id = FIRST_NAMED_ID + Buffer.from(seed).readUIntLE(0, ID_BYTES);
     while (catalog.byId(id) !== undefined) id += 1;
+    if (name === MAIN) id = (this.mainId % (FIRST_NAMED_ID - 1)) + 1;
     const source = staging === undefined ? null : this.byName(staging);
     this.#parts.space.requireAmple(source?.connection.space.usedBytes() ?? 0);
     try {
       this.#createFile(id, source, change, timeMs);
     } catch (error) {
-      removeDatabaseFiles(this.#path(id));
+      removeDatabaseFiles(namedPath(this.#parts.mainPath, id));
       if (error instanceof BalsaError && error.code === "DATABASE_FROZEN") throw error;
       const isFull = /^(ENOSPC|EDQUOT|SQLITE_FULL)$/.test(
         (error as NodeJS.ErrnoException).code ?? "",
@@ -483,14 +550,14 @@ export class NamedDatabases {
           throw new Error("the upload of its file is quarantined");
         this.#createFile(id, source, change);
       });
-      if (fault !== null) removeDatabaseFiles(this.#path(id));
+      if (fault !== null) removeDatabaseFiles(namedPath(this.#parts.mainPath, id));
     }
     this.change({ change, id });
     if (fault !== null) this.fail(id, fault);
     return null;
   }
 
-  /** Changes the catalog in the open transaction of main.db. A new file must be on disk. */
+  /** Changes the catalog in the open transaction of the catalog. A new file must be on disk. */
   change({ change, id }: CatalogAction): void {
     const { catalog } = this.#parts;
     const { verb, name = "", staging } = change ?? {};
@@ -503,9 +570,14 @@ export class NamedDatabases {
       this.#forget(name);
       catalog.replace(name, id);
     }
+    if (name !== MAIN) return;
+    // main.db is overwritten only once the entry has committed.
+    this.mainId = id;
+    this.#closed.remove(this.#file(id));
+    this.quarantines.set({ id, ...REPLACED });
   }
 
-  /** Renames a database in the open transaction of main.db. Its file keeps its own open transaction. */
+  /** Renames a database in the open transaction of the catalog. Its file keeps its own open transaction. */
   rename(name: string, to: string): void {
     this.#parts.catalog.rename(name, to);
     for (const each of [name, to]) this.#noteWritten(each);
@@ -544,8 +616,8 @@ export class NamedDatabases {
     { sha256 = "", move }: CatalogChange,
     leaderMs = Number.POSITIVE_INFINITY,
   ): void {
-    const [dir, path] = [this.#dir, this.#path(id)];
-    this.#closed.remove(`${id}.db`);
+    const [dir, path] = [this.#dir, namedPath(this.#parts.mainPath, id)];
+    if (!isMainId(id)) this.#closed.remove(this.#file(id));
     if (!existsSync(dir)) mkdirSync(dir, PRIVATE_DIRECTORY);
     if (this.#parts.catalog.count() === 0) syncPathNow(dirname(dir));
     removeDatabaseFiles(path);
@@ -558,11 +630,11 @@ export class NamedDatabases {
     // Closing the only connection moves everything into the file, and syncs it.
     this.#parts.connect(path, id).close();
     syncPathNow(dir);
-    this.#stamp(id);
+    if (!isMainId(id)) this.#stamp(id);
   }
 
   /**
-   * Deletes the files that are not in the catalog. All commits of main.db must be on disk, or it might list them again.
+   * Deletes the files that are not in the catalog. All commits of the catalog must be on disk, or it might list them again.
    * @returns whether a database may have been dropped since the last call
    */
   removeUnlisted(): boolean {
@@ -570,6 +642,7 @@ export class NamedDatabases {
     if (!this.#mayHaveUnlisted || !existsSync(dir)) return false;
     this.#mayHaveUnlisted = false;
     const listed = new Set(this.#parts.catalog.ids());
+    if (this.quarantines.get(this.mainId)?.cause !== "replaced") listed.delete(this.mainId);
     for (const name of readdirSync(dir)) {
       const id = /^(\d+)\.db(-\w+)?$/.exec(name)?.[1];
       if (id === undefined || listed.has(Number(id))) continue;
@@ -582,12 +655,12 @@ export class NamedDatabases {
   // --- committing and syncing ---------------------------------------------------------------------------------
 
   get hasTransaction(): boolean {
-    return this.#touched.size > 0;
+    return [...this.#touched].some(({ database }) => database.connection.database.inTransaction);
   }
 
   /**
-   * Commits the files that were used, and records that in the open transaction of main.db.
-   * @param before the index of main.db's last commit
+   * Commits the files that were used, and records that in the open transaction of the catalog.
+   * @param before the index of the catalog's last commit
    */
   commit(last: EntryId, before: LogIndex): void {
     const { catalog } = this.#parts;
@@ -611,7 +684,7 @@ export class NamedDatabases {
     this.quarantines.save();
   }
 
-  /** Raises the floors of the synced files, in the open transaction of main.db. */
+  /** Raises the floors of the synced files, in the open transaction of the catalog. */
   recordSynced(): void {
     for (const id of this.#synced) {
       this.#parts.catalog.synced(id);
@@ -623,7 +696,7 @@ export class NamedDatabases {
   /** Writes some files to disk, starting with the lowest floor. @returns whether the next commit will raise any floor */
   sync(countMax = SYNCS_MAX): boolean {
     let count = 0;
-    const before = this.#synced.size;
+    const dirs = new Set<string>();
     for (const id of this.#floors.keys()) {
       if (count === countMax) break;
       if (this.#synced.has(id)) continue;
@@ -633,8 +706,9 @@ export class NamedDatabases {
       if (this.#syncWal(id) || row !== undefined) count += 1;
       this.#inherited.delete(id);
       this.#synced.add(id);
+      dirs.add(dirname(this.#path(id)));
     }
-    if (this.#synced.size > before && existsSync(this.#dir)) syncPathNow(this.#dir);
+    for (const dir of dirs) if (existsSync(dir)) syncPathNow(dir);
     return this.#synced.size > 0;
   }
 
@@ -642,7 +716,7 @@ export class NamedDatabases {
   commitDurably(database: ReplicatedDatabase, last: EntryId): void {
     if (database.applied.index <= last.index) database.commit(last);
     this.#syncWal(database.id ?? 0);
-    syncPathNow(this.#dir);
+    syncPathNow(dirname(this.#path(database.id ?? 0)));
   }
 
   /**
@@ -668,7 +742,7 @@ export class NamedDatabases {
    * Restores the commits that a power cut has taken, as `StateMachine.recover` describes. The entries of a quarantined database
    * are saved instead.
    *
-   * @param applied the index of main.db
+   * @param applied the index of the catalog
    */
   recover(entries: readonly Entry[], applied: LogIndex): LogIndex | null {
     this.#behind ??= new Map([...this.#inherited].filter(([, row]) => this.#isBehind(row)));
@@ -742,55 +816,15 @@ export class NamedDatabases {
     if (names?.size === 0) return [];
     this.#written = new Set();
     if (names === null) return null;
-    return [...names].flatMap((name) => {
+    const keys: string[] = [];
+    for (const name of names) {
       const tables =
         this.#openByName.get(name)?.database.connection.requests.written.take() ?? null;
-      return tables === null
-        ? [tableKey(name)]
-        : ["", ...tables].map((table) => tableKey(name, table));
-    });
-  }
-}
-
-export function diverged({ index, found: digest, detail }: DigestMismatch): DatabaseFault {
-  const reason = `log entry ${index} had other effects here than on its leader: ${detail}`;
-  return new DatabaseFault({ cause: "diverged", reason, mismatch: { index, digest, detail } });
-}
-
-function requireIndex(index: LogIndex, atLeast: LogIndex): void {
-  if (index >= atLeast) return;
-  throw new DatabaseFault({
-    cause: "failed",
-    reason: `its file is at log index ${index} instead of ${atLeast}`,
-  });
-}
-
-function isOutOfDescriptors(): boolean {
-  const files: number[] = [];
-  try {
-    // A database needs three, and a checkpoint one more.
-    while (files.length < 4) files.push(openSync(process.execPath, "r"));
-    return false;
-  } catch (error) {
-    return /^E[MN]FILE$/.test((error as NodeJS.ErrnoException).code ?? "");
-  } finally {
-    for (const file of files) closeSync(file);
-  }
-}
-
-function indexOf(database: Database): LogIndex {
-  return Number(database.prepare("SELECT applied_index FROM main.balsa_meta").pluck().get() ?? -1);
-}
-
-function inodeOf(path: string): number | undefined {
-  return statSync(path, { throwIfNoEntry: false })?.ino;
-}
-
-/** Reads a file's index at a fraction of the cost of opening it for writing. Returns -1 if it cannot be read. */
-function storedIndex(path: string): LogIndex {
-  try {
-    return withDatabaseFile(path, { readonly: true }, indexOf);
-  } catch {
-    return -1;
+      if (name === MAIN && tables === null) return null;
+      if (tables === null) keys.push(tableKey(name));
+      else if (name === MAIN) keys.push(...tables);
+      else keys.push(...["", ...tables].map((table) => tableKey(name, table)));
+    }
+    return keys;
   }
 }

@@ -1,14 +1,20 @@
 /**
- * One database of the state machine: its connection, sessions and settings.
+ * One file of the state machine, which is a database or the catalog: its connection, sessions and settings.
  *
  * A write depends on one database and changes only that database, so its file can be committed and replayed on its own.
  * state-machine.ts decides when to commit, and in which order.
  */
 
+import { CATALOG } from "../../model/databases.ts";
 import { BalsaError, failure, toFailure } from "../../model/errors.ts";
 import type { Limits } from "../../model/limits.ts";
-import { type ClusterSettings, isSwitch, LIBSQL_KEYS, type Setting } from "../../model/settings.ts";
-import { withoutForeignKeys } from "../../model/write-action.ts";
+import {
+  type ClusterSettings,
+  isOfDatabase,
+  LIBSQL_KEYS,
+  type Setting,
+} from "../../model/settings.ts";
+import { batchBytes, type WriteAction, withoutForeignKeys } from "../../model/write-action.ts";
 import type { DigestMismatch, ExecuteJob, ExecuteOutcome, Verdict } from "../../ports/engine.ts";
 import type { Entry, EntryId } from "../../raft/entry.ts";
 import { messageOf } from "../../std/error-message.ts";
@@ -58,9 +64,9 @@ export interface LeaderParts {
 
 export interface ReplicatedDatabaseParts {
   readonly leader: LeaderParts;
-  /** The id of a named database. It is absent for main. */
+  /** The database's id. It is absent for the catalog. */
   readonly id?: number;
-  /** Returns the named databases. It is absent in all databases but main. */
+  /** Returns the databases. It is present only for the catalog. */
   named?(): {
     plan(change: CatalogChange, context: WriteContext): CatalogAction;
     change(action: CatalogAction, timeMs: number): void;
@@ -94,10 +100,15 @@ const ALREADY_ENDED: ExecuteOutcome = {
   ),
 };
 
+const NO_SQL: ExecuteOutcome = {
+  kind: "failure",
+  failure: failure("REFUSED", `"${CATALOG}" stands for the list of databases, and runs no SQL`),
+};
+
 /** Throws EngineFault if the file or the host fails. The instance must not be used after that. */
 export class ReplicatedDatabase {
   readonly connection: WriterConnection;
-  /** Only main has tokens. */
+  /** Only the catalog has tokens. */
   readonly tokens: TokenTable;
   readonly #limits: Limits;
   readonly #sessionLimits: SessionLimits;
@@ -140,7 +151,7 @@ export class ReplicatedDatabase {
     return stored;
   }
 
-  /** The id of a named database, or undefined for main. */
+  /** The database's id, or undefined for the catalog. */
   get id(): number | undefined {
     return this.#parts.id;
   }
@@ -231,12 +242,13 @@ export class ReplicatedDatabase {
    */
   execute({ action, isEarly = false }: ExecuteJob, context: WriteContext): ExecuteOutcome {
     if (action.kind === "setting") {
-      if (this.#parts.id === undefined || isSwitch(action.setting.name))
+      if (this.#parts.id === undefined || isOfDatabase(action.setting.name))
         return this.#set(context, action.setting);
       const message =
         "this setting applies to the whole cluster: change it without naming a database";
       return { kind: "failure", failure: failure("REFUSED", message) };
     }
+    if (this.#parts.id === undefined && runsSql(action)) return NO_SQL;
     const { settings, requests, transactions } = this.connection;
     const isFirst = action.kind === "batch" || action.kind === "begin";
     if (isFirst && context.writeOptions?.foreignKeys === false) settings.suspendKeys();
@@ -302,7 +314,10 @@ export class ReplicatedDatabase {
     let action: CatalogAction;
     try {
       if (named === undefined)
-        throw new BalsaError("REFUSED", "databases are created and dropped through main");
+        throw new BalsaError(
+          "REFUSED",
+          `databases are created and dropped through the database "${CATALOG}"`,
+        );
       action = named.plan(decodeCatalogChange(batch), context);
     } catch (error) {
       if (!(error instanceof BalsaError)) throw error;
@@ -495,7 +510,7 @@ export class ReplicatedDatabase {
     const { action } = command;
     if (index <= this.applied.index || action.kind === "verdict" || action.kind === "content")
       return null;
-    // The term of the preceding entry is unknown, but only that of main.db is ever used.
+    // The term of the preceding entry is unknown, but only that of the catalog is ever used.
     if (needsOwnTransaction(command)) this.commit({ index: index - 1, term });
     const difference = this.apply(entry, command, action);
     if (difference === null && needsOwnTransaction(command)) this.commit({ index, term });
@@ -530,7 +545,7 @@ export class ReplicatedDatabase {
         return { digest: 0, result: NOT_APPLIED, wrote: true };
       case "catalog": {
         const named = this.#parts.named?.();
-        if (named === undefined) return "only main has a catalog";
+        if (named === undefined) return "only the catalog lists databases";
         return (
           named.apply(action, command.timeMs) ?? { digest: 0, result: SETTING_DONE, wrote: true }
         );
@@ -554,6 +569,11 @@ export class ReplicatedDatabase {
       return describe(toStatementFailure(error, 0));
     }
   }
+}
+
+function runsSql(action: WriteAction): boolean {
+  if (action.kind === "batch") return !isCatalogChange(action.batch);
+  return batchBytes(action) > 0 || action.kind === "run";
 }
 
 /** Whether the entry changes a pragma that SQLite can change only between transactions. */

@@ -30,7 +30,7 @@ const DROP_FIX =
 
 export interface SpaceGuardOptions {
   readonly path: string;
-  /** The path of main.db, if this is a named database. A disk's capacity is the size that main.db could reach. */
+  /** The path of main.db, if this is another file. A disk's capacity is the size that main.db could reach. */
   readonly mainPath?: string | undefined;
   readonly minFreeBytes: number;
   /** Returns the limit set by the node, or null while log entries are being applied, because those are never rejected. */

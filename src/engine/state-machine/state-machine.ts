@@ -5,13 +5,28 @@
  * executes log entries with `apply`. Both paths produce the same data. The caller decides when to commit.
  */
 
+import { existsSync, mkdirSync } from "node:fs";
+import { dirname } from "node:path";
 import { databaseOfUser, outsideDatabase } from "../../model/database-tokens.ts";
-import { isMain, isStagingName, noSuchDatabase } from "../../model/databases.ts";
+import {
+  CATALOG,
+  isMain,
+  isStagingName,
+  MAIN,
+  MAIN_ID,
+  noSuchDatabase,
+} from "../../model/databases.ts";
 import { BalsaError, type Failure, failure, toFailure } from "../../model/errors.ts";
 import type { KnownExtension } from "../../model/extension.ts";
 import { DEFAULT_LIMITS, type Limits, NO_SPACE_LIMIT } from "../../model/limits.ts";
 import { databaseRepairing, type QuarantineRequest } from "../../model/quarantine.ts";
-import type { AutoVacuum } from "../../model/settings.ts";
+import {
+  type AutoVacuum,
+  type ClusterSettings,
+  combineSettings,
+  DEFAULT_SETTINGS,
+  isOfDatabase,
+} from "../../model/settings.ts";
 import {
   ANONYMOUS,
   includesRole,
@@ -31,6 +46,7 @@ import type {
 } from "../../ports/engine.ts";
 import type { Configuration, Entry, EntryId, LogIndex } from "../../raft/entry.ts";
 import { messageOf } from "../../std/error-message.ts";
+import { fileSize, PRIVATE_DIRECTORY, syncPathNow } from "../../std/files.ts";
 import { invariant } from "../../std/invariant.ts";
 import { isActivation, isCatalogChange, repairedName } from "../../wire/catalog-codec.ts";
 import { decodeConfiguration, encodeConfiguration } from "../../wire/configuration-codec.ts";
@@ -41,7 +57,7 @@ import { EngineFault, FileChanged, isSqliteError } from "../engine-fault.ts";
 import type { EngineSpace, NamedUsage } from "../ipc/process-engines.ts";
 import { type LoadedProcedures, NO_PROCEDURES } from "../procedure/procedure-module.ts";
 import { Repairs } from "../quarantine/repairs.ts";
-import { Catalog } from "./catalog.ts";
+import { Catalog, catalogPath } from "./catalog.ts";
 import { compare, VerdictState } from "./majority-verdict.ts";
 import { MoveTable } from "./move-table.ts";
 import { NamedDatabases } from "./named-databases.ts";
@@ -55,10 +71,10 @@ import {
 } from "./replicated-database.ts";
 import { DEFAULT_SESSION_LIMITS, type SessionLimits } from "./sessions.ts";
 import { type Checkpoint, NO_WAL, type WalSize } from "./wal-state.ts";
-import type { WriterConnectionOptions } from "./writer-connection.ts";
+import type { WriterConnection, WriterConnectionOptions } from "./writer-connection.ts";
 
 export interface StateMachineOptions {
-  /** The database file, which is created if it is missing. Tests can use `:memory:`. */
+  /** The path of main.db, which determines the others (catalog.ts). A new catalog creates the file if it is missing. */
   readonly path: string;
   readonly limits?: Limits;
   readonly sessionLimits?: SessionLimits;
@@ -80,6 +96,8 @@ export interface StateMachineOptions {
   readonly procedures?: () => LoadedProcedures;
   /** `FileSeal.takeStamps`. Without it, the stamps are read from the files. */
   readonly takeStamps?: () => string | null;
+  /** Called after the connection to main.db has been closed. The file may then be replaced. */
+  readonly mainClosed?: () => void;
 }
 
 export interface Applied {
@@ -95,11 +113,11 @@ const TOKEN_ENDED = failure(
   "the token was removed or expired while the request waited",
 );
 
-/** Throws EngineFault if the file or the host fails. The instance must not be used after that. */
+/** Throws EngineFault if the catalog or the host fails. The instance must not be used after that. */
 export class StateMachine {
   trace: ((id: number) => void) | null = null;
   readonly #options: StateMachineOptions;
-  #main: ReplicatedDatabase;
+  #catalog: ReplicatedDatabase;
   #named: NamedDatabases;
   #ownership: Ownership;
   #repairs: Repairs;
@@ -121,15 +139,20 @@ export class StateMachine {
   /** Whether this writer produced the most recent SQL entry, in which case its engine is already recorded in the log. */
   #isEngineLogged = false;
   #spaceLimit = NO_SPACE_LIMIT;
-  /** Whether the WAL of main.db may have old pages with the saved entries of a dropped database. */
+  /** Whether the WAL of the catalog may have old pages with the saved entries of a dropped database. */
   #hasDroppedInWal = false;
+  /** The settings of the catalog and of main, and their combination. Those of main are kept while it is closed. */
+  #settings = { catalog: DEFAULT_SETTINGS, main: DEFAULT_SETTINGS, both: DEFAULT_SETTINGS };
 
   readonly space: EngineSpace = {
     setLimit: (limit) => {
       this.#spaceLimit = limit;
     },
-    usedBytes: () => this.#main.connection.space.usedBytes(),
-    isWalTooLarge: () => this.#main.connection.space.isWalTooLarge(),
+    usedBytes: () =>
+      this.#named.inMain(({ space }) => space.usedBytes()) ?? fileSize(this.#options.path),
+    isWalTooLarge: () =>
+      this.#catalog.connection.space.isWalTooLarge() ||
+      this.#named.inMain(({ space }) => space.isWalTooLarge()) === true,
   };
 
   readonly #leaderParts: LeaderParts = {
@@ -145,9 +168,9 @@ export class StateMachine {
   /** Opens the file and takes it over from an earlier writer. */
   constructor(options: StateMachineOptions) {
     this.#options = options;
-    this.#main = this.#connectMain();
+    this.#catalog = this.#connectCatalog();
     [this.#named, this.#ownership, this.#repairs] = this.#load();
-    if (this.#named.quarantines.hasUnsaved) this.#commit(this.#main.applied);
+    if (this.#named.quarantines.hasUnsaved) this.#commit(this.#catalog.applied);
   }
 
   get health(): DatabaseHealth {
@@ -155,17 +178,27 @@ export class StateMachine {
   }
 
   get state(): EngineState {
-    const { applied, connection } = this.#main;
+    const { applied } = this.#catalog;
     return {
       appliedIndex: applied.index,
       appliedTerm: applied.term,
       floor: Math.min(applied.index, this.#named.floor),
       timeMs: this.#timeMs,
       configuration: this.#configuration,
-      settings: connection.settings.stored,
+      settings: this.#storedSettings(),
       originIndex: this.#originIndex,
       settled: this.#verdicts.applied,
     };
+  }
+
+  /** Returns the same object until a setting changes. */
+  #storedSettings(): ClusterSettings {
+    const known = this.#settings;
+    const catalog = this.#catalog.connection.settings.stored;
+    const main = this.#named.main?.connection.settings.stored ?? known.main;
+    if (catalog !== known.catalog || main !== known.main)
+      this.#settings = { catalog, main, both: combineSettings(catalog, main) };
+    return this.#settings.both;
   }
 
   // --- executing requests on the leader -----------------------------------------------------------------------
@@ -175,7 +208,7 @@ export class StateMachine {
    * @param delayMs returns the time elapsed since the job's log time, which is added to the entry's commit time
    */
   execute(job: ExecuteJob, delayMs: () => number = NO_DELAY): ExecuteOutcome {
-    const main = this.#main;
+    const catalog = this.#catalog;
     this.#jobMs = job.timeMs;
     this.#delayMs = delayMs;
     // Log time never goes backward.
@@ -185,13 +218,13 @@ export class StateMachine {
       this.#denial(job) ??
       (isSetting
         ? null
-        : main.connection.settings.otherEngine(this.#options.engineVersion || null));
+        : catalog.connection.settings.otherEngine(this.#options.engineVersion || null));
     if (refusal !== null) return { kind: "failure", failure: refusal };
     let database: ReplicatedDatabase;
     try {
       database = this.#databaseOf(context);
       const name =
-        job.action.kind === "batch" && database === main ? repairedName(job.action.batch) : null;
+        job.action.kind === "batch" && database === catalog ? repairedName(job.action.batch) : null;
       if (name !== null) return this.#rebuild(name);
     } catch (error) {
       if (!(error instanceof BalsaError)) throw error;
@@ -203,7 +236,7 @@ export class StateMachine {
     try {
       outcome = database.execute(job, context);
     } catch (error) {
-      if (database !== main) return this.#failed(database, job, error);
+      if (database !== catalog) return this.#failed(database, job, error);
       // If the file has been changed, no transaction has begun, and `apply` must report the change too.
       if (error instanceof FileChanged) this.#leading = wasLeading;
       throw error;
@@ -215,7 +248,7 @@ export class StateMachine {
     return outcome;
   }
 
-  /** Quarantines a named database if a request has found a fault in it. Any other error is due to the request. */
+  /** Quarantines a database if a request has found a fault in it. Any other error is due to the request. */
   #failed(
     database: ReplicatedDatabase,
     { writeOptions }: ExecuteJob,
@@ -225,7 +258,7 @@ export class StateMachine {
     const id = database.id ?? 0;
     this.#named.fail(id, this.#named.faultOf(error));
     this.#hasLostRequests ||= database.hasProposals || this.#holder !== null;
-    const name = writeOptions?.database ?? "";
+    const name = writeOptions?.database ?? MAIN;
     const why = toFailure(databaseRepairing(name, this.#named.quarantines.get(id)));
     return { kind: this.#hasLostRequests ? "broken" : "failure", failure: why };
   }
@@ -233,27 +266,26 @@ export class StateMachine {
   /** Repairs a database on an administrator's request. Nothing is logged, because the other nodes fetch the result. */
   #rebuild(name: string): ExecuteOutcome {
     if (this.#leading) return { kind: "needsOwnTransaction" };
-    const row = new Catalog(this.#main.connection.database).byName(name);
-    if (row === undefined && !isMain(name)) throw noSuchDatabase(name);
-    if (row !== undefined) this.#repairs.rebuild(row, this.#main.applied);
-    this.#commit(this.#main.applied);
+    const row = new Catalog(this.#catalog.connection.database).byName(name);
+    if (row === undefined) throw noSuchDatabase(name);
+    this.#repairs.rebuild(row, this.#catalog.applied);
+    this.#named.openMain();
+    this.#commit(this.#catalog.applied);
     return { kind: "answer", result: SETTING_DONE, index: 0 };
   }
 
   #databaseOf(job: ExecuteJob): ReplicatedDatabase {
     const { action, writeOptions, timeMs } = job;
     const ofToken =
-      action.kind === "setting" ? this.#main.tokens.databaseOf(action.setting) : undefined;
+      action.kind === "setting" ? this.#catalog.tokens.databaseOf(action.setting) : undefined;
     if (ofToken !== undefined) this.#ownership.requireUnmoved(ofToken, timeMs);
-    const name = writeOptions?.database;
-    // A client can roll back a transaction before it learns that the database does not exist.
-    if (isMain(name) || action.kind === "rollback") return this.#holder ?? this.#main;
     if (this.#holder !== null) return this.#holder;
-    if (activatesOwnDatabase(job)) return this.#main;
+    if (isForCatalog(job)) return this.#catalog;
+    const name = writeOptions?.database ?? MAIN;
     this.#ownership.admit(name, job);
     const database = this.#named.byName(name);
     // A leader has applied its whole log. A file that is still ahead would not commit its writes.
-    if (database.applied.index <= this.#main.applied.index) return database;
+    if (database.applied.index <= this.#catalog.applied.index) return database;
     this.#named.fail(database.id ?? 0, {
       cause: "changed",
       reason: "its file has entries that are not in the log",
@@ -270,7 +302,7 @@ export class StateMachine {
       (action.kind === "batch" && isCatalogChange(action.batch) && !activatesOwnDatabase(job)) ||
       isStagingName(writeOptions?.database ?? "");
     const needed = isAdmin ? "admin" : "write";
-    const { users } = this.#main.settings;
+    const { users } = this.#catalog.settings;
     const role = roleOf(users, user);
     if (role !== null) {
       if (token !== undefined && userOfToken(users, token, timeMs) !== user) return TOKEN_ENDED;
@@ -278,7 +310,7 @@ export class StateMachine {
     }
     const database = databaseOfUser(user);
     if (database === null) return permissionDenied(user, needed);
-    const own = this.#main.tokens.find(token ?? "");
+    const own = this.#catalog.tokens.find(token ?? "");
     if (own?.database !== database || isExpired(own, timeMs)) return TOKEN_ENDED;
     if (isAdmin || writeOptions?.database !== database) return outsideDatabase(database);
     return own.role === "write" ? null : permissionDenied(user, needed);
@@ -289,7 +321,7 @@ export class StateMachine {
    * before an interactive transaction resumes, which is the only time when a checkpoint is possible.
    */
   commit(last: EntryId, committed = (): void => {}): void {
-    invariant(last.index >= this.#main.applied.index, "the applied index must not decrease");
+    invariant(last.index >= this.#catalog.applied.index, "the applied index must not decrease");
     if (this.#hasLostRequests)
       throw new EngineFault("a database has failed in the open transaction");
     const holder = this.#holder;
@@ -305,23 +337,26 @@ export class StateMachine {
     holder.resume(interrupted);
   }
 
-  /** Commits main.db last, so that no file lacks an entry up to its index unless the power fails. */
+  /** Commits the catalog last, so that no file lacks an entry up to its index unless the power fails. */
   #commit(last: EntryId): void {
-    const main = this.#main;
-    main.begin();
-    this.#named.commit(last, main.applied.index);
-    main.timeMs = this.#timeMs;
-    main.commit(last);
+    const catalog = this.#catalog;
+    catalog.begin();
+    this.#named.commit(last, catalog.applied.index);
+    catalog.timeMs = this.#timeMs;
+    catalog.commit(last);
     this.#leading = false;
   }
 
   /** Stores new quarantines and runs the waiting repairs, unless a leader's transaction is open. */
   #maintain(): void {
     if (this.#leading) return;
-    const main = this.#main;
-    if (this.#repairs.jobs.length > 0) this.#repairs.run(main.applied);
-    if (this.#named.quarantines.hasUnsaved || main.connection.database.inTransaction)
-      this.#commit(main.applied);
+    const catalog = this.#catalog;
+    if (this.#repairs.isDue) {
+      this.#repairs.run(catalog.applied);
+      this.#named.openMain();
+    }
+    if (this.#named.quarantines.hasUnsaved || catalog.connection.database.inTransaction)
+      this.#commit(catalog.applied);
   }
 
   quarantine(requests: readonly QuarantineRequest[]): void {
@@ -336,14 +371,13 @@ export class StateMachine {
 
   /** Returns the tables that may have changed since the last call, or null if any table may have. Call it after a commit. */
   takeWrittenTables(): string[] | null {
-    const [own, named] = [this.#main.connection.requests.written.take(), this.#named.takeWritten()];
-    return own && named && [...own, ...named];
+    return this.#named.takeWritten();
   }
 
   /** Stores the cluster membership in the file, because the log entries that contain it may be compacted. */
   configure(configuration: Configuration): void {
     this.#configuration = configuration;
-    this.#main.connection.meta.configure(encodeConfiguration(configuration));
+    this.#catalog.connection.meta.configure(encodeConfiguration(configuration));
   }
 
   // --- applying entries ---------------------------------------------------------------------------------------
@@ -359,7 +393,7 @@ export class StateMachine {
     // Every leader starts its term by applying an entry, so the engine is logged again after each election.
     this.#isEngineLogged = false;
     const { from, to } = this.#verdicts.rangeIn(entries);
-    let applied: Applied = { last: this.#main.applied, mismatch: null };
+    let applied: Applied = { last: this.#catalog.applied, mismatch: null };
     if (from > 0) applied = this.#applyTogether(entries.slice(0, from));
     for (let at = from; at < to && applied.mismatch === null; at += 1) {
       applied = this.#applyUnderVerdict(entries[at] as Entry);
@@ -377,29 +411,29 @@ export class StateMachine {
    */
   #applyUnderVerdict(entry: Entry): Applied {
     const { index, term } = entry;
-    const before = this.#main.applied;
+    const before = this.#catalog.applied;
     const verdict = this.#verdicts.at(index);
     const problem = this.#verdicts.problem(index);
     if (problem !== null) return { last: before, mismatch: problem };
     const difference = entry.kind === "command" ? this.#applyEntry(entry, before) : null;
     const found = difference?.mismatch ?? null;
-    if (found?.isUnknown === true) return { last: this.#main.applied, mismatch: found };
+    if (found?.isUnknown === true) return { last: this.#catalog.applied, mismatch: found };
     const isFirst = index === verdict.index;
     const mismatch = isFirst ? compare(verdict, found) : null;
     const command = entry.kind === "command" ? decodeCommand(entry.payload) : null;
     if (mismatch !== null || difference?.keep === null) {
       this.#reopen();
-      if (mismatch !== null) return { last: this.#main.applied, mismatch };
+      if (mismatch !== null) return { last: this.#catalog.applied, mismatch };
     } else difference?.keep();
     if (command !== null) this.#timeMs = Math.max(this.#timeMs, commitTimeOf(command));
-    if (isFirst) this.#main.setVerdict(verdict);
+    if (isFirst) this.#catalog.setVerdict(verdict);
     this.#commit({ index, term });
     if (isFirst) this.#verdicts.applied = verdict;
-    return { last: this.#main.applied, mismatch: null };
+    return { last: this.#catalog.applied, mismatch: null };
   }
 
   #applyTogether(entries: readonly Entry[]): Applied {
-    let last = this.#main.applied;
+    let last = this.#catalog.applied;
     for (const entry of entries) {
       if (entry.index !== last.index + 1) {
         throw new EngineFault(`entry ${entry.index} does not follow ${last.index}`);
@@ -432,10 +466,10 @@ export class StateMachine {
       return mismatch && { mismatch, keep: null };
     }
     const isApart = needsOwnTransaction(command) || this.#named.isCommitDue;
-    if (isApart && before.index > this.#main.applied.index) this.#commit(before);
+    if (isApart && before.index > this.#catalog.applied.index) this.#commit(before);
     const difference =
       command.database === undefined
-        ? this.#main.apply(entry, command, action)
+        ? this.#catalog.apply(entry, command, action)
         : this.#named.applyEntry(command.database, entry, command, action);
     if (difference !== null) return difference;
     this.#timeMs = Math.max(this.#timeMs, commitTimeOf(command));
@@ -451,21 +485,21 @@ export class StateMachine {
   #applyBefore(entries: readonly Entry[], differing: Entry, mismatch: DigestMismatch): Applied {
     this.#reopen();
     // Some entries may already be committed, such as those that precede a setting.
-    const { index: from } = this.#main.applied;
+    const { index: from } = this.#catalog.applied;
     const before = entries.filter(({ index }) => index > from && index < differing.index);
-    if (before.length === 0) return { last: this.#main.applied, mismatch };
+    if (before.length === 0) return { last: this.#catalog.applied, mismatch };
     const { last, mismatch: earlier } = this.#applyTogether(before);
     return { last, mismatch: earlier ?? mismatch };
   }
 
   /**
-   * Restores the commits that a power cut has taken from named databases. Call it before `apply` and `execute`: first without
+   * Restores the commits that a power cut has taken from the databases. Call it before `apply` and `execute`: first without
    * entries, and then with the entries from the returned index on, up to the applied index.
    *
    * @returns the index of the next entry that is needed, or null when all files are complete
    */
   recover(entries: readonly Entry[]): LogIndex | null {
-    const next = this.#named.recover(entries, this.#main.applied.index);
+    const next = this.#named.recover(entries, this.#catalog.applied.index);
     if (next === null) this.#repairs.confirmAll();
     this.#maintain();
     return next;
@@ -473,35 +507,35 @@ export class StateMachine {
 
   // --- the files ----------------------------------------------------------------------------------------------
 
-  /** Returns 0 while a transaction is open. */
+  /** Returns the size of main's WAL, or 0 while a transaction is open. SQLite checkpoints the other files by itself. */
   walSize(): WalSize {
-    const { database, wal } = this.#main.connection;
-    return database.inTransaction ? NO_WAL : wal.size();
+    const size = this.#named.inMain(({ database, wal }) =>
+      database.inTransaction ? NO_WAL : wal.size(),
+    );
+    return size ?? NO_WAL;
   }
 
-  /** Copies as much of the WAL as readers allow into the database file, and syncs it. Returns null if a transaction is open. */
+  /**
+   * Syncs the databases, and copies as much of the WALs of main and the catalog into their files as readers allow.
+   * Returns null if a transaction is open.
+   */
   checkpoint(): Checkpoint | null {
-    const { database, wal, space } = this.#main.connection;
-    if (database.inTransaction || this.#named.hasTransaction) return null;
-    const isTooLarge = space.isWalTooLarge();
-    if (isTooLarge) {
-      wal.checkSameFiles();
-      wal.trim();
-    }
+    const { connection } = this.#catalog;
+    if (this.#leading || connection.database.inTransaction || this.#named.hasTransaction)
+      return null;
+    const isMainCopied = this.#named.inMain(checkpointFile) !== false;
     // On a full disk, even this commit could fail, so the floor rises only with the next entry.
-    if (this.#named.sync() && space.isAmple()) this.#commit(this.#main.applied);
+    if (this.#named.sync() && connection.space.isAmple()) this.#commit(this.#catalog.applied);
     this.#maintain();
-    const checkpoint = wal.checkpoint();
-    if (!checkpoint.complete) return checkpoint;
+    if (!checkpointFile(connection)) return { complete: false };
     if (this.#named.removeUnlisted()) this.#hasDroppedInWal = true;
-    if ((isTooLarge || this.#hasDroppedInWal) && wal.truncateUnlessRead())
-      this.#hasDroppedInWal = false;
-    return checkpoint;
+    if (this.#hasDroppedInWal && connection.wal.truncateUnlessRead()) this.#hasDroppedInWal = false;
+    return { complete: isMainCopied };
   }
 
-  /** Does nothing while a transaction is open. @throws FileChanged if another program has written to the file */
+  /** Does nothing while a transaction is open. @throws FileChanged if another program has written to the catalog */
   detectChange(): void {
-    this.#main.detectChange();
+    this.#catalog.detectChange();
     this.#named.detectChange();
     this.#maintain();
   }
@@ -516,8 +550,8 @@ export class StateMachine {
 
   /** Rolls back any open transaction and copies the whole WAL into the file. Returns false if a reader blocked it. */
   emptyWal(): boolean {
-    const { database, wal, space } = this.#main.connection;
-    this.#main.rollback();
+    const { database, wal, space } = this.#catalog.connection;
+    this.#catalog.rollback();
     this.#named.shutDown();
     const record = database.transaction(() => {
       this.#named.recordSynced();
@@ -530,57 +564,74 @@ export class StateMachine {
   /** Rolls back an open transaction, checkpoints, and closes the file. */
   close(): void {
     this.#named.close();
-    this.#main.close();
+    this.#catalog.close();
   }
 
   /** Rolls back, and replaces the connection. */
   #reopen(): void {
     const [{ quarantined }, { jobs }] = [this.health, this.#repairs];
     this.#named.close();
-    this.#main.rollback();
-    this.#main.detectChange();
+    this.#catalog.rollback();
+    this.#catalog.detectChange();
     // Preserve the configuration, which may not have been stored yet and will not be sent again.
     const configuration = this.#configuration;
-    // An in-memory database would be lost if its connection were closed.
-    if (this.#options.path !== ":memory:") {
-      this.close();
-      this.#main = this.#connectMain();
-    }
+    this.close();
+    this.#catalog = this.#connectCatalog();
     [this.#named, this.#ownership, this.#repairs] = this.#load();
     for (const request of quarantined) this.#named.quarantines.add(request);
     this.#repairs.jobs.push(...jobs);
     if (configuration !== null) this.configure(configuration);
   }
 
-  #connectionOptions(): WriterConnectionOptions {
+  #connectionOptions(path: string): WriterConnectionOptions {
     const { limits = DEFAULT_LIMITS, sessionLimits = DEFAULT_SESSION_LIMITS } = this.#options;
     const spaceLimit = () => (this.#leading ? this.#spaceLimit : null);
-    return { ...this.#options, limits, sessionLimits, spaceLimit };
+    const mainPath = path === this.#options.path ? undefined : this.#options.path;
+    return { ...this.#options, path, mainPath, limits, sessionLimits, spaceLimit };
   }
 
-  #connectMain(): ReplicatedDatabase {
-    const parts = { leader: this.#leaderParts, named: () => this.#ownership };
-    return new ReplicatedDatabase(this.#connectionOptions(), parts);
+  #connect(path: string, id: number): ReplicatedDatabase {
+    return new ReplicatedDatabase(this.#connectionOptions(path), { leader: this.#leaderParts, id });
   }
 
-  /** Reads the committed state of main.db. @returns the databases in its catalog */
+  #connectCatalog(): ReplicatedDatabase {
+    const mainPath = this.#options.path;
+    const path = catalogPath(mainPath);
+    if (!existsSync(dirname(path))) mkdirSync(dirname(path), PRIVATE_DIRECTORY);
+    const options = {
+      ...this.#connectionOptions(path),
+      extensions: [],
+      autoVacuum: "none",
+    } as const;
+    const file = new ReplicatedDatabase(options, {
+      leader: this.#leaderParts,
+      named: () => this.#ownership,
+    });
+    const catalog = new Catalog(file.connection.database);
+    if (catalog.exists) return file;
+    // Closing the only connection moves everything into the file, and syncs it.
+    this.#connect(mainPath, MAIN_ID).close();
+    syncPathNow(dirname(mainPath));
+    catalog.create();
+    return file;
+  }
+
+  /** Reads the committed state of the catalog. @returns its databases */
   #load(): [NamedDatabases, Ownership, Repairs] {
-    const { configuration, originIndex, settled, timeMs } = this.#main.load();
-    const { meta, database } = this.#main.connection;
+    const { configuration, originIndex, settled, timeMs } = this.#catalog.load();
+    const { meta, database } = this.#catalog.connection;
     meta.claim(database);
     this.#originIndex = originIndex;
     this.#verdicts.applied = settled;
     this.#configuration = configuration === null ? null : decodeConfiguration(configuration);
     this.#timeMs = timeMs;
-    const { path: mainPath, openDatabases: openMax = OPEN_DATABASES, takeStamps } = this.#options;
-    const connect = (path: string, id: number) => {
-      const options = { ...this.#connectionOptions(), path, mainPath };
-      return new ReplicatedDatabase(options, { leader: this.#leaderParts, id });
-    };
-    const { tokens } = this.#main;
+    const { path: mainPath, openDatabases: openMax = OPEN_DATABASES } = this.#options;
+    const { takeStamps, mainClosed } = this.#options;
+    const connect = (path: string, id: number) => this.#connect(path, id);
+    const { tokens } = this.#catalog;
     const tables = { catalog: new Catalog(database), moves: new MoveTable(database), tokens };
-    const { space } = this.#main.connection;
-    const begin = () => this.#main.begin();
+    const { space } = this.#catalog.connection;
+    const begin = () => this.#catalog.begin();
     const trace = (id: number) => this.trace?.(id);
     const named = new NamedDatabases({
       ...tables,
@@ -589,6 +640,7 @@ export class StateMachine {
       connect,
       space,
       takeStamps,
+      mainClosed,
       begin,
       trace,
     });
@@ -599,6 +651,29 @@ export class StateMachine {
       new Repairs({ catalog: tables.catalog, mainPath, extensions, named, begin }),
     ];
   }
+}
+
+/** Checkpoints a file, and frees the space of its WAL if the disk needs it. @returns whether everything was copied */
+function checkpointFile({ wal, space }: WriterConnection): boolean {
+  const isTooLarge = space.isWalTooLarge();
+  if (isTooLarge) {
+    wal.checkSameFiles();
+    wal.trim();
+  }
+  const { complete } = wal.checkpoint();
+  if (complete && isTooLarge) wal.truncateUnlessRead();
+  return complete;
+}
+
+function isForCatalog(job: ExecuteJob): boolean {
+  const { action, session, writeOptions } = job;
+  const name = writeOptions?.database;
+  // A client can roll back a transaction before it learns that the database does not exist.
+  if (name === CATALOG || action.kind === "rollback") return true;
+  if (!isMain(name)) return activatesOwnDatabase(job);
+  if (action.kind === "setting") return !isOfDatabase(action.setting.name);
+  // A session belongs to the database that has opened it.
+  return session === 0 && action.kind === "batch" && isCatalogChange(action.batch);
 }
 
 /** Whether a client is completing the move of the database that it writes to. It may make no other catalog change. */

@@ -1,5 +1,5 @@
 /**
- * The tokens that are limited to one database: a table in main.db, which the first of them creates.
+ * The tokens that are limited to one database: a table in catalog.db, which the first of them creates.
  *
  * They are added and removed by the same settings as users' tokens, but there are too many to store them with the settings.
  * The settings only count the revocations, which tells a node when to check the tokens that it has cached.
@@ -30,7 +30,7 @@ CREATE INDEX IF NOT EXISTS balsa_token_database ON balsa_token(database)`;
 
 const SELECT = "SELECT sha256, database, role, expires_ms AS expiresMs FROM main.balsa_token";
 
-/** Reads the tokens through a connection to main.db, in that connection's transaction. */
+/** Reads the tokens through a connection to catalog.db, in that connection's transaction. */
 export class TokenReader {
   readonly #database: Database;
   #select: { readonly [key in "sha256" | "database"]: Statement<[string], DatabaseToken> } | null =
@@ -147,8 +147,7 @@ export class TokenTable extends TokenReader {
 
 const MALFORMED =
   "a database's token requires a SHA-256 hash, the name of a database, an expiry time, and the role read or write";
-const NOT_FOR_MAIN =
-  "a token cannot be limited to main, which also stores the cluster's own data: use a named database, or a user's token";
+const NOT_FOR_MAIN = "a token cannot be limited to main: use a named database, or a user's token";
 
 /** Parses what `databaseTokenSetting` has built. Returns null for anything else. */
 function tokenOf({ name, value }: Setting): DatabaseToken | null {

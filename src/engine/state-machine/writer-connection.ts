@@ -45,8 +45,8 @@ const NAMED_PRAGMAS = [
 
 export interface WriterConnectionOptions {
   readonly path: string;
-  /** The path of main.db, if this is a named database. */
-  readonly mainPath?: string;
+  /** The path of main.db, if this is another file. */
+  readonly mainPath?: string | undefined;
   readonly limits: Limits;
   readonly sessionLimits: SessionLimits;
   readonly preparedStatements?: number;

@@ -1,33 +1,13 @@
-/** Keeps clients' statements away from the rows of Balsa's own tables, which include token hashes and database names. */
+/** Refuses queries whose meaning would change when Balsa's own tables are hidden from them. */
 
 import { isDeepStrictEqual } from "node:util";
 import type { Database } from "better-sqlite3";
 import { BalsaError } from "../../model/errors.ts";
 import { isOperator, nameOf, tokenize } from "../../model/tokenizer.ts";
 import { ROWID_NAMES } from "../content/table-reader.ts";
-import type { PreparedStatement } from "./prepared-statement.ts";
 import { mayListSchema, TABLE_LIST, unqualify } from "./read-only-statement.ts";
-import { compile, programOf } from "./statement-program.ts";
+import { compile } from "./statement-program.ts";
 import type { StatementShape } from "./statement-shape.ts";
-
-/** ANALYZE copies index keys of all tables into this one. */
-const SAMPLES = "sqlite_stat4";
-const SAMPLES_PAGE = `SELECT rootpage FROM main.sqlite_schema WHERE name = '${SAMPLES}'
-  AND EXISTS (SELECT 1 FROM main.sqlite_schema WHERE name IN ('balsa_database', 'balsa_token'))`;
-
-/** @throws BalsaError REFUSED */
-export function refuseOwnData(prepared: PreparedStatement): void {
-  const { names, strings, explain, pragma } = prepared.shape;
-  const { database } = prepared.statement;
-  refuseChangedMeaning(database, prepared.shape);
-  if (explain || pragma !== null || !(names.has(SAMPLES) || strings.has(SAMPLES))) return;
-  const page = database.prepare(SAMPLES_PAGE).pluck().get();
-  if (programOf(database, prepared).some(({ opcode, p2 }) => opcode === "OpenRead" && p2 === page))
-    throw new BalsaError(
-      "REFUSED",
-      `${SAMPLES} of main has samples of Balsa's own tables: read sqlite_stat1, or an export`,
-    );
-}
 
 const SCHEMA_PAGE = 1n;
 const unchanged = new WeakSet<StatementShape>();

@@ -3,7 +3,7 @@
  * Only the writer's own checkpoint proves that the file is complete.
  */
 
-import { fdatasyncSync, openSync, statSync } from "node:fs";
+import { closeSync, fdatasyncSync, openSync, statSync } from "node:fs";
 import type Database from "better-sqlite3";
 import { openDatabaseFile } from "../database-file.ts";
 
@@ -40,7 +40,7 @@ export class WalCopy {
   readonly #files: string;
   #database: Database.Database | null = null;
   #copy: CopyStatement | null = null;
-  /** A descriptor that is never closed, because closing it would release all of this process's locks on the file. */
+  /** A descriptor that only `release` closes, because that releases all of this process's locks on the file. */
   #file: number | null = null;
 
   /** @param files the result of `identifyFiles`, obtained while the writer has the files open */
@@ -78,6 +78,13 @@ export class WalCopy {
     if (database === null) return;
     if (this.#areSameFiles()) database.close();
     else ABANDONED.add(database);
+  }
+
+  /** Closes everything. The writer's connection must be closed already. */
+  release(): void {
+    this.close();
+    if (this.#file !== null) closeSync(this.#file);
+    this.#file = null;
   }
 
   #open(): CopyStatement {

@@ -15,6 +15,8 @@ export const STATE = 0;
 export const STOPPING = 1;
 const HELD_PAGES = 2;
 const REASON_BYTES = 3;
+export const RELEASING = 4;
+const FILES_BYTES = 5;
 
 /** States. The writer sets COPYING, which it also uses to stop the thread, and the thread sets the others. */
 const RESTING = 0;
@@ -22,13 +24,15 @@ export const COPYING = 1;
 export const FAILED = 2;
 export const CLOSED = 3;
 
-const REASON_BYTES_MAX = 1_024;
+const TEXT_BYTES_MAX = 1_024;
+/** The time limit for closing the thread's connection, which may have to end a pass first. */
+const RELEASE_MS_MAX = 300_000;
 
 /** The memory that is shared with the thread. */
 export interface CopierMemory {
   readonly path: string;
-  /** See `identifyFiles`. */
-  readonly files: string;
+  /** The result of `identifyFiles` when the thread last had no connection, in UTF-8. */
+  readonly files: Uint8Array;
   readonly control: Int32Array;
   /** The reason for the last failure, in UTF-8. */
   readonly reason: Uint8Array;
@@ -51,17 +55,20 @@ export interface Copier {
 export interface WalCopierParts {
   /** The path of the database. */
   readonly path: string;
-  /** @throws FileChanged if the files were replaced while the writer had them open */
-  checkSameFiles(): void;
+  /** Returns whether the writer still has the files open that are at this path. */
+  checkSameFiles(): boolean;
   /** Overrides the thread's entry point in tests. */
   readonly program?: URL;
 }
 
 export class WalCopier implements Copier {
   readonly #parts: WalCopierParts;
-  readonly #control = new Int32Array(new SharedArrayBuffer(16));
-  readonly #reason = new Uint8Array(new SharedArrayBuffer(REASON_BYTES_MAX));
+  readonly #control = new Int32Array(new SharedArrayBuffer(24));
+  readonly #reason = new Uint8Array(new SharedArrayBuffer(TEXT_BYTES_MAX));
+  readonly #files = new Uint8Array(new SharedArrayBuffer(TEXT_BYTES_MAX));
   #thread: Worker | null = null;
+  /** Whether the thread may have the files open. */
+  #isAttached = false;
 
   constructor(parts: WalCopierParts) {
     this.#parts = parts;
@@ -83,6 +90,29 @@ export class WalCopier implements Copier {
   }
 
   begin(): void {
+    if (!this.#isAttached) {
+      if (!this.#parts.checkSameFiles()) return;
+      const { written } = new TextEncoder().encodeInto(
+        identifyFiles(this.#parts.path),
+        this.#files,
+      );
+      Atomics.store(this.#control, FILES_BYTES, written);
+      this.#isAttached = true;
+    }
+    this.#wake();
+  }
+
+  /** Makes the thread close the files, after the writer has closed them. The next pass opens those that have replaced them. */
+  release(): void {
+    if (!this.#isAttached) return;
+    this.#isAttached = false;
+    if (this.#thread === null || !this.wait(RELEASE_MS_MAX)) return;
+    Atomics.store(this.#control, RELEASING, 1);
+    this.#wake();
+    this.wait(RELEASE_MS_MAX);
+  }
+
+  #wake(): void {
     const state = Atomics.load(this.#control, STATE);
     if (state === COPYING || state === CLOSED) return;
     Atomics.store(this.#control, STATE, COPYING);
@@ -100,7 +130,7 @@ export class WalCopier implements Copier {
     const endMs = performance.now() + msMax;
     Atomics.store(this.#control, STOPPING, 1);
     for (;;) {
-      this.begin();
+      this.#wake();
       if (Atomics.load(this.#control, STATE) === CLOSED) return true;
       const leftMs = endMs - performance.now();
       if (leftMs <= 0) return false;
@@ -109,11 +139,10 @@ export class WalCopier implements Copier {
   }
 
   #start(): void {
-    const { path, checkSameFiles, program } = this.#parts;
-    checkSameFiles();
+    const { path, program } = this.#parts;
     const memory: CopierMemory = {
       path,
-      files: identifyFiles(path),
+      files: this.#files,
       control: this.#control,
       reason: this.#reason,
     };
@@ -129,6 +158,10 @@ export class WalCopier implements Copier {
       setFailed(memory, error);
     }
   }
+}
+
+export function filesOf({ control, files }: CopierMemory): string {
+  return Buffer.from(files.slice(0, Atomics.load(control, FILES_BYTES))).toString();
 }
 
 export function setPassed(memory: CopierMemory, heldPages: number): void {

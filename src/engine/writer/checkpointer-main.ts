@@ -9,6 +9,8 @@ import {
   CLOSED,
   COPYING,
   type CopierMemory,
+  filesOf,
+  RELEASING,
   STATE,
   STOPPING,
   setFailed,
@@ -18,10 +20,17 @@ import {
 
 function run(memory: CopierMemory): void {
   const { control } = memory;
-  const copy = new WalCopy(memory.path, memory.files);
+  let copy = null as WalCopy | null;
   while (Atomics.load(control, STOPPING) === 0) {
     try {
-      setPassed(memory, copy.pass());
+      if (Atomics.exchange(control, RELEASING, 0) === 0)
+        copy ??= new WalCopy(memory.path, filesOf(memory));
+      else {
+        const released = copy;
+        copy = null;
+        released?.release();
+      }
+      setPassed(memory, copy?.pass() ?? 0);
     } catch (error) {
       setFailed(memory, error);
     }
@@ -31,7 +40,7 @@ function run(memory: CopierMemory): void {
       Atomics.wait(control, STATE, state);
     }
   }
-  copy.close();
+  copy?.close();
   setState(memory, CLOSED);
   // Keep the thread alive, because exiting would close files that must stay open.
   Atomics.wait(control, STATE, CLOSED);

@@ -117,7 +117,7 @@ export class Checkpoints {
 
   #isEarly(bytes: number): boolean {
     if (this.#nowMs() - this.#attemptedAtMs < EARLY_PACE_MS) return false;
-    // Writes to named databases hardly fill this WAL, but the log cannot be compacted until they are synced.
+    // The log cannot be compacted until the databases are synced, however little they have filled this WAL.
     return bytes >= this.#part(EARLY_PART) || this.#parts.engine.hasUnsynced === true;
   }
 

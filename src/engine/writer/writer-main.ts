@@ -193,6 +193,8 @@ class WriterLoop {
 
   run(call: Call): void {
     this.#run(call);
+    // A repair can change main's settings.
+    if (call.type !== TO_WRITER.execute) this.#sendSettings();
     this.#sendHealth();
   }
 

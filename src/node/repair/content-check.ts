@@ -7,10 +7,11 @@
  * 4. A node whose digest differs from the majority's fetches that database from a node in the majority.
  * 5. The leader logs the digests that a majority has confirmed, so that a restored copy can be compared with them.
  *
- * The first round covers main. If there are named databases, further rounds follow, each for a few of them.
+ * The first round covers the catalog and main. If there are named databases, further rounds follow, each for a few of them.
  * The state of a check is not persisted, so a node that restarts skips the current check.
  */
 
+import { CATALOG, FIRST_NAMED_ID } from "../../model/databases.ts";
 import { ANONYMOUS } from "../../model/users.ts";
 import type { ContentCodec } from "../../ports/engine.ts";
 import type { Environment, Logger } from "../../ports/environment.ts";
@@ -53,7 +54,7 @@ export interface ContentCheckParts {
 export interface ContentDifference {
   /** The entry that began the check. */
   readonly at: EntryId;
-  /** The database's id, or 0 for main. */
+  /** The database's id, or `CATALOG_ID`. */
   readonly id: number;
   /** The nodes that have the right content. It is empty if an administrator must choose. */
   readonly sources: readonly NodeId[];
@@ -96,6 +97,7 @@ const HOLD: BeginCall = {
   atLeast: 0,
   maxStalenessMs: 0,
   user: ANONYMOUS,
+  writeOptions: { database: CATALOG },
 };
 
 export class ContentCheck {
@@ -242,7 +244,7 @@ export class ContentCheck {
     this.#reading?.cancel();
     const digests = new Map<number, ContentDigests>();
     let index = -1;
-    /** The named database that is being read. */
+    /** The database that is being read. */
     let current: number | null = null;
     let position = { text: "", sinceMs: environment.monotonicMs() };
     const events: DigestEvents = {
@@ -274,7 +276,7 @@ export class ContentCheck {
         this.#released();
         this.#digests = error === null || current !== null ? { index, digests } : null;
         // A database that cannot be read to the end does not keep the later ones from being checked.
-        const next = current === null ? all?.next : current + 1;
+        const next = current === null ? all?.next : Math.max(current + 1, FIRST_NAMED_ID);
         const dueAtMs = environment.monotonicMs() + Math.min(ROUND_MS, contentCheckMs);
         if (next !== undefined) this.#round = { from: next, dueAtMs };
         if (error !== null)

@@ -38,11 +38,11 @@ export async function checkFileAtStart(
   };
   const found = engine.checkFile();
   if (found.kind === "unreadable") {
-    logger.warn({ why: found.why }, "cannot determine whether main.db was modified externally");
+    logger.warn({ why: found.why }, "cannot determine whether catalog.db was modified externally");
   }
   if (found.kind !== "changed") return;
   const { what, state } = found;
-  logger.error({ what }, "main.db was modified externally");
+  logger.error({ what }, "catalog.db was modified externally");
   if (isAccepted) return accept(parts, what);
   if (!canRepair(state)) throw new BalsaError("FILE_CHANGED", changedAlone(what));
 }
@@ -61,7 +61,7 @@ async function accept({ engine, logger, holds }: FileAtStartParts, what: string)
   await engine.acceptFile().catch((error: Error) => {
     throw notAccepted(what, error.message);
   });
-  logger.warn({ what, ...at }, "accepted main.db as it is");
+  logger.warn({ what, ...at }, "accepted catalog.db as it is");
 }
 
 function notAccepted(what: string, why: string): BalsaError {

@@ -1,5 +1,6 @@
 /** Creates and connects the components that find and repair wrong data: the content check, and the two kinds of repair. */
 
+import { CATALOG_ID } from "../../model/databases.ts";
 import type { EntryId, NodeId } from "../../raft/entry.ts";
 import type { Finding } from "../../wire/generated/messages.ts";
 import { ContentCheck, type ContentCheckParts, type ContentDifference } from "./content-check.ts";
@@ -26,7 +27,7 @@ export class NodeRepairs {
 
   #differs({ at, id, sources, isDisputed }: ContentDifference): void {
     this.#parts.countMismatch();
-    if (id === 0) return this.node.contentDiffers(at, sources);
+    if (id === CATALOG_ID) return this.node.contentDiffers(at, sources);
     const reason = `its content before log entry ${at.index} differs from that of other nodes`;
     this.#parts.driver.quarantine({ id, cause: "outvoted", reason, sources, isDisputed });
   }

@@ -1,5 +1,5 @@
 /**
- * The tokens that are limited to one database and are in use on this node. The others exist only in main.db.
+ * The tokens that are limited to one database and are in use on this node. The others exist only in catalog.db.
  *
  * An entry can outlive its token by the time that one read takes. That exposes no data, because the writer and the readers check
  * the token again in the transaction that serves the request.
@@ -98,7 +98,7 @@ export class TokenCache {
 }
 
 /**
- * Reads tokens from this node's main.db. Rejects with a `Failure`.
+ * Reads tokens from this node's catalog.db. Rejects with a `Failure`.
  * @param keys hashes of tokens, or names of databases
  */
 export function readTokens(

@@ -1,7 +1,7 @@
 /** Streams a copy of one database's file as of a single log entry, without blocking writes. */
 
 import type { ServerWritableStream } from "@grpc/grpc-js";
-import { checkDatabaseName, MAIN } from "../../model/databases.ts";
+import { CATALOG, checkDatabaseName, MAIN } from "../../model/databases.ts";
 import { BalsaError, type Failure } from "../../model/errors.ts";
 import { databaseRepairing } from "../../model/quarantine.ts";
 import type { NodeService } from "../../ports/node-service.ts";
@@ -34,7 +34,7 @@ export async function serveExport(
     const name = checkDatabaseName(database ?? MAIN);
     const atLeast = stale
       ? appliedIndex
-      : await currentIndex(node, READ_MS_MAX, database).catch((why: Failure) => {
+      : await currentIndex(node, READ_MS_MAX, name).catch((why: Failure) => {
           if (asIs && /^DATABASE_(REPAIRING|BROKEN)$/.test(why.code)) return currentIndex(node);
           throw why;
         });
@@ -55,7 +55,7 @@ export async function serveExport(
 export function currentIndex(
   node: Pick<NodeService, "query">,
   timeoutMs = READ_MS_MAX,
-  database?: string,
+  database = CATALOG,
 ): Promise<number> {
   const read = { consistency: "linearizable", atLeast: 0, maxStalenessMs: 0 } as const;
   const statement = encodeStatement({ sql: "SELECT 1" });

@@ -1,11 +1,11 @@
 /** A file worker that runs its jobs in the test's own process and has no budget, which saves starting a process. */
 
+import { findDamage } from "../../../src/engine/content/find-damage.ts";
+import { withDatabaseFile } from "../../../src/engine/database-file.ts";
 import { runJob } from "../../../src/engine/file-worker/file-jobs.ts";
 import { Abandoned, type FileWorker } from "../../../src/engine/file-worker/file-worker-client.ts";
 import { compactFile } from "../../../src/engine/snapshot/compact-file.ts";
-import { inspectDatabase } from "../../../src/engine/snapshot/snapshot-main.ts";
 import type { Extension, KnownExtension } from "../../../src/model/extension.ts";
-import type { EntryId } from "../../../src/raft/entry.ts";
 
 export function inlineWorker(extensions: readonly KnownExtension[] = []): FileWorker {
   return {
@@ -29,12 +29,20 @@ export function abandoningWorker(reasonFor: (input: unknown) => string | null): 
   };
 }
 
-/** Writes a compact copy of one file, as a vacuum does. @returns its last entry @throws Error if it is damaged */
+/** Writes a compact copy of one file, as a vacuum does. @throws Error if it is damaged */
 export function compactDatabase(
   path: string,
   to: string,
   extensions: readonly Extension[] = [],
-): EntryId {
+): void {
   compactFile({ path, to }, extensions);
-  return inspectDatabase(to, extensions);
+  inspectDatabase(to, extensions);
+}
+
+/** @throws Error if the file is damaged */
+export function inspectDatabase(path: string, extensions: readonly Extension[] = []): void {
+  const [damage] = withDatabaseFile(path, { extensions }, (file) => [
+    ...findDamage(file, "quick_check"),
+  ]);
+  if (damage !== undefined) throw new Error(`the database is damaged: ${damage}`);
 }

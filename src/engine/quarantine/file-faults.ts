@@ -1,0 +1,63 @@
+/** The faults that the writer finds in the file of a database, and the checks that find them. */
+
+import { closeSync, openSync, statSync } from "node:fs";
+import type { Database } from "better-sqlite3";
+import type { Fault } from "../../model/quarantine.ts";
+import type { DigestMismatch } from "../../ports/engine.ts";
+import type { LogIndex } from "../../raft/entry.ts";
+import { withDatabaseFile } from "../database-file.ts";
+import { DatabaseFault } from "../engine-fault.ts";
+
+export const MISSING: Fault = { cause: "failed", reason: "its file is missing or empty" };
+export const CHANGED: Fault = {
+  cause: "changed",
+  reason: "another program wrote to its file after the node had closed it",
+};
+
+export const REPLACED: Fault = {
+  cause: "replaced",
+  reason: "its new content has not been installed",
+};
+
+export function diverged({ index, found: digest, detail }: DigestMismatch): DatabaseFault {
+  const reason = `log entry ${index} had other effects here than on its leader: ${detail}`;
+  return new DatabaseFault({ cause: "diverged", reason, mismatch: { index, digest, detail } });
+}
+
+export function requireIndex(index: LogIndex, atLeast: LogIndex): void {
+  if (index >= atLeast) return;
+  throw new DatabaseFault({
+    cause: "failed",
+    reason: `its file is at log index ${index} instead of ${atLeast}`,
+  });
+}
+
+export function isOutOfDescriptors(): boolean {
+  const files: number[] = [];
+  try {
+    // A database needs three, and a checkpoint one more.
+    while (files.length < 4) files.push(openSync(process.execPath, "r"));
+    return false;
+  } catch (error) {
+    return /^E[MN]FILE$/.test((error as NodeJS.ErrnoException).code ?? "");
+  } finally {
+    for (const file of files) closeSync(file);
+  }
+}
+
+export function indexOf(database: Database): LogIndex {
+  return Number(database.prepare("SELECT applied_index FROM main.balsa_meta").pluck().get() ?? -1);
+}
+
+export function inodeOf(path: string): number | undefined {
+  return statSync(path, { throwIfNoEntry: false })?.ino;
+}
+
+/** Reads a file's index at a fraction of the cost of opening it for writing. Returns -1 if it cannot be read. */
+export function storedIndex(path: string): LogIndex {
+  try {
+    return withDatabaseFile(path, { readonly: true }, indexOf);
+  } catch {
+    return -1;
+  }
+}
