@@ -28,6 +28,7 @@ import {
   withConnection,
 } from "../../../src/wire/statement-codec.ts";
 import { writeSeed } from "../../support/random.ts";
+import { StrictStateMachine } from "../../support/strict-state-machine.ts";
 
 /** Use an in-memory file system if there is one, because these tests do not depend on real disks. */
 const MEMORY = existsSync("/dev/shm") ? "/dev/shm" : tmpdir();
@@ -45,7 +46,15 @@ export function freshPath(): string {
   return join(directory, "main.db");
 }
 
+/** Opens a state machine that fails the test if a database is quarantined after it has applied entries. */
 export function openCore(options: StateMachineOptions): StateMachine {
+  const core = new StrictStateMachine(options);
+  open.push(core);
+  return core;
+}
+
+/** Like `openCore`, for a test that expects a quarantine. */
+export function openFaultyCore(options: StateMachineOptions): StateMachine {
   const core = new StateMachine(options);
   open.push(core);
   return core;
@@ -227,10 +236,10 @@ export class TestLeader {
   }
 
   /** Replaces the writer: reads the committed state, then applies the log. */
-  reopen(): void {
+  reopen(openNext = openCore): void {
     this.#isUncommitted = false;
     this.core.close();
-    this.core = openCore({ path: this.path, extensions: this.extensions });
+    this.core = openNext({ path: this.path, extensions: this.extensions });
     const rest = this.log.slice(this.core.state.appliedIndex);
     if (rest.length > 0) expect(this.core.apply(rest).mismatch).toBeNull();
   }

@@ -8,9 +8,14 @@ import type { ContentSnapshot } from "../../../src/engine/content/content-snapsh
 import { withDatabaseFile } from "../../../src/engine/database-file.ts";
 import { DatabaseReaders } from "../../../src/engine/query/database-readers.ts";
 import { catalogOf } from "../../../src/engine/snapshot/pack.ts";
-import { namedPath } from "../../../src/engine/state-machine/catalog.ts";
+import {
+  type CatalogRow,
+  catalogPath,
+  databasePath,
+} from "../../../src/engine/state-machine/catalog.ts";
 import { MetaTable } from "../../../src/engine/state-machine/meta-table.ts";
 import type { StateMachine } from "../../../src/engine/state-machine/state-machine.ts";
+import { CATALOG } from "../../../src/model/databases.ts";
 import type { Entry } from "../../../src/raft/entry.ts";
 import { encodeCatalogChange } from "../../../src/wire/catalog-codec.ts";
 import { decodeRowChunk } from "../../../src/wire/result-codec.ts";
@@ -62,17 +67,14 @@ export function leaderWith(...names: string[]): TestLeader {
 
 /** Returns the path of each database by name. */
 export function filesOf(path: string): Map<string, string> {
-  return new Map([
-    ["main", path],
-    ...catalogOf(path)
-      .sort((a, b) => a.name.localeCompare(b.name))
-      .map(({ name, id }) => [name, namedPath(path, id)] as const),
-  ]);
+  const [main, ...named] = catalogOf(path);
+  const rows = [main as CatalogRow, ...named.sort((a, b) => a.name.localeCompare(b.name))];
+  return new Map(rows.map(({ name, id }) => [name, databasePath(path, id)]));
 }
 
-/** Returns the digests of the data and the sessions of all databases. */
+/** Returns the digests of the data and the sessions of all databases, and lastly of the catalog. */
 export function contentsOf(path: string) {
-  return [...filesOf(path)].map(([name, file]) =>
+  return [...filesOf(path), [CATALOG, catalogPath(path)] as const].map(([name, file]) =>
     withDatabaseFile(file, { readonly: true }, (database) => ({
       name,
       digest: readContent(database).digest,
