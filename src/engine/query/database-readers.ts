@@ -6,7 +6,7 @@ import { BalsaError, SqlError } from "../../model/errors.ts";
 import { databaseRepairing, type Fault } from "../../model/quarantine.ts";
 import { faultOf, isDamage } from "../engine-fault.ts";
 import type { ReaderEngine } from "../ipc/process-engines.ts";
-import { type CatalogRow, catalogPath, databasePath } from "../state-machine/catalog.ts";
+import { catalogPath, databasePath, type ServedRow } from "../state-machine/catalog.ts";
 import {
   openForReading,
   type ReadChunk,
@@ -19,6 +19,12 @@ export interface DatabaseReadersOptions extends ReadExecutorOptions {
   readonly openMax?: number | undefined;
 }
 
+interface Use {
+  readonly executor: ReadExecutor;
+  /** The catalog's index just before the database was read. The file has all entries up to it, and may have later ones. */
+  readonly listedIndex: number;
+}
+
 const OPEN_MAX = 128;
 /** The page cache of a named database. It is small, because many are open. */
 const CACHE_KIB = 2_048;
@@ -27,11 +33,12 @@ export class DatabaseReaders implements ReaderEngine {
   readonly #options: DatabaseReadersOptions;
   readonly #catalog: ReadExecutor;
   /** Keyed by name, and ordered by last use. */
-  readonly #open = new Map<string, { readonly row: CatalogRow; readonly executor: ReadExecutor }>();
+  readonly #open = new Map<string, { readonly row: ServedRow; readonly executor: ReadExecutor }>();
   /** The databases that have a snapshot until `release`. */
-  readonly #held = new Map<string, ReadExecutor>();
+  readonly #held = new Map<string, Use>();
   #isHeld = false;
-  #current: ReadExecutor;
+  /** The database of the latest query, or null if that has read the catalog. */
+  #use: Use | null = null;
   /** The database of the latest query. */
   #name = MAIN;
 
@@ -39,24 +46,28 @@ export class DatabaseReaders implements ReaderEngine {
   constructor(options: DatabaseReadersOptions) {
     this.#options = options;
     this.#catalog = new ReadExecutor({ path: catalogPath(options.path), cacheKiB: CACHE_KIB });
-    this.#current = this.#catalog;
   }
 
-  /** A file has all of its entries up to the index of the catalog, and it may have later ones. */
+  get #current(): ReadExecutor {
+    return this.#use?.executor ?? this.#catalog;
+  }
+
   get appliedIndex(): number {
-    return Math.max(this.#catalog.appliedIndex, this.#current.appliedIndex);
+    return Math.max(this.#use?.listedIndex ?? 0, this.#current.appliedIndex);
   }
 
   /** @param token see `databaseToken` in `QueryCall` */
   start(statement: Uint8Array, database: string = MAIN, token?: string): ReadChunk {
-    this.#current = this.#catalog;
+    this.#use = null;
+    // main.db is never deleted, and has no tokens of its own.
+    if (this.#isHeld && database !== MAIN) this.#catalog.hold();
     if (database === CATALOG && statement.length > 0)
       return token === undefined
         ? this.#catalog.listDatabases()
         : this.#listTokens(token.split(","));
     if (database === CATALOG_WITH_MOVES && statement.length > 0 && token === undefined)
       return this.#catalog.listWithMoves();
-    this.#current = this.#held.get(database) ?? this.#use(database);
+    this.#use = this.#held.get(database) ?? this.#begin(database);
     // The name may belong to a new database before the node learns that the token has ended with the old one.
     if (token !== undefined && this.#catalog.tokens.find(token)?.database !== database)
       throw new BalsaError("UNAUTHENTICATED", "the token was removed while the request waited");
@@ -91,13 +102,18 @@ export class DatabaseReaders implements ReaderEngine {
   }
 
   /** Takes the snapshot of the catalog first. While it is held, no checkpoint can complete, so the file is not deleted. */
-  #use(name: string): ReadExecutor {
-    const row = this.#catalog.findDatabase(name);
+  #begin(name: string): Use {
     const known = this.#open.get(name)?.row;
-    if (known?.id !== row?.id || known?.generation !== row?.generation || row?.fault !== null)
+    const row = this.#catalog.findDatabase(name);
+    const listedIndex = this.#catalog.appliedIndex;
+    if (
+      known?.id !== row?.id ||
+      known?.generation !== row?.generation ||
+      row?.isQuarantined !== false
+    )
       this.#close(name);
     if (row === undefined) throw this.#catalog.moves.missing(name);
-    if (row.fault !== null) throw databaseRepairing(name);
+    if (row.isQuarantined) throw databaseRepairing(name);
     let executor: ReadExecutor;
     try {
       const open = this.#open.get(name) ?? { row, executor: this.#connect(row) };
@@ -112,11 +128,12 @@ export class DatabaseReaders implements ReaderEngine {
       const fault = isDamage(error) ? faultOf(error, () => true) : null;
       throw fault === null ? error : unusable(row, fault);
     }
-    if (this.#isHeld) this.#held.set(name, executor);
-    return executor;
+    const use = { executor, listedIndex };
+    if (this.#isHeld) this.#held.set(name, use);
+    return use;
   }
 
-  #connect(row: CatalogRow): ReadExecutor {
+  #connect(row: ServedRow): ReadExecutor {
     const { path: mainPath, openMax = OPEN_MAX } = this.#options;
     const named = [...this.#open.keys()].filter((name) => name !== MAIN);
     if (row.name !== MAIN && named.length >= openMax) this.#close(named[0] ?? "");
@@ -152,20 +169,19 @@ export class DatabaseReaders implements ReaderEngine {
 
   hold(): void {
     this.#isHeld = true;
-    this.#catalog.hold();
   }
 
   release(): void {
     this.#isHeld = false;
     this.#catalog.release();
     if (this.#held.size === 0) return;
-    for (const executor of this.#held.values()) executor.release();
+    for (const { executor } of this.#held.values()) executor.release();
     this.#held.clear();
   }
 
   closeDropped(): void {
     if (this.#isHeld) return;
-    this.#current = this.#catalog;
+    this.#use = null;
     for (const [name, { row }] of this.#open)
       if (!existsSync(databasePath(this.#options.path, row.id))) this.#close(name);
   }
@@ -176,6 +192,6 @@ export class DatabaseReaders implements ReaderEngine {
   }
 }
 
-function unusable({ name, id, generation }: CatalogRow, fault: Fault): BalsaError {
+function unusable({ name, id, generation }: ServedRow, fault: Fault): BalsaError {
   return databaseRepairing(name, { ...fault, id, generation });
 }

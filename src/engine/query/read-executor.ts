@@ -15,7 +15,7 @@ import { type BoundStatement, decodeStatement } from "../../wire/statement-codec
 import type { SqliteValue } from "../../wire/value-codec.ts";
 import { isSqliteError } from "../engine-fault.ts";
 import { loadExtensions } from "../extension/extension-files.ts";
-import { Catalog, type CatalogRow } from "../state-machine/catalog.ts";
+import { Catalog, type ServedRow } from "../state-machine/catalog.ts";
 import { MoveTable } from "../state-machine/move-table.ts";
 import { TokenReader } from "../state-machine/token-table.ts";
 import {
@@ -155,9 +155,10 @@ export class ReadExecutor {
   }
 
   /** Looks up a database in the catalog, and updates `appliedIndex`. */
-  findDatabase(name: string): CatalogRow | undefined {
-    this.#renewStatements();
-    return this.#catalog.byName(name);
+  findDatabase(name: string): ServedRow | undefined {
+    const row = this.#catalog.served(name);
+    this.appliedIndex = row?.catalogIndex ?? this.readAppliedIndex();
+    return row;
   }
 
   /** Returns the names of the named databases in the catalog as one chunk. */
@@ -258,6 +259,7 @@ export class ReadExecutor {
    * reads.
    */
   hold(): void {
+    if (this.#isHeld) return;
     if (!this.#database.inTransaction) this.#begin.run();
     this.#isHeld = true;
   }

@@ -51,6 +51,16 @@ export interface CatalogRow {
   readonly fault: Fault | null;
 }
 
+/** What a reader needs to know about a database. */
+export interface ServedRow extends Pick<CatalogRow, "name" | "id" | "appliedIndex" | "generation"> {
+  readonly isQuarantined: boolean;
+  /** The last entry that the node has applied to any file. */
+  readonly catalogIndex: LogIndex;
+}
+
+const SELECT_SERVED = `SELECT id, applied_index, generation, id IN (SELECT id FROM main.balsa_quarantine),
+  (SELECT applied_index FROM main.balsa_meta) FROM main.balsa_database WHERE name = ?`;
+
 type StoredRow = Omit<CatalogRow, "verdict" | "fault"> & Record<"verdict" | "fault", string | null>;
 
 /** Returns the directory with the files of the named databases. A copy of main.db under another name has its own. */
@@ -117,6 +127,14 @@ export class Catalog {
 
   byName(name: string): CatalogRow | undefined {
     return this.#rows("WHERE name = ?", name)[0];
+  }
+
+  /** Like `byName`, for every read. It is one statement, and so needs no transaction. */
+  served(name: string): ServedRow | undefined {
+    const row = this.#prepare(SELECT_SERVED).raw().get(name) as number[] | undefined;
+    if (row === undefined) return undefined;
+    const [id = 0, appliedIndex = 0, generation = 0, faults, catalogIndex = 0] = row;
+    return { name, id, appliedIndex, generation, isQuarantined: faults === 1, catalogIndex };
   }
 
   byId(id: number): CatalogRow | undefined {
