@@ -426,7 +426,7 @@ export interface Command {
   readonly commitMs?: number | undefined;
   /** A JSON description of the engine that executes SQL from this entry on. It is set on at least the first SQL entry of each leader. */
   readonly engine?: string | undefined;
-  /** the id of the named database that the entry changes */
+  /** the id of the database that the entry changes; absent for the catalog */
   readonly database?: number | undefined;
   readonly action:
     | ({ readonly kind: "batch" } & BatchAction)
@@ -944,7 +944,7 @@ export interface Finding {
   readonly detail: string;
   /** requests the receiver's finding */
   readonly asks: boolean;
-  /** The id of a named database, if the finding concerns only that (docs/decisions/quarantine.md). KIND_AGREES then means that it is in service, and the digest is the number of the sender's quarantined databases. KIND_UNKNOWN means that it is quarantined. */
+  /** The id of a database, if the finding concerns only that (docs/decisions/quarantine.md). KIND_AGREES then means that it is in service, and the digest is the number of the sender's quarantined databases. KIND_UNKNOWN means that it is quarantined. */
   readonly database?: number | undefined;
 }
 
