@@ -18,7 +18,7 @@ import { decodeBatchResult, decodeRowChunk } from "../../src/wire/result-codec.t
 import { encodeBatch, encodeScript, encodeStatement } from "../../src/wire/statement-codec.ts";
 import { demand } from "./checkers/violation.ts";
 import { type BlobRow, digestOf, LOOK_AT_BLOBS, type WholeBlobs } from "./checkers/whole-blobs.ts";
-import { RETRY, type SessionParts, SimSession, type Write } from "./sim-session.ts";
+import { type SessionParts, SimSession, type Write } from "./sim-session.ts";
 
 const NAMES = ["a", "b", "c"];
 const CHUNKS_MAX = 5;
@@ -184,7 +184,7 @@ export class BlobClient extends SimSession {
         },
         failed: ({ code, message }) =>
           once(() => {
-            if (!RETRY.has(code)) throw new Error(`a read of blobs: ${code}: ${message}`);
+            if (!this.mayRetry(code)) throw new Error(`a read of blobs: ${code}: ${message}`);
             next();
           }),
       });

@@ -5,11 +5,13 @@
 
 import { createHash } from "node:crypto";
 import Database from "better-sqlite3";
+import { CATALOG, MAIN } from "../../src/model/databases.ts";
 import { encodeCatalogChange } from "../../src/wire/catalog-codec.ts";
 import type { CatalogChange } from "../../src/wire/generated/messages.ts";
 import { encodeBatch } from "../../src/wire/statement-codec.ts";
 import type { Covered } from "./coverage.ts";
-import { RETRY, type SessionParts, SimSession } from "./sim-session.ts";
+import { type SessionParts, SimSession } from "./sim-session.ts";
+import type { VictimClient } from "./victim-client.ts";
 
 type Step = () => void;
 
@@ -24,7 +26,7 @@ export class CatalogClient extends SimSession {
   #round = 0;
 
   constructor(parts: SessionParts, names: readonly string[]) {
-    super(parts);
+    super({ ...parts, writeOptions: { database: CATALOG } });
     this.#steps = names.map((name) => this.#change({ verb: "create", name }, "databases created"));
   }
 
@@ -36,35 +38,43 @@ export class CatalogClient extends SimSession {
 
   protected next(): void {
     if (this.isStopped) return;
-    if (this.#steps.length === 0) this.#steps = this.#nextRound();
+    if (this.#steps.length === 0) this.#steps = this.round(++this.#round);
     this.#steps.shift()?.();
   }
 
-  #nextRound(): Step[] {
-    this.#round += 1;
-    const [name, staging] = [`x${this.#round}`, `_x${this.#round}`];
-    const sha256 = createHash("sha256").update(this.#file).digest("hex");
-    const upload = [
-      { sql: "CREATE TABLE IF NOT EXISTS part (data)" },
-      { sql: "REPLACE INTO part (rowid, data) VALUES (1, ?)", args: [this.#file] },
-    ];
+  protected round(number: number): Step[] {
+    const name = `x${number}`;
     return [
       this.#change({ verb: "create", name }, "databases created"),
       this.#write(name, encodeBatch(NOISE)),
-      this.#change({ verb: "create", name: staging }, "databases created"),
-      this.#write(staging, encodeBatch(upload)),
-      this.#change({ verb: "replace", name, staging, sha256 }, "databases loaded"),
+      ...this.replace(name, `_${name}`, "databases loaded"),
       this.#write(name, encodeBatch(NOISE)),
       () => this.later(400, () => this.next()),
       this.#change({ verb: "drop", name }, "databases dropped"),
     ];
   }
 
-  #change(change: CatalogChange, counted: Covered): Step {
+  protected replace(name: string, staging: string, counted: Covered, done?: () => void): Step[] {
+    const sha256 = createHash("sha256").update(this.#file).digest("hex");
+    const upload = [
+      { sql: "CREATE TABLE IF NOT EXISTS part (data)" },
+      { sql: "REPLACE INTO part (rowid, data) VALUES (1, ?)", args: [this.#file] },
+    ];
+    return [
+      this.#change({ verb: "create", name: staging }, "databases created"),
+      this.#write(staging, encodeBatch(upload)),
+      this.#change({ verb: "replace", name, staging, sha256 }, counted, done),
+    ];
+  }
+
+  #change(change: CatalogChange, counted: Covered, then?: () => void): Step {
     const refused = () => {
       throw new Error(`${change.verb} ${change.name} should not have failed`);
     };
-    const done = () => this.parts.coverage.add(counted);
+    const done = () => {
+      this.parts.coverage.add(counted);
+      then?.();
+    };
     return () => {
       this.busy = true;
       this.send(this.numbered(encodeCatalogChange(change), done, refused), false);
@@ -89,7 +99,7 @@ export class CatalogClient extends SimSession {
           done: () => once(() => this.later(5, () => this.next())),
           failed: ({ code, message }) =>
             once(() => {
-              if (!RETRY.has(code))
+              if (!this.mayRetry(code))
                 throw new Error(`a write to ${database} failed with ${code}: ${message}`);
               again();
             }),
@@ -97,5 +107,33 @@ export class CatalogClient extends SimSession {
       }, again);
     };
     return step;
+  }
+}
+
+/** An administrator who replaces the content of main, the victim of the run, again and again. */
+export class MainReplacer extends CatalogClient {
+  replacements = 0;
+  readonly #victim: VictimClient;
+  readonly #pauseMs: number;
+
+  /** @param pauseMs the mean time before each replacement, which also distinguishes the staging databases of two clients */
+  constructor(parts: SessionParts, victim: VictimClient, pauseMs: number) {
+    super(parts, []);
+    this.#victim = victim;
+    this.#pauseMs = pauseMs;
+  }
+
+  protected override round(number: number): Step[] {
+    let replaced = () => {};
+    const begin = () => {
+      replaced = this.#victim.replacing();
+      this.next();
+    };
+    const done = () => {
+      this.replacements += 1;
+      replaced();
+    };
+    const steps = this.replace(MAIN, `_main${this.#pauseMs}-${number}`, "main replaced", done);
+    return [() => this.later(this.#pauseMs, () => this.next()), ...steps.toSpliced(-1, 0, begin)];
   }
 }

@@ -67,6 +67,7 @@ export const COVERED = [
   "blobs taken back",
   "databases created",
   "databases loaded",
+  "main replaced",
   "databases dropped",
   "databases recovered",
   "databases quarantined",

@@ -3,6 +3,7 @@
 import { EngineFault, FileChanged } from "../../src/engine/engine-fault.ts";
 import type { ReaderEngine, WriterEngine } from "../../src/engine/ipc/process-engines.ts";
 import { contentCodec, verdictCodec } from "../../src/engine/state-machine/majority-verdict.ts";
+import { MAIN } from "../../src/model/databases.ts";
 import { toFailure } from "../../src/model/errors.ts";
 import type { QuarantineRequest } from "../../src/model/quarantine.ts";
 import type { ClusterSettings } from "../../src/model/settings.ts";
@@ -51,12 +52,12 @@ export interface Content {
 /** The model's reader does not track an applied index, because the engine knows what has been committed. */
 export type SimReader = Omit<ReaderEngine, "appliedIndex"> & { readonly appliedIndex?: number };
 
-/** A node's database, which outlives the node's processes. */
+/** A node's databases, which outlive the node's processes. */
 export interface Store {
   /** Opens the database with the given engine version. */
   openWriter(engineVersion: string): WriterEngine;
   openReader(): SimReader;
-  /** Simulates a power cut, which reverts the database to its last commit or its last checkpoint. */
+  /** Simulates a power cut, which reverts each file to its last commit or to what is known to be on disk. */
   crashed(): void;
   /** Records a completed checkpoint. A crash never reverts the database past this index. */
   checkpointed(index: LogIndex): void;
@@ -68,15 +69,15 @@ export interface Store {
   wipe(): void;
   bytes(): number;
   content(): Content;
-  /** Returns the digests of the replicated content as of the last commit, or null if a file is ahead of main.db. */
+  /** Returns the digests of the replicated content as of the last commit, or null if a file is ahead of the catalog. */
   digests(from?: number, events?: Pick<DigestEvents, "database">): ContentDigests | null;
-  /** Finds a named database. */
+  /** Finds a database. */
   locate?(name: string): { readonly id: number; readonly path: string } | undefined;
-  /** A named database that crashes each writer or each content check that uses it. */
+  /** A database that crashes each writer or each content check that uses it. */
   poison?: { readonly id: number; readonly crashes: "writer" | "check" } | undefined;
-  /** Returns the first damage in a named database, or null if it is intact. */
+  /** Returns the first damage in a database, or null if it is intact. */
   findDamage?(id: number): string | null;
-  /** Returns a copy of a named database, or null if it is not in service. */
+  /** Returns a copy of a database, or null if it is not in service. */
   copyDatabase?(id: number): { readonly index: LogIndex; readonly data: Buffer } | null;
   /** Stores such a copy, and returns its path. */
   keepDatabase?(data: Buffer): string;
@@ -84,6 +85,8 @@ export interface Store {
   changeData(): boolean;
   /** Whether the database contains such a modification, or was detected as modified. */
   readonly isDataChanged: boolean;
+  /** Whether such a modification has ever hit main, which the node then quarantines. */
+  readonly hasMainChanged?: boolean;
   /** Describes how an external modification was detected. This is empty if none was. */
   changed: string;
   /** Returns a copy as of the last commit. */
@@ -118,8 +121,9 @@ export class SimEngine implements Engine, ContentReader {
   onReplaced: (mark: EntryId, how: "install" | "exchange") => void = () => {};
   onSettled: () => void = () => {};
   onChanged: () => void = () => {};
-  /** Called when named databases have turned out to lack entries. */
+  /** Called when databases have turned out to lack entries. */
   onRecovered: () => void = () => {};
+  onHealth: () => void = () => {};
   appliedIndex: LogIndex = 0;
   health: DatabaseHealth | null = null;
   readonly #store: Store;
@@ -147,6 +151,7 @@ export class SimEngine implements Engine, ContentReader {
       ...events,
       health: (health) => {
         this.health = health;
+        this.onHealth();
         events.health?.(health);
       },
       changed: (what) => {
@@ -225,7 +230,7 @@ export class SimEngine implements Engine, ContentReader {
           events.opened({ index: this.appliedIndex, term: 0 });
           later(300, () => {
             const { poison } = this.#store;
-            for (const [id, each] of from === undefined ? [[0, found] as const] : read) {
+            for (const [id, each] of read) {
               events.database?.(id, each);
               if (poison?.id === id && poison.crashes === "check")
                 return end(new Error("crashed"), null);
@@ -405,7 +410,7 @@ class SimWriter implements Writer {
     }
     this.#do((engine) => {
       if (this.#store.poison !== undefined)
-        this.#crashIfPoisoned(this.#store.locate?.(job.writeOptions?.database ?? "")?.id);
+        this.#crashIfPoisoned(this.#store.locate?.(job.writeOptions?.database ?? MAIN)?.id);
       const outcome = engine.execute(job);
       this.#reportHealth();
       this.#events.executed(job.id, outcome);
@@ -452,8 +457,7 @@ class SimWriter implements Writer {
 
   #perhapsCheckpoint(engine: WriterEngine): void {
     if (!this.#random.chance(0.05)) return;
-    engine.checkpoint();
-    if (engine.walSize().uncopied > 0) return;
+    if (engine.checkpoint()?.complete !== true) return;
     const { appliedIndex, floor = appliedIndex } = engine.state;
     this.#store.checkpointed(appliedIndex);
     this.#environment.defer(() => {

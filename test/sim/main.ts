@@ -46,7 +46,7 @@ const program = new Command("sim")
   .addOption(
     new Option(
       "--engine <kind>",
-      "default: sqlite in one seed of 8, and databases and victim in one of 32 each",
+      "default: sqlite in one seed of 8, databases in one of 32, and victim and main in one of 64 each",
     ).choices(ENGINES),
   )
   .option("--shrink", "reduce a failing seed to the faults that it needs", false)

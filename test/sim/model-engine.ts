@@ -5,6 +5,7 @@ import { FileChanged } from "../../src/engine/engine-fault.ts";
 import { conflict, ReplayResults } from "../../src/engine/execution/replay-results.ts";
 import type { ResultChunk, WriterEngine } from "../../src/engine/ipc/process-engines.ts";
 import { NO_WAL, type WalSize } from "../../src/engine/state-machine/wal-state.ts";
+import { CATALOG_ID } from "../../src/model/databases.ts";
 import { BalsaError, SqlError, toFailure } from "../../src/model/errors.ts";
 import { DEFAULT_LIMITS } from "../../src/model/limits.ts";
 import {
@@ -21,7 +22,7 @@ import type {
   ExecuteOutcome,
   Verdict,
 } from "../../src/ports/engine.ts";
-import type { ContentDigests } from "../../src/ports/snapshot.ts";
+import type { ContentDigests, DigestEvents } from "../../src/ports/snapshot.ts";
 import type { Configuration, Entry, EntryId, LogIndex } from "../../src/raft/entry.ts";
 import { OpenSessionResponseCodec } from "../../src/wire/generated/codecs.ts";
 import type { Command, Replay } from "../../src/wire/generated/messages.ts";
@@ -187,10 +188,11 @@ export class ModelStore implements Store {
     return { rows, digest: this.whole(), blobs: null };
   }
 
-  digests(): ContentDigests {
+  digests(_from?: number, events: Pick<DigestEvents, "database"> = {}): ContentDigests {
     const committed = this.state.copy();
     this.#writer?.takeBack(committed);
     const all = String(crc32(this.whole(committed)));
+    events.database?.(CATALOG_ID, { content: all, all });
     return { content: all, all };
   }
 

@@ -1,4 +1,4 @@
-/** The files of a simulated node's named databases. A power cut reverts each of them independently to its last sync. */
+/** The files of the databases in one directory of a simulated node. A power cut reverts each of them independently to its last sync. */
 
 import fs, {
   existsSync,
@@ -12,6 +12,7 @@ import { syncBuiltinESMExports } from "node:module";
 import { dirname, join } from "node:path";
 import { withDatabaseFile } from "../../src/engine/database-file.ts";
 import { removeDatabaseFiles } from "../../src/engine/snapshot/pack.ts";
+import { CATALOG_FILE } from "../../src/engine/state-machine/catalog.ts";
 import type { Prng } from "./prng.ts";
 
 /** The content of each file, by its name in the directory. */
@@ -57,6 +58,7 @@ export class NamedFiles {
 
   /** SQLite has synced a file that has no WAL. */
   directorySynced(): void {
+    for (const path of this.#durable.keys()) if (!existsSync(path)) this.#durable.delete(path);
     for (const name of this.#names()) {
       const path = join(this.#dir, name);
       if (!existsSync(`${path}-wal`)) this.synced(path);
@@ -76,14 +78,11 @@ export class NamedFiles {
     for (const name of this.#names()) this.synced(join(this.#dir, name));
   }
 
-  copy(): FileContents {
-    return new Map(this.#names().map((name) => [name, contentOf(join(this.#dir, name))]));
-  }
-
+  /** Replaces the whole directory. */
   replace(files: FileContents): void {
     rmSync(this.#dir, { recursive: true, force: true });
     this.#durable.clear();
-    if (files.size > 0) mkdirSync(this.#dir);
+    mkdirSync(this.#dir);
     for (const [name, content] of files) writeFileSync(join(this.#dir, name), content);
     this.directorySynced();
   }
@@ -91,13 +90,13 @@ export class NamedFiles {
   #names(): string[] {
     if (!existsSync(this.#dir)) return [];
     return readdirSync(this.#dir)
-      .filter((name) => name.endsWith(".db"))
+      .filter((name) => name.endsWith(".db") && name !== CATALOG_FILE)
       .sort();
   }
 }
 
 /** Returns a file's content as of its last commit. */
-function contentOf(path: string): Buffer {
+export function contentOf(path: string): Buffer {
   if (!existsSync(`${path}-wal`)) return readFileSync(path);
   return withDatabaseFile(path, { readonly: true }, (database) => database.serialize());
 }

@@ -3,6 +3,7 @@
  * immediately, so that it starts early, and the refusal must not disturb it.
  */
 
+import { CATALOG, MAIN } from "../../src/model/databases.ts";
 import type { Failure } from "../../src/model/errors.ts";
 import type {
   BeginCall,
@@ -15,11 +16,13 @@ import type { CatalogChange } from "../../src/wire/generated/messages.ts";
 import { encodeCall } from "../../src/wire/procedure-codec.ts";
 import { encodeBatch } from "../../src/wire/statement-codec.ts";
 import { demand } from "./checkers/violation.ts";
-import { RETRY, type SessionParts, SimSession } from "./sim-session.ts";
+import { type SessionParts, SimSession } from "./sim-session.ts";
 
 type Refusal = readonly [code: string, request: Partial<ExecuteCall>];
 
-const INSERT = encodeBatch([{ sql: "INSERT INTO held VALUES (random())" }]);
+const TABLE = { sql: "CREATE TABLE IF NOT EXISTS held (noise NOT NULL)" };
+const INSERT = encodeBatch([TABLE, { sql: "INSERT INTO held VALUES (random())" }]);
+const DROP_MISSING = encodeCatalogChange({ verb: "drop", name: "missing" });
 const CALL = { session: 0, sequence: 0, acknowledgedThrough: 0, user: "", timeoutMs: 1_000 };
 const BEGIN: BeginCall = {
   ...CALL,
@@ -33,7 +36,7 @@ const BEGIN: BeginCall = {
 };
 
 const batchOf = (batch: Uint8Array) => ({ action: { kind: "batch", batch } }) as const;
-const sqlOf = (sql: string) => batchOf(encodeBatch([{ sql }]));
+const sqlOf = (sql: string) => batchOf(encodeBatch([TABLE, { sql }]));
 const inDatabase = (database: string) => ({ writeOptions: { database } });
 
 /** A leader with another engine version refuses all of them; faults/upgrades.ts causes that. */
@@ -45,7 +48,8 @@ const REFUSALS: readonly Refusal[] = [
   ["INVALID_ARGUMENT", { action: { kind: "resolveTransaction" } }],
   ["PROTOCOL", batchOf(Uint8Array.of(0x0a, 0x7f))],
   ["NO_SUCH_PROCEDURE", batchOf(encodeCall("missing", [], Infinity))],
-  ["NO_SUCH_DATABASE", batchOf(encodeCatalogChange({ verb: "drop", name: "missing" }))],
+  ["NO_SUCH_DATABASE", { ...batchOf(DROP_MISSING), ...inDatabase(CATALOG) }],
+  ["REFUSED", inDatabase(CATALOG)],
   ["REFUSED", sqlOf("ATTACH 'other' AS other")],
   ["SQLITE_ERROR", sqlOf("INSERT INTO missing VALUES (1)")],
   ["SQLITE_CONSTRAINT_NOTNULL", sqlOf("INSERT INTO held VALUES (NULL)")],
@@ -68,11 +72,15 @@ function freeze(name: string): CatalogChange[] {
 
 export class RefusedClient extends SimSession {
   readonly #refusals: readonly Refusal[];
-  readonly #setup = [encodeBatch([{ sql: "CREATE TABLE IF NOT EXISTS held (noise NOT NULL)" }])];
+  readonly #home: string;
+  readonly #setup: Uint8Array[] = [];
   #hasBegun = false;
 
-  constructor(parts: SessionParts, hasNamed: boolean) {
-    super(parts);
+  /** @param home the database for its requests, which it creates unless that is main */
+  constructor(parts: SessionParts, hasNamed: boolean, home: string) {
+    super({ ...parts, ...inDatabase(CATALOG) });
+    this.#home = home;
+    if (home !== MAIN) this.#setup.push(encodeCatalogChange({ verb: "create", name: home }));
     this.#refusals = hasNamed ? [...REFUSALS, ...AFTER_MOVES] : REFUSALS;
     if (!hasNamed) return;
     const release = { step: "release", ticket: ticketOf("moved"), secret: "moved" } as const;
@@ -111,10 +119,11 @@ export class RefusedClient extends SimSession {
   /** Sends the request as a plain write, or as the start of a transaction if its content does not matter. */
   #sendRefused(node: NodeService): void {
     const { random, coverage } = this.parts;
-    const [expected, request] = random.pick(this.#refusals);
+    const [expected, refused] = random.pick(this.#refusals);
+    const request = { ...inDatabase(this.#home), ...refused };
     const failed = ({ code, message }: { code: string; message: string }) => {
       if (code === expected) return coverage.add("invalid requests refused");
-      const isLost = RETRY.has(code) || code === "TRANSACTION_ABORTED";
+      const isLost = this.mayRetry(code, this.#home) || code === "TRANSACTION_ABORTED";
       this.#demand(isLost, `expected ${expected}, but got ${code}: ${message}`);
     };
     const done = () => failed({ code: "OK", message: "it was executed" });
@@ -127,7 +136,7 @@ export class RefusedClient extends SimSession {
   #transact(node: NodeService, ended: () => void): void {
     const { random, coverage } = this.parts;
     const failed = ({ code, message }: Failure) => {
-      const isLost = RETRY.has(code) || code.startsWith("TRANSACTION_");
+      const isLost = this.mayRetry(code, this.#home) || code.startsWith("TRANSACTION_");
       this.#demand(isLost, `a transaction failed with ${code}: ${message}`);
       ended();
     };
@@ -142,7 +151,8 @@ export class RefusedClient extends SimSession {
         coverage.add("transactions after a refusal");
         ended();
       });
-    const running = node.begin(BEGIN, { opened: () => step("run", finish), failed });
+    const begin = { ...BEGIN, ...inDatabase(this.#home) };
+    const running = node.begin(begin, { opened: () => step("run", finish), failed });
   }
 
   #demand(isTrue: boolean, details: string): void {

@@ -9,10 +9,11 @@ import { existsSync, mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { withDatabaseFile } from "../../src/engine/database-file.ts";
+import { MAIN } from "../../src/model/databases.ts";
 import { encodeCatalogChange } from "../../src/wire/catalog-codec.ts";
 import { type InjectedFault, injectFault } from "../support/injected-faults.ts";
 import { BlobClient } from "./blob-client.ts";
-import { CatalogClient } from "./catalog-client.ts";
+import { CatalogClient, MainReplacer } from "./catalog-client.ts";
 import { demand } from "./checkers/violation.ts";
 import { WholeBlobs } from "./checkers/whole-blobs.ts";
 import { ClientHistory } from "./client-history.ts";
@@ -26,11 +27,11 @@ import { Prng } from "./prng.ts";
 import { RefusedClient } from "./refused-client.ts";
 import type { SimSession } from "./sim-session.ts";
 import { SqliteStore } from "./sqlite-store.ts";
-import { VICTIM, VictimClient } from "./victim-client.ts";
+import { VictimClient } from "./victim-client.ts";
 import { SimClient, type WorkloadParts } from "./workload.ts";
 import { World } from "./world.ts";
 
-export const ENGINES = ["model", "sqlite", "databases", "victim"] as const;
+export const ENGINES = ["model", "sqlite", "databases", "victim", "main"] as const;
 export type SimEngineKind = (typeof ENGINES)[number];
 
 export interface SimOptions extends Choice {
@@ -38,7 +39,7 @@ export interface SimOptions extends Choice {
   readonly fault?: InjectedFault;
   /**
    * `model` is fast, `sqlite` uses the real executor, `databases` adds named databases, and `victim` adds one that gets broken.
-   * By default, the seed decides.
+   * With `main`, it is main that gets broken. By default, the seed decides.
    */
   readonly engine?: SimEngineKind;
   /** The length of the fault phase in virtual milliseconds. The default is 12,000, or 4,000 with named databases. */
@@ -103,7 +104,10 @@ const STEPS_MAX = 2_000_000;
 const MEMORY = "/dev/shm";
 
 /** The databases of the four clients when there are named ones. Two share one. */
-const DATABASES = ["main", "a", "a", "b"];
+const DATABASES = [MAIN, "a", "a", "b"];
+const WITHOUT_MAIN = ["b", "a", "a", "b"];
+/** The database that gets broken. */
+const VICTIMS: { readonly [kind in SimEngineKind]?: string } = { victim: "victim", main: MAIN };
 /** Their clients mostly pause between requests, so that less of a run is spent on writes between the faults. */
 const PACES_MS = [10, 40, 80, 80, 160];
 /** Each node keeps its own number of named databases open, because reopening a file must never change a result. */
@@ -117,7 +121,8 @@ const LOGGED = [
 ] as const;
 
 function engineOf({ engine, seed }: SimOptions): SimEngineKind {
-  const named = seed % 32 === 28 ? "databases" : seed % 32 === 12 ? "victim" : "model";
+  const broken = seed % 64 === 12 ? "victim" : "main";
+  const named = seed % 32 === 28 ? "databases" : seed % 32 === 12 ? broken : "model";
   return engine ?? (seed % 8 === 0 ? "sqlite" : named);
 }
 
@@ -147,6 +152,7 @@ class Simulation {
   readonly #operator: Operator | null;
   readonly #clients: readonly SimSession[];
   readonly #victim: VictimClient | null;
+  readonly #parts: WorkloadParts;
   readonly #blobs = new WholeBlobs();
 
   /** `directory` holds the real database files, and is null for the model. */
@@ -154,8 +160,8 @@ class Simulation {
     const { seed } = options;
     this.#options = options;
     const random = new Prng(seed, "shape");
-    const hasVictim = engineOf(options) === "victim";
-    const hasNamed = hasVictim || engineOf(options) === "databases";
+    const victim = VICTIMS[engineOf(options)] ?? null;
+    const hasNamed = victim !== null || engineOf(options) === "databases";
     this.#size = hasNamed ? SMALL : LARGE;
     const founders = random.pick(this.#size.founders);
     const hasSpares = random.chance(this.#size.changing);
@@ -169,8 +175,8 @@ class Simulation {
             storeRandom,
             new Prng(seed, `cache${id}`).pick(CACHE_SIZES),
           );
-    this.#world = new World({ seed, founders, hosts, makeStore });
-    this.#adversary = new Adversary(this.#world, seed, options, hasVictim);
+    this.#world = new World({ seed, founders, hosts, victim, makeStore });
+    this.#adversary = new Adversary(this.#world, seed, options);
     const isOperated = hasSpares && options.without?.has("operator") !== true;
     this.#operator = isOperated ? new Operator(this.#world, new Prng(seed, "operator")) : null;
     let rows = 0;
@@ -184,34 +190,41 @@ class Simulation {
         return rows;
       },
       nodes: () => this.#world.running.map(({ node }) => node),
+      hasMainChanged: () => this.#world.hosts.some(({ store }) => store.hasMainChanged),
       fail: (error) => this.#world.fail(error),
     };
-    const clients: SimSession[] = DATABASES.map((database, at) => {
-      const first = hasNamed ? 5 * DATABASES.indexOf(database) : 0;
-      const writeOptions = first === 0 ? undefined : { database };
+    this.#parts = parts;
+    const databases = victim === MAIN ? WITHOUT_MAIN : DATABASES;
+    const clients: SimSession[] = databases.map((database, at) => {
+      const first = hasNamed ? 5 * databases.indexOf(database) : 0;
+      const writeOptions = hasNamed && database !== MAIN ? { database } : undefined;
       return new SimClient(
         { ...parts, writeOptions },
         at + 1,
         [0, 1, 2, 3, 4].map((key) => first + key),
       );
     });
-    if (hasNamed)
-      clients.push(
-        new CatalogClient({ ...parts, random: new Prng(seed, "catalog") }, [
-          "a",
-          "b",
-          ...(hasVictim ? [VICTIM] : []),
-        ]),
-      );
-    this.#victim = hasVictim
-      ? new VictimClient({ ...parts, random: new Prng(seed, VICTIM) })
-      : null;
-    if (directory !== null)
-      clients.push(new RefusedClient({ ...parts, random: new Prng(seed, "refused") }, hasNamed));
+    const names = victim === null || victim === MAIN ? ["a", "b"] : ["a", "b", victim];
+    if (hasNamed) clients.push(new CatalogClient(this.#partsOf("catalog"), names));
+    this.#victim =
+      victim === null
+        ? null
+        : new VictimClient({ ...this.#partsOf("victim"), writeOptions: { database: victim } });
+    if (this.#victim !== null && victim === MAIN && random.chance(0.5))
+      clients.push(new MainReplacer(this.#partsOf("replacer"), this.#victim, 1_000));
+    if (directory !== null) {
+      const home = victim === MAIN ? "held" : MAIN;
+      clients.push(new RefusedClient(this.#partsOf("refused"), hasNamed, home));
+    }
     // The model has no blobs, and named databases add nothing to their test.
-    const keepers = directory === null || hasNamed ? [] : [new Prng(seed, "blobs")];
-    const blobs = keepers.map((own) => new BlobClient({ ...parts, random: own }, this.#blobs));
-    this.#clients = [...clients, ...blobs];
+    if (directory !== null && !hasNamed)
+      clients.push(new BlobClient(this.#partsOf("blobs"), this.#blobs));
+    this.#clients = clients;
+  }
+
+  /** Returns the parts for a client with its own random stream. */
+  #partsOf(stream: string): WorkloadParts {
+    return { ...this.#parts, random: new Prng(this.#options.seed, stream) };
   }
 
   run(): SimReport {
@@ -251,7 +264,7 @@ class Simulation {
     mendAll(world);
     this.#mustProgress("a healthy cluster makes progress");
     for (const client of this.#clients) client.stop();
-    if (this.#victim !== null) this.#healVictim(this.#victim);
+    if (this.#victim !== null) this.#healVictim(this.#victim, world.victim ?? MAIN);
     this.#until(CONVERGENCE_MS, () => this.#isQuiet());
     demand(this.#isQuiet(), "convergence", () => JSON.stringify(this.#indexes()));
     this.#compareDatabases();
@@ -271,33 +284,54 @@ class Simulation {
     for (const host of changed()) world.replaceByHand(host);
   }
 
-  /** After a single fault, the nodes must repair the victim. After more, an administrator may have to drop it. */
-  #healVictim(victim: VictimClient): void {
+  /** After a single fault, the nodes must repair the victim. After more, an administrator may have to drop or replace it. */
+  #healVictim(victim: VictimClient, name: string): void {
     const world = this.#world;
     const isInService = () =>
       this.#members().every(({ life }) => life?.engine.health?.quarantined.length === 0);
-    const goal = victim.acknowledged.length + 3;
+    const { voters } = world.referee.configurations.last.configuration;
+    const mustHeal = world.victimFaults <= 1 && this.#operator === null && voters.length === 3;
+    let goal = victim.acknowledged.length + 3;
     const isHealed = () => victim.acknowledged.length >= goal && isInService();
     this.#until(HEALING_MS, isHealed);
-    victim.stop();
-    const { voters } = world.referee.configurations.last.configuration;
-    if (world.victimFaults <= 1 && this.#operator === null && voters.length === 3) {
-      // A difference that the last write has revealed needs time too.
-      this.#until(2_000, () => false);
-      this.#until(HEALING_MS, () => isInService() && this.#isQuiet());
-      demand(isHealed(), "one bad copy is repaired", () =>
-        JSON.stringify(world.running.map(({ node }) => node.problems())),
-      );
-      const path = world.host(1).store.locate?.(VICTIM)?.path ?? "";
-      const stored = withDatabaseFile(path, { readonly: true }, (file) =>
-        file.prepare("SELECT number FROM t").pluck().all(),
-      );
-      const lost = victim.acknowledged.filter((number) => !stored.includes(number));
-      return demand(lost.length === 0, "a repair loses no acknowledged write", () => `${lost}`);
+    if (!mustHeal && name !== MAIN) {
+      victim.stop();
+      return this.#drop(name);
     }
+    if (!mustHeal) {
+      this.#replaceMain(victim);
+      goal = victim.acknowledged.length + 3;
+      this.#until(HEALING_MS, isHealed);
+    }
+    victim.stop();
+    // A difference that the last write has revealed needs time too.
+    this.#until(2_000, () => false);
+    this.#until(HEALING_MS, () => isInService() && this.#isQuiet());
+    demand(isHealed(), mustHeal ? "one bad copy is repaired" : "a replaced main serves", () =>
+      JSON.stringify(world.running.map(({ node }) => node.problems())),
+    );
+    const path = this.#members()[0]?.store.locate?.(name)?.path ?? "";
+    withDatabaseFile(path, { readonly: true }, (file) =>
+      victim.check(file.prepare("SELECT number FROM t").pluck().all()),
+    );
+  }
+
+  #replaceMain(victim: VictimClient): void {
+    this.#until(CONVERGENCE_MS, () => this.#clients.every(({ busy }) => !busy));
+    const replacer = new MainReplacer(this.#partsOf("last replacer"), victim, 0);
+    replacer.start();
+    this.#until(PROGRESS_MS, () => replacer.replacements > 0);
+    replacer.stop();
+    demand(replacer.replacements > 0, "a broken main can be replaced", () =>
+      JSON.stringify(this.#indexes()),
+    );
+  }
+
+  #drop(name: string): void {
+    const world = this.#world;
     const action = {
       kind: "batch",
-      batch: encodeCatalogChange({ verb: "drop", name: VICTIM }),
+      batch: encodeCatalogChange({ verb: "drop", name }),
     } as const;
     const drop = {
       action,
@@ -308,7 +342,7 @@ class Simulation {
       timeoutMs: 1_000,
     };
     const isDropped = () =>
-      this.#members().every(({ store }) => store.locate?.(VICTIM) === undefined);
+      this.#members().every(({ store }) => store.locate?.(name) === undefined);
     for (let attempt = 0; attempt < 40 && !isDropped(); attempt += 1) {
       for (const { node } of world.running) node.execute(drop, { done() {}, failed() {} });
       this.#until(500, () => false);

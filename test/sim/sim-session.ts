@@ -2,6 +2,7 @@
  * A simulated client session. Like the client library, it numbers its writes and retries each until the outcome is known.
  */
 
+import { MAIN } from "../../src/model/databases.ts";
 import { isBalsaCode } from "../../src/model/errors.ts";
 import type { NodeService } from "../../src/ports/node-service.ts";
 import { OpenSessionResponseCodec } from "../../src/wire/generated/codecs.ts";
@@ -14,18 +15,20 @@ export interface SessionParts {
   readonly scheduler: Scheduler;
   readonly random: Prng;
   readonly coverage: Coverage;
-  /** Selects a named database. */
+  /** Selects the database of the session. The default is main. */
   readonly writeOptions?: { readonly database: string } | undefined;
   /** The minimum mean delay between two steps of the client. The default is 0. */
   readonly paceMs?: number;
   /** Returns the nodes that are currently running. */
   nodes(): readonly NodeService[];
+  /** Whether another program has written to main on any node. */
+  hasMainChanged(): boolean;
   /** A violation or any other error stops the run. */
   fail(error: unknown): void;
 }
 
 /** The errors after which a write is retried. */
-export const RETRY = new Set([
+const RETRY = new Set([
   "NOT_LEADER",
   "NO_LEADER",
   "LEADERSHIP_LOST",
@@ -76,6 +79,12 @@ export abstract class SimSession {
   /** Stops after the pending write. */
   stop(): void {
     this.isStopped = true;
+  }
+
+  /** Whether a request to this database may fail with this code, and is then retried. */
+  protected mayRetry(code: string, database = this.parts.writeOptions?.database ?? MAIN): boolean {
+    if (RETRY.has(code)) return true;
+    return code === "DATABASE_REPAIRING" && database === MAIN && this.parts.hasMainChanged();
   }
 
   protected later(delayMs: number, run: () => void): void {
@@ -199,7 +208,7 @@ export abstract class SimSession {
               write.batch = null;
               return again();
             }
-            if (!RETRY.has(code)) throw new Error(`unexpected failure ${code}: ${message}`);
+            if (!this.mayRetry(code)) throw new Error(`unexpected failure ${code}: ${message}`);
             if (outcome !== "not-applied") {
               coverage.add("unknown outcomes");
               write.isDefinite = false;

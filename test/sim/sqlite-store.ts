@@ -1,52 +1,67 @@
 /**
- * A real database file in the simulator. A crash reverts it to the last commit or to an earlier complete checkpoint, which is
- * what SQLite guarantees with synchronous=NORMAL.
+ * The real database files of a simulated node. A power cut reverts each of them independently: the catalog to its last complete
+ * checkpoint, which is what SQLite guarantees with synchronous=NORMAL, and each database to its last sync.
  */
 
-import { copyFileSync, existsSync, renameSync, rmSync, statSync, writeFileSync } from "node:fs";
-import { join } from "node:path";
+import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
+import { basename, dirname, join } from "node:path";
 import Database from "better-sqlite3";
 import { ContentSnapshot } from "../../src/engine/content/content-snapshot.ts";
 import { findDamage } from "../../src/engine/content/find-damage.ts";
 import { withDatabaseFile } from "../../src/engine/database-file.ts";
 import type { ReaderEngine, WriterEngine } from "../../src/engine/ipc/process-engines.ts";
+import { storedIndex } from "../../src/engine/quarantine/file-faults.ts";
 import { DatabaseReaders } from "../../src/engine/query/database-readers.ts";
-import { markOrigin } from "../../src/engine/snapshot/pack.ts";
-import { Catalog, namedDirectory, namedPath } from "../../src/engine/state-machine/catalog.ts";
+import { markOrigin, removeDatabaseFiles } from "../../src/engine/snapshot/pack.ts";
+import {
+  Catalog,
+  catalogPath,
+  databasePath,
+  namedDirectory,
+} from "../../src/engine/state-machine/catalog.ts";
 import { StateMachine } from "../../src/engine/state-machine/state-machine.ts";
+import { isMainId } from "../../src/model/databases.ts";
 import type { ContentDigests, DigestEvents } from "../../src/ports/snapshot.ts";
 import type { EntryId, LogIndex } from "../../src/raft/entry.ts";
+import { fileSize } from "../../src/std/files.ts";
 import { decodeConfiguration } from "../../src/wire/configuration-codec.ts";
 import { type BlobRow, LOOK_AT_BLOBS, LOST_CONTENTS } from "./checkers/whole-blobs.ts";
 import type { BlobsContent, Content, SimSnapshot, Store } from "./engine.ts";
-import { type FileContents, NamedFiles } from "./named-files.ts";
+import { contentOf, type FileContents, NamedFiles } from "./named-files.ts";
 import type { Prng } from "./prng.ts";
 
 interface Pack {
-  readonly main: Buffer;
+  readonly catalog: Buffer;
+  /** This is empty if main.db is missing. */
+  readonly main: FileContents;
   readonly named: FileContents;
 }
 
+const HAS_LEDGER = "SELECT 1 FROM sqlite_schema WHERE name = 'ledger'";
+
 export class SqliteStore implements Store {
   readonly #path: string;
-  readonly #checkpoint: string;
-  readonly #ready: string;
+  readonly #catalogPath: string;
   readonly #random: Prng;
+  readonly #main: NamedFiles;
   readonly #named: NamedFiles;
   readonly #openMax: number;
-  #kept: EntryId | null = null;
-  #keptNamed: FileContents = new Map();
+  /** The catalog as of its last complete checkpoint. */
+  #checkpoint: Buffer | null = null;
+  #kept: SimSnapshot | null = null;
   poison: Store["poison"];
   changed = "";
+  hasMainChanged = false;
   checkpointIndex: LogIndex = 0;
 
   /** @param openMax how many named databases stay open */
   constructor(directory: string, id: number, random: Prng, openMax: number) {
-    this.#path = join(directory, `n${id}.db`);
-    this.#checkpoint = join(directory, `n${id}.checkpoint`);
-    this.#ready = join(directory, `n${id}.ready`);
+    this.#path = join(directory, `n${id}`, "main.db");
+    this.#catalogPath = catalogPath(this.#path);
     this.#random = random;
     this.#openMax = openMax;
+    mkdirSync(dirname(this.#path));
+    this.#main = new NamedFiles(dirname(this.#path));
     this.#named = new NamedFiles(namedDirectory(this.#path));
   }
 
@@ -59,14 +74,15 @@ export class SqliteStore implements Store {
   }
 
   crashed(): void {
+    this.#main.crashed(this.#random);
     this.#named.crashed(this.#random);
-    if (!existsSync(this.#checkpoint) || !this.#random.chance(0.5)) return;
-    for (const suffix of ["", "-wal", "-shm"]) rmSync(this.#path + suffix, { force: true });
-    copyFileSync(this.#checkpoint, this.#path);
+    if (this.#checkpoint === null || !this.#random.chance(0.5)) return;
+    removeDatabaseFiles(this.#catalogPath);
+    writeFileSync(this.#catalogPath, this.#checkpoint);
   }
 
   checkpointed(index: LogIndex): void {
-    copyFileSync(this.#path, this.#checkpoint);
+    this.#checkpoint = readFileSync(this.#catalogPath);
     this.checkpointIndex = index;
   }
 
@@ -77,29 +93,25 @@ export class SqliteStore implements Store {
 
   get isDataChanged(): boolean {
     if (this.changed !== "") return true;
-    return (
-      this.#has("SELECT 1 FROM sqlite_schema WHERE name = 'ledger'") &&
-      this.#has("SELECT 1 FROM ledger WHERE row = 0")
-    );
+    if (has(this.#catalogPath, "SELECT 1 FROM sqlite_schema WHERE name = 'intruder'")) return true;
+    if (!this.hasMainChanged) return false;
+    if (this.#catalog((catalog) => catalog.main().fault) != null) return true;
+    return has(this.#path, HAS_LEDGER) && has(this.#path, "SELECT 1 FROM ledger WHERE row = 0");
   }
 
-  #has(query: string): boolean {
-    if (!existsSync(this.#path)) return false;
-    const database = new Database(this.#path, { readonly: true });
-    try {
-      return database.prepare(query).get() !== undefined;
-    } finally {
-      database.close();
-    }
-  }
-
-  /** Writes through a separate connection. This is not possible while the writer has a transaction open. */
+  /** Writes to main or the catalog through a separate connection. This is not possible during a transaction of the writer. */
   changeData(): boolean {
-    if (!this.#has("SELECT 1 FROM sqlite_schema WHERE name = 'ledger'")) return false;
-    const database = new Database(this.#path, { timeout: 0 });
+    if (this.#catalog(() => true) === undefined) return false;
+    const isMain = this.#random.chance(0.5) && has(this.#path, HAS_LEDGER);
+    const database = new Database(isMain ? this.#path : this.#catalogPath, { timeout: 0 });
     try {
       database.pragma("wal_autocheckpoint = 0");
-      database.exec("INSERT INTO ledger (row) VALUES (0)");
+      database.exec(
+        isMain
+          ? "INSERT INTO ledger (row) VALUES (0)"
+          : "CREATE TABLE IF NOT EXISTS intruder (n); INSERT INTO intruder VALUES (0)",
+      );
+      this.hasMainChanged ||= isMain;
       return true;
     } catch (error) {
       if (String(error).includes("locked")) return false;
@@ -110,61 +122,54 @@ export class SqliteStore implements Store {
   }
 
   wipe(): void {
-    for (const path of [this.#path, `${this.#path}-wal`, `${this.#path}-shm`]) {
-      rmSync(path, { force: true });
-    }
-    for (const path of [this.#checkpoint, this.#ready]) rmSync(path, { force: true });
+    this.#main.replace(new Map());
     this.#named.replace(new Map());
     this.changed = "";
+    this.#checkpoint = null;
     this.checkpointIndex = 0;
     this.#kept = null;
   }
 
   copy(): SimSnapshot {
-    const database = new Database(this.#path, { readonly: true });
-    const { mark, configuration } = readMark(database);
-    const files = new Catalog(database).all().map(({ id, appliedIndex, fault }) => {
-      const index = this.#indexOf(id);
+    const { rows, data, mark, configuration } = withDatabaseFile(
+      this.#catalogPath,
+      { readonly: true },
+      (file) => ({ rows: new Catalog(file).all(), data: file.serialize(), ...readMark(file) }),
+    );
+    const [main, named] = [new Map<string, Buffer>(), new Map<string, Buffer>()];
+    let [lastIndex, isComplete] = [mark.index, true];
+    for (const { id, appliedIndex, fault } of rows) {
+      const path = databasePath(this.#path, id);
+      const index = storedIndex(path);
+      lastIndex = Math.max(lastIndex, index);
       // The receiver of a real snapshot quarantines a file that cannot be read.
-      return {
-        index: index ?? 0,
-        isComplete: index === null || fault !== null || index >= appliedIndex,
-      };
-    });
-    const main = modified(database.serialize(), (copy) => {
-      markOrigin(copy, Math.max(mark.index, ...files.map(({ index }) => index)));
-      // Only an operator copies a node before it has recovered, and then together with its log.
-      if (files.every(({ isComplete }) => isComplete)) new Catalog(copy).syncedAll();
-    });
-    database.close();
-    return { mark, configuration, data: { main, named: this.#named.copy() } satisfies Pack };
-  }
-
-  /** Returns null if the file of a named database cannot be read. */
-  #indexOf(id: number): LogIndex | null {
-    try {
-      return withDatabaseFile(namedPath(this.#path, id), { readonly: true }, readMark).mark.index;
-    } catch {
-      return null;
+      isComplete &&= index < 0 || fault !== null || index >= appliedIndex;
+      if (existsSync(path)) (isMainId(id) ? main : named).set(basename(path), contentOf(path));
     }
+    const catalog = modified(data, (copy) => {
+      markOrigin(copy, lastIndex);
+      // Only an operator copies a node before it has recovered, and then together with its log.
+      if (isComplete) new Catalog(copy).syncedAll();
+    });
+    return { mark, configuration, data: { catalog, main, named } satisfies Pack };
   }
 
-  #catalog<T>(read: (catalog: Catalog, main: Database.Database) => T): T | undefined {
-    if (!existsSync(this.#path)) return undefined;
-    return withDatabaseFile(this.#path, { readonly: true }, (main) =>
-      read(new Catalog(main), main),
+  #catalog<T>(read: (catalog: Catalog, file: Database.Database) => T): T | undefined {
+    if (!existsSync(this.#catalogPath)) return undefined;
+    return withDatabaseFile(this.#catalogPath, { readonly: true }, (file) =>
+      read(new Catalog(file), file),
     );
   }
 
   locate(name: string) {
     const row = this.#catalog((catalog) => catalog.byName(name));
-    return row && { id: row.id, path: namedPath(this.#path, row.id) };
+    return row && { id: row.id, path: databasePath(this.#path, row.id) };
   }
 
   findDamage(id: number): string | null {
     try {
       const check = (file: Database.Database) => [...findDamage(file, "integrity_check")];
-      return withDatabaseFile(namedPath(this.#path, id), { readonly: true }, check)[0] ?? null;
+      return withDatabaseFile(databasePath(this.#path, id), { readonly: true }, check)[0] ?? null;
     } catch (error) {
       return String(error);
     }
@@ -172,14 +177,12 @@ export class SqliteStore implements Store {
 
   copyDatabase(id: number) {
     const [row, at = 0] =
-      this.#catalog((catalog, main) => [catalog.byId(id), readMark(main).mark.index] as const) ??
+      this.#catalog((catalog, file) => [catalog.byId(id), readMark(file).mark.index] as const) ??
       [];
-    const index = this.#indexOf(id) ?? -1;
+    const path = databasePath(this.#path, id);
+    const index = storedIndex(path);
     if (row?.fault !== null || index < row.appliedIndex) return null;
-    const data = withDatabaseFile(namedPath(this.#path, id), { readonly: true }, (file) =>
-      file.serialize(),
-    );
-    return { index: Math.max(index, at), data };
+    return { index: Math.max(index, at), data: contentOf(path) };
   }
 
   keepDatabase(data: Buffer): string {
@@ -188,27 +191,25 @@ export class SqliteStore implements Store {
   }
 
   keep(snapshot: SimSnapshot): void {
-    this.#kept = snapshot.mark;
-    const { main, named } = snapshot.data as Pack;
-    writeFileSync(this.#ready, main);
-    this.#keptNamed = named;
+    this.#kept = snapshot;
   }
 
   install(mark: EntryId): void {
-    if (this.#kept?.index !== mark.index || this.#kept.term !== mark.term) {
+    if (this.#kept?.mark.index !== mark.index || this.#kept.mark.term !== mark.term) {
       throw new Error(`no snapshot of ${mark.index} is kept`);
     }
-    for (const suffix of ["-wal", "-shm"]) rmSync(this.#path + suffix, { force: true });
-    this.#named.replace(this.#keptNamed);
-    renameSync(this.#ready, this.#path);
-    copyFileSync(this.#path, this.#checkpoint);
+    const { catalog, main, named } = this.#kept.data as Pack;
+    this.#main.replace(main);
+    this.#named.replace(named);
+    writeFileSync(this.#catalogPath, catalog);
+    this.#checkpoint = catalog;
     this.checkpointIndex = mark.index;
     this.changed = "";
     this.#kept = null;
   }
 
   recover(base: EntryId): boolean {
-    const { index, term } = this.#kept ?? { index: 0, term: 0 };
+    const { index, term } = this.#kept?.mark ?? { index: 0, term: 0 };
     const isBegun = index > 0 && index === base.index && term === base.term;
     if (isBegun) this.install(base);
     this.#kept = null;
@@ -216,7 +217,7 @@ export class SqliteStore implements Store {
   }
 
   bytes(): number {
-    return existsSync(this.#path) ? statSync(this.#path).size : 0;
+    return fileSize(this.#path);
   }
 
   digests(from?: number, events: Pick<DigestEvents, "database"> = {}): ContentDigests | null {
@@ -233,11 +234,9 @@ export class SqliteStore implements Store {
   }
 
   content(): Content {
-    const { catalog, blobs } = withDatabaseFile(this.#path, { readonly: true }, (main) => ({
-      catalog: new Catalog(main).all().map(({ name, id }) => ({ name, id })),
-      blobs: blobsIn(main),
-    }));
-    const paths = [this.#path, ...catalog.map(({ id }) => namedPath(this.#path, id))];
+    const catalog = this.#catalog((all) => all.all().map(({ name, id }) => ({ name, id }))) ?? [];
+    const blobs = withDatabaseFile(this.#path, { readonly: true }, blobsIn);
+    const paths = [this.#catalogPath, ...catalog.map(({ id }) => databasePath(this.#path, id))];
     const databases = paths.map((path) => withDatabaseFile(path, { readonly: true }, tablesOf));
     const rows = new Map<number, number>();
     for (const { row } of databases.flatMap((tables) => tables["ledger"] ?? []) as {
@@ -248,9 +247,22 @@ export class SqliteStore implements Store {
   }
 }
 
+function has(path: string, query: string): boolean {
+  const isFound = (database: Database.Database) => database.prepare(query).get() !== undefined;
+  return storedIndex(path) >= 0 && withDatabaseFile(path, { readonly: true }, isFound);
+}
+
 function tablesOf(database: Database.Database): Record<string, unknown[]> {
   const exists = database.prepare("SELECT 1 FROM sqlite_schema WHERE name = ?");
-  const names = ["ledger", "counter", "scratch", "t", "balsa_session", "db_blob_content"];
+  const names = [
+    "ledger",
+    "counter",
+    "scratch",
+    "t",
+    "intruder",
+    "balsa_session",
+    "db_blob_content",
+  ];
   return Object.fromEntries(
     names
       .filter((name) => exists.get(name) !== undefined)

@@ -1,9 +1,8 @@
 /** A simulated tenant whose database gets broken (faults/database-faults.ts). No other client may notice that. */
 
 import { encodeBatch, encodeStatement } from "../../src/wire/statement-codec.ts";
-import { RETRY, SimSession } from "./sim-session.ts";
-
-export const VICTIM = "victim";
+import { demand } from "./checkers/violation.ts";
+import { SimSession } from "./sim-session.ts";
 
 /** The result depends on all rows, and the deletion needs the index, so most kinds of damage show. */
 const WRITE = [
@@ -13,7 +12,6 @@ const WRITE = [
   "INSERT INTO t SELECT total(n), :number FROM t WHERE number < 0 RETURNING n",
 ];
 const EXPECTED = new Set([
-  ...RETRY,
   "DATABASE_REPAIRING",
   "DATABASE_BROKEN",
   "NO_SUCH_DATABASE",
@@ -28,6 +26,28 @@ export class VictimClient extends SimSession {
   /** The numbers of the acknowledged writes. */
   readonly acknowledged: number[] = [];
   #number = 0;
+  /** How many of the first acknowledged writes must be gone, because the content was replaced after them. */
+  #gone = 0;
+  /** The acknowledged writes from this number on must exist. */
+  #keptFrom = 1;
+
+  /** Call this before the content is replaced, and the returned function once that has been acknowledged. */
+  replacing(): () => void {
+    const before = this.acknowledged.length;
+    this.#keptFrom = Number.POSITIVE_INFINITY;
+    return () => {
+      this.#gone = before;
+      this.#keptFrom = this.#number + 1;
+    };
+  }
+
+  /** @param stored the numbers of the writes in the database */
+  check(stored: readonly unknown[]): void {
+    const lost = this.acknowledged.filter((one) => one >= this.#keptFrom && !stored.includes(one));
+    demand(lost.length === 0, "a repair loses no acknowledged write", () => `${lost}`);
+    const left = this.acknowledged.slice(0, this.#gone).filter((one) => stored.includes(one));
+    demand(left.length === 0, "replaced content does not return", () => `${left}`);
+  }
 
   override start(): void {
     this.next();
@@ -39,10 +59,12 @@ export class VictimClient extends SimSession {
     if (this.isStopped) return;
     const next = () => this.later(10, () => this.next());
     const number = ++this.#number;
+    const { writeOptions } = this.parts;
     this.ask((node, once) => {
       const failed = ({ code, message }: { code: string; message: string }) =>
         once(() => {
-          if (!EXPECTED.has(code)) throw new Error(`the victim got ${code}: ${message}`);
+          if (!EXPECTED.has(code) && !this.mayRetry(code))
+            throw new Error(`the victim got ${code}: ${message}`);
           if (code === "DATABASE_BROKEN") this.parts.coverage.add("databases broken everywhere");
           next();
         });
@@ -51,7 +73,7 @@ export class VictimClient extends SimSession {
         const statement = encodeStatement({ sql: "SELECT count(*) FROM t" });
         const read = { consistency: "stale", atLeast: 0, maxStalenessMs: 0, window: 0 } as const;
         return void node.query(
-          { ...terms, ...read, statement, database: VICTIM },
+          { ...terms, ...read, statement, database: writeOptions?.database },
           { chunk: () => once(next), failed },
         );
       }
@@ -61,7 +83,7 @@ export class VictimClient extends SimSession {
         session: 0,
         sequence: 0,
         acknowledgedThrough: 0,
-        writeOptions: { database: VICTIM },
+        writeOptions,
       };
       const done = () => {
         this.acknowledged.push(number);

@@ -8,7 +8,7 @@ import { encodeBatch, encodeStatement } from "../../src/wire/statement-codec.ts"
 import { writeSeed } from "../support/random.ts";
 import { demand } from "./checkers/violation.ts";
 import type { ClientHistory } from "./client-history.ts";
-import { RETRY, type SessionParts, SimSession } from "./sim-session.ts";
+import { type SessionParts, SimSession } from "./sim-session.ts";
 import type { Trace } from "./trace.ts";
 
 export const SCHEMA = [
@@ -176,7 +176,8 @@ export class SimClient extends SimSession {
         failed: ({ code, message }) =>
           once(() => {
             if (code === "TRANSACTION_ABORTED") this.#parts.coverage.add("conflicts");
-            else if (!RETRY.has(code)) throw new Error(`a replay failed with ${code}: ${message}`);
+            else if (!this.mayRetry(code))
+              throw new Error(`a replay failed with ${code}: ${message}`);
             next();
           }),
       });
@@ -217,7 +218,7 @@ export class SimClient extends SimSession {
           }),
         failed: ({ code, message }) =>
           once(() => {
-            if (!RETRY.has(code)) throw new Error(`a read failed with ${code}: ${message}`);
+            if (!this.mayRetry(code)) throw new Error(`a read failed with ${code}: ${message}`);
             next();
           }),
       });

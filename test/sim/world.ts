@@ -38,11 +38,16 @@ export const FIRST_ENGINE = "engine 1";
 
 const MARKER = `log/${MARKER_NAME}`;
 
+/** This is more entries than a run produces. */
+const WHOLE_LOG = 100_000;
+
 export interface WorldOptions {
   readonly seed: number;
   /** The first `founders` hosts bootstrap the cluster, and the others may join it later. */
   readonly hosts: number;
   readonly founders: number;
+  /** The name of the database that gets broken, if any. */
+  readonly victim: string | null;
   makeStore(id: NodeId, random: Prng): Store;
 }
 
@@ -69,12 +74,14 @@ export class World {
   readonly intents = new Set<readonly MemberStep[]>();
   /** The machines that stay off permanently. */
   readonly givenUp = new Set<Host>();
+  readonly victim: string | null;
   /** How often a node's copy of the victim database has been broken, or lost with its disk. */
   victimFaults = 0;
   error: unknown = null;
   readonly #options: WorldOptions;
   readonly #founders: readonly NodeId[];
-  readonly tailEntries: number;
+  readonly #tailEntries: number;
+  readonly #keepMs: number;
   /** The proposed changes that have not been committed yet. */
   #proposedChanges: { readonly index: number; readonly payload: Uint8Array }[] = [];
   readonly #random: Prng;
@@ -83,8 +90,10 @@ export class World {
   constructor(options: WorldOptions) {
     const { seed } = options;
     this.#options = options;
+    this.victim = options.victim;
     this.#random = new Prng(seed, "world");
-    this.tailEntries = new Prng(seed, "tail").pick([5, 5, 20, 100, 100, 100_000]);
+    this.#tailEntries = new Prng(seed, "tail").pick([5, 5, 20, 100, 100, WHOLE_LOG]);
+    this.#keepMs = new Prng(seed, "keep").chance(0.15) ? 2_000 : 0;
     this.network = new SimNetwork(this.scheduler, new Prng(seed, "network"), this.coverage);
     this.hosts = Array.from({ length: options.hosts }, (_, at) => this.#makeHost(at + 1));
     this.#founders = this.hosts.slice(0, options.founders).map(({ id }) => id);
@@ -162,6 +171,11 @@ export class World {
     const host = this.hosts[id - 1];
     if (host === undefined) throw new RangeError(`no host ${id}`);
     return host;
+  }
+
+  /** Whether no log is ever compacted, so that no node needs a snapshot after a pause. */
+  get keepsWholeLog(): boolean {
+    return this.#tailEntries === WHOLE_LOG && this.#keepMs === 0;
   }
 
   get founders(): readonly Host[] {
@@ -285,6 +299,7 @@ export class World {
       this.guard(() => this.referee.applied(view, index, digest));
     };
     engine.onChanged = () => this.coverage.add("changes from outside found");
+    engine.onHealth = () => this.#checkChangedData(host);
     engine.onRecovered = () => this.coverage.add("databases recovered");
     engine.onSettled = () => this.coverage.add("majority verdicts applied");
     engine.onReplaced = (mark, how) => {
@@ -305,7 +320,8 @@ export class World {
         join: joins,
         advertise: `node${id}:1`,
         // The tail is short, so that a node that was down for a while needs a snapshot.
-        logTailEntries: this.tailEntries,
+        logTailEntries: this.#tailEntries,
+        logKeepHours: this.#keepMs / 3_600_000,
         // This results in several content checks per run.
         contentCheckHours: 1_500 / 3_600_000,
       },

@@ -85,13 +85,15 @@ export class Adversary {
   #number = 0;
   #active = true;
 
-  constructor(world: World, seed: number, choice: Choice, hasVictim: boolean) {
+  constructor(world: World, seed: number, choice: Choice) {
     this.#world = world;
     this.#seed = seed;
     this.#choice = choice;
     this.#random = new Prng(seed, "faults");
     const kinds = FAULT_KINDS.filter((kind) =>
-      kind === "break-database" ? hasVictim : ALWAYS.has(kind) || this.#random.chance(0.6),
+      kind === "break-database"
+        ? world.victim !== null
+        : ALWAYS.has(kind) || this.#random.chance(0.6),
     );
     this.#deck = kinds.flatMap((kind) => Array<FaultKind>(WEIGHTS[kind] ?? 1).fill(kind));
   }

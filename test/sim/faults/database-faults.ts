@@ -4,7 +4,6 @@ import { writeFileSync } from "node:fs";
 import { withDatabaseFile } from "../../../src/engine/database-file.ts";
 import { removeDatabaseFiles } from "../../../src/engine/snapshot/pack.ts";
 import { corruptIndex } from "../../support/damage.ts";
-import { VICTIM } from "../victim-client.ts";
 import { anyHost, type Strike } from "./strike.ts";
 
 /** @param value differs between nodes, so that they diverge without a majority */
@@ -32,7 +31,7 @@ export function breakDatabase(strike: Strike): void {
   const kind = random.pick(KINDS);
   for (const host of hosts) {
     const { store, life } = host;
-    const victim = store.locate?.(VICTIM);
+    const victim = store.locate?.(world.victim ?? "");
     if (victim === undefined) continue;
     world.note(host, `the victim ${kind}`);
     world.victimFaults += 1;

@@ -62,14 +62,11 @@ export function rot(strike: Strike): void {
   });
 }
 
-/** This is more entries than a run produces, so no node needs a snapshot after a pause. */
-const WHOLE_LOG = 100_000;
-
-/** Simulates another program writing to the database of a running node, at most twice. */
+/** Simulates another program writing to main or the catalog of a running node, at most twice. */
 export function changeData(strike: Strike): void {
   const { world, random } = strike;
   // With a shorter log, lagging voters would need a snapshot before they can compare, and no healthy node might have one.
-  if (world.tailEntries < WHOLE_LOG) return;
+  if (!world.keepsWholeLog) return;
   // Often pick the leader, which is the harder case.
   const leader = world.hosts.find(({ life }) => life?.node.status().role === "leader");
   const host = leader !== undefined && random.chance(0.4) ? leader : anyHost(strike);
