@@ -157,17 +157,22 @@ export class ProcessEngine implements Engine, Compactor {
     await this.#snapshots.load();
   }
 
-  /** Checks whether the database file has changed since a node closed it. Call this before opening a writer. */
+  /** Checks whether catalog.db has changed since a node closed it. Call this before opening a writer. */
   checkFile(): FileCheck {
     return this.#seal.check();
   }
 
-  /** Checks the file and returns its last applied entry. Call this before opening a writer. @throws Error if the check fails */
+  /** Like `checkFile`, for the files of the databases. */
+  hasChangedDatabase(): boolean {
+    return this.#seal.hasChanged();
+  }
+
+  /** Checks catalog.db and returns its last applied entry. Call this before opening a writer. @throws Error if the check fails */
   inspectFile(): Promise<EntryId> {
     return this.#snapshots.inspect();
   }
 
-  /** Accepts catalog.db in its current state. */
+  /** Accepts all files in their current state. */
   async acceptFile(): Promise<void> {
     await this.#snapshots.accept();
     this.#seal.forget();

@@ -1,5 +1,6 @@
 /** Why a database is out of service on a node, and the errors that its callers get (docs/decisions/quarantine.md). */
 
+import { MAIN } from "./databases.ts";
 import { BalsaError } from "./errors.ts";
 import { runbookOf } from "./problems.ts";
 
@@ -43,9 +44,21 @@ export function databaseRepairing(name: string, fault?: QuarantineRequest): Bals
   return new BalsaError("DATABASE_REPAIRING", message, { facts });
 }
 
-export function databaseBroken(name: string): BalsaError {
+/** Builds the error for a database without a usable copy. It omits the fault's reason, which may quote another user's SQL. */
+export function databaseBroken(broken: Pick<Quarantine, "name" | "cause">): BalsaError {
+  const { name, cause } = broken;
+  const why =
+    cause === "changed"
+      ? "another program has changed its file and no node has an unchanged copy"
+      : "no node has a usable copy";
   const message =
-    `database "${name}" is out of service, because no node has a usable copy; other databases are not affected. ` +
-    `An administrator can repair, export, restore or drop it (${runbookOf("DATABASE_BROKEN")})`;
+    `database "${name}" is out of service, because ${why}; other databases are not affected. ` +
+    `An administrator can ${remedyOf(broken)} (${runbookOf("DATABASE_BROKEN")})`;
   return new BalsaError("DATABASE_BROKEN", message, { facts: { database: name } });
+}
+
+export function remedyOf({ name, cause }: Pick<Quarantine, "name" | "cause">): string {
+  const effect = cause === "changed" ? " to accept the file as it is" : "";
+  const last = name === MAIN ? "replace" : "drop";
+  return `run balsa database repair ${name}${effect}, or export, restore or ${last} the database`;
 }

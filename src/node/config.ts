@@ -82,7 +82,7 @@ export interface NodeOptions {
   readonly extensions?: readonly Extension[];
   /** SQLite's auto_vacuum for a new database file. Default none. */
   readonly autoVacuum?: AutoVacuum;
-  /** On this start only, accept a database file that another program has changed, unless it is corrupt. Default false. */
+  /** On this start only, accept the files that another program has changed while the node was stopped. Default false. */
   readonly acceptChangedFile?: boolean;
   /** Overrides this build's engine version, for testing upgrades. */
   readonly engineVersion?: string;

@@ -188,6 +188,7 @@ describe("starting with a changed file", () => {
     accepted = 0;
     const engine = {
       checkFile: () => look,
+      hasChangedDatabase: () => false,
       inspectFile: inspect,
       acceptFile: async () => {
         accepted += 1;

@@ -84,28 +84,6 @@ describe("the writer driver", () => {
     expect(rests).toEqual([true]);
   });
 
-  it("corruption that recurs within ten minutes fails only the write that finds it", () => {
-    lead();
-    const findCorruption = () => {
-      const asked = request();
-      driver.leader.submit(asked.request);
-      engine.writer.events.exited("SQLITE_CORRUPT_INDEX: database disk image is malformed");
-      clock.advance(30_000);
-      engine.writer.ready(1);
-      return asked.answer;
-    };
-    expect(findCorruption()).toMatchObject({ code: "UNAVAILABLE" });
-    expect(findCorruption()).toMatchObject({ code: "PROCESS_CRASHED", outcome: "not-applied" });
-    expect(rests).toEqual([true, false]);
-    clock.advance(600_000);
-    expect(findCorruption()).toMatchObject({ code: "UNAVAILABLE" });
-    // A repair replaces the database.
-    driver.suspend();
-    driver.resume();
-    engine.writer.ready(1);
-    expect(findCorruption()).toMatchObject({ code: "UNAVAILABLE" });
-  });
-
   it("a request that uses too much memory is retried once in a new writer and then rejected", () => {
     lead();
     const [greedy, other] = [request(), request()];

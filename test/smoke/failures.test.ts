@@ -129,7 +129,7 @@ test("a node that lost its disk becomes a voter again", async () => {
   await cluster.voter(node.id);
 });
 
-test("a node replaces its main.db when another program has changed it", async () => {
+test("a node replaces all its files when another program has changed its catalog", async () => {
   const node = await follower();
   await insert(1);
   await cluster.caughtUp();
@@ -137,8 +137,9 @@ test("a node replaces its main.db when another program has changed it", async ()
   const file = new Sqlite(join(node.dir, "main.db"));
   file.exec("UPDATE t SET n = 99");
   file.close();
+  new Sqlite(join(node.dir, "catalog.db")).exec("CREATE TABLE other (n)").close();
   await replaced(node, async () => node.start());
-  expect(existsSync(join(node.dir, "main.db.changed"))).toBe(false);
+  expect(existsSync(join(node.dir, "catalog.db.changed"))).toBe(false);
   const local = cluster.connectTo(node.id).with({ consistency: "stale" });
   expect(await local.prepare("SELECT n FROM t").get()).toEqual({ n: 0 });
 });

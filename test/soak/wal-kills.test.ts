@@ -135,7 +135,7 @@ it("no acknowledged write is lost when writers and nodes are killed during backg
   expect(new Set(await cluster.contents()).size).toBe(1);
   for (const id of cluster.ids) {
     expect(cluster.logOf(id)).not.toMatch(
-      /modified externally|mismatch|background checkpointing failed/,
+      /modified externally|quarantined a database|mismatch|background checkpointing failed/,
     );
     expect(walOf(id)).toBe(0);
     expectIntegrity(id);

@@ -17,14 +17,22 @@ export function writerOf(node: number | null): number {
 }
 
 function holdsWriterLock(pid: number): boolean {
+  return openFilesOf(pid).some((path) => path.endsWith("writer.lock"));
+}
+
+/** Returns the path of each of a process's file descriptors, or nothing if there is no such process. */
+export function openFilesOf(pid: number): string[] {
   const folder = `/proc/${pid}/fd`;
-  try {
-    return readdirSync(folder).some((fd) =>
-      readlinkSync(`${folder}/${fd}`).endsWith("writer.lock"),
-    );
-  } catch {
-    return false;
-  }
+  const orNothing = (read: () => string[]) => {
+    try {
+      return read();
+    } catch {
+      return [];
+    }
+  };
+  return orNothing(() => readdirSync(folder)).flatMap((fd) =>
+    orNothing(() => [readlinkSync(`${folder}/${fd}`)]),
+  );
 }
 
 /** Returns null if there is no such process. */

@@ -84,11 +84,12 @@ export class FileSeal {
     return what === null ? { kind: "intact" } : { kind: "changed", what, state: toState(state) };
   }
 
-  /** Whether the file of a database has changed since it was sealed. */
-  hasChanged(id: number): boolean {
+  /** Whether the file of a database has changed since it was sealed. Without an id, any database counts. */
+  hasChanged(id?: number): boolean {
     const [stamps, dir] = [this.sealedStamps(), namedDirectory(this.#mainPath)];
-    const file = relative(dir, databasePath(this.#mainPath, id));
-    return stamps !== null && changedSince(dir, stamps).includes(file);
+    const files = stamps === null ? [] : changedSince(dir, stamps);
+    if (id === undefined) return files.length > 0;
+    return files.includes(relative(dir, databasePath(this.#mainPath, id)));
   }
 
   /** Returns the stamps of the databases at the last shutdown, or null if there is no seal. */

@@ -7,7 +7,12 @@
 
 import { type Failure, failure, toFailure } from "../../model/errors.ts";
 import { type Problem, problem } from "../../model/problems.ts";
-import { databaseBroken, type Quarantine, type QuarantineRequest } from "../../model/quarantine.ts";
+import {
+  databaseBroken,
+  type Quarantine,
+  type QuarantineRequest,
+  remedyOf,
+} from "../../model/quarantine.ts";
 import type { DatabaseHealth, RepairJob, VerdictCodec } from "../../ports/engine.ts";
 import type { Environment, Logger } from "../../ports/environment.ts";
 import type { DatabaseChecker, SnapshotFetcher } from "../../ports/snapshot.ts";
@@ -202,7 +207,7 @@ export class DatabaseRepair {
     for (const outage of this.#outages.values()) {
       const { name } = outage.quarantine;
       if (name === facts["database"] && this.#isBroken(outage))
-        return toFailure(databaseBroken(name));
+        return toFailure(databaseBroken(outage.quarantine));
     }
     return { ...why, facts };
   }
@@ -429,11 +434,7 @@ export class DatabaseRepair {
         const why = `${reason}${others > 0 ? ` (as are ${others} others that are not listed)` : ""}`;
         if (this.#isBroken(outage)) {
           const message = `database "${name}" is broken, and node ${id} has found no usable copy: ${why}`;
-          return problem(
-            "DATABASE_BROKEN",
-            message,
-            `run balsa database repair ${name}, or export, restore or drop it`,
-          );
+          return problem("DATABASE_BROKEN", message, remedyOf(outage.quarantine));
         }
         const last =
           outage.lastError === null ? "" : `; the last repair failed: ${outage.lastError}`;

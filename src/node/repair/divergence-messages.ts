@@ -1,8 +1,11 @@
-/** The messages that a diverged node reports in its status, in its log and when it halts. */
+/** The messages of a node whose catalog has diverged, for its status, its log and when it halts. */
 
 import { modifiedExternally } from "../../model/databases.ts";
 import type { LogIndex, NodeId } from "../../raft/entry.ts";
 import type { FindingKey } from "./divergence-vote.ts";
+
+const UNTIL_FETCHED =
+  "The node will not serve requests until it has fetched the catalog and all databases from a healthy node";
 
 export function diverged(index: LogIndex, detail: string): string {
   return (
@@ -23,24 +26,15 @@ export function leaderDiverged(index: LogIndex): string {
 }
 
 export function restoring(index: LogIndex): string {
-  return (
-    `this node's database has diverged: a majority found different effects for log entry ${index}. The node will not serve ` +
-    "requests until it has fetched the database from a healthy node"
-  );
+  return `this node's catalog has diverged: a majority found different effects for log entry ${index}. ${UNTIL_FETCHED}`;
 }
 
 export function damaged(index: LogIndex): string {
-  return (
-    `this node's database is damaged: its content differs from the majority's at log entry ${index}. The node will not serve ` +
-    "requests until it has fetched the database from a healthy node"
-  );
+  return `this node's catalog is damaged: its content differs from the majority's at log entry ${index}. ${UNTIL_FETCHED}`;
 }
 
 export function changed(what: string): string {
-  return (
-    `this node's ${modifiedExternally(what)}. The node will not serve requests until it has fetched the ` +
-    "database from a healthy node"
-  );
+  return `this node's ${modifiedExternally(what)}. ${UNTIL_FETCHED}`;
 }
 
 export function changedAndWaiting(what: string, alike: readonly NodeId[], silent: number): string {
@@ -52,19 +46,19 @@ export function changedAndWaiting(what: string, alike: readonly NodeId[], silent
 
 export function changedAlone(what: string): string {
   return (
-    `${modifiedExternally(what)}. There is no other node to fetch the database from. To accept the file as it ` +
-    "is, start the node once with --accept-changed-file (option acceptChangedFile). Otherwise, restore the original file " +
-    "or create a new cluster from a backup (balsa import)"
+    `${modifiedExternally(what)}. There is no other node to fetch it from. If the directory was only copied or restored ` +
+    "without its modification times, start the node once with --accept-changed-file (option acceptChangedFile), which accepts " +
+    "all files as they are. Otherwise, restore the original directory, or create a new cluster from a backup (balsa import)"
   );
 }
 
 export function changedEverywhere(what: string, others: readonly NodeId[]): string {
   return (
     `${modifiedExternally(what)}. The file was also changed on every other voter (node ${others.join(", ")}), ` +
-    "so no database is known to be correct. If the directories were only copied or restored together, or hold the same data, " +
+    "so no copy is known to be correct. If the directories were only copied or restored without their modification times, " +
     "start every node once with --accept-changed-file and compare them with balsa verify. Otherwise, choose the node whose " +
-    "data you trust (inspect each with balsa export --dir DIR --accept-changed-file) and start only that node with " +
-    "--accept-changed-file. Start the others normally, and they will fetch its database"
+    "files you trust and start only that node with --accept-changed-file. Start the others normally, and they will fetch " +
+    "its catalog and all its databases"
   );
 }
 
@@ -76,12 +70,12 @@ export function changedOften(what: string): string {
 }
 
 const CHOOSE =
-  "Choose the node whose data you trust (inspect each with balsa export --dir), empty the directories of " +
+  "Choose the node whose users, tokens and list of databases you trust, empty the directories of " +
   "the nodes that differ from it, and restart them so that the leader readmits them";
 
 export function contentDivided(index: LogIndex): string {
   return (
-    `the content of the database at log entry ${index} differs between the nodes, and no majority of the voters agrees. ` +
+    `the content of the catalog at log entry ${index} differs between the nodes, and no majority of the voters agrees. ` +
     CHOOSE
   );
 }
@@ -93,7 +87,7 @@ const HALTS = {
   alone: {
     reason: "there is no other voter to compare with",
     remedy:
-      "Create a new cluster from a backup (balsa import) or from this node's database (balsa export --dir)",
+      "Create a new cluster from a backup (balsa import) or from this node's databases (balsa export --all --dir)",
   },
   divided: {
     reason: "no majority of the voters agrees",
@@ -101,12 +95,12 @@ const HALTS = {
   },
   again: {
     reason:
-      "this node has diverged again after fetching the database from a healthy node: check this machine's memory and disk",
+      "this node has diverged again after fetching the catalog from a healthy node: check this machine's memory and disk",
     remedy: NEW_MACHINE,
   },
   often: {
     reason:
-      "this node's database has been replaced repeatedly: check this machine's memory and disk",
+      "this node's catalog has been replaced repeatedly: check this machine's memory and disk",
     remedy: NEW_MACHINE,
   },
 } as const;

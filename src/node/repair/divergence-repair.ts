@@ -1,10 +1,11 @@
 /**
- * Repairs a node whose database has diverged from the rest of the cluster (docs/decisions/divergence.md).
- * Divergence is detected when the effects of a log entry do not match the leader's digest, when another program changes the
- * database file, or when a content check finds corruption.
- * The node stops serving, avoids leadership and queries the other voters. It then restores its database from a healthy node.
+ * Repairs a node whose catalog has diverged from the rest of the cluster (docs/decisions/divergence.md).
+ * Divergence is detected when the effects of a log entry do not match the leader's digest, when another program changes
+ * catalog.db, or when a content check finds corruption.
+ * The node stops serving, avoids leadership and queries the other voters. It then fetches all files from a healthy node.
  * If a majority computed the same digest as this node, it was the leader that diverged, and the majority's digest is logged as a
  * verdict that overrides the leader's. If no repair is possible, the node halts.
+ * A single database, including main, is repaired by database-repair.ts instead.
  */
 
 import { BalsaError } from "../../model/errors.ts";
@@ -45,7 +46,7 @@ export interface DivergenceRepairParts {
   readonly driver: Pick<WriterDriver, "applied" | "applicableIndex" | "applyVerdict">;
   /** Fails all pending requests. */
   stopServing(): void;
-  /** Replaces the database with a copy from one of these nodes, at index `atLeast` or later. */
+  /** Replaces all files with copies from one of these nodes, at index `atLeast` or later. */
   restore(sources: readonly NodeId[], atLeast: LogIndex): void;
   /** Sets the reason why this node is not serving. Pass null to clear it. */
   setUnavailable(reason: string | null): void;
@@ -74,11 +75,11 @@ interface DigestDivergence extends DivergenceBase, EntryId {
   scanned: LogIndex;
 }
 
-/** Another program changed the database file. */
+/** Another program changed catalog.db. */
 interface ExternalChange extends DivergenceBase {
   readonly kind: "externalChange";
   readonly what: string;
-  /** Nodes from which the database is being restored. */
+  /** Nodes from which the files are being restored. */
   sources: readonly NodeId[];
 }
 
@@ -89,7 +90,7 @@ interface UnknownEntry extends DivergenceBase {
 
 type Divergence = DigestDivergence | ExternalChange | UnknownEntry;
 
-/** The detail that a node reports if its database file was modified externally. Peers compare this text, so never change it. */
+/** The detail that a node reports if its catalog was modified externally. Peers compare this text, so never change it. */
 export const CHANGED = "changed from outside";
 
 /** Interval between queries to the other voters. The slower interval applies once the divergence has lasted for LONG_MS. */
@@ -105,7 +106,7 @@ const SCAN_BYTES_MAX = 4 * 1024 * 1024;
 /** A machine that diverges this many times within an hour is considered faulty, and another restore would not help. */
 const RESTORES_MAX = 3;
 const RESTORES_WITHIN_MS = 3_600_000;
-/** How long to wait for other nodes to detect an external change too, in case all database files were modified together. */
+/** How long to wait for other nodes to detect an external change too, in case all directories were modified together. */
 const NOTICE_MS = 2_500;
 
 export class DivergenceRepair {
@@ -129,7 +130,7 @@ export class DivergenceRepair {
     return this.#current !== null;
   }
 
-  /** The log index at which this node last fetched its database from another node, or 0 if it never has. */
+  /** The log index at which this node last fetched all files from another node, or 0 if it never has. */
   get originIndex(): LogIndex {
     return this.#originIndex;
   }
@@ -143,14 +144,14 @@ export class DivergenceRepair {
 
   // --- causes -----------------------------------------------------------------------------------------------------
 
-  /** Called when a writer has opened the database. */
+  /** Called when a writer has opened the catalog. */
   opened({ originIndex, settled, changed }: EngineState): void {
     this.#originIndex = originIndex;
     this.#lastVerdict = settled;
     if (changed !== undefined) this.externallyChanged(changed);
   }
 
-  /** Called when another program has changed the database file. This takes precedence over any other cause. */
+  /** Called when another program has changed catalog.db. This takes precedence over any other cause. */
   externallyChanged(what: string): void {
     if (this.#current?.kind === "externalChange") return;
     const base = this.#newDivergence();
@@ -482,7 +483,7 @@ export class DivergenceRepair {
 
   // --- restoring and halting --------------------------------------------------------------------------------------
 
-  /** Restores the database from one of the nodes that reported `key`. */
+  /** Restores all files from one of the nodes that reported `key`. */
   #restoreFrom(digest: DigestDivergence, key: FindingKey): void {
     const agreeing = [...this.#findingsOf(digest)].filter(([, found]) => found === key);
     const sources = agreeing.map(([id]) => id);
@@ -505,12 +506,12 @@ export class DivergenceRepair {
     return this.#restores.length < RESTORES_MAX;
   }
 
-  /** Called after the database has been replaced with a copy from another node. */
+  /** Called after all files have been replaced with copies from another node. */
   replaced(mark: EntryId): void {
     if (this.#current === null) return;
     const { environment, logger } = this.#parts;
     this.#restores.push({ atMs: environment.monotonicMs(), index: mark.index });
-    logger.info({ ...mark }, "this node's database has been repaired");
+    logger.info({ ...mark }, "this node's catalog has been repaired");
     this.#recover();
   }
 

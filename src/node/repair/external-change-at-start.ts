@@ -1,7 +1,7 @@
 /**
- * Checks at startup whether another program has changed the database file since the node closed it
- * (docs/decisions/divergence.md). If there are other voters, startup continues and the node restores the database from one of
- * them. Otherwise startup fails, unless the operator accepts the file as it is.
+ * Checks at startup whether another program has changed catalog.db since the node closed it
+ * (docs/decisions/divergence.md). If there are other voters, startup continues and the node fetches all files from one of
+ * them. Otherwise startup fails, unless the operator accepts the files as they are. The writer checks the databases.
  */
 
 import { modifiedExternally } from "../../model/databases.ts";
@@ -19,6 +19,7 @@ export interface FileAtStartParts {
   readonly logger: Logger;
   readonly engine: {
     checkFile(): FileCheck;
+    hasChangedDatabase(): boolean;
     inspectFile(): Promise<EntryId>;
     acceptFile(): Promise<void>;
   };
@@ -39,6 +40,10 @@ export async function checkFileAtStart(
   const found = engine.checkFile();
   if (found.kind === "unreadable") {
     logger.warn({ why: found.why }, "cannot determine whether catalog.db was modified externally");
+  }
+  if (found.kind === "intact" && isAccepted && engine.hasChangedDatabase()) {
+    await engine.acceptFile();
+    logger.warn({}, "accepted the changed databases as they are");
   }
   if (found.kind !== "changed") return;
   const { what, state } = found;
@@ -61,7 +66,7 @@ async function accept({ engine, logger, holds }: FileAtStartParts, what: string)
   await engine.acceptFile().catch((error: Error) => {
     throw notAccepted(what, error.message);
   });
-  logger.warn({ what, ...at }, "accepted catalog.db as it is");
+  logger.warn({ what, ...at }, "accepted catalog.db and the databases as they are");
 }
 
 function notAccepted(what: string, why: string): BalsaError {

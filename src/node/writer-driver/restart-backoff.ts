@@ -2,7 +2,7 @@
  * Decides when to restart the writer process after it exits.
  * Most exits cause an immediate restart. Exponential backoff applies if the system is out of disk space, file descriptors or
  * processes, or if the same log entry keeps crashing the writer. A request that crashes the writer twice is rejected, and
- * a named database that does so is quarantined. The node halts only if it cannot open its database at startup.
+ * a database that does so is quarantined. The node halts only if it cannot open its catalog at startup.
  */
 
 import { type Failure, failure } from "../../model/errors.ts";
@@ -13,7 +13,7 @@ import { backoffMs } from "../../std/backoff.ts";
 import { noSpace } from "../unavailable-errors.ts";
 import type { WriteRequest } from "./write-request.ts";
 
-/** The node halts at startup after this many failed attempts to open the database. */
+/** The node halts at startup after this many failed attempts to open the catalog. */
 const START_ATTEMPTS_MAX = 5;
 const DELAY_MS_MIN = 1_000;
 const DELAY_MS_MAX = 30_000;
@@ -23,11 +23,8 @@ const SHORTAGE_DELAY_MS_MAX = 4_000;
 const SHORTAGE = /\b(NO_SPACE|SQLITE_FULL|EMFILE|ENFILE)\b|\bspawn .*\b(EAGAIN|ENOMEM)\b/;
 /** Matches other errors that a full disk can cause, for example in the WAL index or when a file is created. */
 const POSSIBLE_SHORTAGE = /\bSQLITE_(IOERR|CANTOPEN)/;
-/** Matches exits that are caused by the state of the database rather than by the request. */
+/** Matches exits that are caused by the state of the catalog or the host rather than by the request. */
 const ENGINE_FAULT = /^(SQLITE_|UNKNOWN_SQLITE_|ENGINE)/;
-const CORRUPTION = /^SQLITE_CORRUPT/;
-/** The minimum time between two backoffs for writes that find corruption. */
-const CORRUPTION_INTERVAL_MS = 600_000;
 /** This many crashes within `CRASHES_MINUTES` are a problem. A single faulty request causes two. */
 const CRASHES_MIN = 3;
 const CRASHES_MINUTES = 5;
@@ -36,11 +33,11 @@ export interface WriterExit {
   readonly reason: string;
   /** The requests that were executing, in order. Empty if the process was applying entries, committing or idle. */
   readonly executing: readonly WriteRequest[];
-  /** Whether the process is known to have been opening, repairing or applying entries to one named database. */
+  /** Whether the process is known to have been opening, repairing or applying entries to one database. */
   readonly isInDatabase?: boolean;
   /** Whether the disk is nearly full. */
   readonly isLowOnSpace: boolean;
-  /** The first entry that has not been applied, or null if no writer has opened the database yet. */
+  /** The first entry that has not been applied, or null if no writer has opened the catalog yet. */
   readonly nextIndex: number | null;
 }
 
@@ -52,7 +49,6 @@ export class RestartBackoff {
   #isActive = false;
   /** The number of consecutive exits without progress. */
   #exits = 0;
-  #corruptionAtMs = Number.NEGATIVE_INFINITY;
   /** The most recent crashes, latest first. A shortage is not a crash, and is reported as a full disk. */
   #crashes: readonly { readonly atMs: number; readonly reason: string }[] = [];
 
@@ -81,13 +77,8 @@ export class RestartBackoff {
     if (nextIndex === null) return this.#exits < START_ATTEMPTS_MAX ? "restart" : "halt";
     for (const request of executing) request.crashes += 1;
     const [first] = executing;
-    // A writer sends all earlier results before it reports a fault, so corruption needs no second attempt to find its cause.
-    const isCorrupt = first !== undefined && CORRUPTION.test(reason);
-    const isCulprit =
-      isCorrupt || (executing.length === 1 && first !== undefined && first.crashes > 1);
+    const isCulprit = executing.length === 1 && first !== undefined && first.crashes > 1;
     if (isCulprit && !ENGINE_FAULT.test(reason)) first.fail(crashed(reason));
-    else if (isCorrupt && this.#isKnownCorruption())
-      (first.transaction ?? first).fail(corrupt(reason));
     else if (isCulprit || (executing.length === 0 && this.#exits > 1)) {
       const where = isCulprit
         ? "while executing a write"
@@ -97,18 +88,6 @@ export class RestartBackoff {
       return failure("UNAVAILABLE", `${message}; restarting it with backoff`);
     }
     return "restart";
-  }
-
-  /**
-   * The first write that finds corruption causes a backoff, so that another node can lead and execute it. This node is then
-   * repaired when it applies that write. If corruption comes up again, all nodes probably have it, such as a corrupt index in
-   * main, and more backoffs would only stop the writes to other tables and databases.
-   */
-  #isKnownCorruption(): boolean {
-    const nowMs = this.#environment.monotonicMs();
-    if (nowMs - this.#corruptionAtMs < CORRUPTION_INTERVAL_MS) return true;
-    this.#corruptionAtMs = nowMs;
-    return false;
   }
 
   /** Reports repeated crashes, even if each new writer makes progress. */
@@ -146,10 +125,9 @@ export class RestartBackoff {
     this.recovered();
   }
 
-  /** Called when the database files have been replaced, which repairs any corruption. */
+  /** Called when all files have been replaced, which may have removed the cause. */
   forgetCrashes(): void {
     this.#crashes = [];
-    this.#corruptionAtMs = Number.NEGATIVE_INFINITY;
   }
 
   cancel(): void {
@@ -161,11 +139,4 @@ function crashed(reason: string): Failure {
   const message =
     "the write crashed the writer process on every attempt, so it was not applied and will not be retried";
   return failure("PROCESS_CRASHED", `${message}: ${reason}`, "not-applied", { reason });
-}
-
-function corrupt(reason: string): Failure {
-  const message =
-    `the write was not applied, because it found corruption in the database (${reason}): ` +
-    "run balsa verify --deep, and rebuild or drop any index that it reports on all nodes";
-  return failure("PROCESS_CRASHED", message, "not-applied", { reason });
 }

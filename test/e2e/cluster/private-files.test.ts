@@ -68,12 +68,14 @@ test("other users cannot read any non-empty file that Balsa writes", () => {
     return found?.isFile() && found.size > 0 && (found.mode & 0o077) !== 0;
   });
   expect(paths).toContain("data/node3/main.db-wal");
+  expect(paths).toContain("data/node3/catalog.db-wal");
   expect(readable).toEqual([]);
   expect(statSync(cluster.node(2).dir).mode & 0o777).toBe(0o700);
 });
 
 test.each(["export.db", "stopped.db", "restored.db"])("%s contains no token hash", (name) => {
   const count = (path: string) => hashes.filter((hash) => readFileSync(path).includes(hash)).length;
-  expect(count(at("data/node2/main.db"))).toBeGreaterThan(60);
+  expect(count(at("data/node2/catalog.db"))).toBeGreaterThan(60);
+  expect(count(at("data/node2/main.db"))).toBe(0);
   expect(count(at(name))).toBe(0);
 });

@@ -1,13 +1,13 @@
 /**
- * Tests what happens when another program modifies the main.db of a running or stopped follower, leader or single node. The
+ * Tests what happens when another program modifies the files of a running or stopped follower, leader or single node. The
  * sqlite3 shell is used too, if it is installed.
  */
 
 import { execFileSync } from "node:child_process";
 import {
   copyFileSync,
-  existsSync,
   mkdirSync,
+  readdirSync,
   renameSync,
   rmdirSync,
   rmSync,
@@ -28,8 +28,9 @@ const BUILT = new URL("../../../dist/embedded/index.js", import.meta.url);
 const { openNode } = (await import(BUILT.href)) as typeof import("../../../src/embedded/index.ts");
 
 const WAIT_MS = 40_000;
-const MESSAGE = "modified externally";
-const TAKEN = "the database was replaced by a snapshot";
+const NOTICED = /modified externally|quarantined a database/;
+const REPAIRED = "the database is no longer quarantined";
+const REPLACED = "the database was replaced by a snapshot";
 const ACCEPT = "--accept-changed-file";
 
 let cluster: TestCluster;
@@ -63,6 +64,12 @@ function change(node: NodeProcess, sql = "UPDATE t SET n = 99 WHERE id = 2"): vo
   file.close();
 }
 
+/** Leaves the directory as `cp -r` would. */
+function loseTimes({ dir }: NodeProcess): void {
+  const now = new Date();
+  for (const name of readdirSync(dir, { recursive: true })) utimesSync(`${dir}/${name}`, now, now);
+}
+
 /** Does nothing if this machine has no sqlite3 shell. */
 function shell(node: NodeProcess, ...commands: string[]): void {
   try {
@@ -81,9 +88,9 @@ function until(condition: () => boolean, failure: string): Promise<true> {
   return cluster.until(failure, WAIT_MS, async () => condition() || null);
 }
 
-/** Waits until the node has replaced its database `times` times during this test and is serving again. */
-async function healed(node: NodeProcess, times = 1): Promise<void> {
-  const isTaken = () => newLogOf(node).split(TAKEN).length > times;
+/** Waits until the node has logged a repair `times` times during this test and is serving again. */
+async function healed(node: NodeProcess, repair = REPAIRED, times = 1): Promise<void> {
+  const isTaken = () => newLogOf(node).split(repair).length > times;
   await until(isTaken, `node ${node.id} took no other database`);
   await cluster.until(`node ${node.id} does not serve`, WAIT_MS, async () => {
     const status = await statusOf(node);
@@ -97,7 +104,7 @@ async function minds(node: NodeProcess): Promise<boolean> {
   await cluster.ready();
   await cluster.caughtUp();
   const status = await statusOf(node);
-  return newLogOf(node).includes(MESSAGE) || !status || status.unavailableReason !== undefined;
+  return NOTICED.test(newLogOf(node)) || !status || status.unavailableReason !== undefined;
 }
 
 const stands = () => db.prepare("SELECT n FROM t WHERE id = 2").get();
@@ -126,7 +133,6 @@ describe("a cluster of three nodes", () => {
     before = cluster.nodes.map(logOf);
   });
 
-  // These two tests come first, because a node halts if it needs more than three repairs without a restart.
   it("an idle follower notices within seconds that its main.db was changed or replaced", async () => {
     const node = await follower();
     change(node);
@@ -137,11 +143,11 @@ describe("a cluster of three nodes", () => {
     await cluster.caughtUp();
     copyFileSync(fileOf(node), `${fileOf(node)}.copy`);
     renameSync(`${fileOf(node)}.copy`, fileOf(node));
-    await healed(node, 2);
+    await healed(node, REPAIRED, 2);
     await expectEqualFiles(10);
   });
 
-  it("a leader whose main.db is modified transfers leadership, and no acknowledged write is lost", async () => {
+  it("a leader whose main.db is modified repairs it, and no acknowledged write is lost", async () => {
     const node = await cluster.leader();
     let acknowledged = 0;
     let isOver = false;
@@ -155,13 +161,12 @@ describe("a cluster of three nodes", () => {
     await until(() => acknowledged > 50, "nothing was written");
     change(node, "UPDATE t SET n = 99 WHERE id = 2; CREATE TABLE foreign_table (x)");
     await healed(node);
-    const [sofar, leader] = [acknowledged, await cluster.leader()];
+    const sofar = acknowledged;
     await until(() => acknowledged > sofar + 50, "writes did not continue");
     isOver = true;
     await writing;
     const found = await db.prepare("SELECT count(*) - 2 AS n FROM t").get();
     expect(found).toEqual({ n: acknowledged });
-    expect(leader.id).not.toBe(node.id);
     await expectEqualFiles(10);
   });
 
@@ -203,46 +208,25 @@ describe("a cluster of three nodes", () => {
     const raised = "UPDATE t SET n = n + 1 WHERE id = 2 RETURNING n";
     expect(await db.prepare(raised).get()).toEqual({ n: 11 });
     await cluster.caughtUp();
-    expect(newLogOf(node)).not.toContain("differ");
+    expect(newLogOf(node)).not.toMatch(NOTICED);
     await expectEqualFiles(11);
   });
 
-  it("a node that was killed before it could replace another node's main.db replaces it after the next start", async () => {
-    const node = await follower();
-    const others = cluster.nodes.filter((other) => other !== node);
-    const leader = await cluster.leader();
-    await node.stop();
-    copyFileSync(fileOf(leader), fileOf(node));
-    // Kill the other nodes, so that none of them can send a database.
-    await Promise.all(others.map((other) => other.kill()));
-    node.start();
-    await until(
-      () => newLogOf(node).includes("have not answered"),
-      "the node does not name the nodes it waits for",
-    );
-    expect(existsSync(`${fileOf(node)}.changed`)).toBe(true);
-    await node.kill();
-    node.start();
-    for (const other of others) other.start();
-    await healed(node);
-    await expectEqualFiles(10);
-  });
-
-  it("two nodes with a missing and a corrupt main.db fetch the database from the third node", async () => {
+  it("a node without a catalog fetches all files, while a node with a corrupt main.db fetches only that", async () => {
     await cluster.stopNodes();
     const [missing, corrupt] = [cluster.node(1), cluster.node(2)];
-    rmSync(fileOf(missing));
+    rmSync(join(missing.dir, "catalog.db"));
     writeFileSync(fileOf(corrupt), "this was a database");
     for (const node of cluster.nodes) node.start();
-    for (const node of [missing, corrupt]) await healed(node);
+    await healed(missing, REPLACED);
+    await healed(corrupt);
+    expect(newLogOf(corrupt)).not.toContain(REPLACED);
     await expectEqualFiles(10);
   });
 
-  it("if every node's file was modified, the nodes exit with instructions and start with --accept-changed-file", async () => {
+  it("if all directories were copied without their times, the nodes exit with instructions and start with --accept-changed-file", async () => {
     await cluster.stopNodes();
-    for (const node of cluster.nodes) change(node);
-    // Backdating a file does not hide the change.
-    utimesSync(fileOf(cluster.node(1)), new Date(0), new Date(0));
+    for (const node of cluster.nodes) loseTimes(node);
     for (const node of cluster.nodes) node.start();
     await until(() => cluster.nodes.every(({ pid }) => pid === null), "a node did not exit");
     for (const node of cluster.nodes) {
@@ -251,7 +235,7 @@ describe("a cluster of three nodes", () => {
       node.start([ACCEPT]);
     }
     await cluster.ready();
-    await expectEqualFiles(99);
+    await expectEqualFiles(10);
   });
 });
 
@@ -272,31 +256,56 @@ describe("a single node", () => {
     return node.logTail(3);
   }
 
-  it("a single node stops if its main.db is modified while it runs, and restarts only with --accept-changed-file", async () => {
+  const run = (...args: string[]) => balsa(...args, "--endpoints", node.endpoint);
+
+  it("a single node explains that its main.db was modified, running or stopped, and balsa database repair accepts the file", async () => {
+    const advice = "run balsa database repair main to accept the file as it is";
+    async function expectAccepted(n: number): Promise<void> {
+      await expect
+        .poll(() => run("status"))
+        .toMatchObject({ code: 1, out: expect.stringContaining(advice) });
+      await expect(stands()).rejects.toMatchObject({
+        code: "DATABASE_BROKEN",
+        message: expect.stringMatching(`another program has changed its file.*${advice}`),
+      });
+      expect(await run("database", "repair", "main")).toMatchObject({ code: 0 });
+      await db.exec("UPDATE t SET n = n + 1");
+      expect(await stands()).toEqual({ n: n + 1 });
+    }
     change(node);
-    expect(await ended()).toContain(ACCEPT);
-    await node.kill();
-    expect(await ended()).toContain("while the node had it open");
-    node.start([ACCEPT]);
-    await cluster.ready();
-    expect(await stands()).toEqual({ n: 99 });
+    await expectAccepted(99);
     await node.stop();
-    before = [logOf(node)];
-    expect(await minds(node)).toBe(false);
+    change(node, "UPDATE t SET n = 50");
+    // Backdating the file does not hide the change.
+    utimesSync(fileOf(node), new Date(0), new Date(0));
+    node.start();
+    await expectAccepted(50);
     // A node that cannot write the seal logs the failure, and later starts as if it had been killed.
-    mkdirSync(`${fileOf(node)}.seal.new`);
+    before = [logOf(node)];
+    const obstacle = join(node.dir, "catalog.db.seal.new");
+    mkdirSync(obstacle);
     await node.stop();
-    expect(newLogOf(node)).toContain("cannot seal main.db");
-    rmdirSync(`${fileOf(node)}.seal.new`);
+    expect(newLogOf(node)).toContain("cannot seal");
+    rmdirSync(obstacle);
     expect(await minds(node)).toBe(false);
   });
 
-  it("openNode, balsa recover and balsa export refuse a modified main.db unless it is explicitly accepted", async () => {
+  it("a single node whose directory was copied without its times says so, and starts with --accept-changed-file", async () => {
+    await node.stop();
+    loseTimes(node);
+    expect(await ended()).toMatch(/copied or restored without its modification times.*--accept/);
+    node.start([ACCEPT]);
+    expect(await stands()).toEqual({ n: 10 });
+    await node.stop();
+    writeFileSync(join(node.dir, "catalog.db"), "this was a database");
+    expect(await ended(ACCEPT)).toContain("not a database");
+  });
+
+  it("balsa recover and balsa export refuse a modified main.db unless it is explicitly accepted, as openNode can do too", async () => {
     await node.stop();
     change(node);
     const { id, dir, endpoint: listen } = { ...node.options };
     const options = { id, dir, listen, peers: { [id]: listen } };
-    await expect(openNode(options)).rejects.toMatchObject({ code: "FILE_CHANGED" });
     const copy = join(cluster.dir, "copy.db");
     const notCopied = await balsa("export", copy, "--dir", dir);
     expect(notCopied).toMatchObject({ code: 1, err: expect.stringContaining(ACCEPT) });
@@ -313,34 +322,22 @@ describe("a single node", () => {
     await accepting.close();
   });
 
-  it("a single node accepts an older copy of its main.db, but rejects a file that does not match its log", async () => {
+  it("an older copy of main.db is not taken for the current one, but can replace it", async () => {
     await node.stop();
-    const [file, older] = [fileOf(node), `${fileOf(node)}.older`];
-    copyFileSync(file, older);
+    const older = join(cluster.dir, "older.db");
+    copyFileSync(fileOf(node), older);
     node.start();
-    await cluster.ready();
     await db.exec("UPDATE t SET n = 11 WHERE id = 2");
     await node.stop();
-    const ways: [() => void, string][] = [
-      [() => writeFileSync(file, "this was a database"), "not a database"],
-      [() => new Database(file).exec("CREATE TABLE t (n)").close(), "no such table"],
-      [
-        () => {
-          copyFileSync(older, file);
-          change(node, "UPDATE balsa_meta SET applied_index = 5000");
-        },
-        "which is not in the log",
-      ],
-    ];
-    for (const [way, words] of ways) {
-      rmSync(file, { force: true });
-      way();
-      expect(await ended(ACCEPT)).toContain(words);
-    }
-    copyFileSync(older, file);
-    expect(await ended()).toContain(ACCEPT);
+    copyFileSync(older, fileOf(node));
     node.start([ACCEPT]);
-    await cluster.ready();
-    expect(await stands()).toEqual({ n: 11 });
+    await expect(stands()).rejects.toMatchObject({ code: "DATABASE_BROKEN" });
+    expect(await run("database", "repair", "main")).toMatchObject({
+      code: 1,
+      err: expect.stringContaining("its file is at log index"),
+    });
+    const replace = ["--file", older, "--replace", "--yes"];
+    expect(await run("database", "create", "main", ...replace)).toMatchObject({ code: 0 });
+    expect(await stands()).toEqual({ n: 10 });
   });
 });

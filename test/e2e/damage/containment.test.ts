@@ -1,23 +1,24 @@
 /**
- * Breaks one database in several ways, on one follower, on the leader and on all nodes. Another database is written throughout.
- * The last test restores it from the archive, so the tests run in order.
+ * Breaks main or a named database in several ways, on one follower, on the leader and on all nodes. Another database is written
+ * throughout, and restored from the archive.
  */
 
-import { existsSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { existsSync, mkdirSync, mkdtempSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { afterAll, beforeAll, expect, test } from "vitest";
+import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import type { Database } from "../../../src/client/index.ts";
 import { withDatabaseFile } from "../../../src/engine/database-file.ts";
 import { removeDatabaseFiles } from "../../../src/engine/snapshot/pack.ts";
 import type { NodeProcess } from "../../../src/server/node-process.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { balsa } from "../../cli/in-process.ts";
+import { COSTLY_COLUMN } from "../../engine/support/file-faults.ts";
 import { filesOf } from "../../engine/support/named-harness.ts";
 import { isSoak } from "../../support/cases.ts";
 import { corruptIndex } from "../../support/damage.ts";
 import { compileExtension } from "../../support/extension.ts";
-import { writerOf } from "../../support/process-tree.ts";
+import { openFilesOf, writerOf } from "../../support/process-tree.ts";
 
 const WAIT_MS = 60_000;
 let home = "";
@@ -40,6 +41,8 @@ beforeAll(async () => {
   db = cluster.connect({ deadlineMs: WAIT_MS });
   await db.databases.create("good");
   await db.database("good").exec("CREATE TABLE t (n)");
+  writeFileSync(join(home, "empty.db"), "");
+  withDatabaseFile(join(home, "empty.db"), {}, (file) => file.exec("CREATE TABLE t (n)"));
 }, 120_000);
 
 afterAll(async () => {
@@ -48,6 +51,12 @@ afterAll(async () => {
 });
 
 const run = (...args: string[]) => balsa(...args, "--endpoints", cluster.endpoints.join());
+const inArchive = (command: string[], ...args: string[]) =>
+  balsa(...command, `file://${home}/backup`, ...args);
+const replace = async (name: string, file: string) =>
+  expect(await run("database", "create", name, "--file", file, "--replace", "--yes")).toMatchObject(
+    { code: 0 },
+  );
 const numbersIn = (path: string) =>
   withDatabaseFile(path, { readonly: true }, (file) =>
     file.prepare("SELECT n FROM t ORDER BY rowid").pluck().all(),
@@ -74,14 +83,18 @@ const HARMS = {
     withDatabaseFile(path, {}, (file) => file.exec(`UPDATE t SET n = n + ${id}`)),
 };
 
-/** Creates a database with the rows 1 and 2, and harms it behind the backs of some nodes. */
+type Victim = "main" | "a named database";
+
+/** Creates a database or replaces main, inserts the rows 1 and 2, and harms it behind the backs of some nodes. */
 async function broken(
+  victim: Victim,
   harm: keyof typeof HARMS | null,
   where: "a follower" | "the leader" | "all nodes",
 ) {
-  const name = `bad-${++databases}`;
-  await db.databases.create(name);
-  await db.database(name).exec("CREATE TABLE t (n); INSERT INTO t VALUES (1), (2)");
+  const name = victim === "main" ? victim : `bad-${++databases}`;
+  if (victim === "main") await replace(name, join(home, "empty.db"));
+  else await db.databases.create(name);
+  await db.database(name).exec("CREATE TABLE IF NOT EXISTS t (n); INSERT INTO t VALUES (1), (2)");
   await cluster.caughtUp();
   const leader = await cluster.leader();
   const follower = cluster.nodes.find((node) => node !== leader) as NodeProcess;
@@ -110,6 +123,27 @@ async function expectRepaired(name: string, rows: readonly number[]): Promise<vo
   expect((await db.database(name).sql`SELECT n FROM t`.raw()).flat()).toEqual(rows);
 }
 
+/** Restores the good database from the archive, and checks that it has every acknowledged write. @returns the file */
+async function restoreGood(): Promise<string> {
+  await db.archived((await writeGood()).index);
+  const file = join(home, `good-${goodRows}.db`);
+  const args = ["--extension", extension, "--latest", "--database", "good", file];
+  expect(await inArchive(["restore"], ...args)).toMatchObject({ code: 0 });
+  expect(numbersIn(file)).toEqual(Array.from({ length: goodRows }, (_, at) => at + 1));
+  return file;
+}
+
+/** Causes a base copy by repairing another database by hand, and waits until the archive has it and marks `name`. */
+async function expectBaseCopy(name: string, mark: string): Promise<void> {
+  const other = await broken("a named database", "has a corrupt index", "all nodes");
+  await expect(other.write()).rejects.toMatchObject({ code: "DATABASE_BROKEN" });
+  expect(await run("database", "repair", other.name)).toMatchObject({ code: 0 });
+  await other.write();
+  await expect
+    .poll(async () => (await inArchive(["archive", "status"])).out, { timeout: WAIT_MS })
+    .toMatch(new RegExp(`"${name}".*${mark}`));
+}
+
 const ONE_NODE = [
   ["does not open", "a follower"],
   ["has a corrupt index", "the leader"],
@@ -119,80 +153,106 @@ const ONE_NODE = [
   ["diverges", "a follower"],
 ] as const;
 
-test.each(ONE_NODE.slice(0, isSoak ? undefined : 3))(
-  "a database that %s on %s is repaired",
-  async (harm, where) => {
-    const { name, write } = await broken(harm, where);
+describe.each(["a named database", "main"] as const)("%s", (victim) => {
+  test.each(ONE_NODE.slice(0, isSoak || victim === "main" ? undefined : 3))(
+    "a database that %s on %s is repaired",
+    async (harm, where) => {
+      const { name, write } = await broken(victim, harm, where);
+      await write();
+      await expectRepaired(name, [2]);
+      expect(await problems()).toEqual([]);
+    },
+  );
+
+  test("if all nodes differ, they take the leader's copy and set theirs aside", async () => {
+    const { name, leader, write } = await broken(victim, "diverges", "all nodes");
     await write();
-    await expectRepaired(name, [2]);
-    expect(await problems()).toEqual([]);
-  },
-);
+    await expectRepaired(name, [2 + leader.id]);
+    expect(await problems()).toEqual(["DATABASE_SET_ASIDE", "DATABASE_SET_ASIDE"]);
+    for (const node of cluster.nodes.filter((one) => one !== leader)) {
+      const aside = `${fileOf(node, name)}-aside`;
+      expect(numbersIn(aside)).toEqual([1 + node.id, 2 + node.id]);
+      removeDatabaseFiles(aside);
+    }
+    await expect.poll(problems).toEqual([]);
+  });
 
-test("if all nodes differ, they take the leader's copy and set theirs aside", async () => {
-  const { name, leader, write } = await broken("diverges", "all nodes");
-  await write();
-  await expectRepaired(name, [2 + leader.id]);
-  expect(await problems()).toEqual(["DATABASE_SET_ASIDE", "DATABASE_SET_ASIDE"]);
-  for (const node of cluster.nodes.filter((one) => one !== leader)) {
-    const aside = `${fileOf(node, name)}-aside`;
-    expect(numbersIn(aside)).toEqual([1 + node.id, 2 + node.id]);
-    removeDatabaseFiles(aside);
+  test("a write that crashes the writer is rejected by a leader, and makes a follower fetch the database", async () => {
+    const { name, leader } = await broken(victim, null, "all nodes");
+    const crash = (nodes: readonly NodeProcess[]) => {
+      const marker = join(home, `crash-${name}-${nodes.length}`);
+      for (const { pid } of nodes) writeFileSync(`${marker}.${pid}`, "");
+      return db.database(name).sql`INSERT INTO t VALUES (crash_if(${marker}))`.run();
+    };
+    await expect(crash(cluster.nodes)).rejects.toMatchObject({ code: "PROCESS_CRASHED" });
+    await crash(cluster.nodes.filter((node) => node !== leader));
+    await expectRepaired(name, [1, 2, 0]);
+  });
+
+  test("an index that is corrupt on all nodes causes no election, and can be repaired without losing a write", async () => {
+    const { name, write } = await broken(victim, "has a corrupt index", "all nodes");
+    const { term } = await cluster.admin.leader();
+    await db.database(name).sql`INSERT INTO t VALUES (3)`.run();
+    await expect(write()).rejects.toMatchObject({
+      code: "DATABASE_BROKEN",
+      outcome: "not-applied",
+    });
+    await writeGood();
+    await expect
+      .poll(() => run("status"))
+      .toMatchObject({ code: 1, out: expect.stringContaining(`"${name}" is broken`) });
+    expect(await cluster.admin.leader()).toMatchObject({ term });
+    expect(await run("database", "repair", name)).toMatchObject({ code: 0 });
+    await write();
+    await expectRepaired(name, [2, 3]);
+  });
+
+  test("a database that opens on no node can be exported and replaced, and does not hold back the archive", async () => {
+    const { name, write } = await broken(victim, "does not open", "all nodes");
+    await expect(write()).rejects.toMatchObject({ code: "DATABASE_BROKEN" });
+    await expect(db.database(name).sql`SELECT 1`.get()).rejects.toMatchObject({
+      code: "DATABASE_BROKEN",
+    });
+    const file = join(home, `${name}-export.db`);
+    const exported = await run("export", "--database", name, file);
+    expect(exported).toMatchObject({
+      code: 1,
+      err: expect.stringContaining("any write may be missing"),
+    });
+    expect(existsSync(file)).toBe(true);
+
+    expect(await run("user", "add", "ann")).toMatchObject({ code: 0 });
+    expect(await run("user", "token", "ann")).toMatchObject({ code: 0 });
+    expect((await run("user", "list")).out).toContain("ann");
+    expect(await run("user", "remove", "ann")).toMatchObject({ code: 0 });
+    if (isSoak || victim === "main") await expectBaseCopy(name, "damaged");
+    expect(await db.databases.list()).toContain("good");
+
+    const restored = await restoreGood();
+    await replace(name, restored);
+    await expectRepaired(name, numbersIn(restored) as number[]);
+  });
+});
+
+test("a main that is too costly to check does not hold back the archive", async () => {
+  await broken("main", null, "all nodes");
+  await db.exec(`
+    WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c LIMIT 100000) INSERT INTO t SELECT n FROM c;
+    ALTER TABLE t ADD ${COSTLY_COLUMN}`);
+  await expectBaseCopy("main", "not checked");
+  await restoreGood();
+});
+
+test("background checkpoints continue after main.db has been replaced", async () => {
+  const leader = await cluster.leader();
+  const [writer, path] = [writerOf(leader.pid), fileOf(leader, "main")];
+  for (let round = 0; round < 2; round += 1) {
+    await replace("main", join(home, "empty.db"));
+    await db.exec("INSERT INTO t VALUES (zeroblob(4e6))");
+    await expect.poll(() => statSync(path).size).toBeGreaterThan(4e6);
+    // The writer's connection has one descriptor, and the checkpointer has two.
+    expect(openFilesOf(writer).filter((file) => file === path)).toHaveLength(3);
+    expect(openFilesOf(writer)).not.toContain(`${path} (deleted)`);
   }
-  await expect.poll(problems).toEqual([]);
-});
-
-test("a write that crashes the writer is rejected by a leader, and makes a follower fetch the database", async () => {
-  const { name, leader } = await broken(null, "all nodes");
-  const crash = (nodes: readonly NodeProcess[]) => {
-    const marker = join(home, `crash-${nodes.length}`);
-    for (const { pid } of nodes) writeFileSync(`${marker}.${pid}`, "");
-    return db.database(name).sql`INSERT INTO t VALUES (crash_if(${marker}))`.run();
-  };
-  await expect(crash(cluster.nodes)).rejects.toMatchObject({ code: "PROCESS_CRASHED" });
-  await crash(cluster.nodes.filter((node) => node !== leader));
-  await expectRepaired(name, [1, 2, 0]);
-});
-
-test("an index that is corrupt on all nodes causes no election, and can be repaired without losing a write", async () => {
-  const { name, write } = await broken("has a corrupt index", "all nodes");
-  const { term } = await cluster.admin.leader();
-  await db.database(name).sql`INSERT INTO t VALUES (3)`.run();
-  await expect(write()).rejects.toMatchObject({ code: "DATABASE_BROKEN", outcome: "not-applied" });
-  await writeGood();
-  await expect
-    .poll(() => run("status"))
-    .toMatchObject({ code: 1, out: expect.stringContaining(`"${name}" is broken`) });
-  expect(await cluster.admin.leader()).toMatchObject({ term });
-  expect(await run("database", "repair", name)).toMatchObject({ code: 0 });
-  await write();
-  await expectRepaired(name, [2, 3]);
-});
-
-test("a database that opens on no node can be exported and replaced, and does not hold back the archive", async () => {
-  const { name, write } = await broken("does not open", "all nodes");
-  await expect(write()).rejects.toMatchObject({ code: "DATABASE_BROKEN" });
-  await expect(db.database(name).sql`SELECT 1`.get()).rejects.toMatchObject({
-    code: "DATABASE_BROKEN",
-  });
-  const file = join(home, "export.db");
-  const exported = await run("export", "--database", name, file);
-  expect(exported).toMatchObject({
-    code: 1,
-    err: expect.stringContaining("any write may be missing"),
-  });
-  expect(existsSync(file)).toBe(true);
-
-  await db.archived((await writeGood()).index);
-  const restored = join(home, "good.db");
-  const archive = [`file://${home}/backup`, "--extension", extension];
-  expect(
-    await balsa("restore", ...archive, "--latest", "--database", "good", restored),
-  ).toMatchObject({ code: 0 });
-  expect(numbersIn(restored)).toEqual(Array.from({ length: goodRows }, (_, at) => at + 1));
-
-  expect(
-    await run("database", "create", name, "--file", restored, "--replace", "--yes"),
-  ).toMatchObject({ code: 0 });
-  await expectRepaired(name, numbersIn(restored) as number[]);
+  expect(leader.logTail(1_000)).not.toContain("background checkpointing failed");
 });

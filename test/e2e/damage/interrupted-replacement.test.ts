@@ -1,10 +1,10 @@
 /** Tests CLI commands on the directory of a node that was killed while replacing its database. */
 
-import { existsSync, mkdirSync, rmSync } from "node:fs";
+import { existsSync, mkdirSync, renameSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import Database from "better-sqlite3";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { copyDatabase } from "../../../src/engine/snapshot/snapshot-main.ts";
+import { packDatabases } from "../../../src/engine/snapshot/snapshot-main.ts";
 import { openLog } from "../../../src/log/open-log.ts";
 import type { EntryId } from "../../../src/raft/entry.ts";
 import type { NodeProcess } from "../../../src/server/node-process.ts";
@@ -35,14 +35,12 @@ async function interrupt(node: NodeProcess, name: "ready" | "chosen"): Promise<v
   const snapshots = join(node.dir, "snapshots");
   mkdirSync(snapshots, { recursive: true });
   const copy = join(snapshots, "copy.db");
-  const { index, term } = await copyDatabase(main, copy);
-  const file = new Database(copy);
-  file.exec(`VACUUM INTO '${join(snapshots, `${name}-${index}-${term}.db`)}'`);
-  file.close();
+  const { index, term } = await packDatabases(main, copy);
+  renameSync(copy, join(snapshots, `${name}-${index}-${term}.db`));
   const wrong = new Database(main);
   wrong.exec("UPDATE t SET v = 'wrong'");
   wrong.close();
-  rmSync(`${main}.seal`);
+  rmSync(join(node.dir, "catalog.db.seal"));
   if (name === "ready") await restartLog(node, { index, term });
 }
 

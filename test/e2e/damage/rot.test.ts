@@ -67,18 +67,18 @@ describe("the content check", () => {
   });
   afterAll(() => cluster.stop());
 
-  /** Corrupts a row on one node, and checks that this node alone finds it and fetches another node's database. */
+  /** Corrupts a row on one node, and checks that this node alone finds it and fetches main from another node. */
   async function expectRepair(damaged: NodeProcess): Promise<void> {
     const before = cluster.nodes.map((node) => node.logTail(10_000).length);
     const logging = (text: string) =>
       cluster.nodes.filter((node, at) => node.logTail(10_000).includes(text, before[at]));
     await rot(damaged, NEEDLE);
     await cluster.until("the node was not repaired", 60_000, async () => {
-      if (!logging("the database was replaced by a snapshot").includes(damaged)) return null;
+      if (!logging("the database is no longer quarantined").includes(damaged)) return null;
       const { nodes } = await cluster.status();
-      return nodes.every(({ status }) => status?.leader && !status.unavailableReason) || null;
+      return nodes.every(({ status }) => status?.leader && status.problems.length === 0) || null;
     });
-    const finders = logging("its content differs from the majority's");
+    const finders = logging("quarantined a database");
     expect(finders.map(({ id }) => id)).toEqual([damaged.id]);
     await cluster.caughtUp();
     for (const { id } of cluster.nodes) {
@@ -92,9 +92,7 @@ describe("the content check", () => {
   });
 
   test("the content check finds and repairs a corrupt page on the leader", async () => {
-    const damaged = await cluster.leader();
-    await expectRepair(damaged);
-    expect((await cluster.leader()).id).not.toBe(damaged.id);
+    await expectRepair(await cluster.leader());
   });
 });
 

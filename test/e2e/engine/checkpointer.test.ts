@@ -1,6 +1,6 @@
 /** Tests the writer's background checkpoints during statements, at shutdown, and when they fail. */
 
-import { existsSync, renameSync, statSync, writeFileSync } from "node:fs";
+import { renameSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import Database from "better-sqlite3";
 import { expect, onTestFinished, test, vi } from "vitest";
@@ -145,15 +145,17 @@ test("a failed sync in a background checkpoint is reported once, and the writer 
   expect(new FileSeal(join(dir, "main.db")).check()).toEqual({ kind: "intact" });
 });
 
-test("a background checkpoint notices that main.db was replaced by another file", async () => {
+test("a background checkpoint quarantines main if main.db was replaced by another file", async () => {
   const bench = await begun();
   const path = join(bench.dir, "main.db");
   renameSync(path, `${path}.old`);
   writeFileSync(path, "");
   await bench.fill(2_500_000);
-  await until(() => bench.one.events.some(({ kind }) => kind === "changed"));
+  bench.execute("INSERT INTO t (y) VALUES (1)");
+  expect((await bench.one.expect("executed")).outcome).toMatchObject({
+    failure: { code: "DATABASE_REPAIRING" },
+  });
   expect(statSync(path).size).toBe(0);
-  expect(existsSync(`${path}.changed`)).toBe(true);
 });
 
 test("the checkpoint thread copies the WAL on request, reports failures, and exits when stopped", () => {
@@ -166,7 +168,7 @@ test("the checkpoint thread copies the WAL on request, reports failures, and exi
     const [row] = file.pragma("wal_checkpoint(NOOP)") as { log: number; checkpointed: number }[];
     return (row?.log ?? 0) - (row?.checkpointed ?? 0);
   };
-  const copier = new WalCopier({ path, checkSameFiles() {}, program: THREAD });
+  const copier = new WalCopier({ path, checkSameFiles: () => true, program: THREAD });
   expect(copier.state).toBe("resting");
   for (let time = 0; time < 3; time += 1) {
     file.exec("INSERT INTO t VALUES (1)");
@@ -179,7 +181,7 @@ test("the checkpoint thread copies the WAL on request, reports failures, and exi
   expect(copier.stop(60_000)).toBe(true);
   copier.begin();
   expect(copier.state).toBe("resting");
-  const lost = new WalCopier({ path: `${path}.none`, checkSameFiles() {}, program: THREAD });
+  const lost = new WalCopier({ path: `${path}.none`, checkSameFiles: () => true, program: THREAD });
   lost.begin();
   expect(lost.wait(60_000)).toBe(true);
   expect([lost.state, lost.reason]).toEqual(["failed", "unable to open database file"]);
@@ -190,7 +192,7 @@ test("a writer does not wait for a checkpoint thread that hangs", () => {
   const hangs = "Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 2_000)";
   const program = new URL(`data:text/javascript,${encodeURIComponent(hangs)}`);
   const path = join(freshDirectory(), "main.db");
-  const copier = new WalCopier({ path, checkSameFiles() {}, program });
+  const copier = new WalCopier({ path, checkSameFiles: () => true, program });
   copier.begin();
   copier.begin();
   expect(copier.state).toBe("copying");

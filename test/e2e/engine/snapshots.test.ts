@@ -1,6 +1,6 @@
 /** Tests checkpoints and the creation and installation of snapshots, with real processes. */
 
-import { existsSync, readdirSync, statSync } from "node:fs";
+import { existsSync, readdirSync } from "node:fs";
 import { join } from "node:path";
 import Database from "better-sqlite3";
 import { expect, onTestFinished, test, vi } from "vitest";
@@ -193,8 +193,9 @@ test("a snapshot that was corrupted in transit is rejected and deleted", async (
   await expect(take(bench.engine, lying)).rejects.toThrow(/holds entry 2/);
   expect(existsSync(join(bench.dir, "main.db"))).toBe(true);
   await take(bench.engine, offered);
-  const ready = join(bench.dir, "snapshots", "ready-2-2.db");
-  expect(statSync(ready).size).toBe(offered.manifest.bytes);
+  const ready = new Database(join(bench.dir, "snapshots", "ready-2-2.db"), { readonly: true });
+  onTestFinished(() => void ready.close());
+  expect(ready.prepare("SELECT count(*) FROM t").pluck().get()).toBe(400);
 });
 
 test("a snapshot is no longer offered once its database has been replaced", async () => {
