@@ -100,6 +100,7 @@ export class LocalFile {
 
   #checkRequiredIndex(): void {
     if (!this.#closed && !this.has(this.#requiredIndex)) {
+      this.#requireInService();
       const message =
         `this node has not yet applied a write from node.db (log entry ${this.#requiredIndex}), so node.local would miss it: ` +
         "read through node.db, or await node.barrier(); node.db.status() shows why the node is behind";
@@ -142,7 +143,9 @@ export class LocalFile {
 
   /** @throws BalsaError DATABASE_REPAIRING if the node has quarantined main */
   #requireInService(): void {
-    if (this.#openCatalog().rows.main().fault === null) return;
+    const { rows } = this.#openCatalog();
+    if (!rows.exists) throw noDatabase();
+    if (rows.main().fault === null) return;
     this.#checkAtMs = 0;
     throw databaseRepairing(MAIN);
   }

@@ -12,7 +12,7 @@ import { DirectoryStore } from "../../src/archive/directory-store.ts";
 import { ownEngine } from "../../src/archive/engine-identity.ts";
 import { LogObjectWriter, parseLogObjectName } from "../../src/archive/log-object.ts";
 import { checkCopy } from "../../src/engine/snapshot/check-pack.ts";
-import { copyDatabase, describe } from "../../src/engine/snapshot/snapshot-main.ts";
+import { describe, packDatabases } from "../../src/engine/snapshot/snapshot-main.ts";
 import { StateMachine } from "../../src/engine/state-machine/state-machine.ts";
 import type { WriteAction } from "../../src/model/write-action.ts";
 import type { OutgoingSnapshot } from "../../src/ports/snapshot.ts";
@@ -90,7 +90,7 @@ class ArchiveWriter {
     this.#commit();
     this.#object = new LogObjectWriter(CLUSTER, 1);
     const path = join(this.#dir, "copy.db");
-    const manifest = describe(await copyDatabase(this.#path, path), path, `${path}.hashes`);
+    const manifest = describe(await packDatabases(this.#path, path), path, `${path}.hashes`);
     const bytes = readFileSync(path);
     const copy: OutgoingSnapshot = {
       manifest,

@@ -8,7 +8,7 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { decodeJob, encodeJob, encodeOutcome } from "../../src/engine/ipc/pipe-messages.ts";
-import { ReadExecutor } from "../../src/engine/query/read-executor.ts";
+import { DatabaseReaders } from "../../src/engine/query/database-readers.ts";
 import { StateMachine } from "../../src/engine/state-machine/state-machine.ts";
 import { openLog } from "../../src/log/open-log.ts";
 import type { WriteAction } from "../../src/model/write-action.ts";
@@ -21,6 +21,7 @@ import { decodeServerFrame, encodeClientFrame } from "../../src/wire/sql-codec.t
 import { encodeBatch, encodeStatement } from "../../src/wire/statement-codec.ts";
 import { writeSeed } from "../support/random.ts";
 import { decodeClientFrame, encodeServerFrame } from "../support/sql-frames.ts";
+import { StrictStateMachine } from "../support/strict-state-machine.ts";
 import { INSERT, SELECT, TEXT } from "./bed.ts";
 import { rounded } from "./measure.ts";
 
@@ -84,7 +85,7 @@ function writer(path: string): Uint8Array[] {
 }
 
 function follower(path: string, payloads: readonly Uint8Array[]): void {
-  const core = new StateMachine({ path });
+  const core = new StrictStateMachine({ path });
   const entries = payloads.map((payload, at): Entry => {
     return { index: at + 1, term: 1, kind: "command", payload };
   });
@@ -100,7 +101,7 @@ function follower(path: string, payloads: readonly Uint8Array[]): void {
 }
 
 function reader(path: string): void {
-  const executor = new ReadExecutor({ path });
+  const executor = new DatabaseReaders({ path });
   const statements = Array.from({ length: 1_000 }, (_, at) => {
     return encodeStatement({ sql: SELECT, args: [at + 1] });
   });

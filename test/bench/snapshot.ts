@@ -10,7 +10,9 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { parseArgs } from "node:util";
 import Database from "better-sqlite3";
+import { withDatabaseFile } from "../../src/engine/database-file.ts";
 import { ProcessEngine } from "../../src/engine/process-engine.ts";
+import { catalogPath } from "../../src/engine/state-machine/catalog.ts";
 import type { Writer } from "../../src/ports/engine.ts";
 import type { Logger } from "../../src/ports/environment.ts";
 import type { LocalStatus } from "../../src/ports/node-service.ts";
@@ -59,15 +61,22 @@ function fill(path: string, mib: number): void {
     })();
     if (at % 64 === 0) database.pragma("wal_checkpoint(TRUNCATE)");
   }
-  database.exec("UPDATE balsa_meta SET applied_index = 1, applied_term = 1");
   database.close();
+  advance(path);
 }
 
 function change(path: string): void {
   const database = new Database(path);
   database.exec("UPDATE page SET bytes = randomblob(4000) WHERE abs(random() % 100) = 0");
-  database.exec("UPDATE balsa_meta SET applied_index = applied_index + 1");
   database.close();
+  advance(path);
+}
+
+/** Makes the node appear to have applied one more entry. */
+function advance(path: string): void {
+  withDatabaseFile(catalogPath(path), {}, (catalog) =>
+    catalog.exec("UPDATE balsa_meta SET applied_index = applied_index + 1, applied_term = 1"),
+  );
 }
 
 async function fetched(transfer: SnapshotTransfer, atLeast: number): Promise<number> {

@@ -7,6 +7,7 @@ import { type CallMessage, subscribe } from "../../src/client/index.ts";
 import { LocalDatabase } from "../../src/embedded/local-database.ts";
 import { LocalFile } from "../../src/embedded/local-file.ts";
 import { loadExtensions, readExtensions } from "../../src/engine/extension/extension-files.ts";
+import { Catalog, catalogPath } from "../../src/engine/state-machine/catalog.ts";
 import type { BalsaError } from "../../src/model/errors.ts";
 import { compileExtension } from "../support/extension.ts";
 
@@ -23,7 +24,18 @@ describe("local reads of a node's database file", () => {
     database.exec(`CREATE TABLE t (id INTEGER PRIMARY KEY, n); INSERT INTO t VALUES (1, ${n})`);
     database.exec("CREATE TABLE balsa_meta (applied_index, settings)");
     database.prepare("INSERT INTO balsa_meta VALUES (?, ?)").run(n, '{"foreignKeys":0}');
+    inCatalog((catalog) => {
+      if (new Catalog(catalog).exists) return;
+      new Catalog(catalog).create();
+      catalog.exec(`CREATE TABLE balsa_meta AS SELECT ${n} AS applied_index`);
+    });
     return database;
+  }
+
+  function inCatalog(use: (catalog: Database.Database) => unknown): void {
+    const catalog = new Database(catalogPath(path));
+    use(catalog);
+    catalog.close();
   }
 
   beforeEach(() => {
@@ -78,6 +90,7 @@ describe("local reads of a node's database file", () => {
     file.requireIndex(2);
     expect(codeOf(() => read.get())).toBe("UNAVAILABLE");
     writer.exec("UPDATE t SET n = 2; UPDATE balsa_meta SET applied_index = 2");
+    inCatalog((catalog) => catalog.exec("UPDATE balsa_meta SET applied_index = 2"));
     expect(read.get()).toBe(2);
     rows.return?.();
     writer.close();
@@ -289,6 +302,8 @@ describe("local reads of a node's database file", () => {
   });
 
   it("the local database explains why it is unavailable before the first start and after the node is closed", () => {
+    expect(codeOf(() => local.prepare("SELECT 1"))).toBe("UNAVAILABLE");
+    inCatalog((catalog) => catalog.pragma("user_version = 1"));
     expect(codeOf(() => local.prepare("SELECT 1"))).toBe("UNAVAILABLE");
     make(path, 1).close();
     const statement = local.prepare("SELECT 1");

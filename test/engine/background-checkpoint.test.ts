@@ -19,6 +19,7 @@ import { FileSeal } from "../../src/engine/data-dir/clean-shutdown-seal.ts";
 import { identifyFiles, WalCopy } from "../../src/engine/writer/background-checkpoint.ts";
 import { PowerCut, type PowerCutOptions, type RewindOptions } from "../support/power-cut.ts";
 import { freshPath, openReader, TestLeader } from "./support/engine-harness.ts";
+import { faultsOf } from "./support/named-harness.ts";
 
 /** Creates a leader with one table and a background checkpointer for its file. */
 function led() {
@@ -121,12 +122,12 @@ describe("a background checkpoint", () => {
     for (let time = 0; time < 3; time += 1) {
       fill(50);
       copy.pass();
-      leader.core.detectChange();
+      expect(faultsOf(leader.core)).toBe("");
       leader.exec("INSERT INTO t VALUES (1)");
       copy.pass();
       leader.commit();
       leader.core.checkpoint();
-      leader.core.detectChange();
+      expect(faultsOf(leader.core)).toBe("");
     }
     copy.close();
     expect(seal.close(leader.core)).toBeNull();
@@ -140,7 +141,7 @@ describe("a background checkpoint", () => {
     copy.pass();
     const follower = new TestLeader();
     follower.core.apply(leader.log);
-    leader.core.detectChange();
+    expect(faultsOf(leader.core)).toBe("");
     fill(10);
     copy.pass();
     expect(leader.core.walSize().uncopied).toBe(0);

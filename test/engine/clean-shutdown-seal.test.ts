@@ -1,4 +1,4 @@
-/** Tests that changes made to the database file by other programs are detected, even after a crash at any step. */
+/** Tests that changes made to the catalog and to main.db by other programs are detected, even after a crash at any step. */
 
 import { execFileSync } from "node:child_process";
 import {
@@ -16,14 +16,20 @@ import {
   utimesSync,
   writeFileSync,
 } from "node:fs";
-import { dirname } from "node:path";
+import { dirname, join } from "node:path";
 import Database from "better-sqlite3";
 import { describe, expect, it } from "vitest";
 import { FileSeal } from "../../src/engine/data-dir/clean-shutdown-seal.ts";
 import { FileChanged } from "../../src/engine/engine-fault.ts";
-import { freshPath, openReader, TestLeader } from "./support/engine-harness.ts";
+import { catalogPath } from "../../src/engine/state-machine/catalog.ts";
+import { MAIN_ID } from "../../src/model/databases.ts";
+import { freshPath, openCore, openReader, TestLeader } from "./support/engine-harness.ts";
+import { faultsOf } from "./support/named-harness.ts";
+
+const CHANGE = "UPDATE balsa_database SET generation = generation + 1";
 
 interface Closed {
+  /** The path of the catalog. */
   readonly path: string;
   readonly seal: FileSeal;
   readonly leader: TestLeader;
@@ -31,16 +37,16 @@ interface Closed {
 
 /** Creates a database that its writer has closed cleanly. */
 function closed(): Closed {
-  const path = freshPath();
-  const seal = new FileSeal(path);
+  const mainPath = freshPath();
+  const seal = new FileSeal(mainPath);
   expect(seal.break()).toEqual({ kind: "unsealed" });
-  const leader = new TestLeader({ path });
+  const leader = new TestLeader({ path: mainPath });
   seal.opened();
   leader.exec("CREATE TABLE t (n)");
   leader.exec("INSERT INTO t VALUES (1)");
   leader.commit();
   expect(seal.close(leader.core)).toBeNull();
-  return { path, seal, leader };
+  return { path: catalogPath(mainPath), seal, leader };
 }
 
 function run(path: string, sql: string): void {
@@ -49,22 +55,33 @@ function run(path: string, sql: string): void {
   file.close();
 }
 
-const lookAt = (path: string) => new FileSeal(path).check();
+const sealOf = (catalog: string) => new FileSeal(join(dirname(catalog), "main.db"));
+const lookAt = (path: string) => sealOf(path).check();
 
 describe("a sealed file", () => {
   it("a sealed file is reported as intact until it is modified", () => {
     const { path, leader } = closed();
     expect(lookAt(path)).toEqual({ kind: "intact" });
-    run(path, "UPDATE t SET n = 2");
+    run(path, CHANGE);
     const { state } = leader.core;
     expect(lookAt(path)).toMatchObject({ kind: "changed", state });
+  });
+
+  it("a change to main.db leaves the seal intact, and the next writer quarantines main", () => {
+    const { seal, leader } = closed();
+    run(leader.path, "SELECT * FROM t");
+    expect(seal.hasChanged(MAIN_ID)).toBe(false);
+    run(leader.path, "UPDATE t SET n = 2");
+    expect([seal.hasChanged(MAIN_ID), seal.break()]).toEqual([true, { kind: "intact" }]);
+    const core = openCore({ path: leader.path, takeStamps: () => seal.takeStamps() });
+    expect(core.health.quarantined).toMatchObject([{ name: "main", cause: "changed" }]);
   });
 
   it("the seal survives reads, hard links, chmod and copies that preserve timestamps", () => {
     const { path } = closed();
     for (const readonly of [true, false]) {
       const file = new Database(path, { readonly });
-      expect(file.prepare("SELECT n FROM t").pluck().all()).toEqual([1]);
+      expect(file.prepare("SELECT name FROM balsa_database").pluck().all()).toEqual(["main"]);
       file.close();
       expect(lookAt(path)).toEqual({ kind: "intact" });
     }
@@ -101,12 +118,12 @@ describe("a sealed file", () => {
   it("a write is detected whether it goes through a hard link or is still in the WAL", () => {
     const linked = closed().path;
     linkSync(linked, `${linked}.link`);
-    run(`${linked}.link`, "UPDATE t SET n = 2");
+    run(`${linked}.link`, CHANGE);
     expect(lookAt(linked).kind).toBe("changed");
     const { path } = closed();
     const open = new Database(path);
     open.pragma("wal_autocheckpoint = 0");
-    open.exec("UPDATE t SET n = 2");
+    open.exec(CHANGE);
     expect(lookAt(path)).toMatchObject({ kind: "changed", what: expect.stringContaining("-wal") });
     open.close();
   });
@@ -130,15 +147,15 @@ describe("a sealed file", () => {
 
   it("a changed file stays marked as changed across restarts until the change is accepted", () => {
     const { path, leader } = closed();
-    run(path, "UPDATE t SET n = 2");
+    run(path, CHANGE);
     const { state } = leader.core;
-    const first = new FileSeal(path).break();
-    run(path, "UPDATE t SET n = 3");
+    const first = sealOf(path).break();
+    run(path, CHANGE);
     rmSync(`${path}.seal`);
-    const second = new FileSeal(path).break();
+    const second = sealOf(path).break();
     expect(first).toMatchObject({ kind: "changed", state });
     expect(second).toEqual(first);
-    new FileSeal(path).forget();
+    sealOf(path).forget();
     expect(lookAt(path)).toEqual({ kind: "unsealed" });
   });
 
@@ -147,7 +164,7 @@ describe("a sealed file", () => {
       const { path } = closed();
       writeFileSync(`${path}.seal`, text);
       expect(lookAt(path)).toMatchObject({ kind: "unreadable" });
-      expect(new FileSeal(path).break().kind).toBe("unreadable");
+      expect(sealOf(path).break().kind).toBe("unreadable");
       expect(existsSync(`${path}.seal`)).toBe(false);
     }
   });
@@ -166,21 +183,28 @@ describe("a sealed file", () => {
 
 /** Creates a database that a writer still has open. */
 function begun(): Closed {
-  const path = freshPath();
-  const seal = new FileSeal(path);
-  const leader = new TestLeader({ path });
+  const mainPath = freshPath();
+  const seal = new FileSeal(mainPath);
+  const leader = new TestLeader({ path: mainPath });
   seal.opened();
   leader.exec("CREATE TABLE t (n)");
   leader.commit();
-  return { path, seal, leader };
+  return { path: catalogPath(mainPath), seal, leader };
 }
 
 describe("closing", () => {
   it("the writer does not seal a file that another program has written to", () => {
     const { path, seal, leader } = begun();
-    run(path, "INSERT INTO t VALUES (7)");
+    run(path, CHANGE);
     expect(() => seal.close(leader.core)).toThrow(FileChanged);
-    expect(readdirSync(dirname(path))).not.toContain("main.db.seal");
+    expect(readdirSync(dirname(path))).not.toContain("catalog.db.seal");
+  });
+
+  it("a write by another program to main.db just before closing is not hidden by the seal", () => {
+    const { seal, leader } = begun();
+    run(leader.path, "INSERT INTO t VALUES (7)");
+    expect(seal.close(leader.core)).toBeNull();
+    expect(faultsOf(openCore({ path: leader.path }))).toMatch(/^main: another program wrote/);
   });
 
   it("the writer detects an external write made after its last check, and leaves the file unsealed", () => {
@@ -192,7 +216,7 @@ describe("closing", () => {
       detectChange: () => core.detectChange(),
       close: () => {
         core.close();
-        run(path, "INSERT INTO t VALUES (7)");
+        run(path, CHANGE);
       },
     };
     expect(() => seal.close(engine)).toThrow(FileChanged);
@@ -213,7 +237,7 @@ describe("closing", () => {
     const { path, seal, leader } = begun();
     const file = new Database(path, { readonly: true });
     file.exec("BEGIN");
-    file.prepare("SELECT count(*) FROM t").get();
+    file.prepare("SELECT count(*) FROM balsa_database").get();
     leader.exec("INSERT INTO t VALUES (1)");
     leader.commit();
     expect(seal.close(leader.core)).toBe("another program is reading it");
@@ -261,7 +285,7 @@ describe("a crash before any step", () => {
       const left = lookAt(path).kind;
       expect(left).toBe(at === "sync the name of .seal" ? "intact" : "unsealed");
       leader.core.close();
-      run(path, "INSERT INTO t VALUES (7)");
+      run(path, CHANGE);
       expect(lookAt(path).kind).toBe(left === "intact" ? "changed" : "unsealed");
     },
   );
@@ -270,7 +294,7 @@ describe("a crash before any step", () => {
     "a crash while the seal is being removed leaves the file intact or unsealed (step: %s)",
     (at) => {
       const { path } = closed();
-      const seal = new FileSeal(path);
+      const seal = sealOf(path);
       seal.onStep = (step) => {
         if (step === at) throw new Error("crash");
       };
@@ -284,8 +308,8 @@ describe("a crash before any step", () => {
     "a change is still detected after a crash while it was being recorded (step: %s)",
     (at) => {
       const { path } = closed();
-      run(path, "INSERT INTO t VALUES (7)");
-      const seal = new FileSeal(path);
+      run(path, CHANGE);
+      const seal = sealOf(path);
       seal.onStep = (step) => {
         if (step === at) throw new Error("crash");
       };
@@ -298,9 +322,9 @@ describe("a crash before any step", () => {
     "a file stays marked as changed after a crash while the change was being accepted (step: %s)",
     (at) => {
       const { path } = closed();
-      run(path, "INSERT INTO t VALUES (7)");
-      new FileSeal(path).break();
-      const seal = new FileSeal(path);
+      run(path, CHANGE);
+      sealOf(path).break();
+      const seal = sealOf(path);
       seal.onStep = (step) => {
         if (step === at) throw new Error("crash");
       };
@@ -310,73 +334,89 @@ describe("a crash before any step", () => {
   );
 });
 
-describe("an open database", () => {
-  function led(): { leader: TestLeader; path: string } {
-    const path = freshPath();
-    const leader = new TestLeader({ path });
+describe("an open file", () => {
+  function led(): TestLeader {
+    const leader = new TestLeader();
     leader.exec("CREATE TABLE t (n)");
     leader.commit();
-    return { leader, path };
+    return leader;
   }
 
-  it("the writer stops when another connection commits", () => {
-    const { leader, path } = led();
-    run(path, "INSERT INTO t VALUES (7)");
-    expect(() => leader.core.detectChange()).toThrow(FileChanged);
-    expect(() => leader.exec("INSERT INTO t VALUES (1)")).toThrow(FileChanged);
-    const noop = { index: 2, term: 1, kind: "noop", payload: new Uint8Array() } as const;
-    expect(() => leader.core.apply([noop])).toThrow(FileChanged);
-    const file = new Database(path, { readonly: true });
-    expect(file.prepare("SELECT n FROM t").pluck().all()).toEqual([7]);
-    file.close();
+  const INSERT = "INSERT INTO t VALUES (1)";
+  const CHANGES = ["CREATE TABLE u (n)", "UPDATE balsa_meta SET applied_index = 7", "VACUUM"];
+
+  it.each([CHANGE, ...CHANGES])(
+    "the writer stops when another connection runs %s in the catalog",
+    (sql) => {
+      const leader = led();
+      run(catalogPath(leader.path), sql);
+      expect(() => leader.core.detectChange()).toThrow(FileChanged);
+      expect(() => leader.set("user.ada", "admin")).toThrow(FileChanged);
+      const noop = { index: 2, term: 1, kind: "noop", payload: new Uint8Array() } as const;
+      expect(() => leader.core.apply([noop])).toThrow(FileChanged);
+    },
+  );
+
+  it.each(["INSERT INTO t VALUES (7)", ...CHANGES])(
+    "main is quarantined instead of written when another connection runs %s in it",
+    (sql) => {
+      const leader = led();
+      run(leader.path, sql);
+      expect(leader.fail(INSERT).code).toBe("DATABASE_REPAIRING");
+      expect(leader.core.health.quarantined).toMatchObject([{ name: "main", cause: "changed" }]);
+      expect(leader.set("user.ada", "admin").kind).toBe("proposal");
+    },
+  );
+
+  it("a write lock of another program quarantines main, and stops the writer if it is on the catalog", () => {
+    const leader = led();
+    const others = [leader.path, catalogPath(leader.path)].map((path) => new Database(path));
+    others[0]?.exec("BEGIN IMMEDIATE");
+    expect(leader.fail(INSERT).code).toBe("DATABASE_REPAIRING");
+    leader.commit();
+    others[1]?.exec("BEGIN IMMEDIATE");
+    expect(() => leader.commit()).toThrow(FileChanged);
+    for (const other of others) other.close();
   });
 
-  it("the writer stops when another program holds a write lock", () => {
-    const { leader, path } = led();
-    const other = new Database(path);
-    other.exec("BEGIN IMMEDIATE; INSERT INTO t VALUES (7)");
-    expect(() => leader.exec("INSERT INTO t VALUES (1)")).toThrow(FileChanged);
-    other.exec("ROLLBACK");
-    other.close();
-  });
-
-  it("the writer stops when another connection changes the schema or the applied index", () => {
-    for (const sql of ["CREATE TABLE u (n)", "UPDATE balsa_meta SET applied_index = 7", "VACUUM"]) {
-      const { leader, path } = led();
-      run(path, sql);
-      expect(() => leader.exec("INSERT INTO t VALUES (1)")).toThrow(FileChanged);
-    }
-  });
-
-  it("the writer stops when the file is truncated to zero bytes", () => {
-    const { leader, path } = led();
+  it("truncating main.db to zero bytes quarantines main, and truncating the catalog stops the writer", () => {
+    const { core, path } = led();
     const seal = new FileSeal(path);
     seal.opened();
     seal.checkSameFile();
-    leader.core.checkpoint();
-    seal.checkSameFile();
+    core.checkpoint();
     truncateSync(path, 0);
+    expect(faultsOf(core)).toMatch(/^main: its file was removed or replaced/);
+    seal.checkSameFile();
+    truncateSync(catalogPath(path), 0);
     expect(() => seal.checkSameFile()).toThrow(FileChanged);
   });
 
-  it("the writer stops when the WAL or its index is removed", () => {
-    for (const suffix of ["-wal", "-shm"]) {
-      const { leader, path } = led();
-      leader.core.detectChange();
-      rmSync(path + suffix);
-      expect(() => leader.core.detectChange()).toThrow(FileChanged);
-      // A reader either creates a new file, which the writer does not write to, or fails to open the database.
-      try {
-        openReader(path).close();
-      } catch (error) {
-        expect(error).toBeInstanceOf(Database.SqliteError);
-      }
-      expect(() => leader.core.detectChange()).toThrow(FileChanged);
+  it.each(["-wal", "-shm"])("removing main.db%s quarantines main", (suffix) => {
+    const { core, path } = led();
+    expect(faultsOf(core)).toBe("");
+    rmSync(path + suffix);
+    expect(faultsOf(core)).toMatch(/^main: /);
+  });
+
+  it.each(["-wal", "-shm"])("removing catalog.db%s stops the writer", (suffix) => {
+    const leader = led();
+    const path = catalogPath(leader.path);
+    leader.core.detectChange();
+    rmSync(path + suffix);
+    expect(() => leader.core.detectChange()).toThrow(FileChanged);
+    // A reader either creates a new file, which the writer does not write to, or fails to open the database.
+    try {
+      openReader(path).close();
+    } catch (error) {
+      expect(error).toBeInstanceOf(Database.SqliteError);
     }
+    expect(() => leader.core.detectChange()).toThrow(FileChanged);
   });
 
   it("the writer does not mistake its own commits, readers or backups for external changes", async () => {
-    const { leader, path } = led();
+    const leader = led();
+    const { path } = leader;
     const reader = openReader(path);
     reader.hold();
     reader.release();
@@ -392,7 +432,7 @@ describe("an open database", () => {
       await other.backup(`${path}.backup`);
       other.exec(`VACUUM INTO '${path}.into${time}'`);
       other.close();
-      leader.core.detectChange();
+      expect(faultsOf(leader.core)).toBe("");
     }
   });
 });

@@ -1,8 +1,9 @@
 /** Tests how the writer stores the tokens for one database, and how the writer and the readers check them. */
 
+import { readFileSync } from "node:fs";
 import { expect, onTestFinished, test } from "vitest";
-import { withDatabaseFile } from "../../src/engine/database-file.ts";
 import { DatabaseReaders } from "../../src/engine/query/database-readers.ts";
+import { catalogPath } from "../../src/engine/state-machine/catalog.ts";
 import type { DatabaseToken } from "../../src/model/database-tokens.ts";
 import { databaseTokenSetting } from "../../src/model/users.ts";
 import { hashToken } from "../../src/tls/token.ts";
@@ -10,6 +11,7 @@ import { encodeCatalogChange } from "../../src/wire/catalog-codec.ts";
 import { OpenSessionResponseCodec } from "../../src/wire/generated/codecs.ts";
 import { encodeStatement } from "../../src/wire/statement-codec.ts";
 import { failureOf, openCore, TestLeader } from "./support/engine-harness.ts";
+import { filesOf } from "./support/named-harness.ts";
 
 const INSERT = [{ sql: "INSERT INTO t VALUES (1)" }];
 const SELECT = encodeStatement({ sql: "SELECT * FROM t" });
@@ -56,28 +58,14 @@ function tokensIn(path: string, ...keys: string[]): DatabaseToken[] {
   return JSON.parse(readersOf(path).start(SELECT, "*", keys.join()).bytes.toString());
 }
 
-test.each([
-  "SELECT sample FROM sqlite_stat4",
-  "VALUES ((SELECT max(sample) FROM main.'SQLITE_STAT4'))",
-  "SELECT (WITH sqlite_schema(name) AS (SELECT sample FROM sqlite_stat4) SELECT name FROM main.sqlite_schema)",
-  "SELECT tokens FROM 'balsa_move'",
-  "DELETE FROM 'balsa_move'",
-])("a client's SQL cannot reach token hashes: %s", (sql) => {
+test("token hashes are in no file that a client's SQL opens, even after ANALYZE", () => {
   const leader = leaderWithTokens();
+  leader.exec("ANALYZE");
+  leader.commit();
   leader.core.close();
-  withDatabaseFile(leader.path, {}, (main) =>
-    main.exec("CREATE TABLE balsa_move (name, record, tokens); ANALYZE"),
-  );
-  leader.reopen();
-  const readers = readersOf(leader.path);
-  // The second attempt finds the statement in the cache.
-  for (let attempt = 0; attempt < 2; attempt++) {
-    expect(leader.fail(sql).code).toBe("REFUSED");
-    expect(() => readers.start(encodeStatement({ sql }))).toThrow(
-      expect.objectContaining({ code: "REFUSED" }),
-    );
-  }
-  expect(leader.all("SELECT name FROM sqlite_schema WHERE name = 'sqlite_stat4'")).toHaveLength(1);
+  const files = [catalogPath(leader.path), ...filesOf(leader.path).values()];
+  const withHash = files.filter((file) => readFileSync(file).includes(ACME.sha256));
+  expect(withHash).toEqual([catalogPath(leader.path)]);
 });
 
 test("the writer executes a token's requests only in its own database", () => {

@@ -17,6 +17,7 @@ import { encodeBatch } from "../../src/wire/statement-codec.ts";
 import { cases } from "../support/cases.ts";
 import {
   actionOf,
+  divergenceIn,
   failureOf,
   freshPath,
   openCore,
@@ -220,69 +221,46 @@ describe("an entry whose effects differ", () => {
       /overflow/,
     ],
   ])(
-    "when an entry %s on a follower, only the entries before it are committed",
+    "when an entry %s on a follower, main is quarantined with the entries of earlier batches",
     (_what, sql, detail) => {
       const leader = leaderWithLog();
       const log = [...leader.log];
       log[4] = forged(log[4]!, withSql(sql));
       const path = freshPath();
-      const follower = openCore({ path });
-      follower.apply(log.slice(0, 2));
-      const { last, mismatch } = follower.apply(log.slice(2));
-      expect(last).toStrictEqual({ index: 4, term: 1 });
-      expect(mismatch).toMatchObject({ index: 5, detail: expect.stringMatching(detail) });
-      expect(follower.state.appliedIndex).toBe(4);
-      follower.close();
+      const before = openCore({ path });
+      before.apply(log.slice(0, 3));
+      before.close();
+      const { core, ...found } = divergenceIn(log, path);
+      expect(found).toMatchObject({ index: 5, detail: expect.stringMatching(detail) });
+      core.close();
       const database = new Database(path, { readonly: true });
-      expect(database.prepare("SELECT a FROM t").pluck().all()).toStrictEqual([1, 2, 3]);
+      expect(database.prepare("SELECT a FROM t").pluck().all()).toStrictEqual([1, 2]);
       database.close();
     },
   );
 
-  test("a mismatch is detected in the first entry of a batch", () => {
+  test("a divergence is detected in the first entry of a batch", () => {
     const leader = leaderWithLog();
-    const follower = openCore({ path: freshPath() });
-    follower.apply(leader.log.slice(0, 2));
-    const diverged = forged(leader.log[2]!, withSql("DELETE FROM t"));
-    expect(follower.apply([diverged])).toMatchObject({
-      last: { index: 2 },
-      mismatch: { index: 3 },
-    });
-    // The follower replaced its own connection and WAL, which does not count as an external change.
-    follower.detectChange();
-    // The correct entry can still be applied.
-    expect(follower.apply(leader.log.slice(2))).toMatchObject({
-      last: { index: 6 },
-      mismatch: null,
-    });
+    const path = leader.follower();
+    leader.run("INSERT INTO t(a) VALUES (9)");
+    const diverged = forged(leader.log[6]!, withSql("DELETE FROM t"));
+    expect(divergenceIn([diverged], path).index).toBe(7);
   });
 
-  test("session state is rolled back along with a mismatched entry", () => {
-    const leader = leaderWithLog();
-    const session = leader.openSession();
-    leader.batch([{ sql: "DELETE FROM t" }], { session, sequence: 1 });
-    leader.batch([{ sql: "INSERT INTO t(a) VALUES (9)" }], { session, sequence: 2 });
-    const log = [...leader.log];
-    log[8] = forged(log[8]!, withSql("INSERT INTO t VALUES (5, 5)"));
-    const follower = openCore({ path: freshPath() });
-    expect(follower.apply(log)).toMatchObject({ last: { index: 8 }, mismatch: { index: 9 } });
-    expect(follower.apply(leader.log.slice(8)).mismatch).toBeNull();
-  });
-
-  test("an entry that repeats a write or has an earlier log time is reported as a mismatch", () => {
+  test("an entry that repeats a write or has an earlier log time is reported as a divergence", () => {
     const leader = leaderWithLog();
     const session = leader.openSession();
     leader.batch([{ sql: "DELETE FROM t" }], { session, sequence: 1 });
     const repeated: Entry = { ...leader.log[7]!, index: 9 };
-    const follower = openCore({ path: freshPath() });
-    expect(follower.apply([...leader.log, repeated])).toMatchObject({
-      last: { index: 8 },
-      mismatch: { index: 9, detail: "it was applied before" },
+    expect(divergenceIn([...leader.log, repeated])).toMatchObject({
+      index: 9,
+      detail: "it was applied before",
     });
     const command = decodeCommand(leader.log[1]!.payload);
     const payload = encodeCommand({ ...command, timeMs: TIME_MS - 1 });
-    expect(follower.apply([{ index: 9, term: 1, kind: "command", payload }])).toMatchObject({
-      mismatch: { index: 9, detail: expect.stringContaining("log time") },
+    expect(divergenceIn([...leader.log, { ...repeated, payload }])).toMatchObject({
+      index: 9,
+      detail: expect.stringContaining("log time"),
     });
   });
 

@@ -5,7 +5,7 @@ import { createRequire } from "node:module";
 import { dirname, join } from "node:path";
 import { describe, expect, test } from "vitest";
 import { isFault } from "../../src/model/sqlite-codes.ts";
-import { openCore, TestLeader } from "./support/engine-harness.ts";
+import { openFaultyCore, TestLeader } from "./support/engine-harness.ts";
 
 const FAULTS = `
   PERM BUSY BUSY_RECOVERY BUSY_SNAPSHOT BUSY_TIMEOUT NOMEM INTERRUPT PROTOCOL MISUSE NOLFS NOTADB FULL
@@ -63,7 +63,7 @@ describe("an SQLite error", () => {
     expect(isFault("UNKNOWN_SQLITE_ERROR_1025")).toBe(false);
   });
 
-  test("a follower reports a mismatch when an entry touches a corrupt page", () => {
+  test("a follower quarantines main when an entry touches a corrupt page", () => {
     const leader = new TestLeader();
     leader.exec("CREATE TABLE t (n, text)");
     const rows =
@@ -77,13 +77,14 @@ describe("an SQLite error", () => {
     const applied = leader.log.length;
     leader.exec("INSERT INTO t VALUES (0, 'healthy')");
     leader.exec("UPDATE t SET n = n + 1");
-    const follower = openCore({ path });
-    const { last, mismatch } = follower.apply(leader.log.slice(applied));
-    expect(last.index).toBe(applied + 1);
-    expect(mismatch).toMatchObject({
-      index: applied + 2,
-      detail: expect.stringContaining("SQLITE_CORRUPT"),
-    });
+    const follower = openFaultyCore({ path });
+    follower.apply(leader.log.slice(applied));
+    expect(follower.health.quarantined).toMatchObject([
+      {
+        name: "main",
+        mismatch: { index: applied + 2, detail: expect.stringContaining("SQLITE_CORRUPT") },
+      },
+    ]);
   });
 
   test("a statement that writes to an R*Tree while reading it fails with an SQL error and changes nothing", () => {

@@ -31,7 +31,7 @@ import type { ExtensionOptions, KnownExtension } from "../../src/model/extension
 import { compileExtension } from "../support/extension.ts";
 import { freshPath, openCore, openReader, readAll, TestLeader } from "./support/engine-harness.ts";
 import { compactDatabase, inlineWorker } from "./support/inline-worker.ts";
-import { change, load, on } from "./support/named-harness.ts";
+import { change, faultsOf, load, on } from "./support/named-harness.ts";
 
 let dir = "";
 let declared: KnownExtension;
@@ -103,7 +103,7 @@ describe("an extension that is declared deterministic", () => {
   test("snapshots, digests and exports load the extensions", async () => {
     const made = leader();
     const copy = join(dir, "copy.db");
-    const at = await copyDatabase(made.path, copy);
+    const at = await packDatabases(made.path, copy);
     const manifest = describeCopy(at, copy, join(dir, "hashes"));
     expect(await checkSnapshot(inlineWorker([declared]), copy, manifest)).toEqual([]);
     makePlain(copy, [declared]);
@@ -127,7 +127,7 @@ describe("an extension that is declared deterministic", () => {
       );
     made.commit();
     made.reopen();
-    made.core.detectChange();
+    expect(faultsOf(made.core)).toBe("");
     const [pack, copy] = [freshPath(), freshPath()];
     await packDatabases(made.path, pack);
     const { main, named } = await checkCopy(inlineWorker(extensions), pack);
@@ -137,7 +137,7 @@ describe("an extension that is declared deterministic", () => {
     expect(made.run("DELETE FROM t WHERE lower(n, 1) = 2", [], on("b")).changes).toBe(1);
     made.commit();
     made.core.close();
-    expect(compactDatabase(made.path, freshPath(), extensions).index).toBe(made.log.length);
+    expect(() => compactDatabase(made.path, freshPath(), extensions)).not.toThrow();
   });
 
   test("a file that needs an extension can be imported only if the extension is loaded", async () => {
@@ -224,7 +224,7 @@ describe("an extension that is not declared deterministic", () => {
     expect(readAll(reader, sql)).toStrictEqual([{ d: 6, m: 1, c: 5 }]);
   });
 
-  test("the writer fails to start if the schema uses an extension that is no longer declared deterministic", () => {
+  test("a database is quarantined if its schema uses an extension that is no longer declared deterministic", () => {
     const leader = new TestLeader({ extensions: [declared] });
     leader.exec(
       "CREATE TABLE t (a); CREATE TRIGGER r AFTER INSERT ON t BEGIN SELECT times(1); END",
@@ -232,7 +232,7 @@ describe("an extension that is not declared deterministic", () => {
     leader.commit();
     leader.core.close();
     const extensions = [{ ...declared, deterministic: false }];
-    expect(() => openCore({ path: leader.path, extensions })).toThrow(
+    expect(faultsOf(openCore({ path: leader.path, extensions }))).toMatch(
       /trigger r uses times\(\) from the extension pure.*not declared.*#deterministic/,
     );
   });

@@ -6,11 +6,14 @@
 import Database from "better-sqlite3";
 import { describe, expect, test } from "vitest";
 import { readFileContent } from "../../src/engine/content/content-digest.ts";
+import { catalogPath } from "../../src/engine/state-machine/catalog.ts";
 import type { StatementWithArgs } from "../../src/model/statement.ts";
 import {
   freshPath,
   NEW_CONNECTION,
   openCore,
+  openReader,
+  readAll,
   resultsOf,
   TestLeader,
 } from "./support/engine-harness.ts";
@@ -62,6 +65,7 @@ describe("a statement that ends the outer transaction", () => {
       // Otherwise later writes would be committed without replication.
       expect(() => leader.run("INSERT INTO neighbour VALUES (8)")).toThrow(/transaction was lost/);
       expect(() => leader.commit()).toThrow(/transaction was lost/);
+      expect(leader.core.health.quarantined).toEqual([]);
       leader.reopen();
       expect(leader.all("SELECT * FROM neighbour")).toStrictEqual([{ a: 7 }]);
       expectSameEverywhere(leader);
@@ -691,12 +695,14 @@ describe("SQL that could differ between nodes", () => {
 });
 
 describe("files and processes", () => {
-  test("a writer cannot write after another writer has taken over the file", () => {
+  test("a writer cannot commit after another writer has taken over the files", () => {
     const leader = leaderWith("CREATE TABLE t (a)");
     leader.commit();
     const next = openCore({ path: leader.path });
     expect(next.state.appliedIndex).toBe(1);
-    expect(() => leader.run("INSERT INTO t VALUES (1)")).toThrow(/another writer/);
+    leader.run("INSERT INTO t VALUES (1)");
+    expect(() => leader.commit()).toThrow(/another writer/);
+    expect(readAll(openReader(leader.path), "SELECT * FROM t")).toEqual([]);
     expect(next.apply([]).last).toStrictEqual({ index: 1, term: 1 });
   });
 
@@ -730,15 +736,20 @@ describe("files and processes", () => {
     expect(leader.core.walSize().uncopied).toBe(0);
   });
 
-  test.each([7, 9])("a file with format version %i is rejected and left unchanged", (format) => {
-    const path = freshPath();
-    openCore({ path }).close();
-    const database = new Database(path);
-    database.exec(`DROP TABLE balsa_session; UPDATE balsa_meta SET format_version = ${format}`);
-    expect(() => openCore({ path })).toThrow(`format version ${format}`);
-    expect(database.prepare("SELECT name FROM sqlite_schema").all()).toHaveLength(1);
-    database.close();
-  });
+  test.each([8, 10])(
+    "a catalog with format version %i is rejected and left unchanged",
+    (format) => {
+      const path = freshPath();
+      openCore({ path }).close();
+      const database = new Database(catalogPath(path));
+      database.exec(`DROP TABLE balsa_session; UPDATE balsa_meta SET format_version = ${format}`);
+      expect(() => openCore({ path })).toThrow(`format version ${format}`);
+      expect(
+        database.prepare("SELECT 1 FROM sqlite_schema WHERE name = 'balsa_session'").all(),
+      ).toEqual([]);
+      database.close();
+    },
+  );
 
   test("a database that Balsa did not create is rejected", () => {
     const path = freshPath();

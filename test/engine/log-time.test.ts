@@ -3,8 +3,8 @@
 import { describe, expect, test } from "vitest";
 import { readCommitTime } from "../../src/wire/log-codec.ts";
 import {
+  divergenceIn,
   expectSameOnFollowers,
-  freshPath,
   openCore,
   TestLeader,
 } from "./support/engine-harness.ts";
@@ -74,10 +74,9 @@ describe("log time", () => {
     early.exec("CREATE TABLE t (at)");
     const [entry] = early.log;
     if (entry === undefined) throw new Error("no entry");
-    const follower = openCore({ path: freshPath() });
-    expect(follower.apply(leader.log).mismatch).toBeNull();
-    const { last, mismatch } = follower.apply([{ ...entry, index: 3 }]);
-    expect(last.index).toBe(2);
-    expect(mismatch?.detail).toMatch(/log time runs back/);
+    expect(divergenceIn([...leader.log, { ...entry, index: 3 }])).toMatchObject({
+      index: 3,
+      detail: expect.stringMatching(/log time runs back/),
+    });
   });
 });

@@ -5,25 +5,24 @@ import { dirname, join } from "node:path";
 import Database from "better-sqlite3";
 import { expect, onTestFinished, test } from "vitest";
 import { ContentSnapshot } from "../../src/engine/content/content-snapshot.ts";
-import { checkSnapshot } from "../../src/engine/snapshot/check-pack.ts";
 import {
   copyOne,
   describe as manifestOf,
   packDatabases,
 } from "../../src/engine/snapshot/snapshot-main.ts";
-import { namedDirectory } from "../../src/engine/state-machine/catalog.ts";
+import { catalogPath, namedDirectory } from "../../src/engine/state-machine/catalog.ts";
 import { openLog } from "../../src/log/open-log.ts";
 import { durably, seedLog } from "../../src/log/seed-log.ts";
 import { recoverNode } from "../../src/server/recover-node.ts";
 import { OpenSessionResponseCodec } from "../../src/wire/generated/codecs.ts";
 import { NamedFiles, watchSyncs } from "../sim/named-files.ts";
 import { freshPath, onlyResult, openCore, TestLeader } from "./support/engine-harness.ts";
-import { inlineWorker } from "./support/inline-worker.ts";
 import {
   change,
   contentsOf,
   crashAtCommit,
   filesOf,
+  install,
   leaderWith,
   load,
   on,
@@ -40,7 +39,7 @@ function openSession(leader: TestLeader, name: string, seed: number): number {
   return OpenSessionResponseCodec.decode(outcome.result).session;
 }
 
-/** Returns a leader whose database `a` has committed entry 3, while main.db is still at entry 2. */
+/** Returns a leader whose database `a` has committed entry 3, while the catalog is still at entry 2. */
 function leaderWithFileAhead(): TestLeader {
   const leader = leaderWith("a");
   leader.run(INSERT, [1], on("a"));
@@ -50,7 +49,7 @@ function leaderWithFileAhead(): TestLeader {
   return leader;
 }
 
-test.each([1, 2, 3])(
+test.each([1, 2, 3, 4])(
   "a writer that dies at file %i of a commit loses and repeats nothing",
   (at) => {
     const leader = leaderWith("main", "a", "b");
@@ -122,11 +121,11 @@ test("a new file is on disk as soon as the catalog lists it", () => {
   expect(existsSync(filesOf(leader.path).get("a") as string)).toBe(true);
 });
 
-test("a retry finds its result in its own database, even if main.db has lost the commit", () => {
+test("a retry finds its result in its own database, even if the catalog has lost the commit", () => {
   const leader = leaderWith("a", "b");
   const numbers = { session: openSession(leader, "a", 7), sequence: 1 };
   leader.commit();
-  const cut = saved(leader.path);
+  const cut = saved(catalogPath(leader.path));
   const insert = [{ sql: "INSERT INTO t VALUES (random()) RETURNING n" }];
   const first = onlyResult(leader.batch(insert, on("a", numbers)));
   leader.commit();
@@ -180,7 +179,7 @@ test("a restored database neither knows nor reissues the session ids of the orig
     );
 });
 
-test("a content check does not read a file that is ahead of main.db", () => {
+test("a content check does not read a file that is ahead of the catalog", () => {
   const snapshot = new ContentSnapshot(leaderWithFileAhead().path, [], 0);
   onTestFinished(() => snapshot.close());
   expect(() => snapshot.open()).toThrow("already has later entries");
@@ -189,7 +188,7 @@ test("a content check does not read a file that is ahead of main.db", () => {
 test("balsa recover refuses a node whose log ends before the last entry in its pack", async () => {
   const path = freshPath();
   const at = await packDatabases(leaderWithFileAhead().path, path);
-  await checkSnapshot(inlineWorker(), path, manifestOf(at, path, `${path}.hashes`));
+  await install(path, manifestOf(at, path, `${path}.hashes`));
   const dir = dirname(path);
   await seedLog(dir, 1, "e".repeat(64), at);
   const log = openLog({ dir: join(dir, "log"), nodeId: 1 });

@@ -18,7 +18,7 @@ import { withDatabaseFile } from "../../src/engine/database-file.ts";
 import { compactAll } from "../../src/engine/snapshot/compact.ts";
 import { catalogOf } from "../../src/engine/snapshot/pack.ts";
 import { copyOne } from "../../src/engine/snapshot/snapshot-main.ts";
-import { namedDirectory } from "../../src/engine/state-machine/catalog.ts";
+import { catalogPath, namedDirectory } from "../../src/engine/state-machine/catalog.ts";
 import { tableKey } from "../../src/model/databases.ts";
 import { OpenSessionResponseCodec } from "../../src/wire/generated/codecs.ts";
 import { encodeBatch } from "../../src/wire/statement-codec.ts";
@@ -39,6 +39,9 @@ import {
   recover,
   saved,
 } from "./support/named-harness.ts";
+
+const idOf = (path: string, name: string) =>
+  catalogOf(path).find((row) => row.name === name)?.id ?? 0;
 
 describe("the catalog", () => {
   test("each database has its own tables and rows, on the leader and on followers", () => {
@@ -77,7 +80,7 @@ describe("the catalog", () => {
     expect(() => readersOf(leader.path).read(name)).toThrow(expect.objectContaining({ code }));
   });
 
-  test("only an administrator can change the catalog, and only through main", () => {
+  test("only an administrator can change the catalog, and not through another database", () => {
     const leader = leaderWith("a");
     leader.set("user.ada", "write");
     expect(failureOf(change(leader, "drop", "a", { user: "ada" })).code).toBe("PERMISSION_DENIED");
@@ -120,7 +123,11 @@ describe("the catalog", () => {
     leader.reopen();
     expect(files()).toHaveLength(3);
     leader.core.checkpoint();
-    expect(files()).toEqual(catalogOf(leader.path).map(({ id }) => `${id}.db`));
+    expect(files()).toEqual(
+      catalogOf(leader.path)
+        .slice(1)
+        .map(({ id }) => `${id}.db`),
+    );
   });
 });
 
@@ -195,7 +202,7 @@ describe("requests", () => {
     ]);
   });
 
-  test("a read reports the index of main.db, or that of its file if the file is ahead", () => {
+  test("a read reports the index of the catalog, or that of its file if the file is ahead", () => {
     const leader = leaderWith("a", "b");
     const { readers, read } = readersOf(leader.path, 1);
     leader.run("INSERT INTO t VALUES (1)", [], on("b"));
@@ -246,7 +253,7 @@ describe("faults", () => {
     }
     const file = filesOf(leader.path).get("a") as string;
     withDatabaseFile(file, {}, (database) => database.prepare("SELECT * FROM t").all());
-    leader.core.detectChange();
+    expect(faultsOf(leader.core)).toBe("");
     withDatabaseFile(file, {}, (database) => database.exec("INSERT INTO t VALUES (1)"));
     expect(faultsOf(leader.core)).toMatch(/^a: another program wrote/);
     expect(leader.fail("INSERT INTO t VALUES (2)", [], on("a")).code).toBe("DATABASE_REPAIRING");
@@ -393,9 +400,10 @@ describe("faults", () => {
     const file = filesOf(leader.path).get("d7") as string;
     expect(catalogOf(leader.path).filter(({ floor }) => floor !== null)).toEqual([]);
     withDatabaseFile(file, {}, (database) => database.prepare("SELECT * FROM t").all());
-    expect(seal.hasChanged(basename(file))).toBe(false);
+    const id = idOf(leader.path, "d7");
+    expect(seal.hasChanged(id)).toBe(false);
     withDatabaseFile(file, {}, (database) => database.exec("INSERT INTO t VALUES (1)"));
-    expect([seal.check().kind, seal.hasChanged(basename(file))]).toEqual(["intact", true]);
+    expect([seal.check().kind, seal.hasChanged(id)]).toEqual(["intact", true]);
   });
 
   test("a writer takes the stamps from an intact seal, and notices a change that follows", () => {
@@ -405,7 +413,7 @@ describe("faults", () => {
     const open = () => openCore({ path: leader.path, takeStamps: () => seal.takeStamps() });
     expect(seal.break().kind).toBe("intact");
     const unchanged = open();
-    unchanged.detectChange();
+    expect(faultsOf(unchanged)).toBe("");
     expect(seal.takeStamps()).toBeNull();
     expect(seal.close(unchanged)).toBeNull();
     expect(seal.break().kind).toBe("intact");
@@ -413,17 +421,21 @@ describe("faults", () => {
     expect(open().health.quarantined).toMatchObject([{ name: "d7", cause: "changed" }]);
   });
 
-  test.each(["a", "b"])("the seal ignores a new file, but not the removal of %s", (name) => {
-    const leader = leaderWith("a", "b");
-    const seal = new FileSeal(leader.path);
-    seal.close(leader.core);
-    const extra = `${namedDirectory(leader.path)}/1.db`;
-    writeFileSync(extra, "");
-    const removed = filesOf(leader.path).get(name) as string;
-    expect([extra, removed].filter((file) => seal.hasChanged(basename(file)))).toEqual([]);
-    for (const file of [extra, removed]) rmSync(file);
-    expect(seal.hasChanged(basename(removed))).toBe(true);
-  });
+  test.each(["main", "a", "b"])(
+    "the seal ignores a new file, but not the removal of %s",
+    (name) => {
+      const leader = leaderWith("a", "b");
+      const seal = new FileSeal(leader.path);
+      seal.close(leader.core);
+      const extra = `${namedDirectory(leader.path)}/999999.db`;
+      writeFileSync(extra, "");
+      const removed = filesOf(leader.path).get(name) as string;
+      const id = idOf(leader.path, name);
+      expect([999_999, id].filter((each) => seal.hasChanged(each))).toEqual([]);
+      for (const file of [extra, removed]) rmSync(file);
+      expect(seal.hasChanged(id)).toBe(true);
+    },
+  );
 
   test("a vacuum shrinks a file beneath its reader, and keeps its rowids", async () => {
     const leader = leaderWith("a");
@@ -450,7 +462,7 @@ describe("faults", () => {
     expect(leader.core.state.floor).toBe(0);
     leader.core.checkpoint();
     expect(leader.core.state.floor).toBe(3);
-    leader.run("INSERT INTO t VALUES (1)");
+    leader.set("user.ada", "admin");
     leader.commit();
     expect(leader.core.state).toMatchObject({ appliedIndex: 4, floor: 4 });
   });
@@ -542,11 +554,12 @@ describe("faults", () => {
       const { path } = options;
       let core = openCore(options);
       /** The states that each file may have after a power cut, starting with the last one that was synced. */
-      const states = new Map<string, (() => void)[]>([[path, [saved(path)]]]);
+      const states = new Map<string, (() => void)[]>();
       const record = () => {
-        for (const file of filesOf(path).values())
+        for (const file of [catalogPath(path), ...filesOf(path).values()])
           states.set(file, [...(states.get(file) ?? []), saved(file)]);
       };
+      record();
       let base = 0;
       for (let round = 0; round < 1_000 && core.state.appliedIndex < log.length; round += 1) {
         const { appliedIndex } = core.state;

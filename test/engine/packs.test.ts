@@ -1,20 +1,12 @@
 /** Tests the copies of named databases: packs, single copies, and files that are loaded through the log. */
 
-import {
-  existsSync,
-  readdirSync,
-  readFileSync,
-  rmSync,
-  statSync,
-  truncateSync,
-  writeFileSync,
-} from "node:fs";
+import { existsSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
 import Database from "better-sqlite3";
 import { describe, expect, test } from "vitest";
 import { withDatabaseFile } from "../../src/engine/database-file.ts";
 import { makePlain } from "../../src/engine/import-export/export-database.ts";
 import { finishSeed } from "../../src/engine/import-export/import-database.ts";
-import { checkCopy, checkSnapshot } from "../../src/engine/snapshot/check-pack.ts";
+import { checkCopy } from "../../src/engine/snapshot/check-pack.ts";
 import { compactAll } from "../../src/engine/snapshot/compact.ts";
 import { catalogOf, finishPack, readContents, unpack } from "../../src/engine/snapshot/pack.ts";
 import {
@@ -22,7 +14,12 @@ import {
   describe as manifestOf,
   packDatabases,
 } from "../../src/engine/snapshot/snapshot-main.ts";
-import { Catalog, namedDirectory, namedPath } from "../../src/engine/state-machine/catalog.ts";
+import {
+  Catalog,
+  catalogPath,
+  namedDirectory,
+  namedPath,
+} from "../../src/engine/state-machine/catalog.ts";
 import { failureOf, freshPath, openCore, type TestLeader } from "./support/engine-harness.ts";
 import { addColumn, FILE_FAULTS, UNREBUILDABLE_COLUMN } from "./support/file-faults.ts";
 import { inlineWorker } from "./support/inline-worker.ts";
@@ -30,6 +27,7 @@ import {
   contentsOf,
   crashAtCommit,
   filesOf,
+  install,
   leaderWith,
   load,
   on,
@@ -46,7 +44,7 @@ describe("a pack", () => {
     const leader = leaderWith("main", "a", "b");
     const { pack, manifest } = await packOf(leader);
     expect(manifest.through).toBeUndefined();
-    await checkSnapshot(inlineWorker(), pack, manifest);
+    await install(pack, manifest);
     expect(contentsOf(pack)).toEqual(contentsOf(leader.path));
     expect(openCore({ path: pack }).state).toMatchObject({ appliedIndex: 5, floor: 5 });
   });
@@ -74,7 +72,7 @@ describe("a pack", () => {
     survive();
     const { pack, manifest } = await packOf(leader);
     expect(manifest).toMatchObject({ index: 2, through: { index: 3, timeMs: leader.timeMs } });
-    await checkSnapshot(inlineWorker(), pack, manifest);
+    await install(pack, manifest);
     const core = openCore({ path: pack });
     expect(core.state.originIndex).toBe(3);
     expect(core.apply(leader.log.slice(2)).mismatch).toBeNull();
@@ -97,11 +95,9 @@ describe("a pack", () => {
 
   test("is refused if it lacks a database of its catalog", async () => {
     const { pack, manifest } = await packOf(leaderWith("a"));
-    truncateSync(pack, readContents(pack).main.bytes);
+    finishPack(pack, { ...readContents(pack), named: [] });
     const cut = manifestOf(manifest, pack, `${pack}.hashes`);
-    await expect(checkSnapshot(inlineWorker(), pack, cut)).rejects.toThrow(
-      'lacks the database "a"',
-    );
+    await expect(install(pack, cut)).rejects.toThrow('lacks the database "a"');
   });
 
   test.each(Object.entries(FILE_FAULTS))(
@@ -117,13 +113,13 @@ describe("a pack", () => {
       expect(named.filter(({ check }) => check.kind !== "intact")).toMatchObject([{ name: "bad" }]);
       expect(reported).toMatchObject([{ name: "bad", generation: 0 }]);
 
-      const findings = await checkSnapshot(inlineWorker(), pack, manifest);
+      const findings = await install(pack, manifest);
       expect(findings).toEqual([expect.stringContaining('database "bad" is damaged')]);
       expect(catalogOf(pack).filter(({ fault }) => fault !== null)).toMatchObject([
         { name: "bad" },
       ]);
-      withDatabaseFile(pack, {}, (main) =>
-        main.exec("DELETE FROM balsa_database WHERE name = 'bad'"),
+      withDatabaseFile(catalogPath(pack), {}, (catalog) =>
+        catalog.exec("DELETE FROM balsa_database WHERE name = 'bad'"),
       );
       expect(contentsOf(pack)).toEqual(others);
     },
@@ -133,17 +129,19 @@ describe("a pack", () => {
     const leader = leaderWith("a");
     leader.core.close();
     const fault = { cause: "diverged", reason: "other effects" } as const;
-    const id = catalogOf(leader.path)[0]?.id ?? 0;
-    withDatabaseFile(leader.path, {}, (main) => {
-      const { quarantine } = new Catalog(main);
+    const id = catalogOf(leader.path)[1]?.id ?? 0;
+    withDatabaseFile(catalogPath(leader.path), {}, (catalog) => {
+      const { quarantine } = new Catalog(catalog);
       quarantine.set(id, fault);
       quarantine.save(id, { index: 3, term: 1, kind: "command", payload: Buffer.of(1) });
     });
     const { pack, manifest } = await packOf(leader);
-    await checkSnapshot(inlineWorker(), pack, manifest);
-    expect(catalogOf(pack)).toMatchObject([{ fault }]);
+    await install(pack, manifest);
+    expect(catalogOf(pack)).toMatchObject([{ fault: null }, { fault }]);
     expect(
-      withDatabaseFile(pack, {}, (main) => new Catalog(main).quarantine.savedRange(id, 0)),
+      withDatabaseFile(catalogPath(pack), {}, (catalog) =>
+        new Catalog(catalog).quarantine.savedRange(id, 0),
+      ),
     ).toMatchObject({ count: 1 });
     expect(contentsOf(pack)).toEqual(contentsOf(leader.path));
   });
@@ -188,6 +186,7 @@ describe("loading a file", () => {
   test.each([
     ["create", "b"],
     ["replace", "a"],
+    ["replace", "main"],
   ] as const)(
     "%s gives every node a writable database, and drops the staging one",
     (verb, name) => {
@@ -203,7 +202,7 @@ describe("loading a file", () => {
     },
   );
 
-  test("a fork of main keeps its pragma settings, but not its users, sessions or catalog", async () => {
+  test("a fork of main keeps its pragma settings, but not its sessions or the users", async () => {
     const leader = leaderWith("main", "a");
     leader.set("user.ada", "admin");
     leader.set("foreign_keys", "off");
@@ -214,7 +213,6 @@ describe("loading a file", () => {
     load(leader, "create", "b", readFileSync(copy));
     expect(readersOf(leader.path).read("b", "PRAGMA foreign_keys")).toEqual([0]);
     const file = filesOf(leader.path).get("b") as string;
-    expect(catalogOf(file)).toEqual([]);
     expect(readFileSync(file).includes("ada")).toBe(false);
     expect(
       withDatabaseFile(file, { readonly: true }, (b) =>

@@ -1,20 +1,19 @@
-/** Tests that a named database fails alone in the state machine, keeps its entries, and returns to service. */
+/** Tests that a database fails alone in the state machine, keeps its entries, and returns to service. */
 
 import { existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { basename, join } from "node:path";
 import Sqlite from "better-sqlite3";
-import { describe, expect, onTestFinished, test } from "vitest";
-import { ContentSnapshot } from "../../src/engine/content/content-snapshot.ts";
+import { describe, expect, test } from "vitest";
 import { withDatabaseFile } from "../../src/engine/database-file.ts";
 import { copyOne } from "../../src/engine/snapshot/snapshot-main.ts";
-import { namedDirectory } from "../../src/engine/state-machine/catalog.ts";
+import { catalogPath, namedDirectory } from "../../src/engine/state-machine/catalog.ts";
 import { verdictCodec } from "../../src/engine/state-machine/majority-verdict.ts";
 import type { StateMachine } from "../../src/engine/state-machine/state-machine.ts";
-import type { Entry } from "../../src/raft/entry.ts";
 import { encodeCatalogChange } from "../../src/wire/catalog-codec.ts";
 import { corruptIndex } from "../support/damage.ts";
-import { failureOf, freshPath, openCore, type TestLeader } from "./support/engine-harness.ts";
+import { failureOf, freshPath, openFaultyCore, type TestLeader } from "./support/engine-harness.ts";
 import {
+  catchUp,
   change,
   contentsOf,
   crashAtCommit,
@@ -31,14 +30,14 @@ const INSERT = "INSERT INTO t VALUES (?)";
 /** Its result depends on the rows so far, so it reveals a difference. */
 const COUNT = "INSERT INTO t SELECT count(*) + 100 FROM t RETURNING n";
 
-const fileOf = (path: string) => filesOf(path).get("a") as string;
+const fileOf = (path: string, name = "a") => filesOf(path).get(name) as string;
 const causes = ({ health }: StateMachine) =>
   health.quarantined.map(({ name, cause }) => `${name} ${cause}`);
 const addRow = (file: string) =>
   withDatabaseFile(file, {}, (other) => other.exec("INSERT INTO t VALUES (-1)"));
 const savedEntries = (path: string) =>
-  withDatabaseFile(path, {}, (main) =>
-    main.prepare("SELECT count(*) FROM balsa_saved_entry WHERE id > 0").pluck().get(),
+  withDatabaseFile(catalogPath(path), {}, (catalog) =>
+    catalog.prepare("SELECT count(*) FROM balsa_saved_entry WHERE id > 0").pluck().get(),
   );
 
 function repair(core: StateMachine, more: { copy?: string; isDisputed?: boolean } = {}): void {
@@ -46,21 +45,16 @@ function repair(core: StateMachine, more: { copy?: string; isDisputed?: boolean 
   core.repair({ id, generation, attempt: 1, ...more });
 }
 
-async function copyOf(path: string): Promise<string> {
+async function copyOf(path: string, name = "a"): Promise<string> {
   const copy = freshPath();
-  await copyOne(path, "a", copy);
+  await copyOne(path, name, copy);
   return copy;
 }
 
-function catchUp(core: StateMachine, log: readonly Entry[]): void {
-  expect(core.apply(log.slice(core.state.appliedIndex)).mismatch).toBeNull();
-  expect(core.state.appliedIndex).toBe(log.length);
-}
-
-/** Returns a leader with three databases, and the path of a stopped follower. */
-function pair(): { leader: TestLeader; path: string } {
+/** Returns a leader with three databases and a row in one of them, and the path of a stopped follower. */
+function pair(name = "a"): { leader: TestLeader; path: string } {
   const leader = leaderWith("main", "a", "b");
-  leader.run(INSERT, [1], on("a"));
+  leader.run(INSERT, [1], on(name));
   leader.commit();
   return { leader, path: leader.follower() };
 }
@@ -82,46 +76,50 @@ describe("on a follower", () => {
     ["has another row", "diverged", addRow],
   ];
 
-  test.each(FAULTS)(
-    "a database that %s is quarantined alone, and repaired from an earlier copy",
-    async (_, cause, harm) => {
-      const { leader, path } = pair();
-      const copy = await copyOf(leader.path);
-      harm(fileOf(path));
+  test.each(["a", "main"].flatMap((name) => FAULTS.map((fault) => [name, ...fault] as const)))(
+    "if the file of %s %s, it is quarantined alone, and repaired from an earlier copy",
+    async (name, _, cause, harm) => {
+      const { leader, path } = pair(name);
+      const copy = await copyOf(leader.path, name);
+      harm(fileOf(path, name));
       writeAll(leader);
-      let core = openCore({ path });
+      let core = openFaultyCore({ path });
+      recover(core, leader.log);
       catchUp(core, leader.log);
-      const { read } = readersOf(path);
-      expect([causes(core), read("b"), read("main")]).toEqual([[`a ${cause}`], [100], [100]]);
-      expect(() => read("a")).toThrow(expect.objectContaining({ code: "DATABASE_REPAIRING" }));
+      const [{ read }, expected] = [readersOf(path), readersOf(leader.path).read];
+      expect(causes(core)).toEqual([`${name} ${cause}`]);
+      for (const other of ["main", "a", "b"].filter((each) => each !== name))
+        expect(read(other)).toEqual(expected(other));
+      expect(() => read(name)).toThrow(expect.objectContaining({ code: "DATABASE_REPAIRING" }));
       // The log may now be compacted, and the node restarted.
       expect(core.checkpoint()).toEqual({ complete: true });
       expect(core.state.floor).toBe(leader.log.length);
       core.close();
-      core = openCore({ path });
+      core = openFaultyCore({ path });
       repair(core, { copy });
-      expect([causes(core), savedEntries(path), read("a")]).toEqual([[], 0, [1, 101, 102]]);
+      expect([causes(core), savedEntries(path), read(name)]).toEqual([[], 0, expected(name)]);
       writeAll(leader);
       catchUp(core, leader.log);
       expect(contentsOf(path)).toEqual(contentsOf(leader.path));
     },
   );
 
-  test("a drop erases the saved entries from the free pages and the WAL of main.db", () => {
+  test("a drop erases the saved entries from the free pages and the WAL of the catalog", () => {
     const { leader, path } = pair();
     const marker = "erase-me@example.com";
     rmSync(fileOf(path));
     for (let n = 0; n < 50; n += 1) leader.run(INSERT, [marker.repeat(10 * n + 1)], on("a"));
     leader.commit();
-    const core = openCore({ path });
+    const core = openFaultyCore({ path });
     const filesWithMarker = () => {
       catchUp(core, leader.log);
       core.checkpoint();
       const dir = namedDirectory(path);
-      const files = [path, `${path}-wal`, ...readdirSync(dir).map((name) => join(dir, name))];
+      const files = [path, catalogPath(path)].flatMap((file) => [file, `${file}-wal`]);
+      files.push(...readdirSync(dir).map((name) => join(dir, name)));
       return files.filter((file) => readFileSync(file).includes(marker));
     };
-    expect(filesWithMarker()).toContain(path);
+    expect(filesWithMarker()).toContain(catalogPath(path));
     change(leader, "drop", "a");
     leader.commit();
     expect(filesWithMarker()).toEqual([]);
@@ -133,26 +131,10 @@ describe("on a follower", () => {
     addRow(fileOf(path));
     leader.run(INSERT, [2], on("a"));
     writeAll(leader);
-    const core = openCore({ path });
+    const core = openFaultyCore({ path });
     catchUp(core, leader.log);
     repair(core, { copy });
     expect(contentsOf(path)).toEqual(contentsOf(leader.path));
-  });
-
-  test("ANALYZE stores the same statistics in main, whatever a node has quarantined", () => {
-    const { leader, path } = pair();
-    rmSync(fileOf(path));
-    writeAll(leader);
-    leader.exec("ANALYZE");
-    leader.commit();
-    catchUp(openCore({ path }), leader.log);
-    const [own, other] = [path, leader.path].map((each) => {
-      const snapshot = new ContentSnapshot(each, []);
-      onTestFinished(() => snapshot.close());
-      snapshot.open();
-      return snapshot.read();
-    });
-    expect(own).toEqual(other);
   });
 
   test("a reader does not keep using the file that a repair has replaced", async () => {
@@ -161,7 +143,7 @@ describe("on a follower", () => {
     const { read } = readersOf(path);
     expect(read("a")).toEqual([-1, 1]);
     writeAll(leader);
-    const core = openCore({ path });
+    const core = openFaultyCore({ path });
     catchUp(core, leader.log);
     repair(core, { copy: await copyOf(leader.path), isDisputed: true });
     expect(read("a")).toEqual([1, 101, 102]);
@@ -181,14 +163,14 @@ describe("on a follower", () => {
     const path = leader.follower();
     const outdated = saved(fileOf(path));
     writeAll(leader);
-    let core = openCore({ path });
+    let core = openFaultyCore({ path });
     catchUp(core, leader.log);
     core.emptyWal();
     core.close();
     const current = saved(fileOf(path));
     outdated();
     writeAll(leader);
-    core = openCore({ path });
+    core = openFaultyCore({ path });
     catchUp(core, leader.log);
     repair(core);
     expect(core.health.quarantined[0]?.failedRepair?.reason).toMatch(
@@ -207,7 +189,7 @@ describe("on a follower", () => {
     const expected = contentsOf(leader.path);
     leader.core.close();
     writeFileSync(file, "not a database");
-    leader.reopen();
+    leader.reopen(openFaultyCore);
     recover(leader.core, leader.log, 0, 1);
     leader.core.checkpoint();
     expect([causes(leader.core), leader.core.state.floor]).toEqual([
@@ -222,7 +204,7 @@ describe("on a follower", () => {
   test("a database that is loaded from a quarantined upload is quarantined", async () => {
     const { leader, path } = pair();
     load(leader, "create", "c", readFileSync(await copyOf(leader.path)));
-    const core = openCore({ path });
+    const core = openFaultyCore({ path });
     catchUp(core, leader.log.slice(0, -2));
     rmSync(filesOf(path).get("_s") as string);
     core.detectChange();
@@ -232,7 +214,7 @@ describe("on a follower", () => {
 
   test("a request that is older than the last repair does not quarantine the database again", () => {
     const { path } = pair();
-    const core = openCore({ path });
+    const core = openFaultyCore({ path });
     const id = Number.parseInt(basename(fileOf(path)), 10);
     const request = { id, generation: 0, cause: "failed", reason: "" } as const;
     core.quarantine([request]);
@@ -242,19 +224,19 @@ describe("on a follower", () => {
   });
 });
 
-describe("a verdict on one database", () => {
+describe.each(["a", "main"])("a verdict on the database %s", (name) => {
   /** Returns a leader with an extra row, and a follower that has found other effects. The log ends with the verdict. */
   function dispute() {
-    const { leader, path } = pair();
+    const { leader, path } = pair(name);
     leader.core.close();
-    addRow(fileOf(leader.path));
-    leader.reopen();
-    leader.run(COUNT, [], on("a"));
+    addRow(fileOf(leader.path, name));
+    leader.reopen(openFaultyCore);
+    leader.run(COUNT, [], on(name));
     // This violates the constraint on the follower, which skips it.
-    leader.run(INSERT, [101], on("a"));
-    leader.run(INSERT, [5], on("a"));
+    leader.run(INSERT, [101], on(name));
+    leader.run(INSERT, [5], on(name));
     leader.commit();
-    const core = openCore({ path });
+    const core = openFaultyCore({ path });
     catchUp(core, leader.log);
     const [{ id = 0, mismatch } = {}] = core.health.quarantined;
     const payload = verdictCodec.encode({ index: 0, digest: 0, detail: "", ...mismatch }, id);
@@ -266,16 +248,16 @@ describe("a verdict on one database", () => {
 
   test("the majority returns to service, the old leader takes its copy, and a repeated verdict changes nothing", async () => {
     const { leader, path, core, log } = dispute();
-    const own = await copyOf(leader.path);
+    const own = await copyOf(leader.path, name);
     catchUp(core, leader.log);
-    expect([causes(core), readersOf(path).read("a")]).toEqual([[], [1, 5, 101]]);
-    leader.reopen();
-    expect(causes(leader.core)).toEqual(["a outvoted"]);
+    expect([causes(core), readersOf(path).read(name)]).toEqual([[], [1, 5, 101]]);
+    leader.reopen(openFaultyCore);
+    expect(causes(leader.core)).toEqual([`${name} outvoted`]);
     repair(leader.core, { copy: own });
-    expect(causes(leader.core)).toEqual(["a outvoted"]);
-    repair(leader.core, { copy: await copyOf(path) });
+    expect(causes(leader.core)).toEqual([`${name} outvoted`]);
+    repair(leader.core, { copy: await copyOf(path, name) });
     log();
-    leader.reopen();
+    leader.reopen(openFaultyCore);
     writeAll(leader);
     catchUp(core, leader.log);
     expect([causes(core), causes(leader.core)]).toEqual([[], []]);
@@ -290,30 +272,30 @@ describe("a verdict on one database", () => {
       const survive = crashAtCommit(count);
       try {
         catchUp(core, leader.log);
-        expect(causes(core)).toEqual(["a diverged"]);
+        expect(causes(core)).toEqual([`${name} diverged`]);
       } catch (error) {
         expect(error).toMatchObject({ message: "crashed" });
       }
       survive();
       core.close();
-      const next = openCore({ path });
+      const next = openFaultyCore({ path });
       recover(next, leader.log);
       catchUp(next, leader.log);
-      expect([causes(next), readersOf(path).read("a")]).toEqual([[], [1, 5, 101]]);
+      expect([causes(next), readersOf(path).read(name)]).toEqual([[], [1, 5, 101]]);
     },
   );
 });
 
-describe("on the leader", () => {
+describe.each(["a", "main"])("the database %s on the leader", (name) => {
   const DELETE = "DELETE FROM t WHERE rowid = 1";
   const repairByAdmin = (leader: TestLeader) =>
-    leader.execute(encodeCatalogChange({ verb: "repair", name: "a" }));
+    leader.execute(encodeCatalogChange({ verb: "repair", name }));
 
   function withCorruptIndex(): TestLeader {
-    const { leader } = pair();
+    const { leader } = pair(name);
     leader.core.close();
-    corruptIndex(fileOf(leader.path));
-    leader.reopen();
+    corruptIndex(fileOf(leader.path, name));
+    leader.reopen(openFaultyCore);
     return leader;
   }
 
@@ -322,48 +304,47 @@ describe("on the leader", () => {
     leader.run(INSERT, [1], on("b"));
     const refusal = { kind: "failure", failure: { code: "DATABASE_REPAIRING" } };
     for (const sql of [DELETE, "SELECT 1"])
-      expect(leader.batch([{ sql }], on("a"))).toMatchObject(refusal);
+      expect(leader.batch([{ sql }], on(name))).toMatchObject(refusal);
     leader.run(INSERT, [2], on("b"));
     leader.commit();
     expect([causes(leader.core), readersOf(leader.path).read("b")]).toEqual([
-      ["a corrupt"],
+      [`${name} corrupt`],
       [1, 2],
     ]);
   });
 
   test("the acknowledged writes before the corruption are saved, and a repair by an administrator applies them", () => {
     const leader = withCorruptIndex();
-    leader.run(INSERT, [7], on("a"));
-    expect(leader.batch([{ sql: DELETE }], on("a")).kind).toBe("broken");
+    leader.run(INSERT, [7], on(name));
+    expect(leader.batch([{ sql: DELETE }], on(name)).kind).toBe("broken");
     expect(() => leader.commit()).toThrow("has failed in the open transaction");
     const { quarantined } = leader.core.health;
     leader.core.close();
-    leader.core = openCore({ path: leader.path });
+    leader.core = openFaultyCore({ path: leader.path });
     leader.core.quarantine(quarantined);
     catchUp(leader.core, leader.log);
     expect(savedEntries(leader.path)).toBe(1);
     leader.run(INSERT, [1], on("b"));
     expect(repairByAdmin(leader).kind).toBe("answer");
-    expect([causes(leader.core), readersOf(leader.path).read("a")]).toEqual([[], [1, 7]]);
-    expect(leader.run(DELETE, [], on("a")).changes).toBe(1);
+    expect([causes(leader.core), readersOf(leader.path).read(name)]).toEqual([[], [1, 7]]);
+    expect(leader.run(DELETE, [], on(name)).changes).toBe(1);
   });
 
   test("a database that cannot be repaired can be replaced or dropped", async () => {
-    const { leader } = pair();
-    const copy = await copyOf(leader.path);
+    const { leader } = pair(name);
+    const copy = await copyOf(leader.path, name);
     leader.core.close();
-    for (const name of ["a", "b"])
-      writeFileSync(filesOf(leader.path).get(name) as string, "not a database");
-    leader.reopen();
+    for (const each of [name, "b"]) writeFileSync(fileOf(leader.path, each), "not a database");
+    leader.reopen(openFaultyCore);
     leader.core.detectChange();
     expect(failureOf(repairByAdmin(leader))).toMatchObject({
       code: "REFUSED",
       message: expect.stringContaining("not a database"),
     });
-    expect(load(leader, "replace", "a", readFileSync(copy)).kind).toBe("proposal");
+    expect(load(leader, "replace", name, readFileSync(copy)).kind).toBe("proposal");
     change(leader, "drop", "b");
     leader.commit();
-    expect([causes(leader.core), readersOf(leader.path).read("a")]).toEqual([[], [1]]);
+    expect([causes(leader.core), readersOf(leader.path).read(name)]).toEqual([[], [1]]);
   });
 });
 

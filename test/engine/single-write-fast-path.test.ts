@@ -4,11 +4,12 @@
  */
 
 import fc from "fast-check";
-import { describe, expect, test } from "vitest";
+import { describe, expect, test, vi } from "vitest";
 import { readFileContent } from "../../src/engine/content/content-digest.ts";
 import { DeterministicFunctions } from "../../src/engine/execution/deterministic-functions.ts";
 import { RequestExecutor } from "../../src/engine/execution/request-executor.ts";
 import { digestOfEffects } from "../../src/engine/execution/request-outcome.ts";
+import { ReplicatedDatabase } from "../../src/engine/state-machine/replicated-database.ts";
 import { SpaceGuard } from "../../src/engine/state-machine/space-guard.ts";
 import { openWriterConnection } from "../../src/engine/state-machine/writer-connection.ts";
 import { DEFAULT_LIMITS } from "../../src/model/limits.ts";
@@ -469,8 +470,11 @@ describe("the fast path and the full path", () => {
   test("a write throws if the open transaction was rolled back instead of committed", () => {
     const leader = new TestLeader();
     leader.run("CREATE TABLE t (x)");
+    const execute = vi.spyOn(ReplicatedDatabase.prototype, "execute");
     for (const x of [1, 2, 3]) leader.run("INSERT INTO t VALUES (?)", [x]);
-    leader.core.emptyWal();
+    const main = execute.mock.contexts[0] as ReplicatedDatabase;
+    execute.mockRestore();
+    main.rollback();
     expect(() => leader.run("INSERT INTO t VALUES (4)")).toThrow("must stay open");
   });
 

@@ -14,7 +14,12 @@ import { join } from "node:path";
 import Database from "better-sqlite3";
 import { expect, onTestFinished, test } from "vitest";
 import { checkSnapshot } from "../../src/engine/snapshot/check-pack.ts";
-import { copyDatabase, describe as manifestOf } from "../../src/engine/snapshot/snapshot-main.ts";
+import { readContents } from "../../src/engine/snapshot/pack.ts";
+import {
+  copyDatabase,
+  describe as manifestOf,
+  packDatabases,
+} from "../../src/engine/snapshot/snapshot-main.ts";
 import { StateMachine } from "../../src/engine/state-machine/state-machine.ts";
 import { encodeBatch } from "../../src/wire/statement-codec.ts";
 import { writeSeed } from "../support/random.ts";
@@ -51,7 +56,7 @@ async function aCopy() {
   for (let row = 0; row < 500; row += 1)
     write(`INSERT INTO t VALUES ('row ${row} of some length')`);
   const path = join(dir, "copy.db");
-  const at = await copyDatabase(join(dir, "main.db"), path);
+  const at = await packDatabases(join(dir, "main.db"), path);
   const manifest = manifestOf(at, path, `${path}.hashes`);
   return { path, expected: manifest };
 }
@@ -104,22 +109,29 @@ test("E9: a snapshot with one changed byte is rejected", async () => {
   await expect(checkSnapshot(inlineWorker(), path, expected)).rejects.toThrow("the digest differs");
 });
 
-test("E9: a snapshot of a corrupt database is rejected", async () => {
+/** Checks a pack after overwriting the header of a file's last page, which belongs to a table. */
+async function checkWithDamaged(file: "main" | "catalog"): Promise<string[]> {
   const { path, expected } = await aCopy();
-  const bytes = readFileSync(path);
-  // Overwrite the header of the last page, which belongs to a table or to the freelist.
-  bytes.fill(0xff, expected.bytes - 4096, expected.bytes - 4096 + 16);
-  writeFileSync(path, bytes);
-  const damaged = manifestOf(expected, path, `${path}.hashes`);
-  await expect(checkSnapshot(inlineWorker(), path, damaged)).rejects.toThrow(/damaged|malformed/);
+  const { offset, bytes } = readContents(path)[file];
+  const page = offset + bytes - 4096;
+  writeFileSync(path, readFileSync(path).fill(0xff, page, page + 16));
+  return checkSnapshot(inlineWorker(), path, manifestOf(expected, path, `${path}.hashes`));
+}
+
+test("E9: a snapshot with a corrupt catalog is rejected", async () => {
+  await expect(checkWithDamaged("catalog")).rejects.toThrow(/its catalog is damaged/);
 });
 
-test("E9: a snapshot taken at a different log entry is rejected", async () => {
-  const { path, expected } = await aCopy();
-  await expect(checkSnapshot(inlineWorker(), path, { ...expected, index: 500 })).rejects.toThrow(
-    "it holds entry 501 of term 2",
-  );
-  await expect(checkSnapshot(inlineWorker(), path, { ...expected, term: 3 })).rejects.toThrow(
-    "it holds entry 501 of term 2",
-  );
+test("E9: a snapshot with a corrupt main is accepted, and the damage is reported", async () => {
+  expect(await checkWithDamaged("main")).toEqual([expect.stringMatching(/"main" is damaged/)]);
 });
+
+test.each([{ index: 500 }, { term: 3 }])(
+  "E9: a snapshot taken at a different log entry than %j is rejected",
+  async (other) => {
+    const { path, expected } = await aCopy();
+    await expect(checkSnapshot(inlineWorker(), path, { ...expected, ...other })).rejects.toThrow(
+      "it holds entry 501 of term 2",
+    );
+  },
+);

@@ -14,19 +14,26 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import Database from "better-sqlite3";
 import { describe, expect, onTestFinished, test } from "vitest";
+import { unpack } from "../../src/engine/snapshot/pack.ts";
 import { SnapshotDirectory } from "../../src/engine/snapshot/snapshot-directory.ts";
-import { copyDatabase } from "../../src/engine/snapshot/snapshot-main.ts";
+import { inspectCatalog, packDatabases } from "../../src/engine/snapshot/snapshot-main.ts";
 import { StateMachine } from "../../src/engine/state-machine/state-machine.ts";
 import { encodeBatch } from "../../src/wire/statement-codec.ts";
 import { writeSeed } from "../support/random.ts";
 import { job } from "./support/toy-processes.ts";
 
 const STEPS = [
-  "remove -wal",
-  "remove -shm",
-  "remove .seal",
-  "remove .changed",
+  "remove main.db-wal",
+  "remove main.db-shm",
+  "remove catalog.db-wal",
+  "remove catalog.db-shm",
+  "remove catalog.db.seal",
+  "remove catalog.db.changed",
   "sync the removal",
+  "rename the catalog",
+  "remove the named databases",
+  "rename the named databases",
+  "sync the named databases",
   "rename",
   "sync the rename",
 ];
@@ -62,11 +69,13 @@ function write(path: string, marks: readonly string[]): void {
   }
 }
 
+/** Reads the marks, and asserts that the catalog belongs to them. */
 function marks(path: string): string[] {
   const database = new Database(path);
   const rows = database.prepare("SELECT mark FROM t ORDER BY rowid").pluck().all() as string[];
   expect(database.pragma("quick_check", { simple: true })).toBe("ok");
   database.close();
+  expect(inspectCatalog(path).index).toBe(rows.length + 1);
   return rows;
 }
 
@@ -79,8 +88,9 @@ async function prepared(): Promise<{ dir: string; directory: SnapshotDirectory }
   write(join(other, "main.db"), ["new 1", "new 2", "new 3", "new 4"]);
   const directory = new SnapshotDirectory(dir);
   await directory.recover({ index: 0, term: 0 }, () => false);
-  const mark = await copyDatabase(join(other, "main.db"), directory.incoming);
+  const mark = await packDatabases(join(other, "main.db"), directory.incoming);
   expect(mark).toMatchObject({ index: 5, term: 3 });
+  unpack(directory.incoming, directory.incomingNamed);
   await directory.keep(mark);
   return { dir, directory };
 }
@@ -98,24 +108,30 @@ describe("a snapshot", () => {
 
   test("the snapshot is renamed only after the old database's WAL and seal have been removed", async () => {
     const { dir, directory } = await prepared();
-    const database = join(dir, "main.db");
-    const old = statSync(database).ino;
-    for (const suffix of [".seal", ".changed"]) writeFileSync(database + suffix, "");
-    const besides = ["-wal", "-shm", ".seal", ".changed"];
-    const wals = () => besides.filter((suffix) => existsSync(database + suffix));
+    const files = [join(dir, "catalog.db"), join(dir, "main.db")];
+    const old = files.map((file) => statSync(file).ino);
+    for (const suffix of [".seal", ".changed"]) writeFileSync(files[0] + suffix, "");
     const seen: string[] = [];
     directory.onStep = (step) => {
-      seen.push(`${step}: ${statSync(database).ino === old ? "old" : "new"}, ${wals().join(" ")}`);
+      const replaced = files.filter((file, at) => statSync(file).ino !== old[at]);
+      const left = readdirSync(dir).filter((name) => /\.db./.test(name));
+      seen.push(`${step}: ${replaced.length} replaced, ${left.length} left`);
     };
     await directory.install(MARK);
     expect(seen).toEqual([
-      "remove -wal: old, -wal -shm .seal .changed",
-      "remove -shm: old, -shm .seal .changed",
-      "remove .seal: old, .seal .changed",
-      "remove .changed: old, .changed",
-      "sync the removal: old, ",
-      "rename: old, ",
-      "sync the rename: new, ",
+      "remove main.db-wal: 0 replaced, 6 left",
+      "remove main.db-shm: 0 replaced, 5 left",
+      "remove catalog.db-wal: 0 replaced, 4 left",
+      "remove catalog.db-shm: 0 replaced, 3 left",
+      "remove catalog.db.seal: 0 replaced, 2 left",
+      "remove catalog.db.changed: 0 replaced, 1 left",
+      "sync the removal: 0 replaced, 0 left",
+      "rename the catalog: 0 replaced, 0 left",
+      "remove the named databases: 1 replaced, 0 left",
+      "rename the named databases: 1 replaced, 0 left",
+      "sync the named databases: 1 replaced, 0 left",
+      "rename: 1 replaced, 0 left",
+      "sync the rename: 2 replaced, 0 left",
     ]);
   });
 
@@ -189,7 +205,7 @@ describe("a snapshot that replaces the database but not the log", () => {
     expect(marks(join(dir, "main.db"))).toEqual(["old 1", "old 2"]);
     const chosen = await prepared();
     chosen.directory.onStep = (step) => {
-      if (step === "remove -wal") throw new Error("crash");
+      if (step === "remove main.db-wal") throw new Error("crash");
     };
     await expect(chosen.directory.exchange(MARK)).rejects.toThrow("crash");
     await new SnapshotDirectory(chosen.dir).recover({ index: 0, term: 0 }, () => false);

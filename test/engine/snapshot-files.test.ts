@@ -32,7 +32,7 @@ function files(verdict: string) {
   const results: Record<string, unknown> = {
     verifyAndUnpack: [],
     inspectFile: { kind: "intact" },
-    readMainState: manifest,
+    readCatalogState: manifest,
   };
   const supply = {
     run: (_task: SnapshotTask, events: ChildEvents) => ({
@@ -64,7 +64,7 @@ async function fetched(snapshots: ProcessSnapshotFiles): Promise<Error | null> {
 test("a fetched snapshot is renamed to its final name only after it has been verified", async () => {
   const { directory, jobs, snapshots } = files("");
   expect(await fetched(snapshots)).toBeNull();
-  expect(jobs).toEqual(["verifyAndUnpack", "inspectFile", "readMainState", "finishReceiving"]);
+  expect(jobs).toEqual(["verifyAndUnpack", "inspectFile", "readCatalogState", "finishReceiving"]);
   expect(existsSync(directory.ready(manifest))).toBe(true);
 });
 

@@ -14,10 +14,9 @@ import { encodeBatch, encodeScript } from "../../src/wire/statement-codec.ts";
 import { DEFERRED, expectAgreement, leaderWith, TEXTS } from "./support/agreement.ts";
 import {
   actionOf,
+  divergenceIn,
   failureOf,
-  freshPath,
   onlyResult,
-  openCore,
   resultsOf,
   type TestLeader,
   TIME_MS,
@@ -336,7 +335,7 @@ describe("exactly once", () => {
   });
 });
 
-test("a follower reports a mismatch if a step of a transaction has a different result", () => {
+test("a follower reports a divergence if a step of a transaction has a different result", () => {
   const leader = leaderWith();
   leader.transact("begin");
   leader.step("INSERT INTO a(k) VALUES (1)");
@@ -354,13 +353,9 @@ test("a follower reports a mismatch if a step of a transaction has a different r
     [{ ...empty, kind: "savepoint" as const }, ...steps, { ...empty, kind: "release" as const }],
   ];
   for (const other of others) {
-    const core = openCore({ path: freshPath() });
-    core.apply(leader.log.slice(0, -1));
     const payload = encodeCommand({ ...command, action: { ...action, steps: other } });
-    const { mismatch } = core.apply([
-      { index: leader.log.length, term: 1, kind: "command", payload },
-    ]);
-    expect(mismatch).not.toBeNull();
+    const forged = { index: leader.log.length, term: 1, kind: "command", payload } as const;
+    expect(divergenceIn([...leader.log.slice(0, -1), forged]).index).toBe(forged.index);
   }
 });
 

@@ -1,14 +1,18 @@
-/** Tests entries covered by a majority verdict. A node whose effects differ from the majority's stops. */
+/** Tests entries covered by a majority verdict on the catalog. A node whose effects differ from the majority's stops. */
 
 import Database from "better-sqlite3";
 import { beforeEach, describe, expect, test } from "vitest";
+import { catalogOf } from "../../src/engine/snapshot/pack.ts";
+import { catalogPath } from "../../src/engine/state-machine/catalog.ts";
 import type { StateMachine } from "../../src/engine/state-machine/state-machine.ts";
+import { CATALOG } from "../../src/model/databases.ts";
 import type { Verdict } from "../../src/ports/engine.ts";
 import type { Entry } from "../../src/raft/entry.ts";
 import { encodeNodeAction } from "../../src/wire/log-codec.ts";
 import { freshPath, openCore, TestLeader } from "./support/engine-harness.ts";
+import { change, on } from "./support/named-harness.ts";
 
-describe("a leader whose database was changed", () => {
+describe("a leader whose catalog was changed", () => {
   let log: Entry[];
   let leader: TestLeader;
   let verdict: Verdict;
@@ -18,17 +22,17 @@ describe("a leader whose database was changed", () => {
    */
   beforeEach(() => {
     leader = new TestLeader();
-    leader.exec("CREATE TABLE t (id INTEGER PRIMARY KEY, n INTEGER UNIQUE)");
-    leader.run("INSERT INTO t VALUES (1, 10), (2, 30)");
+    leader.transact("openSession", on(CATALOG, { seed: 0 }));
+    change(leader, "create", "a");
     leader.commit();
     leader.core.close();
-    const file = new Database(leader.path);
-    file.exec("UPDATE t SET n = 20 WHERE id = 1; DELETE FROM t WHERE id = 2");
+    const file = new Database(catalogPath(leader.path));
+    file.exec("UPDATE balsa_meta SET next_session = next_session + 5");
+    file.exec("DELETE FROM balsa_database WHERE name = 'a'");
     file.close();
     leader.core = openCore({ path: leader.path });
-    leader.run("UPDATE t SET n = n + 1 WHERE id = 1 RETURNING n");
-    leader.run("INSERT INTO t VALUES (2, 40)");
-    leader.run("INSERT INTO t VALUES (3, 50)");
+    leader.transact("openSession", on(CATALOG));
+    for (const name of ["a", "b"]) change(leader, "create", name);
     leader.commit();
     const follower = openCore({ path: freshPath() });
     const { mismatch } = follower.apply(leader.log);
@@ -40,17 +44,18 @@ describe("a leader whose database was changed", () => {
     log = [...leader.log, { index: 6, term: 2, kind: "command", payload }];
   });
 
-  const rowsOf = (path: string) => {
-    const file = new Database(path, { readonly: true });
-    const rows = file.prepare("SELECT id, n FROM t ORDER BY id").raw(true).all();
+  const contentOf = (path: string) => {
+    const file = new Database(catalogPath(path), { readonly: true });
+    const next = file.prepare("SELECT next_session FROM balsa_meta").pluck().get();
     file.close();
-    return rows;
+    return {
+      next,
+      names: catalogOf(path)
+        .map(({ name }) => name)
+        .sort(),
+    };
   };
-  const EXPECTED = [
-    [1, 11],
-    [2, 30],
-    [3, 50],
-  ];
+  const EXPECTED = { next: 3, names: ["a", "b", "main"] };
 
   test("the leader's digests are ignored up to the verdict, and entries that fail leave no changes", () => {
     const path = freshPath();
@@ -58,7 +63,7 @@ describe("a leader whose database was changed", () => {
     core.apply(log.slice(0, 2));
     core.settle(verdict);
     expect(core.apply(log.slice(2))).toEqual({ last: { index: 6, term: 2 }, mismatch: null });
-    expect(rowsOf(path)).toEqual(EXPECTED);
+    expect(contentOf(path)).toEqual(EXPECTED);
     expect(core.state.settled).toEqual(verdict);
   });
 
@@ -72,7 +77,7 @@ describe("a leader whose database was changed", () => {
     expect(core.state).toMatchObject({ appliedIndex: at, settled: verdict });
     core.settle(verdict);
     expect(core.apply(log.slice(at)).mismatch).toBeNull();
-    expect(rowsOf(path)).toEqual(EXPECTED);
+    expect(contentOf(path)).toEqual(EXPECTED);
   });
 
   test("a node that had the same effects as the diverged leader stops at the verdict", () => {

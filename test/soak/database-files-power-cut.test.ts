@@ -42,8 +42,8 @@ const PRELUDE = `
 /** Applies entries with one open file. A reader keeps a snapshot of "a", so that closing that file does not sync it. */
 const APPLY = `
   const { default: Database } = await import("better-sqlite3");
-  const { StateMachine } = await import("${bundled("src/engine/state-machine/state-machine.ts")}");
-  const core = new StateMachine({ path: input.path, openDatabases: 1 });
+  const { StrictStateMachine } = await import("${bundled("test/support/strict-state-machine.ts")}");
+  const core = new StrictStateMachine({ path: input.path, openDatabases: 1 });
   let reader;
   let floor = 0;
   for (const entry of input.entries) {
@@ -97,10 +97,14 @@ test("evictions, loads and drops lose nothing if the power fails after any entry
   }
   const fileOfA = relative(dirname(leader.path), filesOf(leader.path).get("a") as string);
   write("a");
-  load(leader, "replace", "b", new Database(":memory:").exec("CREATE TABLE old (n)").serialize());
+  const plain = new Database(":memory:").exec("CREATE TABLE old (n)").serialize();
+  load(leader, "replace", "b", plain);
   write("b");
   change(leader, "drop", "a");
   write("b");
+  write("main");
+  load(leader, "replace", "main", plain);
+  write("main");
   const { log } = leader;
   const expected = contentsOf(leader.path);
   for (let count = 1; count <= log.length; count += 1) {

@@ -134,8 +134,8 @@ export class StateMachine {
   #configuration: Configuration | null = null;
   /** The open transaction contains requests that are not in the log yet. */
   #leading = false;
-  /** Whether a database has failed with such requests, which only a new writer can apply or save. */
-  #hasLostRequests = false;
+  /** Why that transaction was lost, or null if it is intact. Only a new writer can apply or save its requests. */
+  #lost: string | null = null;
   /** Whether this writer produced the most recent SQL entry, in which case its engine is already recorded in the log. */
   #isEngineLogged = false;
   #spaceLimit = NO_SPACE_LIMIT;
@@ -208,6 +208,7 @@ export class StateMachine {
    * @param delayMs returns the time elapsed since the job's log time, which is added to the entry's commit time
    */
   execute(job: ExecuteJob, delayMs: () => number = NO_DELAY): ExecuteOutcome {
+    this.#requireTransaction();
     const catalog = this.#catalog;
     this.#jobMs = job.timeMs;
     this.#delayMs = delayMs;
@@ -242,10 +243,16 @@ export class StateMachine {
       throw error;
     }
     this.#holder = database.isHeld ? database : null;
+    if (outcome.kind === "broken") this.#lost = outcome.failure.message;
     if (outcome.kind !== "proposal") return outcome;
     this.#leading = true;
     this.#timeMs = database.timeMs;
     return outcome;
+  }
+
+  /** Without this, the next use of a database whose statement has ended the transaction would look like a fault in its file. */
+  #requireTransaction(): void {
+    if (this.#lost !== null) throw new EngineFault(`the transaction was lost: ${this.#lost}`);
   }
 
   /** Quarantines a database if a request has found a fault in it. Any other error is due to the request. */
@@ -257,10 +264,11 @@ export class StateMachine {
     if (!(error instanceof EngineFault || isSqliteError(error))) throw error;
     const id = database.id ?? 0;
     this.#named.fail(id, this.#named.faultOf(error));
-    this.#hasLostRequests ||= database.hasProposals || this.#holder !== null;
+    if (database.hasProposals || this.#holder !== null)
+      this.#lost = "a database has failed in the open transaction";
     const name = writeOptions?.database ?? MAIN;
     const why = toFailure(databaseRepairing(name, this.#named.quarantines.get(id)));
-    return { kind: this.#hasLostRequests ? "broken" : "failure", failure: why };
+    return { kind: this.#lost === null ? "failure" : "broken", failure: why };
   }
 
   /** Repairs a database on an administrator's request. Nothing is logged, because the other nodes fetch the result. */
@@ -322,8 +330,7 @@ export class StateMachine {
    */
   commit(last: EntryId, committed = (): void => {}): void {
     invariant(last.index >= this.#catalog.applied.index, "the applied index must not decrease");
-    if (this.#hasLostRequests)
-      throw new EngineFault("a database has failed in the open transaction");
+    this.#requireTransaction();
     const holder = this.#holder;
     const interrupted = holder?.connection.transactions.interrupt() ?? null;
     this.#commit(last);

@@ -318,3 +318,12 @@ export function expectSameOnFollowers(leader: TestLeader): void {
     expect(readFileContent(leader.follower(() => size))).toStrictEqual(content);
   }
 }
+
+/** Applies entries on a new follower, which must find that main diverges. @returns how, and the follower */
+export function divergenceIn(entries: readonly Entry[], path = freshPath()) {
+  const core = openFaultyCore({ path });
+  const rest = entries.filter(({ index }) => index > core.state.appliedIndex);
+  expect(core.apply(rest)).toMatchObject({ last: { index: rest.at(-1)?.index }, mismatch: null });
+  expect(core.health.quarantined).toMatchObject([{ name: "main", cause: "diverged" }]);
+  return { core, ...core.health.quarantined[0]?.mismatch };
+}

@@ -1,26 +1,32 @@
 /** Helpers for the tests of named databases in the state machine. */
 
 import { createHash } from "node:crypto";
-import { rmSync, writeFileSync } from "node:fs";
+import { renameSync, rmSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
 import { expect, onTestFinished, vi } from "vitest";
 import { readContent } from "../../../src/engine/content/content-digest.ts";
 import type { ContentSnapshot } from "../../../src/engine/content/content-snapshot.ts";
 import { withDatabaseFile } from "../../../src/engine/database-file.ts";
 import { DatabaseReaders } from "../../../src/engine/query/database-readers.ts";
+import { checkSnapshot } from "../../../src/engine/snapshot/check-pack.ts";
 import { catalogOf } from "../../../src/engine/snapshot/pack.ts";
 import {
+  CATALOG_FILE,
   type CatalogRow,
   catalogPath,
   databasePath,
+  namedDirectory,
 } from "../../../src/engine/state-machine/catalog.ts";
 import { MetaTable } from "../../../src/engine/state-machine/meta-table.ts";
 import type { StateMachine } from "../../../src/engine/state-machine/state-machine.ts";
 import { CATALOG } from "../../../src/model/databases.ts";
+import type { SnapshotManifest } from "../../../src/ports/snapshot.ts";
 import type { Entry } from "../../../src/raft/entry.ts";
 import { encodeCatalogChange } from "../../../src/wire/catalog-codec.ts";
 import { decodeRowChunk } from "../../../src/wire/result-codec.ts";
 import { encodeStatement } from "../../../src/wire/statement-codec.ts";
 import { type Request, TestLeader } from "./engine-harness.ts";
+import { inlineWorker } from "./inline-worker.ts";
 
 export const on = (database: string, more: Request = {}): Request => ({
   ...more,
@@ -36,6 +42,22 @@ export function change(
   return leader.execute(encodeCatalogChange({ verb, name }), request);
 }
 
+/** Uploads a file to a staging database, in four entries. @returns the catalog change that loads it */
+export function upload(
+  leader: TestLeader,
+  verb: "create" | "replace",
+  name: string,
+  file: Buffer,
+  { staging = "_s", digestOf = file } = {},
+): Uint8Array {
+  change(leader, "create", staging);
+  leader.script("CREATE TABLE part (data)", on(staging));
+  for (const part of [file.subarray(0, 100), file.subarray(100)])
+    leader.run("INSERT INTO part VALUES (?)", [part], on(staging));
+  const sha256 = createHash("sha256").update(digestOf).digest("hex");
+  return Uint8Array.from(encodeCatalogChange({ verb, name, staging, sha256 }));
+}
+
 /** Loads a file through a staging database, in five entries. */
 export function load(
   leader: TestLeader,
@@ -44,12 +66,7 @@ export function load(
   file: Buffer,
   digestOf = file,
 ) {
-  change(leader, "create", "_s");
-  leader.script("CREATE TABLE part (data)", on("_s"));
-  for (const part of [file.subarray(0, 100), file.subarray(100)])
-    leader.run("INSERT INTO part VALUES (?)", [part], on("_s"));
-  const sha256 = createHash("sha256").update(digestOf).digest("hex");
-  const outcome = leader.execute(encodeCatalogChange({ verb, name, staging: "_s", sha256 }));
+  const outcome = leader.execute(upload(leader, verb, name, file, { digestOf }));
   leader.commit();
   return outcome;
 }
@@ -137,4 +154,18 @@ export function recover(core: StateMachine, log: readonly Entry[], base = 0, siz
     expect(next).toBeGreaterThan(base);
     next = core.recover(log.slice(next - 1, Math.min(next - 1 + size, appliedIndex)));
   }
+}
+
+/** Applies the rest of the log. */
+export function catchUp(core: StateMachine, log: readonly Entry[]): void {
+  expect(core.apply(log.slice(core.state.appliedIndex)).mismatch).toBeNull();
+  expect(core.state.appliedIndex).toBe(log.length);
+}
+
+/** Checks a pack that is named main.db, and makes its directory that of a node. @returns the findings */
+export async function install(pack: string, manifest: SnapshotManifest): Promise<string[]> {
+  const dir = namedDirectory(pack);
+  const findings = await checkSnapshot(inlineWorker(), pack, manifest, dir);
+  renameSync(join(dir, CATALOG_FILE), catalogPath(pack));
+  return findings;
 }

@@ -1,10 +1,11 @@
 /** Runs a plan on a leader and replays its log on followers in different ways. */
 
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
-import { join } from "node:path";
+import { dirname, join } from "node:path";
 import Database from "better-sqlite3";
 import type { ProcedureFunction } from "../../../src/engine/procedure/procedure-run.ts";
+import { catalogPath } from "../../../src/engine/state-machine/catalog.ts";
 import { StateMachine } from "../../../src/engine/state-machine/state-machine.ts";
 import { DEFAULT_LIMITS } from "../../../src/model/limits.ts";
 import type { ProcedureTransaction } from "../../../src/model/procedure.ts";
@@ -100,6 +101,7 @@ export class Leader {
   play(step: Step): readonly ExecuteOutcome[] {
     this.#outcomes = [];
     this.#play(step);
+    requireHealthy(this.#core, "the leader");
     return this.#outcomes;
   }
 
@@ -128,6 +130,7 @@ export class Leader {
     // Commit even without a log entry, because a failed request or a read may have opened a transaction.
     const last = this.log.at(-1) ?? { index: 0, term: 0 };
     this.#core.commit({ index: last.index, term: last.term });
+    requireHealthy(this.#core, "the leader");
     this.#committed = last.index;
   }
 
@@ -316,6 +319,7 @@ export class Leader {
 
   /** Starts a new writer that applies the log, as a node does when its open transaction is lost. */
   #reopen(): void {
+    requireHealthy(this.#core, "the leader");
     this.#core.close();
     this.#core = this.#open();
     applyAll(this.#core, this.log, "the leader after it was started again");
@@ -369,6 +373,13 @@ function applySome(core: StateMachine, entries: readonly Entry[], who: string): 
   if (mismatch !== null) {
     throw new Divergence(`${who} stops at entry ${mismatch.index}: ${mismatch.detail}`);
   }
+  requireHealthy(core, who);
+}
+
+function requireHealthy(core: StateMachine, who: string): void {
+  const [first] = core.health.quarantined;
+  if (first !== undefined)
+    throw new Divergence(`${who} has quarantined ${first.name}: ${first.reason}`);
 }
 
 /** How a follower applies the log. */
@@ -401,12 +412,14 @@ export function follow(
     applySome(core, log.slice(at, to), `a follower (${JSON.stringify(life)})`);
     at = to;
     if (random.chance(life.reseeds)) {
-      const from = path;
+      const from = [path, catalogPath(path)];
       path = directory.file();
-      const image = random.chance(0.5) ? backup(from) : null;
+      const images = random.chance(0.5) ? from.map(backup) : null;
       core.close();
-      writeFileSync(path, image ?? readFileSync(from));
-      const how = image === null ? "a file" : "a backup";
+      mkdirSync(dirname(catalogPath(path)));
+      for (const [n, file] of [path, catalogPath(path)].entries())
+        writeFileSync(file, images?.[n] ?? readFileSync(from[n] as string));
+      const how = images === null ? "a file" : "a backup";
       coverage.add(`event: follower re-seeded from ${how}`);
       core = new StateMachine({ path, autoVacuum, preparedStatements });
     } else if (random.chance(life.restarts)) {

@@ -18,6 +18,7 @@ import type { EmbeddedNode } from "../../../src/embedded/index.ts";
 import type { StatementWithArgs } from "../../../src/model/statement.ts";
 import type { Args, Row } from "../../../src/model/value.ts";
 import { freePorts } from "../../../src/testing/free-ports.ts";
+import { pastQuarantine } from "../../support/past-quarantine.ts";
 import { Coverage, type Part, type Step } from "../determinism/plan.ts";
 import { RandomChoices } from "../determinism/random-choices.ts";
 import { type Answer, done, type StatementAnswer, showRow } from "./answer.ts";
@@ -36,6 +37,7 @@ class Undo extends Error {}
 
 interface Node {
   readonly node: EmbeddedNode;
+  readonly dir: string;
   /** A client that connects only to this node. */
   readonly client: Client;
   readonly database: Database.Database;
@@ -108,8 +110,9 @@ class Cluster {
       opened.map(async (node, at) => {
         await node.barrier();
         const client = connect({ endpoints: [node.address], discover: false, integers: "bigint" });
-        const database = new Database(join(dir, `${at + 1}`, "main.db"), { readonly: true });
-        return { node, client, database, content: new ContentReader(database) };
+        const own = join(dir, `${at + 1}`);
+        const database = new Database(join(own, "main.db"), { readonly: true });
+        return { node, dir: own, client, database, content: new ContentReader(database) };
       }),
     );
     return new Cluster(nodes, db, seed);
@@ -124,8 +127,10 @@ class Cluster {
   /** Describes the difference on the first node that differs, or returns null. */
   async contentDifference(expected: ContentReader): Promise<string | null> {
     const ours = expected.read();
-    for (const { node, content } of this.#nodes) {
+    for (const { node, dir, content } of this.#nodes) {
       await node.barrier();
+      const quarantine = pastQuarantine(dir);
+      if (quarantine !== null) return `node ${node.id} ${quarantine}`;
       const difference = contentDifference(ours, content.read(), `node ${node.id}`);
       if (difference !== null) return difference;
     }

@@ -1,6 +1,6 @@
 /**
  * In `npm run hostile -- --minutes 60 --seed N`, clients send hostile SQL to a cluster through every method while another client
- * inserts numbered rows. The run fails if a node stops, if the nodes diverge, or if that client loses a write, duplicates one, or
+ * inserts numbered rows. The run fails if a node stops, diverges or quarantines main, or if that client loses a write, duplicates one, or
  * gets no result for 30 seconds.
  */
 
@@ -10,6 +10,7 @@ import Database from "better-sqlite3";
 import { BalsaError, type Database as Client, SqlError } from "../../../src/client/index.ts";
 import { readFileContent } from "../../../src/engine/content/content-digest.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
+import { pastQuarantine } from "../../support/past-quarantine.ts";
 import { randomOf } from "../../support/random.ts";
 import { attack } from "./attacks.ts";
 
@@ -90,9 +91,17 @@ class Run {
       for (const { id, pid } of this.cluster.nodes) {
         if (pid === null) this.findings.push(`node ${id} has stopped`);
       }
+      this.#findQuarantines();
       if (performance.now() < next) continue;
       next += REPORT_MS;
       console.log(this.summary());
+    }
+  }
+
+  #findQuarantines(): void {
+    for (const { id, dir } of this.cluster.nodes) {
+      const quarantine = pastQuarantine(dir);
+      if (quarantine !== null) this.findings.push(`node ${id} ${quarantine}`);
     }
   }
 
@@ -107,6 +116,7 @@ class Run {
   async compare(): Promise<void> {
     await this.cluster.caughtUp(120_000);
     await this.cluster.stopNodes();
+    this.#findQuarantines();
     const paths = this.cluster.nodes.map(({ dir }) => `${dir}/main.db`);
     const contents = paths.map((path) => readFileContent(path).digest);
     if (new Set(contents).size > 1) this.findings.push(`nodes differ: ${contents.join(", ")}`);

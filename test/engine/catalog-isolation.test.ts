@@ -1,0 +1,76 @@
+/** Tests that no SQL runs on the catalog, which has the users and tokens, although requests can address it as "*". */
+
+import { expect, test } from "vitest";
+import { withDatabaseFile } from "../../src/engine/database-file.ts";
+import { catalogPath } from "../../src/engine/state-machine/catalog.ts";
+import { CATALOG } from "../../src/model/databases.ts";
+import { DEFAULT_LIMITS } from "../../src/model/limits.ts";
+import type { ExecuteOutcome } from "../../src/ports/engine.ts";
+import { encodeCatalogChange } from "../../src/wire/catalog-codec.ts";
+import { encodeCall } from "../../src/wire/procedure-codec.ts";
+import { encodeReplay } from "../../src/wire/replay-codec.ts";
+import { encodeBatch, encodeScript } from "../../src/wire/statement-codec.ts";
+import { TestLeader } from "./support/engine-harness.ts";
+import { on, readersOf } from "./support/named-harness.ts";
+
+const SQL = "CREATE TABLE planted (n)";
+const BATCH = encodeBatch([{ sql: SQL }]);
+const STEP = { kind: "run", batch: BATCH, checksum: new Uint8Array(0), rowids: [] } as const;
+const replay = (end: "open" | "commit") =>
+  encodeReplay({ timeMs: 0, seed: new Uint8Array(0), steps: [STEP], end });
+
+const WAYS: Record<string, (leader: TestLeader) => ExecuteOutcome> = {
+  "a batch": (leader) => leader.execute(BATCH, on(CATALOG)),
+  "a batch that continues after errors": (leader) =>
+    leader.execute(encodeBatch([{ sql: SQL }], DEFAULT_LIMITS, "continue"), on(CATALOG)),
+  "a script": (leader) => leader.execute(encodeScript(SQL), on(CATALOG)),
+  "a procedure call": (leader) => leader.execute(encodeCall("plant", [], Infinity), on(CATALOG)),
+  "a replay that commits": (leader) => leader.execute(replay("commit"), on(CATALOG)),
+  "a replay that opens a transaction": (leader) => leader.begin(replay("open"), on(CATALOG)),
+  "the first step of a transaction": (leader) => leader.begin(BATCH, on(CATALOG)),
+  "a later step of a transaction": (leader) => {
+    leader.transact("begin", on(CATALOG));
+    // A step goes to the open transaction, whatever database it names.
+    const outcome = leader.step(SQL);
+    leader.transact("commit", on(CATALOG));
+    return outcome;
+  },
+};
+
+function plantedIn(path: string): unknown[] {
+  return withDatabaseFile(path, { readonly: true }, (file) =>
+    file.prepare("SELECT name FROM sqlite_schema WHERE name = 'planted'").all(),
+  );
+}
+
+test.each(Object.entries(WAYS))("%s for the catalog is refused", (_, send) => {
+  const leader = new TestLeader({
+    procedures: () => new Map([["plant", (tx) => void tx.prepare(SQL).run()]]),
+  });
+  expect(send(leader)).toMatchObject({
+    kind: "failure",
+    failure: { code: "REFUSED", message: expect.stringContaining("runs no SQL") },
+  });
+  leader.commit();
+  expect([leader.log, plantedIn(catalogPath(leader.path))]).toEqual([[], []]);
+});
+
+test("statements that follow a catalog change in the same batch do not run", () => {
+  const leader = new TestLeader();
+  const create = encodeCatalogChange({ verb: "create", name: "a" });
+  for (const request of [on(CATALOG), {}]) leader.execute(Buffer.concat([create, BATCH]), request);
+  leader.commit();
+  for (const path of [leader.path, leader.follower()])
+    expect(plantedIn(catalogPath(path))).toEqual([]);
+});
+
+test("a query for the catalog only lists the databases, and a read-only transaction is refused", () => {
+  const leader = new TestLeader();
+  leader.execute(encodeCatalogChange({ verb: "create", name: "a" }));
+  leader.commit();
+  const { readers, read } = readersOf(leader.path);
+  expect(read(CATALOG, "SELECT 1")).toEqual(["a"]);
+  expect(() => readers.start(new Uint8Array(0), CATALOG)).toThrow(
+    expect.objectContaining({ code: "INVALID_ARGUMENT" }),
+  );
+});

@@ -1,0 +1,310 @@
+/** Tests replacing the content of main, which, unlike that of a named database, must end up in the same file. */
+
+import fs, { mkdirSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
+import { syncBuiltinESMExports } from "node:module";
+import { dirname, join } from "node:path";
+import Database from "better-sqlite3";
+import { expect, onTestFinished, test, vi } from "vitest";
+import { LocalDatabase } from "../../src/embedded/local-database.ts";
+import { LocalFile } from "../../src/embedded/local-file.ts";
+import { catalogOf } from "../../src/engine/snapshot/pack.ts";
+import {
+  copyOne,
+  describe as manifestOf,
+  packDatabases,
+} from "../../src/engine/snapshot/snapshot-main.ts";
+import { namedDirectory } from "../../src/engine/state-machine/catalog.ts";
+import { MetaTable } from "../../src/engine/state-machine/meta-table.ts";
+import type { StateMachine } from "../../src/engine/state-machine/state-machine.ts";
+import type { BalsaError } from "../../src/model/errors.ts";
+import { freshPath, openCore, openFaultyCore, type TestLeader } from "./support/engine-harness.ts";
+import {
+  catchUp,
+  contentsOf,
+  install,
+  leaderWith,
+  load,
+  on,
+  readersOf,
+  recover,
+  upload,
+} from "./support/named-harness.ts";
+
+const INSERT = "INSERT INTO t VALUES (?)";
+const REPAIRING = "DATABASE_REPAIRING";
+const FILE_OPERATIONS = ["copyFileSync", "fsyncSync", "renameSync", "rmSync"] as const;
+
+/** The files of a node, by their path in its directory. */
+type Image = ReadonlyMap<string, Buffer>;
+
+const fileWith = (n: number) =>
+  new Database(":memory:").exec(`CREATE TABLE t (n); INSERT INTO t VALUES (${n})`).serialize();
+
+/** Returns a leader whose main has the row 1. */
+function leaderWithRow(): TestLeader {
+  const leader = leaderWith("main", "a");
+  leader.run(INSERT, [1]);
+  leader.commit();
+  return leader;
+}
+
+/** Replaces main with the row 7, and then writes to both databases. */
+function replaceAndWrite(leader: TestLeader): void {
+  expect(load(leader, "replace", "main", fileWith(7)).kind).toBe("proposal");
+  for (const name of ["main", "a"]) leader.run(INSERT, [8], on(name));
+  leader.commit();
+}
+
+function rowsOrCode(read: () => unknown[]): string {
+  try {
+    return read().join();
+  } catch (error) {
+    return (error as BalsaError).code;
+  }
+}
+
+function readMain(path: string): string {
+  const { readers, read } = readersOf(path);
+  const found = rowsOrCode(() => read("main"));
+  readers.close();
+  return found;
+}
+
+/** Returns the different states in which a kill before or after any commit or file operation would leave a node's files. */
+function imagesDuring(path: string, run: () => void): Image[] {
+  const dir = dirname(path);
+  const images: Image[] = [];
+  const take = () => {
+    const names = readdirSync(dir, { recursive: true, encoding: "utf8" }).filter(
+      (name) => !name.endsWith("-shm") && statSync(join(dir, name)).isFile(),
+    );
+    const image = new Map(names.map((name) => [name, readFileSync(join(dir, name))]));
+    const last = images.at(-1);
+    const isSame =
+      last?.size === image.size &&
+      [...image].every(([name, bytes]) => last.get(name)?.equals(bytes));
+    if (!isSame) images.push(image);
+  };
+  const watch = (owner: object, name: string) => {
+    const methods = owner as Record<string, (...args: unknown[]) => unknown>;
+    const original = methods[name];
+    return vi.spyOn(methods, name).mockImplementation(function (this: unknown, ...args) {
+      take();
+      const result = original?.apply(this, args);
+      take();
+      return result;
+    });
+  };
+  const spies = FILE_OPERATIONS.map((name) => watch(fs, name));
+  spies.push(watch(MetaTable.prototype, "commit"));
+  syncBuiltinESMExports();
+  try {
+    run();
+  } finally {
+    for (const spy of spies) spy.mockRestore();
+    syncBuiltinESMExports();
+  }
+  return images;
+}
+
+/** @returns the path of main.db */
+function restore(image: Image): string {
+  const path = freshPath();
+  mkdirSync(namedDirectory(path));
+  for (const [name, bytes] of image) writeFileSync(join(dirname(path), name), bytes);
+  return path;
+}
+
+/** Returns the leader after `replaceAndWrite`, and the images of a follower that has applied those entries together. */
+function followerImages(): { leader: TestLeader; images: Image[] } {
+  const leader = leaderWithRow();
+  const path = leader.follower();
+  replaceAndWrite(leader);
+  const core = openCore({ path });
+  const images = imagesDuring(path, () => {
+    catchUp(core, leader.log);
+    core.checkpoint();
+  });
+  return { leader, images };
+}
+
+/** Returns the leader, and the path of a follower that has committed the replacement, but has not begun to install it. */
+function beforeInstalling(): { leader: TestLeader; path: string } {
+  const { leader, images } = followerImages();
+  const paths = images.map(restore);
+  const path = paths.find((each) => catalogOf(each)[0]?.fault?.cause === "replaced") as string;
+  return { leader, path };
+}
+
+/** Asserts that a node gets the leader's content, and keeps no file for main other than main.db. */
+function expectComplete(core: StateMachine, path: string, leader: TestLeader): void {
+  recover(core, leader.log);
+  catchUp(core, leader.log);
+  core.checkpoint();
+  expect(contentsOf(path)).toEqual(contentsOf(leader.path));
+  expect(readMain(path)).toBe(readMain(leader.path));
+  const ids = readdirSync(namedDirectory(path)).map((name) => Number.parseInt(name, 10));
+  expect([...new Set(ids)]).toEqual([catalogOf(path)[1]?.id]);
+}
+
+/** Restarts from each image. @returns what readers got from main before the restarts, without repetitions */
+function restartFromEach(images: readonly Image[], leader: TestLeader): string[] {
+  expect(images.some((image) => !image.has("main.db"))).toBe(true);
+  const seen = images.map((image) => {
+    const path = restore(image);
+    const found = readMain(path);
+    const core = openCore({ path });
+    expectComplete(core, path, leader);
+    core.close();
+    return found;
+  });
+  return seen.filter((found, at) => found !== seen[at - 1]);
+}
+
+test("a leader that is killed at any step of a replacement completes it, and never serves anything in between", () => {
+  const leader = leaderWithRow();
+  const images = imagesDuring(leader.path, () => {
+    replaceAndWrite(leader);
+    leader.core.checkpoint();
+  });
+  expect(restartFromEach(images, leader)).toEqual(["1", REPAIRING, "7", "7,8"]);
+});
+
+test("a follower that is killed at any step of a replacement completes it, with the writes of the same batch", () => {
+  const { leader, images } = followerImages();
+  expect(restartFromEach(images, leader)).toEqual(["1", REPAIRING, "7,8"]);
+});
+
+test.each(["is killed", "shuts down"])(
+  "a replacement that is executed but never committed leaves main.db untouched if the writer %s",
+  (how) => {
+    const leader = leaderWithRow();
+    const replace = upload(leader, "replace", "main", fileWith(7));
+    leader.commit();
+    leader.core.checkpoint();
+    const fileNow = () => [statSync(leader.path).ino, readFileSync(leader.path).toString("hex")];
+    const before = fileNow();
+    expect(leader.execute(replace).kind).toBe("proposal");
+    expect(leader.fail(INSERT, [2]).code).toBe(REPAIRING);
+    leader.core.detectChange();
+    leader.core.quarantine([]);
+    expect(leader.core.checkpoint()).toBeNull();
+    if (how === "shuts down") leader.core.emptyWal();
+    leader.log.pop();
+    leader.reopen();
+    recover(leader.core, leader.log);
+    leader.core.checkpoint();
+    expect(fileNow()).toEqual(before);
+    leader.run(INSERT, [2]);
+    leader.commit();
+    expect(readMain(leader.path)).toBe("1,2");
+    // The next replacement takes the same id.
+    leader.execute(upload(leader, "replace", "main", fileWith(9), { staging: "_other" }));
+    leader.commit();
+    expect(readMain(leader.path)).toBe("9");
+    expect(contentsOf(leader.follower())).toEqual(contentsOf(leader.path));
+  },
+);
+
+test("of two replacements in one batch the second counts, whatever step a kill interrupts", () => {
+  const leader = leaderWithRow();
+  const path = leader.follower();
+  const replacements = [6, 7].map((n) =>
+    upload(leader, "replace", "main", fileWith(n), { staging: `_s${n}` }),
+  );
+  leader.run(INSERT, [2]);
+  for (const replace of replacements) expect(leader.execute(replace).kind).toBe("proposal");
+  leader.commit();
+  expect(readMain(leader.path)).toBe("7");
+  const core = openCore({ path });
+  const images = imagesDuring(path, () => catchUp(core, leader.log));
+  expect(restartFromEach(images, leader)).toEqual(["1", REPAIRING, "7"]);
+});
+
+test("a follower does not apply the writes between two replacements to the second", () => {
+  const leader = leaderWithRow();
+  replaceAndWrite(leader);
+  load(leader, "replace", "main", fileWith(3));
+  leader.run(INSERT, [4]);
+  leader.commit();
+  for (const size of [1, 100]) expect(readMain(leader.follower(() => size))).toBe("3,4");
+});
+
+test("a replacement brings its own pragma settings, ends the sessions of main, and keeps the users", async () => {
+  const leader = leaderWithRow();
+  leader.set("user.ada", "admin");
+  leader.commit();
+  leader.transact({ kind: "setting", setting: { name: "foreign_keys", value: "off" } }, on("a"));
+  const session = leader.openSession();
+  leader.commit();
+  const copy = freshPath();
+  await copyOne(leader.path, "a", copy);
+  const { users } = leader.core.state.settings;
+  load(leader, "replace", "main", readFileSync(copy));
+  expect(leader.fail(INSERT, [2], { session, sequence: 1 }).code).toBe("SESSION_EXPIRED");
+  for (const core of [leader.core, openCore({ path: leader.follower() })])
+    expect(core.state.settings).toMatchObject({ foreignKeys: false, users });
+});
+
+test("a pack that is taken before the installation does not pass the old content off as the new", async () => {
+  const { leader, path } = beforeInstalling();
+  const pack = freshPath();
+  const manifest = manifestOf(await packDatabases(path, pack), pack, `${pack}.hashes`);
+  expect(await install(pack, manifest)).toEqual([
+    expect.stringContaining("its new content has not been installed"),
+  ]);
+  const core = openFaultyCore({ path: pack });
+  recover(core, leader.log);
+  expect(readMain(pack)).toBe(REPAIRING);
+  await repairFrom(leader, core);
+  expectComplete(core, pack, leader);
+});
+
+test("a node that has lost the new content reports main, and takes a copy from another node", async () => {
+  const { leader, path } = beforeInstalling();
+  rmSync(join(namedDirectory(path), "2.db"));
+  const core = openFaultyCore({ path });
+  recover(core, leader.log);
+  await repairFrom(leader, core);
+  expectComplete(core, path, leader);
+});
+
+async function repairFrom(leader: TestLeader, core: StateMachine): Promise<void> {
+  expect(core.health.quarantined).toMatchObject([{ name: "main", cause: "replaced" }]);
+  const [{ id = 0, generation = 0 } = {}] = core.health.quarantined;
+  const copy = freshPath();
+  await copyOne(leader.path, "main", copy);
+  core.repair({ id, generation, attempt: 1, copy });
+}
+
+test("node.local refuses reads while main is quarantined, and follows a repair and a replacement", async () => {
+  const leader = leaderWithRow();
+  const path = leader.follower();
+  const core = openFaultyCore({ path });
+  const file = new LocalFile(path);
+  onTestFinished(() => file.close());
+  const select = new LocalDatabase(file).prepare("SELECT n FROM t ORDER BY n").pluck();
+  /** Reads after a write through node.db. */
+  const read = () => {
+    catchUp(core, leader.log);
+    file.requireIndex(leader.log.length);
+    return rowsOrCode(() => select.all());
+  };
+  expect(read()).toBe("1");
+  core.quarantine([{ id: 1, cause: "corrupt", reason: "" }]);
+  leader.run(INSERT, [2]);
+  leader.commit();
+  expect([read(), read()]).toEqual([REPAIRING, REPAIRING]);
+  const copy = freshPath();
+  await copyOne(leader.path, "main", copy);
+  core.repair({ id: 1, generation: 0, attempt: 1, copy });
+  expect(read()).toBe("1,2");
+  const old = select.iterate();
+  old.next();
+  replaceAndWrite(leader);
+  expect([read(), [...old]]).toEqual(["7,8", [2]]);
+  // This entry advances only the catalog and another database.
+  leader.run(INSERT, [9], on("a"));
+  leader.commit();
+  expect(read()).toBe("7,8");
+});
