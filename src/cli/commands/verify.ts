@@ -2,13 +2,14 @@
 
 import type { Command } from "commander";
 import {
+  type ComparedTable,
   compareContents,
   differenceText,
   type ReadProgress,
   readContents,
 } from "../../client/admin/compare-nodes.ts";
 import type { NodeContent } from "../../client/admin/content-digest.ts";
-import { SCHEMA_NAME } from "../../engine/content/content-digest.ts";
+import { CATALOG_NAME, SCHEMA_NAME } from "../../engine/content/content-digest.ts";
 import { type ConnectionOptions, connectionOptions, securityOf } from "../connection-options.ts";
 import { CliError, EXIT, type ExitCode, type Finish, type Output } from "../result.ts";
 import { withInterrupt } from "../shutdown.ts";
@@ -45,6 +46,11 @@ async function verifyNodes(options: VerifyOptions, output: Output): Promise<Exit
   return report(contents, options, output);
 }
 
+/** Whether the table is the schema of a database that fails in the same way on all nodes. */
+function isUnreadableEverywhere({ name, same, nodes }: ComparedTable): boolean {
+  return same && name.endsWith(SCHEMA_NAME) && nodes[0]?.hash?.startsWith("unreadable") === true;
+}
+
 function report(
   contents: readonly NodeContent[],
   { json = false, deep = false }: VerifyOptions,
@@ -53,7 +59,8 @@ function report(
   const tables = compareContents(contents);
   const differing = tables.filter(({ same }) => !same);
   const damaged = contents.filter(({ damage }) => damage.length > 0);
-  const isSame = differing.length === 0;
+  const unreadable = tables.filter(isUnreadableEverywhere);
+  const isSame = differing.length + unreadable.length === 0;
   const index = contents[0]?.index ?? 0;
   if (json) {
     const damage = contents.map(({ node: id, damage: lines, unchecked }) => ({
@@ -65,6 +72,8 @@ function report(
     output.out(`${JSON.stringify(result, null, 2)}\n`);
   } else {
     for (const table of differing) output.out(`${differenceText(table)}\n`);
+    for (const { name, nodes } of unreadable)
+      output.out(`${name} was not compared on any node: ${nodes[0]?.hash}\n`);
     for (const { node, damage } of damaged) {
       for (const line of damage) output.out(`node ${node} is damaged: ${line}\n`);
     }
@@ -76,7 +85,8 @@ function report(
     const checked = deep && damaged.length + unchecked.length === 0 ? ", and undamaged" : "";
     const databases = tables.filter(({ name }) => name.endsWith(SCHEMA_NAME)).length;
     const where = databases > 1 ? `in ${databases} databases, from` : "at";
-    const what = `${tables.length - databases} tables ${where} log index ${index}`;
+    const count = tables.filter(({ name }) => name !== CATALOG_NAME).length - databases;
+    const what = `${count} tables ${where} log index ${index}`;
     if (isSame) output.out(`nodes ${ids} are the same${checked}: ${what}\n`);
   }
   if (contents.length < 2) {

@@ -3,8 +3,10 @@
  * leader blocks writes only until every node has a snapshot.
  */
 
+import { CATALOG } from "../../model/databases.ts";
 import { BalsaError } from "../../model/errors.ts";
-import { connect, type Database } from "../database.ts";
+import { connect, Database } from "../database.ts";
+import { Databases } from "../databases.ts";
 import type { SecurityOptions } from "../options.ts";
 import type { Transaction } from "../transaction/transaction.ts";
 import { ClusterAdmin } from "./cluster-admin.ts";
@@ -35,6 +37,8 @@ export interface ReadProgress {
 
 /** Maximum time for which writes are blocked. */
 const HOLD_MS_MAX = 2_000;
+/** Maximum wait for the number of tables, which only the progress needs. */
+const COUNT_MS_MAX = 1_000;
 /** Maximum attempts to take all snapshots at the same log index. An election or membership change can make an attempt fail. */
 const ATTEMPTS_MAX = 3;
 
@@ -156,19 +160,22 @@ class NamedDigest {
 
 /** Opens a snapshot on each node while a transaction blocks writes. @returns their log indexes */
 async function openAtOnce(db: Database, nodes: readonly NamedDigest[]): Promise<number[]> {
+  // The catalog is always in service. It runs no SQL, but an empty nested transaction reaches the leader too.
+  const [client, call] = Databases.partsOf(db.databases);
+  const catalog = new Database(client, { ...call, writeOptions: { database: CATALOG } });
   const hold = async (tx: Transaction) => {
-    await tx.prepare("SELECT 1").get();
+    await tx.transaction(async () => {});
     const { served } = tx;
     for (const { digest } of nodes) digest.open();
     const indexes = await Promise.all(nodes.map((node) => node.of(node.digest.opened)));
     // Fails if the transaction ended too early.
-    await tx.prepare("SELECT 1").get();
+    await tx.transaction(async () => {});
     if (tx.served === served) return indexes;
     // The transaction was replayed, so other writes may have run between the snapshots.
     const message = "the leader was lost while the nodes opened their snapshots: try again";
     throw new BalsaError("TRANSACTION_ABORTED", message);
   };
-  return db.transaction(hold, { locking: "pessimistic", idleMs: HOLD_MS_MAX });
+  return catalog.transaction(hold, { locking: "pessimistic", idleMs: HOLD_MS_MAX });
 }
 
 async function reportProgress(
@@ -176,9 +183,9 @@ async function reportProgress(
   nodes: readonly NamedDigest[],
   onProgress: (progress: ReadProgress) => void,
 ): Promise<void> {
-  const count = db.prepare<{ n: number }>(
-    "SELECT count(*) AS n FROM sqlite_schema WHERE type = 'table'",
-  );
+  const count = db
+    .with({ deadlineMs: COUNT_MS_MAX })
+    .prepare<{ n: number }>("SELECT count(*) AS n FROM sqlite_schema WHERE type = 'table'");
   // The schema counts as a table. If it is corrupt, the comparison reports that.
   const tables = 1 + ((await count.get().catch(() => undefined))?.n ?? 0);
   let done = 0;

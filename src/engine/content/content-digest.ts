@@ -73,6 +73,8 @@ const DAMAGE = /^SQLITE_(CORRUPT|NOTADB|IOERR_(READ|SHORT_READ|CORRUPTFS|DATA)$)
 const SPATIAL = ["rtree", "rtree_i32", "geopoly"];
 const PROGRESS_ROWS = 4_096;
 export const SCHEMA_NAME = "(schema)";
+/** A comparison of nodes reports the catalog as one table with this name. */
+export const CATALOG_NAME = "(catalog)";
 
 /** Reads the content in the open transaction, or in a new one if none is open. */
 export function readContent(database: Database.Database): Content {

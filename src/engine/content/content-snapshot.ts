@@ -12,6 +12,7 @@ import { isSqliteError } from "../engine-fault.ts";
 import { loadExtensions } from "../extension/extension-files.ts";
 import { Catalog, type CatalogRow, catalogPath, databasePath } from "../state-machine/catalog.ts";
 import {
+  CATALOG_NAME,
   combineDigests,
   digestsOf,
   type ReadTablesOptions,
@@ -23,7 +24,7 @@ import {
 
 const ROUND_DATABASES = 64;
 const BUSY_TIMEOUT_MS = 1_000;
-const LOST = "the file is missing, outdated or not a database";
+const LOST = "has a file that is missing, outdated or not a database";
 const UNREADABLE: ContentDigests = { content: null, all: "unreadable" };
 
 export interface ContentEvents
@@ -106,6 +107,7 @@ export class ContentSnapshot {
     const ids = this.#catalog.map(({ name, id }) => [name, `${id}`] as const);
     const catalog = combineDigests(digestsOf(readAll(this.#catalogFile, "", {})).all, ids);
     events.database?.(CATALOG_ID, { content: null, all: catalog });
+    events.table?.({ name: CATALOG_NAME, rows: ids.length, hash: catalog });
     const [{ content, all } = UNREADABLE] = this.#readEach(events);
     return { content, all: combineDigests(all, [["catalog", catalog]]) };
   }
@@ -119,7 +121,7 @@ export class ContentSnapshot {
         events.database?.(id, digests);
         return { name, ...digests };
       }
-      const hash = `unreadable: ${fault === null ? LOST : "the database is quarantined"}`;
+      const hash = `unreadable: database "${name}" ${fault === null ? LOST : "is quarantined"}`;
       events.table?.({ name: prefix + SCHEMA_NAME, rows: 0, hash });
       return { name, ...UNREADABLE };
     });

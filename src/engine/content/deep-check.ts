@@ -72,7 +72,7 @@ export function withDeepCheck(
   };
 }
 
-/** Checks main, or the named databases with ids from `from` to just before `next`. */
+/** Checks the catalog and main, or the named databases with ids from `from` to just before `next`. */
 async function checkRound(
   worker: FileWorker,
   { mainPath, onDamage }: DeepCheckParts,
@@ -80,6 +80,14 @@ async function checkRound(
   from: number | undefined,
   next = Number.POSITIVE_INFINITY,
 ): Promise<void> {
+  const how = { check: "integrity_check", isLive: true, linesMax: LINES_MAX } as const;
+  if (from === undefined) {
+    const check = await checkFile(worker, { path: catalogPath(mainPath), ...how });
+    if (check.kind === "unchecked")
+      events.unchecked(`the catalog was not checked: ${check.reason}`);
+    if (check.kind === "damaged")
+      for (const line of check.reason.split("\n")) events.damage(`the catalog: ${line}`);
+  }
   const list = () => worker.run("readCatalog", { path: catalogPath(mainPath), isLive: true });
   const round = (await list()).filter(({ id }) =>
     from === undefined ? isMainId(id) : id >= from && id < next && !isMainId(id),
@@ -87,7 +95,6 @@ async function checkRound(
   for (const { id, name, fault, generation } of round) {
     if (fault !== null) events.damage(`database "${name}" is quarantined: ${fault.reason}`);
     const path = databasePath(mainPath, id);
-    const how = { check: "integrity_check", isLive: true, linesMax: LINES_MAX } as const;
     const check = await checkFile(worker, { path, ...how });
     // A database may be dropped during the round.
     if (check.kind === "intact" || !(await list()).some((row) => row.id === id)) continue;
