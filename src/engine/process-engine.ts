@@ -183,7 +183,10 @@ export class ProcessEngine implements Engine, Compactor {
     let isCancelled = false;
     // A killed writer may still finish a commit, which the copy must include.
     this.#whenNoWriter(() => {
-      copying = this.#snapshots.compact(done);
+      copying = this.#snapshots.compact((error, compacted) => {
+        this.#namedBytes = totalBytes(namedDirectory(this.#directory.database));
+        done(error, compacted);
+      });
       if (isCancelled) copying.cancel();
     });
     return {

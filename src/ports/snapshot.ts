@@ -177,8 +177,10 @@ export type ContentReader = Pick<SnapshotFiles, "digest">;
 
 /** The last entry in a compacted copy. */
 export interface Compacted extends EntryId {
-  /** One line for each named database that was left as it is, with the reason. */
+  /** One line for each database that was left as it is, with the reason. */
   readonly skipped: readonly string[];
+  /** Set if main is one of them, so that there is no copy to exchange. */
+  readonly keepsMain?: true;
 }
 
 /** Copies this node's database without its free pages. `Engine.exchange` can then replace the database with the copy. */

@@ -1,16 +1,16 @@
 /** Compacts a node's databases while no writer runs, each within its own budget. */
 
-import { MAIN } from "../../model/databases.ts";
+import { isMainId } from "../../model/databases.ts";
 import type { Compacted, DamagedDatabase } from "../../ports/snapshot.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { fileSize, syncPath } from "../../std/files.ts";
 import { checkFile } from "../file-worker/check-file.ts";
 import { Abandoned, type FileWorker } from "../file-worker/file-worker-client.ts";
-import { catalogPath, namedPath } from "../state-machine/catalog.ts";
+import { catalogPath, databasePath } from "../state-machine/catalog.ts";
 
 /**
  * Compacts the named databases in place, and writes a durable, compact copy of main.db to `to`.
- * A named database that cannot be compacted is left as it is. @throws Error if main cannot be compacted
+ * A database that cannot be compacted is left as it is. @throws Error if it is the only one
  */
 export async function compactAll(
   worker: FileWorker,
@@ -20,25 +20,26 @@ export async function compactAll(
 ): Promise<Compacted> {
   const skipped: string[] = [];
   const catalog = catalogPath(mainPath);
-  const [main, ...rows] = await worker.run("readCatalog", { path: catalog, isLive: true });
-  for (const { id, name, fault } of rows) {
-    const path = namedPath(mainPath, id);
+  const rows = await worker.run("readCatalog", { path: catalog, isLive: true });
+  let keepsMain = false;
+  // Main comes last, because its copy has to stay in `to`.
+  for (const { id, name, fault, generation } of rows.toReversed()) {
+    const [path, isNamed] = [databasePath(mainPath, id), !isMainId(id)];
     try {
       if (fault !== null) throw new Error("it is quarantined");
-      if (await compactAndCheck(worker, path, to, true))
+      if ((await compactAndCheck(worker, path, to, isNamed)) && isNamed)
         await worker.run("writeBack", { path, to });
     } catch (error) {
       if (worker.isClosed) throw error;
       const [reason, { code = "" }] = [messageOf(error), error as NodeJS.ErrnoException];
-      if (/^SQLITE_(CORRUPT|NOTADB)/.test(code)) onDamage({ id, name, reason });
-      skipped.push(`database "${name}" was not compacted: ${reason}`);
+      if (/^SQLITE_(CORRUPT|NOTADB)/.test(code)) onDamage({ id, name, reason, generation });
+      if (rows.length === 1) throw error;
+      skipped.unshift(`database "${name}" was not compacted: ${reason}`);
+      keepsMain = !isNamed;
     }
   }
-  if (main?.fault !== null) throw new Error(`database "${MAIN}" is quarantined`);
-  await compactAndCheck(worker, mainPath, to, false).catch((error) => {
-    throw rows.length === 0 ? error : new Error(`database "${MAIN}": ${messageOf(error)}`);
-  });
   const { index, term } = await worker.run("readCatalogState", catalog);
+  if (keepsMain) return { index, term, skipped, keepsMain };
   await syncPath(to);
   return { index, term, skipped };
 }

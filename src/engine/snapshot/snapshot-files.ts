@@ -385,11 +385,10 @@ export class ProcessSnapshotFiles
       const mark = await this.#withWorker((worker) =>
         compactAll(worker, directory.database, directory.compact, this.#onDamage),
       );
-      await directory.keep(mark, directory.compact);
+      if (mark.keepsMain !== true) await directory.keep(mark, directory.compact);
       return mark;
-    } catch (error) {
+    } finally {
       await removeFiles(directory.compact, `${directory.compact}-journal`);
-      throw error;
     }
   }
 

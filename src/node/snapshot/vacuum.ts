@@ -69,17 +69,21 @@ export class Vacuum {
     this.#copying?.cancel();
   }
 
-  #exchange({ skipped, ...mark }: Compacted, before: number, sink: VacuumSink): void {
+  #exchange({ skipped, keepsMain, ...mark }: Compacted, before: number, sink: VacuumSink): void {
     const { engine, logger, replaced, broken } = this.#parts;
+    const finish = () => {
+      this.#end();
+      const after = engine.readers.databaseBytes();
+      logger.info({ ...mark, before, after, skipped }, "the database has been compacted");
+      sink.done(before, after, skipped);
+    };
+    if (keepsMain) return finish();
     engine.exchange(mark, (error) => {
       if (error !== null) {
         return broken(new Error(`the database cannot be replaced: ${error.message}`));
       }
       replaced(mark);
-      this.#end();
-      const after = engine.readers.databaseBytes();
-      logger.info({ ...mark, before, after, skipped }, "the database has been compacted");
-      sink.done(before, after, skipped);
+      finish();
     });
   }
 
