@@ -180,7 +180,7 @@ export async function readCoverage(
     const planned = planCoverage(bases, ranges, last);
     const parts = [];
     for (const part of planned.parts) {
-      // A named database may be ahead of its copy's index, so the earliest entries after that index cannot be restored.
+      // A database may be ahead of its copy's index, so the earliest entries after that index cannot be restored.
       const first = Math.min(...part.bases.map(indexOfCopy));
       parts.push({ ...part, first, lastTimeMs: await lastTimeOf(archive, damage, part) });
     }

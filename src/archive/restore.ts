@@ -23,7 +23,6 @@ import {
   databasePath,
   namedDirectory,
 } from "../engine/state-machine/catalog.ts";
-import { verdictCodec } from "../engine/state-machine/majority-verdict.ts";
 import { isStagingName } from "../model/databases.ts";
 import { BalsaError } from "../model/errors.ts";
 import type { KnownExtension } from "../model/extension.ts";
@@ -32,7 +31,7 @@ import type { ClusterSettings } from "../model/settings.ts";
 import type { DigestMismatch, Verdict } from "../ports/engine.ts";
 import type { DamagedDatabase } from "../ports/snapshot.ts";
 import type { Entry, EntryId, LogIndex } from "../raft/entry.ts";
-import { readCommitTime } from "../wire/log-codec.ts";
+import { decodeCommand, readCommitTime } from "../wire/log-codec.ts";
 import type { Archive } from "./archive.ts";
 import { type BaseManifest, baseFolder, isReplaced } from "./base-copy.ts";
 import {
@@ -390,6 +389,7 @@ async function replayPlan(
   try {
     const end = await replayLog(attempt, replay, guard);
     if (end === null) return null;
+    await applyLaterVerdicts(attempt, replay);
     const { at } = replay;
     const {
       timeMs,
@@ -473,8 +473,10 @@ function lostAmong(
       `there was no database "${unknown}" at that point: check --without`,
     );
   return databases.flatMap(({ id, name, fault }) => {
-    const reason = without.includes(name) ? "it was left out with --without" : fault?.reason;
-    return reason === undefined ? [] : [{ id, name, reason }];
+    if (without.includes(name)) return [{ id, name, reason: "it was left out with --without" }];
+    if (fault === null) return [];
+    const advice = fault.mismatch && `. The last restorable index is ${fault.mismatch.index - 1}`;
+    return [{ id, name, reason: fault.reason + (advice ?? "") }];
   });
 }
 
@@ -534,15 +536,32 @@ async function applyAll(
   }
 }
 
+/** Restores the databases whose disputed entry precedes the target, while the verdict on it follows the target. */
+async function applyLaterVerdicts(attempt: Attempt, replay: ReplayClient): Promise<void> {
+  const { databases } = await replay.describe(undefined);
+  for (const { name, fault } of databases) {
+    if (fault?.mismatch === undefined || !isWanted(name, attempt.options)) continue;
+    const verdict = await findVerdict(attempt, replay.at, fault.mismatch.index).catch((error) => {
+      if (isAboutContent(error)) return null;
+      throw error;
+    });
+    if (verdict === null) continue;
+    replay.settle(verdict);
+    await replay.apply([]);
+  }
+}
+
 async function findVerdict(
   { archive, damage }: Attempt,
   before: EntryId,
   index: LogIndex,
 ): Promise<Verdict | null> {
   for await (const { entries } of readLog(archive, damage, before)) {
-    for (const entry of entries) {
-      const verdict = verdictCodec.read(entry);
-      if (verdict?.index === index) return verdict;
+    for (const { index: at, kind, payload } of entries) {
+      if (kind !== "command" || readCommitTime(payload) > 0) continue;
+      const { action } = decodeCommand(payload);
+      if (action.kind === "verdict" && action.verdict.index === index)
+        return { ...action.verdict, at };
     }
   }
   return null;

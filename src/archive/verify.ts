@@ -131,7 +131,8 @@ function mixedRanges(
   return parts.flatMap((part) =>
     part.bases.flatMap(({ index }, at) => {
       const first = changes.get(index)?.index ?? null;
-      const last = (part.bases[at + 1]?.index ?? part.last + 1) - 1;
+      const next = part.bases[at + 1];
+      const last = next === undefined ? part.last : Math.min(part.last, indexOfCopy(next) - 1);
       return first === null || first > last ? [] : [{ first, last }];
     }),
   );

@@ -3,7 +3,7 @@
 import Database from "better-sqlite3";
 import { afterEach, expect, test } from "vitest";
 import type { Entry } from "../../src/raft/entry.ts";
-import { ArchivingCluster } from "./harness.ts";
+import { ArchivingCluster, changeInPack } from "./harness.ts";
 import { MemoryStore } from "./memory-store.ts";
 
 const DAY_MS = 86_400_000;
@@ -91,27 +91,27 @@ test("a node makes no base copy until it has applied an entry from the current l
   expect(await cluster.bases()).toHaveLength(1);
 });
 
-test("a copy with a damaged index is not published, and the damage is reported until it is repaired", async () => {
+test("a copy whose only database is damaged is not published, and is reported until another node has made one", async () => {
   await begin(3);
   const node = cluster.node(2);
-  node.damage = (path) => {
-    const database = new Database(path).unsafeMode(true);
-    database.exec(`PRAGMA writable_schema = ON;
+  node.damage = (pack) =>
+    changeInPack(pack, "main", (path) => {
+      const database = new Database(path).unsafeMode(true);
+      database.exec(`PRAGMA writable_schema = ON;
       UPDATE sqlite_schema SET sql = 'CREATE INDEX by_a ON t (b)' WHERE name = 'by_a'`);
-    database.close();
-  };
+      database.close();
+    });
   const makers = async () => (await cluster.bases()).map((base) => base.node);
   cluster.nowMs += 2 * DAY_MS;
   cluster.write("INSERT INTO t VALUES (1, 2)");
   await cluster.pass(2_000);
   expect(await makers()).toEqual([2]);
+  expect(node.problems).toMatch(/^ARCHIVE_COPY_FAILING .*database "main" is damaged: .*by_a$/);
   cluster.nowMs += 3_600_000;
   await cluster.pass(500);
   expect(cluster.node(1).problems).toMatch(/^ARCHIVE_COPY_FAILING .*from the last 49 hours$/);
   await cluster.pass(2_000);
   expect(await makers()).toEqual([2, 3]);
-  expect(node.problems).toMatch(/^ARCHIVE_COPY_FAILING .*database "main" is damaged: .*by_a$/);
-  node.damage = () => {};
-  await cluster.pass(2_000);
+  await cluster.pass(5_000);
   expect(node.problems).toBe("");
 });

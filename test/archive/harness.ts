@@ -1,6 +1,6 @@
 /** An in-process archiving cluster: one state machine writes the log, and several simulated nodes archive it. */
 
-import { readFileSync } from "node:fs";
+import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -21,21 +21,30 @@ import type { ObjectStore, StoredObject } from "../../src/archive/store.ts";
 import { verifyArchive } from "../../src/archive/verify.ts";
 import { readFileContent } from "../../src/engine/content/content-digest.ts";
 import { checkCopy } from "../../src/engine/snapshot/check-pack.ts";
-import {
-  copyDatabase,
-  describe,
-  type packDatabases,
-} from "../../src/engine/snapshot/snapshot-main.ts";
+import { readContents } from "../../src/engine/snapshot/pack.ts";
+import { describe, packDatabases } from "../../src/engine/snapshot/snapshot-main.ts";
 import type { Environment, Logger } from "../../src/ports/environment.ts";
 import type { LocalStatus } from "../../src/ports/node-service.ts";
 import type { CopyCheck, OutgoingSnapshot } from "../../src/ports/snapshot.ts";
-import { TestLeader } from "../engine/support/engine-harness.ts";
+import { freshPath, TestLeader } from "../engine/support/engine-harness.ts";
 import { inlineWorker } from "../engine/support/inline-worker.ts";
 import { writeSeed } from "../support/random.ts";
 
 export const CLUSTER = "0123456789abcdef0123456789abcdef";
 const START_MS = Date.UTC(2026, 0, 1);
 const SETTLE_TURNS_MAX = 20_000;
+
+/** Changes the file of one database in a pack. `change` must keep its size. */
+export function changeInPack(pack: string, name: string, change: (path: string) => void): void {
+  const { main, named } = readContents(pack);
+  const part = [main, ...named].find((one) => one.name === name);
+  if (part === undefined) throw new Error(`the pack has no database "${name}"`);
+  const [bytes, file] = [readFileSync(pack), freshPath()];
+  writeFileSync(file, bytes.subarray(part.offset, part.offset + part.bytes));
+  change(file);
+  bytes.set(readFileSync(file), part.offset);
+  writeFileSync(pack, bytes);
+}
 
 /** A store wrapper for fault injection. */
 export class FaultyStore implements ObjectStore {
@@ -104,7 +113,7 @@ export class ArchivingNode {
   isBehind = false;
   archiver: Archiver;
   /** Modifies each base copy that the node makes, before the copy is checked. */
-  damage: (path: string) => void = () => {};
+  damage: (pack: string) => void = () => {};
   readonly logged: string[] = [];
   /** The archive's keys, which take effect when the node next restarts. */
   keys: readonly ArchiveKey[] = [];
@@ -231,7 +240,7 @@ export class ArchivingCluster {
   keepMs = 0;
   engine = ownEngine([]);
   #copies = 0;
-  makeCopy: typeof packDatabases = copyDatabase;
+  makeCopy = packDatabases;
   /** Modifies each base copy before its checksums are computed, to simulate a fault in the node's database. */
   alterCopy: (path: string) => void = () => {};
   /** Paths of the database copies, by id. */
@@ -330,7 +339,7 @@ export class ArchivingCluster {
     }
   }
 
-  /** Restores a target. @returns the restore's result and the SHA-256 of the restored content */
+  /** Restores a target. @returns the restore's result and the SHA-256 of the content of main, if it was restored */
   async restore(
     target: RestoreTarget,
     risks: AcceptedRisks & Partial<Pick<RestoreOptions, "database" | "without" | "worker">> = {},
@@ -341,7 +350,7 @@ export class ArchivingCluster {
     const events = { planned() {}, fetched: async () => {}, replayed: async () => {} };
     const options = { worker: inlineWorker(), ...risks, target, path, extensions: [], events };
     const restored = await restoreDatabase(archive, options);
-    return { ...restored, path, digest: readFileContent(path).digest };
+    return { ...restored, path, digest: existsSync(path) ? readFileContent(path).digest : null };
   }
 
   /** Returns the manifests of all base copies, oldest first. */

@@ -2,7 +2,7 @@
 
 import { readFileSync } from "node:fs";
 import Database from "better-sqlite3";
-import { expect, onTestFinished, test } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 import { readFileContent } from "../../src/engine/content/content-digest.ts";
 import { ContentSnapshot } from "../../src/engine/content/content-snapshot.ts";
 import { withDatabaseFile } from "../../src/engine/database-file.ts";
@@ -10,7 +10,9 @@ import { extractDatabase } from "../../src/engine/import-export/export-database.
 import { LogReplay } from "../../src/engine/import-export/log-replay.ts";
 import { copyOne, packDatabases } from "../../src/engine/snapshot/snapshot-main.ts";
 import { contentCodec } from "../../src/engine/state-machine/majority-verdict.ts";
-import { freshPath } from "../engine/support/engine-harness.ts";
+import { MetaTable } from "../../src/engine/state-machine/meta-table.ts";
+import { MAIN_ID } from "../../src/model/databases.ts";
+import { freshPath, openFaultyCore } from "../engine/support/engine-harness.ts";
 import {
   change,
   contentsOf,
@@ -55,7 +57,6 @@ test("a restore to any entry or time has exactly the databases of that moment", 
     snapshot.close();
   };
 
-  cluster.makeCopy = packDatabases;
   write("main");
   await cluster.pass(2_000);
   for (const name of ["a", "b", "c"]) {
@@ -63,10 +64,12 @@ test("a restore to any entry or time has exactly the databases of that moment", 
     write(name);
   }
   const earlier = freshPath();
+  const earlierMain = freshPath();
   await copyOne(writer.path, "a", earlier);
+  await copyOne(writer.path, "main", earlierMain);
   await cluster.pass(2_000);
 
-  // These entries commit after the snapshot of main.db was taken, and before the other files are copied.
+  // These entries commit after the snapshots of the catalog and main were taken, and before the other files are copied.
   cluster.makeCopy = (from, to) => {
     cluster.makeCopy = packDatabases;
     const packing = packDatabases(from, to);
@@ -91,7 +94,8 @@ test("a restore to any entry or time has exactly the databases of that moment", 
   step(() => change(writer, "create", "c"));
   for (const name of ["a", "c"]) write(name);
   step(checkContent);
-  write("main");
+  step(() => load(writer, "replace", "main", readFileSync(earlierMain)));
+  for (const name of ["main", "a"]) write(name);
   await cluster.pass(5_000);
 
   for (const [at, { index, timeMs, contents }] of moments.entries()) {
@@ -99,13 +103,47 @@ test("a restore to any entry or time has exactly the databases of that moment", 
       at % 3 === 2 ? ({ kind: "time", timeMs } as const) : ({ kind: "index", index } as const);
     const { path } = await cluster.restore(target);
     expect(contentsOf(path), JSON.stringify(target)).toEqual(contents);
-    for (const { name, digest } of (moments.length - at) % 5 === 1 ? contents : []) {
+    for (const { name, digest } of (moments.length - at) % 5 === 1 ? contents.slice(0, -1) : []) {
       const alone = await cluster.restore(target, { database: name });
       expect(readFileContent(filesOf(alone.path).get(name) ?? "").digest, `${name} ${index}`).toBe(
         digest,
       );
     }
   }
+});
+
+test("a copy that is begun between the commits of main and of the catalog has both at the same entry", async () => {
+  const leader = leaderWith("main");
+  const { commit } = MetaTable.prototype;
+  let packing: ReturnType<typeof packDatabases> | undefined;
+  leader.run("INSERT INTO t VALUES (1)");
+  const spy = vi.spyOn(MetaTable.prototype, "commit").mockImplementation(function (
+    this: MetaTable,
+    ...args
+  ) {
+    commit.apply(this, args);
+    packing ??= packDatabases(leader.path, freshPath());
+  });
+  onTestFinished(() => spy.mockRestore());
+  leader.commit();
+  leader.run("INSERT INTO t VALUES (2)");
+  leader.commit();
+  expect(await packing).toMatchObject({ index: leader.log.length });
+  expect(await packing).not.toHaveProperty("through");
+});
+
+test("the export of a quarantined main says which writes it lacks", async () => {
+  const leader = leaderWith("main");
+  const path = freshPath();
+  const follower = openFaultyCore({ path });
+  follower.apply(leader.log);
+  follower.quarantine([{ id: MAIN_ID, cause: "changed", reason: "injected" }]);
+  for (const n of [1, 2]) leader.run("INSERT INTO t VALUES (?)", [n]);
+  leader.commit();
+  follower.apply(leader.log.slice(1));
+  expect((await copyOne(path, "main", freshPath())).problem).toMatch(
+    /^it is quarantined: injected. The file lacks the writes since .*: 2 log entries between 2 and 3$/,
+  );
 });
 
 test("an extracted database has the commits that a reader kept in its WAL", () => {

@@ -20,12 +20,14 @@ import { hasProblems } from "../../src/archive/verify.ts";
 import { runProgram } from "../../src/cli/program.ts";
 import { readFileContent } from "../../src/engine/content/content-digest.ts";
 import { contentCodec, verdictCodec } from "../../src/engine/state-machine/majority-verdict.ts";
+import { MAIN_ID } from "../../src/model/databases.ts";
 import type { Entry } from "../../src/raft/entry.ts";
 import type { Command } from "../../src/wire/generated/messages.ts";
 import { decodeCommand, encodeCommand } from "../../src/wire/log-codec.ts";
 import { TestLeader } from "../engine/support/engine-harness.ts";
 import { ArchivingCluster, CLUSTER, FaultyStore } from "./harness.ts";
 
+const ONLY_MAIN = { database: "main" };
 let cluster: ArchivingCluster;
 
 beforeEach(async () => {
@@ -288,7 +290,7 @@ describe("a copy with a damaged page", () => {
     const path = cluster.copyPaths.get(copy.manifest.id) ?? "";
     const check = await cluster.check(copy);
     const bytes = await readFile(path);
-    bytes.fill(0, bytes.length - 4_096);
+    bytes.fill(0, check.main.bytes - 4_096, check.main.bytes);
     const manifest = { ...copy.manifest, digest: createHash("sha256").update(bytes).digest("hex") };
     const read: typeof copy.read = (at, count, done) => done(null, bytes.subarray(at, at + count));
     const [first] = await cluster.bases();
@@ -310,14 +312,14 @@ describe("a copy with a damaged page", () => {
     expect(await cluster.verify()).toMatchObject({ damaged: [problem], gaps: [], verified: [1] });
     const latest = { kind: "latest" } as const;
     for (const keepDamaged of [false, true]) {
-      const restored = await cluster.restore(latest, { keepDamaged });
+      const restored = await cluster.restore(latest, { ...ONLY_MAIN, keepDamaged });
       expect(restored).toMatchObject({ index, isDamaged: false, matchesManifest: true });
     }
     await cluster.archive.remove(
       `${CLUSTER}/base/${baseFolder(good as BaseManifest)}/manifest.json`,
     );
-    await expect(cluster.restore(latest)).rejects.toThrow(/--keep-damaged/);
-    const kept = await cluster.restore(latest, { keepDamaged: true });
+    await expect(cluster.restore(latest, ONLY_MAIN)).rejects.toThrow(/--keep-damaged/);
+    const kept = await cluster.restore(latest, { ...ONLY_MAIN, keepDamaged: true });
     expect(kept).toMatchObject({ index, isDamaged: true, verifiedIndex: null });
 
     const lines: string[] = [];
@@ -416,26 +418,26 @@ describe("checks", () => {
     cluster.writer.log[index - 1] = { ...entry, payload };
     insert("b");
     await cluster.pass(2_000);
-    const latest = () => cluster.restore({ kind: "latest" });
+    const latest = () => cluster.restore({ kind: "latest" }, ONLY_MAIN);
     await expect(latest()).rejects.toThrow(
-      /entry 2 has different effects here .* restorable index is 1$/,
+      /entry 2 had other effects here .* restorable index is 1$/,
     );
     expect(await cluster.restore({ kind: "index", index: 1 })).toMatchObject({ index: 1 });
 
-    propose(verdictCodec.encode({ index, digest: command.digest, detail: "" }));
+    propose(verdictCodec.encode({ index, digest: command.digest, detail: "" }, MAIN_ID));
     insert("c");
     await cluster.pass(2_000);
     const digest = cluster.digests.get(5);
     expect(await latest()).toMatchObject({ index: 5, digest });
     const before = await cluster.restore({ kind: "index", index: 3 });
-    expect(before.digest).toBe(cluster.digests.get(3));
+    expect(before).toMatchObject({ lost: [], digest: cluster.digests.get(3) });
   });
 
   test("a restore checks the content digest recorded in the log", async () => {
     insert("a");
     const begun = propose(contentCodec.encode({ index: 0, digest: "" }));
     insert("b");
-    const digest = JSON.stringify({ 0: cluster.digests.get(2) });
+    const digest = JSON.stringify({ [MAIN_ID]: cluster.digests.get(2) });
     propose(contentCodec.encode({ index: begun, digest }));
     insert("c");
     await cluster.pass(2_000);
@@ -447,7 +449,7 @@ describe("checks", () => {
     const again = propose(contentCodec.encode({ index: 0, digest: "" }));
     propose(contentCodec.encode({ index: again, digest }));
     await cluster.pass(2_000);
-    await expect(cluster.restore({ kind: "latest" })).rejects.toThrow(
+    await expect(cluster.restore({ kind: "latest" }, ONLY_MAIN)).rejects.toThrow(
       /content before entry 7 differs/,
     );
   });
@@ -487,7 +489,9 @@ describe("checks", () => {
       await other.pass(2_000);
       const [copy] = await other.bases();
       if (copy === undefined) throw new Error("the other cluster has an archive");
-      for await (const piece of other.archive.openBase(copy).read(copy.main)) {
+      for await (const piece of other.archive
+        .openBase(copy)
+        .read({ offset: 0, bytes: copy.pieceEnds[0] ?? 0 })) {
         const stored = gzipSync(piece, { level: 1 });
         await cluster.archive.putPiece(baseFolder(copy), pieceName(0), stored);
       }
@@ -578,18 +582,20 @@ describe("a base copy from a diverged node", () => {
     propose(
       contentCodec.encode({
         index: propose(contentCodec.encode({ index: 0, digest: "" })),
-        digest: JSON.stringify({ 0: digest }),
+        digest: JSON.stringify({ [MAIN_ID]: digest }),
       }),
     );
     await cluster.pass(2_000);
-    const warnings = [expect.stringContaining("produces results that differ")];
-    expect(await cluster.restore(latest)).toMatchObject({
+    const warnings = [expect.stringContaining("differs from that of the cluster")];
+    expect(await cluster.restore(latest, ONLY_MAIN)).toMatchObject({
       digest,
       verifiedIndex: copied,
       warnings,
     });
     await removeFirstCopy();
-    await expect(cluster.restore(latest)).rejects.toThrow(/differs from that of the cluster/);
+    await expect(cluster.restore(latest, ONLY_MAIN)).rejects.toThrow(
+      /differs from that of the cluster/,
+    );
   });
 
   test("a restore uses an older copy if a write has different effects on the newer copy", async () => {

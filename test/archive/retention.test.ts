@@ -4,7 +4,6 @@ import { constants, gunzipSync } from "node:zlib";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { removeExpired } from "../../src/archive/archiver/retention.ts";
 import { baseFolder } from "../../src/archive/base-copy.ts";
-import { packDatabases } from "../../src/engine/snapshot/snapshot-main.ts";
 import { change, on } from "../engine/support/named-harness.ts";
 import { ArchivingCluster, CLUSTER } from "./harness.ts";
 import { MemoryStore } from "./memory-store.ts";
@@ -73,7 +72,6 @@ test("a dropped database has left every object four days after the retention per
     return [...kinds];
   };
   cluster.keepMs = DAY_MS;
-  cluster.makeCopy = packDatabases;
   cluster.node(1).restart();
   change(cluster.writer, "create", "acme");
   cluster.writer.script(`CREATE TABLE t AS SELECT '${marker}' AS a`, on("acme"));

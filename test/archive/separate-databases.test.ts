@@ -1,7 +1,7 @@
 /** Tests that base copies and restores treat each database separately, so that a bad one does not affect the others. */
 
 import { randomBytes } from "node:crypto";
-import { existsSync, readFileSync, writeFileSync } from "node:fs";
+import { existsSync, readFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { Archive } from "../../src/archive/archive.ts";
@@ -12,15 +12,15 @@ import { runProgram } from "../../src/cli/program.ts";
 import { readFileContent } from "../../src/engine/content/content-digest.ts";
 import { withDatabaseFile } from "../../src/engine/database-file.ts";
 import { endReplay, type ReplayBatch } from "../../src/engine/import-export/replay-jobs.ts";
-import { catalogOf, readContents } from "../../src/engine/snapshot/pack.ts";
-import { packDatabases } from "../../src/engine/snapshot/snapshot-main.ts";
+import { catalogOf } from "../../src/engine/snapshot/pack.ts";
+import { copyOne, packDatabases } from "../../src/engine/snapshot/snapshot-main.ts";
 import type { Entry } from "../../src/raft/entry.ts";
 import { decodeCommand, encodeCommand } from "../../src/wire/log-codec.ts";
 import { freshPath } from "../engine/support/engine-harness.ts";
 import { addColumn, damageTable, UNREBUILDABLE_COLUMN } from "../engine/support/file-faults.ts";
 import { abandoningWorker } from "../engine/support/inline-worker.ts";
-import { change, filesOf, on } from "../engine/support/named-harness.ts";
-import { ArchivingCluster, CLUSTER, FaultyStore } from "./harness.ts";
+import { change, filesOf, load, on } from "../engine/support/named-harness.ts";
+import { ArchivingCluster, CLUSTER, changeInPack, FaultyStore } from "./harness.ts";
 
 const DAY_MS = 86_400_000;
 const LATEST = { kind: "latest" } as const;
@@ -33,7 +33,6 @@ beforeEach(async () => {
 });
 
 function createDatabases(): void {
-  cluster.makeCopy = packDatabases;
   for (const name of NAMES) {
     if (name !== "main") change(cluster.writer, "create", name);
     write(name, "CREATE TABLE t (n); CREATE INDEX i ON t (n)");
@@ -53,16 +52,7 @@ function write(name: string, sql = "INSERT INTO t (n) VALUES (random())"): numbe
 
 /** Archives a base copy, and then a write to each database. `spoil` changes the copy of one database, but not its size. */
 async function archiveDay(name?: string, spoil = damageTable): Promise<void> {
-  cluster.alterCopy = (pack) => {
-    const { main, named } = readContents(pack);
-    const part = name === "main" ? main : named.find((one) => one.name === name);
-    if (part === undefined) return;
-    const [bytes, file] = [readFileSync(pack), freshPath()];
-    writeFileSync(file, bytes.subarray(part.offset, part.offset + part.bytes));
-    spoil(file);
-    bytes.set(readFileSync(file), part.offset);
-    writeFileSync(pack, bytes);
-  };
+  cluster.alterCopy = (pack) => name === undefined || changeInPack(pack, name, spoil);
   cluster.nowMs += DAY_MS;
   write("a");
   await cluster.pass(3_000);
@@ -73,6 +63,8 @@ async function archiveDay(name?: string, spoil = damageTable): Promise<void> {
 function digestsIn(path: string, names = NAMES): string[] {
   return names.map((name) => readFileContent(filesOf(path).get(name) ?? "").digest);
 }
+
+const othersOf = (name: string) => NAMES.filter((one) => one !== name);
 
 function expectRestored(path: string, names = NAMES): void {
   expect(digestsIn(path, names)).toEqual(digestsIn(cluster.writer.path, names));
@@ -138,7 +130,7 @@ test.each(["bad", "main"])(
     const all = await cluster.restore(LATEST);
     expectRestored(all.path);
     expect(all).toMatchObject({ lost: [], isDamaged: false });
-    expect(catalogOf(all.path).map(({ fault }) => fault)).toEqual([null, null]);
+    expect(catalogOf(all.path).map(({ fault }) => fault)).toEqual([null, null, null]);
     expectRestored((await cluster.restore(LATEST, { database: name })).path, [name]);
     const found = await cluster.verify();
     expect(found.findings).toEqual(
@@ -166,27 +158,30 @@ test.each(["bad", "main"])(
   },
 );
 
-test("a database that no copy has intact is reported, and a new cluster gets the others", async () => {
-  await archiveDay("bad");
-  const last = cluster.writer.log.length;
-  await expect(cluster.restore(LATEST, { database: "bad" })).rejects.toThrow(
-    /^cannot restore database "bad": .*--keep-damaged/,
-  );
-  const { code, text, path } = await restoreNode();
-  expect(text).toContain('database "bad" was NOT restored');
-  expect(code).toBe(1);
-  expectRestored(path, ["main", "a"]);
-  expect(catalogOf(path).filter(({ fault }) => fault !== null)).toMatchObject([{ name: "bad" }]);
+test.each(["bad", "main"])(
+  "if no copy has %s intact, it is reported, and a new cluster gets the others",
+  async (bad) => {
+    await archiveDay(bad);
+    const last = cluster.writer.log.length;
+    await expect(cluster.restore(LATEST, { database: bad })).rejects.toThrow(
+      new RegExp(`^cannot restore database "${bad}": .*--keep-damaged`),
+    );
+    const { code, text, path } = await restoreNode();
+    expect(text).toContain(`database "${bad}" was NOT restored`);
+    expect(code).toBe(1);
+    expectRestored(path, othersOf(bad));
+    expect(catalogOf(path).filter(({ fault }) => fault !== null)).toMatchObject([{ name: bad }]);
 
-  await archiveDay();
-  const found = await cluster.verify();
-  expect(found.unrestorable).toEqual([{ database: "bad", first: found.parts[0]?.first, last }]);
-  expect(hasProblems(found)).toBe(true);
-  await expect(
-    cluster.restore({ kind: "index", index: last }, { database: "bad" }),
-  ).rejects.toThrow();
-  await cluster.restore({ kind: "index", index: last + 1 }, { database: "bad" });
-});
+    await archiveDay();
+    const found = await cluster.verify();
+    expect(found.unrestorable).toEqual([{ database: bad, first: found.parts[0]?.first, last }]);
+    expect(hasProblems(found)).toBe(true);
+    await expect(
+      cluster.restore({ kind: "index", index: last }, { database: bad }),
+    ).rejects.toThrow();
+    await cluster.restore({ kind: "index", index: last + 1 }, { database: bad });
+  },
+);
 
 test("after a copy with a damaged database another node makes the next one, and retention keeps the one before", async () => {
   await cluster.close();
@@ -208,58 +203,82 @@ test("after a copy with a damaged database another node makes the next one, and 
   ]);
 });
 
-test("a damaged main does not keep the named databases from being archived and restored", async () => {
+test("a new cluster can be restored without a damaged main, which is then out of service", async () => {
   await archiveDay("main");
-  expect(cluster.node(1).problems).toMatch(/^ARCHIVE_COPY_FAILING .*database "main" is damaged/);
-  expect(await cluster.bases()).toHaveLength(1);
+  expect(cluster.node(1).problems).toBe("");
   expectRestored((await cluster.restore(LATEST, { database: "a" })).path, ["a"]);
-  await expect(cluster.restore(LATEST)).rejects.toThrow("--without main");
   const { code, path } = await restoreNode("--without", "main");
   expect(code).toBe(0);
   expectRestored(path, ["a", "bad"]);
-  expect(readFileContent(path).tables).toEqual([]);
+  expect(catalogOf(path).filter(({ fault }) => fault !== null)).toMatchObject([{ name: "main" }]);
+  expect(existsSync(path)).toBe(false);
   await expect(cluster.restore(LATEST, { without: ["main", "typo"] })).rejects.toThrow(
     'no database "typo"',
   );
 });
 
-test("a database that diverges in the replay is never presented as restored, and the others are exact", async () => {
-  await archiveDay();
-  const { log } = cluster.writer;
-  const entry = log[write("bad") - 1] as Entry;
-  const command = decodeCommand(entry.payload);
-  log[entry.index - 1] = {
-    ...entry,
-    payload: encodeCommand({ ...command, digest: command.digest + 1 }),
-  };
+test("a main that no copy has intact is restored from its replacement on, alone or with the others", async () => {
+  const file = freshPath();
+  await copyOne(cluster.writer.path, "main", file);
+  await archiveDay("main");
+  const before = { kind: "index", index: cluster.writer.log.length } as const;
+  load(cluster.writer, "replace", "main", readFileSync(file));
   for (const name of NAMES) write(name);
   await cluster.pass(3_000);
-  const { path, lost } = await cluster.restore(LATEST);
-  expectRestored(path, ["main", "a"]);
-  expect(lost).toMatchObject([{ name: "bad" }]);
-  await expect(cluster.restore(LATEST, { database: "bad" })).rejects.toThrow(
-    'cannot restore database "bad"',
-  );
+  expect((await cluster.restore(before)).lost).toMatchObject([{ name: "main" }]);
+  for (const database of ["main", "a"])
+    expectRestored((await cluster.restore(LATEST, { database })).path, [database]);
+  const all = await restoreNode();
+  expect(all.code).toBe(0);
+  expectRestored(all.path);
+  const without = await restoreNode("--without", "main");
+  expectRestored(without.path, ["a", "bad"]);
+  expect(existsSync(without.path)).toBe(false);
 });
 
-test("a database whose entry crashes the replay is reported, and the others are restored exactly", async () => {
-  await archiveDay();
-  const fatal = write("bad");
-  for (const name of NAMES) write(name);
-  await cluster.pass(3_000);
-  const worker = abandoningWorker((input) => {
-    const { path = "", entries = [] } = input as Partial<ReplayBatch>;
-    if (!entries.some(({ index, kind }) => index === fatal && kind === "command")) return null;
-    endReplay(path);
-    return "signal SIGSEGV";
-  });
-  const { path, lost } = await cluster.restore(LATEST, { worker });
-  expectRestored(path, ["main", "a"]);
-  expect(lost).toMatchObject([
-    { name: "bad", reason: expect.stringContaining(`entry ${fatal} crashes the replay`) },
-  ]);
-  expect(existsSync(filesOf(path).get("bad") ?? "")).toBe(false);
-});
+test.each(["bad", "main"])(
+  "if %s diverges in the replay, it is never presented as restored, and the others are exact",
+  async (bad) => {
+    await archiveDay();
+    const { log } = cluster.writer;
+    const entry = log[write(bad) - 1] as Entry;
+    const command = decodeCommand(entry.payload);
+    log[entry.index - 1] = {
+      ...entry,
+      payload: encodeCommand({ ...command, digest: command.digest + 1 }),
+    };
+    for (const name of NAMES) write(name);
+    await cluster.pass(3_000);
+    const { path, lost } = await cluster.restore(LATEST);
+    expectRestored(path, othersOf(bad));
+    expect(lost).toMatchObject([{ name: bad }]);
+    await expect(cluster.restore(LATEST, { database: bad })).rejects.toThrow(
+      `cannot restore database "${bad}"`,
+    );
+  },
+);
+
+test.each(["bad", "main"])(
+  "if an entry of %s crashes the replay, it is reported, and the others are restored exactly",
+  async (bad) => {
+    await archiveDay();
+    const fatal = write(bad);
+    for (const name of NAMES) write(name);
+    await cluster.pass(3_000);
+    const worker = abandoningWorker((input) => {
+      const { path = "", entries = [] } = input as Partial<ReplayBatch>;
+      if (!entries.some(({ index, kind }) => index === fatal && kind === "command")) return null;
+      endReplay(path);
+      return "signal SIGSEGV";
+    });
+    const { path, lost } = await cluster.restore(LATEST, { worker });
+    expectRestored(path, othersOf(bad));
+    expect(lost).toMatchObject([
+      { name: bad, reason: expect.stringContaining(`entry ${fatal} crashes the replay`) },
+    ]);
+    expect(existsSync(filesOf(path).get(bad) ?? "")).toBe(false);
+  },
+);
 
 test("damage that the replay from an older copy reproduces is reported", async () => {
   // A stored value loses its subtype, so this index misses the JSON value below.

@@ -43,9 +43,7 @@ export function archiveProblems(
     found.push(problem("ARCHIVE_FAILING", message, fix));
   }
   if (bases.failure !== null) {
-    const fix = bases.failure.isDamage
-      ? "run balsa verify --deep: rebuild or drop an index that is damaged on all nodes, or else replace the node"
-      : "free space on the node or in the archive";
+    const fix = "free space on the node or in the archive, or repair the database if it is damaged";
     found.push(problem("ARCHIVE_COPY_FAILING", `on node ${node}, ${bases.failure.message}`, fix));
   } else if (copyAgeMs >= COPY_AGE_MS_MAX && nowMs - (copyDueSinceMs ?? nowMs) >= HOUR_MS) {
     const hours = Math.floor(copyAgeMs / HOUR_MS);

@@ -115,17 +115,14 @@ export class ArchiveWriter {
   /** Returns whether this node should start a base copy now. Also updates `copyDueSinceMs`. */
   shouldStartCopy(): boolean {
     const status = this.#parts.status();
-    const { view, situation } = this.monitor;
+    const { situation } = this.monitor;
     const nowMs = this.#parts.environment.monotonicMs();
     const isDue = this.#isCopyOutdated(status);
     this.copyDueSinceMs = isDue ? (this.copyDueSinceMs ?? nowMs) : null;
     if (!isDue && situation.kind !== "needsCopy") this.bases.clearFailure();
     // Without a leader the nodes may disagree about their ranks, and two of them would start a copy.
     const isReady = this.monitor.followsLeader(status) && !status.unavailableReason;
-    if (!isReady || !this.bases.canStart) return false;
-    // The only way to confirm that this node's main has been repaired is to make and check another copy.
-    const mayRetest = situation.kind === "continuing" && view.agreed > 0;
-    return (mayRetest && this.bases.failure?.isDamage === true) || this.#isOwnTurn(status, nowMs);
+    return isReady && this.bases.canStart && this.#isOwnTurn(status, nowMs);
   }
 
   /** Whether the archive needs a base copy, and this node should not wait for another node to make it. */
@@ -157,7 +154,7 @@ export class ArchiveWriter {
 
   /** Publishes the uploaded base copy, if there is one, and starts a new copy if one is due. */
   async advanceCopy(): Promise<void> {
-    const { environment, logger, status } = this.#parts;
+    const { logger, status } = this.#parts;
     const { view, situation } = this.monitor;
     const { upload } = this.bases;
     if (upload.kind === "uploaded") {
@@ -180,9 +177,7 @@ export class ArchiveWriter {
       }
       this.bases.finish();
     }
-    const isStarting = this.shouldStartCopy();
-    const isNeeded = isStarting && this.#isOwnTurn(status(), environment.monotonicMs());
-    if (isStarting) this.bases.start(view.archive, status(), isNeeded);
+    if (this.shouldStartCopy()) this.bases.start(view.archive, status());
     else if (upload.kind === "uploaded" && this.monitor.situation.kind === "continuing")
       void this.#cleanUp();
   }

@@ -1,7 +1,6 @@
 /** Copies the database, checks the copy and uploads its pieces in the background. */
 
 import { findingText } from "../../engine/file-worker/check-file.ts";
-import { MAIN } from "../../model/databases.ts";
 import type { LocalStatus } from "../../ports/node-service.ts";
 import type { CopyCheck, OutgoingSnapshot } from "../../ports/snapshot.ts";
 import { backoffMs } from "../../std/backoff.ts";
@@ -22,14 +21,10 @@ interface CopyFailure {
   readonly message: string;
   readonly count: number;
   readonly notBeforeMs: number;
-  /** Whether the cause was damage to this node's copy of main. */
-  readonly isDamage: boolean;
 }
 
 /** The backoff after a failed copy grows to ten times the duration of the attempt, but never beyond this limit. */
 const PAUSE_MS_MAX = 600_000;
-
-class DatabaseDamaged extends Error {}
 
 export class BaseUploader {
   readonly #parts: ArchiverParts;
@@ -55,28 +50,22 @@ export class BaseUploader {
     this.upload = { kind: "idle" };
   }
 
-  /** Clears the last failure once a copy is no longer needed, unless the failure was caused by a damaged database. */
+  /** Clears the last failure once a copy is no longer needed. */
   clearFailure(): void {
-    if (!this.failure?.isDamage) this.failure = null;
+    this.failure = null;
   }
 
-  /**
-   * Starts a copy. Requires `canStart`.
-   * @param isNeeded false if the copy only tests whether main has been repaired
-   */
-  start(archive: Archive, status: LocalStatus, isNeeded: boolean): void {
-    this.upload = { kind: "copying", done: this.#run(archive, status, isNeeded) };
+  /** Starts a copy. Requires `canStart`. */
+  start(archive: Archive, status: LocalStatus): void {
+    this.upload = { kind: "copying", done: this.#run(archive, status) };
   }
 
-  async #run(archive: Archive, status: LocalStatus, isNeeded: boolean): Promise<void> {
+  async #run(archive: Archive, status: LocalStatus): Promise<void> {
     const startedAtMs = this.#parts.environment.monotonicMs();
     try {
-      const manifest = await this.#copy(archive, status, isNeeded);
+      const manifest = await this.#copy(archive, status);
       this.upload = { kind: "uploaded", manifest };
-      const { check } = manifest.main;
-      if (check.kind === "damaged")
-        this.#recordFailure(new DatabaseDamaged(findingText(MAIN, check)), startedAtMs);
-      else this.failure = null;
+      this.failure = null;
       this.#onUploaded();
     } catch (error) {
       if (!this.#isStopped()) {
@@ -91,22 +80,16 @@ export class BaseUploader {
   #recordFailure(error: unknown, startedAtMs: number): void {
     const { environment, logger } = this.#parts;
     const { retryMs } = timingOf(this.#parts);
-    const what =
-      error instanceof DatabaseDamaged ? "an intact copy of main" : "a copy of the database";
-    const message = `${what} was not archived: ${messageOf(error)}`;
+    const message = `a copy of the database was not archived: ${messageOf(error)}`;
     if (message !== this.failure?.message) logger.warn({}, `${message}; retrying`);
     const count = (this.failure?.count ?? 0) + 1;
     const nowMs = environment.monotonicMs();
     const longestMs = Math.min(PAUSE_MS_MAX, Math.max(retryMs, 10 * (nowMs - startedAtMs)));
     const notBeforeMs = nowMs + backoffMs(Math.max(500, longestMs / 16), count, longestMs);
-    this.failure = { message, count, notBeforeMs, isDamage: error instanceof DatabaseDamaged };
+    this.failure = { message, count, notBeforeMs };
   }
 
-  async #copy(
-    archive: Archive,
-    { id: node, appliedIndex }: LocalStatus,
-    isNeeded: boolean,
-  ): Promise<BaseManifest> {
+  async #copy(archive: Archive, { id: node, appliedIndex }: LocalStatus): Promise<BaseManifest> {
     const { files, environment, engine, log, logger } = this.#parts;
     const origin = { cluster: archive.cluster, salt: archive.encryption?.salt };
     await archive.removeIncomplete(node);
@@ -118,13 +101,15 @@ export class BaseUploader {
       const own = { ...origin, node, originIndex, madeAtMs: environment.wallMs(), missing: null };
       const checksum = this.#isStopped() ? null : entryChecksum(log, index);
       const check = await completed<CopyCheck>((done) => files.checkCopy(id, done));
-      const { main, named } = check;
-      // A copy with a damaged main is worth publishing only for the sake of other databases.
-      if (main.check.kind === "damaged" && (named.length === 0 || !isNeeded))
-        throw new DatabaseDamaged(findingText(MAIN, main.check));
-      for (const { name, check: found } of [main, ...named])
-        if (found.kind !== "intact")
-          logger.warn({ database: name }, `${findingText(name, found)}; it is archived as it is`);
+      const databases = [check.main, ...check.named];
+      const findings = databases.flatMap(({ name, check: found }) =>
+        found.kind === "intact" ? [] : [{ database: name, text: findingText(name, found) }],
+      );
+      // Nothing could be restored from such a copy, and it would keep the other nodes from making theirs.
+      if (databases.every((one) => one.check.kind === "damaged"))
+        throw new Error(findings[0]?.text);
+      for (const { database, text } of findings)
+        logger.warn({ database }, `${text}; it is archived as it is`);
       // A very early copy may predate the entry that records the cluster's engine version.
       const engineVersion = check.engineVersion ?? engine.engineVersion;
       const facts = { ...own, ...engine, engineVersion, entryChecksum: checksum };

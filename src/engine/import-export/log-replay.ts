@@ -111,9 +111,12 @@ export class LogReplay {
     for (const id of ids) this.#skipped.add(id);
   }
 
-  /** Sets the majority verdict to use when applying the disputed entries. */
+  /** Applies a majority verdict to the database that has diverged, or else to the following entries of the catalog. */
   settle(verdict: Verdict): void {
-    this.#engine.settle(verdict);
+    const { quarantined } = this.#engine.health;
+    const disputed = quarantined.find(({ mismatch }) => mismatch?.index === verdict.index);
+    if (disputed === undefined) this.#engine.settle(verdict);
+    else this.#engine.settleDatabase(disputed.id, verdict);
   }
 
   #beginCheck(index: number, from: number | undefined): void {

@@ -100,7 +100,7 @@ export class ReplayClient {
     return { ...entry, kind: "noop", payload: NO_PAYLOAD };
   }
 
-  /** Sets the majority verdict to use when applying the disputed entries. */
+  /** Like `LogReplay.settle`. It takes effect with the next call to `apply`. */
   settle(verdict: Verdict): void {
     this.#verdict = verdict;
   }

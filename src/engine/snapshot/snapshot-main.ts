@@ -3,6 +3,7 @@
 import { createHash } from "node:crypto";
 import { closeSync, openSync, readSync, writeSync } from "node:fs";
 import { copyFile } from "node:fs/promises";
+import { setTimeout as sleep } from "node:timers/promises";
 import { crc32 } from "node:zlib";
 import Database from "better-sqlite3";
 import { noSuchDatabase } from "../../model/databases.ts";
@@ -35,6 +36,8 @@ import {
 
 /** The number of SQLite pages copied per event loop turn. */
 export const COPY_PAGES = 4_096;
+/** Maximum attempts to take the snapshots of the catalog and main between two commits. */
+const SNAPSHOT_ATTEMPTS_MAX = 100;
 
 /** Executes the task and exits. @param path the path of main.db */
 export async function runSnapshotTask(given: ChildArguments, path: string): Promise<never> {
@@ -80,18 +83,19 @@ interface CopiedState extends EntryId {
 /** Copies all databases into one file (pack.ts) without blocking the writer. */
 export async function packDatabases(path: string, to: string): Promise<CopiedState> {
   const file = openDatabaseFile(catalogPath(path), { readonly: true });
+  let mainFile: Database.Database | undefined;
   try {
     // This snapshot blocks complete checkpoints, so the writer deletes none of the files that it lists.
-    file.exec("BEGIN");
+    mainFile = await beginWithMain(file, path);
     const [at, catalog] = [readState(file), new Catalog(file)];
     const through = { index: at.index, timeMs: at.timeMs ?? 0 };
-    const copy = async (row: CatalogRow, target: string) => {
-      const { index, timeMs = 0, problem } = await copyListed(path, row, target);
+    const copy = async (row: CatalogRow, target: string, source?: Database.Database) => {
+      const { index, timeMs = 0, problem } = await copyListed(path, row, target, source);
       through.index = Math.max(through.index, index);
       through.timeMs = Math.max(through.timeMs, timeMs);
       return { id: row.id, name: row.name, index, problem };
     };
-    const main = { ...(await copy(catalog.main(), to)), offset: 0, bytes: fileSize(to) };
+    const main = { ...(await copy(catalog.main(), to, mainFile)), offset: 0, bytes: fileSize(to) };
     const part = `${to}.part`;
     await backUp(file, part);
     withDatabaseFile(part, {}, (own) => {
@@ -104,15 +108,52 @@ export async function packDatabases(path: string, to: string): Promise<CopiedSta
     finishPack(to, contents);
     return through.index > at.index || through.timeMs > (at.timeMs ?? 0) ? { ...at, through } : at;
   } finally {
+    mainFile?.close();
     file.close();
   }
 }
 
-/** Copies a database that the catalog lists. A file that is no usable copy of the database is copied as it is. */
+/**
+ * Takes a snapshot of the catalog, and tries to take one of main without later entries. The copy of a cluster with only main
+ * is then a restorable point by itself, even under load.
+ *
+ * @returns a connection with main's snapshot, or undefined if main cannot be read or has just been repaired
+ */
+async function beginWithMain(
+  file: Database.Database,
+  path: string,
+): Promise<Database.Database | undefined> {
+  const catalog = new Catalog(file.exec("BEGIN"));
+  const first = catalog.main();
+  let main: Database.Database | undefined;
+  for (let attempt = 1; ; attempt += 1) {
+    const [{ index }, { id, generation, fault }] = [readState(file), catalog.main()];
+    if (fault !== null || id !== first.id || generation !== first.generation) break;
+    try {
+      main ??= openDatabaseFile(path, { readonly: true });
+      const isAhead = readState(main.exec("BEGIN")).index > index;
+      if (!isAhead || attempt === SNAPSHOT_ATTEMPTS_MAX) return main;
+    } catch {
+      // `copyListed` finds the cause.
+      break;
+    }
+    for (const each of [main, file]) each.exec("ROLLBACK");
+    await sleep(1);
+    file.exec("BEGIN");
+  }
+  main?.close();
+  return undefined;
+}
+
+/**
+ * Copies a database that the catalog lists. A file that is no usable copy of the database is copied as it is.
+ * @param source see `copyDatabase`
+ */
 async function copyListed(
   mainPath: string,
   row: CatalogRow,
   to: string,
+  source?: Database.Database,
 ): Promise<
   Pick<PackedDatabase, "index" | "problem"> & Partial<Pick<CopiedState, "term" | "timeMs">>
 > {
@@ -120,7 +161,7 @@ async function copyListed(
   let problem = row.fault && `it is quarantined: ${row.fault.reason}`;
   try {
     if (problem === null) {
-      const at = await copyDatabase(path, to);
+      const at = await copyDatabase(path, to, source);
       return at.index < row.appliedIndex
         ? { index: 0, problem: incompleteText(row, at.index) }
         : { ...at, problem };
@@ -208,11 +249,17 @@ function lackingText(
   return `The file lacks the writes since ${since}: ${saved.count} log entries between ${saved.first} and ${saved.last}`;
 }
 
-/** Copies all pages from a consistent snapshot without blocking the writer. */
-export async function copyDatabase(path: string, to: string): Promise<CopiedState> {
-  const database = openDatabaseFile(path, { readonly: true });
+/**
+ * Copies all pages from a consistent snapshot without blocking the writer.
+ * @param database a connection that may have the snapshot already. It is closed
+ */
+export async function copyDatabase(
+  path: string,
+  to: string,
+  database: Database.Database = openDatabaseFile(path, { readonly: true }),
+): Promise<CopiedState> {
   try {
-    const at = readState(database.exec("BEGIN"));
+    const at = readState(database.inTransaction ? database : database.exec("BEGIN"));
     await backUp(database, to);
     return at;
   } finally {

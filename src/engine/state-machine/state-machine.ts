@@ -394,6 +394,12 @@ export class StateMachine {
     this.#verdicts.begin(verdict);
   }
 
+  /** Applies a verdict on a quarantined database ahead of its entry, for a restore that ends before that entry. */
+  settleDatabase(id: number, verdict: Verdict): void {
+    this.#repairs.applyVerdict(id, verdict);
+    this.#maintain();
+  }
+
   /** Applies entries on a follower in a single transaction. Entries covered by a verdict are committed one at a time. */
   apply(entries: readonly Entry[]): Applied {
     invariant(!this.#leading, "entries must not be applied during a leader transaction");

@@ -35,7 +35,7 @@ beforeAll(async () => {
   }
   const { index } = await db.sql`UPDATE t SET n = n`.run();
   await cluster.admin.addDatabaseToken("acme", "read");
-  // The first base copy is a pack only if the databases exist before archiving starts.
+  // The first base copy has the databases only if they exist before archiving starts.
   mkdirSync(join(home, "backup"));
   await archived();
   await expect(openArchive(url, { index })).rejects.toThrow("the archive begins later");
@@ -154,6 +154,47 @@ test("a database is not replaced with an earlier one of the same name", async ()
     err: expect.stringContaining("has been reused"),
   });
   expect(await valuesIn("fork-4")).toEqual(["other", "later"]);
+});
+
+test("while main is broken on all nodes, the commands name it and serve the others, and a restore replaces it", async () => {
+  const { index } = await db.sql`UPDATE t SET n = n`.run();
+  await db.sql`INSERT INTO t VALUES ('later')`;
+  const other = db.database("other");
+  await other.exec("CREATE TABLE large AS SELECT zeroblob(2e6); DROP TABLE large");
+  await archived();
+  await cluster.caughtUp();
+  for (const node of cluster.nodes) await node.stop();
+  for (const node of cluster.nodes) {
+    new Database(join(node.dir, "main.db")).exec("UPDATE t SET n = 0").close();
+    node.start();
+  }
+  await other.sql`UPDATE t SET n = n`;
+  await cluster.caughtUp();
+  expect(await run("verify")).toMatchObject({
+    code: 1,
+    out: '(schema) was not compared on any node: unreadable: database "main" is quarantined\n',
+  });
+  const vacuum = await run("vacuum", "--node", "1");
+  expect(vacuum).toMatchObject({
+    code: 0,
+    err: expect.stringContaining('database "main" was not compacted: it is quarantined'),
+  });
+  const [before = 0, after = 0] =
+    /(\d+) bytes before, (\d+)/.exec(vacuum.out)?.slice(1).map(Number) ?? [];
+  expect(before - after).toBeGreaterThan(1e6);
+  const file = join(home, "broken.db");
+  expect(await run("export", file)).toMatchObject({
+    code: 1,
+    err: expect.stringMatching(/out of service: .* The file has all acknowledged writes/),
+  });
+  expect(valuesOf(file)).toEqual([0, 0]);
+
+  const point = ["--archive", url, "--index", `${index}`];
+  expect(await run("database", "restore", "main", ...point, "--replace", "--yes")).toMatchObject({
+    code: 0,
+  });
+  expect(await valuesIn("main")).toEqual(["main"]);
+  await cluster.assertIdentical();
 });
 
 test("the archive verifies, and restores a new cluster with all databases", async () => {
