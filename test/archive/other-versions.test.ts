@@ -43,13 +43,13 @@ async function setLogVersion(version: number): Promise<void> {
 }
 
 const EARLIER = /earlier build of Balsa \(format version 1\).*balsa restore.*balsa import/;
-const NEWER = /newer version of Balsa \(format version 4\); upgrade Balsa/;
+const NEWER = /newer version of Balsa \(format version 9\); upgrade Balsa/;
 
 test.each([
   ["log object", 1, setLogVersion, EARLIER],
-  ["log object", 4, setLogVersion, NEWER],
+  ["log object", 9, setLogVersion, NEWER],
   ["manifest", 1, setManifestVersion, EARLIER],
-  ["manifest", 4, setManifestVersion, NEWER],
+  ["manifest", 9, setManifestVersion, NEWER],
 ])("a %s in format %i is refused and left untouched", async (_what, version, set, advice) => {
   await set(version);
   await expect(readCoverage(cluster.archive)).rejects.toThrow(advice);

@@ -259,7 +259,7 @@ export class NamedDatabases {
       open = { name, id, inode, database: this.#parts.connect(path, id), entries: [] };
       this.#open.set(id, open);
       this.#openByName.set(name, open);
-      open.database.connection.requests.keys.databaseName = name;
+      open.database.connection.requests.keys.databaseName = name === MAIN ? null : name;
       open.database.load();
     }
     requireIndex(open.database.applied.index, atLeast);
