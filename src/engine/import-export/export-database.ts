@@ -154,7 +154,7 @@ export function makePlain(path: string, extensions: readonly Extension[] = []): 
 }
 
 /**
- * Removes Balsa's tables from a restored file without rebuilding it, so that it can seed a new cluster. A catalog keeps its lists.
+ * Removes Balsa's tables from a restored file without rebuilding it, to seed a new cluster. A catalog keeps its lists.
  * @returns the pragma settings that the file had
  */
 export function stripForSeed(path: string): ClusterSettings | null {
