@@ -27,9 +27,10 @@ async function withLog(use: (log: Log) => Promise<void>): Promise<void> {
 }
 
 function writeDatabase(of: string): void {
-  for (const suffix of ["", "-wal", "-shm", ".seal", ".changed"]) {
+  for (const suffix of ["", "-wal", "-shm"])
     writeFileSync(join(dir, `main.db${suffix}`), of + suffix);
-  }
+  for (const suffix of ["", "-wal", "-shm", ".seal", ".changed"])
+    writeFileSync(join(dir, `catalog.db${suffix}`), `${of} catalog${suffix}`);
 }
 
 async function logOfCluster(): Promise<void> {
@@ -53,9 +54,8 @@ test("a log is set aside with its database and WAL, and a copy of the database i
   });
   expect(read("log.damaged-1/main.db")).toBe("old");
   expect(read("log.damaged-1/main.db-wal")).toBe("old-wal");
-  // These files describe only the old database.
-  expect(read("log.damaged-1/main.db.seal")).toBe("old.seal");
-  expect(read("log.damaged-1/main.db.changed")).toBe("old.changed");
+  for (const suffix of ["", "-wal", ".seal", ".changed"])
+    expect(read(`log.damaged-1/catalog.db${suffix}`)).toBe(`old catalog${suffix}`);
   expect(read("snapshots/incoming.db")).toBe("old");
   expect(readdirSync(dir).sort()).toEqual(["log", "log.damaged-1", "snapshots"]);
   expect(readdirSync(join(dir, "snapshots"))).toEqual(["incoming.db"]);

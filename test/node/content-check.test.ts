@@ -2,6 +2,7 @@
 
 import { beforeEach, describe, expect, it } from "vitest";
 import { contentCodec } from "../../src/engine/state-machine/majority-verdict.ts";
+import { FIRST_NAMED_ID, MAIN_ID } from "../../src/model/databases.ts";
 import { failure } from "../../src/model/errors.ts";
 import { ContentCheck } from "../../src/node/repair/content-check.ts";
 import type { BeginSink } from "../../src/ports/node-service.ts";
@@ -344,9 +345,12 @@ describe("a round of named databases", () => {
     expect(events).toEqual(["7 differs at 6, take one of 2 (disputed)"]);
   });
 
-  it("a database whose check never ends is skipped, and the others are still compared", () => {
+  it.each([
+    ["a named database", FIRST_NAMED_ID + 8, FIRST_NAMED_ID + 9],
+    ["main", MAIN_ID, FIRST_NAMED_ID],
+  ])("%s is skipped if its check never ends, and the others are still compared", (_, id, from) => {
     read({ 7: "wrong" });
-    reading?.database?.(8, null);
+    reading?.database?.(id, null);
     for (let seconds = 0; seconds <= 61; seconds += 1) {
       reading?.progress("t", 0);
       clock.advance(1_000);
@@ -357,6 +361,6 @@ describe("a round of named databases", () => {
     untilReading();
     reading?.ready();
     transaction?.opened({ node: 1, index: 10, lagMs: 0 }, new Uint8Array(0));
-    expect(proposed).toEqual([contentCodec.encode({ index: 0, digest: "", from: 9 })]);
+    expect(proposed).toEqual([contentCodec.encode({ index: 0, digest: "", from })]);
   });
 });

@@ -14,7 +14,7 @@ const FACTS = { clockMs: 0, lowSpace: false, incarnation: "x" };
 /** Three founders, and two spare machines that start with --join and the founders' addresses. */
 class Cluster {
   readonly world = new World({
-    ...{ seed: 1, founders: 3, hosts: 5 },
+    ...{ seed: 1, founders: 3, hosts: 5, victim: null },
     makeStore: (_id, random) => new ModelStore(random),
   });
 
