@@ -228,7 +228,7 @@ export class ProcessEngine implements Engine, Compactor {
     else this.#onNoWriter = then;
   }
 
-  openWriter(events: WriterEvents): Writer & Pick<WriterClient, "pid"> {
+  openWriter(events: WriterEvents, isAfterCrash = false): Writer & Pick<WriterClient, "pid"> {
     const writer: WriterClient = new WriterClient(this.#supply, {
       ready: (state) => {
         // Do not start readers on a file that another program has modified.
@@ -281,7 +281,7 @@ export class ProcessEngine implements Engine, Compactor {
       },
     });
     this.#writers.add(writer);
-    writer.start();
+    writer.start(isAfterCrash);
     return writer;
   }
 

@@ -258,7 +258,8 @@ export interface Readers {
 }
 
 export interface Engine {
-  openWriter(events: WriterEvents): Writer;
+  /** @param isAfterCrash makes the writer open no database until it has received the quarantines */
+  openWriter(events: WriterEvents, isAfterCrash?: boolean): Writer;
   /** The readers, which can be used once a writer has become ready. */
   readonly readers: Readers;
   /** Durably replaces the database with the fetched snapshot. No writer may be open, and readers are blocked in the meantime. */

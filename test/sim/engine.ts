@@ -34,6 +34,9 @@ import type { BlobRow } from "./checkers/whole-blobs.ts";
 import type { SimEnvironment } from "./environment.ts";
 import type { Prng } from "./prng.ts";
 
+/** Ends a simulated writer. No handler treats its code as the fault of a database. */
+export const CRASH = new EngineFault("signal SIGSEGV", { code: "SQLITE_NOMEM" });
+
 export interface BlobsContent {
   readonly rows: readonly BlobRow[];
   /** The number of blob contents whose state is inconsistent. */
@@ -54,8 +57,8 @@ export type SimReader = Omit<ReaderEngine, "appliedIndex"> & { readonly appliedI
 
 /** A node's databases, which outlive the node's processes. */
 export interface Store {
-  /** Opens the database with the given engine version. */
-  openWriter(engineVersion: string): WriterEngine;
+  /** Opens the database with the given engine version. @throws CRASH if that crashes the writer */
+  openWriter(engineVersion: string, isAfterCrash: boolean): WriterEngine;
   openReader(): SimReader;
   /** Simulates a power cut, which reverts each file to its last commit or to what is known to be on disk. */
   crashed(): void;
@@ -146,7 +149,7 @@ export class SimEngine implements Engine, ContentReader {
     };
   }
 
-  openWriter(events: WriterEvents): Writer {
+  openWriter(events: WriterEvents, isAfterCrash = false): Writer {
     const watched: WriterEvents = {
       ...events,
       health: (health) => {
@@ -177,7 +180,7 @@ export class SimEngine implements Engine, ContentReader {
     };
     const writer = new SimWriter(
       { store: this.#store, environment: this.#environment, random: this.#random },
-      this.#engineVersion,
+      () => this.#store.openWriter(this.#engineVersion, isAfterCrash),
       watched,
       this.#writer,
     );
@@ -304,7 +307,7 @@ class SimWriter implements Writer {
   readonly #random: Prng;
   readonly #environment: SimEnvironment;
   readonly #events: WriterEvents;
-  readonly #engineVersion: string;
+  readonly #openEngine: () => WriterEngine;
   #engine: WriterEngine | null = null;
   #settings: ClusterSettings | null = null;
   #health: DatabaseHealth | undefined | null = null;
@@ -315,14 +318,14 @@ class SimWriter implements Writer {
 
   constructor(
     { store, environment, random }: { store: Store; environment: SimEnvironment; random: Prng },
-    engineVersion: string,
+    openEngine: () => WriterEngine,
     events: WriterEvents,
     before: SimWriter | null,
   ) {
     this.#store = store;
     this.#environment = environment;
     this.#random = random;
-    this.#engineVersion = engineVersion;
+    this.#openEngine = openEngine;
     this.#events = events;
     this.#open(before);
   }
@@ -332,7 +335,13 @@ class SimWriter implements Writer {
     this.#environment.after(5 + this.#random.next() * 30, () => {
       if (this.#dead) return;
       if (before !== null && !before.#dead) return this.#open(before);
-      this.#engine = this.#store.openWriter(this.#engineVersion);
+      try {
+        this.#engine = this.#openEngine();
+      } catch (error) {
+        if (error !== CRASH) throw error;
+        this.die();
+        return this.#events.exited(CRASH.message);
+      }
       this.#engine.trace = (id) => {
         if (this.#isTraced) this.#events.using?.(id);
         this.#crashIfPoisoned(id);
@@ -366,9 +375,7 @@ class SimWriter implements Writer {
 
   #crashIfPoisoned(id: number | undefined): void {
     const { poison } = this.#store;
-    // No handler treats this code as the fault of a database.
-    if (poison?.crashes === "writer" && poison.id === id)
-      throw new EngineFault("signal SIGSEGV", { code: "SQLITE_NOMEM" });
+    if (poison?.crashes === "writer" && poison.id === id) throw CRASH;
   }
 
   #reportHealth(): void {

@@ -20,13 +20,13 @@ import {
   namedDirectory,
 } from "../../src/engine/state-machine/catalog.ts";
 import { StateMachine } from "../../src/engine/state-machine/state-machine.ts";
-import { isMainId } from "../../src/model/databases.ts";
+import { isMainId, MAIN } from "../../src/model/databases.ts";
 import type { ContentDigests, DigestEvents } from "../../src/ports/snapshot.ts";
 import type { EntryId, LogIndex } from "../../src/raft/entry.ts";
 import { fileSize } from "../../src/std/files.ts";
 import { decodeConfiguration } from "../../src/wire/configuration-codec.ts";
 import { type BlobRow, LOOK_AT_BLOBS, LOST_CONTENTS } from "./checkers/whole-blobs.ts";
-import type { BlobsContent, Content, SimSnapshot, Store } from "./engine.ts";
+import { type BlobsContent, CRASH, type Content, type SimSnapshot, type Store } from "./engine.ts";
 import { contentOf, type FileContents, NamedFiles } from "./named-files.ts";
 import type { Prng } from "./prng.ts";
 
@@ -65,8 +65,15 @@ export class SqliteStore implements Store {
     this.#named = new NamedFiles(namedDirectory(this.#path));
   }
 
-  openWriter(engineVersion: string): WriterEngine {
-    return new StateMachine({ path: this.#path, engineVersion, openDatabases: this.#openMax });
+  openWriter(engineVersion: string, isAfterCrash: boolean): WriterEngine {
+    const options = { path: this.#path, engineVersion, isAfterCrash, openDatabases: this.#openMax };
+    if (this.poison?.crashes === "writer" && this.poison.id === this.locate(MAIN)?.id) {
+      // The constructor reports no use of a database, so a trial shows whether it opens main.
+      let hasOpened = false;
+      new StateMachine({ ...options, mainClosed: () => (hasOpened = true) }).close();
+      if (hasOpened) throw CRASH;
+    }
+    return new StateMachine(options);
   }
 
   openReader(): ReaderEngine {

@@ -45,11 +45,11 @@ export class ChildSupply {
   }
 
   /** Returns a process with the given role. If the process fails to start, `exited` is emitted. */
-  take(role: ChildRole, events: ChildEvents): EngineProcess {
+  take(role: ChildRole, events: ChildEvents, isAfterCrash = false): EngineProcess {
     const child = this.#reserve ?? this.#spawn();
     this.#reserve = null;
     const procedures = role === "writer" ? this.#options.procedures?.() : undefined;
-    child.become({ ...this.#options.given, role, procedures }, events);
+    child.become({ ...this.#options.given, role, procedures, isAfterCrash }, events);
     this.#refill(this.#delayMs);
     this.#delayMs = REFILL_MS;
     return child;

@@ -163,6 +163,8 @@ export interface ChildArguments {
   readonly autoVacuum?: AutoVacuum;
   /** See StateMachineOptions. */
   readonly minFreeBytes?: number;
+  /** See StateMachineOptions. */
+  readonly isAfterCrash?: boolean;
   /** How long to wait for the previous writer to exit. */
   readonly lockWaitMs: number;
   /** The WAL size that forces a checkpoint. */

@@ -145,7 +145,6 @@ export class NamedDatabases {
       this.#floors.set(row.id, row.floor ?? 0);
       this.#inherited.set(row.id, row);
     }
-    this.openMain();
   }
 
   /** The connection to main.db, which is open unless main is quarantined or the node is shutting down. */

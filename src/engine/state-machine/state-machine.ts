@@ -94,6 +94,8 @@ export interface StateMachineOptions {
   readonly extensions?: readonly KnownExtension[];
   /** Returns the procedures, which only a leader needs. There are none by default. */
   readonly procedures?: () => LoadedProcedures;
+  /** Whether the previous writer crashed. Opening main.db may be the cause, so that waits for the first call to `quarantine`. */
+  readonly isAfterCrash?: boolean;
   /** `FileSeal.takeStamps`. Without it, the stamps are read from the files. */
   readonly takeStamps?: () => string | null;
   /** Called after the connection to main.db has been closed. The file may then be replaced. */
@@ -170,6 +172,7 @@ export class StateMachine {
     this.#options = options;
     this.#catalog = this.#connectCatalog();
     [this.#named, this.#ownership, this.#repairs] = this.#load();
+    if (options.isAfterCrash !== true) this.#named.openMain();
     if (this.#named.quarantines.hasUnsaved) this.#commit(this.#catalog.applied);
   }
 
@@ -368,6 +371,7 @@ export class StateMachine {
 
   quarantine(requests: readonly QuarantineRequest[]): void {
     for (const request of requests) this.#named.quarantines.add(request);
+    this.#named.openMain();
     this.#maintain();
   }
 
@@ -592,6 +596,7 @@ export class StateMachine {
     this.#catalog = this.#connectCatalog();
     [this.#named, this.#ownership, this.#repairs] = this.#load();
     for (const request of quarantined) this.#named.quarantines.add(request);
+    this.#named.openMain();
     this.#repairs.jobs.push(...jobs);
     if (configuration !== null) this.configure(configuration);
   }

@@ -19,7 +19,7 @@ import type { Configuration, Entry, EntryId } from "../../raft/entry.ts";
 import { alignedInterval } from "../../std/aligned-interval.ts";
 import { invariant } from "../../std/invariant.ts";
 import { encodeConfiguration } from "../../wire/configuration-codec.ts";
-import type { EngineProcess } from "../ipc/child-process.ts";
+import type { ChildEvents, EngineProcess } from "../ipc/child-process.ts";
 import type { ChildSupply } from "../ipc/child-supply.ts";
 import { POKED } from "../ipc/frames.ts";
 import {
@@ -105,11 +105,12 @@ export class WriterClient implements Writer {
     return this.#cpu === null ? 0 : this.#cpu.latestMs - this.#cpu.firstMs;
   }
 
-  start(): void {
-    this.#child = this.#supply.take("writer", {
+  start(isAfterCrash = false): void {
+    const events: ChildEvents = {
       frame: (type, id, payload) => this.#frame(type, id, payload),
       exited: (reason) => this.#exited(reason),
-    });
+    };
+    this.#child = this.#supply.take("writer", events, isAfterCrash);
   }
 
   execute(job: ExecuteJob): void {

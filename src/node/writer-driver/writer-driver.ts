@@ -17,6 +17,7 @@ import type {
   SpaceLimit,
   Verdict,
   Writer,
+  WriterEvents,
 } from "../../ports/engine.ts";
 import type { Configuration, EntryId, LogIndex, NodeId } from "../../raft/entry.ts";
 import { toError } from "../../std/error-message.ts";
@@ -323,7 +324,7 @@ export class WriterDriver {
       };
     let opened: EngineState | null = null;
     this.#using = 0;
-    const writer: Writer = engine.openWriter({
+    const writerEvents: WriterEvents = {
       ready: ifCurrent((state) => {
         opened = state;
         if (this.#isAfterCrash) writer.trace?.();
@@ -359,7 +360,8 @@ export class WriterDriver {
       spaceUsed: ifCurrent((bytes) => events.spaceUsed(bytes)),
       proceduresLoaded: ifCurrent(() => this.leader.proceduresLoaded()),
       exited: ifCurrent((reason) => this.#exited(reason)),
-    });
+    };
+    const writer: Writer = engine.openWriter(writerEvents, this.#isAfterCrash);
     this.#shared.state = { kind: "starting", writer };
   }
 

@@ -41,6 +41,11 @@ export function breakDatabase(strike: Strike): void {
       strike.mend(200 + random.next() * 2_000, () => {
         store.poison = undefined;
       });
+      // It must not keep a node from starting either.
+      if (random.chance(0.3)) {
+        world.end(host, "killed");
+        world.start(host);
+      }
       continue;
     }
     // With the file open, the writer would notice the change at once.
