@@ -11,3 +11,7 @@ test.each(fixedSeeds("simulator", 50))("the simulator finds no violation with se
 test.each(fixedSeeds("databases", 0))("nor with named databases and seed %i", (seed) => {
   expect(simulate({ seed, engine: "databases" }).error).toBe("");
 });
+
+test.each(fixedSeeds("main", 0))("nor with a broken main and seed %i", (seed) => {
+  expect(simulate({ seed, engine: "main" }).error).toBe("");
+});

@@ -45,7 +45,7 @@ describe("the simulator", { timeout: 120_000 }, () => {
 
   it("a run with real SQLite leaves no files open", () => {
     const before = readdirSync("/dev/fd").length;
-    expect(simulate({ seed: 16 }).error).toBe("");
+    expect(simulate({ seed: 44 }).error).toBe("");
     expect(readdirSync("/dev/fd")).toHaveLength(before);
   });
 

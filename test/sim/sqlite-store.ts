@@ -26,7 +26,7 @@ import type { EntryId, LogIndex } from "../../src/raft/entry.ts";
 import { fileSize } from "../../src/std/files.ts";
 import { decodeConfiguration } from "../../src/wire/configuration-codec.ts";
 import { type BlobRow, LOOK_AT_BLOBS, LOST_CONTENTS } from "./checkers/whole-blobs.ts";
-import { type BlobsContent, CRASH, type Content, type SimSnapshot, type Store } from "./engine.ts";
+import { type BlobsContent, type Content, CRASH, type SimSnapshot, type Store } from "./engine.ts";
 import { contentOf, type FileContents, NamedFiles } from "./named-files.ts";
 import type { Prng } from "./prng.ts";
 

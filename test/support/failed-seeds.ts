@@ -33,6 +33,10 @@ export const FAILED_SEEDS = {
     // A commit without entries advanced a file's index, which a power cut then took back.
     1000861,
   ],
+  main: [
+    // A main that crashed the writer when it was opened kept its node from starting.
+    7001,
+  ],
   determinism: [
     // FTS5 state survived a rollback.
     60027,
