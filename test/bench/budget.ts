@@ -107,7 +107,11 @@ function reader(path: string): void {
   });
   const read = (at: number) => executor.start(statements[at % statements.length] ?? EMPTY);
   measure("reader: a read by key", WRITES, () => {
-    for (let at = 0; at < WRITES; at += 1) read(at);
+    for (let at = 0; at < WRITES; at += 1) {
+      executor.hold();
+      read(at);
+      executor.release();
+    }
   });
   measure(`reader: the same, ${GROUP} with one snapshot`, WRITES, () => {
     for (let at = 0; at < WRITES; at += 1) {

@@ -15,7 +15,7 @@ export const DATABASE_MUTANTS: readonly Mutant[] = [
     guards: ["P39"],
     effect: "a read of a named database goes to main",
     function: "DatabaseReaders.start",
-    change: { call: "isMain", becomes: "true" },
+    change: { begin: "database = MAIN;" },
     killedBy: ["engine/named-databases: has its own tables and rows"],
   },
   {
@@ -29,9 +29,9 @@ export const DATABASE_MUTANTS: readonly Mutant[] = [
   // 2. main.db commits last.
   {
     guards: ["P1"],
-    effect: "main.db commits before the named databases",
+    effect: "the catalog commits before the databases",
     function: "StateMachine.#commit",
-    change: { begin: "this.#main.commit(last);" },
+    change: { begin: "this.#catalog.commit(last);" },
     killedBy: ["engine/named-database-crashes: a writer that dies"],
   },
   {
@@ -79,14 +79,14 @@ export const DATABASE_MUTANTS: readonly Mutant[] = [
   {
     guards: ["P1"],
     effect: "a file that has lost synced entries is written",
-    function: "named-databases.ts requireIndex",
+    function: "file-faults.ts requireIndex",
     change: { begin: "return;" },
     killedBy: ["engine/named-databases: is neither written"],
   },
   {
     guards: ["P1"],
     effect: "a file that has lost entries is read",
-    function: "DatabaseReaders.#use",
+    function: "DatabaseReaders.#begin",
     change: { call: "readAppliedIndex", becomes: "Number.POSITIVE_INFINITY" },
     killedBy: ["engine/named-databases: is neither written"],
   },
