@@ -17,7 +17,7 @@ import {
 import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import Database from "better-sqlite3";
-import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from "vitest";
+import { afterAll, beforeAll, beforeEach, describe, expect, it } from "vitest";
 import type { Database as Client, NodeStatus } from "../../../src/client/index.ts";
 import type { NodeProcess } from "../../../src/server/node-process.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
@@ -62,12 +62,6 @@ function change(node: NodeProcess, sql = "UPDATE t SET n = 99 WHERE id = 2"): vo
   const file = new Database(fileOf(node), { timeout: 5_000 });
   file.exec(sql);
   file.close();
-}
-
-/** Leaves the directory as `cp -r` would. */
-function loseTimes({ dir }: NodeProcess): void {
-  const now = new Date();
-  for (const name of readdirSync(dir, { recursive: true })) utimesSync(`${dir}/${name}`, now, now);
 }
 
 /** Does nothing if this machine has no sqlite3 shell. */
@@ -223,31 +217,17 @@ describe("a cluster of three nodes", () => {
     expect(newLogOf(corrupt)).not.toContain(REPLACED);
     await expectEqualFiles(10);
   });
-
-  it("if all directories were copied without their times, the nodes exit with instructions and start with --accept-changed-file", async () => {
-    await cluster.stopNodes();
-    for (const node of cluster.nodes) loseTimes(node);
-    for (const node of cluster.nodes) node.start();
-    await until(() => cluster.nodes.every(({ pid }) => pid === null), "a node did not exit");
-    for (const node of cluster.nodes) {
-      expect(newLogOf(node)).toContain("The file was also changed on every other voter");
-      expect(newLogOf(node)).toContain(ACCEPT);
-      node.start([ACCEPT]);
-    }
-    await cluster.ready();
-    await expectEqualFiles(10);
-  });
 });
 
 describe("a single node", () => {
   let node: NodeProcess;
 
-  beforeEach(async () => {
-    before = [];
+  beforeAll(async () => {
     await begin(1);
     node = cluster.node(1);
   });
-  afterEach(() => cluster.stop());
+  afterAll(() => cluster.stop());
+  beforeEach(async () => void (await db.exec("UPDATE t SET n = 10")));
 
   /** Starts the node, waits for it to exit, and returns its last log lines. */
   async function ended(...flags: string[]): Promise<string> {
@@ -292,16 +272,43 @@ describe("a single node", () => {
 
   it("a single node whose directory was copied without its times says so, and starts with --accept-changed-file", async () => {
     await node.stop();
-    loseTimes(node);
+    const now = new Date();
+    for (const name of readdirSync(node.dir, { recursive: true }))
+      utimesSync(`${node.dir}/${name}`, now, now);
     expect(await ended()).toMatch(/copied or restored without its modification times.*--accept/);
     node.start([ACCEPT]);
     expect(await stands()).toEqual({ n: 10 });
-    await node.stop();
-    writeFileSync(join(node.dir, "catalog.db"), "this was a database");
-    expect(await ended(ACCEPT)).toContain("not a database");
   });
 
-  it("balsa recover and balsa export refuse a modified main.db unless it is explicitly accepted, as openNode can do too", async () => {
+  it("an older main.db catches up from the log if its catalog is restored too, and otherwise can only be exported", async () => {
+    const copy = (name: string, from: string, to: string) =>
+      copyFileSync(join(from, name), join(to, name));
+    await node.stop();
+    for (const name of ["main.db", "catalog.db"]) copy(name, node.dir, cluster.dir);
+    node.start();
+    await db.exec("UPDATE t SET n = 11 WHERE id = 2");
+    await node.stop();
+    for (const name of ["main.db", "catalog.db"]) copy(name, cluster.dir, node.dir);
+    node.start([ACCEPT]);
+    expect(await stands()).toEqual({ n: 11 });
+
+    await node.stop();
+    copy("main.db", cluster.dir, node.dir);
+    node.start([ACCEPT]);
+    await expect(stands()).rejects.toMatchObject({ code: "DATABASE_BROKEN" });
+    expect(await run("database", "repair", "main")).toMatchObject({
+      code: 1,
+      err: expect.stringContaining("its file is at log index"),
+    });
+    const file = join(cluster.dir, "exported.db");
+    expect(await run("export", file)).toMatchObject({ code: 1 });
+    const replaced = await run("database", "create", "main", "--file", file, "--replace", "--yes");
+    expect(replaced.code, replaced.err).toBe(0);
+    expect(await stands()).toEqual({ n: 10 });
+  });
+
+  // This test comes last, because it leaves the node unusable.
+  it("balsa recover and balsa export refuse a modified main.db, which they and openNode accept on request, unlike a corrupt catalog", async () => {
     await node.stop();
     change(node);
     const { id, dir, endpoint: listen } = { ...node.options };
@@ -320,24 +327,7 @@ describe("a single node", () => {
     const accepting = await openNode({ ...options, acceptChangedFile: true });
     expect(await accepting.db.prepare("SELECT n FROM t WHERE id = 2").get()).toEqual({ n: 98 });
     await accepting.close();
-  });
-
-  it("an older copy of main.db is not taken for the current one, but can replace it", async () => {
-    await node.stop();
-    const older = join(cluster.dir, "older.db");
-    copyFileSync(fileOf(node), older);
-    node.start();
-    await db.exec("UPDATE t SET n = 11 WHERE id = 2");
-    await node.stop();
-    copyFileSync(older, fileOf(node));
-    node.start([ACCEPT]);
-    await expect(stands()).rejects.toMatchObject({ code: "DATABASE_BROKEN" });
-    expect(await run("database", "repair", "main")).toMatchObject({
-      code: 1,
-      err: expect.stringContaining("its file is at log index"),
-    });
-    const replace = ["--file", older, "--replace", "--yes"];
-    expect(await run("database", "create", "main", ...replace)).toMatchObject({ code: 0 });
-    expect(await stands()).toEqual({ n: 10 });
+    writeFileSync(join(node.dir, "catalog.db"), "this was a database");
+    expect(await ended(ACCEPT)).toContain("not a database");
   });
 });

@@ -139,6 +139,7 @@ async function expectBaseCopy(name: string, mark: string): Promise<void> {
   await expect(other.write()).rejects.toMatchObject({ code: "DATABASE_BROKEN" });
   expect(await run("database", "repair", other.name)).toMatchObject({ code: 0 });
   await other.write();
+  await expect.poll(() => numbersIn(fileOf(cluster.node(1), other.name))).toEqual([2]);
   await expect
     .poll(async () => (await inArchive(["archive", "status"])).out, { timeout: WAIT_MS })
     .toMatch(new RegExp(`"${name}".*${mark}`));
@@ -153,16 +154,22 @@ const ONE_NODE = [
   ["diverges", "a follower"],
 ] as const;
 
-describe.each(["a named database", "main"] as const)("%s", (victim) => {
-  test.each(ONE_NODE.slice(0, isSoak || victim === "main" ? undefined : 3))(
-    "a database that %s on %s is repaired",
-    async (harm, where) => {
-      const { name, write } = await broken(victim, harm, where);
-      await write();
-      await expectRepaired(name, [2]);
-      expect(await problems()).toEqual([]);
-    },
-  );
+// Both kinds take the same code path, apart from the place of their files.
+const VICTIMS: Victim[] = isSoak ? ["a named database", "main"] : ["main"];
+
+test("a named database that diverges on the leader is repaired", async () => {
+  const { name, write } = await broken("a named database", "diverges", "the leader");
+  await write();
+  await expectRepaired(name, [2]);
+});
+
+describe.each(VICTIMS)("%s", (victim) => {
+  test.each(ONE_NODE)("a database that %s on %s is repaired", async (harm, where) => {
+    const { name, write } = await broken(victim, harm, where);
+    await write();
+    await expectRepaired(name, [2]);
+    expect(await problems()).toEqual([]);
+  });
 
   test("if all nodes differ, they take the leader's copy and set theirs aside", async () => {
     const { name, leader, write } = await broken(victim, "diverges", "all nodes");
@@ -225,7 +232,7 @@ describe.each(["a named database", "main"] as const)("%s", (victim) => {
     expect(await run("user", "token", "ann")).toMatchObject({ code: 0 });
     expect((await run("user", "list")).out).toContain("ann");
     expect(await run("user", "remove", "ann")).toMatchObject({ code: 0 });
-    if (isSoak || victim === "main") await expectBaseCopy(name, "damaged");
+    await expectBaseCopy(name, "damaged");
     expect(await db.databases.list()).toContain("good");
 
     const restored = await restoreGood();

@@ -106,13 +106,6 @@ test("balsa verify names the corrupt table and its node, and --deep also finds c
     code: 0,
     out: expect.stringContaining("are the same, and undamaged"),
   });
-  // The text is in the table and, on a later page, in its index.
-  await rot(damaged, INDEXED, "last");
-  const deep = await balsa("verify", "--deep", ...endpoints);
-  expect(deep).toMatchObject({
-    code: 1,
-    out: expect.stringContaining(`node ${damaged.id} is damaged:`),
-  });
   await rot(damaged, NEEDLE);
   const verified = await balsa("verify", "--json", ...endpoints);
   expect(verified.code).toBe(1);
@@ -122,6 +115,15 @@ test("balsa verify names the corrupt table and its node, and --deep also finds c
   expect(tables.filter(({ same: isSame }) => !isSame)).toMatchObject([
     { name: "calm", odd: [damaged.id] },
   ]);
+  // The text is in the table and, on a later page, in its index.
+  await rot(damaged, INDEXED, "last");
+  const deep = await balsa("verify", "--deep", ...endpoints);
+  expect(deep).toMatchObject({
+    code: 1,
+    out: expect.stringContaining(`node ${damaged.id} is damaged:`),
+  });
+  // A node that has found corruption fetches the database.
+  await expect.poll(() => balsa("verify", ...endpoints)).toMatchObject({ code: 0 });
 });
 
 test("interrupting balsa verify with Ctrl-C also stops the work on the nodes", async () => {
