@@ -13,7 +13,7 @@ import { checkFile, findingText } from "../engine/file-worker/check-file.ts";
 import type { FileWorker } from "../engine/file-worker/file-worker-client.ts";
 import { extractDatabase } from "../engine/import-export/export-database.ts";
 import { ReplayDiffers } from "../engine/import-export/log-replay.ts";
-import { ReplayClient } from "../engine/import-export/replay-client.ts";
+import { ReplayClient, type ReplayOutage } from "../engine/import-export/replay-client.ts";
 import { quarantineIn } from "../engine/snapshot/catalog-file.ts";
 import { markOrigin, removeDatabaseFiles } from "../engine/snapshot/pack.ts";
 import {
@@ -103,6 +103,8 @@ export interface Restored extends Moment {
   readonly isDamaged: boolean;
   /** The databases that could not be restored along with the others. They have no file. */
   readonly lost: readonly DamagedDatabase[];
+  /** Where the replay has lost a database, which it may have restored from another copy. */
+  readonly outages: readonly ReplayOutage[];
   readonly warnings: readonly string[];
   /** The cluster's settings at the restored entry. */
   readonly settings: ClusterSettings;
@@ -145,7 +147,7 @@ export function requireIntact({ isDamaged, warnings }: Restored): void {
 }
 
 /** Whether an error concerns what the archive holds, rather than access to it. Only then may a restore work around it. */
-function isAboutContent(error: unknown): error is BalsaError {
+export function isAboutContent(error: unknown): error is BalsaError {
   const isKey = error instanceof ArchiveKeyError;
   return !isKey && error instanceof BalsaError && error.code !== "UNAVAILABLE";
 }
@@ -414,7 +416,7 @@ async function replayPlan(
         : []),
       ...clockWarnings(plan, end.next?.timeMs ?? timeMs),
     ];
-    const checks = { verifiedIndex: checkedIndex, ...state };
+    const checks = { verifiedIndex: checkedIndex, outages: [...replay.outages.values()], ...state };
     return { index: at.index, timeMs, ...end, plan, ...checks, warnings, settings };
   } catch (error) {
     // Try an older copy, unless a content check has confirmed this one, in which case an older copy would fail in the same way.

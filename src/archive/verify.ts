@@ -1,9 +1,8 @@
-/**
- * Verifies an archive by reading every object and working out what can be restored despite any damage. Does not replay the
- * log.
- */
+/** Verifies an archive by reading every object and replaying the log, and works out what can be restored despite any damage. */
 
+import { isStagingName } from "../model/databases.ts";
 import { BalsaError } from "../model/errors.ts";
+import type { KnownExtension } from "../model/extension.ts";
 import type { LogIndex } from "../raft/entry.ts";
 import type { Archive } from "./archive.ts";
 import { type BaseManifest, baseFolder } from "./base-copy.ts";
@@ -24,8 +23,10 @@ import {
 } from "./fetch-copy.ts";
 import { type KnownDamage, readLog } from "./log-reader.ts";
 import type { ArchivePart, EntryRange } from "./planner.ts";
+import { isAboutContent, restoreDatabase } from "./restore.ts";
 
 export interface VerifyOptions extends Omit<CopyTarget, "fetched" | "wants"> {
+  readonly extensions: readonly KnownExtension[];
   /** Reports that the log has been read up to `index`, out of the given range. */
   progress(index: LogIndex, range: EntryRange): Promise<void>;
 }
@@ -39,8 +40,15 @@ export interface Verification extends ArchiveCoverage {
   readonly mixed: readonly EntryRange[];
   /** One line for each database of a copy that is damaged or was not checked. */
   readonly findings: readonly string[];
-  /** The exceptions to `parts`: ranges in which one database cannot be restored, because no copy before them has it intact. */
-  readonly unrestorable: readonly (EntryRange & { readonly database: string })[];
+  /** The exceptions to `parts`: ranges in which one database cannot be restored, or none if `database` is null. */
+  readonly unrestorable: readonly Unrestorable[];
+  /** Why the log was not replayed in some ranges, such as a missing extension. */
+  readonly unreplayed: readonly (EntryRange & { readonly reason: string })[];
+}
+
+interface Unrestorable extends EntryRange {
+  readonly database: string | null;
+  readonly reason: string;
 }
 
 /** Whether the archive has a problem. A declared gap, or an engine change followed by a base copy, does not count as one. */
@@ -76,14 +84,12 @@ export async function verifyArchive(
   const range = { first: manifests[0]?.index ?? 0, last: until };
   const progress = (index: LogIndex) => options.progress(index, range);
   const findings: string[] = [];
-  const damagedIn = new Map<string, FetchedDatabase[]>();
   const note = (base: BaseManifest, databases: readonly FetchedDatabase[]) => {
     const bad = databases.filter(({ check }) => check.kind === "damaged");
     const lines = databases.flatMap((one) => findingIn(base, one) ?? []);
     if (bad.length > 0 && databases.length === 1)
       return void damage.set(baseFolder(base), lines.join());
     findings.push(...lines);
-    damagedIn.set(baseFolder(base), bad);
     const intact = databases.filter(({ check }) => check.kind === "intact");
     if (intact.length > 0) (intact.every(isVerified) ? verified : unverified).push(base.index);
   };
@@ -106,21 +112,68 @@ export async function verifyArchive(
   const coverage = await readCoverage(archive, damage, until);
   const damaged = [...coverage.damaged, ...conflicts];
   const mixed = mixedRanges(coverage, changes);
-  const unrestorable = coverage.parts.flatMap((part) => unrestorableIn(part, damagedIn));
-  return { ...coverage, damaged, verified, unverified, mixed, findings, unrestorable };
+  const replayed = await replayAll(archive, coverage, { ...options, progress });
+  return { ...coverage, damaged, verified, unverified, mixed, findings, ...replayed };
 }
 
-/** A database that is damaged in the first copy of a part cannot be restored until a copy has it intact, or no longer has it. */
-function unrestorableIn(
-  { bases, first, last }: ArchivePart,
-  damagedIn: ReadonlyMap<string, readonly FetchedDatabase[]>,
-): Verification["unrestorable"] {
-  const [initially = [], ...later] = bases.map((base) => damagedIn.get(baseFolder(base)) ?? []);
-  return initially.flatMap(({ id, name: database }) => {
-    const healed = bases.slice(1).find((_, at) => !later[at]?.some((one) => one.id === id));
-    const end = healed === undefined ? last : Math.min(last, indexOfCopy(healed) - 1);
-    return end < first ? [] : [{ database, first, last: end }];
-  });
+/** Restores the last point before each copy, and of each part. That replays the whole log, as any restore would. */
+async function replayAll(
+  archive: Archive,
+  { parts }: ArchiveCoverage,
+  options: Omit<VerifyOptions, "progress"> & { progress(index: LogIndex): Promise<void> },
+): Promise<Pick<Verification, "unrestorable" | "unreplayed">> {
+  const [unrestorable, unreplayed]: [Unrestorable[], Verification["unreplayed"][number][]] = [
+    [],
+    [],
+  ];
+  const add = (found: Unrestorable) => {
+    const at = unrestorable.findIndex(
+      ({ database, last }) => database === found.database && last + 1 === found.first,
+    );
+    const before = unrestorable[at];
+    if (before === undefined) unrestorable.push(found);
+    else unrestorable[at] = { ...before, last: found.last };
+  };
+  for (const { first, last } of parts.flatMap(rangesOfCopies)) {
+    const events = {
+      planned() {},
+      fetched: () => options.progress(first),
+      replayed: options.progress,
+    };
+    const restore = (index: LogIndex, database?: string) =>
+      restoreDatabase(archive, {
+        ...options,
+        target: { kind: "index", index },
+        database,
+        events,
+      }).catch((error) => {
+        if (isAboutContent(error) && error.code !== "CANCELLED") return error;
+        throw error;
+      });
+    const all = await restore(last);
+    if (all instanceof BalsaError) {
+      if (all.code === "INTERNAL") add({ database: null, first, last, reason: all.message });
+      else unreplayed.push({ first, last, reason: all.message });
+      continue;
+    }
+    for (const { id, name, ...outage } of all.outages) {
+      if (isStagingName(name) || outage.last < first) continue;
+      const alone = outage.last === last ? null : await restore(outage.last, name);
+      const reason =
+        alone instanceof BalsaError ? alone.message : all.lost.find((one) => one.id === id)?.reason;
+      if (reason !== undefined)
+        add({ database: name, first: Math.max(first, outage.first), last: outage.last, reason });
+    }
+  }
+  return { unrestorable, unreplayed };
+}
+
+/** Divides a part into the ranges that a restore replays from each of its copies. */
+function rangesOfCopies({ bases, last }: ArchivePart): EntryRange[] {
+  const firsts = bases.map(indexOfCopy);
+  return firsts
+    .map((first, at) => ({ first, last: Math.min(last, (firsts[at + 1] ?? last + 1) - 1) }))
+    .filter((range) => range.first <= range.last);
 }
 
 /** Returns the ranges that span an engine change. `changes` is keyed by the index of the preceding base copy. */

@@ -174,7 +174,9 @@ test.each(["bad", "main"])(
 
     await archiveDay();
     const found = await cluster.verify();
-    expect(found.unrestorable).toEqual([{ database: bad, first: found.parts[0]?.first, last }]);
+    expect(found.unrestorable).toMatchObject([
+      { database: bad, first: found.parts[0]?.first, last },
+    ]);
     expect(hasProblems(found)).toBe(true);
     await expect(
       cluster.restore({ kind: "index", index: last }, { database: bad }),
@@ -237,7 +239,7 @@ test("a main that no copy has intact is restored from its replacement on, alone 
 });
 
 test.each(["bad", "main"])(
-  "if %s diverges in the replay, it is never presented as restored, and the others are exact",
+  "if %s diverges in the replay, verify lists exactly those points, and the others are restored",
   async (bad) => {
     await archiveDay();
     const { log } = cluster.writer;
@@ -255,6 +257,23 @@ test.each(["bad", "main"])(
     await expect(cluster.restore(LATEST, { database: bad })).rejects.toThrow(
       `cannot restore database "${bad}"`,
     );
+
+    // The database is dropped or replaced before the next copy, and before the end of the archive.
+    const file = freshPath();
+    await copyOne(cluster.writer.path, "a", file);
+    if (bad === "main") load(cluster.writer, "replace", bad, readFileSync(file));
+    else change(cluster.writer, "drop", bad);
+    const [first, last] = [entry.index, log.length - 1];
+    write("a");
+    await cluster.pass(3_000);
+    const found = await cluster.verify();
+    expect(found.unrestorable).toMatchObject([{ database: bad, first, last }]);
+    expect(hasProblems(found)).toBe(true);
+    const isRestored = async (index: number) =>
+      (await cluster.restore({ kind: "index", index })).lost.length === 0;
+    const accepted: boolean[] = [];
+    for (const index of [first - 1, first, last, last + 1]) accepted.push(await isRestored(index));
+    expect(accepted).toEqual([true, false, false, true]);
   },
 );
 

@@ -20,6 +20,7 @@ import { findingIn } from "../../archive/fetch-copy.ts";
 import type { EntryRange } from "../../archive/planner.ts";
 import { hasProblems, type Verification, verifyArchive } from "../../archive/verify.ts";
 import { readExtensions } from "../../engine/extension/extension-files.ts";
+import { learnNames } from "../../engine/extension/extension-names.ts";
 import { withFileWorker } from "../../engine/file-worker/file-worker-client.ts";
 import type { Extension, ExtensionOptions } from "../../model/extension.ts";
 import {
@@ -65,7 +66,7 @@ export function define(archive: Command, output: Output, finish: Finish): void {
     json,
   );
   defineDrill(archive.command("drill"), output, finish);
-  add("verify", "read all objects, and check that nothing is damaged or missing", verify)
+  add("verify", "read all objects and replay the log, to find exactly what can be restored", verify)
     .option("--scratch <dir>", "directory with space for one copy of the database", tmpdir())
     .addOption(extensionOption());
 }
@@ -162,7 +163,7 @@ async function list(url: Url, options: ArchiveOptions, output: Output): Promise<
 /** Verifies all objects, and returns `failed` for corrupt or missing objects or a fork. A declared gap is only reported. */
 async function verify(url: Url, options: ArchiveOptions, output: Output): Promise<ExitCode> {
   const archives = await archivesOf(url, options);
-  const extensions = readExtensions(options.extension ?? []);
+  const extensions = readExtensions(options.extension ?? []).map(learnNames);
   const dir = await mkdtemp(join(options.scratch ?? tmpdir(), "balsa-verify-"));
   let status: ExitCode = EXIT.ok;
   try {
@@ -189,17 +190,17 @@ async function verify(url: Url, options: ArchiveOptions, output: Output): Promis
 
 /** Describes what `verify` did and did not check. */
 function checkedLines(found: Verification, extensions: readonly Extension[]): string[] {
-  const { parts, verified, unverified, mixed, findings, unrestorable } = found;
+  const { parts, verified, unverified, mixed, findings, unrestorable, unreplayed } = found;
   const lines = mixed.map(
     ({ first, last }) =>
       `entries ${first} to ${last} can be restored only with --allow-other-engine: the engine changed after the preceding copy`,
   );
-  for (const { database, first, last } of unrestorable) {
-    const why = "no copy before them has it intact";
-    lines.push(
-      `database "${database}" cannot be restored at entries ${first} to ${last}, unless it was replaced: ${why}`,
-    );
+  for (const { database, first, last, reason } of unrestorable) {
+    const what = database === null ? "the catalog" : `database "${database}"`;
+    lines.push(`${what} cannot be restored at entries ${first} to ${last}: ${reason}`);
   }
+  for (const { first, last, reason } of unreplayed)
+    lines.push(`entries ${first} to ${last} were not replayed: ${reason}`);
   for (const finding of findings) lines.push(finding);
   const own = ownEngine(extensions);
   const engines = new Map<string, number[]>();
@@ -224,7 +225,11 @@ function checkedLines(found: Verification, extensions: readonly Extension[]): st
     );
   if (hasProblems(found)) return lines;
   const intact = `all objects are intact up to entry ${parts.at(-1)?.last}: their checksums match`;
-  return [...lines, intact, "the log was not replayed; balsa archive drill does that"];
+  const replayed =
+    unreplayed.length === 0
+      ? ["the log was replayed, and all of these points can be restored"]
+      : [];
+  return [...lines, intact, ...replayed];
 }
 
 function copiesText(indexes: readonly number[]): string {

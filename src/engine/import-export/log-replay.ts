@@ -6,6 +6,7 @@
 
 import { BalsaError } from "../../model/errors.ts";
 import type { KnownExtension } from "../../model/extension.ts";
+import type { Quarantine } from "../../model/quarantine.ts";
 import type { ClusterSettings } from "../../model/settings.ts";
 import type { DigestMismatch, Verdict } from "../../ports/engine.ts";
 import type { Entry, EntryId, LogIndex } from "../../raft/entry.ts";
@@ -62,6 +63,10 @@ export class LogReplay {
   /** The cluster's settings as of the last entry. */
   get settings(): ClusterSettings {
     return this.#engine.state.settings;
+  }
+
+  get quarantined(): readonly Quarantine[] {
+    return this.#engine.health.quarantined;
   }
 
   /** Returns the databases as of the last entry. One that has a fault lacks entries. */

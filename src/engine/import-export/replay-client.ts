@@ -3,8 +3,9 @@
  * needed. A database whose entry crashes the worker is quarantined, and the replay continues without it.
  */
 
+import type { Quarantine } from "../../model/quarantine.ts";
 import type { DigestMismatch, Verdict } from "../../ports/engine.ts";
-import type { Entry, EntryId } from "../../raft/entry.ts";
+import type { Entry, EntryId, LogIndex } from "../../raft/entry.ts";
 import { commitTimeOf, decodeCommand } from "../../wire/log-codec.ts";
 import { withDatabaseFile } from "../database-file.ts";
 import { EngineFault } from "../engine-fault.ts";
@@ -18,6 +19,14 @@ export interface ReplayScope {
   readonly skipped: readonly number[];
   /** Whether to replay a database that is created later. */
   wants(name: string): boolean;
+}
+
+/** The entries at which a database was quarantined in a replay. */
+export interface ReplayOutage {
+  readonly id: number;
+  readonly name: string;
+  readonly first: LogIndex;
+  readonly last: LogIndex;
 }
 
 const NO_PAYLOAD = new Uint8Array(0);
@@ -34,6 +43,8 @@ export class ReplayClient {
   #verdict: Verdict | null = null;
   /** The last applied entry. It is known once `apply` has been called, even without entries. */
   at: EntryId = { index: 0, term: 0 };
+  /** The last outage of each database, by id. */
+  readonly outages = new Map<number, ReplayOutage>();
 
   /** @param path the path of main.db */
   constructor(worker: FileWorker, path: string, scope: ReplayScope) {
@@ -44,7 +55,23 @@ export class ReplayClient {
   }
 
   /** Like `LogReplay.apply`. @throws EngineFault if the catalog cannot be replayed */
-  async apply(entries: readonly Entry[]): Promise<DigestMismatch | null> {
+  async apply(all: readonly Entry[]): Promise<DigestMismatch | null> {
+    let step: Entry[] = [];
+    for (const entry of all) {
+      const command = entry.kind === "command" ? decodeCommand(entry.payload) : null;
+      // A drop ends an outage, and a content check can begin one.
+      const isBoundary = command?.action.kind === "catalog" || command?.action.kind === "content";
+      if (isBoundary && step.length > 0) {
+        const mismatch = await this.#applyStep(step);
+        if (mismatch !== null) return mismatch;
+        step = [];
+      }
+      step.push(entry);
+    }
+    return this.#applyStep(step);
+  }
+
+  async #applyStep(entries: readonly Entry[]): Promise<DigestMismatch | null> {
     const result = await this.#send(entries);
     if (!(result instanceof Abandoned)) return result;
     // The files are as a killed writer leaves them. Single steps find the entry that causes the crash.
@@ -83,8 +110,17 @@ export class ReplayClient {
     if (result instanceof Abandoned) return result;
     this.#verdict = null;
     if (result.kind === "fault") throw new EngineFault(result.message);
+    this.#noteOutages(result.quarantined, entries[0]?.index ?? result.at.index, result.at.index);
     this.at = result.at;
     return result.mismatch;
+  }
+
+  #noteOutages(quarantined: readonly Quarantine[], from: LogIndex, last: LogIndex): void {
+    for (const { id, name, mismatch } of quarantined) {
+      const known = this.outages.get(id);
+      const first = known?.last === this.at.index ? known.first : (mismatch?.index ?? from);
+      this.outages.set(id, { id, name, first, last });
+    }
   }
 
   /** Replaces an entry of a skipped database with a no-op. */

@@ -1,6 +1,7 @@
 /** The jobs with which a file worker replays the log. replay-client.ts sends them. */
 
 import type { KnownExtension } from "../../model/extension.ts";
+import type { Quarantine } from "../../model/quarantine.ts";
 import type { DigestMismatch, Verdict } from "../../ports/engine.ts";
 import type { Entry, EntryId } from "../../raft/entry.ts";
 import { EngineFault } from "../engine-fault.ts";
@@ -16,7 +17,12 @@ export interface ReplayBatch {
 }
 
 export type ReplayedBatch =
-  | { readonly kind: "applied"; readonly at: EntryId; readonly mismatch: DigestMismatch | null }
+  | {
+      readonly kind: "applied";
+      readonly at: EntryId;
+      readonly mismatch: DigestMismatch | null;
+      readonly quarantined: readonly Quarantine[];
+    }
   | { readonly kind: "fault"; readonly message: string };
 
 const replays = new Map<string, LogReplay>();
@@ -31,7 +37,7 @@ export function replayEntries(
     replay.skip(skipped);
     if (verdict !== null) replay.settle(verdict);
     const mismatch = replay.apply(entries);
-    return { kind: "applied", at: replay.at, mismatch };
+    return { kind: "applied", at: replay.at, mismatch, quarantined: replay.quarantined };
   } catch (error) {
     if (error instanceof EngineFault) return { kind: "fault", message: error.message };
     throw error;
