@@ -238,7 +238,7 @@ describe("a single node", () => {
 
   const run = (...args: string[]) => balsa(...args, "--endpoints", node.endpoint);
 
-  it("a single node explains that its main.db was modified, running or stopped, and balsa database repair accepts the file", async () => {
+  it("a single node reports a modified main.db, running or stopped, and balsa database repair accepts the file", async () => {
     const advice = "run balsa database repair main to accept the file as it is";
     async function expectAccepted(n: number): Promise<void> {
       await expect
@@ -308,7 +308,7 @@ describe("a single node", () => {
   });
 
   // This test comes last, because it leaves the node unusable.
-  it("balsa recover and balsa export refuse a modified main.db, which they and openNode accept on request, unlike a corrupt catalog", async () => {
+  it("recover, export and openNode accept a modified main.db on request, but a corrupt catalog is refused", async () => {
     await node.stop();
     change(node);
     const { id, dir, endpoint: listen } = { ...node.options };
