@@ -107,7 +107,7 @@ async function divergeLeader(cluster: TestCluster, db: Database): Promise<void> 
   await cluster.caughtUp(WAIT_MS);
   await node.stop();
   // Without its seal, the node does not notice the change at startup.
-  removeDirectory(join(node.dir, "main.db.seal"));
+  removeDirectory(join(node.dir, "catalog.db.seal"));
   new Sqlite(join(node.dir, "main.db")).exec("UPDATE counter SET n = 20").close();
   node.start();
   await cluster.caughtUp(WAIT_MS);

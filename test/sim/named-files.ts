@@ -1,4 +1,4 @@
-/** The files of the databases in one directory of a simulated node. A power cut reverts each of them independently to its last sync. */
+/** The database files in one directory of a simulated node. A power cut reverts each of them to its own last sync. */
 
 import fs, {
   existsSync,

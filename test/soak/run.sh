@@ -12,7 +12,7 @@ trap 'exit 130' INT
 echo "to resume this run: make soak SEED=$BALSA_SEED"
 
 failed=
-for part in $(find test/soak -name '*.test.ts' | sort) --project={'unit*',smoke} 'test/e2e/ --shard='{1,2,3}/3; do
+for part in --project={'unit*',smoke} 'test/e2e/ --shard='{1,2,3}/3 $(find test/soak -name '*.test.ts' | sort); do
   if grep -qxF -- "$part" "$passed"; then continue; fi
   echo "--- $part"
   if npx vitest run $part; then echo "$part" >> "$passed"; else failed+=$'\n'"failed: $part"; fi

@@ -1,4 +1,4 @@
-/** The databases that are moving to or from this cluster, or have left it: a table in catalog.db, which the first move creates. */
+/** The databases that are moving to or from this cluster, or have left it. The table is in catalog.db. */
 
 import type { Database } from "better-sqlite3";
 import { noSuchDatabase } from "../../model/databases.ts";

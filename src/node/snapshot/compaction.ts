@@ -63,7 +63,7 @@ export class Compaction {
     this.#checkpoint = Math.max(this.#checkpoint, index);
   }
 
-  /** Called when the files have been replaced by a snapshot at `index`. The new writer reports how much of the rest is durable. */
+  /** Called when a snapshot at `index` has replaced the files. The new writer reports how much of the rest is durable. */
   replaced(index: LogIndex): void {
     this.#checkpoint = Math.min(this.#checkpoint, index);
   }
