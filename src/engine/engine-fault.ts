@@ -40,11 +40,13 @@ export class DatabaseFault extends EngineFault {
 }
 
 /** Errors that mean that the host is short of disk space, memory or file descriptors. */
-const SHORTAGE = /^(SQLITE_(FULL|NOMEM|IOERR_NOMEM)|NO_SPACE|ENOSPC|EDQUOT|EMFILE|ENFILE)$/;
+const SHORTAGE = /^(SQLITE_(NOMEM|IOERR_NOMEM)|ENOSPC|EDQUOT|EMFILE|ENFILE)$/;
+/** Errors that may mean that. SQLite also reports a full disk if a database reaches a limit, such as that of FTS5's segments. */
+const POSSIBLE_SHORTAGE = /^(SQLITE_(FULL|IOERR|CANTOPEN)|NO_SPACE$)/;
 
 /**
  * Classifies an error from using one database. Returns null for a shortage, which would hit the other databases too.
- * @param isShort whether the host is short of something, in which case SQLite may report only that a file operation failed
+ * @param isShort whether the host is short of disk space or file descriptors
  */
 export function faultOf(error: unknown, isShort: () => boolean): Fault | null {
   if (error instanceof DatabaseFault) return error.fault;
@@ -52,7 +54,7 @@ export function faultOf(error: unknown, isShort: () => boolean): Fault | null {
   if (error instanceof FileChanged) return { cause: "changed", reason };
   const cause = error instanceof Error ? (error.cause ?? error) : error;
   const code = `${(cause as { code?: unknown } | null)?.code}`;
-  if (SHORTAGE.test(code) || (/^SQLITE_(IOERR|CANTOPEN)/.test(code) && isShort())) return null;
+  if (SHORTAGE.test(code) || (POSSIBLE_SHORTAGE.test(code) && isShort())) return null;
   return { cause: /^SQLITE_(CORRUPT|NOTADB)/.test(code) ? "corrupt" : "failed", reason };
 }
 

@@ -3,7 +3,7 @@
 import { createHash } from "node:crypto";
 import { closeSync, openSync, rmSync, writeSync } from "node:fs";
 import Database from "better-sqlite3";
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
 import {
   digestsOf,
   readContent,
@@ -324,3 +324,12 @@ test.each(["USING fts5(x)", "USING /* full text */ fts5(x)"])(
     expect(nodeDigest(leader.follower(() => 1))).toBe(nodeDigest(leader.path));
   },
 );
+
+test("a digest compiles no views, which a tenant can make arbitrarily costly", () => {
+  const database = new Database(":memory:");
+  database.exec("CREATE TABLE t (n PRIMARY KEY) WITHOUT ROWID; CREATE VIEW v AS SELECT * FROM t");
+  const prepare = vi.spyOn(database, "prepare");
+  expect(readContent(database).tables).toMatchObject([{ name: "t" }]);
+  expect(prepare.mock.calls.join()).not.toContain("table_list");
+  database.close();
+});

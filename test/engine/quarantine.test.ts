@@ -286,6 +286,22 @@ describe.each(["a", "main"])("a verdict on the database %s", (name) => {
   );
 });
 
+test("a database whose commit reports a full disk, although there is space, fails alone", () => {
+  const leader = leaderWith("a", "b");
+  // FTS5 runs out of segment ids if it never merges.
+  leader.script(
+    "CREATE VIRTUAL TABLE f USING fts5(x); INSERT INTO f (f, rank) VALUES ('automerge', 0), ('crisismerge', 2000)",
+    on("a"),
+  );
+  for (let n = 0; n < 3_998; n += 1) leader.run("INSERT INTO f VALUES ('a')", [], on("a"));
+  leader.run(INSERT, [1], on("b"));
+  expect(() => leader.commit()).toThrow('"a" cannot commit');
+  leader.core.close();
+  const next = openFaultyCore({ path: leader.path });
+  catchUp(next, leader.log);
+  expect([causes(next), readersOf(leader.path).read("b")]).toEqual([["a failed"], [1]]);
+});
+
 describe.each(["a", "main"])("the database %s on the leader", (name) => {
   const DELETE = "DELETE FROM t WHERE rowid = 1";
   const repairByAdmin = (leader: TestLeader) =>

@@ -71,6 +71,8 @@ const OWN = `name NOT IN ${OWN_TABLES_SQL}`;
 const DAMAGE = /^SQLITE_(CORRUPT|NOTADB|IOERR_(READ|SHORT_READ|CORRUPTFS|DATA)$)/;
 /** Modules whose rows are exactly what their shadow tables store. */
 const SPATIAL = ["rtree", "rtree_i32", "geopoly"];
+const SPATIAL_SHADOWS = ["node", "parent", "rowid"];
+const FTS5_SHADOWS = ["config", "content", "data", "docsize", "idx"];
 const PROGRESS_ROWS = 4_096;
 export const SCHEMA_NAME = "(schema)";
 /** A comparison of nodes reports the catalog as one table with this name. */
@@ -184,27 +186,21 @@ function hashSchema(database: Database.Database): TableContent {
 
 /** Lists the tables, except for the shadow tables of FTS5 and R*Tree, whose layout depends on the order of the writes. */
 function listTables(database: Database.Database): TableInfo[] {
+  // PRAGMA table_list would compile every view, which can take hours or overflow the stack.
   const tables = database
-    .prepare<unknown[], { name: string; type: string; sql: string }>(
-      `SELECT l.name, l.type, coalesce(s.sql, '') AS sql
-       FROM temp.pragma_table_list AS l LEFT JOIN main.sqlite_schema AS s
-         ON s.name = l.name AND s.type = 'table'
-       WHERE l.schema = 'main' AND l.type <> 'view'
-         AND l.${OWN} AND l.name <> 'sqlite_schema'`,
+    .prepare<unknown[], { name: string; sql: string | null }>(
+      `SELECT name, iif(rootpage = 0, sql, NULL) AS sql FROM main.sqlite_schema WHERE type = 'table' AND ${OWN}`,
     )
     .all()
-    .map(({ name, type, sql }) => ({
-      name,
-      type,
-      module: type === "virtual" ? moduleOf(sql) : null,
-    }));
-  const covered = tables.filter(
-    ({ module }) => module === "fts5" || SPATIAL.includes(module ?? ""),
+    .map(({ name, sql }) => ({ name, module: sql === null ? null : moduleOf(sql) }));
+  const shadows = new Set(
+    tables.flatMap(({ name, module }) => {
+      const suffixes =
+        module === "fts5" ? FTS5_SHADOWS : SPATIAL.includes(module ?? "") ? SPATIAL_SHADOWS : [];
+      return suffixes.map((suffix) => `${name}_${suffix}`.toLowerCase());
+    }),
   );
-  const owners = new Set(covered.map(({ name }) => name.toLowerCase()));
-  return tables.filter(({ name, type }) => {
-    return type !== "shadow" || !owners.has(name.slice(0, name.lastIndexOf("_")).toLowerCase());
-  });
+  return tables.filter(({ name, module }) => module !== null || !shadows.has(name.toLowerCase()));
 }
 
 /** Matches the content table of an FTS5 table. External-content and contentless tables do not have one. */

@@ -79,15 +79,11 @@ export function describeTable(database: Database, name: string): StoredTable | n
     .all(name);
   const columns = all.filter(({ hidden }) => STORED.includes(Number(hidden)));
   if (columns.length === 0) return null;
-  const isWithoutRowid = database
-    .prepare<unknown[], bigint | number>(
-      "SELECT wr FROM temp.pragma_table_list(?) WHERE schema = 'main'",
-    )
-    .pluck(true)
-    .get(name);
+  // Unlike PRAGMA table_list, this compiles no views. It accepts the name of a table only if that has no rowid.
+  const isWithoutRowid =
+    database.prepare("SELECT 1 FROM temp.pragma_index_info(?, 'main')").get(name) !== undefined;
   const values = columns.map((column) => storedSql(database, name, column.name));
-  if (Number(isWithoutRowid) !== 0)
-    return { name, key: primaryKey(database, name, columns), values };
+  if (isWithoutRowid) return { name, key: primaryKey(database, name, columns), values };
   const rowid = rowidName(all);
   if (rowid === undefined) return { name, key: [], values };
   const key = { sql: rowid, collation: "BINARY", isDescending: false, at: 0 };

@@ -1,6 +1,6 @@
 /** The faults that the writer finds in the file of a database, and the checks that find them. */
 
-import { closeSync, openSync, statSync } from "node:fs";
+import { closeSync, openSync, statfsSync, statSync } from "node:fs";
 import type { Database } from "better-sqlite3";
 import type { Fault } from "../../model/quarantine.ts";
 import type { DigestMismatch } from "../../ports/engine.ts";
@@ -32,7 +32,16 @@ export function requireIndex(index: LogIndex, atLeast: LogIndex): void {
   });
 }
 
-export function isOutOfDescriptors(): boolean {
+/** A disk with less free space may have caused an error, although a rollback has freed some space since. */
+const LOW_BYTES = 64 * 1024 * 1024;
+
+/** Whether the host lacks file descriptors, or space in this directory. */
+export function isShort(dir: string): boolean {
+  const { bavail, bsize } = statfsSync(dir);
+  return bavail * bsize < LOW_BYTES || isOutOfDescriptors();
+}
+
+function isOutOfDescriptors(): boolean {
   const files: number[] = [];
   try {
     // A database needs three, and a checkpoint one more.

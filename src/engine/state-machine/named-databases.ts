@@ -36,7 +36,14 @@ import type {
 import { decodeCommand } from "../../wire/log-codec.ts";
 import { ClosedFiles, changedFiles, changedSince, stampOf } from "../data-dir/file-stamps.ts";
 import { withDatabaseFile } from "../database-file.ts";
-import { DatabaseFault, FileChanged, faultOf, isDamage, isSqliteError } from "../engine-fault.ts";
+import {
+  DatabaseFault,
+  EngineFault,
+  FileChanged,
+  faultOf,
+  isDamage,
+  isSqliteError,
+} from "../engine-fault.ts";
 import { adopt, adoptMoved, assemble } from "../import-export/load-database.ts";
 import type { NamedUsage } from "../ipc/process-engines.ts";
 import {
@@ -44,7 +51,7 @@ import {
   diverged,
   indexOf,
   inodeOf,
-  isOutOfDescriptors,
+  isShort,
   MISSING,
   REPLACED,
   requireIndex,
@@ -368,7 +375,8 @@ export class NamedDatabases {
 
   /** @throws the error if it is due to the host */
   faultOf(error: unknown): Fault {
-    const fault = faultOf(error, () => isOutOfDescriptors() || !this.#parts.space.isAmple());
+    const { mainPath, space } = this.#parts;
+    const fault = faultOf(error, () => isShort(dirname(mainPath)) || !space.isAmple());
     if (fault === null) throw error;
     return fault;
   }
@@ -671,9 +679,10 @@ export class NamedDatabases {
       const at = last.index === before ? database.applied : last;
       // A file that is ahead has only skipped entries. The writer that committed them may not have synced them.
       const commit = () => database.applied.index <= at.index && database.commit(at);
+      const isCommitted = this.#use(id, commit);
       // A leader cannot save its requests, so they are left to the next writer.
-      if (database.hasProposals) commit();
-      else if (!this.#use(id, commit)) continue;
+      if (!isCommitted && database.hasProposals) throw new EngineFault(`"${name}" cannot commit`);
+      if (!isCommitted) continue;
       open.entries = [];
       if (last.index === before) continue;
       catalog.committed(id, last.index, before);

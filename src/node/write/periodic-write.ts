@@ -4,6 +4,7 @@
  * The archive measures ages in log time, which only writes advance, and the log retains the newest archived object's entries.
  */
 
+import { CATALOG } from "../../model/databases.ts";
 import { ANONYMOUS } from "../../model/users.ts";
 import type { Environment } from "../../ports/environment.ts";
 import type { ExecuteCall } from "../../ports/node-service.ts";
@@ -28,6 +29,7 @@ const CALL = {
   acknowledgedThrough: 0,
   timeoutMs: 0,
   user: ANONYMOUS,
+  writeOptions: { database: CATALOG },
 } as const;
 
 export class PeriodicWrite {
