@@ -187,6 +187,21 @@ function cutPieces(parts: readonly PackPart[]): number[] {
   return ends;
 }
 
+/** Whether every restore from a copy needs a range of its pack: the range overlaps the catalog, or main is the only database. */
+export function isEssential(
+  { pieces, pieceEnds, catalog }: BaseManifest,
+  { offset, bytes }: PackPart,
+): boolean {
+  const hasCatalog = offset < catalog.offset + catalog.bytes && catalog.offset < offset + bytes;
+  return hasCatalog || pieces.length === pieceEnds.length;
+}
+
+/** Like `isEssential`, for a piece. The piece that lists the named databases is essential too. */
+export function isEssentialPiece(manifest: BaseManifest, at: number): boolean {
+  const [offset, end] = [manifest.pieceEnds[at - 1] ?? 0, manifest.pieceEnds[at]];
+  return end === undefined || isEssential(manifest, { offset, bytes: end - offset });
+}
+
 /** Returns the ids of the databases that a copy is known to have in a damaged state. */
 export function damagedIds({ marked }: BaseManifest): number[] {
   return marked.filter(({ check }) => check.kind === "damaged").map(({ id }) => id);
@@ -244,7 +259,7 @@ export async function decodePiece(
 export class BaseReader {
   readonly #manifest: BaseManifest;
   readonly #download: (at: number) => Promise<Buffer>;
-  #last: { readonly at: number; readonly piece: Buffer } | null = null;
+  #last: { readonly at: number; readonly piece: Promise<Buffer> } | null = null;
 
   /** @param download returns a decoded piece */
   constructor(manifest: BaseManifest, download: (at: number) => Promise<Buffer>) {
@@ -262,9 +277,9 @@ export class BaseReader {
     const { pieceEnds } = this.#manifest;
     for (let from = offset; from < offset + bytes; ) {
       const at = pieceEnds.findIndex((end) => end > from);
-      if (this.#last?.at !== at) this.#last = { at, piece: await this.#download(at) };
+      if (this.#last?.at !== at) this.#last = { at, piece: this.#download(at) };
       const start = pieceEnds[at - 1] ?? 0;
-      const some = this.#last.piece.subarray(from - start, offset + bytes - start);
+      const some = (await this.#last.piece).subarray(from - start, offset + bytes - start);
       if (some.length === 0) throw new Error("the copy does not match its manifest");
       from += some.length;
       yield some;

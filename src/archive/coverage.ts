@@ -5,7 +5,7 @@ import type { LogIndex } from "../raft/entry.ts";
 import { isError } from "../std/error-message.ts";
 import type { ArchiveRangesResponse } from "../wire/generated/messages.ts";
 import { type Archive, ArchiveDamaged, type ForkMark, type StoredLog } from "./archive.ts";
-import { type BaseManifest, baseFolder, pieceName } from "./base-copy.ts";
+import { type BaseManifest, baseFolder, isEssentialPiece, pieceName } from "./base-copy.ts";
 import { ArchiveKeyError } from "./encryption/archive-keys.ts";
 import { LOG_OBJECT_ENTRIES_MAX } from "./log-object.ts";
 import { type KnownDamage, readUsableLog } from "./log-reader.ts";
@@ -22,7 +22,10 @@ export type RestoreTarget =
 export interface ListedCopies {
   /** All readable manifests, including those of damaged copies. */
   readonly manifests: readonly BaseManifest[];
+  /** The copies that a restore can start from, even if they lack the pieces of some databases. */
   readonly usable: readonly BaseManifest[];
+  /** The usable copies that have all of their pieces. */
+  readonly complete: readonly BaseManifest[];
   /** Indexes of all copies, including those with a damaged manifest. */
   readonly indexes: readonly LogIndex[];
   /** One message per damaged or unreadable copy. */
@@ -70,7 +73,11 @@ export async function listCopies(
   damage: KnownDamage = new Map(),
   from: BaseManifest | null = null,
 ): Promise<ListedCopies> {
-  const [manifests, usable]: [BaseManifest[], BaseManifest[]] = [[], []];
+  const [manifests, usable, complete]: [BaseManifest[], BaseManifest[], BaseManifest[]] = [
+    [],
+    [],
+    [],
+  ];
   const [indexes, damaged, forks]: [LogIndex[], string[], ForkMark[]] = [[], [], []];
   const unreadable: ListedCopies["unreadable"][number][] = [];
   // A manifest sorts after its pieces.
@@ -94,16 +101,19 @@ export async function listCopies(
       if (!(manifest.cause instanceof ObjectMissing)) damaged.push(manifest.message);
     } else {
       manifests.push(manifest);
-      const problem = damage.get(baseFolder(manifest)) ?? pieceProblem(key, manifest, sizes);
-      if (problem === null) usable.push(manifest);
-      else damaged.push(problem);
+      const known = damage.get(baseFolder(manifest));
+      const problem =
+        known === undefined ? pieceProblem(key, manifest, sizes) : { text: known, isFatal: true };
+      if (problem?.isFatal !== true) usable.push(manifest);
+      if (problem === null) complete.push(manifest);
+      else damaged.push(problem.text);
     }
     sizes.clear();
   }
   // Without a key for any copy, the archive must not look empty or damaged.
   const locked = unreadable.findLast(({ error }) => error instanceof ArchiveKeyError);
   if (locked !== undefined && usable.length === 0) throw locked.error;
-  return { manifests, usable, indexes, damaged, unreadable, forks, lastKey };
+  return { manifests, usable, complete, indexes, damaged, unreadable, forks, lastKey };
 }
 
 /** Rethrows the store error of the newest unreadable copy whose index is greater than `after` and at most `until`. */
@@ -118,17 +128,20 @@ export function requireReadable(
 
 function pieceProblem(
   manifestKey: string,
-  { pieceBytes }: BaseManifest,
+  manifest: BaseManifest,
   sizes: ReadonlyMap<string, number>,
-): string | null {
+): { readonly text: string; readonly isFatal: boolean } | null {
   const folder = manifestKey.slice(0, manifestKey.lastIndexOf("/") + 1);
-  for (const [at, expected] of pieceBytes.entries()) {
+  let partial: string | null = null;
+  for (const [at, expected] of manifest.pieceBytes.entries()) {
     const found = sizes.get(folder + pieceName(at));
     if (found === expected) continue;
     const why = found === undefined ? "is missing" : `has ${found} bytes instead of ${expected}`;
-    return `${folder} cannot be used: ${pieceName(at)} ${why}`;
+    if (isEssentialPiece(manifest, at))
+      return { text: `${folder} cannot be used: ${pieceName(at)} ${why}`, isFatal: true };
+    partial ??= `${folder} cannot be used for some databases: ${pieceName(at)} ${why}`;
   }
-  return null;
+  return partial === null ? null : { text: partial, isFatal: false };
 }
 
 /** Lists the log objects that may contain entries after `after` and up to `until`. */

@@ -9,7 +9,7 @@ import type { Extension } from "../model/extension.ts";
 import type { CheckedPart, CheckResult, PackPart } from "../ports/snapshot.ts";
 import { PRIVATE_DIRECTORY, PRIVATE_FILE, writeFully } from "../std/files.ts";
 import { type Archive, ArchiveDamaged } from "./archive.ts";
-import { type BaseManifest, type BaseReader, baseFolder } from "./base-copy.ts";
+import { type BaseManifest, type BaseReader, baseFolder, isEssential } from "./base-copy.ts";
 import { engineDifferences, ownEngine } from "./engine-identity.ts";
 
 /** A database of a base copy. If it is intact, its digest is null unless its values match the one in the manifest. */
@@ -21,8 +21,10 @@ export type FetchedCopy =
       readonly databases: readonly FetchedDatabase[];
       /** The ids of the databases that were not wanted. */
       readonly skipped: readonly number[];
+      /** One message per missing or corrupt piece. Its databases count as damaged. */
+      readonly damagedPieces: readonly string[];
     }
-  /** A piece is missing or corrupt, so the files are incomplete. */
+  /** A piece that every restore needs is missing or corrupt. */
   | { readonly kind: "damagedObjects"; readonly problem: string };
 
 export interface CopyTarget {
@@ -56,12 +58,26 @@ export async function fetchCopy(
     await mkdir(namedDirectory(path), PRIVATE_DIRECTORY);
     const files = wanted.map((part) => ({ ...part, path: databasePath(path, part.id) }));
     const parts = [{ ...base.catalog, path: catalogPath(path) }, ...files];
-    for (const part of parts.sort((one, other) => one.offset - other.offset))
-      await download(reader, part, part.path, progress);
+    const lost = new Map<string, string>();
+    for (const part of parts.sort((one, other) => one.offset - other.offset)) {
+      try {
+        await download(reader, part, part.path, progress);
+      } catch (error) {
+        if (!(error instanceof ArchiveDamaged) || isEssential(base, part)) throw error;
+        lost.set(part.path, error.message);
+      }
+    }
     const databases: FetchedDatabase[] = [];
-    for (const part of files) databases.push(await check(base, part, part.path, target));
+    for (const part of files) {
+      const reason = lost.get(part.path);
+      const marked =
+        reason === undefined
+          ? part
+          : { ...part, check: { kind: "damaged", reason, isIncomplete: true } as const };
+      databases.push(await check(base, marked, part.path, target));
+    }
     const skipped = all.filter(({ name }) => !wants(name)).map(({ id }) => id);
-    return { kind: "fetched", databases, skipped };
+    return { kind: "fetched", databases, skipped, damagedPieces: [...new Set(lost.values())] };
   } catch (error) {
     if (!(error instanceof ArchiveDamaged)) throw error;
     return { kind: "damagedObjects", problem: error.message };
@@ -87,7 +103,7 @@ async function download(
   }
 }
 
-/** Checks a file unless the node that made it has marked it. */
+/** Checks a file unless it is marked already. */
 async function check(
   base: BaseManifest,
   { id, name, check: stored }: CheckedPart,

@@ -13,8 +13,11 @@ import { checkFile, findingText } from "../engine/file-worker/check-file.ts";
 import type { FileWorker } from "../engine/file-worker/file-worker-client.ts";
 import { extractDatabase } from "../engine/import-export/export-database.ts";
 import { ReplayDiffers } from "../engine/import-export/log-replay.ts";
-import { ReplayClient, type ReplayOutage } from "../engine/import-export/replay-client.ts";
-import { quarantineIn } from "../engine/snapshot/catalog-file.ts";
+import {
+  quarantineSkipped,
+  ReplayClient,
+  type ReplayOutage,
+} from "../engine/import-export/replay-client.ts";
 import { markOrigin, removeDatabaseFiles } from "../engine/snapshot/pack.ts";
 import {
   Catalog,
@@ -99,8 +102,8 @@ export interface Restored extends Moment {
    * already wrong on that node.
    */
   readonly matchesManifest: boolean;
-  /** Whether a restored file is damaged: either `keepDamaged` was needed, or the replay has reproduced the cluster's damage. */
-  readonly isDamaged: boolean;
+  /** The restored files that are damaged: either `keepDamaged` was needed, or the replay has reproduced the cluster's damage. */
+  readonly damaged: readonly DamagedDatabase[];
   /** The databases that could not be restored along with the others. They have no file. */
   readonly lost: readonly DamagedDatabase[];
   /** Where the replay has lost a database, which it may have restored from another copy. */
@@ -140,8 +143,8 @@ export async function restoreDatabase(
 }
 
 /** @throws BalsaError REFUSED if the restored file is damaged */
-export function requireIntact({ isDamaged, warnings }: Restored): void {
-  if (!isDamaged) return;
+export function requireIntact({ damaged, warnings }: Restored): void {
+  if (damaged.length === 0) return;
   const advice = "Choose an earlier point, or write the damaged file with balsa restore";
   throw new BalsaError("REFUSED", `${warnings.join("; ")}. ${advice}`);
 }
@@ -164,7 +167,7 @@ async function restoreLost(
   const target = { kind: "index", index: restored.index } as const;
   const lost: DamagedDatabase[] = [];
   const warnings = new Set(restored.warnings);
-  let { isDamaged } = restored;
+  const damaged = [...restored.damaged];
   for (const one of restored.lost) {
     const { id, name } = one;
     removeDatabaseFiles(databasePath(path, id));
@@ -178,7 +181,7 @@ async function restoreLost(
       renameSync(scratch, databasePath(path, id));
       withDatabaseFile(catalogPath(path), {}, (file) => new Catalog(file).quarantine.clear(id));
       for (const warning of result.warnings) warnings.add(warning);
-      isDamaged ||= result.isDamaged;
+      damaged.push(...result.damaged);
     } catch (error) {
       if (!isAboutContent(error)) throw error;
       lost.push({ id, name, reason: error.message });
@@ -187,7 +190,7 @@ async function restoreLost(
       rmSync(namedDirectory(scratch), { recursive: true, force: true });
     }
   }
-  return { ...restored, lost, isDamaged, warnings: [...warnings] };
+  return { ...restored, lost, damaged, warnings: [...warnings] };
 }
 
 /** @param neededId see `Search` */
@@ -323,11 +326,10 @@ function prepareCatalog(
   base: BaseManifest,
   unusable: readonly FetchedDatabase[],
 ): void {
-  const damaged = unusable.map((one) => ({ ...one, reason: findingIn(base, one) ?? "" }));
   withDatabaseFile(catalogPath(path), {}, (catalog) =>
     catalog.transaction(() => {
       if (base.through !== undefined) markOrigin(catalog, base.through.index);
-      quarantineIn(catalog, damaged);
+      for (const one of unusable) quarantineSkipped(catalog, one.id, findingIn(base, one) ?? "");
     })(),
   );
 }
@@ -402,11 +404,14 @@ async function replayPlan(
     await replay.close();
     const { findings, ...state } = await assessFiles(attempt, databases, rows, hasAvoidedDamage);
     const avoided = new Set([...plan.copies.damaged, ...damage.values()]);
+    // A missing piece of this copy may be the reason for a lost database.
+    const mayBeNeeded = state.lost.length > 0 && !plan.copies.complete.includes(plan.base);
+    const remark = mayBeNeeded ? "" : "; the restore did not need it";
     const suspicion = checkedIndex === null ? suspicionOf(plan) : null;
     const warnings = [
       ...(suspicion === null ? [] : [suspicion]),
       ...plan.copies.forks.map(forkText),
-      ...[...avoided].map((problem) => `${problem}; the restore did not need it`),
+      ...[...avoided].map((problem) => problem + remark),
       ...findings,
       ...(guard.warning === null ? [] : [guard.warning]),
       ...(at.index < indexOfCopy(plan.base)
@@ -444,23 +449,27 @@ async function assessFiles(
   fetched: readonly FetchedDatabase[],
   rows: readonly CatalogRow[],
   hasAvoidedDamage: boolean,
-): Promise<Pick<Restored, "lost" | "isDamaged" | "matchesManifest"> & { findings: string[] }> {
+): Promise<Pick<Restored, "lost" | "damaged" | "matchesManifest"> & { findings: string[] }> {
   const kept = rows.filter(({ name }) => name === (options.database ?? name));
   const lost = lostAmong(kept, options);
   const ids = new Set(kept.map(({ id }) => id));
   for (const { id } of lost) ids.delete(id);
   const used = fetched.filter(({ id }) => ids.has(id));
   const findings = used.flatMap((one) => findingIn(plan.base, one) ?? []);
-  let isDamaged = used.some(({ check }) => check.kind === "damaged");
+  const damaged = used
+    .filter(({ check }) => check.kind === "damaged")
+    .map((one) => ({ id: one.id, name: one.name, reason: findingIn(plan.base, one) ?? "" }));
   const needed = kept.find(({ id }) => id === search.neededId && ids.has(id));
-  if (hasAvoidedDamage && !isDamaged && needed !== undefined) {
+  if (hasAvoidedDamage && damaged.length === 0 && needed !== undefined) {
     const path = databasePath(options.path, needed.id);
     const check = await checkFile(options.worker, { path, check: "integrity_check" });
-    if (check.kind !== "intact")
-      findings.push(`after the replay, ${findingText(needed.name, check)}`);
-    isDamaged = check.kind === "damaged";
+    if (check.kind !== "intact") {
+      const reason = `after the replay, ${findingText(needed.name, check)}`;
+      findings.push(reason);
+      if (check.kind === "damaged") damaged.push({ id: needed.id, name: needed.name, reason });
+    }
   }
-  return { lost, isDamaged, findings, matchesManifest: used.length > 0 && used.every(isVerified) };
+  return { lost, damaged, findings, matchesManifest: used.length > 0 && used.every(isVerified) };
 }
 
 /** Returns the databases that a replay has not restored. @throws BalsaError if `without` has an unknown name */

@@ -74,11 +74,11 @@ export async function verifyArchive(
   const damage: KnownDamage = new Map();
   const copies = await listCopies(archive);
   requireReadable(copies);
-  const { manifests, usable, indexes } = copies;
+  const { manifests, usable, complete, indexes } = copies;
   // Ignore anything that is uploaded while the verification runs.
   let until = indexes.at(-1) ?? 0;
   for await (const { last } of archive.logs(until)) until = last;
-  const [verified, unverified, conflicts]: [LogIndex[], LogIndex[], string[]] = [[], [], []];
+  const [verified, unverified, problems]: [LogIndex[], LogIndex[], string[]] = [[], [], []];
   const changes = new Map<LogIndex, EngineChange>();
   let change: EngineChange | undefined;
   const range = { first: manifests[0]?.index ?? 0, last: until };
@@ -98,7 +98,11 @@ export async function verifyArchive(
       const fetched = () => progress(base.index);
       const copy = await fetchCopy(archive, base, { ...options, wants: () => true, fetched });
       if (copy.kind === "damagedObjects") damage.set(baseFolder(base), copy.problem);
-      else note(base, copy.databases);
+      else {
+        note(base, copy.databases);
+        // The listing has reported the pieces of an incomplete copy.
+        if (complete.includes(base)) problems.push(...copy.damagedPieces);
+      }
     }
     // A restore skips a damaged copy and replays the log from the previous one.
     if (change === undefined || (usable.includes(base) && !damage.has(baseFolder(base)))) {
@@ -107,10 +111,10 @@ export async function verifyArchive(
     }
     const limit = manifests[at + 1]?.index ?? until;
     const conflict = await checkLog(archive, damage, base, limit, change, progress);
-    if (conflict !== null && !conflicts.includes(conflict)) conflicts.push(conflict);
+    if (conflict !== null && !problems.includes(conflict)) problems.push(conflict);
   }
   const coverage = await readCoverage(archive, damage, until);
-  const damaged = [...coverage.damaged, ...conflicts];
+  const damaged = [...coverage.damaged, ...problems];
   const mixed = mixedRanges(coverage, changes);
   const replayed = await replayAll(archive, coverage, { ...options, progress });
   return { ...coverage, damaged, verified, unverified, mixed, findings, ...replayed };
@@ -160,7 +164,9 @@ async function replayAll(
       if (isStagingName(name) || outage.last < first) continue;
       const alone = outage.last === last ? null : await restore(outage.last, name);
       const reason =
-        alone instanceof BalsaError ? alone.message : all.lost.find((one) => one.id === id)?.reason;
+        alone instanceof BalsaError
+          ? alone.message
+          : [...all.lost, ...(alone ?? all).damaged].find((one) => one.id === id)?.reason;
       if (reason !== undefined)
         add({ database: name, first: Math.max(first, outage.first), last: outage.last, reason });
     }

@@ -683,6 +683,10 @@ export class Node implements NodeService {
     return this.#repairs.databases.rebuiltIndex;
   }
 
+  isQuarantined(id: number): boolean {
+    return this.#repairs.databases.isQuarantined(id);
+  }
+
   isMember(id: NodeId): boolean {
     if (id === this.#config.id) return !this.isRemoved;
     const isListed = memberIds(this.#raft.status().configuration).includes(id);

@@ -168,6 +168,7 @@ function createNode(
       status: () => node.status(),
       originIndex: () => node.originIndex,
       rebuiltIndex: () => node.rebuiltIndex,
+      isQuarantined: (id) => node.isQuarantined(id),
     });
   const logTime = new LogTimeCheck(log);
   const node: Node = new Node(config, {

@@ -109,6 +109,8 @@ export class ArchivingNode {
   applied = 0;
   /** The log index at which the node last fetched another node's database. */
   originIndex = 0;
+  /** The ids of the databases that are out of service on the node. */
+  quarantined: readonly number[] = [];
   /** While true, the node applies no new entries. */
   isBehind = false;
   archiver: Archiver;
@@ -196,6 +198,7 @@ export class ArchivingNode {
       logger,
       status: () => this.#status(),
       originIndex: () => this.originIndex,
+      isQuarantined: (id) => this.quarantined.includes(id),
       intervalMs: cluster.intervalMs,
       holdBytes: 1_000_000,
       keepMs: cluster.keepMs,

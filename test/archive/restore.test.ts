@@ -313,14 +313,14 @@ describe("a copy with a damaged page", () => {
     const latest = { kind: "latest" } as const;
     for (const keepDamaged of [false, true]) {
       const restored = await cluster.restore(latest, { ...ONLY_MAIN, keepDamaged });
-      expect(restored).toMatchObject({ index, isDamaged: false, matchesManifest: true });
+      expect(restored).toMatchObject({ index, damaged: [], matchesManifest: true });
     }
     await cluster.archive.remove(
       `${CLUSTER}/base/${baseFolder(good as BaseManifest)}/manifest.json`,
     );
     await expect(cluster.restore(latest, ONLY_MAIN)).rejects.toThrow(/--keep-damaged/);
     const kept = await cluster.restore(latest, { ...ONLY_MAIN, keepDamaged: true });
-    expect(kept).toMatchObject({ index, isDamaged: true, verifiedIndex: null });
+    expect(kept).toMatchObject({ index, damaged: [{ name: "main" }], verifiedIndex: null });
 
     const lines: string[] = [];
     const output = { out: (text: string) => void lines.push(text), err() {} };

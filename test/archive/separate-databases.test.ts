@@ -1,22 +1,32 @@
 /** Tests that base copies and restores treat each database separately, so that a bad one does not affect the others. */
 
 import { randomBytes } from "node:crypto";
-import { existsSync, readFileSync } from "node:fs";
+import { existsSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
-import { afterEach, beforeEach, expect, test } from "vitest";
+import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
 import { Archive } from "../../src/archive/archive.ts";
+import {
+  type BaseManifest,
+  baseFolder,
+  damagedIds,
+  pieceName,
+} from "../../src/archive/base-copy.ts";
 import { ArchiveKey, ArchiveKeyError } from "../../src/archive/encryption/archive-keys.ts";
 import { EncryptingStore } from "../../src/archive/encryption/encrypting-store.ts";
 import { hasProblems } from "../../src/archive/verify.ts";
 import { runProgram } from "../../src/cli/program.ts";
 import { readFileContent } from "../../src/engine/content/content-digest.ts";
+import { ContentSnapshot } from "../../src/engine/content/content-snapshot.ts";
 import { withDatabaseFile } from "../../src/engine/database-file.ts";
 import { endReplay, type ReplayBatch } from "../../src/engine/import-export/replay-jobs.ts";
 import { catalogOf } from "../../src/engine/snapshot/pack.ts";
 import { copyOne, packDatabases } from "../../src/engine/snapshot/snapshot-main.ts";
+import { namedPath } from "../../src/engine/state-machine/catalog.ts";
+import { contentCodec, verdictCodec } from "../../src/engine/state-machine/majority-verdict.ts";
+import type { Verdict } from "../../src/ports/engine.ts";
 import type { Entry } from "../../src/raft/entry.ts";
 import { decodeCommand, encodeCommand } from "../../src/wire/log-codec.ts";
-import { freshPath } from "../engine/support/engine-harness.ts";
+import { freshPath, openFaultyCore } from "../engine/support/engine-harness.ts";
 import { addColumn, damageTable, UNREBUILDABLE_COLUMN } from "../engine/support/file-faults.ts";
 import { abandoningWorker } from "../engine/support/inline-worker.ts";
 import { change, filesOf, load, on } from "../engine/support/named-harness.ts";
@@ -48,6 +58,38 @@ function write(name: string, sql = "INSERT INTO t (n) VALUES (random())"): numbe
   writer.commit();
   for (const node of cluster.nodes) node.applied = writer.log.length;
   return writer.log.length;
+}
+
+/** Logs a write with a digest that no other node finds. */
+function writeDisputed(name: string): Entry {
+  const { log } = cluster.writer;
+  const entry = log[write(name) - 1] as Entry;
+  const command = decodeCommand(entry.payload);
+  const payload = encodeCommand({ ...command, digest: command.digest + 1 });
+  log[entry.index - 1] = { ...entry, payload };
+  return entry;
+}
+
+/** Appends an entry that a node proposes on its own. */
+function propose(payload: Uint8Array): number {
+  const index = cluster.writer.log.length + 1;
+  cluster.writer.log.push({ index, term: 1, kind: "command", payload });
+  for (const node of cluster.nodes) node.applied = index;
+  return index;
+}
+
+const idOf = (name: string) =>
+  catalogOf(cluster.writer.path, true).find((row) => row.name === name)?.id ?? 0;
+
+/** Returns a worker that crashes whenever `crashes` returns true for a batch with the command at `index`. */
+function crashingAt(index: number, crashes: (batch: ReplayBatch) => boolean = () => true) {
+  return abandoningWorker((input) => {
+    const { path = "", entries = [] } = input as Partial<ReplayBatch>;
+    if (!entries.some((entry) => entry.index === index && entry.kind === "command")) return null;
+    if (!crashes(input as ReplayBatch)) return null;
+    endReplay(path);
+    return "signal SIGSEGV";
+  });
 }
 
 /** Archives a base copy, and then a write to each database. `spoil` changes the copy of one database, but not its size. */
@@ -129,7 +171,7 @@ test.each(["bad", "main"])(
     expect(marks).toEqual([[], [name], [name]]);
     const all = await cluster.restore(LATEST);
     expectRestored(all.path);
-    expect(all).toMatchObject({ lost: [], isDamaged: false });
+    expect(all).toMatchObject({ lost: [], damaged: [] });
     expect(catalogOf(all.path).map(({ fault }) => fault)).toEqual([null, null, null]);
     expectRestored((await cluster.restore(LATEST, { database: name })).path, [name]);
     const found = await cluster.verify();
@@ -191,6 +233,7 @@ test("after a copy with a damaged database another node makes the next one, and 
   cluster.keepMs = DAY_MS;
   for (const node of cluster.nodes) node.restart();
   createDatabases();
+  for (const node of cluster.nodes) node.quarantined = [idOf("bad")];
   for (const spoiled of [undefined, "bad", undefined, undefined]) {
     await archiveDay(spoiled);
     cluster.nowMs += 3_600_000;
@@ -243,12 +286,7 @@ test.each(["bad", "main"])(
   async (bad) => {
     await archiveDay();
     const { log } = cluster.writer;
-    const entry = log[write(bad) - 1] as Entry;
-    const command = decodeCommand(entry.payload);
-    log[entry.index - 1] = {
-      ...entry,
-      payload: encodeCommand({ ...command, digest: command.digest + 1 }),
-    };
+    const entry = writeDisputed(bad);
     for (const name of NAMES) write(name);
     await cluster.pass(3_000);
     const { path, lost } = await cluster.restore(LATEST);
@@ -284,13 +322,7 @@ test.each(["bad", "main"])(
     const fatal = write(bad);
     for (const name of NAMES) write(name);
     await cluster.pass(3_000);
-    const worker = abandoningWorker((input) => {
-      const { path = "", entries = [] } = input as Partial<ReplayBatch>;
-      if (!entries.some(({ index, kind }) => index === fatal && kind === "command")) return null;
-      endReplay(path);
-      return "signal SIGSEGV";
-    });
-    const { path, lost } = await cluster.restore(LATEST, { worker });
+    const { path, lost } = await cluster.restore(LATEST, { worker: crashingAt(fatal) });
     expectRestored(path, othersOf(bad));
     expect(lost).toMatchObject([
       { name: bad, reason: expect.stringContaining(`entry ${fatal} crashes the replay`) },
@@ -312,8 +344,11 @@ test("damage that the replay from an older copy reproduces is reported", async (
   const warnings = expect.arrayContaining([
     expect.stringMatching(/after the replay, database "bad" is damaged/),
   ]);
-  expect(await cluster.restore(LATEST)).toMatchObject({ isDamaged: true, warnings });
-  expect(await cluster.restore(LATEST, { database: "a" })).toMatchObject({ isDamaged: false });
+  expect(await cluster.restore(LATEST)).toMatchObject({ damaged: [{ name: "bad" }], warnings });
+  expect(await cluster.restore(LATEST, { database: "a" })).toMatchObject({ damaged: [] });
+  const { code, text } = await balsa("archive", "verify", `file://${cluster.dir}`);
+  expect(text).toMatch(/database "bad" cannot be restored at entries .*: after the replay/);
+  expect(code).toBe(1);
 });
 
 test("a database that SQLite cannot rebuild is restored to a file and to a node", async () => {
@@ -355,4 +390,120 @@ test("verify lists exactly the entries that a restore accepts, even if a databas
     );
     expect(isAccepted, `entry ${index}`).toBe(index >= first && index <= last);
   }
+});
+
+test.each(["before", "after"])(
+  "a database that is disputed in a copy has all writes at a point %s the verdict",
+  async (when) => {
+    await archiveDay();
+    const { log } = cluster.writer;
+    writeDisputed("bad");
+    const path = freshPath();
+    const follower = openFaultyCore({ path });
+    cluster.makeCopy = (_from, to) => {
+      follower.apply(log.slice(follower.state.appliedIndex));
+      return packDatabases(path, to);
+    };
+    await archiveDay();
+    const mismatch = follower.health.quarantined[0]?.mismatch as Omit<Verdict, "at">;
+    const verdict = propose(verdictCodec.encode(mismatch, idOf("bad")));
+    await cluster.pass(3_000);
+    const target = { kind: "index", index: when === "before" ? verdict - 1 : verdict } as const;
+    expectRestored((await cluster.restore(target)).path);
+    expectRestored((await cluster.restore(target, { database: "bad" })).path, ["bad"]);
+  },
+);
+
+test("retention keeps the last intact copy of a broken database, and resumes after its repair", async () => {
+  cluster.keepMs = DAY_MS;
+  cluster.node(1).restart();
+  for (const spoiled of [undefined, undefined, "bad", "bad", "bad", "bad"])
+    await archiveDay(spoiled);
+  const marks = async () => (await cluster.bases()).map((base) => damagedIds(base).length);
+  expect(await marks()).toEqual([0, 1, 1, 1, 1]);
+  expectRestored((await cluster.restore(LATEST)).path);
+  for (let day = 0; day < 4; day += 1) await archiveDay();
+  expect(await marks()).toEqual([1, 0, 0, 0, 0]);
+});
+
+test("a copy is repeated with backoff while it marks a database that the node serves", async () => {
+  await archiveDay("bad");
+  const copiesAfter = async (minutes: number) => {
+    cluster.nowMs += minutes * 60_000;
+    write("a");
+    await cluster.pass(2_000);
+    return (await cluster.bases()).length;
+  };
+  cluster.node(1).quarantined = [idOf("bad")];
+  expect(await copiesAfter(60)).toBe(1);
+  cluster.node(1).quarantined = [];
+  expect([await copiesAfter(0), await copiesAfter(6)]).toEqual([2, 2]);
+  cluster.alterCopy = () => {};
+  expect([await copiesAfter(6), await copiesAfter(60)]).toEqual([3, 3]);
+  expectRestored((await cluster.restore(LATEST, { database: "bad" })).path, ["bad"]);
+});
+
+test.each(["bad", "main"])(
+  "if loading an upload into %s crashes the replay, only that database is lost",
+  async (bad) => {
+    await archiveDay();
+    const file = freshPath();
+    await copyOne(cluster.writer.path, bad, file);
+    load(cluster.writer, "replace", bad, readFileSync(file));
+    const [fatal, id] = [cluster.writer.log.length, idOf(bad)];
+    for (const name of NAMES) write(name);
+    await cluster.pass(3_000);
+    const worker = crashingAt(fatal, ({ path, failed }) => {
+      if (failed?.some((one) => one.id === id)) return false;
+      writeFileSync(namedPath(path, id), readFileSync(file));
+      return true;
+    });
+    expectRestored((await cluster.restore(LATEST, { worker, database: "a" })).path, ["a"]);
+    const { path, lost } = await cluster.restore(LATEST, { worker });
+    expectRestored(path, othersOf(bad));
+    expect(lost).toMatchObject([{ name: bad }]);
+  },
+);
+
+test.each(["corrupt", "missing"])("a %s piece affects only the database in it", async (how) => {
+  write("bad", "INSERT INTO t VALUES (zeroblob(1.5e6))");
+  const spoilNewest = async () => {
+    const base = (await cluster.bases()).at(-1) as BaseManifest;
+    const { offset = 0 } =
+      (await cluster.archive.openBase(base).named()).find(({ name }) => name === "bad") ?? {};
+    const piece = pieceName(base.pieceEnds.findIndex((end) => end > offset));
+    const path = join(cluster.dir, CLUSTER, "base", baseFolder(base), piece);
+    if (how === "missing") rmSync(path);
+    else writeFileSync(path, readFileSync(path).fill(1, 100, 200));
+  };
+  await archiveDay();
+  await spoilNewest();
+  const { path, lost } = await cluster.restore(LATEST);
+  expectRestored(path, othersOf("bad"));
+  expect(lost).toMatchObject([{ name: "bad" }]);
+  expect(await cluster.verify()).toMatchObject({
+    damaged: [expect.stringContaining("cannot be used")],
+    gaps: [],
+    unrestorable: [{ database: "bad" }],
+  });
+
+  await archiveDay();
+  await archiveDay();
+  await spoilNewest();
+  expectRestored((await cluster.restore(LATEST)).path);
+});
+
+test("a content check reads only the databases with a logged digest, and its crash fails no restore", async () => {
+  await archiveDay();
+  const begun = propose(contentCodec.encode({ index: 0, digest: "", from: 0 }));
+  const digest = JSON.stringify({ [idOf("a")]: digestsIn(cluster.writer.path, ["a"])[0] });
+  propose(contentCodec.encode({ index: begun, digest }));
+  await cluster.pass(3_000);
+  const reads = vi.spyOn(ContentSnapshot.prototype, "readSome");
+  onTestFinished(() => reads.mockRestore());
+  await cluster.restore(LATEST);
+  expect(reads.mock.results.map(({ value }) => [...value.keys()])).toEqual([[idOf("a")]]);
+  const restored = await cluster.restore(LATEST, { worker: crashingAt(begun) });
+  expect(restored).toMatchObject({ index: begun + 1, verifiedIndex: null, lost: [] });
+  expectRestored(restored.path);
 });

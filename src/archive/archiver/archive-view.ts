@@ -144,12 +144,12 @@ export class ArchiveView {
 
   async #listCopies(from: BaseManifest | null): Promise<Copies> {
     const copies = await listCopies(this.archive, new Map(), from);
-    const { usable, indexes, forks, lastKey } = copies;
-    const base = usable.at(-1) ?? null;
+    const { complete, indexes, forks, lastKey } = copies;
+    const base = complete.at(-1) ?? null;
     requireReadable(copies, base?.index);
     const isDamaged = (indexes.at(-1) ?? 0) > (base?.index ?? 0);
     // The first copy declares all earlier entries as missing, but that is not a gap.
-    const gaps = usable.slice(1).filter(({ missing }) => missing !== null).length;
+    const gaps = complete.slice(1).filter(({ missing }) => missing !== null).length;
     return { base, isDamaged, lastKey, forks, gaps };
   }
 

@@ -1,8 +1,9 @@
 /** The active half of an archiver. It decides when it is this node's turn to upload, and uploads log objects and base copies. */
 
 import type { LocalStatus } from "../../ports/node-service.ts";
+import { backoffMs } from "../../std/backoff.ts";
 import { messageOf } from "../../std/error-message.ts";
-import { damagedIds } from "../base-copy.ts";
+import { type BaseManifest, damagedIds } from "../base-copy.ts";
 import { LOG_OBJECT_BYTES } from "../log-object.ts";
 import type { ArchiveMonitor } from "./archive-monitor.ts";
 import type { ReadDepth } from "./archive-view.ts";
@@ -32,6 +33,8 @@ const DUTY_MS = 600_000;
 /** A new base copy is due after this much time or this many entries, which bounds the replay during a restore. */
 const BASE_MS = 86_400_000;
 const BASE_ENTRIES = 20_000_000;
+/** The first delay before a copy with a damaged database is repeated. It doubles while the new copies have damage too. */
+const REPEAT_MS = 300_000;
 
 export class ArchiveWriter {
   readonly bases: BaseUploader;
@@ -39,6 +42,8 @@ export class ArchiveWriter {
   readonly #lifecycle: Lifecycle;
   readonly monitor: ArchiveMonitor;
   #duty: Duty = { kind: "ranked" };
+  /** The number of copies that have called for a repetition since the last one without damage, and the index of the newest. */
+  #repeats = { count: 0, index: 0 };
   /** When this node last uploaded a log object. */
   uploadedAtMs = Number.NEGATIVE_INFINITY;
   /** When the newest base copy became due for replacement, or null if it is current. */
@@ -148,8 +153,19 @@ export class ArchiveWriter {
     const { base, isDamaged } = this.monitor.view.copies;
     if (base === null || appliedIndex <= base.index) return false;
     if (isDamaged || this.monitor.isReplaced(base)) return true;
-    const isOld = Math.abs(this.#parts.environment.wallMs() - base.madeAtMs) >= BASE_MS;
+    const isOld =
+      Math.abs(this.#parts.environment.wallMs() - base.madeAtMs) >= this.#lifetimeMs(base);
     return isOld || appliedIndex - base.index >= BASE_ENTRIES || this.monitor.hasNewEngine;
+  }
+
+  /** Returns the age at which a copy is replaced. It is lower if this node serves a database that is damaged in the copy. */
+  #lifetimeMs(base: BaseManifest): number {
+    const ids = damagedIds(base);
+    if (ids.length === 0) this.#repeats.count = 0;
+    if (ids.every((id) => this.#parts.isQuarantined(id))) return BASE_MS;
+    if (this.#repeats.index !== base.index)
+      this.#repeats = { count: this.#repeats.count + 1, index: base.index };
+    return backoffMs(REPEAT_MS, this.#repeats.count - 1, BASE_MS);
   }
 
   /** Publishes the uploaded base copy, if there is one, and starts a new copy if one is due. */

@@ -20,6 +20,8 @@ export interface ArchiverParts {
   originIndex(): LogIndex;
   /** See `DatabaseHealth`. */
   rebuiltIndex?(): LogIndex;
+  /** Whether a database is out of service on this node. */
+  isQuarantined(id: number): boolean;
   /** Maximum delay before an entry is uploaded. */
   readonly intervalMs: number;
   /** Maximum payload bytes of unarchived entries that the log retains. */

@@ -23,22 +23,17 @@ function firstToKeep(bases: readonly BaseManifest[], keepMs: number): BaseManife
   const oldestMs = timeOfCopy(newest) - keepMs - GRACE_MS;
   let first = 0;
   // A copy is needed until its successor is old enough to cover the whole retention period.
-  while (first < Math.min(REMOVED_MAX, bases.length - BASES_MIN)) {
+  while (first < bases.length - BASES_MIN) {
     const next = bases[first + 1];
     if (next === undefined || timeOfCopy(next) > oldestMs) break;
     first += 1;
   }
-  // A database that is damaged in one copy is restored from the copy before it.
-  const before = bases.slice(first - 1, first).flatMap(damagedIds);
-  if (
-    first > 0 &&
-    bases
-      .slice(first, first + 1)
-      .flatMap(damagedIds)
-      .some((id) => !before.includes(id))
-  )
-    first -= 1;
-  const kept = bases[first];
+  // A database that is damaged in that copy is restored from the newest earlier one that has it intact.
+  const damaged = bases.slice(0, first + 1).map(damagedIds);
+  const sources = (damaged[first] ?? []).map((id) =>
+    damaged.findLastIndex((ids) => !ids.includes(id)),
+  );
+  const kept = bases[Math.max(0, Math.min(first, REMOVED_MAX, ...sources))];
   // If that copy is more recent, the objects before it are still within the retention period, even if they look damaged.
   return kept !== undefined && timeOfCopy(kept) <= oldestMs ? kept : null;
 }
@@ -47,7 +42,7 @@ function firstToKeep(bases: readonly BaseManifest[], keepMs: number): BaseManife
 export async function removeExpired(archive: Archive, keepMs: number): Promise<void> {
   const copies = await listCopies(archive);
   requireReadable(copies);
-  const { usable: bases, forks } = copies;
+  const { complete: bases, forks } = copies;
   // After a fork, the newer copies may belong to the wrong cluster.
   if (forks.length > 0) return;
   const first = firstToKeep(bases, keepMs);

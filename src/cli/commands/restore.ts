@@ -196,24 +196,26 @@ async function restore(
       const result = await restoreFiles({ ...task, database, worker }, part, output, signal);
       if (options.database === undefined) warnAboutNamed(countNamed(part), output);
       extractDatabase(part, database);
-      if (result.isDamaged) makePlainInPlace(part);
-      const warning = result.isDamaged ? null : await toPlainFile(worker, part, database);
+      const isDamaged = result.damaged.length > 0;
+      if (isDamaged) makePlainInPlace(part);
+      const warning = isDamaged ? null : await toPlainFile(worker, part, database);
       await checkInterrupt(signal);
       if (warning === null) return result;
       output.err(`warning: ${warning}\n`);
       return { ...result, warnings: [...result.warnings, warning] };
     }),
   );
-  const what = restored.isDamaged ? "the DAMAGED database" : "the database";
+  const isDamaged = restored.damaged.length > 0;
+  const what = isDamaged ? "the DAMAGED database" : "the database";
   reportRestore(`${file}: ${what}`, restored, { ...options, path }, output);
-  if (!restored.isDamaged) return EXIT.ok;
+  if (!isDamaged) return EXIT.ok;
   output.err(`to save what is readable, run: sqlite3 ${file} .recover | sqlite3 repaired.db\n`);
   return EXIT.failed;
 }
 
 /** Names the databases that a new cluster lacks. @returns `failed` if one is damaged or unintentionally missing */
 export function reportLost(
-  { lost, isDamaged }: Restored,
+  { lost, damaged }: Restored,
   without: readonly string[],
   output: Output,
 ): ExitCode {
@@ -221,7 +223,9 @@ export function reportLost(
     output.err(
       `database "${name}" was NOT restored, and is out of service until it is replaced or dropped: ${reason}\n`,
     );
-  return isDamaged || lost.some(({ name }) => !without.includes(name)) ? EXIT.failed : EXIT.ok;
+  return damaged.length > 0 || lost.some(({ name }) => !without.includes(name))
+    ? EXIT.failed
+    : EXIT.ok;
 }
 
 interface Task extends AcceptedRisks {
@@ -322,7 +326,8 @@ export function reportRestore(
   { json = false, path }: { readonly json?: boolean; readonly path?: string },
   output: Output,
 ): void {
-  const { index, timeMs, plan, next, verifiedIndex, warnings, isDamaged: damaged } = restored;
+  const { index, timeMs, plan, next, verifiedIndex, warnings } = restored;
+  const damaged = restored.damaged.length > 0;
   const time = formatTime(timeMs);
   if (json) {
     const replayed = index - plan.base.index;

@@ -103,6 +103,14 @@ export class ContentSnapshot {
     return { ...digests, index: this.#index, ...(next !== undefined && { next }) };
   }
 
+  /** Reads only the selected databases of this round, unless they are unusable. @returns their digests by id */
+  readSome(isSelected: (id: number) => boolean): Map<number, ContentDigests> {
+    const found = new Map<number, ContentDigests>();
+    for (const { id, database } of this.#databases)
+      if (database !== null && isSelected(id)) found.set(id, digestsOf(readAll(database, "", {})));
+    return found;
+  }
+
   #readMain(events: ContentEvents): ContentDigests {
     const ids = this.#catalog.map(({ name, id }) => [name, `${id}`] as const);
     const catalog = combineDigests(digestsOf(readAll(this.#catalogFile, "", {})).all, ids);

@@ -6,7 +6,7 @@
 
 import { BalsaError } from "../../model/errors.ts";
 import type { KnownExtension } from "../../model/extension.ts";
-import type { Quarantine } from "../../model/quarantine.ts";
+import type { Quarantine, QuarantineRequest } from "../../model/quarantine.ts";
 import type { ClusterSettings } from "../../model/settings.ts";
 import type { DigestMismatch, Verdict } from "../../ports/engine.ts";
 import type { Entry, EntryId, LogIndex } from "../../raft/entry.ts";
@@ -116,6 +116,10 @@ export class LogReplay {
     for (const id of ids) this.#skipped.add(id);
   }
 
+  quarantine(requests: readonly QuarantineRequest[]): void {
+    this.#engine.quarantine(requests);
+  }
+
   /** Applies a majority verdict to the database that has diverged, or else to the following entries of the catalog. */
   settle(verdict: Verdict): void {
     const { quarantined } = this.#engine.health;
@@ -138,11 +142,10 @@ export class LogReplay {
     if (this.#check?.index !== index) return;
     const { snapshot } = this.#check;
     const expected: Record<number, string | undefined> = JSON.parse(digest);
-    const found = new Map<number, string | null>();
-    snapshot.read({ database: (id, digests) => found.set(id, digests?.content ?? null) });
+    // A database without a logged digest may be too costly to read.
+    const found = snapshot.readSome((id) => expected[id] !== undefined && !this.#skipped.has(id));
     this.#endSnapshot();
-    for (const [id, content] of found) {
-      if (expected[id] === undefined || this.#skipped.has(id)) continue;
+    for (const [id, { content }] of found) {
       const reason =
         `the content before entry ${index} differs from that of the cluster: ` +
         `its digest is ${content} instead of ${expected[id]}`;

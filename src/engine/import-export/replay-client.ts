@@ -3,15 +3,16 @@
  * needed. A database whose entry crashes the worker is quarantined, and the replay continues without it.
  */
 
-import type { Quarantine } from "../../model/quarantine.ts";
+import type Database from "better-sqlite3";
+import type { Quarantine, QuarantineRequest } from "../../model/quarantine.ts";
 import type { DigestMismatch, Verdict } from "../../ports/engine.ts";
 import type { Entry, EntryId, LogIndex } from "../../raft/entry.ts";
 import { commitTimeOf, decodeCommand } from "../../wire/log-codec.ts";
 import { withDatabaseFile } from "../database-file.ts";
 import { EngineFault } from "../engine-fault.ts";
 import { Abandoned, type FileWorker } from "../file-worker/file-worker-client.ts";
-import { quarantineIn } from "../snapshot/catalog-file.ts";
-import { catalogPath } from "../state-machine/catalog.ts";
+import { removeDatabaseFiles } from "../snapshot/pack.ts";
+import { Catalog, catalogPath, namedPath } from "../state-machine/catalog.ts";
 
 /** Which databases a replay skips. */
 export interface ReplayScope {
@@ -30,6 +31,21 @@ export interface ReplayOutage {
 }
 
 const NO_PAYLOAD = new Uint8Array(0);
+
+const asNoop = (entry: Entry): Entry => ({ ...entry, kind: "noop", payload: NO_PAYLOAD });
+
+/**
+ * Quarantines a database whose entries a replay skips. This replaces any earlier fault, because a verdict would return a
+ * diverged database to service without those entries.
+ */
+export function quarantineSkipped(
+  catalogFile: Database.Database,
+  id: number,
+  reason: string,
+): void {
+  const catalog = new Catalog(catalogFile);
+  if (catalog.byId(id) !== undefined) catalog.quarantine.set(id, { cause: "corrupt", reason });
+}
 
 export class ReplayClient {
   readonly #worker: FileWorker;
@@ -79,32 +95,44 @@ export class ReplayClient {
     for (const entry of entries) {
       if (entry.index <= this.at.index) continue;
       const single = await this.#send([entry]);
-      const mismatch = single instanceof Abandoned ? await this.#quarantine(entry, single) : single;
+      const mismatch = single instanceof Abandoned ? await this.#avoidCrash(entry, single) : single;
       if (mismatch !== null) return mismatch;
     }
     return null;
   }
 
-  async #quarantine(entry: Entry, { reason: why }: Abandoned): Promise<DigestMismatch | null> {
-    const id = entry.kind === "command" ? decodeCommand(entry.payload).database : undefined;
+  /** Applies an entry that has crashed the worker, without the part that may have caused the crash. */
+  async #avoidCrash(entry: Entry, { reason: why }: Abandoned): Promise<DigestMismatch | null> {
+    const { action, database } = entry.kind === "command" ? decodeCommand(entry.payload) : {};
+    // A content check changes nothing, so its databases only remain unverified.
+    if (action?.kind === "content") return this.#sendOrThrow([asNoop(entry)]);
+    const id = action?.kind === "catalog" ? action.id : database;
     const reason = `entry ${entry.index} crashes the replay: ${why}`;
-    if (id === undefined) throw new EngineFault(`in the catalog, ${reason}`);
-    withDatabaseFile(catalogPath(this.#path), {}, (file) => quarantineIn(file, [{ id, reason }]));
+    if (id === undefined || id === 0) throw new EngineFault(`in the catalog, ${reason}`);
+    withDatabaseFile(catalogPath(this.#path), {}, (file) => quarantineSkipped(file, id, reason));
+    // A partly loaded file must not become the new content of main.
+    removeDatabaseFiles(namedPath(this.#path, id));
     this.#skipped.add(id);
-    return this.#sendOrThrow([entry]);
+    return this.#sendOrThrow([entry], [{ id, cause: "failed", reason }]);
   }
 
-  async #sendOrThrow(entries: readonly Entry[]): Promise<DigestMismatch | null> {
-    const result = await this.#send(entries);
+  async #sendOrThrow(
+    entries: readonly Entry[],
+    failed: readonly QuarantineRequest[] = [],
+  ): Promise<DigestMismatch | null> {
+    const result = await this.#send(entries, failed);
     if (result instanceof Abandoned) throw new EngineFault(result.reason);
     return result;
   }
 
-  async #send(all: readonly Entry[]): Promise<DigestMismatch | null | Abandoned> {
+  async #send(
+    all: readonly Entry[],
+    failed: readonly QuarantineRequest[] = [],
+  ): Promise<DigestMismatch | null | Abandoned> {
     const entries = all.map((entry) => this.#narrow(entry));
     const skipped = [...this.#skipped].slice(this.#sentSkipped);
-    const step = { path: this.#path, entries, skipped, verdict: this.#verdict };
-    // Every entry has finished on a leader, so it needs no budget.
+    const step = { path: this.#path, entries, skipped, failed, verdict: this.#verdict };
+    // Every entry has finished on a leader, and every logged digest on a node, so they need no budget.
     const result = await this.#worker.attempt("replayEntries", step, null);
     this.#sentSkipped = result instanceof Abandoned ? 0 : this.#skipped.size;
     if (result instanceof Abandoned) return result;
@@ -133,7 +161,7 @@ export class ReplayClient {
     }
     if (database === undefined || !this.#skipped.has(database)) return entry;
     this.#skippedMs = Math.max(this.#skippedMs, commitTimeOf(command));
-    return { ...entry, kind: "noop", payload: NO_PAYLOAD };
+    return asNoop(entry);
   }
 
   /** Like `LogReplay.settle`. It takes effect with the next call to `apply`. */

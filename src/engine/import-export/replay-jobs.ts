@@ -1,7 +1,7 @@
 /** The jobs with which a file worker replays the log. replay-client.ts sends them. */
 
 import type { KnownExtension } from "../../model/extension.ts";
-import type { Quarantine } from "../../model/quarantine.ts";
+import type { Quarantine, QuarantineRequest } from "../../model/quarantine.ts";
 import type { DigestMismatch, Verdict } from "../../ports/engine.ts";
 import type { Entry, EntryId } from "../../raft/entry.ts";
 import { EngineFault } from "../engine-fault.ts";
@@ -13,6 +13,8 @@ export interface ReplayBatch {
   readonly entries: readonly Entry[];
   /** The ids of further databases whose entries are left out. */
   readonly skipped: readonly number[];
+  /** The databases to quarantine first, or as soon as an entry creates them. */
+  readonly failed: readonly QuarantineRequest[];
   readonly verdict: Verdict | null;
 }
 
@@ -28,13 +30,14 @@ export type ReplayedBatch =
 const replays = new Map<string, LogReplay>();
 
 export function replayEntries(
-  { path, entries, skipped, verdict }: ReplayBatch,
+  { path, entries, skipped, failed, verdict }: ReplayBatch,
   extensions: readonly KnownExtension[],
 ): ReplayedBatch {
   try {
     const replay = replays.get(path) ?? new LogReplay(path, extensions);
     replays.set(path, replay);
     replay.skip(skipped);
+    if (failed.length > 0) replay.quarantine(failed);
     if (verdict !== null) replay.settle(verdict);
     const mismatch = replay.apply(entries);
     return { kind: "applied", at: replay.at, mismatch, quarantined: replay.quarantined };

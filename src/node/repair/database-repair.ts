@@ -132,6 +132,10 @@ export class DatabaseRepair {
     return this.#health.rebuiltIndex;
   }
 
+  isQuarantined(id: number): boolean {
+    return this.#health.quarantined.some((one) => one.id === id);
+  }
+
   get #nowMs(): number {
     return this.#parts.environment.monotonicMs();
   }
