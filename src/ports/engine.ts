@@ -106,7 +106,7 @@ export interface SpaceLimit {
 /** The named databases that need attention on this node (docs/decisions/quarantine.md). */
 export interface DatabaseHealth {
   readonly quarantined: readonly (Quarantine & { readonly failedRepair?: FailedRepair })[];
-  /** The copies that this node gave up without a majority against them, until an operator deletes them. */
+  /** The copies that this node gave up although they may have been the right ones, until an operator deletes them. */
   readonly setAside: readonly { readonly name: string; readonly path: string }[];
   /** The archive needs a base copy at or after this index, because a replay might not reproduce a repair. */
   readonly rebuiltIndex: LogIndex;
@@ -266,6 +266,8 @@ export interface Engine {
   install(mark: EntryId, done: (error: Error | null) => void): void;
   /** Like `install`, but keeps the log, in which this entry must be durable. After a crash, the swap is completed at startup. */
   exchange(mark: EntryId, done: (error: Error | null) => void): void;
+  /** Returns the database that an encoded batch repairs, or null if it does anything else. */
+  readonly repairedName: (batch: Uint8Array) => string | null;
   /** Encoding of verdicts in the log. */
   readonly verdicts: VerdictCodec;
   /** Encoding of content checks in the log. */

@@ -32,10 +32,15 @@ export function decodeCatalogChange(batch: Uint8Array): CatalogChange {
   );
 }
 
-/** Returns the database that an encoded balsa.v1.Batch repairs, or null if it does anything else. @throws BalsaError */
+/** Returns the database that an encoded balsa.v1.Batch repairs, or null if it does anything else or is malformed. */
 export function repairedName(batch: Uint8Array): string | null {
-  const change = isCatalogChange(batch) ? decodeCatalogChange(batch) : null;
-  return change?.verb === "repair" ? change.name : null;
+  if (!isCatalogChange(batch)) return null;
+  try {
+    const { verb, name } = decodeCatalogChange(batch);
+    return verb === "repair" ? name : null;
+  } catch {
+    return null;
+  }
 }
 
 /** Returns the id of a move. Only the mover knows the secret until the source releases the database, so it proves the release. */

@@ -7,7 +7,7 @@ import { databaseRepairing, type Fault } from "../../src/model/quarantine.ts";
 import { DatabaseRepair } from "../../src/node/repair/database-repair.ts";
 import type { DatabaseFetchEvents } from "../../src/ports/snapshot.ts";
 import type { RaftStatus } from "../../src/raft/effect.ts";
-import { votersOnly } from "../../src/raft/entry.ts";
+import { type Configuration, votersOnly } from "../../src/raft/entry.ts";
 import type { Finding } from "../../src/wire/generated/messages.ts";
 import { Clock, silent } from "./fakes.ts";
 
@@ -22,13 +22,23 @@ const CHANGED: Fault = { cause: "changed", reason: "" };
 let clock: Clock;
 let events: string[];
 let fetch: DatabaseFetchEvents | undefined;
-let state: { leader: number; applied: number; origin: number };
+let state: {
+  leader: number;
+  applied: number;
+  origin: number;
+  voters: number[];
+  learners: number[];
+};
 let repair: DatabaseRepair;
 
 beforeEach(() => {
   [clock, events, fetch] = [new Clock(), [], undefined];
-  state = { leader: 1, applied: 10, origin: 0 };
+  state = { leader: 1, applied: 10, origin: 0, voters: [1, 2, 3], learners: [] };
   const role = () => (state.leader === 1 ? "leader" : "follower");
+  const configuration = (): Configuration => ({
+    ...votersOnly(state.voters),
+    learners: state.learners,
+  });
   repair = new DatabaseRepair({
     id: 1,
     environment: clock.environment,
@@ -49,7 +59,7 @@ beforeEach(() => {
           role: role(),
           leader: state.leader,
           currentTerm: 1,
-          configuration: votersOnly([1, 2, 3]),
+          configuration: configuration(),
         }) as RaftStatus,
       propose: () => {
         events.push("verdict");
@@ -171,6 +181,46 @@ test("a database is broken once every voter has quarantined it, and a changed fi
     "DATABASE_BROKEN",
     [],
   ]);
+});
+
+test("an administrator's repair waits for the answer of every member, and is refused while one is away", () => {
+  state.learners = [4];
+  quarantine(CHANGED);
+  answer(2, "unknown");
+  expect(repair.refuseRepair("a")?.code).toBe("DATABASE_REPAIRING");
+  pass(5_500);
+  expect(repair.refuseRepair("a")).toMatchObject({
+    code: "REFUSED",
+    message: expect.stringContaining("node 3 does not answer"),
+  });
+  answer(3, "unknown");
+  expect(repair.refuseRepair("a")?.message).toContain("node 4 does not answer");
+  answer(4, "notYet");
+  expect(repair.refuseRepair("a")?.code).toBe("DATABASE_REPAIRING");
+  answer(4, "unknown");
+  expect(repair.refuseRepair("a")).toBeNull();
+});
+
+test("an administrator's repair is refused if a learner has the database in service, and the leader fetches that copy", () => {
+  state.learners = [4];
+  quarantine(CHANGED);
+  answer(4, "agrees");
+  answer(2, "unknown");
+  expect(events).toEqual([]);
+  answer(3, "unknown");
+  expect(repair.refuseRepair("a")).toMatchObject({
+    code: "REFUSED",
+    message: expect.stringContaining("node 4 has it in service"),
+  });
+  fetch?.offered();
+  pass(2_100);
+  expect(events).toEqual(["fetch from 4"]);
+});
+
+test("a single node accepts an administrator's repair at once", () => {
+  state.voters = [1];
+  quarantine(CHANGED);
+  expect(repair.refuseRepair("a")).toBeNull();
 });
 
 test("a file that crashes the writer is tried again only three times", () => {

@@ -13,6 +13,7 @@ import { Writes } from "../../src/node/write/writes.ts";
 import type { WriteRequest } from "../../src/node/writer-driver/write-request.ts";
 import type { WriterDriver } from "../../src/node/writer-driver/writer-driver.ts";
 import type { BeginCall, RunningTransaction } from "../../src/ports/node-service.ts";
+import { encodeCatalogChange } from "../../src/wire/catalog-codec.ts";
 import { Clock, FakeEngine, FakeLog, makeDriver, request } from "./fakes.ts";
 
 const NOTHING = new Uint8Array(0);
@@ -87,6 +88,8 @@ describe("an interactive transaction", () => {
       readers: engine.readers,
       refuseWrite: () => null,
       refuseRead: () => null,
+      refuseRepair: (batch) =>
+        engine.repairedName(batch) === "a" ? failure("REFUSED", "not a") : null,
     });
     driver.start(() => {});
     engine.writer.ready(0);
@@ -106,6 +109,18 @@ describe("an interactive transaction", () => {
     logMs = null;
     const begun = engine.writer.jobs.filter(({ action }) => action.kind === "begin");
     expect(begun.map(({ timeMs }) => timeMs)).toEqual([1_000, 1_000, 2_000]);
+  });
+
+  it("a repair that the node refuses never reaches the writer, unlike other changes to the catalog", () => {
+    const refusals: string[] = [];
+    const sink = { done() {}, failed: ({ message }: Failure) => void refusals.push(message) };
+    const call = { session: 0, sequence: 0, acknowledgedThrough: 0, timeoutMs: 0, user: "" };
+    for (const verb of ["repair", "drop"] as const) {
+      const batch = encodeCatalogChange({ verb, name: "a" });
+      writes.execute({ ...call, action: { kind: "batch", batch } }, sink);
+    }
+    clock.advance(1);
+    expect([refusals, engine.writer.jobs.length]).toEqual([["not a"], 1]);
   });
 
   /** The requests that are waiting for the node to confirm its leadership. */

@@ -29,6 +29,7 @@ import type {
   SnapshotDigests,
 } from "../../src/ports/snapshot.ts";
 import type { Configuration, Entry, EntryId, LogIndex } from "../../src/raft/entry.ts";
+import { repairedName } from "../../src/wire/catalog-codec.ts";
 import { readCommitTime } from "../../src/wire/log-codec.ts";
 import type { BlobRow } from "./checkers/whole-blobs.ts";
 import type { SimEnvironment } from "./environment.ts";
@@ -114,6 +115,7 @@ export interface SimSnapshot {
 export class SimEngine implements Engine, ContentReader {
   readonly readers: Readers;
   readonly verdicts = verdictCodec;
+  readonly repairedName = repairedName;
   readonly readCommitTime = readCommitTime;
   readonly contents = contentCodec;
   /** Called when SQLite has committed up to this entry. */

@@ -1,12 +1,12 @@
 /**
  * Decides how to repair the databases that this node has quarantined (docs/decisions/quarantine.md).
  *
- * The node asks the other voters about each one, and fetches it from a voter that has it in service. If an entry had other
+ * The node asks the other members about each one, and fetches it from one that has it in service. If an entry had other
  * effects here than on its leader, the voters' answers first decide which side is wrong.
  */
 
 import { type Failure, failure, toFailure } from "../../model/errors.ts";
-import { type Problem, problem } from "../../model/problems.ts";
+import { type Problem, problem, runbookOf } from "../../model/problems.ts";
 import {
   databaseBroken,
   type Quarantine,
@@ -18,7 +18,7 @@ import type { Environment, Logger } from "../../ports/environment.ts";
 import type { DatabaseChecker, SnapshotFetcher } from "../../ports/snapshot.ts";
 import type { Transport } from "../../ports/transport.ts";
 import type { LogIndex, NodeId } from "../../raft/entry.ts";
-import { isVoter, voterIds } from "../../raft/quorum.ts";
+import { isMember, isVoter, memberIds, voterIds } from "../../raft/quorum.ts";
 import { backoffMs } from "../../std/backoff.ts";
 import type { Finding } from "../../wire/generated/messages.ts";
 import type { RaftLoop } from "../consensus/raft-loop.ts";
@@ -79,7 +79,7 @@ type Plan =
   | { readonly kind: "fetch"; readonly sources: readonly NodeId[]; readonly isDisputed: boolean }
   /** Answers or a verdict are still to come. */
   | { readonly kind: "wait" }
-  /** No voter has a copy that this node could take. */
+  /** No node has a copy that this node could take. */
   | { readonly kind: "none" };
 
 interface Answer {
@@ -110,7 +110,7 @@ export class DatabaseRepair {
   #health: DatabaseHealth = { quarantined: [], setAside: [], rebuiltIndex: 0 };
   /** By id, and ordered by the time of their last question. */
   readonly #outages = new Map<number, Outage>();
-  /** The voters' latest findings, by database id. */
+  /** The members' latest findings, by database id. */
   readonly #answers = new Map<number, Map<NodeId, Answer>>();
   /** The databases that were repaired recently, by id. */
   readonly #repaired = new Map<
@@ -216,12 +216,42 @@ export class DatabaseRepair {
     return { ...why, facts };
   }
 
+  /**
+   * Returns why an administrator may not accept this node's copy of a database now, or null. Such a repair is not logged, so a
+   * node that has the database in service would keep its own content.
+   */
+  refuseRepair(name: string): Failure | null {
+    const { id, raft } = this.#parts;
+    const outage = [...this.#outages.values()].find(({ quarantine }) => quarantine.name === name);
+    if (outage === undefined) return null;
+    const findings = this.#findings(outage.quarantine.id, outage.index);
+    const others = memberIds(raft.status().configuration).filter((member) => member !== id);
+    const refused = (why: string) =>
+      failure(
+        "REFUSED",
+        `cannot repair database "${name}" from the leader's copy: ${why}, or replace the database ` +
+          `(${runbookOf("DATABASE_BROKEN")})`,
+      );
+    const healthy = others.find((member) => findings.get(member) === AS_LOGGED);
+    if (healthy !== undefined)
+      return refused(`node ${healthy} has it in service. Wait for the automatic repair`);
+    const pending = others.filter((member) => !findings.has(member));
+    if (pending.length === 0) return null;
+    const away = pending.find((node) => this.#recentAnswer(outage.quarantine.id, node) === null);
+    if (away !== undefined && this.#nowMs - outage.sinceMs > LONG_MS)
+      return refused(
+        `node ${away} does not answer, and may have a healthy copy. Start or remove that node`,
+      );
+    const message = `node ${pending.join(" and ")} has not yet reported on its copy of database "${name}"`;
+    return failure("DATABASE_REPAIRING", message);
+  }
+
   // --- findings ---------------------------------------------------------------------------------------------------
 
   received(from: NodeId, database: number, finding: Finding): void {
     const { transport, raft } = this.#parts;
     if (finding.asks) transport.sendFinding(from, this.#ownFinding(database, finding.index));
-    if (!isVoter(raft.status().configuration, from)) return;
+    if (!isMember(raft.status().configuration, from)) return;
     const answers = this.#answers.get(database) ?? new Map<NodeId, Answer>();
     const { index: own = finding.index } = this.#outages.get(database) ?? {};
     // A question about another entry says nothing new, unless it reveals that the sender's copy is out of service.
@@ -244,23 +274,27 @@ export class DatabaseRepair {
     return { ...about, kind: "notYet" };
   }
 
-  /** Returns the recent findings of all voters on an entry, including this node's. */
+  /** Returns the recent findings of all members on an entry, including this node's. */
   #findings(database: number, index: LogIndex): Map<NodeId, FindingKey> {
     const { id, raft } = this.#parts;
     const found = new Map<NodeId, FindingKey>();
-    for (const voter of voterIds(raft.status().configuration)) {
-      const answer = this.#answers.get(database)?.get(voter);
-      const isRecent = answer !== undefined && this.#nowMs - answer.atMs < ANSWER_LASTS_MS;
+    for (const member of memberIds(raft.status().configuration)) {
       const finding =
-        voter === id ? this.#ownFinding(database, index) : isRecent ? answer.finding : null;
+        member === id ? this.#ownFinding(database, index) : this.#recentAnswer(database, member);
       if (finding === null) continue;
       const isOther = finding.index !== index;
       const key = keyOfPeer(
         isOther ? { ...finding, kind: finding.asks ? "unknown" : "notYet" } : finding,
       );
-      if (key !== null) found.set(voter, key);
+      if (key !== null) found.set(member, key);
     }
     return found;
+  }
+
+  #recentAnswer(database: number, from: NodeId): Finding | null {
+    const answer = this.#answers.get(database)?.get(from);
+    const isRecent = answer !== undefined && this.#nowMs - answer.atMs < ANSWER_LASTS_MS;
+    return isRecent ? answer.finding : null;
   }
 
   /** On the leader, logs a verdict if a majority has found these effects for the entry. */
@@ -291,9 +325,12 @@ export class DatabaseRepair {
       if (vote.kind === "majority" ? vote.key !== AS_LOGGED : !isComplete) return { kind: "wait" };
       isDisputed = vote.kind !== "majority";
     }
-    const sources = [...findings]
-      .filter(([voter, key]) => key === AS_LOGGED && quarantine.sources?.includes(voter) !== false)
-      .map(([voter]) => voter);
+    const healthy = [...findings]
+      .filter(([node, key]) => key === AS_LOGGED && quarantine.sources?.includes(node) !== false)
+      .map(([node]) => node);
+    const voters = healthy.filter((node) => isVoter(configuration, node));
+    // A learner is the last resort, because it may be far away.
+    const sources = voters.length === 0 && isComplete ? healthy : voters;
     // The leader is the busiest node, but without a majority, its copy is the one that has answered the clients.
     const rank = (voter: NodeId) => Number((voter === leader) !== isDisputed);
     sources.sort((one, other) => rank(one) - rank(other));
@@ -343,7 +380,7 @@ export class DatabaseRepair {
     this.#outages.delete(database);
     this.#outages.set(database, outage);
     const own = this.#ownFinding(database, outage.index);
-    for (const to of voterIds(raft.status().configuration))
+    for (const to of memberIds(raft.status().configuration))
       if (to !== id) transport.sendFinding(to, { ...own, asks: true });
   }
 
@@ -421,7 +458,8 @@ export class DatabaseRepair {
   #handOver({ quarantine }: Outage, to: NodeId): void {
     const { finding } = this.#answers.get(quarantine.id)?.get(to) ?? {};
     const isBetter = finding?.kind === "agrees" && finding.digest < this.#outages.size;
-    if (isBetter && this.#parts.raft.status().role === "leader") this.#parts.handOver(to);
+    const { role, configuration } = this.#parts.raft.status();
+    if (isBetter && role === "leader" && isVoter(configuration, to)) this.#parts.handOver(to);
   }
 
   // --- status -----------------------------------------------------------------------------------------------------
@@ -446,7 +484,7 @@ export class DatabaseRepair {
         return problem("DATABASE_REPAIRING", message, "start all voters, and wait for the repair");
       });
     const setAside = this.#health.setAside.slice(0, PROBLEMS_MAX).map(({ name, path }) => {
-      const message = `no majority agreed on the content of database "${name}", so node ${id} has set its copy aside`;
+      const message = `node ${id} has set aside a copy of database "${name}" that may have been the right one`;
       return problem("DATABASE_SET_ASIDE", message, `examine ${path}, and then delete it`);
     });
     return [...quarantined, ...setAside];

@@ -39,6 +39,8 @@ export interface WritesParts {
   refuseRead(): Failure | null;
   /** See `DatabaseRepair.explain`. */
   explain?(why: Failure): Failure;
+  /** Returns null unless the encoded batch is a repair that `DatabaseRepair.refuseRepair` refuses. */
+  refuseRepair?(batch: Uint8Array): Failure | null;
 }
 
 export class Writes {
@@ -71,10 +73,16 @@ export class Writes {
     const request = new WriteRequest(this.#newId(), call, deadlineAtMs, sink, this.#owner);
     request.startedAtMs = metrics.nowMs();
     const overload = admission.enterWrite(request.bytes, call.user);
-    const refusal = refuseWrite() ?? overload;
+    const refusal = refuseWrite() ?? overload ?? this.#refuseRepair(call);
     if (refusal === null) this.#leader.submit(request);
     else environment.defer(() => request.fail(refusal));
     return request;
+  }
+
+  #refuseRepair({ action, user }: ExecuteCall): Failure | null {
+    const refusal = action.kind === "batch" ? this.#parts.refuseRepair?.(action.batch) : null;
+    // The writer denies a token for one database, which must learn nothing about the others.
+    return refusal && databaseOfUser(user) === null ? refusal : null;
   }
 
   /** Changes a setting, and responds once this node has applied it. The caller must have checked that this node is the leader. */
