@@ -29,7 +29,7 @@ export const PROBLEMS = {
   // Single databases.
   DATABASE_BROKEN: { severity: "critical", title: "A database is broken on all nodes" },
   DATABASE_REPAIRING: { severity: "warning", title: "A database is out of service on a node" },
-  DATABASE_SET_ASIDE: { severity: "warning", title: "Nodes disagreed about a database" },
+  DATABASE_SET_ASIDE: { severity: "warning", title: "A copy of a database was set aside" },
 
   // Disks and data directories.
   DIRECTORY_MISSING: { severity: "critical", title: "A data directory is missing or replaced" },

@@ -158,6 +158,26 @@ describe("on a follower", () => {
     expect([existsSync(aside), core.health.setAside]).toEqual([false, []]);
   });
 
+  test("the copy that is set aside outlasts a repair that is repeated after a crash", async () => {
+    const { leader, path } = pair();
+    addRow(fileOf(path));
+    writeAll(leader);
+    let core = openFaultyCore({ path });
+    catchUp(core, leader.log);
+    const copy = await copyOf(leader.path);
+    // The file commits first, and then the catalog.
+    const undo = crashAtCommit(2);
+    expect(() => repair(core, { copy, isDisputed: true })).toThrow("crashed");
+    undo();
+    core.close();
+    core = openFaultyCore({ path });
+    repair(core, { copy: await copyOf(leader.path), isDisputed: true });
+    const kept = core.health.setAside.map(({ path: aside }) =>
+      withDatabaseFile(aside, {}, (old) => old.prepare("SELECT min(n) FROM t").pluck().get()),
+    );
+    expect([causes(core), kept]).toEqual([[], [-1]]);
+  });
+
   test("a file that comes back is completed from the saved entries, but an outdated one is not", () => {
     const leader = leaderWith("main", "a", "b");
     const path = leader.follower();

@@ -1,6 +1,7 @@
 /** Tests replacing the database with a snapshot, with a simulated crash before each step. */
 
 import {
+  cpSync,
   existsSync,
   mkdirSync,
   mkdtempSync,
@@ -11,18 +12,29 @@ import {
   writeFileSync,
 } from "node:fs";
 import { tmpdir } from "node:os";
-import { join } from "node:path";
+import { basename, dirname, join } from "node:path";
 import Database from "better-sqlite3";
 import { describe, expect, onTestFinished, test } from "vitest";
-import { unpack } from "../../src/engine/snapshot/pack.ts";
+import { withDatabaseFile } from "../../src/engine/database-file.ts";
+import { checkSnapshot } from "../../src/engine/snapshot/check-pack.ts";
+import { removeDatabaseFiles, unpack } from "../../src/engine/snapshot/pack.ts";
 import { SnapshotDirectory } from "../../src/engine/snapshot/snapshot-directory.ts";
-import { inspectCatalog, packDatabases } from "../../src/engine/snapshot/snapshot-main.ts";
+import {
+  inspectCatalog,
+  describe as manifestOf,
+  packDatabases,
+} from "../../src/engine/snapshot/snapshot-main.ts";
+import { catalogPath, namedDirectory } from "../../src/engine/state-machine/catalog.ts";
 import { StateMachine } from "../../src/engine/state-machine/state-machine.ts";
 import { encodeBatch } from "../../src/wire/statement-codec.ts";
 import { writeSeed } from "../support/random.ts";
+import { freshPath, openFaultyCore } from "./support/engine-harness.ts";
+import { inlineWorker } from "./support/inline-worker.ts";
+import { catchUp, change, filesOf, leaderWith, on } from "./support/named-harness.ts";
 import { job } from "./support/toy-processes.ts";
 
 const STEPS = [
+  "set files aside",
   "remove main.db-wal",
   "remove main.db-shm",
   "remove catalog.db-wal",
@@ -31,6 +43,7 @@ const STEPS = [
   "remove catalog.db.changed",
   "sync the removal",
   "rename the catalog",
+  "move the files that were set aside",
   "remove the named databases",
   "rename the named databases",
   "sync the named databases",
@@ -119,6 +132,7 @@ describe("a snapshot", () => {
     };
     await directory.install(MARK);
     expect(seen).toEqual([
+      "set files aside: 0 replaced, 6 left",
       "remove main.db-wal: 0 replaced, 6 left",
       "remove main.db-shm: 0 replaced, 5 left",
       "remove catalog.db-wal: 0 replaced, 4 left",
@@ -127,6 +141,7 @@ describe("a snapshot", () => {
       "remove catalog.db.changed: 0 replaced, 1 left",
       "sync the removal: 0 replaced, 0 left",
       "rename the catalog: 0 replaced, 0 left",
+      "move the files that were set aside: 1 replaced, 0 left",
       "remove the named databases: 1 replaced, 0 left",
       "rename the named databases: 1 replaced, 0 left",
       "sync the named databases: 1 replaced, 0 left",
@@ -210,6 +225,88 @@ describe("a snapshot that replaces the database but not the log", () => {
     await expect(chosen.directory.exchange(MARK)).rejects.toThrow("crash");
     await new SnapshotDirectory(chosen.dir).recover({ index: 0, term: 0 }, () => false);
     expect(marks(join(chosen.dir, "main.db"))).toEqual(["old 1", "old 2"]);
+  });
+});
+
+describe("a snapshot with damaged databases", () => {
+  async function receive(from: string, directory: SnapshotDirectory) {
+    await directory.create();
+    const { incoming, incomingNamed } = directory;
+    const manifest = manifestOf(await packDatabases(from, incoming), incoming, freshPath());
+    await checkSnapshot(inlineWorker(), incoming, manifest, incomingNamed);
+    await directory.keep(manifest);
+    return manifest;
+  }
+
+  /** Returns a follower that was killed with its rows still in the WALs, and a leader that has lost two files. */
+  function lastIntactCopies() {
+    const leader = leaderWith("main", "a", "b");
+    for (const name of ["main", "a", "b"]) leader.run("INSERT INTO t VALUES (1)", [], on(name));
+    leader.commit();
+    const [running, dir] = [freshPath(), fresh()];
+    const core = openFaultyCore({ path: running });
+    catchUp(core, leader.log);
+    const path = join(dir, "main.db");
+    cpSync(namedDirectory(running), namedDirectory(path), { recursive: true });
+    for (const fileOf of [(main: string) => main, catalogPath])
+      for (const suffix of ["", "-wal"]) cpSync(fileOf(running) + suffix, fileOf(path) + suffix);
+    leader.core.close();
+    const files = filesOf(leader.path);
+    for (const name of ["main", "a"]) removeDatabaseFiles(files.get(name) as string);
+    return { leader, path };
+  }
+
+  function setAside(path: string): string[] {
+    const core = openFaultyCore({ path });
+    const { setAside: files } = core.health;
+    core.close();
+    const rowsOf = (file: string) =>
+      withDatabaseFile(file, {}, (own) => own.prepare("SELECT n FROM t").pluck().all());
+    return files.map(
+      ({ name, path: file }) => `${name} ${basename(file).split("-")[1]} ${rowsOf(file)}`,
+    );
+  }
+
+  test.each([
+    "remove main.db-wal",
+    "rename the catalog",
+    "remove the named databases",
+    "rename the named databases",
+    "rename",
+  ])(
+    'the receiver keeps its own files of them, even if it crashes before the step "%s"',
+    async (at) => {
+      const { leader, path } = lastIntactCopies();
+      const directory = new SnapshotDirectory(dirname(path));
+      const mark = await receive(leader.path, directory);
+      directory.onStep = (step) => {
+        if (step === at) throw new Error("crash");
+      };
+      await expect(directory.install(mark)).rejects.toThrow("crash");
+      await new SnapshotDirectory(dirname(path)).recover(mark, () => false);
+      expect(setAside(path)).toEqual(["main aside 1", "a aside 1"]);
+    },
+  );
+
+  test("the files that were set aside outlast later snapshots, until their database is dropped", async () => {
+    const { leader, path } = lastIntactCopies();
+    const directory = new SnapshotDirectory(dirname(path));
+    const earlier = `${filesOf(path).get("a")}-aside`;
+    new Database(earlier).exec("CREATE TABLE t (n); INSERT INTO t VALUES (7)").close();
+    for (let round = 0; round < 2; round += 1)
+      await directory.install(await receive(leader.path, directory));
+    const files = () => readdirSync(dirname(earlier)).filter((name) => name.includes("aside"));
+    expect(files()).toContain(`${basename(earlier)}2-wal`);
+    const saved = fresh();
+    cpSync(dirname(path), saved, { recursive: true });
+    expect(setAside(join(saved, "main.db"))).toEqual(["main aside 1", "a aside 7", "a aside2 1"]);
+    leader.reopen(openFaultyCore);
+    change(leader, "drop", "a");
+    leader.commit();
+    const core = openFaultyCore({ path });
+    catchUp(core, leader.log);
+    core.checkpoint();
+    expect([files(), core.health.setAside.map(({ name }) => name)]).toEqual([[], ["main"]]);
   });
 });
 

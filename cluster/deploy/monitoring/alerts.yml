@@ -88,9 +88,9 @@ groups:
         for: 5s
         labels: { severity: warning }
         annotations:
-          summary: "Nodes disagreed about a database (reported by {{ $labels.instance }})"
+          summary: "A copy of a database was set aside (reported by {{ $labels.instance }})"
           description: "`balsa status` shows the details and how to fix the problem."
-          runbook_url: "docs/operating/runbooks.md#nodes-disagreed-about-a-database"
+          runbook_url: "docs/operating/runbooks.md#a-copy-of-a-database-was-set-aside"
 
       - alert: BalsaDirectoryMissing
         expr: "balsa_problem{code=\"DIRECTORY_MISSING\"} > 0"

@@ -41,7 +41,8 @@ function* eachStamp(dir: string): Generator<[name: string, stamp: Stamp, ctimeMs
   }
 }
 
-function* namesIn(dir: string, suffix: string): Generator<string> {
+/** Yields the names in a directory one at a time. */
+export function* namesIn(dir: string, suffix = ""): Generator<string> {
   const entries = opendirSync(dir);
   try {
     for (let entry = entries.readSync(); entry !== null; entry = entries.readSync())

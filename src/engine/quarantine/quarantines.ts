@@ -3,7 +3,8 @@
 import { existsSync } from "node:fs";
 import type { Quarantine, QuarantineRequest } from "../../model/quarantine.ts";
 import type { DatabaseHealth, FailedRepair } from "../../ports/engine.ts";
-import { asidePath, type Catalog } from "../state-machine/catalog.ts";
+import type { Catalog } from "../state-machine/catalog.ts";
+import { listAside } from "./aside-files.ts";
 
 /** The reason can quote a statement, and every status repeats it. */
 const REASON_LENGTH_MAX = 500;
@@ -73,8 +74,9 @@ export class Quarantines {
   remove(id: number): void {
     this.#all.delete(id);
     this.#unsaved.delete(id);
-    if (this.#health?.quarantined.length !== 0 || this.#health.rebuiltIndex > 0)
-      this.#health = null;
+    if (this.#health === null) return;
+    const { quarantined, setAside, rebuiltIndex } = this.#health;
+    if (quarantined.length + setAside.length > 0 || rebuiltIndex > 0) this.#health = null;
   }
 
   get hasUnsaved(): boolean {
@@ -98,9 +100,7 @@ export class Quarantines {
   get health(): DatabaseHealth {
     if (this.#health !== null) return this.#health;
     const rebuilt = this.#catalog.rebuilt();
-    const setAside = rebuilt
-      .map(({ id, name }) => ({ name, path: asidePath(this.#mainPath, id) }))
-      .filter(({ path }) => existsSync(path));
+    const setAside = listAside(this.#mainPath, this.#catalog);
     const rebuiltIndex = rebuilt.reduce((last, row) => Math.max(last, row.rebuiltIndex), 0);
     // A replacement ends with its own commit, unless its file is missing.
     const quarantined = [...this.#all.values()].filter(

@@ -189,11 +189,14 @@ export class Repairs {
     const path = databasePath(mainPath, id);
     if (!existsSync(copy)) throw new Error("the copy has been removed");
     if (!existsSync(dirname(path))) mkdirSync(dirname(path), PRIVATE_DIRECTORY);
-    if (isDisputed && existsSync(path)) {
+    const aside = asidePath(mainPath, id);
+    // After an interrupted attempt, the file is already the other node's copy. Keeping only the first also bounds disk use.
+    if (isDisputed && existsSync(path) && !existsSync(aside)) {
+      removeDatabaseFiles(aside);
       withDatabaseFile(path, { timeout: 0 }, (database) =>
         database.pragma("wal_checkpoint(PASSIVE)"),
       );
-      renameSync(path, asidePath(mainPath, id));
+      renameSync(path, aside);
     }
     rmSync(path, { force: true, recursive: true });
     removeDatabaseFiles(path);

@@ -17,6 +17,7 @@ import type { EntryId } from "../../raft/entry.ts";
 import { PRIVATE_DIRECTORY, syncPath } from "../../std/files.ts";
 import { CHANGED_SUFFIX, SEAL_SUFFIX } from "../data-dir/clean-shutdown-seal.ts";
 import { takeWriterLock } from "../data-dir/writer-lock.ts";
+import { moveAsideFiles, setAsideBeforeSnapshot } from "../quarantine/aside-files.ts";
 import { CATALOG_FILE, catalogPath, namedDirectory } from "../state-machine/catalog.ts";
 
 const RECURSIVE = { recursive: true, force: true };
@@ -162,6 +163,10 @@ export class SnapshotDirectory {
         catalogPath(this.database),
         join(this.#named(mark), CATALOG_FILE),
       ];
+      if (existsSync(incoming)) {
+        this.onStep("set files aside");
+        setAsideBeforeSnapshot(this.database, incoming);
+      }
       // Remove these before the renames, because the old WALs and seal do not belong to the new files.
       const obsolete = [this.database, ...(existsSync(incoming) ? [catalog] : [])]
         .flatMap((file) => [`${file}-wal`, `${file}-shm`])
@@ -179,6 +184,8 @@ export class SnapshotDirectory {
         await syncPath(this.#named(mark));
       }
       if (existsSync(this.#named(mark))) {
+        this.onStep("move the files that were set aside");
+        moveAsideFiles(namedDirectory(this.database), this.#named(mark));
         this.onStep("remove the named databases");
         await rm(namedDirectory(this.database), RECURSIVE);
         this.onStep("rename the named databases");

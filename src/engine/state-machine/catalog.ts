@@ -87,7 +87,7 @@ export function namedPath(mainPath: string, id: number): string {
   return join(namedDirectory(mainPath), namedFile(id));
 }
 
-/** Returns where a copy is kept that the node gave up without a majority against it. */
+/** Returns where a copy is kept that the node gave up although it may have been the right one. */
 export function asidePath(mainPath: string, id: number): string {
   return `${databasePath(mainPath, id)}-aside`;
 }

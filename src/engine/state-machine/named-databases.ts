@@ -651,7 +651,7 @@ export class NamedDatabases {
     const listed = new Set(this.#parts.catalog.ids());
     if (this.quarantines.get(this.mainId)?.cause !== "replaced") listed.delete(this.mainId);
     for (const name of readdirSync(dir)) {
-      const id = /^(\d+)\.db(-\w+)?$/.exec(name)?.[1];
+      const id = /^(\d+)\.db(-\w+)*$/.exec(name)?.[1];
       if (id === undefined || listed.has(Number(id))) continue;
       this.#closed.remove(name);
       rmSync(join(dir, name), { force: true });
