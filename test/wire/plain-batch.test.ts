@@ -2,6 +2,7 @@
 
 import fc from "fast-check";
 import { expect, test } from "vitest";
+import { mayBeNumbered } from "../../src/model/args.ts";
 import type { StatementWithArgs } from "../../src/model/statement.ts";
 import { PlainBatchReader } from "../../src/wire/plain-batch.ts";
 import { decodeBatch, encodeBatch, encodeScript } from "../../src/wire/statement-codec.ts";
@@ -17,7 +18,8 @@ const VALUE = fc.oneof(
   fc.uint8Array({ maxLength: 300 }),
 );
 const STATEMENT: fc.Arbitrary<StatementWithArgs> = fc.record({
-  sql: fc.string({ maxLength: 200 }),
+  // The encoder checks the arguments of numbered parameters.
+  sql: fc.string({ maxLength: 200 }).filter((sql) => !mayBeNumbered(sql)),
   args: fc.oneof(
     { weight: 5, arbitrary: fc.array(VALUE, { maxLength: 5 }) },
     { weight: 1, arbitrary: fc.dictionary(fc.string({ maxLength: 3 }), VALUE, { maxKeys: 2 }) },
