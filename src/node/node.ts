@@ -55,7 +55,7 @@ import { WriterDriver } from "./writer-driver/writer-driver.ts";
 export class Node implements NodeService {
   /** Called when the node halts on a fatal error, such as a violated invariant or a disk failure. Set it before start(). */
   onHalt: (error: Error) => void = () => {};
-  /** Takes a named database out of service. */
+  /** Takes a database out of service. */
   readonly quarantine: WriterDriver["quarantine"] = (request) => this.#driver.quarantine(request);
   readonly reloadWriter = (): void => this.#driver.reload();
 

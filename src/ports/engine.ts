@@ -41,7 +41,7 @@ export interface EngineState {
   readonly appliedIndex: number;
   readonly appliedTerm: number;
   /**
-   * A power cut can take the entries after this index from the files of named databases, so the log must keep them. It defaults
+   * A power cut can take the entries after this index from the files of databases, so the log must keep them. It defaults
    * to `appliedIndex`.
    */
   readonly floor?: LogIndex;
@@ -103,7 +103,7 @@ export interface SpaceLimit {
   readonly reason: string;
 }
 
-/** The named databases that need attention on this node (docs/decisions/quarantine.md). */
+/** The databases that need attention on this node (docs/decisions/quarantine.md). */
 export interface DatabaseHealth {
   readonly quarantined: readonly (Quarantine & { readonly failedRepair?: FailedRepair })[];
   /** The copies that this node gave up although they may have been the right ones, until an operator deletes them. */
@@ -130,7 +130,7 @@ export interface FailedRepair {
 export interface WriterEvents {
   /** Called after the first `quarantine`, and after each change. A quarantine may be lost if the writer then exits. */
   health?(health: DatabaseHealth): void;
-  /** After `trace`: the writer is about to use this named database, or has finished using it if the id is 0. */
+  /** After `trace`: the writer is about to use this database, or has finished using it if the id is 0. */
   using?(id: number): void;
   /** The entries of the next `applied` or `committed` event changed no other tables than these. */
   tablesWritten?(tables: readonly string[]): void;
@@ -175,9 +175,9 @@ export interface Writer {
    * stays open, because its steps (which were all short) are re-executed.
    */
   commit(last: EntryId): void;
-  /** Replays entries that named databases have lost. Start without entries, and continue as `recovered` asks. */
+  /** Replays entries that databases have lost. Start without entries, and continue as `recovered` asks. */
   recover?(entries: readonly Entry[]): void;
-  /** Takes named databases out of service. */
+  /** Takes databases out of service. */
   quarantine?(requests: readonly QuarantineRequest[]): void;
   /** Starts a repair as soon as no transaction is open. A `health` event reports the result. */
   repair?(job: RepairJob): void;
@@ -277,9 +277,9 @@ export interface Engine {
 }
 
 export interface VerdictCodec {
-  /** @param database the id of a named database, if the verdict concerns only its entries */
+  /** @param database the id of a database, if the verdict concerns only its entries */
   encode(verdict: Omit<Verdict, "at">, database?: number): Uint8Array;
-  /** @returns null for any other entry, including a verdict on a named database */
+  /** @returns null for any other entry, including a verdict on a database */
   read(entry: Entry): Verdict | null;
 }
 

@@ -204,7 +204,7 @@ export interface DatabaseFetchEvents {
 }
 
 export interface DatabaseChecker {
-  /** Checks this node's file of a named database. It fails if the file is damaged, but not if the check is too costly. */
+  /** Checks this node's file of a database. It fails if the file is damaged, but not if the check is too costly. */
   checkDatabase(id: number, done: (error: Error | null) => void): void;
 }
 
@@ -212,7 +212,7 @@ export interface DatabaseChecker {
 export interface SnapshotFetcher {
   /** Fetches a snapshot as of `atLeast` or later. Exactly one event follows, unless the fetch is cancelled. */
   fetch(from: NodeId, atLeast: LogIndex, events: FetchEvents): { cancel(): void };
-  /** Like `fetch`, for one named database. It can run at the same time. */
+  /** Like `fetch`, for one database. It can run at the same time. */
   fetchDatabase?(
     from: NodeId,
     id: number,

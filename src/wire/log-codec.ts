@@ -58,7 +58,7 @@ export function encodeNodeAction(action: NodeAction, database?: number): Buffer 
 }
 
 /**
- * Decodes a node action, or returns null for any other command and for a verdict on a named database. Nearly all other
+ * Decodes a node action, or returns null for any other command and for a verdict on a database. Nearly all other
  * commands have a log time, so they are ruled out without being decoded.
  * @throws BalsaError PROTOCOL
  */

@@ -134,7 +134,7 @@ export type SnapshotTask =
   /** Copies `database` to `to`, or packs all databases if it is null. Writes the hashes, and responds with a SnapshotManifest. */
   | {
       readonly kind: "copy";
-      /** A name, or the id of a named database. */
+      /** A name, or the id of a database. */
       readonly database: string | number | null;
       readonly to: string;
       readonly hashes: string;

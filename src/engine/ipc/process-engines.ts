@@ -33,7 +33,7 @@ export interface WriterEngine {
   readonly state: EngineState;
   /** The space guard, which is absent if there is no disk to monitor. */
   readonly space?: EngineSpace;
-  /** Whether named databases have commits that only a further `checkpoint` will sync. */
+  /** Whether databases have commits that only a further `checkpoint` will sync. */
   readonly hasUnsynced?: boolean;
   /** This is the same object until something changes. */
   readonly health?: DatabaseHealth;
@@ -47,7 +47,7 @@ export interface WriterEngine {
     readonly last: EntryId;
     readonly mismatch: DigestMismatch | null;
   };
-  /** Replays entries that named databases have lost. Returns the index of the next entry that is needed, if any. */
+  /** Replays entries that databases have lost. Returns the index of the next entry that is needed, if any. */
   recover?(entries: readonly Entry[]): LogIndex | null;
   /** Commits the open transaction. `committed` is called while no transaction is open. */
   commit(last: EntryId, committed?: () => void): void;

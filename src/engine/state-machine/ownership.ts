@@ -45,7 +45,7 @@ const REJECTED_MAX = 10_000;
 
 export class Ownership {
   readonly #parts: OwnershipParts;
-  /** The databases that are leaving, by name. Every write to a named database consults this. */
+  /** The databases that are leaving, by name. Every write to a database consults this. */
   readonly #leaving: Map<string, MoveRecord>;
   /** The first write of each session that a freeze has rejected. It is not replicated, because it only delays writes. */
   readonly #rejected = new Map<string, { sequence: number; timeMs: number; error: unknown }>();

@@ -43,7 +43,7 @@ export interface WriterDriverEvents {
   settings(settings: ClusterSettings): void;
   /** A writer has opened the database. */
   opened(state: EngineState): void;
-  /** Reports the named databases that need attention. */
+  /** Reports the databases that need attention. */
   health(health: DatabaseHealth): void;
   /** The writer stopped before an entry whose effects differ from the leader's. */
   diverged(mismatch: DigestMismatch): void;
@@ -88,7 +88,7 @@ export class WriterDriver {
   #quarantines: readonly QuarantineRequest[] = [];
   /** Whether the previous writer crashed. */
   #isAfterCrash = false;
-  /** The named database that the writer is using, or 0. A writer reports this only after a crash and during a repair. */
+  /** The database that the writer is using, or 0. A writer reports this only after a crash and during a repair. */
   #using = 0;
   #overdue = { index: 0, untilMs: Number.NEGATIVE_INFINITY };
 
@@ -180,7 +180,7 @@ export class WriterDriver {
     if (this.#shared.state.kind === "leading") this.#replace("rollback", reason);
   }
 
-  /** Takes a named database out of service. */
+  /** Takes a database out of service. */
   quarantine(request: QuarantineRequest): void {
     if (this.#quarantines.some(({ id }) => id === request.id)) return;
     this.#quarantines = [...this.#quarantines, request];
@@ -365,7 +365,7 @@ export class WriterDriver {
     this.#shared.state = { kind: "starting", writer };
   }
 
-  /** Sends the entries that a power cut has taken from named databases. The node does not start until they are complete. */
+  /** Sends the entries that a power cut has taken from databases. The node does not start until they are complete. */
   #recover(opened: EngineState, next: LogIndex | null): void {
     const { kind, writer } = this.#shared.state;
     if (kind !== "starting") return;

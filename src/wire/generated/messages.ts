@@ -214,7 +214,7 @@ export interface VacuumResponse {
   /** database size in bytes */
   readonly before: number;
   readonly after: number;
-  /** a line for each named database that was left as it is, with the reason */
+  /** a line for each database that was left as it is, with the reason */
   readonly skipped: readonly string[];
 }
 
