@@ -679,10 +679,11 @@ export class NamedDatabases {
       const at = last.index === before ? database.applied : last;
       // A file that is ahead has only skipped entries. The writer that committed them may not have synced them.
       const commit = () => database.applied.index <= at.index && database.commit(at);
-      const isCommitted = this.#use(id, commit);
-      // A leader cannot save its requests, so they are left to the next writer.
-      if (!isCommitted && database.hasProposals) throw new EngineFault(`"${name}" cannot commit`);
-      if (!isCommitted) continue;
+      if (!this.#use(id, commit)) {
+        if (!database.hasProposals) continue;
+        // A leader cannot save its requests, so they are left to the next writer.
+        throw new EngineFault(`"${name}" cannot commit: ${this.quarantines.get(id)?.reason}`);
+      }
       open.entries = [];
       if (last.index === before) continue;
       catalog.committed(id, last.index, before);
