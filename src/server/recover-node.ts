@@ -38,10 +38,10 @@ export interface RecoveredNode {
  * the database was modified externally and `acceptChangedFile` is false; any error from opening the log or database
  */
 export async function recoverNode(dir: string, acceptChangedFile = false): Promise<RecoveredNode> {
+  checkDirectoryVersion(dir);
   if (!existsSync(join(dir, "log")) || !existsSync(join(dir, CATALOG_FILE))) {
     throw new BalsaError("INVALID_ARGUMENT", `${dir} is not a node's data directory`);
   }
-  checkDirectoryVersion(dir);
   const lock = DirectoryLock.take(dir);
   try {
     return await recover(dir, acceptChangedFile);
