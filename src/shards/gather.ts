@@ -29,6 +29,7 @@ type Table = readonly [name: string, query: StatementInput];
 
 /** How many databases are read at once. */
 const CONCURRENCY = 16;
+const ATTEMPTS_MAX = 3;
 /** A stream of rows is stored in parts of about this size. */
 const PART_BYTES = 256 * 1024;
 
@@ -99,10 +100,7 @@ async function copy(db: Database, tables: readonly Table[], gathered: GatheredRo
   const [only, ...others] = tables;
   if (only === undefined || others.length > 0) {
     const queries = tables.map(([, query]) => query);
-    const results = await db.transaction(
-      (tx) => Promise.all(queries.map(({ sql, args = [] }) => tx.prepare(sql).raw().query(args))),
-      { readOnly: true },
-    );
+    const results = await readTogether(db, queries);
     for (const [at, { columns, rows }] of results.entries())
       await gathered.add({ database, table: tables[at]?.[0] ?? "", columns, rows });
     return;
@@ -118,6 +116,20 @@ async function copy(db: Database, tables: readonly Table[], gathered: GatheredRo
     [rows, bytes] = [[], 0];
   }
   await gathered.add({ database, table, columns: source.columns, rows });
+}
+
+/** Runs queries on one snapshot. A node takes it away if this process stalls while its other reads wait, so that is retried. */
+async function readTogether(db: Database, queries: readonly StatementInput[]) {
+  for (let attempt = 1; ; attempt += 1) {
+    try {
+      return await db.transaction(
+        (tx) => Promise.all(queries.map(({ sql, args = [] }) => tx.prepare(sql).raw().query(args))),
+        { readOnly: true },
+      );
+    } catch (error) {
+      if (attempt === ATTEMPTS_MAX || !hasCode(error, "SNAPSHOT_TOO_OLD")) throw error;
+    }
+  }
 }
 
 function sizeOf(value: Value): number {

@@ -12,7 +12,9 @@ import { Prng } from "../../sim/prng.ts";
 // The worker thread of `gather` cannot load TypeScript.
 const built = (name: string) =>
   import(new URL(`../../../dist/${name}/index.js`, import.meta.url).href);
-const { connect } = (await built("client")) as typeof import("../../../src/client/index.ts");
+const { BalsaError, connect } = (await built(
+  "client",
+)) as typeof import("../../../src/client/index.ts");
 const { migrateAll } = (await built("migrate")) as typeof import("../../../src/migrate/index.ts");
 const { gather } = (await built("shards")) as typeof import("../../../src/shards/index.ts");
 
@@ -146,6 +148,15 @@ describe("gather", () => {
     expect(await gather(databases, { prefix: "g-", tables: { sale: tables.sale }, sql })).toEqual(
       expected,
     );
+  });
+
+  test("gather reads a database again if its snapshot was taken away", async () => {
+    const tooOld = new BalsaError("SNAPSHOT_TOO_OLD", "the stream was not read");
+    const spy = vi.spyOn(Object.getPrototypeOf(db), "transaction").mockRejectedValueOnce(tooOld);
+    const sql = "SELECT count(*) AS n FROM product";
+    const rows = await gather(db.databases, { prefix: "g-14", tables, sql });
+    expect([rows, spy.mock.calls.length]).toEqual([[{ n: 2 }], 2]);
+    spy.mockRestore();
   });
 
   test("gather binds parameters and returns integers as the client does", async () => {
