@@ -1,4 +1,4 @@
-/** A follower for tests that expect agreement. An ordinary one only quarantines a database that diverges, and goes on. */
+/** A state machine that fails the test when a database diverges, instead of quarantining that database. */
 
 import { type Applied, StateMachine } from "../../src/engine/state-machine/state-machine.ts";
 import type { Entry, LogIndex } from "../../src/raft/entry.ts";

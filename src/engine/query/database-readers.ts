@@ -7,6 +7,7 @@ import { databaseRepairing, type Fault } from "../../model/quarantine.ts";
 import { faultOf, isDamage } from "../engine-fault.ts";
 import type { ReaderEngine } from "../ipc/process-engines.ts";
 import { catalogPath, databasePath, type ServedRow } from "../state-machine/catalog.ts";
+import { CommitWatch } from "./commit-watch.ts";
 import {
   openForReading,
   type ReadChunk,
@@ -32,6 +33,9 @@ const CACHE_KIB = 2_048;
 export class DatabaseReaders implements ReaderEngine {
   readonly #options: DatabaseReadersOptions;
   readonly #catalog: ReadExecutor;
+  readonly #commits: CommitWatch;
+  /** main's row in the catalog, as of the last call to `#commits.hasChanged`. */
+  #mainRow: ServedRow | undefined;
   /** Keyed by name, and ordered by last use. */
   readonly #open = new Map<string, { readonly row: ServedRow; readonly executor: ReadExecutor }>();
   /** The databases that have a snapshot until `release`. */
@@ -46,6 +50,7 @@ export class DatabaseReaders implements ReaderEngine {
   constructor(options: DatabaseReadersOptions) {
     this.#options = options;
     this.#catalog = new ReadExecutor({ path: catalogPath(options.path), cacheKiB: CACHE_KIB });
+    this.#commits = new CommitWatch(catalogPath(options.path));
   }
 
   get #current(): ReadExecutor {
@@ -104,8 +109,7 @@ export class DatabaseReaders implements ReaderEngine {
   /** Takes the snapshot of the catalog first. While it is held, no checkpoint can complete, so the file is not deleted. */
   #begin(name: string): Use {
     const known = this.#open.get(name)?.row;
-    const row = this.#catalog.findDatabase(name);
-    const listedIndex = this.#catalog.appliedIndex;
+    const row = this.#find(name);
     if (
       known?.id !== row?.id ||
       known?.generation !== row?.generation ||
@@ -128,9 +132,17 @@ export class DatabaseReaders implements ReaderEngine {
       const fault = isDamage(error) ? faultOf(error, () => true) : null;
       throw fault === null ? error : unusable(row, fault);
     }
-    const use = { executor, listedIndex };
+    const use = { executor, listedIndex: row.catalogIndex };
     if (this.#isHeld) this.#held.set(name, use);
     return use;
+  }
+
+  /** Caches the row of main, whose lookup would add a tenth to the latency of a read. */
+  #find(name: string): ServedRow | undefined {
+    if (name !== MAIN || this.#catalog.isHeld) return this.#catalog.findDatabase(name);
+    if (this.#commits.hasChanged()) this.#mainRow = undefined;
+    this.#mainRow ??= this.#catalog.findDatabase(name);
+    return this.#mainRow;
   }
 
   #connect(row: ServedRow): ReadExecutor {
@@ -189,6 +201,7 @@ export class DatabaseReaders implements ReaderEngine {
   close(): void {
     for (const name of this.#open.keys()) this.#close(name);
     this.#catalog.close();
+    this.#commits.close();
   }
 }
 

@@ -154,6 +154,10 @@ export class ReadExecutor {
     }
   }
 
+  get isHeld(): boolean {
+    return this.#isHeld;
+  }
+
   /** Looks up a database in the catalog, and updates `appliedIndex`. */
   findDatabase(name: string): ServedRow | undefined {
     const row = this.#catalog.served(name);
