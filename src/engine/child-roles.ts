@@ -40,9 +40,10 @@ switch (given.role) {
     await runWriter(given, {
       loadProcedures: code && loadProcedures,
       takeLock: (onSlow) => takeWriterLock(given.dir, given.lockWaitMs, onSlow),
-      open: () =>
+      open: (applying) =>
         new StateMachine({
           ...given,
+          applying,
           path,
           procedures: () => procedures,
           takeStamps: () => seal.takeStamps(),

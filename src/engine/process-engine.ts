@@ -92,6 +92,7 @@ export class ProcessEngine implements Engine, Compactor {
   readonly #logger: Logger;
   readonly #proceduresFailed: ProcessEngineOptions["proceduresFailed"];
   readonly #snapshots: ProcessSnapshotFiles;
+  readonly #memoryBytes: number;
   readonly #snapshotMsMax: number;
   readonly #snapshotBytesMax: number;
   /** Writers that have not exited yet. */
@@ -120,6 +121,7 @@ export class ProcessEngine implements Engine, Compactor {
     this.#logger = options.logger;
     this.#proceduresFailed = options.proceduresFailed;
     const { pendingReads, memoryBytes } = options.limits ?? DEFAULT_LIMITS;
+    this.#memoryBytes = memoryBytes;
     this.#pool = new ReaderPool({
       supply: this.#supply,
       readersMin: options.readersMin ?? 1,
@@ -231,7 +233,7 @@ export class ProcessEngine implements Engine, Compactor {
   }
 
   openWriter(events: WriterEvents, isAfterCrash = false): Writer & Pick<WriterClient, "pid"> {
-    const writer: WriterClient = new WriterClient(this.#supply, {
+    const writer: WriterClient = new WriterClient(this.#supply, this.#memoryBytes, {
       ready: (state) => {
         // Do not start readers on a file that another program has modified.
         if (state.changed === undefined) this.#pool.start();

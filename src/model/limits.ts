@@ -21,7 +21,7 @@ export interface Limits {
   readonly pendingReads: number;
   /** Maximum total size of a node's pending requests, in bytes. */
   readonly pendingBytes: number;
-  /** Maximum memory for a process while it executes a read, or a write on the leader. It does not apply to log replay. */
+  /** Maximum memory for a process while it executes a read, or a write on the leader. Applying an entry may add twice this. */
   readonly memoryBytes: number;
 }
 

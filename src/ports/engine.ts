@@ -177,8 +177,11 @@ export interface Writer {
   commit(last: EntryId): void;
   /** Replays entries that databases have lost. Start without entries, and continue as `recovered` asks. */
   recover?(entries: readonly Entry[]): void;
-  /** Takes databases out of service. */
-  quarantine?(requests: readonly QuarantineRequest[]): void;
+  /**
+   * Takes databases out of service.
+   * @param lastIndex the end of the log, in the first call. A file with later entries belongs to another cluster.
+   */
+  quarantine?(requests: readonly QuarantineRequest[], lastIndex?: LogIndex): void;
   /** Starts a repair as soon as no transaction is open. A `health` event reports the result. */
   repair?(job: RepairJob): void;
   /** Turns the `using` event on for a few seconds, so that a crash can be attributed to a database. */

@@ -104,6 +104,22 @@ describe("on a follower", () => {
     },
   );
 
+  test("a file from beyond the end of the log is quarantined instead of skipping entries", async () => {
+    const { leader, path } = pair();
+    const [copy, lastIndex] = [await copyOf(leader.path), leader.log.length];
+    withDatabaseFile(fileOf(path), {}, (other) =>
+      other.exec("UPDATE balsa_meta SET applied_index = 5000"),
+    );
+    writeAll(leader);
+    const core = openFaultyCore({ path });
+    core.quarantine([], lastIndex);
+    recover(core, leader.log);
+    catchUp(core, leader.log);
+    expect([causes(core), savedEntries(path)]).toEqual([["a changed"], 2]);
+    repair(core, { copy });
+    expect(contentsOf(path)).toEqual(contentsOf(leader.path));
+  });
+
   test("a drop erases the saved entries from the free pages and the WAL of the catalog", () => {
     const { leader, path } = pair();
     const marker = "erase-me@example.com";

@@ -387,12 +387,12 @@ class SimWriter implements Writer {
     this.#events.health?.(health);
   }
 
-  quarantine(requests: readonly QuarantineRequest[]): void {
+  quarantine(requests: readonly QuarantineRequest[], lastIndex?: number): void {
     // Without requests, this would only use up random numbers.
     if (requests.length === 0 && this.#store.locate === undefined) return;
     this.#do((engine) => {
       this.#health ??= undefined;
-      engine.quarantine?.(requests);
+      engine.quarantine?.(requests, lastIndex);
     });
   }
 

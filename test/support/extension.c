@@ -33,6 +33,14 @@ static void regexp(sqlite3_context *context, int count, sqlite3_value **values) 
 }
 
 #ifdef WITH_CRASH
+/* is_marked(path) returns whether the file path.PID exists, where PID is that of the parent process. */
+static void is_marked(sqlite3_context *context, int count, sqlite3_value **values) {
+  char *path = sqlite3_mprintf("%s.%d", sqlite3_value_text(values[0]), getppid());
+  (void)count;
+  sqlite3_result_int(context, access(path, F_OK) == 0);
+  sqlite3_free(path);
+}
+
 /* crash_if(path) crashes if the file path.PID exists, where PID is that of the parent process. Otherwise it returns 0. */
 static void crash_if(sqlite3_context *context, int count, sqlite3_value **values) {
   char *path = sqlite3_mprintf("%s.%d", sqlite3_value_text(values[0]), getppid());
@@ -142,6 +150,7 @@ int sqlite3_extension_init(sqlite3 *db, char **error, const sqlite3_api_routines
 #endif
 #ifdef WITH_CRASH
   sqlite3_create_function(db, "crash_if", 1, SQLITE_UTF8 | FLAGS, 0, crash_if, 0, 0);
+  sqlite3_create_function(db, "is_marked", 1, SQLITE_UTF8 | FLAGS, 0, is_marked, 0, 0);
 #endif
 #ifdef TAKES
   sqlite3_create_function(db, TAKES, TAKES_COUNT, SQLITE_UTF8 | FLAGS, 0, times, 0, 0);

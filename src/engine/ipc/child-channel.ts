@@ -21,6 +21,8 @@ export const WATCHDOG_FD = 4;
 export interface Outbox {
   readonly control: Int32Array;
   readonly bytes: Uint8Array;
+  /** What the main thread is doing. The meaning depends on the process's role. */
+  readonly activity: Float64Array;
 }
 /** Slots in `control`: a lock that is 1 while a thread writes or appends, and the number of buffered bytes. */
 export const LOCK = 0;
@@ -45,6 +47,7 @@ export class ChildChannel {
   readonly #outbox: Outbox = {
     control: new Int32Array(new SharedArrayBuffer(8)),
     bytes: new Uint8Array(new SharedArrayBuffer(OUTBOX_BYTES)),
+    activity: new Float64Array(new SharedArrayBuffer(3 * Float64Array.BYTES_PER_ELEMENT)),
   };
   /** The read buffer. Frames are views of it, and stay valid until `reuse` is called. */
   #buffer = Buffer.allocUnsafeSlow(READ_BYTES);
@@ -66,6 +69,14 @@ export class ChildChannel {
       resourceLimits: { maxOldGenerationSizeMb: 16, maxYoungGenerationSizeMb: 1, stackSizeMb: 1 },
       trackUnmanagedFds: false,
     });
+  }
+
+  /** Sets what the watchdog thread reports if the node pokes it. This makes no system call. */
+  setActivity(first: number, second: number, third: number): void {
+    const { activity } = this.#outbox;
+    activity[0] = first;
+    activity[1] = second;
+    activity[2] = third;
   }
 
   /** Blocks until frames arrive. The process exits if the node has closed the pipe. */

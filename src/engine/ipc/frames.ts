@@ -13,8 +13,8 @@ import { FrameParser } from "../../std/frame-parser.ts";
 
 export const FRAME_HEADER_BYTES = 9;
 /**
- * The frame type that a child sends after flushing its responses on a poke. The id field holds its memory use in KiB, and the
- * payload is its total CPU time in milliseconds, as a little-endian double.
+ * The frame type that a child sends after flushing its responses on a poke. The id field holds its memory use in KiB. The
+ * payload consists of little-endian doubles: its total CPU time in milliseconds, followed by `Outbox.activity`.
  */
 export const POKED = 0;
 /** The type of the first frame sent to a child, which assigns its role. */

@@ -40,7 +40,7 @@ export interface WriterEngine {
   /** If set, it is called like `WriterEvents.using`. */
   trace?: ((id: number) => void) | null;
   namedUsage?(): NamedUsage;
-  quarantine?(requests: readonly QuarantineRequest[]): void;
+  quarantine?(requests: readonly QuarantineRequest[], lastIndex?: LogIndex): void;
   repair?(job: RepairJob): void;
   execute(job: ExecuteJob, delayMs?: () => number): ExecuteOutcome;
   apply(entries: readonly Entry[]): {

@@ -14,6 +14,10 @@ export const CHANGED: Fault = {
   reason: "another program wrote to its file after the node had closed it",
 };
 
+export const AHEAD: Fault = {
+  cause: "changed",
+  reason: "its file has entries that are not in the log",
+};
 export const REPLACED: Fault = {
   cause: "replaced",
   reason: "its new content has not been installed",

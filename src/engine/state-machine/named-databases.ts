@@ -19,7 +19,6 @@ import {
   isStagingName,
   MAIN,
   noSuchDatabase,
-  tableKey,
 } from "../../model/databases.ts";
 import { BalsaError } from "../../model/errors.ts";
 import { limitExceeded } from "../../model/limits.ts";
@@ -47,6 +46,7 @@ import {
 import { adopt, adoptMoved, assemble } from "../import-export/load-database.ts";
 import type { NamedUsage } from "../ipc/process-engines.ts";
 import {
+  AHEAD,
   CHANGED,
   diverged,
   indexOf,
@@ -71,6 +71,7 @@ import type { DatabaseAction, Difference, ReplicatedDatabase } from "./replicate
 import type { SpaceGuard } from "./space-guard.ts";
 import type { TokenTable } from "./token-table.ts";
 import type { WriterConnection } from "./writer-connection.ts";
+import { WrittenDatabases } from "./written-databases.ts";
 
 export interface NamedDatabasesParts {
   readonly mainPath: string;
@@ -87,6 +88,8 @@ export interface NamedDatabasesParts {
   begin(): void;
   /** Called after the connection to main.db has been closed. */
   mainClosed?: (() => void) | undefined;
+  /** The last entry that a file could have had when this writer started. */
+  lastIndexAtStart(): LogIndex;
   /** See `WriterEvents.using`. */
   trace(id: number): void;
 }
@@ -102,8 +105,6 @@ interface Open {
 
 /** Maximum number of files that one call to `sync` writes to disk, since the writer waits for each. */
 const SYNCS_MAX = 32;
-/** Beyond this many changed databases, all live queries run again. */
-const WRITTEN_MAX = 1_024;
 const ID_BYTES = 6;
 /** The number of closed files that one call to `detectChange` checks. */
 const STAMPS_PER_CHECK = 100;
@@ -131,8 +132,7 @@ export class NamedDatabases {
   #behind: Map<number, CatalogRow> | null = null;
   /** The files that were synced since the last commit, which the next commit records. */
   readonly #synced = new Set<number>();
-  /** The names of the databases that were changed since the last call to `takeWritten`, or null if there are too many. */
-  #written: Set<string> | null = new Set();
+  readonly #written = new WrittenDatabases();
   #mayHaveUnlisted = true;
   /** The database of the innermost `attempt`, or 0. */
   #using = 0;
@@ -300,6 +300,9 @@ export class NamedDatabases {
         if (found !== null && found.mismatch.isUnknown !== true) throw diverged(found.mismatch);
         difference = found;
       });
+    } else if (database.applied.index > this.#parts.lastIndexAtStart()) {
+      this.fail(id, AHEAD);
+      this.save(id, entry);
     }
     return difference;
   }
@@ -408,7 +411,7 @@ export class NamedDatabases {
     this.#parts.begin();
     this.#parts.catalog.quarantine.save(id, entry);
     // Its live queries must move to another node.
-    this.#noteWritten(this.quarantines.get(id)?.name ?? "");
+    this.#written.add(this.quarantines.get(id)?.name ?? "");
   }
 
   /** Call this when the catalog records that a closed file is complete and on disk. */
@@ -416,7 +419,7 @@ export class NamedDatabases {
     this.#forgetProgress(id);
     this.quarantines.remove(id);
     this.#stamp(id);
-    this.#noteWritten(name);
+    this.#written.add(name);
     this.#mayHaveUnlisted ||= isMainId(id);
   }
 
@@ -568,7 +571,7 @@ export class NamedDatabases {
   change({ change, id }: CatalogAction): void {
     const { catalog } = this.#parts;
     const { verb, name = "", staging } = change ?? {};
-    this.#noteWritten(name);
+    this.#written.add(name);
     if (staging !== undefined) catalog.remove(this.#forget(staging));
     if (verb === "drop") this.#parts.tokens.replaceAll(name, []);
     if (verb === "create") catalog.add(name, id, change?.identity);
@@ -587,7 +590,7 @@ export class NamedDatabases {
   /** Renames a database in the open transaction of the catalog. Its file keeps its own open transaction. */
   rename(name: string, to: string): void {
     this.#parts.catalog.rename(name, to);
-    for (const each of [name, to]) this.#noteWritten(each);
+    for (const each of [name, to]) this.#written.add(each);
     this.quarantines.update(this.#parts.catalog.byName(to)?.id ?? 0, { name: to });
     const open = this.#openByName.get(name);
     if (open === undefined) return;
@@ -674,7 +677,7 @@ export class NamedDatabases {
     this.recordSynced();
     for (const open of this.#touched) {
       const { name, id, database } = open;
-      this.#noteWritten(name);
+      this.#written.add(name);
       // Without new entries the file keeps its index, because no replay could restore a later one after a power cut.
       const at = last.index === before ? database.applied : last;
       // A file that is ahead has only skipped entries. The writer that committed them may not have synced them.
@@ -813,27 +816,10 @@ export class NamedDatabases {
     return this.quarantines.has(id) && this.#behind?.has(id) !== true;
   }
 
-  // --- live queries -------------------------------------------------------------------------------------------
-
-  #noteWritten(name: string): void {
-    if (this.#written?.add(name).size === WRITTEN_MAX) this.#written = null;
-  }
-
-  /** Returns the `tableKey`s of everything that may have changed since the last call, or null if anything may have. */
+  /** See `WrittenDatabases.take`. */
   takeWritten(): string[] | null {
-    const names = this.#written;
-    if (names?.size === 0) return [];
-    this.#written = new Set();
-    if (names === null) return null;
-    const keys: string[] = [];
-    for (const name of names) {
-      const tables =
-        this.#openByName.get(name)?.database.connection.requests.written.take() ?? null;
-      if (name === MAIN && tables === null) return null;
-      if (tables === null) keys.push(tableKey(name));
-      else if (name === MAIN) keys.push(...tables);
-      else keys.push(...["", ...tables].map((table) => tableKey(name, table)));
-    }
-    return keys;
+    return this.#written.take(
+      (name) => this.#openByName.get(name)?.database.connection.requests.written.take() ?? null,
+    );
   }
 }

@@ -66,6 +66,8 @@ export interface ReplicatedDatabaseParts {
   readonly leader: LeaderParts;
   /** The database's id. It is absent for the catalog. */
   readonly id?: number;
+  /** Called before an entry is applied, with the time that it took on its leader, and with zeros afterward. */
+  readonly applying?: ((index: number, id: number, leaderMs: number) => void) | undefined;
   /** Returns the databases. It is present only for the catalog. */
   named?(): {
     plan(change: CatalogChange, context: WriteContext): CatalogAction;
@@ -495,7 +497,7 @@ export class ReplicatedDatabase {
       const detail = this.#admissionProblem(command);
       if (detail !== null) return differs(0, detail);
     }
-    const effect = orCorruption(() => this.#effectOf(command, action));
+    const effect = orCorruption(() => this.#reportedEffectOf(index, command, action));
     if (typeof effect === "string") return undecodableBatch(entry, action) ?? differs(0, effect);
     const { digest: found, result, wrote } = effect;
     if (!wrote) return differs(found, "it wrote nothing", result);
@@ -521,6 +523,16 @@ export class ReplicatedDatabase {
     this.timeMs = commitTimeOf(command);
     this.connection.functions.latestNowMs = this.timeMs;
     if (command.session !== 0) this.connection.sessions.remember(command, result, index);
+  }
+
+  #reportedEffectOf(index: number, command: Command, action: DatabaseAction): Effect | string {
+    const { applying, id = 0 } = this.#parts;
+    applying?.(index, id, commitTimeOf(command) - command.timeMs);
+    try {
+      return this.#effectOf(command, action);
+    } finally {
+      applying?.(0, 0, 0);
+    }
   }
 
   /** Executes the action and returns its effect, or a string that describes why it failed. */

@@ -56,6 +56,7 @@ import { SETTING_DONE } from "../../wire/result-codec.ts";
 import { EngineFault, FileChanged, isSqliteError } from "../engine-fault.ts";
 import type { EngineSpace, NamedUsage } from "../ipc/process-engines.ts";
 import { type LoadedProcedures, NO_PROCEDURES } from "../procedure/procedure-module.ts";
+import { AHEAD } from "../quarantine/file-faults.ts";
 import { Repairs } from "../quarantine/repairs.ts";
 import { Catalog, catalogPath } from "./catalog.ts";
 import { compare, VerdictState } from "./majority-verdict.ts";
@@ -67,6 +68,7 @@ import {
   type LeaderParts,
   needsOwnTransaction,
   ReplicatedDatabase,
+  type ReplicatedDatabaseParts,
   unknownEntry,
 } from "./replicated-database.ts";
 import { DEFAULT_SESSION_LIMITS, type SessionLimits } from "./sessions.ts";
@@ -100,6 +102,7 @@ export interface StateMachineOptions {
   readonly takeStamps?: () => string | null;
   /** Called after the connection to main.db has been closed. The file may then be replaced. */
   readonly mainClosed?: () => void;
+  readonly applying?: ReplicatedDatabaseParts["applying"];
 }
 
 export interface Applied {
@@ -129,6 +132,7 @@ export class StateMachine {
   #timeMs = 0;
   readonly #verdicts = new VerdictState();
   #originIndex = 0;
+  #lastIndexAtStart = Number.POSITIVE_INFINITY;
   /** The log time of the current job (see `execute`). */
   #jobMs = 0;
   #delayMs = NO_DELAY;
@@ -297,10 +301,7 @@ export class StateMachine {
     const database = this.#named.byName(name);
     // A leader has applied its whole log. A file that is still ahead would not commit its writes.
     if (database.applied.index <= this.#catalog.applied.index) return database;
-    this.#named.fail(database.id ?? 0, {
-      cause: "changed",
-      reason: "its file has entries that are not in the log",
-    });
+    this.#named.fail(database.id ?? 0, AHEAD);
     throw databaseRepairing(name);
   }
 
@@ -369,7 +370,9 @@ export class StateMachine {
       this.#commit(catalog.applied);
   }
 
-  quarantine(requests: readonly QuarantineRequest[]): void {
+  quarantine(requests: readonly QuarantineRequest[], lastIndex?: LogIndex): void {
+    // The files of a snapshot can be ahead of the log.
+    if (lastIndex !== undefined) this.#lastIndexAtStart = Math.max(lastIndex, this.#originIndex);
     for (const request of requests) this.#named.quarantines.add(request);
     this.#named.openMain();
     this.#maintain();
@@ -609,7 +612,8 @@ export class StateMachine {
   }
 
   #connect(path: string, id: number): ReplicatedDatabase {
-    return new ReplicatedDatabase(this.#connectionOptions(path), { leader: this.#leaderParts, id });
+    const parts = { leader: this.#leaderParts, id, applying: this.#options.applying };
+    return new ReplicatedDatabase(this.#connectionOptions(path), parts);
   }
 
   #connectCatalog(): ReplicatedDatabase {
@@ -661,6 +665,7 @@ export class StateMachine {
       mainClosed,
       begin,
       trace,
+      lastIndexAtStart: () => this.#lastIndexAtStart,
     });
     const { extensions = [] } = this.#options;
     return [

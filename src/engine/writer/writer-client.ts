@@ -2,7 +2,8 @@
  * The node's side of the writer process.
  *
  * It sends calls as frames, and emits the responses as events, in order.
- * It also requests a checkpoint when the writer is idle. Deadlines and restarts are left to the node.
+ * It also requests a checkpoint when the writer is idle, and kills a writer that cannot finish applying an entry.
+ * Deadlines and restarts are left to the node.
  */
 
 import type { QuarantineRequest } from "../../model/quarantine.ts";
@@ -15,7 +16,7 @@ import type {
   Writer,
   WriterEvents,
 } from "../../ports/engine.ts";
-import type { Configuration, Entry, EntryId } from "../../raft/entry.ts";
+import type { Configuration, Entry, EntryId, LogIndex } from "../../raft/entry.ts";
 import { alignedInterval } from "../../std/aligned-interval.ts";
 import { invariant } from "../../std/invariant.ts";
 import { encodeConfiguration } from "../../wire/configuration-codec.ts";
@@ -36,11 +37,12 @@ import {
   TO_WRITER,
 } from "../ipc/pipe-messages.ts";
 import type { NamedUsage } from "../ipc/process-engines.ts";
+import { ApplyLimit } from "./apply-limit.ts";
 
 /** A busy writer that has sent nothing for this long is asked to flush its buffered responses. */
 const POKE_MS = 5;
 /** A busy writer's memory use and CPU time are polled each time this many intervals pass without a frame. */
-const MEMORY_POKES = 5;
+const USAGE_POKES = 5;
 /** How long the writer must be idle after a commit before it checkpoints. */
 const IDLE_MS = 100;
 const CLOSE_MS_MAX = 5_000;
@@ -90,8 +92,13 @@ export class WriterClient implements Writer {
   #cacheBytes = 0;
   /** The process's CPU time at the first and the latest poke since its last response, or null if there has been none. */
   #cpu: { readonly firstMs: number; readonly latestMs: number } | null = null;
+  readonly #applyLimit: ApplyLimit;
+  /** The database whose entry has exceeded that limit, or 0. */
+  #culprit = 0;
 
-  constructor(supply: ChildSupply, events: WriterClientEvents) {
+  /** @param memoryBytes see `Limits.memoryBytes` */
+  constructor(supply: ChildSupply, memoryBytes: number, events: WriterClientEvents) {
+    this.#applyLimit = new ApplyLimit(memoryBytes);
     this.#supply = supply;
     this.#events = events;
   }
@@ -151,9 +158,9 @@ export class WriterClient implements Writer {
     this.#child?.send(TO_WRITER.settle, 0, encodeJson(verdict));
   }
 
-  quarantine(requests: readonly QuarantineRequest[]): void {
+  quarantine(requests: readonly QuarantineRequest[], lastIndex?: LogIndex): void {
     if (this.#state !== "open") return;
-    this.#child?.send(TO_WRITER.quarantine, 0, encodeJson(requests));
+    this.#child?.send(TO_WRITER.quarantine, 0, encodeJson({ requests, lastIndex }));
   }
 
   repair(job: RepairJob): void {
@@ -204,12 +211,7 @@ export class WriterClient implements Writer {
   #frame(type: number, id: number, payload: Uint8Array): void {
     if (this.#state === "killed") return;
     this.#isFlushed = type === POKED;
-    if (type === POKED) {
-      const latestMs = Buffer.from(payload).readDoubleLE();
-      this.#cpu = { firstMs: this.#cpu?.firstMs ?? latestMs, latestMs };
-      if (this.#isExecuting) this.#events.memoryUsed(id * 1024 - this.#cacheBytes);
-      return;
-    }
+    if (type === POKED) return this.#poked(id * 1024, Buffer.from(payload));
     this.#silentIntervals = 0;
     this.#cpu = null;
     switch (type) {
@@ -241,6 +243,19 @@ export class WriterClient implements Writer {
       default:
         return this.#report(type, id, payload);
     }
+  }
+
+  #poked(bytes: number, payload: Buffer): void {
+    const double = (at: number) => payload.readDoubleLE(8 * at);
+    const latestMs = double(0);
+    this.#cpu = { firstMs: this.#cpu?.firstMs ?? latestMs, latestMs };
+    // A request has its own deadline, even if it repairs a database by applying entries.
+    if (this.#isExecuting) return this.#events.memoryUsed(bytes - this.#cacheBytes);
+    const applying = [double(1), double(2), double(3)] as const;
+    const excess = this.#applyLimit.check(applying, latestMs, bytes);
+    if (excess === null) return;
+    this.#culprit = applying[1];
+    this.#child?.kill(excess);
   }
 
   /** Handles a frame that does not answer a request, apart from those of checkpoints. */
@@ -326,8 +341,8 @@ export class WriterClient implements Writer {
       return;
     }
     this.#silentIntervals += 1;
-    const needsMemory = this.#isExecuting && this.#silentIntervals % MEMORY_POKES === 0;
-    if (this.#isFlushed ? needsMemory : this.#silentIntervals > 1) this.#child?.poke();
+    const needsUsage = this.#silentIntervals % USAGE_POKES === 0;
+    if (this.#isFlushed ? needsUsage : this.#silentIntervals > 1) this.#child?.poke();
     this.#pokeTimer?.refresh();
   }
 
@@ -368,6 +383,7 @@ export class WriterClient implements Writer {
     if (this.#state === "exited") return;
     this.#state = "exited";
     this.#stopTimers();
+    if (this.#culprit !== 0) this.#events.using?.(this.#culprit);
     this.#events.exited(reason);
   }
 

@@ -6,6 +6,7 @@
  */
 
 import { performance } from "node:perf_hooks";
+import type { QuarantineRequest } from "../../model/quarantine.ts";
 import type { ClusterSettings } from "../../model/settings.ts";
 import type {
   DatabaseHealth,
@@ -36,6 +37,7 @@ import {
   TO_WRITER,
 } from "../ipc/pipe-messages.ts";
 import type { WriterEngine } from "../ipc/process-engines.ts";
+import type { Applying } from "./apply-limit.ts";
 import type { Copier } from "./checkpointer-client.ts";
 import { Checkpoints } from "./checkpoints.ts";
 
@@ -63,7 +65,7 @@ export type Seal = Pick<FileSeal, "break" | "opened" | "checkSameFile" | "note" 
 export interface WriterParts {
   takeLock(onSlow: () => void): object;
   /** Opens the engine. Called once the lock is held. */
-  open(): WriterEngine;
+  open(applying?: (...entry: Applying) => void): WriterEngine;
   readonly seal: Seal;
   /** Creates the background checkpointer. If this is absent, the writer copies the WAL itself. */
   copier?(engine: WriterEngine): Copier;
@@ -91,7 +93,7 @@ export async function runWriter(given: ChildArguments, parts: WriterParts): Prom
       channel.startWatchdog();
       return awaitClose(channel, takeCalls, lock);
     }
-    engine = parts.open();
+    engine = parts.open((index, id, leaderMs) => channel.setActivity(index, id, leaderMs));
     parts.seal.opened();
     channel.send(FROM_WRITER.ready, 0, encodeJson(engine.state));
     channel.flush();
@@ -234,8 +236,7 @@ class WriterLoop {
         return channel.send(FROM_WRITER.recovered, 0, encodeJson(next));
       }
       case TO_WRITER.quarantine:
-        this.#health ??= undefined;
-        return engine.quarantine?.(decodeJson(payload));
+        return this.#quarantine(decodeJson(payload));
       case TO_WRITER.repair:
         this.#trace(nowMs);
         return engine.repair?.(decodeJson(payload));
@@ -281,6 +282,11 @@ class WriterLoop {
     this.#uncommittedMs += tookMs;
     this.#busyUntilMs = job.timeMs + waitedMs + tookMs;
     return outcome;
+  }
+
+  #quarantine(call: { requests: QuarantineRequest[]; lastIndex?: number }): void {
+    this.#health ??= undefined;
+    this.#engine.quarantine?.(call.requests, call.lastIndex);
   }
 
   #trace(nowMs: number): void {

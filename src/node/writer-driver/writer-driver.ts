@@ -329,7 +329,7 @@ export class WriterDriver {
         opened = state;
         if (this.#isAfterCrash) writer.trace?.();
         this.#isAfterCrash = false;
-        writer.quarantine?.(this.#quarantines);
+        writer.quarantine?.(this.#quarantines, log.lastIndex());
         const mayLackEntries = (state.floor ?? state.appliedIndex) < state.appliedIndex;
         if (this.#isRecovered || !mayLackEntries || state.changed !== undefined) this.#ready(state);
         else writer.recover?.([]);

@@ -163,6 +163,16 @@ test("a named database that diverges on the leader is repaired", async () => {
   await expectRepaired(name, [2]);
 });
 
+test("a follower abandons an entry that never ends, and fetches the database", async () => {
+  const { name, nodes } = await broken("a named database", null, "a follower");
+  const marker = join(home, "endless");
+  for (const { pid } of nodes) writeFileSync(`${marker}.${pid}`, "");
+  await db.database(name).sql`
+    WITH RECURSIVE c(n) AS (SELECT is_marked(${marker}) UNION ALL SELECT n FROM c WHERE n)
+    INSERT INTO t SELECT max(n) FROM c`.run();
+  await expectRepaired(name, [1, 2, 0]);
+});
+
 describe.each(VICTIMS)("%s", (victim) => {
   test.each(ONE_NODE)("a database that %s on %s is repaired", async (harm, where) => {
     const { name, write } = await broken(victim, harm, where);
