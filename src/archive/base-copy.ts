@@ -273,6 +273,14 @@ export class BaseReader {
     return JSON.parse((await this.#download(pieceEnds.length)).toString());
   }
 
+  /** Returns all databases that are damaged in the copy. It downloads their list only if the manifest has no room for them. */
+  async damaged(): Promise<CheckedPart[]> {
+    const { main, marked } = this.#manifest;
+    const isListed = damagedIds(this.#manifest).length < MARKED_MAX;
+    const parts = isListed ? marked : [main, ...(await this.named())];
+    return parts.filter(({ check }) => check.kind === "damaged");
+  }
+
   async *read({ offset, bytes }: PackPart): AsyncGenerator<Buffer> {
     const { pieceEnds } = this.#manifest;
     for (let from = offset; from < offset + bytes; ) {

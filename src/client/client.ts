@@ -3,7 +3,7 @@
  * signal, or when the client closes. All objects derived from one `connect` call share a client.
  */
 
-import { CATALOG } from "../model/databases.ts";
+import { CATALOG, databaseNameOf } from "../model/databases.ts";
 import type { SqlError } from "../model/errors.ts";
 import { BalsaError, type Failure, isBalsaCode, toError, toFailure } from "../model/errors.ts";
 import { DEFAULT_LIMITS, type Limits } from "../model/limits.ts";
@@ -344,12 +344,16 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
     return summarize(answers, endpoints);
   }
 
-  /** Waits until the archive contains all log entries up to `index`. */
-  async archived(index: number, options: ResolvedCallOptions): Promise<void> {
+  /** Waits until the archive can restore a database with all log entries up to `index`. */
+  async archived(
+    index: number,
+    options: ResolvedCallOptions,
+    database = databaseNameOf(options),
+  ): Promise<void> {
     if (this.#closed) throw closedError(null);
     const { deadlineMs, signal } = options;
     const wait = (router: Router, through: number) =>
-      awaitArchived(router, { index: through, deadlineMs, signal }, () => this.#closed);
+      awaitArchived(router, { index: through, database, deadlineMs, signal }, () => this.#closed);
     if (this.routes.refresh === null && this.routes.linkOf(options) === this.routes.home)
       return wait(this.#router, index);
     // The index may be from the database's previous cluster, so this waits for all writes to its current one.

@@ -274,12 +274,12 @@ export class Database {
   }
 
   /**
-   * Resolves when the continuous backup contains all writes up to the given log index, such as the `index` of a write result.
+   * Resolves when the continuous backup can restore this database up to the given log index, such as the `index` of a write result.
    * Calling it triggers an immediate upload. Use it for the few writes that must survive the loss of all nodes.
    *
-   * @throws BalsaError REFUSED if no archive is configured; DEADLINE_EXCEEDED with the reason if the archive cannot be written;
-   *   INVALID_ARGUMENT if `index` is not a log index. The `outcome` is always `applied` because the write itself has taken
-   *   effect, so do not retry the write.
+   * @throws BalsaError REFUSED if no archive is configured; DEADLINE_EXCEEDED with the reason if the archive cannot be written,
+   *   or its newest copy of this database is damaged; INVALID_ARGUMENT if `index` is not a log index. The `outcome` is always
+   *   `applied` because the write itself has taken effect, so do not retry the write.
    * @example
    * const { index } = await db.sql`UPDATE invoice SET paid = 1 WHERE id = ${id}`.run();
    * await db.archived(index);

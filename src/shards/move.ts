@@ -137,7 +137,7 @@ export async function finishMove(
     await directory.point(placement, target.name);
   onStep("clean-up");
   // The source keeps its copy until a restore of the target would include the database.
-  await target.client.archived(index, target.options).catch(async (error: unknown) => {
+  await target.client.archived(index, target.options, name).catch(async (error: unknown) => {
     if (!hasCode(error, "REFUSED") || (await target.askLeader((admin) => admin.leader())).archive)
       throw error;
   });

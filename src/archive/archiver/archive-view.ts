@@ -44,12 +44,21 @@ interface Copies {
   readonly forks: readonly ForkMark[];
   /** Number of gaps that the base copies declare. */
   readonly gaps: number;
+  /** The ids of the databases that are damaged in `base`, by name. */
+  readonly damaged: ReadonlyMap<string, number>;
 }
 
 export class ArchiveView {
   readonly archive: Archive;
   readonly #parts: ArchiveViewParts;
-  copies: Copies = { base: null, isDamaged: false, lastKey: null, forks: [], gaps: 0 };
+  copies: Copies = {
+    base: null,
+    isDamaged: false,
+    lastKey: null,
+    forks: [],
+    gaps: 0,
+    damaged: new Map(),
+  };
   #ranges = new EntryRanges();
   /** Number of log objects after the base copy, as of the last full listing. */
   objects = 0;
@@ -150,7 +159,9 @@ export class ArchiveView {
     const isDamaged = (indexes.at(-1) ?? 0) > (base?.index ?? 0);
     // The first copy declares all earlier entries as missing, but that is not a gap.
     const gaps = complete.slice(1).filter(({ missing }) => missing !== null).length;
-    return { base, isDamaged, lastKey, forks, gaps };
+    const parts = base === null ? [] : await this.archive.openBase(base).damaged();
+    const damaged = new Map(parts.map(({ name, id }) => [name, id]));
+    return { base, isDamaged, lastKey, forks, gaps, damaged };
   }
 
   /** Returns false if the copy's last entry differs from the same entry in the node's log. */

@@ -44,6 +44,8 @@ export class ArchiveWriter {
   #duty: Duty = { kind: "ranked" };
   /** The number of copies that have called for a repetition since the last one without damage, and the index of the newest. */
   #repeats = { count: 0, index: 0 };
+  /** The index of the last copy whose damage has made an `archived` call wait, or 0. */
+  #demandedAfter = 0;
   /** When this node last uploaded a log object. */
   uploadedAtMs = Number.NEGATIVE_INFINITY;
   /** When the newest base copy became due for replacement, or null if it is current. */
@@ -117,6 +119,12 @@ export class ArchiveWriter {
 
   // --- base copies ------------------------------------------------------------------------------------------------
 
+  /** Hastens the next copy, because a call is waiting for a database that is damaged in the newest one. */
+  demandCopy(id: number): void {
+    const { base } = this.monitor.view.copies;
+    if (base !== null && !this.#parts.isQuarantined(id)) this.#demandedAfter = base.index;
+  }
+
   /** Returns whether this node should start a base copy now. Also updates `copyDueSinceMs`. */
   shouldStartCopy(): boolean {
     const status = this.#parts.status();
@@ -141,7 +149,7 @@ export class ArchiveWriter {
       return false;
     const { base } = view.copies;
     // Other nodes cannot know that this node has replaced its database, so there is no point in waiting for them.
-    if (this.monitor.isReplaced(base)) return true;
+    if (this.monitor.isReplaced(base) || base?.index === this.#demandedAfter) return true;
     // Another node may have an intact file where this node's last copy had a damaged one.
     const wasDamaged = base?.node === status.id && damagedIds(base).length > 0;
     const place = wasDamaged && status.members.length > 1 ? rank + 2 : rank;
@@ -165,6 +173,8 @@ export class ArchiveWriter {
     if (ids.every((id) => this.#parts.isQuarantined(id))) return BASE_MS;
     if (this.#repeats.index !== base.index)
       this.#repeats = { count: this.#repeats.count + 1, index: base.index };
+    // Only the first repetition is immediate, so that calls cannot cause one copy after another.
+    if (this.#repeats.count === 1 && base.index === this.#demandedAfter) return 0;
     return backoffMs(REPEAT_MS, this.#repeats.count - 1, BASE_MS);
   }
 

@@ -6,6 +6,7 @@
  * (docs/decisions/archive.md). Concurrent uploads are harmless, because a committed entry is identical on all nodes.
  */
 
+import { MAIN } from "../../model/databases.ts";
 import { BalsaError } from "../../model/errors.ts";
 import type { Problem } from "../../model/problems.ts";
 import type { Timer } from "../../ports/environment.ts";
@@ -142,16 +143,19 @@ export class Archiver {
   /**
    * Checks the archive and uploads pending entries immediately, even if another node would normally do so.
    * Resolves once a listing that started after the call shows that all entries up to `index` can be restored.
+   * While the database is damaged in the newest base copy, the call waits for the next copy.
    *
    * @throws BalsaError UNAVAILABLE if this node cannot archive right now; REFUSED if two clusters have used the archive;
    * DEADLINE_EXCEEDED after `timeoutMs`
    */
-  async archived(index: LogIndex, timeoutMs: number): Promise<void> {
+  async archived(index: LogIndex, timeoutMs: number, database: string = MAIN): Promise<void> {
     if (this.#lifecycle.phase !== "running") throw new BalsaError("UNAVAILABLE", STOPPING);
     if (this.#writer?.monitor.situation.kind === "forked")
       throw new BalsaError("REFUSED", this.#explain(index));
     if (this.#failure !== null) throw new BalsaError("UNAVAILABLE", this.#explain(index));
-    const waiting = this.#calls.wait(index, timeoutMs, () => this.#explain(index));
+    const waiting = this.#calls.wait(index, database, timeoutMs, () =>
+      this.#explain(index, database),
+    );
     this.#serveCalls();
     return waiting;
   }
@@ -181,7 +185,7 @@ export class Archiver {
   }
 
   /** Explains why an entry is not archived yet. */
-  #explain(index: LogIndex): string {
+  #explain(index: LogIndex, database = ""): string {
     const { monitor, bases } = this.#writer ?? {};
     const { appliedIndex } = this.#parts.status();
     if (monitor?.situation.kind === "forked") return foreignHistoryText(monitor.situation.index);
@@ -198,6 +202,8 @@ export class Archiver {
       const what = monitor.hasNewEngine ? "the cluster's engine" : "this node's database file";
       return `${what} has changed, and the new base copy is not archived yet`;
     }
+    if (view.copies.damaged.has(database))
+      return `database "${database}" is damaged in the newest base copy, and no intact copy has followed; see balsa status`;
     if (store.unverified > 0)
       return `this node has yet to verify ${store.unverified} archived objects`;
     if (monitor.restorable === view.coverage.end) return "the upload is still in progress";
@@ -316,7 +322,9 @@ export class Archiver {
       await store.verify(view.copies.base, () => environment.monotonicMs() < untilMs);
       depth = "all";
     } while (monitor.listedAtMs === null);
-    resolveCalls?.(monitor.restorable);
+    const { damaged } = view.copies;
+    resolveCalls?.(monitor.restorable, damaged);
+    for (const [name, id] of damaged) if (this.#calls.hasFor(name)) writer.demandCopy(id);
     const { kind } = monitor.situation;
     const { forks } = view.copies;
     const { end } = view.coverage;

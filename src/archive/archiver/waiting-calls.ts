@@ -9,6 +9,7 @@ const CALLS_MAX = 10_000;
 
 interface WaitingCall {
   readonly index: LogIndex;
+  readonly database: string;
   /** Rejects the call with `error`, or resolves it if `error` is null. */
   end(error: BalsaError | null): void;
 }
@@ -31,8 +32,13 @@ export class WaitingCalls {
     return false;
   }
 
+  hasFor(database: string): boolean {
+    for (const call of this.#calls) if (call.database === database) return true;
+    return false;
+  }
+
   /** Adds a pending call. On a timeout, `explain` supplies the reason for the error message. @throws BalsaError */
-  wait(index: LogIndex, timeoutMs: number, explain: () => string): Promise<void> {
+  wait(index: LogIndex, database: string, timeoutMs: number, explain: () => string): Promise<void> {
     if (this.#calls.size >= CALLS_MAX) {
       return Promise.reject(toError(overloaded("archiveWaits", CALLS_MAX)));
     }
@@ -43,7 +49,7 @@ export class WaitingCalls {
         if (error === null) resolve();
         else reject(error);
       };
-      const call = { index, end };
+      const call = { index, database, end };
       this.#calls.add(call);
       const timer = this.#environment.after(timeoutMs, () => {
         end(
@@ -53,11 +59,15 @@ export class WaitingCalls {
     });
   }
 
-  /** Captures the current calls. The returned function resolves any of them whose entry is archived; later calls keep waiting. */
-  select(): (archived: LogIndex) => void {
+  /**
+   * Captures the current calls. The returned function resolves any of them whose entry is archived, unless its database is one
+   * of the damaged ones. Later calls keep waiting.
+   */
+  select(): (archived: LogIndex, damaged: ReadonlyMap<string, unknown>) => void {
     const selected = [...this.#calls];
-    return (archived) => {
-      for (const call of selected) if (call.index <= archived) call.end(null);
+    return (archived, damaged) => {
+      for (const call of selected)
+        if (call.index <= archived && !damaged.has(call.database)) call.end(null);
     };
   }
 

@@ -10,6 +10,7 @@ type Known = "members" | "leaderAddress" | "isIndirect";
 
 export interface ArchivedCall {
   readonly index: number;
+  readonly database: string;
   readonly deadlineMs: number;
   readonly signal: AbortSignal | undefined;
 }
@@ -21,7 +22,7 @@ export interface ArchivedCall {
  */
 export async function awaitArchived(
   router: Pick<Router, Known | "connect" | "conflict" | "redial">,
-  { index, deadlineMs, signal }: ArchivedCall,
+  { index, database, deadlineMs, signal }: ArchivedCall,
   isClosed: () => boolean,
 ): Promise<void> {
   const beganAt = performance.now();
@@ -35,7 +36,7 @@ export async function awaitArchived(
       if (timeoutMs < 1) break;
       const silentAt = performance.now() + timeoutMs - 1;
       const error = await answerOf((done) => {
-        router.connect(address).archive(index, timeoutMs, (failed) => done(failed));
+        router.connect(address).archive(index, database, timeoutMs, (failed) => done(failed));
       }, signal);
       if (error === null) return;
       if (isClosed()) throw new BalsaError("CLOSED", "the client was closed");

@@ -2,7 +2,7 @@
 
 import type { UntypedServiceImplementation } from "@grpc/grpc-js";
 import { databaseUser } from "../../model/database-tokens.ts";
-import { checkDatabaseName } from "../../model/databases.ts";
+import { checkDatabaseName, MAIN } from "../../model/databases.ts";
 import { BalsaError } from "../../model/errors.ts";
 import { ANONYMOUS, NO_USERS, type Users } from "../../model/users.ts";
 import type { Monitor } from "../../ports/monitor.ts";
@@ -43,8 +43,8 @@ const NO_ARCHIVE = "the node has no archive: start all nodes of the cluster with
 /** The part of a node's archiver that is exposed to clients. */
 export interface ServedArchiver {
   readonly state: ArchiveProgress;
-  /** Uploads the log immediately. Resolves when the archive contains all entries up to `index`. */
-  archived(index: number, timeoutMs: number): Promise<void>;
+  /** Uploads the log immediately. Resolves when the archive can restore the database up to `index`. */
+  archived(index: number, timeoutMs: number, database?: string): Promise<void>;
   /** Lists the archive, and returns the periods that can be restored. */
   ranges(): Promise<ArchiveRangesResponse>;
 }
@@ -116,10 +116,11 @@ export function clusterService(parts: ClusterServiceParts): UntypedServiceImplem
     }),
     archive: unary(CLUSTER_METHODS.archive, (request, call, { done, failed }) => {
       if (archiver === null) throw new BalsaError("REFUSED", NO_ARCHIVE);
-      const { index, timeoutMs } = withTimeout(request, call);
+      const { index, timeoutMs, database = MAIN } = withTimeout(request, call);
+      const own = access.callerOf(call).database;
       // Every error describes the archive's problems.
-      const isHidden = access.callerOf(call).database !== undefined;
-      archiver.archived(index, timeoutMs).then(
+      const isHidden = own !== undefined;
+      archiver.archived(index, timeoutMs, own ?? checkDatabaseName(database)).then(
         () => done({}),
         (why) => failed(isHidden ? withoutDetails(asFailure(why)) : why),
       );

@@ -1607,6 +1607,8 @@ function ArchiveRequest$encode(m,w,q){
     w.uint32(8).uint64(m.index)
   if(m.timeoutMs)
     w.uint32(16).uint32(m.timeoutMs)
+  if(m.database!==undefined)
+    w.uint32(26).string(m.database)
   return w
 }
 function ArchiveRequest$decode(r,l,e,n){
@@ -1623,7 +1625,7 @@ function ArchiveRequest$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={index:0,timeoutMs:0}
+  m={index:0,timeoutMs:0,database:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -1633,6 +1635,10 @@ function ArchiveRequest$decode(r,l,e,n){
       }
       case 16:{
         m.timeoutMs=r.uint32()
+        break
+      }
+      case 26:{
+        m.database=r.string()
         break
       }
       default:

@@ -275,6 +275,8 @@ export interface ArchiveRequest {
   readonly index: number;
   /** 0 selects the default of 10,000 */
   readonly timeoutMs: number;
+  /** the database that must be restorable; defaults to main, or to the database of the token */
+  readonly database?: string | undefined;
 }
 
 export interface ArchiveResponse {}

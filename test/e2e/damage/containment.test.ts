@@ -125,7 +125,7 @@ async function expectRepaired(name: string, rows: readonly number[]): Promise<vo
 
 /** Restores the good database from the archive, and checks that it has every acknowledged write. @returns the file */
 async function restoreGood(): Promise<string> {
-  await db.archived((await writeGood()).index);
+  await db.database("good").archived((await writeGood()).index);
   const file = join(home, `good-${goodRows}.db`);
   const args = ["--extension", extension, "--latest", "--database", "good", file];
   expect(await inArchive(["restore"], ...args)).toMatchObject({ code: 0 });
