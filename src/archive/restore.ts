@@ -75,6 +75,8 @@ export interface RestoreOptions extends AcceptedRisks {
   readonly database?: string | undefined;
   /** The databases to leave out when all are restored. */
   readonly without?: readonly string[] | undefined;
+  /** Whether an entry that takes far longer than on its leader is abandoned. Defaults to true. */
+  readonly replayLimit?: boolean | undefined;
   readonly worker: FileWorker;
   readonly extensions: readonly KnownExtension[];
   readonly events: {
@@ -134,12 +136,15 @@ export async function restoreDatabase(
     const restored = await searchCopies(archive, options, null);
     return database === undefined ? await restoreLost(archive, options, restored) : restored;
   } catch (error) {
-    if (!(error instanceof BalsaError) || database === undefined) throw error;
-    throw new BalsaError(error.code, `cannot restore database "${database}": ${error.message}`, {
-      cause: error,
-      facts: { ...error.facts, database },
-    });
+    throw database === undefined ? error : withDatabaseName(error, database);
   }
+}
+
+function withDatabaseName(error: unknown, database: string): unknown {
+  if (!(error instanceof BalsaError)) return error;
+  const message = `cannot restore database "${database}": ${error.message}`;
+  if (error instanceof ArchiveKeyError) return new ArchiveKeyError(message, { database });
+  return new BalsaError(error.code, message, { cause: error, facts: { ...error.facts, database } });
 }
 
 /** @throws BalsaError REFUSED if the restored file is damaged */
@@ -183,7 +188,7 @@ async function restoreLost(
       for (const warning of result.warnings) warnings.add(warning);
       damaged.push(...result.damaged);
     } catch (error) {
-      if (!isAboutContent(error)) throw error;
+      if (!isAboutContent(error)) throw withDatabaseName(error, name);
       lost.push({ id, name, reason: error.message });
     } finally {
       removeDatabaseFiles(scratch);
@@ -292,7 +297,11 @@ async function restoreFromAny(
     };
     if (rejects(base.marked)) continue;
     events.planned(plan);
-    const wants = (name: string) => isWanted(name, options);
+    const names = new Set<string>();
+    const wants = (name: string) => {
+      names.add(name);
+      return isWanted(name, options);
+    };
     const copy = await fetchCopy(archive, base, { ...options, wants, fetched: events.fetched });
     if (copy.kind === "damagedObjects") damage.set(baseFolder(base), copy.problem);
     if (copy.kind === "damagedObjects" || rejects(copy.databases)) continue;
@@ -300,7 +309,7 @@ async function restoreFromAny(
     prepareCatalog(options, base, unusable);
     const known = damage.size;
     const skipped = [...copy.skipped, ...unusable.map(({ id }) => id)];
-    const attempt = { archive, damage, plan, options, search };
+    const attempt = { archive, damage, plan, options, search, wants, names };
     const restored = await replayPlan(attempt, { ...copy, skipped }, withDamagedPages.size > 0);
     const lost = restored?.lost.find(({ name }) => name === options.database);
     if (lost !== undefined) {
@@ -373,6 +382,10 @@ interface Attempt {
   readonly plan: RestorePlan;
   readonly options: RestoreOptions;
   readonly search: Search;
+  /** Is called for each database of the copy, and for each that the log creates. */
+  wants(name: string): boolean;
+  /** The names of those databases. */
+  readonly names: ReadonlySet<string>;
 }
 
 /**
@@ -385,11 +398,11 @@ async function replayPlan(
   { databases, skipped }: FetchedCopy & { readonly kind: "fetched" },
   hasAvoidedDamage: boolean,
 ): Promise<Restored | null> {
-  const { damage, plan, options, search } = attempt;
+  const { damage, plan, options, search, wants } = attempt;
   const { path, extensions, allowOtherEngine = false } = options;
   const guard = new EngineGuard(plan.base, ownEngine(extensions), allowOtherEngine);
-  const wants = (name: string) => isWanted(name, options);
-  const replay = new ReplayClient(options.worker, path, { skipped, wants });
+  const isUnlimited = options.replayLimit === false;
+  const replay = new ReplayClient(options.worker, path, { skipped, wants, isUnlimited });
   try {
     const end = await replayLog(attempt, replay, guard);
     if (end === null) return null;
@@ -413,6 +426,7 @@ async function replayPlan(
       ...plan.copies.forks.map(forkText),
       ...[...avoided].map((problem) => problem + remark),
       ...findings,
+      ...replay.warnings,
       ...(guard.warning === null ? [] : [guard.warning]),
       ...(at.index < indexOfCopy(plan.base)
         ? [
@@ -445,13 +459,13 @@ async function replayPlan(
 
 /** Determines which databases a replay has restored, and what is known about their files. */
 async function assessFiles(
-  { plan, options, search }: Attempt,
+  { plan, options, search, names }: Attempt,
   fetched: readonly FetchedDatabase[],
   rows: readonly CatalogRow[],
   hasAvoidedDamage: boolean,
 ): Promise<Pick<Restored, "lost" | "damaged" | "matchesManifest"> & { findings: string[] }> {
   const kept = rows.filter(({ name }) => name === (options.database ?? name));
-  const lost = lostAmong(kept, options);
+  const lost = lostAmong(kept, names, options);
   const ids = new Set(kept.map(({ id }) => id));
   for (const { id } of lost) ids.delete(id);
   const used = fetched.filter(({ id }) => ids.has(id));
@@ -472,12 +486,19 @@ async function assessFiles(
   return { lost, damaged, findings, matchesManifest: used.length > 0 && used.every(isVerified) };
 }
 
-/** Returns the databases that a replay has not restored. @throws BalsaError if `without` has an unknown name */
+/**
+ * Returns the databases that a replay has not restored.
+ * @param earlier further names that `without` may have, because their databases were dropped in the replay
+ * @throws BalsaError if `without` has an unknown name
+ */
 function lostAmong(
   databases: readonly Pick<CatalogRow, "id" | "name" | "fault">[],
+  earlier: ReadonlySet<string>,
   { database, without = [] }: RestoreOptions,
 ): DamagedDatabase[] {
-  const unknown = without.find((one) => !databases.some(({ name }) => name === one));
+  const unknown = without.find(
+    (one) => !earlier.has(one) && !databases.some(({ name }) => name === one),
+  );
   if (database === undefined && unknown !== undefined)
     throw new BalsaError(
       "INVALID_ARGUMENT",
@@ -550,15 +571,13 @@ async function applyAll(
 /** Restores the databases whose disputed entry precedes the target, while the verdict on it follows the target. */
 async function applyLaterVerdicts(attempt: Attempt, replay: ReplayClient): Promise<void> {
   const { databases } = await replay.describe(undefined);
-  for (const { name, fault } of databases) {
+  for (const { id, name, fault } of databases) {
     if (fault?.mismatch === undefined || !isWanted(name, attempt.options)) continue;
     const verdict = await findVerdict(attempt, replay.at, fault.mismatch.index).catch((error) => {
       if (isAboutContent(error)) return null;
       throw error;
     });
-    if (verdict === null) continue;
-    replay.settle(verdict);
-    await replay.apply([]);
+    if (verdict !== null) await replay.settleDatabase(id, verdict);
   }
 }
 

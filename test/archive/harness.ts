@@ -345,7 +345,8 @@ export class ArchivingCluster {
   /** Restores a target. @returns the restore's result and the SHA-256 of the content of main, if it was restored */
   async restore(
     target: RestoreTarget,
-    risks: AcceptedRisks & Partial<Pick<RestoreOptions, "database" | "without" | "worker">> = {},
+    risks: AcceptedRisks &
+      Partial<Pick<RestoreOptions, "database" | "without" | "worker" | "replayLimit">> = {},
     archive = this.archive,
   ) {
     this.#copies += 1;

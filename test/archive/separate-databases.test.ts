@@ -18,17 +18,20 @@ import { runProgram } from "../../src/cli/program.ts";
 import { readFileContent } from "../../src/engine/content/content-digest.ts";
 import { ContentSnapshot } from "../../src/engine/content/content-snapshot.ts";
 import { withDatabaseFile } from "../../src/engine/database-file.ts";
+import { Abandoned } from "../../src/engine/file-worker/file-worker-client.ts";
+import { replayBudget } from "../../src/engine/import-export/replay-budget.ts";
 import { endReplay, type ReplayBatch } from "../../src/engine/import-export/replay-jobs.ts";
 import { catalogOf } from "../../src/engine/snapshot/pack.ts";
 import { copyOne, packDatabases } from "../../src/engine/snapshot/snapshot-main.ts";
 import { namedPath } from "../../src/engine/state-machine/catalog.ts";
 import { contentCodec, verdictCodec } from "../../src/engine/state-machine/majority-verdict.ts";
+import { ReplicatedDatabase } from "../../src/engine/state-machine/replicated-database.ts";
 import type { Verdict } from "../../src/ports/engine.ts";
 import type { Entry } from "../../src/raft/entry.ts";
 import { decodeCommand, encodeCommand } from "../../src/wire/log-codec.ts";
 import { freshPath, openFaultyCore } from "../engine/support/engine-harness.ts";
 import { addColumn, damageTable, UNREBUILDABLE_COLUMN } from "../engine/support/file-faults.ts";
-import { abandoningWorker } from "../engine/support/inline-worker.ts";
+import { abandoningWorker, inlineWorker } from "../engine/support/inline-worker.ts";
 import { change, filesOf, load, on } from "../engine/support/named-harness.ts";
 import { ArchivingCluster, CLUSTER, changeInPack, FaultyStore } from "./harness.ts";
 
@@ -195,7 +198,9 @@ test.each(["bad", "main"])(
     node.keys = [current, old];
     node.restart();
     await archiveDay(name);
-    await expect(restoreWith(current)).rejects.toThrow(ArchiveKeyError);
+    const refused = restoreWith(current);
+    await expect(refused).rejects.toThrow(ArchiveKeyError);
+    await expect(refused).rejects.toThrow(`cannot restore database "${name}"`);
     expectRestored((await restoreWith(current, old)).path);
   },
 );
@@ -505,5 +510,112 @@ test("a content check reads only the databases with a logged digest, and its cra
   expect(reads.mock.results.map(({ value }) => [...value.keys()])).toEqual([[idOf("a")]]);
   const restored = await cluster.restore(LATEST, { worker: crashingAt(begun) });
   expect(restored).toMatchObject({ index: begun + 1, verifiedIndex: null, lost: [] });
+  expect(restored.warnings).toEqual([expect.stringContaining("a content check was skipped")]);
+  const [bytes] = replayBudget(cluster.writer.path, cluster.writer.log.slice(-1));
+  expect(bytes).toBeGreaterThan(0);
   expectRestored(restored.path);
+});
+
+test.each(["bad", "main"])(
+  "archived waits for an intact copy of %s, and resolves for the other databases meanwhile",
+  async (bad) => {
+    await archiveDay(bad);
+    const node = cluster.node(1);
+    node.quarantined = [idOf(bad)];
+    const [index, resolved] = [write(bad), [] as string[]];
+    for (const name of NAMES)
+      node.archiver.archived(index, 60_000, name).then(
+        () => resolved.push(name),
+        () => {},
+      );
+    await cluster.pass(2_000);
+    expect([resolved, (await cluster.bases()).length]).toEqual([othersOf(bad), 1]);
+
+    // The first new copy is made at once, but it is damaged too. The next one is due after ten minutes.
+    node.quarantined = [];
+    await cluster.pass(3_000);
+    cluster.alterCopy = () => {};
+    write("a");
+    await cluster.pass(2_000);
+    expect([resolved, (await cluster.bases()).length]).toEqual([othersOf(bad), 2]);
+    cluster.nowMs += 600_000;
+    await cluster.pass(2_000);
+    expect(resolved).toContain(bad);
+    expectRestored((await cluster.restore(LATEST, { database: bad })).path, [bad]);
+  },
+);
+
+test("the replay waits for an entry that was slow on its leader, and leaves out a database whose entry was not", async () => {
+  await archiveDay();
+  const { log } = cluster.writer;
+  const [endless, migration] = [write("bad"), write("a")];
+  const entry = log[migration - 1] as Entry;
+  const command = decodeCommand(entry.payload);
+  const payload = encodeCommand({ ...command, commitMs: command.timeMs + DAY_MS / 10 });
+  log[migration - 1] = { ...entry, payload };
+  await cluster.pass(3_000);
+  // Each of the two entries needs a day here.
+  const worker = abandoningWorker((input, extraMs) => {
+    const { path = "", entries = [] } = input as Partial<ReplayBatch>;
+    const slow = entries.filter(({ index, kind }) => index >= endless && kind === "command");
+    if (slow.length * DAY_MS * 1.5 <= extraMs) return null;
+    endReplay(path);
+    return new Abandoned("it needs more time", true);
+  });
+  const { path, lost } = await cluster.restore(LATEST, { worker });
+  expectRestored(path, othersOf("bad"));
+  expect(lost).toMatchObject([
+    { name: "bad", reason: expect.stringContaining(`entry ${endless} takes too long`) },
+  ]);
+  expectRestored((await cluster.restore(LATEST, { worker, replayLimit: false })).path);
+});
+
+test("if the saved entries of a verdict crash the replay, only their database is lost, before and after the verdict", async () => {
+  await archiveDay();
+  writeDisputed("bad");
+  const fatal = write("bad");
+  write("a");
+  const follower = openFaultyCore({ path: freshPath() });
+  follower.apply(cluster.writer.log);
+  const mismatch = follower.health.quarantined[0]?.mismatch as Omit<Verdict, "at">;
+  const verdict = propose(verdictCodec.encode(mismatch, idOf("bad")));
+  const { log } = cluster.writer;
+  log.push({ index: verdict + 1, term: 1, kind: "noop", payload: new Uint8Array(0) });
+  cluster.node(1).applied = log.length;
+  await cluster.pass(3_000);
+  // The error passes through the state machine as one of the host, which leaves the files as a crash does.
+  const { replay } = ReplicatedDatabase.prototype;
+  const crash = vi.spyOn(ReplicatedDatabase.prototype, "replay").mockImplementation(function (
+    this: ReplicatedDatabase,
+    entry,
+    command,
+  ) {
+    if (entry.index === fatal) throw Object.assign(new Error("crash"), { code: "EMFILE" });
+    return replay.call(this, entry, command);
+  });
+  onTestFinished(() => crash.mockRestore());
+  const worker = inlineWorker();
+  worker.attempt = (name, input) =>
+    worker.run(name, input).catch(() => {
+      endReplay((input as ReplayBatch).path);
+      return new Abandoned("signal SIGSEGV");
+    });
+  for (const index of [verdict - 1, verdict + 1]) {
+    const { path, lost } = await cluster.restore({ kind: "index", index }, { worker });
+    expectRestored(path, othersOf("bad"));
+    expect(lost).toMatchObject([
+      { name: "bad", reason: expect.stringContaining(`entry ${verdict} crashes the replay`) },
+    ]);
+  }
+});
+
+test("a database that was dropped after the base copy can be left out", async () => {
+  await archiveDay();
+  write("bad");
+  change(cluster.writer, "drop", "bad");
+  write("a");
+  await cluster.pass(3_000);
+  const { path, lost } = await cluster.restore(LATEST, { without: ["bad"] });
+  expectRestored(path, othersOf("bad"));
+  expect(lost).toEqual([]);
 });

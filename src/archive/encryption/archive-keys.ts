@@ -14,8 +14,8 @@ const CREATE = "create one with: openssl rand -hex 32 > FILE";
  * this error.
  */
 export class ArchiveKeyError extends BalsaError {
-  constructor(message: string) {
-    super("INVALID_ARGUMENT", message, { facts: { option: "archiveKey" } });
+  constructor(message: string, facts: { readonly database?: string } = {}) {
+    super("INVALID_ARGUMENT", message, { facts: { ...facts, option: "archiveKey" } });
   }
 }
 

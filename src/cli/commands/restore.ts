@@ -53,6 +53,7 @@ export interface TargetOptions {
 
 interface RestoreOptions extends TargetOptions, ClusterOption, AcceptedRisks {
   readonly plan?: boolean;
+  readonly replayLimit?: boolean;
   readonly database?: string;
   readonly without?: readonly string[];
   /** Data directories of a new cluster, by node id. */
@@ -94,6 +95,10 @@ export function define(command: Command, output: Output, finish: Finish): void {
     .addOption(otherEngineOption())
     .addOption(acceptForkOption())
     .option("--keep-damaged", "write the file even if it has damaged pages; the exit status is 1")
+    .option(
+      "--no-replay-limit",
+      "wait for a write that takes far longer than it did in the cluster",
+    )
     .option("--force", "replace an existing file")
     .option("--json", "print the result as JSON")
     .action(async (url: string | undefined, file: string | undefined, options) =>
@@ -233,6 +238,7 @@ interface Task extends AcceptedRisks {
   readonly target: RestoreTarget;
   readonly database?: string | undefined;
   readonly without?: readonly string[] | undefined;
+  readonly replayLimit?: boolean | undefined;
   readonly extensions: readonly KnownExtension[];
 }
 

@@ -18,9 +18,11 @@ import type { JobError, JobInput, JobName, JobResult } from "./file-jobs.ts";
 /** The result of a job that exceeded its budget or crashed its process. */
 export class Abandoned {
   readonly reason: string;
+  readonly isOverBudget: boolean;
 
-  constructor(reason: string) {
+  constructor(reason: string, isOverBudget = false) {
     this.reason = reason;
+    this.isOverBudget = isOverBudget;
   }
 }
 
@@ -29,11 +31,15 @@ export interface FileWorker {
   readonly isClosed: boolean;
   /** Runs a job that evaluates none of a user's expressions. */
   run<N extends JobName>(name: N, input: JobInput<N>): Promise<JobResult<N>>;
-  /** Runs a job within the budget for a file of this size. With null, only a crash abandons it. */
+  /**
+   * Runs a job within the budget for a file of this size.
+   * @param extraMs further CPU time, which may be infinite. Such a job has no memory limit
+   */
   attempt<N extends JobName>(
     name: N,
     input: JobInput<N>,
-    bytes: number | null,
+    bytes: number,
+    extraMs?: number,
   ): Promise<JobResult<N> | Abandoned>;
 }
 
@@ -47,7 +53,7 @@ export interface Budget {
 }
 
 const MIB = 1024 * 1024;
-const BUDGET: Budget = {
+export const BUDGET: Budget = {
   cpuMs: 2_000,
   cpuMsPerMiB: 500,
   memoryBytes: 1024 * MIB,
@@ -64,6 +70,7 @@ interface Job {
   reject(error: Error): void;
   /** Null for `run`, and infinite for an attempt without a budget. */
   readonly cpuMsMax: number | null;
+  readonly limitsMemory: boolean;
   /** The process's CPU time when the job was first measured. */
   firstCpuMs: number | null;
   /** Set once the process has been killed because of this job. */
@@ -95,11 +102,10 @@ export class ProcessFileWorker implements FileWorker {
     return this.#send(name, input, null) as Promise<JobResult<N>>;
   }
 
-  attempt<N extends JobName>(name: N, input: JobInput<N>, bytes: number | null) {
+  attempt<N extends JobName>(name: N, input: JobInput<N>, bytes: number, extraMs = 0) {
     const { cpuMs, cpuMsPerMiB } = this.#budget;
-    const cpuMsMax =
-      bytes === null ? Number.POSITIVE_INFINITY : Math.round(cpuMs + (cpuMsPerMiB * bytes) / MIB);
-    return this.#send(name, input, cpuMsMax) as Promise<JobResult<N> | Abandoned>;
+    const cpuMsMax = Math.round(cpuMs + extraMs + (cpuMsPerMiB * bytes) / MIB);
+    return this.#send(name, input, cpuMsMax, extraMs === 0) as Promise<JobResult<N> | Abandoned>;
   }
 
   /** Makes the current job and all later ones reject. Resolves when the process has exited. */
@@ -109,7 +115,12 @@ export class ProcessFileWorker implements FileWorker {
     return this.#exited;
   }
 
-  #send(name: JobName, input: unknown, cpuMsMax: number | null): Promise<unknown> {
+  #send(
+    name: JobName,
+    input: unknown,
+    cpuMsMax: number | null,
+    limitsMemory = false,
+  ): Promise<unknown> {
     invariant(this.#job === null, "a file worker runs one job at a time");
     if (this.#whyClosed !== null) return Promise.reject(new Error(this.#whyClosed));
     const child = this.#child ?? this.#spawn();
@@ -122,7 +133,15 @@ export class ProcessFileWorker implements FileWorker {
       else if (Number.isFinite(cpuMsMax) && this.#isReady) child.poke();
     }, POKE_MS);
     return new Promise((resolve, reject) => {
-      this.#job = { resolve, reject, cpuMsMax, firstCpuMs: null, excess: null, timer };
+      this.#job = {
+        resolve,
+        reject,
+        cpuMsMax,
+        limitsMemory,
+        firstCpuMs: null,
+        excess: null,
+        timer,
+      };
     });
   }
 
@@ -138,7 +157,7 @@ export class ProcessFileWorker implements FileWorker {
         this.#child = null;
         const job = this.#takeJob();
         if (this.#isReady && this.#whyClosed === null && job?.cpuMsMax != null)
-          job.resolve(new Abandoned(job.excess ?? reason));
+          job.resolve(new Abandoned(job.excess ?? reason, job.excess !== null));
         else job?.reject(new Error(reason));
         exited();
       },
@@ -160,7 +179,7 @@ export class ProcessFileWorker implements FileWorker {
     // The response to a poke can arrive during the next job.
     if (job.cpuMsMax === null || !Number.isFinite(job.cpuMsMax)) return;
     job.firstCpuMs ??= cpuMs;
-    if (memoryBytes > this.#budget.memoryBytes)
+    if (job.limitsMemory && memoryBytes > this.#budget.memoryBytes)
       this.#exceed(`it needs more than ${this.#budget.memoryBytes / MIB} MiB of memory`);
     else if (cpuMs - job.firstCpuMs > job.cpuMsMax)
       this.#exceed(`it needs more than ${job.cpuMsMax} ms of CPU time`);

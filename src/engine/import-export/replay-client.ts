@@ -1,6 +1,6 @@
 /**
  * Replays the log for some of the databases, in a file worker. The entries of the others are skipped, so their files are not
- * needed. A database whose entry crashes the worker is quarantined, and the replay continues without it.
+ * needed. A database whose entry crashes the worker or takes too long is quarantined, and the replay continues without it.
  */
 
 import type Database from "better-sqlite3";
@@ -13,6 +13,7 @@ import { EngineFault } from "../engine-fault.ts";
 import { Abandoned, type FileWorker } from "../file-worker/file-worker-client.ts";
 import { removeDatabaseFiles } from "../snapshot/pack.ts";
 import { Catalog, catalogPath, namedPath } from "../state-machine/catalog.ts";
+import { replayBudget } from "./replay-budget.ts";
 
 /** Which databases a replay skips. */
 export interface ReplayScope {
@@ -20,6 +21,8 @@ export interface ReplayScope {
   readonly skipped: readonly number[];
   /** Whether to replay a database that is created later. */
   wants(name: string): boolean;
+  /** Whether an entry may take any time. */
+  readonly isUnlimited?: boolean;
 }
 
 /** The entries at which a database was quarantined in a replay. */
@@ -33,6 +36,18 @@ export interface ReplayOutage {
 const NO_PAYLOAD = new Uint8Array(0);
 
 const asNoop = (entry: Entry): Entry => ({ ...entry, kind: "noop", payload: NO_PAYLOAD });
+
+/** Whether an entry can begin or end an outage, or causes work after its commit, which must not be blamed on another entry. */
+function isAppliedAlone({ kind, payload }: Entry): boolean {
+  const action = kind === "command" ? decodeCommand(payload).action.kind : null;
+  return action === "catalog" || action === "content" || action === "verdict";
+}
+
+function abandonedText(entry: string, { reason, isOverBudget }: Abandoned): string {
+  return isOverBudget
+    ? `${entry} takes too long in the replay: ${reason} (balsa restore --no-replay-limit waits for it)`
+    : `${entry} crashes the replay: ${reason}`;
+}
 
 /**
  * Quarantines a database whose entries a replay skips. This replaces any earlier fault, because a verdict would return a
@@ -61,6 +76,7 @@ export class ReplayClient {
   at: EntryId = { index: 0, term: 0 };
   /** The last outage of each database, by id. */
   readonly outages = new Map<number, ReplayOutage>();
+  readonly warnings: string[] = [];
 
   /** @param path the path of main.db */
   constructor(worker: FileWorker, path: string, scope: ReplayScope) {
@@ -74,17 +90,16 @@ export class ReplayClient {
   async apply(all: readonly Entry[]): Promise<DigestMismatch | null> {
     let step: Entry[] = [];
     for (const entry of all) {
-      const command = entry.kind === "command" ? decodeCommand(entry.payload) : null;
-      // A drop ends an outage, and a content check can begin one.
-      const isBoundary = command?.action.kind === "catalog" || command?.action.kind === "content";
-      if (isBoundary && step.length > 0) {
-        const mismatch = await this.#applyStep(step);
-        if (mismatch !== null) return mismatch;
-        step = [];
+      if (!isAppliedAlone(entry)) {
+        step.push(entry);
+        continue;
       }
-      step.push(entry);
+      const before = step.length > 0 ? await this.#applyStep(step) : null;
+      const mismatch = before ?? (await this.#applyOne(entry));
+      if (mismatch !== null) return mismatch;
+      step = [];
     }
-    return this.#applyStep(step);
+    return step.length > 0 || all.length === 0 ? this.#applyStep(step) : null;
   }
 
   async #applyStep(entries: readonly Entry[]): Promise<DigestMismatch | null> {
@@ -93,27 +108,43 @@ export class ReplayClient {
     // The files are as a killed writer leaves them. Single steps find the entry that causes the crash.
     await this.#sendOrThrow([]);
     for (const entry of entries) {
-      if (entry.index <= this.at.index) continue;
-      const single = await this.#send([entry]);
-      const mismatch = single instanceof Abandoned ? await this.#avoidCrash(entry, single) : single;
+      const mismatch = entry.index > this.at.index ? await this.#applyOne(entry) : null;
       if (mismatch !== null) return mismatch;
     }
     return null;
   }
 
-  /** Applies an entry that has crashed the worker, without the part that may have caused the crash. */
-  async #avoidCrash(entry: Entry, { reason: why }: Abandoned): Promise<DigestMismatch | null> {
+  /** Applies an entry. If that is abandoned, it is applied without the part that may have been the cause. */
+  async #applyOne(entry: Entry): Promise<DigestMismatch | null> {
     const { action, database } = entry.kind === "command" ? decodeCommand(entry.payload) : {};
-    // A content check changes nothing, so its databases only remain unverified.
-    if (action?.kind === "content") return this.#sendOrThrow([asNoop(entry)]);
+    const result = await this.#send([entry], [], action?.kind === "verdict" ? database : undefined);
+    if (!(result instanceof Abandoned)) return result;
+    const reason = abandonedText(`entry ${entry.index}`, result);
+    if (action?.kind === "content") {
+      // A content check changes nothing, so its databases only remain unverified.
+      this.warnings.push(`a content check was skipped, because ${reason}`);
+      return this.#sendOrThrow([asNoop(entry)]);
+    }
     const id = action?.kind === "catalog" ? action.id : database;
-    const reason = `entry ${entry.index} crashes the replay: ${why}`;
     if (id === undefined || id === 0) throw new EngineFault(`in the catalog, ${reason}`);
+    return this.#continueWithout(id, reason, [entry]);
+  }
+
+  /** Applies a verdict on a quarantined database that follows the last entry of the replay. */
+  async settleDatabase(id: number, verdict: Verdict): Promise<void> {
+    this.settle(verdict);
+    const result = await this.#send([], [], id);
+    if (!(result instanceof Abandoned)) return;
+    this.#verdict = null;
+    await this.#continueWithout(id, abandonedText(`entry ${verdict.at}`, result), []);
+  }
+
+  #continueWithout(id: number, reason: string, entries: readonly Entry[]) {
     withDatabaseFile(catalogPath(this.#path), {}, (file) => quarantineSkipped(file, id, reason));
     // A partly loaded file must not become the new content of main.
     removeDatabaseFiles(namedPath(this.#path, id));
     this.#skipped.add(id);
-    return this.#sendOrThrow([entry], [{ id, cause: "failed", reason }]);
+    return this.#sendOrThrow(entries, [{ id, cause: "failed", reason }]);
   }
 
   async #sendOrThrow(
@@ -125,15 +156,19 @@ export class ReplayClient {
     return result;
   }
 
+  /** @param disputed the database whose saved entries this step applies, because of a verdict */
   async #send(
     all: readonly Entry[],
     failed: readonly QuarantineRequest[] = [],
+    disputed?: number,
   ): Promise<DigestMismatch | null | Abandoned> {
     const entries = all.map((entry) => this.#narrow(entry));
     const skipped = [...this.#skipped].slice(this.#sentSkipped);
     const step = { path: this.#path, entries, skipped, failed, verdict: this.#verdict };
-    // Every entry has finished on a leader, and every logged digest on a node, so they need no budget.
-    const result = await this.#worker.attempt("replayEntries", step, null);
+    const [bytes, limitMs] =
+      disputed === undefined ? replayBudget(this.#path, entries) : this.#savedBudget(disputed);
+    const extraMs = this.#scope.isUnlimited === true ? Number.POSITIVE_INFINITY : limitMs;
+    const result = await this.#worker.attempt("replayEntries", step, bytes, extraMs);
     this.#sentSkipped = result instanceof Abandoned ? 0 : this.#skipped.size;
     if (result instanceof Abandoned) return result;
     this.#verdict = null;
@@ -141,6 +176,12 @@ export class ReplayClient {
     this.#noteOutages(result.quarantined, entries[0]?.index ?? result.at.index, result.at.index);
     this.at = result.at;
     return result.mismatch;
+  }
+
+  #savedBudget(id: number) {
+    return withDatabaseFile(catalogPath(this.#path), { readonly: true }, (file) =>
+      replayBudget(this.#path, new Catalog(file).quarantine.saved(id, 0)),
+    );
   }
 
   #noteOutages(quarantined: readonly Quarantine[], from: LogIndex, last: LogIndex): void {

@@ -39,7 +39,9 @@ export function replayEntries(
     replay.skip(skipped);
     if (failed.length > 0) replay.quarantine(failed);
     if (verdict !== null) replay.settle(verdict);
-    const mismatch = replay.apply(entries);
+    // An earlier process may have crashed after it had committed some of the entries.
+    const { index: applied } = replay.at;
+    const mismatch = replay.apply(entries.filter(({ index }) => index > applied));
     return { kind: "applied", at: replay.at, mismatch, quarantined: replay.quarantined };
   } catch (error) {
     if (error instanceof EngineFault) return { kind: "fault", message: error.message };

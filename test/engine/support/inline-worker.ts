@@ -15,16 +15,18 @@ export function inlineWorker(extensions: readonly KnownExtension[] = []): FileWo
   };
 }
 
-/** Like `inlineWorker`, but abandons an attempt if `reasonFor` returns a reason for its input. */
-export function abandoningWorker(reasonFor: (input: unknown) => string | null): FileWorker {
+/** Like `inlineWorker`, but abandons an attempt if `reasonFor` returns a reason for its input and extra CPU time. */
+export function abandoningWorker(
+  reasonFor: (input: unknown, extraMs: number) => string | Abandoned | null,
+): FileWorker {
   const inner = inlineWorker();
   return {
     ...inner,
-    attempt: (name, input, bytes) => {
-      const reason = reasonFor(input);
+    attempt: (name, input, bytes, extraMs = 0) => {
+      const reason = reasonFor(input, extraMs);
       return reason === null
         ? inner.attempt(name, input, bytes)
-        : Promise.resolve(new Abandoned(reason));
+        : Promise.resolve(typeof reason === "string" ? new Abandoned(reason) : reason);
     },
   };
 }
