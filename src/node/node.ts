@@ -659,6 +659,7 @@ export class Node implements NodeService {
     return [
       ...(reason === null ? [] : [notServingProblem(this.#config.id, reason)]),
       ...this.#repairs.databases.problems(),
+      ...this.#repairs.contents.problems(),
       ...this.#others.problems(),
       ...this.#trust.problems(),
       ...this.#clock.problems(this.#parts.environment.monotonicMs()),

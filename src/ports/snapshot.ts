@@ -73,6 +73,12 @@ export interface DigestScope {
   readonly from?: number | undefined;
 }
 
+/** Describes the database that is about to be read. */
+export interface DigestedFile {
+  readonly name: string;
+  readonly bytes: number;
+}
+
 export interface DigestEvents {
   /** The digest process has opened the file, and is waiting for `open`. */
   ready(): void;
@@ -81,12 +87,12 @@ export interface DigestEvents {
   /** Reports how many rows of a table have been read so far. Called every second, even without progress. */
   progress(table: string, rows: number): void;
   /** Called before a database is read, without digests, and after it. The id of the catalog is 0. */
-  database?(id: number, digests: ContentDigests | null): void;
+  database?(id: number, digests: ContentDigests | null, file?: DigestedFile): void;
   /** Reports a table, in the same order on all nodes. `hash` is a hex SHA-256, or the reason that the table is unreadable. */
   table(table: { readonly name: string; readonly rows: number; readonly hash: string }): void;
   /** Reports one line of output from SQLite's integrity check. */
   damage(line: string): void;
-  /** Reports a database whose integrity check could not be completed. */
+  /** Reports a database whose digest or integrity check could not be completed. */
   unchecked(line: string): void;
   /** This is the last event. `digests` is null if there is an error. */
   ended(error: Error | null, digests: SnapshotDigests | null): void;

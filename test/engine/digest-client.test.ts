@@ -7,7 +7,9 @@ import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest"
 import { startDigest } from "../../src/engine/content/digest-client.ts";
 import type { ChildEvents, EngineProcess } from "../../src/engine/ipc/child-process.ts";
 import type { ChildSupply } from "../../src/engine/ipc/child-supply.ts";
+import { POKED } from "../../src/engine/ipc/frames.ts";
 import { encodeJson, FROM_DIGEST, TO_DIGEST } from "../../src/engine/ipc/pipe-messages.ts";
+import { FIRST_NAMED_ID } from "../../src/model/databases.ts";
 import type { BalsaError } from "../../src/model/errors.ts";
 import type { DigestEvents } from "../../src/ports/snapshot.ts";
 
@@ -20,6 +22,9 @@ class FakeDigest {
   readonly sent: number[] = [];
   error: BalsaError | null | undefined;
   killed = "";
+  usage = { kiB: 0, cpuMs: 0 };
+  next: number | undefined;
+  task: { kill(why: string): void } | undefined;
   child: ChildEvents | null = null;
   readonly running: ReturnType<typeof startDigest>;
 
@@ -29,6 +34,12 @@ class FakeDigest {
     this.walPath = join(dir, "main.db-wal");
     const process = {
       send: (type: number) => this.sent.push(type),
+      poke: () =>
+        this.child?.frame(
+          POKED,
+          this.usage.kiB,
+          Buffer.from(Float64Array.of(this.usage.cpuMs).buffer),
+        ),
       kill: (why: string) => {
         this.killed = why;
         this.child?.exited(why);
@@ -46,12 +57,20 @@ class FakeDigest {
       progress: (table, rows) => this.received.push([table, rows]),
       table: (table) => this.received.push(table),
       damage() {},
-      unchecked() {},
-      ended: (error) => {
+      unchecked: (line) => this.received.push(line),
+      ended: (error, digests) => {
+        this.next = digests?.next;
         this.error = error as BalsaError | null;
       },
     };
-    const parts = { supply, walPath: this.walPath, started() {}, ended() {} };
+    const parts = {
+      supply,
+      walPath: this.walPath,
+      started: (task: FakeDigest["task"]) => {
+        this.task = task;
+      },
+      ended() {},
+    };
     this.running = startDigest(parts, { deep: false }, events, walBytesMax);
   }
 
@@ -107,4 +126,42 @@ test("a digest computation is stopped if its snapshot is not opened within a min
   expect(opened.killed).toBe("");
   opened.running.cancel();
   expect(opened.error).toMatchObject({ code: "CANCELLED" });
+});
+
+function readingCostly(): FakeDigest {
+  const digest = new FakeDigest();
+  digest.receive(FROM_DIGEST.opened, { index: 7, term: 2 });
+  digest.receive(FROM_DIGEST.database, [FIRST_NAMED_ID, null, { name: "costly", bytes: 0 }]);
+  vi.advanceTimersByTime(200);
+  return digest;
+}
+
+test.each([
+  ["memory", { kiB: 2 ** 20 + 1, cpuMs: 0 }],
+  ["CPU time", { kiB: 0, cpuMs: 61_000 }],
+])(
+  "a database that needs too much %s is reported, and the next round follows it",
+  (what, usage) => {
+    const digest = readingCostly();
+    digest.usage = usage;
+    vi.advanceTimersByTime(200);
+    expect(digest).toMatchObject({ error: null, next: FIRST_NAMED_ID + 1 });
+    expect(digest.received.slice(1)).toEqual([
+      { name: "costly/(schema)", rows: 0, hash: expect.stringMatching(/^unreadable/) },
+      expect.stringMatching(new RegExp(`^database "costly" was not checked: .*${what}`)),
+    ]);
+  },
+);
+
+test("a database is not blamed for a long read that makes progress, or if the node stops the process", () => {
+  const digest = readingCostly();
+  for (let rows = 1; rows < 4; rows += 1) {
+    digest.usage.cpuMs += 50_000;
+    vi.advanceTimersByTime(100);
+    digest.receive(FROM_DIGEST.progress, { table: "t", rows });
+    vi.advanceTimersByTime(100);
+  }
+  expect(digest.killed).toBe("");
+  digest.task?.kill("the node is closing");
+  expect([digest.error?.code, digest.received.length]).toEqual(["UNAVAILABLE", 1]);
 });

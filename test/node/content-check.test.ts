@@ -350,17 +350,30 @@ describe("a round of named databases", () => {
     ["main", MAIN_ID, FIRST_NAMED_ID],
   ])("%s is skipped if its check never ends, and the others are still compared", (_, id, from) => {
     read({ 7: "wrong" });
-    reading?.database?.(id, null);
+    reading?.database?.(id, null, { name: "slow", bytes: 0 });
     for (let seconds = 0; seconds <= 61; seconds += 1) {
       reading?.progress("t", 0);
       clock.advance(1_000);
     }
     for (const node of [2, 3]) answer(node, { 7: "a" });
     expect(events).toEqual(["cancelled", "7 differs at 6, take one of 2,3"]);
+    expect(check.problems()).toMatchObject([
+      { code: "DATABASE_UNCHECKED", message: expect.stringContaining('"slow" was not checked') },
+    ]);
     role = "leader";
     untilReading();
     reading?.ready();
     transaction?.opened({ node: 1, index: 10, lagMs: 0 }, new Uint8Array(0));
     expect(proposed).toEqual([contentCodec.encode({ index: 0, digest: "", from })]);
+  });
+
+  it("a database that the digest process has skipped is a problem until the next check begins", () => {
+    read({ 7: "a" });
+    reading?.unchecked('database "large" was not checked');
+    end();
+    expect(check.problems()).toMatchObject([{ message: expect.stringContaining('"large"') }]);
+    check.admit([beginning(9)]);
+    reading?.opened({ index: 8, term: 1 });
+    expect(check.problems()).toEqual([]);
   });
 });

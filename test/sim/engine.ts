@@ -228,7 +228,9 @@ export class SimEngine implements Engine, ContentReader {
       open: () => {
         later(5, () => {
           const read: [number, ContentDigests | null][] = [];
-          const found = this.#store.digests(from, { database: (...args) => read.push(args) });
+          const found = this.#store.digests(from, {
+            database: (id, each) => read.push([id, each]),
+          });
           if (found === null) return end(new Error("a database is ahead"), null);
           const digests = { ...found, index: this.appliedIndex };
           this.onContentRead();

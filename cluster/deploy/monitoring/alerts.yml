@@ -92,6 +92,15 @@ groups:
           description: "`balsa status` shows the details and how to fix the problem."
           runbook_url: "docs/operating/runbooks.md#a-copy-of-a-database-was-set-aside"
 
+      - alert: BalsaDatabaseUnchecked
+        expr: "balsa_problem{code=\"DATABASE_UNCHECKED\"} > 0"
+        for: 5s
+        labels: { severity: warning }
+        annotations:
+          summary: "A database was not checked (reported by {{ $labels.instance }})"
+          description: "`balsa status` shows the details and how to fix the problem."
+          runbook_url: "docs/operating/runbooks.md#a-database-was-not-checked"
+
       - alert: BalsaDirectoryMissing
         expr: "balsa_problem{code=\"DIRECTORY_MISSING\"} > 0"
         for: 5s

@@ -8,6 +8,7 @@ import { CATALOG_ID, isMainId } from "../../model/databases.ts";
 import type { Extension } from "../../model/extension.ts";
 import type { ContentDigests, DigestEvents, SnapshotDigests } from "../../ports/snapshot.ts";
 import type { EntryId } from "../../raft/entry.ts";
+import { fileSize } from "../../std/files.ts";
 import { isSqliteError } from "../engine-fault.ts";
 import { loadExtensions } from "../extension/extension-files.ts";
 import { Catalog, type CatalogRow, catalogPath, databasePath } from "../state-machine/catalog.ts";
@@ -124,8 +125,11 @@ export class ContentSnapshot {
     return this.#databases.map(({ id, name, fault, database }) => {
       const prefix = isMainId(id) ? "" : `${name}/`;
       if (database !== null) {
-        events.database?.(id, null);
+        const bytes = fileSize(database.name) + fileSize(`${database.name}-wal`);
+        events.database?.(id, null, { name, bytes });
         const digests = digestsOf(readAll(database, prefix, events));
+        // Otherwise, the page caches of a round would add up to the process's memory limit.
+        database.pragma("shrink_memory");
         events.database?.(id, digests);
         return { name, ...digests };
       }

@@ -12,6 +12,7 @@
  */
 
 import { CATALOG, FIRST_NAMED_ID } from "../../model/databases.ts";
+import { type Problem, problem } from "../../model/problems.ts";
 import { ANONYMOUS } from "../../model/users.ts";
 import type { ContentCodec } from "../../ports/engine.ts";
 import type { Environment, Logger } from "../../ports/environment.ts";
@@ -80,6 +81,9 @@ const ASK_MS = 2_000;
 /** A check that could not start is retried after this fraction of the interval. */
 const RETRY_FRACTION = 1 / 24;
 
+/** A status names at most this many skipped databases. */
+const PROBLEMS_MAX = 10;
+
 /** The interval between two rounds of a check. Each round pauses writes briefly. */
 const ROUND_MS = 5_000;
 
@@ -123,6 +127,8 @@ export class ContentCheck {
   #hasBegun = false;
   /** The index of the most recent check whose digest has been logged. */
   #logged: LogIndex = 0;
+  /** One line for each database that the last check has skipped. */
+  #skipped: string[] = [];
 
   constructor(parts: ContentCheckParts) {
     this.#parts = parts;
@@ -142,6 +148,17 @@ export class ContentCheck {
     this.#giveUp();
     this.#reading = null;
     this.#digests = null;
+  }
+
+  problems(): Problem[] {
+    return this.#skipped.slice(0, PROBLEMS_MAX).map((line) => {
+      const message = `in the content check on node ${this.#parts.id}, ${line}`;
+      return problem(
+        "DATABASE_UNCHECKED",
+        message,
+        "run balsa verify, and simplify or replace the database",
+      );
+    });
   }
 
   /** Must be called periodically. */
@@ -246,6 +263,9 @@ export class ContentCheck {
     let index = -1;
     /** The database that is being read. */
     let current: number | null = null;
+    let currentName = "";
+    /** Why that database is skipped. */
+    let skipped: string | null = null;
     let position = { text: "", sinceMs: environment.monotonicMs() };
     const events: DigestEvents = {
       ready: () => {
@@ -253,14 +273,19 @@ export class ContentCheck {
       },
       opened: (at) => {
         index = at.index;
+        if (from === undefined) this.#skipped = [];
         if (this.#reading === digest) this.#released();
       },
       progress: (table, rows) => {
         const [text, nowMs] = [`${current} ${table} ${rows}`, environment.monotonicMs()];
         if (text !== position.text) position = { text, sinceMs: nowMs };
-        else if (current !== null && nowMs - position.sinceMs > STALL_MS_MAX) digest?.cancel();
+        else if (current !== null && nowMs - position.sinceMs > STALL_MS_MAX) {
+          skipped = `database "${currentName}" was not checked: it made no progress for ${STALL_MS_MAX} ms`;
+          digest?.cancel();
+        }
       },
-      database: (id, found) => {
+      database: (id, found, file) => {
+        currentName = file?.name ?? "";
         current = found === null ? id : null;
         if (found !== null) digests.set(id, found);
       },
@@ -269,7 +294,9 @@ export class ContentCheck {
           logger.error({ table: name, hash }, "a table is damaged");
       },
       damage() {},
-      unchecked() {},
+      unchecked: (line) => {
+        skipped = line;
+      },
       ended: (error, all) => {
         if (this.#reading !== digest) return;
         this.#reading = null;
@@ -279,11 +306,10 @@ export class ContentCheck {
         const next = current === null ? all?.next : Math.max(current + 1, FIRST_NAMED_ID);
         const dueAtMs = environment.monotonicMs() + Math.min(ROUND_MS, contentCheckMs);
         if (next !== undefined) this.#round = { from: next, dueAtMs };
-        if (error !== null)
-          logger.warn(
-            { reason: error.message, database: current },
-            "this node is skipping the content check",
-          );
+        if (skipped !== null) this.#skipped.push(skipped);
+        const reason = skipped ?? error?.message;
+        if (reason !== undefined)
+          logger.warn({ reason }, "this node is skipping the content check");
         this.#ask();
       },
     };
