@@ -28,7 +28,7 @@ import { catalogPath, namedDirectory } from "../../src/engine/state-machine/cata
 import { StateMachine } from "../../src/engine/state-machine/state-machine.ts";
 import { encodeBatch } from "../../src/wire/statement-codec.ts";
 import { writeSeed } from "../support/random.ts";
-import { freshPath, openFaultyCore } from "./support/engine-harness.ts";
+import { freshPath, openFaultyCore, type TestLeader } from "./support/engine-harness.ts";
 import { inlineWorker } from "./support/inline-worker.ts";
 import { catchUp, change, filesOf, leaderWith, on } from "./support/named-harness.ts";
 import { job } from "./support/toy-processes.ts";
@@ -233,13 +233,13 @@ describe("a snapshot with damaged databases", () => {
     await directory.create();
     const { incoming, incomingNamed } = directory;
     const manifest = manifestOf(await packDatabases(from, incoming), incoming, freshPath());
-    await checkSnapshot(inlineWorker(), incoming, manifest, incomingNamed);
+    await checkSnapshot(inlineWorker(), incoming, manifest, incomingNamed, directory.database);
     await directory.keep(manifest);
     return manifest;
   }
 
   /** Returns a follower that was killed with its rows still in the WALs, and a leader that has lost two files. */
-  function lastIntactCopies() {
+  function lastIntactCopies(meanwhile = (_leader: TestLeader) => {}) {
     const leader = leaderWith("main", "a", "b");
     for (const name of ["main", "a", "b"]) leader.run("INSERT INTO t VALUES (1)", [], on(name));
     leader.commit();
@@ -250,6 +250,7 @@ describe("a snapshot with damaged databases", () => {
     cpSync(namedDirectory(running), namedDirectory(path), { recursive: true });
     for (const fileOf of [(main: string) => main, catalogPath])
       for (const suffix of ["", "-wal"]) cpSync(fileOf(running) + suffix, fileOf(path) + suffix);
+    meanwhile(leader);
     leader.core.close();
     const files = filesOf(leader.path);
     for (const name of ["main", "a"]) removeDatabaseFiles(files.get(name) as string);
@@ -284,9 +285,48 @@ describe("a snapshot with damaged databases", () => {
       };
       await expect(directory.install(mark)).rejects.toThrow("crash");
       await new SnapshotDirectory(dirname(path)).recover(mark, () => false);
-      expect(setAside(path)).toEqual(["main aside 1", "a aside 1"]);
+      expect(setAside(path)).toEqual(["main aside1 1", "a aside1 1"]);
     },
   );
+
+  test("the receiver repairs a database from its own file if it lacks only saved entries, and then deletes the file that it set aside", async () => {
+    const { leader, path } = lastIntactCopies((source) => {
+      source.run("INSERT INTO t VALUES (2)", [], on("main"));
+      source.commit();
+    });
+    // A node that has quarantined "a" saves its next entry.
+    const source = openFaultyCore({ path: leader.path });
+    const twin = openFaultyCore({ path: freshPath() });
+    catchUp(twin, leader.log);
+    const index = leader.log.length + 1;
+    const batch = encodeBatch([{ sql: "INSERT INTO t VALUES (3)" }]);
+    const outcome = twin.execute({
+      ...job(index, batch),
+      ...on("a"),
+      timeMs: 1,
+      seed: writeSeed(1),
+    });
+    if (outcome.kind !== "proposal") throw new Error("the write was not proposed");
+    source.recover([]);
+    source.apply([{ index, term: 1, kind: "command", payload: outcome.payload }]);
+    const directory = new SnapshotDirectory(dirname(path));
+    await directory.install(await receive(leader.path, directory));
+    const core = openFaultyCore({ path });
+    for (const { id, generation } of core.health.quarantined)
+      core.repair({ id, generation, attempt: 1 });
+    // The own file of main lacks an entry that the source had applied.
+    expect(core.health).toMatchObject({
+      quarantined: [{ name: "main" }],
+      setAside: [{ name: "main" }],
+    });
+    const file = filesOf(path).get("a") as string;
+    const rows = withDatabaseFile(file, { readonly: true }, (own) =>
+      own.prepare("SELECT n FROM t").pluck().all(),
+    );
+    expect(rows).toEqual([1, 3]);
+    core.detectChange();
+    expect(readdirSync(dirname(file)).filter((name) => name.includes("aside"))).toEqual([]);
+  });
 
   test("the files that were set aside outlast later snapshots, until their database is dropped", async () => {
     const { leader, path } = lastIntactCopies();
@@ -296,10 +336,10 @@ describe("a snapshot with damaged databases", () => {
     for (let round = 0; round < 2; round += 1)
       await directory.install(await receive(leader.path, directory));
     const files = () => readdirSync(dirname(earlier)).filter((name) => name.includes("aside"));
-    expect(files()).toContain(`${basename(earlier)}2-wal`);
+    expect(files()).toContain(`${basename(earlier)}1-wal`);
     const saved = fresh();
     cpSync(dirname(path), saved, { recursive: true });
-    expect(setAside(join(saved, "main.db"))).toEqual(["main aside 1", "a aside 7", "a aside2 1"]);
+    expect(setAside(join(saved, "main.db"))).toEqual(["main aside1 1", "a aside 7", "a aside1 1"]);
     leader.reopen(openFaultyCore);
     change(leader, "drop", "a");
     leader.commit();

@@ -7,7 +7,7 @@ import { describeReplay, endReplay, replayEntries } from "../import-export/repla
 import { readCatalogState } from "../snapshot/catalog-file.ts";
 import { compactFile, writeBack } from "../snapshot/compact-file.ts";
 import { extractPart, readCatalog, readContents } from "../snapshot/pack.ts";
-import { finishReceiving, verifyAndUnpack } from "../snapshot/receive-pack.ts";
+import { finishReceiving, useOwnFile, verifyAndUnpack } from "../snapshot/receive-pack.ts";
 
 const JOBS = {
   inspectFile,
@@ -17,6 +17,7 @@ const JOBS = {
   extractPart,
   verifyAndUnpack,
   finishReceiving,
+  useOwnFile,
   compactFile,
   writeBack,
   makePlain,

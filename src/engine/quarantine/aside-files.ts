@@ -1,6 +1,7 @@
 /**
- * The copies of databases that a node has given up although they may have been the right ones. They stay until an operator
- * deletes them, or drops the database. The first is `ID.db-aside`, and a snapshot can add `ID.db-aside2` and so on.
+ * The copies of databases that a node has given up although they may have been the right ones. `ID.db-aside` has lost
+ * a dispute, and stays until an operator deletes it or drops the database. `ID.db-aside1` and so on were replaced by the damaged
+ * file of a snapshot, and stay only while the database is quarantined.
  */
 
 import { copyFileSync, existsSync, renameSync } from "node:fs";
@@ -18,15 +19,23 @@ import {
 } from "../state-machine/catalog.ts";
 
 /** Returns the copies of the databases that the catalog lists. */
-export function listAside(mainPath: string, catalog: Catalog): { name: string; path: string }[] {
+export function listAside(
+  mainPath: string,
+  catalog: Catalog,
+): { id: number; name: string; path: string }[] {
   const paths = [dirname(mainPath), namedDirectory(mainPath)].flatMap(asideFilesIn);
   return paths.flatMap((path) => {
     const original = /^(.*)-aside\d*$/.exec(path)?.[1];
     if (original === undefined) return [];
     const id = Number(/^(\d+)\.db$/.exec(basename(original))?.[1] ?? 0);
     const row = basename(original) === basename(mainPath) ? catalog.main() : catalog.byId(id);
-    return row === undefined ? [] : [{ name: row.name, path }];
+    return row === undefined ? [] : [{ id: row.id, name: row.name, path }];
   });
+}
+
+/** Whether a snapshot has caused this copy. */
+export function isBeforeSnapshot(path: string): boolean {
+  return /-aside\d+$/.test(path);
 }
 
 /** Returns the paths of the copies in a directory, and of their WALs. */
@@ -60,7 +69,7 @@ export function setAsideBeforeSnapshot(mainPath: string, incoming: string): void
   for (const { id } of damaged) {
     const path = databasePath(mainPath, id);
     if (inService?.has(id) === false || fileSize(path) === 0) continue;
-    let aside = asidePath(mainPath, id);
+    let aside = `${asidePath(mainPath, id)}1`;
     for (let number = 2; existsSync(aside); number += 1) aside = asidePath(mainPath, id) + number;
     removeDatabaseFiles(aside);
     // A checkpoint would have SQLite read a client's schema in the node's own process.

@@ -3,8 +3,9 @@
 import { existsSync } from "node:fs";
 import type { Quarantine, QuarantineRequest } from "../../model/quarantine.ts";
 import type { DatabaseHealth, FailedRepair } from "../../ports/engine.ts";
+import { removeDatabaseFiles } from "../snapshot/pack.ts";
 import type { Catalog } from "../state-machine/catalog.ts";
-import { listAside } from "./aside-files.ts";
+import { isBeforeSnapshot, listAside } from "./aside-files.ts";
 
 /** The reason can quote a statement, and every status repeats it. */
 const REASON_LENGTH_MAX = 500;
@@ -19,6 +20,8 @@ export class Quarantines {
   /** Requests for databases that do not exist yet, because the entry that creates them has crashed the writer. */
   readonly early = new Map<number, QuarantineRequest>();
   #health: DatabaseHealth | null = null;
+  /** The files that were set aside for a snapshot, and whose databases are in service again. */
+  #obsolete: string[] = [];
 
   constructor(catalog: Catalog, mainPath: string) {
     this.#catalog = catalog;
@@ -92,15 +95,18 @@ export class Quarantines {
     this.#unsaved.clear();
   }
 
-  /** Notices when an operator has deleted a file that was set aside. */
+  /** Deletes the files that were set aside and are no longer needed, and notices when an operator has deleted one. */
   checkSetAside(): void {
+    for (const path of this.#obsolete.splice(0)) removeDatabaseFiles(path);
     if (this.#health?.setAside.some(({ path }) => !existsSync(path))) this.#health = null;
   }
 
   get health(): DatabaseHealth {
     if (this.#health !== null) return this.#health;
     const rebuilt = this.#catalog.rebuilt();
-    const setAside = listAside(this.#mainPath, this.#catalog);
+    const files = listAside(this.#mainPath, this.#catalog);
+    const setAside = files.filter(({ id, path }) => this.has(id) || !isBeforeSnapshot(path));
+    this.#obsolete = files.filter((file) => !setAside.includes(file)).map(({ path }) => path);
     const rebuiltIndex = rebuilt.reduce((last, row) => Math.max(last, row.rebuiltIndex), 0);
     // A replacement ends with its own commit, unless its file is missing.
     const quarantined = [...this.#all.values()].filter(

@@ -10,14 +10,16 @@ import type {
   PackPart,
   SnapshotManifest,
 } from "../../ports/snapshot.ts";
+import { fileSize } from "../../std/files.ts";
 import { checkFile, findingText } from "../file-worker/check-file.ts";
 import type { FileWorker } from "../file-worker/file-worker-client.ts";
-import { CATALOG_FILE, namedDirectory } from "../state-machine/catalog.ts";
-import type { PackedDatabase } from "./pack.ts";
+import { CATALOG_FILE, databasePath, namedDirectory } from "../state-machine/catalog.ts";
+import { type PackedDatabase, removeDatabaseFiles } from "./pack.ts";
 
 /**
  * Checks a received pack, and moves all files but main.db into the directory `dir`. A damaged database is quarantined.
  *
+ * @param mainPath the receiver's main.db, if its own files may replace damaged ones
  * @returns a line for each database that is damaged or was not checked
  * @throws Error if it is not the expected snapshot, or if its catalog is damaged
  */
@@ -26,6 +28,7 @@ export async function checkSnapshot(
   pack: string,
   expected: Pick<SnapshotManifest, "index" | "term" | "bytes" | "digest">,
   dir = namedDirectory(pack),
+  mainPath?: string,
 ): Promise<string[]> {
   const { bytes, digest } = expected;
   const files = await worker.run("verifyAndUnpack", { pack, dir, bytes, digest });
@@ -44,6 +47,14 @@ export async function checkSnapshot(
   }
   const [ids, throughIndex] = [files.map(({ id }) => id), last > index ? last : null];
   await worker.run("finishReceiving", { path: catalog, ids, damaged, throughIndex });
+  const scratch = join(dir, "own.db");
+  for (const { id, name, path } of files) {
+    if (mainPath === undefined || !damaged.some((one) => one.id === id)) continue;
+    const own = { mainPath, catalog, id, path, scratch };
+    const isUsed = await worker.attempt("useOwnFile", own, fileSize(databasePath(mainPath, id)));
+    if (isUsed === true) findings.push(`database "${name}" now has a copy of this node's own file`);
+    removeDatabaseFiles(scratch);
+  }
   return findings;
 }
 

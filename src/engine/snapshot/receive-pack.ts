@@ -1,14 +1,16 @@
 /** The steps of receiving a pack that run in a file worker. check-pack.ts calls them. */
 
 import { createHash } from "node:crypto";
-import { statSync } from "node:fs";
+import { renameSync, statSync } from "node:fs";
+import { dirname } from "node:path";
 import type { DamagedDatabase, SnapshotManifest } from "../../ports/snapshot.ts";
 import type { LogIndex } from "../../raft/entry.ts";
 import { syncPathNow } from "../../std/files.ts";
 import { withDatabaseFile } from "../database-file.ts";
-import { quarantineIn } from "./catalog-file.ts";
-import { markOrigin, readCatalog, unpack } from "./pack.ts";
-import { chunksOf } from "./snapshot-main.ts";
+import { Catalog } from "../state-machine/catalog.ts";
+import { quarantineIn, readCatalogState } from "./catalog-file.ts";
+import { markOrigin, readCatalog, removeDatabaseFiles, unpack } from "./pack.ts";
+import { chunksOf, copyOne } from "./snapshot-main.ts";
 
 interface Received extends Pick<SnapshotManifest, "bytes" | "digest"> {
   readonly pack: string;
@@ -47,4 +49,48 @@ export function finishReceiving({ path, ids, damaged, throughIndex }: Unpacked):
     })(),
   );
   syncPathNow(path);
+}
+
+interface OwnFile {
+  /** The path of the receiver's main.db, which a writer may have open. */
+  readonly mainPath: string;
+  /** The path of the unpacked catalog. */
+  readonly catalog: string;
+  readonly id: number;
+  /** The damaged file. */
+  readonly path: string;
+  readonly scratch: string;
+}
+
+/**
+ * Replaces a damaged file of a pack with a copy of the receiver's own, if the saved entries in the pack are all that it lacks.
+ * The database stays quarantined until a repair has checked the file and applied them.
+ *
+ * @returns whether it has replaced the file
+ */
+export async function useOwnFile({
+  mainPath,
+  catalog,
+  id,
+  path,
+  scratch,
+}: OwnFile): Promise<boolean> {
+  const row = readCatalog({ path: catalog }).find((one) => one.id === id);
+  // With any other fault, the voters or an administrator decide which content is right.
+  if (row?.fault?.cause !== "corrupt" && row?.fault?.cause !== "failed") return false;
+  const own = await copyOne(mainPath, id, scratch).catch(() => null);
+  if (own === null || own.problem !== undefined) return false;
+  if (own.index < row.appliedIndex || own.index > readCatalogState(catalog).index) return false;
+  // Each node commits at other indexes, so the same content can have a lower index here.
+  const { index } = readCatalogState(scratch);
+  syncPathNow(scratch);
+  removeDatabaseFiles(path);
+  renameSync(scratch, path);
+  withDatabaseFile(catalog, {}, (file) => {
+    const rows = new Catalog(file);
+    rows.committed(id, index, index);
+    rows.synced(id);
+  });
+  for (const changed of [dirname(path), catalog]) syncPathNow(changed);
+  return true;
 }

@@ -352,7 +352,13 @@ export class ProcessSnapshotFiles
     this.#begun = null;
     try {
       const findings = await this.#withWorker((worker) =>
-        checkSnapshot(worker, directory.incoming, manifest, directory.incomingNamed),
+        checkSnapshot(
+          worker,
+          directory.incoming,
+          manifest,
+          directory.incomingNamed,
+          directory.database,
+        ),
       );
       for (const finding of findings) logger.warn({}, `in the received snapshot, ${finding}`);
       await directory.keep(manifest);

@@ -483,7 +483,11 @@ export class DatabaseRepair {
         const message = `database "${name}" is out of service on node ${id}: ${why}${last}`;
         return problem("DATABASE_REPAIRING", message, "start all voters, and wait for the repair");
       });
-    const setAside = this.#health.setAside.slice(0, PROBLEMS_MAX).map(({ name, path }) => {
+    // A repair that is still possible may make the file unnecessary.
+    const repairing = outages.filter((one) => !this.#isBroken(one));
+    const names = new Set(repairing.map(({ quarantine }) => quarantine.name));
+    const files = this.#health.setAside.filter(({ name }) => !names.has(name));
+    const setAside = files.slice(0, PROBLEMS_MAX).map(({ name, path }) => {
       const message = `node ${id} has set aside a copy of database "${name}" that may have been the right one`;
       return problem("DATABASE_SET_ASIDE", message, `examine ${path}, and then delete it`);
     });
