@@ -274,7 +274,7 @@ export class Database {
   }
 
   /**
-   * Resolves when the continuous backup can restore this database up to the given log index, such as the `index` of a write result.
+   * Resolves when the continuous backup can restore this database up to a log index, such as the `index` of a write result.
    * Calling it triggers an immediate upload. Use it for the few writes that must survive the loss of all nodes.
    *
    * @throws BalsaError REFUSED if no archive is configured; DEADLINE_EXCEEDED with the reason if the archive cannot be written,

@@ -570,7 +570,7 @@ test("the replay waits for an entry that was slow on its leader, and leaves out 
   expectRestored((await cluster.restore(LATEST, { worker, replayLimit: false })).path);
 });
 
-test("if the saved entries of a verdict crash the replay, only their database is lost, before and after the verdict", async () => {
+test("if the saved entries of a verdict crash the replay, only their database is lost, at any target", async () => {
   await archiveDay();
   writeDisputed("bad");
   const fatal = write("bad");

@@ -289,7 +289,7 @@ describe("a snapshot with damaged databases", () => {
     },
   );
 
-  test("the receiver repairs a database from its own file if it lacks only saved entries, and then deletes the file that it set aside", async () => {
+  test("the receiver repairs a database from its own file if that lacks only saved entries, and keeps no copy", async () => {
     const { leader, path } = lastIntactCopies((source) => {
       source.run("INSERT INTO t VALUES (2)", [], on("main"));
       source.commit();
