@@ -5,10 +5,9 @@ import type { Entry } from "../../raft/entry.ts";
 import { fileSize } from "../../std/files.ts";
 import { commitTimeOf, decodeCommand } from "../../wire/log-codec.ts";
 import { databasePath } from "../state-machine/catalog.ts";
+import { SLOWDOWN_MAX } from "../writer/apply-limit.ts";
 
 const REPLAY_MS_MIN = 60_000;
-/** How much slower than the leader this machine may be. */
-const SLOWDOWN_MAX = 20;
 /** The average duration assumed for entries that were too fast to record theirs. */
 const FAST_ENTRY_MS = 1;
 
