@@ -19,18 +19,28 @@ const IS_SOAK = process.env["BALSA_SOAK"] === "1";
 /** Random tests have ten times as many cases in the soak. */
 const SOAK_TIMEOUT_MS = 600_000;
 
-/** Files that make sense only with new seeds. */
-const SOAK_ONLY = ["test/soak/simulator.test.ts"];
+/** Files whose short run is a unit test, and slow tests of the checkers, benchmarks and demos. */
+const SOAK_ONLY = [
+  "test/soak/{simulator,injected-faults,determinism/determinism}.test.ts",
+  "test/e2e/{service-benchmark,jobs/programs}.test.ts",
+];
 
 /** Unit tests that get a process each, because they mock modules or leave sockets or timers behind. */
-const ISOLATED_UNIT = ["test/{client,jobs,libsql,rpc}/**/*.test.ts"];
+const ISOLATED_UNIT = [
+  "test/client/{read-spreader,retries,routing,turns,watch}.test.ts",
+  "test/jobs/**/*.test.ts",
+  "test/libsql/{libsql-service,threads}.test.ts",
+  "test/rpc/{dial,digest-stream,forwarding,http-service,server,user-shares}.test.ts",
+];
+
+/** Unit tests that share processes only with each other, because the timers of closed connections outlast them briefly. */
+const NETWORK_UNIT = ["test/{client,libsql,rpc}/**/*.test.ts"];
 
 /** End-to-end tests that get a process each, because they load other libraries or change the process. */
 const ISOLATED_E2E = [
-  "test/e2e/*.test.ts",
   "test/e2e/{adapters,console,deployment,guides,releases}/**/*.test.ts",
   "test/e2e/cluster/{install,testing-guide,test-cluster*}.test.ts",
-  "test/soak/{determinism,differential}/*.test.ts",
+  "test/soak/differential/*.test.ts",
 ];
 
 /** All other files share processes, which saves almost a second each. */
@@ -91,9 +101,10 @@ export default defineConfig({
     },
     projects: [
       project("unit", ["test/**/*.test.ts"], {
-        exclude: [...ISOLATED_UNIT, "test/{smoke,e2e,soak}/**"],
+        exclude: [...ISOLATED_UNIT, ...NETWORK_UNIT, "test/{smoke,e2e,soak}/**"],
         ...SHARED,
       }),
+      project("unit network", NETWORK_UNIT, { exclude: ISOLATED_UNIT, ...SHARED }),
       project("unit isolated", ISOLATED_UNIT),
       project("smoke", ["test/smoke/**/*.test.ts"]),
       project("e2e", ["test/{e2e,soak}/**/*.test.ts"], {
@@ -101,7 +112,10 @@ export default defineConfig({
         ...SHARED,
         ...THREE_AT_ONCE,
       }),
-      project("e2e isolated", ISOLATED_E2E, { exclude: ALONE, ...THREE_AT_ONCE }),
+      project("e2e isolated", ISOLATED_E2E, {
+        exclude: [...ALONE, ...SOAK_ONLY],
+        ...THREE_AT_ONCE,
+      }),
       serial("e2e alone", ALONE, { exclude: SOAK_ONLY }),
       ...FAILED_SOAKS.map(({ file, seed }) => {
         const env = { BALSA_SOAK: "1", BALSA_SEED: `${seed}` };

@@ -93,7 +93,7 @@ async function despiteOutages<T>(run: () => Promise<T>): Promise<T> {
   throw new Error("the outages never end");
 }
 
-test.each(Array.from({ length: cases(30, 5) }, (_, at) => seed + at))(
+test.each(Array.from({ length: cases(30, 2) }, (_, at) => seed + at))(
   "verify and restore agree on what survives when objects are deleted, truncated and corrupted (seed %i)",
   async (one) => {
     const random = randomOf(one);

@@ -1,8 +1,10 @@
-/** Runs `make bench METRIC=service` with very short turns. PostgreSQL takes part only if it is installed. */
+/**
+ * Runs `make bench METRIC=service` with very short turns. PostgreSQL takes part only if it is installed.
+ * Only `make soak` runs this file.
+ */
 
 import { expect, test } from "vitest";
 import { WORKLOADS } from "../bench/service/comparisons.ts";
-import { isSoak } from "../support/cases.ts";
 import { runTestProgram } from "../support/test-program.ts";
 
 const QUICK = "--metric service --callers 2 --rounds 1 --window 0.02 --warmup 0.02";
@@ -14,9 +16,7 @@ test("the service benchmark runs and verifies every workload", async () => {
   expect(output).not.toContain("Balsa lacks");
 });
 
-if (isSoak) {
-  test("the service benchmark's delays take effect", { tags: ["linux"] }, async () => {
-    const output = await bench("--conditions network,disk --workloads insert");
-    expect(output.match(/^Balsa: .* with the delay/gm)).toHaveLength(2);
-  });
-}
+test("the service benchmark's delays take effect", { tags: ["linux"] }, async () => {
+  const output = await bench("--conditions network,disk --workloads insert");
+  expect(output.match(/^Balsa: .* with the delay/gm)).toHaveLength(2);
+});

@@ -5,7 +5,8 @@ import { run as compareNodes } from "../soak/determinism/run.ts";
 import { run as compareWithSqlite } from "../soak/differential/run.ts";
 import { fixedSeeds } from "../support/failed-seeds.ts";
 
-test.each(fixedSeeds("differential", 5))(
+// test/soak/differential runs the seeds that have failed.
+test.each([1, 2, 3, 4, 5])(
   "Balsa returns the same results as plain SQLite with seed %i",
   (seed) => {
     expect(compareWithSqlite(seed).failure).toBeNull();

@@ -543,7 +543,7 @@ describe("faults", () => {
     return leader;
   }
 
-  const seeds = Array.from({ length: cases(60, 5) }, (_, at) => seed * 1_000 + at);
+  const seeds = Array.from({ length: cases(60, 2) }, (_, at) => seed * 1_000 + at);
   test.each(seeds)(
     "a follower has every entry once, despite crashes and independent power cuts per file (%i)",
     (number) => {

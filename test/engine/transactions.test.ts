@@ -11,6 +11,7 @@ import type { LoggedStep } from "../../src/wire/generated/messages.ts";
 import { decodeCommand, encodeCommand } from "../../src/wire/log-codec.ts";
 import { NOT_APPLIED } from "../../src/wire/result-codec.ts";
 import { encodeBatch, encodeScript } from "../../src/wire/statement-codec.ts";
+import { cases } from "../support/cases.ts";
 import { DEFERRED, expectAgreement, leaderWith, TEXTS } from "./support/agreement.ts";
 import {
   actionOf,
@@ -511,8 +512,8 @@ test("followers have the same content after random transactions", () => {
         expectAgreement(leader);
       },
     ),
-    // Fewer runs do not always produce every outcome.
-    { numRuns: 60 },
+    // With a new seed, fewer than 60 runs do not always produce every outcome.
+    { numRuns: cases(60, 20) },
   );
   for (const count of Object.values(seen)) expect(count).toBeGreaterThan(0);
 }, 60_000);

@@ -1,4 +1,4 @@
-/** Runs every `balsa` command once with real processes. Most tests share one TLS cluster and run in order. */
+/** Runs every `balsa` command and subcommand against real nodes. Most tests share one TLS cluster and run in order. */
 
 import { mkdirSync, mkdtempSync, readFileSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -12,11 +12,25 @@ import { removeDirectory } from "../../src/std/files.ts";
 import { TestCluster } from "../../src/testing/cluster.ts";
 import { freePorts } from "../../src/testing/free-ports.ts";
 import { certificateOf, tlsFlags } from "../../src/tls/certificate-files.ts";
-import { balsa, commandLines, isAlive, killAll, RunningCommand } from "../cli/command.ts";
+import {
+  balsa as asProcess,
+  commandLines,
+  isAlive,
+  killAll,
+  RunningCommand,
+} from "../cli/command.ts";
 import { balsa as inProcess } from "../cli/in-process.ts";
 import { RICH_ROWS, RICH_SCHEMA } from "../support/rich-database.ts";
 
 let home = "";
+const inProcessLines: (readonly string[])[] = [];
+
+/** Starts a process for the first use of each top-level command. Later uses run in this process, which is much faster. */
+function balsa(...argv: string[]) {
+  if (!commandLines.some(([command]) => command === argv[0])) return asProcess(...argv);
+  inProcessLines.push(argv);
+  return inProcess(...argv);
+}
 
 beforeAll(() => {
   home = mkdtempSync(join(tmpdir(), "balsa-smoke-"));
@@ -155,7 +169,7 @@ describe("one cluster", () => {
       verify: /intact/,
     };
     for (const [command, out] of Object.entries(reports)) {
-      const done = await balsa("archive", command, archive);
+      const done = await asProcess("archive", command, archive);
       expect(done).toMatchObject({ code: 0, out: expect.stringMatching(out) });
     }
     await succeeds("match those on a running node", "archive", "drill", archive);
@@ -371,7 +385,7 @@ test("balsa serve exits with a one-line explanation when it cannot start", async
   const first = new RunningCommand(serve(1, "first", port));
   await first.prints(/"msg":"listening"/);
   const fails = async (code: number, message: RegExp, ...argv: string[]) => {
-    const failed = await balsa(...argv);
+    const failed = await asProcess(...argv);
     expect(failed).toMatchObject({ code, out: "" });
     expect(failed.err).toMatch(message);
   };
@@ -423,7 +437,9 @@ test("balsa shards adds a shard, moves a database there and back, and removes th
 
 test("the tests in this file have run every command and subcommand", async () => {
   const hasRun = (command: string[]) =>
-    commandLines.some((argv) => command.every((word, at) => argv[at] === word));
+    [...commandLines, ...inProcessLines].some((argv) =>
+      command.every((word, at) => argv[at] === word),
+    );
   const commands = await commandsBelow([]);
   expect(commands).toContainEqual(["archive", "verify"]);
   expect(commands.filter((command) => !hasRun(command))).toEqual([]);

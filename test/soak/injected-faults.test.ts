@@ -1,11 +1,10 @@
 /**
  * Checks the linearizability tests themselves: the clients' history must show each fault that is injected into the nodes.
- * A short run injects only the first fault.
+ * Only `make soak` runs this file.
  */
 
 import { afterEach, describe, expect, it } from "vitest";
 import { Bank } from "../support/bank.ts";
-import { isSoak } from "../support/cases.ts";
 import { FaultCluster } from "../support/cluster.ts";
 import type { InjectedFault } from "../support/injected-faults.ts";
 import { checkLinearizable } from "../support/linearizability.ts";
@@ -60,7 +59,7 @@ describe("injected faults", () => {
     ["no-dedup", "applies a repeated write twice", REPEATS],
   ];
 
-  it.for(isSoak ? faults : faults.slice(0, 1))(
+  it.for(faults)(
     "the checker detects the injected fault %s, in which a node %s",
     { timeout: 240_000 },
     async ([fault, , trap]) => {
@@ -68,8 +67,6 @@ describe("injected faults", () => {
       expect(await findViolation(trap, 20)).toMatch(/key .*: not linearizable/);
     },
   );
-
-  if (!isSoak) return;
 
   const traps: readonly [string, Trap][] = [
     ["retried writes", REPEATS],

@@ -1,6 +1,6 @@
 /**
  * Cuts the power to all nodes simultaneously under load. Unsynced data is lost in whole or in part, but acknowledged writes must
- * survive. Further tests disable individual syncs to show that a missing one would be noticed.
+ * survive. The soak also disables individual syncs to show that a missing one would be noticed.
  */
 
 import { afterEach, describe, expect, it } from "vitest";
@@ -52,6 +52,8 @@ describe("a power cut", { tags: ["power-cut"], timeout: 600_000 }, () => {
     await cutAgainAndAgain(Array.from({ length: cases(24, 2) }, (_, at) => kinds[at % 4] ?? {}));
   });
 
+  if (!isSoak) return;
+
   // The WAL is not listed, because its sync matters only for a power cut during a checkpoint, which the test cannot time.
   const missing: readonly [string, string, RewindOptions][] = [
     ["the log's records are", "dsync:*/log/*.wal", {}],
@@ -61,7 +63,7 @@ describe("a power cut", { tags: ["power-cut"], timeout: 600_000 }, () => {
     ["the node's identity is", "*/log/meta.*", {}],
   ];
 
-  it.for(isSoak ? missing : missing.slice(0, 1))(
+  it.for(missing)(
     "a power cut loses acknowledged writes if %s not synced",
     async ([, ignored, cut]) => {
       cluster = await FaultCluster.start({

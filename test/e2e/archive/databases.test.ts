@@ -12,7 +12,7 @@ import { openArchive } from "../../../src/archive/index.ts";
 import type { Database as Client } from "../../../src/client/index.ts";
 import { withDatabaseFile } from "../../../src/engine/database-file.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
-import { balsa, killAll } from "../../cli/command.ts";
+import { balsa } from "../../cli/in-process.ts";
 
 let home = "";
 let url = "";
@@ -42,7 +42,6 @@ beforeAll(async () => {
 }, 120_000);
 
 afterAll(async () => {
-  killAll();
   await cluster?.stop();
   rmSync(home, { recursive: true, force: true });
 });

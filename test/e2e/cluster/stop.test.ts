@@ -3,7 +3,7 @@
 import { afterEach, expect, it } from "vitest";
 import type { NodeProcess } from "../../../src/server/node-process.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
-import { isSoak } from "../../support/cases.ts";
+import { cases, isSoak } from "../../support/cases.ts";
 
 const WRITERS = 16;
 const READERS = 4;
@@ -59,7 +59,7 @@ it("a leader that shuts down transfers leadership without causing an error or lo
     ...Array.from({ length: READERS }, () => loop(ask)),
   ];
   const progress = async () => {
-    const [writes, reads] = [written + 500, read + 50];
+    const [writes, reads] = [written + cases(500, 100), read + cases(50, 10)];
     await cluster?.until("no progress", 30_000, async () => {
       return (written >= writes && read >= reads) || null;
     });

@@ -15,6 +15,7 @@ import { TestCluster } from "../../../src/testing/cluster.ts";
 import { freePorts } from "../../../src/testing/free-ports.ts";
 import { balsa, RunningCommand } from "../../cli/command.ts";
 import { ConsoleClient } from "../../console/console-client.ts";
+import { isSoak } from "../../support/cases.ts";
 
 const DENIED = { status: 403, code: "PERMISSION_DENIED" };
 const NUMBERS = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n)";
@@ -305,7 +306,7 @@ describe("the console of balsa cluster", () => {
     return { command, url, port };
   }
 
-  test("the sample load loses nothing while the leader is killed, paused and isolated", async () => {
+  test("the sample load loses nothing while the leader has faults", async () => {
     const { url, port } = await start();
     const page = new ConsoleClient(url);
     const state = () => page.call("cluster", {});
@@ -315,7 +316,8 @@ describe("the console of balsa cluster", () => {
       ["pause", "resume"],
       ["isolate", "heal"],
     ];
-    for (const [action, repair] of faults) {
+    // playground.test.ts also kills the leader under the sample load.
+    for (const [action, repair] of isSoak ? faults : faults.slice(1)) {
       const healthy = async () => {
         const { leader, canLose } = await state();
         return canLose === 1 ? leader : null;

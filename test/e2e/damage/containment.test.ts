@@ -154,15 +154,6 @@ const ONE_NODE = [
   ["diverges", "a follower"],
 ] as const;
 
-// Both kinds take the same code path, apart from the place of their files.
-const VICTIMS: Victim[] = isSoak ? ["a named database", "main"] : ["main"];
-
-test("a named database that diverges on the leader is repaired", async () => {
-  const { name, write } = await broken("a named database", "diverges", "the leader");
-  await write();
-  await expectRepaired(name, [2]);
-});
-
 test("a follower abandons an entry that never ends, and fetches the database", async () => {
   const { name, nodes } = await broken("a named database", null, "a follower");
   const marker = join(home, "endless");
@@ -173,13 +164,34 @@ test("a follower abandons an entry that never ends, and fetches the database", a
   await expectRepaired(name, [1, 2, 0]);
 });
 
-describe.each(VICTIMS)("%s", (victim) => {
-  test.each(ONE_NODE)("a database that %s on %s is repaired", async (harm, where) => {
-    const { name, write } = await broken(victim, harm, where);
-    await write();
-    await expectRepaired(name, [2]);
-    expect(await problems()).toEqual([]);
+/** Both kinds take the same code path, apart from the place of their files. A short run harms each kind in every way. */
+const SHORT_RUN = { "a named database": ONE_NODE.slice(2, 5), main: ONE_NODE.slice(0, 4) };
+
+describe.each<Victim>(["a named database", "main"])("%s", (victim) => {
+  test.each(isSoak ? ONE_NODE : SHORT_RUN[victim])(
+    "a database that %s on %s is repaired",
+    async (harm, where) => {
+      const { name, write } = await broken(victim, harm, where);
+      await write();
+      await expectRepaired(name, [2]);
+      expect(await problems()).toEqual([]);
+    },
+  );
+
+  test("a write that crashes the writer is rejected by a leader, and makes a follower fetch the database", async () => {
+    const { name, leader } = await broken(victim, null, "all nodes");
+    const crash = (nodes: readonly NodeProcess[]) => {
+      const marker = join(home, `crash-${name}-${nodes.length}`);
+      for (const { pid } of nodes) writeFileSync(`${marker}.${pid}`, "");
+      return db.database(name).sql`INSERT INTO t VALUES (crash_if(${marker}))`.run();
+    };
+    await expect(crash(cluster.nodes)).rejects.toMatchObject({ code: "PROCESS_CRASHED" });
+    await crash(cluster.nodes.filter((node) => node !== leader));
+    await expectRepaired(name, [1, 2, 0]);
   });
+
+  // `expectBaseCopy` also breaks a named database on all nodes.
+  if (!isSoak && victim !== "main") return;
 
   test("if all nodes differ, they take the leader's copy and set theirs aside", async () => {
     const { name, leader, write } = await broken(victim, "diverges", "all nodes");
@@ -192,18 +204,6 @@ describe.each(VICTIMS)("%s", (victim) => {
       removeDatabaseFiles(aside);
     }
     await expect.poll(problems).toEqual([]);
-  });
-
-  test("a write that crashes the writer is rejected by a leader, and makes a follower fetch the database", async () => {
-    const { name, leader } = await broken(victim, null, "all nodes");
-    const crash = (nodes: readonly NodeProcess[]) => {
-      const marker = join(home, `crash-${name}-${nodes.length}`);
-      for (const { pid } of nodes) writeFileSync(`${marker}.${pid}`, "");
-      return db.database(name).sql`INSERT INTO t VALUES (crash_if(${marker}))`.run();
-    };
-    await expect(crash(cluster.nodes)).rejects.toMatchObject({ code: "PROCESS_CRASHED" });
-    await crash(cluster.nodes.filter((node) => node !== leader));
-    await expectRepaired(name, [1, 2, 0]);
   });
 
   test("an index that is corrupt on all nodes causes no election, and can be repaired without losing a write", async () => {

@@ -59,35 +59,38 @@ describe("a failed disk", { tags: ["power-cut"], timeout: 300_000 }, () => {
     ["sync of a new segment", "fdatasync:*node1/log/*.wal.new@1", "node"],
   ];
 
-  it.for(ways)("a node halts on the first failed %s", async ([, failing, restarted]) => {
-    const powerCut = { realSync: false, fail: [failing], failOnDemand: true };
-    cluster = await FaultCluster.start({ powerCut, directConnections: true });
-    const load = new Load(cluster, { paceMs: isSoak ? 5 : 200 });
-    await load.start();
-    await load.progress(50);
-    cluster.power?.startFailing();
-    await fillSegments();
-    await cluster.until("node 1 did not halt", LIMIT_MS, async () => {
-      return cluster.isRunning(1) ? null : true;
-    });
-    cluster.power?.stopFailing();
-    await load.progress(50);
-    await load.stop();
-    expect(cluster.logOf(1)).toMatch(/^balsa: node 1 has halted: LOG_POISONED: .*EIO.*runbooks/m);
-    expect(JSON.parse(readFileSync(markerOf(1), "utf8"))).toMatchObject({ kind: "failed" });
-    const { status, stderr } = startByHand(1);
-    expect(status).toBe(1);
-    expect(stderr).toMatch(/^balsa: LOG_POISONED: .*EIO.*runbooks\.md#a-disk-fails$/m);
-    if (restarted === "machine") restartMachine(1);
-    await cluster.restart(1);
-    await cluster.recovered();
-    await load.readAll();
-    load.expectLinearizable();
-    await cluster.caughtUp();
-    // Without a reboot, the node discarded its log and was readmitted. After a reboot, it kept its log.
-    const kept = readdirSync(cluster.dirOf(1)).filter((name) => name.startsWith("log.damaged"));
-    expect(kept).toHaveLength(restarted === "node" ? 1 : 0);
-    const [first, ...others] = await cluster.contents();
-    for (const other of others) expect(other).toBe(first);
-  });
+  it.for(isSoak ? ways : ways.slice(1))(
+    "a node halts on the first failed %s",
+    async ([, failing, restarted]) => {
+      const powerCut = { realSync: false, fail: [failing], failOnDemand: true };
+      cluster = await FaultCluster.start({ powerCut, directConnections: true });
+      const load = new Load(cluster, { paceMs: isSoak ? 5 : 200 });
+      await load.start();
+      await load.progress(50);
+      cluster.power?.startFailing();
+      await fillSegments();
+      await cluster.until("node 1 did not halt", LIMIT_MS, async () => {
+        return cluster.isRunning(1) ? null : true;
+      });
+      cluster.power?.stopFailing();
+      await load.progress(50);
+      await load.stop();
+      expect(cluster.logOf(1)).toMatch(/^balsa: node 1 has halted: LOG_POISONED: .*EIO.*runbooks/m);
+      expect(JSON.parse(readFileSync(markerOf(1), "utf8"))).toMatchObject({ kind: "failed" });
+      const { status, stderr } = startByHand(1);
+      expect(status).toBe(1);
+      expect(stderr).toMatch(/^balsa: LOG_POISONED: .*EIO.*runbooks\.md#a-disk-fails$/m);
+      if (restarted === "machine") restartMachine(1);
+      await cluster.restart(1);
+      await cluster.recovered();
+      await load.readAll();
+      load.expectLinearizable();
+      await cluster.caughtUp();
+      // Without a reboot, the node discarded its log and was readmitted. After a reboot, it kept its log.
+      const kept = readdirSync(cluster.dirOf(1)).filter((name) => name.startsWith("log.damaged"));
+      expect(kept).toHaveLength(restarted === "node" ? 1 : 0);
+      const [first, ...others] = await cluster.contents();
+      for (const other of others) expect(other).toBe(first);
+    },
+  );
 });

@@ -7,6 +7,7 @@ import type { BalsaError, NodeStatus } from "../../../src/client/index.ts";
 import type { NodeProcess } from "../../../src/server/node-process.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { balsa } from "../../cli/command.ts";
+import { isSoak } from "../../support/cases.ts";
 import { damageLog } from "../../support/damage.ts";
 
 /** Waits until the status of node `id` satisfies `condition`. */
@@ -55,37 +56,45 @@ describe("an incorrect data directory", () => {
     await cluster.voter(id, 60_000);
   }
 
-  it("a node with an emptied directory does not vote", async () => {
-    const [leader, wiped] = await byRole();
-    await wipe(wiped);
-    await cluster.connect().prepare("INSERT INTO t VALUES (2)").run();
-    // Only two nodes have the committed entries, so a majority cannot be formed without one of them.
-    await leader.kill();
-    wiped.start();
-    const status = await statusWhere(
-      cluster,
-      wiped.id,
-      ({ unavailableReason }) => unavailableReason !== undefined,
-    );
-    expect(status.role).toBe("blank");
-    expect(status.unavailableReason).toContain("empty");
-    const db = cluster.connect({ deadlineMs: 3_000 });
-    const write = db.prepare("INSERT INTO t VALUES (3)").run();
-    const error: BalsaError = await write.then(
-      () => Promise.reject(new Error("a write without a majority was acknowledged")),
-      (reason) => reason,
-    );
-    expect(["DEADLINE_EXCEEDED", "NO_LEADER", "UNAVAILABLE"]).toContain(error.code);
-    leader.start();
-    await readmitted(wiped);
-    const rows = await cluster.connect().prepare("SELECT id FROM t WHERE id < 3 ORDER BY id").all();
-    expect(rows).toEqual([{ id: 1 }, { id: 2 }]);
-  });
+  // The unit tests in test/node cover this rule.
+  if (isSoak) {
+    it("a node with an emptied directory does not vote", async () => {
+      const [leader, wiped] = await byRole();
+      await wipe(wiped);
+      await cluster.connect().prepare("INSERT INTO t VALUES (2)").run();
+      // Only two nodes have the committed entries, so a majority cannot be formed without one of them.
+      await leader.kill();
+      wiped.start();
+      const status = await statusWhere(
+        cluster,
+        wiped.id,
+        ({ unavailableReason }) => unavailableReason !== undefined,
+      );
+      expect(status.role).toBe("blank");
+      expect(status.unavailableReason).toContain("empty");
+      const db = cluster.connect({ deadlineMs: 3_000 });
+      const write = db.prepare("INSERT INTO t VALUES (3)").run();
+      const error: BalsaError = await write.then(
+        () => Promise.reject(new Error("a write without a majority was acknowledged")),
+        (reason) => reason,
+      );
+      expect(["DEADLINE_EXCEEDED", "NO_LEADER", "UNAVAILABLE"]).toContain(error.code);
+      leader.start();
+      await readmitted(wiped);
+      const rows = await cluster
+        .connect()
+        .prepare("SELECT id FROM t WHERE id < 3 ORDER BY id")
+        .all();
+      expect(rows).toEqual([{ id: 1 }, { id: 2 }]);
+    });
+  }
 
-  it.each([
-    ["its disk", "other"],
+  const LOSSES = [
     ["its log's bytes", "leader"],
-  ] as const)(
+    // The smoke tests also remove a disk.
+    ["its disk", "other"],
+  ] as const;
+  it.each(isSoak ? LOSSES : LOSSES.slice(0, 1))(
     "a node that lost %s is readmitted, and the cluster then survives the failure of the %s node",
     async (what, next) => {
       const [leader, lost, other] = await byRole();

@@ -5,7 +5,8 @@ import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import type { NodeProcess } from "../../../src/server/node-process.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
-import { balsa, isAlive, killAll, RunningCommand, until } from "../../cli/command.ts";
+import { isAlive, killAll, RunningCommand, until } from "../../cli/command.ts";
+import { balsa } from "../../cli/in-process.ts";
 import { childrenOf } from "../../support/process-tree.ts";
 
 /** Three seconds, expressed in hours. */

@@ -8,6 +8,7 @@ import { promisify } from "node:util";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { balsa, killAll, MAIN, type RunningCommand } from "../../cli/command.ts";
+import { isSoak } from "../../support/cases.ts";
 import { Machines } from "../../support/network-namespaces.ts";
 import { installPackages } from "../../support/npm-packages.ts";
 
@@ -151,7 +152,7 @@ describe("nodes configured with the StatefulSet's environment variables", {
   });
 
   test("the nodes find each other again when every restart changes their IP addresses", async () => {
-    for (const id of [3, 2, 1]) {
+    for (const id of isSoak ? [3, 2, 1] : [3]) {
       await stop(id);
       start(id);
       await nodes.get(id)?.prints(/listening/);

@@ -1,7 +1,6 @@
-/** Runs the tile example, and under `make soak` the jobs benchmark with tiny sizes. */
+/** Runs the tile example, and the jobs benchmark with tiny sizes. Only `make soak` runs this file. */
 
 import { expect, test } from "vitest";
-import { isSoak } from "../../support/cases.ts";
 import { runTestProgram } from "../../support/test-program.ts";
 
 test("the tile example stores each tile once while workers and the leader are killed", async () => {
@@ -10,10 +9,8 @@ test("the tile example stores each tile once while workers and the leader are ki
   expect(output).toContain("0 tiles missing, 0 stored twice");
 });
 
-if (isSoak) {
-  test("the jobs benchmark measures an empty queue and one with a backlog", async () => {
-    const args = "--metric jobs --callers 4 --entries 20 --rows 50 --windows 1 --no-postgres";
-    const output = await runTestProgram("bench", args.split(" "));
-    expect(output.match(/"backlog":\d+/g)).toEqual(['"backlog":0', '"backlog":50']);
-  });
-}
+test("the jobs benchmark measures an empty queue and one with a backlog", async () => {
+  const args = "--metric jobs --callers 4 --entries 20 --rows 50 --windows 1 --no-postgres";
+  const output = await runTestProgram("bench", args.split(" "));
+  expect(output.match(/"backlog":\d+/g)).toEqual(['"backlog":0', '"backlog":50']);
+});

@@ -13,7 +13,7 @@ import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { hashToken } from "../../../src/tls/token.ts";
 import { balsa } from "../../cli/in-process.ts";
-import { cases } from "../../support/cases.ts";
+import { cases, isSoak } from "../../support/cases.ts";
 import { runTestProgram } from "../../support/test-program.ts";
 import { killMoverAt, LEDGER, LedgerLoad, ownersOf } from "./shard-harness.ts";
 
@@ -367,8 +367,11 @@ test("the databases of a shard that is gone for good are reported, and not left 
   await expect(total(newClient(first.url))).rejects.toMatchObject({ code: "NO_SUCH_DATABASE" });
 });
 
-test("the demo loses and duplicates nothing", { timeout: 300_000 }, async () => {
-  const output = await runTestProgram("demo-shards", ["8"]);
-  expect(output).toMatch(/node (\d) has taken over from node (?!\1)/);
-  expect(output).toContain('"lost":0,"duplicated":0,"failed":0,"equal":true');
-});
+// The demo needs nine nodes. faults.test.ts also kills leaders during moves.
+if (isSoak) {
+  test("the demo loses and duplicates nothing", { timeout: 300_000 }, async () => {
+    const output = await runTestProgram("demo-shards", ["8"]);
+    expect(output).toMatch(/node (\d) has taken over from node (?!\1)/);
+    expect(output).toContain('"lost":0,"duplicated":0,"failed":0,"equal":true');
+  });
+}

@@ -4,6 +4,7 @@ import { Client, credentials } from "@grpc/grpc-js";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { connect, type Database } from "../../../src/client/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
+import { cases } from "../../support/cases.ts";
 
 /** The fields of BalsaError and SqlError. */
 interface Caught extends Error {
@@ -109,16 +110,16 @@ describe("bad input", () => {
     expect(((await db.prepare(made).get()) as { data: Uint8Array }).data).toHaveLength(1_000_000);
   });
 
-  it("iterate() returns a million rows, while all() fails with an error that recommends iterate()", async () => {
-    const sql =
-      "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c WHERE n < 1000000) " +
-      "SELECT n, printf('%080d', n) AS text FROM c";
+  it("iterate() returns 80 MB of rows, while all() fails with an error that recommends iterate()", async () => {
+    const rows = cases(1_000_000);
+    const sql = `WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c WHERE n < ${rows})
+      SELECT n, printf('%0${80_000_000 / rows}d', n) AS text FROM c`;
     let count = 0;
     for await (const row of db.prepare<{ n: number }>(sql).with({ deadlineMs: 60_000 }).iterate()) {
       count += 1;
       if (row.n !== count) throw new Error(`row ${count} is ${row.n}`);
     }
-    expect(count).toBe(1_000_000);
+    expect(count).toBe(rows);
     const error = await failure(db.prepare(sql).with({ deadlineMs: 60_000 }).all());
     expect(error.code).toBe("LIMIT_EXCEEDED");
     expect(error.message).toContain("iterate");

@@ -1,13 +1,16 @@
-/** Tests that random schemas and requests produce the same content on the leader and the followers. */
+/**
+ * Tests that random schemas and requests produce the same content on the leader and the followers.
+ * Only `make soak` runs this file. The short run is in engine/generated-sql.test.ts.
+ */
 
 import { expect, test } from "vitest";
-import { cases, seed } from "../../support/cases.ts";
+import { seed } from "../../support/cases.ts";
 import { runTestProgram } from "../../support/test-program.ts";
 import { makePlan } from "./make-plan.ts";
 import { play, shorten } from "./run.ts";
 
 test("leaders and followers hold the same content after random requests", async () => {
-  await runTestProgram("determinism", ["--runs", `${cases(500, 2)}`, "--seed", `${seed * 1_000}`]);
+  await runTestProgram("determinism", ["--runs", "500", "--seed", `${seed * 1_000}`]);
 }, 3_600_000);
 
 test("the same seed produces the same plan", () => {

@@ -2,27 +2,41 @@
 
 import { readFileSync } from "node:fs";
 import { expect, test } from "vitest";
-import { cases, seed } from "../../support/cases.ts";
+import { isSoak, seed } from "../../support/cases.ts";
+import { FAILED_SEEDS } from "../../support/failed-seeds.ts";
 import { runTestProgram } from "../../support/test-program.ts";
 import type { Part, Step } from "../determinism/plan.ts";
+import { playOnCluster } from "./cluster.ts";
 import { EXPLANATIONS } from "./explained.ts";
 import { makePlan } from "./make-plan.ts";
-import { play } from "./run.ts";
+import { play, run } from "./run.ts";
 import { shrink } from "./shrink.ts";
 
-test("random requests produce the same results and rows in Balsa as in plain SQLite", async () => {
-  await runTestProgram("differential", ["--runs", `${cases(400, 4)}`, "--seed", `${seed * 1_000}`]);
-}, 3_600_000);
+const SHORT_RUN_STEPS = 80;
 
-test("a three-node cluster produces the same results and rows as plain SQLite", async () => {
-  await runTestProgram("differential", [
-    "--cluster",
-    "--runs",
-    `${cases(15, 1)}`,
-    "--seed",
-    `${seed}`,
-  ]);
-}, 3_600_000);
+// The short run without a cluster is in engine/generated-sql.test.ts.
+if (isSoak) {
+  test("random requests produce the same results and rows in Balsa as in plain SQLite", async () => {
+    await runTestProgram("differential", ["--runs", "400", "--seed", `${seed * 1_000}`]);
+  }, 3_600_000);
+
+  test("a three-node cluster produces the same results and rows as plain SQLite", async () => {
+    await runTestProgram("differential", ["--cluster", "--runs", "15", "--seed", `${seed}`]);
+  }, 3_600_000);
+} else {
+  test("a three-node cluster produces the same results and rows as plain SQLite in a short run", async () => {
+    const plan = makePlan(seed);
+    const report = await playOnCluster({ ...plan, steps: plan.steps.slice(0, SHORT_RUN_STEPS) });
+    expect(report.failure).toBeNull();
+  });
+}
+
+test.each(FAILED_SEEDS.differential)(
+  "the run with seed %i, which once failed, matches plain SQLite",
+  (failed) => {
+    expect(run(failed).failure).toBeNull();
+  },
+);
 
 const script = (sql: string): Step => ({ kind: "script", sql, covers: [] });
 const part = (...texts: string[]): Part => ({
@@ -57,19 +71,21 @@ test.for<[string, Step[]]>([
   expect(play({ seed: 1, steps: [script(SCHEMA), ...steps] }).failure).toBeNull();
 });
 
-test("a run with a mismatch is shrunk to the requests that cause the mismatch", () => {
-  const plan = makePlan(2);
-  // Only Balsa has this table.
-  const odd = {
-    kind: "read",
-    statement: { sql: "SELECT name FROM sqlite_schema WHERE name = 'balsa_meta'" },
-    isShared: false,
-  } as const;
-  const broken = { ...plan, steps: [...plan.steps.slice(0, 40), odd, ...plan.steps.slice(40)] };
-  const report = play(broken);
-  expect(report.kind).toBe("read");
-  expect(shrink(broken, report).plan.steps).toStrictEqual([odd]);
-}, 60_000);
+if (isSoak) {
+  test("a run with a mismatch is shrunk to the requests that cause the mismatch", () => {
+    const plan = makePlan(2);
+    // Only Balsa has this table.
+    const odd = {
+      kind: "read",
+      statement: { sql: "SELECT name FROM sqlite_schema WHERE name = 'balsa_meta'" },
+      isShared: false,
+    } as const;
+    const broken = { ...plan, steps: [...plan.steps.slice(0, 40), odd, ...plan.steps.slice(40)] };
+    const report = play(broken);
+    expect(report.kind).toBe("read");
+    expect(shrink(broken, report).plan.steps).toStrictEqual([odd]);
+  }, 60_000);
+}
 
 test("every tolerated difference from SQLite is documented in docs/SQL.md", () => {
   const page = readFileSync(new URL("../../../docs/SQL.md", import.meta.url), "utf8");
