@@ -144,6 +144,15 @@ export class Databases {
     });
   }
 
+  /** Repairs or drops a hidden database of the cluster to which the client connects. It needs the admin role. @internal */
+  static async changeHidden(
+    databases: Databases,
+    verb: "repair" | "drop",
+    name: string,
+  ): Promise<void> {
+    await databases.#client.write(encodeCatalogChange({ verb, name }), databases.#options);
+  }
+
   /**
    * Returns the names of the databases other than main, in alphabetical order. This is a read, with this view's consistency.
    *

@@ -7,6 +7,7 @@ import { BalsaError } from "./errors.ts";
 export const DIRECTORY = "_shards";
 /** The hidden database that marks a cluster as a shard (shards/mark.ts). */
 export const SHARD_MARK = "_shard";
+export const REBUILDING_GUIDE = "docs/guides/shards.md#repair-the-directory";
 
 const COPY_PREFIX = "_move-";
 

@@ -1,7 +1,8 @@
 /** Why a database is out of service on a node, and the errors that its callers get (docs/decisions/quarantine.md). */
 
-import { MAIN } from "./databases.ts";
+import { isStagingName, MAIN } from "./databases.ts";
 import { BalsaError } from "./errors.ts";
+import { DIRECTORY, SHARD_MARK } from "./moves.ts";
 import { runbookOf } from "./problems.ts";
 
 export interface Fault {
@@ -51,14 +52,21 @@ export function databaseBroken(broken: Pick<Quarantine, "name" | "cause">): Bals
     cause === "changed"
       ? "another program has changed its file and no node has an unchanged copy"
       : "no node has a usable copy";
+  const others =
+    name === DIRECTORY || name === SHARD_MARK
+      ? "all shards depend on it"
+      : "other databases are not affected";
   const message =
-    `database "${name}" is out of service, because ${why}; other databases are not affected. ` +
+    `database "${name}" is out of service, because ${why}; ${others}. ` +
     `An administrator can ${remedyOf(broken)} (${runbookOf("DATABASE_BROKEN")})`;
   return new BalsaError("DATABASE_BROKEN", message, { facts: { database: name } });
 }
 
 export function remedyOf({ name, cause }: Pick<Quarantine, "name" | "cause">): string {
   const effect = cause === "changed" ? " to accept the file as it is" : "";
-  const last = name === MAIN ? "replace" : "drop";
-  return `run balsa database repair ${name}${effect}, or export, restore or ${last} the database`;
+  const repair = `run balsa database repair ${name}${effect}`;
+  if (name === DIRECTORY || name === SHARD_MARK)
+    return `${repair}, or rebuild the database with balsa shards replace on the first shard`;
+  if (isStagingName(name)) return `${repair}, or repeat the import or move that uses the database`;
+  return `${repair}, or export, restore or ${name === MAIN ? "replace" : "drop"} the database`;
 }

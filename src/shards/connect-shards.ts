@@ -49,6 +49,8 @@ class ShardsClient extends Client {
   override readonly placer: Directory;
   /** The latest version in the copy of the directory. */
   #version = 0;
+  /** The databases whose shards are unreachable. The directory's changes do not include drops. */
+  readonly #suspects: string[] = [];
   #running: Promise<void> = Promise.resolve();
   #queued: Promise<void> | null = null;
   #timer: NodeJS.Timeout | undefined;
@@ -57,7 +59,10 @@ class ShardsClient extends Client {
   constructor(options: ClientOptions, call: ResolvedCallOptions) {
     super(options);
     this.placer = new Directory(options, { ...call, signal: undefined });
-    this.routes.refresh = () => this.refresh();
+    this.routes.refresh = (suspect) => {
+      if (suspect !== undefined) this.#suspects.push(suspect);
+      return this.refresh();
+    };
   }
 
   /** Resolves when the routes include all earlier changes. Concurrent calls share a read. */
@@ -74,6 +79,10 @@ class ShardsClient extends Client {
   async #readChanges(): Promise<void> {
     clearTimeout(this.#timer);
     try {
+      // This comes first, so that the changes include a database that is created again meanwhile.
+      if (this.#suspects.length > 0)
+        for (const name of await this.placer.unlisted(this.#suspects.splice(0)))
+          this.routes.remove(name);
       for (const change of await this.placer.changes(this.#version)) {
         this.routes.set(change.name, change);
         this.#version = change.version;

@@ -26,7 +26,10 @@ import { DROPPED_SCHEMA, type Mark, publishShards, readMark, rowsIfAny } from ".
 import { type Placement, place } from "./placement.ts";
 import { hasCode, type Inventory, onShard, refusal, Shard, type ShardRow } from "./shard.ts";
 
-/** A placement gets a new version whenever clients must learn of it, which is why it is replaced rather than updated. */
+/**
+ * A placement gets a new version whenever clients must learn of it, which is why it is replaced rather than updated.
+ * Versions start at the log time in microseconds, so that running clients find those of a rebuilt directory newer.
+ */
 const SCHEMA = `
   CREATE TABLE IF NOT EXISTS directory AS SELECT hex(randomblob(16)) AS id;
   CREATE TABLE IF NOT EXISTS shard (
@@ -43,6 +46,8 @@ const SCHEMA = `
     created INTEGER NOT NULL,
     pinned INTEGER NOT NULL
   );
+  INSERT INTO sqlite_sequence SELECT 'placement', CAST(unixepoch('subsec') * 1e6 AS INTEGER)
+    WHERE NOT EXISTS (SELECT 1 FROM sqlite_sequence);
   ${DROPPED_SCHEMA}`;
 
 /** Maximum number of moves to follow in search of a database. */
@@ -115,7 +120,7 @@ export class Directory implements DatabasePlacer {
     if (shards.length === 0)
       throw refusal(
         "this cluster has no list of shards: connect to the first shard, or begin with balsa shards add. " +
-          "If the first shard is lost, run balsa shards replace NAME=gone here",
+          "If the first shard is lost, run balsa shards replace NAME=gone here, and repeat a replace that has failed",
       );
     this.#first = shards.find(({ cluster }) => cluster === this.cluster)?.name ?? null;
     if (this.#first !== null) return shards;
@@ -202,6 +207,16 @@ export class Directory implements DatabasePlacer {
 
   find(name: string, options = this.#options): Promise<Placement | undefined> {
     return this.db(options).sql<Placement>`SELECT * FROM placement WHERE name = ${name}`.get();
+  }
+
+  /** Returns those of the names that belong to no database. */
+  async unlisted(names: readonly string[]): Promise<string[]> {
+    // This throws while the directory is being rebuilt.
+    await this.shards();
+    const rows = await this.db().sql<{ name: string }>`
+      SELECT value AS name FROM json_each(${JSON.stringify(names)})
+      WHERE NOT EXISTS (SELECT 1 FROM placement WHERE name = value AND created)`.all();
+    return rows.map(({ name }) => name);
   }
 
   /** Returns the routes that have changed after a version, oldest first. */

@@ -6,7 +6,7 @@ import { noSuchDatabase } from "../model/databases.ts";
 import { type MoveRecord, SHARD_MARK } from "../model/moves.ts";
 import { isUploadOf, moveChange } from "../wire/catalog-codec.ts";
 import type { CatalogChange } from "../wire/generated/messages.ts";
-import { addDropped } from "./mark.ts";
+import { addDropped, requireMark } from "./mark.ts";
 import type { Placement } from "./placement.ts";
 import { type Inventory, ignore, ownedBy, refusal, type Shard, survey } from "./shard.ts";
 
@@ -38,6 +38,8 @@ export async function dropEverywhere(
   if (placement?.created !== 1) throw noSuchDatabase(name);
   for (let round = 0; round < ROUNDS_MAX; round += 1) {
     const shards = await directory.shards(options);
+    // Nothing is deleted unless all shards can record the drop.
+    if (round === 0) await Promise.all(shards.map(requireMark));
     const inventories = await survey(shards);
     // If another call has finished the drop, the inventories may show a new database with this name.
     if ((await directory.find(name, options))?.id !== placement.id) return;

@@ -20,6 +20,12 @@ export async function followMembers(
   const own = mark?.shards.find(({ cluster }) => cluster === here.cluster);
   if (mark === null || !own?.endpoints.split(",").some((each) => addresses.includes(each))) return;
   const endpoints = own === mark.first ? addresses : mark.first.endpoints;
+  // A broken directory is reported, because rebuilding it would lose the pins.
+  const first = new Directory(
+    resolveShardOptions({ ...options, endpoints }, undefined).client,
+    call,
+  );
+  await first.shards().finally(() => first.close());
   const admin = new ShardAdmin({ ...options, endpoints });
   await admin.replace({ [own.name]: addresses }).finally(() => admin.close());
 }

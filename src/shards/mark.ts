@@ -37,6 +37,17 @@ export async function markShard(shard: Shard, directoryId: string): Promise<void
   );
 }
 
+/** @throws BalsaError DATABASE_BROKEN or REFUSED unless a shard's mark is in service */
+export async function requireMark(shard: Shard): Promise<void> {
+  const rows = await shard.named(
+    rowsIfAny(shard.database(SHARD_MARK).sql`SELECT id FROM directory`.all()),
+  );
+  if (rows.length === 0)
+    throw refusal(
+      `shard "${shard.name}" lacks its database ${SHARD_MARK}: run balsa shards replace`,
+    );
+}
+
 /** Stores the list of shards in each of them. */
 export async function publishShards(shards: readonly Shard[], firstCluster: string): Promise<void> {
   const rows = shards.map(({ name, cluster, endpoints, weight }) => ({

@@ -5,13 +5,13 @@ import type { ConnectTarget } from "../client/url.ts";
 import { traceCallers } from "../model/caller-stack.ts";
 import { checkDatabaseName, isDatabaseName, MAIN, noSuchDatabase } from "../model/databases.ts";
 import { BalsaError } from "../model/errors.ts";
-import { SHARD_MARK } from "../model/moves.ts";
+import { DIRECTORY, REBUILDING_GUIDE, SHARD_MARK } from "../model/moves.ts";
 import { checkNames } from "../model/option-names.ts";
 import { messageOf } from "../std/error-message.ts";
 import { moveChange } from "../wire/catalog-codec.ts";
 import { byName, Directory, requireNoDirectory, resolveShardOptions } from "./directory.ts";
 import { describeRevived, findRevived } from "./drop.ts";
-import { addDropped, markShard, readDropped } from "./mark.ts";
+import { addDropped, type Mark, markShard, readDropped, readMark, requireMark } from "./mark.ts";
 import {
   checkCompatible,
   type MoveOptions,
@@ -21,7 +21,7 @@ import {
 } from "./move.ts";
 import { place } from "./placement.ts";
 import { adoptShards, findProblems, reconcile, resolveCopy } from "./reconcile.ts";
-import { hasCode, ownedBy, refusal, type Shard, survey, unfinished } from "./shard.ts";
+import { hasCode, ignore, ownedBy, refusal, type Shard, survey, unfinished } from "./shard.ts";
 
 export interface ShardsStatus {
   readonly shards: readonly {
@@ -36,7 +36,7 @@ export interface ShardsStatus {
   readonly moves: readonly PlannedMove[];
   /** The databases that `rebalance` leaves in place. */
   readonly pinned: readonly string[];
-  /** Describes each shard that did not respond or has outdated endpoints, and each database without exactly one owner. */
+  /** Describes each shard that did not respond or has outdated endpoints or a broken mark, and each database without exactly one owner. */
   readonly problems: readonly string[];
 }
 
@@ -141,7 +141,7 @@ export class ShardAdmin {
   /**
    * Records the shards' new addresses, or the clusters that were restored in their place. Pass all that have changed.
    * Null removes a shard that no longer exists. If that is the first, the shard to which this object connects rebuilds the
-   * directory, and becomes the first.
+   * directory, and becomes the first. A directory or a shard's mark that is broken on all nodes is rebuilt too.
    *
    * @param options `keep` names the dropped databases that a restored shard is to serve again
    * @throws BalsaError REFUSED if a replaced cluster is still running, a database is on two shards, or a shard has a dropped one
@@ -158,11 +158,10 @@ export class ShardAdmin {
     const { keep = [] } = options;
     if (!Array.isArray(keep)) throw invalid("keep", "must be an array of database names");
     const directory = this.#directory;
-    const listed = await directory.listedShards();
-    const lost = listed.length === 0 ? await directory.ownMark() : null;
+    const listed = (await directory.listedShards().catch(ignore("DATABASE_BROKEN"))) ?? [];
+    const lost = listed.length === 0 ? await this.#findMark(endpoints) : null;
     const known = lost?.shards.map((row) => directory.shard(row)) ?? listed;
     const byShard = new Map(known.map((shard) => [shard.name, shard]));
-    if (byShard.size === 0) await directory.shards();
     for (const [name, given] of Object.entries(endpoints)) {
       const old = byShard.get(checkShardName(name));
       const shard = given === null ? null : await directory.identify(name, given, old?.weight ?? 1);
@@ -179,13 +178,19 @@ export class ShardAdmin {
       throw refusal(
         "the cluster that you connect to has been restored too: pass its shard as well",
       );
-    if (lost !== null && shards.some(({ cluster }) => cluster === lost.first.cluster))
+    if (lost && shards.some((each) => each !== own && each.cluster === lost.first.cluster))
       throw refusal(
         `connect to the first shard at ${lost.first.endpoints}, or pass ${lost.first.name}=gone if it is lost`,
       );
     for (const shard of shards) if (shard !== own) await requireNoDirectory(shard);
-    if (lost !== null) await directory.initialize(own, lost.directoryId);
-    for (const shard of shards) await markShard(shard, await directory.id());
+    if (lost !== null) {
+      await own.dropIfBroken(DIRECTORY);
+      await directory.initialize(own, lost.directoryId);
+    }
+    for (const shard of shards) {
+      await shard.dropIfBroken(SHARD_MARK);
+      await markShard(shard, await directory.id());
+    }
     await adoptShards(
       directory,
       shards,
@@ -194,6 +199,23 @@ export class ShardAdmin {
     );
     await directory.publish();
     await reconcile(directory);
+  }
+
+  /** Returns the mark of the cluster to which this object connects, or else that of one of the given shards. */
+  async #findMark(endpoints: Parameters<ShardAdmin["replace"]>[0]): Promise<Mark> {
+    let mark = await this.#directory.ownMark().catch(ignore("DATABASE_BROKEN"));
+    for (const [name, given] of Object.entries(endpoints)) {
+      if (mark || given === null) continue;
+      const shard = await this.#directory.identify(name, given, 1);
+      mark = await shard
+        .named(readMark(shard.database(SHARD_MARK)))
+        .catch(ignore("DATABASE_BROKEN"));
+    }
+    if (mark) return mark;
+    throw refusal(
+      "this cluster has no list of shards that can be read: connect to the first shard, and also pass NAME=ENDPOINTS " +
+        `of a shard whose list is intact. If there is none, see ${REBUILDING_GUIDE}`,
+    );
   }
 
   /**
@@ -237,7 +259,7 @@ export class ShardAdmin {
     );
     const inventories = answers.filter((each) => each !== undefined);
     const dropped = new Set(await readDropped(this.#directory.db()));
-    const outdated = await Promise.all(inventories.map(({ shard }) => endpointProblems(shard)));
+    const ofShards = await Promise.all(inventories.map(({ shard }) => shardProblems(shard)));
     return {
       shards: shards.map(({ name, endpoints, weight }, at) => {
         const inventory = answers[at];
@@ -258,7 +280,7 @@ export class ShardAdmin {
       pinned: placements.filter(({ pinned }) => pinned === 1).map(({ name }) => name),
       problems: [
         ...(outages.length > 0 ? outages : findProblems(placements, inventories, dropped)),
-        ...outdated.flat(),
+        ...ofShards.flat(),
       ],
     };
   }
@@ -460,8 +482,9 @@ function checkDistinct(shards: Shard[]): Shard[] {
   return shards;
 }
 
-async function endpointProblems(shard: Shard): Promise<string[]> {
+async function shardProblems(shard: Shard): Promise<string[]> {
   try {
+    await requireMark(shard);
     const current = await shard.currentEndpoints();
     if (current === shard.endpoints) return [];
     const advice = `run balsa shards replace ${shard.name}=${current}`;

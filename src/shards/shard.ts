@@ -68,6 +68,16 @@ export class Shard implements ShardRow {
     await this.change({ verb: "drop", name }).catch(ignore("NO_SUCH_DATABASE"));
   }
 
+  /** Drops a hidden database if no node has a usable copy. */
+  async dropIfBroken(name: string): Promise<void> {
+    try {
+      await this.named(this.database(name).sql`SELECT 1 FROM sqlite_schema`.get());
+    } catch (error) {
+      if (hasCode(error, "DATABASE_BROKEN")) await this.dropIfExists(name);
+      else if (!hasCode(error, "NO_SUCH_DATABASE")) throw error;
+    }
+  }
+
   async inventory(): Promise<Inventory> {
     type Listed = { name: string | null; identity: string; move: string | null };
     const rows = await this.named(

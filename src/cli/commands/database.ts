@@ -2,7 +2,8 @@
 
 import { type Command, Option } from "commander";
 import { Databases } from "../../client/databases.ts";
-import { checkDatabaseName } from "../../model/databases.ts";
+import { checkDatabaseName, isStagingName } from "../../model/databases.ts";
+import { DIRECTORY, SHARD_MARK } from "../../model/moves.ts";
 import { confirm } from "../confirm.ts";
 import {
   type ConnectionOptions,
@@ -63,7 +64,9 @@ export function define(databases: Command, output: Output): void {
     )
     .argument("<name>", "database to repair")
     .action(async (name, options) => {
-      await withDatabases(options, (db) => Databases.repair(db.databases, name));
+      if (isStagingName(name))
+        await withDatabase(options, (db) => Databases.changeHidden(db.databases, "repair", name));
+      else await withDatabases(options, (db) => Databases.repair(db.databases, name));
       output.out(
         `database ${name} is in service on the leader; other nodes repair their copies from there\n`,
       );
@@ -88,14 +91,15 @@ async function list({ prefix, json, ...options }: ListOptions, output: Output): 
 }
 
 async function drop(name: string, options: DropOptions, output: Output): Promise<void> {
-  checkDatabaseName(name);
+  const isHidden = options.thisCluster === true && (name === DIRECTORY || name === SHARD_MARK);
+  if (!isHidden) checkDatabaseName(name);
   await (options.thisCluster === true ? withDatabase : withDatabases)(options, async (db) => {
     if (options.yes !== true) {
       // An unknown name is reported before the question.
-      await db.database(name).ready();
+      if (!isHidden) await db.database(name).ready();
       await confirm(`this deletes the database ${name} with all its data`, name, output);
     }
-    await db.databases.drop(name);
+    await (isHidden ? Databases.changeHidden(db.databases, "drop", name) : db.databases.drop(name));
   });
   output.out(`dropped database ${name}\n`);
 }

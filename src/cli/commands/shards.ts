@@ -74,8 +74,12 @@ export function define(shards: Command, output: Output): void {
     .option("--dry-run", "only list the moves")
     .addOption(pause());
   subcommand("remove", "remove a drained shard", remove).argument("<name>", "shard to remove");
-  subcommand("replace", "record restored clusters or new addresses", replace)
-    .argument("<shards...>", "NAME=HOST:PORT,… for each shard that has changed, or NAME=gone")
+  subcommand(
+    "replace",
+    "record restored clusters or new addresses, and rebuild a broken directory",
+    replace,
+  )
+    .argument("[shards...]", "NAME=HOST:PORT,… for each shard that has changed, or NAME=gone")
     .option("--keep <names>", "dropped databases that a restored shard is to serve again: NAME,…");
   subcommand("resolve", "use or discard a leftover copy that status reports", resolve)
     .argument("<id>", "id of the copy")

@@ -41,8 +41,11 @@ export class DatabaseRoutes {
   readonly home: ClusterLink;
   /** All links, keyed by their shard's address. */
   readonly links = new Map<string, ClusterLink>();
-  /** Reads the directory's changes and passes them to `set`. It is null unless the client is from `connectShards`. */
-  refresh: (() => Promise<void>) | null = null;
+  /**
+   * Reads the directory's changes and passes them to `set`. It is null unless the client is from `connectShards`.
+   * It passes `suspect` to `remove` if that database has been dropped.
+   */
+  refresh: ((suspect?: string) => Promise<void>) | null = null;
   readonly #owner: RoutesOwner;
   readonly #options: ClientOptions;
   readonly #routes = new Map<string, Route>();
@@ -84,6 +87,12 @@ export class DatabaseRoutes {
     before.unpark();
   }
 
+  remove(name: string): void {
+    const before = this.#linkTo(name);
+    this.#routes.delete(name);
+    before.unpark();
+  }
+
   /** Takes over a call that cannot be sent yet, and dispatches it later. Returns false if it can be sent. */
   defers(call: Call): boolean {
     const name = databaseNameOf(call);
@@ -119,20 +128,15 @@ export class DatabaseRoutes {
     return true;
   }
 
-  /** Notes that a call is waiting for its cluster. A shard that a redirect once named may have been removed since. */
+  /** Notes that a call is waiting for its cluster. The shard that its route names may have been removed or replaced since. */
   parked(call: Call): void {
     const [name, link] = [call.writeOptions?.database, currentLink(call)];
-    if (
-      this.refresh !== null ||
-      name === undefined ||
-      link === this.home ||
-      this.#suspect.has(name)
-    )
-      return;
+    if (name === undefined || link === this.home || this.#suspect.has(name)) return;
     this.#suspect.add(name);
     const check = async () => {
       const error = link.router.unavailableError();
-      if (error !== null && error.code !== "NO_LEADER") await this.#askHome(name);
+      if (error !== null && error.code !== "NO_LEADER")
+        await (this.refresh?.(name).catch(() => {}) ?? this.#askHome(name));
       this.#suspect.delete(name);
       if (link.parked.has(call)) this.parked(call);
     };

@@ -7,8 +7,10 @@ import type { Database } from "balsa";
 import { connectShards, ShardAdmin } from "balsa/shards";
 import { TestCluster } from "balsa/testing";
 import { afterAll, beforeAll, expect, test } from "vitest";
+import { withDatabaseFile } from "../../../src/engine/database-file.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { balsa } from "../../cli/in-process.ts";
+import { filesOf } from "../../engine/support/named-harness.ts";
 import { killMoverAt } from "./shard-harness.ts";
 
 const PATIENT = { deadlineMs: 60_000 };
@@ -88,6 +90,8 @@ test("a dropped database leaves every file of all shards, including an idle log 
   await shards.databases.drop("erased");
   for (const cluster of [a, b]) await cluster.node(1).stop();
   a.node(1).start(["--log-keep-hours", "0.001", "--archive-interval-ms", "200"]);
+  // The client's route still leads to the shard that is down.
+  await expect(textOf("erased")).rejects.toMatchObject({ code: "NO_SUCH_DATABASE" });
   b.node(1).start(["--log-keep-hours", "0.001"]);
   for (const dir of ["a", "b"])
     await expect.poll(() => filesWithMarker(dir), { interval: 500, timeout: 60_000 }).toEqual([]);
@@ -126,6 +130,48 @@ test("a restored first shard serves a dropped database only on request, and neve
   expect(await replace("--keep", "mistake")).toMatchObject({ code: 0 });
   expect(await shards.databases.list()).toEqual(["acme", "mistake"]);
   expect([await textOf("acme"), await textOf("mistake")]).toEqual([["new"], ["wanted"]]);
+});
+
+test("an administrator repairs or rebuilds a broken mark and a broken directory while the shards run", async () => {
+  const cli = (on: TestCluster, ...args: string[]) =>
+    balsa(...args, "--url", on.url, "--deadline-ms", "60000");
+  async function change(cluster: TestCluster, name: string) {
+    const main = join(cluster.node(1).dir, "main.db");
+    withDatabaseFile(filesOf(main).get(name) as string, {}, (file) =>
+      file.pragma("user_version = 1"),
+    );
+    await expect
+      .poll(async () => (await cli(cluster, "status")).out, { interval: 250, timeout: 60_000 })
+      .toContain(`DATABASE_BROKEN: database "${name}"`);
+  }
+  const advice = /repair _shard .* balsa shards replace/;
+  await signUp("leaving", "still here");
+  await change(b, "_shard");
+  await expect(shards.databases.drop("leaving")).rejects.toThrow(advice);
+  expect(await textOf("leaving")).toEqual(["still here"]);
+  expect((await admin.status()).problems).toEqual([expect.stringMatching(advice)]);
+  expect(await cli(a, "shards", "replace")).toMatchObject({ code: 0 });
+  await shards.databases.drop("leaving");
+
+  await change(a, "_shards");
+  expect(await cli(a, "database", "repair", "_shards")).toMatchObject({ code: 0 });
+  expect(await shards.databases.list()).toEqual(["acme", "mistake"]);
+
+  await Promise.all([change(a, "_shards"), change(a, "_shard")]);
+  await expect(admin.replace({ a: a.endpoints })).rejects.toThrow("whose list is intact");
+  await admin.replace({ b: b.endpoints });
+  // The running client finds a database that only the rebuilt directory has listed.
+  await signUp("rebuilt", "new");
+  await shards.databases.drop("rebuilt");
+
+  expect(await cli(a, "database", "drop", "_shards", "--this-cluster", "--yes")).toMatchObject({
+    code: 0,
+  });
+  await admin.replace({});
+  expect(await admin.status()).toMatchObject({
+    shards: [{ databases: ["mistake"] }, { databases: ["acme"] }],
+    problems: [],
+  });
 });
 
 test("the directory follows a shard's members, and reports a change that it has missed", async () => {
