@@ -6,6 +6,7 @@ import {
   mkdirSync,
   mkdtempSync,
   readdirSync,
+  readFileSync,
   rmSync,
   statSync,
   utimesSync,
@@ -24,13 +25,13 @@ import {
   describe as manifestOf,
   packDatabases,
 } from "../../src/engine/snapshot/snapshot-main.ts";
-import { catalogPath, namedDirectory } from "../../src/engine/state-machine/catalog.ts";
+import { Catalog, catalogPath, namedDirectory } from "../../src/engine/state-machine/catalog.ts";
 import { StateMachine } from "../../src/engine/state-machine/state-machine.ts";
 import { encodeBatch } from "../../src/wire/statement-codec.ts";
 import { writeSeed } from "../support/random.ts";
 import { freshPath, openFaultyCore, type TestLeader } from "./support/engine-harness.ts";
 import { inlineWorker } from "./support/inline-worker.ts";
-import { catchUp, change, filesOf, leaderWith, on } from "./support/named-harness.ts";
+import { catchUp, change, filesOf, leaderWith, load, on } from "./support/named-harness.ts";
 import { job } from "./support/toy-processes.ts";
 
 const STEPS = [
@@ -328,6 +329,50 @@ describe("a snapshot with damaged databases", () => {
     expect(readdirSync(dirname(file)).filter((name) => name.includes("aside"))).toEqual([]);
   });
 
+  test("the receiver keeps a quarantined file if the snapshot has none", async () => {
+    const { leader, path } = lastIntactCopies();
+    withDatabaseFile(catalogPath(path), {}, (file) => {
+      const catalog = new Catalog(file);
+      for (const { id, name } of catalog.all())
+        if (name !== "b") catalog.quarantine.set(id, { cause: "changed", reason: "a test" });
+    });
+    const directory = new SnapshotDirectory(dirname(path));
+    for (let round = 0; round < 2; round += 1)
+      await directory.install(await receive(leader.path, directory));
+    expect(setAside(path)).toEqual(["main aside1 1", "a aside1 1"]);
+  });
+
+  test.each(["log", "snapshot"])(
+    "the files that were set aside outlast a replacement that arrives in the %s, but not a drop",
+    async (way) => {
+      const { leader, path } = lastIntactCopies();
+      const directory = new SnapshotDirectory(dirname(path));
+      await directory.install(await receive(leader.path, directory));
+      function follow(): void {
+        const core = openFaultyCore({ path });
+        catchUp(core, leader.log);
+        core.checkpoint();
+        expect(core.health.quarantined).toEqual([]);
+        core.detectChange();
+        core.close();
+      }
+      const file = fresh();
+      new Database(join(file, "new.db")).exec("CREATE TABLE t (n)").close();
+      leader.reopen(openFaultyCore);
+      for (const name of ["main", "a", "a"])
+        load(leader, "replace", name, readFileSync(join(file, "new.db")));
+      if (way === "snapshot") await directory.install(await receive(leader.path, directory));
+      follow();
+      expect(setAside(path)).toEqual(["main aside1 1", "a aside1 1"]);
+      change(leader, "drop", "a");
+      leader.commit();
+      follow();
+      expect(readdirSync(namedDirectory(path)).filter((name) => name.includes("aside"))).toEqual(
+        [],
+      );
+    },
+  );
+
   test("the files that were set aside outlast later snapshots, until their database is dropped", async () => {
     const { leader, path } = lastIntactCopies();
     const directory = new SnapshotDirectory(dirname(path));
@@ -339,14 +384,21 @@ describe("a snapshot with damaged databases", () => {
     expect(files()).toContain(`${basename(earlier)}1-wal`);
     const saved = fresh();
     cpSync(dirname(path), saved, { recursive: true });
-    expect(setAside(join(saved, "main.db"))).toEqual(["main aside1 1", "a aside 7", "a aside1 1"]);
+    // The second snapshot has no file either, and replaces the one that was waiting for its repair.
+    expect(setAside(join(saved, "main.db"))).toEqual([
+      "main aside1 1",
+      "main aside2 1",
+      "a aside 7",
+      "a aside1 1",
+      "a aside2 1",
+    ]);
     leader.reopen(openFaultyCore);
     change(leader, "drop", "a");
     leader.commit();
     const core = openFaultyCore({ path });
     catchUp(core, leader.log);
     core.checkpoint();
-    expect([files(), core.health.setAside.map(({ name }) => name)]).toEqual([[], ["main"]]);
+    expect([files(), core.health.setAside.map(({ name }) => name)]).toEqual([[], ["main", "main"]]);
   });
 });
 

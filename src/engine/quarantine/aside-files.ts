@@ -1,11 +1,13 @@
 /**
  * The copies of databases that a node has given up although they may have been the right ones. `ID.db-aside` has lost
  * a dispute, and stays until an operator deletes it or drops the database. `ID.db-aside1` and so on were replaced by the damaged
- * file of a snapshot, and stay only while the database is quarantined.
+ * file of a snapshot, and stay only while the database is quarantined. If it is replaced, they get the suffix `-fromID` and stay.
  */
 
-import { copyFileSync, existsSync, renameSync } from "node:fs";
+import { copyFileSync, existsSync, linkSync, renameSync, rmSync } from "node:fs";
 import { basename, dirname, join } from "node:path";
+import { isMainId } from "../../model/databases.ts";
+import type { Fault } from "../../model/quarantine.ts";
 import { fileSize, syncPathNow } from "../../std/files.ts";
 import { namesIn } from "../data-dir/file-stamps.ts";
 import { withDatabaseFile } from "../database-file.ts";
@@ -16,6 +18,7 @@ import {
   catalogPath,
   databasePath,
   namedDirectory,
+  namedFile,
 } from "../state-machine/catalog.ts";
 
 /** Returns the copies of the databases that the catalog lists. */
@@ -25,7 +28,7 @@ export function listAside(
 ): { id: number; name: string; path: string }[] {
   const paths = [dirname(mainPath), namedDirectory(mainPath)].flatMap(asideFilesIn);
   return paths.flatMap((path) => {
-    const original = /^(.*)-aside\d*$/.exec(path)?.[1];
+    const original = /^(.*)-aside\d*(-from\d+)?$/.exec(path)?.[1];
     if (original === undefined) return [];
     const id = Number(/^(\d+)\.db$/.exec(basename(original))?.[1] ?? 0);
     const row = basename(original) === basename(mainPath) ? catalog.main() : catalog.byId(id);
@@ -57,18 +60,58 @@ export function moveAsideFiles(from: string, to: string): void {
 }
 
 /**
- * Sets aside the files that are in service on this node but quarantined in a snapshot, since each may be the last intact copy.
- * No process may have them open. This can be repeated after a crash.
- *
- * @param incoming the path of the snapshot's catalog
+ * Durably links the copies of a database to the id that replaces its own, since they may be newer than the new content.
+ * The earlier names are deleted once the replacement has committed. This can be repeated after a crash.
  */
-export function setAsideBeforeSnapshot(mainPath: string, incoming: string): void {
-  const damaged = withDatabaseFile(incoming, {}, (file) => new Catalog(file).quarantined());
+export function keepAsideFiles(mainPath: string, fromId: number, toId: number): void {
+  const [from, to] = [asidePath(mainPath, fromId), asidePath(mainPath, toId)];
+  const paths = asideFilesIn(dirname(from)).filter((path) => path.startsWith(from));
+  for (const path of paths) {
+    const suffix = path.slice(from.length);
+    const kept =
+      to + (/^\d+(-wal)?$/.test(suffix) ? suffix.replace(/\d+/, `$&-from${fromId}`) : suffix);
+    if (kept === path || suffix.endsWith("-shm")) continue;
+    rmSync(kept, { force: true });
+    try {
+      linkSync(path, kept);
+    } catch {
+      // Some file systems have no hard links.
+      copyFileSync(path, kept);
+      syncPathNow(kept);
+    }
+  }
+  if (paths.length > 0) syncPathNow(dirname(from));
+}
+
+/**
+ * Sets aside the files that are quarantined in a snapshot and in a better state on this node, since each may be the last intact
+ * copy. No process may have them open. This can be repeated after a crash.
+ *
+ * @param incoming the path of the snapshot's catalog, which is in one directory with its named databases
+ * @param incomingMain the path of the snapshot's main.db
+ */
+export function setAsideBeforeSnapshot(
+  mainPath: string,
+  incoming: string,
+  incomingMain: string,
+): void {
+  const damaged = withDatabaseFile(incoming, {}, (file) => {
+    const catalog = new Catalog(file);
+    for (const { id, name, identity } of withOwnCatalog(mainPath, (own) =>
+      ownersOfAside(mainPath, own),
+    ) ?? []) {
+      const next = catalog.identityOf(name) === identity ? catalog.byName(name)?.id : undefined;
+      if (next !== undefined && next !== id) keepAsideFiles(mainPath, id, next);
+    }
+    return catalog.quarantined();
+  });
   if (damaged.length === 0) return;
-  const inService = idsInService(mainPath);
-  for (const { id } of damaged) {
+  const rows = withOwnCatalog(mainPath, (own) => new Map(own.all().map((row) => [row.id, row])));
+  for (const { id, fault } of damaged) {
     const path = databasePath(mainPath, id);
-    if (inService?.has(id) === false || fileSize(path) === 0) continue;
+    const other = isMainId(id) ? incomingMain : join(dirname(incoming), namedFile(id));
+    if (rows?.has(id) === false || rank(path, rows?.get(id)?.fault ?? null) <= rank(other, fault))
+      continue;
     let aside = `${asidePath(mainPath, id)}1`;
     for (let number = 2; existsSync(aside); number += 1) aside = asidePath(mainPath, id) + number;
     removeDatabaseFiles(aside);
@@ -83,11 +126,25 @@ export function setAsideBeforeSnapshot(mainPath: string, incoming: string): void
   }
 }
 
+/** Orders copies: missing, damaged, intact but perhaps with the wrong content, and in service. */
+function rank(path: string, fault: Fault | null): number {
+  if (fileSize(path) === 0) return 0;
+  if (fault === null) return 3;
+  return fault.cause === "changed" || fault.cause === "diverged" ? 2 : 1;
+}
+
+function ownersOfAside(mainPath: string, catalog: Catalog) {
+  return listAside(mainPath, catalog).map(({ id, name }) => ({
+    id,
+    name,
+    identity: catalog.identityOf(name),
+  }));
+}
+
 /** Returns null if the node's catalog cannot be read. */
-function idsInService(mainPath: string): Set<number> | null {
+function withOwnCatalog<T>(mainPath: string, read: (catalog: Catalog) => T): T | null {
   try {
-    const rows = withDatabaseFile(catalogPath(mainPath), {}, (file) => new Catalog(file).all());
-    return new Set(rows.filter(({ fault }) => fault === null).map(({ id }) => id));
+    return withDatabaseFile(catalogPath(mainPath), {}, (file) => read(new Catalog(file)));
   } catch {
     return null;
   }

@@ -165,7 +165,7 @@ export class SnapshotDirectory {
       ];
       if (existsSync(incoming)) {
         this.onStep("set files aside");
-        setAsideBeforeSnapshot(this.database, incoming);
+        setAsideBeforeSnapshot(this.database, incoming, path);
       }
       // Remove these before the renames, because the old WALs and seal do not belong to the new files.
       const obsolete = [this.database, ...(existsSync(incoming) ? [catalog] : [])]

@@ -45,6 +45,7 @@ import {
 } from "../engine-fault.ts";
 import { adopt, adoptMoved, assemble } from "../import-export/load-database.ts";
 import type { NamedUsage } from "../ipc/process-engines.ts";
+import { keepAsideFiles } from "../quarantine/aside-files.ts";
 import {
   AHEAD,
   CHANGED,
@@ -577,7 +578,7 @@ export class NamedDatabases {
     if (verb === "create") catalog.add(name, id, change?.identity);
     else if (verb === "drop") catalog.remove(this.#forget(name));
     else {
-      this.#forget(name);
+      keepAsideFiles(this.#parts.mainPath, this.#forget(name), id);
       catalog.replace(name, id);
     }
     if (name !== MAIN) return;
