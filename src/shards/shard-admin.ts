@@ -36,7 +36,7 @@ export interface ShardsStatus {
   readonly moves: readonly PlannedMove[];
   /** The databases that `rebalance` leaves in place. */
   readonly pinned: readonly string[];
-  /** Describes each shard that did not respond or has outdated endpoints or a broken mark, and each database without exactly one owner. */
+  /** Describes each shard that is down or has outdated endpoints or a broken mark, and each database without one owner. */
   readonly problems: readonly string[];
 }
 
