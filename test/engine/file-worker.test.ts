@@ -1,6 +1,7 @@
 /** Tests that a file worker contains a check that is too costly or crashes. */
 
 import { dirname } from "node:path";
+import { serialize } from "node:v8";
 import Database from "better-sqlite3";
 import { expect, test } from "vitest";
 import { checkFile } from "../../src/engine/file-worker/check-file.ts";
@@ -10,6 +11,7 @@ import {
   withFileWorker,
 } from "../../src/engine/file-worker/file-worker-client.ts";
 import type { ChildEvents } from "../../src/engine/ipc/child-process.ts";
+import { POKED } from "../../src/engine/ipc/frames.ts";
 import { FROM_FILE_WORKER } from "../../src/engine/ipc/pipe-messages.ts";
 import { freshPath } from "./support/engine-harness.ts";
 import { addColumn, COSTLY_COLUMN } from "./support/file-faults.ts";
@@ -72,4 +74,21 @@ test("a file is not blamed if the process does not start, or if the worker is cl
   closed.ready();
   void closed.worker.kill("the node is closing");
   await expect(closed.check).rejects.toThrow("the node is closing");
+});
+
+test("a replay has a higher memory limit, and what it leaves behind does not count against a check", async () => {
+  let events: ChildEvents | undefined;
+  const worker = new ProcessFileWorker((given) => {
+    events = given;
+    return { send() {}, poke() {}, kill: given.exited };
+  });
+  const isAbandoned = async (extraMs: number, gibibytes: number) => {
+    const result = worker.attempt("endReplay", "", 0, extraMs);
+    events?.frame(FROM_FILE_WORKER.ready, 0, new Uint8Array(0));
+    events?.frame(POKED, gibibytes * 1024 * 1024, new Uint8Array(8));
+    events?.frame(FROM_FILE_WORKER.done, 0, serialize(undefined));
+    return (await result) !== undefined;
+  };
+  expect([await isAbandoned(1, 3), await isAbandoned(0, 3)]).toEqual([false, false]);
+  expect([await isAbandoned(1, 5), await isAbandoned(0, 3)]).toEqual([true, true]);
 });

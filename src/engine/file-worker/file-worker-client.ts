@@ -33,7 +33,7 @@ export interface FileWorker {
   run<N extends JobName>(name: N, input: JobInput<N>): Promise<JobResult<N>>;
   /**
    * Runs a job within the budget for a file of this size.
-   * @param extraMs further CPU time, which may be infinite. Such a job has no memory limit
+   * @param extraMs further CPU time. Such a job gets more memory too, and has no limits if the time is infinite
    */
   attempt<N extends JobName>(
     name: N,
@@ -61,6 +61,8 @@ export const BUDGET: Budget = {
 };
 /** A job that only waits, such as for a hanging disk, ends after this multiple of its CPU time. */
 const REAL_TIME_FACTOR = 50;
+/** A job with extra time gets this multiple of the memory. */
+const EXTRA_MEMORY_FACTOR = 4;
 const POKE_MS = 100;
 
 type Child = Pick<EngineProcess, "send" | "poke" | "kill">;
@@ -70,7 +72,7 @@ interface Job {
   reject(error: Error): void;
   /** Null for `run`, and infinite for an attempt without a budget. */
   readonly cpuMsMax: number | null;
-  readonly limitsMemory: boolean;
+  readonly memoryBytesMax: number;
   /** The process's CPU time when the job was first measured. */
   firstCpuMs: number | null;
   /** Set once the process has been killed because of this job. */
@@ -84,6 +86,8 @@ export class ProcessFileWorker implements FileWorker {
   #child: Child | null = null;
   /** A process that fails before it is ready says nothing about a file. */
   #isReady = false;
+  /** How much memory the process may have kept from jobs with extra time. It does not count against other jobs. */
+  #retainedBytes = 0;
   #exited: Promise<void> = Promise.resolve();
   #job: Job | null = null;
   #whyClosed: string | null = null;
@@ -105,7 +109,7 @@ export class ProcessFileWorker implements FileWorker {
   attempt<N extends JobName>(name: N, input: JobInput<N>, bytes: number, extraMs = 0) {
     const { cpuMs, cpuMsPerMiB } = this.#budget;
     const cpuMsMax = Math.round(cpuMs + extraMs + (cpuMsPerMiB * bytes) / MIB);
-    return this.#send(name, input, cpuMsMax, extraMs === 0) as Promise<JobResult<N> | Abandoned>;
+    return this.#send(name, input, cpuMsMax, extraMs) as Promise<JobResult<N> | Abandoned>;
   }
 
   /** Makes the current job and all later ones reject. Resolves when the process has exited. */
@@ -115,15 +119,14 @@ export class ProcessFileWorker implements FileWorker {
     return this.#exited;
   }
 
-  #send(
-    name: JobName,
-    input: unknown,
-    cpuMsMax: number | null,
-    limitsMemory = false,
-  ): Promise<unknown> {
+  #send(name: JobName, input: unknown, cpuMsMax: number | null, extraMs = 0): Promise<unknown> {
     invariant(this.#job === null, "a file worker runs one job at a time");
     if (this.#whyClosed !== null) return Promise.reject(new Error(this.#whyClosed));
     const child = this.#child ?? this.#spawn();
+    const { memoryBytes } = this.#budget;
+    const extraBytes = Number.isFinite(extraMs) ? EXTRA_MEMORY_FACTOR * memoryBytes : extraMs;
+    if (extraMs > 0) this.#retainedBytes = Math.max(this.#retainedBytes, extraBytes);
+    const memoryBytesMax = this.#retainedBytes + (extraMs > 0 ? 0 : memoryBytes);
     child.send(TO_FILE_WORKER.job, 0, serialize({ name, input }));
     const realMsMax = cpuMsMax === null ? this.#budget.runMsMax : REAL_TIME_FACTOR * cpuMsMax;
     let waitedMs = 0;
@@ -137,7 +140,7 @@ export class ProcessFileWorker implements FileWorker {
         resolve,
         reject,
         cpuMsMax,
-        limitsMemory,
+        memoryBytesMax,
         firstCpuMs: null,
         excess: null,
         timer,
@@ -151,6 +154,7 @@ export class ProcessFileWorker implements FileWorker {
       exited = resolve;
     });
     this.#isReady = false;
+    this.#retainedBytes = 0;
     this.#child = this.#start({
       frame: (type, id, payload) => this.#receive(type, id, payload),
       exited: (reason) => {
@@ -179,8 +183,8 @@ export class ProcessFileWorker implements FileWorker {
     // The response to a poke can arrive during the next job.
     if (job.cpuMsMax === null || !Number.isFinite(job.cpuMsMax)) return;
     job.firstCpuMs ??= cpuMs;
-    if (job.limitsMemory && memoryBytes > this.#budget.memoryBytes)
-      this.#exceed(`it needs more than ${this.#budget.memoryBytes / MIB} MiB of memory`);
+    if (memoryBytes > job.memoryBytesMax)
+      this.#exceed(`it needs more than ${job.memoryBytesMax / MIB} MiB of memory`);
     else if (cpuMs - job.firstCpuMs > job.cpuMsMax)
       this.#exceed(`it needs more than ${job.cpuMsMax} ms of CPU time`);
   }
