@@ -6,7 +6,7 @@
  */
 
 import type { Archive } from "../archive.ts";
-import { type BaseManifest, damagedIds } from "../base-copy.ts";
+import type { BaseManifest } from "../base-copy.ts";
 import { listCopies, requireReadable, timeOfCopy } from "../coverage.ts";
 
 /** Minimum number of complete base copies to keep. */
@@ -17,7 +17,11 @@ const REMOVED_MAX = 2;
 const GRACE_MS = 86_400_000;
 
 /** Returns the oldest copy needed to restore every point in the last `keepMs`, or null if nothing may be removed. */
-function firstToKeep(bases: readonly BaseManifest[], keepMs: number): BaseManifest | null {
+async function firstToKeep(
+  archive: Archive,
+  bases: readonly BaseManifest[],
+  keepMs: number,
+): Promise<BaseManifest | null> {
   const newest = bases.at(-1);
   if (newest === undefined) return null;
   const oldestMs = timeOfCopy(newest) - keepMs - GRACE_MS;
@@ -28,14 +32,26 @@ function firstToKeep(bases: readonly BaseManifest[], keepMs: number): BaseManife
     if (next === undefined || timeOfCopy(next) > oldestMs) break;
     first += 1;
   }
-  // A database that is damaged in that copy is restored from the newest earlier one that has it intact.
-  const damaged = bases.slice(0, first + 1).map(damagedIds);
-  const sources = (damaged[first] ?? []).map((id) =>
-    damaged.findLastIndex((ids) => !ids.includes(id)),
-  );
-  const kept = bases[Math.max(0, Math.min(first, REMOVED_MAX, ...sources))];
+  const kept = bases[Math.min(REMOVED_MAX, await oldestSource(archive, bases.slice(0, first + 1)))];
   // If that copy is more recent, the objects before it are still within the retention period, even if they look damaged.
   return kept !== undefined && timeOfCopy(kept) <= oldestMs ? kept : null;
+}
+
+/**
+ * Returns the position of the oldest copy that a restore from the last one needs. A database that is damaged in the last copy
+ * is restored from the newest one that has it intact, if there is any.
+ */
+async function oldestSource(archive: Archive, bases: readonly BaseManifest[]): Promise<number> {
+  let oldest = bases.length - 1;
+  let lacking: number[] | null = null;
+  for (const [at, base] of [...bases.entries()].reverse()) {
+    const damaged = new Set((await archive.openBase(base).damaged()).map(({ id }) => id));
+    lacking ??= [...damaged];
+    if (lacking.some((id) => !damaged.has(id))) oldest = at;
+    lacking = lacking.filter((id) => damaged.has(id));
+    if (lacking.length === 0) break;
+  }
+  return oldest;
 }
 
 /** Removes expired objects. Damaged copies do not count as starting points. An interrupted run is completed by the next one. */
@@ -45,7 +61,7 @@ export async function removeExpired(archive: Archive, keepMs: number): Promise<v
   const { complete: bases, forks } = copies;
   // After a fork, the newer copies may belong to the wrong cluster.
   if (forks.length > 0) return;
-  const first = firstToKeep(bases, keepMs);
+  const first = await firstToKeep(archive, bases, keepMs);
   if (first === null || bases.length < BASES_MIN) return;
   const expired: string[] = [];
   for await (const { key } of archive.baseObjects()) {
