@@ -32,7 +32,7 @@ export interface CopyTarget {
   readonly path: string;
   readonly extensions: readonly Extension[];
   readonly worker: FileWorker;
-  wants(name: string): boolean;
+  wants(name: string, id: number): boolean;
   fetched(bytes: number, total: number): Promise<void>;
 }
 
@@ -48,7 +48,7 @@ export async function fetchCopy(
   const reader = archive.openBase(base);
   try {
     const all = [base.main, ...(await reader.named())];
-    const wanted = all.filter(({ name }) => wants(name));
+    const wanted = all.filter(({ name, id }) => wants(name, id));
     const total = wanted.reduce((sum, { bytes }) => sum + bytes, base.catalog.bytes);
     let done = 0;
     const progress = (bytes: number) => {
@@ -76,7 +76,7 @@ export async function fetchCopy(
           : { ...part, check: { kind: "damaged", reason, isIncomplete: true } as const };
       databases.push(await check(base, marked, part.path, target));
     }
-    const skipped = all.filter(({ name }) => !wants(name)).map(({ id }) => id);
+    const skipped = all.filter(({ name, id }) => !wants(name, id)).map(({ id }) => id);
     return { kind: "fetched", databases, skipped, damagedPieces: [...new Set(lost.values())] };
   } catch (error) {
     if (!(error instanceof ArchiveDamaged)) throw error;

@@ -8,7 +8,7 @@
 
 import { renameSync, rmSync } from "node:fs";
 import { withDatabaseFile } from "../engine/database-file.ts";
-import { EngineFault } from "../engine/engine-fault.ts";
+import { EngineFault, isDamage } from "../engine/engine-fault.ts";
 import { checkFile, findingText } from "../engine/file-worker/check-file.ts";
 import type { FileWorker } from "../engine/file-worker/file-worker-client.ts";
 import { extractDatabase } from "../engine/import-export/export-database.ts";
@@ -34,6 +34,7 @@ import type { ClusterSettings } from "../model/settings.ts";
 import type { DigestMismatch, Verdict } from "../ports/engine.ts";
 import type { DamagedDatabase } from "../ports/snapshot.ts";
 import type { Entry, EntryId, LogIndex } from "../raft/entry.ts";
+import { messageOf } from "../std/error-message.ts";
 import { decodeCommand, readCommitTime } from "../wire/log-codec.ts";
 import type { Archive } from "./archive.ts";
 import { type BaseManifest, baseFolder, isReplaced } from "./base-copy.ts";
@@ -47,7 +48,7 @@ import {
 } from "./coverage.ts";
 import { ArchiveKeyError } from "./encryption/archive-keys.ts";
 import { EngineGuard, missingExtensions } from "./engine-guard.ts";
-import { ownEngine } from "./engine-identity.ts";
+import { encodeEngine, ownEngine } from "./engine-identity.ts";
 import {
   type FetchedCopy,
   type FetchedDatabase,
@@ -73,6 +74,8 @@ export interface RestoreOptions extends AcceptedRisks {
   readonly path: string;
   /** The only database to restore. By default, all are restored. */
   readonly database?: string | undefined;
+  /** The id of `database` at the target, if it is known. A move may have renamed it since the copy. */
+  readonly databaseId?: number | undefined;
   /** The databases to leave out when all are restored. */
   readonly without?: readonly string[] | undefined;
   /** Whether an entry that takes far longer than on its leader is abandoned. Defaults to true. */
@@ -108,6 +111,8 @@ export interface Restored extends Moment {
   readonly damaged: readonly DamagedDatabase[];
   /** The databases that could not be restored along with the others. They have no file. */
   readonly lost: readonly DamagedDatabase[];
+  /** Identifies the inputs of each replay. Two restores of one entry have the same content if these are the same. */
+  readonly sources: readonly string[];
   /** Where the replay has lost a database, which it may have restored from another copy. */
   readonly outages: readonly ReplayOutage[];
   readonly warnings: readonly string[];
@@ -133,7 +138,7 @@ export async function restoreDatabase(
 ): Promise<Restored> {
   const { database } = options;
   try {
-    const restored = await searchCopies(archive, options, null);
+    const restored = await searchCopies(archive, options);
     return database === undefined ? await restoreLost(archive, options, restored) : restored;
   } catch (error) {
     throw database === undefined ? error : withDatabaseName(error, database);
@@ -160,6 +165,11 @@ export function isAboutContent(error: unknown): error is BalsaError {
   return !isKey && error instanceof BalsaError && error.code !== "UNAVAILABLE";
 }
 
+/** Whether SQLite has rejected a file, rather than run out of space or memory. */
+function isAboutFile(error: unknown): boolean {
+  return isDamage(error) || (error as NodeJS.ErrnoException).code === "SQLITE_CANTOPEN";
+}
+
 /** Restores each database that has failed along with the others on its own, which can use another copy. */
 async function restoreLost(
   archive: Archive,
@@ -172,7 +182,7 @@ async function restoreLost(
   const target = { kind: "index", index: restored.index } as const;
   const lost: DamagedDatabase[] = [];
   const warnings = new Set(restored.warnings);
-  const damaged = [...restored.damaged];
+  const [damaged, sources] = [[...restored.damaged], [...restored.sources]];
   for (const one of restored.lost) {
     const { id, name } = one;
     removeDatabaseFiles(databasePath(path, id));
@@ -180,35 +190,32 @@ async function restoreLost(
     if (isStagingName(name) && !survivesRestore(name)) continue;
     try {
       if (without.includes(name)) throw new BalsaError("REFUSED", one.reason);
-      const alone = { ...options, target, path: scratch, database: name };
-      const result = await searchCopies(archive, alone, id);
+      const alone = { ...options, target, path: scratch, database: name, databaseId: id };
+      const result = await searchCopies(archive, alone);
       extractDatabase(scratch, name);
       renameSync(scratch, databasePath(path, id));
       withDatabaseFile(catalogPath(path), {}, (file) => new Catalog(file).quarantine.clear(id));
       for (const warning of result.warnings) warnings.add(warning);
       damaged.push(...result.damaged);
+      sources.push(`${id}: ${result.sources.join()}`);
     } catch (error) {
-      if (!isAboutContent(error)) throw withDatabaseName(error, name);
-      lost.push({ id, name, reason: error.message });
+      if (!isAboutContent(error) && !isAboutFile(error)) throw withDatabaseName(error, name);
+      removeDatabaseFiles(databasePath(path, id));
+      lost.push({ id, name, reason: messageOf(error) });
     } finally {
       removeDatabaseFiles(scratch);
       rmSync(namedDirectory(scratch), { recursive: true, force: true });
     }
   }
-  return { ...restored, lost, damaged, warnings: [...warnings] };
+  return { ...restored, lost, damaged, sources, warnings: [...warnings] };
 }
 
-/** @param neededId see `Search` */
-async function searchCopies(
-  archive: Archive,
-  options: RestoreOptions,
-  neededId: number | null,
-): Promise<Restored> {
+async function searchCopies(archive: Archive, options: RestoreOptions): Promise<Restored> {
   const search: Search = {
     avoidsSuspect: options.keepDamaged !== true,
     hasAvoided: false,
     differs: null,
-    neededId,
+    neededId: options.databaseId ?? null,
     failedReplays: 0,
   };
   // The second attempt allows suspect copies, because no other copy can reach the target.
@@ -245,7 +252,7 @@ interface Search {
 function suspicionOf({ base, copies: { manifests } }: RestorePlan): string | null {
   const next = manifests.find(({ index }) => index > base.index);
   if (next === undefined || !isReplaced(base, next)) return null;
-  return `the copy at entry ${base.index} may have wrong values: node ${base.node} later replaced its database`;
+  return `the copy at entry ${base.index} may have wrong values in any database that node ${base.node} later replaced`;
 }
 
 async function restoreFromAny(
@@ -298,9 +305,9 @@ async function restoreFromAny(
     if (rejects(base.marked)) continue;
     events.planned(plan);
     const names = new Set<string>();
-    const wants = (name: string) => {
+    const wants = (name: string, id: number) => {
       names.add(name);
-      return isWanted(name, options);
+      return id === search.neededId || isWanted(name, options);
     };
     const copy = await fetchCopy(archive, base, { ...options, wants, fetched: events.fetched });
     if (copy.kind === "damagedObjects") damage.set(baseFolder(base), copy.problem);
@@ -383,7 +390,7 @@ interface Attempt {
   readonly options: RestoreOptions;
   readonly search: Search;
   /** Is called for each database of the copy, and for each that the log creates. */
-  wants(name: string): boolean;
+  wants(name: string, id: number): boolean;
   /** The names of those databases. */
   readonly names: ReadonlySet<string>;
 }
@@ -402,7 +409,12 @@ async function replayPlan(
   const { path, extensions, allowOtherEngine = false } = options;
   const guard = new EngineGuard(plan.base, ownEngine(extensions), allowOtherEngine);
   const isUnlimited = options.replayLimit === false;
-  const replay = new ReplayClient(options.worker, path, { skipped, wants, isUnlimited });
+  const replay = new ReplayClient(options.worker, path, {
+    index: plan.base.index,
+    skipped,
+    wants,
+    isUnlimited,
+  });
   try {
     const end = await replayLog(attempt, replay, guard);
     if (end === null) return null;
@@ -415,7 +427,12 @@ async function replayPlan(
       databases: rows,
     } = await replay.describe(options.database);
     await replay.close();
-    const { findings, ...state } = await assessFiles(attempt, databases, rows, hasAvoidedDamage);
+    const { findings, ...state } = await assessFiles(
+      attempt,
+      databases,
+      rows.map((row) => withSkipFault(row, replay)),
+      hasAvoidedDamage,
+    );
     const avoided = new Set([...plan.copies.damaged, ...damage.values()]);
     // A missing piece of this copy may be the reason for a lost database.
     const mayBeNeeded = state.lost.length > 0 && !plan.copies.complete.includes(plan.base);
@@ -435,8 +452,11 @@ async function replayPlan(
         : []),
       ...clockWarnings(plan, end.next?.timeMs ?? timeMs),
     ];
+    // Another engine may store other values, while the cluster's own reproduces them on any machine.
+    const engine = guard.warning === null ? [] : [encodeEngine(ownEngine(extensions))];
+    const sources = [plan.base.sha256, ...engine];
     const checks = { verifiedIndex: checkedIndex, outages: [...replay.outages.values()], ...state };
-    return { index: at.index, timeMs, ...end, plan, ...checks, warnings, settings };
+    return { index: at.index, timeMs, ...end, plan, ...checks, sources, warnings, settings };
   } catch (error) {
     // Try an older copy, unless a content check has confirmed this one, in which case an older copy would fail in the same way.
     if (
@@ -455,6 +475,12 @@ async function replayPlan(
   } finally {
     await replay.close();
   }
+}
+
+/** Gives a skipped database a fault. It may be wanted under the name that a move has given it since. */
+function withSkipFault(row: CatalogRow, replay: ReplayClient): CatalogRow {
+  if (row.fault !== null || !replay.isSkipped(row.id)) return row;
+  return { ...row, fault: { cause: "failed", reason: "it was left out under an earlier name" } };
 }
 
 /** Determines which databases a replay has restored, and what is known about their files. */
@@ -571,8 +597,8 @@ async function applyAll(
 /** Restores the databases whose disputed entry precedes the target, while the verdict on it follows the target. */
 async function applyLaterVerdicts(attempt: Attempt, replay: ReplayClient): Promise<void> {
   const { databases } = await replay.describe(undefined);
-  for (const { id, name, fault } of databases) {
-    if (fault?.mismatch === undefined || !isWanted(name, attempt.options)) continue;
+  for (const { id, fault } of databases) {
+    if (fault?.mismatch === undefined || replay.isSkipped(id)) continue;
     const verdict = await findVerdict(attempt, replay.at, fault.mismatch.index).catch((error) => {
       if (isAboutContent(error)) return null;
       throw error;

@@ -3,6 +3,7 @@
 import { isStagingName } from "../model/databases.ts";
 import { BalsaError } from "../model/errors.ts";
 import type { KnownExtension } from "../model/extension.ts";
+import { survivesRestore } from "../model/moves.ts";
 import type { LogIndex } from "../raft/entry.ts";
 import type { Archive } from "./archive.ts";
 import { type BaseManifest, baseFolder } from "./base-copy.ts";
@@ -144,11 +145,12 @@ async function replayAll(
       fetched: () => options.progress(first),
       replayed: options.progress,
     };
-    const restore = (index: LogIndex, database?: string) =>
+    const restore = (index: LogIndex, database?: string, databaseId?: number) =>
       restoreDatabase(archive, {
         ...options,
         target: { kind: "index", index },
         database,
+        databaseId,
         events,
       }).catch((error) => {
         if (isAboutContent(error) && error.code !== "CANCELLED") return error;
@@ -161,8 +163,8 @@ async function replayAll(
       continue;
     }
     for (const { id, name, ...outage } of all.outages) {
-      if (isStagingName(name) || outage.last < first) continue;
-      const alone = outage.last === last ? null : await restore(outage.last, name);
+      if ((isStagingName(name) && !survivesRestore(name)) || outage.last < first) continue;
+      const alone = outage.last === last ? null : await restore(outage.last, name, id);
       const reason =
         alone instanceof BalsaError
           ? alone.message

@@ -684,8 +684,8 @@ export class Node implements NodeService {
   }
 
   /** See `DatabaseHealth`. */
-  get rebuiltIndex(): number {
-    return this.#repairs.databases.rebuiltIndex;
+  get rebuilt() {
+    return this.#repairs.databases.rebuilt;
   }
 
   isQuarantined(id: number): boolean {

@@ -110,6 +110,8 @@ export interface DatabaseHealth {
   readonly setAside: readonly { readonly name: string; readonly path: string }[];
   /** The archive needs a base copy at or after this index, because a replay might not reproduce a repair. */
   readonly rebuiltIndex: LogIndex;
+  /** The id of the database that this repair concerns, if there was one. */
+  readonly rebuiltId?: number | undefined;
 }
 
 /** A request to return a quarantined database to service, by applying its saved entries. */

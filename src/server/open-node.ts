@@ -167,7 +167,7 @@ function createNode(
       ...{ store, log, environment, logger: network.logger, files, engine: build },
       status: () => node.status(),
       originIndex: () => node.originIndex,
-      rebuiltIndex: () => node.rebuiltIndex,
+      rebuilt: () => node.rebuilt,
       isQuarantined: (id) => node.isQuarantined(id),
     });
   const logTime = new LogTimeCheck(log);

@@ -6,6 +6,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { Archive } from "../../src/archive/archive.ts";
 import { Archiver } from "../../src/archive/archiver/archiver.ts";
+import type { ArchiverParts } from "../../src/archive/archiver/archiver-parts.ts";
 import { KnownArchives } from "../../src/archive/archiver/known-archives.ts";
 import { listCopies, type RestoreTarget } from "../../src/archive/coverage.ts";
 import { DirectoryStore } from "../../src/archive/directory-store.ts";
@@ -111,6 +112,7 @@ export class ArchivingNode {
   originIndex = 0;
   /** The ids of the databases that are out of service on the node. */
   quarantined: readonly number[] = [];
+  rebuilt: NonNullable<ArchiverParts["rebuilt"]> = () => ({ rebuiltIndex: 0 });
   /** While true, the node applies no new entries. */
   isBehind = false;
   archiver: Archiver;
@@ -198,6 +200,7 @@ export class ArchivingNode {
       logger,
       status: () => this.#status(),
       originIndex: () => this.originIndex,
+      rebuilt: () => this.rebuilt(),
       isQuarantined: (id) => this.quarantined.includes(id),
       intervalMs: cluster.intervalMs,
       holdBytes: 1_000_000,

@@ -619,7 +619,7 @@ describe("a base copy from a diverged node", () => {
     expect(await cluster.restore(moment)).toMatchObject({ digest: cluster.digests.get(copied) });
     await removeFirstCopy();
     const { warnings } = await cluster.restore(moment);
-    expect(warnings).toEqual([expect.stringMatching(/may have wrong values.*database$/)]);
+    expect(warnings).toEqual([expect.stringMatching(/may have wrong values.*later replaced/)]);
   });
 });
 

@@ -5,6 +5,7 @@ import { existsSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
 import { Archive } from "../../src/archive/archive.ts";
+import { removeExpired } from "../../src/archive/archiver/retention.ts";
 import {
   type BaseManifest,
   baseFolder,
@@ -18,6 +19,7 @@ import { runProgram } from "../../src/cli/program.ts";
 import { readFileContent } from "../../src/engine/content/content-digest.ts";
 import { ContentSnapshot } from "../../src/engine/content/content-snapshot.ts";
 import { withDatabaseFile } from "../../src/engine/database-file.ts";
+import { EngineFault } from "../../src/engine/engine-fault.ts";
 import { Abandoned } from "../../src/engine/file-worker/file-worker-client.ts";
 import { replayBudget } from "../../src/engine/import-export/replay-budget.ts";
 import { endReplay, type ReplayBatch } from "../../src/engine/import-export/replay-jobs.ts";
@@ -28,6 +30,7 @@ import { contentCodec, verdictCodec } from "../../src/engine/state-machine/major
 import { ReplicatedDatabase } from "../../src/engine/state-machine/replicated-database.ts";
 import type { Verdict } from "../../src/ports/engine.ts";
 import type { Entry } from "../../src/raft/entry.ts";
+import { encodeCatalogChange, moveChange, ticketOf } from "../../src/wire/catalog-codec.ts";
 import { decodeCommand, encodeCommand } from "../../src/wire/log-codec.ts";
 import { freshPath, openFaultyCore } from "../engine/support/engine-harness.ts";
 import { addColumn, damageTable, UNREBUILDABLE_COLUMN } from "../engine/support/file-faults.ts";
@@ -565,7 +568,7 @@ test("the replay waits for an entry that was slow on its leader, and leaves out 
   const { path, lost } = await cluster.restore(LATEST, { worker });
   expectRestored(path, othersOf("bad"));
   expect(lost).toMatchObject([
-    { name: "bad", reason: expect.stringContaining(`entry ${endless} takes too long`) },
+    { name: "bad", reason: expect.stringContaining(`entry ${endless} is too costly`) },
   ]);
   expectRestored((await cluster.restore(LATEST, { worker, replayLimit: false })).path);
 });
@@ -618,4 +621,132 @@ test("a database that was dropped after the base copy can be left out", async ()
   const { path, lost } = await cluster.restore(LATEST, { without: ["bad"] });
   expectRestored(path, othersOf("bad"));
   expect(lost).toEqual([]);
+});
+
+test.each(["bad", "main"])(
+  "after a repair of %s, a follower archives its result, and no restore replays across it",
+  async (name) => {
+    await archiveDay();
+    const { writer } = cluster;
+    const [id, before, node] = [idOf(name), writer.log.length, cluster.node(1)];
+    writer.core.close();
+    withDatabaseFile(filesOf(writer.path).get(name) ?? "", {}, (file) =>
+      file.exec("DELETE FROM t"),
+    );
+    writer.reopen(openFaultyCore);
+    writer.core.quarantine([{ id, cause: "changed", reason: "a test" }]);
+    expect(writer.execute(encodeCatalogChange({ verb: "repair", name })).kind).toBe("proposal");
+    const index = write("a");
+    const follower = openFaultyCore({ path: freshPath() });
+    node.rebuilt = () => follower.health;
+    await cluster.pass(500);
+    follower.apply(writer.log);
+    node.quarantined = [id];
+    const archived = async () => {
+      const call = node.archiver.archived(index, 60_000, name).catch((error) => error.code);
+      await cluster.pass(3_000);
+      return [await call, (await cluster.bases()).length];
+    };
+    expect(await archived()).toEqual(["UNAVAILABLE", 1]);
+    await expect(cluster.restore(LATEST, { database: name })).rejects.toThrow(
+      `Restore up to --index ${before},`,
+    );
+    const all = await cluster.restore(LATEST);
+    expect(all.lost).toMatchObject([{ name }]);
+    expectRestored(all.path, othersOf(name));
+
+    node.quarantined = [];
+    expect(await archived()).toEqual([undefined, 2]);
+    // A repeated request is logged again, but concerns only the copies before the repair.
+    writer.execute(encodeCatalogChange({ verb: "repair", name }));
+    write(name);
+    await cluster.pass(3_000);
+    expectRestored((await cluster.restore(LATEST)).path);
+    expect((await cluster.verify()).unrestorable).toMatchObject([
+      { database: name, first: before + 1, last: index - 1 },
+    ]);
+  },
+);
+
+test("a database that is damaged in the newest copy is restored under the name that a move has given it", async () => {
+  await archiveDay();
+  await archiveDay("bad");
+  const route = { source: "1", cluster: "2", shard: "b", endpoints: "b:1" };
+  for (const step of ["leave", "freeze", "release"] as const) {
+    const move = { step, ticket: ticketOf("s"), secret: "s", route, pauseMs: 8_000 };
+    expect(cluster.writer.execute(encodeCatalogChange(moveChange("bad", move))).kind).toBe(
+      "proposal",
+    );
+  }
+  write("a");
+  await cluster.pass(3_000);
+  const names = [...filesOf(cluster.writer.path).keys()];
+  for (const without of [[], ["bad"]])
+    expectRestored((await cluster.restore(LATEST, { without })).path, names);
+  expect(hasProblems(await cluster.verify())).toBe(false);
+});
+
+test("verify reports a directory of shards that cannot be restored", async () => {
+  change(cluster.writer, "create", "_shards");
+  write("_shards", "CREATE TABLE t (n); CREATE INDEX i ON t (n); INSERT INTO t VALUES (1)");
+  await archiveDay("_shards");
+  expect((await cluster.verify()).unrestorable).toMatchObject([{ database: "_shards" }]);
+});
+
+test("if SQLite runs out of memory in an entry, only its database is lost", async () => {
+  await archiveDay();
+  const fatal = write("bad");
+  for (const name of NAMES) write(name);
+  await cluster.pass(3_000);
+  const { apply } = ReplicatedDatabase.prototype;
+  const failing = vi.spyOn(ReplicatedDatabase.prototype, "apply").mockImplementation(function (
+    this: ReplicatedDatabase,
+    entry,
+    ...rest
+  ) {
+    if (entry.index === fatal) throw new EngineFault("out of memory", { code: "SQLITE_NOMEM" });
+    return apply.call(this, entry, ...rest);
+  });
+  onTestFinished(() => failing.mockRestore());
+  const { path, lost } = await cluster.restore(LATEST);
+  expectRestored(path, othersOf("bad"));
+  expect(lost).toMatchObject([{ name: "bad", reason: expect.stringContaining("out of memory") }]);
+});
+
+test("one database is restored after a verdict on an entry of a dropped one", async () => {
+  await archiveDay();
+  const { log } = cluster.writer;
+  const { payload } = log[write("bad") - 1] as Entry;
+  change(cluster.writer, "drop", "bad");
+  const index = propose(payload);
+  const { found: digest = 0, detail = "" } =
+    openFaultyCore({ path: freshPath() }).apply(log).mismatch ?? {};
+  propose(verdictCodec.encode({ index, digest, detail }));
+  await cluster.pass(3_000);
+  expectRestored((await cluster.restore(LATEST, { database: "a" })).path, ["a"]);
+});
+
+test("retention keeps the last intact copy of a database that a manifest has no room for", async () => {
+  for (let day = 0; day < 5; day += 1) await archiveDay();
+  const bases = await cluster.bases();
+  // The first hundred databases have no intact copy at all, which holds nothing back.
+  const hundred = Array.from({ length: 100 }, (_, id) => ({ id }));
+  const open = vi.spyOn(cluster.archive, "openBase").mockImplementation(({ index }) => {
+    const parts = index > (bases[1]?.index ?? 0) ? [...hundred, { id: 100 }] : hundred;
+    return { damaged: async () => parts } as ReturnType<Archive["openBase"]>;
+  });
+  await removeExpired(cluster.archive, 1);
+  open.mockRestore();
+  expect(await cluster.bases()).toEqual(bases.slice(1));
+});
+
+test("the sources that identify a seed name each copy used, and do not depend on the speed of the machine", async () => {
+  for (const spoiled of [undefined, "bad"]) await archiveDay(spoiled);
+  const [first, second] = (await cluster.bases()).map(({ sha256 }) => sha256);
+  const slow = abandoningWorker((_input, extraMs) => (extraMs === 0 ? "it needs more time" : null));
+  for (const worker of [inlineWorker(), slow])
+    expect((await cluster.restore(LATEST, { worker })).sources).toEqual([
+      second,
+      `${idOf("bad")}: ${first}`,
+    ]);
 });

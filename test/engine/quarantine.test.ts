@@ -377,7 +377,7 @@ describe.each(["a", "main"])("the database %s on the leader", (name) => {
     catchUp(leader.core, leader.log);
     expect(savedEntries(leader.path)).toBe(1);
     leader.run(INSERT, [1], on("b"));
-    expect(repairByAdmin(leader).kind).toBe("answer");
+    expect(repairByAdmin(leader).kind).toBe("proposal");
     expect([causes(leader.core), readersOf(leader.path).read(name)]).toEqual([[], [1, 7]]);
     expect(leader.run(DELETE, [], on(name)).changes).toBe(1);
   });

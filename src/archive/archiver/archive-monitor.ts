@@ -57,12 +57,12 @@ export class ArchiveMonitor {
     return this.hasNewEngine || this.isReplaced(this.view.copies.base);
   }
 
-  /** Whether this node made the copy and has since replaced a database, or the copy precedes a repair that is not logged. */
+  /** Whether this node made the copy and has since replaced a database, or the copy precedes a repair of its content. */
   isReplaced(copy: BaseManifest | null): boolean {
-    const { status, originIndex, rebuiltIndex } = this.#parts;
+    const { status, originIndex } = this.#parts;
     if (copy === null) return false;
     // A copy at the index of the repair may precede it, but only the next entry can have a newer one.
-    const rebuilt = rebuiltIndex?.() ?? 0;
+    const rebuilt = this.#parts.rebuilt?.().rebuiltIndex ?? 0;
     const isOutdated =
       copy.index < rebuilt ||
       (copy.index === rebuilt && rebuilt > 0 && status().appliedIndex > rebuilt);

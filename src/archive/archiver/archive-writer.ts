@@ -148,6 +148,10 @@ export class ArchiveWriter {
     if (situation.kind !== "continuing" || view.agreed === 0 || this.copyDueSinceMs === null)
       return false;
     const { base } = view.copies;
+    const { rebuiltIndex = 0, rebuiltId = 0 } = this.#parts.rebuilt?.() ?? {};
+    // A copy from a node that has yet to fetch the repaired database would mark it as damaged.
+    if (base !== null && base.index <= rebuiltIndex && this.#parts.isQuarantined(rebuiltId))
+      return nowMs - this.copyDueSinceMs >= URGENT_COPY_TAKEOVER_MS;
     // Other nodes cannot know that this node has replaced its database, so there is no point in waiting for them.
     if (this.monitor.isReplaced(base) || base?.index === this.#demandedAfter) return true;
     // Another node may have an intact file where this node's last copy had a damaged one.

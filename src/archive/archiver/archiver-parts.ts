@@ -1,5 +1,6 @@
 /** The dependencies, timing and lifecycle that all parts of an archiver share. */
 
+import type { DatabaseHealth } from "../../ports/engine.ts";
 import type { Environment, Logger } from "../../ports/environment.ts";
 import type { Log } from "../../ports/log.ts";
 import type { LocalStatus } from "../../ports/node-service.ts";
@@ -18,8 +19,8 @@ export interface ArchiverParts {
   status(): LocalStatus;
   /** Returns the log index at which this node last fetched its database from another node, or 0 if it never did. */
   originIndex(): LogIndex;
-  /** See `DatabaseHealth`. */
-  rebuiltIndex?(): LogIndex;
+  /** Returns the last repair that a replay might not reproduce. */
+  rebuilt?(): Pick<DatabaseHealth, "rebuiltIndex" | "rebuiltId">;
   /** Whether a database is out of service on this node. */
   isQuarantined(id: number): boolean;
   /** Maximum delay before an entry is uploaded. */

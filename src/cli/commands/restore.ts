@@ -257,11 +257,12 @@ export async function restoreCluster(
     withFileWorker({ dir: scratch, extensions, signal }, async (worker) => {
       const file = join(scratch, "restored.db");
       const result = await restoreFiles({ ...task, worker }, file, output, signal);
-      const { databases, lost, contents } = await prepareSeed(worker, file, result.lost);
+      const { databases, lost } = await prepareSeed(worker, file, result.lost);
       restored = { ...result, lost };
       const at = { index: result.plan.archivedIndex + INDEXES_SKIPPED, term: 1 };
-      // The pages may differ between machines that restore the same point.
-      const facts = JSON.stringify([archive.cluster, result.index, contents]);
+      // The pages may differ between machines that restore the same point, and the values can be too costly to read.
+      const ids = databases.map(({ id }) => id);
+      const facts = JSON.stringify([archive.cluster, result.index, result.sources, ids]);
       const digest = createHash("sha256").update(facts).digest("hex");
       // The first leader records its own engine version.
       const settings = { ...DEFAULT_SETTINGS, users: result.settings.users };

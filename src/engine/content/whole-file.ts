@@ -12,8 +12,8 @@ import { findDamage } from "./find-damage.ts";
 
 export interface Inspection {
   readonly path: string;
-  /** The check to run, if any. `integrity_check` also compares the indexes with their tables. */
-  readonly check: "quick_check" | "integrity_check" | null;
+  /** The check to run. `integrity_check` also compares the indexes with their tables. */
+  readonly check: "quick_check" | "integrity_check";
   /** Whether to read all stored values and compute their digest. */
   readonly digest?: boolean;
   /** Whether the file belongs to a running node, and must therefore only be read. */
@@ -35,7 +35,7 @@ export function inspectFile(
   let contentDigest: string | null = null;
   try {
     withDatabaseFile(path, { extensions, readonly: isLive }, (database) => {
-      for (const line of check === null ? [] : findDamage(database, check))
+      for (const line of findDamage(database, check))
         if (lines.push(oneLine(line)) === linesMax) break;
       if (digest && lines.length === 0) contentDigest = readContent(database).digest;
     });

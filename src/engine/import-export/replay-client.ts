@@ -1,6 +1,7 @@
 /**
  * Replays the log for some of the databases, in a file worker. The entries of the others are skipped, so their files are not
- * needed. A database whose entry crashes the worker or takes too long is quarantined, and the replay continues without it.
+ * needed. A database is quarantined if its entry crashes the worker or is too costly, or if an administrator has repaired it.
+ * The replay then continues without it.
  */
 
 import type Database from "better-sqlite3";
@@ -17,11 +18,13 @@ import { replayBudget } from "./replay-budget.ts";
 
 /** Which databases a replay skips. */
 export interface ReplayScope {
+  /** The index of the copy that the replay starts from. */
+  readonly index: LogIndex;
   /** The ids of the databases that exist at the start and are skipped. */
   readonly skipped: readonly number[];
   /** Whether to replay a database that is created later. */
-  wants(name: string): boolean;
-  /** Whether an entry may take any time. */
+  wants(name: string, id: number): boolean;
+  /** Whether an entry may take any time and memory. */
   readonly isUnlimited?: boolean;
 }
 
@@ -45,8 +48,15 @@ function isAppliedAlone({ kind, payload }: Entry): boolean {
 
 function abandonedText(entry: string, { reason, isOverBudget }: Abandoned): string {
   return isOverBudget
-    ? `${entry} takes too long in the replay: ${reason} (balsa restore --no-replay-limit waits for it)`
+    ? `${entry} is too costly in the replay: ${reason} (balsa restore --no-replay-limit lifts the limit)`
     : `${entry} crashes the replay: ${reason}`;
+}
+
+function repairedText(index: LogIndex): string {
+  return (
+    `balsa database repair accepted a node's file after entry ${index}, which a replay cannot reproduce. ` +
+    `Restore up to --index ${index}, or from a later copy that has the database intact`
+  );
 }
 
 /**
@@ -117,6 +127,11 @@ export class ReplayClient {
   /** Applies an entry. If that is abandoned, it is applied without the part that may have been the cause. */
   async #applyOne(entry: Entry): Promise<DigestMismatch | null> {
     const { action, database } = entry.kind === "command" ? decodeCommand(entry.payload) : {};
+    const repair = action?.kind === "catalog" && !this.#skipped.has(action.id) ? action : null;
+    if (repair?.rebuiltIndex !== undefined && repair.rebuiltIndex >= this.#scope.index) {
+      await this.close();
+      return this.#continueWithout(repair.id, repairedText(repair.rebuiltIndex), [entry]);
+    }
     const result = await this.#send([entry], [], action?.kind === "verdict" ? database : undefined);
     if (!(result instanceof Abandoned)) return result;
     const reason = abandonedText(`entry ${entry.index}`, result);
@@ -139,6 +154,7 @@ export class ReplayClient {
     await this.#continueWithout(id, abandonedText(`entry ${verdict.at}`, result), []);
   }
 
+  /** The worker must not have the files open. */
   #continueWithout(id: number, reason: string, entries: readonly Entry[]) {
     withDatabaseFile(catalogPath(this.#path), {}, (file) => quarantineSkipped(file, id, reason));
     // A partly loaded file must not become the new content of main.
@@ -162,13 +178,17 @@ export class ReplayClient {
     failed: readonly QuarantineRequest[] = [],
     disputed?: number,
   ): Promise<DigestMismatch | null | Abandoned> {
-    const entries = all.map((entry) => this.#narrow(entry));
+    const entries = this.#narrow(all);
     const skipped = [...this.#skipped].slice(this.#sentSkipped);
     const step = { path: this.#path, entries, skipped, failed, verdict: this.#verdict };
     const [bytes, limitMs] =
       disputed === undefined ? replayBudget(this.#path, entries) : this.#savedBudget(disputed);
     const extraMs = this.#scope.isUnlimited === true ? Number.POSITIVE_INFINITY : limitMs;
-    const result = await this.#worker.attempt("replayEntries", step, bytes, extraMs);
+    const answer = await this.#worker.attempt("replayEntries", step, bytes, extraMs);
+    const result =
+      answer instanceof Abandoned || answer.kind !== "outOfMemory"
+        ? answer
+        : new Abandoned("out of memory");
     this.#sentSkipped = result instanceof Abandoned ? 0 : this.#skipped.size;
     if (result instanceof Abandoned) return result;
     this.#verdict = null;
@@ -192,17 +212,30 @@ export class ReplayClient {
     }
   }
 
-  /** Replaces an entry of a skipped database with a no-op. */
-  #narrow(entry: Entry): Entry {
-    if (entry.kind !== "command") return entry;
-    const command = decodeCommand(entry.payload);
-    const { action, database } = command;
-    if (action.kind === "catalog" && action.change?.move === undefined) {
-      if (!this.#scope.wants(action.change?.name ?? "")) this.#skipped.add(action.id);
+  /** Replaces the entries of skipped databases with no-ops. No change to the catalog may be followed by other entries. */
+  #narrow(entries: readonly Entry[]): Entry[] {
+    const commands = entries.map(({ kind, payload }) =>
+      kind === "command" ? decodeCommand(payload) : null,
+    );
+    const ids = new Set<number>();
+    for (const { action, database } of commands.filter((command) => command !== null)) {
+      if (action.kind === "catalog" && action.change?.move === undefined) {
+        if (!this.#scope.wants(action.change?.name ?? "", action.id)) this.#skipped.add(action.id);
+      }
+      if (database !== undefined && this.#skipped.has(database)) ids.add(database);
     }
-    if (database === undefined || !this.#skipped.has(database)) return entry;
-    this.#skippedMs = Math.max(this.#skippedMs, commitTimeOf(command));
-    return asNoop(entry);
+    // An entry for a database that no longer exists is a divergence of the catalog, which a verdict expects to find.
+    if (ids.size > 0)
+      withDatabaseFile(catalogPath(this.#path), { readonly: true }, (file) => {
+        const catalog = new Catalog(file);
+        for (const id of ids) if (catalog.byId(id) === undefined) ids.delete(id);
+      });
+    return entries.map((entry, at) => {
+      const command = commands[at];
+      if (command?.database === undefined || !ids.has(command.database)) return entry;
+      this.#skippedMs = Math.max(this.#skippedMs, commitTimeOf(command));
+      return asNoop(entry);
+    });
   }
 
   /** Like `LogReplay.settle`. It takes effect with the next call to `apply`. */
@@ -216,8 +249,13 @@ export class ReplayClient {
     return { ...state, timeMs: Math.max(state.timeMs, this.#skippedMs) };
   }
 
+  isSkipped(id: number): boolean {
+    return this.#skipped.has(id);
+  }
+
   /** Closes the files. This is idempotent. */
   async close(): Promise<void> {
+    this.#sentSkipped = 0;
     if (!this.#worker.isClosed) await this.#worker.run("endReplay", this.#path);
   }
 }

@@ -25,6 +25,8 @@ export type ReplayedBatch =
       readonly mismatch: DigestMismatch | null;
       readonly quarantined: readonly Quarantine[];
     }
+  /** The replay has ended, and its files are as a crash would leave them. */
+  | { readonly kind: "outOfMemory" }
   | { readonly kind: "fault"; readonly message: string };
 
 const replays = new Map<string, LogReplay>();
@@ -44,6 +46,10 @@ export function replayEntries(
     const mismatch = replay.apply(entries.filter(({ index }) => index > applied));
     return { kind: "applied", at: replay.at, mismatch, quarantined: replay.quarantined };
   } catch (error) {
+    if (/^SQLITE_(IOERR_)?NOMEM$/.test((error as NodeJS.ErrnoException).code ?? "")) {
+      endReplay(path);
+      return { kind: "outOfMemory" };
+    }
     if (error instanceof EngineFault) return { kind: "fault", message: error.message };
     throw error;
   }

@@ -5,7 +5,6 @@ import type { DamagedDatabase } from "../../ports/snapshot.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { fileSize } from "../../std/files.ts";
 import { withDatabaseFile } from "../database-file.ts";
-import { checkFile } from "../file-worker/check-file.ts";
 import { Abandoned, type FileWorker } from "../file-worker/file-worker-client.ts";
 import { catalogOf } from "../snapshot/pack.ts";
 import { Catalog, catalogPath, databasePath } from "../state-machine/catalog.ts";
@@ -21,8 +20,6 @@ export interface PreparedSeed {
   readonly databases: readonly DatabaseSeed[];
   /** The databases that get no file, and are quarantined instead. */
   readonly lost: readonly DamagedDatabase[];
-  /** The name of each other database with the digest of its values, or with null if they cannot be read. */
-  readonly contents: readonly (readonly [name: string, digest: string | null])[];
 }
 
 /** Removes Balsa's tables from the catalog and the databases of a restored main.db. */
@@ -31,13 +28,8 @@ export async function prepareSeed(
   path: string,
   unrestored: readonly DamagedDatabase[],
 ): Promise<PreparedSeed> {
-  const digestOf = async (file: string) => {
-    const check = await checkFile(worker, { path: file, check: null, digest: true });
-    return check.kind === "intact" ? check.contentDigest : null;
-  };
   await worker.run("stripForSeed", catalogPath(path));
   const [databases, lost]: [DatabaseSeed[], DamagedDatabase[]] = [[], [...unrestored]];
-  const contents: [string, string | null][] = [];
   for (const { id, name } of catalogOf(path)) {
     if (unrestored.some((one) => one.id === id)) continue;
     const file = databasePath(path, id);
@@ -46,10 +38,7 @@ export async function prepareSeed(
       return new Abandoned(messageOf(error));
     });
     if (settings instanceof Abandoned) lost.push({ id, name, reason: settings.reason });
-    else {
-      databases.push({ id, file, settings });
-      contents.push([name, await digestOf(file)]);
-    }
+    else databases.push({ id, file, settings });
   }
   withDatabaseFile(catalogPath(path), {}, (catalog) => {
     const { quarantine } = new Catalog(catalog);
@@ -59,5 +48,5 @@ export async function prepareSeed(
       quarantine.set(id, { cause: "failed", reason: `it was not restored: ${reason}` });
     }
   });
-  return { databases, lost, contents };
+  return { databases, lost };
 }

@@ -3,6 +3,7 @@
 import { existsSync } from "node:fs";
 import type { Quarantine, QuarantineRequest } from "../../model/quarantine.ts";
 import type { DatabaseHealth, FailedRepair } from "../../ports/engine.ts";
+import type { LogIndex } from "../../raft/entry.ts";
 import { removeDatabaseFiles } from "../snapshot/pack.ts";
 import type { Catalog } from "../state-machine/catalog.ts";
 import { isBeforeSnapshot, listAside } from "./aside-files.ts";
@@ -82,6 +83,12 @@ export class Quarantines {
     if (quarantined.length + setAside.length > 0 || rebuiltIndex > 0) this.#health = null;
   }
 
+  /** Records a logged repair in the catalog's open transaction. */
+  rebuilt(id: number, index: LogIndex): void {
+    this.#catalog.setRebuilt(id, index);
+    this.#health = null;
+  }
+
   get hasUnsaved(): boolean {
     return this.#unsaved.size > 0;
   }
@@ -103,16 +110,15 @@ export class Quarantines {
 
   get health(): DatabaseHealth {
     if (this.#health !== null) return this.#health;
-    const rebuilt = this.#catalog.rebuilt();
+    const { id: rebuiltId, rebuiltIndex = 0 } = this.#catalog.lastRebuilt() ?? {};
     const files = listAside(this.#mainPath, this.#catalog);
     const setAside = files.filter(({ id, path }) => this.has(id) || !isBeforeSnapshot(path));
     this.#obsolete = files.filter((file) => !setAside.includes(file)).map(({ path }) => path);
-    const rebuiltIndex = rebuilt.reduce((last, row) => Math.max(last, row.rebuiltIndex), 0);
     // A replacement ends with its own commit, unless its file is missing.
     const quarantined = [...this.#all.values()].filter(
       ({ cause, failedRepair }) => cause !== "replaced" || failedRepair !== undefined,
     );
-    this.#health = { quarantined, setAside, rebuiltIndex };
+    this.#health = { quarantined, setAside, rebuiltIndex, rebuiltId };
     return this.#health;
   }
 }

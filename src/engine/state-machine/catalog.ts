@@ -175,9 +175,9 @@ export class Catalog {
     return this.#rows("WHERE fault NOT NULL");
   }
 
-  /** Returns the databases that have a `rebuiltIndex`. */
-  rebuilt(): CatalogRow[] {
-    return this.#rows("WHERE rebuilt_index > 0");
+  /** Returns the database with the highest `rebuiltIndex`, if any has one. */
+  lastRebuilt(): CatalogRow | undefined {
+    return this.#rows("WHERE rebuilt_index > 0 ORDER BY rebuilt_index DESC LIMIT 1")[0];
   }
 
   /** Returns the number of databases other than main. */
@@ -206,6 +206,12 @@ export class Catalog {
       `UPDATE main.balsa_database SET applied_index = :index, synced_index = :index, floor = NULL,
        generation = generation + 1, rebuilt_index = max(rebuilt_index, :rebuiltIndex) WHERE id = :id`,
     ).run({ id, index, rebuiltIndex });
+  }
+
+  /** Raises `rebuiltIndex` for a repair on another node. */
+  setRebuilt(id: number, index: LogIndex): void {
+    const set = "rebuilt_index = max(rebuilt_index, ?)";
+    this.#prepare(`UPDATE main.balsa_database SET ${set} WHERE id = ?`).run(index, id);
   }
 
   /** Stops expecting the commits that were not synced. Their entries must have been saved. */

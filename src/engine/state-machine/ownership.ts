@@ -33,7 +33,7 @@ import type { NamedDatabases } from "./named-databases.ts";
 import type { TokenTable } from "./token-table.ts";
 
 export interface OwnershipParts {
-  readonly named: Pick<NamedDatabases, "plan" | "change" | "apply" | "rename">;
+  readonly named: Pick<NamedDatabases, "plan" | "change" | "apply" | "rename" | "quarantines">;
   readonly catalog: Pick<Catalog, "byName" | "identityOf" | "hidden">;
   readonly moves: MoveTable;
   readonly tokens: Pick<TokenTable, "replaceAll">;
@@ -92,6 +92,10 @@ export class Ownership {
   plan(change: CatalogChange, context: WriteContext): CatalogAction {
     const { named } = this.#parts;
     const { verb, name, move, identity } = change;
+    if (verb === "repair") {
+      const { id = 0, rebuiltIndex } = this.#parts.catalog.byName(name) ?? {};
+      return { change: { verb, name }, id, rebuiltIndex };
+    }
     if ((verb === "move") !== (move !== undefined))
       throw new BalsaError("INVALID_ARGUMENT", "the field move belongs to the verb move");
     if (identity !== undefined && !/^[\w-]{1,64}$/.test(identity))
@@ -158,9 +162,10 @@ export class Ownership {
     if (step === "receive" && this.#has(name)) throw databaseExists(name);
   }
 
-  #record({ change }: CatalogAction, timeMs: number): void {
+  #record({ change, id, rebuiltIndex }: CatalogAction, timeMs: number): void {
     const { name = "", move } = change ?? {};
     const { moves, named, tokens } = this.#parts;
+    if (rebuiltIndex !== undefined) return named.quarantines.rebuilt(id, rebuiltIndex);
     if (move === undefined) {
       // Any other change to a name aborts its moves. A new database does not inherit the tokens of an arriving copy.
       if (change?.verb === "create") tokens.replaceAll(name, []);
@@ -261,6 +266,7 @@ export class Ownership {
 
 /** Returns the part of an action that creates or drops a file, if any. */
 function fileActionOf({ change, id }: CatalogAction): CatalogAction | null {
+  if (change?.verb === "repair") return null;
   if (change?.move === undefined) return { change, id };
   return change.move.step === "receive" ? { change: copyOf(change), id } : null;
 }

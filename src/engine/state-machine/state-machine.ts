@@ -233,7 +233,8 @@ export class StateMachine {
       database = this.#databaseOf(context);
       const name =
         job.action.kind === "batch" && database === catalog ? repairedName(job.action.batch) : null;
-      if (name !== null) return this.#rebuild(name);
+      const unlogged = name === null ? null : this.#rebuild(name);
+      if (unlogged !== null) return unlogged;
     } catch (error) {
       if (!(error instanceof BalsaError)) throw error;
       return { kind: "failure", failure: toFailure(error) };
@@ -278,15 +279,20 @@ export class StateMachine {
     return { kind: this.#lost === null ? "failure" : "broken", failure: why };
   }
 
-  /** Repairs a database on an administrator's request. Nothing is logged, because the other nodes fetch the result. */
-  #rebuild(name: string): ExecuteOutcome {
+  /**
+   * Repairs a database on an administrator's request. The other nodes fetch the result.
+   * @returns null if the request must be logged. A repeated one is too, because the first entry may have been lost
+   */
+  #rebuild(name: string): ExecuteOutcome | null {
     if (this.#leading) return { kind: "needsOwnTransaction" };
-    const row = new Catalog(this.#catalog.connection.database).byName(name);
+    const catalog = new Catalog(this.#catalog.connection.database);
+    const row = catalog.byName(name);
     if (row === undefined) throw noSuchDatabase(name);
     this.#repairs.rebuild(row, this.#catalog.applied);
     this.#named.openMain();
     this.#commit(this.#catalog.applied);
-    return { kind: "answer", result: SETTING_DONE, index: 0 };
+    const wasRebuilt = catalog.byId(row.id)?.rebuiltIndex !== 0;
+    return wasRebuilt ? null : { kind: "answer", result: SETTING_DONE, index: 0 };
   }
 
   #databaseOf(job: ExecuteJob): ReplicatedDatabase {

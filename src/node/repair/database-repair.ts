@@ -128,8 +128,8 @@ export class DatabaseRepair {
     this.#parts = parts;
   }
 
-  get rebuiltIndex(): LogIndex {
-    return this.#health.rebuiltIndex;
+  get rebuilt(): Pick<DatabaseHealth, "rebuiltIndex" | "rebuiltId"> {
+    return this.#health;
   }
 
   isQuarantined(id: number): boolean {
@@ -217,8 +217,8 @@ export class DatabaseRepair {
   }
 
   /**
-   * Returns why an administrator may not accept this node's copy of a database now, or null. Such a repair is not logged, so a
-   * node that has the database in service would keep its own content.
+   * Returns why an administrator may not accept this node's copy of a database now, or null. The content is not logged, so a
+   * node that has the database in service would keep its own.
    */
   refuseRepair(name: string): Failure | null {
     const { id, raft } = this.#parts;

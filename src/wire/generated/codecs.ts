@@ -2906,6 +2906,8 @@ function CatalogAction$encode(m,w,q){
     CatalogChange$encode(m.change,w.uint32(10).fork(),q+1).ldelim()
   if(m.id)
     w.uint32(16).uint64(m.id)
+  if(m.rebuiltIndex!==undefined)
+    w.uint32(24).uint64(m.rebuiltIndex)
   return w
 }
 function CatalogAction$decode(r,l,e,n){
@@ -2922,7 +2924,7 @@ function CatalogAction$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={change:undefined,id:0}
+  m={change:undefined,id:0,rebuiltIndex:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -2932,6 +2934,10 @@ function CatalogAction$decode(r,l,e,n){
       }
       case 16:{
         m.id=r.uint64()
+        break
+      }
+      case 24:{
+        m.rebuiltIndex=r.uint64()
         break
       }
       default:

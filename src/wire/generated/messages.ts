@@ -469,6 +469,8 @@ export interface BatchAction {
 export interface CatalogAction {
   readonly change?: CatalogChange | undefined;
   readonly id: number;
+  /** With the verb repair: the last entry before the leader's file was accepted. No replay reproduces that content. */
+  readonly rebuiltIndex?: number | undefined;
 }
 
 export interface OpenSessionAction {}
