@@ -31,6 +31,8 @@ export interface QuarantineRequest extends Fault {
   readonly id: number;
   /** The request is ignored if the file has been repaired since this generation (`CatalogRow`). */
   readonly generation?: number;
+  /** How the database has just crashed the writer, possibly while it was quarantined already. */
+  readonly crash?: string;
 }
 
 export interface Quarantine extends QuarantineRequest {

@@ -3,8 +3,9 @@
 import { existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { basename, join } from "node:path";
 import Sqlite from "better-sqlite3";
-import { describe, expect, test } from "vitest";
+import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { withDatabaseFile } from "../../src/engine/database-file.ts";
+import { Repairs } from "../../src/engine/quarantine/repairs.ts";
 import { copyOne } from "../../src/engine/snapshot/snapshot-main.ts";
 import { catalogPath, namedDirectory } from "../../src/engine/state-machine/catalog.ts";
 import { verdictCodec } from "../../src/engine/state-machine/majority-verdict.ts";
@@ -299,6 +300,28 @@ describe.each(["a", "main"])("a verdict on the database %s", (name) => {
     expect([causes(core), causes(leader.core)]).toEqual([[], []]);
     expect(contentsOf(leader.follower(() => 100))).toEqual(contentsOf(leader.path));
     expect(contentsOf(path)).toEqual(contentsOf(leader.path));
+  });
+
+  test("saved entries that crash the writer at a verdict are not applied by every new writer", () => {
+    const { leader, path, core } = dispute();
+    const [{ id = 0 } = {}] = core.health.quarantined;
+    const run = vi.spyOn(Repairs.prototype, "run").mockImplementationOnce(() => {
+      throw new Error("crashed");
+    });
+    onTestFinished(() => run.mockRestore());
+    expect(() => catchUp(core, leader.log)).toThrow("crashed");
+    core.close();
+    for (const requests of [[{ id, cause: "failed", reason: "", crash: "" }] as const, []]) {
+      const next = openFaultyCore({ path });
+      next.quarantine(requests);
+      recover(next, leader.log);
+      expect([causes(next), run.mock.calls.length]).toEqual([[`${name} failed`], 1]);
+      next.close();
+    }
+    const last = openFaultyCore({ path });
+    repair(last);
+    expect([causes(last), readersOf(path).read(name)]).toEqual([[], [1, 5, 101]]);
+    expect(last.health.rebuiltIndex).toBe(leader.log.length);
   });
 
   test.each([1, 2, 3, 4, 5, 6, 7, 8, 9])(

@@ -223,6 +223,12 @@ test("a single node accepts an administrator's repair at once", () => {
   expect(repair.refuseRepair("a")).toBeNull();
 });
 
+test("a database that diverges on a single node is broken at once", () => {
+  state.voters = [1];
+  quarantine(DIVERGED);
+  expect(repair.problems()).toMatchObject([{ code: "DATABASE_BROKEN" }]);
+});
+
 test("a file that crashes the writer is tried again only three times", () => {
   quarantine({ cause: "failed", reason: "" });
   for (let round = 0; round < 10; round += 1) {

@@ -30,7 +30,8 @@ import type { ProcedureCode } from "../procedure/procedure-module.ts";
  *   `copying` if the request should be repeated. Their id is 1, or 0 if the writer started the checkpoint itself.
  * - `configure`, `settle`, `limitSpace` and `checkFile` have no response. `spaceUsed` follows `ready` and `checkFile`.
  * - `reportTables` has no response. While it is on, `tablesWritten` precedes `applied` and `committed` if the tables are known.
- * - `quarantine`, `repair` and `trace` have no response. `health` and `using` can precede any other frame.
+ * - `quarantine` and `repair` are answered by `done`. `trace` has no response.
+ * - `health` and `using` can precede any other frame.
  * - After `changed`, the writer responds only to `close`.
  * - `proceduresLoaded` is sent once, before the response to the first procedure call. It contains the error or null.
  * - `copierFailed` is sent once, if the background checkpointer fails.
@@ -71,6 +72,7 @@ export const FROM_WRITER = {
   namedUsage: 17,
   health: 18,
   using: 19,
+  done: 20,
 } as const;
 
 /** The first byte of the response to a step in a read-only transaction. A BatchResult or a Failure follows. */

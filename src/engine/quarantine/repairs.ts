@@ -84,6 +84,15 @@ export class Repairs {
     return true;
   }
 
+  /** Stops the repairs that every new writer would start by itself. The node retries a limited number of times instead. */
+  crashed(id: number, reason: string): void {
+    const { quarantines } = this.#parts.named;
+    const { cause } = quarantines.get(id) ?? {};
+    this.jobs = this.jobs.filter((job) => job.id !== id);
+    if (cause === "diverged") quarantines.set({ id, cause: "failed", reason });
+    if (cause === "replaced") quarantines.update(id, { failedRepair: { attempt: 0, reason } });
+  }
+
   get isDue(): boolean {
     return this.jobs.length > 0 || this.#replaced() !== undefined;
   }
@@ -108,10 +117,14 @@ export class Repairs {
     this.jobs = this.jobs.filter(({ id }) => id === named.resuming);
     for (const { id, generation, attempt, copy, isDisputed = false } of due) {
       const row = catalog.byId(id);
+      const { cause } = named.quarantines.get(id) ?? {};
+      // If the node's own file works again, an operator may have changed it.
+      const isRebuilt =
+        isDisputed || (copy === undefined && (cause === "failed" || cause === "corrupt"));
       let isReplaced = false;
       const fault =
         row?.generation === generation && named.quarantines.has(id)
-          ? this.#repair(row, at, isDisputed, () => {
+          ? this.#repair(row, at, isRebuilt, () => {
               const source = copy ?? this.#newContent(id);
               if (source === null) return row.appliedIndex;
               this.#replace(id, source, isDisputed);

@@ -144,6 +144,8 @@ export class StateMachine {
   #lost: string | null = null;
   /** Whether this writer produced the most recent SQL entry, in which case its engine is already recorded in the log. */
   #isEngineLogged = false;
+  /** Whether an administrator's repair is running. Its deadline replaces the limit on applying an entry. */
+  #isRebuilding = false;
   #spaceLimit = NO_SPACE_LIMIT;
   /** Whether the WAL of the catalog may have old pages with the saved entries of a dropped database. */
   #hasDroppedInWal = false;
@@ -288,7 +290,12 @@ export class StateMachine {
     const catalog = new Catalog(this.#catalog.connection.database);
     const row = catalog.byName(name);
     if (row === undefined) throw noSuchDatabase(name);
-    this.#repairs.rebuild(row, this.#catalog.applied);
+    this.#isRebuilding = true;
+    try {
+      this.#repairs.rebuild(row, this.#catalog.applied);
+    } finally {
+      this.#isRebuilding = false;
+    }
     this.#named.openMain();
     this.#commit(this.#catalog.applied);
     const wasRebuilt = catalog.byId(row.id)?.rebuiltIndex !== 0;
@@ -379,7 +386,10 @@ export class StateMachine {
   quarantine(requests: readonly QuarantineRequest[], lastIndex?: LogIndex): void {
     // The files of a snapshot can be ahead of the log.
     if (lastIndex !== undefined) this.#lastIndexAtStart = Math.max(lastIndex, this.#originIndex);
-    for (const request of requests) this.#named.quarantines.add(request);
+    for (const request of requests) {
+      this.#named.quarantines.add(request);
+      if (request.crash !== undefined) this.#repairs.crashed(request.id, request.crash);
+    }
     this.#named.openMain();
     this.#maintain();
   }
@@ -618,7 +628,8 @@ export class StateMachine {
   }
 
   #connect(path: string, id: number): ReplicatedDatabase {
-    const parts = { leader: this.#leaderParts, id, applying: this.#options.applying };
+    const applying = this.#isRebuilding ? undefined : this.#options.applying;
+    const parts = { leader: this.#leaderParts, id, applying };
     return new ReplicatedDatabase(this.#connectionOptions(path), parts);
   }
 

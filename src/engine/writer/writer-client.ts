@@ -161,11 +161,13 @@ export class WriterClient implements Writer {
   quarantine(requests: readonly QuarantineRequest[], lastIndex?: LogIndex): void {
     if (this.#state !== "open") return;
     this.#child?.send(TO_WRITER.quarantine, 0, encodeJson({ requests, lastIndex }));
+    this.#await();
   }
 
   repair(job: RepairJob): void {
     if (this.#state !== "open") return;
     this.#child?.send(TO_WRITER.repair, 0, encodeJson(job));
+    this.#await();
   }
 
   trace(): void {
@@ -240,6 +242,8 @@ export class WriterClient implements Writer {
       case FROM_WRITER.recovered:
         this.#countAnswer();
         return this.#events.recovered?.(decodeJson(payload));
+      case FROM_WRITER.done:
+        return this.#countAnswer();
       default:
         return this.#report(type, id, payload);
     }
@@ -249,9 +253,9 @@ export class WriterClient implements Writer {
     const double = (at: number) => payload.readDoubleLE(8 * at);
     const latestMs = double(0);
     this.#cpu = { firstMs: this.#cpu?.firstMs ?? latestMs, latestMs };
-    // A request has its own deadline, even if it repairs a database by applying entries.
-    if (this.#isExecuting) return this.#events.memoryUsed(bytes - this.#cacheBytes);
     const applying = [double(1), double(2), double(3)] as const;
+    // A request may only be waiting behind a repair.
+    if (this.#isExecuting && applying[0] === 0) this.#events.memoryUsed(bytes - this.#cacheBytes);
     const excess = this.#applyLimit.check(applying, latestMs, bytes);
     if (excess === null) return;
     this.#culprit = applying[1];

@@ -236,10 +236,12 @@ class WriterLoop {
         return channel.send(FROM_WRITER.recovered, 0, encodeJson(next));
       }
       case TO_WRITER.quarantine:
-        return this.#quarantine(decodeJson(payload));
+        this.#quarantine(decodeJson(payload));
+        return channel.send(FROM_WRITER.done, 0);
       case TO_WRITER.repair:
         this.#trace(nowMs);
-        return engine.repair?.(decodeJson(payload));
+        engine.repair?.(decodeJson(payload));
+        return channel.send(FROM_WRITER.done, 0);
       case TO_WRITER.trace:
         return this.#trace(nowMs);
       case TO_WRITER.configure:

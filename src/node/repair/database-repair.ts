@@ -320,7 +320,8 @@ export class DatabaseRepair {
       (voter) => voter === id || findings.has(voter),
     );
     let isDisputed = quarantine.isDisputed === true;
-    if (quarantine.cause === "diverged") {
+    const isOnlyVoter = voterIds(configuration).every((voter) => voter === id);
+    if (quarantine.cause === "diverged" && !isOnlyVoter) {
       const vote = countVotes(configuration, findings);
       if (vote.kind === "majority" ? vote.key !== AS_LOGGED : !isComplete) return { kind: "wait" };
       isDisputed = vote.kind !== "majority";

@@ -443,6 +443,13 @@ export class WriterDriver {
     writer?.kill();
   }
 
+  /** Makes the next writer quarantine a database that has crashed this one. */
+  #blame(id: number, crash: string): void {
+    const known = this.#quarantines.find((each) => each.id === id);
+    const others = this.#quarantines.filter((each) => each !== known);
+    this.#quarantines = [...others, { id, cause: "failed", reason: crash, ...known, crash }];
+  }
+
   #exited(reason: string): void {
     const { events, logger, isLowOnSpace } = this.#parts;
     this.#shared.state = { kind: "exited", writer: null };
@@ -457,12 +464,7 @@ export class WriterDriver {
     });
     if (action === "halt")
       return events.broken(new Error(`the writer process keeps exiting: ${reason}`));
-    if (action === "quarantine")
-      this.quarantine({
-        id: this.#using,
-        cause: "failed",
-        reason: `it crashed the writer: ${reason}`,
-      });
+    if (action === "quarantine") this.#blame(this.#using, `it crashed the writer: ${reason}`);
     if (action === "restart" || action === "quarantine") {
       this.#follower.writerCrashed();
       return this.#replace("crash", `it exited: ${reason}`);
