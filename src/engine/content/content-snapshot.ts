@@ -81,6 +81,7 @@ export class ContentSnapshot {
     } catch (error) {
       const isDamage =
         isSqliteError(error) && /^SQLITE_(CANTOPEN|CORRUPT|NOTADB|ERROR)/.test(error.code);
+      database?.close();
       if (!isDamage) throw error;
     }
     database?.close();
