@@ -345,6 +345,24 @@ describe.each(["a", "main"])("a verdict on the database %s", (name) => {
   );
 });
 
+test("a reader that has found corruption can release its snapshot", () => {
+  const { path } = pair();
+  const root = withDatabaseFile(fileOf(path), {}, (file) =>
+    file.prepare<[], number>("SELECT rootpage FROM sqlite_schema WHERE name = 't'").pluck().get(),
+  ) as number;
+  writeFileSync(
+    fileOf(path),
+    readFileSync(fileOf(path)).fill(0xff, (root - 1) * 4096, root * 4096),
+  );
+  const { readers, read } = readersOf(path);
+  readers.hold();
+  expect(() => read("a", "SELECT * FROM t NOT INDEXED")).toThrow(
+    expect.objectContaining({ code: "DATABASE_REPAIRING" }),
+  );
+  readers.release();
+  expect(read("b")).toEqual([]);
+});
+
 test("a database whose commit reports a full disk, although there is space, fails alone", () => {
   const leader = leaderWith("a", "b");
   // FTS5 runs out of segment ids if it never merges.

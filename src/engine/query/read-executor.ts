@@ -124,7 +124,8 @@ export class ReadExecutor {
     this.#cache = new StatementCache(this.#database, "read");
     this.#schema = new SchemaWatch(this.#database);
     this.#begin = this.#database.prepare("BEGIN");
-    this.#end = this.#database.prepare("COMMIT");
+    // COMMIT would fail after a query has found corruption.
+    this.#end = this.#database.prepare("ROLLBACK");
     this.#selectApplied = this.#database
       .prepare<[], number>("SELECT applied_index FROM main.balsa_meta")
       .pluck(true)
