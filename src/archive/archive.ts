@@ -10,6 +10,7 @@
  */
 
 import { BalsaError } from "../model/errors.ts";
+import type { CheckedPart } from "../ports/snapshot.ts";
 import type { LogIndex, NodeId } from "../raft/entry.ts";
 import { messageOf } from "../std/error-message.ts";
 import {
@@ -173,6 +174,19 @@ export class Archive {
         decodePiece(manifest, at, await outside(this.#get(folder + pieceName(at)))),
       ),
     );
+  }
+
+  /**
+   * Returns the damaged databases of a copy, or null if their list is missing or corrupt. No restore can use such a copy.
+   * @throws a store error
+   */
+  async damagedDatabases(manifest: BaseManifest): Promise<CheckedPart[] | null> {
+    try {
+      return await this.openBase(manifest).damaged();
+    } catch (error) {
+      if (error instanceof ArchiveDamaged) return null;
+      throw error;
+    }
   }
 
   // --- forks ------------------------------------------------------------------------------------------------------

@@ -87,6 +87,8 @@ export interface RestoreOptions extends AcceptedRisks {
     planned(plan: RestorePlan): void;
     fetched(bytes: number, total: number): Promise<void>;
     replayed(index: LogIndex): Promise<void>;
+    /** Called when the replay of a single database from one of the copies ends with that database quarantined. */
+    failed?(outage: ReplayOutage): void;
   };
 }
 
@@ -321,6 +323,8 @@ async function restoreFromAny(
     const lost = restored?.lost.find(({ name }) => name === options.database);
     if (lost !== undefined) {
       search.neededId = lost.id;
+      const outage = restored?.outages.find(({ id }) => id === lost.id);
+      if (outage !== undefined) events.failed?.(outage);
       if (!rejects(unusable)) avoidFailedCopy(attempt, lost);
       continue;
     }
@@ -352,14 +356,21 @@ function prepareCatalog(
 
 /** Moves the search to an older copy after a replay has quarantined the database. @throws ReplayDiffers if it gives up */
 function avoidFailedCopy(
-  { damage, plan: { base }, search }: Attempt,
+  { damage, plan, search }: Attempt,
   { name, reason }: DamagedDatabase,
 ): void {
+  const { base } = plan;
   const problem = `the log cannot be replayed on database "${name}" from the copy at entry ${base.index}: ${reason}`;
-  search.differs ??= new ReplayDiffers(problem);
+  search.differs ??= replayFailure(problem, plan);
   search.failedReplays += 1;
   if (search.failedReplays >= FAILED_REPLAYS_MAX) throw search.differs;
   damage.set(baseFolder(base), problem);
+}
+
+/** Builds the error for a failed replay. It names the damaged copies, because one of them may have made that replay necessary. */
+function replayFailure(problem: string, { copies: { damaged } }: RestorePlan): ReplayDiffers {
+  const also = damaged.length === 0 ? "" : `. The archive also has damage: ${damaged.join("; ")}`;
+  return new ReplayDiffers(problem + also);
 }
 
 /**
@@ -464,7 +475,7 @@ async function replayPlan(
       (await replay.describe(options.database)).checkedIndex === null
     ) {
       const { index, node } = plan.base;
-      search.differs ??= error;
+      search.differs ??= replayFailure(error.message, plan);
       const problem = `node ${node}'s copy at entry ${index} produces results that differ from the cluster's`;
       damage.set(baseFolder(plan.base), problem);
       return null;

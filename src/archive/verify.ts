@@ -1,5 +1,6 @@
 /** Verifies an archive by reading every object and replaying the log, and works out what can be restored despite any damage. */
 
+import type { ReplayOutage } from "../engine/import-export/replay-client.ts";
 import { isStagingName } from "../model/databases.ts";
 import { BalsaError } from "../model/errors.ts";
 import type { KnownExtension } from "../model/extension.ts";
@@ -140,10 +141,15 @@ async function replayAll(
     else unrestorable[at] = { ...before, last: found.last };
   };
   for (const { first, last } of parts.flatMap(rangesOfCopies)) {
+    /** For each database, the first entry that none of its failed replays has reached. */
+    const failsFrom = new Map<number, LogIndex>();
     const events = {
       planned() {},
       fetched: () => options.progress(first),
       replayed: options.progress,
+      failed({ id, first: index }: ReplayOutage) {
+        failsFrom.set(id, Math.max(index, failsFrom.get(id) ?? 0));
+      },
     };
     const restore = (index: LogIndex, database?: string, databaseId?: number) =>
       restoreDatabase(archive, {
@@ -169,8 +175,12 @@ async function replayAll(
         alone instanceof BalsaError
           ? alone.message
           : [...all.lost, ...(alone ?? all).damaged].find((one) => one.id === id)?.reason;
-      if (reason !== undefined)
-        add({ database: name, first: Math.max(first, outage.first), last: outage.last, reason });
+      if (reason === undefined) continue;
+      // The replay from an older copy may fail only later, in which case the points before that can be restored.
+      const [start, later] = [Math.max(first, outage.first), failsFrom.get(id) ?? 0];
+      const before = later > start ? await restore(later - 1, name, id) : null;
+      const isLater = !(before instanceof BalsaError) && before?.damaged.length === 0;
+      add({ database: name, first: isLater ? later : start, last: outage.last, reason });
     }
   }
   return { unrestorable, unreplayed };

@@ -2,6 +2,7 @@
 
 import { constants, gunzipSync } from "node:zlib";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
+import type { Archive } from "../../src/archive/archive.ts";
 import { removeExpired } from "../../src/archive/archiver/retention.ts";
 import { baseFolder } from "../../src/archive/base-copy.ts";
 import { change, on } from "../engine/support/named-harness.ts";
@@ -131,6 +132,31 @@ test("base copies with missing parts do not displace the last complete copies", 
   }
   await removeExpired(cluster.archive, -10 * DAY_MS);
   expect((await cluster.restore({ kind: "index", index: 2 })).digest).toBe(cluster.digests.get(2));
+});
+
+const damaged = (id: number, isIncomplete = false) => ({
+  id,
+  check: { kind: "damaged", isIncomplete },
+});
+/** These databases are whole but damaged in every copy, which holds nothing back. */
+const HUNDRED = Array.from({ length: 100 }, (_, id) => damaged(id));
+
+test.each([
+  [
+    "intact copy of a database that a manifest has no room for",
+    HUNDRED,
+    [...HUNDRED, damaged(100)],
+  ],
+  ["whole copy of a database that no copy has intact", [damaged(1)], [damaged(1, true)]],
+])("retention keeps the last %s", async (_, inFirstTwo, inLater) => {
+  await days(4);
+  const before = await indexes();
+  vi.spyOn(cluster.archive, "openBase").mockImplementation(({ index }) => {
+    const parts = before.indexOf(index) < 2 ? inFirstTwo : inLater;
+    return { damaged: async () => parts } as ReturnType<Archive["openBase"]>;
+  });
+  await removeExpired(cluster.archive, 1);
+  expect(await indexes()).toEqual(before.slice(1));
 });
 
 test("nothing is removed from an archive that two clusters have used", async () => {

@@ -726,18 +726,62 @@ test("one database is restored after a verdict on an entry of a dropped one", as
   expectRestored((await cluster.restore(LATEST, { database: "a" })).path, ["a"]);
 });
 
-test("retention keeps the last intact copy of a database that a manifest has no room for", async () => {
-  for (let day = 0; day < 5; day += 1) await archiveDay();
-  const bases = await cluster.bases();
-  // The first hundred databases have no intact copy at all, which holds nothing back.
-  const hundred = Array.from({ length: 100 }, (_, id) => ({ id }));
-  const open = vi.spyOn(cluster.archive, "openBase").mockImplementation(({ index }) => {
-    const parts = index > (bases[1]?.index ?? 0) ? [...hundred, { id: 100 }] : hundred;
-    return { damaged: async () => parts } as ReturnType<Archive["openBase"]>;
-  });
-  await removeExpired(cluster.archive, 1);
-  open.mockRestore();
-  expect(await cluster.bases()).toEqual(bases.slice(1));
+/** Corrupts the piece that lists a copy's databases, without changing its size. */
+function corruptList(base: BaseManifest): void {
+  const piece = pieceName(base.pieceEnds.length);
+  const path = join(cluster.dir, CLUSTER, "base", baseFolder(base), piece);
+  writeFileSync(path, readFileSync(path).fill(1, 20, 40));
+}
+
+test("a copy whose list of damaged databases is corrupt is replaced, and retention does not rely on it", async () => {
+  for (let day = 0; day < 3; day += 1) await archiveDay();
+  const [, previous, base] = (await cluster.bases()) as [BaseManifest, BaseManifest, BaseManifest];
+  // The list is read only if the manifest is full.
+  const marked = Array(100).fill({ ...base.main, check: { kind: "damaged", reason: "a test" } });
+  await cluster.archive.putManifest({ ...base, marked });
+  corruptList(base);
+  cluster.node(1).restart();
+  await cluster.pass(3_000);
+  expect([cluster.node(1).problems, (await cluster.bases()).length]).toEqual(["", 4]);
+
+  const oldestKept = async () => {
+    await removeExpired(cluster.archive, -10 * DAY_MS);
+    return (await cluster.bases())[0]?.index;
+  };
+  expect(await oldestKept()).toBe(previous.index);
+  await archiveDay();
+  expect(await oldestKept()).toBeGreaterThan(base.index);
+});
+
+test("if a repair follows a copy that marks the database, verify lists only the points after the repair", async () => {
+  for (const spoiled of [undefined, "bad"]) await archiveDay(spoiled);
+  const { writer } = cluster;
+  const before = writer.log.length;
+  writer.core.close();
+  writer.reopen(openFaultyCore);
+  writer.core.quarantine([{ id: idOf("bad"), cause: "changed", reason: "a test" }]);
+  writer.execute(encodeCatalogChange({ verb: "repair", name: "bad" }));
+  const expected = { database: "bad", first: before + 1, last: write("a") };
+  await cluster.pass(3_000);
+  expect((await cluster.verify()).unrestorable).toMatchObject([expected]);
+  await cluster.restore({ kind: "index", index: before }, { database: "bad" });
+
+  // The outage now ends before the archive does.
+  change(writer, "drop", "bad");
+  write("a");
+  await cluster.pass(3_000);
+  expect((await cluster.verify()).unrestorable).toMatchObject([expected]);
+});
+
+test("if the replay from an older copy fails, the error also names the damaged object of the newer copy", async () => {
+  await archiveDay();
+  const fatal = write("bad");
+  await archiveDay();
+  const base = (await cluster.bases()).at(-1) as BaseManifest;
+  corruptList(base);
+  await expect(
+    cluster.restore(LATEST, { database: "bad", worker: crashingAt(fatal) }),
+  ).rejects.toThrow(new RegExp(`crashes the replay.*${baseFolder(base)}/ cannot be used`));
 });
 
 test("the sources that identify a seed name each copy used, and do not depend on the speed of the machine", async () => {

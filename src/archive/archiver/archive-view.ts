@@ -10,7 +10,7 @@ import type { Archive, ForkMark } from "../archive.ts";
 import { type BaseManifest, baseFolder } from "../base-copy.ts";
 import { listCopies, requireReadable } from "../coverage.ts";
 import { LOG_OBJECT_ENTRIES_MAX, type LogRange } from "../log-object.ts";
-import { readUsableLog } from "../log-reader.ts";
+import { type KnownDamage, readUsableLog } from "../log-reader.ts";
 import { type ArchiveGap, EntryRanges, planCoverage } from "../planner.ts";
 import { entryChecksum, hasSameEntries, type ReadableLog } from "./node-log.ts";
 
@@ -151,16 +151,20 @@ export class ArchiveView {
     this.agreedFrom = this.copies.base?.index ?? 1;
   }
 
-  async #listCopies(from: BaseManifest | null): Promise<Copies> {
-    const copies = await listCopies(this.archive, new Map(), from);
+  async #listCopies(from: BaseManifest | null, damage: KnownDamage = new Map()): Promise<Copies> {
+    const copies = await listCopies(this.archive, damage, from);
     const { complete, indexes, forks, lastKey } = copies;
     const base = complete.at(-1) ?? null;
     requireReadable(copies, base?.index);
     const isDamaged = (indexes.at(-1) ?? 0) > (base?.index ?? 0);
     // The first copy declares all earlier entries as missing, but that is not a gap.
     const gaps = complete.slice(1).filter(({ missing }) => missing !== null).length;
-    const parts = base === null ? [] : await this.archive.openBase(base).damaged();
-    const damaged = new Map(parts.map(({ name, id }) => [name, id]));
+    const parts = base === null ? [] : await this.archive.damagedDatabases(base);
+    if (base !== null && parts === null) {
+      damage.set(baseFolder(base), "its list of databases is damaged");
+      return this.#listCopies(from, damage);
+    }
+    const damaged = new Map(parts?.map(({ name, id }) => [name, id]));
     return { base, isDamaged, lastKey, forks, gaps, damaged };
   }
 

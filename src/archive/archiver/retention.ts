@@ -39,18 +39,26 @@ async function firstToKeep(
 
 /**
  * Returns the position of the oldest copy that a restore from the last one needs. A database that is damaged in the last copy
- * is restored from the newest one that has it intact, if there is any.
+ * is restored from the newest one that has it intact. Failing that, `--keep-damaged` uses the newest one that has it whole.
  */
 async function oldestSource(archive: Archive, bases: readonly BaseManifest[]): Promise<number> {
-  let oldest = bases.length - 1;
+  let oldest = 0;
   let lacking: number[] | null = null;
+  const newestWhole = new Map<number, number>();
   for (const [at, base] of [...bases.entries()].reverse()) {
-    const damaged = new Set((await archive.openBase(base).damaged()).map(({ id }) => id));
-    lacking ??= [...damaged];
-    if (lacking.some((id) => !damaged.has(id))) oldest = at;
-    lacking = lacking.filter((id) => damaged.has(id));
+    const parts = await archive.damagedDatabases(base);
+    // A restore skips this copy too.
+    if (parts === null) continue;
+    const damaged = new Set(parts.map(({ id }) => id));
+    if (lacking === null || lacking.some((id) => !damaged.has(id))) oldest = at;
+    lacking = (lacking ?? [...damaged]).filter((id) => damaged.has(id));
     if (lacking.length === 0) break;
+    for (const { id, check } of parts) {
+      const isWhole = check.kind === "damaged" && check.isIncomplete !== true;
+      if (isWhole && !newestWhole.has(id)) newestWhole.set(id, at);
+    }
   }
+  for (const id of lacking ?? []) oldest = Math.min(oldest, newestWhole.get(id) ?? oldest);
   return oldest;
 }
 
