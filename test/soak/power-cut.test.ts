@@ -32,6 +32,7 @@ async function cutAgainAndAgain(
   await load.readAll();
   load.expectLinearizable();
   await cluster.caughtUp();
+  cluster.requireNoQuarantine();
   const [first, ...others] = await cluster.contents();
   for (const other of others) expect(other).toBe(first);
 }
@@ -71,7 +72,7 @@ describe("a power cut", { tags: ["power-cut"], timeout: 600_000 }, () => {
         directConnections: true,
       });
       await expect(cutAgainAndAgain([cut], 10_000)).rejects.toThrow(
-        /no leader was elected|not linearizable|ended by itself|has halted|no such table/,
+        /no leader was elected|not linearizable|ended by itself|has halted|no such table|quarantined/,
       );
     },
   );

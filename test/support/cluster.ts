@@ -210,6 +210,14 @@ export class FaultCluster {
     return readFileSync(join(this.#cluster.dir, `node${id}.log`), "utf8");
   }
 
+  /** Throws if a node has lost a database, which a repair from another node would hide. */
+  requireNoQuarantine(): void {
+    for (const id of this.ids) {
+      const line = /.*quarantined a database.*/.exec(this.logOf(id))?.[0];
+      if (line !== undefined) throw new Error(line);
+    }
+  }
+
   /** Prints the tail of each node's log if the test failed, and then stops everything. Call this in `afterEach`. */
   async finish({ task }: TestContext): Promise<void> {
     if (task.result?.state === "fail") process.stderr.write(`${this.logs()}\n`);
