@@ -102,7 +102,6 @@ export class ProcessEngine implements Engine, Compactor {
   #pinnedSinceMs: number | null = null;
   /** The size of the named databases, which the writer reports every second. */
   #namedBytes = 0;
-  #hadNamed = false;
 
   constructor(options: ProcessEngineOptions) {
     this.#supply = new ChildSupply(supplyOptions(options));
@@ -256,8 +255,7 @@ export class ProcessEngine implements Engine, Compactor {
       spaceUsed: (bytes) => events.spaceUsed(bytes),
       namedBytes: (bytes) => {
         this.#namedBytes = bytes;
-        this.#hadNamed ||= bytes > 0;
-        if (this.#hadNamed) this.#pool.closeDropped();
+        this.#pool.closeDropped();
       },
       proceduresLoaded: (error) => {
         if (error !== null) this.#proceduresFailed?.(error);

@@ -450,7 +450,7 @@ describe("faults", () => {
     leader.core.close();
     await compactAll(inlineWorker(), leader.path, `${leader.path}.copy`);
     leader.reopen();
-    expect(leader.core.namedUsage().diskBytes).toBeLessThan(100_000);
+    expect(leader.core.namedUsage()?.diskBytes).toBeLessThan(100_000);
     leader.run("INSERT INTO t VALUES (3)", [], on("a"));
     leader.commit();
     expect(rowids().sort()).toEqual([3, 4]);

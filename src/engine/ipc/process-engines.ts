@@ -39,7 +39,8 @@ export interface WriterEngine {
   readonly health?: DatabaseHealth;
   /** If set, it is called like `WriterEvents.using`. */
   trace?: ((id: number) => void) | null;
-  namedUsage?(): NamedUsage;
+  /** Returns undefined if the node has never had a named database. */
+  namedUsage?(): NamedUsage | undefined;
   quarantine?(requests: readonly QuarantineRequest[], lastIndex?: LogIndex): void;
   repair?(job: RepairJob): void;
   execute(job: ExecuteJob, delayMs?: () => number): ExecuteOutcome;

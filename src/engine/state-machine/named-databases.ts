@@ -189,7 +189,8 @@ export class NamedDatabases {
     return [...this.#floors.keys()].some((id) => !this.#synced.has(id));
   }
 
-  usage(): NamedUsage {
+  usage(): NamedUsage | undefined {
+    if (!existsSync(this.#dir)) return undefined;
     let diskBytes = this.#closed.totalBytes;
     for (const id of this.#open.keys()) if (!isMainId(id)) diskBytes += stampOf(this.#path(id))[0];
     return { diskBytes, memoryBytes: this.#openCount * OPEN_BYTES };

@@ -580,7 +580,7 @@ export class StateMachine {
     return this.#named.hasUnsynced;
   }
 
-  namedUsage(): NamedUsage {
+  namedUsage(): NamedUsage | undefined {
     return this.#named.usage();
   }
 

@@ -178,6 +178,8 @@ class WriterLoop {
   /** The health that was last sent to the node. Null until the node has passed on the quarantines of earlier writers. */
   #health: DatabaseHealth | undefined | null = null;
   #traceUntilMs = 0;
+  /** The size of main that was last sent to the node. */
+  #usedBytes: number | undefined;
 
   constructor(
     { walBytesMax }: ChildArguments,
@@ -306,10 +308,13 @@ class WriterLoop {
     this.#channel.send(FROM_WRITER.health, 0, encodeJson(health));
   }
 
+  /** Sends only what is needed, because any frame wakes an idle node. */
   #sendSpaceUsed(): void {
     const bytes = this.#engine.space?.usedBytes();
-    if (bytes !== undefined) this.#channel.send(FROM_WRITER.spaceUsed, 0, encodeJson(bytes));
+    if (bytes !== this.#usedBytes) this.#channel.send(FROM_WRITER.spaceUsed, 0, encodeJson(bytes));
+    this.#usedBytes = bytes;
     const named = this.#engine.namedUsage?.();
+    // Each of these reports also makes the readers close the files of dropped databases.
     if (named !== undefined) this.#channel.send(FROM_WRITER.namedUsage, 0, encodeJson(named));
   }
 
