@@ -26,7 +26,7 @@ import { FaultAtlas } from "./fault-atlas.ts";
 import { SimFetcher } from "./fetcher.ts";
 import { type Host, type Life, LiveView } from "./host.ts";
 import { SimNetwork, type SimTransport } from "./network.ts";
-import { intended, withVotesToCome } from "./possible-configurations.ts";
+import { withIntents, withVotesToCome } from "./possible-configurations.ts";
 import { Prng } from "./prng.ts";
 import { Scheduler } from "./scheduler.ts";
 import { openSimLog, worstCase } from "./sim-log.ts";
@@ -198,9 +198,8 @@ export class World {
       const after = next(configuration, index, payload);
       return after === null ? [] : [after];
     });
-    let all: Configuration[] = [configuration, ...before, ...possible].flatMap(withVotesToCome);
-    for (const steps of this.intents) all = all.flatMap((one) => [one, ...intended(one, steps)]);
-    return all;
+    const all = [configuration, ...before, ...possible].flatMap(withVotesToCome);
+    return all.flatMap((one) => withIntents(one, this.intents));
   }
 
   // --- processes ----------------------------------------------------------------------------------------------

@@ -28,6 +28,8 @@ export const FAILED_SEEDS = {
     848485856,
     // After a repair, the new writer was sent entries that its snapshot already contained.
     216362397,
+    // The simulator took exponential time in the number of pending membership changes.
+    2857960,
   ],
   databases: [
     // A commit without entries advanced a file's index, which a power cut then took back.
