@@ -27,7 +27,8 @@ const CALL = { session: 0, sequence: 0, acknowledgedThrough: 0, user: "", timeou
 const BEGIN: BeginCall = {
   ...CALL,
   batch: INSERT,
-  idleMs: 0,
+  // This client abandons its transaction if the node is paused, and the default timeout is longer than a run.
+  idleMs: 2_000,
   totalMs: 0,
   readOnly: false,
   consistency: "linearizable",

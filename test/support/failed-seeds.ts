@@ -30,6 +30,8 @@ export const FAILED_SEEDS = {
     216362397,
     // The simulator took exponential time in the number of pending membership changes.
     2857960,
+    // A simulated client left a transaction open on a paused node.
+    2858912, 2860092,
   ],
   databases: [
     // A commit without entries advanced a file's index, which a power cut then took back.
