@@ -53,11 +53,12 @@ let leader: FakeConnection;
 let a: FakeConnection;
 let b: FakeConnection;
 let spreader: ReadSpreader;
+let router: { leaderConnection: FakeConnection | null; isOnlyNode: boolean; followers(): unknown };
 
 beforeEach(() => {
   vi.useFakeTimers();
   [leader, a, b] = [new FakeConnection("leader"), new FakeConnection("a"), new FakeConnection("b")];
-  const router = { leaderConnection: leader, isOnlyNode: false, followers: () => [a, b] };
+  router = { leaderConnection: leader, isOnlyNode: false, followers: () => [a, b] };
   spreader = new ReadSpreader(router as unknown as Router, send);
 });
 afterEach(() => void vi.useRealTimers());
@@ -91,6 +92,24 @@ test("reads stay on the leader, and no node is probed, until the leader returns 
   expect(a.probes + b.probes).toBe(0);
   makeLeaderBusy();
   expect(fourReads()).toEqual(["a", "a", "b", "b"]);
+});
+
+test("a read that reaches a busy leader before the client knows the leader moves to a follower", () => {
+  router.leaderConnection = null;
+  const call = read();
+  expect(call.maxWaitMs).toBeDefined();
+  router.leaderConnection = leader;
+  refuse(call, BUSY);
+  vi.advanceTimersByTime(1);
+  refuse(call, BUSY);
+  expect(nodeOf(call)).not.toBe(leader);
+});
+
+test.for([BUSY, BEHIND])("without a leader, a read is returned only once: $message", (why) => {
+  router.leaderConnection = null;
+  const call = read();
+  expect(refuse(call, why)).toBe(true);
+  expect(call.maxWaitMs).toBeUndefined();
 });
 
 test("reads go back to the leader and the probes stop once the leader is no longer busy", () => {

@@ -38,6 +38,8 @@ export abstract class ReadCall extends Call {
   maxWaitMs: number | undefined = undefined;
   /** Whether the current attempt went to a follower because the leader is busy. */
   isSpread = false;
+  /** Whether a node has returned an earlier attempt. */
+  wasReturned = false;
   #columns: readonly string[] | null = null;
   #firstChunk: Uint8Array | null = null;
   #types: readonly (string | null)[] | null = null;

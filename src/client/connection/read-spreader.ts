@@ -62,9 +62,11 @@ export class ReadSpreader {
   route(call: ReadCall, routed: Connection | null): Connection | null {
     call.maxWaitMs = undefined;
     call.isSpread = false;
-    if (routed === null || routed !== this.#router.leaderConnection) return routed;
-    if (!call.isMovable || call.deadlineMs < DEADLINE_MS_MIN || this.#router.isOnlyNode)
-      return routed;
+    if (routed === null || !call.isMovable || call.deadlineMs < DEADLINE_MS_MIN) return routed;
+    const leader = this.#router.leaderConnection;
+    // The node may be a busy leader. The client has its status by the time that it returns the read.
+    if (leader === null && !call.wasReturned) call.maxWaitMs = WAIT_MS;
+    if (routed !== leader || this.#router.isOnlyNode) return routed;
     call.maxWaitMs = WAIT_MS;
     if (!this.#isProbing) return routed;
     const now = performance.now();
@@ -81,10 +83,13 @@ export class ReadSpreader {
   refused(call: ReadCall, { code, facts }: Failure, from: string): boolean {
     const isBusy = facts["waitedFor"] === "reader";
     const isFinal = isBalsaCode(code) ? REQUEST_ERRORS.has(code) : !isFault(code);
-    if (!isBusy && (isFinal || !call.isSpread)) return false;
+    if (facts["waitedFor"] === undefined && (isFinal || !call.isSpread)) return false;
     const now = performance.now();
-    if (!call.isSpread) this.#leaderIsBusy(now, now - call.startedAt);
-    else this.#skip(from, isBusy ? now + FOLLOWER_BUSY_MS : null);
+    if (call.isSpread) this.#skip(from, isBusy ? now + FOLLOWER_BUSY_MS : null);
+    else if (isBusy) this.#leaderIsBusy(now, now - call.startedAt);
+    // The router handles a leader that has been deposed.
+    else if (from === this.#router.leaderConnection?.address) return false;
+    call.wasReturned = true;
     call.restart();
     this.#resend(call);
     return true;
