@@ -392,6 +392,21 @@ describe.each(["a", "main"])("the database %s on the leader", (name) => {
     return leader;
   }
 
+  test("a change by another program right after a repair is found, although a reader has the file open", () => {
+    const { leader } = pair(name);
+    leader.reopen(openFaultyCore);
+    readersOf(leader.path).read(name);
+    for (const version of [1, 2]) {
+      const change = `user_version = ${version}`;
+      withDatabaseFile(fileOf(leader.path, name), {}, (other) => other.pragma(change));
+      leader.core.detectChange();
+      expect(causes(leader.core)).toEqual([`${name} changed`]);
+      repairByAdmin(leader);
+      leader.commit();
+      expect(causes(leader.core)).toEqual([]);
+    }
+  });
+
   test("a write that finds corruption does not disturb the open transactions of other databases", () => {
     const leader = withCorruptIndex();
     leader.run(INSERT, [1], on("b"));
