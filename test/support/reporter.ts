@@ -1,6 +1,6 @@
 /**
  * Fails the run if a test is retried, or skipped for a reason not in allowed-skips.ts.
- * Prints the slowest files, and `N passed, N failed` last.
+ * Prints the slowest files, the failed tests, and `N passed, N failed` last.
  */
 
 import type { Reporter, TestCase, TestModule, Vitest } from "vitest/node";
@@ -44,7 +44,11 @@ export default class SkipReporter implements Reporter {
     const failed = Math.max(tests.length - passed - allowed, failedFiles) + unhandledErrors.length;
     if (failed > 0) process.exitCode = 1;
     const counts = `${passed} passed, ${failed} failed${allowed > 0 ? `, ${allowed} skipped` : ""}`;
-    this.#summary = [...(modules.length > 1 ? slowest(modules) : []), counts].join("\n");
+    const failures = withState("failed").map(
+      ({ module, fullName }) => `failed: ${module.relativeModuleId} > ${fullName}`,
+    );
+    const files = modules.length > 1 ? slowest(modules) : [];
+    this.#summary = [...files, ...failures, counts].join("\n");
   }
 }
 
