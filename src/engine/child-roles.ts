@@ -40,10 +40,11 @@ switch (given.role) {
     await runWriter(given, {
       loadProcedures: code && loadProcedures,
       takeLock: (onSlow) => takeWriterLock(given.dir, given.lockWaitMs, onSlow),
-      open: (applying) =>
+      open: (applying, watch) =>
         new StateMachine({
           ...given,
           applying,
+          watch,
           path,
           procedures: () => procedures,
           takeStamps: () => seal.takeStamps(),

@@ -22,7 +22,7 @@ import type {
 } from "../ports/snapshot.ts";
 import type { EntryId } from "../raft/entry.ts";
 import { fileSize } from "../std/files.ts";
-import { repairedName } from "../wire/catalog-codec.ts";
+import { catalogChangeOf } from "../wire/catalog-codec.ts";
 import { readCommitTime } from "../wire/log-codec.ts";
 import { FileSeal } from "./data-dir/clean-shutdown-seal.ts";
 import { totalBytes } from "./data-dir/file-stamps.ts";
@@ -82,7 +82,7 @@ const SNAPSHOT_TASK_MS_MAX = 3_600_000;
 /** Runs SQLite in child processes. The writer starts first, and the readers start once it is ready. */
 export class ProcessEngine implements Engine, Compactor {
   readonly verdicts = verdictCodec;
-  readonly repairedName = repairedName;
+  readonly catalogChangeOf = catalogChangeOf;
   readonly readCommitTime = readCommitTime;
   readonly contents = contentCodec;
   readonly #supply: ChildSupply;

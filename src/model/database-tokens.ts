@@ -41,13 +41,10 @@ export function outsideDatabase(database: string): Failure {
   return failure("PERMISSION_DENIED", message, "not-applied", { database });
 }
 
-/** Builds the failure for a write or a transaction that has exceeded `DATABASE_TOKEN_MS`. */
-export function tokenTimeout(
-  code: "DEADLINE_EXCEEDED" | "TRANSACTION_TIMEOUT",
-  what: string,
-): Failure {
-  const limit = `a token that is limited to one database may hold the writer for ${DATABASE_TOKEN_MS} ms`;
-  const message = `${what}: ${limit}; split the work, or use a user's token`;
-  const facts = { limit: "databaseTokenMs", value: `${DATABASE_TOKEN_MS}` };
-  return failure(code, message, "not-applied", facts);
+/** Builds the failure for a write, or the statements of a transaction, that have exceeded their time limit. */
+export function writeTimeout(limitMs: number): Failure {
+  const limit = `a write or the statements of a transaction may run for ${limitMs} ms in this database (writeMs)`;
+  const message = `the write was stopped: ${limit}; split the work, or ask an administrator to raise the limit`;
+  const facts = { limit: "writeMs", value: `${limitMs}` };
+  return failure("DEADLINE_EXCEEDED", message, "not-applied", facts);
 }

@@ -13,7 +13,7 @@ export type WriteAction =
   /** Resolves the transaction with this session and sequence number. If it has not been committed, it never will be. */
   | { readonly kind: "resolveTransaction" }
   /**
-   * Opens an interactive transaction, during which the writer receives only that transaction's steps. `batch` is the first
+   * Opens an interactive transaction, during which its database receives only that transaction's steps. `batch` is the first
    * step, or empty. The result is that step's result, or empty if the step must be resent separately, as after a failure.
    */
   | { readonly kind: "begin"; readonly batch: Uint8Array }
@@ -23,6 +23,12 @@ export type WriteAction =
 export type StepAction =
   | { readonly kind: "run"; readonly batch: Uint8Array }
   | { readonly kind: "savepoint" | "release" | "rollbackTo" | "commit" | "rollback" };
+
+const STEPS = new Set(["run", "savepoint", "release", "rollbackTo", "commit", "rollback"]);
+
+export function isStep(action: WriteAction): action is StepAction {
+  return STEPS.has(action.kind);
+}
 
 /** Returns the size of the action's batch in bytes, or 0 if it has none. */
 export function batchBytes(action: WriteAction): number {

@@ -3,6 +3,7 @@
  * from the queues that hold them (docs/decisions/activity.md).
  */
 
+import { databaseOfUser } from "../model/database-tokens.ts";
 import { type Problem, problem } from "../model/problems.ts";
 import { ANONYMOUS } from "../model/users.ts";
 import type { ActiveRequest } from "../ports/activity.ts";
@@ -23,7 +24,7 @@ const BLOCKED_MS = 5_000;
 export interface NodeActivityParts {
   readonly id: NodeId;
   readonly environment: Environment;
-  readonly writer: Pick<WriterLeader, "holder" | "requests">;
+  readonly writer: Pick<WriterLeader, "holders" | "blockerOf" | "requests">;
   readonly proposals: Pick<Proposals, "requests">;
   readonly gate: Pick<ReadGate, "waiters">;
   readonly readers: Readers;
@@ -65,8 +66,13 @@ export class NodeActivity {
   }
 
   problems(): Problem[] {
-    const holder = this.#parts.writer.holder();
-    if (holder === null || holder.request.isOver || holder.heldMs < BLOCKED_MS) return [];
+    const [holder] = this.#parts.writer
+      .holders()
+      .filter(({ request, heldMs }) => !request.isOver && heldMs >= BLOCKED_MS)
+      // A tenant's transaction blocks only that tenant, and must not be able to raise an alert.
+      .filter(({ request }) => !("openedAtMs" in request && databaseOfUser(request.call.user)))
+      .sort((one, other) => other.heldMs - one.heldMs);
+    if (holder === undefined) return [];
     const id = this.idOf(holder.request);
     const message = `writes on node ${this.#parts.id} are blocked: ${describeHolder(id, holder)}`;
     const fix = `run balsa activity to see the request's user, client and SQL, and stop it with balsa cancel ${id}`;
@@ -80,16 +86,17 @@ export class NodeActivity {
   #writes(): Map<Listable, Position> {
     const { writer, proposals } = this.#parts;
     const found = new Map<Listable, Position>();
-    const holder = writer.holder();
-    const blockedBy = holder === null ? null : this.idOf(holder.request);
-    for (const request of writer.requests()) {
-      if (request !== holder?.request)
-        found.set(request, { state: "waiting", blocks: 0, blockedBy });
+    const holders = writer.holders().filter(({ request }) => !request.isOver);
+    const states = new Map(holders.map(({ request, state }) => [request, state]));
+    const blocks = new Map<Listable | null, number>();
+    for (const request of new Set([...writer.requests(), ...states.keys()])) {
+      const state = states.get(request) ?? "waiting";
+      const blocker = state === "waiting" ? writer.blockerOf(request) : null;
+      blocks.set(blocker, (blocks.get(blocker) ?? 0) + 1);
+      found.set(request, { state, blocks: 0, blockedBy: blocker && this.idOf(blocker) });
     }
-    if (holder !== null && !holder.request.isOver) {
-      const state = holder.isIdle ? "idle" : "running";
-      found.set(holder.request, { state, blocks: found.size, blockedBy: null });
-    }
+    for (const [request, position] of found)
+      found.set(request, { ...position, blocks: blocks.get(request) ?? 0 });
     for (const request of proposals.requests()) {
       const whole = request.transaction ?? request;
       // A failed step may also be waiting for a majority while its transaction is still open.

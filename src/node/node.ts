@@ -148,10 +148,8 @@ export class Node implements NodeService {
       refuseWrite: () => this.#refuseWrite(),
       refuseRead,
       explain,
-      refuseRepair: (batch) => {
-        const name = engine.repairedName(batch);
-        return name === null ? null : this.#repairs.databases.refuseRepair(name);
-      },
+      engine,
+      refuseRepair: (name) => this.#repairs.databases.refuseRepair(name),
     });
     const reading = { id, environment, gate: this.#gate, driver: this.#driver, refuseRead };
     this.#watches = new Watches(reading);

@@ -5,12 +5,12 @@ import type { Quarantine, QuarantineRequest } from "../model/quarantine.ts";
 import type { ClusterSettings } from "../model/settings.ts";
 import type { WriteAction } from "../model/write-action.ts";
 import type { Configuration, Entry, EntryId, LogIndex } from "../raft/entry.ts";
-import type { WriteContext } from "../wire/generated/messages.ts";
+import type { CatalogChange, WriteContext } from "../wire/generated/messages.ts";
 
 export interface ExecuteJob extends WriteContext {
   readonly id: number;
   readonly action: WriteAction;
-  /** Whether a COMMIT of earlier requests may arrive while this job's transaction is open. Only the node decides this. */
+  /** Whether this step of a transaction may be returned with `needsCommit`, because earlier writes may be uncommitted. */
   readonly isEarly?: boolean;
 }
 
@@ -29,8 +29,15 @@ export type ExecuteOutcome =
   | { readonly kind: "provisional"; readonly result: Uint8Array }
   /** The request was refused or failed without any effect. An SQLite error may depend on uncommitted data. */
   | { readonly kind: "failure"; readonly failure: Failure }
-  /** The request failed and rolled back the whole open transaction (INSERT OR ROLLBACK), so the writer must be replaced. */
-  | { readonly kind: "broken"; readonly failure: Failure }
+  /**
+   * The request failed and rolled back its database's whole SQLite transaction (INSERT OR ROLLBACK). With the scope `database`,
+   * the writer has restored the earlier writes. Otherwise it must be replaced.
+   */
+  | { readonly kind: "broken"; readonly failure: Failure; readonly scope?: "database" | "writer" }
+  /** The request was stopped by `Writer.interrupt`. It had no effect, and its interactive transaction has been rolled back. */
+  | { readonly kind: "interrupted" }
+  /** The step was not executed, and its interactive transaction has been rolled back. */
+  | { readonly kind: "aborted"; readonly failure: Failure }
   /** The batch was not executed, and must be resent between transactions with `foreignKeys: false`. */
   | { readonly kind: "needsOwnTransaction" }
   /** The request was not executed, and must be resent once the earlier writes have been committed. */
@@ -168,13 +175,17 @@ export interface WriterEvents {
 export interface Writer {
   /** A lower bound on the CPU time, in milliseconds, that the writer has spent on the job that it is executing. */
   readonly busyMs: number;
+  /** The time limit of that job in its database, and what its transaction has used before it. It is known only for slow jobs. */
+  readonly timeLimit?: { readonly limitMs: number; readonly usedMs: number } | undefined;
+  /** Tries to stop a job if it is running. Its outcome is then `interrupted`. */
+  interrupt?(id: number): void;
   /** In leader mode, executes the job in the open transaction, opening one if necessary. */
   execute(job: ExecuteJob): void;
   /** In follower mode, applies and commits entries as one transaction. Must not be called while a leader transaction is open. */
   apply(entries: readonly Entry[]): void;
   /**
-   * In leader mode, commits the open transaction, which contains the log entries up to `last`. An open interactive transaction
-   * stays open, because its steps (which were all short) are re-executed.
+   * In leader mode, commits the open transaction, which contains the log entries up to `last`. Interactive transactions stay
+   * open. One whose database has such entries is re-executed; its steps were all short.
    */
   commit(last: EntryId): void;
   /** Replays entries that databases have lost. Start without entries, and continue as `recovered` asks. */
@@ -271,8 +282,8 @@ export interface Engine {
   install(mark: EntryId, done: (error: Error | null) => void): void;
   /** Like `install`, but keeps the log, in which this entry must be durable. After a crash, the swap is completed at startup. */
   exchange(mark: EntryId, done: (error: Error | null) => void): void;
-  /** Returns the database that an encoded batch repairs, or null if it does anything else. */
-  readonly repairedName: (batch: Uint8Array) => string | null;
+  /** Decodes a batch that changes the catalog. Returns null for any other. */
+  readonly catalogChangeOf: (batch: Uint8Array) => CatalogChange | null;
   /** Encoding of verdicts in the log. */
   readonly verdicts: VerdictCodec;
   /** Encoding of content checks in the log. */

@@ -32,12 +32,11 @@ export function decodeCatalogChange(batch: Uint8Array): CatalogChange {
   );
 }
 
-/** Returns the database that an encoded balsa.v1.Batch repairs, or null if it does anything else or is malformed. */
-export function repairedName(batch: Uint8Array): string | null {
+/** Returns the change in an encoded balsa.v1.Batch, or null if the batch does anything else or is malformed. */
+export function catalogChangeOf(batch: Uint8Array): CatalogChange | null {
   if (!isCatalogChange(batch)) return null;
   try {
-    const { verb, name } = decodeCatalogChange(batch);
-    return verb === "repair" ? name : null;
+    return decodeCatalogChange(batch);
   } catch {
     return null;
   }

@@ -425,7 +425,7 @@ describe.each(["a", "main"])("the database %s on the leader", (name) => {
     const leader = withCorruptIndex();
     leader.run(INSERT, [7], on(name));
     expect(leader.batch([{ sql: DELETE }], on(name)).kind).toBe("broken");
-    expect(() => leader.commit()).toThrow("has failed in the open transaction");
+    expect(() => leader.commit()).toThrow("the transaction was lost");
     const { quarantined } = leader.core.health;
     leader.core.close();
     leader.core = openFaultyCore({ path: leader.path });

@@ -502,11 +502,9 @@ test("followers have the same content after random transactions", () => {
             outcome = runTransaction(leader, request, steps, end);
           }
           const { kind } = outcome;
-          if (kind === "needsOwnTransaction" || kind === "provisional" || kind === "needsCommit") {
-            throw new Error("no setting is among them");
-          }
-          seen[kind] += 1;
-          if (outcome.kind === "broken") leader.reopen();
+          expect(seen).toHaveProperty(kind);
+          seen[kind as keyof typeof seen] += 1;
+          if (outcome.kind === "broken" && outcome.scope !== "database") leader.reopen();
           leader.run("INSERT INTO n(c) SELECT count(*) FROM a");
         }
         expectAgreement(leader);

@@ -51,8 +51,9 @@ beforeEach(() => {
   );
   admission = new AdmissionControl(config.limits);
   const gate = { admit() {}, barrier() {}, waiters: () => [] };
-  const refusals = { refuseWrite: () => null, refuseRead: () => null };
+  const refusals = { refuseWrite: () => null, refuseRead: () => null, refuseRepair: () => null };
   writes = new Writes({
+    engine,
     config,
     environment,
     driver,

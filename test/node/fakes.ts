@@ -29,7 +29,7 @@ import type { ExecuteCall } from "../../src/ports/node-service.ts";
 import type { Input, RaftStatus } from "../../src/raft/effect.ts";
 import type { Configuration, Entry, EntryId } from "../../src/raft/entry.ts";
 import type { ProgressView } from "../../src/raft/progress.ts";
-import { repairedName } from "../../src/wire/catalog-codec.ts";
+import { catalogChangeOf } from "../../src/wire/catalog-codec.ts";
 import { readCommitTime } from "../../src/wire/log-codec.ts";
 import { SimEnvironment } from "../sim/environment.ts";
 import { Prng } from "../sim/prng.ts";
@@ -129,7 +129,7 @@ export class FakeWriter implements Writer {
 export class FakeEngine implements Engine {
   readonly writers: FakeWriter[] = [];
   readonly verdicts = verdictCodec;
-  readonly repairedName = repairedName;
+  readonly catalogChangeOf = catalogChangeOf;
   readonly readCommitTime = readCommitTime;
   readonly contents = contentCodec;
   readonly readers: Readers = {

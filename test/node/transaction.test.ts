@@ -88,8 +88,8 @@ describe("an interactive transaction", () => {
       readers: engine.readers,
       refuseWrite: () => null,
       refuseRead: () => null,
-      refuseRepair: (batch) =>
-        engine.repairedName(batch) === "a" ? failure("REFUSED", "not a") : null,
+      engine,
+      refuseRepair: (name) => (name === "a" ? failure("REFUSED", "not a") : null),
     });
     driver.start(() => {});
     engine.writer.ready(0);
@@ -296,9 +296,9 @@ describe("an interactive transaction", () => {
     answer({ kind: "needsCommit" });
     running.cancel();
     expect(state.ended?.code).toBe("CANCELLED");
-    answer();
     driver.leader.submit(request().request);
-    expect(verbs()).toEqual(["batch", "begin", "rollback", "batch"]);
+    driver.applicable(2);
+    expect(verbs()).toEqual(["batch", "begin", "batch"]);
   });
 
   it("pipelined steps keep their order when the first one has to wait for a commit", () => {

@@ -353,18 +353,18 @@ describe("the writer driver", () => {
   });
 
   it.each([
-    ["has missed its deadline", 300, ""],
-    ["delays the commit of an earlier write", 30_000, ""],
-    ["has exceeded the limit of a database token", 30_000, "database:a"],
+    ["has missed its deadline", 300, undefined],
+    ["delays the commit of an earlier write", 30_000, undefined],
+    ["has exceeded its database's time limit", 30_000, { limitMs: 1_000, usedMs: 0 }],
   ])(
     "a write that %s replaces the writer only once it has used the CPU",
-    (why, deadlineMs, user) => {
+    (why, deadlineMs, timeLimit) => {
       lead();
       const { writer } = engine;
       writer.busyMs = 5;
       if (why.includes("earlier")) driver.leader.submit(request().request);
       const small = request(deadlineMs).request;
-      Object.assign(small.call, { user });
+      Object.assign(writer, { timeLimit });
       driver.leader.submit(small);
       if (why.includes("earlier")) writer.proposal(0);
       clock.advance(5_000);

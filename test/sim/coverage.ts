@@ -57,6 +57,7 @@ export const COVERED = [
   "unknown outcomes",
   "lost answers",
   "writes refused",
+  "interactive transactions",
   "invalid requests refused",
   "transactions after a refusal",
   "transactions",

@@ -29,7 +29,7 @@ import type {
   SnapshotDigests,
 } from "../../src/ports/snapshot.ts";
 import type { Configuration, Entry, EntryId, LogIndex } from "../../src/raft/entry.ts";
-import { repairedName } from "../../src/wire/catalog-codec.ts";
+import { catalogChangeOf } from "../../src/wire/catalog-codec.ts";
 import { readCommitTime } from "../../src/wire/log-codec.ts";
 import type { BlobRow } from "./checkers/whole-blobs.ts";
 import type { SimEnvironment } from "./environment.ts";
@@ -115,7 +115,7 @@ export interface SimSnapshot {
 export class SimEngine implements Engine, ContentReader {
   readonly readers: Readers;
   readonly verdicts = verdictCodec;
-  readonly repairedName = repairedName;
+  readonly catalogChangeOf = catalogChangeOf;
   readonly readCommitTime = readCommitTime;
   readonly contents = contentCodec;
   /** Called when SQLite has committed up to this entry. */

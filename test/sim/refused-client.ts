@@ -24,7 +24,7 @@ const TABLE = { sql: "CREATE TABLE IF NOT EXISTS held (noise NOT NULL)" };
 const INSERT = encodeBatch([TABLE, { sql: "INSERT INTO held VALUES (random())" }]);
 const DROP_MISSING = encodeCatalogChange({ verb: "drop", name: "missing" });
 const CALL = { session: 0, sequence: 0, acknowledgedThrough: 0, user: "", timeoutMs: 1_000 };
-const BEGIN: BeginCall = {
+export const BEGIN: BeginCall = {
   ...CALL,
   batch: INSERT,
   // This client abandons its transaction if the node is paused, and the default timeout is longer than a run.

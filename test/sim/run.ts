@@ -185,6 +185,7 @@ class Simulation {
       random: new Prng(seed, "clients"),
       paceMs: hasNamed ? random.pick(PACES_MS) : 0,
       history: this.#history,
+      isSqlite: directory !== null,
       nextRow: () => {
         rows += 1;
         return rows;

@@ -58,7 +58,7 @@ export interface Write {
 export abstract class SimSession {
   protected readonly parts: SessionParts;
   protected isStopped = false;
-  #session = 0;
+  protected session = 0;
   #sequence = 0;
   /** This is set while the outcome of a write is still unknown. */
   busy = false;
@@ -102,10 +102,12 @@ export abstract class SimSession {
   protected ask(
     send: (node: NodeService, once: (then: () => void) => void) => void,
     lost: () => void,
+    prefersLeader = false,
   ): void {
     const { random, coverage } = this.parts;
     const nodes = this.parts.nodes();
-    const node = nodes.length === 0 ? null : random.pick(nodes);
+    const leaders = prefersLeader ? nodes.filter((each) => each.status().role === "leader") : [];
+    const node = nodes.length === 0 ? null : random.pick(leaders.length > 0 ? leaders : nodes);
     let open = true;
     const settle = (then: () => void): void => {
       if (!open) return;
@@ -142,7 +144,7 @@ export abstract class SimSession {
       node.execute(call, {
         done: (result) =>
           once(() => {
-            this.#session = OpenSessionResponseCodec.decode(result).session;
+            this.session = OpenSessionResponseCodec.decode(result).session;
             this.opened();
           }),
         failed: () => once(again),
@@ -171,7 +173,7 @@ export abstract class SimSession {
       this.later(5, () => this.next());
     };
     const { batch, sequence } = write;
-    const session = this.#session;
+    const session = this.session;
     const acknowledgedThrough = sequence - 1;
     const call = {
       action:
@@ -227,7 +229,7 @@ export abstract class SimSession {
     this.busy = false;
     if (isOfRow && write.isDefinite) write.refused(false);
     else write.lost?.();
-    this.#session = 0;
+    this.session = 0;
     this.#sequence = 0;
     this.#openSession();
   }

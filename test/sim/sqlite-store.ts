@@ -73,7 +73,9 @@ export class SqliteStore implements Store {
       new StateMachine({ ...options, mainClosed: () => (hasOpened = true) }).close();
       if (hasOpened) throw CRASH;
     }
-    return new StateMachine(options);
+    // An interrupt can arrive when a job has done all its work.
+    const watch = { start() {}, finish: () => this.#random.chance(0.01), elapsedMs: () => 0 };
+    return new StateMachine({ ...options, watch });
   }
 
   openReader(): ReaderEngine {

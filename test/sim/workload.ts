@@ -1,4 +1,4 @@
-/** Simulated clients that issue sequential numbered writes, optimistic transactions, and linearizable and session reads. */
+/** Simulated clients that issue sequential numbered writes, both kinds of transaction, and linearizable and session reads. */
 
 import type { StatementWithArgs } from "../../src/model/statement.ts";
 import type { ReplayStep } from "../../src/wire/generated/messages.ts";
@@ -8,6 +8,7 @@ import { encodeBatch, encodeStatement } from "../../src/wire/statement-codec.ts"
 import { writeSeed } from "../support/random.ts";
 import { demand } from "./checkers/violation.ts";
 import type { ClientHistory } from "./client-history.ts";
+import { BEGIN } from "./refused-client.ts";
 import { type SessionParts, SimSession } from "./sim-session.ts";
 import type { Trace } from "./trace.ts";
 
@@ -22,11 +23,14 @@ const INSERT = "INSERT INTO ledger VALUES (?, ?, random(), datetime('now'))";
 const SELECT = "SELECT coalesce(max(value), 0) AS value FROM counter WHERE id = ?";
 const SET =
   "INSERT INTO counter VALUES (?, ?) ON CONFLICT (id) DO UPDATE SET value = excluded.value";
+const ROLL_BACK = "INSERT OR ROLLBACK INTO counter VALUES (-1, NULL)";
 const NOTHING = new Uint8Array(0);
 
 export interface WorkloadParts extends SessionParts {
   readonly history: ClientHistory;
   readonly trace: Trace;
+  /** Whether the nodes run SQLite. The model has no interactive transactions. */
+  readonly isSqlite: boolean;
   /** Returns a row number that is unique to this write. */
   nextRow(): number;
 }
@@ -63,6 +67,7 @@ export class SimClient extends SimSession {
     const choice = this.#parts.random.next();
     if (choice < 0.3) this.#read();
     else if (choice < 0.6) this.#transact();
+    else if (choice < 0.8 && this.#parts.isSqlite) this.#hold();
     else this.#write();
   }
 
@@ -82,7 +87,8 @@ export class SimClient extends SimSession {
       { sql: raise, args: [key] },
     ];
     // A request that fails partway through must change nothing.
-    if (fails) statements.push({ sql: "INSERT INTO counter VALUES (?, NULL)", args: [-1] });
+    const verb = this.#parts.isSqlite && row % 2 === 0 ? "INSERT OR ROLLBACK" : "INSERT";
+    if (fails) statements.push({ sql: `${verb} INTO counter VALUES (?, NULL)`, args: [-1] });
     const counter = fails ? -1 : key;
     history.attempt(counter, row);
     this.busy = true;
@@ -97,6 +103,68 @@ export class SimClient extends SimSession {
       history.refuse(counter, row);
     };
     this.send(this.numbered(encodeBatch(statements), done, refused), true);
+  }
+
+  /** Increments a counter in an interactive transaction, which is idle between its steps, and is sometimes rolled back by one. */
+  #hold(): void {
+    const { history, random, trace, coverage, writeOptions } = this.#parts;
+    const [key, row] = [this.#key(), this.#parts.nextRow()];
+    const ticket = history.beginRead(key);
+    const select = encodeBatch([{ sql: "SELECT value FROM counter WHERE id = ?", args: [key] }]);
+    const [isDoomed, idleMs] = [random.chance(0.1), random.pick([1, 5, 40])];
+    let value: number | null = null;
+    let isOver = false;
+    const committed = (): void => {
+      demand(value !== null && !isDoomed, "atomicity", () => `row ${row} was committed`);
+      history.endRead(ticket, value ?? 0);
+      history.acknowledge(key, row);
+      coverage.add("interactive transactions");
+      trace.event("done", row);
+    };
+    const write = this.numbered(NOTHING, committed, () => {
+      if (value !== null) history.refuse(key, row);
+    });
+    /** Continues after a commit, and otherwise asks for the outcome. */
+    const end = (isCommitted = false): void => {
+      isOver = true;
+      if (!isCommitted) return this.send({ ...write, batch: null, isDefinite: false }, false);
+      this.busy = false;
+      committed();
+      this.later(5, () => this.next());
+    };
+    this.busy = true;
+    this.ask(
+      (node, once) => {
+        const failed = () => once(end);
+        const step = (batch: Uint8Array, done: (result: Uint8Array) => void) =>
+          this.later(idleMs, () => {
+            if (isOver || !this.#parts.nodes().includes(node)) return;
+            const kind = batch === NOTHING ? "commit" : "run";
+            running.step({ step: kind, batch, timeoutMs: 1_000 }, { done, failed });
+          });
+        const raise = (result: Uint8Array): void => {
+          if (isOver) return;
+          value = Number(decodeBatchResult(result, "number")[0]?.rows[0]?.["value"] ?? 0);
+          history.attempt(key, row, new Map([[key, value]]));
+          const set = isDoomed ? { sql: ROLL_BACK } : { sql: SET, args: [key, value + 1] };
+          step(encodeBatch([{ sql: INSERT, args: [row, key] }]), () =>
+            step(encodeBatch([set]), () => step(NOTHING, () => once(() => end(true)))),
+          );
+        };
+        const { sequence } = write;
+        const numbers = { session: this.session, sequence, acknowledgedThrough: sequence - 1 };
+        const batch = random.pick([select, NOTHING]);
+        const running = node.begin(
+          { ...BEGIN, ...numbers, writeOptions, batch, idleMs: 300 },
+          {
+            opened: (_at, first) => (first.length > 0 ? raise(first) : step(select, raise)),
+            failed,
+          },
+        );
+      },
+      end,
+      true,
+    );
   }
 
   /** Reads two counters in an optimistic transaction, and then either increments the first or ends without writing. */

@@ -51,6 +51,9 @@ export type StepOutcome =
   | Exclude<ExecuteOutcome, { kind: "proposal" | "needsOwnTransaction" }>
   | Committed;
 
+/** Where there are writes that SQLite has not committed. If they are in this database, their COMMIT reruns the open transaction. */
+export type UncommittedWrites = "none" | "elsewhere" | "here";
+
 type RunOutcome = Extract<ExecuteOutcome, { kind: "answer" | "failure" | "broken" }>;
 
 /** The transaction performed a write and must be logged. */
@@ -154,12 +157,13 @@ export class TransactionExecutor {
    * Begins an interactive transaction on the leader. `batch` is its first step, an encoded balsa.v1.Batch, and may be empty. If
    * that step fails, it is rolled back and the result is empty, as if it had not been sent.
    *
-   * `isEarly` is true if SQLite has not yet committed the earlier writes. Readers are waiting for that commit, so only short
-   * steps run before it, and they are rerun afterward.
+   * Readers are waiting for SQLite to commit the earlier writes, so only short steps run before that.
    */
-  begin(context: WriteContext, batch: Uint8Array, isEarly: boolean): StepOutcome {
-    if (isEarly && batch.length > 0 && !this.#requests.mayRunEarly(batch)) return NEEDS_COMMIT;
-    if (isReplay(batch)) return this.#beginReplay(context, batch);
+  begin(context: WriteContext, batch: Uint8Array, uncommitted: UncommittedWrites): StepOutcome {
+    const isEarly = uncommitted === "here";
+    if (!isEarly && isReplay(batch)) return this.#beginReplay(context, batch);
+    if (uncommitted !== "none" && batch.length > 0 && !this.#requests.mayRunEarly(batch))
+      return NEEDS_COMMIT;
     this.#start(context, isEarly);
     if (batch.length === 0) return DONE;
     const outcome = this.#runNext(batch, context.timeMs);
@@ -215,14 +219,12 @@ export class TransactionExecutor {
   }
 
   /** Executes a step of the interactive transaction on the leader. */
-  continue(step: StepAction, timeMs: number): StepOutcome {
+  continue(step: StepAction, timeMs: number, uncommitted: UncommittedWrites): StepOutcome {
     const context = this.#context;
-    // The begin step was rejected, but the client rolled back before receiving the rejection.
-    if (context === null && step.kind === "rollback") return DONE;
     invariant(context !== null, `${step.kind}: a transaction is open`);
     switch (step.kind) {
       case "run":
-        if (this.#early !== null && !this.#mayRunEarly(step.batch)) return NEEDS_COMMIT;
+        if (uncommitted !== "none" && !this.#mayRunEarly(step.batch)) return NEEDS_COMMIT;
         return this.#runNext(step.batch, this.#takeEarlierTime(context) ?? timeMs);
       case "commit": {
         const { functions } = this.#parts;

@@ -14,9 +14,13 @@ const PLATFORM = `${process.platform}-${process.arch}`;
 /** On Linux, the binary names no C library, so that it works with both glibc and musl. */
 const FLAGS = process.platform === "linux" ? ["-nostdlib", "-fno-stack-protector"] : [];
 
+export function hooksPath(): string {
+  return fileURLToPath(packageFile(`dist/hooks/${PLATFORM}.so`));
+}
+
 /** Returns the path of the binary. @throws BalsaError UNAVAILABLE if it is missing and cannot be compiled */
 export function hooksBinary(): string {
-  const path = fileURLToPath(packageFile(`dist/hooks/${PLATFORM}.so`));
+  const path = hooksPath();
   try {
     if (!existsSync(path)) compileHooks(path, FLAGS);
     return path;

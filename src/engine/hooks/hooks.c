@@ -4,6 +4,7 @@
  * The first argument of each SQL function is the connection's secret key, so that a client's SQL cannot use them.
  */
 
+#include <stdint.h>
 #include <sys/time.h>
 #include <time.h>
 #include "sqlite3ext.h"
@@ -103,6 +104,22 @@ static void set_rowid(sqlite3_context *context, int count, sqlite3_value **args)
   sqlite3_set_last_insert_rowid(sqlite3_context_db_handle(context), sqlite3_value_int64(args[1]));
 }
 
+/* balsa_handle(key) returns the connection's address, for balsa_interrupt(). */
+static void get_handle(sqlite3_context *context, int count, sqlite3_value **args) {
+  if (unlock(context, args[0]) != NULL) sqlite3_result_int64(context, (intptr_t)sqlite3_context_db_handle(context));
+}
+
+/* balsa_interrupt(handle) stops the statements of another connection, which must be open. */
+static void interrupt_other(sqlite3_context *context, int count, sqlite3_value **args) {
+  sqlite3_interrupt((sqlite3 *)(intptr_t)sqlite3_value_int64(args[0]));
+}
+
+/* The entry point for the watchdog thread. No connection that runs a client's SQL has this function. */
+int balsa_interrupter_init(sqlite3 *db, char **error, const sqlite3_api_routines *api) {
+  SQLITE_EXTENSION_INIT2(api);
+  return sqlite3_create_function(db, "balsa_interrupt", 1, SQLITE_UTF8, NULL, interrupt_other, NULL, NULL);
+}
+
 int sqlite3_extension_init(sqlite3 *db, char **error, const sqlite3_api_routines *api) {
   SQLITE_EXTENSION_INIT2(api);
   if (!replace_clock(db)) {
@@ -119,6 +136,7 @@ int sqlite3_extension_init(sqlite3 *db, char **error, const sqlite3_api_routines
   int status = sqlite3_create_function_v2(db, "balsa_take_events", 1, flags, connection, take_events, NULL, NULL, sqlite3_free);
   if (status == SQLITE_OK) status = sqlite3_create_function(db, "balsa_set_clock", 2, flags, connection, set_clock, NULL, NULL);
   if (status == SQLITE_OK) status = sqlite3_create_function(db, "balsa_set_rowid", 2, flags, connection, set_rowid, NULL, NULL);
+  if (status == SQLITE_OK) status = sqlite3_create_function(db, "balsa_handle", 1, flags, connection, get_handle, NULL, NULL);
   if (status == SQLITE_OK) sqlite3_update_hook(db, on_row, connection);
   return SQLITE_OK_LOAD_PERMANENTLY;
 }

@@ -15,6 +15,8 @@ export const EVENT = {
 } as const;
 
 export class Hooks {
+  /** Identifies the connection to another thread that interrupts it. */
+  readonly handle: bigint;
   readonly #key = randomInt(1, 2 ** 48);
   readonly #exchange: Statement<[number, number, number | null], number>;
   readonly #setRowid: Statement<[number, bigint]>;
@@ -29,6 +31,8 @@ export class Hooks {
     this.#exchange.pluck(true).safeIntegers(false);
     this.#setRowid = database.prepare("SELECT balsa_set_rowid(?, ?)");
     this.setClock(null);
+    const handle = database.prepare<[number], bigint>("SELECT balsa_handle(?)");
+    this.handle = handle.pluck(true).safeIntegers(true).get(this.#key) ?? 0n;
   }
 
   /** A number that grows whenever `collect` finds that SQLite has asked for the time. */

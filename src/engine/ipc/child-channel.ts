@@ -10,7 +10,9 @@ import { performance } from "node:perf_hooks";
 import { Worker } from "node:worker_threads";
 import type { FrameParser } from "../../std/frame-parser.ts";
 import { packageFile } from "../../std/package-files.ts";
+import { hooksPath } from "../hooks/hooks-binary.ts";
 import { FRAME_HEADER_BYTES, parseFrames, type TakeFrame, writeFrameHeader } from "./frames.ts";
+import { RunningJob } from "./running-job.ts";
 
 /** The file descriptor that carries frames in both directions. */
 export const PIPE_FD = 3;
@@ -24,6 +26,14 @@ export interface Outbox {
   /** What the main thread is doing. The meaning depends on the process's role. */
   readonly activity: Float64Array;
 }
+
+export interface WatchdogData extends Outbox {
+  /** The memory of a `RunningJob`. */
+  readonly job: SharedArrayBuffer;
+  /** The binary of hooks.c. */
+  readonly hooksPath: string;
+}
+
 /** Slots in `control`: a lock that is 1 while a thread writes or appends, and the number of buffered bytes. */
 export const LOCK = 0;
 export const HELD_BYTES = 1;
@@ -43,6 +53,7 @@ const READ_BYTES_MIN = 32 * 1024;
 const HOLD_MS_MAX = 3;
 
 export class ChildChannel {
+  readonly job = new RunningJob();
   readonly #parser: FrameParser;
   readonly #outbox: Outbox = {
     control: new Int32Array(new SharedArrayBuffer(8)),
@@ -64,7 +75,7 @@ export class ChildChannel {
     if (this.#hasWatchdog) return;
     this.#hasWatchdog = true;
     new Worker(packageFile("dist/engine/ipc/watchdog-thread.js"), {
-      workerData: this.#outbox,
+      workerData: { ...this.#outbox, job: this.job.memory, hooksPath: hooksPath() },
       // A small heap saves memory in every child.
       resourceLimits: { maxOldGenerationSizeMb: 16, maxYoungGenerationSizeMb: 1, stackSizeMb: 1 },
       trackUnmanagedFds: false,

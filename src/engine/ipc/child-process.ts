@@ -97,10 +97,10 @@ export class EngineProcess {
     setImmediate(() => this.#flush());
   }
 
-  /** Makes the process flush its buffered responses and send a POKED frame, even during a query. */
-  poke(): void {
+  /** Makes the process flush its buffered responses and send a POKED frame, even during a query. With an id, it interrupts that job. */
+  poke(job = 0): void {
     if (this.#ended || this.#watchdog === null || this.#watchdog.writableLength > 0) return;
-    this.#watchdog.write(POKE);
+    this.#watchdog.write(new Uint8Array(Float64Array.of(job).buffer));
   }
 
   /** Sends SIGKILL. @param why the exit reason to report, unless a reason has already been recorded */
@@ -196,8 +196,6 @@ export class EngineProcess {
     else this.#events.exited(reason);
   }
 }
-
-const POKE = Uint8Array.of(1);
 
 /** Children run the built program even if the node runs from source. */
 const ENTRY = fileURLToPath(packageFile("dist/engine/child-main.js"));

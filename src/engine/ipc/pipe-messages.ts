@@ -5,7 +5,6 @@
  * Requests and results are passed on without decoding. Larger integers are encoded as doubles.
  */
 
-import type { Failure } from "../../model/errors.ts";
 import type { KnownExtension } from "../../model/extension.ts";
 import type { Limits } from "../../model/limits.ts";
 import type { AutoVacuum, Setting } from "../../model/settings.ts";
@@ -276,10 +275,10 @@ const OUTCOME = {
   proposal: 0,
   answer: 1,
   failure: 2,
-  broken: 3,
   needsOwnTransaction: 4,
   provisional: 5,
   needsCommit: 6,
+  interrupted: 7,
   warning: 15,
 } as const;
 
@@ -311,7 +310,9 @@ export function encodeOutcome(outcome: ExecuteOutcome): readonly Uint8Array[] {
       return [Uint8Array.of(OUTCOME.provisional), outcome.result];
     case "failure":
     case "broken":
-      return [Uint8Array.of(OUTCOME[outcome.kind]), encodeJson(outcome.failure)];
+    case "aborted":
+      return [Uint8Array.of(OUTCOME.failure), encodeJson(outcome)];
+    case "interrupted":
     case "needsOwnTransaction":
     case "needsCommit":
       return [Uint8Array.of(OUTCOME[outcome.kind])];
@@ -337,8 +338,8 @@ export function decodeOutcome(bytes: Uint8Array): ExecuteOutcome {
   if (kind === OUTCOME.provisional) return { kind: "provisional", result: bytes.subarray(1) };
   if (kind === OUTCOME.needsOwnTransaction) return { kind: "needsOwnTransaction" };
   if (kind === OUTCOME.needsCommit) return { kind: "needsCommit" };
-  const failure = decodeJson<Failure>(bytes.subarray(1));
-  return { kind: kind === OUTCOME.broken ? "broken" : "failure", failure };
+  if (kind === OUTCOME.interrupted) return { kind: "interrupted" };
+  return decodeJson(bytes.subarray(1));
 }
 
 // --- apply and commit -------------------------------------------------------------------------------------------

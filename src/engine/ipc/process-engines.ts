@@ -28,6 +28,16 @@ export interface NamedUsage {
   readonly memoryBytes: number;
 }
 
+/** Lets the node observe and interrupt the job that the writer is executing. */
+export interface JobWatch {
+  /** @param handle see `Hooks.handle`. Its connection must stay open until `finish`. For the times, see `Writer.timeLimit` */
+  start(id: number, handle: bigint, limitMs: number, usedMs: number): void;
+  /** @returns whether the job has been interrupted */
+  finish(): boolean;
+  /** Returns the time since the writer received the job. */
+  elapsedMs(): number;
+}
+
 /** The writer's engine. Any error that it throws terminates the process, with the error's message as the reason. */
 export interface WriterEngine {
   readonly state: EngineState;

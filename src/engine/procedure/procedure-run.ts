@@ -141,7 +141,8 @@ export class ProcedureRun {
     running = null;
     const state = this.#state;
     this.#state = RETURNED;
-    if (this.#abandoned !== null) return { kind: "broken", failure: this.#abandoned };
+    if (this.#abandoned !== null)
+      return { kind: "broken", failure: this.#abandoned, scope: "writer" };
     if (state.kind === "interrupted") throw state.error;
     if (state.kind === "stepping") throw new EngineFault("a procedure interrupted a statement");
     return state.kind === "failed" ? state.outcome : outcome;

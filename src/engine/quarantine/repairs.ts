@@ -105,7 +105,7 @@ export class Repairs {
   }
 
   /**
-   * Runs the waiting jobs. No transaction may be open, and the catalog must be committed afterward.
+   * Runs the waiting jobs. All entries must have been committed, and the catalog must be committed again afterward.
    * @param at the last applied entry
    */
   run(at: EntryId): void {
@@ -113,9 +113,7 @@ export class Repairs {
     const replaced = this.#replaced();
     if (replaced !== undefined)
       this.jobs.push({ id: replaced.id, generation: replaced.generation, attempt: 0 });
-    const due = this.jobs.filter(({ id }) => id !== named.resuming);
-    this.jobs = this.jobs.filter(({ id }) => id === named.resuming);
-    for (const { id, generation, attempt, copy, isDisputed = false } of due) {
+    for (const { id, generation, attempt, copy, isDisputed = false } of this.jobs.splice(0)) {
       const row = catalog.byId(id);
       const { cause } = named.quarantines.get(id) ?? {};
       // If the node's own file works again, an operator may have changed it.

@@ -26,6 +26,7 @@ import { databaseRepairing, type Fault } from "../../model/quarantine.ts";
 import type { Entry, EntryId, LogIndex } from "../../raft/entry.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { fileSize, PRIVATE_DIRECTORY, syncPathNow } from "../../std/files.ts";
+import { invariant } from "../../std/invariant.ts";
 import type {
   CatalogAction,
   CatalogChange,
@@ -117,8 +118,8 @@ const OPEN_BYTES = 2.5 * 1024 * 1024;
 export class NamedDatabases {
   readonly quarantines: Quarantines;
   mainId: number;
-  /** The database whose interactive transaction resumes after the current commit. It must stay open. */
-  resuming: number | undefined;
+  /** The connections with an interactive transaction, by database name. They are not evicted, and closing one ends its transaction. */
+  readonly held = new Map<string, ReplicatedDatabase>();
   readonly #parts: NamedDatabasesParts;
   /** Keyed by id, and ordered by last use. */
   readonly #open = new Map<number, Open>();
@@ -254,7 +255,7 @@ export class NamedDatabases {
    * Opens a file unless it is open. Call this inside `attempt`. The caller commits the file.
    * @param atLeast the index that the file must have reached
    */
-  open({ name, id }: CatalogRow, atLeast: LogIndex): ReplicatedDatabase {
+  open({ name, id }: Pick<CatalogRow, "name" | "id">, atLeast: LogIndex): ReplicatedDatabase {
     let open = this.#open.get(id);
     if (open === undefined) {
       if (!isMainId(id)) this.#evict(this.#parts.openMax - 1);
@@ -272,6 +273,15 @@ export class NamedDatabases {
     }
     requireIndex(open.database.applied.index, atLeast);
     return open.database;
+  }
+
+  /** Rolls back a database and replaces its connection. @throws if it cannot be opened again */
+  reopen(id: number): ReplicatedDatabase {
+    const open = this.#open.get(id) as Open;
+    this.#close(open);
+    const database = this.open(open, open.database.applied.index);
+    this.touch(id);
+    return database;
   }
 
   /**
@@ -313,7 +323,7 @@ export class NamedDatabases {
   #evict(count: number): void {
     for (const open of this.#open.values()) {
       if (this.#openCount <= count || this.#touched.has(open)) return;
-      if (open.id !== this.resuming && !isMainId(open.id)) this.#checkAndClose(open);
+      if (!this.held.has(open.name) && !isMainId(open.id)) this.#checkAndClose(open);
     }
   }
 
@@ -337,6 +347,7 @@ export class NamedDatabases {
     if (!this.quarantines.has(open.id)) this.#stamp(open.id);
     this.#open.delete(open.id);
     this.#openByName.delete(open.name);
+    this.held.delete(open.name);
     this.#touched.delete(open);
   }
 
@@ -351,7 +362,8 @@ export class NamedDatabases {
 
   /** Rolls back, and then closes and syncs all files, so that the next start has nothing to check. */
   shutDown(): void {
-    for (const open of this.#touched) this.#close(open);
+    for (const open of this.#open.values())
+      if (this.#touched.has(open) || this.held.has(open.name)) this.#close(open);
     for (const open of this.#open.values()) this.#checkAndClose(open);
     const files = this.#closed.all();
     this.#quarantineChanged(changedFiles(this.#dir, files));
@@ -666,8 +678,11 @@ export class NamedDatabases {
 
   // --- committing and syncing ---------------------------------------------------------------------------------
 
+  /** Whether a file has an open transaction, other than an interactive one. */
   get hasTransaction(): boolean {
-    return [...this.#touched].some(({ database }) => database.connection.database.inTransaction);
+    return [...this.#touched].some(
+      ({ database }) => !database.isHeld && database.connection.database.inTransaction,
+    );
   }
 
   /**
@@ -679,6 +694,11 @@ export class NamedDatabases {
     this.recordSynced();
     for (const open of this.#touched) {
       const { name, id, database } = open;
+      // Such a file has no entry since its last commit, so leaving it out does not affect the floor.
+      if (database.isHeld) {
+        invariant(!database.hasProposals, "a file with new entries must be part of the commit");
+        continue;
+      }
       this.#written.add(name);
       // Without new entries the file keeps its index, because no replay could restore a later one after a power cut.
       const at = last.index === before ? database.applied : last;
@@ -820,8 +840,10 @@ export class NamedDatabases {
 
   /** See `WrittenDatabases.take`. */
   takeWritten(): string[] | null {
-    return this.#written.take(
-      (name) => this.#openByName.get(name)?.database.connection.requests.written.take() ?? null,
-    );
+    return this.#written.take((name) => {
+      const database = this.#openByName.get(name)?.database;
+      // The tables of an open transaction must still be reported when it commits.
+      return database?.isHeld === false ? database.connection.requests.written.take() : null;
+    });
   }
 }

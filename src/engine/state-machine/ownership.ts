@@ -55,6 +55,10 @@ export class Ownership {
     this.#leaving = new Map(parts.moves.leaving().map((record) => [record.name, record]));
   }
 
+  isFrozen(name: string, timeMs: number): boolean {
+    return timeMs < (this.#leaving.get(name)?.frozenUntilMs ?? 0);
+  }
+
   /** @throws BalsaError DATABASE_FROZEN */
   #requireThawed(name: string, timeMs: number): void {
     const record = this.#leaving.get(name);

@@ -30,7 +30,12 @@ import type {
   Replay,
   WriteContext,
 } from "../../wire/generated/messages.ts";
-import { commitTimeOf, encodeCommand, type LoggedAction } from "../../wire/log-codec.ts";
+import {
+  commitTimeOf,
+  decodeCommand,
+  encodeCommand,
+  type LoggedAction,
+} from "../../wire/log-codec.ts";
 import {
   callNotAlone,
   containsCall,
@@ -44,7 +49,11 @@ import { type BoundBatch, decodeBatch } from "../../wire/statement-codec.ts";
 import { EngineFault, orCorruption, toStatementFailure } from "../engine-fault.ts";
 import { NO_SEED } from "../execution/deterministic-functions.ts";
 import { type Done, describe, type RequestOutcome } from "../execution/request-outcome.ts";
-import type { InterruptedTransaction, StepOutcome } from "../execution/transaction-executor.ts";
+import type {
+  InterruptedTransaction,
+  StepOutcome,
+  UncommittedWrites,
+} from "../execution/transaction-executor.ts";
 import { findProcedure, type LoadedProcedures } from "../procedure/procedure-module.ts";
 import { checkRequest, UNBOUNDED } from "../statement/request-limits.ts";
 import { digestOfSetting } from "./cluster-settings.ts";
@@ -121,8 +130,10 @@ export class ReplicatedDatabase {
   timeMs = 0;
   /** The last verdict under which the file has applied entries. */
   settled: Verdict | null = null;
-  /** Whether the open transaction has requests that this node executed as leader. */
-  hasProposals = false;
+  /** The encoded commands in the open transaction that this node has executed as leader. */
+  proposals: Uint8Array[] = [];
+  /** How long the steps of the interactive transaction have run, or undefined if none is open or that is not measured. */
+  runMs: number | undefined;
   #nextSession = 1;
   #isBegun = false;
   /** The reason that the open transaction was lost, or null if it is intact. */
@@ -163,6 +174,10 @@ export class ReplicatedDatabase {
     return this.connection.settings.current;
   }
 
+  get hasProposals(): boolean {
+    return this.proposals.length > 0;
+  }
+
   /** Whether an interactive transaction is open. */
   get isHeld(): boolean {
     return this.connection.transactions.isOpen;
@@ -195,7 +210,7 @@ export class ReplicatedDatabase {
     sessions.committed();
     settings.resumeKeys();
     this.applied = last;
-    this.hasProposals = false;
+    this.proposals = [];
     this.#isBegun = false;
   }
 
@@ -211,6 +226,19 @@ export class ReplicatedDatabase {
   resume(interrupted: InterruptedTransaction): void {
     this.begin();
     this.connection.transactions.resume(interrupted);
+  }
+
+  /** Executes the proposals of an earlier connection again. @throws EngineFault if one has other effects now */
+  redo(proposals: readonly Uint8Array[]): void {
+    for (const payload of proposals) {
+      const command = decodeCommand(payload);
+      // Index 0 marks a result as not yet logged.
+      const entry: Entry = { index: 0, term: 0, kind: "command", payload };
+      const difference = this.apply(entry, command, command.action as DatabaseAction);
+      if (difference !== null)
+        throw new EngineFault(`a write cannot be repeated: ${difference.mismatch.detail}`);
+      this.proposals.push(payload);
+    }
   }
 
   /** Stores the verdict in the open transaction. */
@@ -241,8 +269,10 @@ export class ReplicatedDatabase {
   /**
    * Executes a job, beginning a transaction if none is open.
    * @param context the job, with a log time that does not precede any earlier entry
+   * @param isEarly whether a step of a transaction would delay the COMMIT of writes to other databases
    */
-  execute({ action, isEarly = false }: ExecuteJob, context: WriteContext): ExecuteOutcome {
+  execute(context: ExecuteJob, isEarly: boolean): ExecuteOutcome {
+    const { action } = context;
     if (action.kind === "setting") {
       if (this.#parts.id === undefined || isOfDatabase(action.setting.name))
         return this.#set(context, action.setting);
@@ -256,17 +286,18 @@ export class ReplicatedDatabase {
     if (isFirst && context.writeOptions?.foreignKeys === false) settings.suspendKeys();
     if (isFirst) requests.validateFor(context.user);
     this.begin();
+    const uncommitted = this.hasProposals ? "here" : isEarly ? "elsewhere" : "none";
     switch (action.kind) {
       case "batch":
         return this.#deduplicate(context) ?? this.#executeBatch(context, action.batch);
       case "openSession":
         return this.#proposeSession(context);
       case "begin":
-        return this.#beginTransaction(context, action.batch, isEarly);
+        return this.#beginTransaction(context, action.batch, uncommitted);
       case "resolveTransaction":
         return this.#deduplicate(context) ?? this.#resolveTransaction(context);
       default:
-        return this.#finishStep(transactions.continue(action, context.timeMs));
+        return this.#finishStep(transactions.continue(action, context.timeMs, uncommitted));
     }
   }
 
@@ -362,10 +393,11 @@ export class ReplicatedDatabase {
 
   #encode(command: Command): Buffer {
     const { id } = this.#parts;
-    this.hasProposals = true;
     // The command is extended in place, because a spread is slow.
     if (id !== undefined) Object.assign(command, { database: id });
-    return encodeCommand(command);
+    const payload = encodeCommand(command);
+    this.proposals.push(payload);
+    return payload;
   }
 
   #propose(command: Command, result: Uint8Array): ExecuteOutcome {
@@ -424,10 +456,16 @@ export class ReplicatedDatabase {
     return session === 0 ? resultBytes : Math.min(resultBytes, rememberedBytes);
   }
 
-  #beginTransaction(context: WriteContext, batch: Uint8Array, isEarly: boolean): ExecuteOutcome {
+  #beginTransaction(
+    context: WriteContext,
+    batch: Uint8Array,
+    uncommitted: UncommittedWrites,
+  ): ExecuteOutcome {
     const known = this.#deduplicate(context);
     if (known?.kind === "answer") return ALREADY_ENDED;
-    return known ?? this.#finishStep(this.connection.transactions.begin(context, batch, isEarly));
+    return (
+      known ?? this.#finishStep(this.connection.transactions.begin(context, batch, uncommitted))
+    );
   }
 
   /**
@@ -448,7 +486,9 @@ export class ReplicatedDatabase {
     if (outcome.kind !== "committed") return outcome;
     const { context, digest, transaction } = outcome;
     const action: LoggedAction = { kind: "transaction", ...transaction };
-    return this.#propose(this.#executedCommand(context, digest, action), transaction.result);
+    const command = this.#executedCommand(context, digest, action);
+    if (this.runMs !== undefined) Object.assign(command, { runMs: Math.ceil(this.runMs) });
+    return this.#propose(command, transaction.result);
   }
 
   #proposeSession(context: WriteContext): ExecuteOutcome {
@@ -526,8 +566,9 @@ export class ReplicatedDatabase {
   }
 
   #reportedEffectOf(index: number, command: Command, action: DatabaseAction): Effect | string {
+    if (index === 0) return this.#effectOf(command, action);
     const { applying, id = 0 } = this.#parts;
-    applying?.(index, id, commitTimeOf(command) - command.timeMs);
+    applying?.(index, id, command.runMs ?? commitTimeOf(command) - command.timeMs);
     try {
       return this.#effectOf(command, action);
     } finally {

@@ -7,9 +7,15 @@
 
 import { existsSync, mkdirSync } from "node:fs";
 import { dirname } from "node:path";
-import { databaseOfUser, outsideDatabase } from "../../model/database-tokens.ts";
+import {
+  DATABASE_TOKEN_MS,
+  databaseOfUser,
+  outsideDatabase,
+  writeTimeout,
+} from "../../model/database-tokens.ts";
 import {
   CATALOG,
+  databaseNameOf,
   isMain,
   isStagingName,
   MAIN,
@@ -27,6 +33,7 @@ import {
   DEFAULT_SETTINGS,
   isOfDatabase,
 } from "../../model/settings.ts";
+import { aborted } from "../../model/transaction-ends.ts";
 import {
   ANONYMOUS,
   includesRole,
@@ -35,6 +42,7 @@ import {
   roleOf,
   userOfToken,
 } from "../../model/users.ts";
+import { isStep } from "../../model/write-action.ts";
 import type {
   DatabaseHealth,
   DigestMismatch,
@@ -48,13 +56,13 @@ import type { Configuration, Entry, EntryId, LogIndex } from "../../raft/entry.t
 import { messageOf } from "../../std/error-message.ts";
 import { fileSize, PRIVATE_DIRECTORY, syncPathNow } from "../../std/files.ts";
 import { invariant } from "../../std/invariant.ts";
-import { isActivation, isCatalogChange, repairedName } from "../../wire/catalog-codec.ts";
+import { catalogChangeOf, isActivation, isCatalogChange } from "../../wire/catalog-codec.ts";
 import { decodeConfiguration, encodeConfiguration } from "../../wire/configuration-codec.ts";
 import type { Command } from "../../wire/generated/messages.ts";
 import { commitTimeOf, decodeCommand } from "../../wire/log-codec.ts";
 import { SETTING_DONE } from "../../wire/result-codec.ts";
 import { EngineFault, FileChanged, isSqliteError } from "../engine-fault.ts";
-import type { EngineSpace, NamedUsage } from "../ipc/process-engines.ts";
+import type { EngineSpace, JobWatch, NamedUsage } from "../ipc/process-engines.ts";
 import { type LoadedProcedures, NO_PROCEDURES } from "../procedure/procedure-module.ts";
 import { AHEAD } from "../quarantine/file-faults.ts";
 import { Repairs } from "../quarantine/repairs.ts";
@@ -103,6 +111,8 @@ export interface StateMachineOptions {
   /** Called after the connection to main.db has been closed. The file may then be replaced. */
   readonly mainClosed?: () => void;
   readonly applying?: ReplicatedDatabaseParts["applying"];
+  /** Without this, jobs have no time limit and cannot be interrupted. */
+  readonly watch?: JobWatch | undefined;
 }
 
 export interface Applied {
@@ -113,6 +123,14 @@ export interface Applied {
 
 const OPEN_DATABASES = 256;
 const NO_DELAY = (): number => 0;
+const INTERRUPTED: ExecuteOutcome = { kind: "interrupted" };
+const ROLLED_BACK: ExecuteOutcome = { kind: "answer", result: Buffer.alloc(0), index: 0 };
+const NO_TRANSACTION = {
+  kind: "aborted",
+  failure: aborted("its database has been closed, moved or taken out of service"),
+} as const;
+/** After these errors, repeating the earlier writes would probably fail too. */
+const SHORTAGE = /^NO_SPACE$|NOMEM$/;
 const TOKEN_ENDED = failure(
   "UNAUTHENTICATED",
   "the token was removed or expired while the request waited",
@@ -126,8 +144,8 @@ export class StateMachine {
   #named: NamedDatabases;
   #ownership: Ownership;
   #repairs: Repairs;
-  /** The database in which an interactive transaction is open. */
-  #holder: ReplicatedDatabase | null = null;
+  /** Whether a request has been proposed since the last commit. */
+  #hasProposals = false;
   /** The log time of the last entry in any database. */
   #timeMs = 0;
   readonly #verdicts = new VerdictState();
@@ -138,7 +156,7 @@ export class StateMachine {
   #delayMs = NO_DELAY;
   /** The configuration that is stored in the file or will be stored by the next commit. */
   #configuration: Configuration | null = null;
-  /** The open transaction contains requests that are not in the log yet. */
+  /** Whether a request is running or awaits its commit. The idle transaction of a database does not count. */
   #leading = false;
   /** Why that transaction was lost, or null if it is intact. Only a new writer can apply or save its requests. */
   #lost: string | null = null;
@@ -165,7 +183,7 @@ export class StateMachine {
 
   readonly #leaderParts: LeaderParts = {
     procedures: () => this.#options.procedures?.() ?? NO_PROCEDURES,
-    nowMs: () => this.#jobMs + this.#delayMs(),
+    nowMs: () => Math.max(this.#timeMs, this.#jobMs + this.#delayMs()),
     takeEngine: () => {
       if (this.#isEngineLogged) return undefined;
       this.#isEngineLogged = true;
@@ -223,40 +241,115 @@ export class StateMachine {
     this.#delayMs = delayMs;
     // Log time never goes backward.
     const context = job.timeMs >= this.#timeMs ? job : { ...job, timeMs: this.#timeMs };
-    const isSetting = job.action.kind === "setting";
-    const refusal =
-      this.#denial(job) ??
-      (isSetting
-        ? null
-        : catalog.connection.settings.otherEngine(this.#options.engineVersion || null));
+    if (isStep(job.action)) return this.#step(context);
+    const refusal = this.#refusal(job);
     if (refusal !== null) return { kind: "failure", failure: refusal };
     let database: ReplicatedDatabase;
     try {
       database = this.#databaseOf(context);
-      const name =
-        job.action.kind === "batch" && database === catalog ? repairedName(job.action.batch) : null;
-      const unlogged = name === null ? null : this.#rebuild(name);
+      const change =
+        job.action.kind === "batch" && database === catalog
+          ? catalogChangeOf(job.action.batch)
+          : null;
+      const unlogged = change?.verb === "repair" ? this.#rebuild(change.name) : null;
       if (unlogged !== null) return unlogged;
     } catch (error) {
       if (!(error instanceof BalsaError)) throw error;
       return { kind: "failure", failure: toFailure(error) };
     }
+    return this.#run(database, context);
+  }
+
+  #refusal(job: ExecuteJob): Failure | null {
+    const own = job.action.kind === "setting" ? null : this.#options.engineVersion || null;
+    return this.#denial(job) ?? this.#catalog.connection.settings.otherEngine(own);
+  }
+
+  /** Continues an interactive transaction, unless it has lost its database or its permission since its last step. */
+  #step(job: ExecuteJob): ExecuteOutcome {
+    const name = databaseNameOf(job);
+    const database = name === CATALOG ? this.#catalog : this.#named.held.get(name);
+    const isRollback = job.action.kind === "rollback";
+    // A client can roll back a transaction before it learns that its begin was rejected.
+    if (database?.isHeld !== true) return isRollback ? ROLLED_BACK : NO_TRANSACTION;
+    if (database.id !== undefined) this.#named.touch(database.id);
+    const refusal = isRollback ? null : (this.#refusal(job) ?? this.#stepRefusal(job, database));
+    if (refusal === null) return this.#run(database, job);
+    const outcome = this.#run(database, { ...job, action: { kind: "rollback" } });
+    return outcome.kind === "answer" ? { kind: "aborted", failure: refusal } : outcome;
+  }
+
+  #stepRefusal(job: ExecuteJob, database: ReplicatedDatabase): Failure | null {
+    const isOut = this.#named.quarantines.has(database.id ?? 0);
+    if (isOut || this.#ownership.isFrozen(databaseNameOf(job), job.timeMs))
+      return NO_TRANSACTION.failure;
+    const limitMs = this.#writeMsOf(job, database);
+    return job.action.kind === "run" && (database.runMs ?? 0) >= limitMs
+      ? writeTimeout(limitMs)
+      : null;
+  }
+
+  #writeMsOf(job: ExecuteJob, _database: ReplicatedDatabase): number {
+    return databaseOfUser(job.user) === null ? Number.POSITIVE_INFINITY : DATABASE_TOKEN_MS;
+  }
+
+  #run(database: ReplicatedDatabase, job: ExecuteJob): ExecuteOutcome {
     const wasLeading = this.#leading;
-    if (!isSetting) this.#leading = true;
+    if (job.action.kind !== "setting") this.#leading = true;
+    let outcome: ExecuteOutcome;
+    if (database === this.#catalog) {
+      try {
+        outcome = database.execute(job, false);
+      } catch (error) {
+        // If the file has been changed, no transaction has begun, and `apply` must report the change too.
+        if (error instanceof FileChanged) this.#leading = wasLeading;
+        throw error;
+      }
+    } else {
+      outcome = this.#runWatched(database, job);
+      if (this.#named.held.has(databaseNameOf(job))) this.#leading = wasLeading;
+    }
+    if (outcome.kind === "broken" && outcome.scope !== "database")
+      this.#lost = outcome.failure.message;
+    if (outcome.kind !== "proposal") return outcome;
+    this.#leading = this.#hasProposals = true;
+    this.#timeMs = Math.max(this.#timeMs, database.timeMs);
+    return outcome;
+  }
+
+  /** Executes a job that can be interrupted. If it loses its database's SQLite transaction, only that database is restored. */
+  #runWatched(database: ReplicatedDatabase, job: ExecuteJob): ExecuteOutcome {
+    const { watch } = this.#options;
+    const { length: proposed } = database.proposals;
+    const { runMs = 0, isHeld: wasHeld } = database;
+    const { handle } = database.connection.functions.hooks;
+    watch?.start(job.id, handle, this.#writeMsOf(job, database), runMs);
     let outcome: ExecuteOutcome;
     try {
-      outcome = database.execute(job, context);
+      outcome = database.execute(job, job.isEarly === true && this.#hasProposals);
     } catch (error) {
-      if (database !== catalog) return this.#failed(database, job, error);
-      // If the file has been changed, no transaction has begun, and `apply` must report the change too.
-      if (error instanceof FileChanged) this.#leading = wasLeading;
-      throw error;
+      if (watch?.finish() !== true) return this.#failed(database, job, error);
+      return this.#restore(database, proposed, INTERRUPTED);
     }
-    this.#holder = database.isHeld ? database : null;
-    if (outcome.kind === "broken") this.#lost = outcome.failure.message;
-    if (outcome.kind !== "proposal") return outcome;
+    // The interrupt may have hit any statement, including one whose error is ignored.
+    if (watch?.finish() === true) return this.#restore(database, proposed, INTERRUPTED);
+    if (outcome.kind === "broken") {
+      if (outcome.scope === "writer" || SHORTAGE.test(outcome.failure.code)) return outcome;
+      return this.#restore(database, proposed, { ...outcome, scope: "database" });
+    }
+    if (database.isHeld) this.#named.held.set(databaseNameOf(job), database);
+    else if (wasHeld) this.#named.held.delete(databaseNameOf(job));
+    database.runMs = database.isHeld && watch ? runMs + watch.elapsedMs() : undefined;
+    return outcome;
+  }
+
+  /** Replaces a database's connection, and repeats the first `count` of its uncommitted writes. @returns `outcome` */
+  #restore(database: ReplicatedDatabase, count: number, outcome: ExecuteOutcome): ExecuteOutcome {
+    if (database.proposals.length > count) this.#isEngineLogged = false;
+    // These writes have been proposed, so no limit may reject them.
+    this.#leading = false;
+    this.#named.reopen(database.id ?? 0).redo(database.proposals.slice(0, count));
     this.#leading = true;
-    this.#timeMs = database.timeMs;
     return outcome;
   }
 
@@ -268,17 +361,18 @@ export class StateMachine {
   /** Quarantines a database if a request has found a fault in it. Any other error is due to the request. */
   #failed(
     database: ReplicatedDatabase,
-    { writeOptions }: ExecuteJob,
+    { action, writeOptions }: ExecuteJob,
     error: unknown,
   ): ExecuteOutcome {
     if (!(error instanceof EngineFault || isSqliteError(error))) throw error;
     const id = database.id ?? 0;
     this.#named.fail(id, this.#named.faultOf(error));
-    if (database.hasProposals || this.#holder !== null)
-      this.#lost = "a database has failed in the open transaction";
     const name = writeOptions?.database ?? MAIN;
     const why = toFailure(databaseRepairing(name, this.#named.quarantines.get(id)));
-    return { kind: this.#lost === null ? "failure" : "broken", failure: why };
+    // Only a new writer can save the proposals.
+    if (database.hasProposals) return { kind: "broken", failure: why };
+    if (isStep(action)) return { kind: "broken", failure: why, scope: "database" };
+    return { kind: "failure", failure: why };
   }
 
   /**
@@ -307,7 +401,6 @@ export class StateMachine {
     const ofToken =
       action.kind === "setting" ? this.#catalog.tokens.databaseOf(action.setting) : undefined;
     if (ofToken !== undefined) this.#ownership.requireUnmoved(ofToken, timeMs);
-    if (this.#holder !== null) return this.#holder;
     if (isForCatalog(job)) return this.#catalog;
     const name = writeOptions?.database ?? MAIN;
     this.#ownership.admit(name, job);
@@ -318,10 +411,10 @@ export class StateMachine {
     throw databaseRepairing(name);
   }
 
-  /** Rechecks the role and token, which may be revoked while a request is waiting, but never during an open transaction. */
+  /** Rechecks the role and token, which may be revoked while a request is waiting or its transaction is open. */
   #denial(job: ExecuteJob): Failure | null {
     const { user, token, action, timeMs, writeOptions } = job;
-    if (user === ANONYMOUS || this.#holder !== null) return null;
+    if (user === ANONYMOUS) return null;
     const isAdmin =
       action.kind === "setting" ||
       (action.kind === "batch" && isCatalogChange(action.batch) && !activatesOwnDatabase(job)) ||
@@ -342,23 +435,22 @@ export class StateMachine {
   }
 
   /**
-   * Commits the leader's executed requests in SQLite. They must all be in the log, which ends at `last`. `committed` is called
-   * before an interactive transaction resumes, which is the only time when a checkpoint is possible.
+   * Commits the leader's executed requests in SQLite. They must all be in the log, which ends at `last`. An interactive
+   * transaction on top of such requests is rolled back and rerun. `committed` is called in between, so that it can checkpoint.
    */
   commit(last: EntryId, committed = (): void => {}): void {
     invariant(last.index >= this.#catalog.applied.index, "the applied index must not decrease");
     this.#requireTransaction();
-    const holder = this.#holder;
-    const interrupted = holder?.connection.transactions.interrupt() ?? null;
+    const { held } = this.#named;
+    const early = [...held].filter(([, database]) => database.hasProposals);
+    const steps = early.map(([, database]) => database.connection.transactions.interrupt());
     this.#commit(last);
-    this.#named.resuming = holder?.id;
     this.#maintain();
     committed();
-    this.#named.resuming = undefined;
-    if (holder === null || interrupted === null) return;
     this.#leading = true;
-    if (holder.id !== undefined) this.#named.touch(holder.id);
-    holder.resume(interrupted);
+    for (const [at, [name, database]] of early.entries())
+      if (steps[at] != null && held.has(name)) database.resume(steps[at]);
+    this.#leading = false;
   }
 
   /** Commits the catalog last, so that no file lacks an entry up to its index unless the power fails. */
@@ -368,7 +460,7 @@ export class StateMachine {
     this.#named.commit(last, catalog.applied.index);
     catalog.timeMs = this.#timeMs;
     catalog.commit(last);
-    this.#leading = false;
+    this.#leading = this.#hasProposals = false;
   }
 
   /** Stores new quarantines and runs the waiting repairs, unless a leader's transaction is open. */
@@ -425,7 +517,10 @@ export class StateMachine {
 
   /** Applies entries on a follower in a single transaction. Entries covered by a verdict are committed one at a time. */
   apply(entries: readonly Entry[]): Applied {
-    invariant(!this.#leading, "entries must not be applied during a leader transaction");
+    invariant(
+      !this.#leading && this.#named.held.size === 0,
+      "entries must not be applied during a leader transaction",
+    );
     // Every leader starts its term by applying an entry, so the engine is logged again after each election.
     this.#isEngineLogged = false;
     const { from, to } = this.#verdicts.rangeIn(entries);
@@ -553,13 +648,14 @@ export class StateMachine {
 
   /**
    * Syncs the databases, and copies as much of the WALs of main and the catalog into their files as readers allow.
-   * Returns null if a transaction is open.
+   * Returns null if requests await their commit. During an interactive transaction in main, its WAL is only synced.
    */
   checkpoint(): Checkpoint | null {
     const { connection } = this.#catalog;
     if (this.#leading || connection.database.inTransaction || this.#named.hasTransaction)
       return null;
-    const isMainCopied = this.#named.inMain(checkpointFile) !== false;
+    const isMainCopied =
+      this.#named.main?.isHeld === true || this.#named.inMain(checkpointFile) !== false;
     // On a full disk, even this commit could fail, so the floor rises only with the next entry.
     if (this.#named.sync() && connection.space.isAmple()) this.#commit(this.#catalog.applied);
     this.#maintain();
@@ -708,8 +804,7 @@ function checkpointFile({ wal, space }: WriterConnection): boolean {
 function isForCatalog(job: ExecuteJob): boolean {
   const { action, session, writeOptions } = job;
   const name = writeOptions?.database;
-  // A client can roll back a transaction before it learns that the database does not exist.
-  if (name === CATALOG || action.kind === "rollback") return true;
+  if (name === CATALOG) return true;
   if (!isMain(name)) return activatesOwnDatabase(job);
   if (action.kind === "setting") return !isOfDatabase(action.setting.name);
   // A session belongs to the database that has opened it.

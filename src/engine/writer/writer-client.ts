@@ -92,6 +92,7 @@ export class WriterClient implements Writer {
   #cacheBytes = 0;
   /** The process's CPU time at the first and the latest poke since its last response, or null if there has been none. */
   #cpu: { readonly firstMs: number; readonly latestMs: number } | null = null;
+  #timeLimit: Writer["timeLimit"];
   readonly #applyLimit: ApplyLimit;
   /** The database whose entry has exceeded that limit, or 0. */
   #culprit = 0;
@@ -110,6 +111,14 @@ export class WriterClient implements Writer {
 
   get busyMs(): number {
     return this.#cpu === null ? 0 : this.#cpu.latestMs - this.#cpu.firstMs;
+  }
+
+  get timeLimit(): Writer["timeLimit"] {
+    return this.#cpu === null ? undefined : this.#timeLimit;
+  }
+
+  interrupt(id: number): void {
+    if (this.#state === "open") this.#child?.poke(id);
   }
 
   start(isAfterCrash = false): void {
@@ -254,6 +263,9 @@ export class WriterClient implements Writer {
     const latestMs = double(0);
     this.#cpu = { firstMs: this.#cpu?.firstMs ?? latestMs, latestMs };
     const applying = [double(1), double(2), double(3)] as const;
+    // During a job, the writer reports its time limit instead of an entry.
+    const [index, limitMs, usedMs] = applying;
+    this.#timeLimit = index === 0 && limitMs > 0 ? { limitMs, usedMs } : undefined;
     // A request may only be waiting behind a repair.
     if (this.#isExecuting && applying[0] === 0) this.#events.memoryUsed(bytes - this.#cacheBytes);
     const excess = this.#applyLimit.check(applying, latestMs, bytes);

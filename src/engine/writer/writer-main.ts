@@ -6,6 +6,7 @@
  */
 
 import { performance } from "node:perf_hooks";
+import { databaseNameOf } from "../../model/databases.ts";
 import type { QuarantineRequest } from "../../model/quarantine.ts";
 import type { ClusterSettings } from "../../model/settings.ts";
 import type {
@@ -36,7 +37,7 @@ import {
   FROM_WRITER,
   TO_WRITER,
 } from "../ipc/pipe-messages.ts";
-import type { WriterEngine } from "../ipc/process-engines.ts";
+import type { JobWatch, WriterEngine } from "../ipc/process-engines.ts";
 import type { Applying } from "./apply-limit.ts";
 import type { Copier } from "./checkpointer-client.ts";
 import { Checkpoints } from "./checkpoints.ts";
@@ -46,6 +47,8 @@ import { Checkpoints } from "./checkpoints.ts";
  * uncommitted work, and reads and setting changes have to wait for the COMMIT.
  */
 const UNCOMMITTED_MS_MAX = 1_000;
+/** The same limit for one database, so that its backlog in the pipe does not delay the other databases. */
+const TURN_MS = 150;
 /** A write that finishes within this delay uses its log time as its commit time, which keeps its entry small. */
 const LOGGED_DELAY_MS_MIN = 20;
 
@@ -65,7 +68,7 @@ export type Seal = Pick<FileSeal, "break" | "opened" | "checkSameFile" | "note" 
 export interface WriterParts {
   takeLock(onSlow: () => void): object;
   /** Opens the engine. Called once the lock is held. */
-  open(applying?: (...entry: Applying) => void): WriterEngine;
+  open(applying?: (...entry: Applying) => void, watch?: JobWatch): WriterEngine;
   readonly seal: Seal;
   /** Creates the background checkpointer. If this is absent, the writer copies the WAL itself. */
   copier?(engine: WriterEngine): Copier;
@@ -93,7 +96,8 @@ export async function runWriter(given: ChildArguments, parts: WriterParts): Prom
       channel.startWatchdog();
       return awaitClose(channel, takeCalls, lock);
     }
-    engine = parts.open((index, id, leaderMs) => channel.setActivity(index, id, leaderMs));
+    const watch = watchOf(channel, () => loop?.jobStartMs ?? 0);
+    engine = parts.open((index, id, leaderMs) => channel.setActivity(index, id, leaderMs), watch);
     parts.seal.opened();
     channel.send(FROM_WRITER.ready, 0, encodeJson(engine.state));
     channel.flush();
@@ -127,6 +131,20 @@ export async function runWriter(given: ChildArguments, parts: WriterParts): Prom
     }
     return channel.end(FROM_WRITER.fault, 0, Buffer.from(describe(error)));
   }
+}
+
+function watchOf(channel: ChildChannel, startMs: () => number): JobWatch {
+  return {
+    start(id, handle, limitMs, usedMs) {
+      channel.setActivity(0, limitMs, usedMs);
+      channel.job.start(id, handle);
+    },
+    finish() {
+      channel.setActivity(0, 0, 0);
+      return channel.job.finish();
+    },
+    elapsedMs: () => performance.now() - startMs(),
+  };
 }
 
 function callsProcedure({ type, id, payload }: Call): boolean {
@@ -166,14 +184,15 @@ class WriterLoop {
   readonly #copier: Copier | null;
   readonly #checkpoints: Checkpoints;
   isClosing = false;
+  jobStartMs = 0;
   /** The settings that were last sent to the node. */
   #settings: ClusterSettings;
   /** The execution time of the jobs since the last COMMIT. */
   #uncommittedMs = 0;
   /** The log time at which the last job ended. Jobs that were sent before then had to wait in the pipe. */
   #busyUntilMs = 0;
-  /** True while a write is waiting for its own SQLite transaction. The writes behind it must not overtake it. */
-  #isWriteWaiting = false;
+  /** The execution time since the last COMMIT by database. It is infinite once a write must run again, so that none overtakes it. */
+  readonly #turnMs = new Map<string, number>();
   #reportsTables = false;
   /** The health that was last sent to the node. Null until the node has passed on the quarantines of earlier writers. */
   #health: DatabaseHealth | undefined | null = null;
@@ -225,7 +244,7 @@ class WriterLoop {
       case TO_WRITER.commit: {
         const last = decodeEntryId(payload);
         this.#uncommittedMs = 0;
-        this.#isWriteWaiting = false;
+        this.#turnMs.clear();
         return engine.commit(last, () => {
           this.#sendSettings();
           this.#sendTables();
@@ -273,7 +292,10 @@ class WriterLoop {
 
   #execute(job: ExecuteJob, startMs: number): ExecuteOutcome {
     const isFirst = job.action.kind === "batch" || job.action.kind === "begin";
-    if (isFirst && (this.#isWriteWaiting || this.#uncommittedMs > UNCOMMITTED_MS_MAX)) {
+    const database = databaseNameOf(job);
+    const turnMs = this.#turnMs.get(database) ?? 0;
+    this.jobStartMs = startMs;
+    if (isFirst && (turnMs > TURN_MS || this.#uncommittedMs > UNCOMMITTED_MS_MAX)) {
       return { kind: "needsCommit" };
     }
     const waitedMs = Math.max(0, this.#busyUntilMs - job.timeMs);
@@ -281,8 +303,9 @@ class WriterLoop {
       const delayMs = waitedMs + performance.now() - startMs;
       return delayMs < LOGGED_DELAY_MS_MIN ? 0 : Math.floor(delayMs);
     });
-    this.#isWriteWaiting ||= outcome.kind === "needsOwnTransaction";
     const tookMs = performance.now() - startMs;
+    const isRepeated = outcome.kind === "needsOwnTransaction" || outcome.kind === "interrupted";
+    this.#turnMs.set(database, isRepeated ? Number.POSITIVE_INFINITY : turnMs + tookMs);
     this.#uncommittedMs += tookMs;
     this.#busyUntilMs = job.timeMs + waitedMs + tookMs;
     return outcome;

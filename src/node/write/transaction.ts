@@ -4,7 +4,7 @@
  * Once the writer has received the commit, the transaction can no longer be aborted, and the response reports the outcome.
  */
 
-import { DATABASE_TOKEN_MS, databaseOfUser, tokenTimeout } from "../../model/database-tokens.ts";
+import { databaseNameOf } from "../../model/databases.ts";
 import { type Failure, failure, toFailure } from "../../model/errors.ts";
 import { totalTimeout } from "../../model/transaction-ends.ts";
 import type { WriteAction } from "../../model/write-action.ts";
@@ -50,6 +50,7 @@ export class LeaderTransaction implements HoldingTransaction, RunningTransaction
   readonly #parts: LeaderTransactionParts;
   readonly #sink: BeginSink;
   readonly call: BeginCall;
+  readonly database: string;
   readonly #begin: WriteRequest;
   readonly #startedAtMs: number;
   /** Steps that have not been answered yet. */
@@ -69,6 +70,7 @@ export class LeaderTransaction implements HoldingTransaction, RunningTransaction
     this.#parts = parts;
     this.#sink = sink;
     this.call = call;
+    this.database = databaseNameOf(call);
     this.#lastBatch = call.batch;
     this.#startedAtMs = parts.metrics.nowMs();
     this.#begin = this.#request({ kind: "begin", batch: call.batch }, deadlineAtMs, {
@@ -102,7 +104,7 @@ export class LeaderTransaction implements HoldingTransaction, RunningTransaction
     if (refusal !== null) {
       environment.defer(() => {
         request.fail(refusal);
-        // No further request will arrive, so the transaction would otherwise hold the writer until its idle timeout.
+        // No further request will arrive, so the transaction would otherwise hold its lock until its idle timeout.
         if (isLast) this.abort(refusal);
       });
       return { cancel: () => {} };
@@ -112,7 +114,7 @@ export class LeaderTransaction implements HoldingTransaction, RunningTransaction
     this.#idleTimer?.cancel();
     if (isLast) this.#state = "committing";
     this.waiting.push(request);
-    leader.stepQueued();
+    leader.stepQueued(this);
     return {
       cancel: () =>
         this.abort(failure("CANCELLED", "the caller cancelled a step of the transaction")),
@@ -193,10 +195,9 @@ export class LeaderTransaction implements HoldingTransaction, RunningTransaction
     this.#state = "open";
     this.openedAtMs = this.#parts.metrics.nowMs();
     const { environment, totalMs } = this.#parts;
-    const isLimited = totalMs > DATABASE_TOKEN_MS && databaseOfUser(this.call.user) !== null;
-    this.#totalTimer = isLimited
-      ? environment.after(DATABASE_TOKEN_MS, () => this.abort(TOKEN_TIMEOUT))
-      : environment.after(totalMs, () => this.abort(toFailure(totalTimeout(totalMs))));
+    this.#totalTimer = environment.after(totalMs, () =>
+      this.abort(toFailure(totalTimeout(totalMs))),
+    );
     this.#startIdleTimer();
     const admit = () => {
       if (!this.isOver) this.#sink.opened({ node: this.#parts.id, index, lagMs: 0 }, result);
@@ -258,8 +259,6 @@ function isFinalStep({ call }: WriteRequest): boolean {
 }
 
 const NO_SINK: ExecuteSink = { done() {}, failed() {} };
-
-const TOKEN_TIMEOUT = tokenTimeout("TRANSACTION_TIMEOUT", "the transaction was rolled back");
 
 function idleTimeout(idleMs: number): Failure {
   const message =

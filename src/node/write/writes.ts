@@ -1,10 +1,10 @@
 /** The entry point for writes and interactive transactions: checks limits, sets deadlines and queues them for the writer. */
 
 import { databaseOfUser } from "../../model/database-tokens.ts";
-import { isMain } from "../../model/databases.ts";
+import { CATALOG, isMain, MAIN } from "../../model/databases.ts";
 import type { Failure } from "../../model/errors.ts";
 import { parseSettingName } from "../../model/settings.ts";
-import type { Readers } from "../../ports/engine.ts";
+import type { Engine, Readers } from "../../ports/engine.ts";
 import type { Environment } from "../../ports/environment.ts";
 import type {
   BeginCall,
@@ -39,8 +39,9 @@ export interface WritesParts {
   refuseRead(): Failure | null;
   /** See `DatabaseRepair.explain`. */
   explain?(why: Failure): Failure;
-  /** Returns null unless the encoded batch is a repair that `DatabaseRepair.refuseRepair` refuses. */
-  refuseRepair?(batch: Uint8Array): Failure | null;
+  readonly engine: Pick<Engine, "catalogChangeOf">;
+  /** See `DatabaseRepair.refuseRepair`. */
+  refuseRepair(name: string): Failure | null;
 }
 
 export class Writes {
@@ -73,16 +74,24 @@ export class Writes {
     const request = new WriteRequest(this.#newId(), call, deadlineAtMs, sink, this.#owner);
     request.startedAtMs = metrics.nowMs();
     const overload = admission.enterWrite(request.bytes, call.user);
-    const refusal = refuseWrite() ?? overload ?? this.#refuseRepair(call);
+    const refusal = refuseWrite() ?? overload ?? this.#routeCatalogChange(request);
     if (refusal === null) this.#leader.submit(request);
     else environment.defer(() => request.fail(refusal));
     return request;
   }
 
-  #refuseRepair({ action, user }: ExecuteCall): Failure | null {
-    const refusal = action.kind === "batch" ? this.#parts.refuseRepair?.(action.batch) : null;
+  /** Makes a change to the catalog wait for the lock of the database that it concerns. @returns why it is refused, or null */
+  #routeCatalogChange(request: WriteRequest): Failure | null {
+    const { action, user, session } = request.call;
+    const isForCatalog =
+      request.database === CATALOG || (request.database === MAIN && session === 0);
     // The writer denies a token for one database, which must learn nothing about the others.
-    return refusal && databaseOfUser(user) === null ? refusal : null;
+    if (!isForCatalog || action.kind !== "batch" || databaseOfUser(user) !== null) return null;
+    const change = this.#parts.engine.catalogChangeOf(action.batch);
+    if (change === null) return null;
+    request.database = change.name;
+    request.isUrgent = true;
+    return change.verb === "repair" ? this.#parts.refuseRepair(change.name) : null;
   }
 
   /** Changes a setting, and responds once this node has applied it. The caller must have checked that this node is the leader. */

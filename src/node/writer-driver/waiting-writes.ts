@@ -1,11 +1,9 @@
-/** The queue of requests that are waiting for the writer. Changes to settings and users take priority. */
+/** The queue of one database's requests that are waiting for the writer. Administrative requests take priority. */
 
 import { type Failure, failure } from "../../model/errors.ts";
-import { CancellableQueue, type Deque } from "../../std/deque.ts";
+import { CancellableQueue } from "../../std/deque.ts";
 import { isSameSession, type WriteRequest } from "./write-request.ts";
 
-/** Maximum requests in flight to the writer process. This is enough to keep its pipe full. */
-const EXECUTING_MAX = 256;
 const CANCELLED = failure("CANCELLED", "the caller cancelled the request before it was executed");
 
 export class WaitingWrites extends CancellableQueue<WriteRequest> {
@@ -14,7 +12,7 @@ export class WaitingWrites extends CancellableQueue<WriteRequest> {
   }
 
   override push(request: WriteRequest): void {
-    if (request.isSetting) super.unshift([...this.#shiftSettings(), request]);
+    if (request.isUrgent) super.unshift([...this.#shiftUrgent(), request]);
     else if (request.isReplay) this.#pushReplay(request);
     else super.push(request);
   }
@@ -26,33 +24,19 @@ export class WaitingWrites extends CancellableQueue<WriteRequest> {
     for (const request of [replay, ...this.filter((each) => !isLater(each))]) super.push(request);
   }
 
-  override unshift(requests: readonly WriteRequest[]): void {
-    const settings = requests.filter(({ isSetting }) => isSetting);
-    const others = requests.filter(({ isSetting }) => !isSetting);
-    super.unshift([...settings, ...this.#shiftSettings(), ...others]);
-  }
-
-  /** Requeues a request that the writer did not execute, preserving the order of arrival. */
+  /** Requeues a request that the writer did not execute, at its earlier position. */
   putBack(request: WriteRequest): void {
-    if (request.stage === "answered") return;
-    request.stage = "waiting";
-    const before = this.#shiftSettings();
-    while ((this.first()?.id ?? request.id) < request.id) before.push(this.shift() as WriteRequest);
+    const precedes = ({ isUrgent, turn }: WriteRequest) =>
+      isUrgent === request.isUrgent ? turn < request.turn : isUrgent;
+    const before: WriteRequest[] = [];
+    while (precedes(this.first() ?? request)) before.push(this.shift() as WriteRequest);
     super.unshift([...before, request]);
   }
 
-  #shiftSettings(): WriteRequest[] {
-    const settings: WriteRequest[] = [];
-    while (this.first()?.isSetting) settings.push(this.shift() as WriteRequest);
-    return settings;
-  }
-
-  /** Whether the writer can accept another request. A request that is suspected of crashing the writer runs alone. */
-  canSendNext(executing: Deque<WriteRequest>): boolean {
-    const head = executing.first();
-    if (head === undefined) return true;
-    const isSuspect = head.crashes > 0 || (this.first()?.crashes ?? 0) > 0;
-    return !isSuspect && executing.length < EXECUTING_MAX;
+  #shiftUrgent(): WriteRequest[] {
+    const urgent: WriteRequest[] = [];
+    while (this.first()?.isUrgent) urgent.push(this.shift() as WriteRequest);
+    return urgent;
   }
 
   withdraw(request: WriteRequest, error = CANCELLED): void {
@@ -61,10 +45,11 @@ export class WaitingWrites extends CancellableQueue<WriteRequest> {
   }
 
   /** Fails requests whose deadline has passed. */
-  expire(nowMs: number, explain: () => Failure): void {
+  expire(nowMs: number, explain: (request: WriteRequest) => Failure): void {
+    if (this.length === 0) return;
     const expired = this.filter((request) => request.deadlineAtMs > nowMs);
-    if (expired.length === 0) return;
-    const error = explain();
+    if (expired[0] === undefined) return;
+    const error = explain(expired[0]);
     for (const request of expired) request.fail(error);
   }
 }

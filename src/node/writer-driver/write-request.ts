@@ -1,6 +1,8 @@
 /** A write request inside the node, from its arrival until it is answered. */
 
+import { CATALOG, databaseNameOf, MAIN } from "../../model/databases.ts";
 import { type Failure, failure } from "../../model/errors.ts";
+import { isOfDatabase } from "../../model/settings.ts";
 import { batchBytes, withoutForeignKeys } from "../../model/write-action.ts";
 import type { ExecuteJob } from "../../ports/engine.ts";
 import type { BeginCall, ExecuteCall, ExecuteSink } from "../../ports/node-service.ts";
@@ -15,9 +17,10 @@ export function isSameSession(one: SessionCall, other: SessionCall): boolean {
   return one.writeOptions?.database === other.writeOptions?.database;
 }
 
-/** An interactive transaction that holds the writer or is waiting for it. */
+/** An interactive transaction that holds the lock of its database, or is waiting for it. */
 export interface HoldingTransaction extends Listable {
   readonly call: BeginCall;
+  readonly database: string;
   /** The monotonic time at which the writer opened the transaction, or null if it is not open yet. */
   readonly openedAtMs: number | null;
   /** Whether the client has received its final response. */
@@ -48,6 +51,10 @@ export class WriteRequest implements Listable {
   readonly id: number;
   readonly call: ExecuteCall;
   readonly bytes: number;
+  /** The database whose lock the request needs. For a change to the catalog, it is the database that is created or dropped. */
+  database: string;
+  /** Whether this is an administrative request, which overtakes the other requests for its database. */
+  isUrgent: boolean;
   /** The monotonic time at which the request times out. */
   deadlineAtMs: number;
   stage: WriteStage = "waiting";
@@ -55,6 +62,10 @@ export class WriteRequest implements Listable {
   startedAtMs = 0;
   /** Whether the request must run in its own SQLite transaction. */
   needsOwnTransaction: boolean;
+  /** Whether the request may be slow, and must not delay the COMMIT of earlier writes to any database. */
+  needsCleanWriter = false;
+  /** The request's position among all that have been sent to the writer. It is infinite until it is first sent. */
+  turn = Number.POSITIVE_INFINITY;
   /** How many writer processes crashed or ran out of memory with this request in flight. If nonzero, the request runs alone. */
   crashes = 0;
   /** Whether the request was cancelled during execution, in which case its effects must not be proposed. */
@@ -79,7 +90,11 @@ export class WriteRequest implements Listable {
     this.#sink = sink;
     this.#owner = owner;
     this.transaction = transaction;
-    this.needsOwnTransaction = call.action.kind === "setting";
+    const { action } = call;
+    this.needsOwnTransaction = this.isUrgent = action.kind === "setting";
+    this.database = databaseNameOf(call);
+    if (action.kind === "setting" && this.database === MAIN && !isOfDatabase(action.setting.name))
+      this.database = CATALOG;
   }
 
   get isSetting(): boolean {

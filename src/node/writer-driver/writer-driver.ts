@@ -23,7 +23,6 @@ import type { Configuration, EntryId, LogIndex, NodeId } from "../../raft/entry.
 import { toError } from "../../std/error-message.ts";
 import type { WriterRestart } from "../node-metrics.ts";
 import { RestartBackoff } from "./restart-backoff.ts";
-import type { WriteRequest } from "./write-request.ts";
 import { WriterFollower, type WriterFollowerParts } from "./writer-follower.ts";
 import { WriterLeader, type WriterLeaderParts } from "./writer-leader.ts";
 import { type RunningKind, SharedState } from "./writer-state.ts";
@@ -101,7 +100,7 @@ export class WriterDriver {
     this.leader = new WriterLeader(parts, this.#shared, {
       pump,
       progressed: () => this.#backoff.reset(),
-      replaceWriter: (cause, reason, keptBegin) => this.#replace(cause, reason, keptBegin),
+      replaceWriter: (cause, reason) => this.#replace(cause, reason),
     });
   }
 
@@ -433,12 +432,12 @@ export class WriterDriver {
   }
 
   /** Kills the writer and starts a new one, which re-executes the requests that were not proposed. */
-  #replace(cause: WriterRestart, reason: string, keptBegin?: WriteRequest): void {
+  #replace(cause: WriterRestart, reason: string): void {
     const level = cause === "reload" ? "info" : "warn";
     this.#parts.logger[level]({ reason, applied: this.applied }, "replacing the writer process");
     this.#parts.events.restarted(cause);
     const { writer } = this.#shared.state;
-    this.leader.requeue(keptBegin);
+    this.leader.requeue(cause !== "crash");
     this.#open();
     writer?.kill();
   }

@@ -2,14 +2,14 @@
  * The leader half of the writer driver: executes requests in an open SQLite transaction and proposes the resulting entries.
  * SQLite commits the transaction only after Raft has committed those entries.
  *
- * Invariant: the open transaction matches the log up to the last proposed entry. Every violation is handled the same way: the
- * writer process is killed, and its replacement applies the whole log before it executes another request.
+ * Invariant: the open transactions match the log up to the last proposed entry. If a request violates it, the writer restores
+ * that database. Failing that, the process is killed, and its replacement applies the whole log before it executes a request.
  */
 
-import { DATABASE_TOKEN_MS, databaseOfUser, tokenTimeout } from "../../model/database-tokens.ts";
+import { databaseOfUser, writeTimeout } from "../../model/database-tokens.ts";
 import { type Failure, failure, toFailure } from "../../model/errors.ts";
 import { limitExceeded } from "../../model/limits.ts";
-import { WRITER_EXITED } from "../../model/transaction-ends.ts";
+import { aborted, rolledBackByStatement, WRITER_EXITED } from "../../model/transaction-ends.ts";
 import type { ExecuteOutcome } from "../../ports/engine.ts";
 import type { Environment, Logger, Timer } from "../../ports/environment.ts";
 import type { Log } from "../../ports/log.ts";
@@ -20,10 +20,14 @@ import type { WriterRestart } from "../node-metrics.ts";
 import { CachedClock } from "../time/cached-clock.ts";
 import type { LogClock } from "../time/log-clock.ts";
 import type { Proposals } from "../write/proposals.ts";
-import { aborted, ExclusiveWriter } from "./exclusive-writer.ts";
 import { GroupCommit } from "./group-commit.ts";
-import { WaitingWrites } from "./waiting-writes.ts";
-import { type HoldingTransaction, queueTimeout, type WriteRequest } from "./write-request.ts";
+import {
+  type HoldingTransaction,
+  isSameSession,
+  queueTimeout,
+  type WriteRequest,
+} from "./write-request.ts";
+import { WriteScheduler, YIELD_MS_MAX } from "./write-scheduler.ts";
 import { LONG_WRITE_MS } from "./writer-follower.ts";
 import { describeHolder, type WriterHolder } from "./writer-holder.ts";
 import type { SharedState } from "./writer-state.ts";
@@ -48,12 +52,30 @@ export interface WriterLeaderParts {
 interface Driver {
   pump(): void;
   progressed(): void;
-  replaceWriter(cause: WriterRestart, reason: string, keptBegin?: WriteRequest): void;
+  replaceWriter(cause: WriterRestart, reason: string): void;
 }
 
 /** Before a leadership handover, the leader stops executing requests and commits those that it has executed. */
 type Handover = { readonly kind: "none" | "drained" } | { readonly kind: "draining"; done(): void };
 
+/** A running request that the writer has been asked to interrupt. */
+interface Stop {
+  /** The request's error, or null if it runs again after a COMMIT. */
+  readonly error: Failure | null;
+  readonly cause: keyof typeof STOP_REASONS;
+  /** The monotonic time and the writer's `busyMs` at which the process is killed instead. */
+  readonly killAtMs: number;
+  readonly killAtBusyMs: number;
+}
+
+const STOP_REASONS = {
+  cancel: "a write was cancelled",
+  deadline: "a write exceeded its deadline",
+  long_write: "a long write delayed the commit of earlier writes",
+} as const;
+/** How much time and CPU time an interrupt may take. SQLite cannot interrupt a function call, or a procedure's JavaScript. */
+const INTERRUPT_MS_MAX = 2_000;
+const INTERRUPT_CPU_MS_MAX = 250;
 const DEADLINE_CHECK_INTERVAL_MS = 50;
 /** A request is allowed to run for at least this long, even if its deadline passed while it was queued. */
 const RUN_MS_MIN = 250;
@@ -66,15 +88,12 @@ const SLOW_CPU_MS_MIN = 100;
 const SETTING_WAIT_MS = 2_000;
 /** A blocking request is logged only after this long. If it has run for less, the timeouts are due to a long queue. */
 const LOG_HOLDER_AFTER_MS = 1_000;
-const CANCELLED = "a write was cancelled";
 const MAY_APPLY = "The write may still be applied";
-const TOKEN_DEADLINE = tokenTimeout("DEADLINE_EXCEEDED", "the write was stopped");
 
 export class WriterLeader {
   /** Requests that were sent to the writer process and have no outcome yet, in order. */
   readonly executing = new Deque<WriteRequest>();
-  readonly #waiting = new WaitingWrites();
-  readonly #exclusive = new ExclusiveWriter();
+  readonly #scheduler = new WriteScheduler(() => this.#clock.nowMs());
   readonly #group: GroupCommit;
   readonly #parts: WriterLeaderParts;
   readonly #shared: SharedState;
@@ -92,8 +111,9 @@ export class WriterLeader {
   /** When the first request in `executing` started to run. */
   #headSinceMs = 0;
   #deadlineCheck: Timer | null = null;
-  /** The setting change at the front of the queue, and the time at which it reached the front. */
-  #nextSetting: { readonly id: number; readonly sinceMs: number } | null = null;
+  /** When each administrative request was first seen at the front of its queue. */
+  readonly #urgentSinceMs = new WeakMap<WriteRequest, number>();
+  #stop: Stop | null = null;
   #loggedHolderId: string | null = null;
   /** Whether the writer has loaded its procedures. The time that this takes does not count against the first call. */
   #hasProcedures = false;
@@ -101,8 +121,6 @@ export class WriterLeader {
   #firstCall: WriteRequest | undefined;
   /** The call that had exceeded its time limit at the last check. */
   #overdueCall: WriteRequest | null = null;
-  /** The write that had exceeded `DATABASE_TOKEN_MS` at the last check. */
-  #overdueWrite: WriteRequest | null = null;
 
   constructor(parts: WriterLeaderParts, shared: SharedState, driver: Driver) {
     this.#parts = parts;
@@ -126,7 +144,11 @@ export class WriterLeader {
 
   /** Whether a request is executing, or a transaction is open. */
   get isBusy(): boolean {
-    return this.executing.length > 0 || this.#exclusive.isHeld;
+    return this.executing.length > 0 || this.#isHeld;
+  }
+
+  get #isHeld(): boolean {
+    return this.#scheduler.holders.size > 0;
   }
 
   /** Whether every executed request is covered by a COMMIT. */
@@ -145,43 +167,74 @@ export class WriterLeader {
   }
 
   /** Lists the queued and executing requests. For a transaction step, the transaction itself is listed. */
-  requests(): Listable[] {
-    const all = [...this.executing.toArray(), ...this.#waiting.toArray()];
+  requests(): (WriteRequest | HoldingTransaction)[] {
+    const all = [...this.executing.toArray(), ...this.#scheduler.waiting()];
     return all.map((request) => request.transaction ?? request).filter(({ isOver }) => !isOver);
   }
 
-  /** Returns the request or transaction that blocks all other writes, or null if there is none. */
-  holder(): WriterHolder | null {
+  /** Lists the running request and the open transactions. */
+  holders(): WriterHolder[] {
+    if (!this.#isLeading) return [];
+    const all = new Set([this.#running, ...this.#scheduler.holders]);
+    const sent = new Set(this.executing.toArray().map(({ transaction }) => transaction));
+    return [...all].flatMap((each) => (each === null ? [] : this.#describe(each, sent)));
+  }
+
+  /** Returns what a request is waiting for: the transaction in its database, or else the running request. */
+  blockerOf(request: WriteRequest | HoldingTransaction): WriterHolder["request"] | null {
+    const holder = this.#scheduler.holderOf(request.database);
+    const isBehind = holder !== null && holder !== request && holder.openedAtMs !== null;
+    const blocker = isBehind ? holder : this.#running;
+    return this.#isLeading && blocker !== request ? blocker : null;
+  }
+
+  get #running(): WriterHolder["request"] | null {
     const head = this.executing.first();
-    const request = head === undefined ? this.#exclusive.holder : (head.transaction ?? head);
-    if (request === null || !this.#isLeading) return null;
-    const openedAtMs = "openedAtMs" in request ? request.openedAtMs : null;
-    const heldMs = this.#parts.environment.monotonicMs() - (openedAtMs ?? this.#headSinceMs);
-    return { request, heldMs, isIdle: head === undefined && !this.#exclusive.isBlocked };
+    return head?.transaction ?? head ?? null;
+  }
+
+  /** @param sent the transactions that have a step in the writer */
+  #describe(request: WriterHolder["request"], sent: ReadonlySet<unknown>): WriterHolder {
+    const nowMs = this.#parts.environment.monotonicMs();
+    const transaction = "openedAtMs" in request ? request : null;
+    const isRunning = request === this.#running;
+    const heldMs = nowMs - (transaction?.openedAtMs ?? (isRunning ? this.#headSinceMs : nowMs));
+    if (isRunning) return { request, heldMs, state: "running" };
+    const isIdle = transaction?.waiting.length === 0 && !sent.has(request);
+    return { request, heldMs, state: isIdle ? "idle" : "waiting" };
   }
 
   // --- requests -----------------------------------------------------------------------------------------------------
 
   submit(request: WriteRequest): void {
-    this.#waiting.push(request);
-    if (request.isReplay) this.#exclusive.supersede(request);
+    this.#scheduler.push(request);
+    if (request.isReplay) this.#supersede(request);
     this.#scheduleDeadlineCheck();
     this.#driver.pump();
   }
 
+  /** Aborts an earlier attempt of a replayed transaction. The node may not have noticed that its connection is lost. */
+  #supersede({ call, database }: WriteRequest): void {
+    const holder = this.#scheduler.holderOf(database);
+    if (holder?.call.sequence === call.sequence && isSameSession(holder.call, call))
+      holder.abort(aborted("its client has begun it again"));
+  }
+
   /** Rejects the requests that have not started. */
   rejectWaiting(error: Failure): void {
-    for (const request of this.#waiting.drain()) request.fail(error);
+    for (const request of this.#scheduler.drain()) request.fail(error);
   }
 
-  /** Signals that the open transaction has queued another step. */
-  stepQueued(): void {
-    if (this.#exclusive.isHeld) this.#driver.pump();
+  /** Signals that an open transaction has queued another step. */
+  stepQueued(transaction: HoldingTransaction): void {
+    this.#scheduler.wake(transaction);
+    this.#scheduleDeadlineCheck();
+    this.#driver.pump();
   }
 
-  /** Rolls back an aborted transaction if it still holds the writer. */
+  /** Rolls back an aborted transaction if it still has its lock. */
   abandon(transaction: HoldingTransaction, rollback: WriteRequest): void {
-    if (!this.#exclusive.release(transaction)) return rollback.done(new Uint8Array(0), 0);
+    if (!this.#scheduler.release(transaction)) return rollback.done(new Uint8Array(0), 0);
     this.#execute(rollback);
     this.#driver.pump();
   }
@@ -189,10 +242,10 @@ export class WriterLeader {
   /**
    * Cancels a queued or executing request.
    * Without `error`, the caller has gone away, and an executing request is stopped only if it runs for a long time.
-   * With `error`, the request fails immediately. Earlier requests still complete before the writer is replaced.
+   * With `error`, the request fails immediately. Earlier requests still complete before it is stopped.
    */
   cancel(request: WriteRequest, error?: Failure): void {
-    if (request.stage === "waiting") return this.#waiting.withdraw(request, error);
+    if (request.stage === "waiting") return this.#scheduler.withdraw(request, error);
     if (request.stage !== "executing") return;
     request.deadlineAtMs = 0;
     if (error === undefined) return;
@@ -202,8 +255,9 @@ export class WriterLeader {
 
   /** Stops executing requests before a handover, and calls `done` once all executed requests are committed. */
   drain(done: () => void): void {
-    this.#exclusive.abort("the node is transferring leadership");
     this.#handover = { kind: "draining", done };
+    for (const holder of [...this.#scheduler.holders])
+      holder.abort(aborted("the node is transferring leadership"));
     this.#driver.pump();
   }
 
@@ -227,10 +281,16 @@ export class WriterLeader {
     this.#noop = null;
     if (this.#isLeading && this.#canCommit()) this.#commit();
     // An interactive transaction keeps SQLite's transaction open, even if all earlier writes are committed.
-    const wasClean = !this.#exclusive.isHeld && this.isClean;
-    this.#exclusive.lose("the node is no longer the leader");
-    const rejected = [...this.executing.drain(), ...(keepWaiting ? [] : this.#waiting.drain())];
+    const wasClean = !this.#isHeld && this.isClean;
+    this.#loseTransactions("the node is no longer the leader");
+    const rejected = [...this.executing.drain(), ...(keepWaiting ? [] : this.#scheduler.drain())];
     return { wasClean, rejected };
+  }
+
+  /** Fails the open transactions without a rollback, because the writer has exited or is about to be replaced. */
+  #loseTransactions(reason: string): void {
+    for (const holder of [...this.#scheduler.holders])
+      if (this.#scheduler.release(holder)) holder.fail(aborted(reason));
   }
 
   stop(): void {
@@ -248,21 +308,25 @@ export class WriterLeader {
     this.#timeMs = Math.max(this.#timeMs, timeMs);
   }
 
-  /** Requeues the executing requests for the next writer. Aborts all transactions except the one started by `keptBegin`. */
-  requeue(keptBegin?: WriteRequest): void {
+  /**
+   * Requeues the executing requests for the next writer, and aborts the open transactions.
+   * @param keepsBegins whether a transaction whose `begin` has no outcome keeps its place in the queue
+   */
+  requeue(keepsBegins = false): void {
     this.#hasProcedures = false;
-    this.#exclusive.lose(WRITER_EXITED);
-    const requests = this.executing.drain().filter((request) => {
-      if (request === keptBegin) return true;
-      if (request.transaction === null) return request.stage !== "answered";
-      const error = aborted(WRITER_EXITED);
-      request.transaction.fail(error);
+    this.#stop = null;
+    for (const request of this.executing.drain()) {
+      const { transaction, call, isOver } = request;
+      if (transaction === null || (keepsBegins && call.action.kind === "begin" && !isOver)) {
+        this.#scheduler.putBack(request);
+        continue;
+      }
+      transaction.fail(aborted(WRITER_EXITED));
       // The rollback of an aborted transaction counts as pending until it is answered.
-      request.fail(error);
-      return false;
-    });
-    for (const request of requests) request.stage = "waiting";
-    this.#waiting.unshift(requests);
+      request.fail(aborted(WRITER_EXITED));
+    }
+    this.#loseTransactions(WRITER_EXITED);
+    this.#scheduler.committed();
     this.#group.end();
   }
 
@@ -271,18 +335,16 @@ export class WriterLeader {
   /** Sends queued requests to the writer, and sends a COMMIT when one is possible and due. */
   pump(): void {
     for (;;) {
-      const isPaused = this.#mustPause();
-      while (!isPaused && this.#waiting.canSendNext(this.executing)) {
-        const request = this.#exclusive.next(this.#waiting, {
-          isClean: this.isClean,
-          isCommitDue: this.#isCommitDue(),
-          last: this.executing.last(),
-        });
+      const isDue = this.#hasUncommitted && this.#isCommitDue();
+      // Open transactions continue until the COMMIT can be sent.
+      const isPaused = this.#handover.kind !== "none" || (isDue && this.#isReplicated);
+      while (!isPaused) {
+        const request = this.#scheduler.next(this.executing, isDue);
         if (request === undefined) break;
-        if (request.stage !== "answered") this.#execute(request);
+        this.#execute(request);
       }
       this.#includeOtherEntries();
-      if (this.#handover.kind === "draining" && this.isClean) {
+      if (this.#handover.kind === "draining" && this.isClean && !this.#isHeld) {
         this.#parts.environment.defer(this.#handover.done);
         this.#handover = { kind: "drained" };
       }
@@ -291,29 +353,36 @@ export class WriterLeader {
     }
   }
 
-  /** Whether the open transaction contains only entries that Raft has committed and that are durable in this node's log. */
-  #canCommit(): boolean {
-    if (!this.#group.isOpen || this.executing.length > 0) return false;
-    if (this.#exclusive.isHeld && !this.#exclusive.hasUncommittedPrefix) return false;
+  /** Whether a COMMIT has anything to do. It leaves out the steps of open transactions. */
+  get #hasUncommitted(): boolean {
+    const { isDirty, isLocked } = this.#scheduler;
+    return !isLocked && (isDirty || (this.#group.isOpen && !this.#isHeld));
+  }
+
+  /** Whether Raft has committed all proposed entries, and they are durable in this node's log. */
+  get #isReplicated(): boolean {
     return this.#shared.applicable >= this.#lastProposed.index;
+  }
+
+  #canCommit(): boolean {
+    return this.executing.length === 0 && this.#hasUncommitted && this.#isReplicated;
   }
 
   #commit(): void {
     this.#shared.state.writer?.commit(this.#lastProposed);
     this.#shared.committing = this.#lastProposed.index;
     this.#group.end();
-    this.#exclusive.committed();
+    this.#scheduler.committed();
   }
 
   /** Delays the COMMIT so that it can include more writes, unless something is waiting for it. Returns true if delayed. */
   #delayCommit(): boolean {
-    const { isHeld, isBlocked } = this.#exclusive;
     const { demanded, committing } = this.#shared;
-    if (this.#handover.kind !== "none" || isBlocked || demanded > committing) return false;
+    if (this.#handover.kind !== "none" || demanded > committing) return false;
     // Without requests, there is no sequential client whose next write could share the COMMIT.
     if (this.#group.isEmpty) return false;
-    if (!isHeld && this.#waiting.length > 0) return false;
-    return this.#group.delay(this.#parts.environment, isHeld, this.#driver.pump);
+    if (this.#scheduler.hasRunnable) return false;
+    return this.#group.delay(this.#parts.environment, this.#isHeld, this.#driver.pump);
   }
 
   /** Includes committed entries that have no associated request, such as configuration changes, in the next COMMIT. */
@@ -324,17 +393,8 @@ export class WriterLeader {
     this.#group.open(this.#clock.nowMs());
   }
 
-  /** Whether execution must pause for a handover or until the next COMMIT. */
-  #mustPause(): boolean {
-    if (this.#handover.kind !== "none") return true;
-    const { isHeld, hasUncommittedPrefix } = this.#exclusive;
-    // A transaction that started early pauses only if the COMMIT can be sent right away.
-    const isPossible = hasUncommittedPrefix && this.#shared.applicable >= this.#lastProposed.index;
-    return (!isHeld || isPossible) && this.#isCommitDue();
-  }
-
   #isCommitDue(): boolean {
-    if (!this.#group.isOpen) return false;
+    if (this.#scheduler.needsCommit) return true;
     const { demanded, committing } = this.#shared;
     return demanded > committing || this.#group.isDue(this.#clock.nowMs());
   }
@@ -347,7 +407,7 @@ export class WriterLeader {
     request.stage = "executing";
     this.executing.push(request);
     this.advanceTime(this.#parts.clock.timeMs(nowMs));
-    const isEarly = this.#exclusive.hasUncommittedPrefix;
+    const isEarly = request.isProvisional && this.#scheduler.isDirty;
     const job = request.toJob(this.#timeMs, this.#parts.environment.seed(), isEarly);
     this.#shared.state.writer?.execute(job);
     this.#scheduleDeadlineCheck();
@@ -360,7 +420,11 @@ export class WriterLeader {
     if (request === undefined || request.id !== id) {
       return events.broken(new Error(`the writer answered request ${id} out of order`));
     }
-    if (request.isDiscarded) return this.#restartWriter("cancel", CANCELLED);
+    const stop = this.#stop;
+    this.#stop = null;
+    if (request.isDiscarded && outcome.kind === "proposal")
+      return this.#driver.replaceWriter("cancel", STOP_REASONS.cancel);
+    if (request.transaction !== null) this.#scheduler.executed(request);
     this.#driver.progressed();
     this.#headSinceMs = this.#clock.nowMs();
     if (outcome.kind === "proposal") {
@@ -371,35 +435,48 @@ export class WriterLeader {
       this.#lastWritten = entry.index;
     } else if (outcome.kind === "needsOwnTransaction") {
       request.needsOwnTransaction = true;
-      this.#waiting.putBack(request);
-    } else if (outcome.kind === "needsCommit") this.#retryAfterCommit(request);
-    else if (outcome.kind === "provisional") request.done(outcome.result, this.#lastProposed.index);
+      this.#scheduler.putBack(request);
+    } else if (outcome.kind === "needsCommit") {
+      if (request.transaction !== null) request.needsCleanWriter = true;
+      this.#scheduler.putBack(request);
+    } else if (outcome.kind === "provisional")
+      request.done(outcome.result, this.#lastProposed.index);
+    else if (outcome.kind === "interrupted") this.#interrupted(request, stop?.error ?? null);
+    else if (outcome.kind === "aborted") this.#endTransaction(request, outcome.failure);
     else {
       proposals.respond(request, outcome, this.#lastProposed);
-      if (outcome.kind !== "answer") this.#exclusive.failed(request, outcome);
-      if (outcome.kind === "broken")
-        return this.#restartWriter("rollback", "a statement ended the open transaction");
+      if (outcome.kind === "broken") return this.#broken(request, outcome);
+      if (outcome.kind === "failure" && request.call.action.kind === "begin")
+        this.#endTransaction(request, null);
     }
     this.#driver.pump();
   }
 
-  /** Requeues a request that must wait for a COMMIT. A `begin` releases the writer if earlier writes were requeued too. */
-  #retryAfterCommit(request: WriteRequest): void {
-    const { transaction, call, id } = request;
-    const isBehind = call.action.kind === "begin" && (this.#waiting.first()?.id ?? id) < id;
-    if (transaction === null || (isBehind && this.#exclusive.release(transaction)))
-      this.#waiting.putBack(request);
-    else this.#exclusive.block(request);
+  #broken(request: WriteRequest, outcome: Extract<ExecuteOutcome, { kind: "broken" }>): void {
+    if (request.isProvisional)
+      this.#endTransaction(request, rolledBackByStatement(outcome.failure));
+    if (outcome.scope === "database") this.#driver.pump();
+    else this.#replaceFor(request, "rollback", "a statement ended the open transaction");
   }
 
-  /** Replaces the writer. A transaction whose `begin` has not run yet keeps its place in the queue instead of being aborted. */
-  #restartWriter(cause: WriterRestart, reason: string): void {
-    const begin = this.executing
-      .toArray()
-      .filter(({ call, stage }) => call.action.kind === "begin" && stage !== "answered")
-      .at(-1);
-    const isKept = begin?.transaction != null && this.#exclusive.release(begin.transaction);
-    this.#driver.replaceWriter(cause, reason, isKept ? begin : undefined);
+  #interrupted(request: WriteRequest, error: Failure | null): void {
+    if (error !== null) request.fail(error);
+    if (request.transaction !== null)
+      this.#endTransaction(request, error ?? aborted(WRITER_EXITED));
+    else this.#scheduler.putBack(request);
+  }
+
+  /** Releases the lock of a transaction that the writer no longer has. */
+  #endTransaction({ transaction }: WriteRequest, error: Failure | null): void {
+    if (transaction === null) return;
+    this.#scheduler.release(transaction);
+    if (error !== null) transaction.fail(error);
+  }
+
+  /** Replaces the writer because of a request. That delays all databases, so the request's database then yields. */
+  #replaceFor(request: WriteRequest, cause: WriterRestart, reason: string): void {
+    this.#scheduler.charge(request, YIELD_MS_MAX);
+    this.#driver.replaceWriter(cause, reason);
   }
 
   // --- deadlines and memory -----------------------------------------------------------------------------------------
@@ -408,21 +485,43 @@ export class WriterLeader {
     if (this.#deadlineCheck !== null) return;
     this.#deadlineCheck = this.#parts.environment.after(DEADLINE_CHECK_INTERVAL_MS, () => {
       this.#deadlineCheck = null;
-      this.#checkDeadlines();
-      const isWaiting = this.#waiting.length > 0 || this.#exclusive.isBlocked;
+      const nowMs = this.#parts.environment.monotonicMs();
+      const isWaiting = this.#scheduler.sweep(nowMs, (request) => this.#explainTimeout(request));
       if (this.executing.length > 0 || isWaiting) this.#scheduleDeadlineCheck();
+      for (const request of this.#scheduler.urgent()) this.#preemptFor(request, nowMs);
+      const head = this.executing.first();
+      if (head !== undefined && this.#isLeading) this.#checkRunning(head, nowMs);
+      if (isWaiting) this.#driver.pump();
     });
   }
 
-  #checkDeadlines(): void {
-    const { environment, writeDeadlineMs, procedureDeadlineMs } = this.#parts;
-    const nowMs = environment.monotonicMs();
-    this.#waiting.expire(nowMs, () => this.#explainTimeout());
-    this.#exclusive.expire(nowMs);
-    this.#preemptForSetting(nowMs);
-    const head = this.executing.first();
-    if (head === undefined || !this.#isLeading) return;
-    if (head.isDiscarded) return this.#restartWriter("cancel", CANCELLED);
+  #checkRunning(head: WriteRequest, nowMs: number): void {
+    const { writer } = this.#shared.state;
+    const busyMs = writer?.busyMs ?? 0;
+    const ranMs = nowMs - this.#headSinceMs;
+    const isSlow = busyMs >= SLOW_CPU_MS_MIN && ranMs >= SLOW_CPU_MS_MIN;
+    if (isSlow) this.#scheduler.charge(head, ranMs);
+    const why = this.#stop === null ? this.#reasonToStop(head, nowMs, isSlow) : null;
+    if (why !== null) {
+      const [killAtMs, killAtBusyMs] = [nowMs + INTERRUPT_MS_MAX, busyMs + INTERRUPT_CPU_MS_MAX];
+      this.#stop = { ...why, killAtMs, killAtBusyMs };
+      head.needsCleanWriter = true;
+    }
+    const stop = this.#stop;
+    if (stop === null) return ranMs >= RUN_MS_MIN ? this.#expireBehind(head, nowMs) : undefined;
+    if (writer?.interrupt !== undefined && nowMs < stop.killAtMs && busyMs <= stop.killAtBusyMs)
+      return writer.interrupt(head.id);
+    if (stop.error !== null) this.#interrupted(head, stop.error);
+    this.#replaceFor(head, stop.cause, STOP_REASONS[stop.cause]);
+  }
+
+  #reasonToStop(
+    head: WriteRequest,
+    nowMs: number,
+    isSlow: boolean,
+  ): Pick<Stop, "cause" | "error"> | null {
+    if (head.isDiscarded) return { cause: "cancel", error: null };
+    const { writeDeadlineMs, procedureDeadlineMs } = this.#parts;
     const ranMs = nowMs - this.#headSinceMs;
     // A call gets one more interval, because its outcome may be waiting in the pipe if this process has been paused.
     const isRunaway = this.#overdueCall === head;
@@ -438,26 +537,20 @@ export class WriterLeader {
       if (!head.isOver) head.fail(failure("DEADLINE_EXCEEDED", message, "unknown"));
       isExpired = false;
     }
-    const isOverToken =
-      ranMs >= DATABASE_TOKEN_MS && !isImporting && databaseOfUser(head.call.user) !== null;
-    const isStopped = isOverToken && this.#overdueWrite === head;
-    this.#overdueWrite = isOverToken ? head : null;
-    const isSlow = (this.#shared.state.writer?.busyMs ?? 0) >= SLOW_CPU_MS_MIN;
-    if (ranMs >= limitMs || (isSlow && (isExpired || isStopped))) {
+    const own = this.#shared.state.writer?.timeLimit;
+    if (isSlow && own !== undefined && own.usedMs + ranMs >= own.limitMs)
+      return { cause: "deadline", error: writeTimeout(own.limitMs) };
+    if (ranMs >= limitMs || (isSlow && isExpired)) {
       const limit = `the node's limit is ${limitMs} ms (${what}DeadlineMs, balsa serve --${what}-deadline-ms)`;
       const subject = isImporting ? "import of the procedures" : what;
       const message = `the ${subject} was stopped after ${Math.round(ranMs)} ms; ${limit}`;
-      head.fail(isOverToken ? TOKEN_DEADLINE : failure("DEADLINE_EXCEEDED", message));
-      this.executing.shift();
-      return this.#restartWriter("deadline", "a write exceeded its deadline");
+      return { cause: "deadline", error: failure("DEADLINE_EXCEEDED", message) };
     }
     // Reads cannot see earlier writes until SQLite commits them, and SQLite cannot commit while `head` is running.
-    // A new writer applies those writes first and then re-executes `head`.
     const blocksCommit = this.#lastWritten > this.#shared.committing && head.transaction === null;
-    if (isSlow && ranMs >= LONG_WRITE_MS && blocksCommit) {
-      this.#restartWriter("long_write", "a long write delayed the commit of earlier writes");
-    }
-    if (ranMs >= RUN_MS_MIN) this.#expireBehind(head, nowMs);
+    return isSlow && ranMs >= LONG_WRITE_MS && blocksCommit
+      ? { cause: "long_write", error: null }
+      : null;
   }
 
   /** Fails expired requests that are queued in the writer process behind `head`. Plain writes may still be executed. */
@@ -466,7 +559,7 @@ export class WriterLeader {
     for (const request of this.executing.toArray()) {
       const { transaction, isOver, deadlineAtMs } = request;
       if (isOver || deadlineAtMs > nowMs || (transaction ?? request) === holder) continue;
-      const error = this.#explainTimeout();
+      const error = this.#explainTimeout(request);
       if (transaction !== null) transaction.abort(error);
       else
         request.fail({ ...error, message: `${error.message}. ${MAY_APPLY}`, outcome: "unknown" });
@@ -474,10 +567,11 @@ export class WriterLeader {
   }
 
   /** Builds the error for a write that timed out in the queue, naming the request that blocked it. */
-  #explainTimeout(): Failure {
+  #explainTimeout(request: WriteRequest): Failure {
     const error = queueTimeout();
-    const holder = this.holder();
-    if (holder === null) return error;
+    const blocker = this.blockerOf(request.transaction ?? request);
+    const holder = this.holders().find((each) => each.request === blocker);
+    if (holder === undefined) return error;
     const id = this.#parts.idOf(holder.request);
     const held = describeHolder(id, holder);
     // Log the user and client once, because `balsa activity` shows them only while the request is running.
@@ -490,18 +584,20 @@ export class WriterLeader {
     return { ...error, message, facts: { blockedBy: id } };
   }
 
-  /** Frees the writer for a setting change that has waited too long, so that a user cannot block their own removal. */
-  #preemptForSetting(nowMs: number): void {
-    const next = this.#waiting.first();
-    if (!this.#isLeading || !next?.isSetting) return;
-    if (this.#nextSetting?.id !== next.id) this.#nextSetting = { id: next.id, sinceMs: nowMs };
-    const waitedMs = nowMs - this.#nextSetting.sinceMs;
-    if (waitedMs < SETTING_WAIT_MS) return;
+  /** Makes way for an administrative request that has waited too long, so that no user can block their own removal. */
+  #preemptFor(request: WriteRequest, nowMs: number): void {
+    if (!this.#isLeading) return;
+    const sinceMs = this.#urgentSinceMs.get(request) ?? nowMs;
+    this.#urgentSinceMs.set(request, sinceMs);
+    if (nowMs - sinceMs < SETTING_WAIT_MS) return;
     const reason = "an administrative call needed the writer";
-    const isBusy = this.executing.first()?.isSetting === false;
+    const holder = this.#scheduler.holderOf(request.database);
+    const isBusy = request.isSetting && this.executing.first()?.isSetting === false;
     // Interrupted statements are re-executed after the setting has been changed.
-    if (isBusy && waitedMs >= 2 * SETTING_WAIT_MS) this.#driver.replaceWriter("deadline", reason);
-    else this.#exclusive.abort(reason);
+    if (isBusy && nowMs - sinceMs >= 2 * SETTING_WAIT_MS)
+      this.#driver.replaceWriter("deadline", reason);
+    else if (holder !== null && (request.isSetting || databaseOfUser(holder.call.user) !== null))
+      holder.abort(aborted(reason));
   }
 
   /** Replaces the writer if it exceeds the memory limit while it executes a request. */
@@ -517,6 +613,6 @@ export class WriterLeader {
       head.transaction?.fail(error);
       head.fail(error);
     }
-    this.#restartWriter("memory", "a write used too much memory");
+    this.#replaceFor(head, "memory", "a write used too much memory");
   }
 }

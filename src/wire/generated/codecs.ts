@@ -2637,6 +2637,8 @@ function Command$encode(m,w,q){
     w.uint32(160).uint64(m.database)
   if(m.action.kind==="catalog")
     CatalogAction$encode(m.action,w.uint32(170).fork(),q+1).ldelim()
+  if(m.runMs!==undefined)
+    w.uint32(176).uint32(m.runMs)
   return w
 }
 function Command$decode(r,l,e,n){
@@ -2653,7 +2655,7 @@ function Command$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={version:undefined,timeMs:0,seed:NO_BYTES,session:0,sequence:0,acknowledgedThrough:0,digest:0,user:"",writeOptions:undefined,commitMs:undefined,engine:undefined,database:undefined,action:undefined}
+  m={version:undefined,timeMs:0,seed:NO_BYTES,session:0,sequence:0,acknowledgedThrough:0,digest:0,user:"",writeOptions:undefined,commitMs:undefined,engine:undefined,database:undefined,runMs:undefined,action:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -2703,6 +2705,10 @@ function Command$decode(r,l,e,n){
       }
       case 160:{
         m.database=r.uint64()
+        break
+      }
+      case 176:{
+        m.runMs=r.uint32()
         break
       }
       case 90:{

@@ -430,6 +430,8 @@ export interface Command {
   readonly engine?: string | undefined;
   /** the id of the database that the entry changes; absent for the catalog */
   readonly database?: number | undefined;
+  /** how long the steps of an interactive transaction ran, without its idle time */
+  readonly runMs?: number | undefined;
   readonly action:
     | ({ readonly kind: "batch" } & BatchAction)
     | ({ readonly kind: "openSession" } & OpenSessionAction)

@@ -14,7 +14,7 @@ import type { KnownExtension } from "../../../src/model/extension.ts";
 import type { StatementResult } from "../../../src/model/result.ts";
 import type { StatementWithArgs } from "../../../src/model/statement.ts";
 import type { Row } from "../../../src/model/value.ts";
-import { type WriteAction, withoutForeignKeys } from "../../../src/model/write-action.ts";
+import { isStep, type WriteAction, withoutForeignKeys } from "../../../src/model/write-action.ts";
 import type { ExecuteJob, ExecuteOutcome } from "../../../src/ports/engine.ts";
 import type { Entry } from "../../../src/raft/entry.ts";
 import { OpenSessionResponseCodec } from "../../../src/wire/generated/codecs.ts";
@@ -102,6 +102,8 @@ export class TestLeader {
   /** Number of transaction steps that had to wait for the preceding writes to commit. */
   blockedSteps = 0;
   #id = 0;
+  /** The options of the last transaction, to which a step belongs unless it names a database. */
+  #lastBegin: WriteOptions | undefined;
   /** Whether a request has been executed since the last commit. */
   #isUncommitted = false;
 
@@ -156,7 +158,9 @@ export class TestLeader {
   transact(action: WriteAction | PlainAction, request: Request = {}): ExecuteOutcome {
     if (action === "begin") return this.begin(new Uint8Array(0), request);
     if (typeof action === "string") return this.transact({ kind: action }, request);
-    const job = this.#job(action, request);
+    if (action.kind === "begin") this.#lastBegin = request.writeOptions;
+    const database = isStep(action) && this.#lastBegin ? { writeOptions: this.#lastBegin } : {};
+    const job = this.#job(action, { ...database, ...request });
     const outcome = this.#execute(job);
     if (outcome.kind !== "needsCommit") return this.#take(outcome);
     // Like a node, commit and then retry.
@@ -171,10 +175,10 @@ export class TestLeader {
   }
 
   /** Executes one statement in the transaction. */
-  step(sql: string, args: StatementWithArgs["args"] = []): ExecuteOutcome {
+  step(sql: string, args: StatementWithArgs["args"] = [], request: Request = {}): ExecuteOutcome {
     // The writer process reuses a job's memory, so overwrite the batch afterwards.
     const batch = Uint8Array.from(encodeBatch([{ sql, args }]));
-    const outcome = this.transact({ kind: "run", batch });
+    const outcome = this.transact({ kind: "run", batch }, request);
     batch.fill(0xff);
     return outcome;
   }

@@ -195,7 +195,8 @@ export class Leader {
     }
     if (outcome.kind === "broken") {
       coverage.add("event: writer given up");
-      this.#reopen();
+      if (outcome.scope === "database") this.commit();
+      else this.#reopen();
     }
   }
 

@@ -68,9 +68,7 @@ export function answerOf(outcome: ExecuteOutcome): Answer {
     case "failure":
     case "broken":
       return failed(outcome.failure, outcome.kind === "broken");
-    case "needsOwnTransaction":
-    case "needsCommit":
-    case "provisional":
+    default:
       throw new Error(`no request has the outcome ${outcome.kind}`);
   }
 }
