@@ -45,6 +45,7 @@ switch (given.role) {
           ...given,
           applying,
           watch,
+          openLimit: given.openLimits?.writer,
           path,
           procedures: () => procedures,
           takeStamps: () => seal.takeStamps(),
@@ -63,9 +64,7 @@ switch (given.role) {
     break;
   }
   case "reader":
-    runReader(
-      () => new DatabaseReaders({ path, limits: given.limits, extensions: given.extensions }),
-    );
+    runReader(() => new DatabaseReaders({ ...given, path, openLimit: given.openLimits?.reader }));
     break;
   case "snapshot":
     await (given.task?.kind === "files" ? runFileWorker(given) : runSnapshotTask(given, path));

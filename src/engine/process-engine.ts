@@ -27,6 +27,7 @@ import { readCommitTime } from "../wire/log-codec.ts";
 import { FileSeal } from "./data-dir/clean-shutdown-seal.ts";
 import { totalBytes } from "./data-dir/file-stamps.ts";
 import { ChildSupply, type ChildSupplyOptions } from "./ipc/child-supply.ts";
+import { openLimits } from "./open-files.ts";
 import { ReaderPool } from "./reader/reader-pool.ts";
 import { SnapshotDirectory } from "./snapshot/snapshot-directory.ts";
 import { ProcessSnapshotFiles } from "./snapshot/snapshot-files.ts";
@@ -311,6 +312,7 @@ function supplyOptions(options: ProcessEngineOptions): ChildSupplyOptions {
     engine: options.engine,
     autoVacuum: autoVacuum ?? "none",
     minFreeBytes: options.minFreeBytes ?? 0,
+    openLimits: openLimits(),
     lockWaitMs: lockWaitMs ?? 10_000,
     walBytesMax: walBytesMax ?? 64 * MIB,
     extensions: options.extensions ?? [],

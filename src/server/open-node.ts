@@ -1,6 +1,5 @@
 /** Opens a node's data directory, spawns its child processes, and starts the node. */
 
-import { totalmem } from "node:os";
 import { join } from "node:path";
 import { Archiver } from "../archive/archiver/archiver.ts";
 import type { ArchiverParts } from "../archive/archiver/archiver-parts.ts";
@@ -34,6 +33,7 @@ import type { SnapshotTransport } from "../ports/snapshot.ts";
 import type { Transport } from "../ports/transport.ts";
 import type { EntryId, NodeId } from "../raft/entry.ts";
 import { messageOf } from "../std/error-message.ts";
+import { hostMemoryBytes } from "../std/host-limits.ts";
 import type { Histogram } from "../std/metrics.ts";
 import { demandLocalDisk } from "./local-disk.ts";
 import { LogTimeCheck } from "./log-time-check.ts";
@@ -273,7 +273,7 @@ async function openTrustedLog(
 
 /** Returns 40 % of the host's or cgroup's memory. The writer gets one such share, all readers another, and the node the rest. */
 function memoryShare(): number {
-  return 0.4 * Math.min(totalmem(), process.constrainedMemory() || Number.POSITIVE_INFINITY);
+  return 0.4 * hostMemoryBytes();
 }
 
 /** Returns the memory limit of a process that executes requests, which is reduced on small hosts and cgroups. */

@@ -24,6 +24,7 @@ import { service } from "./service/service-metric.ts";
 import { type Settings, settingsOf, USAGE } from "./settings.ts";
 import { shards } from "./shards-metric.ts";
 import { growthOfNodes, growthOfRows, load, memory } from "./size-metrics.ts";
+import { tenants } from "./tenants-metric.ts";
 import { watch, writeWatched } from "./watch-metrics.ts";
 import { unaryWrite, write, writeBatch, writeInstances } from "./write-metrics.ts";
 
@@ -67,6 +68,7 @@ const METRICS: { readonly [name: string]: (settings: Settings, print: Print) => 
   footprint,
   jobs,
   databases,
+  tenants,
   shards,
 };
 
@@ -108,7 +110,10 @@ async function main(): Promise<void> {
     process.exitCode = 2;
     return;
   }
-  if (settings.against !== "" && !settings.metrics.includes("service")) {
+  if (
+    settings.against !== "" &&
+    !settings.metrics.some((name) => /^(service|tenants)$/.test(name))
+  ) {
     console.log(`\n${table(await compareBuilds(settings))}\nload average ${loadAverage()}`);
     return;
   }

@@ -64,7 +64,7 @@ export const USAGE = `node --import tsx test/bench/main.ts [--metric NAME,NAME] 
   --rows 10000000  rows of the largest table (growth); the backlog, up to a million (jobs)
   --entries 100000 entries that the follower misses (catchUp); maximum jobs per turn (jobs)
   --mib 1024       size of the database (restart, restore)
-  --databases 10000 named databases (databases; at most 1000 for shards)
+  --databases 10000 named databases (databases; at most 2000 for tenants, and 1000 for shards)
   --tls            encrypt all connections (not unaryWrite, overload)
   --peers DIR      directory of run.py: measures etcd and dqlite in the same hour (write, readLinearizable)
   --against DIR    another built checkout: compares reads, writes and transactions of both builds, instead of --metric

@@ -90,7 +90,7 @@ test("a file that was closed while a reader blocked its checkpoint is synced bef
   onTestFinished(watchSyncs());
   const path = freshPath();
   const files = new NamedFiles(namedDirectory(path));
-  const leader = new TestLeader({ path, openDatabases: 1 });
+  const leader = new TestLeader({ path, openLimit: { count: 1 } });
   for (const name of ["a", "b"]) change(leader, "create", name);
   leader.commit();
   const reader = new Database(filesOf(path).get("a"), { readonly: true });
@@ -212,8 +212,8 @@ test("the number of open databases changes neither the results nor the log", () 
     "DELETE FROM p WHERE id > 1 RETURNING *",
     "INSERT INTO p (v) SELECT count(*) FROM c UNION ALL SELECT text FROM f RETURNING *",
   ];
-  const [small, large] = [1, 256].map((openDatabases) => {
-    const leader = new TestLeader({ openDatabases });
+  const [small, large] = [1, 256].map((count) => {
+    const leader = new TestLeader({ openLimit: { count } });
     for (const name of ["a", "b"]) change(leader, "create", name);
     const outcomes = scripts.flatMap((sql) =>
       ["a", "b"].map((name) => {
@@ -222,7 +222,7 @@ test("the number of open databases changes neither the results nor the log", () 
       }),
     );
     leader.commit();
-    const follower = openCore({ path: freshPath(), openDatabases: 257 - openDatabases });
+    const follower = openCore({ path: freshPath(), openLimit: { count: 257 - count } });
     expect(follower.apply(leader.log).mismatch).toBeNull();
     return { outcomes, contents: contentsOf(leader.path) };
   });

@@ -243,8 +243,8 @@ describe("faults", () => {
   test.each([
     ["open", 2],
     ["closed", 1],
-  ])("a write by another program to a file that is %s is detected", (_, openDatabases) => {
-    const leader = new TestLeader({ openDatabases });
+  ])("a write by another program to a file that is %s is detected", (_, count) => {
+    const leader = new TestLeader({ openLimit: { count } });
     for (const name of ["a", "b"]) {
       change(leader, "create", name);
       leader.script("CREATE TABLE t (n)", on(name));
@@ -499,7 +499,7 @@ describe("faults", () => {
 
   /** Returns a leader that has run random requests on five databases, with a cache of two. */
   function randomHistory(random: () => number): TestLeader {
-    const leader = new TestLeader({ openDatabases: 2 });
+    const leader = new TestLeader({ openLimit: { count: 2 } });
     const pick = <T>(...all: T[]) => all[Math.floor(random() * all.length)] as T;
     const sessions = new Map<string, { session: number; sequence: number }>();
     for (let step = 0; step < 80; step += 1) {
@@ -550,7 +550,7 @@ describe("faults", () => {
       const random = randomOf(number);
       const below = (count: number) => Math.floor(random() * count);
       const { log, path: leaderPath } = randomHistory(random);
-      const options = { path: freshPath(), openDatabases: 1 + below(3) };
+      const options = { path: freshPath(), openLimit: { count: 1 + below(3) } };
       const { path } = options;
       let core = openCore(options);
       /** The states that each file may have after a power cut, starting with the last one that was synced. */

@@ -66,7 +66,12 @@ export class SqliteStore implements Store {
   }
 
   openWriter(engineVersion: string, isAfterCrash: boolean): WriterEngine {
-    const options = { path: this.#path, engineVersion, isAfterCrash, openDatabases: this.#openMax };
+    const options = {
+      path: this.#path,
+      engineVersion,
+      isAfterCrash,
+      openLimit: { count: this.#openMax },
+    };
     if (this.poison?.crashes === "writer" && this.poison.id === this.locate(MAIN)?.id) {
       // The constructor reports no use of a database, so a trial shows whether it opens main.
       let hasOpened = false;
@@ -79,7 +84,7 @@ export class SqliteStore implements Store {
   }
 
   openReader(): ReaderEngine {
-    return new DatabaseReaders({ path: this.#path, openMax: this.#openMax });
+    return new DatabaseReaders({ path: this.#path, openLimit: { count: this.#openMax } });
   }
 
   crashed(): void {

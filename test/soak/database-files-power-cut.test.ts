@@ -43,7 +43,7 @@ const PRELUDE = `
 const APPLY = `
   const { default: Database } = await import("better-sqlite3");
   const { StrictStateMachine } = await import("${bundled("test/support/strict-state-machine.ts")}");
-  const core = new StrictStateMachine({ path: input.path, openDatabases: 1 });
+  const core = new StrictStateMachine({ path: input.path, openLimit: { count: 1 } });
   let reader;
   let floor = 0;
   for (const entry of input.entries) {

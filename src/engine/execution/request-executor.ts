@@ -193,6 +193,10 @@ export class RequestExecutor {
     this.#cache.setMode("replay");
   }
 
+  get cachedStatements(): number {
+    return this.#cache.count;
+  }
+
   /** True if the transaction is known to be open because a request just ran in it. This is faster than querying SQLite. */
   get isOpen(): boolean {
     return this.#isOpen;

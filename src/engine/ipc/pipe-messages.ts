@@ -18,6 +18,7 @@ import { unreachable } from "../../std/invariant.ts";
 import { WriteContextCodec } from "../../wire/generated/codecs.ts";
 import { MessageReader } from "../../wire/message-reader.ts";
 import { MessageWriter } from "../../wire/message-writer.ts";
+import type { OpenLimit } from "../open-files.ts";
 import type { ProcedureCode } from "../procedure/procedure-module.ts";
 
 /**
@@ -166,6 +167,7 @@ export interface ChildArguments {
   readonly minFreeBytes?: number;
   /** See StateMachineOptions. */
   readonly isAfterCrash?: boolean;
+  readonly openLimits?: Record<"writer" | "reader", OpenLimit>;
   /** How long to wait for the previous writer to exit. */
   readonly lockWaitMs: number;
   /** The WAL size that forces a checkpoint. */

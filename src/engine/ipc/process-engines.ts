@@ -22,7 +22,7 @@ export interface EngineSpace {
   isWalTooLarge(): boolean;
 }
 
-/** What the named databases occupy: all files on disk, and the open ones in the writer's memory, at most. */
+/** What the named databases occupy: all files on disk, and the open ones in the writer's memory, by estimate. */
 export interface NamedUsage {
   readonly diskBytes: number;
   readonly memoryBytes: number;
@@ -91,6 +91,8 @@ export interface ResultChunk {
 export interface ReaderEngine {
   /** The last log entry in the snapshot of the most recently started query. */
   readonly appliedIndex: number;
+  /** The estimated memory of the open named databases, which does not count against a query. */
+  readonly cacheBytes?: number;
   /** @param database defaults to main */
   start(statement: Uint8Array, database?: string, token?: string): ResultChunk;
   /** @param step a batch to execute in the snapshot that was opened by an empty statement */
@@ -101,7 +103,7 @@ export interface ReaderEngine {
   hold(): void;
   /** Releases the held snapshot. This is idempotent. */
   release(): void;
-  /** Closes the files that have been deleted, which returns their disk space. */
+  /** Closes the files that have been deleted, which returns their disk space, and those that are idle. It is called once a second. */
   closeDropped?(): void;
   close(): void;
 }

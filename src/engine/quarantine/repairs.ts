@@ -176,7 +176,7 @@ export class Repairs {
         throw new Error("the file has entries that are not in the log");
       named.commitDurably(database, at);
       // A reader may still have the file open, so closing it would leave a WAL, which hides changes by other programs.
-      database.connection.wal.truncateUnlessRead();
+      database.connection.wal.tryTruncate();
     });
     named.discard(id);
     if (fault !== null) return fault;

@@ -6,6 +6,7 @@ import { BalsaError, SqlError } from "../../model/errors.ts";
 import { databaseRepairing, type Fault } from "../../model/quarantine.ts";
 import { faultOf, isDamage } from "../engine-fault.ts";
 import type { ReaderEngine } from "../ipc/process-engines.ts";
+import { CACHE_KIB, OpenFiles, type OpenLimit } from "../open-files.ts";
 import { catalogPath, databasePath, type ServedRow } from "../state-machine/catalog.ts";
 import { CommitWatch } from "./commit-watch.ts";
 import {
@@ -16,8 +17,8 @@ import {
 } from "./read-executor.ts";
 
 export interface DatabaseReadersOptions extends ReadExecutorOptions {
-  /** Maximum number of named databases that stay open. Defaults to 128. */
-  readonly openMax?: number | undefined;
+  /** Limits the named databases that stay open. By default, 256 do. */
+  readonly openLimit?: Partial<OpenLimit> | undefined;
 }
 
 interface Use {
@@ -26,14 +27,11 @@ interface Use {
   readonly listedIndex: number;
 }
 
-const OPEN_MAX = 128;
-/** The page cache of a named database. It is small, because many are open. */
-const CACHE_KIB = 2_048;
-
 export class DatabaseReaders implements ReaderEngine {
   readonly #options: DatabaseReadersOptions;
   readonly #catalog: ReadExecutor;
   readonly #commits: CommitWatch;
+  readonly #files: OpenFiles;
   /** main's row in the catalog, as of the last call to `#commits.hasChanged`. */
   #mainRow: ServedRow | undefined;
   /** Keyed by name, and ordered by last use. */
@@ -49,8 +47,13 @@ export class DatabaseReaders implements ReaderEngine {
   /** @param options `path` is that of main.db */
   constructor(options: DatabaseReadersOptions) {
     this.#options = options;
+    this.#files = new OpenFiles("reader", options.openLimit);
     this.#catalog = new ReadExecutor({ path: catalogPath(options.path), cacheKiB: CACHE_KIB });
     this.#commits = new CommitWatch(catalogPath(options.path));
+  }
+
+  get cacheBytes(): number {
+    return this.#files.bytes;
   }
 
   get #current(): ReadExecutor {
@@ -124,6 +127,7 @@ export class DatabaseReaders implements ReaderEngine {
       this.#open.delete(name);
       this.#open.set(name, open);
       executor = open.executor;
+      if (name !== MAIN) this.#files.used(row.id, executor);
       if (this.#isHeld) executor.hold();
       if (executor.readAppliedIndex() < row.appliedIndex)
         throw unusable(row, { cause: "failed", reason: "its file has lost writes" });
@@ -146,10 +150,11 @@ export class DatabaseReaders implements ReaderEngine {
   }
 
   #connect(row: ServedRow): ReadExecutor {
-    const { path: mainPath, openMax = OPEN_MAX } = this.#options;
-    const named = [...this.#open.keys()].filter((name) => name !== MAIN);
-    if (row.name !== MAIN && named.length >= openMax) this.#close(named[0] ?? "");
-    const path = databasePath(mainPath, row.id);
+    for (const name of row.name === MAIN ? [] : this.#open.keys()) {
+      if (!this.#files.isFull) break;
+      if (name !== MAIN) this.#close(name);
+    }
+    const path = databasePath(this.#options.path, row.id);
     if (!existsSync(path)) throw unusable(row, { cause: "failed", reason: "its file is missing" });
     const database = openForReading(path);
     try {
@@ -162,7 +167,9 @@ export class DatabaseReaders implements ReaderEngine {
   }
 
   #close(name: string): void {
-    this.#open.get(name)?.executor.close();
+    const open = this.#open.get(name);
+    open?.executor.close();
+    this.#files.closed(open?.row.id ?? 0);
     this.#open.delete(name);
     this.#held.delete(name);
   }
@@ -194,8 +201,11 @@ export class DatabaseReaders implements ReaderEngine {
   closeDropped(): void {
     if (this.#isHeld) return;
     this.#use = null;
-    for (const [name, { row }] of this.#open)
-      if (!existsSync(databasePath(this.#options.path, row.id))) this.#close(name);
+    this.#files.tick();
+    for (const [name, { row }] of this.#open) {
+      const isSurplus = name !== MAIN && this.#files.isSurplus(row.id);
+      if (isSurplus || !existsSync(databasePath(this.#options.path, row.id))) this.#close(name);
+    }
   }
 
   close(): void {

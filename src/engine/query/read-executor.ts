@@ -9,6 +9,7 @@ import Database from "better-sqlite3";
 import { BalsaError, SqlError } from "../../model/errors.ts";
 import type { Extension } from "../../model/extension.ts";
 import { DEFAULT_LIMITS, type Limits, limitExceeded } from "../../model/limits.ts";
+import { fileSize } from "../../std/files.ts";
 import { invariant } from "../../std/invariant.ts";
 import { encodeHeader, RowChunkWriter, withTables } from "../../wire/result-codec.ts";
 import { type BoundStatement, decodeStatement } from "../../wire/statement-codec.ts";
@@ -153,6 +154,11 @@ export class ReadExecutor {
     } catch (error) {
       throw this.#failed(error);
     }
+  }
+
+  /** See `OpenFiles.used`. The pages in the WAL are left out, because it is small. */
+  size(): { fileBytes: number; statements: number } {
+    return { fileBytes: fileSize(this.#database.name), statements: this.#cache.count };
   }
 
   get isHeld(): boolean {

@@ -81,7 +81,7 @@ export class ReaderClient {
   isStalled = false;
   /** True if the first query was past its deadline at the last check. */
   isOverdue = false;
-  /** The resident memory that the process last reported, or 0 if it has never run a long query. */
+  /** The resident memory without open databases that the process last reported, or 0 if it has never run a long query. */
   memoryBytes = 0;
 
   constructor(supply: ChildSupply, events: ReaderEvents) {
@@ -274,7 +274,8 @@ export class ReaderClient {
     this.#isFlushed = type === POKED;
     switch (type) {
       case POKED:
-        this.memoryBytes = id * 1024;
+        // The reader reports its `cacheBytes` after its CPU time.
+        this.memoryBytes = id * 1024 - Buffer.from(payload).readDoubleLE(8);
         return this.#events.memoryUsed(this);
       case FROM_READER.ready:
         this.isReady = true;

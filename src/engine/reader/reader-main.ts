@@ -131,6 +131,7 @@ class ReaderLoop {
 
   turn(): void {
     this.#channel.receive();
+    this.#channel.setActivity(this.#engine.cacheBytes ?? 0, 0, 0);
     const batch = this.#queue;
     let nowMs = performance.now();
     let checkedAtMs = nowMs;

@@ -8,44 +8,20 @@
  * A file that fails is quarantined, and its entries are saved instead of applied (docs/decisions/quarantine.md).
  */
 
-import { existsSync, mkdirSync, readdirSync, rmSync, statSync } from "node:fs";
+import { existsSync, readdirSync, rmSync, statSync } from "node:fs";
 import { dirname, join, relative } from "node:path";
-import {
-  checkDatabaseName,
-  DATABASES_MAX,
-  databaseExists,
-  FIRST_NAMED_ID,
-  isMainId,
-  isStagingName,
-  MAIN,
-  noSuchDatabase,
-} from "../../model/databases.ts";
-import { BalsaError } from "../../model/errors.ts";
-import { limitExceeded } from "../../model/limits.ts";
+import { isMainId, MAIN } from "../../model/databases.ts";
 import { databaseRepairing, type Fault } from "../../model/quarantine.ts";
 import type { Entry, EntryId, LogIndex } from "../../raft/entry.ts";
-import { messageOf } from "../../std/error-message.ts";
-import { fileSize, PRIVATE_DIRECTORY, syncPathNow } from "../../std/files.ts";
+import { fileSize, syncPathNow } from "../../std/files.ts";
 import { invariant } from "../../std/invariant.ts";
-import type {
-  CatalogAction,
-  CatalogChange,
-  Command,
-  WriteContext,
-} from "../../wire/generated/messages.ts";
+import type { CatalogAction, Command } from "../../wire/generated/messages.ts";
 import { decodeCommand } from "../../wire/log-codec.ts";
 import { ClosedFiles, changedFiles, changedSince, stampOf } from "../data-dir/file-stamps.ts";
 import { withDatabaseFile } from "../database-file.ts";
-import {
-  DatabaseFault,
-  EngineFault,
-  FileChanged,
-  faultOf,
-  isDamage,
-  isSqliteError,
-} from "../engine-fault.ts";
-import { adopt, adoptMoved, assemble } from "../import-export/load-database.ts";
+import { DatabaseFault, EngineFault, FileChanged, faultOf, isDamage } from "../engine-fault.ts";
 import type { NamedUsage } from "../ipc/process-engines.ts";
+import { IDLE_OPEN_MAX, OpenFiles, type OpenLimit } from "../open-files.ts";
 import { keepAsideFiles } from "../quarantine/aside-files.ts";
 import {
   AHEAD,
@@ -60,14 +36,7 @@ import {
   storedIndex,
 } from "../quarantine/file-faults.ts";
 import { Quarantines } from "../quarantine/quarantines.ts";
-import { removeDatabaseFiles } from "../snapshot/pack.ts";
-import {
-  type Catalog,
-  type CatalogRow,
-  databasePath,
-  namedDirectory,
-  namedPath,
-} from "./catalog.ts";
+import { type Catalog, type CatalogRow, databasePath, namedDirectory } from "./catalog.ts";
 import type { MoveTable } from "./move-table.ts";
 import type { DatabaseAction, Difference, ReplicatedDatabase } from "./replicated-database.ts";
 import type { SpaceGuard } from "./space-guard.ts";
@@ -80,9 +49,9 @@ export interface NamedDatabasesParts {
   readonly catalog: Catalog;
   readonly tokens: Pick<TokenTable, "replaceAll">;
   readonly moves: Pick<MoveTable, "missing">;
-  readonly space: Pick<SpaceGuard, "requireAmple" | "isAmple">;
-  /** How many files stay open besides main.db. Files with an open transaction are not closed, even beyond this number. */
-  readonly openMax: number;
+  readonly space: Pick<SpaceGuard, "isAmple">;
+  /** Limits the open files besides main.db. Files with an open transaction are not closed, even beyond this limit. */
+  readonly openLimit: Partial<OpenLimit> | undefined;
   readonly takeStamps?: (() => string | null) | undefined;
   /** Opens a file, and creates it if it is missing. */
   connect(path: string, id: number): ReplicatedDatabase;
@@ -103,17 +72,20 @@ interface Open {
   readonly inode: number | undefined;
   /** The entries that a follower has applied in the open transaction. */
   entries: Entry[];
+  /** The size of the file and its WAL at the last check. */
+  diskBytes: number;
 }
 
 /** Maximum number of files that one call to `sync` writes to disk, since the writer waits for each. */
 const SYNCS_MAX = 32;
-const ID_BYTES = 6;
 /** The number of closed files that one call to `detectChange` checks. */
 const STAMPS_PER_CHECK = 100;
 /** The number of closed files that it also opens. */
 const INSPECTIONS_PER_CHECK = 4;
-/** The most memory that an open file keeps between requests: its page cache, schema and statements. */
-const OPEN_BYTES = 2.5 * 1024 * 1024;
+/** The number of open files that it closes, if they are no longer needed. */
+const CLOSES_PER_CHECK = 16;
+/** The space that the WALs of the open files share. SQLite's own checkpoints keep up to 256 files within it. */
+const WALS_BYTES = 1024 ** 3;
 
 export class NamedDatabases {
   readonly quarantines: Quarantines;
@@ -140,9 +112,13 @@ export class NamedDatabases {
   #using = 0;
   readonly #dir: string;
   readonly #closed: ClosedFiles;
+  readonly #files: OpenFiles;
+  /** The open files that `detectChange` has not checked in its current round. */
+  #unchecked: Open[] = [];
 
   constructor(parts: NamedDatabasesParts) {
     this.#parts = parts;
+    this.#files = new OpenFiles("writer", parts.openLimit);
     this.#dir = namedDirectory(parts.mainPath);
     this.quarantines = new Quarantines(parts.catalog, parts.mainPath);
     const sealed = parts.takeStamps?.() ?? null;
@@ -193,13 +169,8 @@ export class NamedDatabases {
   usage(): NamedUsage | undefined {
     if (!existsSync(this.#dir)) return undefined;
     let diskBytes = this.#closed.totalBytes;
-    for (const id of this.#open.keys()) if (!isMainId(id)) diskBytes += stampOf(this.#path(id))[0];
-    return { diskBytes, memoryBytes: this.#openCount * OPEN_BYTES };
-  }
-
-  /** The number of open files other than main.db. */
-  get #openCount(): number {
-    return this.#open.size - Number(this.#open.has(this.mainId));
+    for (const open of this.#open.values()) diskBytes += open.diskBytes;
+    return { diskBytes, memoryBytes: this.#files.bytes };
   }
 
   #path(id: number): string {
@@ -213,7 +184,7 @@ export class NamedDatabases {
 
   /** Whether all of the cache is taken by open transactions. */
   get isCommitDue(): boolean {
-    return this.#touched.size >= this.#parts.openMax && this.#openCount > 0;
+    return this.#files.isFull && this.#touched.size >= this.#files.count;
   }
 
   // --- using a database ---------------------------------------------------------------------------------------
@@ -249,6 +220,7 @@ export class NamedDatabases {
     this.#touched.add(open);
     this.#open.delete(id);
     this.#open.set(id, open);
+    if (!isMainId(id)) this.#files.used(id, open.database.connection);
   }
 
   /**
@@ -258,14 +230,16 @@ export class NamedDatabases {
   open({ name, id }: Pick<CatalogRow, "name" | "id">, atLeast: LogIndex): ReplicatedDatabase {
     let open = this.#open.get(id);
     if (open === undefined) {
-      if (!isMainId(id)) this.#evict(this.#parts.openMax - 1);
+      if (!isMainId(id)) this.#evict(() => this.#files.isFull);
       const path = this.#path(id);
       const inode = inodeOf(path);
       if (fileSize(path) === 0) throw new DatabaseFault(MISSING);
       if (changedFiles(this.#dir, this.#closed.find(this.#file(id))).length > 0)
         throw new DatabaseFault(CHANGED);
       this.#closed.remove(this.#file(id));
-      open = { name, id, inode, database: this.#parts.connect(path, id), entries: [] };
+      const diskBytes = isMainId(id) ? 0 : stampOf(path)[0];
+      open = { name, id, inode, database: this.#parts.connect(path, id), entries: [], diskBytes };
+      if (!isMainId(id)) this.#files.used(id, open.database.connection);
       this.#open.set(id, open);
       this.#openByName.set(name, open);
       open.database.connection.requests.keys.databaseName = name === MAIN ? null : name;
@@ -319,24 +293,20 @@ export class NamedDatabases {
     return difference;
   }
 
-  /** Closes the least recently used files other than main.db until `count` are left. */
-  #evict(count: number): void {
+  /** Closes the least recently used files other than main.db, for as long as a condition holds. */
+  #evict(isDue: (id: number) => boolean): void {
     for (const open of this.#open.values()) {
-      if (this.#openCount <= count || this.#touched.has(open)) return;
-      if (!this.held.has(open.name) && !isMainId(open.id)) this.#checkAndClose(open);
+      if (this.held.has(open.name) || isMainId(open.id)) continue;
+      if (this.#touched.has(open) || !isDue(open.id)) return;
+      this.#checkAndClose(open);
     }
   }
 
   #checkAndClose(open: Open): void {
     this.#use(open.id, () => {
       this.#check(open);
-      const { wal } = open.database.connection;
-      try {
-        // Closing does this too, but not while a reader has the file open.
-        wal.truncateUnlessRead();
-      } catch (error) {
-        if (!isSqliteError(error) || error.code !== "SQLITE_FULL") throw error;
-      }
+      // Closing does this too, but not while a reader has the file open.
+      open.database.connection.wal.tryTruncate();
       this.#close(open);
     });
   }
@@ -344,14 +314,16 @@ export class NamedDatabases {
   #close(open: Open): void {
     open.database.close();
     if (isMainId(open.id)) this.#parts.mainClosed?.();
-    if (!this.quarantines.has(open.id)) this.#stamp(open.id);
+    if (!this.quarantines.has(open.id)) this.stamp(open.id);
     this.#open.delete(open.id);
     this.#openByName.delete(open.name);
     this.held.delete(open.name);
+    this.#files.closed(open.id);
     this.#touched.delete(open);
   }
 
-  #stamp(id: number): void {
+  /** Records the state of a closed file, against which changes by other programs are detected. */
+  stamp(id: number): void {
     this.#closed.add(this.#file(id), stampOf(this.#path(id)));
   }
 
@@ -432,18 +404,24 @@ export class NamedDatabases {
   repaired({ id, name }: CatalogRow): void {
     this.#forgetProgress(id);
     this.quarantines.remove(id);
-    this.#stamp(id);
+    this.stamp(id);
     this.#written.add(name);
     this.#mayHaveUnlisted ||= isMainId(id);
   }
 
   // --- changes by other programs ------------------------------------------------------------------------------
 
-  /** Checks the open files, and the next few closed ones. */
+  /** Checks the next few open and closed files, and closes idle ones. Call it once a second. */
   detectChange(): void {
-    for (const open of this.#open.values()) {
+    this.#files.tick();
+    let closes = 0;
+    this.#evict((id) => this.#files.isSurplus(id) && closes++ < CLOSES_PER_CHECK);
+    if (this.#unchecked.length === 0) this.#unchecked = [...this.#open.values()];
+    const main = this.#open.get(this.mainId);
+    for (const open of new Set([main, ...this.#unchecked.splice(0, IDLE_OPEN_MAX + 1)])) {
+      if (open === undefined || this.#open.get(open.id) !== open) continue;
       const { id } = open;
-      const fault = this.quarantines.has(id) ? null : this.attempt(id, () => this.#check(open));
+      const fault = this.quarantines.has(id) ? null : this.attempt(id, () => this.#measure(open));
       if (fault !== null) this.quarantines.add({ id, ...fault });
       // The requests that a leader has executed are committed first.
       if (this.quarantines.has(id) && !this.#touched.has(open)) this.discard(id);
@@ -471,7 +449,7 @@ export class NamedDatabases {
           requireIndex(indexOf(database), row.syncedIndex);
           database.pragma("wal_checkpoint(TRUNCATE)");
         });
-        this.#stamp(row.id);
+        this.stamp(row.id);
       } catch (error) {
         if (error instanceof DatabaseFault) throw error;
         // The writer's own connection decides, because it has the extensions.
@@ -480,6 +458,16 @@ export class NamedDatabases {
         else this.#closed.postpone(name);
       }
     });
+  }
+
+  /** Checks an open file, keeps its WAL within its share, and records its size. */
+  #measure(open: Open): void {
+    this.#check(open);
+    if (isMainId(open.id)) return;
+    const [path, { count }] = [this.#path(open.id), this.#files];
+    if (count > IDLE_OPEN_MAX && fileSize(`${path}-wal`) > WALS_BYTES / count)
+      open.database.connection.wal.tryTruncate();
+    [open.diskBytes] = stampOf(path);
   }
 
   /** @throws FileChanged */
@@ -506,80 +494,6 @@ export class NamedDatabases {
   }
 
   // --- creating and dropping ----------------------------------------------------------------------------------
-
-  /** Turns a request into the action to log, and creates its file. @throws BalsaError if the change is not possible */
-  plan(change: CatalogChange, { seed, timeMs }: WriteContext): CatalogAction {
-    const { catalog } = this.#parts;
-    const { verb, name, staging } = change;
-    if (!isStagingName(name)) checkDatabaseName(name);
-    const row = catalog.byName(name);
-    if (verb === "create") {
-      if (row !== undefined) throw databaseExists(name);
-    } else {
-      if (name === MAIN && verb !== "replace")
-        throw new BalsaError(
-          "REFUSED",
-          "the database main cannot be dropped, but its content can be replaced",
-        );
-      if (row === undefined) throw noSuchDatabase(name);
-      if (verb === "drop") return { change: { verb, name }, id: row.id };
-    }
-    const isUpload = isStagingName(name) && change.move === undefined;
-    if (staging === undefined ? verb === "replace" : !isStagingName(staging) || isUpload)
-      throw new BalsaError(
-        "INVALID_ARGUMENT",
-        "a file is loaded from a staging database into an ordinary one",
-      );
-    // A staging database is counted, but it may exceed the limit so that a database can always be replaced.
-    if (row === undefined && !isUpload && catalog.count() - (staging ? 1 : 0) >= DATABASES_MAX) {
-      const advice = "drop a database, or use another cluster";
-      throw limitExceeded("databases", DATABASES_MAX, "the number of databases", advice);
-    }
-    let id = FIRST_NAMED_ID + Buffer.from(seed).readUIntLE(0, ID_BYTES);
-    while (catalog.byId(id) !== undefined) id += 1;
-    if (name === MAIN) id = (this.mainId % (FIRST_NAMED_ID - 1)) + 1;
-    const source = staging === undefined ? null : this.byName(staging);
-    this.#parts.space.requireAmple(source?.connection.space.usedBytes() ?? 0);
-    try {
-      this.#createFile(id, source, change, timeMs);
-    } catch (error) {
-      removeDatabaseFiles(namedPath(this.#parts.mainPath, id));
-      if (error instanceof BalsaError && error.code === "DATABASE_FROZEN") throw error;
-      const isFull = /^(ENOSPC|EDQUOT|SQLITE_FULL)$/.test(
-        (error as NodeJS.ErrnoException).code ?? "",
-      );
-      throw new BalsaError(
-        isFull ? "NO_SPACE" : "REFUSED",
-        `the database "${name}" cannot be created: ${messageOf(error)}`,
-      );
-    }
-    return { change, id };
-  }
-
-  /** Creates the file for an action from the log, and changes the catalog. @returns the reason if that is not possible */
-  apply({ change, id }: CatalogAction): string | null {
-    const { catalog } = this.#parts;
-    if (change === undefined) return "the change is missing";
-    const { verb, name, staging } = change;
-    const listed = catalog.byName(name)?.id;
-    const isPossible =
-      verb === "drop" ? listed === id : (listed === undefined) === (verb === "create");
-    if (!isPossible || (staging !== undefined && catalog.byName(staging) === undefined))
-      return `the catalog differs for "${name}"`;
-    let fault: Fault | null = this.quarantines.early.get(id) ?? null;
-    if (verb !== "drop" && fault === null) {
-      const source = staging === undefined ? null : this.byId(catalog.byName(staging)?.id ?? 0);
-      fault = this.attempt(id, () => {
-        if (source === null && staging !== undefined)
-          throw new Error("the upload of its file is quarantined");
-        this.#createFile(id, source, change);
-      });
-      if (fault !== null) removeDatabaseFiles(namedPath(this.#parts.mainPath, id));
-    }
-    this.change({ change, id });
-    if (fault !== null) this.fail(id, fault);
-    return null;
-  }
 
   /** Changes the catalog in the open transaction of the catalog. A new file must be on disk. */
   change({ change, id }: CatalogAction): void {
@@ -627,34 +541,6 @@ export class NamedDatabases {
 
   #forgetProgress(id: number): void {
     for (const ids of [this.#floors, this.#inherited, this.#synced]) ids.delete(id);
-  }
-
-  /**
-   * Creates a database on disk. An existing file is from an earlier attempt, whose later entries are all replayed.
-   * @param staging holds the content, or is null for an empty database
-   * @throws BalsaError PROTOCOL if the content does not match the change's digest
-   */
-  #createFile(
-    id: number,
-    staging: ReplicatedDatabase | null,
-    { sha256 = "", move }: CatalogChange,
-    leaderMs = Number.POSITIVE_INFINITY,
-  ): void {
-    const [dir, path] = [this.#dir, namedPath(this.#parts.mainPath, id)];
-    if (!isMainId(id)) this.#closed.remove(this.#file(id));
-    if (!existsSync(dir)) mkdirSync(dir, PRIVATE_DIRECTORY);
-    if (this.#parts.catalog.count() === 0) syncPathNow(dirname(dir));
-    removeDatabaseFiles(path);
-    if (staging !== null) {
-      if (!assemble(staging.connection.database, path, sha256))
-        throw new BalsaError("PROTOCOL", "the uploaded file does not match its digest");
-      if (move === undefined) adopt(path);
-      else adoptMoved(path, leaderMs);
-    }
-    // Closing the only connection moves everything into the file, and syncs it.
-    this.#parts.connect(path, id).close();
-    syncPathNow(dir);
-    if (!isMainId(id)) this.#stamp(id);
   }
 
   /**

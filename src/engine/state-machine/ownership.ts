@@ -28,12 +28,14 @@ import type {
   WriteContext,
 } from "../../wire/generated/messages.ts";
 import type { Catalog } from "./catalog.ts";
+import type { CatalogChanges } from "./catalog-changes.ts";
 import type { MoveTable } from "./move-table.ts";
 import type { NamedDatabases } from "./named-databases.ts";
 import type { TokenTable } from "./token-table.ts";
 
 export interface OwnershipParts {
-  readonly named: Pick<NamedDatabases, "plan" | "change" | "apply" | "rename" | "quarantines">;
+  readonly named: Pick<NamedDatabases, "change" | "rename" | "quarantines">;
+  readonly changes: CatalogChanges;
   readonly catalog: Pick<Catalog, "byName" | "identityOf" | "hidden">;
   readonly moves: MoveTable;
   readonly tokens: Pick<TokenTable, "replaceAll">;
@@ -94,7 +96,7 @@ export class Ownership {
 
   /** Turns a request into the action to log, on the leader. @throws BalsaError if the change is not possible */
   plan(change: CatalogChange, context: WriteContext): CatalogAction {
-    const { named } = this.#parts;
+    const { changes } = this.#parts;
     const { verb, name, move, identity } = change;
     if (verb === "repair") {
       const { id = 0, rebuiltIndex } = this.#parts.catalog.byName(name) ?? {};
@@ -115,10 +117,10 @@ export class Ownership {
         change.placed === true &&
         this.#parts.moves.of(name).every(({ state }) => state === "arriving");
       if (!isFree) this.requireUnmoved(name, context.timeMs);
-      return named.plan(change, context);
+      return changes.plan(change, context);
     }
     this.#check(checkDatabaseName(name), move, context.timeMs);
-    return { change, id: move.step === "receive" ? named.plan(copyOf(change), context).id : 0 };
+    return { change, id: move.step === "receive" ? changes.plan(copyOf(change), context).id : 0 };
   }
 
   /** Performs a planned action on the leader. */
@@ -138,7 +140,7 @@ export class Ownership {
       return error.message;
     }
     const file = fileActionOf(action);
-    const problem = file && this.#parts.named.apply(file);
+    const problem = file && this.#parts.changes.apply(file);
     if (problem === null) this.#record(action, timeMs);
     return problem;
   }

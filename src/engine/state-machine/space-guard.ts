@@ -70,6 +70,11 @@ export class SpaceGuard {
     return Number((this.#pages.get() ?? 0n) - (this.#freePages.get() ?? 0n)) * this.#pageBytes;
   }
 
+  /** `usedBytes` as of the last measurement. */
+  get measuredBytes(): number {
+    return this.#usedBytes;
+  }
+
   /** Whether there is enough free space for a write to run without a savepoint. */
   isAmple(): boolean {
     if (this.#isStale()) this.#measure();

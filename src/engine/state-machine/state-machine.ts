@@ -63,10 +63,12 @@ import { commitTimeOf, decodeCommand } from "../../wire/log-codec.ts";
 import { SETTING_DONE } from "../../wire/result-codec.ts";
 import { EngineFault, FileChanged, isSqliteError } from "../engine-fault.ts";
 import type { EngineSpace, JobWatch, NamedUsage } from "../ipc/process-engines.ts";
+import type { OpenLimit } from "../open-files.ts";
 import { type LoadedProcedures, NO_PROCEDURES } from "../procedure/procedure-module.ts";
 import { AHEAD } from "../quarantine/file-faults.ts";
 import { Repairs } from "../quarantine/repairs.ts";
 import { Catalog, catalogPath } from "./catalog.ts";
+import { CatalogChanges } from "./catalog-changes.ts";
 import { compare, VerdictState } from "./majority-verdict.ts";
 import { MoveTable } from "./move-table.ts";
 import { NamedDatabases } from "./named-databases.ts";
@@ -98,8 +100,8 @@ export interface StateMachineOptions {
   readonly minFreeBytes?: number;
   /** Maximum number of cached prepared statements. It defaults to 500 and may differ between nodes. */
   readonly preparedStatements?: number;
-  /** Maximum number of named databases that stay open. It defaults to 256 and may differ between nodes. */
-  readonly openDatabases?: number | undefined;
+  /** Limits the named databases that stay open. By default, 256 do. It may differ between nodes. */
+  readonly openLimit?: Partial<OpenLimit> | undefined;
   /** Extensions to load into the connection. None are loaded by default. */
   readonly extensions?: readonly KnownExtension[];
   /** Returns the procedures, which only a leader needs. There are none by default. */
@@ -121,7 +123,6 @@ export interface Applied {
   readonly mismatch: DigestMismatch | null;
 }
 
-const OPEN_DATABASES = 256;
 const NO_DELAY = (): number => 0;
 const INTERRUPTED: ExecuteOutcome = { kind: "interrupted" };
 const ROLLED_BACK: ExecuteOutcome = { kind: "answer", result: Buffer.alloc(0), index: 0 };
@@ -760,7 +761,7 @@ export class StateMachine {
     this.#verdicts.applied = settled;
     this.#configuration = configuration === null ? null : decodeConfiguration(configuration);
     this.#timeMs = timeMs;
-    const { path: mainPath, openDatabases: openMax = OPEN_DATABASES } = this.#options;
+    const { path: mainPath, openLimit } = this.#options;
     const { takeStamps, mainClosed } = this.#options;
     const connect = (path: string, id: number) => this.#connect(path, id);
     const { tokens } = this.#catalog;
@@ -771,7 +772,7 @@ export class StateMachine {
     const named = new NamedDatabases({
       ...tables,
       mainPath,
-      openMax,
+      openLimit,
       connect,
       space,
       takeStamps,
@@ -781,9 +782,16 @@ export class StateMachine {
       lastIndexAtStart: () => this.#lastIndexAtStart,
     });
     const { extensions = [] } = this.#options;
+    const changes = new CatalogChanges({
+      catalog: tables.catalog,
+      mainPath,
+      connect,
+      named,
+      space,
+    });
     return [
       named,
-      new Ownership({ ...tables, named }),
+      new Ownership({ ...tables, named, changes }),
       new Repairs({ catalog: tables.catalog, mainPath, extensions, named, begin }),
     ];
   }

@@ -2,7 +2,7 @@
 
 import { statSync, truncateSync } from "node:fs";
 import type { Database, Statement } from "better-sqlite3";
-import { FileChanged } from "../engine-fault.ts";
+import { FileChanged, isSqliteError } from "../engine-fault.ts";
 
 export interface Checkpoint {
   /** Whether everything has been copied to the database file and synced, so the log can be compacted up to the applied index. */
@@ -87,6 +87,15 @@ export class WalState {
       return this.empty();
     } finally {
       this.#database.pragma(`busy_timeout = ${usualMs}`);
+    }
+  }
+
+  /** Like `truncateUnlessRead`, but does nothing during a transaction or on a full disk. */
+  tryTruncate(): void {
+    try {
+      if (!this.#database.inTransaction) this.truncateUnlessRead();
+    } catch (error) {
+      if (!isSqliteError(error) || error.code !== "SQLITE_FULL") throw error;
     }
   }
 

@@ -8,11 +8,13 @@ import type { KnownExtension } from "../../model/extension.ts";
 import type { Limits } from "../../model/limits.ts";
 import type { AutoVacuum } from "../../model/settings.ts";
 import type { SpaceLimit } from "../../ports/engine.ts";
+import { fileSize } from "../../std/files.ts";
 import { EngineFault } from "../engine-fault.ts";
 import { DeterministicFunctions } from "../execution/deterministic-functions.ts";
 import { RequestExecutor } from "../execution/request-executor.ts";
 import { TransactionExecutor } from "../execution/transaction-executor.ts";
 import { loadExtensions } from "../extension/extension-files.ts";
+import { CACHE_KIB } from "../open-files.ts";
 import { checkSchemaDeclared, undeclaredNames } from "../statement/nondeterministic-names.ts";
 import { ActiveSettings } from "./cluster-settings.ts";
 import { MetaTable, prepareFile } from "./meta-table.ts";
@@ -36,9 +38,9 @@ const PRAGMAS = [
   "temp_store = FILE",
 ];
 
-/** Hundreds of named databases can be open, so each gets a small cache, and SQLite checkpoints its WAL at 4 MiB. */
+/** Thousands of named databases can be open, so each gets a small cache, and SQLite checkpoints its WAL at 4 MiB. */
 const NAMED_PRAGMAS = [
-  "cache_size = -2048",
+  `cache_size = -${CACHE_KIB}`,
   "wal_autocheckpoint = 1000",
   "journal_size_limit = 8388608",
 ];
@@ -97,6 +99,12 @@ export class WriterConnection {
       flush,
     });
     this.wal = new WalState(this.database, options.path);
+  }
+
+  /** See `OpenFiles.used`. */
+  size(): { fileBytes: number; statements: number } {
+    const fileBytes = this.space.measuredBytes || fileSize(this.database.name);
+    return { fileBytes, statements: this.requests.cachedStatements };
   }
 }
 

@@ -106,6 +106,10 @@ export class StatementCache {
     this.#epoch = epoch;
   }
 
+  get count(): number {
+    return this.#statements.size;
+  }
+
   /** Empties the cache. Call this after a schema change, which may change the result columns. */
   clear(): void {
     this.#statements.clear();

@@ -46,6 +46,8 @@ const USAGE_POKES = 5;
 /** How long the writer must be idle after a commit before it checkpoints. */
 const IDLE_MS = 100;
 const CLOSE_MS_MAX = 5_000;
+/** Each open database needs a checkpoint, for which the writer gets about 10 ms more. */
+const CLOSED_BYTES_PER_MS = 50_000;
 /** The delay before the next checkpoint if readers are pinning part of the WAL. */
 const RETRY_MS = 500;
 /** The delay before the next checkpoint while the WAL is being copied in the background. */
@@ -214,9 +216,10 @@ export class WriterClient implements Writer {
     this.#stopTimers();
     this.#state = "closing";
     this.#child?.send(TO_WRITER.close, 0);
+    const limitMs = CLOSE_MS_MAX + Math.round(this.#cacheBytes / CLOSED_BYTES_PER_MS);
     this.#closeTimer = setTimeout(() => {
-      this.#child?.kill(`did not close within ${CLOSE_MS_MAX} ms`);
-    }, CLOSE_MS_MAX);
+      this.#child?.kill(`did not close within ${limitMs} ms`);
+    }, limitMs);
   }
 
   #frame(type: number, id: number, payload: Uint8Array): void {

@@ -67,7 +67,11 @@ function unprivilegedUser(): { uid: number; gid: number } | null {
 }
 
 /** Loads the primary, copies it, and starts all three servers. They run until the scratch directory is removed (machine.ts). */
-export async function startPostgres(bin: string, dir: string, data: Dataset): Promise<Driver> {
+export async function startPostgres(
+  bin: string,
+  dir: string,
+  data: Dataset,
+): Promise<Driver & { readonly pool: pg.Pool }> {
   const user = unprivilegedUser();
   mkdirSync(dir);
   if (user !== null) chownSync(dir, user.uid, user.gid);
@@ -135,6 +139,7 @@ export async function startPostgres(bin: string, dir: string, data: Dataset): Pr
   };
   return {
     ...db,
+    pool,
     version: String((await db.all("SHOW server_version"))[0]?.["server_version"]),
     lacks: [],
     transfers: {

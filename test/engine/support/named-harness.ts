@@ -107,8 +107,8 @@ export function loggedDigests(snapshot: ContentSnapshot): string {
   return JSON.stringify(found);
 }
 
-export function readersOf(path: string, openMax?: number) {
-  const readers = new DatabaseReaders({ path, openMax });
+export function readersOf(path: string, count = 128) {
+  const readers = new DatabaseReaders({ path, openLimit: { count } });
   onTestFinished(() => readers.close());
   const read = (database: string, sql = "SELECT n FROM t ORDER BY n") =>
     decodeRowChunk(
