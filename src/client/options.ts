@@ -47,7 +47,7 @@ export interface CallOptions {
    */
   readonly raw?: boolean | undefined;
   /**
-   * How a transaction is isolated. With `pessimistic` (the default), all other writes wait until the transaction ends. With
+   * How a transaction is isolated. With `pessimistic` (the default), other writes to the database wait until it ends. With
    * `optimistic`, other writes proceed, and the transaction fails with TRANSACTION_ABORTED if they change data that it has
    * read. Both modes are serializable.
    *

@@ -27,6 +27,16 @@ const DESCRIPTORS = 4;
 export const IDLE_OPEN_MAX = 256;
 const IDLE_TICKS = 60;
 
+interface Measurable {
+  size(): { readonly fileBytes: number; readonly statements: number };
+}
+
+interface OpenFile {
+  readonly database: Measurable;
+  bytes: number;
+  usedAt: number;
+}
+
 type Role = keyof typeof SHARE;
 
 /** Returns the limits for this host. */
@@ -45,7 +55,7 @@ export class OpenFiles {
   bytes = 0;
   readonly #role: Role;
   readonly #limit: OpenLimit;
-  readonly #files = new Map<number, { readonly bytes: number; readonly usedAt: number }>();
+  readonly #files = new Map<number, OpenFile>();
   #ticks = 0;
 
   constructor(role: Role, { count = IDLE_OPEN_MAX, bytes = Infinity }: Partial<OpenLimit> = {}) {
@@ -62,15 +72,23 @@ export class OpenFiles {
     return this.count >= this.#limit.count || this.bytes >= this.#limit.bytes;
   }
 
-  /** Records a use. The database is measured at most once per tick. */
-  used(id: number, database: { size(): { fileBytes: number; statements: number } }): void {
-    if (this.#files.get(id)?.usedAt === this.#ticks) return;
-    const { fileBytes, statements } = database.size();
+  /** Records a use. A database is measured when it is first used, and at the tick after each use. */
+  used(id: number, database: Measurable): void {
+    let file = this.#files.get(id);
+    if (file === undefined) {
+      file = { database, bytes: 0, usedAt: 0 };
+      this.#files.set(id, file);
+      this.#measure(file);
+    }
+    file.usedAt = this.#ticks;
+  }
+
+  #measure(file: OpenFile): void {
+    const { fileBytes, statements } = file.database.size();
     const cacheBytes = Math.min(fileBytes, CACHE_KIB * KIB);
     const bytes = CONNECTION_BYTES[this.#role] + cacheBytes + statements * STATEMENT_BYTES;
-    this.closed(id);
-    this.#files.set(id, { bytes, usedAt: this.#ticks });
-    this.bytes += bytes;
+    this.bytes += bytes - file.bytes;
+    file.bytes = bytes;
   }
 
   closed(id: number): void {
@@ -80,6 +98,7 @@ export class OpenFiles {
 
   /** Call this once a second. */
   tick(): void {
+    for (const file of this.#files.values()) if (file.usedAt === this.#ticks) this.#measure(file);
     this.#ticks += 1;
   }
 

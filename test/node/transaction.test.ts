@@ -646,6 +646,96 @@ describe("an interactive transaction", () => {
     expect(drained).toBe(true);
   });
 
+  describe("with several databases", () => {
+    const PROPOSAL = { kind: "proposal", payload: NOTHING, result: NOTHING } as const;
+    const on = (database: string) => ({ writeOptions: { database } });
+    const sent = () =>
+      engine.writer.jobs.map(
+        ({ action, writeOptions }) => `${action.kind} ${writeOptions?.database}`,
+      );
+
+    function write(database: string, batch: Uint8Array = NOTHING, timeoutMs = 0): Failure[] {
+      const failures: Failure[] = [];
+      const call = { session: 0, sequence: 0, acknowledgedThrough: 0, timeoutMs, user: "" };
+      writes.execute(
+        { ...call, ...on(database), action: { kind: "batch", batch } },
+        { done() {}, failed: (why) => failures.push(why) },
+      );
+      return failures;
+    }
+
+    it("an idle transaction delays neither the writes of other databases nor their COMMIT", () => {
+      for (const name of "aab") begin(on(name));
+      for (const name of "abc") write(name);
+      expect(sent()).toEqual(["begin a", "begin b", "batch c"]);
+      for (const outcome of [ANSWER, ANSWER, PROPOSAL]) answer(outcome);
+      driver.applicable(2);
+      driver.demand(2);
+      expect(engine.writer.commits).toEqual([{ index: 2, term: 2 }]);
+    });
+
+    it("a transaction on the catalog pauses all databases, and their waiting writes are then served in turn", () => {
+      const [running] = begin(on("*"));
+      answer();
+      for (const name of "aaabbc") write(name);
+      running.cancel();
+      answer();
+      expect(sent()).toEqual([
+        "begin *",
+        "rollback *",
+        ...[..."abcaba"].map((name) => `batch ${name}`),
+      ]);
+    });
+
+    it("a drop waits for its database's transaction, and overtakes its queue", () => {
+      const [running] = begin(on("a"));
+      answer();
+      begin(on("a"));
+      for (const name of "ab") write("*", encodeCatalogChange({ verb: "drop", name }));
+      step(running, "commit");
+      expect(sent()).toEqual(["begin a", "batch *", "commit a", "batch *"]);
+    });
+
+    it.for([true, false])(
+      "after a slow write, a database yields only if another is active: %s",
+      (isShared) => {
+        write("a");
+        clock.advance(400);
+        if (isShared) write("b");
+        write("a");
+        answer();
+        if (isShared) answer();
+        clock.advance(200);
+        expect(sent()).toEqual(["batch a", isShared ? "batch b" : "batch a"]);
+        clock.advance(300);
+        expect(sent().at(-1)).toBe("batch a");
+      },
+    );
+
+    it.for([true, false])(
+      "a write that times out ends other transactions only if it ignores the interrupt: %s",
+      (ignores) => {
+        const interrupted = new Set<number>();
+        const writer = Object.assign(engine.writer, {
+          busyMs: 100,
+          interrupt: (id: number) => interrupted.add(id),
+        });
+        const [, other] = begin(on("a"));
+        answer();
+        const failures = write("b", NOTHING, 300);
+        clock.advance(400);
+        expect([[...interrupted], failures]).toEqual([[writer.jobs[1]?.id], []]);
+        if (ignores) writer.busyMs = 400;
+        else answer({ kind: "interrupted" });
+        clock.advance(50);
+        expect(failures).toMatchObject([{ code: "DEADLINE_EXCEEDED", outcome: "not-applied" }]);
+        expect([writer.ended, other.ended?.code]).toEqual(
+          ignores ? ["killed", "TRANSACTION_ABORTED"] : [null, undefined],
+        );
+      },
+    );
+  });
+
   it("a transaction counts towards the node's limits only until it ends", () => {
     const count = () => {
       const before = admission.enterWrite(0);

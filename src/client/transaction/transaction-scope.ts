@@ -76,11 +76,10 @@ export function isInTransaction(): boolean {
 export function refuseInside(client: object, what: string, options: InnerCall): void {
   const database = enclosingDatabase(client);
   if (database === null) return;
-  const advice =
+  const message =
     database === databaseNameOf(options)
-      ? "use the tx passed to the function"
-      : "all databases share one writer, so write to the other database before or after the transaction";
-  const message = `${what} inside db.transaction would cause a deadlock, because it waits for the transaction to end: ${advice}`;
+      ? `${what} inside db.transaction would cause a deadlock, because it waits for the transaction to end: use the tx passed to the function`
+      : `${what} inside another database's db.transaction could cause a deadlock, and would not be rolled back with it: do it before or after the transaction`;
   throw new BalsaError("NESTED_CALL", message);
 }
 

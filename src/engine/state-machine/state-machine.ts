@@ -286,7 +286,7 @@ export class StateMachine {
       return NO_TRANSACTION.failure;
     const limitMs = this.#writeMsOf(job, database);
     return job.action.kind === "run" && (database.runMs ?? 0) >= limitMs
-      ? writeTimeout(limitMs)
+      ? { ...writeTimeout(limitMs), code: "TRANSACTION_TIMEOUT" }
       : null;
   }
 

@@ -53,7 +53,7 @@ export class GroupCommit {
 
   /**
    * Delays the COMMIT if the group was opened recently, and calls `onExpired` afterwards. Returns true if it was delayed.
-   * The delay is longer while a transaction holds the writer (`isHeld`), because a COMMIT forces that transaction to rerun.
+   * The delay is longer if the COMMIT would force an open transaction to rerun (`isHeld`).
    * In a long group, the delay starts again after each request.
    */
   delay(environment: Environment, isHeld: boolean, onExpired: () => void): boolean {

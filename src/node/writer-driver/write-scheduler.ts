@@ -74,6 +74,11 @@ export class WriteScheduler {
     return this.#dirty.length > 0;
   }
 
+  /** Whether a COMMIT would make the writer rerun an open transaction. */
+  get hasEarlyHolder(): boolean {
+    return this.#holders.size > 0 && this.#dirty.some(({ holder }) => holder !== null);
+  }
+
   /** Whether a transaction on the catalog has paused all writes and COMMITs, as a content check does. */
   get isLocked(): boolean {
     return this.#catalog.holder !== null;

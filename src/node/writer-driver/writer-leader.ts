@@ -382,7 +382,11 @@ export class WriterLeader {
     // Without requests, there is no sequential client whose next write could share the COMMIT.
     if (this.#group.isEmpty) return false;
     if (this.#scheduler.hasRunnable) return false;
-    return this.#group.delay(this.#parts.environment, this.#isHeld, this.#driver.pump);
+    return this.#group.delay(
+      this.#parts.environment,
+      this.#scheduler.hasEarlyHolder,
+      this.#driver.pump,
+    );
   }
 
   /** Includes committed entries that have no associated request, such as configuration changes, in the next COMMIT. */

@@ -94,7 +94,7 @@ test("inside a transaction, another database can be read without a warning, but 
     await valuesIn(db);
     await expect(db.exec("INSERT INTO t VALUES (2)")).rejects.toMatchObject({
       code: "NESTED_CALL",
-      message: expect.stringContaining("share one writer"),
+      message: expect.stringContaining("another database's"),
     });
   });
   expect(warn).not.toHaveBeenCalled();

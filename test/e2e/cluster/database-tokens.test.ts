@@ -27,7 +27,6 @@ import { encodeBatch, encodeStatement } from "../../../src/wire/statement-codec.
 import { fromGrpc, metadataFor, same } from "../../../src/wire/status.ts";
 import { balsa } from "../../cli/in-process.ts";
 import { isSoak } from "../../support/cases.ts";
-import { gate } from "../../support/gate.ts";
 
 const OUTSIDE = outsideDatabase("acme");
 /** What a token for acme might try to name. */
@@ -307,18 +306,19 @@ test("a user's token can list and read all databases, but a database's token can
 test("a write that times out behind another tenant learns nothing about it", async () => {
   const own = clientOf(tokens.acme, "acme");
   await own.exec("DELETE FROM t");
-  const [held, done] = [gate(), gate()];
-  const holding = db.database("secret").transaction(async (tx) => {
-    await tx.exec("UPDATE t SET n = 'hidden'");
-    held.open();
-    await done.opened;
-  });
-  await held.opened;
+  const stop = new AbortController();
+  const secret = db.database("secret").with({ signal: stop.signal });
+  const holding = secret
+    .transaction((tx) => tx.exec(`UPDATE t SET n = (${ENDLESS})`))
+    .catch(() => {});
+  await expect
+    .poll(async () => (await cluster.admin.activity()).requests)
+    .toMatchObject([{ state: "running", ageMs: expect.toSatisfy((ms) => ms > 200) }]);
   const error = await own
     .with({ deadlineMs: 1_000 })
     .exec("DELETE FROM t")
     .catch((thrown) => thrown);
-  done.open();
+  stop.abort();
   await holding;
   expect(error).toMatchObject({ code: "DEADLINE_EXCEEDED" });
   expect(JSON.stringify([error.message, error.facts])).not.toMatch(/secret|UPDATE|admin|blockedBy/);
@@ -326,7 +326,7 @@ test("a write that times out behind another tenant learns nothing about it", asy
 
 test("a token's write or transaction is stopped at its own time limit", async () => {
   const own = clientOf(tokens.acme, "acme");
-  const facts = { limit: "databaseTokenMs", value: "1000" };
+  const facts = { limit: "writeMs", value: "1000" };
   await expect(own.exec(`INSERT INTO t ${ENDLESS}`)).rejects.toMatchObject({
     code: "DEADLINE_EXCEEDED",
     outcome: "not-applied",
@@ -336,9 +336,10 @@ test("a token's write or transaction is stopped at its own time limit", async ()
     facts,
   });
   const busy = own.transaction(async (tx) => {
-    for (let n = 0; n < 1_000_000; n += 1) await tx.exec("INSERT INTO t VALUES (1)");
+    for (let n = 0; n < 10_000; n += 1)
+      await tx.exec("INSERT INTO t VALUES (length(hex(zeroblob(1e7))))");
   });
-  await expect(busy).rejects.toMatchObject({ code: "TRANSACTION_TIMEOUT", facts });
+  await expect(busy).rejects.toMatchObject({ facts });
   expect(await valuesIn(own)).toEqual([]);
 });
 

@@ -26,6 +26,11 @@ describe("endless statements", () => {
 
   afterAll(() => cluster.stop());
 
+  async function restarts() {
+    const page = await fetch(`http://${(await cluster.leader()).endpoint}/metrics`);
+    return (await page.text()).match(/^balsa_writer_restarts_total.*/gm);
+  }
+
   it("an endless INSERT is stopped at its deadline, and waiting writes succeed without an election", async () => {
     const before = (await cluster.status()).nodes.map(({ status }) => status?.term);
     const insert = db.prepare("INSERT INTO t(n) VALUES (?)");
@@ -59,14 +64,38 @@ describe("endless statements", () => {
     expect(await db.prepare("SELECT count(*) AS n FROM t WHERE n = 99").get()).toEqual({ n: 1 });
   });
 
+  it("a timeout or OR ROLLBACK in one database leaves the open transaction of another and the writer alone", async () => {
+    await db.databases.create("other");
+    const other = cluster.connect().database("other");
+    await other.exec("CREATE TABLE t (n UNIQUE); INSERT INTO t VALUES (1)");
+    const before = await restarts();
+    await db.transaction(
+      async (tx) => {
+        await tx.exec("INSERT INTO t(n) VALUES (-7)");
+        const outcomes = await Promise.allSettled([
+          other.exec("INSERT INTO t VALUES (2)"),
+          other.exec("INSERT OR ROLLBACK INTO t VALUES (3), (1)"),
+          other.exec(`INSERT INTO t ${ENDLESS} SELECT max(n) FROM c`, { deadlineMs: 400 }),
+          other.exec("INSERT INTO t VALUES (4)"),
+        ]);
+        expect(outcomes.map(({ status }) => status === "fulfilled")).toEqual([
+          true,
+          false,
+          false,
+          true,
+        ]);
+        expect(await other.sql`SELECT n FROM t ORDER BY n`.raw()).toEqual([[1], [2], [4]]);
+      },
+      { idleMs: 30_000 },
+    );
+    expect(await db.sql`SELECT n FROM t WHERE n < 0`.raw()).toEqual([[-7]]);
+    expect(await restarts()).toEqual(before);
+  });
+
   it("small writes that time out while the writer gets no CPU time do not replace it", {
     tags: ["linux"],
   }, async () => {
     const { id } = await cluster.leader();
-    const restarts = async () => {
-      const page = await fetch(`http://${cluster.node(id).endpoint}/metrics`);
-      return (await page.text()).match(/^balsa_writer_restarts_total.*/gm);
-    };
     const before = await restarts();
     const children = childrenOf(cluster.node(id).pid ?? -1);
     for (const pid of children) process.kill(pid, "SIGSTOP");

@@ -286,7 +286,7 @@ export function resultsOf(outcome: ExecuteOutcome): StatementResult[] {
 }
 
 export function failureOf(outcome: ExecuteOutcome): Failure {
-  if (outcome.kind === "failure" || outcome.kind === "broken") return outcome.failure;
+  if ("failure" in outcome) return outcome.failure;
   throw new Error(`it did not fail: ${outcome.kind}`);
 }
 
