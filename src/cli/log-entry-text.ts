@@ -55,6 +55,8 @@ function commandText({ timeMs, session, sequence, user, writeOptions, action }: 
     case "setting":
       return `${time} ${owner} sets ${action.setting.name} = ${cellText(action.setting.value)}\n`;
     case "catalog":
+      if (action.change?.verb === "limit")
+        return `${time} ${owner} sets the limits of ${action.change.name} to ${action.change.limits}\n`;
       if (action.change?.move !== undefined)
         return `${time} ${owner} moves the database ${action.change.name}: ${action.change.move.step}\n`;
       return `${time} ${owner} ${action.change?.verb}s the database ${action.change?.name}\n`;

@@ -83,6 +83,8 @@ export type OnCluster = (client: Client, identity?: string) => Promise<void>;
 
 /** Chooses the cluster for each action on a database, and keeps the list of their names. */
 export interface DatabasePlacer {
+  /** Returns a client for each cluster, starting with the one that has main. */
+  clusters(options: ResolvedCallOptions): Promise<Client[]>;
   list(options: ResolvedCallOptions): Promise<string[]>;
   create(name: string, options: ResolvedCallOptions, run: OnCluster): Promise<void>;
   drop(name: string, options: ResolvedCallOptions, run: OnCluster): Promise<void>;

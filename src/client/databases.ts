@@ -1,8 +1,10 @@
 /** Creates, lists and drops the named databases of a cluster. */
 
 import { traceCallers } from "../model/caller-stack.ts";
+import type { DatabaseLimits, DatabaseLimitsChange } from "../model/database-limits.ts";
 import {
   CATALOG,
+  CATALOG_LIMITS,
   checkDatabaseName,
   databaseExists,
   isStagingName,
@@ -10,7 +12,7 @@ import {
   noSuchDatabase,
 } from "../model/databases.ts";
 import { needsAllShards, SHARD_MARK } from "../model/moves.ts";
-import { encodeCatalogChange } from "../wire/catalog-codec.ts";
+import { encodeCatalogChange, limitsChange } from "../wire/catalog-codec.ts";
 import type { Client, DatabasePlacer } from "./client.ts";
 import { type LoadTarget, loadDatabase, type PartSink, readFromCluster } from "./load-database.ts";
 import {
@@ -50,6 +52,7 @@ export class Databases {
     this.#client = client;
     this.#placer = client.placer ?? {
       list: (call) => catalogOf(client, call),
+      clusters: async () => [client],
       create: here,
       drop: here,
       onOwner: here,
@@ -129,7 +132,7 @@ export class Databases {
   /**
    * Deletes a database with all its data. It needs the admin role.
    *
-   * @throws BalsaError NO_SUCH_DATABASE, INVALID_ARGUMENT, PERMISSION_DENIED, or REFUSED for main
+   * @throws BalsaError NO_SUCH_DATABASE, INVALID_ARGUMENT, PERMISSION_DENIED, or REFUSED for main or a protected database
    * @example
    * await db.databases.drop("acme");
    */
@@ -169,6 +172,46 @@ export class Databases {
     return names.filter((name) => name.startsWith(prefix) && !isStagingName(name));
   }
 
+  /**
+   * Returns the limits that are set for a database, without the defaults. With the name "*", it returns the defaults.
+   *
+   * @throws BalsaError NO_SUCH_DATABASE, or PERMISSION_DENIED if the token is limited to one database
+   * @example
+   * const { maxBytes } = { ...(await db.databases.limits("*")), ...(await db.databases.limits("acme")) };
+   */
+  async limits(name: string, options: CallOptions = {}): Promise<DatabaseLimits> {
+    const owned = name === CATALOG ? MAIN : checkDatabaseName(name);
+    let limits: DatabaseLimits = {};
+    await this.#client.operation(resolveCallOptions(this.#options, options), (steps) =>
+      this.#placer.onOwner(owned, steps, async (client) => {
+        limits = await readCatalog(client, CATALOG_LIMITS, name, steps);
+      }),
+    );
+    return limits;
+  }
+
+  /**
+   * Changes the limits of a database. With the name "*", it changes the defaults for named databases, on every shard. It needs
+   * the admin role.
+   *
+   * @throws BalsaError NO_SUCH_DATABASE, INVALID_ARGUMENT or PERMISSION_DENIED
+   * @example
+   * await db.databases.setLimits("*", { maxBytes: 100 * 2 ** 20 });
+   * await db.databases.setLimits("acme", { maxBytes: 2 ** 30, protected: true });
+   * await db.databases.setLimits("acme", { maxBytes: null }); // back to the default
+   */
+  async setLimits(
+    name: string,
+    change: DatabaseLimitsChange,
+    options: CallOptions = {},
+  ): Promise<void> {
+    const request = limitsChange(name, change);
+    await this.#run("onOwner", name === CATALOG ? MAIN : name, options, async (owner, steps) => {
+      for (const client of name === CATALOG ? await this.#placer.clusters(steps) : [owner])
+        await client.write(encodeCatalogChange(request), steps);
+    });
+  }
+
   #change(verb: "create" | "drop", name: string, options: CallOptions): Promise<void> {
     return this.#run(verb, name, options, async (client, steps, identity) => {
       const change = { verb, name, placed: this.#placed, identity };
@@ -199,4 +242,16 @@ async function catalogOf(client: Client, options: ResolvedCallOptions): Promise<
   const call = { ...options, raw: false, writeOptions: { database: CATALOG } };
   const rows = await new Statement<{ name: string }>(client, "SELECT name", call).all();
   return rows.map(({ name }) => name);
+}
+
+/** Runs a query that a cluster answers from its catalog, with one row of JSON. @internal */
+export async function readCatalog<T>(
+  client: Client,
+  database: string,
+  argument: string,
+  options: ResolvedCallOptions,
+): Promise<T> {
+  const call = { ...options, raw: false, writeOptions: { database } };
+  const row = await new Statement<{ json: string }>(client, "SELECT ?", call).get(argument);
+  return JSON.parse(row?.json ?? "");
 }

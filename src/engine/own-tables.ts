@@ -10,6 +10,7 @@ export const OWN_TABLES = [
   "balsa_saved_entry",
   "balsa_token",
   "balsa_move",
+  "balsa_limit",
 ];
 /** The same as an SQL list. */
 export const OWN_TABLES_SQL = `(${OWN_TABLES.map((name) => `'${name}'`).join(", ")})`;

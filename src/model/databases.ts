@@ -14,6 +14,8 @@ export const CATALOG_ID = 0;
 export const CATALOG = "*";
 /** Any query with this as its database returns the catalog's names and identities, and each `MoveRecord` as JSON. */
 export const CATALOG_WITH_MOVES = "**";
+/** A query with this as its database has a name or `CATALOG` as its only argument, and returns the stored limits as JSON. */
+export const CATALOG_LIMITS = "*limits";
 export const DATABASES_MAX = 10_000;
 /** Maximum size of a file that is loaded into a running cluster. All writes wait while the nodes assemble it. */
 export const LOAD_BYTES_MAX = 1024 ** 3;
@@ -51,6 +53,7 @@ export function nameFailure(name: string | undefined): Failure | null {
     name === undefined ||
     name === CATALOG ||
     name === CATALOG_WITH_MOVES ||
+    name === CATALOG_LIMITS ||
     isStagingName(name) ||
     isDatabaseName(name);
   return isValid ? null : toFailure(invalidName(name));

@@ -235,6 +235,11 @@ export class Directory implements DatabasePlacer {
       REPLACE INTO placement SELECT NULL, name, ${shard}, id, 1, pinned FROM placement WHERE version = ${version}`.run();
   }
 
+  async clusters(options: ResolvedCallOptions): Promise<Client[]> {
+    const others = (await this.shards(options)).filter(({ cluster }) => cluster !== this.cluster);
+    return [this.#home, ...others.map(({ client }) => client)];
+  }
+
   async list(options: ResolvedCallOptions): Promise<string[]> {
     await this.shards(options);
     const rows = await this.db(options)

@@ -2,8 +2,9 @@
 
 import type { Database } from "../client/database.ts";
 import type { ResolvedCallOptions } from "../client/options.ts";
-import { noSuchDatabase } from "../model/databases.ts";
-import { type MoveRecord, SHARD_MARK } from "../model/moves.ts";
+import { databaseProtected } from "../model/database-limits.ts";
+import { CATALOG, noSuchDatabase } from "../model/databases.ts";
+import { copyName, type MoveRecord, SHARD_MARK } from "../model/moves.ts";
 import { isUploadOf, moveChange } from "../wire/catalog-codec.ts";
 import type { CatalogChange } from "../wire/generated/messages.ts";
 import { addDropped, requireMark } from "./mark.ts";
@@ -45,6 +46,11 @@ export async function dropEverywhere(
     if ((await directory.find(name, options))?.id !== placement.id) return;
     const other = findRevived(inventories, [placement], new Set());
     if (other.length > 0) throw refusal(other.map(describeRevived).join("\n"));
+    const owners = inventories.filter(({ names }) => names.has(name));
+    for (const each of owners.length > 0 ? owners : inventories)
+      await requireUnprotected(name, each).catch(
+        ignore("NO_SUCH_DATABASE", "DATABASE_MOVED", "DATABASE_FROZEN"),
+      );
     const changes = inventories.flatMap((each) =>
       removalsOf(placement, each).map((change) => ({ shard: each.shard, change })),
     );
@@ -55,6 +61,16 @@ export async function dropEverywhere(
         .catch(ignore("NO_SUCH_DATABASE", "DATABASE_MOVED", "DATABASE_FROZEN"));
   }
   throw refusal(`the database "${name}" keeps moving: stop the moves, and drop it again`);
+}
+
+/** The owner checks this too, but between the release and the activation of a move, only hidden copies exist. */
+async function requireUnprotected(name: string, { shard, names, moves }: Inventory): Promise<void> {
+  const arriving = moves.filter((move) => move.name === name && move.state === "arriving");
+  for (const copy of [name, ...arriving.map(({ ticket }) => copyName(ticket))]) {
+    if (!names.has(copy)) continue;
+    const limits = { ...(await shard.limits(CATALOG)), ...(await shard.limits(copy)) };
+    if (limits.protected === true) throw databaseProtected(name);
+  }
 }
 
 function removalsOf({ name, id }: Placement, { names, moves }: Inventory): CatalogChange[] {

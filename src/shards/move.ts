@@ -6,8 +6,9 @@
 
 import { randomBytes } from "node:crypto";
 import { checkLoadSize, FileUpload, readFromCluster } from "../client/load-database.ts";
+import { CATALOG } from "../model/databases.ts";
 import { copyName, type MoveRecord } from "../model/moves.ts";
-import { activation, moveChange, ticketOf } from "../wire/catalog-codec.ts";
+import { activation, limitsChange, moveChange, ticketOf } from "../wire/catalog-codec.ts";
 import { byName, type Directory } from "./directory.ts";
 import { hasCode, refusal, routeBetween, type Shard } from "./shard.ts";
 
@@ -89,9 +90,11 @@ export async function moveDatabase(
     onStep("catch-up");
     await copy();
     const tokens = await source.askLeader((admin) => admin.databaseTokens(name));
+    const limits = await source.limits(name);
     onStep("receive");
     const receive = moveChange(name, { step: "receive", ticket, route, tokens });
     await upload.load({ ...receive, identity }, pauseMs);
+    if (Object.keys(limits).length > 0) await target.change(limitsChange(copyName(ticket), limits));
     onStep("release");
     await source.change(moveChange(name, { step: "release", ticket, secret }));
   } catch (error) {
@@ -155,6 +158,7 @@ export async function checkCompatible(source: Shard, target: Shard): Promise<voi
   const describe = (shard: Shard) =>
     shard.askLeader(async (admin) => ({ ...(await admin.leader()), users: await admin.users() }));
   const [from, to] = await Promise.all([describe(source), describe(target)]);
+  const defaults = await Promise.all([source.limits(CATALOG), target.limits(CATALOG)]);
   const lacking = from.users.find(
     ({ name, role }) => !to.users.some((user) => user.name === name && user.role === role),
   );
@@ -165,6 +169,8 @@ export async function checkCompatible(source: Shard, target: Shard): Promise<voi
       "has other extensions: start both with the same --extension",
     from.proceduresVersion !== to.proceduresVersion &&
       "has other procedures: start both with the same --procedures",
+    JSON.stringify(defaults[0]) !== JSON.stringify(defaults[1]) &&
+      "has other default limits: set them on all shards with balsa database limit --default",
     from.archive && !to.archive && "has no backups: start it with --archive",
     lacking && `lacks a user: run balsa user add ${lacking.name} --role ${lacking.role} there`,
   ].find(Boolean);

@@ -5,8 +5,10 @@ import { NodeCalls } from "../client/admin/survey.ts";
 import type { Client } from "../client/client.ts";
 import { pauseMs, RETRY } from "../client/connection/retry.ts";
 import { Database } from "../client/database.ts";
+import { readCatalog } from "../client/databases.ts";
 import type { ResolvedCallOptions } from "../client/options.ts";
-import { CATALOG_WITH_MOVES, isStagingName } from "../model/databases.ts";
+import type { DatabaseLimits } from "../model/database-limits.ts";
+import { CATALOG_LIMITS, CATALOG_WITH_MOVES, isStagingName } from "../model/databases.ts";
 import { type BalsaCode, BalsaError, toError, toFailure } from "../model/errors.ts";
 import { copyName, type MoveRecord } from "../model/moves.ts";
 import { performance, sleep } from "../std/timers.ts";
@@ -76,6 +78,11 @@ export class Shard implements ShardRow {
       if (hasCode(error, "DATABASE_BROKEN")) await this.dropIfExists(name);
       else if (!hasCode(error, "NO_SUCH_DATABASE")) throw error;
     }
+  }
+
+  /** Like `Databases.limits`, but it also accepts hidden names. */
+  limits(name: string): Promise<DatabaseLimits> {
+    return this.named(readCatalog(this.client, CATALOG_LIMITS, name, this.options));
   }
 
   async inventory(): Promise<Inventory> {

@@ -162,7 +162,7 @@ export class TestCluster {
    * - Heals the network, resumes and restarts nodes, and restores the original membership.
    * - Cancels open transactions. Other calls in progress get one second to finish, and then fail with CANCELLED.
    * - Drops all tables and views, including blobs and the migration history. Removes users, tokens and settings.
-   * - Drops all named databases.
+   * - Drops all named databases, and removes all limits.
    *
    * @example
    * beforeEach(async () => {

@@ -2,6 +2,8 @@
 
 import { Client } from "../client/client.ts";
 import type { ClusterAdmin, Database } from "../client/index.ts";
+import { REMOVE_LIMITS } from "../model/database-limits.ts";
+import { CATALOG, MAIN } from "../model/databases.ts";
 import { DEFAULT_SETTINGS, isSwitch, LIBSQL_KEYS, SWITCHES } from "../model/settings.ts";
 import { quoteName } from "../model/tokenizer.ts";
 import { ANONYMOUS, FIRST_ADMIN } from "../model/users.ts";
@@ -78,9 +80,15 @@ const OBJECTS = `SELECT type, name FROM sqlite_schema WHERE type IN ('table', 'v
 /** Maximum number of statements per script. */
 const DROPS_MAX = 500;
 
-/** Drops the named databases, and empties main. */
+/** Removes all limits, drops the named databases, and empties main. */
 export async function dropEverything(db: Database): Promise<void> {
-  await Promise.all((await db.databases.list()).map((name) => db.databases.drop(name)));
+  const names = await db.databases.list();
+  const removeLimits = async (name: string) => {
+    if (Object.keys(await db.databases.limits(name)).length > 0)
+      await db.databases.setLimits(name, REMOVE_LIMITS);
+  };
+  await Promise.all([CATALOG, MAIN, ...names].map(removeLimits));
+  await Promise.all(names.map((name) => db.databases.drop(name)));
   const objects = await db.prepare<{ type: string; name: string }>(OBJECTS).all();
   const statements = objects.flatMap(({ type, name }) => {
     // SQLite's own tables cannot be dropped. The statistics of a table are removed with it.

@@ -1,6 +1,7 @@
 /** Codec for changes to the list of databases. They are wrapped in a Batch, so nodes forward and deduplicate them like writes. */
 
 import { createHash } from "node:crypto";
+import { type DatabaseLimitsChange, withLimits } from "../model/database-limits.ts";
 import { STAGING_PREFIX } from "../model/databases.ts";
 import { BalsaError } from "../model/errors.ts";
 import { CatalogChangeCodec } from "./generated/codecs.ts";
@@ -82,4 +83,11 @@ export function isActivation(batch: Uint8Array, name: string): boolean {
   } catch {
     return false;
   }
+}
+
+/** Builds a change to the limits of a database, or to the defaults. @throws BalsaError INVALID_ARGUMENT */
+export function limitsChange(name: string, change: DatabaseLimitsChange): CatalogChange {
+  // JSON would turn NaN into null, which removes a limit.
+  withLimits({}, change);
+  return { verb: "limit", name, limits: JSON.stringify(change) };
 }

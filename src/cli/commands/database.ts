@@ -13,6 +13,7 @@ import {
 } from "../connection-options.ts";
 import { extensionOption } from "../options.ts";
 import { CliError, EXIT, type Output } from "../result.ts";
+import { defineLimit } from "./database-limit.ts";
 import { defineRestore, importFile, type LoadOptions } from "./database-load.ts";
 import { defineToken } from "./database-token.ts";
 
@@ -35,7 +36,7 @@ interface DropOptions extends ConnectionOptions {
 
 export function define(databases: Command, output: Output): void {
   databases.description(
-    "create, list, drop, repair and restore named databases (docs/guides/databases.md)",
+    "create, list, limit, drop, repair and restore named databases (docs/guides/databases.md)",
   );
   const add = (name: string, description: string): Command =>
     connectionOptions(databases.command(name).description(description), "for each request", 10_000);
@@ -72,6 +73,7 @@ export function define(databases: Command, output: Output): void {
       );
     });
   defineRestore(add("restore", "restore one database to a point in time from the archive"), output);
+  defineLimit(add("limit", "show or change the limits of a database, or their defaults"), output);
   defineToken(databases, output);
 }
 

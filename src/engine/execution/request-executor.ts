@@ -64,6 +64,7 @@ import {
 } from "./foreign-keys.ts";
 import { Fts5Counter } from "./fts5-counter.ts";
 import { MaxRowidGuard } from "./max-rowid.ts";
+import { Quota } from "./quota.ts";
 import {
   type Broken,
   changesSchemaInProcedure,
@@ -129,6 +130,7 @@ export class RequestExecutor {
   readonly keys: ForeignKeys;
   readonly dropped: DroppedTables;
   readonly written: WrittenTables;
+  readonly quota: Quota;
   readonly #fts5: Fts5Counter;
   readonly #database: Database;
   readonly #functions: DeterministicFunctions;
@@ -155,6 +157,7 @@ export class RequestExecutor {
     this.#functions = parts.functions;
     this.#flush = parts.flush;
     this.#space = parts.space;
+    this.quota = new Quota(parts.space);
     const { hooks } = parts.functions;
     this.#values = new ConnectionValues(database, hooks);
     database.exec(SHOWN_SCHEMA);
@@ -190,6 +193,7 @@ export class RequestExecutor {
   /** Call this before a log entry. Its leader has validated it, possibly by other rules. */
   skipValidation(): void {
     this.#validator = null;
+    this.quota.clear();
     this.#cache.setMode("replay");
   }
 
@@ -204,6 +208,7 @@ export class RequestExecutor {
 
   /** Call this after committing or rolling back the transaction. */
   transactionEnded(): void {
+    this.quota.transactionEnded();
     this.#isOpen = false;
   }
 
@@ -221,6 +226,7 @@ export class RequestExecutor {
     const { known: facts } = this.#schema;
     const prepared = this.#fastPath.find(batch, limits, resultBytesMax, facts);
     if (prepared === null || facts === null || !this.#space.isAmple()) return null;
+    if (!this.quota.isAmple()) return null;
     const { connection } = this.#fastPath;
     // The full path decides whether such a step needs a transaction with foreign keys off.
     if (transaction !== null && connection?.keys === "off" && this.keys.areOn) return null;
@@ -244,6 +250,7 @@ export class RequestExecutor {
       this.#maxRowid.check();
       this.#maxRowid.hasSeenAllRows = this.#fastPath.changes > 0;
       this.#space.check(prepared.shape.verb === "delete");
+      if (prepared.shape.verb !== "delete") this.quota.check(false, outcome.result.length);
       if (transaction !== null) transaction.statement += 1;
       this.#isOpen = true;
       return outcome;
@@ -271,7 +278,9 @@ export class RequestExecutor {
   mayRunEarly(batch: Uint8Array): boolean {
     const prepared = this.#fastPath.known(batch);
     if (prepared === null || !isShort(this.#database, prepared)) return false;
-    return this.#space.isAmple() && !mayRollBack(this.#database, prepared, this.#schema.facts);
+    const isAmple = this.#space.isAmple() && this.quota.isAmple();
+    this.quota.isEarly = isAmple && !mayRollBack(this.#database, prepared, this.#schema.facts);
+    return this.quota.isEarly;
   }
 
   /** Executes a request. The caller must first pass the request's time and random seed to the deterministic functions. */
@@ -450,6 +459,7 @@ export class RequestExecutor {
     const onlyDeletes = steps.every(({ classified }) => addsNoData(classified));
     try {
       if (guarded) this.#space.begin(onlyDeletes);
+      if (guarded) this.quota.begin();
       for (const [at, step] of steps.entries()) {
         const isCleanup = step.isCleanup === true;
         // A failed cleanup is attributed to the last statement of the script.
@@ -464,6 +474,7 @@ export class RequestExecutor {
         if (isCleanup) this.#writer.truncate(length);
       }
       if (progress.wrote) this.#space.check(onlyDeletes);
+      if (progress.wrote) this.quota.check(onlyDeletes, this.#writer.length);
       if (progress.wrote) this.#checkWrite(progress, resultBytesMax);
     } catch (error) {
       this.keys.defer(wasDeferring);
@@ -561,6 +572,7 @@ export class RequestExecutor {
       !onlyDefines(step.classified) && this.#views.hasInvalidView(this.#schema.facts);
     if (hasInvalidView) this.#views.reload();
     const prepared = this.#cache.prepare(step.text, step.classified);
+    if (prepared.class === "replicated") this.quota.requireWritable();
     const args = bindArguments(prepared, step.args);
     const facts = this.#factsFor(prepared);
     if (facts.deferrable) this.keys.noteDeferrable();
@@ -712,7 +724,9 @@ export class RequestExecutor {
     const unreadable = this.#validator !== null && changedSchema && toSchemaFailure(error, index);
     if (unreadable) return { kind: "broken", failure: unreadable, exhausted: false };
     const failure = toStatementFailure(refusal ?? error, index);
-    if (!this.#database.inTransaction) return { kind: "broken", failure, exhausted: false };
+    const isUnrepeatable = this.quota.isEarly && failure.facts["limit"] === "maxBytes";
+    if (isUnrepeatable || !this.#database.inTransaction)
+      return { kind: "broken", failure, exhausted: false };
     if (guarded) {
       this.#rollbackTo.run();
       this.#release.run();

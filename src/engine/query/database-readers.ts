@@ -1,9 +1,16 @@
 /** Executes each query on the connection to its database, and keeps the most recently used connections open. */
 
 import { existsSync } from "node:fs";
-import { CATALOG, CATALOG_WITH_MOVES, isDatabaseName, MAIN } from "../../model/databases.ts";
+import {
+  CATALOG,
+  CATALOG_LIMITS,
+  CATALOG_WITH_MOVES,
+  isDatabaseName,
+  MAIN,
+} from "../../model/databases.ts";
 import { BalsaError, SqlError } from "../../model/errors.ts";
 import { databaseRepairing, type Fault } from "../../model/quarantine.ts";
+import { decodeStatement } from "../../wire/statement-codec.ts";
 import { faultOf, isDamage } from "../engine-fault.ts";
 import type { ReaderEngine } from "../ipc/process-engines.ts";
 import { CACHE_KIB, OpenFiles, type OpenLimit } from "../open-files.ts";
@@ -75,6 +82,8 @@ export class DatabaseReaders implements ReaderEngine {
         : this.#listTokens(token.split(","));
     if (database === CATALOG_WITH_MOVES && statement.length > 0 && token === undefined)
       return this.#catalog.listWithMoves();
+    if (database === CATALOG_LIMITS && statement.length > 0 && token === undefined)
+      return this.#readLimits(argumentOf(statement));
     this.#use = this.#held.get(database) ?? this.#begin(database);
     // The name may belong to a new database before the node learns that the token has ended with the old one.
     if (token !== undefined && this.#catalog.tokens.find(token)?.database !== database)
@@ -95,6 +104,14 @@ export class DatabaseReaders implements ReaderEngine {
     return row !== undefined && isCorrupt
       ? unusable(row, { cause: "corrupt", reason: error.message })
       : error;
+  }
+
+  #readLimits(name: string): ReadChunk {
+    return this.#catalog.readCatalog((catalog) => {
+      if (name !== CATALOG && catalog.byName(name) === undefined)
+        throw this.#catalog.moves.missing(name);
+      return catalog.limits.stored(name);
+    });
   }
 
   /** Returns tokens as JSON. @param keys hashes of tokens, or names of databases; a hash is too long to be a name */
@@ -213,6 +230,11 @@ export class DatabaseReaders implements ReaderEngine {
     this.#catalog.close();
     this.#commits.close();
   }
+}
+
+function argumentOf(statement: Uint8Array): string {
+  const { args } = decodeStatement(statement);
+  return args.kind === "positional" ? `${args.values[0] ?? ""}` : "";
 }
 
 function unusable({ name, id, generation }: ServedRow, fault: Fault): BalsaError {

@@ -191,6 +191,16 @@ export class ReadExecutor {
     return { bytes: this.#writer.finish(), done: true };
   }
 
+  /** Returns what `read` finds in the catalog, as one row of JSON. */
+  readCatalog(read: (catalog: Catalog) => unknown): ReadChunk {
+    this.#renewStatements();
+    // A new object has no cached limits.
+    const json = JSON.stringify(read(new Catalog(this.#database)));
+    this.#writer.start(encodeHeader([{ name: "json", type: "TEXT" }]));
+    this.#writer.row([json]);
+    return { bytes: this.#writer.finish(), done: true };
+  }
+
   /** Returns the index of the held snapshot, or that of the last commit if none is held. */
   readAppliedIndex(): number {
     this.#renewStatements();

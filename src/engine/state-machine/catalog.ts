@@ -7,12 +7,14 @@
 
 import { basename, dirname, join } from "node:path";
 import type { Database, Statement } from "better-sqlite3";
+import { NO_LIMITS } from "../../model/database-limits.ts";
 import { isMainId, isStagingName, MAIN, MAIN_ID } from "../../model/databases.ts";
 import { survivesRestore } from "../../model/moves.ts";
 import type { Fault } from "../../model/quarantine.ts";
 import type { Verdict } from "../../ports/engine.ts";
 import type { LogIndex } from "../../raft/entry.ts";
 import { QUARANTINE_SCHEMA, QuarantineTable } from "../quarantine/quarantine-table.ts";
+import { LimitTable } from "./limit-table.ts";
 
 const CATALOG_SCHEMA = `CREATE TABLE balsa_database(
   name TEXT PRIMARY KEY,
@@ -101,12 +103,14 @@ export function namedFile(id: number): string {
 /** Reads and writes the catalog through a connection to catalog.db, in that connection's transaction. */
 export class Catalog {
   readonly quarantine: QuarantineTable;
+  readonly limits: LimitTable;
   readonly #database: Database;
   readonly #statements = new Map<string, Statement>();
 
   constructor(database: Database) {
     this.#database = database;
     this.quarantine = new QuarantineTable(database);
+    this.limits = new LimitTable(database);
   }
 
   get exists(): boolean {
@@ -233,10 +237,13 @@ export class Catalog {
   }
 
   rename(name: string, to: string): void {
+    this.limits.set(to, this.limits.stored(name));
+    this.limits.set(name, NO_LIMITS);
     this.#prepare("UPDATE main.balsa_database SET name = ? WHERE name = ?").run(to, name);
   }
 
   remove(id: number): void {
+    this.limits.set(this.byId(id)?.name ?? "", NO_LIMITS);
     this.quarantine.clear(id);
     this.#prepare("DELETE FROM main.balsa_database WHERE id = ?").run(id);
   }

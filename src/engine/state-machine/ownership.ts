@@ -5,10 +5,15 @@
  * target activates it only with the secret that the release reveals.
  */
 
+import { type DatabaseLimits, databaseProtected } from "../../model/database-limits.ts";
+import { databaseOfUser } from "../../model/database-tokens.ts";
 import {
+  CATALOG,
   checkDatabaseName,
   databaseExists,
+  databaseNameOf,
   isStagingName,
+  noSuchDatabase,
   otherDatabase,
 } from "../../model/databases.ts";
 import { BalsaError } from "../../model/errors.ts";
@@ -36,7 +41,7 @@ import type { TokenTable } from "./token-table.ts";
 export interface OwnershipParts {
   readonly named: Pick<NamedDatabases, "change" | "rename" | "quarantines">;
   readonly changes: CatalogChanges;
-  readonly catalog: Pick<Catalog, "byName" | "identityOf" | "hidden">;
+  readonly catalog: Pick<Catalog, "byName" | "identityOf" | "hidden" | "limits">;
   readonly moves: MoveTable;
   readonly tokens: Pick<TokenTable, "replaceAll">;
 }
@@ -94,6 +99,14 @@ export class Ownership {
     if (!this.#has(name) && moves.of(name).length > 0) throw moves.missing(name);
   }
 
+  /** Returns the limits that apply to a write. */
+  limitsOf(write: WriteContext): DatabaseLimits {
+    return this.#parts.catalog.limits.inEffect(
+      databaseNameOf(write),
+      databaseOfUser(write.user) !== null,
+    );
+  }
+
   /** Turns a request into the action to log, on the leader. @throws BalsaError if the change is not possible */
   plan(change: CatalogChange, context: WriteContext): CatalogAction {
     const { changes } = this.#parts;
@@ -102,6 +115,7 @@ export class Ownership {
       const { id = 0, rebuiltIndex } = this.#parts.catalog.byName(name) ?? {};
       return { change: { verb, name }, id, rebuiltIndex };
     }
+    if (verb === "limit") return this.#planLimits(change, context.timeMs);
     if ((verb === "move") !== (move !== undefined))
       throw new BalsaError("INVALID_ARGUMENT", "the field move belongs to the verb move");
     if (identity !== undefined && !/^[\w-]{1,64}$/.test(identity))
@@ -109,6 +123,8 @@ export class Ownership {
     if (move === undefined) {
       const present = verb === "create" ? undefined : this.#parts.catalog.identityOf(name);
       if (present !== undefined && present !== (identity ?? present)) throw otherDatabase(name);
+      if (present !== undefined && this.#parts.catalog.limits.inEffect(name).protected === true)
+        throw databaseProtected(name);
       const isUnplaced = verb === "create" && change.placed !== true && !isStagingName(name);
       if (isUnplaced && this.#has(SHARD_MARK)) throw needsAllShards("create a database");
       // The directory has found the name free, so a copy that is arriving belongs to a dropped database.
@@ -121,6 +137,14 @@ export class Ownership {
     }
     this.#check(checkDatabaseName(name), move, context.timeMs);
     return { change, id: move.step === "receive" ? changes.plan(copyOf(change), context).id : 0 };
+  }
+
+  /** The entry has all of the new limits, so applying it needs no validation. */
+  #planLimits({ verb, name, limits: change }: CatalogChange, timeMs: number): CatalogAction {
+    this.requireUnmoved(name, timeMs);
+    if (name !== CATALOG && !this.#has(name)) throw noSuchDatabase(name);
+    const limits = JSON.stringify(this.#parts.catalog.limits.after(name, change));
+    return { change: { verb, name, limits }, id: 0 };
   }
 
   /** Performs a planned action on the leader. */
@@ -172,6 +196,8 @@ export class Ownership {
     const { name = "", move } = change ?? {};
     const { moves, named, tokens } = this.#parts;
     if (rebuiltIndex !== undefined) return named.quarantines.rebuilt(id, rebuiltIndex);
+    if (change?.verb === "limit")
+      return this.#parts.catalog.limits.set(name, JSON.parse(change.limits ?? "{}"));
     if (move === undefined) {
       // Any other change to a name aborts its moves. A new database does not inherit the tokens of an arriving copy.
       if (change?.verb === "create") tokens.replaceAll(name, []);
@@ -272,7 +298,7 @@ export class Ownership {
 
 /** Returns the part of an action that creates or drops a file, if any. */
 function fileActionOf({ change, id }: CatalogAction): CatalogAction | null {
-  if (change?.verb === "repair") return null;
+  if (change?.verb === "repair" || change?.verb === "limit") return null;
   if (change?.move === undefined) return { change, id };
   return change.move.step === "receive" ? { change: copyOf(change), id } : null;
 }

@@ -225,6 +225,7 @@ export class ReplicatedDatabase {
   /** Reruns an interactive transaction that was interrupted by a commit. */
   resume(interrupted: InterruptedTransaction): void {
     this.begin();
+    this.connection.requests.quota.clear();
     this.connection.transactions.resume(interrupted);
   }
 

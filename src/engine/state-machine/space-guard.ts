@@ -37,6 +37,13 @@ export interface SpaceGuardOptions {
   limit(): SpaceLimit | null;
 }
 
+/** The disk space of one database. */
+export interface DatabaseRoom {
+  /** What its files occupy, plus the space that is left on the leader and on a majority. */
+  readonly bytes: number;
+  readonly walBytes: number;
+}
+
 export class SpaceGuard {
   readonly #database: Database;
   readonly #options: SpaceGuardOptions;
@@ -50,6 +57,8 @@ export class SpaceGuard {
   /** How much larger this database's file is than main.db. */
   #offsetBytes = 0;
   #validUntilMs = Number.NEGATIVE_INFINITY;
+  /** Computed on demand after each measurement. */
+  #room: DatabaseRoom | null = null;
 
   constructor(database: Database, options: SpaceGuardOptions) {
     this.#database = database;
@@ -79,6 +88,15 @@ export class SpaceGuard {
   isAmple(): boolean {
     if (this.#isStale()) this.#measure();
     return this.#wasAmple();
+  }
+
+  room(): DatabaseRoom {
+    if (this.#isStale()) this.#measure();
+    if (this.#room === null) {
+      const walBytes = this.#walBytes();
+      this.#room = { bytes: this.#capacityBytes() + walBytes, walBytes };
+    }
+    return this.#room;
   }
 
   /** Called before a write that runs in a savepoint. @throws BalsaError NO_SPACE if only deletions are possible */
@@ -150,14 +168,19 @@ export class SpaceGuard {
     return !isShort(this.#options.limit()?.bytes ?? Number.POSITIVE_INFINITY);
   }
 
+  /** Returns the size that this database's file could reach. */
+  #capacityBytes(): number {
+    const limit = this.#options.limit()?.bytes ?? Number.POSITIVE_INFINITY;
+    return Math.min(limit, this.#disk?.capacityBytes ?? limit) + this.#offsetBytes;
+  }
+
   #measure(): void {
     this.#disk = this.#reserve.measure();
     this.#usedBytes = this.usedBytes();
     const { path, mainPath } = this.#options;
     if (mainPath !== undefined) this.#offsetBytes = fileSize(path) - fileSize(mainPath);
-    const limit = this.#options.limit()?.bytes ?? Number.POSITIVE_INFINITY;
-    const capacityBytes = Math.min(limit, this.#disk?.capacityBytes ?? limit);
-    const leftBytes = capacityBytes + this.#offsetBytes - this.#usedBytes;
+    this.#room = null;
+    const leftBytes = this.#capacityBytes() - this.#usedBytes;
     const validMs = VALID_MS * Math.max(1, leftBytes / AMPLE_BYTES);
     this.#validUntilMs = performance.now() + Math.min(validMs, VALID_MS_MAX);
   }

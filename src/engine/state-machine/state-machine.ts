@@ -8,7 +8,7 @@
 import { existsSync, mkdirSync } from "node:fs";
 import { dirname } from "node:path";
 import {
-  DATABASE_TOKEN_MS,
+  
   databaseOfUser,
   outsideDatabase,
   writeTimeout,
@@ -291,7 +291,7 @@ export class StateMachine {
   }
 
   #writeMsOf(job: ExecuteJob, _database: ReplicatedDatabase): number {
-    return databaseOfUser(job.user) === null ? Number.POSITIVE_INFINITY : DATABASE_TOKEN_MS;
+    return this.#ownership.limitsOf(job).writeMs ?? Number.POSITIVE_INFINITY;
   }
 
   #run(database: ReplicatedDatabase, job: ExecuteJob): ExecuteOutcome {
@@ -327,6 +327,7 @@ export class StateMachine {
     watch?.start(job.id, handle, this.#writeMsOf(job, database), runMs);
     let outcome: ExecuteOutcome;
     try {
+      database.connection.requests.quota.set(this.#ownership.limitsOf(job), job.user);
       outcome = database.execute(job, job.isEarly === true && this.#hasProposals);
     } catch (error) {
       if (watch?.finish() !== true) return this.#failed(database, job, error);

@@ -3530,6 +3530,8 @@ function CatalogChange$encode(m,w,q){
     w.uint32(104).bool(m.placed)
   if(m.identity!==undefined)
     w.uint32(114).string(m.identity)
+  if(m.limits!==undefined)
+    w.uint32(122).string(m.limits)
   return w
 }
 function CatalogChange$decode(r,l,e,n){
@@ -3546,7 +3548,7 @@ function CatalogChange$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={verb:"create",name:"",staging:undefined,sha256:undefined,move:undefined,placed:undefined,identity:undefined}
+  m={verb:"create",name:"",staging:undefined,sha256:undefined,move:undefined,placed:undefined,identity:undefined,limits:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -3576,6 +3578,10 @@ function CatalogChange$decode(r,l,e,n){
       }
       case 114:{
         m.identity=r.string()
+        break
+      }
+      case 122:{
+        m.limits=r.string()
         break
       }
       default:

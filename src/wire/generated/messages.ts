@@ -19,7 +19,7 @@ export type StatementWanted = "stream" | "first" | "all" | "watched";
 
 export type ConnectionStateKeys = "default" | "off" | "unknown";
 
-export type CatalogChangeVerb = "create" | "drop" | "replace" | "move" | "repair";
+export type CatalogChangeVerb = "create" | "drop" | "replace" | "move" | "repair" | "limit";
 
 export type MoveStep = "leave" | "freeze" | "receive" | "release" | "activate" | "cancel" | "forget" | "reclaim" | "redirect";
 
@@ -570,6 +570,8 @@ export interface CatalogChange {
   readonly placed?: boolean | undefined;
   /** Distinguishes a database from others that have had its name. Create and receive assign it, by default at random. Drop and replace are refused if the database has another. */
   readonly identity?: string | undefined;
+  /** With the verb limit: a JSON object with any of maxBytes, writeMs, readOnly and protected. Null removes a limit. */
+  readonly limits?: string | undefined;
 }
 
 /** One step of moving a database to another cluster (docs/decisions/shards.md). */

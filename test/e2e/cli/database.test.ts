@@ -78,6 +78,28 @@ test("balsa setting changes and shows the setting of one database", async () => 
   expect(user).toMatchObject({ code: 1, err: expect.stringContaining("whole cluster") });
 });
 
+test("balsa database limit changes only the given limits, which the next reset removes", async () => {
+  await run("database", "limit", "--default", "--max-bytes", "2MiB", "--read-only", "on");
+  await run(
+    "database",
+    "limit",
+    "acme",
+    "--protected",
+    "on",
+    "--max-bytes",
+    "5",
+    "--read-only",
+    "off",
+  );
+  expect((await run("database", "limit", "acme", "--max-bytes", "default")).out).toMatch(
+    /max-bytes +2097152 \(default\)\n.*\nread-only +off\nprotected +on\n/,
+  );
+  expect((await run("database", "drop", "acme", "--yes")).err).toContain("--protected off");
+  await expect(db.databases.limits("beta")).rejects.toMatchObject({ code: "NO_SUCH_DATABASE" });
+  await cluster.reset();
+  expect(await db.databases.limits("*")).toEqual({});
+});
+
 test("balsa database drop deletes nothing until the user has typed the name", async () => {
   expect(await run("database", "drop", "acme")).toMatchObject({
     code: 2,

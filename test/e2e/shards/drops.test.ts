@@ -99,6 +99,22 @@ test("a dropped database leaves every file of all shards, including an idle log 
   expect(await admin.status()).toMatchObject({ moves: [], problems: [] });
 });
 
+test("a database keeps its limits in a move, and is protected while no shard owns it", async () => {
+  const limits = { readOnly: true, protected: true };
+  await signUp("limited", "text");
+  await shards.databases.setLimits("limited", limits);
+  await a.connect(PATIENT).databases.setLimits("*", { writeMs: 500 });
+  await expect(admin.move("limited", "a")).rejects.toThrow(/other default limits/);
+  await shards.databases.setLimits("*", { writeMs: 500 });
+  await killMoverAt("activate", a.url, "limited", "a");
+  await expect(shards.databases.drop("limited")).rejects.toThrow(/is protected/);
+  await expect(shards.database("limited").exec("DELETE FROM t")).rejects.toThrow(/read-only/);
+  expect(await shards.databases.limits("limited")).toEqual(limits);
+  await shards.databases.setLimits("*", { writeMs: null });
+  await shards.databases.setLimits("limited", { protected: null });
+  await shards.databases.drop("limited");
+});
+
 test("a restored first shard serves a dropped database only on request, and never under a reused name", async () => {
   await admin.add("b", b.endpoints, { weight: 1 });
   await admin.add("a", a.endpoints, { weight: 1_000_000 });

@@ -1,0 +1,108 @@
+/** Enforces a database's limits on the writes that a leader executes (docs/decisions/database-limits.md). */
+
+import { type DatabaseLimits, NO_LIMITS } from "../../model/database-limits.ts";
+import { databaseOfUser } from "../../model/database-tokens.ts";
+import { BalsaError } from "../../model/errors.ts";
+import { limitExceeded } from "../../model/limits.ts";
+import type { SpaceGuard } from "../state-machine/space-guard.ts";
+
+const MIB = 1024 * 1024;
+const UNLIMITED = Number.POSITIVE_INFINITY;
+/** The part of a database's room that its tokens may fill if it has no `maxBytes`. */
+const TOKEN_PART = 1 / 4;
+const TOKEN_BYTES_MIN = 8 * MIB;
+/** Closer to the limit, each write runs in a savepoint, so that rejecting it is cheap. */
+const AMPLE_BYTES = 2 * MIB;
+/** Deletions may exceed the limit by this part, or by 1 MiB, because they add entries to a full-text index. */
+const DELETION_PART = 1 / 8;
+/** A larger result counts as data, because its session stores it in the database. */
+const SMALL_RESULT_BYTES = 256;
+
+export class Quota {
+  /** Whether the current step will be repeated after a commit. Its rejection must then end the transaction. */
+  isEarly = false;
+  readonly #space: Pick<SpaceGuard, "usedBytes" | "room">;
+  #limits = NO_LIMITS;
+  #isToken = false;
+  #maxBytes = UNLIMITED;
+  /** The size at the last measurement, or null if a write without a limit has followed it. */
+  #usedBytes: number | null = null;
+  /** The large results since the last commit. */
+  #resultBytes = 0;
+
+  constructor(space: Pick<SpaceGuard, "usedBytes" | "room">) {
+    this.#space = space;
+  }
+
+  /** Sets the limits for the next job. */
+  set(limits: DatabaseLimits, user: string): void {
+    this.isEarly = false;
+    this.#limits = limits;
+    this.#isToken = databaseOfUser(user) !== null;
+    this.#maxBytes = limits.maxBytes ?? this.#tokenShare(TOKEN_PART, TOKEN_BYTES_MIN);
+    if (this.#maxBytes === UNLIMITED) this.#usedBytes = null;
+  }
+
+  /** Removes the limits, before writes that have been accepted already. */
+  clear(): void {
+    this.set(NO_LIMITS, "");
+  }
+
+  transactionEnded(): void {
+    this.#resultBytes = 0;
+  }
+
+  /** Whether a small write is sure to be accepted. */
+  isAmple(): boolean {
+    if (this.#limits.readOnly === true) return false;
+    if (this.#maxBytes === UNLIMITED) return true;
+    this.#usedBytes ??= this.#measure();
+    return this.#usedBytes + AMPLE_BYTES <= this.#maxBytes;
+  }
+
+  /** Called before a request that runs in a savepoint. */
+  begin(): void {
+    if (this.#maxBytes !== UNLIMITED) this.#usedBytes = this.#measure();
+  }
+
+  /** Called before a statement that writes. @throws BalsaError */
+  requireWritable(): void {
+    if (this.#limits.readOnly !== true) return;
+    const message =
+      "the database is read-only: an administrator can allow writes with balsa database limit NAME --read-only off";
+    throw new BalsaError("REFUSED", message, { facts: { limit: "readOnly" } });
+  }
+
+  /** Called after a write. @throws BalsaError LIMIT_EXCEEDED; the caller undoes the write */
+  check(onlyDeletes: boolean, resultBytes: number): void {
+    const max = this.#maxBytes;
+    if (max === UNLIMITED) return;
+    const stored = resultBytes > SMALL_RESULT_BYTES ? resultBytes : 0;
+    const [before, used] = [this.#usedBytes ?? 0, this.#measure() + stored];
+    this.#usedBytes = used;
+    // Other writes must shrink an oversized database, because FTS5 writes its index only after this check.
+    const isAccepted = onlyDeletes
+      ? used <= Math.max(before, max + Math.max(MIB, max * DELETION_PART))
+      : used <= max || used < before;
+    if (!isAccepted) throw this.#tooLarge();
+    this.#resultBytes += stored;
+  }
+
+  #tooLarge(): BalsaError {
+    const origin =
+      this.#limits.maxBytes === undefined
+        ? "by default, its tokens may fill a quarter of the available disk space: "
+        : "";
+    const advice = `${origin}DELETE rows or DROP tables, or ask an administrator to run balsa database limit NAME --max-bytes SIZE`;
+    return limitExceeded("maxBytes", this.#maxBytes, "with this write, the database", advice);
+  }
+
+  #measure(): number {
+    return this.#space.usedBytes() + this.#resultBytes;
+  }
+
+  #tokenShare(part: number, bytesMin: number): number {
+    if (!this.#isToken) return UNLIMITED;
+    return Math.max(bytesMin, Math.floor((this.#space.room().bytes * part) / MIB) * MIB);
+  }
+}

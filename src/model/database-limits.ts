@@ -1,0 +1,73 @@
+/** The limits that an administrator sets for a database (docs/decisions/database-limits.md). */
+
+import { DATABASE_TOKEN_MS } from "./database-tokens.ts";
+import { isStagingName, MAIN } from "./databases.ts";
+import { BalsaError } from "./errors.ts";
+import { checkNames } from "./option-names.ts";
+
+/** The limits of a database, or the cluster's defaults for named databases. A limit that is not set is absent. */
+export interface DatabaseLimits {
+  /** Maximum size of the pages in use. Without it, the database's tokens may fill a quarter of the available disk space. */
+  readonly maxBytes?: number;
+  /**
+   * How long one write, or the statements of one transaction, may run. The cluster's default applies only to the database's
+   * tokens, and is 1,000 unless it is set.
+   */
+  readonly writeMs?: number;
+  /** Whether SQL that writes is refused. */
+  readonly readOnly?: boolean;
+  /** Whether dropping the database and replacing its content are refused. */
+  readonly protected?: boolean;
+}
+
+/** A change to `DatabaseLimits`. Null removes a limit, and an absent one stays as it is. */
+export type DatabaseLimitsChange = {
+  readonly [name in keyof DatabaseLimits]?: DatabaseLimits[name] | null | undefined;
+};
+
+export const NO_LIMITS: DatabaseLimits = {};
+/** The change that removes all limits. */
+export const REMOVE_LIMITS = { maxBytes: null, writeMs: null, readOnly: null, protected: null };
+
+const NAMES = Object.keys(REMOVE_LIMITS) as (keyof DatabaseLimits)[];
+const MAXIMUMS = { maxBytes: Number.MAX_SAFE_INTEGER, writeMs: 86_400_000 };
+
+/** Applies a change. The keys of the result are in a fixed order. @throws BalsaError INVALID_ARGUMENT */
+export function withLimits(limits: DatabaseLimits, change: DatabaseLimitsChange): DatabaseLimits {
+  checkNames("limits", change, NAMES);
+  const entries = NAMES.flatMap((name) => {
+    const value = change[name] === undefined ? limits[name] : change[name];
+    if (value === undefined || value === null) return [];
+    const max = name === "maxBytes" || name === "writeMs" ? MAXIMUMS[name] : null;
+    const isValid =
+      max === null
+        ? typeof value === "boolean"
+        : Number.isInteger(value) && +value >= 1 && +value <= max;
+    if (isValid) return [[name, value]];
+    const expected = max === null ? "true, false" : `an integer from 1 to ${max},`;
+    throw new BalsaError("INVALID_ARGUMENT", `${name} must be ${expected} or null`, {
+      facts: { option: name },
+    });
+  });
+  return Object.fromEntries(entries);
+}
+
+/** Returns the limits that apply to a user in a database or, with `isToken`, to the database's own tokens. */
+export function limitsInEffect(
+  name: string,
+  own: DatabaseLimits,
+  defaults: DatabaseLimits,
+  isToken = false,
+): DatabaseLimits {
+  // The hidden copy of a moving database only carries its limits.
+  if (isStagingName(name)) return NO_LIMITS;
+  if (name === MAIN) return own;
+  const { writeMs = DATABASE_TOKEN_MS, ...common } = defaults;
+  return isToken ? { writeMs, ...common, ...own } : { ...common, ...own };
+}
+
+export function databaseProtected(name: string): BalsaError {
+  const advice = `to drop or replace it, first run balsa database limit ${name} --protected off`;
+  const facts = { database: name, limit: "protected" };
+  return new BalsaError("REFUSED", `the database "${name}" is protected: ${advice}`, { facts });
+}

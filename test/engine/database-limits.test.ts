@@ -1,0 +1,218 @@
+/** Tests how the writer stores and enforces the limits of a database. */
+
+import { readFileSync } from "node:fs";
+import { expect, test } from "vitest";
+import { withDatabaseFile } from "../../src/engine/database-file.ts";
+import { stripForSeed } from "../../src/engine/import-export/export-database.ts";
+import { Catalog, catalogPath } from "../../src/engine/state-machine/catalog.ts";
+import { type DatabaseLimitsChange, limitsInEffect } from "../../src/model/database-limits.ts";
+import { databaseTokenSetting } from "../../src/model/users.ts";
+import type { ExecuteOutcome } from "../../src/ports/engine.ts";
+import { encodeCatalogChange, limitsChange } from "../../src/wire/catalog-codec.ts";
+import { encodeBatch } from "../../src/wire/statement-codec.ts";
+import { failureOf, TestLeader } from "./support/engine-harness.ts";
+import { catchUp, change, contentsOf, leaderWith, load, on } from "./support/named-harness.ts";
+
+const MIB = 1024 * 1024;
+const SHA256 = "a".repeat(64);
+const TOKEN = on("a", { user: "database:a", token: SHA256 });
+const ADD = "INSERT INTO big VALUES (zeroblob(?))";
+
+function tenants(): TestLeader {
+  const leader = leaderWith("a", "b");
+  for (const name of ["main", "a", "b"]) leader.script("CREATE TABLE big (data)", on(name));
+  const { name, value } = databaseTokenSetting({
+    sha256: SHA256,
+    database: "a",
+    role: "write",
+    expiresMs: 0,
+  });
+  leader.set(name, value);
+  leader.commit();
+  return leader;
+}
+
+/** Returns "ok", the name of the limit that was hit, or the code of another failure. */
+function resultOf(outcome: ExecuteOutcome): string {
+  return "failure" in outcome ? (outcome.failure.facts["limit"] ?? outcome.failure.code) : "ok";
+}
+
+function limit(
+  leader: TestLeader,
+  name: string,
+  limits: DatabaseLimitsChange,
+  request = {},
+): string {
+  return resultOf(leader.execute(encodeCatalogChange(limitsChange(name, limits)), request));
+}
+
+function add(leader: TestLeader, bytes: number, request = on("a")): string {
+  return resultOf(leader.batch([{ sql: ADD, args: [bytes] }], request));
+}
+
+function expectReplicated(leader: TestLeader): void {
+  leader.commit();
+  expect(contentsOf(leader.follower())).toEqual(contentsOf(leader.path));
+}
+
+test("a database at its size limit rejects growth, and accepts it again after a deletion", () => {
+  const leader = tenants();
+  limit(leader, "a", { maxBytes: 5.5 * MIB });
+  for (let count = 0; count < 5; count += 1) expect(add(leader, MIB)).toBe("ok");
+  expect(leader.batch([{ sql: ADD, args: [MIB] }], on("a"))).toMatchObject({
+    kind: "failure",
+    failure: { code: "LIMIT_EXCEEDED", facts: { limit: "maxBytes", value: `${5.5 * MIB}` } },
+  });
+  expect(add(leader, 6 * MIB, on("b"))).toBe("ok");
+  limit(leader, "a", { maxBytes: 2.5 * MIB });
+  for (const rowid of [0, 1, 2, 3, 4])
+    leader.run("DELETE FROM big WHERE rowid = ?", [rowid], TOKEN);
+  expect(add(leader, MIB)).toBe("ok");
+  expectReplicated(leader);
+});
+
+test("the fast path cannot exceed the size limit", () => {
+  const leader = tenants();
+  limit(leader, "a", { maxBytes: 3 * MIB });
+  expect([1, 1, 4 * MIB].map((bytes) => add(leader, bytes))).toEqual(["ok", "ok", "maxBytes"]);
+});
+
+test("a deletion cannot store data through a trigger or its result, but can update a full-text index", () => {
+  const leader = tenants();
+  const run = (sql: string) => resultOf(leader.batch([{ sql }], TOKEN));
+  leader.script(
+    `INSERT INTO t VALUES (1); INSERT INTO big VALUES (1); CREATE VIRTUAL TABLE f USING fts5(a); INSERT INTO f VALUES ('x');
+     CREATE TRIGGER keep AFTER DELETE ON t BEGIN INSERT INTO big VALUES (zeroblob(2e6)); END`,
+    TOKEN,
+  );
+  limit(leader, "a", { maxBytes: 1 });
+  expect(run("DELETE FROM t")).toBe("maxBytes");
+  expect(run("DELETE FROM big RETURNING zeroblob(2e6)")).toBe("maxBytes");
+  expect(run("INSERT INTO f VALUES ('y')")).toBe("maxBytes");
+  expect(run("DELETE FROM f")).toBe("ok");
+});
+
+test("a step that is rejected before earlier writes have committed ends its transaction", () => {
+  const leader = tenants();
+  limit(leader, "a", { maxBytes: 3 * MIB });
+  const insert = (bytes: number) =>
+    encodeBatch([{ sql: "INSERT INTO big VALUES (?)", args: [Buffer.alloc(bytes)] }]);
+  leader.execute(insert(1), on("a"));
+  leader.begin(insert(1), on("a"));
+  expect(leader.transact({ kind: "run", batch: insert(4 * MIB) }, on("a"))).toMatchObject({
+    kind: "broken",
+    failure: { code: "LIMIT_EXCEEDED" },
+  });
+});
+
+test("without a size limit, only a token is bounded, by a quarter of the available space", () => {
+  const leader = tenants();
+  leader.core.space.setLimit({ bytes: 42 * MIB, reason: "" });
+  expect(add(leader, 1)).toBe("ok");
+  expect([9 * MIB, 3 * MIB].map((bytes) => add(leader, bytes, TOKEN))).toEqual(["ok", "maxBytes"]);
+  expect(add(leader, 4 * MIB)).toBe("ok");
+  limit(leader, "a", { maxBytes: 20 * MIB });
+  expect(add(leader, 1, TOKEN)).toBe("ok");
+});
+
+test("a read-only database refuses every write, and still runs queries", () => {
+  const leader = tenants();
+  for (const bytes of [1, 1]) add(leader, bytes);
+  limit(leader, "a", { readOnly: true });
+  expect(add(leader, 1)).toBe("readOnly");
+  for (const sql of ["DELETE FROM big", "DROP TABLE t", "PRAGMA user_version = 1", "ANALYZE"])
+    expect(resultOf(leader.script(sql, on("a")))).toBe("readOnly");
+  expect(leader.script("WITH c AS (SELECT 1) SELECT * FROM c", on("a")).kind).toBe("answer");
+  expectReplicated(leader);
+});
+
+test("a former leader applies entries regardless of the limits that it last enforced", () => {
+  const leader = tenants();
+  limit(leader, "a", { readOnly: true, maxBytes: 1 });
+  expect(add(leader, 1)).toBe("readOnly");
+  leader.commit();
+  const next = new TestLeader({ path: leader.follower() });
+  next.log.push(...leader.log);
+  limit(next, "a", { readOnly: null });
+  expect(add(next, 1)).toBe("maxBytes");
+  limit(next, "a", { maxBytes: null });
+  expect(add(next, 1)).toBe("ok");
+  catchUp(leader.core, next.log);
+  leader.log.splice(0, Infinity, ...next.log);
+  expect(add(leader, 1)).toBe("ok");
+});
+
+test("the defaults apply to named databases without a value of their own", () => {
+  const leader = tenants();
+  limit(leader, "*", { readOnly: true });
+  limit(leader, "b", { readOnly: false });
+  expect(["main", "a", "b"].map((name) => add(leader, 1, on(name)))).toEqual([
+    "ok",
+    "readOnly",
+    "ok",
+  ]);
+});
+
+test.each([
+  [{}, {}, [undefined, 1_000]],
+  [{}, { writeMs: 5 }, [undefined, 5]],
+  [{ writeMs: 7 }, { writeMs: 5 }, [7, 7]],
+])(
+  "with the limits %j and the defaults %j, a user and a token get %j ms",
+  (own, defaults, expected) => {
+    expect(
+      [false, true].map((isToken) => limitsInEffect("a", own, defaults, isToken).writeMs),
+    ).toEqual(expected);
+  },
+);
+
+test("a protected database is neither dropped nor replaced, and limits outlast a replace but not a drop", () => {
+  const [leader, source] = [tenants(), leaderWith("main")];
+  source.core.close();
+  const file = readFileSync(source.path);
+  limit(leader, "*", { protected: true });
+  limit(leader, "a", { readOnly: true });
+  expect(resultOf(change(leader, "drop", "a"))).toBe("protected");
+  expect(resultOf(load(leader, "replace", "a", file))).toBe("protected");
+  expect(resultOf(change(leader, "drop", "_s"))).toBe("ok");
+  limit(leader, "a", { protected: false });
+  expect(resultOf(load(leader, "replace", "a", file))).toBe("ok");
+  expect(resultOf(leader.script("CREATE TABLE u (n)", on("a")))).toBe("readOnly");
+  for (const verb of ["drop", "create"] as const) change(leader, verb, "a");
+  expect(resultOf(leader.script("CREATE TABLE u (n)", on("a")))).toBe("ok");
+  expectReplicated(leader);
+});
+
+test("a restored catalog keeps the limits and the defaults", () => {
+  const leader = tenants();
+  limit(leader, "*", { protected: true });
+  limit(leader, "a", { maxBytes: 5 });
+  leader.commit();
+  leader.core.close();
+  const path = catalogPath(leader.path);
+  stripForSeed(path);
+  expect(withDatabaseFile(path, {}, (file) => new Catalog(file).limits.inEffect("a"))).toEqual({
+    protected: true,
+    maxBytes: 5,
+  });
+});
+
+test("only an administrator changes limits, and only to valid values for an existing database", () => {
+  const leader = tenants();
+  leader.set("user.ana", "write");
+  for (const request of [TOKEN, { user: "ana" }])
+    expect(limit(leader, "a", {}, request)).toBe("PERMISSION_DENIED");
+  expect(limit(leader, "unknown", {})).toBe("NO_SUCH_DATABASE");
+  expect(() => limitsChange("a", { maxBytes: Number.NaN })).toThrow(/maxBytes must be/);
+  for (const limits of [
+    "",
+    "null",
+    '{"size":1}',
+    '{"maxBytes":0}',
+    '{"writeMs":"1"}',
+    '{"readOnly":1}',
+  ]) {
+    const outcome = leader.execute(encodeCatalogChange({ verb: "limit", name: "a", limits }));
+    expect(failureOf(outcome).code).toBe("INVALID_ARGUMENT");
+  }
+});
