@@ -6,6 +6,7 @@ import { FileSeal } from "./data-dir/clean-shutdown-seal.ts";
 import { takeWriterLock } from "./data-dir/writer-lock.ts";
 import { runExtensionCheck } from "./extension/extension-check.ts";
 import { runFileWorker } from "./file-worker/file-worker-main.ts";
+import { fileLimits } from "./hooks/file-limits.ts";
 import { awaitRole } from "./ipc/child-role.ts";
 import { runProcedureCheck } from "./procedure/procedure-check.ts";
 import {
@@ -39,7 +40,11 @@ switch (given.role) {
     let copier: WalCopier | undefined;
     await runWriter(given, {
       loadProcedures: code && loadProcedures,
-      takeLock: (onSlow) => takeWriterLock(given.dir, given.lockWaitMs, onSlow),
+      takeLock: (onSlow) => {
+        // This is the first step whose error reaches the node.
+        fileLimits.install(given);
+        return takeWriterLock(given.dir, given.lockWaitMs, onSlow);
+      },
       open: (applying, watch) =>
         new StateMachine({
           ...given,
@@ -64,7 +69,10 @@ switch (given.role) {
     break;
   }
   case "reader":
-    runReader(() => new DatabaseReaders({ ...given, path, openLimit: given.openLimits?.reader }));
+    runReader(() => {
+      fileLimits.install(given);
+      return new DatabaseReaders({ ...given, path, openLimit: given.openLimits?.reader });
+    });
     break;
   case "snapshot":
     await (given.task?.kind === "files" ? runFileWorker(given) : runSnapshotTask(given, path));

@@ -1,17 +1,28 @@
 /** Tests how the writer stores and enforces the limits of a database. */
 
-import { readFileSync } from "node:fs";
-import { expect, test } from "vitest";
-import { withDatabaseFile } from "../../src/engine/database-file.ts";
+import { readFileSync, statfsSync } from "node:fs";
+import { expect, onTestFinished, test } from "vitest";
+import { openDatabaseFile, withDatabaseFile } from "../../src/engine/database-file.ts";
+import { fileLimits } from "../../src/engine/hooks/file-limits.ts";
 import { stripForSeed } from "../../src/engine/import-export/export-database.ts";
 import { Catalog, catalogPath } from "../../src/engine/state-machine/catalog.ts";
 import { type DatabaseLimitsChange, limitsInEffect } from "../../src/model/database-limits.ts";
 import { databaseTokenSetting } from "../../src/model/users.ts";
 import type { ExecuteOutcome } from "../../src/ports/engine.ts";
+import { fileSize } from "../../src/std/files.ts";
 import { encodeCatalogChange, limitsChange } from "../../src/wire/catalog-codec.ts";
-import { encodeBatch } from "../../src/wire/statement-codec.ts";
+import { encodeBatch, encodeStatement } from "../../src/wire/statement-codec.ts";
 import { failureOf, TestLeader } from "./support/engine-harness.ts";
-import { catchUp, change, contentsOf, leaderWith, load, on } from "./support/named-harness.ts";
+import {
+  catchUp,
+  change,
+  contentsOf,
+  filesOf,
+  leaderWith,
+  load,
+  on,
+  readersOf,
+} from "./support/named-harness.ts";
 
 const MIB = 1024 * 1024;
 const SHA256 = "a".repeat(64);
@@ -215,4 +226,71 @@ test("only an administrator changes limits, and only to valid values for an exis
     const outcome = leader.execute(encodeCatalogChange({ verb: "limit", name: "a", limits }));
     expect(failureOf(outcome).code).toBe("INVALID_ARGUMENT");
   }
+});
+
+/** Sorts 24 MB, which exceeds SQLite's memory for a sort. */
+const SORT = `WITH RECURSIVE c(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM c WHERE i < 2400)
+  SELECT sum(length(b)) FROM (SELECT DISTINCT printf('%10000d', i) AS b FROM c)`;
+
+/** Limits files as if this much disk space were spare. The free space of /dev does not change. */
+function withSpare(bytes: number): void {
+  const { bavail, bsize } = statfsSync("/dev");
+  fileLimits.install({ dir: "/dev", minFreeBytes: bavail * bsize - bytes });
+  onTestFinished(() => fileLimits.install(null));
+}
+
+test("a token's reads get less temporary space than a user's, also in a transaction", () => {
+  withSpare(32 * MIB);
+  const { readers, read } = readersOf(tenants().path);
+  expect(() => readers.start(encodeStatement({ sql: SORT }), "a", SHA256)).toThrow(
+    /temporaryBytes/,
+  );
+  readers.start(new Uint8Array(0), "a", SHA256);
+  const step = () => readers.next(encodeBatch([{ sql: SORT }])).bytes.toString();
+  for (const answer of [step(), step()]) expect(answer).toContain("temporaryBytes");
+  readers.stop();
+  expect(read("a", SORT)).toEqual([24e6]);
+});
+
+test("temporary files are bounded for a leader's writes, but not for log entries", () => {
+  withSpare(32 * MIB);
+  const leader = tenants();
+  expect(resultOf(leader.script(`INSERT INTO big ${SORT}`, on("a")))).toBe("ok");
+  leader.commit();
+  expect(resultOf(leader.script(`INSERT INTO big ${SORT}`, TOKEN))).toBe("temporaryBytes");
+  withSpare(0);
+  catchUp(new TestLeader().core, leader.log);
+  expect(resultOf(tenants().script(`INSERT INTO big ${SORT}`))).toBe("temporaryBytes");
+});
+
+test.each([40, 120])(
+  "a token's huge insert is stopped before its WAL fills %i MiB of space",
+  (mib) => {
+    withSpare(0);
+    const leader = tenants();
+    leader.core.space.setLimit({ bytes: 40 * MIB, reason: "" });
+    expect(add(leader, 1)).toBe("ok");
+    // With ample space, the insert takes the fast path.
+    leader.core.space.setLimit({ bytes: mib * MIB, reason: "" });
+    expect(add(leader, 100 * MIB, TOKEN)).toBe("journalBytes");
+    expect(fileSize(`${filesOf(leader.path).get("a")}-wal`)).toBeLessThanOrEqual(16 * MIB);
+  },
+);
+
+test("a token cannot grow a WAL without end while a read pins it", async () => {
+  const leader = tenants();
+  leader.core.space.setLimit({ bytes: 40 * MIB, reason: "" });
+  const reader = openDatabaseFile(filesOf(leader.path).get("a") ?? "").exec(
+    "BEGIN; SELECT * FROM t",
+  );
+  const rewrite = () => {
+    const outcome = leader.script(
+      "REPLACE INTO big (rowid, data) VALUES (1, zeroblob(2e6))",
+      TOKEN,
+    );
+    leader.commit();
+    return resultOf(outcome);
+  };
+  expect(Array.from({ length: 16 }, rewrite).at(-1)).toBe("journalBytes");
+  reader.close();
 });

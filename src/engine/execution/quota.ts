@@ -4,6 +4,7 @@ import { type DatabaseLimits, NO_LIMITS } from "../../model/database-limits.ts";
 import { databaseOfUser } from "../../model/database-tokens.ts";
 import { BalsaError } from "../../model/errors.ts";
 import { limitExceeded } from "../../model/limits.ts";
+import { fileLimits, journalTooLarge } from "../hooks/file-limits.ts";
 import type { SpaceGuard } from "../state-machine/space-guard.ts";
 
 const MIB = 1024 * 1024;
@@ -11,6 +12,9 @@ const UNLIMITED = Number.POSITIVE_INFINITY;
 /** The part of a database's room that its tokens may fill if it has no `maxBytes`. */
 const TOKEN_PART = 1 / 4;
 const TOKEN_BYTES_MIN = 8 * MIB;
+/** The part that a token's statement may fill with the WAL, and again with its statement journal. */
+const JOURNAL_PART = 1 / 8;
+const JOURNAL_BYTES_MIN = 16 * MIB;
 /** Closer to the limit, each write runs in a savepoint, so that rejecting it is cheap. */
 const AMPLE_BYTES = 2 * MIB;
 /** Deletions may exceed the limit by this part, or by 1 MiB, because they add entries to a full-text index. */
@@ -25,6 +29,9 @@ export class Quota {
   #limits = NO_LIMITS;
   #isToken = false;
   #maxBytes = UNLIMITED;
+  #journalBytes = UNLIMITED;
+  /** Whether commits, which have no limit, have grown the WAL far beyond `#journalBytes` while a read has pinned it. */
+  #isWalFull = false;
   /** The size at the last measurement, or null if a write without a limit has followed it. */
   #usedBytes: number | null = null;
   /** The large results since the last commit. */
@@ -40,6 +47,8 @@ export class Quota {
     this.#limits = limits;
     this.#isToken = databaseOfUser(user) !== null;
     this.#maxBytes = limits.maxBytes ?? this.#tokenShare(TOKEN_PART, TOKEN_BYTES_MIN);
+    this.#journalBytes = this.#tokenShare(JOURNAL_PART, JOURNAL_BYTES_MIN);
+    this.#isWalFull = this.#isToken && this.#space.room().walBytes > 1.5 * this.#journalBytes;
     if (this.#maxBytes === UNLIMITED) this.#usedBytes = null;
   }
 
@@ -54,10 +63,16 @@ export class Quota {
 
   /** Whether a small write is sure to be accepted. */
   isAmple(): boolean {
-    if (this.#limits.readOnly === true) return false;
+    if (this.#limits.readOnly === true || this.#isWalFull) return false;
     if (this.#maxBytes === UNLIMITED) return true;
     this.#usedBytes ??= this.#measure();
     return this.#usedBytes + AMPLE_BYTES <= this.#maxBytes;
+  }
+
+  /** Bounds a request's files until `fileLimits.lift`. Statements on the fast path use no temporary files. */
+  limitFiles(isFast: boolean): void {
+    if (this.#isToken) fileLimits.impose("token", this.#journalBytes);
+    else if (!isFast) fileLimits.impose("write");
   }
 
   /** Called before a request that runs in a savepoint. */
@@ -67,6 +82,7 @@ export class Quota {
 
   /** Called before a statement that writes. @throws BalsaError */
   requireWritable(): void {
+    if (this.#isWalFull) throw journalTooLarge(this.#journalBytes);
     if (this.#limits.readOnly !== true) return;
     const message =
       "the database is read-only: an administrator can allow writes with balsa database limit NAME --read-only off";

@@ -8,7 +8,7 @@
 import type { Database, RunResult, Statement } from "better-sqlite3";
 import type { ConnectionKeys } from "../../model/connection.ts";
 import { controlOf, ScriptKeys } from "../../model/control-statement.ts";
-import { BalsaError, failure } from "../../model/errors.ts";
+import { BalsaError, failure, toFailure } from "../../model/errors.ts";
 import { checkStatementCount, type Limits } from "../../model/limits.ts";
 import { scriptStatements } from "../../model/tokenizer.ts";
 import { ANONYMOUS } from "../../model/users.ts";
@@ -16,6 +16,7 @@ import { BatchResultWriter } from "../../wire/result-codec.ts";
 import type { BoundArgs, BoundBatch } from "../../wire/statement-codec.ts";
 import type { SqliteValue } from "../../wire/value-codec.ts";
 import { isViolation, toExhaustion, toSchemaFailure, toStatementFailure } from "../engine-fault.ts";
+import { fileLimits } from "../hooks/file-limits.ts";
 import type { SpaceGuard } from "../state-machine/space-guard.ts";
 import { type ColumnChange, columnChangeOf, rebuildStatements } from "../statement/alter-column.ts";
 import { mayRollBack, refusalOfFail } from "../statement/conflict-fail.ts";
@@ -243,7 +244,9 @@ export class RequestExecutor {
       const needsHooks = prepared.fastPlan?.needsHooks !== false;
       if (needsHooks) this.#functions.fixClock();
       try {
+        this.quota.limitFiles(true);
         outcome = this.#fastPath.run(prepared, resultBytesMax, transaction);
+        fileLimits.lift();
       } finally {
         if (needsHooks || this.#fastPath.hasLargeRowid) this.#functions.releaseClock();
       }
@@ -255,7 +258,8 @@ export class RequestExecutor {
       this.#isOpen = true;
       return outcome;
     } catch (error) {
-      const outcome = this.#undo(error, { index: 0, changedSchema: false }, false);
+      const outcome =
+        liftFileLimits(0) ?? this.#undo(error, { index: 0, changedSchema: false }, false);
       if (outcome.kind === "broken") {
         const values = { rowid: null, ...transaction, changes: 0 };
         return connection === null ? outcome : withValues(outcome, values);
@@ -460,6 +464,7 @@ export class RequestExecutor {
     try {
       if (guarded) this.#space.begin(onlyDeletes);
       if (guarded) this.quota.begin();
+      if (this.#validator !== null) this.quota.limitFiles(false);
       for (const [at, step] of steps.entries()) {
         const isCleanup = step.isCleanup === true;
         // A failed cleanup is attributed to the last statement of the script.
@@ -473,10 +478,13 @@ export class RequestExecutor {
         }
         if (isCleanup) this.#writer.truncate(length);
       }
+      fileLimits.lift();
       if (progress.wrote) this.#space.check(onlyDeletes);
       if (progress.wrote) this.quota.check(onlyDeletes, this.#writer.length);
       if (progress.wrote) this.#checkWrite(progress, resultBytesMax);
     } catch (error) {
+      const exceeded = liftFileLimits(progress.index);
+      if (exceeded !== null) return exceeded;
       this.keys.defer(wasDeferring);
       this.#functions.hooks.collect();
       const isDueToKeys =
@@ -742,6 +750,14 @@ function libsqlKeysOf({ connection }: BoundBatch, steps: readonly Step[]): strin
   const { policy, shape } = (steps[0] as Step).classified;
   if (policy !== "switch" || shape.pragma?.name !== "foreign_keys") return null;
   return settingOf(shape.pragma).value;
+}
+
+/** Returns the outcome of a statement that has exceeded a limit on files, or null. SQLite may have rolled back everything. */
+function liftFileLimits(statementIndex: number): Broken | null {
+  const error = fileLimits.lift();
+  return (
+    error && { kind: "broken", failure: { ...toFailure(error), statementIndex }, exhausted: false }
+  );
 }
 
 function hasSchemaVerb({ classified }: Step): boolean {

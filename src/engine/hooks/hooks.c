@@ -71,6 +71,88 @@ static void on_row(void *data, int operation, const char *schema, const char *ta
   if (rowid == ROWID_MAX || (is_sequence && rowid > ROWID_NEAR_END)) connection->events |= WROTE_LARGEST_ROWID;
 }
 
+/* --- limits on files ----------------------------------------------------------------------------------------------------- */
+
+/* The kinds of file that have a limit. file-limits.ts has the same list. */
+enum { TEMPORARY = 1, JOURNAL = 2 };
+
+static _Thread_local struct {
+  /* Indexed by kind: the limit on all temporary files together, and on each WAL or statement journal. Zero means none. */
+  sqlite3_int64 bytes_max[3];
+  sqlite3_int64 temporary_bytes;
+  /* The kind of the last write that was refused, or zero. */
+  int exceeded;
+} files;
+
+/* Stored behind the file of the wrapped VFS, whose pMethods points here. */
+typedef struct {
+  sqlite3_io_methods methods;
+  const sqlite3_io_methods *wrapped;
+  int kind;
+  /* This file's part of temporary_bytes. */
+  sqlite3_int64 bytes;
+} LimitedFile;
+
+static sqlite3_vfs *wrapped_vfs;
+static sqlite3_vfs limited_vfs;
+
+static int write_limited(sqlite3_file *file, const void *data, int length, sqlite3_int64 offset) {
+  LimitedFile *limited = (LimitedFile *)file->pMethods;
+  const sqlite3_int64 end = offset + length, bytes_max = files.bytes_max[limited->kind];
+  if (limited->kind == TEMPORARY && end > limited->bytes) {
+    files.temporary_bytes += end - limited->bytes;
+    limited->bytes = end;
+  }
+  if (bytes_max == 0 || (limited->kind == TEMPORARY ? files.temporary_bytes : end) <= bytes_max)
+    return limited->wrapped->xWrite(file, data, length, offset);
+  files.exceeded = limited->kind;
+  return SQLITE_FULL;
+}
+
+static int close_limited(sqlite3_file *file) {
+  const LimitedFile *limited = (const LimitedFile *)file->pMethods;
+  files.temporary_bytes -= limited->bytes;
+  file->pMethods = limited->wrapped;
+  return file->pMethods->xClose(file);
+}
+
+static int open_limited(sqlite3_vfs *vfs, const char *name, sqlite3_file *file, int flags, int *flags_out) {
+  const int status = wrapped_vfs->xOpen(wrapped_vfs, name, file, flags, flags_out);
+  if (status != SQLITE_OK || !(flags & (SQLITE_OPEN_WAL | SQLITE_OPEN_DELETEONCLOSE))) return status;
+  LimitedFile *limited = (LimitedFile *)((char *)file + limited_vfs.szOsFile) - 1;
+  const int kind = flags & (SQLITE_OPEN_WAL | SQLITE_OPEN_SUBJOURNAL) ? JOURNAL : TEMPORARY;
+  *limited = (LimitedFile){*file->pMethods, file->pMethods, kind, 0};
+  /* With a later version, the sorter would allocate disk space without writing. */
+  limited->methods.iVersion = 1;
+  limited->methods.xWrite = write_limited;
+  limited->methods.xClose = close_limited;
+  file->pMethods = &limited->methods;
+  return SQLITE_OK;
+}
+
+/* balsa_limit_files(temporary, journal) sets this thread's limits, and returns the kind that has exceeded the previous ones. */
+static void limit_files(sqlite3_context *context, int count, sqlite3_value **args) {
+  files.bytes_max[TEMPORARY] = sqlite3_value_int64(args[0]);
+  files.bytes_max[JOURNAL] = sqlite3_value_int64(args[1]);
+  sqlite3_result_int(context, files.exceeded);
+  files.exceeded = 0;
+}
+
+/* The entry point that wraps the default VFS for later connections. Its own connection never runs a client's SQL. */
+int balsa_files_init(sqlite3 *db, char **error, const sqlite3_api_routines *api) {
+  SQLITE_EXTENSION_INIT2(api);
+  if (wrapped_vfs == NULL) {
+    wrapped_vfs = sqlite3_vfs_find(NULL);
+    limited_vfs = *wrapped_vfs;
+    limited_vfs.zName = "balsa";
+    limited_vfs.szOsFile = (wrapped_vfs->szOsFile + 7) / 8 * 8 + sizeof(LimitedFile);
+    limited_vfs.xOpen = open_limited;
+    sqlite3_vfs_register(&limited_vfs, 1);
+  }
+  sqlite3_create_function(db, "balsa_limit_files", 2, SQLITE_UTF8, NULL, limit_files, NULL, NULL);
+  return SQLITE_OK_LOAD_PERMANENTLY;
+}
+
 /* --- SQL functions ------------------------------------------------------------------------------------------------------- */
 
 /* Returns the connection if the key is right. Otherwise it fails the call and returns NULL. The first call sets the key. */

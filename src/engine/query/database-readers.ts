@@ -12,6 +12,7 @@ import { BalsaError, SqlError } from "../../model/errors.ts";
 import { databaseRepairing, type Fault } from "../../model/quarantine.ts";
 import { decodeStatement } from "../../wire/statement-codec.ts";
 import { faultOf, isDamage } from "../engine-fault.ts";
+import { fileLimits } from "../hooks/file-limits.ts";
 import type { ReaderEngine } from "../ipc/process-engines.ts";
 import { CACHE_KIB, OpenFiles, type OpenLimit } from "../open-files.ts";
 import { catalogPath, databasePath, type ServedRow } from "../state-machine/catalog.ts";
@@ -50,6 +51,7 @@ export class DatabaseReaders implements ReaderEngine {
   #use: Use | null = null;
   /** The database of the latest query. */
   #name = MAIN;
+  #request: "read" | "token" = "read";
 
   /** @param options `path` is that of main.db */
   constructor(options: DatabaseReadersOptions) {
@@ -89,6 +91,8 @@ export class DatabaseReaders implements ReaderEngine {
     if (token !== undefined && this.#catalog.tokens.find(token)?.database !== database)
       throw new BalsaError("UNAUTHENTICATED", "the token was removed while the request waited");
     this.#name = database;
+    this.#request = token === undefined ? "read" : "token";
+    fileLimits.impose(this.#request);
     try {
       return this.#current.start(statement);
     } catch (error) {
@@ -192,6 +196,7 @@ export class DatabaseReaders implements ReaderEngine {
   }
 
   next(step?: Uint8Array): ReadChunk {
+    if (step !== undefined) fileLimits.impose(this.#request);
     try {
       return this.#current.next(step);
     } catch (error) {

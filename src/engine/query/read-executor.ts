@@ -16,6 +16,7 @@ import { type BoundStatement, decodeStatement } from "../../wire/statement-codec
 import type { SqliteValue } from "../../wire/value-codec.ts";
 import { isSqliteError } from "../engine-fault.ts";
 import { loadExtensions } from "../extension/extension-files.ts";
+import { fileLimits } from "../hooks/file-limits.ts";
 import { Catalog, type ServedRow } from "../state-machine/catalog.ts";
 import { MoveTable } from "../state-machine/move-table.ts";
 import { TokenReader } from "../state-machine/token-table.ts";
@@ -359,6 +360,8 @@ export class ReadExecutor {
 
   #failed(error: unknown): unknown {
     this.stop();
-    return isSqliteError(error) ? new SqlError(error.code, error.message) : error;
+    return isSqliteError(error)
+      ? (fileLimits.lift() ?? new SqlError(error.code, error.message))
+      : error;
   }
 }

@@ -7,6 +7,7 @@ import { encodeFailure } from "../../wire/failure-codec.ts";
 import { BatchResultWriter } from "../../wire/result-codec.ts";
 import { type BoundStatement, decodeBatch } from "../../wire/statement-codec.ts";
 import { isSqliteError } from "../engine-fault.ts";
+import { fileLimits } from "../hooks/file-limits.ts";
 import { STEP_ANSWER } from "../ipc/pipe-messages.ts";
 import { refuseChangedMeaning } from "../statement/own-data.ts";
 import {
@@ -47,7 +48,7 @@ export class ReadSnapshot {
       return Buffer.concat([Uint8Array.of(STEP_ANSWER.result), this.#read(batch)]);
     } catch (error) {
       const known = isSqliteError(error)
-        ? new SqlError(error.code, error.message, this.#index)
+        ? (fileLimits.lift() ?? new SqlError(error.code, error.message, this.#index))
         : error;
       if (!(known instanceof SqlError || known instanceof BalsaError)) throw error;
       const failure = toFailure(known);
