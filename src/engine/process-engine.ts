@@ -9,7 +9,14 @@ import { join } from "node:path";
 import type { KnownExtension } from "../model/extension.ts";
 import { DEFAULT_LIMITS, type Limits } from "../model/limits.ts";
 import type { AutoVacuum } from "../model/settings.ts";
-import type { Engine, FileCheck, Readers, Writer, WriterEvents } from "../ports/engine.ts";
+import type {
+  DatabaseSize,
+  Engine,
+  FileCheck,
+  Readers,
+  Writer,
+  WriterEvents,
+} from "../ports/engine.ts";
 import type { Logger } from "../ports/environment.ts";
 import type {
   Compacted,
@@ -103,6 +110,7 @@ export class ProcessEngine implements Engine, Compactor {
   #pinnedSinceMs: number | null = null;
   /** The size of the named databases, which the writer reports every second. */
   #namedBytes = 0;
+  largest: readonly DatabaseSize[] = [];
 
   constructor(options: ProcessEngineOptions) {
     this.#supply = new ChildSupply(supplyOptions(options));
@@ -254,7 +262,8 @@ export class ProcessEngine implements Engine, Compactor {
       changed: (what) => events.changed(what),
       memoryUsed: (bytes) => events.memoryUsed(bytes),
       spaceUsed: (bytes) => events.spaceUsed(bytes),
-      namedBytes: (bytes) => {
+      namedBytes: (bytes, largest = []) => {
+        this.largest = largest;
         this.#namedBytes = bytes;
         this.#pool.closeDropped();
       },

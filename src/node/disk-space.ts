@@ -8,7 +8,7 @@
 import type { Failure } from "../model/errors.ts";
 import { NO_SPACE_LIMIT } from "../model/limits.ts";
 import { type Problem, problem } from "../model/problems.ts";
-import type { SpaceLimit } from "../ports/engine.ts";
+import type { DatabaseSize, SpaceLimit } from "../ports/engine.ts";
 import type { DataDisk, DiskUsage, Environment, Logger, Timer } from "../ports/environment.ts";
 import type { Log } from "../ports/log.ts";
 import type { DiskFacts } from "../ports/transport.ts";
@@ -35,6 +35,7 @@ export interface DiskSpaceParts {
   isConnected(peer: NodeId): boolean;
   /** Whether this peer is running the cluster's engine version. */
   runsClusterVersion(peer: NodeId): boolean;
+  largest(): readonly DatabaseSize[];
   /** Passes a changed limit to the writer. */
   limit(limit: SpaceLimit): void;
   /** Rejects the writes that have not started yet. */
@@ -58,6 +59,8 @@ const NEARLY_LOW_FACTOR = 4;
 /** The capacity assigned to an unreachable voter. It is lower than any real capacity, so it never counts toward a majority. */
 const ABSENT = -1;
 const FIX = "DELETE rows or DROP tables, remove other files from the disk, or enlarge the disk";
+
+const mib = (bytes: number) => `${Math.max(0, Math.floor(bytes / 2 ** 20))} MiB`;
 
 export class DiskSpace {
   readonly #parts: DiskSpaceParts;
@@ -148,13 +151,16 @@ export class DiskSpace {
       : `${restore}: no other node has the data`;
   }
 
+  /** Only problems name databases, because a tenant's token never sees them. */
   #spaceProblems(): Problem[] {
+    const sizes = this.#parts.largest().map(({ name, bytes }) => `${name} (${mib(bytes)})`);
+    const largest = sizes.length === 0 ? "" : `; the largest databases are ${sizes.join(", ")}`;
     if (this.#isFull || this.#parts.log.isFull || this.#writerFailure?.code === "NO_SPACE") {
-      return [problem("DISK_FULL", this.#describe(), FIX)];
+      return [problem("DISK_FULL", this.#describe() + largest, FIX)];
     }
     if (!this.#isBelow(WARNING_FACTOR)) return [];
     const message = `the disk of node ${this.#parts.id} is nearly full: ${this.#describeUsage()}`;
-    return [problem("DISK_SPACE_LOW", message, FIX)];
+    return [problem("DISK_SPACE_LOW", message + largest, FIX)];
   }
 
   /** Checks that the log is still on disk and measures free space, immediately and then periodically. */
@@ -249,7 +255,6 @@ export class DiskSpace {
 
   #describeUsage(): string {
     const { dir, minFreeBytes } = this.#parts;
-    const mib = (bytes: number) => `${Math.max(0, Math.floor(bytes / 2 ** 20))} MiB`;
     const free = `${mib(this.#usage?.freeBytes ?? 0)} are free in ${dir} and ${mib(this.#freePageBytes())} inside the database`;
     return `${free}, but at least ${mib(minFreeBytes)} must remain free (--min-free-bytes)`;
   }

@@ -327,6 +327,7 @@ export class Node implements NodeService {
       disk,
       raft: this.#raft,
       isConnected: (peer) => this.#peers.isConnected(peer),
+      largest: () => this.#parts.engine.largest ?? [],
       limit: (limit) => this.#driver.limitSpace(limit),
       runsClusterVersion: (peer) => this.#versions.runsClusterVersion(peer),
       refuse: (why) => this.#driver.leader.rejectWaiting(why),

@@ -273,7 +273,14 @@ export interface Readers {
   close(done: () => void): void;
 }
 
+export interface DatabaseSize {
+  readonly name: string;
+  readonly bytes: number;
+}
+
 export interface Engine {
+  /** See `NamedUsage.largest`. */
+  readonly largest?: readonly DatabaseSize[];
   /** @param isAfterCrash makes the writer open no database until it has received the quarantines */
   openWriter(events: WriterEvents, isAfterCrash?: boolean): Writer;
   /** The readers, which can be used once a writer has become ready. */

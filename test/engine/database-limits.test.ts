@@ -293,4 +293,5 @@ test("a token cannot grow a WAL without end while a read pins it", async () => {
   };
   expect(Array.from({ length: 16 }, rewrite).at(-1)).toBe("journalBytes");
   reader.close();
+  await expect.poll(rewrite, { timeout: 20_000 }).toBe("ok");
 });

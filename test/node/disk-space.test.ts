@@ -86,6 +86,7 @@ describe("a node that is low on disk space", () => {
       raft,
       isConnected: (peer) => connected.includes(peer),
       runsClusterVersion: () => true,
+      largest: () => [{ name: "acme", bytes: 5 * 2 ** 20 }],
       limit: (changed) => {
         limit = changed;
       },
@@ -104,6 +105,12 @@ describe("a node that is low on disk space", () => {
   function fill(): void {
     setFree(MIN - 1);
   }
+
+  it("the problem of a full disk names the largest databases, and the error of a write does not", () => {
+    low.writerPaused(failure("NO_SPACE", "full"));
+    expect(low.problems()[0]?.message).toContain("the largest databases are acme (5 MiB)");
+    expect(low.refusal()?.message).not.toContain("acme");
+  });
 
   it("a node with enough free disk space accepts writes", () => {
     expect(low.problems()).toEqual([]);

@@ -1,13 +1,14 @@
 /** Loads one database into a running cluster: from a file for `balsa database create`, or from the archive for `restore`. */
 
 import { createReadStream, statSync } from "node:fs";
-import { mkdtemp, rm } from "node:fs/promises";
+import { mkdtemp, rename, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { dirname, join, resolve } from "node:path";
 import { type Command, Option } from "commander";
 import { type AcceptedRisks, requireIntact } from "../../archive/restore.ts";
 import { Databases } from "../../client/databases.ts";
 import { checkLoadSize, type LoadTarget } from "../../client/load-database.ts";
+import { requestAutoVacuum, vacuumInto } from "../../engine/content/whole-file.ts";
 import { withDatabaseFile } from "../../engine/database-file.ts";
 import { readExtensions } from "../../engine/extension/extension-files.ts";
 import { learnNames } from "../../engine/extension/extension-names.ts";
@@ -15,7 +16,7 @@ import { withFileWorker } from "../../engine/file-worker/file-worker-client.ts";
 import { extractDatabase } from "../../engine/import-export/export-database.ts";
 import { checkSeed, copySeed } from "../../engine/import-export/import-database.ts";
 import { Catalog, catalogPath } from "../../engine/state-machine/catalog.ts";
-import { checkDatabaseName } from "../../model/databases.ts";
+import { checkDatabaseName, MAIN } from "../../model/databases.ts";
 import type { ExtensionOptions } from "../../model/extension.ts";
 import { type ClusterOption, chooseArchive, clusterOption, URL_TEXT } from "../chosen-archive.ts";
 import { confirm } from "../confirm.ts";
@@ -112,6 +113,12 @@ export async function importFile(
     );
     output.progress({ step: "checking the copy" });
     checkSeed(source, path, extensions);
+    const isRebuilt = withDatabaseFile(path, { extensions }, (database) => {
+      if (target.name === MAIN || !requestAutoVacuum(database)) return false;
+      vacuumInto(database, `${path}.rebuilt`);
+      return true;
+    });
+    if (isRebuilt) await rename(`${path}.rebuilt`, path);
   });
 }
 

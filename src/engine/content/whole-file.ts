@@ -62,6 +62,14 @@ export function vacuumInto(database: Database.Database, path: string): void {
   withDatabaseFile(path, {}, (copy) => restoreSchemaOrder(copy, rows));
 }
 
+/** Makes the next `vacuumInto` write a file whose free pages can be returned to the disk. @returns false if it would anyway */
+export function requestAutoVacuum(database: Database.Database): boolean {
+  if (Number(database.pragma("auto_vacuum", { simple: true })) !== 0) return false;
+  // Compiling the pragma sets the mode. Running it would need a connection that can write.
+  database.prepare("PRAGMA auto_vacuum = INCREMENTAL");
+  return true;
+}
+
 /** Restores the schema's order, which ANALYZE and schema queries depend on. VACUUM moves views and triggers after the tables. */
 function restoreSchemaOrder(copy: Database.Database, rows: readonly SchemaRow[]): void {
   copy.unsafeMode(true);

@@ -137,6 +137,10 @@ export class ClosedFiles {
     this.#put.run(name, ...stamp, stamp[1] === null ? --this.#postponed : null);
   }
 
+  largest(count: number): [string, Stamp][] {
+    return this.#select("ORDER BY bytes DESC LIMIT ?")(count);
+  }
+
   /** Inspects the file again after all others. */
   postpone(name: string): void {
     this.#setUrgency.run(--this.#postponed, name);

@@ -3,6 +3,7 @@
 import type { QuarantineRequest } from "../../model/quarantine.ts";
 import type {
   DatabaseHealth,
+  DatabaseSize,
   DigestMismatch,
   EngineState,
   ExecuteJob,
@@ -26,6 +27,8 @@ export interface EngineSpace {
 export interface NamedUsage {
   readonly diskBytes: number;
   readonly memoryBytes: number;
+  /** The largest databases, including main. They are listed only while disk space is low. */
+  readonly largest?: readonly DatabaseSize[];
 }
 
 /** Lets the node observe and interrupt the job that the writer is executing. */

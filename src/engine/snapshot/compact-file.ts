@@ -4,7 +4,7 @@ import { statfsSync } from "node:fs";
 import { dirname } from "node:path";
 import Database from "better-sqlite3";
 import type { Extension } from "../../model/extension.ts";
-import { vacuumInto } from "../content/whole-file.ts";
+import { requestAutoVacuum, vacuumInto } from "../content/whole-file.ts";
 import { withDatabaseFile } from "../database-file.ts";
 import { removeDatabaseFiles } from "./pack.ts";
 import { COPY_PAGES } from "./snapshot-main.ts";
@@ -33,6 +33,7 @@ export function compactFile(
     const usedBytes = (number("page_count") - freePages) * number("page_size");
     if (isNamed && freePages === 0 && usedBytes < FRAGMENTED_BYTES_MIN) return false;
     checkSpace((isNamed ? 2 : 1) * usedBytes, dirname(to));
+    if (isNamed) requestAutoVacuum(database);
     vacuumInto(database, to);
     return true;
   });

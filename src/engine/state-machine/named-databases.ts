@@ -12,6 +12,7 @@ import { existsSync, readdirSync, rmSync, statSync } from "node:fs";
 import { dirname, join, relative } from "node:path";
 import { isMainId, MAIN } from "../../model/databases.ts";
 import { databaseRepairing, type Fault } from "../../model/quarantine.ts";
+import type { DatabaseSize } from "../../ports/engine.ts";
 import type { Entry, EntryId, LogIndex } from "../../raft/entry.ts";
 import { fileSize, syncPathNow } from "../../std/files.ts";
 import { invariant } from "../../std/invariant.ts";
@@ -171,6 +172,19 @@ export class NamedDatabases {
     let diskBytes = this.#closed.totalBytes;
     for (const open of this.#open.values()) diskBytes += open.diskBytes;
     return { diskBytes, memoryBytes: this.#files.bytes };
+  }
+
+  /** Returns the largest databases by the size of their files, largest first. */
+  largest(count: number): DatabaseSize[] {
+    const open = [...this.#open.values()].map(({ name, id, diskBytes }) => ({
+      name,
+      bytes: isMainId(id) ? stampOf(this.#path(id))[0] : diskBytes,
+    }));
+    const closed = this.#closed.largest(count).flatMap(([file, [bytes]]) => {
+      const row = this.#rowOf(file);
+      return row === undefined ? [] : { name: row.name, bytes };
+    });
+    return [...open, ...closed].sort((one, other) => other.bytes - one.bytes).slice(0, count);
   }
 
   #path(id: number): string {

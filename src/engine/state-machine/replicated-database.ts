@@ -5,7 +5,7 @@
  * state-machine.ts decides when to commit, and in which order.
  */
 
-import { CATALOG } from "../../model/databases.ts";
+import { CATALOG, isMainId } from "../../model/databases.ts";
 import { BalsaError, failure, toFailure } from "../../model/errors.ts";
 import type { Limits } from "../../model/limits.ts";
 import {
@@ -59,6 +59,7 @@ import { checkRequest, UNBOUNDED } from "../statement/request-limits.ts";
 import { digestOfSetting } from "./cluster-settings.ts";
 import type { StoredMeta } from "./meta-table.ts";
 import type { SessionLimits } from "./sessions.ts";
+import { SpaceReclaimer } from "./space-reclaimer.ts";
 import { TokenTable } from "./token-table.ts";
 import { WriterConnection, type WriterConnectionOptions } from "./writer-connection.ts";
 
@@ -121,6 +122,8 @@ export class ReplicatedDatabase {
   readonly connection: WriterConnection;
   /** Only the catalog has tokens. */
   readonly tokens: TokenTable;
+  /** Null for main and the catalog. */
+  readonly #reclaimer: SpaceReclaimer | null;
   readonly #limits: Limits;
   readonly #sessionLimits: SessionLimits;
   readonly #parts: ReplicatedDatabaseParts;
@@ -141,7 +144,12 @@ export class ReplicatedDatabase {
 
   /** Opens the file. Call `load` next. */
   constructor(options: WriterConnectionOptions, parts: ReplicatedDatabaseParts) {
-    this.connection = new WriterConnection(options);
+    const isNamed = parts.id !== undefined && !isMainId(parts.id);
+    const isIncremental = isNamed && options.autoVacuum !== "full";
+    this.connection = new WriterConnection(
+      isIncremental ? { ...options, autoVacuum: "incremental" } : options,
+    );
+    this.#reclaimer = isNamed ? new SpaceReclaimer(this.connection) : null;
     const { database, settings } = this.connection;
     this.tokens = new TokenTable({ database, settings, begin: () => this.begin() });
     this.#limits = options.limits;
@@ -212,6 +220,7 @@ export class ReplicatedDatabase {
     this.applied = last;
     this.proposals = [];
     this.#isBegun = false;
+    this.#reclaimer?.committed();
   }
 
   /** Rolls back the open transaction, if any. The state in memory is outdated until `load` is called. */
@@ -256,6 +265,7 @@ export class ReplicatedDatabase {
     if (database.inTransaction || this.#broken !== null) return;
     wal.checkSameFiles();
     meta.checkUnchanged();
+    this.#reclaimer?.run();
   }
 
   /** Rolls back an open transaction, checkpoints, and closes the file. */

@@ -90,6 +90,12 @@ export class SpaceGuard {
     return this.#wasAmple();
   }
 
+  /** Whether the node reports a lack of disk space, or may do so soon. */
+  isLow(): boolean {
+    const disk = this.#reserve.measure();
+    return disk !== null && (disk.isTight || disk.freeBytes < 2 * this.#options.minFreeBytes);
+  }
+
   room(): DatabaseRoom {
     if (this.#isStale()) this.#measure();
     if (this.#room === null) {

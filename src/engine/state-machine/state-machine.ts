@@ -679,7 +679,9 @@ export class StateMachine {
   }
 
   namedUsage(): NamedUsage | undefined {
-    return this.#named.usage();
+    const usage = this.#named.usage();
+    if (usage === undefined || !this.#catalog.connection.space.isLow()) return usage;
+    return { ...usage, largest: this.#named.largest(3) };
   }
 
   /** Rolls back any open transaction and copies the whole WAL into the file. Returns false if a reader blocked it. */

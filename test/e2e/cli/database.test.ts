@@ -2,6 +2,7 @@
 
 import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import Sqlite from "better-sqlite3";
 import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
 import type { Database } from "../../../src/client/index.ts";
 import { Jobs } from "../../../src/jobs/index.ts";
@@ -98,6 +99,17 @@ test("balsa database limit changes only the given limits, which the next reset r
   await expect(db.databases.limits("beta")).rejects.toMatchObject({ code: "NO_SUCH_DATABASE" });
   await cluster.reset();
   expect(await db.databases.limits("*")).toEqual({});
+});
+
+test("an imported database keeps its rowids, and can return its free pages", async () => {
+  const file = fileWith("plain.db", "");
+  new Sqlite(file).exec("CREATE TABLE t (n); INSERT INTO t (rowid) VALUES (7)").close();
+  await run("database", "create", "imported", "--file", file);
+  const { sql } = db.database("imported");
+  expect([await sql`SELECT rowid FROM t`.raw(), await sql`PRAGMA auto_vacuum`.raw()]).toEqual([
+    [[7]],
+    [[2]],
+  ]);
 });
 
 test("balsa database drop deletes nothing until the user has typed the name", async () => {
