@@ -14,6 +14,7 @@ import { unreachable } from "../std/invariant.ts";
 import { clearTimeout, performance, setTimeout, sleep } from "../std/timers.ts";
 import { isCatalogChange } from "../wire/catalog-codec.ts";
 import type { ExecuteResponse, Watch } from "../wire/generated/messages.ts";
+import { type StatusRequest } from "../wire/generated/messages.ts";
 import { isNotApplied, type Rowid } from "../wire/result-codec.ts";
 import { encodeScript, encodeStatement } from "../wire/statement-codec.ts";
 import { awaitArchived } from "./admin/await-archived.ts";
@@ -327,7 +328,7 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
   }
 
   /** Requests the status of every known node. */
-  async status(options: ResolvedCallOptions): Promise<ClusterStatus> {
+  async status(options: ResolvedCallOptions, request?: StatusRequest): Promise<ClusterStatus> {
     if (this.#closed) throw closedError(null);
     if (options.signal?.aborted === true) {
       throw new BalsaError("CANCELLED", "the call was cancelled", { cause: options.signal.reason });
@@ -336,9 +337,9 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
     const timeoutMs = Math.min(options.deadlineMs, connectTimeoutMs);
     const relayed = new NodeCalls(tls);
     const ask = (route: NodeRoute): Promise<EndpointStatus> =>
-      route.node === undefined
+      route.node === undefined && request === undefined
         ? this.#statusOf(route.endpoint, timeoutMs)
-        : relayed.status(route, timeoutMs);
+        : relayed.status(route, timeoutMs, request);
     const known = this.#router.members.map(({ address }) => address);
     const [pools, { deadlineMs }] = [this.#pools, options];
     const answers = await survey({ endpoints, known, pools, discover, deadlineMs, ask });

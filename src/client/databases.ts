@@ -2,9 +2,11 @@
 
 import { traceCallers } from "../model/caller-stack.ts";
 import type { DatabaseLimits, DatabaseLimitsChange } from "../model/database-limits.ts";
+import { type DatabaseStatus } from "../model/database-limits.ts";
 import {
   CATALOG,
   CATALOG_LIMITS,
+  CATALOG_STATUS,
   checkDatabaseName,
   databaseExists,
   isStagingName,
@@ -173,6 +175,33 @@ export class Databases {
   }
 
   /**
+   * Returns the size, state, limits and recent load of each database, including main, in alphabetical order. A database can be
+   * missing at the moment when it changes shards.
+   *
+   * @throws BalsaError like `list`
+   * @example
+   * for (const { name, bytes, writesPerSecond } of await db.databases.status()) console.log(name, bytes, writesPerSecond);
+   */
+  async status({ prefix = "", ...options }: ListDatabasesOptions = {}): Promise<DatabaseStatus[]> {
+    if (typeof prefix !== "string") throw invalid("prefix", "must be a string");
+    const lists = await this.#client.operation(
+      resolveCallOptions(this.#options, options),
+      async (steps) => {
+        const clusters = await this.#placer.clusters(steps);
+        return Promise.all(clusters.map((client) => statusOf(client, prefix, steps)));
+      },
+    );
+    // Each shard has a main, and the first one counts.
+    const byName = new Map(
+      lists
+        .reverse()
+        .flat()
+        .map((one) => [one.name, one]),
+    );
+    return [...byName.values()].sort((one, other) => (one.name < other.name ? -1 : 1));
+  }
+
+  /**
    * Returns the limits that are set for a database, without the defaults. With the name "*", it returns the defaults.
    *
    * @throws BalsaError NO_SUCH_DATABASE, or PERMISSION_DENIED if the token is limited to one database
@@ -254,4 +283,23 @@ export async function readCatalog<T>(
   const call = { ...options, raw: false, writeOptions: { database } };
   const row = await new Statement<{ json: string }>(client, "SELECT ?", call).get(argument);
   return JSON.parse(row?.json ?? "");
+}
+
+async function statusOf(
+  client: Client,
+  prefix: string,
+  options: ResolvedCallOptions,
+): Promise<DatabaseStatus[]> {
+  const listed = await readCatalog<DatabaseStatus[]>(client, CATALOG_STATUS, prefix, options);
+  const byName = new Map(listed.map((one) => [one.name, { ...one }]));
+  const { nodes } = await client.status(options, { usage: true, databases: true });
+  // Several endpoints can lead to one node.
+  const byNode = new Map(nodes.map(({ status }) => [status?.id, status?.usage?.databases ?? []]));
+  for (const load of [...byNode.values()].flat()) {
+    const database = byName.get(load.name);
+    if (database === undefined) continue;
+    database.readsPerSecond += load.readsPerMinute / 60;
+    database.writesPerSecond += load.writesPerMinute / 60;
+  }
+  return [...byName.values()];
 }

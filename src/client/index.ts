@@ -1,6 +1,10 @@
 /** The "balsa" entry point: the client and its types. */
 
-export type { DatabaseLimits, DatabaseLimitsChange } from "../model/database-limits.ts";
+export type {
+  DatabaseLimits,
+  DatabaseLimitsChange,
+  DatabaseStatus,
+} from "../model/database-limits.ts";
 export type { DatabaseRole, DatabaseToken } from "../model/database-tokens.ts";
 export { type BalsaCode, BalsaError, type Facts, type Outcome, SqlError } from "../model/errors.ts";
 export type { ProcedureStatement, ProcedureTransaction } from "../model/procedure.ts";

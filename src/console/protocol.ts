@@ -272,7 +272,14 @@ export interface ConsoleActivity {
   /** The number of requests that are not listed. */
   omitted: number;
   /** The 100 slowest statements since the nodes started, slowest first. Values are replaced by `?`. */
-  slow: { text: string; count: number; totalMs: number; slowestMs: number; nodes: number[] }[];
+  slow: {
+    text: string;
+    database: string;
+    count: number;
+    totalMs: number;
+    slowestMs: number;
+    nodes: number[];
+  }[];
   /** The nodes whose requests are not listed. */
   missing: { node: number; message: string }[];
 }
@@ -282,6 +289,7 @@ export interface ConsoleRequest {
   node: number;
   kind: "read" | "write" | "transaction" | "read-transaction";
   state: "waiting" | "running" | "idle" | "committing";
+  database: string;
   ageMs: number;
   user: string | null;
   client: string | null;

@@ -25,6 +25,20 @@ export type DatabaseLimitsChange = {
   readonly [name in keyof DatabaseLimits]?: DatabaseLimits[name] | null | undefined;
 };
 
+/** The size, state, limits and recent load of a database. */
+export interface DatabaseStatus {
+  readonly name: string;
+  /** The size of its files on the node that responded. It includes the WAL and free pages, which `maxBytes` does not count. */
+  readonly bytes: number;
+  /** It is `out-of-service` if the node that responded has quarantined its copy. */
+  readonly state: "ok" | "read-only" | "moving" | "out-of-service";
+  /** The limits that apply to all users, including the defaults. */
+  readonly limits: DatabaseLimits;
+  /** The rates over the last 30 to 60 seconds, on all nodes that are reachable. A transaction counts once. */
+  readonly readsPerSecond: number;
+  readonly writesPerSecond: number;
+}
+
 export const NO_LIMITS: DatabaseLimits = {};
 /** The change that removes all limits. */
 export const REMOVE_LIMITS = { maxBytes: null, writeMs: null, readOnly: null, protected: null };

@@ -16,6 +16,8 @@ export const CATALOG = "*";
 export const CATALOG_WITH_MOVES = "**";
 /** A query with this as its database has a name or `CATALOG` as its only argument, and returns the stored limits as JSON. */
 export const CATALOG_LIMITS = "*limits";
+/** Likewise, but the argument is a prefix of names, and the result has a `DatabaseStatus` without load for each. */
+export const CATALOG_STATUS = "*status";
 export const DATABASES_MAX = 10_000;
 /** Maximum size of a file that is loaded into a running cluster. All writes wait while the nodes assemble it. */
 export const LOAD_BYTES_MAX = 1024 ** 3;
@@ -54,6 +56,7 @@ export function nameFailure(name: string | undefined): Failure | null {
     name === CATALOG ||
     name === CATALOG_WITH_MOVES ||
     name === CATALOG_LIMITS ||
+    name === CATALOG_STATUS ||
     isStagingName(name) ||
     isDatabaseName(name);
   return isValid ? null : toFailure(invalidName(name));

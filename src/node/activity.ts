@@ -4,6 +4,7 @@
  */
 
 import { databaseOfUser } from "../model/database-tokens.ts";
+import { databaseNameOf } from "../model/databases.ts";
 import { type Problem, problem } from "../model/problems.ts";
 import { ANONYMOUS } from "../model/users.ts";
 import type { ActiveRequest } from "../ports/activity.ts";
@@ -124,6 +125,7 @@ export class NodeActivity {
       ...position,
       id: () => this.idOf(request),
       kind,
+      database: sender.database ?? databaseNameOf(sender),
       user: sender.user ?? ANONYMOUS,
       client,
       ageMs: Math.max(0, Math.round(this.#parts.environment.monotonicMs() - startedAtMs)),

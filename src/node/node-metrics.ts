@@ -1,17 +1,21 @@
 /** Request counts and durations for monitoring. They are plain numbers because they are updated on every request. */
 
+import { MAIN } from "../model/databases.ts";
 import type { Failure } from "../model/errors.ts";
 import type { Consistency } from "../model/statement.ts";
 import type { EncodedSql } from "../ports/activity.ts";
 import type { Environment } from "../ports/environment.ts";
 import { EventCounter, Histogram } from "../std/metrics.ts";
+import { type QueryRequest } from "../wire/generated/messages.ts";
 import type { AdmissionControl } from "./admission.ts";
+import { DatabaseLoads } from "./database-loads.ts";
 import { CachedClock } from "./time/cached-clock.ts";
 
 export type RequestKind = "write" | "read" | "transaction";
 
 export interface SlowRequest extends EncodedSql {
   readonly durationMs: number;
+  readonly database: string;
 }
 
 /** The reasons for a writer restart, as shown in the metrics. `leadership` and `long_write` are part of normal operation. */
@@ -57,6 +61,7 @@ export class NodeMetrics {
   /** Time from the proposal of a write until a majority has stored it. */
   readonly commits = new Histogram();
   readonly writerRestarts = new EventCounter(WRITER_RESTARTS);
+  readonly loads = new DatabaseLoads();
   digestMismatches = 0;
   /** The longest delay of Raft's timer since the monitor reset this. A separate timer would wake an idle node. */
   eventLoopDelayMs = 0;
@@ -74,27 +79,36 @@ export class NodeMetrics {
   }
 
   /** Records a finished write. `batch` is omitted if the request has no statements. */
-  wrote(startedAtMs: number, why: Failure | null, batch?: Uint8Array): void {
+  wrote(startedAtMs: number, why: Failure | null, database: string, batch?: Uint8Array): void {
     const durationMs = this.nowMs() - startedAtMs;
     this.durations.write.observe(durationMs);
     this.answered("write", why);
-    if (durationMs >= SLOW_MS) this.#slow("batch", batch, durationMs, why);
+    if (batch !== undefined) this.loads.add(database, true, startedAtMs + durationMs);
+    if (durationMs >= SLOW_MS) this.#slow("batch", batch, durationMs, why, database);
   }
 
-  read(startedAtMs: number, why: Failure | null, of: Consistency, statement: Uint8Array): void {
+  read(startedAtMs: number, why: Failure | null, query: QueryRequest): void {
+    const { consistency, statement, database = MAIN } = query;
     const durationMs = this.nowMs() - startedAtMs;
-    this.durations[of].observe(durationMs);
+    this.durations[consistency].observe(durationMs);
     this.answered("read", why);
-    if (durationMs >= SLOW_MS) this.#slow("statement", statement, durationMs, why);
+    this.loads.add(database, false, startedAtMs + durationMs);
+    if (durationMs >= SLOW_MS) this.#slow("statement", statement, durationMs, why, database);
   }
 
   /** Records a finished transaction step. */
-  stepped(startedAtMs: number, why: Failure | null, batch: Uint8Array): void {
+  stepped(startedAtMs: number, why: Failure | null, database: string, batch: Uint8Array): void {
     const durationMs = this.nowMs() - startedAtMs;
-    if (durationMs >= SLOW_MS) this.#slow("batch", batch, durationMs, why);
+    if (durationMs >= SLOW_MS) this.#slow("batch", batch, durationMs, why, database);
   }
 
-  transactionEnded(startedAtMs: number, why: Failure | null): void {
+  transactionEnded(
+    startedAtMs: number,
+    why: Failure | null,
+    database: string,
+    isWrite = true,
+  ): void {
+    this.loads.add(database, isWrite, this.nowMs());
     this.durations.transaction.observe(this.nowMs() - startedAtMs);
     this.answered("transaction", why);
   }
@@ -109,9 +123,10 @@ export class NodeMetrics {
     bytes: Uint8Array | undefined,
     durationMs: number,
     why: Failure | null,
+    database: string,
   ): void {
     if (why !== null && !STOPPED.has(why.code)) return;
-    if (bytes !== undefined && bytes.length > 0) this.onSlow({ kind, bytes, durationMs });
+    if (bytes !== undefined && bytes.length > 0) this.onSlow({ kind, bytes, durationMs, database });
   }
 }
 

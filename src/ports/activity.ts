@@ -10,7 +10,8 @@ export interface EncodedSql {
 }
 
 /** A view of one request, valid only during the event loop turn in which it was listed. */
-export interface ActiveRequest extends Pick<Activity, "kind" | "state" | "ageMs" | "blocks"> {
+export interface ActiveRequest
+  extends Pick<Activity, "kind" | "state" | "ageMs" | "blocks" | "database"> {
   /** Returns an id that is stable for the lifetime of the request and is never reused. */
   id(): string;
   /** The id of the request that is blocking this one by holding the writer, or null if there is none. */

@@ -9,7 +9,7 @@ export interface Monitor {
   /** Returns up to 100 slow statements, slowest first. */
   slowStatements(): readonly SlowStatement[];
   /** Returns the request counters and the disk space, without waiting for the disk. */
-  usage(): NodeUsage;
+  usage(withDatabases?: boolean): NodeUsage;
   /** Called for each failure that the node sends to a client. */
   sent(failure: Failure): void;
 }

@@ -240,7 +240,7 @@ function withSpare(bytes: number): void {
 }
 
 test("a token's reads get less temporary space than a user's, also in a transaction", () => {
-  withSpare(32 * MIB);
+  withSpare(64 * MIB);
   const { readers, read } = readersOf(tenants().path);
   expect(() => readers.start(encodeStatement({ sql: SORT }), "a", SHA256)).toThrow(
     /temporaryBytes/,

@@ -335,8 +335,10 @@ function rowChunk(number: number, bytes: number): Buffer {
 
 export const MONITOR: Monitor = {
   metrics: async () => "# no metrics\n",
-  slowStatements: () => [{ text: "SELECT ?", count: 2, totalMs: 50, slowestMs: 30 }],
-  usage: () => ({ uptimeMs: 0 }),
+  slowStatements: () => [
+    { text: "SELECT ?", count: 2, totalMs: 50, slowestMs: 30, database: "main" },
+  ],
+  usage: () => ({ uptimeMs: 0, databases: [] }),
   sent: () => {},
 };
 

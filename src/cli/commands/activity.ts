@@ -11,7 +11,17 @@ interface ActivityOptions extends ConnectionOptions {
   readonly json?: boolean;
 }
 
-const COLUMNS = ["ID", "KIND", "STATE", right("AGE"), "USER", "CLIENT", "BLOCKS", "SQL"];
+const COLUMNS = [
+  "ID",
+  "KIND",
+  "STATE",
+  right("AGE"),
+  "USER",
+  "CLIENT",
+  "BLOCKS",
+  "DATABASE",
+  "SQL",
+];
 
 export function define(command: Command, output: Output, finish: Finish): void {
   connectionOptions(command, "for each node to respond", 5_000);
@@ -41,5 +51,15 @@ function rowOf(request: Activity): string[] {
   const blocked = `${blocks} ${kind.startsWith("read") ? "read" : "write"}${blocks === 1 ? "" : "s"}`;
   const text = (value = "-") => (hidden ? "(hidden)" : cellText(value));
   const age = `${(ageMs / 1_000).toFixed(1)} s`;
-  return [id, kind, state, age, text(user), text(client), blocks === 0 ? "-" : blocked, text(sql)];
+  return [
+    id,
+    kind,
+    state,
+    age,
+    text(user),
+    text(client),
+    blocks === 0 ? "-" : blocked,
+    cellText(request.database),
+    text(sql),
+  ];
 }

@@ -2,7 +2,7 @@
 
 import { type Command, Option } from "commander";
 import { Databases } from "../../client/databases.ts";
-import { checkDatabaseName, isStagingName } from "../../model/databases.ts";
+import { checkDatabaseName, isStagingName, MAIN } from "../../model/databases.ts";
 import { DIRECTORY, SHARD_MARK } from "../../model/moves.ts";
 import { confirm } from "../confirm.ts";
 import {
@@ -13,6 +13,7 @@ import {
 } from "../connection-options.ts";
 import { extensionOption } from "../options.ts";
 import { CliError, EXIT, type Output } from "../result.ts";
+import { formatBytes, formatTable, right } from "../table.ts";
 import { defineLimit } from "./database-limit.ts";
 import { defineRestore, importFile, type LoadOptions } from "./database-load.ts";
 import { defineToken } from "./database-token.ts";
@@ -26,6 +27,7 @@ interface CreateOptions extends LoadOptions {
 
 interface ListOptions extends ConnectionOptions {
   readonly prefix?: string;
+  readonly long?: boolean;
   readonly json?: boolean;
 }
 
@@ -52,6 +54,7 @@ export function define(databases: Command, output: Output): void {
     .action((name, options) => create(name, options, output));
   add("list", "list the databases other than main")
     .option("--prefix <prefix>", "list only the names that begin with this")
+    .option("--long", "show state, size and recent load; this is the default in a terminal")
     .option("--json", "print one JSON object for each database")
     .action((options) => list(options, output));
   add("drop", "delete a database with all its data, after asking")
@@ -87,9 +90,26 @@ async function create(name: string, options: CreateOptions, output: Output): Pro
   output.out(`${replace ? "replaced" : "created"} database ${name}\n`);
 }
 
-async function list({ prefix, json, ...options }: ListOptions, output: Output): Promise<void> {
-  const names = await withDatabases(options, (db) => db.databases.list({ prefix }));
-  output.out(names.map((name) => `${json === true ? JSON.stringify({ name }) : name}\n`).join(""));
+async function list(options: ListOptions, output: Output): Promise<void> {
+  const { prefix, json = false, long = process.stdout.isTTY } = options;
+  if (!json && !long) {
+    const names = await withDatabases(options, (db) => db.databases.list({ prefix }));
+    return output.out(names.map((name) => `${name}\n`).join(""));
+  }
+  const all = await withDatabases(options, (db) => db.databases.status({ prefix }));
+  const named = all.filter(({ name }) => name !== MAIN);
+  if (json) return output.out(named.map((one) => `${JSON.stringify(one)}\n`).join(""));
+  const rows = named.map(({ name, state, bytes, limits, readsPerSecond, writesPerSecond }) => [
+    name,
+    limits.protected === true ? `${state}, protected` : state,
+    formatBytes(bytes),
+    limits.maxBytes === undefined ? "-" : formatBytes(limits.maxBytes),
+    readsPerSecond.toFixed(1),
+    writesPerSecond.toFixed(1),
+  ]);
+  output.out(
+    formatTable(["NAME", "STATE", ...["SIZE", "LIMIT", "READS/S", "WRITES/S"].map(right)], rows),
+  );
 }
 
 async function drop(name: string, options: DropOptions, output: Output): Promise<void> {

@@ -14,7 +14,7 @@ import {
 } from "../connection-options.ts";
 import { healthExitCode, healthText } from "../health-text.ts";
 import { CliError, EXIT, type ExitCode, type Finish, type Output, startHint } from "../result.ts";
-import { formatTable, right } from "../table.ts";
+import { formatBytes, formatTable, right } from "../table.ts";
 
 interface StatusOptions extends ConnectionOptions {
   readonly json?: boolean;
@@ -158,11 +158,6 @@ function rowOf({ endpoint, status, error }: EndpointStatus): string[] {
   ];
 }
 
-function formatBytes(bytes: number): string {
-  const mib = bytes / (1024 * 1024);
-  return mib < 1 ? `${(bytes / 1024).toFixed(0)} KiB` : `${mib.toFixed(1)} MiB`;
-}
-
 /** Hides the fields that `balsa member list` shows. This works because JSON omits undefined properties. */
 const WITHOUT_MEMBERS = { members: undefined, configurationIndex: undefined };
 
@@ -180,7 +175,14 @@ export function formatJson(cluster: ClusterStatus): string {
   return `${JSON.stringify({ healthy, problems, canLose, leader, nodes }, null, 2)}\n`;
 }
 
-const SLOW_COLUMNS = [right("SLOWEST"), right("MEAN"), right("COUNT"), "NODES", "STATEMENT"];
+const SLOW_COLUMNS = [
+  right("SLOWEST"),
+  right("MEAN"),
+  right("COUNT"),
+  "NODES",
+  "DATABASE",
+  "STATEMENT",
+];
 
 async function showSlowStatements(options: StatusOptions, output: Output): Promise<ExitCode> {
   return withAdmin(options, async (admin) => {
@@ -196,7 +198,21 @@ async function showSlowStatements(options: StatusOptions, output: Output): Promi
   });
 }
 
-function slowRowOf({ text, count, totalMs, slowestMs, nodes }: ClusterStatement): string[] {
+function slowRowOf({
+  text,
+  count,
+  totalMs,
+  slowestMs,
+  nodes,
+  database,
+}: ClusterStatement): string[] {
   const mean = Math.round(totalMs / count);
-  return [`${slowestMs} ms`, `${mean} ms`, `${count}`, nodes.join(","), cellText(text)];
+  return [
+    `${slowestMs} ms`,
+    `${mean} ms`,
+    `${count}`,
+    nodes.join(","),
+    cellText(database),
+    cellText(text),
+  ];
 }

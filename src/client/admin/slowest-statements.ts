@@ -36,6 +36,7 @@ function add(byText: Map<string, ClusterStatement>, one: SlowStatement, node: nu
   const known = byText.get(one.text);
   byText.set(one.text, {
     text: one.text,
+    database: (known !== undefined && known.slowestMs > one.slowestMs ? known : one).database,
     count: one.count + (known?.count ?? 0),
     totalMs: one.totalMs + (known?.totalMs ?? 0),
     slowestMs: Math.max(one.slowestMs, known?.slowestMs ?? 0),

@@ -1,21 +1,33 @@
 /** Executes each query on the connection to its database, and keeps the most recently used connections open. */
 
 import { existsSync } from "node:fs";
+import type { DatabaseStatus } from "../../model/database-limits.ts";
 import {
   CATALOG,
   CATALOG_LIMITS,
+  CATALOG_STATUS,
   CATALOG_WITH_MOVES,
   isDatabaseName,
   MAIN,
 } from "../../model/databases.ts";
 import { BalsaError, SqlError } from "../../model/errors.ts";
 import { databaseRepairing, type Fault } from "../../model/quarantine.ts";
+import { fileSize } from "../../std/files.ts";
 import { decodeStatement } from "../../wire/statement-codec.ts";
 import { faultOf, isDamage } from "../engine-fault.ts";
 import { fileLimits } from "../hooks/file-limits.ts";
 import type { ReaderEngine } from "../ipc/process-engines.ts";
+
 import { CACHE_KIB, OpenFiles, type OpenLimit } from "../open-files.ts";
-import { catalogPath, databasePath, type ServedRow } from "../state-machine/catalog.ts";
+
+import {
+  type Catalog,
+  catalogPath,
+  databasePath,
+  type ServedRow,
+} from "../state-machine/catalog.ts";
+
+
 import { CommitWatch } from "./commit-watch.ts";
 import {
   openForReading,
@@ -86,6 +98,8 @@ export class DatabaseReaders implements ReaderEngine {
       return this.#catalog.listWithMoves();
     if (database === CATALOG_LIMITS && statement.length > 0 && token === undefined)
       return this.#readLimits(argumentOf(statement));
+    if (database === CATALOG_STATUS && statement.length > 0 && token === undefined)
+      return this.#catalog.readCatalog((catalog) => this.#describe(catalog, argumentOf(statement)));
     this.#use = this.#held.get(database) ?? this.#begin(database);
     // The name may belong to a new database before the node learns that the token has ended with the old one.
     if (token !== undefined && this.#catalog.tokens.find(token)?.database !== database)
@@ -108,6 +122,20 @@ export class DatabaseReaders implements ReaderEngine {
     return row !== undefined && isCorrupt
       ? unusable(row, { cause: "corrupt", reason: error.message })
       : error;
+  }
+
+  #describe(catalog: Catalog, prefix: string): DatabaseStatus[] {
+    const leaving = new Set(this.#catalog.moves.leaving().map(({ name }) => name));
+    return catalog.all().flatMap(({ name, id, fault }) => {
+      if (!isDatabaseName(name) || !name.startsWith(prefix)) return [];
+      const path = databasePath(this.#options.path, id);
+      const limits = catalog.limits.inEffect(name);
+      let state: DatabaseStatus["state"] = limits.readOnly === true ? "read-only" : "ok";
+      if (leaving.has(name)) state = "moving";
+      if (fault !== null) state = "out-of-service";
+      const bytes = fileSize(path) + fileSize(`${path}-wal`);
+      return { name, bytes, state, limits, readsPerSecond: 0, writesPerSecond: 0 };
+    });
   }
 
   #readLimits(name: string): ReadChunk {

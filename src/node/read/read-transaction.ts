@@ -3,6 +3,7 @@
  * It never blocks writes. It is aborted if it stays idle or open for too long, or if its snapshot pins too much of the WAL.
  */
 
+import { MAIN } from "../../model/databases.ts";
 import type { Failure } from "../../model/errors.ts";
 import { failure } from "../../model/errors.ts";
 import type { QuerySink, Readers, RunningQuery } from "../../ports/engine.ts";
@@ -142,7 +143,12 @@ export class ReadTransaction implements RunningTransaction, Waiter, QuerySink, L
     admission.leaveRead(bytesOf(step), this.#parts.user);
     if (this.#steps.length === 0) this.#startIdleTimer();
     const answer = readers.readStep?.(bytes) ?? { result: bytes };
-    metrics.stepped(step.startedAtMs, "failure" in answer ? answer.failure : null, step.batch);
+    metrics.stepped(
+      step.startedAtMs,
+      "failure" in answer ? answer.failure : null,
+      this.#parts.database ?? MAIN,
+      step.batch,
+    );
     if ("result" in answer) step.sink.done(answer.result, index);
     else step.sink.failed(answer.failure);
   }
@@ -186,7 +192,12 @@ export class ReadTransaction implements RunningTransaction, Waiter, QuerySink, L
   }
 
   #close(why: Failure | null): void {
-    this.#parts.metrics.transactionEnded(this.#startedAtMs, why);
+    this.#parts.metrics.transactionEnded(
+      this.#startedAtMs,
+      why,
+      this.#parts.database ?? MAIN,
+      false,
+    );
     this.#state = "ended";
     this.cancelled = true;
     this.#idle?.cancel();

@@ -201,7 +201,6 @@ export class PendingQuery implements RunningQuery, Waiter, QuerySink, Listable, 
   #end(why: Failure | null): void {
     this.#leave();
     const { metrics } = this.#parts;
-    const { consistency, statement } = this.#call;
-    metrics.read(this.deadlineAtMs - this.#deadlineMs, why, consistency, statement);
+    metrics.read(this.deadlineAtMs - this.#deadlineMs, why, this.#call);
   }
 }

@@ -214,7 +214,8 @@ export class LeaderTransaction implements HoldingTransaction, RunningTransaction
     const { admission, metrics } = this.#parts;
     admission.leaveWrite(request.bytes, this.call.user);
     if (!this.#steps.delete(request)) return;
-    if (action.kind === "run") metrics.stepped(request.startedAtMs, error, action.batch);
+    if (action.kind === "run")
+      metrics.stepped(request.startedAtMs, error, databaseNameOf(this.call), action.batch);
     if (isFinalStep(request)) this.#close(error);
     else if (this.#steps.size === 0) this.#startIdleTimer();
   }
@@ -246,7 +247,8 @@ export class LeaderTransaction implements HoldingTransaction, RunningTransaction
   }
 
   #close(error: Failure | null): void {
-    if (this.#state !== "ended") this.#parts.metrics.transactionEnded(this.#startedAtMs, error);
+    if (this.#state !== "ended")
+      this.#parts.metrics.transactionEnded(this.#startedAtMs, error, databaseNameOf(this.call));
     this.#state = "ended";
     this.#idleTimer?.cancel();
     this.#totalTimer?.cancel();

@@ -1,7 +1,7 @@
 /** The entry point for writes and interactive transactions: checks limits, sets deadlines and queues them for the writer. */
 
 import { databaseOfUser } from "../../model/database-tokens.ts";
-import { CATALOG, isMain, MAIN } from "../../model/databases.ts";
+import { CATALOG, databaseNameOf, isMain, MAIN } from "../../model/databases.ts";
 import type { Failure } from "../../model/errors.ts";
 import { parseSettingName } from "../../model/settings.ts";
 import type { Engine, Readers } from "../../ports/engine.ts";
@@ -56,9 +56,15 @@ export class Writes {
     this.#parts = parts;
     this.#leader = driver.leader;
     this.#owner = {
-      answered: ({ bytes, startedAtMs, call: { action, user } }, error) => {
+      answered: ({ bytes, startedAtMs, call }, error) => {
+        const { action, user } = call;
         admission.leaveWrite(bytes, user);
-        metrics.wrote(startedAtMs, error, action.kind === "batch" ? action.batch : undefined);
+        metrics.wrote(
+          startedAtMs,
+          error,
+          databaseNameOf(call),
+          action.kind === "batch" ? action.batch : undefined,
+        );
       },
       cancelled: (request, error) => this.#leader.cancel(request, error),
     };

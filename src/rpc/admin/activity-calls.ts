@@ -71,7 +71,15 @@ function maySee({ user, role }: Caller, request: ActiveRequest): boolean {
 
 function shown(request: ActiveRequest, node: number, caller: Caller): Activity {
   const { kind, state, ageMs, blocks, blockedBy, user, client, sql } = request;
-  const visible = { id: request.id(), node, kind, state, ageMs, blocks };
+  const visible = {
+    id: request.id(),
+    node,
+    kind,
+    state,
+    ageMs,
+    blocks,
+    database: request.database,
+  };
   const hidden = !maySee(caller, request);
   const details = {
     user: user === ANONYMOUS ? undefined : user,

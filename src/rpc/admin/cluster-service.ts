@@ -71,7 +71,11 @@ export function clusterService(parts: ClusterServiceParts): UntypedServiceImplem
       const { user, role, database } = access.callerOf(call);
       const caller = { user: user === ANONYMOUS ? undefined : user, role, database };
       if (database !== undefined) return done(redactStatus({ ...shown, caller }));
-      done({ ...shown, caller, usage: request.usage === true ? monitor.usage() : undefined });
+      done({
+        ...shown,
+        caller,
+        usage: request.usage === true ? monitor.usage(request.databases) : undefined,
+      });
     }),
     slowStatements: (_call: UnaryCall, callback: UnaryCallback) => {
       callback(null, SlowStatementsResponseCodec.encode({ statements: monitor.slowStatements() }));

@@ -63,7 +63,7 @@ export class NodeMonitor implements Monitor {
     return this.#slow.list();
   }
 
-  usage(): NodeUsage {
+  usage(withDatabases = false): NodeUsage {
     const { metrics } = this.#parts.node;
     const { succeeded, failed, durations } = metrics;
     const { write, transaction, ...reads } = durations;
@@ -77,6 +77,7 @@ export class NodeMonitor implements Monitor {
         [write, transaction],
       ),
       reads: totalsOf(succeeded.read, [failed.read], Object.values(reads)),
+      databases: withDatabases ? metrics.loads.list(nowMs) : [],
       disk: (nowMs - this.#disk.atMs < DISK_AGE_MS_MAX && this.#disk.size) || undefined,
     };
   }

@@ -30,6 +30,8 @@ export class SlowStatements {
     const known = this.#statements.get(text);
     this.#statements.set(text, {
       text,
+      database:
+        known !== undefined && known.slowestMs > durationMs ? known.database : request.database,
       count: (known?.count ?? 0) + 1,
       totalMs: (known?.totalMs ?? 0) + durationMs,
       slowestMs: Math.max(known?.slowestMs ?? 0, durationMs),

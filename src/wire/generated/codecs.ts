@@ -19,6 +19,8 @@ function StatusRequest$encode(m,w,q){
     throw Error("max depth exceeded")
   if(m.usage!==undefined)
     w.uint32(8).bool(m.usage)
+  if(m.databases!==undefined)
+    w.uint32(16).bool(m.databases)
   return w
 }
 function StatusRequest$decode(r,l,e,n){
@@ -35,12 +37,16 @@ function StatusRequest$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={usage:undefined}
+  m={usage:undefined,databases:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
       case 8:{
         m.usage=r.bool()
+        break
+      }
+      case 16:{
+        m.databases=r.bool()
         break
       }
       default:
@@ -283,6 +289,10 @@ function NodeUsage$encode(m,w,q){
     RequestTotals$encode(m.reads,w.uint32(26).fork(),q+1).ldelim()
   if(m.disk!==undefined)
     DiskSize$encode(m.disk,w.uint32(34).fork(),q+1).ldelim()
+  if(m.databases!=null&&m.databases.length){
+    for(var i=0;i<m.databases.length;++i)
+      DatabaseLoad$encode(m.databases[i],w.uint32(42).fork(),q+1).ldelim()
+  }
   return w
 }
 function NodeUsage$decode(r,l,e,n){
@@ -299,7 +309,7 @@ function NodeUsage$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={uptimeMs:0,writes:undefined,reads:undefined,disk:undefined}
+  m={uptimeMs:0,writes:undefined,reads:undefined,disk:undefined,databases:[]}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -317,6 +327,68 @@ function NodeUsage$decode(r,l,e,n){
       }
       case 34:{
         m.disk=DiskSize$decode(r,r.uint64(),undefined,n+1)
+        break
+      }
+      case 42:{
+        if(!(m.databases&&m.databases.length))
+          m.databases=[]
+        m.databases.push(DatabaseLoad$decode(r,r.uint64(),undefined,n+1))
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const DatabaseLoadCodec: Codec<messages.DatabaseLoad> = new Codec(DatabaseLoad$encode, DatabaseLoad$decode);
+function DatabaseLoad$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.name)
+    w.uint32(10).string(m.name)
+  if(m.readsPerMinute)
+    w.uint32(16).uint64(m.readsPerMinute)
+  if(m.writesPerMinute)
+    w.uint32(24).uint64(m.writesPerMinute)
+  return w
+}
+function DatabaseLoad$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={name:"",readsPerMinute:0,writesPerMinute:0}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        m.name=r.string()
+        break
+      }
+      case 16:{
+        m.readsPerMinute=r.uint64()
+        break
+      }
+      case 24:{
+        m.writesPerMinute=r.uint64()
         break
       }
       default:
@@ -2097,6 +2169,8 @@ function SlowStatement$encode(m,w,q){
     w.uint32(24).uint64(m.totalMs)
   if(m.slowestMs)
     w.uint32(32).uint64(m.slowestMs)
+  if(m.database)
+    w.uint32(42).string(m.database)
   return w
 }
 function SlowStatement$decode(r,l,e,n){
@@ -2113,7 +2187,7 @@ function SlowStatement$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={text:"",count:0,totalMs:0,slowestMs:0}
+  m={text:"",count:0,totalMs:0,slowestMs:0,database:""}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -2131,6 +2205,10 @@ function SlowStatement$decode(r,l,e,n){
       }
       case 32:{
         m.slowestMs=r.uint64()
+        break
+      }
+      case 42:{
+        m.database=r.string()
         break
       }
       default:
@@ -2265,6 +2343,8 @@ function Activity$encode(m,w,q){
     w.uint32(82).string(m.blockedBy)
   if(m.hidden)
     w.uint32(88).bool(m.hidden)
+  if(m.database)
+    w.uint32(98).string(m.database)
   return w
 }
 function Activity$decode(r,l,e,n){
@@ -2281,7 +2361,7 @@ function Activity$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={id:"",node:0,kind:undefined,state:undefined,ageMs:0,user:undefined,client:undefined,sql:undefined,blocks:0,blockedBy:undefined,hidden:false}
+  m={id:"",node:0,kind:undefined,state:undefined,ageMs:0,user:undefined,client:undefined,sql:undefined,blocks:0,blockedBy:undefined,hidden:false,database:""}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -2327,6 +2407,10 @@ function Activity$decode(r,l,e,n){
       }
       case 88:{
         m.hidden=r.bool()
+        break
+      }
+      case 98:{
+        m.database=r.string()
         break
       }
       default:

@@ -48,6 +48,8 @@ export type LogEntryKind = "command" | "noop" | "configuration" | "unknown";
 export interface StatusRequest {
   /** whether to include the node's request counters and disk space */
   readonly usage?: boolean | undefined;
+  /** with usage: whether to include the load of each database */
+  readonly databases?: boolean | undefined;
 }
 
 export interface StatusResponse {
@@ -104,6 +106,15 @@ export interface NodeUsage {
   readonly reads?: RequestTotals | undefined;
   /** absent if it has not been measured recently */
   readonly disk?: DiskSize | undefined;
+  /** if requested, the databases that have had requests recently */
+  readonly databases: readonly DatabaseLoad[];
+}
+
+/** The requests that a node has completed in the last 30 to 60 seconds. A transaction counts once. */
+export interface DatabaseLoad {
+  readonly name: string;
+  readonly readsPerMinute: number;
+  readonly writesPerMinute: number;
 }
 
 export interface RequestTotals {
@@ -339,6 +350,8 @@ export interface SlowStatement {
   /** total duration of the slow executions */
   readonly totalMs: number;
   readonly slowestMs: number;
+  /** the database of the slowest execution */
+  readonly database: string;
 }
 
 export interface ActivityRequest {}
@@ -371,6 +384,8 @@ export interface Activity {
   readonly blockedBy?: string | undefined;
   /** Whether user, client and sql are omitted, since only administrators can see them for other users. */
   readonly hidden: boolean;
+  /** "*" for the list of databases */
+  readonly database: string;
 }
 
 export interface CancelActivityRequest {

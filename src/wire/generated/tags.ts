@@ -1,9 +1,10 @@
 // Code generated from proto/ by `npm run generate`. DO NOT EDIT.
 
 // The tag of each field: its number × 8 + its wire type.
-export const STATUS_REQUEST = { usage: 8 } as const;
+export const STATUS_REQUEST = { usage: 8, databases: 16 } as const;
 export const STATUS_RESPONSE = { id: 8, role: 16, term: 24, leader: 32, leaderAddress: 42, lastIndex: 48, commitIndex: 56, appliedIndex: 64, lagMs: 72, databaseBytes: 80, clusterId: 90, version: 98, address: 106, members: 114, unavailableReason: 122, pid: 128, configurationIndex: 136, engineVersion: 146, ownEngineVersion: 154, settings: 162, problems: 170, archiveProblem: 178, archive: 186, caller: 194, proceduresVersion: 202, usage: 210, extensions: 218 } as const;
-export const NODE_USAGE = { uptimeMs: 8, writes: 18, reads: 26, disk: 34 } as const;
+export const NODE_USAGE = { uptimeMs: 8, writes: 18, reads: 26, disk: 34, databases: 42 } as const;
+export const DATABASE_LOAD = { name: 10, readsPerMinute: 16, writesPerMinute: 24 } as const;
 export const REQUEST_TOTALS = { succeeded: 8, failed: 16, buckets: 24 } as const;
 export const DISK_SIZE = { freeBytes: 8, totalBytes: 16 } as const;
 export const STATUS_CALLER = { user: 10, role: 18, database: 26 } as const;
@@ -30,9 +31,9 @@ export const RESTORABLE_RANGE = { fromIndex: 8, toIndex: 16, fromMs: 24, toMs: 3
 export const EXPORT_REQUEST = { stale: 8, database: 18, asIs: 24 } as const;
 export const EXPORT_RESPONSE = { index: 8, term: 16, bytes: 24, digest: 34, node: 40, data: 50, problem: 58 } as const;
 export const SLOW_STATEMENTS_RESPONSE = { statements: 10 } as const;
-export const SLOW_STATEMENT = { text: 10, count: 16, totalMs: 24, slowestMs: 32 } as const;
+export const SLOW_STATEMENT = { text: 10, count: 16, totalMs: 24, slowestMs: 32, database: 42 } as const;
 export const ACTIVITY_RESPONSE = { requests: 10, omitted: 16 } as const;
-export const ACTIVITY = { id: 10, node: 16, kind: 24, state: 32, ageMs: 40, user: 50, client: 58, sql: 66, blocks: 72, blockedBy: 82, hidden: 88 } as const;
+export const ACTIVITY = { id: 10, node: 16, kind: 24, state: 32, ageMs: 40, user: 50, client: 58, sql: 66, blocks: 72, blockedBy: 82, hidden: 88, database: 98 } as const;
 export const CANCEL_ACTIVITY_REQUEST = { id: 10 } as const;
 export const CANCEL_ACTIVITY_RESPONSE = { kind: 8, client: 18 } as const;
 export const DIGEST_REQUEST = { deep: 8, open: 16, from: 24 } as const;

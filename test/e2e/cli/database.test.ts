@@ -112,6 +112,26 @@ test("an imported database keeps its rowids, and can return its free pages", asy
   ]);
 });
 
+test("the list has each database's state, size and load, and activity names its database", async () => {
+  await db.databases.create("busy");
+  await db.database("busy").transaction(async (tx) => {
+    await tx.sql`CREATE TABLE t AS SELECT zeroblob(1.2e6)`.run();
+    expect((await run("activity")).out).toMatch(/ busy +CREATE TABLE/);
+  });
+  await db.databases.setLimits("busy", { readOnly: true, maxBytes: 2 ** 22 });
+  expect((await run("database", "list", "--long")).out).toMatch(
+    /\nacme +ok +\d+ KiB +- .*\nbusy +read-only +[12]\.\d MiB +4.0 MiB .*\n$/,
+  );
+  const loads = async () =>
+    (await db.databases.status({ prefix: "b" })).map((one) => [
+      one.readsPerSecond > 0,
+      one.writesPerSecond > 0,
+    ]);
+  expect(await loads()).toEqual([[false, true]]);
+  await db.database("busy").sql`SELECT 1`.get();
+  expect(await loads()).toEqual([[true, true]]);
+});
+
 test("balsa database drop deletes nothing until the user has typed the name", async () => {
   expect(await run("database", "drop", "acme")).toMatchObject({
     code: 2,
@@ -148,7 +168,7 @@ test("balsa migrate --all lists the databases that fail, and resumes", async () 
     out: "t-a: 0001_t: applied\ndatabases: 1 migrated, 1 up to date, 0 failed\n",
     err: "",
   });
-  expect((await run("database", "list", "--prefix", "t-", "--json")).out).toBe(
-    '{"name":"t-a"}\n{"name":"t-b"}\n',
+  expect((await run("database", "list", "--prefix", "t-", "--json")).out).toMatch(
+    /^{"name":"t-a",.*\n{"name":"t-b",.*\n$/,
   );
 });

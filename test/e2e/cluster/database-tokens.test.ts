@@ -30,7 +30,19 @@ import { isSoak } from "../../support/cases.ts";
 
 const OUTSIDE = outsideDatabase("acme");
 /** What a token for acme might try to name. */
-const OTHERS = ["secret", "unknown", "main", undefined, "", "*", "ACME", "acme ", "acme\0"];
+const OTHERS = [
+  "secret",
+  "unknown",
+  "main",
+  undefined,
+  "",
+  "*",
+  "*limits",
+  "*status",
+  "ACME",
+  "acme ",
+  "acme\0",
+];
 const INSERT = encodeBatch([{ sql: "INSERT INTO t VALUES ('intruder')" }]);
 const ENDLESS = "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n FROM c) SELECT max(n) FROM c";
 const NO_SESSION = { session: 0, sequence: 0, acknowledgedThrough: 0 };

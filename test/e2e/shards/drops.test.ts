@@ -110,6 +110,11 @@ test("a database keeps its limits in a move, and is protected while no shard own
   await expect(shards.databases.drop("limited")).rejects.toThrow(/is protected/);
   await expect(shards.database("limited").exec("DELETE FROM t")).rejects.toThrow(/read-only/);
   expect(await shards.databases.limits("limited")).toEqual(limits);
+  expect(await shards.databases.status()).toMatchObject([
+    { name: "kept" },
+    { name: "limited", limits },
+    { name: "main" },
+  ]);
   await shards.databases.setLimits("*", { writeMs: null });
   await shards.databases.setLimits("limited", { protected: null });
   await shards.databases.drop("limited");

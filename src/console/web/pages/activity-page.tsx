@@ -31,7 +31,16 @@ export function ActivityPage() {
                 </Empty>
               ) : (
                 <DataTable
-                  columns={["Request", "State", "Statement", "#Age", "#Node", "Client", "Action"]}
+                  columns={[
+                    "Request",
+                    "State",
+                    "Statement",
+                    "Database",
+                    "#Age",
+                    "#Node",
+                    "Client",
+                    "Action",
+                  ]}
                 >
                   {requests.map((request) => (
                     <RequestRow key={request.id} request={request} reload={activity.reload} />
@@ -73,6 +82,7 @@ function RequestRow({ request, reload }: { request: ConsoleRequest; reload: () =
           <SqlText text={request.sql ?? ""} />
         )}
       </td>
+      <td>{request.database}</td>
       <td class="number">{formatDuration(request.ageMs)}</td>
       <td class="number">{request.node}</td>
       <td>
@@ -101,12 +111,13 @@ function SlowStatements({ slow }: Pick<ConsoleActivity, "slow">) {
           Statements that take 10 ms or more appear here.
         </Empty>
       ) : (
-        <DataTable columns={["Statement", "#Slowest", "#Mean", "#Count", "Nodes"]}>
-          {slow.map(({ text, slowestMs, totalMs, count, nodes }) => (
+        <DataTable columns={["Statement", "Database", "#Slowest", "#Mean", "#Count", "Nodes"]}>
+          {slow.map(({ text, database, slowestMs, totalMs, count, nodes }) => (
             <tr key={text}>
               <td class="wide">
                 <SqlText text={text} />
               </td>
+              <td>{database}</td>
               <td class="number">{formatDuration(slowestMs)}</td>
               <td class="number">{formatDuration(totalMs / count)}</td>
               <td class="number">{formatCount(count)}</td>
