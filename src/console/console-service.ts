@@ -21,7 +21,17 @@ import {
   jsonPiece,
 } from "./console-answer.ts";
 import type { ConsoleCalls, FaultAction, Playground } from "./protocol.ts";
-import { csvOf, isQuery, jobsOf, planOf, rowsOf, runSql, schemaOf, watchSql } from "./sql-calls.ts";
+import {
+  countsOf,
+  csvOf,
+  isQuery,
+  jobsOf,
+  planOf,
+  rowsOf,
+  runSql,
+  schemaOf,
+  watchSql,
+} from "./sql-calls.ts";
 
 /** The failure buttons of `balsa cluster`. */
 export interface PlaygroundControls {
@@ -141,6 +151,9 @@ function commonCalls(
       leader: await admin.transferLeadership(fields({ to: ID }).to),
     }),
     databases: async ({ db }) => ({ names: await db.databases.list({ consistency: "session" }) }),
+    "database-status": async ({ db }) => ({
+      databases: await db.databases.status({ consistency: "session" }),
+    }),
     prepare: async ({ clients, db, fields }) => {
       const { sql } = fields({ sql: v.exactOptional(STRING) });
       return sql !== undefined && isQuery(sql)
@@ -153,6 +166,13 @@ function commonCalls(
     },
     plan: async ({ db, fields }) => ({ steps: await planOf(db, fields({ sql: STRING }).sql) }),
     schema: async ({ db }) => ({ tables: await schemaOf(db) }),
+    counts: async ({ db, fields }) => {
+      const { tables, max } = fields({
+        tables: v.pipe(v.array(STRING), v.maxLength(200)),
+        max: ID,
+      });
+      return { counts: await countsOf(db, tables, max) };
+    },
     rows: ({ db, fields }) => {
       const orderBy = v.exactOptional(v.object({ column: ID, descending: BOOLEAN }));
       return rowsOf(db, fields({ table: STRING, offset: ID, limit: ROWS, orderBy }));

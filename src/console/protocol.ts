@@ -25,6 +25,8 @@ export interface ConsoleCalls {
 
   /** Lists the named databases. It reads from any node. */
   databases: { request: NoFields; response: { names: string[] } };
+  /** Describes the cluster's databases, including main. It reads from any node. */
+  "database-status": { request: NoFields; response: { databases: ConsoleDatabase[] } };
   /** Runs one statement, or a script as one atomic write. Scripts and writes require the `write` role. */
   sql: { request: SqlRequest & { session?: number }; response: SqlResponse };
   /**
@@ -36,6 +38,8 @@ export interface ConsoleCalls {
   plan: { request: { sql: string }; response: { steps: PlanStep[] } };
   /** Lists the tables and views by name. It reads from any node, and therefore works without a leader. */
   schema: { request: NoFields; response: { tables: SchemaTable[] } };
+  /** Counts the rows of up to 200 tables, and stops at `max` for each. A count is null if it fails or time has run out. */
+  counts: { request: { tables: string[]; max: number }; response: { counts: (number | null)[] } };
   /** Returns a page of a table or view as one result, whose `truncated` says that there is a next page. */
   rows: { request: TableRowsRequest; response: SqlResponse };
 
@@ -243,8 +247,20 @@ export interface PlanStep {
   detail: string;
 }
 
+/** See `DatabaseStatus`. */
+export interface ConsoleDatabase {
+  name: string;
+  bytes: number;
+  state: "ok" | "read-only" | "moving" | "out-of-service";
+  limits: { maxBytes?: number; protected?: boolean };
+  readsPerSecond: number;
+  writesPerSecond: number;
+}
+
 export interface SchemaTable {
   name: string;
+  /** Whether it holds the data of a virtual table, or Balsa's blobs, jobs or migration history. */
+  isInternal: boolean;
   kind: "table" | "view";
   /** The CREATE statement. */
   sql: string;

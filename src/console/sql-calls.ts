@@ -10,7 +10,7 @@ import { COUNT, isWithoutJobTables } from "../jobs/job-tables.ts";
 import { controlOf } from "../model/control-statement.ts";
 import { BalsaError, SqlError, toFailure } from "../model/errors.ts";
 import type { StatementResult } from "../model/result.ts";
-import { splitStatements } from "../model/tokenizer.ts";
+import { quoteName, splitStatements } from "../model/tokenizer.ts";
 import type { Value } from "../model/value.ts";
 import { consoleError } from "./console-answer.ts";
 import type {
@@ -192,6 +192,10 @@ const SCHEMA = `SELECT type, name, tbl_name AS owner, sql FROM sqlite_schema
 WHERE sql IS NOT NULL AND name NOT LIKE 'sqlite\\_%' ESCAPE '\\' ORDER BY name COLLATE NOCASE`;
 const COLUMNS =
   'SELECT name, type, "notnull" AS required, pk FROM pragma_table_xinfo(?) WHERE hidden <> 1';
+const SHADOWS = "SELECT name FROM pragma_table_list WHERE type = 'shadow'";
+const OWN_TABLE = /^db_(blob(_chunk|_content|_value)?|job(_schedule)?|migration)$/;
+/** No further table is counted after this long. */
+const COUNTS_MS = 3_000;
 
 export async function schemaOf(given: Database): Promise<SchemaTable[]> {
   const db = given.with({ consistency: "session" });
@@ -199,6 +203,7 @@ export async function schemaOf(given: Database): Promise<SchemaTable[]> {
   const describe = db.prepare<{ name: string; type: string; required: number; pk: number }>(
     COLUMNS,
   );
+  const shadows = new Set((await db.prepare(SHADOWS).raw().all()).flat());
   const tables = new Map<string, SchemaTable>();
   for (const { type: kind, name, sql } of objects) {
     if (kind !== "table" && kind !== "view") continue;
@@ -213,13 +218,35 @@ export async function schemaOf(given: Database): Promise<SchemaTable[]> {
       notNull: required > 0,
       primaryKey: pk > 0,
     }));
-    tables.set(name.toLowerCase(), { name, kind, sql, columns, related: [] });
+    const isInternal = shadows.has(name) || OWN_TABLE.test(name);
+    tables.set(name.toLowerCase(), { name, isInternal, kind, sql, columns, related: [] });
   }
   for (const { type: kind, name, owner, sql } of objects) {
     if (kind === "index" || kind === "trigger")
       tables.get(owner.toLowerCase())?.related.push({ kind, name, sql });
   }
   return [...tables.values()];
+}
+
+export async function countsOf(
+  given: Database,
+  tables: readonly string[],
+  max: number,
+): Promise<(number | null)[]> {
+  const db = given.with({ consistency: "session" });
+  const endMs = performance.now() + COUNTS_MS;
+  const counts: (number | null)[] = tables.map(() => null);
+  for (const [at, table] of tables.entries()) {
+    if (performance.now() > endMs) break;
+    const sql = `SELECT count(*) AS count FROM (SELECT 1 FROM ${quoteName(table)} LIMIT ?)`;
+    // Opening the table shows the error.
+    const row = await db
+      .prepare<{ count: number }>(sql)
+      .get(max)
+      .catch(() => undefined);
+    counts[at] = row?.count ?? null;
+  }
+  return counts;
 }
 
 export function rowsOf(

@@ -7,6 +7,7 @@ import { ClusterHistory } from "./cluster/history.ts";
 import { Notify, Session, useCall } from "./hooks.ts";
 import { ActivityPage } from "./pages/activity-page.tsx";
 import { BackupsPage } from "./pages/backups-page.tsx";
+import { DatabasesPage } from "./pages/databases-page.tsx";
 import { JobsPage } from "./pages/jobs-page.tsx";
 import { SqlPage } from "./sql/sql-page.tsx";
 import { TablesPage } from "./sql/tables-page.tsx";
@@ -16,6 +17,7 @@ import { toggleTheme } from "./ui/theme.ts";
 
 const PAGES = {
   cluster: "Cluster",
+  databases: "Databases",
   sql: "SQL",
   tables: "Tables",
   activity: "Activity",
@@ -53,6 +55,7 @@ export function Shell({ session }: { session: ConsoleSession }) {
             {page === "cluster" && <ClusterPage cluster={cluster} history={history} />}
             {/* It stays mounted, so that looking at another page neither cancels a statement nor loses its result. */}
             <SqlPage isShown={page === "sql"} />
+            {page === "databases" && <DatabasesPage />}
             {page === "tables" && <TablesPage />}
             {page === "activity" && <ActivityPage />}
             {page === "jobs" && <JobsPage />}

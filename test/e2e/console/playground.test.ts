@@ -90,6 +90,10 @@ describe("the console of balsa cluster", { tags: ["chromium-headless-shell"] }, 
     await visit(page, "Tables");
     await shows(page, "invoice", "paid");
     expect(await violations(page)).toEqual([]);
+    await visit(page, "Databases");
+    await page.getByRole("searchbox").fill("ac");
+    await shows(page, "1 database", "acme");
+    expect(await violations(page)).toEqual([]);
     await db.databases.drop("acme");
   });
 
@@ -237,10 +241,13 @@ describe("the console of balsa cluster", { tags: ["chromium-headless-shell"] }, 
     expect(await page.getByRole("alert").textContent()).toContain("CANCELLED");
   });
 
-  test("the schema browser pages and sorts rows", async () => {
-    await db.exec(`CREATE TABLE number AS ${numbers(150)}`);
+  test("the schema browser counts, pages and sorts rows, and folds away internal tables", async () => {
+    await db.exec(`CREATE TABLE number AS ${numbers(150)}; CREATE VIRTUAL TABLE f USING fts5(a)`);
     await visit(page, "Tables");
-    await press(page, "number");
+    await press(page, "number 150");
+    expect(await page.getByText("f_docsize").isVisible()).toBe(false);
+    await page.getByText(/internal tables/).click();
+    await page.getByText("f_docsize").waitFor();
     await shows(page, "number", "Rows 1–100, and more follow");
     await press(page, "Next");
     await shows(page, "number", "Rows 101–150");

@@ -3,12 +3,16 @@
 import { useState } from "preact/hooks";
 import type { SchemaTable, TableRowsRequest } from "../../protocol.ts";
 import { useCall } from "../hooks.ts";
-import { plural } from "../ui/format.ts";
+import { formatCount, plural } from "../ui/format.ts";
 import { Icon } from "../ui/icon.tsx";
 import { Await, Badge, Card, Empty, PageTitle } from "../ui/layout.tsx";
 import { CsvButton } from "./csv-button.tsx";
 import { DatabaseChoice } from "./database-choice.tsx";
 import { Grid, Pager, rangeText, rowsPerPage, usePages } from "./grid.tsx";
+
+/** Counting takes a scan, so it is limited to this many tables, and to this many rows in each. */
+const COUNTED_TABLES_MAX = 200;
+const COUNTED_ROWS_MAX = 1_000_000;
 
 export function TablesPage() {
   const schema = useCall("schema", {});
@@ -25,7 +29,12 @@ export function TablesPage() {
 function Browser({ tables }: { tables: SchemaTable[] }) {
   const [chosen, choose] = useState("");
   const [filter, setFilter] = useState("");
-  const table = tables.find(({ name }) => name === chosen) ?? tables[0];
+  const ordered = [...tables].sort((one, other) => +one.isInternal - +other.isInternal);
+  const counted = ordered
+    .flatMap(({ kind, name }) => (kind === "table" ? name : []))
+    .slice(0, COUNTED_TABLES_MAX);
+  const { data } = useCall("counts", { tables: counted, max: COUNTED_ROWS_MAX });
+  const table = tables.find(({ name }) => name === chosen) ?? ordered[0];
   if (table === undefined) {
     return (
       <div class="card">
@@ -37,6 +46,25 @@ function Browser({ tables }: { tables: SchemaTable[] }) {
     );
   }
   const matches = tables.filter(({ name }) => name.toLowerCase().includes(filter.toLowerCase()));
+  const internal = matches.filter(({ isInternal }) => isInternal);
+  const item = ({ name, kind }: SchemaTable) => {
+    const count = data?.counts[counted.indexOf(name)] ?? null;
+    return (
+      <li key={name}>
+        <button type="button" aria-current={name === table.name} onClick={() => choose(name)}>
+          <Icon name="tables" />
+          {name}
+          {kind === "view" && <Badge tone="neutral">view</Badge>}
+          {count !== null && (
+            <small class="number push" title="Rows">
+              {formatCount(count)}
+              {count === COUNTED_ROWS_MAX && "+"}
+            </small>
+          )}
+        </button>
+      </li>
+    );
+  };
   return (
     <div class="browser">
       <nav class="card table-list" aria-label="Tables and views">
@@ -47,17 +75,13 @@ function Browser({ tables }: { tables: SchemaTable[] }) {
           aria-label="Filter by name"
           onInput={(event) => setFilter(event.currentTarget.value)}
         />
-        <ul>
-          {matches.map(({ name, kind }) => (
-            <li key={name}>
-              <button type="button" aria-current={name === table.name} onClick={() => choose(name)}>
-                <Icon name="tables" />
-                {name}
-                {kind === "view" && <Badge tone="neutral">view</Badge>}
-              </button>
-            </li>
-          ))}
-        </ul>
+        <ul>{matches.filter(({ isInternal }) => !isInternal).map(item)}</ul>
+        {internal.length > 0 && (
+          <details open={filter !== "" || table.isInternal}>
+            <summary class="muted">{plural(internal.length, "internal table")}</summary>
+            <ul>{internal.map(item)}</ul>
+          </details>
+        )}
         {matches.length === 0 && <p class="muted padded">No name matches.</p>}
       </nav>
       <div class="stack">

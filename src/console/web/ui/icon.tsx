@@ -4,6 +4,7 @@ const RING = "M12 3a9 9 0 1 0 0 18 9 9 0 0 0 0-18";
 
 const PATHS = {
   cluster: "M9 3h6v6H9zM2 15h6v6H2zM16 15h6v6h-6zM10 9l-4 6M14 9l4 6M8 18h8",
+  databases: "M4 6c0-4 16-4 16 0s-16 4-16 0v12c0 4 16 4 16 0V6M4 12c0 4 16 4 16 0",
   sql: "M4 6l6 6-6 6M13 18h7",
   tables: "M3 4h18v16H3zM3 10h18M9 10v10",
   activity: "M2 12h5l3-8 4 16 3-8h5",
