@@ -1,8 +1,11 @@
 /** Creates, lists and drops the named databases of a cluster. */
 
 import { traceCallers } from "../model/caller-stack.ts";
-import type { DatabaseLimits, DatabaseLimitsChange } from "../model/database-limits.ts";
-import { type DatabaseStatus } from "../model/database-limits.ts";
+import type {
+  DatabaseLimits,
+  DatabaseLimitsChange,
+  DatabaseStatus,
+} from "../model/database-limits.ts";
 import {
   CATALOG,
   CATALOG_LIMITS,

@@ -31,8 +31,10 @@ export class DatabaseLoads {
     const minutes = (WINDOW_MS + nowMs - this.#startMs) / 60_000;
     return [...new Set([...this.#previous.keys(), ...this.#current.keys()])].map((name) => {
       const rate = (kind: "reads" | "writes") =>
-        Math.round(((this.#previous.get(name)?.[kind] ?? 0) + (this.#current.get(name)?.[kind] ?? 0)) /
-        minutes);
+        Math.round(
+          ((this.#previous.get(name)?.[kind] ?? 0) + (this.#current.get(name)?.[kind] ?? 0)) /
+            minutes,
+        );
       return { name, readsPerMinute: rate("reads"), writesPerMinute: rate("writes") };
     });
   }

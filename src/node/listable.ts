@@ -1,7 +1,7 @@
 /** The interface through which `activity.ts` inspects reads, writes and transactions. */
 
 import type { ActiveRequest } from "../ports/activity.ts";
-import { type WriteOptions } from "../wire/generated/messages.ts";
+import type { WriteOptions } from "../wire/generated/messages.ts";
 
 export interface Listable {
   /** Describes the request. This is called on demand, not for every request. */

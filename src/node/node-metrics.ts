@@ -6,7 +6,7 @@ import type { Consistency } from "../model/statement.ts";
 import type { EncodedSql } from "../ports/activity.ts";
 import type { Environment } from "../ports/environment.ts";
 import { EventCounter, Histogram } from "../std/metrics.ts";
-import { type QueryRequest } from "../wire/generated/messages.ts";
+import type { QueryRequest } from "../wire/generated/messages.ts";
 import type { AdmissionControl } from "./admission.ts";
 import { DatabaseLoads } from "./database-loads.ts";
 import { CachedClock } from "./time/cached-clock.ts";
@@ -87,7 +87,11 @@ export class NodeMetrics {
     if (durationMs >= SLOW_MS) this.#slow("batch", batch, durationMs, why, database);
   }
 
-  read(startedAtMs: number, why: Failure | null, query: QueryRequest): void {
+  read(
+    startedAtMs: number,
+    why: Failure | null,
+    query: Pick<QueryRequest, "consistency" | "statement" | "database">,
+  ): void {
     const { consistency, statement, database = MAIN } = query;
     const durationMs = this.nowMs() - startedAtMs;
     this.durations[consistency].observe(durationMs);

@@ -283,7 +283,8 @@ describe("faults", () => {
     },
   );
 
-  test.each([1, 2])("a read of a file with a damaged page %i leaves no connection open", (page) => {
+  // Page 2 is the pointer map of auto_vacuum, which reads do not use.
+  test.each([1, 3])("a read of a file with a damaged page %i leaves no connection open", (page) => {
     const leader = leaderWith("a");
     leader.core.close();
     const file = filesOf(leader.path).get("a") as string;

@@ -85,8 +85,11 @@ test("requests are counted by kind and code, and timed by consistency level", as
   const { requests } = sources;
   const startedAtMs = requests.nowMs();
   clock.advance(3);
-  requests.wrote(startedAtMs, null);
-  requests.read(startedAtMs, failure("OVERLOADED", "x"), "stale", new Uint8Array(0));
+  requests.wrote(startedAtMs, null, "main");
+  requests.read(startedAtMs, failure("OVERLOADED", "x"), {
+    consistency: "stale",
+    statement: new Uint8Array(0),
+  });
   expect(await valuesOf(sources, "balsa_requests_total")).toEqual({
     "kind=write code=OK": 1,
     "kind=read code=OK": 0,

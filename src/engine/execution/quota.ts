@@ -109,7 +109,7 @@ export class Quota {
       this.#limits.maxBytes === undefined
         ? "by default, its tokens may fill a quarter of the available disk space: "
         : "";
-    const advice = `${origin}DELETE rows or DROP tables, or ask an administrator to run balsa database limit NAME --max-bytes SIZE`;
+    const advice = `${origin}DELETE or DROP data, or ask an administrator to run balsa database limit NAME --max-bytes SIZE`;
     return limitExceeded("maxBytes", this.#maxBytes, "with this write, the database", advice);
   }
 

@@ -27,7 +27,6 @@ import {
   type ServedRow,
 } from "../state-machine/catalog.ts";
 
-
 import { CommitWatch } from "./commit-watch.ts";
 import {
   openForReading,

@@ -7,12 +7,7 @@
 
 import { existsSync, mkdirSync } from "node:fs";
 import { dirname } from "node:path";
-import {
-  
-  databaseOfUser,
-  outsideDatabase,
-  writeTimeout,
-} from "../../model/database-tokens.ts";
+import { databaseOfUser, outsideDatabase, writeTimeout } from "../../model/database-tokens.ts";
 import {
   CATALOG,
   databaseNameOf,

@@ -97,6 +97,12 @@ test("balsa database limit changes only the given limits, which the next reset r
   );
   expect((await run("database", "drop", "acme", "--yes")).err).toContain("--protected off");
   await expect(db.databases.limits("beta")).rejects.toMatchObject({ code: "NO_SUCH_DATABASE" });
+  await run("database", "limit", "acme", "--write-ms", "50");
+  const endless =
+    "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n FROM c) SELECT max(n) FROM c";
+  await expect(db.database("acme").exec(`CREATE TABLE t AS ${endless}`)).rejects.toMatchObject({
+    facts: { limit: "writeMs", value: "50" },
+  });
   await cluster.reset();
   expect(await db.databases.limits("*")).toEqual({});
 });

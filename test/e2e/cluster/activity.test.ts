@@ -98,7 +98,7 @@ test("a transaction that blocks writes is listed, and can be cancelled without f
 
   const { code, out } = await balsa("activity", ...flags);
   expect(code).toBe(0);
-  const row = `${id} +transaction +idle +[\\d.]+ s +ana +${client} +1 write +INSERT INTO t VALUES`;
+  const row = `${id} +transaction +idle +[\\d.]+ s +ana +${client} +1 write +main +INSERT INTO t VALUES`;
   expect(out).toMatch(new RegExp(row));
   const json = (await balsa("activity", "--json", ...flags)).out;
   expect(JSON.parse(json)).toMatchObject([{ id, user: "ana" }, { blockedBy: id }]);
