@@ -100,6 +100,10 @@ test("a deletion cannot store data through a trigger or its result, but can upda
   expect(run("DELETE FROM t")).toBe("maxBytes");
   expect(run("DELETE FROM big RETURNING zeroblob(2e6)")).toBe("maxBytes");
   expect(run("INSERT INTO f VALUES ('y')")).toBe("maxBytes");
+  const withQuery = [{ sql: "DELETE FROM big" }, { sql: "SELECT zeroblob(2e6)" }];
+  expect(resultOf(leader.execute(encodeBatch(withQuery, undefined, "continue"), TOKEN))).toBe(
+    "maxBytes",
+  );
   expect(run("DELETE FROM f")).toBe("ok");
 });
 

@@ -29,7 +29,7 @@ test("executions of one statement with different values are counted together", (
   slow.add(batch(30, "DELETE FROM t", "DROP TABLE t"), 0);
   const bytes = encodeStatement({ sql: "SELECT 1" });
   slow.add({ kind: "statement", bytes, durationMs: 10, database: "main" }, 0);
-  slow.add({ kind: "statement", bytes: Uint8Array.of(255), durationMs: 99 }, 0);
+  slow.add({ kind: "statement", bytes: Uint8Array.of(255), durationMs: 99, database: "main" }, 0);
   expect(slow.list()).toEqual([
     { text: "INSERT INTO t VALUES (?)", count: 2, totalMs: 60, slowestMs: 40, database: "d40.4" },
     { text: "DELETE FROM t; and 1 more", count: 1, totalMs: 30, slowestMs: 30, database: "d30" },

@@ -104,6 +104,13 @@ export class Quota {
     this.#resultBytes += stored;
   }
 
+  /** Like `check`, for the result of a whole transaction, which can include the rows of its queries. */
+  checkResult(bytes: number): void {
+    if (bytes <= SMALL_RESULT_BYTES) return;
+    this.begin();
+    this.check(true, bytes);
+  }
+
   #tooLarge(): BalsaError {
     const origin =
       this.#limits.maxBytes === undefined

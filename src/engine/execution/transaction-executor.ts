@@ -316,7 +316,7 @@ export class TransactionExecutor {
   ): StepOutcome {
     const { steps } = this.#current();
     this.#context = null;
-    const ending = this.#finish();
+    const ending = this.#finish(result.length);
     if (ending.kind !== "done") return { kind: ending.kind, failure: ending.failure };
     if (!ending.wrote) return { kind: "answer", result, index: 0 };
     const { digest } = ending;
@@ -488,7 +488,7 @@ export class TransactionExecutor {
       }
     }
     if (open.wrote && open.inspected) return this.#abandon(readsNodeState());
-    const ending = this.#finish();
+    const ending = this.#finish(bytes);
     if (ending.kind !== "done") return { ...ending, failure: causeOf(ending.failure, failed) };
     const result = Buffer.concat(parts);
     return { ...ending, digest: crc32(result), result, failed };
@@ -590,13 +590,14 @@ export class TransactionExecutor {
   }
 
   /** Ends the transaction, keeping either all or none of its changes in SQLite's open transaction. */
-  #finish(): Done | Failed | Broken {
+  #finish(resultBytes = 0): Done | Failed | Broken {
     const open = this.#current();
     try {
       if (open.levels.length > 1) {
         throw new BalsaError("INVALID_ARGUMENT", "a nested transaction is still open");
       }
       if (open.wrote) this.#requests.checkKeys();
+      if (open.wrote) this.#requests.quota.checkResult(resultBytes);
     } catch (error) {
       return this.#abandon(error);
     }
