@@ -276,7 +276,7 @@ async function catalogOf(client: Client, options: ResolvedCallOptions): Promise<
   return rows.map(({ name }) => name);
 }
 
-/** Runs a query that a cluster answers from its catalog, with one row of JSON. @internal */
+/** Runs a query that a cluster answers from its catalog, with one row of JSON. */
 export async function readCatalog<T>(
   client: Client,
   database: string,

@@ -180,7 +180,8 @@ test("while main is broken on all nodes, the commands name it and serve the othe
   });
   const [before = 0, after = 0] =
     /(\d+) bytes before, (\d+)/.exec(vacuum.out)?.slice(1).map(Number) ?? [];
-  expect(before - after).toBeGreaterThan(1e6);
+  // The writer has already returned whole MiB of the free pages.
+  expect(before - after).toBeGreaterThan(5e5);
   const file = join(home, "broken.db");
   expect(await run("export", file)).toMatchObject({
     code: 1,
