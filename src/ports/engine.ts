@@ -266,7 +266,7 @@ export interface Readers {
   /** Decodes the chunk that was sent in response to a step. */
   readStep?(bytes: Uint8Array): StepAnswer;
   queries?(): UnfinishedQuery[];
-  /** Starts another reader if that would shorten the wait. Returns whether a reader is starting. */
+  /** Starts another reader if that would shorten the wait. Returns whether a reader is starting or warming up. */
   grow?(): boolean;
   /** Returns the total size of the database files and their WALs in bytes. */
   databaseBytes(): number;

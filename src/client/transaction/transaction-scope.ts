@@ -78,8 +78,10 @@ export function refuseInside(client: object, what: string, options: InnerCall): 
   if (database === null) return;
   const message =
     database === databaseNameOf(options)
-      ? `${what} inside db.transaction would cause a deadlock, because it waits for the transaction to end: use the tx passed to the function`
-      : `${what} inside another database's db.transaction could cause a deadlock, and would not be rolled back with it: do it before or after the transaction`;
+      ? `${what} inside db.transaction would cause a deadlock, because it waits for the transaction to end: ` +
+        "use the tx passed to the function"
+      : `${what} inside another database's db.transaction could cause a deadlock, and would not be rolled back with it: ` +
+        "do it before or after the transaction";
   throw new BalsaError("NESTED_CALL", message);
 }
 

@@ -51,7 +51,7 @@ export type StepOutcome =
   | Exclude<ExecuteOutcome, { kind: "proposal" | "needsOwnTransaction" }>
   | Committed;
 
-/** Where there are writes that SQLite has not committed. If they are in this database, their COMMIT reruns the open transaction. */
+/** Where there are writes that SQLite has not committed. In this database, their COMMIT reruns the open transaction. */
 export type UncommittedWrites = "none" | "elsewhere" | "here";
 
 type RunOutcome = Extract<ExecuteOutcome, { kind: "answer" | "failure" | "broken" }>;

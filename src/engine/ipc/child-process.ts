@@ -97,7 +97,7 @@ export class EngineProcess {
     setImmediate(() => this.#flush());
   }
 
-  /** Makes the process flush its buffered responses and send a POKED frame, even during a query. With an id, it interrupts that job. */
+  /** Makes the process flush its buffered responses and send a POKED frame, even during a query. It interrupts `job` first. */
   poke(job = 0): void {
     if (this.#ended || this.#watchdog === null || this.#watchdog.writableLength > 0) return;
     this.#watchdog.write(new Uint8Array(Float64Array.of(job).buffer));

@@ -106,7 +106,7 @@ export interface ReaderEngine {
   hold(): void;
   /** Releases the held snapshot. This is idempotent. */
   release(): void;
-  /** Closes the files that have been deleted, which returns their disk space, and those that are idle. It is called once a second. */
+  /** Closes the files that have been deleted, which returns their disk space, and idle ones. Call it once a second. */
   closeDropped?(): void;
   close(): void;
 }

@@ -17,16 +17,13 @@ import { decodeStatement } from "../../wire/statement-codec.ts";
 import { faultOf, isDamage } from "../engine-fault.ts";
 import { fileLimits } from "../hooks/file-limits.ts";
 import type { ReaderEngine } from "../ipc/process-engines.ts";
-
 import { CACHE_KIB, OpenFiles, type OpenLimit } from "../open-files.ts";
-
 import {
   type Catalog,
   catalogPath,
   databasePath,
   type ServedRow,
 } from "../state-machine/catalog.ts";
-
 import { CommitWatch } from "./commit-watch.ts";
 import {
   openForReading,
@@ -45,6 +42,9 @@ interface Use {
   /** The catalog's index just before the database was read. The file has all entries up to it, and may have later ones. */
   readonly listedIndex: number;
 }
+
+/** Maximum number of idle databases to close at a time, because queries wait for that. */
+const CLOSES_MAX = 32;
 
 export class DatabaseReaders implements ReaderEngine {
   readonly #options: DatabaseReadersOptions;
@@ -251,8 +251,9 @@ export class DatabaseReaders implements ReaderEngine {
     if (this.#isHeld) return;
     this.#use = null;
     this.#files.tick();
+    let closes = 0;
     for (const [name, { row }] of this.#open) {
-      const isSurplus = name !== MAIN && this.#files.isSurplus(row.id);
+      const isSurplus = name !== MAIN && this.#files.isSurplus(row.id) && closes++ < CLOSES_MAX;
       if (isSurplus || !existsSync(databasePath(this.#options.path, row.id))) this.#close(name);
     }
   }

@@ -18,6 +18,7 @@ import {
   TO_READER,
 } from "../ipc/pipe-messages.ts";
 import type { PooledQuery } from "./pooled-query.ts";
+import { WarmUp } from "./warm-up.ts";
 
 /** Maximum number of queries in flight. This is enough to ensure that the process never has to wait for the node. */
 const IN_FLIGHT_MAX = 64;
@@ -55,6 +56,7 @@ export interface ReaderEvents {
 }
 
 export class ReaderClient {
+  readonly warmUp = new WarmUp();
   readonly #supply: ChildSupply;
   readonly #events: ReaderEvents;
   #child: EngineProcess | null = null;
@@ -233,11 +235,11 @@ export class ReaderClient {
     this.#child?.kill(why);
   }
 
-  /** Stops the process, killing it if it is executing a query. */
   closeDropped(): void {
     if (this.isReady) this.#child?.send(TO_READER.closeDropped, 0);
   }
 
+  /** Stops the process, killing it if it is executing a query. */
   close(): void {
     if (this.#sent.length > 0) return this.kill("closed while a query was running");
     this.#isClosing = true;
@@ -287,6 +289,7 @@ export class ReaderClient {
       case FROM_READER.chunk:
         return this.#receiveChunk(id, payload, nowMs);
       case FROM_READER.last:
+        this.warmUp.answered(this.running?.database ?? MAIN, this.isOccupied, nowMs);
         this.#end(id, nowMs)?.deliver(payload, true, this.#appliedIndex);
         return this.#events.progressed();
       case FROM_READER.failed:

@@ -171,7 +171,8 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
   grow(): boolean {
     if (this.#state !== "open" || this.#failedStarts > 0) return false;
     const readers = [...this.#readers];
-    if (readers.some((reader) => !reader.isReady)) return true;
+    const nowMs = performance.now();
+    if (readers.some(({ isReady, warmUp }) => !isReady || warmUp.isInProgress(nowMs))) return true;
     if (readers.length >= this.#readersMax) return false;
     // Having more readers than CPUs does not make short queries faster.
     const isUseful =

@@ -91,7 +91,7 @@ const WALS_BYTES = 1024 ** 3;
 export class NamedDatabases {
   readonly quarantines: Quarantines;
   mainId: number;
-  /** The connections with an interactive transaction, by database name. They are not evicted, and closing one ends its transaction. */
+  /** The connections with an interactive transaction, by name. They are not evicted, and closing one ends its transaction. */
   readonly held = new Map<string, ReplicatedDatabase>();
   readonly #parts: NamedDatabasesParts;
   /** Keyed by id, and ordered by last use. */

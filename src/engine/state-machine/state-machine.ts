@@ -279,13 +279,13 @@ export class StateMachine {
     const isOut = this.#named.quarantines.has(database.id ?? 0);
     if (isOut || this.#ownership.isFrozen(databaseNameOf(job), job.timeMs))
       return NO_TRANSACTION.failure;
-    const limitMs = this.#writeMsOf(job, database);
+    const limitMs = this.#writeMsOf(job);
     return job.action.kind === "run" && (database.runMs ?? 0) >= limitMs
       ? { ...writeTimeout(limitMs), code: "TRANSACTION_TIMEOUT" }
       : null;
   }
 
-  #writeMsOf(job: ExecuteJob, _database: ReplicatedDatabase): number {
+  #writeMsOf(job: ExecuteJob): number {
     return this.#ownership.limitsOf(job).writeMs ?? Number.POSITIVE_INFINITY;
   }
 
@@ -319,7 +319,7 @@ export class StateMachine {
     const { length: proposed } = database.proposals;
     const { runMs = 0, isHeld: wasHeld } = database;
     const { handle } = database.connection.functions.hooks;
-    watch?.start(job.id, handle, this.#writeMsOf(job, database), runMs);
+    watch?.start(job.id, handle, this.#writeMsOf(job), runMs);
     let outcome: ExecuteOutcome;
     try {
       database.connection.requests.quota.set(this.#ownership.limitsOf(job), job.user);

@@ -191,7 +191,7 @@ class WriterLoop {
   #uncommittedMs = 0;
   /** The log time at which the last job ended. Jobs that were sent before then had to wait in the pipe. */
   #busyUntilMs = 0;
-  /** The execution time since the last COMMIT by database. It is infinite once a write must run again, so that none overtakes it. */
+  /** That time by database. It is infinite once a write must run again, so that none overtakes it. */
   readonly #turnMs = new Map<string, number>();
   #reportsTables = false;
   /** The health that was last sent to the node. Null until the node has passed on the quarantines of earlier writers. */

@@ -215,7 +215,7 @@ export class LeaderTransaction implements HoldingTransaction, RunningTransaction
     admission.leaveWrite(request.bytes, this.call.user);
     if (!this.#steps.delete(request)) return;
     if (action.kind === "run")
-      metrics.stepped(request.startedAtMs, error, databaseNameOf(this.call), action.batch);
+      metrics.stepped(request.startedAtMs, error, this.database, action.batch);
     if (isFinalStep(request)) this.#close(error);
     else if (this.#steps.size === 0) this.#startIdleTimer();
   }
@@ -248,7 +248,7 @@ export class LeaderTransaction implements HoldingTransaction, RunningTransaction
 
   #close(error: Failure | null): void {
     if (this.#state !== "ended")
-      this.#parts.metrics.transactionEnded(this.#startedAtMs, error, databaseNameOf(this.call));
+      this.#parts.metrics.transactionEnded(this.#startedAtMs, error, this.database);
     this.#state = "ended";
     this.#idleTimer?.cancel();
     this.#totalTimer?.cancel();

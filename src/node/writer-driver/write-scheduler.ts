@@ -182,7 +182,7 @@ export class WriteScheduler {
     [this.#blocked, this.#paused] = [[], []];
   }
 
-  /** Fails the requests whose deadline has passed, and resumes the databases that have yielded. @returns whether any request waits */
+  /** Fails expired requests, and resumes the databases that have yielded. @returns whether any request waits */
   sweep(nowMs: number, explain: (request: WriteRequest) => Failure): boolean {
     let isWaiting = false;
     for (const [name, queue] of this.#queues) {

@@ -68,7 +68,7 @@ const WRITES: readonly Mutant[] = [
   {
     guards: ["P9"],
     effect: "a write runs on after its deadline",
-    function: "WriterLeader.#checkDeadlines",
+    function: "WriterLeader.#checkRunning",
     change: { begin: "return;" },
     killedBy: ["node/writer-driver"],
   },
@@ -147,8 +147,8 @@ const TRANSACTIONS: readonly Mutant[] = [
   {
     guards: ["P11"],
     effect: "a transaction starts before earlier writes are committed",
-    function: "ExclusiveWriter.next",
-    change: { begin: "isClean = true;" },
+    function: "WriteScheduler.#isBlocked",
+    change: { begin: "return false;" },
     killedBy: ["node/transaction"],
   },
   {
