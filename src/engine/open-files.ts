@@ -9,8 +9,14 @@ export interface OpenLimit {
   readonly count: number;
   /** The estimated memory of all open databases. */
   readonly bytes: number;
+  /**
+   * The writer closes a connection that has spent this long compiling.
+   * That bounds the memory of its statements, and the time that they take on a node which has not cached them.
+   */
+  readonly compileMs?: number;
 }
 
+const COMPILE_MS_MAX = 200;
 const KIB = 1_024;
 const MIB = 1_024 * KIB;
 /** The maximum page cache of a named database. It is small, because many are open. */
@@ -44,7 +50,7 @@ export function openLimits(): Record<Role, OpenLimit> {
   const hostBytes = Math.min(HOST_BYTES_MAX, Math.max(HOST_BYTES_MIN, hostMemoryBytes()));
   const count = Math.floor(openFilesLimit() / DESCRIPTORS);
   return {
-    writer: { count, bytes: SHARE.writer * hostBytes },
+    writer: { count, bytes: SHARE.writer * hostBytes, compileMs: COMPILE_MS_MAX },
     reader: { count, bytes: SHARE.reader * hostBytes },
   };
 }

@@ -24,6 +24,9 @@ export type StepAction =
   | { readonly kind: "run"; readonly batch: Uint8Array }
   | { readonly kind: "savepoint" | "release" | "rollbackTo" | "commit" | "rollback" };
 
+/** How long the writes of one database may run between two COMMITs, before the other databases get their turn. */
+export const TURN_MS = 150;
+
 const STEPS = new Set(["run", "savepoint", "release", "rollbackTo", "commit", "rollback"]);
 
 export function isStep(action: WriteAction): action is StepAction {

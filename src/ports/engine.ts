@@ -41,7 +41,9 @@ export type ExecuteOutcome =
   /** The batch was not executed, and must be resent between transactions with `foreignKeys: false`. */
   | { readonly kind: "needsOwnTransaction" }
   /** The request was not executed, and must be resent once the earlier writes have been committed. */
-  | { readonly kind: "needsCommit" };
+  | { readonly kind: "needsCommit" }
+  /** Like `needsCommit`, because the database has used up its turn. */
+  | { readonly kind: "turnOver" };
 
 /** State of the database file when a writer opens it. */
 export interface EngineState {
@@ -175,7 +177,7 @@ export interface WriterEvents {
 export interface Writer {
   /** A lower bound on the CPU time, in milliseconds, that the writer has spent on the job that it is executing. */
   readonly busyMs: number;
-  /** The time limit of that job in its database, and what its transaction has used before it. It is known only for slow jobs. */
+  /** The time limit of that job in its database, and what it and its transaction have used. It is known only for slow jobs. */
   readonly timeLimit?: { readonly limitMs: number; readonly usedMs: number } | undefined;
   /** Tries to stop a job if it is running. Its outcome is then `interrupted`. */
   interrupt?(id: number): void;

@@ -54,7 +54,7 @@ describe("a statement that ends the outer transaction", () => {
   ];
 
   test.each(CASES)(
-    "after %s, the writer is replaced and its lost writes are replayed from the log",
+    "after %s, the writer repeats the earlier writes that SQLite has rolled back",
     (_n, schema, bad) => {
       const leader = leaderWith(schema);
       leader.commit();
@@ -62,12 +62,9 @@ describe("a statement that ends the outer transaction", () => {
       leader.run("INSERT INTO neighbour VALUES (7)");
       const outcome = leader.batch([bad]);
       expect(outcome).toMatchObject({ kind: "broken", failure: { outcome: "not-applied" } });
-      // Otherwise later writes would be committed without replication.
-      expect(() => leader.run("INSERT INTO neighbour VALUES (8)")).toThrow(/transaction was lost/);
-      expect(() => leader.commit()).toThrow(/transaction was lost/);
+      leader.run("INSERT INTO neighbour VALUES (8)");
       expect(leader.core.health.quarantined).toEqual([]);
-      leader.reopen();
-      expect(leader.all("SELECT * FROM neighbour")).toStrictEqual([{ a: 7 }]);
+      expect(leader.all("SELECT * FROM neighbour")).toStrictEqual([{ a: 7 }, { a: 8 }]);
       expectSameEverywhere(leader);
     },
   );

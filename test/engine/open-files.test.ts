@@ -24,6 +24,18 @@ test.for([
   expect(files.filter((file) => existsSync(`${file}-wal`))).toHaveLength(open ?? 0);
 });
 
+test("a connection that has compiled for too long is closed at its next commit, but not during a transaction", () => {
+  const leader = new TestLeader({ openLimit: { compileMs: 0 } });
+  change(leader, "create", "a");
+  leader.transact("begin", on("a"));
+  leader.step("CREATE TABLE t (a)");
+  leader.commit();
+  expect(leader.transact("commit").kind).toBe("proposal");
+  leader.commit();
+  expect(existsSync(`${filesOf(leader.path).get("a")}-wal`)).toBe(false);
+  expect(leader.run("INSERT INTO t VALUES (1)", [], on("a")).changes).toBe(1);
+});
+
 test("an unused database is closed after a minute, but only while many are open", () => {
   const files = new OpenFiles("reader", { count: 1_000 });
   const empty = { size: () => ({ fileBytes: 0, statements: 0 }) };

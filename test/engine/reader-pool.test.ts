@@ -41,7 +41,9 @@ class FakeChild {
   }
 
   report(mib: number): void {
-    this.receive(POKED, mib * 1024);
+    // Its open databases take another 500 MiB.
+    const usage = new Uint8Array(Float64Array.of(0, 500 * MIB).buffer);
+    this.events.frame(POKED, (mib + 500) * 1024, usage);
   }
 }
 
@@ -173,6 +175,32 @@ test("a user who occupies every reader is preempted by another user's read, but 
   third?.receive(FROM_READER.ready, 0);
   third?.receive(FROM_READER.chunk, third.queries[0] ?? 0);
   expect(other.sink.chunks).toBe(1);
+});
+
+test("a tenant's endless reads leave one reader to the others, and never end their paused stream", () => {
+  const { children, ask, stream } = pool(3);
+  const startReaders = () => {
+    vi.advanceTimersByTime(100);
+    children.at(-1)?.receive(FROM_READER.ready, 0);
+    vi.advanceTimersByTime(20);
+  };
+  for (let count = 0; count < 10; count += 1) {
+    ask(1, "database:greedy");
+    startReaders();
+  }
+  expect(children.length).toBe(2);
+  const short = ask();
+  startReaders();
+  children[2]?.receive(FROM_READER.last, 1);
+  const paused = stream(children[2]);
+  vi.advanceTimersByTime(5_000);
+  ask(1, "third");
+  vi.advanceTimersByTime(2_000);
+  expect([short.sink.isDone, paused.sink.failure, children[1]?.isKilled]).toEqual([
+    true,
+    null,
+    true,
+  ]);
 });
 
 /** Starts two long reads on two readers, which use 150 and 60 MiB. */

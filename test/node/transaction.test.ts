@@ -351,12 +351,14 @@ describe("an interactive transaction", () => {
     log.terms.push(2);
     driver.applicable(2);
     expect(driver.readable).toBe(2);
+    clock.advance(20);
+    expect(engine.writer.commits).toEqual([{ index: 2, term: 2 }]);
     step(running, "commit");
     answer({ kind: "proposal", payload: NOTHING, result: NOTHING });
     expect(driver.readable).toBe(1);
     driver.applicable(3);
     clock.advance(100);
-    expect(engine.writer.commits).toEqual([{ index: 3, term: 2 }]);
+    expect(engine.writer.commits.at(-1)).toEqual({ index: 3, term: 2 });
   });
 
   it("a read waits for the writes that precede an open transaction", () => {
@@ -654,9 +656,14 @@ describe("an interactive transaction", () => {
         ({ action, writeOptions }) => `${action.kind} ${writeOptions?.database}`,
       );
 
-    function write(database: string, batch: Uint8Array = NOTHING, timeoutMs = 0): Failure[] {
+    function write(
+      database: string,
+      batch: Uint8Array = NOTHING,
+      timeoutMs = 0,
+      user = "",
+    ): Failure[] {
       const failures: Failure[] = [];
-      const call = { session: 0, sequence: 0, acknowledgedThrough: 0, timeoutMs, user: "" };
+      const call = { session: 0, sequence: 0, acknowledgedThrough: 0, timeoutMs, user };
       writes.execute(
         { ...call, ...on(database), action: { kind: "batch", batch } },
         { done() {}, failed: (why) => failures.push(why) },
@@ -696,21 +703,52 @@ describe("an interactive transaction", () => {
       expect(sent()).toEqual(["begin a", "batch *", "commit a", "batch *"]);
     });
 
-    it.for([true, false])(
-      "after a slow write, a database yields only if another is active: %s",
-      (isShared) => {
-        write("a");
+    it.for([
+      ["database:a", 0, 0],
+      ["database:a", 2, 200],
+      ["database:a", 20, 400],
+      ["operator", 20, 100],
+    ] as const)(
+      "after a slow write by %s, with %i writes elsewhere, the database yields for %i ms",
+      ([user, others, yieldMs]) => {
+        write("a", NOTHING, 0, user);
         clock.advance(400);
-        if (isShared) write("b");
-        write("a");
-        answer();
-        if (isShared) answer();
-        clock.advance(200);
-        expect(sent()).toEqual(["batch a", isShared ? "batch b" : "batch a"]);
-        clock.advance(300);
-        expect(sent().at(-1)).toBe("batch a");
+        write("a", NOTHING, 0, user);
+        if (others > 0) write("b");
+        let waitedMs = -50;
+        for (let count = 0; count < 20 && sent().lastIndexOf("batch a") === 0; count += 1) {
+          if (count > 0) clock.advance(50);
+          if (count > 0 && count <= others) write("b");
+          while (answered < sent().length) answer();
+          waitedMs += 50;
+        }
+        expect(waitedMs).toBe(yieldMs);
       },
     );
+
+    it("a token that makes the leader replace its writer may not write for longer each time, unlike its operator", () => {
+      for (const suspendedMs of [2_000, 4_000]) {
+        expect(write("a", NOTHING, 300, "database:a")).toEqual([]);
+        clock.advance(350);
+        engine.writer.ready(1);
+        clock.advance(suspendedMs - 200);
+        const failures = [write("a", NOTHING, 0, "database:a"), write("a")];
+        clock.advance(50);
+        engine.writer.answer(ANSWER);
+        clock.advance(150);
+        expect(failures).toMatchObject([[{ facts: { limit: "writerRestarts" } }], []]);
+      }
+    });
+
+    it("the replay of a transaction that was lost with the writer overtakes other sessions", () => {
+      begin(on("a"));
+      answer();
+      write("a");
+      engine.writer.events.exited("killed");
+      begin({ ...on("a"), isReplay: true });
+      engine.writer.ready(1);
+      expect(sent()).toEqual(["begin a"]);
+    });
 
     it.for([true, false])(
       "a write that times out ends other transactions only if it ignores the interrupt: %s",

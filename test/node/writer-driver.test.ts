@@ -355,7 +355,7 @@ describe("the writer driver", () => {
   it.each([
     ["has missed its deadline", 300, undefined],
     ["delays the commit of an earlier write", 30_000, undefined],
-    ["has exceeded its database's time limit", 30_000, { limitMs: 1_000, usedMs: 0 }],
+    ["has exceeded its database's time limit", 30_000, { limitMs: 1_000, usedMs: 1_000 }],
   ])(
     "a write that %s replaces the writer only once it has used the CPU",
     (why, deadlineMs, timeLimit) => {

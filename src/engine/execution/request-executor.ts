@@ -198,8 +198,8 @@ export class RequestExecutor {
     this.#cache.setMode("replay");
   }
 
-  get cachedStatements(): number {
-    return this.#cache.count;
+  get statements(): Pick<StatementCache, "count" | "compileMs"> {
+    return this.#cache;
   }
 
   /** True if the transaction is known to be open because a request just ran in it. This is faster than querying SQLite. */

@@ -281,6 +281,7 @@ const OUTCOME = {
   provisional: 5,
   needsCommit: 6,
   interrupted: 7,
+  turnOver: 8,
   warning: 15,
 } as const;
 
@@ -315,6 +316,7 @@ export function encodeOutcome(outcome: ExecuteOutcome): readonly Uint8Array[] {
     case "aborted":
       return [Uint8Array.of(OUTCOME.failure), encodeJson(outcome)];
     case "interrupted":
+    case "turnOver":
     case "needsOwnTransaction":
     case "needsCommit":
       return [Uint8Array.of(OUTCOME[outcome.kind])];
@@ -340,6 +342,7 @@ export function decodeOutcome(bytes: Uint8Array): ExecuteOutcome {
   if (kind === OUTCOME.provisional) return { kind: "provisional", result: bytes.subarray(1) };
   if (kind === OUTCOME.needsOwnTransaction) return { kind: "needsOwnTransaction" };
   if (kind === OUTCOME.needsCommit) return { kind: "needsCommit" };
+  if (kind === OUTCOME.turnOver) return { kind: "turnOver" };
   if (kind === OUTCOME.interrupted) return { kind: "interrupted" };
   return decodeJson(bytes.subarray(1));
 }

@@ -33,7 +33,7 @@ export interface NamedUsage {
 
 /** Lets the node observe and interrupt the job that the writer is executing. */
 export interface JobWatch {
-  /** @param handle see `Hooks.handle`. Its connection must stay open until `finish`. For the times, see `Writer.timeLimit` */
+  /** @param handle see `Hooks.handle`. Its connection must stay open until `finish`. `usedMs` is of earlier steps */
   start(id: number, handle: bigint, limitMs: number, usedMs: number): void;
   /** @returns whether the job has been interrupted */
   finish(): boolean;

@@ -4,6 +4,11 @@ const [STATE, ID, WAS_INTERRUPTED] = [0, 1, 2];
 /** While the state is `LOCKED`, the watchdog thread is using the connection, so the job cannot finish. */
 const [IDLE, RUNNING, LOCKED] = [0, 1, 2];
 
+/** Returns a time that is comparable between the processes of one host. */
+export function hostMonotonicMs(): number {
+  return Number(process.hrtime.bigint()) / 1e6;
+}
+
 export class RunningJob {
   readonly memory: SharedArrayBuffer;
   readonly #handle: BigInt64Array;

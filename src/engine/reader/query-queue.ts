@@ -6,12 +6,17 @@ import type { PooledQuery } from "./pooled-query.ts";
 export class QueryQueue {
   /** The users' queues, in round-robin order. */
   readonly #queues = new Map<string, UserQueue>();
-  /** A fast path for the common case where only one user has sent queries so far. */
+  /** A fast path for the common case where only one user has a queue. */
   #only: UserQueue | null = null;
   readonly #readersOf: (user: string) => number;
+  readonly #isThrottled: (query: PooledQuery) => boolean;
 
-  /** @param readersOf counts the readers that a user occupies */
-  constructor(readersOf: (user: string) => number) {
+  /**
+   * @param readersOf counts the readers that a user occupies
+   * @param isThrottled whether a query must wait for its own user's queries, so that other users overtake it
+   */
+  constructor(readersOf: (user: string) => number, isThrottled = (_: PooledQuery) => false) {
+    this.#isThrottled = isThrottled;
     this.#readersOf = readersOf;
   }
 
@@ -31,19 +36,22 @@ export class QueryQueue {
 
   /** Adds queries at the front, in this order. */
   putBack(queries: readonly PooledQuery[]): void {
-    for (const [user, queue] of this.#queues) {
-      const own = queries.filter((query) => query.user === user);
-      if (own.length > 0) queue.putBack(own);
-    }
+    for (const user of new Set(queries.map((query) => query.user)))
+      this.#queueOf(user).putBack(queries.filter((query) => query.user === user));
   }
 
   /** Returns the next query from the user occupying the fewest readers, without removing it from the queue. */
   first(): PooledQuery | null {
-    if (this.#only !== null) return this.#only.first();
+    if (this.#only !== null) {
+      const query = this.#only.first();
+      return query !== null && this.#isThrottled(query) ? null : query;
+    }
     let best: PooledQuery | null = null;
-    for (const queue of this.#queues.values()) {
+    for (const [user, queue] of this.#queues) {
       const query = queue.first();
-      if (query === null) continue;
+      // There can be thousands of users.
+      if (queue.size === 0) this.#queues.delete(user);
+      if (query === null || this.#isThrottled(query)) continue;
       if (best === null || this.#readersOf(query.user) < this.#readersOf(best.user)) best = query;
     }
     return best;

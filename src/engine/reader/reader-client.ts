@@ -123,6 +123,10 @@ export class ReaderClient {
     return this.#sent[0]?.deadlineMs ?? Number.POSITIVE_INFINITY;
   }
 
+  serves(user: string): boolean {
+    return this.#sent.some(({ query }) => query?.user === user);
+  }
+
   accepts(query: PooledQuery): boolean {
     if (!this.isReady || this.isOccupied) return false;
     if (query.alone) return this.#sent.length === 0;

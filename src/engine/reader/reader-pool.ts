@@ -11,6 +11,7 @@
  */
 
 import { availableParallelism } from "node:os";
+import { databaseOfUser } from "../../model/database-tokens.ts";
 import { type Failure, failure, toFailure } from "../../model/errors.ts";
 import { limitExceeded } from "../../model/limits.ts";
 import { overloaded } from "../../model/overload.ts";
@@ -74,7 +75,10 @@ const FAILED_STARTS_MAX = 3;
 export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
   readonly #options: ReaderPoolOptions;
   readonly #readers = new Set<ReaderClient>();
-  readonly #waiting = new QueryQueue((user) => this.#occupiedBy(user).length);
+  readonly #waiting = new QueryQueue(
+    (user) => this.#occupiedBy(user).length,
+    (query) => this.#confinement(query.user)?.every((reader) => !reader.accepts(query)) === true,
+  );
   /** When the queue was last empty, or the set of readers last changed. */
   #pressedSinceMs = 0;
   /** A temporary limit on the number of readers; see `#shareMemory`. */
@@ -309,12 +313,21 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
   /** Picks the least busy reader. The oldest readers are preferred, so that surplus readers become idle and exit. */
   #leastBusy(query: PooledQuery): ReaderClient | null {
     let best: ReaderClient | null = null;
-    for (const reader of this.#readers) {
+    for (const reader of this.#confinement(query.user) ?? this.#readers) {
       if (!reader.accepts(query)) continue;
       if (reader.isGathering) return reader;
       if (best === null || reader.inFlight < best.inFlight) best = reader;
     }
     return best;
+  }
+
+  /** A tenant's token must leave one reader to the others. @returns its readers if it may use no further one, or null */
+  #confinement(user: string): ReaderClient[] | null {
+    const countMax = this.#options.readersMax - 1;
+    if (countMax === 0 || this.#readers.size < countMax || databaseOfUser(user) === null)
+      return null;
+    const own = [...this.#readers].filter((reader) => reader.serves(user));
+    return own.length < countMax ? null : own;
   }
 
   #tick(): void {
@@ -468,10 +481,13 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
     this.#reclaimFor(user, nowMs);
   }
 
-  /** Aborts the stream that has been waiting longest for its client, provided that it has exceeded the time limit. */
+  /** Aborts the stream that has been waiting longest for its client, beyond the time limit, among the heaviest users. */
   #endPausedStream(nowMs: number): void {
     let longest: ReaderClient | null = null;
+    const share = ({ running }: ReaderClient) => this.#occupiedBy(running?.user).length;
+    const shareMax = Math.max(...[...this.#readers].map(share));
     for (const reader of this.#readers) {
+      if (share(reader) < shareMax) continue;
       if (reader.pausedMs(nowMs) > (longest?.pausedMs(nowMs) ?? PAUSED_MS_MAX)) longest = reader;
     }
     if (longest === null) return;

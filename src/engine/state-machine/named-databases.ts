@@ -196,8 +196,16 @@ export class NamedDatabases {
     return relative(this.#dir, this.#path(id));
   }
 
-  /** Whether all of the cache is taken by open transactions. */
-  get isCommitDue(): boolean {
+  /** Whether the next commit should close a named database; see `OpenLimit.compileMs`. */
+  mustClose({ id, connection }: ReplicatedDatabase): boolean {
+    const { compileMs = Number.POSITIVE_INFINITY } = this.#parts.openLimit ?? {};
+    return connection.requests.statements.compileMs > compileMs && !isMainId(id ?? 0);
+  }
+
+  /** Whether a commit must precede an entry of this database, so that it or another one can be closed. */
+  isCommitDue(id = 0): boolean {
+    const open = this.#open.get(id);
+    if (open !== undefined) return this.mustClose(open.database);
     return this.#files.isFull && this.#touched.size >= this.#files.count;
   }
 
@@ -610,6 +618,7 @@ export class NamedDatabases {
         throw new EngineFault(`"${name}" cannot commit: ${this.quarantines.get(id)?.reason}`);
       }
       open.entries = [];
+      if (this.mustClose(database) && !this.held.has(name)) this.#checkAndClose(open);
       if (last.index === before) continue;
       catalog.committed(id, last.index, before);
       if (!this.#floors.has(id)) this.#floors.set(id, before);

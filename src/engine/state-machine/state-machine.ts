@@ -253,6 +253,7 @@ export class StateMachine {
       if (!(error instanceof BalsaError)) throw error;
       return { kind: "failure", failure: toFailure(error) };
     }
+    if (job.isEarly === true && this.#named.mustClose(database)) return { kind: "needsCommit" };
     return this.#run(database, context);
   }
 
@@ -593,7 +594,7 @@ export class StateMachine {
       const mismatch = this.#verdicts.check(action.verdict, index);
       return mismatch && { mismatch, keep: null };
     }
-    const isApart = needsOwnTransaction(command) || this.#named.isCommitDue;
+    const isApart = needsOwnTransaction(command) || this.#named.isCommitDue(command.database);
     if (isApart && before.index > this.#catalog.applied.index) this.#commit(before);
     const difference =
       command.database === undefined

@@ -104,7 +104,7 @@ export class WriterConnection {
   /** See `OpenFiles.used`. */
   size(): { fileBytes: number; statements: number } {
     const fileBytes = this.space.measuredBytes || fileSize(this.database.name);
-    return { fileBytes, statements: this.requests.cachedStatements };
+    return { fileBytes, statements: this.requests.statements.count };
   }
 }
 

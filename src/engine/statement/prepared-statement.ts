@@ -83,6 +83,8 @@ export interface StatementCacheOptions {
 }
 
 export class StatementCache {
+  /** The time spent compiling statements so far. */
+  compileMs = 0;
   readonly #database: Database;
   #mode: PolicyMode;
   readonly #size: number;
@@ -187,7 +189,9 @@ export class StatementCache {
     // SQLite would apply such a pragma during compilation.
     invariant(policy !== "switch" && policy !== "ignored", `${policy} is never prepared`);
     const clockReads = this.#clockReads();
+    const startMs = performance.now();
     const statement = this.#database.prepare<unknown[], SqliteValue[]>(this.#sourceOf(shape));
+    this.compileMs += performance.now() - startMs;
     const definitions = statement.reader ? statement.columns() : [];
     const columns = statement.reader ? definitions.map(({ name }) => name) : null;
     if (columns === null) statement.safeIntegers(false);

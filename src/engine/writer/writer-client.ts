@@ -37,6 +37,7 @@ import {
   TO_WRITER,
 } from "../ipc/pipe-messages.ts";
 import type { NamedUsage } from "../ipc/process-engines.ts";
+import { hostMonotonicMs } from "../ipc/running-job.ts";
 import { ApplyLimit } from "./apply-limit.ts";
 
 /** A busy writer that has sent nothing for this long is asked to flush its buffered responses. */
@@ -266,8 +267,9 @@ export class WriterClient implements Writer {
     const latestMs = double(0);
     this.#cpu = { firstMs: this.#cpu?.firstMs ?? latestMs, latestMs };
     const applying = [double(1), double(2), double(3)] as const;
-    // During a job, the writer reports its time limit instead of an entry.
-    const [index, limitMs, usedMs] = applying;
+    // During a job, the writer reports its time limit and since when that counts, instead of an entry.
+    const [index, limitMs, sinceMs] = applying;
+    const usedMs = hostMonotonicMs() - sinceMs;
     this.#timeLimit = index === 0 && limitMs > 0 ? { limitMs, usedMs } : undefined;
     // A request may only be waiting behind a repair.
     if (this.#isExecuting && applying[0] === 0) this.#events.memoryUsed(bytes - this.#cacheBytes);

@@ -6,7 +6,6 @@
  */
 
 import { performance } from "node:perf_hooks";
-import { databaseNameOf } from "../../model/databases.ts";
 import type { QuarantineRequest } from "../../model/quarantine.ts";
 import type { ClusterSettings } from "../../model/settings.ts";
 import type {
@@ -38,17 +37,12 @@ import {
   TO_WRITER,
 } from "../ipc/pipe-messages.ts";
 import type { JobWatch, WriterEngine } from "../ipc/process-engines.ts";
+import { hostMonotonicMs } from "../ipc/running-job.ts";
 import type { Applying } from "./apply-limit.ts";
 import type { Copier } from "./checkpointer-client.ts";
 import { Checkpoints } from "./checkpoints.ts";
+import { DatabaseTurns } from "./turns.ts";
 
-/**
- * After this much work without a COMMIT, further writes are returned to the node. A replacement writer must redo all
- * uncommitted work, and reads and setting changes have to wait for the COMMIT.
- */
-const UNCOMMITTED_MS_MAX = 1_000;
-/** The same limit for one database, so that its backlog in the pipe does not delay the other databases. */
-const TURN_MS = 150;
 /** A write that finishes within this delay uses its log time as its commit time, which keeps its entry small. */
 const LOGGED_DELAY_MS_MIN = 20;
 
@@ -134,9 +128,10 @@ export async function runWriter(given: ChildArguments, parts: WriterParts): Prom
 }
 
 function watchOf(channel: ChildChannel, startMs: () => number): JobWatch {
+  const originMs = hostMonotonicMs() - performance.now();
   return {
     start(id, handle, limitMs, usedMs) {
-      channel.setActivity(0, limitMs, usedMs);
+      channel.setActivity(0, limitMs, originMs + startMs() - usedMs);
       channel.job.start(id, handle);
     },
     finish() {
@@ -187,12 +182,9 @@ class WriterLoop {
   jobStartMs = 0;
   /** The settings that were last sent to the node. */
   #settings: ClusterSettings;
-  /** The execution time of the jobs since the last COMMIT. */
-  #uncommittedMs = 0;
+  readonly #turns = new DatabaseTurns();
   /** The log time at which the last job ended. Jobs that were sent before then had to wait in the pipe. */
   #busyUntilMs = 0;
-  /** That time by database. It is infinite once a write must run again, so that none overtakes it. */
-  readonly #turnMs = new Map<string, number>();
   #reportsTables = false;
   /** The health that was last sent to the node. Null until the node has passed on the quarantines of earlier writers. */
   #health: DatabaseHealth | undefined | null = null;
@@ -243,8 +235,7 @@ class WriterLoop {
       }
       case TO_WRITER.commit: {
         const last = decodeEntryId(payload);
-        this.#uncommittedMs = 0;
-        this.#turnMs.clear();
+        this.#turns.committed();
         return engine.commit(last, () => {
           this.#sendSettings();
           this.#sendTables();
@@ -291,22 +282,16 @@ class WriterLoop {
   }
 
   #execute(job: ExecuteJob, startMs: number): ExecuteOutcome {
-    const isFirst = job.action.kind === "batch" || job.action.kind === "begin";
-    const database = databaseNameOf(job);
-    const turnMs = this.#turnMs.get(database) ?? 0;
+    const refusal = this.#turns.refusal(job);
+    if (refusal !== null) return refusal;
     this.jobStartMs = startMs;
-    if (isFirst && (turnMs > TURN_MS || this.#uncommittedMs > UNCOMMITTED_MS_MAX)) {
-      return { kind: "needsCommit" };
-    }
     const waitedMs = Math.max(0, this.#busyUntilMs - job.timeMs);
     const outcome = this.#engine.execute(job, () => {
       const delayMs = waitedMs + performance.now() - startMs;
       return delayMs < LOGGED_DELAY_MS_MIN ? 0 : Math.floor(delayMs);
     });
     const tookMs = performance.now() - startMs;
-    const isRepeated = outcome.kind === "needsOwnTransaction" || outcome.kind === "interrupted";
-    this.#turnMs.set(database, isRepeated ? Number.POSITIVE_INFINITY : turnMs + tookMs);
-    this.#uncommittedMs += tookMs;
+    this.#turns.record(job, outcome, tookMs);
     this.#busyUntilMs = job.timeMs + waitedMs + tookMs;
     return outcome;
   }

@@ -5,24 +5,41 @@
  * The queues are served round-robin. All databases share one group commit.
  */
 
+import { databaseOfUser } from "../../model/database-tokens.ts";
 import { CATALOG } from "../../model/databases.ts";
-import type { Failure } from "../../model/errors.ts";
+import { type Failure, failure } from "../../model/errors.ts";
 import { batchBytes } from "../../model/write-action.ts";
 import { Deque } from "../../std/deque.ts";
 import { WaitingWrites } from "./waiting-writes.ts";
-import { type HoldingTransaction, queueTimeout, type WriteRequest } from "./write-request.ts";
+import {
+  type HoldingTransaction,
+  isSameSession,
+  queueTimeout,
+  type WriteRequest,
+} from "./write-request.ts";
 
 /** Maximum requests in flight to the writer process. This is enough to keep its pipe full. */
 const EXECUTING_MAX = 256;
-/** The longest that a database yields to the others after a slow write. */
-export const YIELD_MS_MAX = 2_000;
-/** A database yields only if another one has received a request within this time. */
-const ACTIVE_MS = 5_000;
+/** The longest that a database yields to the others after slow writes, by who has sent them. */
+const YIELD_MS_MAX = { token: 2_000, user: 100 };
+/** A database counts as active for this long after a request, because its client may be about to send the next one. */
+const ACTIVE_MS = 100;
+/** How long a database's tokens may not write after causing a writer restart. It doubles if that recurs within `REMEMBER_MS`. */
+const SUSPEND_MS_MIN = 2_000;
+const SUSPEND_MS_MAX = 60_000;
+const REMEMBER_MS = 600_000;
+const SUSPENDED = failure(
+  "LIMIT_EXCEEDED",
+  "this database's tokens may not write for up to a minute, because one of their writes could not be interrupted, " +
+    "crashed or used too much memory: simplify that statement, and try again later",
+  "not-applied",
+  { limit: "writerRestarts" },
+);
 
 class DatabaseQueue {
   readonly waiting = new WaitingWrites();
   holder: HoldingTransaction | null = null;
-  /** The holder's last request, if the writer may still return it to wait for a COMMIT. Later steps must not overtake it. */
+  /** The holder's last request, if its later steps must wait: the writer may return it, or other databases need turns. */
   early: WriteRequest | null = null;
   /** Whether the next COMMIT has work to do for this database. */
   isDirty = false;
@@ -31,6 +48,9 @@ class DatabaseQueue {
   /** Whether the queue is in one of the scheduler's lists. */
   isListed = false;
   yieldsUntilMs = 0;
+  suspension: { readonly untilMs: number; readonly lengthMs: number } | null = null;
+  /** The transaction that was lost with the last writer. Its replay goes first, because other writes could change its results. */
+  lost: Pick<WriteRequest | HoldingTransaction, "call"> | null = null;
 
   first(): WriteRequest | undefined {
     if (this.holder === null) return this.waiting.first();
@@ -53,7 +73,7 @@ export class WriteScheduler {
   /** Whether a setting has been changed since the last COMMIT. No write may delay that COMMIT. */
   #hasSetting = false;
   #turns = 0;
-  /** The database that has received the latest request, and when it and any other database last received one. */
+  /** The database that was active last, and when it and any other database were. */
   readonly #active = {
     database: "",
     atMs: Number.NEGATIVE_INFINITY,
@@ -112,13 +132,33 @@ export class WriteScheduler {
   // --- adding and removing requests ---------------------------------------------------------------------------------
 
   push(request: WriteRequest): void {
-    const active = this.#active;
-    if (active.database !== request.database) active.otherAtMs = active.atMs;
-    active.database = request.database;
-    active.atMs = this.#nowMs();
+    this.#noteActivity(request);
     const queue = this.#queueOf(request);
-    queue.waiting.push(request);
+    const { lost } = queue;
+    if (request.isReplay && lost !== null && isSameSession(lost.call, request.call)) {
+      queue.lost = null;
+      request.turn = 0;
+      queue.waiting.putBack(request);
+    } else queue.waiting.push(request);
     this.#list(queue);
+  }
+
+  expectReplay(lost: WriteRequest | HoldingTransaction): void {
+    this.#queueOf(lost).lost = lost;
+  }
+
+  #noteActivity({ database }: WriteRequest): void {
+    const active = this.#active;
+    if (active.database !== database) active.otherAtMs = active.atMs;
+    active.database = database;
+    active.atMs = this.#nowMs();
+  }
+
+  /** Whether another database needs the writer. The request's own queue must not be in a list. */
+  #isContended(request: WriteRequest): boolean {
+    const { database, atMs, otherAtMs } = this.#active;
+    const idleMs = this.#nowMs() - (database === request.database ? otherAtMs : atMs);
+    return idleMs < ACTIVE_MS || this.hasRunnable;
   }
 
   /** Call this when an open transaction has queued a step. */
@@ -168,8 +208,22 @@ export class WriteScheduler {
   /** Makes a request's database yield to the others for as long as the request has occupied the writer. */
   charge(request: WriteRequest, usedMs: number): void {
     const queue = this.#queueOf(request);
-    const untilMs = this.#nowMs() + Math.min(usedMs, YIELD_MS_MAX);
+    const untilMs =
+      this.#nowMs() + Math.min(usedMs, YIELD_MS_MAX[isToken(request) ? "token" : "user"]);
     queue.yieldsUntilMs = Math.max(queue.yieldsUntilMs, untilMs);
+  }
+
+  /** Rejects the writes of a database's tokens for a while, if one of them has sent this request. */
+  suspend(request: WriteRequest): void {
+    const queue = this.#queueOf(request);
+    if (!isToken(request) || this.#isSuspended(queue, request)) return;
+    const doubledMs = 2 * (queue.suspension?.lengthMs ?? 0);
+    const lengthMs = Math.min(SUSPEND_MS_MAX, Math.max(SUSPEND_MS_MIN, doubledMs));
+    queue.suspension = { untilMs: this.#nowMs() + lengthMs, lengthMs };
+  }
+
+  #isSuspended({ suspension }: DatabaseQueue, request: WriteRequest): boolean {
+    return suspension !== null && isToken(request) && this.#nowMs() < suspension.untilMs;
   }
 
   /** Call this when a COMMIT has been sent, or the writer has been replaced. */
@@ -187,13 +241,18 @@ export class WriteScheduler {
     let isWaiting = false;
     for (const [name, queue] of this.#queues) {
       queue.waiting.expire(nowMs, explain);
+      if (queue.suspension !== null)
+        for (const request of queue.waiting.filter((each) => !this.#isSuspended(queue, each)))
+          request.fail(SUSPENDED);
       const step = queue.holder?.waiting.first();
       if (step !== undefined && step.deadlineAtMs <= nowMs) queue.holder?.abort(queueTimeout());
       if (queue.yieldsUntilMs <= nowMs) queue.yieldsUntilMs = 0;
       this.#list(queue);
       isWaiting ||= step !== undefined || queue.waiting.length > 0;
+      if (nowMs > (queue.suspension?.untilMs ?? 0) + REMEMBER_MS) queue.suspension = null;
       const isUsed = queue.isListed || queue.isDirty || queue.holder !== null;
-      if (!isUsed && queue.yieldsUntilMs === 0 && name !== CATALOG) this.#queues.delete(name);
+      const isPenalized = queue.yieldsUntilMs > 0 || queue.suspension !== null;
+      if (!isUsed && !isPenalized && name !== CATALOG) this.#queues.delete(name);
     }
     return isWaiting;
   }
@@ -222,12 +281,12 @@ export class WriteScheduler {
     return undefined;
   }
 
-  #yields({ yieldsUntilMs, holder }: DatabaseQueue, request: WriteRequest): boolean {
-    if (yieldsUntilMs === 0 || holder !== null || request.isUrgent) return false;
-    const nowMs = this.#nowMs();
-    const { database, atMs, otherAtMs } = this.#active;
-    const idleMs = nowMs - (database === request.database ? otherAtMs : atMs);
-    return nowMs < yieldsUntilMs && idleMs < ACTIVE_MS;
+  #yields(queue: DatabaseQueue, request: WriteRequest): boolean {
+    const { yieldsUntilMs, holder } = queue;
+    if (holder !== null || request.isUrgent) return false;
+    // The next sweep rejects it.
+    if (this.#isSuspended(queue, request)) return true;
+    return yieldsUntilMs > 0 && this.#nowMs() < yieldsUntilMs && this.#isContended(request);
   }
 
   #isBlocked(queue: DatabaseQueue, request: WriteRequest): boolean {
@@ -245,6 +304,7 @@ export class WriteScheduler {
     const { transaction } = request;
     (queue.holder ?? queue).waiting.shift();
     request.stage = "executing";
+    this.#noteActivity(request);
     request.turn = Math.min(request.turn, ++this.#turns);
     if (transaction === null) {
       this.#markDirty(queue);
@@ -252,7 +312,7 @@ export class WriteScheduler {
       this.#hasSetting = request.isSetting;
     } else if (request.isProvisional) {
       queue.holder = transaction;
-      queue.early = this.isDirty ? request : null;
+      queue.early = this.isDirty || this.#isContended(request) ? request : null;
       this.#holders.add(transaction);
     } else this.release(transaction);
     queue.isListed = false;
@@ -260,8 +320,10 @@ export class WriteScheduler {
     return request;
   }
 
-  /** Call this when the writer has executed a request of a transaction. */
+  /** Call this when the writer has executed a request. */
   executed(request: WriteRequest): void {
+    this.#noteActivity(request);
+    if (request.transaction === null) return;
     const queue = this.#queueOf(request);
     if (queue.early === request) queue.early = null;
     this.#list(queue);
@@ -287,4 +349,8 @@ export class WriteScheduler {
     }
     return queue;
   }
+}
+
+function isToken({ call }: WriteRequest): boolean {
+  return databaseOfUser(call.user) !== null;
 }

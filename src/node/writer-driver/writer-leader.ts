@@ -10,6 +10,7 @@ import { databaseOfUser, writeTimeout } from "../../model/database-tokens.ts";
 import { type Failure, failure, toFailure } from "../../model/errors.ts";
 import { limitExceeded } from "../../model/limits.ts";
 import { aborted, rolledBackByStatement, WRITER_EXITED } from "../../model/transaction-ends.ts";
+import { TURN_MS } from "../../model/write-action.ts";
 import type { ExecuteOutcome } from "../../ports/engine.ts";
 import type { Environment, Logger, Timer } from "../../ports/environment.ts";
 import type { Log } from "../../ports/log.ts";
@@ -27,7 +28,7 @@ import {
   queueTimeout,
   type WriteRequest,
 } from "./write-request.ts";
-import { WriteScheduler, YIELD_MS_MAX } from "./write-scheduler.ts";
+import { WriteScheduler } from "./write-scheduler.ts";
 import { LONG_WRITE_MS } from "./writer-follower.ts";
 import { describeHolder, type WriterHolder } from "./writer-holder.ts";
 import type { SharedState } from "./writer-state.ts";
@@ -315,7 +316,10 @@ export class WriterLeader {
   requeue(keepsBegins = false): void {
     this.#hasProcedures = false;
     this.#stop = null;
+    for (const holder of this.#scheduler.holders) this.#scheduler.expectReplay(holder);
     for (const request of this.executing.drain()) {
+      if (request.crashes > 1 && request.isOver) this.#scheduler.suspend(request);
+      if (request.call.action.kind === "commit") this.#scheduler.expectReplay(request);
       const { transaction, call, isOver } = request;
       if (transaction === null || (keepsBegins && call.action.kind === "begin" && !isOver)) {
         this.#scheduler.putBack(request);
@@ -356,7 +360,8 @@ export class WriterLeader {
   /** Whether a COMMIT has anything to do. It leaves out the steps of open transactions. */
   get #hasUncommitted(): boolean {
     const { isDirty, isLocked } = this.#scheduler;
-    return !isLocked && (isDirty || (this.#group.isOpen && !this.#isHeld));
+    const hasEntries = this.#lastProposed.index > this.#shared.committing;
+    return !isLocked && (isDirty || (this.#group.isOpen && (hasEntries || !this.#isHeld)));
   }
 
   /** Whether Raft has committed all proposed entries, and they are durable in this node's log. */
@@ -428,7 +433,7 @@ export class WriterLeader {
     this.#stop = null;
     if (request.isDiscarded && outcome.kind === "proposal")
       return this.#driver.replaceWriter("cancel", STOP_REASONS.cancel);
-    if (request.transaction !== null) this.#scheduler.executed(request);
+    this.#scheduler.executed(request);
     this.#driver.progressed();
     this.#headSinceMs = this.#clock.nowMs();
     if (outcome.kind === "proposal") {
@@ -442,6 +447,9 @@ export class WriterLeader {
       this.#scheduler.putBack(request);
     } else if (outcome.kind === "needsCommit") {
       if (request.transaction !== null) request.needsCleanWriter = true;
+      this.#scheduler.putBack(request);
+    } else if (outcome.kind === "turnOver") {
+      this.#scheduler.charge(request, TURN_MS);
       this.#scheduler.putBack(request);
     } else if (outcome.kind === "provisional")
       request.done(outcome.result, this.#lastProposed.index);
@@ -459,8 +467,9 @@ export class WriterLeader {
   #broken(request: WriteRequest, outcome: Extract<ExecuteOutcome, { kind: "broken" }>): void {
     if (request.isProvisional)
       this.#endTransaction(request, rolledBackByStatement(outcome.failure));
-    if (outcome.scope === "database") this.#driver.pump();
-    else this.#replaceFor(request, "rollback", "a statement ended the open transaction");
+    if (outcome.scope === "database") return this.#driver.pump();
+    this.#scheduler.charge(request, Number.POSITIVE_INFINITY);
+    this.#driver.replaceWriter("rollback", "a statement ended the open transaction");
   }
 
   #interrupted(request: WriteRequest, error: Failure | null): void {
@@ -475,12 +484,6 @@ export class WriterLeader {
     if (transaction === null) return;
     this.#scheduler.release(transaction);
     if (error !== null) transaction.fail(error);
-  }
-
-  /** Replaces the writer because of a request. That delays all databases, so the request's database then yields. */
-  #replaceFor(request: WriteRequest, cause: WriterRestart, reason: string): void {
-    this.#scheduler.charge(request, YIELD_MS_MAX);
-    this.#driver.replaceWriter(cause, reason);
   }
 
   // --- deadlines and memory -----------------------------------------------------------------------------------------
@@ -516,7 +519,9 @@ export class WriterLeader {
     if (writer?.interrupt !== undefined && nowMs < stop.killAtMs && busyMs <= stop.killAtBusyMs)
       return writer.interrupt(head.id);
     if (stop.error !== null) this.#interrupted(head, stop.error);
-    this.#replaceFor(head, stop.cause, STOP_REASONS[stop.cause]);
+    // A stalled disk is not the fault of the request.
+    if (isSlow) this.#scheduler.suspend(head);
+    this.#driver.replaceWriter(stop.cause, STOP_REASONS[stop.cause]);
   }
 
   #reasonToStop(
@@ -542,7 +547,7 @@ export class WriterLeader {
       isExpired = false;
     }
     const own = this.#shared.state.writer?.timeLimit;
-    if (isSlow && own !== undefined && own.usedMs + ranMs >= own.limitMs)
+    if (isSlow && own !== undefined && own.usedMs >= own.limitMs)
       return { cause: "deadline", error: writeTimeout(own.limitMs) };
     if (ranMs >= limitMs || (isSlow && isExpired)) {
       const limit = `the node's limit is ${limitMs} ms (${what}DeadlineMs, balsa serve --${what}-deadline-ms)`;
@@ -616,7 +621,9 @@ export class WriterLeader {
       const error = toFailure(limitExceeded("memoryBytes", limitBytes, subject, "split the write"));
       head.transaction?.fail(error);
       head.fail(error);
+      this.#scheduler.suspend(head);
     }
-    this.#replaceFor(head, "memory", "a write used too much memory");
+    this.#scheduler.charge(head, Number.POSITIVE_INFINITY);
+    this.#driver.replaceWriter("memory", "a write used too much memory");
   }
 }

@@ -1,0 +1,49 @@
+/** Limits the work between two COMMITs, by returning further writes to the node (docs/decisions/tenant-isolation.md). */
+
+import { databaseNameOf } from "../../model/databases.ts";
+import { isStep, TURN_MS } from "../../model/write-action.ts";
+import type { ExecuteJob, ExecuteOutcome } from "../../ports/engine.ts";
+
+/** The limit for all databases together. A replacement writer must redo this work, and reads have to wait for its COMMIT. */
+const UNCOMMITTED_MS_MAX = 1_000;
+/** Marks a database with a write that must run again, which no later write may overtake. */
+const WAITING = Number.POSITIVE_INFINITY;
+
+export class DatabaseTurns {
+  #totalMs = 0;
+  /** The execution time since the last COMMIT, by database. */
+  readonly #usedMs = new Map<string, number>();
+  /** The execution time of the open transactions. It counts when they end, because no COMMIT has included it. */
+  readonly #heldMs = new Map<string, number>();
+
+  /** Returns null if the job may run. */
+  refusal(job: ExecuteJob): ExecuteOutcome | null {
+    if (job.action.kind !== "batch" && job.action.kind !== "begin") return null;
+    const usedMs = this.#usedMs.get(databaseNameOf(job)) ?? 0;
+    if (usedMs > TURN_MS && usedMs !== WAITING) return { kind: "turnOver" };
+    return usedMs === WAITING || this.#totalMs > UNCOMMITTED_MS_MAX
+      ? { kind: "needsCommit" }
+      : null;
+  }
+
+  record(job: ExecuteJob, outcome: ExecuteOutcome, tookMs: number): void {
+    const [database, { kind }] = [databaseNameOf(job), job.action];
+    this.#totalMs += tookMs;
+    let usedMs = tookMs;
+    if (isStep(job.action) || kind === "begin") {
+      usedMs += this.#heldMs.get(database) ?? 0;
+      this.#heldMs.delete(database);
+      const isRefused = outcome.kind === "failure" || outcome.kind === "needsCommit";
+      const isOpen = outcome.kind === "answer" || (isRefused && kind !== "begin");
+      if (isOpen && kind !== "commit" && kind !== "rollback")
+        return void this.#heldMs.set(database, usedMs);
+    }
+    if (outcome.kind === "needsOwnTransaction" || outcome.kind === "interrupted") usedMs = WAITING;
+    this.#usedMs.set(database, (this.#usedMs.get(database) ?? 0) + usedMs);
+  }
+
+  committed(): void {
+    this.#totalMs = 0;
+    this.#usedMs.clear();
+  }
+}
