@@ -1,6 +1,6 @@
 /** Limits the work between two COMMITs, by returning further writes to the node (docs/decisions/tenant-isolation.md). */
 
-import { databaseNameOf } from "../../model/databases.ts";
+import { CATALOG, databaseNameOf, MAIN } from "../../model/databases.ts";
 import { isStep, TURN_MS } from "../../model/write-action.ts";
 import type { ExecuteJob, ExecuteOutcome } from "../../ports/engine.ts";
 
@@ -11,6 +11,8 @@ const WAITING = Number.POSITIVE_INFINITY;
 
 export class DatabaseTurns {
   #totalMs = 0;
+  /** Whether any named database has been used. Until then, main needs no turns. */
+  #isShared = false;
   /** The execution time since the last COMMIT, by database. */
   readonly #usedMs = new Map<string, number>();
   /** The execution time of the open transactions. It counts when they end, because no COMMIT has included it. */
@@ -19,8 +21,10 @@ export class DatabaseTurns {
   /** Returns null if the job may run. */
   refusal(job: ExecuteJob): ExecuteOutcome | null {
     if (job.action.kind !== "batch" && job.action.kind !== "begin") return null;
-    const usedMs = this.#usedMs.get(databaseNameOf(job)) ?? 0;
-    if (usedMs > TURN_MS && usedMs !== WAITING) return { kind: "turnOver" };
+    const database = databaseNameOf(job);
+    const usedMs = this.#usedMs.get(database) ?? 0;
+    this.#isShared ||= database !== MAIN && database !== CATALOG;
+    if (this.#isShared && usedMs > TURN_MS && usedMs !== WAITING) return { kind: "turnOver" };
     return usedMs === WAITING || this.#totalMs > UNCOMMITTED_MS_MAX
       ? { kind: "needsCommit" }
       : null;

@@ -57,6 +57,9 @@ const COPYING_MS = 50;
 const CHECK_MS = 1_000;
 /** The id of a requested checkpoint. Checkpoints that the writer starts itself have id 0. */
 const REQUESTED = 1;
+/** The first interrupt makes the watchdog thread load SQLite, so one without a target is sent as soon as any job is slow. */
+const NO_JOB = -1;
+const SLOW_CPU_MS = 50;
 
 export interface WriterClientEvents extends WriterEvents {
   /** Called when readers have prevented a checkpoint from copying this many bytes of the WAL. */
@@ -95,6 +98,7 @@ export class WriterClient implements Writer {
   #cacheBytes = 0;
   /** The process's CPU time at the first and the latest poke since its last response, or null if there has been none. */
   #cpu: { readonly firstMs: number; readonly latestMs: number } | null = null;
+  #canInterrupt = false;
   #timeLimit: Writer["timeLimit"];
   readonly #applyLimit: ApplyLimit;
   /** The database whose entry has exceeded that limit, or 0. */
@@ -271,6 +275,10 @@ export class WriterClient implements Writer {
     const [index, limitMs, sinceMs] = applying;
     const usedMs = hostMonotonicMs() - sinceMs;
     this.#timeLimit = index === 0 && limitMs > 0 ? { limitMs, usedMs } : undefined;
+    if (this.#timeLimit !== undefined && this.busyMs > SLOW_CPU_MS && !this.#canInterrupt) {
+      this.#canInterrupt = true;
+      this.interrupt(NO_JOB);
+    }
     // A request may only be waiting behind a repair.
     if (this.#isExecuting && applying[0] === 0) this.#events.memoryUsed(bytes - this.#cacheBytes);
     const excess = this.#applyLimit.check(applying, latestMs, bytes);
