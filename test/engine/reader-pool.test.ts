@@ -203,6 +203,16 @@ test("a tenant's endless reads leave one reader to the others, and never end the
   ]);
 });
 
+test("a tenant can read inside its own paused stream, even on the last reader", () => {
+  const { children, ask } = pool(2);
+  ask(1, "database:a");
+  children[0]?.receive(FROM_READER.chunk, 1);
+  ask(1, "database:a");
+  vi.advanceTimersByTime(100);
+  children[1]?.receive(FROM_READER.ready, 0);
+  expect(children[1]?.queries).toEqual([1]);
+});
+
 /** Starts two long reads on two readers, which use 150 and 60 MiB. */
 function twoLongReads() {
   const { children, ask } = pool(4);

@@ -3,6 +3,7 @@ import { failure } from "../../src/model/errors.ts";
 import { NO_OWNER, WriteRequest } from "../../src/node/writer-driver/write-request.ts";
 import type { WriterDriver } from "../../src/node/writer-driver/writer-driver.ts";
 import { type EntryId, votersOnly } from "../../src/raft/entry.ts";
+import { Deque } from "../../src/std/deque.ts";
 import {
   Clock,
   EMPTY_STATE,
@@ -374,6 +375,32 @@ describe("the writer driver", () => {
       expect(writer.ended).toBe("killed");
     },
   );
+
+  it.for([1_000, 10_000])(
+    "a token's write within its limit of %i ms succeeds although it delays a COMMIT",
+    (limitMs) => {
+      lead();
+      Object.assign(engine.writer, { timeLimit: { limitMs, usedMs: 900 } });
+      const slow = request();
+      Object.assign(slow.request.call, { user: "database:a" });
+      for (const each of [request(), slow]) driver.leader.submit(each.request);
+      engine.writer.proposal(0);
+      clock.advance(900);
+      expect([engine.writers.length, slow.answer]).toEqual([limitMs > 1_000 ? 2 : 1, null]);
+    },
+  );
+
+  it("a request that arrives while a transaction fails with its writer goes to the next writer", () => {
+    lead();
+    const { request: begin } = request(1_000_000, { kind: "begin", batch: new Uint8Array(0) });
+    const fail = () => driver.leader.submit(request().request);
+    const transaction = { call: begin.call, database: "main", waiting: new Deque(), fail };
+    driver.leader.submit(Object.assign(begin, { transaction }));
+    engine.writer.answer({ kind: "answer", result: new Uint8Array(0), index: 0 });
+    driver.reload();
+    engine.writer.ready(1);
+    expect(engine.writers.map(({ jobs }) => jobs.length)).toEqual([1, 1]);
+  });
 
   it("a writer that hangs without using the CPU is replaced at the node's limit for writes", () => {
     lead();

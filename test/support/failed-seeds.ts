@@ -36,6 +36,8 @@ export const FAILED_SEEDS = {
   databases: [
     // A commit without entries advanced a file's index, which a power cut then took back.
     1000861,
+    // A request that was sent while the transactions of a replaced writer failed went to that writer.
+    6919245,
   ],
   main: [
     // A main that crashed the writer when it was opened kept its node from starting.

@@ -15,6 +15,8 @@ const TOKEN_BYTES_MIN = 8 * MIB;
 /** The part that a token's statement may fill with the WAL, and again with its statement journal. */
 const JOURNAL_PART = 1 / 8;
 const JOURNAL_BYTES_MIN = 16 * MIB;
+/** A deletion gets this many times as much, which is a little more than the whole database. */
+const DELETION_JOURNALS = 2.25;
 /** Closer to the limit, each write runs in a savepoint, so that rejecting it is cheap. */
 const AMPLE_BYTES = 2 * MIB;
 /** Deletions may exceed the limit by this part, or by 1 MiB, because they add entries to a full-text index. */
@@ -70,8 +72,9 @@ export class Quota {
   }
 
   /** Bounds a request's files until `fileLimits.lift`. Statements on the fast path use no temporary files. */
-  limitFiles(isFast: boolean): void {
-    if (this.#isToken) fileLimits.impose("token", this.#journalBytes);
+  limitFiles(isFast: boolean, onlyDeletes = false): void {
+    if (this.#isToken)
+      fileLimits.impose("token", this.#journalBytes * (onlyDeletes ? DELETION_JOURNALS : 1));
     else if (!isFast) fileLimits.impose("write");
   }
 

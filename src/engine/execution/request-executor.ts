@@ -464,7 +464,7 @@ export class RequestExecutor {
     try {
       if (guarded) this.#space.begin(onlyDeletes);
       if (guarded) this.quota.begin();
-      if (this.#validator !== null) this.quota.limitFiles(false);
+      if (this.#validator !== null) this.quota.limitFiles(false, onlyDeletes);
       for (const [at, step] of steps.entries()) {
         const isCleanup = step.isCleanup === true;
         // A failed cleanup is attributed to the last statement of the script.

@@ -323,11 +323,11 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
 
   /** A tenant's token must leave one reader to the others. @returns its readers if it may use no further one, or null */
   #confinement(user: string): ReaderClient[] | null {
-    const countMax = this.#options.readersMax - 1;
-    if (countMax === 0 || this.#readers.size < countMax || databaseOfUser(user) === null)
-      return null;
-    const own = [...this.#readers].filter((reader) => reader.serves(user));
-    return own.length < countMax ? null : own;
+    if (databaseOfUser(user) === null) return null;
+    const countMax = this.#readersMax - 1;
+    // A paused stream does not count, because its client may be waiting for this read, and `#makeRoom` can end it.
+    const own = [...this.#readers].filter((reader) => reader.serves(user) && !reader.isPaused);
+    return countMax === 0 || own.length < countMax ? null : own;
   }
 
   #tick(): void {

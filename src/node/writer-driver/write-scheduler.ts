@@ -28,6 +28,8 @@ const ACTIVE_MS = 100;
 const SUSPEND_MS_MIN = 2_000;
 const SUSPEND_MS_MAX = 60_000;
 const REMEMBER_MS = 600_000;
+/** How long unused queues are kept for the replays of lost transactions. */
+const REPLAY_MS = 5_000;
 const SUSPENDED = failure(
   "LIMIT_EXCEEDED",
   "this database's tokens may not write for up to a minute, because one of their writes could not be interrupted, " +
@@ -73,6 +75,7 @@ export class WriteScheduler {
   /** Whether a setting has been changed since the last COMMIT. No write may delay that COMMIT. */
   #hasSetting = false;
   #turns = 0;
+  #replaysUntilMs = 0;
   /** The database that was active last, and when it and any other database were. */
   readonly #active = {
     database: "",
@@ -145,6 +148,7 @@ export class WriteScheduler {
 
   expectReplay(lost: WriteRequest | HoldingTransaction): void {
     this.#queueOf(lost).lost = lost;
+    this.#replaysUntilMs = this.#nowMs() + REPLAY_MS;
   }
 
   #noteActivity({ database }: WriteRequest): void {
@@ -252,7 +256,8 @@ export class WriteScheduler {
       if (nowMs > (queue.suspension?.untilMs ?? 0) + REMEMBER_MS) queue.suspension = null;
       const isUsed = queue.isListed || queue.isDirty || queue.holder !== null;
       const isPenalized = queue.yieldsUntilMs > 0 || queue.suspension !== null;
-      if (!isUsed && !isPenalized && name !== CATALOG) this.#queues.delete(name);
+      if (!isUsed && !isPenalized && nowMs >= this.#replaysUntilMs && name !== CATALOG)
+        this.#queues.delete(name);
     }
     return isWaiting;
   }
@@ -286,7 +291,9 @@ export class WriteScheduler {
     if (holder !== null || request.isUrgent) return false;
     // The next sweep rejects it.
     if (this.#isSuspended(queue, request)) return true;
-    return yieldsUntilMs > 0 && this.#nowMs() < yieldsUntilMs && this.#isContended(request);
+    if (yieldsUntilMs === 0 || this.#nowMs() >= yieldsUntilMs) return false;
+    // Otherwise each step of an open transaction could wait for a slow write.
+    return this.#holders.size > 0 || this.#isContended(request);
   }
 
   #isBlocked(queue: DatabaseQueue, request: WriteRequest): boolean {

@@ -437,6 +437,8 @@ export class WriterDriver {
     this.#parts.logger[level]({ reason, applied: this.applied }, "replacing the writer process");
     this.#parts.events.restarted(cause);
     const { writer } = this.#shared.state;
+    // A caller whose transaction fails now may send its next request at once, which must not reach the old writer.
+    this.#enter("starting");
     this.leader.requeue(cause !== "crash");
     this.#open();
     writer?.kill();

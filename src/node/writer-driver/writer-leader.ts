@@ -520,7 +520,7 @@ export class WriterLeader {
       return writer.interrupt(head.id);
     if (stop.error !== null) this.#interrupted(head, stop.error);
     // A stalled disk is not the fault of the request.
-    if (isSlow) this.#scheduler.suspend(head);
+    if (isSlow && stop.cause === "deadline") this.#scheduler.suspend(head);
     this.#driver.replaceWriter(stop.cause, STOP_REASONS[stop.cause]);
   }
 
@@ -555,6 +555,8 @@ export class WriterLeader {
       const message = `the ${subject} was stopped after ${Math.round(ranMs)} ms; ${limit}`;
       return { cause: "deadline", error: failure("DEADLINE_EXCEEDED", message) };
     }
+    // Waiting for a write with a short limit costs less than running it twice.
+    if (own !== undefined && own.limitMs <= 2 * LONG_WRITE_MS) return null;
     // Reads cannot see earlier writes until SQLite commits them, and SQLite cannot commit while `head` is running.
     const blocksCommit = this.#lastWritten > this.#shared.committing && head.transaction === null;
     return isSlow && ranMs >= LONG_WRITE_MS && blocksCommit
@@ -615,8 +617,11 @@ export class WriterLeader {
     const limitBytes = this.#parts.memoryBytes();
     if (!this.#isLeading || head === undefined || bytes <= limitBytes) return;
     head.crashes += 1;
-    // Earlier requests may account for the memory use, so retry once in a new process. Transaction steps cannot be retried.
-    if (head.crashes > 1 || head.transaction !== null) {
+    // Earlier requests may account for the memory use, so retry once in a new process.
+    // Only its client can retry a transaction, which is worthwhile if another open transaction may have the memory.
+    const { transaction } = head;
+    const isShared = [...this.#scheduler.holders].some((holder) => holder !== transaction);
+    if (head.crashes > 1 || (transaction !== null && (!isShared || transaction.call.isReplay))) {
       const subject = `the process that executed the write (${bytes} bytes of memory)`;
       const error = toFailure(limitExceeded("memoryBytes", limitBytes, subject, "split the write"));
       head.transaction?.fail(error);
