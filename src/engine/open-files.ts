@@ -29,9 +29,9 @@ const SHARE = { writer: 1 / 16, reader: 1 / 32 };
 const [HOST_BYTES_MIN, HOST_BYTES_MAX] = [2_048 * MIB, 24_576 * MIB];
 /** A database needs three file descriptors. The fourth leaves room for temporary files and open transactions. */
 const DESCRIPTORS = 4;
-/** This many databases may stay open without being used. Any others are closed after `IDLE_TICKS`. */
+/** This many databases may stay open without being used. Any others are closed after `IDLE_SECONDS`. */
 export const IDLE_OPEN_MAX = 256;
-const IDLE_TICKS = 60;
+export const IDLE_SECONDS = 600;
 
 interface Measurable {
   size(): { readonly fileBytes: number; readonly statements: number };
@@ -111,6 +111,8 @@ export class OpenFiles {
   /** Whether a database should be closed, because the open ones have grown or it is no longer in use. */
   isSurplus(id: number): boolean {
     const idleTicks = this.#ticks - (this.#files.get(id)?.usedAt ?? 0);
-    return this.bytes > this.#limit.bytes || (this.count > IDLE_OPEN_MAX && idleTicks > IDLE_TICKS);
+    return (
+      this.bytes > this.#limit.bytes || (this.count > IDLE_OPEN_MAX && idleTicks > IDLE_SECONDS)
+    );
   }
 }

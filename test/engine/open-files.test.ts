@@ -36,11 +36,11 @@ test("a connection that has compiled for too long is closed at its next commit, 
   expect(leader.run("INSERT INTO t VALUES (1)", [], on("a")).changes).toBe(1);
 });
 
-test("an unused database is closed after a minute, but only while many are open", () => {
+test("an unused database is closed after ten minutes, but only while many are open", () => {
   const files = new OpenFiles("reader", { count: 1_000 });
   const empty = { size: () => ({ fileBytes: 0, statements: 0 }) };
   for (let id = 0; id <= IDLE_OPEN_MAX; id += 1) files.used(id, empty);
-  for (let second = 0; second <= 60; second += 1) files.tick();
+  for (let second = 0; second <= 600; second += 1) files.tick();
   files.used(0, empty);
   expect([files.isSurplus(0), files.isSurplus(1)]).toEqual([false, true]);
   files.closed(1);

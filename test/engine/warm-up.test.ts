@@ -8,7 +8,7 @@ function afterReading(warmUp: WarmUp, wasSlow: boolean, nowMs: number): boolean 
 
 test("a reader warms up while it reads new databases, and again after they have been idle", () => {
   const warmUp = new WarmUp();
-  const states = [0, 1, 61_000, 200_000].map((nowMs) => afterReading(warmUp, false, nowMs));
+  const states = [0, 1, 610_000, 2_000_000].map((nowMs) => afterReading(warmUp, false, nowMs));
   expect(states).toEqual([true, false, false, true]);
 });
 

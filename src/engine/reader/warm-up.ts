@@ -3,8 +3,10 @@
  * More readers would not help then, on this node or another, because each would have to open all of them too.
  */
 
-/** A reader may close a database that it has not used for this long (open-files.ts). */
-const PERIOD_MS = 60_000;
+import { IDLE_SECONDS } from "../open-files.ts";
+
+/** A reader may close a database that it has not used for this long. */
+const PERIOD_MS = 1_000 * IDLE_SECONDS;
 /** The weight of a query in the moving average. */
 const WEIGHT = 1 / 32;
 /** Opening costs about ten short queries, so it takes most of the time if it precedes this part of them. */
