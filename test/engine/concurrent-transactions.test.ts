@@ -19,8 +19,8 @@ function start() {
   for (const name of ["a", "b", "c", "main"]) {
     if (name !== "main") change(leader, "create", name);
     leader.script("CREATE TABLE t (n UNIQUE)", on(name));
+    leader.commit();
   }
-  leader.commit();
   const hold = (name: string, n: number) => {
     leader.transact("begin", on(name));
     onlyResult(leader.step(INSERT, [n], on(name)));
