@@ -1,5 +1,6 @@
 /** Tests that the transactions of every adapter survive a failover, and that they end cleanly when they cannot. */
 
+import { join } from "node:path";
 import { createClient } from "@libsql/client/http";
 import { sql as drizzleSql } from "drizzle-orm";
 import knex from "knex";
@@ -13,6 +14,7 @@ import sqlite3 from "../../../src/adapters/sqlite3/index.ts";
 import { BalsaDataSource } from "../../../src/adapters/typeorm/index.ts";
 import { connect, type Database } from "../../../src/client/index.ts";
 import { SqlConnection } from "../../../src/client/sql-connection.ts";
+import { withDatabaseFile } from "../../../src/engine/database-file.ts";
 import { clusterFetch } from "../../../src/libsql/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { isSoak } from "../../support/cases.ts";
@@ -161,11 +163,18 @@ const ids = async () => (await db.prepare("SELECT id FROM item ORDER BY id").raw
 /** Resolves once a transaction no longer holds the writer. */
 const writerReleased = () => db.exec("DELETE FROM item WHERE 0");
 
-/** Queues a write behind the open transaction, and kills the leader's writer, so that the write runs before the replay. */
-async function overtake(sql: string): Promise<void> {
-  const write = db.exec(sql);
+/** Queues an insert behind the open transaction, and kills the leader's writer, so that the insert runs before the replay. */
+async function overtake(): Promise<void> {
+  const write = db.exec("INSERT INTO named VALUES ('other')");
   await expect.poll(async () => (await cluster.admin.activity()).requests).toHaveLength(2);
-  process.kill(writerOf((await cluster.leader()).pid), "SIGKILL");
+  const { pid, dir } = await cluster.leader();
+  withDatabaseFile(join(dir, "main.db"), { readonly: true }, (file) => {
+    const inserted = file.prepare("SELECT 1 FROM named");
+    process.kill(writerOf(pid), "SIGKILL");
+    // A prompt replay would go first, so this blocks the client.
+    const endMs = performance.now() + 30_000;
+    while (inserted.get() === undefined && performance.now() < endMs);
+  });
   await write;
 }
 
@@ -268,9 +277,10 @@ test.each(["db.transaction", "Drizzle", "Knex", "Kysely", "Prisma"])(
   { tags: ["linux"] },
   async (name) => {
     await db.exec("CREATE TABLE IF NOT EXISTS named (key TEXT PRIMARY KEY); DELETE FROM named");
+    await cluster.caughtUp();
     const tool = (await TOOLS[name]?.(cluster.url)) as Tool;
     const opened = gate();
-    const overtaken = opened.opened.then(() => overtake("INSERT INTO named VALUES ('other')"));
+    const overtaken = opened.opened.then(overtake);
     await tool.transaction(async (send) => {
       await send("INSERT INTO named VALUES ('own')");
       opened.open();
