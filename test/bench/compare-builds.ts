@@ -3,7 +3,8 @@
  *
  * Both clusters run all the time and take the load in turns of a quarter of a second. The speed of a shared machine changes
  * within seconds, so only neighbouring turns can be compared. Two clusters of the same build can differ by 10 % for as long
- * as they run, so the comparison is repeated with new clusters.
+ * as they run, so the comparison is repeated with new clusters. The builds take turns to start and warm up first, because
+ * that one has measured up to 10 % slower.
  */
 
 import { join, resolve } from "node:path";
@@ -22,7 +23,7 @@ export async function compareBuilds(settings: Settings): Promise<Record<string, 
   const other: typeof own = await import(join(resolve(settings.against), "test/bench/bed.ts"));
   const pairs: Awaited<ReturnType<typeof comparePair>>[] = [];
   for (let pair = 0; pair < settings.pairs; pair += 1)
-    pairs.push(await comparePair(settings, other));
+    pairs.push(await comparePair(settings, other, pair % 2 === 1));
   return (pairs[0] ?? []).map(({ metric, clients }, at) => {
     const all = (name: "own" | "other" | "ratio") => pairs.map((pair) => pair[at]?.[name] ?? 0);
     const ratios = all("ratio").map((ratio) => ratio.toFixed(3));
@@ -37,8 +38,10 @@ export async function compareBuilds(settings: Settings): Promise<Record<string, 
   });
 }
 
-async function comparePair(settings: Settings, other: typeof own) {
-  const beds = [await own.Bed.make(settings, () => {}), await other.Bed.make(settings, () => {})];
+async function comparePair(settings: Settings, other: typeof own, isOtherFirst: boolean) {
+  const beds: own.Bed[] = [];
+  for (const { Bed } of isOtherFirst ? [other, own] : [own, other])
+    beds.push(await Bed.make(settings, () => {}));
   try {
     for (const bed of beds) await bed.fill(ROWS);
     const writes = beds.map((bed): Call => {
@@ -61,7 +64,8 @@ async function comparePair(settings: Settings, other: typeof own) {
     for (const [metric, calls] of Object.entries(all)) {
       for (const call of calls) await closedLoop(64, settings.warmup, call);
       for (const clients of settings.callers) {
-        figures.push({ metric, clients, ...(await alternate(calls, clients, settings.rounds)) });
+        const ownFirst = isOtherFirst ? calls.toReversed() : calls;
+        figures.push({ metric, clients, ...(await alternate(ownFirst, clients, settings.rounds)) });
       }
     }
     return figures;
