@@ -54,20 +54,27 @@ test("a soak repeats only the parts that have not passed with the same seed and 
     writeFileSync(join(dir, "bin", name), `#!/bin/sh\n${script}\n`, { mode: 0o755 });
   const soak = (seed: string) => {
     const { status, stdout } = spawnSync(SOAK, [seed], { cwd: dir, env, encoding: "utf8" });
-    return { status, parts: stdout.match(/(?<=^ran ).*/gm) ?? [] };
+    return { status, parts: stdout.match(/(?<= s: )[^,\n]+/g)?.sort() ?? [] };
   };
   mkdirSync(join(dir, "test/soak"), { recursive: true });
+  mkdirSync(join(dir, "test/e2e"));
   write("test/soak/a.test.ts", {});
+  write("test/e2e/fixed.test.ts", {});
+  write("test/e2e/random.test.ts", { "support/cases.ts": {} });
   const checkOut = (commit: string) =>
     program("git", `if [ $1 = ls-files ]; then printf untracked.ts; else echo ${commit}; fi`);
   write("untracked.ts", {});
   checkOut("one");
-  program("npx", 'echo "ran $BALSA_SEED $3"; [ "$3" != --project=smoke ]');
+  program("npx", '[ "$BALSA_SEED $3" != "7 test/soak/a.test.ts" ]');
   const first = soak("7");
   expect(first.status).toBe(1);
-  expect(first.parts).toContain("7 test/soak/a.test.ts");
-  program("npx", 'echo "ran $BALSA_SEED $3"');
-  expect(soak("7")).toEqual({ status: 0, parts: ["7 --project=smoke"] });
+  expect(first.parts).toEqual([
+    "--project=unit*",
+    "test/e2e/random.test.ts",
+    "test/soak/a.test.ts",
+  ]);
+  program("npx", "true");
+  expect(soak("7")).toEqual({ status: 0, parts: ["test/soak/a.test.ts"] });
   expect(soak("7")).toEqual({ status: 0, parts: [] });
   expect(soak("8").parts).toHaveLength(first.parts.length);
   write("untracked.ts", { changed: {} });

@@ -1,21 +1,33 @@
 #!/usr/bin/env bash
-# `make soak` runs all tests in parts, with all their cases and one seed.
+# `make soak` runs the randomized and the slow tests in parts, two at a time, with all their cases and one seed.
 # It skips the parts that have already passed with the same seed, commit and uncommitted changes.
 set -efuo pipefail
 
-export BALSA_SOAK=1 BALSA_SEED=${1:-$(node -p 'crypto.randomInt(2, 1e6)')}
+export BALSA_SOAK=1 BALSA_SEED=${1:-$(node -p 'crypto.randomInt(2, 1e6)')} NO_COLOR=1
 source=$({ git rev-parse HEAD && git diff HEAD && git ls-files -oz --exclude-standard | xargs -0 cksum /dev/null; } | cksum | tr ' ' -)
-passed=build/soak/$BALSA_SEED-$source
-mkdir -p build/soak
-touch "$passed"
+export logs=build/soak/$BALSA_SEED-$source
+mkdir -p "$logs"
 trap 'exit 130' INT
 echo "to resume this run: make soak SEED=$BALSA_SEED"
 
-failed=
-for part in --project={'unit*',smoke} 'test/e2e/ --shard='{1,2,3}/3 $(find test/soak -name '*.test.ts' | sort); do
-  if grep -qxF -- "$part" "$passed"; then continue; fi
-  echo "--- $part"
-  if npx vitest run $part; then echo "$part" >> "$passed"; else failed+=$'\n'"failed: $part"; fi
-done
-echo "--- after $((SECONDS / 60)) minutes${failed:-, all parts have passed}"
-[[ -z $failed ]] || { echo "to resume this run: make soak SEED=$BALSA_SEED" && exit 1; }
+run_part() {
+  local log=$logs/${1//[^a-z0-9]/-}
+  [[ ! -e $log.passed ]] || return 0
+  npx vitest run "$1" > "$log.log" 2>&1 || { echo "failed after $SECONDS s: $1, see $log.log" && return 1; }
+  touch "$log.passed"
+  echo "passed after $SECONDS s: $1"
+}
+export -f run_part
+
+# The other end-to-end files do the same in a soak as in CI.
+parts() {
+  echo '--project=unit*'
+  find test/soak -name '*.test.ts' | sort
+  grep -rlE 'support/cases\.ts|shard-harness|make soak' test/e2e --include '*.test.ts' | sort
+}
+
+if parts | xargs -n 1 -P 2 bash -c 'run_part "$1"' -; then
+  echo "--- after $((SECONDS / 60)) minutes, all parts have passed"
+else
+  echo "--- after $((SECONDS / 60)) minutes, some parts have failed; to resume this run: make soak SEED=$BALSA_SEED" && exit 1
+fi

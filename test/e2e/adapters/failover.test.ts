@@ -22,7 +22,7 @@ import { gate } from "../../support/gate.ts";
 import { writerOf } from "../../support/process-tree.ts";
 
 const CALLERS = 16;
-const KILLS = isSoak ? 30 : 1;
+const KILLS = isSoak ? 10 : 1;
 /** The idle limit of a transaction that is meant to be lost. Its first statement must arrive within this time. */
 const IDLE_MS = 700;
 

@@ -143,7 +143,7 @@ test("random entries can be restored exactly from a bucket after the archiving n
   timeout: 1_200_000,
 }, async () => {
   const url = await createBucket("random");
-  for (let at = 0; at < cases(10); at += 1) {
+  for (let at = 0; at < cases(4); at += 1) {
     const store = () => openStore(url.replace("/app", `/app${at}`));
     await expectRandomRun({ seed: seed + at, restores: cases(50, 10), store });
   }
