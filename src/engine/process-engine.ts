@@ -322,6 +322,7 @@ function supplyOptions(options: ProcessEngineOptions): ChildSupplyOptions {
     autoVacuum: autoVacuum ?? "none",
     minFreeBytes: options.minFreeBytes ?? 0,
     openLimits: openLimits(),
+    readersMax: options.readersMax,
     lockWaitMs: lockWaitMs ?? 10_000,
     walBytesMax: walBytesMax ?? 64 * MIB,
     extensions: options.extensions ?? [],

@@ -1,6 +1,7 @@
 /** Tests that interactive transactions in different databases are open at the same time, and fail alone. */
 
-import { describe, expect, test } from "vitest";
+import { describe, expect, test, vi } from "vitest";
+import { encodeCatalogChange, limitsChange } from "../../src/wire/catalog-codec.ts";
 import { commitTimeOf, decodeCommand } from "../../src/wire/log-codec.ts";
 import { failureOf, onlyResult, TestLeader } from "./support/engine-harness.ts";
 import { change, contentsOf, on, readersOf } from "./support/named-harness.ts";
@@ -11,7 +12,7 @@ const INSERT = "INSERT INTO t VALUES (?)";
 function start() {
   const watch = {
     isInterrupted: false,
-    start() {},
+    start: vi.fn(),
     finish: () => watch.isInterrupted,
     elapsedMs: () => 7,
   };
@@ -128,4 +129,15 @@ test("a transaction cannot commit after its user has lost the write role", () =>
   leader.run(INSERT, [2], on("a"));
   leader.commit();
   expect(read("a")).toEqual([2]);
+});
+
+test("a step that will be rerun around a commit gets half of the time limit", () => {
+  const { leader, watch, hold } = start();
+  leader.execute(encodeCatalogChange(limitsChange("a", { writeMs: 1_000 })));
+  leader.run(INSERT, [1], on("a"));
+  hold("a", 2);
+  expect(watch.start.mock.lastCall?.slice(2)).toEqual([1_000, 507]);
+  leader.commit();
+  leader.step(INSERT, [3], on("a"));
+  expect(watch.start.mock.lastCall?.slice(2)).toEqual([1_000, 14]);
 });

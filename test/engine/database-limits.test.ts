@@ -299,3 +299,32 @@ test("a token cannot grow a WAL without end while a read pins it", async () => {
   reader.close();
   await expect.poll(rewrite, { timeout: 20_000 }).toBe("ok");
 });
+
+test("a token cannot grow the schema beyond its limit, but can use and shrink a larger one", () => {
+  const leader = tenants();
+  const run = (sql: string, request = TOKEN) => resultOf(leader.batch([{ sql }], request));
+  const copy = "CREATE TABLE copy AS SELECT * FROM wide";
+  expect(run(`CREATE TABLE wide (${"c".repeat(300_000)})`)).toBe("ok");
+  expect(run(copy)).toBe("schemaBytes");
+  expect(run(`ALTER TABLE big ADD ${"d".repeat(300_000)}`)).toBe("schemaBytes");
+  expect(run(copy, on("a"))).toBe("ok");
+  expect(add(leader, 1, TOKEN)).toBe("ok");
+  expect(run("DROP TABLE big")).toBe("ok");
+  expectReplicated(leader);
+});
+
+test.for([
+  ["a token", TOKEN, "SESSION_EXPIRED"],
+  ["a user", on("a"), "ok"],
+] as const)(
+  "40 MiB of unacknowledged results of %s evict a session only for a token",
+  ([, sender, expected]) => {
+    const leader = tenants();
+    const sql = "INSERT INTO big VALUES (1) RETURNING zeroblob(?)";
+    const write = (session: number, sequence: number) =>
+      resultOf(leader.batch([{ sql, args: [4 * MIB] }], { ...sender, session, sequence }));
+    const sessions = Array.from({ length: 10 }, () => leader.openSession(undefined, 0, sender));
+    for (const session of sessions) expect(write(session, 1)).toBe("ok");
+    expect(write(sessions[0] ?? 0, 2)).toBe(expected);
+  },
+);

@@ -226,14 +226,18 @@ export interface TestRequest {
 let ids = 0;
 const BATCH: WriteAction = { kind: "batch", batch: Uint8Array.of(1) };
 
-export function request(deadlineAtMs = 1_000_000, action: WriteAction = BATCH): TestRequest {
+export function request(
+  deadlineAtMs = 1_000_000,
+  action: WriteAction = BATCH,
+  user = "",
+): TestRequest {
   ids += 1;
   const call: ExecuteCall = {
     action,
     session: 0,
     sequence: 0,
     acknowledgedThrough: 0,
-    user: "",
+    user,
     timeoutMs: 0,
   };
   const sink = {

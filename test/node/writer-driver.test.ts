@@ -469,6 +469,23 @@ describe("the writer driver", () => {
     expect(engine.writer.jobs.map((job) => job.id)).toEqual([other.request.id]);
   });
 
+  it.for([
+    ["SQLITE_NOMEM", { facts: { limit: "writerRestarts" } }],
+    ["NO_SPACE", null],
+  ] as const)(
+    "a restart after %s suspends a token only if its write is to blame",
+    ([code, answer]) => {
+      lead();
+      const write = () => request(undefined, undefined, "database:a");
+      driver.leader.submit(write().request);
+      engine.writer.answer({ kind: "broken", failure: failure(code, "") }, 0);
+      const next = write();
+      driver.leader.submit(next.request);
+      clock.advance(50);
+      expect(next).toMatchObject({ answer });
+    },
+  );
+
   it("a follower stops applying entries when an entry's effects differ from the leader's", () => {
     driver.start(() => {});
     engine.writer.ready(0);

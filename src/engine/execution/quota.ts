@@ -1,5 +1,6 @@
 /** Enforces a database's limits on the writes that a leader executes (docs/decisions/database-limits.md). */
 
+import type { Database } from "better-sqlite3";
 import { type DatabaseLimits, NO_LIMITS } from "../../model/database-limits.ts";
 import { databaseOfUser } from "../../model/database-tokens.ts";
 import { BalsaError } from "../../model/errors.ts";
@@ -23,6 +24,9 @@ const AMPLE_BYTES = 2 * MIB;
 const DELETION_PART = 1 / 8;
 /** A larger result counts as data, because its session stores it in the database. */
 const SMALL_RESULT_BYTES = 256;
+/** The limit on a schema that a token extends. Opening a database parses its schema, which cannot be interrupted. */
+const SCHEMA_BYTES_MAX = MIB / 2;
+const SCHEMA_BYTES = "SELECT total(max(octet_length(sql), 200)) FROM main.sqlite_schema";
 
 export class Quota {
   /** Whether the current step will be repeated after a commit. Its rejection must then end the transaction. */
@@ -112,6 +116,15 @@ export class Quota {
     if (bytes <= SMALL_RESULT_BYTES) return;
     this.begin();
     this.check(true, bytes);
+  }
+
+  /** Called after CREATE or ALTER. @throws BalsaError LIMIT_EXCEEDED; the caller undoes the write */
+  checkSchema(database: Database): void {
+    if (!this.#isToken || Number(database.prepare(SCHEMA_BYTES).pluck().get()) <= SCHEMA_BYTES_MAX)
+      return;
+    const advice =
+      "DROP what you do not need, or run the migration as a user instead of the database's token";
+    throw limitExceeded("schemaBytes", SCHEMA_BYTES_MAX, "with this statement, the schema", advice);
   }
 
   #tooLarge(): BalsaError {

@@ -596,6 +596,8 @@ export class RequestExecutor {
     const changes = this.#execute(prepared, args, progress, facts);
     if (changesSchema(prepared)) {
       this.dropped.schemaChanged();
+      if (["create", "alter"].includes(`${prepared.shape.verb}`))
+        this.quota.checkSchema(this.#database);
       this.#cache.clear();
       this.#schema.invalidate(prepared.shape.verb === "create");
       this.#resetCaches(prepared);

@@ -20,6 +20,8 @@ const [TEMPORARY, JOURNAL] = [1, 2];
 interface LimitedDisk {
   readonly dir: string;
   readonly minFreeBytes?: number;
+  /** The parts assume four readers, and shrink for tokens if there are more. */
+  readonly readersMax?: number | undefined;
 }
 
 class FileLimits {
@@ -48,10 +50,9 @@ class FileLimits {
   /** Sets the limits until the next call or `lift`. @param journalBytes the limit on the WAL and on a statement journal */
   impose(request: keyof typeof PARTS, journalBytes = 0): void {
     if (this.#disk === null) return;
-    const bytes = Math.max(
-      TEMPORARY_BYTES_MIN,
-      Math.floor(this.#measure(this.#disk) * PARTS[request]),
-    );
+    const { readersMax = 4 } = this.#disk;
+    const part = PARTS[request] * (request === "token" ? Math.min(1, 4 / readersMax) : 1);
+    const bytes = Math.max(TEMPORARY_BYTES_MIN, Math.floor(this.#measure(this.#disk) * part));
     this.#exchange(bytes, journalBytes);
   }
 

@@ -168,6 +168,7 @@ export interface ChildArguments {
   /** See StateMachineOptions. */
   readonly isAfterCrash?: boolean;
   readonly openLimits?: Record<"writer" | "reader", OpenLimit>;
+  readonly readersMax?: number | undefined;
   /** How long to wait for the previous writer to exit. */
   readonly lockWaitMs: number;
   /** The WAL size that forces a checkpoint. */

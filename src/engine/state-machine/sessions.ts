@@ -9,6 +9,7 @@
  */
 
 import type { Database, Statement } from "better-sqlite3";
+import { databaseOfUser } from "../../model/database-tokens.ts";
 import { BalsaError, toError } from "../../model/errors.ts";
 import { limitExceeded } from "../../model/limits.ts";
 import { overloaded } from "../../model/overload.ts";
@@ -245,13 +246,20 @@ export class Sessions {
       this.#acknowledge(session, write.acknowledgedThrough);
     this.#append(session, write.sequence, result, index);
     this.#touch(session);
-    while (this.#bytes > this.#limits.allRememberedBytes && this.#bytes > session.bytes) {
+    while (this.#isOverLimit(write.user) && this.#bytes > session.bytes) {
       const others = [...this.#sessions.values()].filter((each) => each !== session);
       const { owner, average } = heaviestOwner(others, ({ bytes }) => bytes);
       this.#removeOldest(
         (each) => each !== session && each.owner === owner && each.bytes >= average,
       );
     }
+  }
+
+  /** A tenant's token may fill only an eighth, because opening a database reads all of its results. */
+  #isOverLimit(user: string): boolean {
+    const { allRememberedBytes } = this.#limits;
+    if (this.#bytes <= allRememberedBytes / 8) return false;
+    return this.#bytes > allRememberedBytes || databaseOfUser(user) !== null;
   }
 
   #append(session: Session, sequence: number, result: Uint8Array, index: number): void {

@@ -79,6 +79,11 @@ export class SpaceGuard {
     return Number((this.#pages.get() ?? 0n) - (this.#freePages.get() ?? 0n)) * this.#pageBytes;
   }
 
+  /** Returns the total size of the pages that are free for reuse. */
+  freeBytes(): number {
+    return Number(this.#freePages.get() ?? 0n) * this.#pageBytes;
+  }
+
   /** `usedBytes` as of the last measurement. */
   get measuredBytes(): number {
     return this.#usedBytes;

@@ -63,7 +63,9 @@ export class SpaceReclaimer {
   #reclaim(endMs: number): boolean {
     const { database, wal, space } = this.#connection;
     const [path, walPath] = [database.name, `${database.name}-wal`];
-    if (fileSize(path) + fileSize(walPath) < STEP_BYTES) return true;
+    const [fileBytes, walBytes] = [fileSize(path), fileSize(walPath)];
+    if (fileBytes < STEP_BYTES && walBytes <= WAL_BYTES_MAX && space.freeBytes() < STEP_BYTES)
+      return true;
     const read = (pragma: string) => Number(database.pragma(`main.${pragma}`, { simple: true }));
     const pageBytes = read("page_size");
     const stepPages = STEP_BYTES / pageBytes;

@@ -7,17 +7,16 @@
 
 import { existsSync, mkdirSync } from "node:fs";
 import { dirname } from "node:path";
-import { databaseOfUser, outsideDatabase, writeTimeout } from "../../model/database-tokens.ts";
+import { writeTimeout } from "../../model/database-tokens.ts";
 import {
   CATALOG,
   databaseNameOf,
   isMain,
-  isStagingName,
   MAIN,
   MAIN_ID,
   noSuchDatabase,
 } from "../../model/databases.ts";
-import { BalsaError, type Failure, failure, toFailure } from "../../model/errors.ts";
+import { BalsaError, type Failure, toFailure } from "../../model/errors.ts";
 import type { KnownExtension } from "../../model/extension.ts";
 import { DEFAULT_LIMITS, type Limits, NO_SPACE_LIMIT } from "../../model/limits.ts";
 import { databaseRepairing, type QuarantineRequest } from "../../model/quarantine.ts";
@@ -29,14 +28,6 @@ import {
   isOfDatabase,
 } from "../../model/settings.ts";
 import { aborted } from "../../model/transaction-ends.ts";
-import {
-  ANONYMOUS,
-  includesRole,
-  isExpired,
-  permissionDenied,
-  roleOf,
-  userOfToken,
-} from "../../model/users.ts";
 import { isStep } from "../../model/write-action.ts";
 import type {
   DatabaseHealth,
@@ -51,7 +42,7 @@ import type { Configuration, Entry, EntryId, LogIndex } from "../../raft/entry.t
 import { messageOf } from "../../std/error-message.ts";
 import { fileSize, PRIVATE_DIRECTORY, syncPathNow } from "../../std/files.ts";
 import { invariant } from "../../std/invariant.ts";
-import { catalogChangeOf, isActivation, isCatalogChange } from "../../wire/catalog-codec.ts";
+import { catalogChangeOf, isCatalogChange } from "../../wire/catalog-codec.ts";
 import { decodeConfiguration, encodeConfiguration } from "../../wire/configuration-codec.ts";
 import type { Command } from "../../wire/generated/messages.ts";
 import { commitTimeOf, decodeCommand } from "../../wire/log-codec.ts";
@@ -68,6 +59,7 @@ import { compare, VerdictState } from "./majority-verdict.ts";
 import { MoveTable } from "./move-table.ts";
 import { NamedDatabases } from "./named-databases.ts";
 import { Ownership } from "./ownership.ts";
+import { activatesOwnDatabase, denialOf } from "./permission.ts";
 import {
   type Difference,
   type LeaderParts,
@@ -127,10 +119,6 @@ const NO_TRANSACTION = {
 } as const;
 /** After these errors, repeating the earlier writes would probably fail too. */
 const SHORTAGE = /^NO_SPACE$|NOMEM$/;
-const TOKEN_ENDED = failure(
-  "UNAUTHENTICATED",
-  "the token was removed or expired while the request waited",
-);
 
 /** Throws EngineFault if the catalog or the host fails. The instance must not be used after that. */
 export class StateMachine {
@@ -259,7 +247,7 @@ export class StateMachine {
 
   #refusal(job: ExecuteJob): Failure | null {
     const own = job.action.kind === "setting" ? null : this.#options.engineVersion || null;
-    return this.#denial(job) ?? this.#catalog.connection.settings.otherEngine(own);
+    return denialOf(job, this.#catalog) ?? this.#catalog.connection.settings.otherEngine(own);
   }
 
   /** Continues an interactive transaction, unless it has lost its database or its permission since its last step. */
@@ -320,7 +308,15 @@ export class StateMachine {
     const { length: proposed } = database.proposals;
     const { runMs = 0, isHeld: wasHeld } = database;
     const { handle } = database.connection.functions.hooks;
-    watch?.start(job.id, handle, this.#writeMsOf(job), runMs);
+    const limitMs = this.#writeMsOf(job);
+    // A step on top of uncommitted writes runs again after their commit, so half of the time is reserved for that.
+    const runsTwice = proposed > 0 && (job.action.kind === "begin" || job.action.kind === "run");
+    watch?.start(
+      job.id,
+      handle,
+      limitMs,
+      runsTwice && limitMs < Infinity ? runMs + limitMs / 2 : runMs,
+    );
     let outcome: ExecuteOutcome;
     try {
       database.connection.requests.quota.set(this.#ownership.limitsOf(job), job.user);
@@ -407,29 +403,6 @@ export class StateMachine {
     if (database.applied.index <= this.#catalog.applied.index) return database;
     this.#named.fail(database.id ?? 0, AHEAD);
     throw databaseRepairing(name);
-  }
-
-  /** Rechecks the role and token, which may be revoked while a request is waiting or its transaction is open. */
-  #denial(job: ExecuteJob): Failure | null {
-    const { user, token, action, timeMs, writeOptions } = job;
-    if (user === ANONYMOUS) return null;
-    const isAdmin =
-      action.kind === "setting" ||
-      (action.kind === "batch" && isCatalogChange(action.batch) && !activatesOwnDatabase(job)) ||
-      isStagingName(writeOptions?.database ?? "");
-    const needed = isAdmin ? "admin" : "write";
-    const { users } = this.#catalog.settings;
-    const role = roleOf(users, user);
-    if (role !== null) {
-      if (token !== undefined && userOfToken(users, token, timeMs) !== user) return TOKEN_ENDED;
-      return includesRole(role, needed) ? null : permissionDenied(user, needed);
-    }
-    const database = databaseOfUser(user);
-    if (database === null) return permissionDenied(user, needed);
-    const own = this.#catalog.tokens.find(token ?? "");
-    if (own?.database !== database || isExpired(own, timeMs)) return TOKEN_ENDED;
-    if (isAdmin || writeOptions?.database !== database) return outsideDatabase(database);
-    return own.role === "write" ? null : permissionDenied(user, needed);
   }
 
   /**
@@ -816,11 +789,4 @@ function isForCatalog(job: ExecuteJob): boolean {
   if (action.kind === "setting") return !isOfDatabase(action.setting.name);
   // A session belongs to the database that has opened it.
   return session === 0 && action.kind === "batch" && isCatalogChange(action.batch);
-}
-
-/** Whether a client is completing the move of the database that it writes to. It may make no other catalog change. */
-function activatesOwnDatabase({ action, session, writeOptions }: ExecuteJob): boolean {
-  if (session !== 0 || action.kind !== "batch" || writeOptions?.foreignKeys !== undefined)
-    return false;
-  return isActivation(action.batch, writeOptions?.database ?? "");
 }

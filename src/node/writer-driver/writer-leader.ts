@@ -89,6 +89,7 @@ const SLOW_CPU_MS_MIN = 100;
 const SETTING_WAIT_MS = 2_000;
 /** A blocking request is logged only after this long. If it has run for less, the timeouts are due to a long queue. */
 const LOG_HOLDER_AFTER_MS = 1_000;
+const NODE_FAULTS = new Set<Failure["code"]>(["NO_SPACE", "DATABASE_REPAIRING"]);
 const MAY_APPLY = "The write may still be applied";
 
 export class WriterLeader {
@@ -469,6 +470,7 @@ export class WriterLeader {
       this.#endTransaction(request, rolledBackByStatement(outcome.failure));
     if (outcome.scope === "database") return this.#driver.pump();
     this.#scheduler.charge(request, Number.POSITIVE_INFINITY);
+    if (!NODE_FAULTS.has(outcome.failure.code)) this.#scheduler.suspend(request);
     this.#driver.replaceWriter("rollback", "a statement ended the open transaction");
   }
 

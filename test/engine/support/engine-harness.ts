@@ -190,8 +190,8 @@ export class TestLeader {
   }
 
   /** Opens a session. With seed 0, a cluster's first session has id 1. */
-  openSession(timeMs = this.timeMs, seed = 0): number {
-    const outcome = this.transact("openSession", { timeMs, seed });
+  openSession(timeMs = this.timeMs, seed = 0, request = {}): number {
+    const outcome = this.transact("openSession", { ...request, timeMs, seed });
     if (outcome.kind !== "proposal") throw new Error(`no session: ${outcome.kind}`);
     return OpenSessionResponseCodec.decode(outcome.result).session;
   }

@@ -148,7 +148,7 @@ export const DATABASE_MUTANTS: readonly Mutant[] = [
   {
     guards: ["P41"],
     effect: "the writer does not check a token's database",
-    function: "StateMachine.#denial",
+    function: "denialOf",
     change: { call: "outsideDatabase", becomes: "null" },
     killedBy: ["engine/database-tokens: only in its own database"],
   },
