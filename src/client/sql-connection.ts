@@ -7,7 +7,7 @@
 
 import { throwWithCaller } from "../model/caller-stack.ts";
 import type { ConnectionState } from "../model/connection.ts";
-import { type Control, controlOf } from "../model/control-statement.ts";
+import { type Control, controlOf, writableSchemaOf } from "../model/control-statement.ts";
 import { isMain } from "../model/databases.ts";
 import { BalsaError, SqlError } from "../model/errors.ts";
 import { emptyResult, type StatementResult } from "../model/result.ts";
@@ -27,6 +27,8 @@ import type { Transaction } from "./transaction/transaction.ts";
 const NO_STATE: ConnectionState = { rowid: null, changes: null, keys: "default" };
 /** A statement that is accepted and does nothing. */
 const NO_EFFECT = { sql: "PRAGMA shrink_memory" };
+const WRITABLE_SCHEMA = { sql: "PRAGMA writable_schema = ON" };
+const SCHEMA_EDIT = /\bupdate\s+\S*sqlite_(?:master|schema)\b/i;
 
 /** Query builders type their values as `unknown`. */
 type Parameters = Args | readonly unknown[];
@@ -68,6 +70,7 @@ export class SqlConnection {
   #attempts: Attempts | undefined;
   readonly #tracker: ConnectionTracker;
   #hasSetKeys = false;
+  #isSchemaWritable = false;
   /**
    * The savepoint stack if SAVEPOINT started the transaction, or null otherwise. The transaction ends when the stack is
    * empty.
@@ -204,7 +207,18 @@ export class SqlConnection {
       await control.catch(throwWithCaller);
       return { ...emptyResult<R>(), lastInsertRowid: this.#tracker.rowid };
     }
+    this.#isSchemaWritable = writableSchemaOf(sql) ?? this.#isSchemaWritable;
+    // The cluster forgets the pragma after each transaction, so it is sent again with each edit.
+    const isEdit = this.#isSchemaWritable && SCHEMA_EDIT.test(sql);
     const run = (on: Database | Transaction) => {
+      if (isEdit) {
+        const results = on.batch([WRITABLE_SCHEMA, { sql, args }]) as Promise<
+          [unknown, StatementResult]
+        >;
+        return results.then(([, edit]) =>
+          raw ? { ...edit, rows: edit.rows.map(Object.values) } : edit,
+        );
+      }
       const statement = on.prepare(sql);
       return (raw ? statement.raw() : statement).query(args) as Promise<object>;
     };

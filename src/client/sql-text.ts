@@ -3,6 +3,7 @@
  * what the statement is allowed to do.
  */
 
+import { writableSchemaOf } from "../model/control-statement.ts";
 import { tokenize } from "../model/tokenizer.ts";
 
 /** A `write` changes the database, a `returning` statement also returns rows, and anything else is a `read`. */
@@ -10,7 +11,7 @@ export type StatementRoute = "read" | "write" | "returning";
 
 const WRITES: ReadonlySet<string> = new Set([
   ...["INSERT", "UPDATE", "DELETE", "REPLACE"],
-  ...["CREATE", "DROP", "ALTER", "ANALYZE", "REINDEX"],
+  ...["CREATE", "DROP", "ALTER", "ANALYZE", "REINDEX", "VACUUM"],
 ]);
 /** Pragmas that modify state when they are given a value. */
 const WRITING_PRAGMAS: ReadonlySet<string> = new Set([
@@ -24,7 +25,8 @@ export function routeOf(sql: string): StatementRoute {
   if (SELECT.test(sql)) return "read";
   const tokens = topLevelTokens(sql);
   let verb = tokens[0];
-  if (verb === "PRAGMA") return isWritingPragma(tokens) ? "write" : "read";
+  if (verb === "PRAGMA")
+    return isWritingPragma(tokens) || writableSchemaOf(sql) === true ? "write" : "read";
   if (verb === "WITH") verb = verbAfterCommonTables(tokens);
   if (verb === undefined || !WRITES.has(verb)) return "read";
   return tokens.includes("RETURNING") ? "returning" : "write";

@@ -49,6 +49,15 @@ export function readsKeys(sql: string): boolean {
   return pragma?.name === "foreign_keys" && pragma.value === null;
 }
 
+/** Returns whether `PRAGMA writable_schema = …` turns it on, or null for any other statement. */
+export function writableSchemaOf(sql: string): boolean | null {
+  const statement = candidateOf(sql);
+  const pragma = statement && pragmaOf(statement);
+  return pragma?.name === "writable_schema" && pragma.value !== null
+    ? switchValueOf(pragma) === "on"
+    : null;
+}
+
 /** Tracks `PRAGMA foreign_keys` through a script. As in SQLite, the pragma has no effect inside a transaction. */
 export class ScriptKeys {
   /** Whether foreign keys are off, or null if no pragma has set them. */

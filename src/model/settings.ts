@@ -11,6 +11,8 @@ export interface ClusterSettings {
   readonly foreignKeys: boolean;
   /** Whether a trigger may fire itself, and REPLACE fires delete triggers. */
   readonly recursiveTriggers: boolean;
+  /** Whether writers may turn on `PRAGMA writable_schema`. It is absent until it has been set. */
+  readonly allowWritableSchema?: boolean;
   /** The engine version that a node must be running to become leader. If null, none has been set and any node may lead. */
   readonly engineVersion: string | null;
   readonly users: Users;
@@ -30,10 +32,13 @@ export const DEFAULT_SETTINGS: ClusterSettings = {
 export const AUTO_VACUUM = ["none", "full", "incremental"] as const;
 export type AutoVacuum = (typeof AUTO_VACUUM)[number];
 
-/** The settings that correspond to an SQLite pragma, keyed by the pragma's name. */
+export const ALLOW_WRITABLE_SCHEMA = "allow_writable_schema";
+
+/** The on/off settings of a database. Each can be read as a pragma, and all but the last are pragmas of SQLite. */
 export const SWITCHES = {
   foreign_keys: "foreignKeys",
   recursive_triggers: "recursiveTriggers",
+  [ALLOW_WRITABLE_SCHEMA]: "allowWritableSchema",
 } as const;
 
 export type SwitchName = keyof typeof SWITCHES;
@@ -61,7 +66,7 @@ export function parseSettingName(text: string): {
 export function changedSwitches(settings: ClusterSettings): string[] {
   return (Object.keys(SWITCHES) as SwitchName[]).flatMap((name) => {
     const isOn = settings[SWITCHES[name]];
-    return isOn === DEFAULT_SETTINGS[SWITCHES[name]] ? [] : [`${name} ${isOn ? "on" : "off"}`];
+    return !isOn === !DEFAULT_SETTINGS[SWITCHES[name]] ? [] : [`${name} ${isOn ? "on" : "off"}`];
   });
 }
 

@@ -119,6 +119,31 @@ export function withConnection(
   return Buffer.concat([bytes, writer.finish()]);
 }
 
+/** Replaces the text of each statement in an encoded batch. */
+export function withTexts(batch: Uint8Array, sql: readonly string[]): Buffer {
+  let index = 0;
+  writer.start();
+  copyFields(batch, BATCH.statements, (statement) => {
+    const begin = writer.beginMessage(BATCH.statements);
+    writer.uint32(STATEMENT.sql).string(sql[index++] ?? "");
+    copyFields(statement, STATEMENT.sql, () => {});
+    writer.endMessage(begin);
+  });
+  return writer.finish();
+}
+
+/** Writes the fields of a message, except that those with one tag are passed to `replace`. */
+function copyFields(message: Uint8Array, except: number, replace: (value: Buffer) => void): void {
+  for (const reader = new MessageReader(message); !reader.done; ) {
+    const [from, tag] = [reader.pos, reader.tag()];
+    if (tag === except) replace(reader.bytes());
+    else {
+      reader.skip(tag);
+      writer.encoded(message.subarray(from, reader.pos));
+    }
+  }
+}
+
 export function readConnection(reader: MessageReader): ConnectionState {
   let rowid: bigint | null = null;
   let changes: number | null = null;

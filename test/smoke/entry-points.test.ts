@@ -66,6 +66,10 @@ const PROGRAMS: Record<string, string> = {
     const { columnNames, rows } = await adapter.queryRaw({ sql: "SELECT n FROM t", args: [], argTypes: [] });
     await adapter.dispose();
     return { [columnNames[0]]: Number(rows[0][0]) };`,
+  "balsa/register": `
+    process.stderr.write = () => true;
+    const config = { client: "better-sqlite3", connection: { filename: "app.db" }, useNullAsDefault: true };
+    return (await import("knex")).default(config)("t").first();`,
   "balsa/shards": `
     await db.databases.create("shard");
     return (await entry.gather(db.databases, { tables: { t: "SELECT 7 AS n" }, sql: "SELECT n FROM t" }))[0];`,
@@ -116,6 +120,7 @@ test.each(names)("a program that imports %s reads a row through it", async (name
   const url = `${cluster.url}?deadlineMs=60000`;
   const source = `
     const { url, home, listen } = ${JSON.stringify({ url, home, listen })};
+    process.env.BALSA_URL = url;
     const entry = await import("${name}");
     const db = (await import("balsa")).connect(url);
     async function program() { ${PROGRAMS[name] ?? "return 'it has no program in PROGRAMS';"} }

@@ -14,6 +14,7 @@ import { BalsaError, SqlError } from "../../model/errors.ts";
 import { splitStatements } from "../../model/tokenizer.ts";
 import type { Row } from "../../model/value.ts";
 import { hideSecrets } from "../../std/secrets.ts";
+import { requoteDefinition, withOriginalNames, withQuotedStrings } from "./double-quotes.ts";
 import { driverError } from "./errors.ts";
 import { type Bindings, ParsedStatement } from "./parameters.ts";
 import { callUserCode } from "./scheduler.ts";
@@ -23,6 +24,8 @@ interface Cluster {
   /** Shared by the open connections, because Sequelize opens one for each transaction. */
   client: Database | null;
   connections: number;
+  /** Runs before each connection opens. */
+  readonly prepare?: (client: Database) => Promise<void>;
 }
 
 /** Registered clusters, keyed by absolute file name. */
@@ -30,6 +33,7 @@ const clusters = new Map<string, Cluster>();
 
 const QUERY = /^(?:select|with|values)\b/i;
 const CREATE_TEMP = /^create\s+temp(?:orary)?\s/i;
+const QUOTED_DEFINITION = /^create\s+(?:view|trigger)\b[^"]*"/i;
 const ROW_WRITE = /^(?:insert|replace|update|delete|with)\b/i;
 
 /**
@@ -46,6 +50,11 @@ export function useCluster(filename: string, cluster: ConnectTarget): void {
   const options = toConnectOptions(cluster);
   resolveConnectOptions(options);
   clusters.set(resolve(filename), { options, client: null, connections: 0 });
+}
+
+/** Like `useCluster`, for the preload. It keeps an existing registration. */
+export function redirectFile(path: string, target: Pick<Cluster, "options" | "prepare">): void {
+  if (!clusters.has(path)) clusters.set(path, { ...target, client: null, connections: 0 });
 }
 
 export class Sqlite3Connection {
@@ -77,11 +86,23 @@ export class Sqlite3Connection {
     this.#events = events;
   }
 
+  /** Call this before the first statement. If it fails, the connection is closed. */
+  async open(): Promise<this> {
+    const { prepare, client } = this.#cluster;
+    await prepare?.(client as Database).catch(async (error: unknown) => {
+      await this.close();
+      throw error;
+    });
+    return this;
+  }
+
   /** Compiles a statement that reads or writes rows, without executing it. @throws SqlError such as a syntax error */
   async check(statement: ParsedStatement): Promise<void> {
     if (!QUERY.test(statement.text) && !ROW_WRITE.test(statement.text)) return;
     const { sql, args } = statement.request(statement.values([]));
-    await this.sql.query(`EXPLAIN QUERY PLAN ${sql}`, args).catch((error: unknown) => {
+    await withQuotedStrings(`EXPLAIN QUERY PLAN ${sql}`, (text) =>
+      this.sql.query(text, args),
+    ).catch((error: unknown) => {
       // Any other error is reported when the statement is executed.
       if (error instanceof SqlError) throw error;
     });
@@ -103,24 +124,27 @@ export class Sqlite3Connection {
       callUserCode(() => this.#events.emit("trace", statement.expanded(values)));
     }
     const start = performance.now();
-    let rows: Row[] = [];
-    if (onRow !== undefined && !isWrite && QUERY.test(sql)) {
-      for await (const row of this.sql.iterate(sql, args)) onRow(withNumbers(row));
-    } else {
-      const result = await this.sql.query(sql, args).catch((error: unknown) => {
+    const given = QUOTED_DEFINITION.test(sql) ? await requoteDefinition(this.sql, sql) : sql;
+    const rows = await withQuotedStrings(given, async (text, strings) => {
+      const toRow = (row: Row) => withOriginalNames(withNumbers(row), strings);
+      if (onRow !== undefined && !isWrite && QUERY.test(sql)) {
+        for await (const row of this.sql.iterate(text, args)) onRow(toRow(row));
+        return [];
+      }
+      const result = await this.sql.query(text, args).catch((error: unknown) => {
         if (error instanceof SqlError) this.#recordLastValues(error.facts);
         throw error;
       });
       if (isWrite && ROW_WRITE.test(sql)) this.#recordLastValues(result);
-      rows = result.rows.map(withNumbers);
-      if (onRow !== undefined) for (const row of rows) onRow(row);
-    }
+      return result.rows.map(toRow);
+    });
+    if (onRow !== undefined) for (const row of rows) onRow(row);
     callUserCode(() => this.#events.emit("profile", statement.text, performance.now() - start));
     return rows;
   }
 
   /**
-   * Executes a script, one statement at a time. Temporary tables only last for one request, so a script that creates one
+   * Executes a script, one statement at a time. Temporary tables only last for one transaction, so a script that creates one
    * is sent as a single request, except for its leading and trailing pragmas.
    */
   async exec(script: string): Promise<void> {
@@ -137,7 +161,7 @@ export class Sqlite3Connection {
     }
     await this.#executeAll(texts.slice(0, start));
     for (const text of whole) callUserCode(() => this.#events.emit("trace", text));
-    await this.sql.exec(whole.join("\n;"));
+    await withQuotedStrings(whole.join("\n;"), (text) => this.sql.exec(text));
     const { rowid, changes } = this.sql.state;
     this.#recordLastValues({ lastInsertRowid: rowid, changes });
     await this.#executeAll(texts.slice(end));

@@ -65,13 +65,13 @@ export class Database extends EventEmitter {
       if (event === "change")
         throw unsupported('the "change" event', "use a trigger that records changes in a table");
     });
-    const open = () => {
+    const open = async () => {
       try {
-        this.#connection = new Sqlite3Connection(
+        this.#connection = await new Sqlite3Connection(
           filename,
           (this.mode & OPEN_FLAGS.OPEN_READONLY) !== 0,
           this,
-        );
+        ).open();
       } catch (error) {
         this.#connection = error as Error;
         throw error;

@@ -16,7 +16,10 @@ type SwitchValue = "on" | "off";
 export function define(command: Command, output: Output): void {
   command
     .description("change an SQLite setting on all nodes, permanently, or show it")
-    .argument("<name>", "foreign_keys (on in a new database) or recursive_triggers (off)")
+    .argument(
+      "<name>",
+      "foreign_keys (on in a new database), recursive_triggers (off) or allow_writable_schema (off)",
+    )
     .argument("[value]", "on or off; without it, the current value is shown", (value) => {
       if (value === "on" || value === "off") return value;
       throw new InvalidArgumentError("Allowed values are on and off.");

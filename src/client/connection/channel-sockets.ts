@@ -67,8 +67,16 @@ export function manageSockets(client: Client, moved: TrafficListener): Client {
   return client;
 }
 
+let keepsProcessAlive = true;
+
+/** Lets the process exit while later connections are idle, as it would with an open file. A pending call has a timer. */
+export function unrefConnections(): void {
+  keepsProcessAlive = false;
+}
+
 function observe(transport: GrpcTransport, listener: TrafficListener): GrpcTransport {
   const { session } = transport;
+  if (!keepsProcessAlive) Object.assign(session, { ref() {} }).unref();
   const moved: TrafficListener = (event) => {
     // A ping waits behind the data, so it must not time out while the data is moving.
     transport.keepaliveTimer?.refresh();

@@ -8,6 +8,7 @@
 import type { Database } from "better-sqlite3";
 import { foldCase, isOperator, nameAt, tokenize, wordOf } from "../../model/tokenizer.ts";
 import type { StatementShape } from "../statement/statement-shape.ts";
+import { rewriteSchema } from "./schema-editor.ts";
 
 /** A table with a foreign key that references another table. */
 interface Child {
@@ -55,9 +56,13 @@ export class DroppedTables {
   #detach(table: string, children: readonly Child[], areKeysOn: boolean, run: () => void): boolean {
     if (children.length > 0) this.#parents.add(table);
     const isHidden = children.length > 0 && areKeysOn;
-    if (isHidden) this.#rewrite(children, "detached");
+    if (isHidden)
+      rewriteSchema(
+        this.#database,
+        children.map(({ rowid, detached }) => ({ rowid, sql: detached })),
+      );
     run();
-    if (isHidden) this.#rewrite(children, "sql");
+    if (isHidden) rewriteSchema(this.#database, children);
     return isHidden;
   }
 
@@ -110,19 +115,6 @@ export class DroppedTables {
     return candidates
       .map((row) => ({ ...row, detached: withoutParent(row.sql, table) }))
       .filter(({ sql, detached }) => sql !== detached);
-  }
-
-  #rewrite(children: readonly Child[], text: "sql" | "detached"): void {
-    const database = this.#database;
-    database.unsafeMode(true);
-    try {
-      database.exec("PRAGMA writable_schema = ON");
-      const update = database.prepare("UPDATE main.sqlite_schema SET sql = ? WHERE rowid = ?");
-      for (const child of children) update.run(child[text], child.rowid);
-    } finally {
-      database.unsafeMode(false);
-      database.exec("PRAGMA writable_schema = RESET");
-    }
   }
 }
 

@@ -6,14 +6,12 @@
  */
 
 import type { Database, RunResult, Statement } from "better-sqlite3";
-import type { ConnectionKeys } from "../../model/connection.ts";
 import { controlOf, ScriptKeys } from "../../model/control-statement.ts";
 import { BalsaError, failure, toFailure } from "../../model/errors.ts";
-import { checkStatementCount, type Limits } from "../../model/limits.ts";
-import { scriptStatements } from "../../model/tokenizer.ts";
+import type { Limits } from "../../model/limits.ts";
 import { ANONYMOUS } from "../../model/users.ts";
 import { BatchResultWriter } from "../../wire/result-codec.ts";
-import type { BoundArgs, BoundBatch } from "../../wire/statement-codec.ts";
+import type { BoundBatch } from "../../wire/statement-codec.ts";
 import type { SqliteValue } from "../../wire/value-codec.ts";
 import { isViolation, toExhaustion, toSchemaFailure, toStatementFailure } from "../engine-fault.ts";
 import { fileLimits } from "../hooks/file-limits.ts";
@@ -24,14 +22,12 @@ import type { UndeclaredNames } from "../statement/nondeterministic-names.ts";
 import { settingOf } from "../statement/pragmas.ts";
 import {
   bindArguments,
-  type ClassifiedStatement,
   type PreparedStatement,
   StatementCache,
 } from "../statement/prepared-statement.ts";
 import { SHOWN_SCHEMA } from "../statement/read-only-statement.ts";
-import { checkParameters, checkRequest } from "../statement/request-limits.ts";
+import { checkRequest } from "../statement/request-limits.ts";
 import { type SchemaFacts, SchemaReader } from "../statement/schema-facts.ts";
-import { transactionMarks, withoutTemporary } from "../statement/script.ts";
 import { connectionUseOf, givesOneRow, isShort } from "../statement/statement-program.ts";
 import {
   addsNoData,
@@ -45,9 +41,8 @@ import {
   sendsFtsCommand,
   usesConnectionState,
   walksSchema,
-  withoutRows,
 } from "../statement/statement-rules.ts";
-import { SCHEMA_VERBS, shapeOf } from "../statement/statement-shape.ts";
+import { SCHEMA_VERBS } from "../statement/statement-shape.ts";
 import { WrittenTables } from "../statement/statement-tables.ts";
 import { ConnectionValues } from "./connection-values.ts";
 import type { DeterministicFunctions } from "./deterministic-functions.ts";
@@ -81,22 +76,17 @@ import {
   type TransactionProgress,
   withValues,
 } from "./request-outcome.ts";
+import { NO_ARGS, type RequestStep, stepsOf } from "./request-steps.ts";
+import {
+  editsSchema,
+  InvalidSchemaEdit,
+  SchemaEditor,
+  schemaNotWritable,
+} from "./schema-editor.ts";
 import { SingleWriteFastPath } from "./single-write-fast-path.ts";
 import { RELOAD_SCHEMA, ViewState } from "./view-state.ts";
 import { WriteValidator } from "./write-validator.ts";
 
-/** A statement that has been checked but not yet executed. */
-interface Step {
-  readonly text: string;
-  readonly classified: ClassifiedStatement;
-  readonly args: BoundArgs;
-  /** Set if the step drops a temporary table at the end of a script. Such a step has no result. */
-  readonly isCleanup?: true;
-  /** The foreign key mode that SQLite would use here. It is set only if the request switches a mode that affects this step. */
-  readonly keys?: ConnectionKeys;
-}
-
-const NO_ARGS: BoundArgs = { kind: "positional", values: [] };
 /** Signals that the caller must retry the request in a separate transaction. */
 const NEEDS_OWN_TRANSACTION: Failed = {
   kind: "failure",
@@ -140,6 +130,7 @@ export class RequestExecutor {
   readonly #cache: StatementCache;
   readonly #schema: SchemaReader;
   readonly #views: ViewState;
+  readonly #editor: SchemaEditor;
   readonly #values: ConnectionValues;
   readonly #writer = new BatchResultWriter();
   readonly #savepoint: Statement;
@@ -170,6 +161,11 @@ export class RequestExecutor {
     });
     this.#schema = new SchemaReader(database);
     this.#views = new ViewState(database);
+    this.#editor = new SchemaEditor(database, {
+      ...parts,
+      schema: this.#schema,
+      quota: this.quota,
+    });
     this.#maxRowid = new MaxRowidGuard(database, hooks);
     this.keys = new ForeignKeys(database, parts.settings);
     this.dropped = new DroppedTables(database);
@@ -294,11 +290,13 @@ export class RequestExecutor {
     bounds: RequestBounds,
     transaction: TransactionProgress | null = null,
   ): RequestOutcome {
-    let steps: Step[];
+    let steps: RequestStep[];
     this.#current = 0;
     try {
       checkRequest(batch, batchBytes, bounds.limits);
-      steps = this.#classify(batch, bounds.limits);
+      steps = stepsOf(batch, bounds.limits, this.#cache, (index) => {
+        this.#current = index;
+      });
       if (transaction?.isProcedure === true && steps.some(hasSchemaVerb))
         throw changesSchemaInProcedure();
       if (transaction === null && steps.some(switchesKeys)) steps = this.#withKeys(batch, steps);
@@ -329,6 +327,7 @@ export class RequestExecutor {
       changes: transaction?.changes ?? null,
       connection,
       keys: "default",
+      isSchemaWritable: transaction?.isSchemaWritable === true,
       resultBytes: bounds.limits.resultBytes,
     };
     // SQLite does not roll back every failed statement (see `isAtomic` in statement-program.ts).
@@ -374,36 +373,8 @@ export class RequestExecutor {
     this.keys.check(this.#schema.facts.deferrable);
   }
 
-  /** Checks all statements before executing any of them, so that rejecting the request does not require a rollback. */
-  #classify({ statements, script }: BoundBatch, limits: Limits): Step[] {
-    if (!script) {
-      return statements.map(({ sql, args }, index) => {
-        this.#current = index;
-        const classified = this.#cache.find(sql);
-        checkParameters(classified.shape.parameters.count, limits);
-        return { text: sql, classified, args };
-      });
-    }
-    const { statements: own, drops } = withoutTemporary(scriptStatements(statements[0]?.sql ?? ""));
-    checkStatementCount(own.length + drops.length, limits.statements);
-    const marks = transactionMarks(own);
-    const steps = own.map((split, index): Step => {
-      this.#current = index;
-      const { text } = split;
-      if (marks.has(index)) {
-        return { text, classified: { shape: shapeOf(split), policy: "ignored" }, args: NO_ARGS };
-      }
-      return { text, classified: withoutRows(this.#cache.classify(split)), args: NO_ARGS };
-    });
-    for (const split of drops) {
-      const classified = this.#cache.classify(split);
-      steps.push({ text: split.text, classified, args: NO_ARGS, isCleanup: true });
-    }
-    return steps;
-  }
-
   /** Annotates each statement with the `PRAGMA foreign_keys` value in effect at that point. */
-  #withKeys({ connection }: BoundBatch, steps: readonly Step[]): Step[] {
+  #withKeys({ connection }: BoundBatch, steps: readonly RequestStep[]): RequestStep[] {
     const script = new ScriptKeys();
     return steps.map((step, statementIndex) => {
       script.note(controlOf(step.text));
@@ -421,7 +392,7 @@ export class RequestExecutor {
 
   #needsOwnTransaction(
     { connection }: BoundBatch,
-    steps: readonly Step[],
+    steps: readonly RequestStep[],
     transaction: TransactionProgress | null,
   ): boolean {
     const needsKeys = steps.some(needsKeysOn);
@@ -451,7 +422,7 @@ export class RequestExecutor {
   }
 
   #runSteps(
-    steps: readonly Step[],
+    steps: readonly RequestStep[],
     progress: RequestProgress,
     guarded: boolean,
     resultBytesMax: number,
@@ -506,7 +477,7 @@ export class RequestExecutor {
   }
 
   /** Determines which error to report. Call this before the rollback. `before` is total_changes() at the start of the request. */
-  #reasonOf(error: unknown, steps: readonly Step[], before: number): unknown {
+  #reasonOf(error: unknown, steps: readonly RequestStep[], before: number): unknown {
     if (!isViolation(error)) return error;
     // A request with several statements is atomic anyway.
     const [step] = steps;
@@ -530,7 +501,9 @@ export class RequestExecutor {
   }
 
   /** Handles a statement that is never passed to SQLite. */
-  #skipStep({ classified }: Step, progress: RequestProgress): void {
+  #skipStep({ classified }: RequestStep, progress: RequestProgress): void {
+    if (this.#validator !== null)
+      this.#editor.notePragma(classified.shape, progress, this.keys.databaseName);
     const isDeferring = deferralOf(classified);
     if (isDeferring !== null) {
       this.keys.defer(isDeferring);
@@ -541,7 +514,8 @@ export class RequestExecutor {
     this.#writer.endResult(null, progress.rowid);
   }
 
-  #runStep(step: Step, progress: RequestProgress): void {
+  #runStep(step: RequestStep, progress: RequestProgress): void {
+    if (editsSchema(step.classified.shape)) return this.#editSchema(step, progress);
     const change = columnChangeOf(step.classified.shape);
     if (change !== null) return this.#changeColumn(change, progress);
     const table = droppedTable(step.classified.shape);
@@ -549,6 +523,23 @@ export class RequestExecutor {
     progress.changedSchema = true;
     const run = () => this.#runStatement(step, progress);
     if (this.dropped.drop(table, this.keys.areOn, run)) this.keys.noteUncounted();
+  }
+
+  #editSchema(step: RequestStep, progress: RequestProgress): void {
+    const isNew = this.#validator !== null;
+    if (isNew && !progress.isSchemaWritable) throw schemaNotWritable();
+    progress.changedSchema = true;
+    // Reloading the schema would discard the buffers of virtual tables.
+    this.touchSavepoint();
+    this.#editor.edit(step.classified.shape, isNew, (shape) => {
+      this.#runStatement(
+        { ...step, text: shape.text, classified: { shape, policy: "replicated" } },
+        progress,
+      );
+      this.#cache.clear();
+    });
+    this.written.addAll();
+    this.#fts5.afterSchemaChange(this.#schema.facts);
   }
 
   /** Executes ALTER COLUMN. To the caller, it looks like a single statement that changes no rows. */
@@ -573,7 +564,7 @@ export class RequestExecutor {
     this.#writer.endResult(null, rowid);
   }
 
-  #runStatement(step: Step, progress: RequestProgress): void {
+  #runStatement(step: RequestStep, progress: RequestProgress): void {
     const number = (progress.transaction?.statement ?? 0) + progress.index;
     if (number > 0) this.#functions.beginStatement(number);
     const hasInvalidView =
@@ -689,9 +680,12 @@ export class RequestExecutor {
     return true;
   }
 
-  #runWithoutRows({ statement }: PreparedStatement, args: readonly unknown[]): RunResult {
+  #runWithoutRows({ statement, shape }: PreparedStatement, args: readonly unknown[]): RunResult {
     this.#writer.beginResult();
-    return statement.run(...args);
+    if (shape.pragma?.name !== "incremental_vacuum") return statement.run(...args);
+    // `run` would stop after the first page.
+    this.#database.exec(statement.source);
+    return { changes: 0, lastInsertRowid: 0 };
   }
 
   #runRows(
@@ -735,7 +729,7 @@ export class RequestExecutor {
     if (unreadable) return { kind: "broken", failure: unreadable, exhausted: false };
     const failure = toStatementFailure(refusal ?? error, index);
     const isUnrepeatable = this.quota.isEarly && failure.facts["limit"] === "maxBytes";
-    if (isUnrepeatable || !this.#database.inTransaction)
+    if (isUnrepeatable || error instanceof InvalidSchemaEdit || !this.#database.inTransaction)
       return { kind: "broken", failure, exhausted: false };
     if (guarded) {
       this.#rollbackTo.run();
@@ -747,9 +741,9 @@ export class RequestExecutor {
 }
 
 /** Returns the value of `PRAGMA foreign_keys = …` if it is the only statement in a libSQL request, or null otherwise. */
-function libsqlKeysOf({ connection }: BoundBatch, steps: readonly Step[]): string | null {
+function libsqlKeysOf({ connection }: BoundBatch, steps: readonly RequestStep[]): string | null {
   if (connection?.keys !== "unknown" || steps.length !== 1) return null;
-  const { policy, shape } = (steps[0] as Step).classified;
+  const { policy, shape } = (steps[0] as RequestStep).classified;
   if (policy !== "switch" || shape.pragma?.name !== "foreign_keys") return null;
   return settingOf(shape.pragma).value;
 }
@@ -762,14 +756,14 @@ function liftFileLimits(statementIndex: number): Broken | null {
   );
 }
 
-function hasSchemaVerb({ classified }: Step): boolean {
-  return SCHEMA_VERBS.has(classified.shape.verb);
+function hasSchemaVerb({ classified }: RequestStep): boolean {
+  return SCHEMA_VERBS.has(classified.shape.verb) || editsSchema(classified.shape);
 }
 
-function switchesKeys({ classified }: Step): boolean {
+function switchesKeys({ classified }: RequestStep): boolean {
   return classified.policy === "switch" && showsKeys(classified);
 }
 
-function needsKeysOn({ keys }: Step): boolean {
+function needsKeysOn({ keys }: RequestStep): boolean {
   return keys !== undefined && keys !== "off";
 }

@@ -72,6 +72,7 @@ export interface TransactionProgress extends LastValues {
   readonly isProcedure: boolean;
   /** Whether a read in the current step may stop after its first row. Reads are not logged, so followers never set this. */
   isOneRowEnough: boolean;
+  isSchemaWritable: boolean;
 }
 
 /** State of the currently executing request. */
@@ -88,6 +89,8 @@ export interface RequestProgress extends LastValues {
   readonly connection: ConnectionState | undefined;
   /** The caller's `PRAGMA foreign_keys` value for the current statement. */
   keys: ConnectionKeys;
+  /** Whether the caller has turned on `PRAGMA writable_schema`. Only the leader tracks this. */
+  isSchemaWritable: boolean;
   /** Whether last_insert_rowid() may be the id of an FTS5 page, which depends on when FTS5 has flushed its buffer. */
   isRowidInternal: boolean;
   /** Maximum size of one statement's rows, in bytes. */
@@ -167,6 +170,7 @@ export function endStep(
   if (outcome.kind === "done") transaction.changedSchema ||= progress.changedSchema;
   // A step that Balsa rejected leaves the values unchanged, as if it had not been sent.
   else if (!isSqlite(outcome.failure)) return;
+  transaction.isSchemaWritable = progress.isSchemaWritable;
   transaction.rowid = progress.rowid;
   transaction.isRowidInternal = progress.isRowidInternal;
   transaction.changes = progress.changes;

@@ -25,13 +25,25 @@ import type {
 import type { ProcedureCall } from "../../wire/procedure-codec.ts";
 import { decodeReplay, isReplay, withContext } from "../../wire/replay-codec.ts";
 import { BatchResultWriter } from "../../wire/result-codec.ts";
-import { type BoundBatch, decodeBatch } from "../../wire/statement-codec.ts";
+import {
+  type BoundBatch,
+  decodeBatch,
+  encodeScript,
+  withTexts,
+} from "../../wire/statement-codec.ts";
 import { EngineFault, toStatementFailure } from "../engine-fault.ts";
 import {
   type ProcedureFunction,
   ProcedureRun,
   type ProcedureSteps,
 } from "../procedure/procedure-run.ts";
+import { UNBOUNDED } from "../statement/request-limits.ts";
+import {
+  dropsOf,
+  NO_TEMPORARIES,
+  type Temporaries,
+  withoutTemporary,
+} from "../statement/script.ts";
 import type { DeterministicFunctions } from "./deterministic-functions.ts";
 import { conflict, isCurrent, NEEDS_WRITER, ReplayResults } from "./replay-results.ts";
 import { NeedsSavepoint, type RequestExecutor } from "./request-executor.ts";
@@ -98,6 +110,10 @@ interface Open extends TransactionProgress {
   bytes: number;
   /** Whether the schema has changed, with one flag for the transaction and one for each open nested transaction. */
   readonly levels: boolean[];
+  /** Only the leader knows which tables are temporary. It logs them as ordinary tables, followed by a step that drops them. */
+  temporaries: Temporaries;
+  /** Those at the start of each open nested transaction. */
+  readonly outerTemporaries: Temporaries[];
 }
 
 /** Size of a recorded step, excluding its batch. */
@@ -275,7 +291,8 @@ export class TransactionExecutor {
   }
 
   /** Executes an encoded balsa.v1.Batch atomically and records it. See `LoggedStep` for `timeMs`. */
-  #run(batch: Uint8Array, timeMs = 0): RunOutcome {
+  #run(given: Uint8Array, timeMs = 0): RunOutcome {
+    let batch = given;
     const { limits, functions } = this.#parts;
     if (timeMs > 0) functions.beginStep(timeMs);
     const open = this.#current();
@@ -286,14 +303,21 @@ export class TransactionExecutor {
     let outcome = this.#runFast(batch, limits);
     if (outcome === null) {
       let bound: BoundBatch;
+      let permanent: ReturnType<typeof withoutTemporary>;
       try {
         bound = decodeBatch(batch);
         refuseContinuing(bound);
+        permanent = withoutTemporary(bound.statements, open.temporaries);
       } catch (error) {
         return { kind: "failure", failure: toStatementFailure(error, 0) };
       }
+      if (permanent !== null) {
+        batch = withTexts(batch, permanent.texts);
+        bound = decodeBatch(batch);
+      }
       const bounds = { limits, resultBytesMax: limits.resultBytes };
       outcome = this.#step(bound, batch.length, bounds);
+      if (permanent !== null && outcome.kind === "done") open.temporaries = permanent.after;
     }
     if (outcome.kind === "broken") return { kind: "broken", failure: outcome.failure };
     if (outcome.kind === "done") {
@@ -314,8 +338,12 @@ export class TransactionExecutor {
     result: Uint8Array = EMPTY,
     procedure?: string,
   ): StepOutcome {
-    const { steps } = this.#current();
+    const { steps, temporaries } = this.#current();
     this.#context = null;
+    for (const drop of dropsOf(temporaries)) {
+      const dropped = this.#run(encodeScript(drop, UNBOUNDED));
+      if (dropped.kind !== "answer") return { kind: "broken", failure: dropped.failure };
+    }
     const ending = this.#finish(result.length);
     if (ending.kind !== "done") return { kind: ending.kind, failure: ending.failure };
     if (!ending.wrote) return { kind: "answer", result, index: 0 };
@@ -551,6 +579,9 @@ export class TransactionExecutor {
       steps: [],
       bytes: 0,
       levels: [false],
+      temporaries: NO_TEMPORARIES,
+      outerTemporaries: [],
+      isSchemaWritable: false,
     };
   }
 
@@ -575,8 +606,12 @@ export class TransactionExecutor {
       return failure("INVALID_ARGUMENT", "no nested transaction is open");
     }
     this.#database.exec(NESTED[kind].sql);
-    if (kind === "savepoint") levels.push(false);
-    else {
+    if (kind === "savepoint") {
+      levels.push(false);
+      open.outerTemporaries.push(open.temporaries);
+    } else {
+      const outer = open.outerTemporaries.pop() ?? NO_TEMPORARIES;
+      if (kind === "rollbackTo") open.temporaries = outer;
       const changed = levels.pop() === true;
       if (changed && kind === "rollbackTo") this.#requests.schemaUndone();
       else if (changed) levels[levels.length - 1] = true;

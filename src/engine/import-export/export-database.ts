@@ -125,8 +125,15 @@ export function pragmaSettingsOf(database: Database.Database): ClusterSettings |
   const find = "SELECT 1 FROM main.sqlite_schema WHERE name = 'balsa_meta'";
   if (database.prepare(find).get() === undefined) return null;
   const stored = database.prepare<[], string | null>("SELECT settings FROM main.balsa_meta");
-  const { foreignKeys, recursiveTriggers } = decodeSettings(stored.pluck().get() ?? "{}");
-  return { ...DEFAULT_SETTINGS, foreignKeys, recursiveTriggers };
+  const { foreignKeys, recursiveTriggers, allowWritableSchema } = decodeSettings(
+    stored.pluck().get() ?? "{}",
+  );
+  return {
+    ...DEFAULT_SETTINGS,
+    foreignKeys,
+    recursiveTriggers,
+    ...(allowWritableSchema && { allowWritableSchema }),
+  };
 }
 
 /**

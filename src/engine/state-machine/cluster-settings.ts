@@ -8,6 +8,7 @@ import { crc32 } from "node:zlib";
 import type { Database } from "better-sqlite3";
 import { BalsaError, type Failure } from "../../model/errors.ts";
 import {
+  ALLOW_WRITABLE_SCHEMA,
   type ClusterSettings,
   DEFAULT_SETTINGS,
   isSwitch,
@@ -22,10 +23,10 @@ import { packageVersion } from "../../std/package-files.ts";
 import { EngineFault, toStatementFailure } from "../engine-fault.ts";
 
 /** The version of Balsa's executor. CONTRIBUTING.md explains when to increment it. */
-const ENGINE = 3;
+const ENGINE = 4;
 
 /**
- * Identifies how this build applies log entries, for example `better-sqlite3 12.6.2, executor 3`. The better-sqlite3 version
+ * Identifies how this build applies log entries, for example `better-sqlite3 12.6.2, executor 4`. The better-sqlite3 version
  * determines SQLite's version and build options. Results are guaranteed to match only between nodes with the same value, so only
  * nodes that match the cluster's value execute requests (docs/decisions/settings-and-upgrades.md).
  */
@@ -126,6 +127,7 @@ export class ActiveSettings {
   }
 
   #applyPragma(name: SwitchName): void {
+    if (name === ALLOW_WRITABLE_SCHEMA) return;
     // Inside a transaction, SQLite ignores `PRAGMA foreign_keys` without an error.
     invariant(!this.#database.inTransaction, "settings cannot change in a transaction");
     this.#epoch += 1;

@@ -6,7 +6,13 @@
 
 import { BalsaError } from "../../model/errors.ts";
 import { type Pragma, switchValueOf } from "../../model/pragma.ts";
-import { DEFAULT_SETTINGS, isSwitch, type Setting, SWITCHES } from "../../model/settings.ts";
+import {
+  ALLOW_WRITABLE_SCHEMA,
+  DEFAULT_SETTINGS,
+  isSwitch,
+  type Setting,
+  SWITCHES,
+} from "../../model/settings.ts";
 import { foldCase, quoteText } from "../../model/tokenizer.ts";
 import { ANONYMOUS } from "../../model/users.ts";
 import { builtInNames } from "./allowed-names.ts";
@@ -53,8 +59,10 @@ const ACCEPTED_PRAGMAS: { readonly [name: string]: readonly string[] | null } = 
   ...accepting(
     ["off", "0", "false", "no"],
     `case_sensitive_like count_changes full_column_names ignore_check_constraints legacy_alter_table query_only
-    reverse_unordered_selects secure_delete writable_schema`,
+    reverse_unordered_selects secure_delete`,
   ),
+  // schema-editor.ts tracks this value.
+  writable_schema: ["off", "0", "false", "no", "reset", "on", "1", "true", "yes"],
   ...accepting(["on", "1", "true", "yes"], "short_column_names trusted_schema"),
   locking_mode: ["normal"],
   encoding: ["utf-8", "utf8"],
@@ -77,7 +85,7 @@ const PRAGMA_ADVICE: { readonly [name: string]: string } = {
   query_only: "reads are always read-only",
   locking_mode: "reads and writes do not block each other",
   ignore_check_constraints: "drop the CHECK, or create a table without it and copy the rows",
-  writable_schema: "change the schema with ALTER TABLE, or create a new table and copy the rows",
+  writable_schema: "its values are ON, OFF and RESET",
   legacy_alter_table: "ALTER TABLE works as in current SQLite",
 };
 
@@ -86,6 +94,13 @@ export function classifyPragma(pragma: Pragma): PragmaClass {
   const { schema, name, value } = pragma;
   // The schema `temp` belongs to one connection.
   const isMain = schema === null || schema === "main";
+  if (name === ALLOW_WRITABLE_SCHEMA) {
+    if (value === null) return "inspection";
+    throw new BalsaError(
+      "REFUSED",
+      `only an administrator can change this: use balsa setting ${name}`,
+    );
+  }
   if ((isSwitch(name) || name === "defer_foreign_keys") && value !== null) {
     settingOf(pragma);
     return "switch";

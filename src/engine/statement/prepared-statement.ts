@@ -4,7 +4,7 @@ import type { Database, Statement } from "better-sqlite3";
 import { wrongCount } from "../../model/args.ts";
 import { BalsaError } from "../../model/errors.ts";
 import type { ColumnDefinition } from "../../model/result.ts";
-import { onlyStatement, type SplitStatement } from "../../model/tokenizer.ts";
+import { nameAt, onlyStatement, type SplitStatement, wordOf } from "../../model/tokenizer.ts";
 import { invariant } from "../../std/invariant.ts";
 import { encodeHeader } from "../../wire/result-codec.ts";
 import type { BoundArgs } from "../../wire/statement-codec.ts";
@@ -70,6 +70,14 @@ export interface FastPlan {
 
 /** Longer statements are not cached, because they contain literal values and would flood the cache. */
 export const KEEP_TEXT = 16 * 1024;
+
+/** This replaces VACUUM, which would renumber rows, and stop all writes while it copies the file. */
+const BOUNDED_VACUUM = "PRAGMA incremental_vacuum(4096)";
+
+function isPlainVacuum({ text, tokens }: SplitStatement): boolean {
+  if (tokens.length > 2 || wordOf(text, tokens[0]) !== "vacuum") return false;
+  return tokens.length === 1 || nameAt(text, tokens[1]) === "main";
+}
 
 export interface StatementCacheOptions {
   /** Maximum number of cached statements. Defaults to 500. */
@@ -154,7 +162,7 @@ export class StatementCache {
       const described = this.#classifyDescribed(shapeOf(inner));
       return { shape: descriptionQuery([]), policy: "inspection", described };
     }
-    const shape = shapeOf(split);
+    const shape = shapeOf(isPlainVacuum(split) ? onlyStatement(BOUNDED_VACUUM) : split);
     return { shape, policy: classify(shape, this.#mode, this.#undeclared) };
   }
 

@@ -1,11 +1,11 @@
-/** Rewrites the BEGIN and COMMIT statements and the temporary tables and views in a script. */
+/** Rewrites the BEGIN and COMMIT statements and the temporary tables and views in a request. */
 
 import { BalsaError } from "../../model/errors.ts";
 import {
   isOperator,
   nameOf,
   type SplitStatement,
-  splitStatements,
+  scriptStatements,
   wordOf,
 } from "../../model/tokenizer.ts";
 
@@ -39,42 +39,58 @@ export function transactionMarks(statements: readonly SplitStatement[]): Readonl
   return new Set();
 }
 
-/** A script in which ordinary tables and views replace the temporary ones. */
-export interface PermanentScript {
-  readonly statements: readonly SplitStatement[];
-  /** Statements that drop these tables and views at the end of the script. */
-  readonly drops: readonly SplitStatement[];
-}
+/** The temporary tables and views of a transaction. It maps the kind and name of each to the statement that drops it. */
+export type Temporaries = ReadonlyMap<string, string>;
+
+export const NO_TEMPORARIES: Temporaries = new Map();
+
+/** A cheap prefilter for CREATE TEMP. */
+const TEMP = /\btemp(?:orary)?\b/i;
 
 /**
- * Replaces temporary tables and views with ordinary ones.
- *
+ * Replaces temporary tables and views with ordinary ones, which the caller drops at the end of the transaction.
  * A temporary table belongs to one connection, so the checks that make a write the same on every node would not cover it.
+ *
+ * @param before the objects that earlier steps of the transaction have created
+ * @returns the new text of each statement or script and the objects that then exist, or null if no object is involved
+ * @throws BalsaError REFUSED if the replacement would behave differently
  */
-export function withoutTemporary(script: readonly SplitStatement[]): PermanentScript {
-  const unchanged = { statements: script, drops: [] };
-  // A single-statement script could never use the temporary table that it creates.
-  if (script.length === 1) return unchanged;
-  /** Maps the kind and name of each object to the statement that drops it. */
-  const open = new Map<string, string>();
-  const statements: SplitStatement[] = [];
-  for (const statement of script) {
-    const { verb, kind, isTemporary, name, rest, isRename } = definitionOf(statement);
-    const object = `${kind} ${name?.name}`;
-    let ordinary: SplitStatement | undefined = statement;
-    if (verb === "create" && isTemporary && name !== null && !open.has(object)) {
-      open.set(object, `DROP ${kind} ${name.text}`);
-      // Omit IF NOT EXISTS, which would reuse an existing ordinary table and then drop it at the end.
-      [ordinary] = splitStatements(`CREATE ${kind} ${name.text} ${rest}`);
-    } else if (verb === "create" && open.has(object)) {
-      // SQLite would have two objects with this name, so let the statement policy reject the temporary one.
-      return unchanged;
-    } else if (verb === "drop") open.delete(object);
-    else if (isRename && open.has(object)) return unchanged;
-    statements.push(ordinary ?? statement);
+export function withoutTemporary(
+  statements: readonly { readonly sql: string }[],
+  before: Temporaries,
+): { readonly texts: string[]; readonly after: Temporaries } | null {
+  if (before.size === 0 && !statements.some(({ sql }) => TEMP.test(sql))) return null;
+  const after = new Map(before);
+  const texts = statements.map(({ sql }, index) => {
+    const parts = scriptStatements(sql);
+    const replaced = parts.map((part, at) => ordinaryText(part, after, index + at));
+    return replaced.every((text, at) => text === parts[at]?.text) ? sql : replaced.join("\n;");
+  });
+  const isSame = texts.every((text, at) => text === statements[at]?.sql);
+  return isSame && before.size === 0 ? null : { texts, after };
+}
+
+export function dropsOf(temporaries: Temporaries): string[] {
+  return [...temporaries.values()].reverse();
+}
+
+function ordinaryText(
+  statement: SplitStatement,
+  open: Map<string, string>,
+  statementIndex: number,
+): string {
+  const { verb, kind, isTemporary, name, rest, isRename } = definitionOf(statement);
+  const object = `${kind} ${name?.name}`;
+  if (isTemporary && name !== null) {
+    if (open.has(object)) return `CREATE ${statement.text.slice(statement.tokens[1]?.end)}`;
+    open.set(object, `DROP ${kind} ${name.text}`);
+    // Omit IF NOT EXISTS, which would reuse an existing ordinary table and then drop it at the end.
+    return `CREATE ${kind} ${name.text} ${rest}`;
   }
-  const drops = [...open.values()].reverse().flatMap((text) => splitStatements(text));
-  return { statements, drops };
+  if (verb === "drop") open.delete(object);
+  if (!open.has(object) || (verb !== "create" && !isRename)) return statement.text;
+  const message = `a temporary table cannot be renamed, or share its name with another table: drop ${name?.text} first`;
+  throw new BalsaError("REFUSED", message, { statementIndex });
 }
 
 interface Definition {

@@ -5,6 +5,7 @@
  */
 
 import { BalsaError } from "../../model/errors.ts";
+import { switchValueOf } from "../../model/pragma.ts";
 import { OWN_TABLES } from "../own-tables.ts";
 import { isNodeFunction, isNodeModule } from "./allowed-names.ts";
 import { refuseUndeclared, type UndeclaredNames } from "./nondeterministic-names.ts";
@@ -50,8 +51,7 @@ const REFUSED_VERBS: { readonly [verb: string]: string } = {
   attach: `ATTACH is not allowed: ${ELSEWHERE}; create the tables in this database`,
   detach: `DETACH is not allowed: ${ELSEWHERE}; nothing is ever attached`,
   vacuum:
-    "VACUUM is not allowed: it renumbers rows on one node only; SQLite reuses free pages, " +
-    "and balsa vacuum returns them to the disk",
+    "only a plain VACUUM is allowed, because no node may write other files: use balsa export for a copy",
 };
 
 /** The first words of statements that write. Unknown words are left for SQLite to reject. */
@@ -107,7 +107,9 @@ export function classify(
   if (shape.pragma !== null) {
     const found = classifyPragma(shape.pragma);
     if (mode !== "read" || found === "readonly" || found === "inspection") return found;
-    if (found === "ignored") return "inspection";
+    const enablesEdits =
+      shape.pragma.name === "writable_schema" && switchValueOf(shape.pragma) === "on";
+    if (found === "ignored" && !enablesEdits) return "inspection";
     throw new DoesNotRead(
       `PRAGMA ${shape.pragma.name}${shape.pragma.value === null ? "" : " = …"}`,
     );
@@ -141,7 +143,7 @@ function refuseStatement(
   }
   if (shape.temporary && mode === "write" && !onlySelects(shape)) {
     throw refused(
-      "a temporary table exists on one connection of one node: create and use it within one script, " +
+      "a temporary table exists on one connection of one node: create and use it within one transaction or script, " +
         "without the temp. prefix, or use an ordinary table",
     );
   }

@@ -85,6 +85,11 @@ export class WrittenTables {
     else this.#writes = null;
   }
 
+  /** Records that any table may have changed. */
+  addAll(): void {
+    this.#writes = null;
+  }
+
   /** Returns the tables that may have changed since the last call, or null if any table may have. */
   take(): string[] | null {
     const writes = this.#writes;

@@ -100,6 +100,21 @@ const PROGRAMS: Record<string, Program> = {
     db.run("BEGIN").exec(copy, note("in a transaction")).run("COMMIT");
     db.all("SELECT name FROM t", note("rows"));
   },
+  "a name in double quotes is a string wherever it is not a column"(db, note) {
+    db.run(`INSERT INTO t ("name") VALUES ("name"), ("it's")`, note("insert"));
+    db.all(
+      `SELECT "name", "x", "x" || 'x', "it's" FROM t UNION ALL SELECT "name", 1, 2, 3`,
+      note("scopes"),
+    );
+    db.each('SELECT "y" AS "y"', note("streamed"));
+    db.get('SELECT t."x" FROM t', note("qualified"));
+    db.exec(
+      `BEGIN; CREATE TABLE u (a CHECK ("a" <> "bad")); CREATE VIEW v AS SELECT "a" || "!" AS b FROM u; COMMIT;
+       CREATE TRIGGER r AFTER UPDATE OF boss ON "t" BEGIN INSERT INTO u VALUES ("fired"); END; UPDATE t SET boss = 1`,
+      note("schema"),
+    );
+    db.all("SELECT b FROM v", note("view"));
+  },
   "calls in the callback of exec or wait run before queued calls"(db, note) {
     const append = (text: string) => `UPDATE t SET name = name || '${text}'`;
     db.exec(append("1"), () => db.run(append("2")));

@@ -1,0 +1,161 @@
+/** Decides whether a database file is redirected or stays local, from BALSA_URL, BALSA_FILES and BALSA_LOCAL_FILES. */
+
+import { statSync } from "node:fs";
+import { normalize, resolve, sep } from "node:path";
+import { unrefConnections } from "../client/connection/channel-sockets.ts";
+import type { ConnectOptions, Database } from "../client/index.ts";
+import { resolveConnectOptions } from "../client/options.ts";
+import { toConnectOptions } from "../client/url.ts";
+import { isDatabaseName, MAIN } from "../model/databases.ts";
+import { BalsaError } from "../model/errors.ts";
+
+export interface Redirection {
+  readonly path: string;
+  readonly options: ConnectOptions;
+  /** Call this before a connection's first statement. It creates the database if needed. */
+  prepare(db: Database): Promise<void>;
+}
+
+const DAY_MS = 86_400_000;
+/** A file has no time limits, so a transaction gets as long as the nodes allow. */
+const PATIENT = { deadlineMs: 60_000, idleMs: DAY_MS, totalMs: DAY_MS };
+/** A file of up to one page has no tables. */
+const EMPTY_FILE_BYTES = 4_096;
+
+const logged = new Set<string>();
+
+/** Prints a message once. */
+export function log(message: string): void {
+  if (!logged.has(message)) process.stderr.write(`balsa/register: ${message}\n`);
+  logged.add(message);
+}
+
+/** The error is logged too, because the application may catch it. */
+function refused(message: string): BalsaError {
+  log(message);
+  return new BalsaError("REFUSED", `balsa/register: ${message}`);
+}
+
+export class FileRoutes {
+  readonly #cluster: ConnectOptions | null;
+  readonly #mapped: readonly { readonly pattern: RegExp; readonly database: string }[];
+  readonly #local: readonly RegExp[];
+  readonly #byDatabase = new Map<string, Redirection>();
+
+  /** @throws BalsaError if a variable is invalid */
+  constructor({ BALSA_URL, BALSA_FILES, BALSA_LOCAL_FILES }: NodeJS.ProcessEnv) {
+    this.#cluster = BALSA_URL ? { ...PATIENT, ...toConnectOptions(BALSA_URL) } : null;
+    if (this.#cluster !== null) resolveConnectOptions(this.#cluster);
+    this.#local = itemsOf(BALSA_LOCAL_FILES).map(patternOf);
+    this.#mapped = itemsOf(BALSA_FILES).map((item) => {
+      const [, file = "", database = ""] = /^(.+)=(.+)$/.exec(item) ?? [];
+      if (isDatabaseName(database)) return { pattern: patternOf(file), database };
+      throw refused(
+        "BALSA_FILES must list files and names of databases, as in app.db=app,data/sessions.db=sessions",
+      );
+    });
+  }
+
+  /** Returns null if the application's own driver should open this name. @throws BalsaError REFUSED if it has no place */
+  redirect(filename: unknown): Redirection | null {
+    const path = this.#replicatedPath(filename);
+    if (path === null) return null;
+    const keep = `or keep it on this machine with BALSA_LOCAL_FILES=${path}`;
+    if (this.#cluster === null) throw refused(`${path} has no cluster: set BALSA_URL, ${keep}`);
+    const database =
+      this.#mapped.length > 0 ? this.#databaseOf(path) : (this.#cluster.database ?? MAIN);
+    const advice = `give each file its own database with BALSA_FILES=FILE=DATABASE,…, ${keep}`;
+    if (database === undefined) throw refused(`${path} has no database: ${advice}`);
+    const known = this.#byDatabase.get(database);
+    if (known?.path === path) return known;
+    if (known !== undefined)
+      throw refused(`${path} cannot share the database ${database} with ${known.path}: ${advice}`);
+    const redirection = redirectionOf(path, { ...this.#cluster, database });
+    this.#byDatabase.set(database, redirection);
+    return redirection;
+  }
+
+  /** Call this before a driver that cannot be redirected opens a name. @throws BalsaError REFUSED unless it may stay local */
+  requireLocal(filename: unknown, driver: string): void {
+    const path = this.#replicatedPath(filename);
+    if (path === null) return;
+    throw refused(
+      `${path} was opened with ${driver}, which cannot be redirected, so its data would not be replicated: ` +
+        `configure sqlite3 or Knex, or keep the file on this machine with BALSA_LOCAL_FILES=${path}`,
+    );
+  }
+
+  #databaseOf(path: string): string | undefined {
+    return this.#mapped.find(({ pattern }) => pattern.test(path))?.database;
+  }
+
+  #replicatedPath(filename: unknown): string | null {
+    const path = pathOf(String(filename ?? ""));
+    if (path === null || this.#databaseOf(path) !== undefined) return path;
+    if (!this.#local.some((pattern) => pattern.test(path))) return path;
+    log(`${path} stays on this machine, and is not replicated`);
+    return null;
+  }
+}
+
+function itemsOf(list = ""): string[] {
+  return list.split(",").flatMap((item) => item.trim() || []);
+}
+
+/** A pattern matches the last parts of a path, and `*` stands for any text. */
+function patternOf(file: string): RegExp {
+  const path = normalize(file);
+  const whole = resolve(path) === path || path.startsWith("..") ? resolve(path) : `*${sep}${path}`;
+  return new RegExp(`^${whole.replace(/[^\w*]/g, "\\$&").replaceAll("*", ".*")}$`);
+}
+
+/** Returns null for a database that is in memory, temporary or remote. */
+function pathOf(name: string): string | null {
+  const [, uri, query] = /^file:(?:\/\/[^/]*)?([^?#]*)(?:\?([^#]*))?/.exec(name) ?? [];
+  const file = uri === undefined ? name : decodeURIComponent(uri);
+  const isInMemory = file === ":memory:" || new URLSearchParams(query).get("mode") === "memory";
+  return isInMemory || file === "" || /^(https?|wss?|libsql):\/\//.test(name)
+    ? null
+    : resolve(file);
+}
+
+function redirectionOf(path: string, options: ConnectOptions): Redirection {
+  unrefConnections();
+  let isPrepared = false;
+  const prepare = async (db: Database) => {
+    if (isPrepared) return;
+    await prepareDatabase(db, path);
+    isPrepared = true;
+    log(`${path} is redirected to the database ${db.databaseName} on ${options.endpoints}`);
+  };
+  return { path, options, prepare };
+}
+
+/** Creates a missing database, as SQLite creates a missing file. The application must not start empty if its file has data. */
+async function prepareDatabase(db: Database, path: string): Promise<void> {
+  const name = db.databaseName;
+  const object = await db
+    .prepare("SELECT 1 FROM sqlite_schema LIMIT 1")
+    .get()
+    .catch(ignoring("NO_SUCH_DATABASE"));
+  if (object) return;
+  const bytes = (file: string) => statSync(file, { throwIfNoEntry: false })?.size ?? 0;
+  if (bytes(path) + bytes(`${path}-wal`) > EMPTY_FILE_BYTES) {
+    const create = `run balsa database create ${name === MAIN ? "NAME" : name} --file ${path}`;
+    const first =
+      object === null ? "" : name === MAIN ? "use a named database, and " : "drop it, and ";
+    throw refused(
+      `${path} has data, but the database ${name} has none: ${first}${create}. To start empty, move the file away`,
+    );
+  }
+  if (object !== null) return;
+  await db.databases.create(name).catch(ignoring("DATABASE_EXISTS"));
+  log(`created the database ${name}`);
+}
+
+function ignoring(code: BalsaError["code"]): (error: unknown) => null {
+  return (error) => {
+    if (error instanceof BalsaError && error.code === code) return null;
+    throw error;
+  };
+}

@@ -1,0 +1,38 @@
+/** The replacement for the `sqlite3` package. The original is loaded only for a database that stays local. */
+
+import { redirectFile } from "../adapters/sqlite3/connection.ts";
+import sqlite3 from "../adapters/sqlite3/index.ts";
+import type { FileRoutes } from "./files.ts";
+
+type Driver = typeof sqlite3;
+
+export function redirectingSqlite3(routes: FileRoutes, loadOriginal: () => Driver): object {
+  let original: Driver | undefined;
+  const route = ([filename, ...rest]: unknown[]): [Driver, unknown[]] => {
+    const redirection = routes.redirect(filename);
+    if (redirection === null) {
+      original ??= loadOriginal();
+      return [original, [filename, ...rest]];
+    }
+    redirectFile(redirection.path, redirection);
+    return [sqlite3, [redirection.path, ...rest]];
+  };
+  const Database = new Proxy(sqlite3.Database, {
+    construct(_, given, subclass) {
+      const [driver, args] = route(given);
+      return Reflect.construct(
+        driver.Database,
+        args,
+        driver === sqlite3 ? subclass : driver.Database,
+      );
+    },
+  });
+  /** Not an arrow function, because it is also called with `new`. */
+  function cachedDatabase(...given: unknown[]): unknown {
+    const [{ cached }, args] = route(given);
+    return Reflect.apply(cached.Database, cached, args);
+  }
+  const cached = { ...sqlite3.cached, Database: cachedDatabase };
+  const driver: object = { ...sqlite3, Database, cached, verbose: () => driver };
+  return driver;
+}

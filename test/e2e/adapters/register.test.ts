@@ -1,0 +1,181 @@
+/** Runs small unchanged applications with `--import balsa/register`. */
+
+import { execFile } from "node:child_process";
+import { existsSync, mkdirSync, mkdtempSync, symlinkSync, writeFileSync } from "node:fs";
+import { dirname, join } from "node:path";
+import Sqlite from "better-sqlite3";
+import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
+import { ClusterAdmin } from "../../../src/client/index.ts";
+import { TestCluster } from "../../../src/testing/cluster.ts";
+import { originals } from "./drivers.ts";
+
+const ROOT = join(import.meta.dirname, "../../..");
+const KNEX = `import knex from "knex";
+  const open = (client, filename = "app.db", pool) => knex({ client, connection: { filename }, useNullAsDefault: true, pool });`;
+const DIALECTS = ["sqlite3", "better-sqlite3"];
+
+let cluster: TestCluster;
+let sqlite3Dir: string;
+let cwd: string;
+let name: string;
+let count = 0;
+
+beforeAll(async () => {
+  sqlite3Dir = dirname((await originals()).resolve("sqlite3/package.json"));
+  cluster = await TestCluster.start({ nodes: 1 });
+  symlinkSync(join(ROOT, "node_modules"), join(cluster.dir, "node_modules"));
+}, 600_000);
+
+afterAll(() => cluster.stop());
+
+beforeEach(() => {
+  name = `app${++count}`;
+  cwd = mkdtempSync(join(cluster.dir, "app-"));
+  mkdirSync(join(cwd, "node_modules"));
+  symlinkSync(ROOT, join(cwd, "node_modules/balsa"));
+  symlinkSync(sqlite3Dir, join(cwd, "node_modules/sqlite3"));
+});
+
+function run(source: string, variables: Record<string, string> = {}) {
+  writeFileSync(join(cwd, "app.mjs"), source);
+  const env = { ...process.env, BALSA_URL: `${cluster.url}/${name}`, ...variables };
+  return new Promise<{ ok: boolean; out: string; log: string }>((resolve) => {
+    execFile(
+      process.execPath,
+      ["--import", "balsa/register", "app.mjs"],
+      { cwd, env, timeout: 100_000 },
+      (error, out, log) => resolve({ ok: error === null, out: out.trim(), log }),
+    );
+  });
+}
+
+async function stored(database = name): Promise<unknown[]> {
+  return (await cluster.connect({ database }).prepare("SELECT n FROM t").raw().all()).flat();
+}
+
+const exists = (file: string) => existsSync(join(cwd, file));
+
+test("each file of sqlite3 goes to its own database, or stays local on purpose", async () => {
+  const { ok, log } = await run(
+    `import sqlite3 from "sqlite3";
+     for (const [n, file] of ["a.db", "file:data/b.db?cache=shared", "x.cache", ":memory:"].entries())
+       new (sqlite3.verbose().Database)(file).exec("CREATE TABLE t AS SELECT " + n + " AS n");`,
+    { BALSA_FILES: "a.db=first, data/b.db=second", BALSA_LOCAL_FILES: "*.cache" },
+  );
+  expect(log).toMatch("a.db is redirected to the database first on 127.0.0.1:");
+  expect(log).toMatch("x.cache stays on this machine");
+  expect([
+    ok,
+    await stored("first"),
+    await stored("second"),
+    exists("a.db"),
+    exists("x.cache"),
+  ]).toEqual([true, [0], [1], false, true]);
+});
+
+test.for([
+  ["a second file", {}, "b.db cannot share the database"],
+  ["an unlisted file", { BALSA_FILES: "a.db=first" }, "b.db has no database"],
+  ["a file without a URL", { BALSA_URL: "" }, "a.db has no cluster"],
+] as const)("%s is refused", async ([, variables, message]) => {
+  const source =
+    'import sqlite3 from "sqlite3"; new sqlite3.Database("a.db"); sqlite3.cached.Database("b.db");';
+  expect(await run(source, variables)).toMatchObject({
+    ok: false,
+    log: expect.stringContaining(message),
+  });
+});
+
+test.for(DIALECTS)(
+  "Knex's %s dialect does not start empty while its file has data",
+  async (client) => {
+    new Sqlite(join(cwd, "app.db")).exec("CREATE TABLE t (n)").close();
+    const log = expect.stringContaining(`balsa database create ${name} --file`);
+    expect(await run(`${KNEX} await open("${client}").raw("SELECT 1");`)).toMatchObject({
+      ok: false,
+      log,
+    });
+  },
+);
+
+test.for([...DIALECTS, "libSQL"])(
+  "a failed COMMIT reaches the caller of Knex on %s, which can then continue",
+  async (client) => {
+    // Like Lucid, this dialect extends that of sqlite3.
+    const onLibsql = `class extends (await import("knex/lib/dialects/sqlite3/index.js")).default {
+    async acquireRawConnection() { return new (await import("libsql")).default("http://${cluster.endpoints[0]}"); }
+    async _query(db, query) {
+      const { lastInsertRowid: lastID } = db.prepare(query.sql).run(query.bindings ?? []);
+      return { ...query, context: { lastID } };
+    }
+  }`;
+    const result = await run(`${KNEX}
+    const k = open(${client === "libSQL" ? onLibsql : `"${client}"`});
+    await k.raw("PRAGMA foreign_keys = ON");
+    await k.raw("CREATE TABLE t (id INTEGER PRIMARY KEY, n INT REFERENCES t DEFERRABLE INITIALLY DEFERRED)");
+    const trx = await k.transaction();
+    await trx("t").insert({ n: 9 });
+    console.log(await trx.commit().catch(({ message }) => /FOREIGN KEY/.test(message)));
+    console.log(await k.transaction((trx) => trx("t").insert({ n: 9 })).catch(({ message }) => /FOREIGN KEY/.test(message)));
+    console.log(...(await k("t").insert({ n: 1 })));
+    await k.destroy();`);
+    expect(result).toMatchObject({ ok: true, out: "true\ntrue\n1" });
+    expect([await stored(client === "libSQL" ? "main" : name), exists("app.db")]).toEqual([
+      [1],
+      false,
+    ]);
+  },
+);
+
+test("a connection keeps the pragmas of afterCreate, and writable_schema outside a transaction", async () => {
+  await cluster.connect().databases.create(name);
+  const admin = new ClusterAdmin(`${cluster.url}/${name}`);
+  await admin.set("allow_writable_schema", "on").finally(() => admin.close());
+  const result = await run(`${KNEX}
+    const k = open("better-sqlite3", "app.db", { afterCreate: (db, done) => done(db.pragma("foreign_keys = OFF"), db) });
+    await k.raw("CREATE TABLE t (id INTEGER PRIMARY KEY, n DEFAULT 8 REFERENCES t)");
+    await k.raw("PRAGMA writable_schema = ON");
+    await k.raw("UPDATE sqlite_master SET sql = replace(sql, ?, ?)", ["8", "9"]);
+    await k.raw("INSERT INTO t DEFAULT VALUES");
+    await k.raw("VACUUM");
+    await k.destroy();`);
+  expect(result).toMatchObject({ ok: true });
+  expect(await stored()).toEqual([9]);
+});
+
+const SYNCHRONOUS = [
+  "better-sqlite3",
+  "libsql",
+  ...(process.versions["sqlite"] ? ["node:sqlite"] : []),
+];
+
+test.for(SYNCHRONOUS)(
+  "%s opens only the files that may stay local, and a caught refusal is still logged",
+  async (driver) => {
+    const result = await run(
+      `import * as driver from "${driver}";
+     for (const file of [":memory:", "local.db", "app.db"])
+       try { new (driver.DatabaseSync ?? driver.default)(file).exec("CREATE TABLE t (n)"); } catch { console.log(file); }`,
+      { BALSA_LOCAL_FILES: "local.db" },
+    );
+    expect(result).toMatchObject({
+      out: "app.db",
+      log: expect.stringMatching(/app.db was opened with .* cannot be redirected/),
+    });
+    expect([exists("local.db"), exists("app.db")]).toEqual([true, false]);
+  },
+);
+
+test.for([
+  ["@fork/sqlite3", "warning: @fork/sqlite3 99.0.0 is untested"],
+  ["sql.js", "warning: sql.js cannot be redirected"],
+] as const)("loading %s prints a warning", async ([driver, warning]) => {
+  const dir = join(cwd, "node_modules", driver);
+  mkdirSync(join(dir, "lib"), { recursive: true });
+  writeFileSync(
+    join(dir, "package.json"),
+    JSON.stringify({ name: driver, version: "99.0.0", main: "lib/sqlite3.js" }),
+  );
+  writeFileSync(join(dir, "lib/sqlite3.js"), "");
+  expect((await run(`import "${driver}";`)).log).toMatch(warning);
+});
