@@ -121,6 +121,9 @@ export function toStatementFailure(error: unknown, statementIndex: number): Fail
   return { ...sqliteFailure(error), statementIndex };
 }
 
+/** SQLite quotes values in some of its messages. */
+const MESSAGE_MAX = 1024 * 1024;
+
 function sqliteFailure({ code, message }: { code: string; message: string }): Failure {
-  return failure(code as `SQLITE_${string}`, message);
+  return failure(code as `SQLITE_${string}`, message.slice(0, MESSAGE_MAX));
 }

@@ -262,9 +262,10 @@ export class ProcessEngine implements Engine, Compactor {
       changed: (what) => events.changed(what),
       memoryUsed: (bytes) => events.memoryUsed(bytes),
       spaceUsed: (bytes) => events.spaceUsed(bytes),
-      namedBytes: (bytes, largest = []) => {
+      namedUsage: ({ diskBytes, largest = [], pinned }) => {
         this.largest = largest;
-        this.#namedBytes = bytes;
+        this.#namedBytes = diskBytes;
+        this.#pool.endTokenReads(pinned);
         this.#pool.closeDropped();
       },
       proceduresLoaded: (error) => {

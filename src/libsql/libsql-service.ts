@@ -139,6 +139,11 @@ export class LibsqlService {
     }
   }
 
+  /** Whether a stream of this user is waiting for its next request. */
+  hasStreams(user: string): boolean {
+    return this.#streams.hasUser(user);
+  }
+
   async close(): Promise<void> {
     this.#isClosed = true;
     await this.#streams.close();

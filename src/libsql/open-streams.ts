@@ -114,6 +114,10 @@ export class OpenStreams {
     return secret;
   }
 
+  hasUser(user: string): boolean {
+    return this.#shares.of(user) > 0;
+  }
+
   /** The credentials of the waiting streams. */
   delegations(): Set<Caller["delegation"]> {
     return new Set([...this.#waiting.values()].map(({ caller }) => caller.delegation));

@@ -37,6 +37,8 @@ import {
  * 5,000 characters each, and there can be 1,000 streams.
  */
 const STORED_MAX = 150_000;
+/** One HTTP request may refer to as much stored SQL as would fit into its body. */
+const EXPANDED_MAX = 12 * 1024 * 1024;
 /** Maximum number of stored statements per stream, regardless of their length. */
 const TEXTS_MAX = 5_000;
 
@@ -70,6 +72,7 @@ export class SqlStream {
   readonly #connection: SqlConnection;
   readonly #texts = new Map<number, string>();
   #storedLength = 0;
+  #expandedLength = 0;
   isClosed = false;
   /** Whether the current HTTP request closes the stream. */
   isClosing = false;
@@ -107,9 +110,20 @@ export class SqlStream {
   /** Call this before the first statement of each HTTP request. */
   beginRequest(): void {
     this.#issued = this.#connection.lostCommits;
+    this.#expandedLength = 0;
   }
 
-  readonly storedText = (id: number): string | undefined => this.#texts.get(id);
+  readonly storedText = (id: number): string | undefined => {
+    const text = this.#texts.get(id);
+    this.#expandedLength += text?.length ?? 0;
+    if (this.#expandedLength <= EXPANDED_MAX) return text;
+    throw limitExceeded(
+      "expandedCharacters",
+      EXPANDED_MAX,
+      "the stored SQL that the request uses",
+      "split the request",
+    );
+  };
 
   /** Executes a request, and returns the response as JSON text. */
   async respond(request: StreamRequest, keep: Keep): Promise<string> {

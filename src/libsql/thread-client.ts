@@ -13,6 +13,8 @@ const MAIN = threadEntry("libsql/thread-main");
 const MEMORY_MIB_MAX = 512;
 /** Any additional users share the existing threads. */
 const THREADS_MAX = 8;
+/** While a request has been pending for this long, the other users leave its thread if they can. */
+const SLOW_MS = 200;
 /** How long to wait for a thread to shut down before terminating it. */
 const CLOSE_MS_MAX = 2_000;
 
@@ -21,6 +23,7 @@ export class LibsqlThreads implements HttpHandler {
   readonly #data: LibsqlThreadData;
   readonly #threads: LibsqlThread[] = [];
   readonly #byUser = new Map<string, LibsqlThread>();
+  #moves = 0;
   #isClosed = false;
 
   constructor(data: LibsqlThreadData) {
@@ -50,10 +53,14 @@ export class LibsqlThreads implements HttpHandler {
 
   #threadOf(user: string): LibsqlThread {
     const known = this.#byUser.get(user);
-    if (known !== undefined) return known;
     const at = this.#byUser.size % THREADS_MAX;
-    const thread = this.#threads[at] ?? new LibsqlThread(this.#data);
-    this.#threads[at] = thread;
+    if (known === undefined) this.#threads[at] ??= new LibsqlThread(this.#data);
+    let thread = known ?? (this.#threads[at] as LibsqlThread);
+    // Another user's slow request may be blocking the thread, or holding its memory.
+    if (thread.isSlow && !thread.isUsedBy(user)) {
+      const others = this.#threads.filter(({ isSlow }) => !isSlow);
+      thread = others[this.#moves++ % others.length] ?? thread;
+    }
     this.#byUser.set(user, thread);
     return thread;
   }
@@ -67,18 +74,37 @@ class LibsqlThread {
   readonly #data: LibsqlThreadData;
   #thread: Worker | null = null;
   readonly #send = combined<ToLibsqlThread>((messages) => this.#thread?.postMessage(messages));
-  readonly #pending = new Map<number, (answer: HttpAnswer) => void>();
+  readonly #pending = new Map<
+    number,
+    { user: string; sentAtMs: number; resolve(answer: HttpAnswer): void }
+  >();
+  /** The users that had open streams after their last request. */
+  readonly #streaming = new Set<string>();
   #lastId = 0;
 
   constructor(data: LibsqlThreadData) {
     this.#data = data;
   }
 
+  get isSlow(): boolean {
+    const [oldest] = this.#pending.values();
+    return oldest !== undefined && performance.now() - oldest.sentAtMs > SLOW_MS;
+  }
+
+  isUsedBy(user: string): boolean {
+    return (
+      this.#streaming.has(user) ||
+      [...this.#pending.values()].some((request) => request.user === user)
+    );
+  }
+
   answer(request: HttpRequest): Promise<HttpAnswer> {
     this.#thread ??= this.#start();
     const id = ++this.#lastId;
     this.#send({ id, request });
-    return new Promise((resolve) => this.#pending.set(id, resolve));
+    return new Promise((resolve) =>
+      this.#pending.set(id, { user: request.caller.user, sentAtMs: performance.now(), resolve }),
+    );
   }
 
   async close(): Promise<void> {
@@ -99,8 +125,10 @@ class LibsqlThread {
       ...threadOptions(MAIN),
     });
     thread.on("message", (messages: FromLibsqlThread[]) => {
-      for (const { id, answer } of messages) {
-        this.#pending.get(id)?.(answer);
+      for (const { id, answer, hasStreams } of messages) {
+        const { user = "", resolve } = this.#pending.get(id) ?? {};
+        this.#streaming[hasStreams ? "add" : "delete"](user);
+        resolve?.(answer);
         this.#pending.delete(id);
       }
     });
@@ -111,7 +139,7 @@ class LibsqlThread {
     thread.on("exit", () => {
       this.#thread = null;
       const message = `the thread for libSQL requests has exited: ${reason}; a write may have taken effect`;
-      for (const resolve of this.#pending.values()) resolve(refusal(500, "INTERNAL", message));
+      for (const { resolve } of this.#pending.values()) resolve(refusal(500, "INTERNAL", message));
       this.#pending.clear();
     });
     return thread;

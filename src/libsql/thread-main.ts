@@ -23,6 +23,8 @@ export interface ToLibsqlThread {
 export interface FromLibsqlThread {
   readonly id: number;
   readonly answer: HttpAnswer;
+  /** Whether the request's user has open streams in this thread. */
+  readonly hasStreams: boolean;
 }
 
 const port = parentPort;
@@ -37,7 +39,11 @@ async function answer({ id, request }: ToLibsqlThread): Promise<void> {
     process.exit();
   }
   const { status, text, node } = await service.answer(request);
-  send({ id, answer: { status, body: text, node } });
+  send({
+    id,
+    answer: { status, body: text, node },
+    hasStreams: service.hasStreams(request.caller.user),
+  });
 }
 
 port.on("message", (messages: ToLibsqlThread[]) => {

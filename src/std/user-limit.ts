@@ -19,6 +19,10 @@ export class UserLimit {
     return this.#total;
   }
 
+  of(user: string): number {
+    return this.#byUser.get(user)?.amount ?? 0;
+  }
+
   /** Adds to a user's usage. Pass a negative amount to release it. */
   add(user: string, amount: number): void {
     this.#total += amount;
@@ -38,7 +42,7 @@ export class UserLimit {
   isExceeded(user: string, more = 0): boolean {
     const total = this.#total + more;
     if (total <= this.#limit) return false;
-    const used = (this.#byUser.get(user)?.amount ?? 0) + more;
+    const used = this.of(user) + more;
     return used > this.#limit / 8 || total > 2 * this.#limit;
   }
 }

@@ -309,6 +309,7 @@ test("a token cannot grow the schema beyond its limit, but can use and shrink a 
   expect(run(`ALTER TABLE big ADD ${"d".repeat(300_000)}`)).toBe("schemaBytes");
   expect(run(copy, on("a"))).toBe("ok");
   expect(add(leader, 1, TOKEN)).toBe("ok");
+  expect(run("CREATE TABLE IF NOT EXISTS big (data)")).toBe("ok");
   expect(run("DROP TABLE big")).toBe("ok");
   expectReplicated(leader);
 });
@@ -328,3 +329,29 @@ test.for([
     expect(write(sessions[0] ?? 0, 2)).toBe(expected);
   },
 );
+
+test("a token's ANALYZE cannot store huge samples", () => {
+  const leader = tenants();
+  expect(resultOf(leader.script("CREATE INDEX i ON big (data); ANALYZE", TOKEN))).toBe("ok");
+  for (const more of [1, 2, 3, 4, 5]) add(leader, 4 * MIB + more);
+  expect(resultOf(leader.script("ANALYZE", TOKEN))).toBe("schemaBytes");
+});
+
+test("the writer reports a pinned WAL, and stops a token before its checkpoint would take long", () => {
+  const leader = tenants();
+  const { readers, read } = readersOf(leader.path);
+  readers.hold();
+  read("a");
+  const grow = (mebibytes: number) => {
+    for (let done = 0; done < mebibytes; done += 4) add(leader, 4 * MIB);
+    leader.commit();
+    // A measurement of the WAL is otherwise reused for a while.
+    leader.script("INSERT OR ROLLBACK INTO big (rowid) VALUES (1)", on("a"));
+    return [leader.core.namedUsage()?.pinned, add(leader, 1, TOKEN)];
+  };
+  expect([4, 64, 192].map(grow)).toEqual([
+    [[], "ok"],
+    [["a"], "ok"],
+    [["a"], "journalBytes"],
+  ]);
+});

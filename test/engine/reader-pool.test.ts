@@ -98,7 +98,7 @@ function pool(readersMax: number) {
     expect(asked.sink.chunks).toBe(1);
     return { ...asked, id };
   };
-  return { children, ask, stream };
+  return { children, ask, stream, readers };
 }
 
 test("a slow stream keeps its reader until other reads are waiting and the pool is at its maximum size", () => {
@@ -262,3 +262,31 @@ test("to free memory, the pool stops a stream only if no read can be retried ins
     "SNAPSHOT_TOO_OLD",
   ]);
 });
+
+test("after a token's read has made the pool kill a reader, only that token's reads wait", () => {
+  const { children, ask } = pool(1);
+  ask(1, "database:a").running.cancel();
+  for (let ticks = 0; ticks < 1_000 && children.length < 2; ticks += 1) vi.advanceTimersByTime(5);
+  const next = children[1] as FakeChild;
+  next.receive(FROM_READER.ready, 0);
+  const reads = [ask(1, "database:a"), ask(1, "database:b")];
+  next.receive(FROM_READER.last, 1);
+  expect([next.queries, reads.map(({ sink }) => sink.isDone)]).toEqual([[1], [false, true]]);
+  vi.advanceTimersByTime(2_000);
+  expect(next.queries).toEqual([1, 2]);
+});
+
+test.for([
+  ["database:a", "SNAPSHOT_TOO_OLD"],
+  ["database:b", undefined],
+  ["operator", undefined],
+] as const)(
+  "when the WAL of the database a is pinned, the error of a stream of %s is %s",
+  ([user, code]) => {
+    const { children, ask, readers } = pool(1);
+    const { sink } = ask(1, user);
+    children[0]?.receive(FROM_READER.chunk, 1);
+    readers.endTokenReads(["a"]);
+    expect(sink.failure?.code).toBe(code);
+  },
+);

@@ -19,3 +19,20 @@ test("the service keeps at most 256 idle clients, and never closes one that has 
   await send("299", { type: "close" });
   expect(close).toHaveBeenCalledTimes(301 - 256);
 });
+
+test("a small request cannot expand to a huge amount of stored SQL", async () => {
+  const service = new LibsqlService({ endpoints: ["127.0.0.1:1"] });
+  onTestFinished(() => service.close());
+  const requests = [
+    { type: "store_sql", sql_id: 1, sql: "SELECT 1".padEnd(100_000) },
+    { type: "batch", batch: { steps: Array(200).fill({ stmt: { sql_id: 1 } }) } },
+  ];
+  const caller = { user: "ana", role: "read", delegation: null } as const;
+  const { text } = await service.answer({
+    path: "/v2/pipeline",
+    body: JSON.stringify({ requests }),
+    caller,
+  });
+  expect(text).toMatch("expandedCharacters");
+  expect(["ana", "eva"].map((user) => service.hasStreams(user))).toEqual([true, false]);
+});

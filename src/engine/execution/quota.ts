@@ -26,7 +26,8 @@ const DELETION_PART = 1 / 8;
 const SMALL_RESULT_BYTES = 256;
 /** The limit on a schema that a token extends. Opening a database parses its schema, which cannot be interrupted. */
 const SCHEMA_BYTES_MAX = MIB / 2;
-const SCHEMA_BYTES = "SELECT total(max(octet_length(sql), 200)) FROM main.sqlite_schema";
+/** A token cannot write beyond this WAL size on any disk, because all databases wait for its checkpoint. */
+const WAL_BYTES_MAX = 256 * MIB;
 
 export class Quota {
   /** Whether the current step will be repeated after a commit. Its rejection must then end the transaction. */
@@ -54,7 +55,9 @@ export class Quota {
     this.#isToken = databaseOfUser(user) !== null;
     this.#maxBytes = limits.maxBytes ?? this.#tokenShare(TOKEN_PART, TOKEN_BYTES_MIN);
     this.#journalBytes = this.#tokenShare(JOURNAL_PART, JOURNAL_BYTES_MIN);
-    this.#isWalFull = this.#isToken && this.#space.room().walBytes > 1.5 * this.#journalBytes;
+    this.#isWalFull =
+      this.#isToken &&
+      this.#space.room().walBytes > Math.min(1.5 * this.#journalBytes, WAL_BYTES_MAX);
     if (this.#maxBytes === UNLIMITED) this.#usedBytes = null;
   }
 
@@ -89,7 +92,7 @@ export class Quota {
 
   /** Called before a statement that writes. @throws BalsaError */
   requireWritable(): void {
-    if (this.#isWalFull) throw journalTooLarge(this.#journalBytes);
+    if (this.#isWalFull) throw journalTooLarge(Math.min(this.#journalBytes, WAL_BYTES_MAX));
     if (this.#limits.readOnly !== true) return;
     const message =
       "the database is read-only: an administrator can allow writes with balsa database limit NAME --read-only off";
@@ -118,13 +121,21 @@ export class Quota {
     this.check(true, bytes);
   }
 
-  /** Called after CREATE or ALTER. @throws BalsaError LIMIT_EXCEEDED; the caller undoes the write */
-  checkSchema(database: Database): void {
-    if (!this.#isToken || Number(database.prepare(SCHEMA_BYTES).pluck().get()) <= SCHEMA_BYTES_MAX)
-      return;
-    const advice =
-      "DROP what you do not need, or run the migration as a user instead of the database's token";
-    throw limitExceeded("schemaBytes", SCHEMA_BYTES_MAX, "with this statement, the schema", advice);
+  /** Called before a schema change. @returns the check for afterward, which throws BalsaError LIMIT_EXCEEDED */
+  beforeSchemaChange(database: Database): () => void {
+    if (!this.#isToken) return () => {};
+    const before = schemaBytes(database);
+    return () => {
+      if (schemaBytes(database) <= Math.max(before, SCHEMA_BYTES_MAX)) return;
+      const advice =
+        "DROP what you do not need, or run the statement as a user instead of the database's token";
+      throw limitExceeded(
+        "schemaBytes",
+        SCHEMA_BYTES_MAX,
+        "the schema with its statistics",
+        advice,
+      );
+    };
   }
 
   #tooLarge(): BalsaError {
@@ -144,4 +155,13 @@ export class Quota {
     if (!this.#isToken) return UNLIMITED;
     return Math.max(bytesMin, Math.floor((this.#space.room().bytes * part) / MIB) * MIB);
   }
+}
+
+/** The samples of ANALYZE are loaded with the schema, but count less because they are not parsed. */
+function schemaBytes(database: Database): number {
+  const number = (sql: string) => Number(database.prepare(sql).pluck().get());
+  const hasSamples =
+    number("SELECT count(*) FROM main.sqlite_schema WHERE name = 'sqlite_stat4'") > 0;
+  const samples = hasSamples ? number("SELECT total(length(sample)) FROM main.sqlite_stat4") : 0;
+  return number("SELECT total(max(octet_length(sql), 200)) FROM main.sqlite_schema") + samples / 32;
 }

@@ -582,13 +582,15 @@ export class RequestExecutor {
       this.written.add(prepared);
     }
     if (countsChanges(prepared)) this.keys.noteWrite(facts);
+    const checkSize = changesSchema(prepared)
+      ? this.quota.beforeSchemaChange(this.#database)
+      : null;
     // This comes last, because preparing and checking the statement also compile views.
     if (hasInvalidView || this.#views.isChangedBy(prepared, facts)) this.#views.reload();
     const changes = this.#execute(prepared, args, progress, facts);
     if (changesSchema(prepared)) {
       this.dropped.schemaChanged();
-      if (["create", "alter"].includes(`${prepared.shape.verb}`))
-        this.quota.checkSchema(this.#database);
+      checkSize?.();
       this.#cache.clear();
       this.#schema.invalidate(prepared.shape.verb === "create");
       this.#resetCaches(prepared);

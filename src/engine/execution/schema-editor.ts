@@ -123,6 +123,7 @@ export class SchemaEditor {
    */
   edit(update: StatementShape, isNew: boolean, run: (shape: StatementShape) => void): void {
     const database = this.#database;
+    const checkSize = this.#parts.quota.beforeSchemaChange(database);
     database.exec(COPY);
     run(onCopy(update));
     const edits = database.prepare<[], Edit>(EDITS).all();
@@ -134,7 +135,7 @@ export class SchemaEditor {
     this.#parts.schema.invalidate();
     if (!isNew) return;
     try {
-      this.#parts.quota.checkSchema(database);
+      checkSize();
       for (const [table, layout] of layouts) this.#checkAfter(table, layout);
       const { facts } = this.#parts.schema;
       refuseOverFts5Index(facts);

@@ -36,6 +36,7 @@ const MEMORY_MS = 10;
 
 interface SentQuery {
   readonly id: number;
+  readonly user: string;
   /** The query, or null if it was cancelled or moved to another reader. The process sends a response either way. */
   query: PooledQuery | null;
   /** Maximum execution time. */
@@ -109,6 +110,11 @@ export class ReaderClient {
     return this.#sent[0]?.query ?? null;
   }
 
+  /** The user of the query that the process is executing, even if it was cancelled. */
+  get user(): string {
+    return this.#sent[0]?.user ?? "";
+  }
+
   /** The running query, followed by those queued behind it. */
   get queries(): PooledQuery[] {
     return this.#sent.flatMap(({ query }) => query ?? []);
@@ -149,7 +155,7 @@ export class ReaderClient {
     const id = this.#nextId;
     this.#nextId = (this.#nextId % 0xffff_ffff) + 1;
     const ahead = Math.min(query.credit, AHEAD_MAX);
-    this.#sent.push({ id, query, deadlineMs: query.deadlineMs, ahead });
+    this.#sent.push({ id, user: query.user, query, deadlineMs: query.deadlineMs, ahead });
     if (this.#sent.length === 1) this.#begin(performance.now());
     if (query.database !== this.#database || query.databaseToken !== this.#databaseToken) {
       this.#database = query.database;

@@ -65,6 +65,8 @@ const REDUCED_MS = 5_000;
 const SHARED_BYTES = 32 * 1024 * 1024;
 /** The private memory of a reader that has only run short queries, and has therefore not reported its memory use. */
 const IDLE_BYTES = 32 * 1024 * 1024;
+/** How long a token's reads wait after a kill. Otherwise one tenant could keep all readers restarting. */
+const DELAY_MS = 2_000;
 const RESTART_MS_MAX = 5_000;
 const CLOSE_MS_MAX = 1_000;
 /** A query fails once this many readers have died while it was assigned to them. */
@@ -75,9 +77,13 @@ const FAILED_STARTS_MAX = 3;
 export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
   readonly #options: ReaderPoolOptions;
   readonly #readers = new Set<ReaderClient>();
+  /** The tokens whose reads wait, because one of them has just made the pool kill a reader. */
+  readonly #delayed = new Set<string>();
   readonly #waiting = new QueryQueue(
     (user) => this.#occupiedBy(user).length,
-    (query) => this.#confinement(query.user)?.every((reader) => !reader.accepts(query)) === true,
+    (query) =>
+      this.#delayed.has(query.user) ||
+      this.#confinement(query.user)?.every((reader) => !reader.accepts(query)) === true,
   );
   /** When the queue was last empty, or the set of readers last changed. */
   #pressedSinceMs = 0;
@@ -133,6 +139,14 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
     for (const reader of this.#readers) {
       if (!reader.isStreaming) continue;
       this.#endStream(reader, tooOld("it kept the write-ahead log from shrinking for too long"));
+    }
+  }
+
+  /** Aborts the long reads of these databases' tokens, because all databases would wait for the checkpoint of a huge WAL. */
+  endTokenReads(databases: readonly string[]): void {
+    for (const reader of [...this.#readers]) {
+      if (!reader.isOccupied || !databases.includes(databaseOfUser(reader.user) ?? "")) continue;
+      this.#endStream(reader, tooOld("its database's write-ahead log has grown too large"));
     }
   }
 
@@ -261,6 +275,7 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
       const subject = `the process that executed the read (${bytes} bytes of memory)`;
       query.fail(toFailure(limitExceeded("memoryBytes", memoryBytes, subject, "read less data")));
     } else query.alone = true;
+    this.#delay(reader.user);
     this.#stop(reader, "memory", "its query used too much memory");
   }
 
@@ -354,6 +369,7 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
   }
 
   #stopOverdue(reader: ReaderClient, ranMs: number): void {
+    this.#delay(reader.user);
     const query = reader.running;
     if (query === null) return this.#stop(reader, "deadline", "it did not stop a cancelled query");
     const { deadlineMs } = query;
@@ -410,6 +426,15 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
     this.#remove(reader, why);
     this.#startMissing();
     this.#dispatch();
+  }
+
+  #delay(user: string): void {
+    if (databaseOfUser(user) === null || this.#delayed.has(user)) return;
+    this.#delayed.add(user);
+    setTimeout(() => {
+      this.#delayed.delete(user);
+      this.#dispatch();
+    }, DELAY_MS).unref();
   }
 
   /** Kills a reader and returns its queries. Those that have not returned rows yet wait for another reader. */

@@ -87,6 +87,7 @@ const INSPECTIONS_PER_CHECK = 4;
 const CLOSES_PER_CHECK = 16;
 /** The space that the WALs of the open files share. SQLite's own checkpoints keep up to 256 files within it. */
 const WALS_BYTES = 1024 ** 3;
+const PINNED_WAL_BYTES = 64 * 1024 ** 2;
 
 export class NamedDatabases {
   readonly quarantines: Quarantines;
@@ -108,6 +109,8 @@ export class NamedDatabases {
   /** The files that were synced since the last commit, which the next commit records. */
   readonly #synced = new Set<number>();
   readonly #written = new WrittenDatabases();
+  /** The names of the databases that have committed since the last call to `usage`, by id. */
+  readonly #grown = new Map<number, string>();
   #mayHaveUnlisted = true;
   /** The database of the innermost `attempt`, or 0. */
   #using = 0;
@@ -171,7 +174,11 @@ export class NamedDatabases {
     if (!existsSync(this.#dir)) return undefined;
     let diskBytes = this.#closed.totalBytes;
     for (const open of this.#open.values()) diskBytes += open.diskBytes;
-    return { diskBytes, memoryBytes: this.#files.bytes };
+    const pinned = [...this.#grown].filter(
+      ([id]) => fileSize(`${this.#path(id)}-wal`) > PINNED_WAL_BYTES,
+    );
+    this.#grown.clear();
+    return { diskBytes, memoryBytes: this.#files.bytes, pinned: pinned.map(([, name]) => name) };
   }
 
   /** Returns the largest databases by the size of their files, largest first. */
@@ -618,6 +625,7 @@ export class NamedDatabases {
         throw new EngineFault(`"${name}" cannot commit: ${this.quarantines.get(id)?.reason}`);
       }
       open.entries = [];
+      this.#grown.set(id, name);
       if (this.mustClose(database) && !this.held.has(name)) this.#checkAndClose(open);
       if (last.index === before) continue;
       catalog.committed(id, last.index, before);

@@ -98,6 +98,8 @@ const BLOCK_BYTES = 16 * 1024;
 const LARGE_BYTES = 4 * 1024;
 /** Larger blocks are split into rows of this size, because SQLite reads a whole WITHOUT ROWID row to compare its key. */
 const PART_BYTES = 32 * 1024;
+/** The part of `allRememberedBytes` that a tenant's tokens may fill, because opening a database reads all of its results. */
+const TOKEN_PART = 1 / 8;
 const NO_ANSWERS = Buffer.alloc(0);
 
 /** The row with sequence 0 holds the session and its open block. The other rows hold the parts of its closed blocks. */
@@ -246,7 +248,8 @@ export class Sessions {
       this.#acknowledge(session, write.acknowledgedThrough);
     this.#append(session, write.sequence, result, index);
     this.#touch(session);
-    while (this.#isOverLimit(write.user) && this.#bytes > session.bytes) {
+    if (this.#bytes > TOKEN_PART * this.#limits.allRememberedBytes) this.#limitToken(session);
+    while (this.#bytes > this.#limits.allRememberedBytes && this.#bytes > session.bytes) {
       const others = [...this.#sessions.values()].filter((each) => each !== session);
       const { owner, average } = heaviestOwner(others, ({ bytes }) => bytes);
       this.#removeOldest(
@@ -255,11 +258,20 @@ export class Sessions {
     }
   }
 
-  /** A tenant's token may fill only an eighth, because opening a database reads all of its results. */
-  #isOverLimit(user: string): boolean {
-    const { allRememberedBytes } = this.#limits;
-    if (this.#bytes <= allRememberedBytes / 8) return false;
-    return this.#bytes > allRememberedBytes || databaseOfUser(user) !== null;
+  /** Evicts the least recently used sessions of a tenant's tokens while they exceed their part. */
+  #limitToken(current: Session): void {
+    if (databaseOfUser(current.owner) === null) return;
+    const own = [...this.#sessions.values()].filter(({ owner }) => owner === current.owner);
+    let bytes = own.reduce((sum, session) => sum + session.bytes, 0);
+    // After a restart, sessions of the same millisecond are in the order of their ids.
+    for (const session of own.sort(
+      (one, other) => one.usedMs - other.usedMs || one.id - other.id,
+    )) {
+      if (bytes <= TOKEN_PART * this.#limits.allRememberedBytes) return;
+      if (session === current) continue;
+      bytes -= session.bytes;
+      this.#remove(session);
+    }
   }
 
   #append(session: Session, sequence: number, result: Uint8Array, index: number): void {

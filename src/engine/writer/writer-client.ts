@@ -66,8 +66,7 @@ export interface WriterClientEvents extends WriterEvents {
   pinned(bytes: number): void;
   /** The background checkpointer has failed, so the writer is copying the WAL itself. Called once. */
   copierFailed(why: string): void;
-  /** Reports the total size of the files of the named databases. */
-  namedBytes?(bytes: number, largest: NamedUsage["largest"]): void;
+  namedUsage?(usage: NamedUsage): void;
   /** The writer closed cleanly, but the file could not be sealed. */
   unsealed(why: string): void;
 }
@@ -311,9 +310,9 @@ export class WriterClient implements Writer {
       case FROM_WRITER.spaceUsed:
         return this.#events.spaceUsed(decodeJson(payload) as number);
       case FROM_WRITER.namedUsage: {
-        const { diskBytes, memoryBytes, largest } = decodeJson<NamedUsage>(payload);
-        this.#cacheBytes = memoryBytes;
-        return this.#events.namedBytes?.(diskBytes, largest);
+        const usage = decodeJson<NamedUsage>(payload);
+        this.#cacheBytes = usage.memoryBytes;
+        return this.#events.namedUsage?.(usage);
       }
       case FROM_WRITER.proceduresLoaded:
         return this.#events.proceduresLoaded?.(decodeJson(payload));
