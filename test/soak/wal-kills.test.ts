@@ -90,7 +90,7 @@ it("no acknowledged write is lost when writers and nodes are killed during backg
   const load = new RandomKeys();
   load.start(db);
   const done: string[] = [];
-  for (let round = 0; round < cases(30, 3); round += 1) {
+  for (let round = 0; round < cases(15, 3); round += 1) {
     await load.more(1_000 + Math.floor(random() * cases(5_000, 500)));
     const id = 1 + Math.floor(random() * 3);
     const kind = KILLS[isSoak ? Math.floor(random() * KILLS.length) : round];

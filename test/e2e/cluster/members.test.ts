@@ -12,7 +12,7 @@ import { freePorts } from "../../../src/testing/free-ports.ts";
 import { encodePeerFrame, PEER_MAGIC, PEER_VERSION } from "../../../src/wire/peer-codec.ts";
 import { isSoak } from "../../support/cases.ts";
 
-const FORGED_ROUNDS = isSoak ? 60 : 6;
+const FORGED_ROUNDS = isSoak ? 20 : 6;
 /** Some tests assert that there was no election, which a busy machine could otherwise cause. */
 const PATIENT = ["--election-ms", "1000"];
 

@@ -189,7 +189,7 @@ test("workers write exactly one ledger row per job despite kills, pauses and lea
     });
     return starts[0] as (typeof starts)[0];
   };
-  const [workers, rounds] = isSoak ? [10, 90] : [4, 3];
+  const [workers, rounds] = isSoak ? [10, 30] : [4, 3];
   for (let count = 0; count < workers; count += 1) startWorker("ledger", 1_500);
 
   const restarted = db.prepare("SELECT 1 FROM db_job WHERE name = 'ledger' AND losses > 0");

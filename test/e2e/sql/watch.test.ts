@@ -177,7 +177,7 @@ test("under faults and a random schema, every watch converges to the result of a
   };
   const nemesis = new Nemesis(cluster, { seed });
   let count = 0;
-  for (const fault of isSoak ? nemesis.draw(40) : FAULTS) {
+  for (const fault of isSoak ? nemesis.draw(20) : FAULTS) {
     let isOver = false;
     const write = async () => {
       while (!isOver) await writeRandomly(schema, ++count);

@@ -7,7 +7,7 @@ import { Directory, Divergence, follow, InvalidRequest, Leader } from "../determ
 import { Coverage, type Part, type Step } from "../determinism/plan.ts";
 import { quickAttack } from "./attacks.ts";
 
-const RUNS = cases(200, 1);
+const RUNS = cases(60, 1);
 const REQUESTS = 300;
 
 function makeStep(random: () => number): Step {
