@@ -125,7 +125,6 @@ describe("statements", () => {
     ["RELEASE", { sql: "RELEASE balsa_request" }, "REFUSED", /RELEASE/],
     ["ATTACH", { sql: "ATTACH 'x.db' AS x" }, "REFUSED", /create the tables in this database/],
     ["DETACH", { sql: "DETACH x" }, "REFUSED", /DETACH/],
-    ["VACUUM", { sql: "VACUUM" }, "REFUSED", /VACUUM/],
     ["VACUUM INTO", { sql: "VACUUM INTO 'x.db'" }, "REFUSED", /VACUUM/],
     [
       "a PRAGMA value in parentheses",
@@ -134,7 +133,12 @@ describe("statements", () => {
       /always read-only/,
     ],
     ["PRAGMA foreign_keys", { sql: "PRAGMA foreign_keys=maybe" }, "REFUSED", /ON and OFF/],
-    ["PRAGMA writable_schema", { sql: "PRAGMA writable_schema=1" }, "REFUSED", /only one node/],
+    [
+      "PRAGMA writable_schema",
+      { sql: "PRAGMA writable_schema=1" },
+      "REFUSED",
+      /allow_writable_schema/,
+    ],
     ["an unknown PRAGMA", { sql: "PRAGMA nosuch = 1" }, "REFUSED", /PRAGMA nosuch/],
   ])(
     "a request with %s fails with a specific error and changes nothing",
@@ -167,15 +171,15 @@ describe("statements", () => {
     const batch = leader.batch([{ sql: "SELECT 1" }, { sql: "SELECT ?", args: [] }]);
     expect(failureOf(batch)).toMatchObject({ code: "INVALID_ARGUMENT", statementIndex: 1 });
     const at = (index: number, code: string) => ({ code, statementIndex: index });
-    const script = leader.script("SELECT 1; SELECT 2; VACUUM; SELECT 3");
+    const script = leader.script("SELECT 1; SELECT 2; VACUUM temp; SELECT 3");
     expect(failureOf(script)).toMatchObject(at(2, "REFUSED"));
-    const second = leader.batch([{ sql: "SELECT 1" }, { sql: "VACUUM" }]);
+    const second = leader.batch([{ sql: "SELECT 1" }, { sql: "VACUUM temp" }]);
     expect(failureOf(second)).toMatchObject(at(1, "REFUSED"));
     const long = { sql: "SELECT ?", args: ["x".repeat(6.5 * 2 ** 20)] };
     const large = encodeBatch([{ sql: "SELECT 1" }, long], UNBOUNDED);
     expect(failureOf(leader.execute(large))).toMatchObject(at(1, "LIMIT_EXCEEDED"));
     // An earlier error does not affect the index.
-    expect(failureOf(leader.batch([{ sql: "VACUUM" }]))).toMatchObject(at(0, "REFUSED"));
+    expect(failureOf(leader.batch([{ sql: "VACUUM temp" }]))).toMatchObject(at(0, "REFUSED"));
   });
 
   test("parameters of every style are bound and keep their types", () => {

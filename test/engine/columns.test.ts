@@ -131,7 +131,7 @@ test("DESCRIBE prevents SQLite from applying a pragma while compiling it", () =>
 });
 
 test.each([
-  ["PRAGMA writable_schema = ON", "REFUSED"],
+  ["PRAGMA ignore_check_constraints = ON", "REFUSED"],
   ["EXPLAIN PRAGMA writable_schema = ON", "REFUSED"],
   ["ATTACH 'other' AS other", "REFUSED"],
   ["SELECT * FROM balsa_session", "REFUSED"],

@@ -206,7 +206,7 @@ describe("an entry whose effects differ", () => {
     ["inserts a different rowid", "INSERT INTO t VALUES (77, 5)", /other effects/],
     ["returns unexpected rows", "INSERT INTO t(a) VALUES (4) RETURNING id", /other effects/],
     ["fails", "INSERT INTO t(a) VALUES (1)", /SQLITE_CONSTRAINT_UNIQUE/],
-    ["is rejected", "VACUUM", /REFUSED/],
+    ["is rejected", "VACUUM temp", /REFUSED/],
     ["opens another file", "ATTACH ':memory:' AS other", /REFUSED/],
     ["registers a tokenizer", "INSERT INTO t(a) VALUES (fts3_tokenizer('simple'))", /REFUSED/],
     ["writes nothing", "SELECT 1", /it wrote nothing/],

@@ -85,7 +85,7 @@ describe("a transaction", () => {
       "SQLITE_CONSTRAINT_UNIQUE",
     );
     expect(failureOf(leader.step("INSERT INTO f VALUES (?)")).code).toBe("INVALID_ARGUMENT");
-    expect(failureOf(leader.step("VACUUM")).code).toBe("REFUSED");
+    expect(failureOf(leader.step("VACUUM temp")).code).toBe("REFUSED");
     leader.step("INSERT INTO f VALUES ('two')");
     leader.transact("commit");
     const { steps } = actionOf(leader.log.at(-1), "transaction");

@@ -177,7 +177,8 @@ export class SchemaEditor {
 
   #checkAfter(table: string, layout: unknown): void {
     const definitions = this.#rows(
-      "SELECT sql FROM main.sqlite_schema WHERE tbl_name = ? COLLATE NOCASE AND sql NOT NULL ORDER BY type IN ('index', 'trigger')",
+      `SELECT sql FROM main.sqlite_schema WHERE tbl_name = ? COLLATE NOCASE AND sql NOT NULL
+       ORDER BY type IN ('index', 'trigger')`,
       table,
     );
     // Loading a schema skips some of the checks of CREATE.

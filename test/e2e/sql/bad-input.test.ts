@@ -132,7 +132,7 @@ describe("bad input", () => {
     "SAVEPOINT s",
     "ATTACH 'x.db' AS x",
     "DETACH x",
-    "VACUUM",
+    "VACUUM INTO 'x.db'",
     "PRAGMA locking_mode=EXCLUSIVE",
     "DELETE FROM balsa_session",
   ];

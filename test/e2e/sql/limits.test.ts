@@ -194,7 +194,9 @@ describe("request limits", () => {
     expect(await balsa("INSERT INTO t VALUES (7); SELECT nosuch")).toContain(
       "SQLITE_ERROR: statement 2: no such column: nosuch",
     );
-    expect(await balsa("INSERT INTO t VALUES (7); VACUUM")).toContain("REFUSED: statement 2: VACU");
+    expect(await balsa("INSERT INTO t VALUES (7); DETACH x")).toContain(
+      "REFUSED: statement 2: DETA",
+    );
   });
 
   it("requests that exceed a limit change nothing, and all nodes have the same content", async () => {

@@ -6,12 +6,12 @@ import type { RandomChoices } from "./random-choices.ts";
 import type { Schema, Table } from "./schemas.ts";
 
 const REFUSED = [
-  "VACUUM",
+  "VACUUM temp",
   "PRAGMA writable_schema = ON",
   "PRAGMA case_sensitive_like = ON",
   "INSERT INTO sink(a) VALUES (total_changes())",
   "INSERT INTO sink(a) SELECT file FROM pragma_database_list",
-  "CREATE TEMP TABLE x(a)",
+  "CREATE TABLE temp.x(a)",
   "ATTACH ':memory:' AS other",
   "UPDATE balsa_meta SET applied_index = 0",
   "SAVEPOINT s",
