@@ -8,9 +8,14 @@ import { runApplications } from "./applications/applications.ts";
 import { runGuides } from "./guides.ts";
 import { runSuites } from "./run-suites.ts";
 import { addTallies, formatTally } from "./tally.ts";
+import { runWholeApplications } from "./whole-applications/whole-applications.ts";
 
 const [suites = "", only = ""] = process.argv.slice(2);
-const tallies = [await runApplications(only), await runGuides(only)];
+const tallies = [
+  await runApplications(only),
+  await runWholeApplications(only),
+  await runGuides(only),
+];
 if (suites !== "") tallies.push(await runSuites(suites, only));
 
 const total = addTallies(tallies);

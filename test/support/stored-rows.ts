@@ -8,7 +8,7 @@ interface Readable {
 /**
  * Returns each table's sorted rows as SQL literals, which reveal each value's type. `schema` holds the CREATE statements.
  *
- * Only the type is listed for the `varying` columns, and the `ignored` tables are left out.
+ * Only the type is listed for a column if `varying` matches `table.column`, and the `ignored` tables are left out.
  */
 export async function storedRows(
   db: Readable,
@@ -24,7 +24,8 @@ export async function storedRows(
   for (const table of await texts(`SELECT name AS text ${own} AND type = 'table'`)) {
     const columns = await texts(`SELECT name AS text FROM pragma_table_info('${table}')`);
     const values = columns.map(
-      (name) => `'${name}=' || ${varying?.test(name) ? "typeof" : "quote"}("${name}")`,
+      (name) =>
+        `'${name}=' || ${varying?.test(`${table}.${name}`) ? "typeof" : "quote"}("${name}")`,
     );
     content[table] = await texts(`SELECT concat_ws(' ', ${values}) AS text FROM "${table}"`);
   }

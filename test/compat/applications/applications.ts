@@ -14,7 +14,7 @@ import manifest from "../../../package.json" with { type: "json" };
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { cachedPackages, NODE_24 } from "../../support/npm-packages.ts";
 import { storedRows } from "../../support/stored-rows.ts";
-import type { Tally } from "../tally.ts";
+import { type Tally, tallyComparisons } from "../tally.ts";
 
 const ROOT = join(import.meta.dirname, "../../..");
 const TIMEOUT_MS = 300_000;
@@ -39,17 +39,24 @@ interface Application {
   readonly varying?: RegExp;
   /** Tables to leave out of the comparison: the migration history, which the file does not have. */
   readonly ignored?: readonly string[];
+  /** Options for Node in the run on the cluster. */
+  readonly execArgv?: string[];
 }
 
 export const APPLICATIONS: readonly Application[] = [
   { name: "Payload", children: "posts_tags", varying: /_at$/ },
   { name: "MikroORM", children: "tag" },
-  { name: "Better Auth", children: "session", varying: /At$|^token$/ },
+  { name: "Better Auth", children: "session", varying: /At$|\.token$/ },
   { name: "drizzle-kit", children: "tag" },
   { name: "Prisma", children: "Tag", ignored: ["db_migration", "_prisma_migrations"] },
   { name: "Sequelize", children: "tags", varying: /At$/ },
   { name: "TypeORM", children: "tag" },
-  { name: "Lucid", children: "tags", varying: /^migration_time$/ },
+  {
+    name: "Lucid",
+    children: "tags",
+    varying: /\.migration_time$/,
+    execArgv: ["--import", "balsa/register"],
+  },
 ];
 
 /** Installs the packages unless they are cached, and adds this build of Balsa next to them. */
@@ -79,6 +86,7 @@ async function runLifeCycle(
   place: string,
   target: object,
   kill: () => Promise<unknown>,
+  execArgv: string[] = [],
 ) {
   const cwd = join(packages, "runs", place);
   rmSync(cwd, { recursive: true, force: true });
@@ -91,7 +99,7 @@ async function runLifeCycle(
     const child = fork("life-cycle.mjs", args, {
       cwd,
       execPath,
-      execArgv: [],
+      execArgv,
       silent: true,
       timeout: TIMEOUT_MS,
     });
@@ -113,7 +121,7 @@ async function runLifeCycle(
 
 async function compare(
   packages: string,
-  { name, children, varying, ignored }: Application,
+  { name, children, varying, ignored, execArgv }: Application,
 ): Promise<void> {
   const cluster = await TestCluster.start();
   try {
@@ -127,7 +135,14 @@ async function compare(
     // A client with a single URL needs a node that will not be killed.
     const url = `http://${cluster.endpoints.find((endpoint) => endpoint !== leader.endpoint)}`;
     const target = { endpoints: cluster.endpoints, url };
-    const results = await runLifeCycle(packages, name, "cluster", target, () => leader.kill());
+    const results = await runLifeCycle(
+      packages,
+      name,
+      "cluster",
+      target,
+      () => leader.kill(),
+      execArgv,
+    );
     deepStrictEqual(results, expected);
     const stored = await storedRows(cluster.connect(), varying, ignored);
     // libSQL's native client changes the case of keywords before it sends a statement.
@@ -140,20 +155,10 @@ async function compare(
 }
 
 /** Runs the applications whose name contains `only`, ignoring case. */
-export async function runApplications(only: string): Promise<Tally> {
-  const chosen = APPLICATIONS.filter(({ name }) => name.toLowerCase().includes(only.toLowerCase()));
-  const tally = { passed: 0, failed: 0, skipped: 0 };
-  if (chosen.length === 0) return tally;
-  const packages = await install();
-  for (const application of chosen) {
-    try {
-      await compare(packages, application);
-      console.log(`--- ${application.name}: the same results and rows as on a file`);
-      tally.passed += 1;
-    } catch (error) {
-      console.log(`--- ${application.name}: failed\n${(error as Error).message}`);
-      tally.failed += 1;
-    }
-  }
-  return tally;
+export function runApplications(only: string): Promise<Tally> {
+  let packages: Promise<string> | undefined;
+  return tallyComparisons(APPLICATIONS, only, async (application) => {
+    packages ??= install();
+    await compare(await packages, application);
+  });
 }
