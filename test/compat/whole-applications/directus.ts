@@ -1,5 +1,8 @@
 /** Directus, on Knex and `sqlite3`. Its API creates two related collections, and later rebuilds the parent's table. */
 
+import { cpSync } from "node:fs";
+import { join } from "node:path";
+import { cachedPackages } from "../../support/npm-packages.ts";
 import { ADMIN, type WholeApplication } from "./instance.ts";
 
 const ID = {
@@ -32,6 +35,13 @@ export const DIRECTUS: WholeApplication = {
       TELEMETRY: "false",
       PRESSURE_LIMITER_ENABLED: "false",
     };
+    // Directus loads isolated-vm, which this test does not use. Its version has no binary on npm, so a later one supplies it.
+    const prebuilt = join(
+      await cachedPackages("isolated-vm", ["isolated-vm@7.0.2"]),
+      "node_modules/isolated-vm/prebuilds",
+    );
+    const binary = `${process.platform}-${process.arch}/isolated-vm.abi137${process.platform === "linux" ? ".glibc" : ""}.node`;
+    cpSync(join(prebuilt, binary), join(app.options.modules, "isolated-vm/out/isolated_vm.node"));
     app.write("package.json", {});
     // The command `directus` runs this script, after it has looked for updates on the internet.
     await app.run("@directus/api/dist/cli/run.js bootstrap", env);

@@ -18,7 +18,9 @@ export const N8N: WholeApplication = {
   file: ".n8n/database.sqlite",
   editsSchema: true,
   isInGuide: true,
-  varying: /^user\.password$/,
+  varying:
+    /^(deployment_key\.(id|value)|project\.id)$|\.(password|lastActiveAt|projectId|jsonSizeBytes)$/,
+  random: /"[\da-f]{64}"|"(\w+At|\w+Time|timestamp|projectId)":"?\w+/g,
   timed: ["insights_by_period"],
   async start(app, isNew) {
     app.spawn("n8n/bin/n8n start", {
@@ -27,6 +29,8 @@ export const N8N: WholeApplication = {
       N8N_RUNNERS_BROKER_PORT: `${app.options.port + 1}`,
       N8N_DISABLE_UI: "true",
       N8N_DIAGNOSTICS_ENABLED: "false",
+      // This module fills a table from the internet.
+      N8N_DISABLED_MODULES: "mcp-registry",
       N8N_INSIGHTS_FLUSH_INTERVAL_SECONDS: "1",
       N8N_INSIGHTS_COMPACTION_INTERVAL_MINUTES: "0.1",
     });

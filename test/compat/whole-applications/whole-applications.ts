@@ -149,6 +149,7 @@ async function moveFile(
   cluster: TestCluster,
 ) {
   const file = join(control.dir, application.file);
+  new Sqlite(file).exec("PRAGMA journal_mode = DELETE").close();
   const env = { BALSA_URL: await prepareDatabase(cluster, "moved", application, file) };
   const before = bytesOf(file);
   await withServer(application, { ...control, env, execArgv: PRELOAD }, async (api) => {
@@ -158,13 +159,16 @@ async function moveFile(
   ok(bytesOf(file).equals(before), "data went to the local file");
 }
 
+/** Lists the schema and all rows. They are trimmed, because only SQLite stores the spaces that follow CREATE INDEX. */
 async function contentOf(
   db: Parameters<typeof storedRows>[0],
   { varying, random, timed }: WholeApplication,
 ) {
   return Object.entries(await storedRows(db, varying))
     .filter(([table]) => !timed?.includes(table))
-    .flatMap(([table, rows]) => rows.map((row) => `${table}: ${row.replace(UUID_OR_TIME, "…")}`))
+    .flatMap(([table, rows]) =>
+      rows.map((row) => `${table}: ${row.trimEnd().replace(UUID_OR_TIME, "…")}`),
+    )
     .map((row) => (random ? row.replace(random, "…") : row))
     .sort();
 }
