@@ -17,7 +17,13 @@ let marked;
 
 prototype.query = async function (sql, args) {
   const isInsert = this.isOpen && /^insert/i.test(sql);
-  if (isInsert && Object.values(args ?? []).join().includes(process.env.COMMIT_MARKER)) marked ??= this;
+  if (
+    isInsert &&
+    Object.values(args ?? [])
+      .join()
+      .includes(process.env.COMMIT_MARKER)
+  )
+    marked ??= this;
   if (this !== marked || !/^commit/i.test(sql)) return query.call(this, sql, args);
   prototype.query = query;
   let isReplayed = false;
