@@ -48,3 +48,23 @@ test("three crashes within five minutes are a problem, even if the writer made p
   minutes = 8;
   expect(backoff.problems(2)).toEqual([]);
 });
+
+test.for([
+  ["SIGKILL", "progress", "restart"],
+  ["SIGKILL", "no progress", "quarantine"],
+  ["SIGKILL", "a repair has begun", "quarantine"],
+  ["SIGSEGV", "progress", "quarantine"],
+] as const)("a second %s in a database after %s leads to a %s", ([signal, between, action]) => {
+  const backoff = backoffAt(() => 0);
+  const exit = {
+    reason: `the process ended with signal ${signal}`,
+    executing: [],
+    isLowOnSpace: false,
+    nextIndex: 5,
+  };
+  backoff.exited(exit);
+  if (between !== "no progress") backoff.reset();
+  expect(
+    backoff.exited({ ...exit, isInDatabase: true, isRepairing: between === "a repair has begun" }),
+  ).toBe(action);
+});

@@ -35,6 +35,8 @@ export interface WriterExit {
   readonly executing: readonly WriteRequest[];
   /** Whether the process is known to have been opening, repairing or applying entries to one database. */
   readonly isInDatabase?: boolean;
+  /** Whether that database is quarantined already. */
+  readonly isRepairing?: boolean;
   /** Whether the disk is nearly full. */
   readonly isLowOnSpace: boolean;
   /** The first entry that has not been applied, or null if no writer has opened the catalog yet. */
@@ -70,7 +72,10 @@ export class RestartBackoff {
     this.#exits += 1;
     const crash = { atMs: this.#environment.monotonicMs(), reason };
     this.#crashes = [crash, ...this.#crashes].slice(0, CRASHES_MIN);
-    if (exit.isInDatabase === true) {
+    // An operator or the kernel can kill the process at any moment, so that counts only if it recurs without progress.
+    const mayBeChance =
+      reason.endsWith("signal SIGKILL") && this.#exits === 1 && exit.isRepairing !== true;
+    if (exit.isInDatabase === true && !mayBeChance) {
       this.#exits = 0;
       return "quarantine";
     }

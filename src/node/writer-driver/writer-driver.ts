@@ -460,6 +460,7 @@ export class WriterDriver {
       reason,
       executing: this.leader.executing.toArray(),
       isInDatabase: this.#using !== 0,
+      isRepairing: this.#quarantines.some(({ id }) => id === this.#using),
       isLowOnSpace: isLowOnSpace(),
       nextIndex: this.#onFirstReady === null ? this.applied + 1 : null,
     });
