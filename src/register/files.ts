@@ -1,6 +1,7 @@
 /** Decides whether a database file is redirected or stays local, from BALSA_URL, BALSA_FILES and BALSA_LOCAL_FILES. */
 
-import { statSync } from "node:fs";
+import { existsSync, statSync } from "node:fs";
+import { appendFile } from "node:fs/promises";
 import { normalize, resolve, sep } from "node:path";
 import { unrefConnections } from "../client/connection/channel-sockets.ts";
 import type { ConnectOptions, Database } from "../client/index.ts";
@@ -125,6 +126,8 @@ function redirectionOf(path: string, options: ConnectOptions): Redirection {
   const prepare = async (db: Database) => {
     if (isPrepared) return;
     await prepareDatabase(db, path);
+    // An application that does not find its file may install itself again. The folder can be read-only.
+    await appendFile(path, "").catch(() => {});
     isPrepared = true;
     log(`${path} is redirected to the database ${db.databaseName} on ${options.endpoints}`);
   };
@@ -138,6 +141,10 @@ async function prepareDatabase(db: Database, path: string): Promise<void> {
     .prepare("SELECT 1 FROM sqlite_schema LIMIT 1")
     .get()
     .catch(ignoring("NO_SUCH_DATABASE"));
+  if (object && !existsSync(path))
+    log(
+      `warning: ${path} is missing, so the application may take the database ${name} for a new one: create the file first`,
+    );
   if (object) return;
   const bytes = (file: string) => statSync(file, { throwIfNoEntry: false })?.size ?? 0;
   if (bytes(path) + bytes(`${path}-wal`) > EMPTY_FILE_BYTES) {

@@ -59,3 +59,7 @@ loader._load = function (request, ...rest) {
 };
 
 guardDrivers(routes);
+
+// A process that is started with `spawn` does not inherit the flags of its parent.
+const [flag, inherited = ""] = [`--import=${import.meta.url}`, process.env["NODE_OPTIONS"]];
+if (!inherited.includes(flag)) process.env["NODE_OPTIONS"] = `${inherited} ${flag}`.trim();

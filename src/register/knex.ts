@@ -38,8 +38,16 @@ interface KnexTransaction {
 /** Makes `trx.commit()` reject if COMMIT fails. Knex resolves it, so a lost transaction would look committed. */
 export function reportFailedCommits(prototype: KnexTransaction): void {
   const { commit } = prototype;
-  prototype.commit = async function (connection, value) {
+  prototype.commit = function (connection, value) {
     if (this.isCompleted()) return commit.call(this, connection, value);
+    const committed = commitOrFail.call(this, connection, value);
+    // The application may not await its commit, and must not crash because of that.
+    committed.catch((error: Error) =>
+      console.error(`balsa/register: a transaction has failed: ${error.message}`),
+    );
+    return committed;
+  };
+  const commitOrFail = async function (this: KnexTransaction, connection: unknown, value: unknown) {
     const reject = this._rejecter;
     const errors: unknown[] = [];
     const committed = commit.call(this, connection, value);

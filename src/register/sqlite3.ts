@@ -20,11 +20,8 @@ export function redirectingSqlite3(routes: FileRoutes, loadOriginal: () => Drive
   const Database = new Proxy(sqlite3.Database, {
     construct(_, given, subclass) {
       const [driver, args] = route(given);
-      return Reflect.construct(
-        driver.Database,
-        args,
-        driver === sqlite3 ? subclass : driver.Database,
-      );
+      if (driver === sqlite3) return Reflect.construct(driver.Database, args, subclass);
+      return withAddedMethods(Reflect.construct(driver.Database, args), subclass.prototype);
     },
   });
   /** Not an arrow function, because it is also called with `new`. */
@@ -35,4 +32,12 @@ export function redirectingSqlite3(routes: FileRoutes, loadOriginal: () => Drive
   const cached = { ...sqlite3.cached, Database: cachedDatabase };
   const driver: object = { ...sqlite3, Database, cached, verbose: () => driver };
   return driver;
+}
+
+/** Gives a local database the methods that the application has added to the class, or defined in a subclass. */
+function withAddedMethods(local: object, prototype: object | null): object {
+  if (prototype === null) return local;
+  for (const [name, descriptor] of Object.entries(Object.getOwnPropertyDescriptors(prototype)))
+    if (!(name in local)) Object.defineProperty(local, name, descriptor);
+  return withAddedMethods(local, Object.getPrototypeOf(prototype));
 }

@@ -128,6 +128,14 @@ describe("writable_schema", () => {
     expect(errorOf(leader.script("INSERT INTO t (a) VALUES (NULL)"))).toMatch("NOT NULL");
   });
 
+  test("an index that becomes partial loses its other entries on every node", () => {
+    const { leader, stored } = allowed();
+    leader.script("CREATE UNIQUE INDEX u ON t (a)");
+    leader.script(`${WRITABLE}; ${replace("u", "(a)", "(a) WHERE b")}`);
+    leader.script("INSERT INTO t VALUES (2, 'x', 1)");
+    expect(stored("SELECT id FROM t WHERE a = 'x' AND b")).toEqual([2]);
+  });
+
   test("an edit does not see Balsa's tables", () => {
     const { leader, steps } = allowed();
     leader.transact("begin");
@@ -154,6 +162,10 @@ describe("writable_schema", () => {
     [replace("t", "b INT", "b INT UNIQUE"), "no longer match"],
     [replace("t", "INT)", "INT) WITHOUT ROWID"), "no longer match"],
     [replace("t", "KEY", "KEY AUTOINCREMENT"), "is invalid"],
+    [replace("t", "TABLE t", "TABLE T"), "store t differently"],
+    [replace("t", "TABLE t", "TABLE IF NOT EXISTS t"), "store t differently"],
+    [replace("t", "TABLE t", "TABLE   t"), "store t differently"],
+    [replace("t", "a TEXT", "z TEXT"), "no longer match"],
     [replace("i", "(b)", "(a)"), "missing from index"],
   ] as const)("the edit %s is rejected, and the database keeps working", ([sql, message]) => {
     const { leader, stored } = allowed();

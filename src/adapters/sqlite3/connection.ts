@@ -145,11 +145,15 @@ export class Sqlite3Connection {
 
   /**
    * Executes a script, one statement at a time. Temporary tables only last for one transaction, so a script that creates one
-   * is sent as a single request, except for its leading and trailing pragmas.
+   * outside a transaction is sent as a single request, except for its leading and trailing pragmas.
    */
   async exec(script: string): Promise<void> {
     const texts = splitStatements(script).map(({ text }) => text);
-    if (this.#isReadOnly || !texts.some((text) => CREATE_TEMP.test(text)))
+    if (
+      this.#isReadOnly ||
+      this.sql.isInTransaction ||
+      !texts.some((text) => CREATE_TEMP.test(text))
+    )
       return this.#executeAll(texts);
     const isOther = (text: string) => !/^pragma\b/i.test(text) || controlOf(text).kind === "defer";
     const [start, end] = [texts.findIndex(isOther), texts.findLastIndex(isOther) + 1];

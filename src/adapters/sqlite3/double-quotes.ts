@@ -45,16 +45,19 @@ export async function withQuotedStrings<T>(
   run: (sql: string, strings: readonly string[]) => Promise<T>,
 ): Promise<T> {
   const strings: string[] = [];
-  for (let sql = given; ; ) {
+  for (let sql = given, near = 0; ; ) {
     try {
       return await run(sql, strings);
     } catch (error) {
       const name = unresolvedName(error);
       const token =
-        name === undefined ? undefined : await findString(sql, name, (text) => run(text, strings));
+        name === undefined
+          ? undefined
+          : await findString(sql, name, near, (text) => run(text, strings));
       if (name === undefined || token === undefined) throw error;
       sql = replaced(sql, [token], RETURNS_ROWS.test(sql) ? marked(name) : quoteText(name));
       strings.push(name);
+      near = token.start;
     }
   }
 }
@@ -63,13 +66,17 @@ export async function withQuotedStrings<T>(
 async function findString(
   sql: string,
   name: string,
+  near: number,
   run: (sql: string) => Promise<unknown>,
 ): Promise<Token | undefined> {
   const uses = tokenize(sql).filter(
     (token) => sql[token.start] === '"' && unquote(sql, token) === name,
   );
   if (uses.length === 1) return uses[0];
-  for (const use of uses) {
+  // The next string is usually beside the previous one.
+  for (const use of uses.toSorted(
+    (one, other) => Math.abs(one.start - near) - Math.abs(other.start - near),
+  )) {
     const trial = replaced(
       sql,
       uses.filter((other) => other !== use),
@@ -108,6 +115,10 @@ export async function requoteDefinition(connection: SqlConnection, given: string
     // The string is in another view or trigger.
     if (unresolvedName(error) !== undefined) latest = given;
   });
+  if (latest !== given) {
+    const message = `names in double quotes that are not columns now have become strings for good: ${latest}`;
+    process.emitWarning(message, { code: "BALSA_DOUBLE_QUOTES" });
+  }
   return latest;
 }
 

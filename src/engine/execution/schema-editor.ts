@@ -50,7 +50,7 @@ const EDITS = `
   ORDER BY old.type, old.name`;
 /** These queries describe how a table's rows are stored. */
 const LAYOUT = [
-  "SELECT pk, hidden FROM temp.pragma_table_xinfo(?, 'main')",
+  "SELECT name, pk, hidden FROM temp.pragma_table_xinfo(?, 'main')",
   "SELECT name, origin FROM temp.pragma_index_list(?, 'main') ORDER BY name",
   "SELECT type, wr FROM temp.pragma_table_list(?) WHERE schema = 'main'",
 ];
@@ -133,14 +133,20 @@ export class SchemaEditor {
     );
     rewriteSchema(database, edits, true);
     this.#parts.schema.invalidate();
-    if (!isNew) return;
+    // The integrity check misses the surplus entries of a partial index.
+    const reindex = () => {
+      for (const table of new Set(edits.map((edit) => edit.table)))
+        database.exec(`REINDEX main.${quoteName(table)}`);
+    };
+    if (!isNew) return reindex();
     try {
       checkSize();
-      for (const [table, layout] of layouts) this.#checkAfter(table, layout);
+      for (const [table, layout] of layouts) this.#checkAfter(table, layout, edits);
       const { facts } = this.#parts.schema;
       refuseOverFts5Index(facts);
       refuseCursorIdAsContent(database, facts);
       refuseSubtypeIndexes(database);
+      reindex();
     } catch (error) {
       const message = `the edited schema is invalid, so its transaction was rolled back: ${messageOf(error)}`;
       throw new InvalidSchemaEdit("REFUSED", message);
@@ -159,7 +165,6 @@ export class SchemaEditor {
         "writable_schema can change only the sql column of your own tables, indexes, views and triggers",
       );
     const statement = onlyStatement(sql);
-    // ALTER TABLE and VACUUM rely on the form in which SQLite stores a definition.
     if (!/^CREATE (TABLE|VIEW|TRIGGER|(UNIQUE )?INDEX)\b/i.test(sql))
       throw refused("its sql must be a CREATE statement");
     const shape = shapeOf(statement);
@@ -175,7 +180,7 @@ export class SchemaEditor {
     return this.#layoutOf(table);
   }
 
-  #checkAfter(table: string, layout: unknown): void {
+  #checkAfter(table: string, layout: unknown, edits: readonly Edit[]): void {
     const definitions = this.#rows(
       `SELECT sql FROM main.sqlite_schema WHERE tbl_name = ? COLLATE NOCASE AND sql NOT NULL
        ORDER BY type IN ('index', 'trigger')`,
@@ -185,6 +190,15 @@ export class SchemaEditor {
     const scratch = new Database(":memory:");
     try {
       for (const [sql] of definitions) scratch.prepare(`${sql}`).run();
+      // ALTER TABLE and DROP rely on the exact form in which SQLite stores a definition.
+      const find = scratch.prepare(
+        "SELECT 1 FROM sqlite_schema WHERE (name, tbl_name, sql) = (?, ?, ?)",
+      );
+      for (const { name, sql } of edits.filter((edit) => edit.table === table))
+        if (find.get(name, table, sql) === undefined)
+          throw new Error(
+            `SQLite would store ${name} differently; keep the start and the end of its definition as they are`,
+          );
     } finally {
       scratch.close();
     }

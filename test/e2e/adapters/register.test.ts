@@ -1,11 +1,12 @@
 /** Runs small unchanged applications with `--import balsa/register`. */
 
 import { execFile } from "node:child_process";
-import { existsSync, mkdirSync, mkdtempSync, symlinkSync, writeFileSync } from "node:fs";
+import { mkdirSync, mkdtempSync, symlinkSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import Sqlite from "better-sqlite3";
 import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
 import { ClusterAdmin } from "../../../src/client/index.ts";
+import { fileSize } from "../../../src/std/files.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { originals } from "./drivers.ts";
 
@@ -53,7 +54,7 @@ async function stored(database = name): Promise<unknown[]> {
   return (await cluster.connect({ database }).prepare("SELECT n FROM t").raw().all()).flat();
 }
 
-const exists = (file: string) => existsSync(join(cwd, file));
+const hasData = (file: string) => fileSize(join(cwd, file)) > 0;
 
 test("each file of sqlite3 goes to its own database, or stays local on purpose", async () => {
   const { ok, log } = await run(
@@ -68,8 +69,8 @@ test("each file of sqlite3 goes to its own database, or stays local on purpose",
     ok,
     await stored("first"),
     await stored("second"),
-    exists("a.db"),
-    exists("x.cache"),
+    hasData("a.db"),
+    hasData("x.cache"),
   ]).toEqual([true, [0], [1], false, true]);
 });
 
@@ -113,14 +114,15 @@ test.for([...DIALECTS, "libSQL"])(
     const k = open(${client === "libSQL" ? onLibsql : `"${client}"`});
     await k.raw("PRAGMA foreign_keys = ON");
     await k.raw("CREATE TABLE t (id INTEGER PRIMARY KEY, n INT REFERENCES t DEFERRABLE INITIALLY DEFERRED)");
+    const unawaited = (trx) => void trx("t").insert({ n: 9 }).then(() => void trx.commit());
     const trx = await k.transaction();
     await trx("t").insert({ n: 9 });
     console.log(await trx.commit().catch(({ message }) => /FOREIGN KEY/.test(message)));
-    console.log(await k.transaction((trx) => trx("t").insert({ n: 9 })).catch(({ message }) => /FOREIGN KEY/.test(message)));
+    console.log(await k.transaction(unawaited).catch(({ message }) => /FOREIGN KEY/.test(message)));
     console.log(...(await k("t").insert({ n: 1 })));
     await k.destroy();`);
     expect(result).toMatchObject({ ok: true, out: "true\ntrue\n1" });
-    expect([await stored(client === "libSQL" ? "main" : name), exists("app.db")]).toEqual([
+    expect([await stored(client === "libSQL" ? "main" : name), hasData("app.db")]).toEqual([
       [1],
       false,
     ]);
@@ -162,7 +164,7 @@ test.for(SYNCHRONOUS)(
       out: "app.db",
       log: expect.stringMatching(/app.db was opened with .* cannot be redirected/),
     });
-    expect([exists("local.db"), exists("app.db")]).toEqual([true, false]);
+    expect([hasData("local.db"), hasData("app.db")]).toEqual([true, false]);
   },
 );
 
@@ -178,4 +180,19 @@ test.for([
   );
   writeFileSync(join(dir, "lib/sqlite3.js"), "");
   expect((await run(`import "${driver}";`)).log).toMatch(warning);
+});
+
+test("a spawned process is redirected too, and finds the file that its parent has opened", async () => {
+  const result =
+    await run(`import sqlite3 from "sqlite3"; import fs from "node:fs"; import { spawn } from "node:child_process";
+    const sql = fs.existsSync("app.db") ? "INSERT INTO t VALUES (2)" : "CREATE TABLE t AS SELECT 1 AS n";
+    new sqlite3.Database("app.db").exec(sql, () => process.argv[2] ?? spawn(process.execPath, ["app.mjs", "child"]));`);
+  expect([result.ok, await stored()]).toEqual([true, [1, 2]]);
+});
+
+test("a database in memory has the methods of the application's subclass", async () => {
+  const result = await run(`import sqlite3 from "sqlite3";
+    class Store extends sqlite3.Database { show() { this.get("SELECT 7 AS n", (_, { n }) => console.log(n)); } }
+    new Store(":memory:").show();`);
+  expect(result).toMatchObject({ ok: true, out: "7" });
 });

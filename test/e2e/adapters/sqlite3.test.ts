@@ -98,6 +98,7 @@ const PROGRAMS: Record<string, Program> = {
     );
     db.run("INSERT INTO t (boss) VALUES (99)", note("keys"));
     db.run("BEGIN").exec(copy, note("in a transaction")).run("COMMIT");
+    db.run("BEGIN").exec(`${copy}; COMMIT; BEGIN`, note("with a COMMIT")).run("ROLLBACK");
     db.all("SELECT name FROM t", note("rows"));
   },
   "a name in double quotes is a string wherever it is not a column"(db, note) {
