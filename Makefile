@@ -36,7 +36,7 @@ test: build ## check, unit tests, simulator and smoke tests, in about five minut
 e2e: build ## end-to-end tests and short soaks with fixed seeds, in about 25 minutes: SHARD=1/3 for a third
 	@npm run --silent test:e2e -- $(if $(SHARD),--shard $(SHARD))
 
-soak: build ## all tests with more cases and a new seed, in two hours or more: SEED=7 repeats or resumes a run
+soak: build ## the randomized tests with more cases and a new seed, within two hours: SEED=7 repeats or resumes a run
 	@test/soak/run.sh $(SEED)
 
 coverage: build ## lines of src/ that `make test` executes in its own processes; details in build/coverage/index.html

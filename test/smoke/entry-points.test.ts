@@ -68,8 +68,9 @@ const PROGRAMS: Record<string, string> = {
     return { [columnNames[0]]: Number(rows[0][0]) };`,
   "balsa/register": `
     process.stderr.write = () => true;
-    const config = { client: "better-sqlite3", connection: { filename: "app.db" }, useNullAsDefault: true };
-    return (await import("knex")).default(config)("t").first();`,
+    const config = { client: "better-sqlite3", connection: { filename: home + "/app.db" }, useNullAsDefault: true };
+    const k = (await import("knex")).default(config);
+    return k("t").first().finally(() => k.destroy());`,
   "balsa/shards": `
     await db.databases.create("shard");
     return (await entry.gather(db.databases, { tables: { t: "SELECT 7 AS n" }, sql: "SELECT n FROM t" }))[0];`,
