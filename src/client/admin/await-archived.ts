@@ -6,6 +6,9 @@ import { pauseMs, RETRY } from "../connection/retry.ts";
 import type { Router } from "../connection/router.ts";
 import { onAbort } from "../on-abort.ts";
 
+/** A timeout can fire this much too early, because gRPC rounds its deadline and timers use a cached time. */
+const EARLY_MS = 10;
+
 type Known = "members" | "leaderAddress" | "isIndirect";
 
 export interface ArchivedCall {
@@ -34,7 +37,7 @@ export async function awaitArchived(
       // Leave time for the remaining nodes.
       const timeoutMs = leftMs() / (addresses.length - at);
       if (timeoutMs < 1) break;
-      const silentAt = performance.now() + timeoutMs - 1;
+      const silentAt = performance.now() + timeoutMs - EARLY_MS;
       const error = await answerOf((done) => {
         router.connect(address).archive(index, database, timeoutMs, (failed) => done(failed));
       }, signal);
@@ -47,7 +50,7 @@ export async function awaitArchived(
       if (last === null || performance.now() < silentAt) last = error;
       router.redial(address);
     }
-    const pause = Math.min(pauseMs(performance.now() - beganAt), leftMs());
+    const pause = Math.max(0, Math.min(pauseMs(performance.now() - beganAt), leftMs()));
     await answerOf((done) => void setTimeout(() => done(null), pause), signal);
   }
   const why = last === null ? "" : `: ${last.message}`;

@@ -283,7 +283,7 @@ export class Connection {
   /** Waits until the archive contains all log entries up to `index`. The callback is invoked as for `status`. */
   archive(index: number, database: string, timeoutMs: number, answer: Answer<object>): void {
     // The node's own error is more informative than a client-side timeout.
-    const nodeMs = Math.ceil(timeoutMs - Math.min(ANSWER_MS_MAX, timeoutMs / 10));
+    const nodeMs = Math.ceil(timeoutMs - Math.min(ANSWER_MS_MAX, timeoutMs / 4));
     this.#callCluster(
       CLUSTER_METHODS.archive,
       { index, database, timeoutMs: nodeMs },
