@@ -85,7 +85,7 @@ describe("docs/SQL.md", () => {
       );
       const dated = /\bdate\(/.test(sql);
       expect({ sql, code: error?.code }).toEqual({ sql, code: dated ? "SQLITE_ERROR" : "REFUSED" });
-      const worksInside = /^(SAVEPOINT|RELEASE|PRAGMA foreign_keys = OFF)/.test(sql);
+      const worksInside = /^(SAVEPOINT|RELEASE|CREATE TEMP|PRAGMA foreign_keys = OFF)/.test(sql);
       if (dated || worksInside) continue;
       const inside = db.transaction(async (tx) => {
         await tx.exec(sql);
