@@ -1,16 +1,10 @@
-/** The types of statement parameters, their conversion for a local SQLite, and the check that `exec` receives none. */
+/** The conversion of parameters for a local SQLite, and the check that `exec` receives none. */
 
 import { types } from "node:util";
 import { DATE_PROBLEM } from "../model/args.ts";
 import { BalsaError } from "../model/errors.ts";
 import { tokenize } from "../model/tokenizer.ts";
 import { type Args, type BindValue, Real } from "../model/value.ts";
-
-/** The arguments of a statement method: positional values, a single array of values, or an object of named values. */
-export type Given<N = never> = readonly (BindValue | Args | (N & Named<N>))[];
-
-/** Named parameters typed as an interface. An interface has no index signature, so it is not assignable to `Args`. */
-type Named<N> = object & { readonly [name in keyof N]: BindValue };
 
 /**
  * Validates the arguments of `exec`.

@@ -5,12 +5,12 @@ import { SqlError } from "../model/errors.ts";
 import { type BindValue, Real } from "../model/value.ts";
 
 /**
- * Converts a parameter: every number is a REAL, and `undefined` is NULL.
+ * Converts a parameter: every number is a REAL, a boolean is the number 0 or 1, and `undefined` is NULL.
  *
- * @throws TypeError for a value that better-sqlite3 rejects, such as a boolean or a Date
+ * @throws TypeError for any other value that better-sqlite3 rejects, such as a Date
  */
 export function toParameter(value: unknown): BindValue {
-  if (typeof value === "number") return new Real(value);
+  if (typeof value === "number" || typeof value === "boolean") return new Real(Number(value));
   if (value === undefined || value === null) return null;
   if (typeof value === "string" || typeof value === "bigint") return value;
   if (ArrayBuffer.isView(value) || value instanceof Real) return value;

@@ -6,10 +6,18 @@ export type {
   DatabaseStatus,
 } from "../model/database-limits.ts";
 export type { DatabaseRole, DatabaseToken } from "../model/database-tokens.ts";
-export { type BalsaCode, BalsaError, type Facts, type Outcome, SqlError } from "../model/errors.ts";
-export type { ProcedureStatement, ProcedureTransaction } from "../model/procedure.ts";
+export {
+  type BalsaCode,
+  BalsaError,
+  type Facts,
+  findDatabaseError,
+  type Outcome,
+  SqlError,
+} from "../model/errors.ts";
+export type { ProcedureTransaction } from "../model/procedure.ts";
 export type { ColumnDefinition, ExecResult, RunResult, StatementResult } from "../model/result.ts";
 export type { Consistency, OnError, StatementInput } from "../model/statement.ts";
+export type { SyncQuery, SyncStatement } from "../model/sync-statement.ts";
 export type { TemplateValue } from "../model/template.ts";
 export type { Role } from "../model/users.ts";
 export {
@@ -64,6 +72,7 @@ export type {
   SecurityOptions,
   TransactionOptions,
 } from "./options.ts";
+export type { OrmWatchOptions, OrmWatchResult } from "./orm-watch.ts";
 export type { Procedures } from "./procedures.ts";
 export { Query, type SqlTag } from "./query.ts";
 export { type QueryResult, type RowIterator, Statement } from "./statement.ts";

@@ -1,8 +1,9 @@
 /** The statement and parameters that `db.sql` and `tx.sql` return. */
 
+import { refuseOff } from "../model/args.ts";
 import { BalsaError } from "../model/errors.ts";
 import type { ColumnDefinition, RunResult, StatementResult } from "../model/result.ts";
-import { refuseArguments, SqlFragment, type TemplateValue } from "../model/template.ts";
+import { ONLY_VALUE, refuseArguments, SqlFragment, type TemplateValue } from "../model/template.ts";
 import type { BindValue, Row, Value } from "../model/value.ts";
 import type { RowIterator } from "./statement.ts";
 import type { WatchResult } from "./watch.ts";
@@ -18,11 +19,13 @@ interface Prepared<R> {
   run(args: readonly BindValue[]): Promise<RunResult>;
   get(args: readonly BindValue[]): Promise<R | undefined>;
   all(args: readonly BindValue[]): Promise<R[]>;
-  query(args: readonly BindValue[]): Promise<StatementResult<R & object>>;
+  query(args: readonly BindValue[]): Promise<StatementResult<R>>;
   iterate(args: readonly BindValue[]): RowIterator<R>;
   watch?(args: readonly BindValue[]): AsyncIterableIterator<WatchResult<R>>;
   columns(): Promise<ColumnDefinition[]>;
-  raw(): Prepared<Value[]>;
+  raw<V>(): Prepared<V>;
+  pluck<V>(): Prepared<V>;
+  safeIntegers(): Prepared<R>;
 }
 
 interface Preparing {
@@ -40,7 +43,7 @@ export function tagOf(owner: Preparing): SqlTag {
  * A statement with bound values. It has the methods of `Statement`, without their arguments, and each method call executes it.
  * Awaiting the query executes it once and returns its rows, or an empty array for a write without RETURNING.
  */
-export class Query<R extends object = Row> extends SqlFragment implements Promise<R[]> {
+export class Query<R = Row> extends SqlFragment implements Promise<R[]> {
   readonly #database: string;
   readonly #prepare: (sql: string) => Prepared<R>;
   #rows: Promise<R[]> | undefined;
@@ -145,14 +148,36 @@ export class Query<R extends object = Row> extends SqlFragment implements Promis
   }
 
   /**
-   * Returns a copy of the query whose rows are arrays of values.
+   * Returns a copy of the query whose rows are arrays of values, which preserves columns with duplicate names.
    *
    * @example
    * const rows = await db.sql`SELECT id, name FROM city`.raw().all(); // [[1, "Faro"], [2, "Porto"]]
    */
-  raw(): Query<Value[]> {
-    const whole = Object.assign(["", ""], { raw: [] });
-    return new Query(whole, [this], this.#database, (sql) => this.#prepare(sql).raw());
+  raw<V = Value[]>(isOn?: true): Query<V> {
+    refuseOff(isOn);
+    return this.#with((statement) => statement.raw<V>());
+  }
+
+  /**
+   * Returns a copy of the query whose rows are the values of the first column.
+   *
+   * @example
+   * const names = await db.sql`SELECT name FROM city`.pluck<string>().all(); // ["Faro", "Porto"]
+   */
+  pluck<V = Value>(isOn?: true): Query<V> {
+    refuseOff(isOn);
+    return this.#with((statement) => statement.pluck<V>());
+  }
+
+  /**
+   * Returns a copy of the query that returns every integer as a bigint. By default, only those beyond 2^53 are bigints.
+   *
+   * @example
+   * const row = await db.sql`SELECT 1 AS n`.safeIntegers().get(); // { n: 1n }
+   */
+  safeIntegers(isOn?: true): Query<R> {
+    refuseOff(isOn);
+    return this.#with((statement) => statement.safeIntegers());
   }
 
   /**
@@ -194,6 +219,10 @@ export class Query<R extends object = Row> extends SqlFragment implements Promis
 
   get [Symbol.toStringTag](): string {
     return "Query";
+  }
+
+  #with<V>(change: (statement: Prepared<R>) => Prepared<V>): Query<V> {
+    return new Query(ONLY_VALUE, [this], this.#database, () => change(this.#prepare(this.sql)));
   }
 
   #statement(given: readonly unknown[]): Prepared<R> {

@@ -1,8 +1,15 @@
 /** Prepared statements with async versions of better-sqlite3's methods. Nodes keep no statement state between executions. */
 
-import { toArgs } from "../model/args.ts";
+import { checkSource, type Given, refuseOff, toArgs } from "../model/args.ts";
 import { BalsaError } from "../model/errors.ts";
-import type { ColumnDefinition, ExecResult, RunResult, StatementResult } from "../model/result.ts";
+import {
+  type ColumnDefinition,
+  type ExecResult,
+  firstValue,
+  plucked,
+  type RunResult,
+  type StatementResult,
+} from "../model/result.ts";
 import type { Row, Value } from "../model/value.ts";
 import { type DecodedResult, decodeBatchResult } from "../wire/result-codec.ts";
 import {
@@ -11,7 +18,6 @@ import {
   type WantedRows,
   withConnection,
 } from "../wire/statement-codec.ts";
-import type { Given } from "./args.ts";
 import type { Client, WriteResponse } from "./client.ts";
 import type { Served } from "./connection/served.ts";
 import { observe, observeIterator, shouldObserve } from "./diagnostics.ts";
@@ -51,7 +57,7 @@ export interface RowIterator<R> extends AsyncIterableIterator<R> {
  * `BalsaError`, which means that the request could not be served. For a write, the error's `outcome` indicates whether it was
  * applied.
  */
-export class Statement<R extends object = Row> {
+export class Statement<R = Row> {
   /** The text of the statement. */
   readonly source: string;
   readonly #client: Client;
@@ -60,12 +66,7 @@ export class Statement<R extends object = Row> {
 
   /** Created by `Database.prepare`. @internal */
   constructor(client: Client, source: string, options: ResolvedCallOptions) {
-    if (typeof source !== "string") {
-      throw new BalsaError(
-        "INVALID_ARGUMENT",
-        `a statement must be a string, not ${typeof source}`,
-      );
-    }
+    checkSource(source);
     this.source = source;
     this.#client = client;
     this.#options = options;
@@ -79,18 +80,43 @@ export class Statement<R extends object = Row> {
    * const cities = await db.prepare<City>("SELECT * FROM city").with({ consistency: "stale" }).all();
    */
   with(options: CallOptions): Statement<R> {
-    return new Statement<R>(this.#client, this.source, resolveCallOptions(this.#options, options));
+    const resolved = resolveCallOptions(this.#options, options);
+    return this.constructor === PluckedStatement
+      ? new PluckedStatement<R>(this.#client, this.source, { ...resolved, raw: true })
+      : new Statement<R>(this.#client, this.source, resolved);
   }
 
   /**
-   * Returns a copy of the statement whose rows are arrays of values in column order, as in better-sqlite3. This preserves
-   * columns with duplicate names.
+   * Returns a copy of the statement whose rows are arrays of values, which preserves columns with duplicate names.
    *
    * @example
    * const rows = await db.prepare("SELECT id, name FROM city").raw().all(); // [[1, "Faro"], [2, "Porto"]]
    */
-  raw(): Statement<Value[]> {
-    return new Statement<Value[]>(this.#client, this.source, { ...this.#options, raw: true });
+  raw<V = Value[]>(isOn?: true): Statement<V> {
+    refuseOff(isOn);
+    return new Statement<V>(this.#client, this.source, { ...this.#options, raw: true });
+  }
+
+  /**
+   * Returns a copy of the statement whose rows are the values of the first column.
+   *
+   * @example
+   * const names = await db.prepare("SELECT name FROM city").pluck<string>().all(); // ["Faro", "Porto"]
+   */
+  pluck<V = Value>(isOn?: true): Statement<V> {
+    refuseOff(isOn);
+    return new PluckedStatement<V>(this.#client, this.source, { ...this.#options, raw: true });
+  }
+
+  /**
+   * Returns a copy of the statement that returns every integer as a bigint. By default, only those beyond 2^53 are bigints.
+   *
+   * @example
+   * const row = await db.prepare("SELECT 1 AS n").safeIntegers().get(); // { n: 1n }
+   */
+  safeIntegers(isOn?: true): Statement<R> {
+    refuseOff(isOn);
+    return this.with({ integers: "bigint" });
   }
 
   /**
@@ -292,10 +318,41 @@ export class Statement<R extends object = Row> {
   }
 }
 
+/** A statement that reads raw rows and returns their first values. As a subclass, it adds no cost to other statements. */
+class PluckedStatement<V> extends Statement<V> {
+  override async get<N>(...args: Given<N>): Promise<V | undefined> {
+    return firstValue<V>(await super.get<N>(...args));
+  }
+
+  override async all<N>(...args: Given<N>): Promise<V[]> {
+    return (await super.all<N>(...args)).map(firstValue<V>);
+  }
+
+  override async query<N>(...args: Given<N>): Promise<QueryResult<V>> {
+    return plucked(await super.query<N>(...args));
+  }
+
+  override iterate<N>(...args: Given<N>): RowIterator<V> {
+    return mapInPlace(super.iterate<N>(...args), firstValue<V>);
+  }
+
+  override watch<N>(...args: Given<N>): AsyncIterableIterator<WatchResult<V>> {
+    return mapInPlace(super.watch<N>(...args), plucked<WatchResult<V>>);
+  }
+}
+
+/** Maps an iterator's values, and keeps its other members. */
+function mapInPlace<T, I extends AsyncIterator<T>>(iterator: I, map: (value: T) => T): I {
+  const next = iterator.next.bind(iterator);
+  iterator.next = async () => {
+    const result = await next();
+    return result.done === true ? result : { done: false, value: map(result.value) };
+  };
+  return iterator;
+}
+
 /** Iterates over a result that arrives in one piece. The request is sent on the first call to `next`. */
-export function iterateResult<R extends object>(
-  request: () => Promise<StatementResult<R>>,
-): RowIterator<R> {
+export function iterateResult<R>(request: () => Promise<StatementResult<R>>): RowIterator<R> {
   async function* generate(): AsyncIterableIterator<R> {
     const { columns, types, rows } = await request();
     Object.assign(iterator, { columns, types });

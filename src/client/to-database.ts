@@ -14,8 +14,13 @@ export type DatabaseOrUrl = Database | string | URL | undefined;
  */
 export function toDatabase(given: DatabaseOrUrl | null, example: string): Database {
   if (isUrl(given)) return connect(given);
-  if (typeof given?.with === "function") return given;
-  const message = `a URL or a client from connect() is required, as in ${example}`;
+  const isView = typeof given?.with === "function";
+  if (isView && typeof given.prepare === "function") return given;
+  // Drizzle, Knex and Kysely have a `with` method too.
+  const hint = isView
+    ? "; instead of an ORM, pass the client that it uses, such as Drizzle's orm.$client"
+    : "";
+  const message = `a URL or a client from connect() is required, as in ${example}${hint}`;
   throw new BalsaError("INVALID_ARGUMENT", message);
 }
 

@@ -75,7 +75,14 @@ export function watchQuery(
     }
   }
 
-  const iterator = generate();
+  return interruptible(generate(), end);
+}
+
+/** Makes `return` and `throw` call `end` immediately. */
+export function interruptible<T>(
+  iterator: AsyncGenerator<T, void>,
+  end: () => void,
+): AsyncIterableIterator<T> {
   // A generator would queue these calls behind a pending `next`, which waits for a change that may never come.
   for (const name of ["return", "throw"] as const) {
     const finish = iterator[name].bind(iterator);

@@ -2,4 +2,4 @@
 
 export { EmbeddedNode, openNode } from "./embedded-node.ts";
 export type { EmbeddedNodeOptions } from "./embedded-options.ts";
-export { LocalDatabase, LocalQuery, LocalStatement } from "./local-database.ts";
+export { LocalDatabase } from "./local-database.ts";

@@ -4,6 +4,12 @@ import { BalsaError } from "./errors.ts";
 import { tokenize } from "./tokenizer.ts";
 import type { Args, BindValue } from "./value.ts";
 
+/** The arguments of a statement method: positional values, a single array of values, or an object of named values. */
+export type Given<N = never> = readonly (BindValue | Args | (N & Named<N>))[];
+
+/** Named parameters typed as an interface. An interface has no index signature, so it is not assignable to `Args`. */
+type Named<N> = object & { readonly [name in keyof N]: BindValue };
+
 const MAY_BE_NUMBERED = /[$:@]\d/;
 const NUMBERED = /^[$:@]\d+$/;
 
@@ -74,6 +80,20 @@ export function wrongCount(count: number, given: number): BalsaError {
     given < 0 ? "named values were given" : `${given} ${given === 1 ? "was" : "were"} given`;
   const message = `the statement has ${has}, but ${values}`;
   return new BalsaError("INVALID_ARGUMENT", message, { facts });
+}
+
+/** @throws BalsaError INVALID_ARGUMENT for a call such as better-sqlite3's `raw(false)`, which would have the opposite effect */
+export function refuseOff(isOn: unknown): void {
+  if (isOn === undefined || isOn === true) return;
+  throw invalid(
+    "raw, pluck and safeIntegers return a copy and cannot be turned off: use the original statement",
+  );
+}
+
+/** @throws BalsaError INVALID_ARGUMENT unless the text of a statement is a string */
+export function checkSource(source: unknown): void {
+  if (typeof source !== "string")
+    throw invalid(`a statement must be a string, not ${typeof source}`);
 }
 
 function invalid(message: string): BalsaError {

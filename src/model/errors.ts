@@ -141,6 +141,24 @@ export class SqlError extends Error {
   }
 }
 
+/**
+ * Returns the `SqlError` or `BalsaError` that an error is or wraps, or null if there is none. Unlike `instanceof`, it also works
+ * with Drizzle and TypeORM, which wrap the errors of queries.
+ *
+ * @example
+ * const statusOf = (error: unknown) => (findDatabaseError(error)?.code === "SQLITE_CONSTRAINT_UNIQUE" ? 409 : 500);
+ */
+export function findDatabaseError(error: unknown): SqlError | BalsaError | null {
+  // A set also visits the values that are added during the loop, and ends a cycle.
+  const chain = new Set([error]);
+  for (const each of chain) {
+    if (each instanceof SqlError || each instanceof BalsaError) return each;
+    const { driverError, cause } = Object(each);
+    chain.add(driverError ?? cause);
+  }
+  return null;
+}
+
 /** Makes room in the next stack for Balsa's own frames, which would crowd out the caller's. Returns the previous limit. */
 function raiseStackLimit(): number {
   const limit = Error.stackTraceLimit;

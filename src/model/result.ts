@@ -1,6 +1,6 @@
 /** Results of statements, as in better-sqlite3. */
 
-import type { Row } from "./value.ts";
+import type { IntegerMode, Row, Value } from "./value.ts";
 
 export interface RunResult {
   /** Rows inserted, updated or deleted by the statement itself (not by triggers). */
@@ -12,7 +12,7 @@ export interface RunResult {
 }
 
 /** The result of one statement in a batch. */
-export interface StatementResult<R extends object = Row> {
+export interface StatementResult<R = Row> {
   readonly columns: readonly string[];
   /** The declared type of each column, such as "DATETIME", or null for an expression or a column without a type. */
   readonly types: readonly (string | null)[];
@@ -43,4 +43,20 @@ export interface ExecResult extends RunResult {
 /** Creates an empty statement result. A new object is returned each time, because callers may modify it. */
 export function emptyResult<R extends object>(): StatementResult<R> {
   return { columns: [], types: [], rows: [], changes: 0, lastInsertRowid: 0 };
+}
+
+/** How a statement returns its rows: as objects, as arrays, or as the value of the first column. */
+export interface RowShape {
+  readonly mode: "object" | "raw" | "pluck";
+  readonly integers: IntegerMode;
+}
+
+/** Returns the first value of a raw row, or undefined if there is no row. The caller declares its type. */
+export function firstValue<V>(row: unknown): V {
+  return (row as Value[] | undefined)?.[0] as V;
+}
+
+/** Replaces a result's raw rows with their first values. It works in place, because a copy would read a provisional rowid. */
+export function plucked<T extends { readonly rows: readonly unknown[] }>(result: T): T {
+  return Object.assign(result, { rows: result.rows.map(firstValue) });
 }

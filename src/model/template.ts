@@ -23,11 +23,19 @@ export class SqlFragment {
   }
 }
 
-/** What `${…}` may contain: a value, a list of values after `IN`, or another template. */
-export type TemplateValue = BindValue | readonly BindValue[] | SqlFragment;
+/** The strings of a template that consists of one value, with which a query copies itself. */
+export const ONLY_VALUE: TemplateStringsArray = Object.freeze(Object.assign(["", ""], { raw: [] }));
 
-/** The position of a `${…}`: in `IN ${…}`, in `IN (${…})`, as a whole term of ORDER BY or GROUP BY, or anywhere else. */
-type Place = "in" | "in-parentheses" | "term" | "expression";
+/** What `${…}` may contain: a value, a list after `IN`, rows after `VALUES`, another template, or a list of templates. */
+export type TemplateValue =
+  | BindValue
+  | readonly BindValue[]
+  | readonly (readonly BindValue[])[]
+  | SqlFragment
+  | readonly SqlFragment[];
+
+/** The position of a `${…}`: in `IN ${…}`, `IN (${…})` or `VALUES ${…}`, as a term of ORDER BY or GROUP BY, or elsewhere. */
+type Place = "in" | "in-parentheses" | "values" | "term" | "expression";
 
 /** Words that end a list of terms. */
 const AFTER_TERMS = /^(?:;|LIMIT|HAVING|WINDOW|UNION|INTERSECT|EXCEPT|SELECT)$/;
@@ -37,11 +45,32 @@ const AFTER_TERM = /^(?:[,)?]|ASC|DESC|COLLATE|NULLS|ORDER|ROWS|RANGE|GROUPS)$/;
 const known = new WeakMap<TemplateStringsArray, readonly Place[]>();
 
 /** Appends the value to `args`, and returns the SQL text to insert in its place. */
-function textOf(value: TemplateValue | undefined, place: Place, number: number, args: BindValue[]) {
+function textOf(
+  value: TemplateValue | undefined,
+  place: Place,
+  number: number,
+  args: BindValue[],
+): string {
   if (value instanceof SqlFragment) {
     for (const arg of value.args) args.push(arg);
     // The fragment may end in a comment, and its first token must not merge with the preceding one.
     return value.sql.includes("--") ? ` ${value.sql}\n` : ` ${value.sql} `;
+  }
+  if (
+    Array.isArray(value) &&
+    value[0] instanceof SqlFragment &&
+    value.every((each) => each instanceof SqlFragment)
+  ) {
+    const list = value.map((each) => textOf(each, place, number, args)).join(",");
+    return place === "in" ? `(${list})` : list;
+  }
+  if (place === "values") {
+    if (!Array.isArray(value) || value.length === 0 || !value.every(Array.isArray))
+      throw badValue(
+        number,
+        'follows VALUES, so it must have at least one row, each an array: [[1, "a"], [2, "b"]]',
+      );
+    return value.map((row) => textOf(row, "in", number, args)).join(", ");
   }
   if (place === "term") {
     throw badValue(
@@ -54,7 +83,10 @@ function textOf(value: TemplateValue | undefined, place: Place, number: number, 
     return "?";
   }
   if (place === "expression") {
-    throw badValue(number, "is an array, which can only follow IN; for JSON, use JSON.stringify");
+    throw badValue(
+      number,
+      "is an array, which can only follow IN or VALUES, or hold one or more templates; to store it, use JSON.stringify",
+    );
   }
   for (const each of value) args.push(checked(each, number));
   const list = "?, ".repeat(value.length).slice(0, -2);
@@ -101,6 +133,7 @@ function findPlaces(strings: readonly (string | undefined)[]): Place[] {
     }
     const [before, after] = [words[index - 1], words[index + 1] ?? ""];
     if (before === "IN") return "in";
+    if (before === "VALUES") return "values";
     if (before === "(" && words[index - 2] === "IN" && after === ")") return "in-parentheses";
     return isTerm(words, index) ? "term" : "expression";
   });

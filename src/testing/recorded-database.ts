@@ -6,13 +6,12 @@
  */
 
 import { inspect } from "node:util";
-import type { Given } from "../client/args.ts";
 import type { Database, RowIterator, Statement, Transaction } from "../client/index.ts";
 import { type SqlTag, tagOf } from "../client/query.ts";
 import { routeOf } from "../client/sql-text.ts";
 import { checkFunction } from "../client/transaction/transaction.ts";
 import type { TransactionStatement } from "../client/transaction/transaction-statement.ts";
-import { toArgs } from "../model/args.ts";
+import { type Given, toArgs } from "../model/args.ts";
 import { performance } from "../std/timers.ts";
 
 /** A successful operation. Failed operations are not recorded because they may or may not have taken effect. */
@@ -158,7 +157,7 @@ function recordedTransaction(tx: Transaction, steps: Steps): Transaction {
   return recorded;
 }
 
-function recordedStep<R extends object>(
+function recordedStep<R>(
   statement: TransactionStatement<R>,
   steps: Steps,
 ): TransactionStatement<R> {
@@ -169,7 +168,9 @@ function recordedStep<R extends object>(
     };
   };
   return override(statement, {
-    raw: () => recordedStep(statement.raw(), steps),
+    raw: (isOn?: true) => recordedStep(statement.raw(isOn), steps),
+    pluck: (isOn?: true) => recordedStep(statement.pluck(isOn), steps),
+    safeIntegers: (isOn?: true) => recordedStep(statement.safeIntegers(isOn), steps),
     run: recorded("run"),
     get: recorded("get"),
     all: recorded("all"),
@@ -180,10 +181,7 @@ function recordedStep<R extends object>(
   });
 }
 
-function recordedStatement<R extends object>(
-  statement: Statement<R>,
-  recording: Recording,
-): Statement<R> {
+function recordedStatement<R>(statement: Statement<R>, recording: Recording): Statement<R> {
   const { source } = statement;
   const route = routeOf(source);
   const kind = route === "read" ? "read" : "write";
@@ -218,7 +216,9 @@ function recordedStatement<R extends object>(
   return override(statement, {
     with: (...options: Parameters<Statement["with"]>) =>
       recordedStatement(statement.with(...options), recording),
-    raw: () => recordedStatement(statement.raw(), recording),
+    raw: (isOn?: true) => recordedStatement(statement.raw(isOn), recording),
+    pluck: (isOn?: true) => recordedStatement(statement.pluck(isOn), recording),
+    safeIntegers: (isOn?: true) => recordedStatement(statement.safeIntegers(isOn), recording),
     async run(...given: Given) {
       const invokedAt = tick();
       const result = await statement.run(...given);

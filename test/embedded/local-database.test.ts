@@ -184,8 +184,8 @@ describe("local reads of a node's database file", () => {
     ]) {
       expect([sql, codeOf(() => local.prepare(sql).get())]).toEqual([sql, "REFUSED"]);
     }
-    expect(() => local.prepare("DELETE FROM t")).toThrow(/node.db.*DELETE is not read-only/);
-    expect(() => local.prepare("PRAGMA query_only = ON")).toThrow(/always read-only/);
+    expect(() => local.prepare("DELETE FROM t").get()).toThrow(/node.db.*DELETE is not read-only/);
+    expect(() => local.prepare("PRAGMA query_only = ON").get()).toThrow(/always read-only/);
     expect(local.prepare("SELECT count(*) FROM t").pluck().get()).toBe(1);
   });
 
@@ -212,13 +212,13 @@ describe("local reads of a node's database file", () => {
       }
     };
     const wrong = "BalsaError INVALID_ARGUMENT";
-    expect(failure(() => local.prepare("SELEC"))).toBe("SqlError SQLITE_ERROR");
+    expect(failure(() => local.prepare("SELEC").get())).toBe("SqlError SQLITE_ERROR");
     expect(failure(() => local.prepare("SELECT json('{')").get())).toBe("SqlError SQLITE_ERROR");
     const late = local.prepare("SELECT json(value) FROM json_each('[1, \"{\"]')").iterate();
     late.next();
     expect(failure(() => late.next())).toBe("SqlError SQLITE_ERROR");
-    expect(failure(() => local.prepare("SELECT 1; SELECT 2"))).toBe(wrong);
-    expect(failure(() => local.prepare(" -- nothing"))).toBe(wrong);
+    expect(failure(() => local.prepare("SELECT 1; SELECT 2").get())).toBe(wrong);
+    expect(failure(() => local.prepare(" -- nothing").get())).toBe(wrong);
     expect(failure(() => local.prepare(5 as unknown as string))).toBe(wrong);
     const two = local.prepare("SELECT ?, ?");
     expect(failure(() => two.get(1))).toBe(wrong);
@@ -302,9 +302,9 @@ describe("local reads of a node's database file", () => {
   });
 
   it("the local database explains why it is unavailable before the first start and after the node is closed", () => {
-    expect(codeOf(() => local.prepare("SELECT 1"))).toBe("UNAVAILABLE");
+    expect(codeOf(() => local.prepare("SELECT 1").get())).toBe("UNAVAILABLE");
     inCatalog((catalog) => catalog.pragma("user_version = 1"));
-    expect(codeOf(() => local.prepare("SELECT 1"))).toBe("UNAVAILABLE");
+    expect(codeOf(() => local.prepare("SELECT 1").get())).toBe("UNAVAILABLE");
     make(path, 1).close();
     const statement = local.prepare("SELECT 1");
     file.close();
@@ -327,7 +327,7 @@ describe("local reads of a node's database file", () => {
       "za",
       "az",
     ]);
-    expect(codeOf(() => local.prepare("SELECT word FROM back ORDER BY word"))).toBe(
+    expect(codeOf(() => local.prepare("SELECT word FROM back ORDER BY word").all())).toBe(
       "SQLITE_ERROR_MISSING_COLLSEQ",
     );
     extended.close();

@@ -60,8 +60,8 @@ describe("a call that succeeds", () => {
         tx.prepare("UPDATE city SET data = data").run(),
         tx.prepare("INSERT INTO city (name) VALUES ('a'), ('b') RETURNING name").get(),
         [select.get(1), select.get(9), select.all([2]), [...select.iterate(2)]],
-        [select.pluck().all(1), select.raw().get(2), select.pluck(false).get(2)],
-        select.raw(false).safeIntegers().get(2),
+        [select.pluck().all(1), select.raw().get(2)],
+        select.raw().safeIntegers().get(2),
         tx
           .prepare("SELECT ?, changes(), last_insert_rowid()")
           .raw()
@@ -101,9 +101,9 @@ describe("a call that succeeds", () => {
   test("a savepoint undoes only its own changes when its function throws", () => {
     const { leader, call, names } = setUp();
     call((tx) => {
-      tx.savepoint(() => tx.prepare(INSERT).run("kept"));
+      tx.transaction(() => tx.prepare(INSERT).run("kept"));
       codeOf(() =>
-        tx.savepoint(() => {
+        tx.transaction(() => {
           tx.exec("INSERT INTO city (name) VALUES ('undone'); DELETE FROM city WHERE id = 1");
           tx.prepare(INSERT).run("undone");
         }),
@@ -173,7 +173,12 @@ describe("a call that fails", () => {
       /name/,
     ],
     ["returns a promise", async () => {}, "REFUSED", /must be synchronous/],
-    ["awaits in a savepoint", (tx) => void tx.savepoint(async () => {}), "REFUSED", /synchronous/],
+    [
+      "awaits in a savepoint",
+      (tx) => void tx.transaction(async () => {}),
+      "REFUSED",
+      /synchronous/,
+    ],
     ["returns a Map", () => new Map(), "INVALID_ARGUMENT", /result of run .* Map/],
     ["returns too much", () => "x".repeat(1_950), "LIMIT_EXCEEDED", /requestBytes/],
     ["ignores a refused schema change", swallow("DROP TABLE city"), "REFUSED", /in a procedure/],

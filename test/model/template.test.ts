@@ -17,6 +17,9 @@ test.each<[SqlFragment, string, unknown[]]>([
   [sql`SELECT f(a ORDER BY b), ${1}, c`, "SELECT f(a ORDER BY b), ?, c", [1]],
   [sql`GROUP BY a UNION SELECT b, ${1}`, "GROUP BY a UNION SELECT b, ?", [1]],
   [sql`ORDER BY ${1} = id`, "ORDER BY ? = id", [1]],
+  [sql`VALUES ${[[1, attack], [2, null]]}`, "VALUES (?, ?), (?, ?)", [1, attack, 2, null]],
+  [sql`SET ${[sql`a = ${1}`, sql`b = ${2}`]}`, "SET  a = ? , b = ? ", [1, 2]],
+  [sql`a IN ${[sql`b`, sql`c`]} ORDER BY ${[sql`d`]}`, "a IN ( b , c ) ORDER BY  d ", []],
 ])("template %# binds its values", (fragment, text, args) => {
   expect({ ...fragment }).toEqual({ sql: text, args });
 });
@@ -46,6 +49,9 @@ test.each<[() => unknown, RegExp]>([
   [() => sql`ORDER BY ${"name"} DESC`, /constant, not a column/],
   [() => sql("SELECT 1" as never), /is a tag/],
   [() => sql(["SELECT 1"] as never), /is a tag/],
+  [() => sql`VALUES ${[]}`, /at least one row/],
+  [() => sql`VALUES ${[1, 2]}`, /each an array/],
+  [() => sql`DELETE FROM t ${[]}`, /one or more templates/],
 ])("invalid template %# is rejected with a helpful message", (make, message) => {
   expect(make).toThrow(expect.objectContaining({ code: "INVALID_ARGUMENT" }));
   expect(make).toThrow(message);

@@ -26,7 +26,9 @@ const texts = () => recordingOf(db)?.operations.map(({ text }) => text);
 test("a recorded transaction lists its statements and parameters, including nested ones", async () => {
   await db.transaction(async function placeOrder(tx) {
     await tx.prepare("INSERT INTO t\n  VALUES (?, ?)").run(1, "a");
-    await tx.transaction((inner) => inner.prepare("SELECT a FROM t").raw().all());
+    await tx.transaction((inner) =>
+      inner.prepare("SELECT a FROM t").raw().pluck().safeIntegers().all(),
+    );
     await tx.exec("DELETE FROM t");
     await tx.batch([{ sql: "DELETE FROM u" }]);
     for await (const _ of tx.prepare("SELECT :b").iterate({ b: 2 }));

@@ -40,10 +40,18 @@ import type {
   Value,
 } from "../../client/index.ts";
 import { trackedBy } from "../../client/options.ts";
+import {
+  notWatchable,
+  type OrmWatchOptions,
+  type OrmWatchResult,
+  type RowSource,
+  watchOrmQuery,
+} from "../../client/orm-watch.ts";
 import { inTransaction, setForeignKeys } from "../../client/sql-connection.ts";
 import { type DatabaseOrUrl, toDatabase } from "../../client/to-database.ts";
 import { withRowid } from "../../client/transaction/rowids.ts";
 import { controlOf } from "../../model/control-statement.ts";
+import { BalsaError } from "../../model/errors.ts";
 import { checkNames } from "../../model/option-names.ts";
 
 type Tables = Record<string, unknown>;
@@ -137,29 +145,84 @@ export class DrizzleDatabase<T extends Tables = Record<string, never>> extends B
 
 /**
  * Creates a Drizzle database from a connection URL or a Balsa client. Call `$client.close()` to disconnect.
+ * An instance on a client is cheap and holds no resources, so you can create one for each request.
  *
  * @throws BalsaError INVALID_ARGUMENT if `database` is not a valid URL or a client, or an option is unknown
  * @example
  * const orm = drizzle(process.env.DATABASE_URL, { schema });
+ * const acme = drizzle({ client: db.database("acme"), schema });
  */
 export function drizzle<T extends Tables = Record<string, never>>(
-  database: DatabaseOrUrl,
+  database:
+    | DatabaseOrUrl
+    | (DrizzleOptions<T> & ({ client: Database } | { connection: string | undefined })),
   options: DrizzleOptions<T> = {},
 ): DrizzleDatabase<T> {
+  if (typeof database === "object" && database !== null) {
+    if ("client" in database) {
+      const { client, ...rest } = database;
+      return drizzle(client, { ...rest, ...options });
+    }
+    if ("connection" in database) {
+      const { connection, ...rest } = database;
+      return drizzle(connection, { ...rest, ...options });
+    }
+  }
   const db = toDatabase(database, 'drizzle("balsa://127.0.0.1:4001", { schema })');
   checkNames("drizzle", options, ["schema", "logger", "casing"]);
   const { schema, logger = false, casing } = options;
-  const { tables, tableNamesMap } = extractTablesRelationalConfig<ExtractTablesWithRelations<T>>(
-    schema ?? {},
-    createTableRelationsHelpers,
-  );
   return new DrizzleDatabase<T>(db, {
     dialect: new SQLiteAsyncDialect(casing === undefined ? {} : { casing }),
-    schema: schema && { fullSchema: schema, schema: tables, tableNamesMap },
+    schema: schema && relationsOf(schema),
     logger: typeof logger === "object" ? logger : logger ? new DefaultLogger() : new NoopLogger(),
     tracker: new ConnectionTracker(),
     toRow: db.integers === "bigint" ? (row) => row : withNumbers,
   });
+}
+
+/** Analyzing a schema would be most of the cost of an instance. */
+const analyzed = new WeakMap<Tables, unknown>();
+
+function relationsOf<T extends Tables>(schema: T): Parts<T>["schema"] {
+  if (!analyzed.has(schema)) {
+    const { tables, tableNamesMap } = extractTablesRelationalConfig(
+      schema,
+      createTableRelationsHelpers,
+    );
+    analyzed.set(schema, { fullSchema: schema, schema: tables, tableNamesMap });
+  }
+  return analyzed.get(schema) as Parts<T>["schema"];
+}
+
+/** The source of rows while a watched query is being prepared, which Drizzle does synchronously in `then`. */
+let watched: RowSource | null = null;
+
+/**
+ * Yields the result of a query, and a new result whenever it changes; see `Statement.watch`.
+ * `rows` is what `await query` returns, for `select`, `findMany`, `findFirst`, `$count`, and raw SQL in `orm.all`.
+ *
+ * @throws the same errors as `Statement.watch`, during iteration; BalsaError REFUSED for a write or a transaction's query;
+ *   INVALID_ARGUMENT if `query` is not a query of this adapter, or an option is invalid
+ * @example
+ * import { watch } from "balsa/drizzle";
+ * import { sqliteTable, text } from "drizzle-orm/sqlite-core";
+ *
+ * const city = sqliteTable("city", { name: text() });
+ * for await (const { rows } of watch(drizzle(db).select().from(city))) console.log(rows[0]?.name);
+ */
+export function watch<Q extends PromiseLike<unknown>>(
+  query: Q,
+  options: OrmWatchOptions = {},
+): AsyncIterableIterator<OrmWatchResult<Awaited<Q>>> {
+  if (typeof query?.then !== "function") throw notWatchable();
+  return watchOrmQuery((source) => {
+    watched = source;
+    try {
+      return query.then((rows) => rows) as PromiseLike<Awaited<Q>>;
+    } finally {
+      watched = null;
+    }
+  }, options);
 }
 
 interface Parts<T extends Tables> {
@@ -199,8 +262,11 @@ class Session<T extends Tables> extends SQLiteSession<
     ...[query, fields, method, isArrayMode, mapper, metadata, cache]: Parameters<Prepare>
   ) {
     const isMapped = fields !== undefined || mapper !== undefined;
+    const source = watched;
+    // A logger may execute queries of its own.
+    watched = null;
     return new Query(
-      createExecutor(this.#on, this.#parts, isMapped),
+      createExecutor(this.#on, this.#parts, isMapped, source),
       query,
       this.#parts.logger,
       new NoopCache(),
@@ -224,6 +290,13 @@ class Session<T extends Tables> extends SQLiteSession<
     // A nested transaction rejects any options argument, even an empty one.
     const given = Object.keys(options).length === 0 ? [] : [options];
     return this.#on.transaction(inside, ...(given as never[]));
+  }
+
+  /** Called by Drizzle's migrator for libSQL, which is not safe if several instances start at once. */
+  migrate(): never {
+    const message =
+      'import { migrate } from "balsa/migrate" instead of Drizzle\'s, and call migrate(orm.$client, folder)';
+    throw new BalsaError("INVALID_ARGUMENT", message);
   }
 
   /** Executes a batch. Only called on the top-level session, never in a transaction. */
@@ -264,9 +337,19 @@ function createExecutor(
   on: Database | Transaction,
   { tracker, toRow }: Pick<Parts<Tables>, "tracker" | "toRow">,
   isMapped: boolean,
+  source: RowSource | null,
 ): RemoteCallback {
   const send: RemoteCallback = async (sql, given, method) => {
     const params = given.map(toParameter);
+    if (source !== null) {
+      if (method === "run")
+        throw new BalsaError("REFUSED", "only a query that returns rows can be watched");
+      const raw = isMapped || method === "values";
+      const rows = (await source("with" in on ? on.prepare(sql).with({ raw }) : null, params)).map(
+        toRow,
+      );
+      return { rows: (method === "get" ? rows[0] : rows) as unknown[] };
+    }
     const control = controlOf(sql);
     if ((control.kind === "keys" || control.kind === "defer") && method === "run" && "with" in on) {
       if (control.kind === "keys") {

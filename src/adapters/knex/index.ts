@@ -236,6 +236,6 @@ function rejectRawBegin(sql: string): void {
 /** Converts bindings as Knex does for better-sqlite3: dates to epoch milliseconds, and booleans to 0 or 1. */
 function toValues(bindings: readonly unknown[] = []): unknown[] {
   return bindings.map((value) => {
-    return toParameter(types.isDate(value) || typeof value === "boolean" ? Number(value) : value);
+    return toParameter(types.isDate(value) ? Number(value) : value);
   });
 }

@@ -5,8 +5,10 @@ import {
   type DatabaseConnection,
   type Dialect,
   type Driver,
+  type KyselyPlugin,
   type MigrationLockOptions,
   type QueryResult,
+  type RootOperationNode,
   SqliteAdapter,
   SqliteIntrospector,
   SqliteQueryCompiler,
@@ -15,6 +17,13 @@ import { throwAsSqliteError, toParameter, withNumbers } from "../../client/bette
 import { IssueQueue } from "../../client/call-order.ts";
 import { ConnectionTracker } from "../../client/connection-tracker.ts";
 import type { Database, Row } from "../../client/index.ts";
+import {
+  notWatchable,
+  type OrmWatchOptions,
+  type OrmWatchResult,
+  type RowSource,
+  watchOrmQuery,
+} from "../../client/orm-watch.ts";
 import { SqlConnection } from "../../client/sql-connection.ts";
 import { type DatabaseOrUrl, toDatabase } from "../../client/to-database.ts";
 import { withRowid } from "../../client/transaction/rowids.ts";
@@ -27,7 +36,7 @@ import { MigrationLock } from "./migration-lock.ts";
 
 /** Options for `BalsaDialect`. */
 export interface BalsaDialectConfig {
-  /** A connection URL, or a client from `connect`. Kysely's `destroy` closes it. */
+  /** A connection URL, or a client from `connect`. Kysely's `destroy` closes it, for all of its databases. */
   readonly database: DatabaseOrUrl;
 }
 
@@ -70,6 +79,41 @@ export class BalsaDialect implements Dialect {
   createQueryCompiler(): SqliteQueryCompiler {
     return new SqliteQueryCompiler();
   }
+}
+
+/** The source of rows for each execution of a watched query. */
+const watched = new WeakMap<RootOperationNode, RowSource>();
+
+/**
+ * Yields the result of a `selectFrom` query, and a new result whenever it changes; see `Statement.watch`.
+ * `rows` is what `query.execute()` returns, after all plugins.
+ *
+ * @throws the same errors as `Statement.watch`, during iteration; BalsaError REFUSED for a write or a transaction's query;
+ *   INVALID_ARGUMENT if `query` is not a query of this adapter, or an option is invalid
+ * @example
+ * import { watch } from "balsa/kysely";
+ * import { Kysely } from "kysely";
+ *
+ * const kysely = new Kysely<{ city: City }>({ dialect: new BalsaDialect({ database: db }) });
+ * for await (const { rows } of watch(kysely.selectFrom("city").select("name"))) console.log(rows[0]?.name);
+ */
+export function watch<R>(
+  query: { withPlugin(plugin: KyselyPlugin): { execute(): Promise<R[]> } },
+  options: OrmWatchOptions = {},
+): AsyncIterableIterator<OrmWatchResult<R[]>> {
+  if (typeof query?.withPlugin !== "function") throw notWatchable();
+  return watchOrmQuery((source) => {
+    // This plugin runs last, so the connection receives its node. Other queries may share the original node and the query id.
+    const mark: KyselyPlugin = {
+      transformQuery({ node }) {
+        const copy = { ...node };
+        watched.set(copy, source);
+        return copy;
+      },
+      transformResult: async ({ result }) => result,
+    };
+    return query.withPlugin(mark).execute();
+  }, options);
 }
 
 /** Adds a migration lock. As on SQLite, migrations run outside a transaction so that `PRAGMA foreign_keys` takes effect. */
@@ -178,8 +222,17 @@ class Connection implements DatabaseConnection {
     throw new BalsaError("REFUSED", message);
   }
 
-  async executeQuery<R>({ sql, parameters }: CompiledQuery): Promise<QueryResult<R>> {
+  async executeQuery<R>({ sql, parameters, query }: CompiledQuery): Promise<QueryResult<R>> {
     this.#onIssued();
+    const source = watched.get(query);
+    if (source !== undefined) {
+      const { db, isInTransaction } = this.#connection;
+      const rows = await source(
+        isInTransaction ? null : db.prepare(sql),
+        parameters.map(toParameter),
+      );
+      return { rows: (rows as Row[]).map(this.#toRow) as R[] };
+    }
     const result = await this.#connection
       .query(sql, parameters.map(toParameter))
       .catch(throwAsSqliteError);

@@ -44,7 +44,7 @@ export function toValue(
   format: TimestampFormat,
 ): BindValue {
   const value = typeof given === "string" ? parse(given, type) : given;
-  if (!types.isDate(value)) return toParameter(typeof value === "boolean" ? Number(value) : value);
+  if (!types.isDate(value)) return toParameter(value);
   if (format === "unixepoch-ms") return toParameter(value.getTime());
   return value.toISOString().replace("Z", "+00:00");
 }

@@ -1,11 +1,16 @@
 /** A statement in an interactive transaction, with the same methods as `Statement`. */
 
-import { toArgs } from "../../model/args.ts";
+import { checkSource, type Given, refuseOff, toArgs } from "../../model/args.ts";
 import { BalsaError } from "../../model/errors.ts";
-import type { ColumnDefinition, RunResult, StatementResult } from "../../model/result.ts";
+import {
+  type ColumnDefinition,
+  plucked,
+  type RowShape,
+  type RunResult,
+  type StatementResult,
+} from "../../model/result.ts";
 import type { StatementInput } from "../../model/statement.ts";
 import type { Row, Value } from "../../model/value.ts";
-import type { Given } from "../args.ts";
 import type { CallMethod } from "../diagnostics.ts";
 import { routeOf } from "../sql-text.ts";
 import { iterateResult, type RowIterator } from "../statement.ts";
@@ -14,39 +19,57 @@ import type { OpenCalls } from "./open-calls.ts";
 type Execute = (
   method: CallMethod,
   statement: StatementInput,
-  raw: boolean,
+  shape: RowShape,
 ) => Promise<StatementResult>;
 
 /** A statement in a transaction. Results are read in full, because an open cursor would keep the transaction from writing. */
-export class TransactionStatement<R extends object = Row> {
+export class TransactionStatement<R = Row> {
   /** The text of the statement. */
   readonly source: string;
-  readonly #raw: boolean;
+  readonly #shape: RowShape;
   readonly #execute: Execute;
   readonly #calls: OpenCalls;
 
   /** Use `tx.prepare` to create a `TransactionStatement`. @internal */
-  constructor(source: string, raw: boolean, execute: Execute, calls: OpenCalls) {
-    if (typeof source !== "string") {
-      throw new BalsaError(
-        "INVALID_ARGUMENT",
-        `a statement must be a string, not ${typeof source}`,
-      );
-    }
+  constructor(source: string, shape: RowShape, execute: Execute, calls: OpenCalls) {
+    checkSource(source);
     this.source = source;
-    this.#raw = raw;
+    this.#shape = shape;
     this.#execute = execute;
     this.#calls = calls;
   }
 
   /**
-   * Returns a copy of the statement whose rows are arrays of values in column order, as in better-sqlite3.
+   * Returns a copy of the statement whose rows are arrays of values, which preserves columns with duplicate names.
    *
    * @example
    * const rows = await tx.prepare("SELECT id, name FROM city").raw().all(); // [[1, "Faro"], [2, "Porto"]]
    */
-  raw(): TransactionStatement<Value[]> {
-    return new TransactionStatement<Value[]>(this.source, true, this.#execute, this.#calls);
+  raw<V = Value[]>(isOn?: true): TransactionStatement<V> {
+    refuseOff(isOn);
+    return this.#with({ mode: "raw" });
+  }
+
+  /**
+   * Returns a copy of the statement whose rows are the values of the first column.
+   *
+   * @example
+   * const names = await tx.prepare("SELECT name FROM city").pluck<string>().all(); // ["Faro", "Porto"]
+   */
+  pluck<V = Value>(isOn?: true): TransactionStatement<V> {
+    refuseOff(isOn);
+    return this.#with({ mode: "pluck" });
+  }
+
+  /**
+   * Returns a copy of the statement that returns every integer as a bigint. By default, only those beyond 2^53 are bigints.
+   *
+   * @example
+   * const row = await tx.prepare("SELECT 1 AS n").safeIntegers().get(); // { n: 1n }
+   */
+  safeIntegers(isOn?: true): TransactionStatement<R> {
+    refuseOff(isOn);
+    return this.#with({ integers: "bigint" });
   }
 
   /**
@@ -138,11 +161,20 @@ export class TransactionStatement<R extends object = Row> {
    * for (const { name, type } of await tx.prepare("SELECT * FROM city").columns()) console.log(name, type);
    */
   columns(): Promise<ColumnDefinition[]> {
-    const sql = `DESCRIBE ${this.source}`;
-    return new TransactionStatement<ColumnDefinition>(sql, false, this.#execute, this.#calls).all();
+    return this.#with<ColumnDefinition>({ mode: "object" }, `DESCRIBE ${this.source}`).all();
+  }
+
+  #with<V>(change: Partial<RowShape>, source = this.source): TransactionStatement<V> {
+    return new TransactionStatement<V>(
+      source,
+      { ...this.#shape, ...change },
+      this.#execute,
+      this.#calls,
+    );
   }
 
   async #result(method: CallMethod, args: readonly unknown[]): Promise<StatementResult> {
-    return this.#execute(method, { sql: this.source, args: toArgs(args) }, this.#raw);
+    const result = this.#execute(method, { sql: this.source, args: toArgs(args) }, this.#shape);
+    return this.#shape.mode === "pluck" ? plucked(await result) : result;
   }
 }

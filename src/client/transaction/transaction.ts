@@ -2,7 +2,12 @@
 
 import { databaseNameOf } from "../../model/databases.ts";
 import { BalsaError, SqlError, withSql } from "../../model/errors.ts";
-import { type ExecResult, emptyResult, type StatementResult } from "../../model/result.ts";
+import {
+  type ExecResult,
+  emptyResult,
+  type RowShape,
+  type StatementResult,
+} from "../../model/result.ts";
 import type { StatementInput } from "../../model/statement.ts";
 import type { Row } from "../../model/value.ts";
 import type { InnerStepKind } from "../../wire/generated/messages.ts";
@@ -77,10 +82,16 @@ export class Transaction {
    */
   prepare<R extends object = Row>(sql: string): TransactionStatement<R> {
     const { options, calls } = this.#shared;
-    const execute = (method: CallMethod, statement: StatementInput, raw: boolean) => {
-      return this.#observe(method, [statement], () => this.#only(statement, raw));
+    const execute = (method: CallMethod, statement: StatementInput, shape: RowShape) => {
+      return this.#observe(method, [statement], () => this.#only(statement, shape));
     };
-    return new TransactionStatement<R>(sql, options.call.raw, execute, calls);
+    const { raw, integers } = options.call;
+    return new TransactionStatement<R>(
+      sql,
+      { mode: raw ? "raw" : "object", integers },
+      execute,
+      calls,
+    );
   }
 
   /** A template tag for statements in this transaction; see `db.sql`. */
@@ -220,7 +231,7 @@ export class Transaction {
     return observed.observe(() => run(observed));
   }
 
-  async #only(statement: StatementInput, raw: boolean): Promise<StatementResult> {
+  async #only(statement: StatementInput, shape: RowShape): Promise<StatementResult> {
     this.#check();
     const savepoint = this.#savepoints.run(statement.sql);
     if (savepoint !== null) {
@@ -228,12 +239,16 @@ export class Transaction {
       return emptyResult();
     }
     const batch = encodeBatch([statement], this.#shared.client.requestLimits);
-    const [result] = await this.#run(batch, raw);
+    const [result] = await this.#run(batch, shape.mode !== "object", shape.integers);
     if (result === undefined) throw new BalsaError("PROTOCOL", "the response contains no result");
     return result;
   }
 
-  async #run(batch: Uint8Array, raw = this.#shared.options.call.raw): Promise<StatementResult[]> {
+  async #run(
+    batch: Uint8Array,
+    raw = this.#shared.options.call.raw,
+    integers = this.#shared.options.call.integers,
+  ): Promise<StatementResult[]> {
     this.#check();
     const send = (bytes: Uint8Array) =>
       this.#step("run", bytes).catch(async (error: unknown) => {
@@ -241,9 +256,8 @@ export class Transaction {
         await this.#step("run", encodeScript(BLOB_TABLES, this.#shared.client.requestLimits));
         return this.#step("run", bytes);
       });
-    const { tracked, call } = this.#shared.options;
+    const { tracked } = this.#shared.options;
     const { result, rowids } = await (tracked?.send(batch, send) ?? send(batch));
-    const { integers } = call;
     const results = decodeBatchResult(result, integers, raw, tracked?.rowidBefore);
     rowids?.watch(results, integers);
     return results;

@@ -7,11 +7,17 @@
 
 import { createHook } from "node:async_hooks";
 import { fileURLToPath } from "node:url";
-import { toArgs } from "../../model/args.ts";
 import { BalsaError, type Failure, failure, toError, toFailure } from "../../model/errors.ts";
 import type { Limits } from "../../model/limits.ts";
-import type { ProcedureStatement, ProcedureTransaction } from "../../model/procedure.ts";
-import type { Value } from "../../model/value.ts";
+import type { ProcedureTransaction } from "../../model/procedure.ts";
+import {
+  type ColumnDefinition,
+  plucked,
+  type RowShape,
+  type StatementResult,
+} from "../../model/result.ts";
+import { type SyncExecutor, SyncQuery, SyncStatement } from "../../model/sync-statement.ts";
+import type { Args } from "../../model/value.ts";
 import type { ExecuteOutcome } from "../../ports/engine.ts";
 import { packageFile } from "../../std/package-files.ts";
 import { decodeArguments, encodeReturned, type ProcedureCall } from "../../wire/procedure-codec.ts";
@@ -157,11 +163,24 @@ export class ProcedureRun {
   }
 
   #transaction(): ProcedureTransaction {
-    return {
-      prepare: <R>(sql: string) => new RunStatement<R>(this, sql),
+    const tx: ProcedureTransaction = {
+      prepare: (sql) =>
+        this.check(() => new SyncStatement(sql, (shape) => new StepExecutor(this, sql, shape))),
+      sql: (strings, ...values) =>
+        this.check(() => new SyncQuery(strings, values, (sql) => tx.prepare(sql))),
       exec: (sql) => void this.execute(() => encodeScript(sql, this.limits), false),
-      savepoint: (run) => this.#savepoint(run),
+      batch: (statements) => {
+        if (!Array.isArray(statements))
+          this.refuse("must pass an array of { sql, args } to batch()");
+        if (statements.length === 0) return [];
+        return decodeBatchResult(
+          this.execute(() => encodeBatch(statements, this.limits), false),
+          "auto",
+        );
+      },
+      transaction: (run) => this.#savepoint(() => run(tx)),
     };
+    return tx;
   }
 
   #savepoint<T>(run: () => T): T {
@@ -253,69 +272,48 @@ export class ProcedureRun {
   }
 }
 
-class RunStatement<R> implements ProcedureStatement<R> {
+class StepExecutor implements SyncExecutor {
   readonly #run: ProcedureRun;
   readonly #sql: string;
-  #mode: "object" | "pluck" | "raw" = "object";
-  #integers: "auto" | "bigint" = "auto";
+  readonly #shape: RowShape;
 
-  constructor(run: ProcedureRun, sql: string) {
+  constructor(run: ProcedureRun, sql: string, shape: RowShape) {
     this.#run = run;
     this.#sql = sql;
+    this.#shape = shape;
   }
 
-  run(...args: readonly unknown[]): ReturnType<ProcedureStatement["run"]> {
-    const { changes, lastInsertRowid } = this.#execute(args, false);
-    return { changes, lastInsertRowid };
+  get(args: Args): unknown {
+    return this.all(args, true)[0];
   }
 
-  get(...args: readonly unknown[]): R | undefined {
-    return this.#rows(args, true)[0];
+  iterate(args: Args): IterableIterator<unknown> {
+    return this.all(args).values();
   }
 
-  all(...args: readonly unknown[]): R[] {
-    return this.#rows(args, false);
+  columns(): ColumnDefinition[] {
+    const shape: RowShape = { mode: "object", integers: "auto" };
+    return new StepExecutor(this.#run, `DESCRIBE ${this.#sql}`, shape).all(
+      [],
+    ) as ColumnDefinition[];
   }
 
-  iterate(...args: readonly unknown[]): IterableIterator<R> {
-    return this.#rows(args, false).values();
-  }
-
-  pluck<V>(isOn = true): ProcedureStatement<V> {
-    return this.#switch("pluck", isOn);
-  }
-
-  raw<V>(isOn = true): ProcedureStatement<V> {
-    return this.#switch("raw", isOn);
-  }
-
-  safeIntegers(isOn = true): this {
-    this.#integers = isOn ? "bigint" : "auto";
-    return this;
-  }
-
-  #switch<V>(mode: "pluck" | "raw", isOn: boolean): ProcedureStatement<V> {
-    if (isOn) this.#mode = mode;
-    else if (this.#mode === mode) this.#mode = "object";
-    return this as ProcedureStatement<unknown> as ProcedureStatement<V>;
-  }
-
-  #rows(args: readonly unknown[], isOneRowEnough: boolean): R[] {
-    const { columns, rows } = this.#execute(args, isOneRowEnough);
+  all(args: Args, isOneRowEnough = false): readonly unknown[] {
+    const { columns, rows } = this.query(args, isOneRowEnough);
     if (columns.length === 0) {
       const problem = "read rows from a statement that returns none; use run(), or add RETURNING";
       this.#run.refuse(problem);
       throw new BalsaError("REFUSED", `a procedure ${problem}`);
     }
-    // The caller declares the type of the rows; it is not checked.
-    if (this.#mode !== "pluck") return rows as R[];
-    return (rows as readonly object[] as Value[][]).map(([first]) => first as R);
+    return rows;
   }
 
-  #execute(args: readonly unknown[], isOneRowEnough: boolean): DecodedResult {
-    const encode = () => encodeBatch([{ sql: this.#sql, args: toArgs(args) }], this.#run.limits);
-    const result = this.#run.execute(encode, isOneRowEnough);
-    return decodeBatchResult(result, this.#integers, this.#mode !== "object")[0] as DecodedResult;
+  query(args: Args, isOneRowEnough = false): StatementResult<unknown> {
+    const { mode, integers } = this.#shape;
+    const encode = () => encodeBatch([{ sql: this.#sql, args }], this.#run.limits);
+    const bytes = this.#run.execute(encode, isOneRowEnough);
+    const result = decodeBatchResult(bytes, integers, mode !== "object")[0] as DecodedResult;
+    return mode === "pluck" ? plucked(result) : result;
   }
 }
 

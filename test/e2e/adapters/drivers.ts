@@ -31,7 +31,7 @@ export interface Driver {
 
 export interface Pair {
   readonly name: string;
-  /** Parameters that the client library converts before they reach Balsa. */
+  /** Parameters that the client library converts before they reach Balsa, or that only Balsa accepts. */
   readonly unsendable?: readonly unknown[];
   original(file: string): Driver | Promise<Driver>;
   balsa(endpoints: readonly string[], database?: string): Driver | Promise<Driver>;
@@ -217,12 +217,14 @@ export const PAIRS: readonly Pair[] = [
   },
   {
     name: "balsa/kysely",
+    unsendable: [true, false],
     original: (file) => onKysely(new SqliteDialect({ database: new Sqlite(file) })),
     balsa: (endpoints, database) =>
       onKysely(new BalsaDialect({ database: connect({ endpoints, database }) })),
   },
   {
     name: "balsa/drizzle",
+    unsendable: [true, false],
     original(file) {
       const orm = drizzleOnFile(file);
       const transaction = (queries: SQL[]) =>

@@ -16,7 +16,7 @@ const shards: typeof import("../../../src/shards/index.ts") = await built("shard
 const archive: typeof import("../../../src/archive/index.ts") = await built("archive");
 const embedded: typeof import("../../../src/embedded/index.ts") = await built("embedded");
 const { Jobs }: typeof import("../../../src/jobs/index.ts") = await built("jobs");
-const { BalsaDialect }: typeof import("../../../src/adapters/kysely/index.ts") =
+const { BalsaDialect, watch }: typeof import("../../../src/adapters/kysely/index.ts") =
   await built("adapters/kysely");
 
 const DOWN = "balsa://127.0.0.1:1?deadlineMs=20";
@@ -94,6 +94,15 @@ const CALLS: readonly (readonly [string, () => unknown])[] = [
   [
     "an adapter",
     () => sql.raw(WRONG).execute(new Kysely({ dialect: new BalsaDialect({ database: db }) })),
+  ],
+  [
+    "watch",
+    () =>
+      watch(
+        new Kysely<{ missing: object }>({ dialect: new BalsaDialect({ database: db }) })
+          .selectFrom("missing")
+          .selectAll(),
+      ),
   ],
   ["a procedure", () => down.procedures<{ a(): void }>().a()],
   ["Database.exec", () => down.exec(WRONG)],

@@ -357,7 +357,7 @@ function runParts(tx: ProcedureTransaction, parts: Part[]): void {
     if (part.kind === "release") return;
     if (part.kind === "rollbackTo") throw new Error("rollback");
     try {
-      if (part.kind !== "run") tx.savepoint(() => runParts(tx, parts));
+      if (part.kind !== "run") tx.transaction(() => runParts(tx, parts));
       else for (const { sql, args = [] } of part.statements) tx.prepare(sql).run(args);
     } catch {
       // Continue with the next part.
