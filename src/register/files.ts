@@ -1,7 +1,7 @@
 /** Decides whether a database file is redirected or stays local, from BALSA_URL, BALSA_FILES and BALSA_LOCAL_FILES. */
 
 import { existsSync, statSync } from "node:fs";
-import { appendFile } from "node:fs/promises";
+import { appendFile, open } from "node:fs/promises";
 import { normalize, resolve, sep } from "node:path";
 import { unrefConnections } from "../client/connection/channel-sockets.ts";
 import type { ConnectOptions, Database } from "../client/index.ts";
@@ -20,8 +20,6 @@ export interface Redirection {
 const DAY_MS = 86_400_000;
 /** A file has no time limits, so a transaction gets as long as the nodes allow. */
 const PATIENT = { deadlineMs: 60_000, idleMs: DAY_MS, totalMs: DAY_MS };
-/** A file of up to one page has no tables. */
-const EMPTY_FILE_BYTES = 4_096;
 
 const logged = new Set<string>();
 
@@ -142,12 +140,12 @@ async function prepareDatabase(db: Database, path: string): Promise<void> {
     .get()
     .catch(ignoring("NO_SUCH_DATABASE"));
   if (object && !existsSync(path))
-    log(
-      `warning: ${path} is missing, so the application may take the database ${name} for a new one: create the file first`,
+    throw refused(
+      `${path} is missing, so the application could install itself again over the data in the database ${name}: ` +
+        `run touch ${path}, and start it again`,
     );
   if (object) return;
-  const bytes = (file: string) => statSync(file, { throwIfNoEntry: false })?.size ?? 0;
-  if (bytes(path) + bytes(`${path}-wal`) > EMPTY_FILE_BYTES) {
+  if (await hasTables(path)) {
     const create = `run balsa database create ${name === MAIN ? "NAME" : name} --file ${path}`;
     const first =
       object === null ? "" : name === MAIN ? "use a named database, and " : "drop it, and ";
@@ -158,6 +156,15 @@ async function prepareDatabase(db: Database, path: string): Promise<void> {
   if (object !== null) return;
   await db.databases.create(name).catch(ignoring("DATABASE_EXISTS"));
   log(`created the database ${name}`);
+}
+
+/** A file has no tables if it has at most one page. The header gives the page size, in which 1 stands for 65,536. */
+async function hasTables(path: string): Promise<boolean> {
+  const bytes = (file: string) => statSync(file, { throwIfNoEntry: false })?.size ?? 0;
+  if (bytes(path) === 0) return false;
+  const file = await open(path);
+  const { buffer } = await file.read(Buffer.alloc(2), 0, 2, 16).finally(() => file.close());
+  return bytes(path) + bytes(`${path}-wal`) > buffer.readUInt16LE() * 256;
 }
 
 function ignoring(code: BalsaError["code"]): (error: unknown) => null {

@@ -17,7 +17,11 @@ export function redirectingSqlite3(routes: FileRoutes, loadOriginal: () => Drive
     redirectFile(redirection.path, redirection);
     return [sqlite3, [redirection.path, ...rest]];
   };
-  const Database = new Proxy(sqlite3.Database, {
+  const Database: Driver["Database"] = new Proxy(sqlite3.Database, {
+    get(target, name, receiver) {
+      if (name !== Symbol.hasInstance || receiver !== Database) return Reflect.get(target, name, receiver);
+      return (value: unknown) => value instanceof target || value instanceof (original ?? sqlite3).Database;
+    },
     construct(_, given, subclass) {
       const [driver, args] = route(given);
       if (driver === sqlite3) return Reflect.construct(driver.Database, args, subclass);

@@ -14,7 +14,7 @@ import { readExtensions } from "../../engine/extension/extension-files.ts";
 import { learnNames } from "../../engine/extension/extension-names.ts";
 import { withFileWorker } from "../../engine/file-worker/file-worker-client.ts";
 import { extractDatabase } from "../../engine/import-export/export-database.ts";
-import { checkSeed, copySeed } from "../../engine/import-export/import-database.ts";
+import { copySeed, requoteAndCheckSeed } from "../../engine/import-export/import-database.ts";
 import { Catalog, catalogPath } from "../../engine/state-machine/catalog.ts";
 import { checkDatabaseName, MAIN } from "../../model/databases.ts";
 import type { ExtensionOptions } from "../../model/extension.ts";
@@ -112,7 +112,8 @@ export async function importFile(
       signal,
     );
     output.progress({ step: "checking the copy" });
-    checkSeed(source, path, extensions);
+    if (requoteAndCheckSeed(source, path, extensions))
+      output.err("Put the schema's double-quoted strings into single quotes; the original file is unchanged.\n");
     const isRebuilt = withDatabaseFile(path, { extensions }, (database) => {
       if (target.name === MAIN || !requestAutoVacuum(database)) return false;
       vacuumInto(database, `${path}.rebuilt`);

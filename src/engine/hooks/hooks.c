@@ -202,6 +202,13 @@ int balsa_interrupter_init(sqlite3 *db, char **error, const sqlite3_api_routines
   return sqlite3_create_function(db, "balsa_interrupt", 1, SQLITE_UTF8, NULL, interrupt_other, NULL, NULL);
 }
 
+/* The entry point that makes a connection accept strings in double quotes. */
+int balsa_quotes_init(sqlite3 *db, char **error, const sqlite3_api_routines *api) {
+  SQLITE_EXTENSION_INIT2(api);
+  sqlite3_db_config(db, SQLITE_DBCONFIG_DQS_DDL, 1, NULL);
+  return sqlite3_db_config(db, SQLITE_DBCONFIG_DQS_DML, 1, NULL);
+}
+
 int sqlite3_extension_init(sqlite3 *db, char **error, const sqlite3_api_routines *api) {
   SQLITE_EXTENSION_INIT2(api);
   if (!replace_clock(db)) {

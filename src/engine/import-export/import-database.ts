@@ -20,6 +20,7 @@ import { findDamage } from "../content/find-damage.ts";
 import { withDatabaseFile } from "../database-file.ts";
 import { NEAR_END, ROWID_MAX } from "../execution/max-rowid.ts";
 import { loadExtensions } from "../extension/extension-files.ts";
+import { hooksBinary } from "../hooks/hooks-binary.ts";
 import { Catalog } from "../state-machine/catalog.ts";
 import { encodeSettings } from "../state-machine/cluster-settings.ts";
 import { addOwnTables } from "../state-machine/meta-table.ts";
@@ -148,6 +149,30 @@ export function checkSeed(
     throw refused(path, messageOf(error), error);
   } finally {
     database.close();
+  }
+}
+
+/**
+ * Like `checkSeed`, but first puts the schema's double-quoted strings into single quotes if it has any.
+ * @returns whether it has changed the copy
+ */
+export function requoteAndCheckSeed(path: string, copy: string, extensions: readonly KnownExtension[]): boolean {
+  try {
+    checkSeed(path, copy, extensions);
+    return false;
+  } catch (refusal) {
+    if (!messageOf(refusal).includes("should this be a string literal")) throw refusal;
+    withDatabaseFile(copy, { extensions }, (database) => {
+      Reflect.apply(database.loadExtension, database, [hooksBinary(), "balsa_quotes_init"]);
+      try {
+        // SQLite requotes the whole schema whenever it renames a column.
+        database.exec("CREATE TABLE balsa_quotes (a); ALTER TABLE balsa_quotes RENAME a TO b; DROP TABLE balsa_quotes");
+      } catch {
+        throw refusal;
+      }
+    });
+    checkSeed(path, copy, extensions);
+    return true;
   }
 }
 

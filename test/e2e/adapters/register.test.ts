@@ -1,7 +1,7 @@
 /** Runs small unchanged applications with `--import balsa/register`. */
 
-import { execFile } from "node:child_process";
-import { mkdirSync, mkdtempSync, symlinkSync, writeFileSync } from "node:fs";
+import { execFile, execFileSync } from "node:child_process";
+import { mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import Sqlite from "better-sqlite3";
 import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
@@ -90,7 +90,7 @@ test.for([
 test.for(DIALECTS)(
   "Knex's %s dialect does not start empty while its file has data",
   async (client) => {
-    new Sqlite(join(cwd, "app.db")).exec("CREATE TABLE t (n)").close();
+    new Sqlite(join(cwd, "app.db")).exec("PRAGMA page_size = 1024; CREATE TABLE t (n)").close();
     const log = expect.stringContaining(`balsa database create ${name} --file`);
     expect(await run(`${KNEX} await open("${client}").raw("SELECT 1");`)).toMatchObject({
       ok: false,
@@ -193,6 +193,22 @@ test("a spawned process is redirected too, and finds the file that its parent ha
 test("a database in memory has the methods of the application's subclass", async () => {
   const result = await run(`import sqlite3 from "sqlite3";
     class Store extends sqlite3.Database { show() { this.get("SELECT 7 AS n", (_, { n }) => console.log(n)); } }
-    new Store(":memory:").show();`);
+    const store = new Store(":memory:");
+    if (store instanceof sqlite3.Database) store.show();`);
   expect(result).toMatchObject({ ok: true, out: "7" });
+});
+
+test("a file with double-quoted strings moves to the cluster, and is not installed again where it is missing", async () => {
+  const source = `import sqlite3 from "sqlite3"; import fs from "node:fs";
+    const sql = fs.existsSync("app.db") ? 'INSERT INTO v VALUES ("a")' : \`DROP TABLE IF EXISTS t;
+      CREATE TABLE t (n CHECK ("n" <> "c")); CREATE VIEW v AS SELECT "n" FROM t WHERE n <> "d";
+      CREATE TRIGGER g INSTEAD OF INSERT ON v BEGIN INSERT INTO t VALUES (new."n" || "b"); END\`;
+    new sqlite3.Database("app.db").exec(sql);`;
+  await run(source, { BALSA_LOCAL_FILES: "app.db" });
+  const env = { ...process.env, BALSA_URL: cluster.url };
+  execFileSync(process.execPath, [join(ROOT, "dist/cli/main.js"), "database", "create", name, "--file", "app.db"], { cwd, env });
+  await run(source);
+  rmSync(join(cwd, "app.db"));
+  expect(await run(source)).toMatchObject({ ok: false, log: expect.stringContaining("run touch") });
+  expect(await stored()).toEqual(["ab"]);
 });
