@@ -40,6 +40,7 @@ import { ChangeCall } from "./connection/watch-call.ts";
 import { NumberedCall, OpenSessionCall, type Remedy, WriteCall } from "./connection/write-call.ts";
 import { type WriteQueue, type WriteQueueOwner, WriteQueues } from "./connection/write-queue.ts";
 import { publishRetry } from "./diagnostics.ts";
+import type { LocalNode } from "./local-node.ts";
 import {
   CALL_DEFAULTS,
   type ClientOptions,
@@ -102,6 +103,8 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
   readonly #pools = new Pools();
   /** Null unless the client is from `connectShards`. */
   readonly placer: DatabasePlacer | null = null;
+  /** Null unless this is the client of an embedded node. */
+  readonly local: LocalNode | null = null;
   readonly routes: DatabaseRoutes;
   /** The router for the client's own endpoints. */
   readonly #router: Router;
@@ -188,9 +191,6 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
       this.#submit(new WriteCall(this, termsOf(bytes, terms), bytes)).promise;
     return write(encodeScript(BLOB_TABLES, this.requestLimits)).then(() => write(batch));
   };
-
-  /** Waits until the local node has applied `seenIndex`. Defined only on the client of an embedded node. */
-  awaitLocal?(options: ResolvedCallOptions): Promise<void>;
 
   /**
    * Begins a transaction. `batch` is its first step and may be empty. The caller must always call `endTransaction` for the first
@@ -404,7 +404,8 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
     count(call, 1);
     this.#deadlines.add(call);
     if (isUnnumbered(call)) this.#writes.of(call).add(call);
-    else this.#dispatch(call);
+    else if (this.local === null || call.link !== this.routes.home) this.#dispatch(call);
+    else this.local.serve(call, () => this.#dispatch(call));
     return call;
   }
 
@@ -505,6 +506,7 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
   refused(call: Call, failure: Failure, from: string): void {
     if (call.settled) return;
     if (call instanceof ReadCall && currentLink(call).spreader.refused(call, failure, from)) return;
+    this.local?.sawUnindexed();
     call.lastFailure = failure;
     call.attempts += 1;
     if (!call.isPinned && this.routes.refused(call, failure))

@@ -270,7 +270,7 @@ export class Database {
     await new Statement(this.#client, "SELECT 1", resolved)
       .with({ consistency: "linearizable" })
       .get();
-    await this.#client.awaitLocal?.(resolved);
+    await this.#client.local?.waitForIndex(this.#client.seenIndex, resolved.deadlineMs);
   }
 
   /**

@@ -4,36 +4,56 @@
  */
 
 import { Client, type WriteResponse } from "../client/client.ts";
+import type { Call } from "../client/connection/call.ts";
+import { AllRowsCall, FirstRowCall } from "../client/connection/read-call.ts";
 import { Database } from "../client/database.ts";
 import { UNPUBLISHED } from "../client/diagnostics.ts";
+import type { LocalNode } from "../client/local-node.ts";
 import {
   type CallOptions,
   type ConnectOptions,
   type ResolvedCallOptions,
   resolveConnectOptions,
 } from "../client/options.ts";
+import { databaseNameOf, isDatabaseName } from "../model/databases.ts";
 import { BalsaError } from "../model/errors.ts";
-import { performance } from "../std/timers.ts";
+import { performance, sleep } from "../std/timers.ts";
+import type { GateClient } from "./gate-client.ts";
 import type { LocalFile } from "./local-file.ts";
+import type { LocalReads } from "./local-reads.ts";
 
 type Limits = Pick<CallOptions, "deadlineMs" | "signal">;
 
 const DEADLINE_MS = 10_000;
 /** Minimum time to wait for a write, regardless of its deadline or signal, because a timeout makes all `local` reads fail. */
 const WAIT_MS_MIN = 1_000;
+/** The pause after the node has refused to wait, for example because it is replacing its files. */
+const RETRY_MS = 20;
+
+interface ReplicaParts {
+  readonly id: number;
+  readonly file: LocalFile;
+  readonly gate: GateClient;
+  /** Null without the option `localReads`. */
+  readonly reads: LocalReads | null;
+}
 
 /** Waits for log entries to be applied to an embedded node's database file. */
-export class Replica {
+export class Replica implements LocalNode {
   /** Whether the node has halted and no longer applies entries. */
   isHalted = false;
   readonly #id: number;
   readonly #file: LocalFile;
+  readonly #gate: GateClient;
+  readonly #reads: LocalReads | null;
   /** A client that connects only to this node. */
   readonly #own: Database;
   /** The first index that was not applied in time, or 0. Writes skip the wait until that index has been applied. */
   #overdue = 0;
 
-  constructor(id: number, file: LocalFile, options: ConnectOptions) {
+  constructor({ id, file, gate, reads }: ReplicaParts, options: ConnectOptions) {
+    this.#gate = gate;
+    this.#reads = reads;
     this.#id = id;
     this.#file = file;
     const { client, call } = resolveConnectOptions({ ...options, discover: false });
@@ -41,8 +61,29 @@ export class Replica {
   }
 
   /** Waits until all previously acknowledged writes are applied locally. @throws the errors of a linearizable read */
-  barrier(limits: Limits): Promise<void> {
-    return this.#read({ ...limits, consistency: "linearizable" });
+  async barrier(limits: Limits): Promise<void> {
+    const { deadlineMs = DEADLINE_MS } = limits;
+    const end = performance.now() + deadlineMs;
+    const probe = this.#own.prepare("SELECT 1").with({ ...limits, consistency: "linearizable" });
+    this.#reads?.requireLatest();
+    for (let leftMs = deadlineMs; leftMs > 0; leftMs = Math.ceil(end - performance.now())) {
+      const { node } = await probe.with({ deadlineMs: leftMs }).query();
+      // A follower that is applying a long write forwards reads to the leader.
+      if (node === this.#id) return this.#file.advance();
+    }
+    throw new BalsaError(
+      "DEADLINE_EXCEEDED",
+      `node ${this.#id} is still applying a long write after ${deadlineMs} ms`,
+    );
+  }
+
+  serve(call: Call, send: () => void): void {
+    if (this.#reads !== null && isPlainRead(call)) this.#reads.serve(call, send);
+    else send();
+  }
+
+  sawUnindexed(): void {
+    this.#reads?.requireLatest();
   }
 
   /**
@@ -52,33 +93,31 @@ export class Replica {
   async waitForIndex(index: number, waitMs: number): Promise<void> {
     if (this.#overdue !== 0 && this.#file.has(this.#overdue)) this.#overdue = 0;
     if (this.#overdue !== 0 || this.isHalted) return this.#file.requireIndex(index);
-    try {
-      const deadlineMs = Math.max(WAIT_MS_MIN, Math.floor(waitMs));
-      await this.#read({ deadlineMs, consistency: "session", atLeast: index });
-    } catch {
-      this.#overdue ||= index;
-      this.#file.requireIndex(index);
+    const end = performance.now() + Math.max(WAIT_MS_MIN, waitMs);
+    for (
+      let leftMs = end - performance.now();
+      leftMs > 0 && !this.isHalted;
+      leftMs = end - performance.now()
+    ) {
+      const known = await this.#gate.reach(index, leftMs);
+      if (known !== null) return this.#file.requireIndex(known.applied);
+      await sleep(RETRY_MS);
     }
-  }
-
-  async #read(options: CallOptions): Promise<void> {
-    const { deadlineMs = DEADLINE_MS } = options;
-    const end = performance.now() + deadlineMs;
-    const probe = this.#own.prepare("SELECT 1");
-    for (let leftMs = deadlineMs; ; ) {
-      const { node } = await probe.with({ ...options, deadlineMs: leftMs }).query();
-      // A follower that is applying a long write forwards reads to the leader.
-      if (node === this.#id) return this.#file.advance();
-      leftMs = Math.ceil(end - performance.now());
-      if (leftMs > 0) continue;
-      const message = `node ${this.#id} is still applying a long write after ${deadlineMs} ms`;
-      throw new BalsaError("DEADLINE_EXCEEDED", message);
-    }
+    this.#overdue ||= index;
+    this.#file.requireIndex(index);
   }
 
   close(): Promise<void> {
+    this.isHalted = true;
+    this.#reads?.close();
     return this.#own.close({ deadlineMs: 0 });
   }
+}
+
+/** Streams would hold a snapshot for long, and live queries depend on the node that has served them. */
+function isPlainRead(call: Call): call is AllRowsCall | FirstRowCall {
+  const isPlain = call.constructor === AllRowsCall || call.constructor === FirstRowCall;
+  return isPlain && isDatabaseName(databaseNameOf(call));
 }
 
 export function connectEmbedded(replica: Replica, options: ConnectOptions): Database {
@@ -87,11 +126,11 @@ export function connectEmbedded(replica: Replica, options: ConnectOptions): Data
 }
 
 class EmbeddedClient extends Client {
-  readonly replica: Replica;
+  override readonly local: Replica;
 
   constructor(options: Client["options"], replica: Replica) {
     super(options);
-    this.replica = replica;
+    this.local = replica;
   }
 
   override write(batch: Uint8Array, options: ResolvedCallOptions): Promise<WriteResponse> {
@@ -99,13 +138,9 @@ class EmbeddedClient extends Client {
     return super.write(batch, options).then(async (response) => {
       // The index is from another cluster if the database has moved.
       const index = Math.min(response.index, this.seenIndex);
-      await this.replica.waitForIndex(index, end - performance.now());
+      await this.local.waitForIndex(index, end - performance.now());
       return response;
     });
-  }
-
-  override awaitLocal({ deadlineMs }: ResolvedCallOptions): Promise<void> {
-    return this.replica.waitForIndex(this.seenIndex, deadlineMs);
   }
 }
 
@@ -114,7 +149,7 @@ class EmbeddedDatabase extends Database {
 
   constructor(client: EmbeddedClient, options: ResolvedCallOptions) {
     super(client, options);
-    this.#replica = client.replica;
+    this.#replica = client.local;
   }
 
   /** Waits for the cluster. There is no default deadline, because other instances may be deployed much later. */

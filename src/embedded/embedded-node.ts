@@ -4,7 +4,7 @@
  * never exits the process.
  */
 
-import { join } from "node:path";
+import { resolve } from "node:path";
 import { types } from "node:util";
 import { Worker } from "node:worker_threads";
 import { type ArchiveCredentials, checkCredentials } from "../archive/s3-store.ts";
@@ -13,6 +13,7 @@ import { readExtensions } from "../engine/extension/extension-files.ts";
 import { throwWithCaller, traceCallers } from "../model/caller-stack.ts";
 import { BalsaError, toError } from "../model/errors.ts";
 import type { Extension } from "../model/extension.ts";
+import { DEFAULT_LIMITS } from "../model/limits.ts";
 import { definedOf, type OrUndefined } from "../model/option-names.ts";
 import { formatAddress, parseAddress } from "../rpc/addresses.ts";
 import { checkNetwork, type NetworkConfig } from "../server/serve-node.ts";
@@ -21,8 +22,10 @@ import { threadEntry } from "../std/package-files.ts";
 import { clearTimeout, setTimeout } from "../std/timers.ts";
 import { connectEmbedded, Replica } from "./embedded-client.ts";
 import { checkEmbeddedOptions, type EmbeddedNodeOptions } from "./embedded-options.ts";
+import { GateClient } from "./gate-client.ts";
 import { LocalDatabase } from "./local-database.ts";
 import { LocalFile } from "./local-file.ts";
+import { LocalReads } from "./local-reads.ts";
 import type { FromNodeThread, NodeThreadData, ToNodeThread } from "./node-thread.ts";
 
 /** The worker's entry point is TypeScript when running from source, and JavaScript when built. */
@@ -54,7 +57,7 @@ export async function openNode(given: OrUndefined<EmbeddedNodeOptions>): Promise
     logLevel = "warn",
     ...others
   } = options;
-  const { archiveCredentials, ...rest } = others;
+  const { archiveCredentials, localReads: _, ...rest } = others;
   const peers = peersOf(options.peers);
   const listed = peers.get(options.id);
   const network = checkNetwork({ listen, advertise, listed, tls, insecure, allowedHosts });
@@ -64,6 +67,7 @@ export async function openNode(given: OrUndefined<EmbeddedNodeOptions>): Promise
     hasCredentials: archiveCredentials !== undefined,
     network,
     logLevel,
+    epoch: new Int32Array(new SharedArrayBuffer(4)),
   };
   const thread = new Worker(THREAD, {
     workerData: data,
@@ -72,7 +76,15 @@ export async function openNode(given: OrUndefined<EmbeddedNodeOptions>): Promise
   });
   if (archiveCredentials !== undefined) passCredentials(thread, archiveCredentials);
   const port = await opened(thread).catch(throwWithCaller);
-  return new EmbeddedNode({ thread, options, network, port, peers, extensions });
+  return new EmbeddedNode({
+    gate: new GateClient(thread, data.epoch),
+    thread,
+    options,
+    network,
+    port,
+    peers,
+    extensions,
+  });
 }
 
 /** Answers the worker's credential requests on the application's thread, because functions cannot be sent to a worker. */
@@ -102,6 +114,7 @@ function opened(thread: Worker): Promise<number> {
 }
 
 interface Opened {
+  readonly gate: GateClient;
   readonly thread: Worker;
   readonly options: EmbeddedNodeOptions;
   readonly network: NetworkConfig;
@@ -116,8 +129,8 @@ export class EmbeddedNode {
   /** The HOST:PORT that this process can use to connect to the node. */
   readonly address: string;
   /**
-   * A cluster client that tries this node first. Its writes resolve once they are visible to `local`. It is closed
-   * together with the node.
+   * A cluster client that tries this node first. Its writes resolve once they are visible to `local`, and with the option
+   * `localReads`, its reads use this node's files. It is closed together with the node.
    */
   readonly db: Database;
   /**
@@ -138,7 +151,7 @@ export class EmbeddedNode {
   #closing: Promise<void> | null = null;
 
   /** Use `openNode` instead of calling this constructor. @internal */
-  constructor({ thread, options, network, port, peers, extensions }: Opened) {
+  constructor({ gate, thread, options, network, port, peers, extensions }: Opened) {
     this.id = options.id;
     this.#thread = thread;
     const { host } = network.listen;
@@ -146,8 +159,16 @@ export class EmbeddedNode {
     this.address = formatAddress({ host: isWildcard ? "localhost" : host, port });
     const others = [...peers].filter(([id]) => id !== this.id).map(([, address]) => address);
     const tls = network.tls === undefined ? {} : { tls: network.tls };
-    this.#file = new LocalFile(join(options.dir, "main.db"), extensions);
-    this.#replica = new Replica(this.id, this.#file, { endpoints: [this.address], ...tls });
+    const path = resolve(options.dir, "main.db");
+    const limits = { ...DEFAULT_LIMITS, ...definedOf(options.limits ?? {}) };
+    const reads = options.localReads
+      ? new LocalReads(this.id, gate, { path, limits, extensions })
+      : null;
+    this.#file = new LocalFile(path, extensions);
+    this.#replica = new Replica(
+      { id: this.id, file: this.#file, gate, reads },
+      { endpoints: [this.address], ...tls },
+    );
     this.db = connectEmbedded(this.#replica, { endpoints: [this.address, ...others], ...tls });
     this.local = new LocalDatabase(this.#file);
     this.#ended = new Promise((resolve) => thread.once("exit", () => resolve()));

@@ -26,6 +26,11 @@ export interface EmbeddedNodeOptions
   readonly peers?: ReadonlyMap<number, string> | { readonly [id: number]: string };
   /** SQLite extensions, which must be identical on all nodes. They are also loaded into this process for `local`. */
   readonly extensions?: readonly ExtensionOptions[];
+  /**
+   * Runs the reads of `node.db`, and of every adapter on it, on this node's files. Each consistency level keeps its guarantee.
+   * Such a read blocks the event loop, as in better-sqlite3, and cannot be cancelled. Defaults to false.
+   */
+  readonly localReads?: boolean;
   /** The minimum level that the node logs to standard error. Defaults to `warn`. */
   readonly logLevel?: LogLevel;
 }
@@ -60,6 +65,7 @@ const OPTIONS = {
   watchProcedures: v.optional(BOOLEAN),
   acceptChangedFile: v.optional(BOOLEAN),
   engineVersion: v.optional(STRING),
+  localReads: v.optional(BOOLEAN),
   logLevel: v.optional(oneOf(LOG_LEVELS)),
 } satisfies Record<keyof EmbeddedNodeOptions, unknown>;
 

@@ -7,6 +7,7 @@ import { parentPort, workerData } from "node:worker_threads";
 import type { ArchiveCredentials, ProvidedCredentials } from "../archive/s3-store.ts";
 import { type Failure, toFailure } from "../model/errors.ts";
 import type { NodeOptions } from "../node/config.ts";
+import type { Freshness, LocalAdmission } from "../node/read/local-gate.ts";
 import { waitingText } from "../node/unavailable-errors.ts";
 import { LogWriter } from "../server/logging/log-writer.ts";
 import { type LogLevel, openLogger } from "../server/logging/logger.ts";
@@ -20,15 +21,21 @@ export interface NodeThreadData {
   readonly hasCredentials: boolean;
   readonly network: NetworkConfig;
   readonly logLevel: LogLevel;
+  /** A shared counter, which the thread increments to revoke all admissions. */
+  readonly epoch: Int32Array;
 }
 
 /** A message to the worker. `credentials` is null if the application's callback failed. */
 export type ToNodeThread =
   | { readonly kind: "stop" }
+  | ({ readonly kind: "admit"; readonly id: number; readonly timeoutMs: number } & Freshness)
+  | { readonly kind: "read-failed"; readonly failure: Failure }
   | { readonly kind: "credentials"; readonly credentials: ProvidedCredentials | null };
 export type FromNodeThread =
   | { readonly kind: "open"; readonly port: number }
   | { readonly kind: "failed"; readonly failure: Failure }
+  | ({ readonly kind: "admitted"; readonly id: number; readonly epoch: number } & LocalAdmission)
+  | { readonly kind: "refused"; readonly id: number }
   | { readonly kind: "halted"; readonly message: string }
   | { readonly kind: "credentials-needed" };
 
@@ -41,7 +48,7 @@ const WAITING_REPEAT = 30;
 const port = parentPort;
 invariant(port !== null, "it runs in a thread");
 const send = (message: FromNodeThread) => port.postMessage(message);
-const { options, hasCredentials, network, logLevel } = workerData as NodeThreadData;
+const { options, hasCredentials, network, logLevel, epoch } = workerData as NodeThreadData;
 const writer = new LogWriter(2);
 const logger = openLogger({ level: logLevel, format: "auto", base: { node: options.id } }, writer);
 
@@ -65,8 +72,17 @@ try {
     logger.error({ error: error.message }, "the node has halted");
     send({ kind: "halted", message: error.message });
   };
+  const { localGate } = served.node;
+  localGate.onRevoked = () => void Atomics.add(epoch, 0, 1);
   port.on("message", (message: ToNodeThread) => {
     if (message.kind === "stop") void served.stop().then(end);
+    if (message.kind === "read-failed") localGate.failed(message.failure);
+    if (message.kind !== "admit") return;
+    const { id, timeoutMs } = message;
+    localGate.admit(message, timeoutMs, (admission) => {
+      if (admission === null) send({ kind: "refused", id });
+      else send({ kind: "admitted", id, epoch: Atomics.load(epoch, 0), ...admission });
+    });
   });
   warnWhileWaiting(() => waitingText(served.node.status()));
   send({ kind: "open", port: served.address.port });

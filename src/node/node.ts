@@ -41,6 +41,7 @@ import {
   ReplicaLag,
   StuckFollowers,
 } from "./node-status.ts";
+import { LocalGate } from "./read/local-gate.ts";
 import { ReadGate } from "./read/read-gate.ts";
 import { Reads } from "./read/reads.ts";
 import { Watches } from "./read/watches.ts";
@@ -61,6 +62,7 @@ export class Node implements NodeService {
 
   readonly metrics: NodeMetrics;
   readonly activity: NodeActivity;
+  readonly localGate: LocalGate;
   readonly #config: NodeConfig;
   readonly #parts: NodeParts;
 
@@ -152,6 +154,7 @@ export class Node implements NodeService {
       refuseRepair: (name) => this.#repairs.databases.refuseRepair(name),
     });
     const reading = { id, environment, gate: this.#gate, driver: this.#driver, refuseRead };
+    this.localGate = new LocalGate({ ...reading, explain });
     this.#watches = new Watches(reading);
     this.#reads = new Reads({
       ...reading,
@@ -213,7 +216,9 @@ export class Node implements NodeService {
           if (settings.users !== before) this.#notify();
           this.#versions.applied(settings.engineVersion);
         },
+        suspended: () => this.localGate.update(false),
         opened: (state) => {
+          this.localGate.update(state.changed === undefined);
           this.#watches.applied(state.appliedIndex, null);
           this.#repairs.node.opened(state);
           this.#repairs.databases.writerReplaced();
@@ -712,6 +717,7 @@ export class Node implements NodeService {
   };
 
   #notify(): void {
+    this.localGate.update();
     if (this.#subscribers.size === 0) return;
     const status = this.status();
     for (const changed of this.#subscribers) changed(status);

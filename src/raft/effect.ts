@@ -153,6 +153,8 @@ export interface RaftOptions {
    * then pass that input to step() soon after needsCommitBroadcast() returns true. Defaults to false.
    */
   readonly delayCommitBroadcast?: boolean;
+  /** Asks the leader to exempt this follower from `delayCommitBroadcast`. Defaults to false. */
+  readonly awaitsCommit?: boolean;
   /** Returns a number with 0 ≤ n < 1. This is the core's only source of randomness. */
   readonly random: () => number;
 }

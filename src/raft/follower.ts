@@ -3,7 +3,7 @@
 import type { Core } from "./core.ts";
 import type { EntryId, LogIndex, NodeId } from "./entry.ts";
 import { NO_NODE } from "./entry.ts";
-import type { AppendEntries, Heartbeat, ReadIndexResult } from "./message.ts";
+import type { AppendEntries, AppendEntriesResult, Heartbeat, ReadIndexResult } from "./message.ts";
 import { becomeFollower } from "./roles.ts";
 
 export function onAppendEntries(core: Core, message: AppendEntries): void {
@@ -33,7 +33,7 @@ export function acknowledge(core: Core, to: NodeId, index: LogIndex): void {
 }
 
 function answerAppend(core: Core, to: NodeId, index: LogIndex, hint: EntryId | null): void {
-  core.sendWhenStored({
+  const result: AppendEntriesResult = {
     kind: "AppendEntriesResult",
     from: core.id,
     to,
@@ -42,7 +42,8 @@ function answerAppend(core: Core, to: NodeId, index: LogIndex, hint: EntryId | n
     rejected: hint !== null,
     hintIndex: hint?.index ?? 0,
     hintTerm: hint?.term ?? 0,
-  });
+  };
+  core.sendWhenStored(core.options.awaitsCommit ? { ...result, awaitsCommit: true } : result);
 }
 
 export function onHeartbeat(core: Core, message: Heartbeat): void {

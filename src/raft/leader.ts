@@ -8,7 +8,7 @@ import type { AppendEntriesResult, HeartbeatResult } from "./message.ts";
 import { isSingleton, quorumTally, quorumValue } from "./quorum.ts";
 import type { ReadRequest } from "./read-index.ts";
 import { completeChange, onConfigurationChanged } from "./reconfiguration.ts";
-import { commitAppend, requestAppends } from "./replication.ts";
+import { commitAppend } from "./replication.ts";
 import { becomeFollower } from "./roles.ts";
 import { continueTransfer } from "./transfer.ts";
 
@@ -20,6 +20,7 @@ export function onAppendEntriesResult(
   const peer = leadership.progressOf(message.from);
   if (peer === undefined) return;
   peer.isActive = true;
+  peer.awaitsCommit = message.awaitsCommit === true;
   if (message.rejected) {
     const { hintIndex, hintTerm } = message;
     // The leader's own log may show that the two logs can only agree at an even earlier entry (trap D5).
@@ -53,7 +54,8 @@ export function onAppendEntriesResult(
       unreachable(peer.state);
   }
   const hasCommitted = advanceCommit(core, leadership);
-  if (!hasCommitted && peer.canBumpCommit(core.commitIndex)) peer.requestAppend(commitAppend(core));
+  if (!hasCommitted && peer.canBumpCommit(core.commitIndex))
+    peer.requestAppend(commitAppend(core, peer));
   peer.requestAppend("ifEntries");
   if (leadership.transferee === peer.id) continueTransfer(core, leadership, peer);
   if (hasCommitted) completeChange(core, leadership);
@@ -78,7 +80,7 @@ export function advanceCommit(core: Core, leadership: Leadership): boolean {
   const hasChanged = core.commitTo(index);
   leadership.uncommitted.releaseThrough(index);
   for (const read of leadership.reads.takeDeferred()) admitRead(core, leadership, read);
-  requestAppends(leadership, commitAppend(core));
+  for (const peer of leadership.peers) peer.requestAppend(commitAppend(core, peer));
   if (hasChanged) {
     onConfigurationChanged(core, leadership);
     // A quorum of the new configuration may have stored more entries.

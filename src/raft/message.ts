@@ -30,6 +30,8 @@ export interface AppendEntriesResult extends Envelope {
   readonly rejected: boolean;
   readonly hintIndex: LogIndex;
   readonly hintTerm: Term;
+  /** See `RaftOptions.awaitsCommit`. */
+  readonly awaitsCommit?: true;
 }
 
 /** Prevents elections, confirms reads, and carries the commit index, capped at the follower's match index. */

@@ -65,6 +65,8 @@ export class Progress {
   readAck = 0;
   /** The tick at which the follower last reported that a large message was still arriving. */
   receivingAtTick: number = Number.NEGATIVE_INFINITY;
+  /** See `RaftOptions.awaitsCommit`. */
+  awaitsCommit = false;
   /** Unacknowledged appends. */
   readonly inflights = new PendingBytes();
   readonly #options: RaftOptions;

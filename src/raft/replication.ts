@@ -46,8 +46,8 @@ export function requestAppends(leadership: Leadership, append: PendingAppend): v
 }
 
 /** Returns the kind of append that a follower needs after the commit index has changed. */
-export function commitAppend({ options }: Core): PendingAppend {
-  return options.delayCommitBroadcast === true ? "commit" : "always";
+export function commitAppend({ options }: Core, peer: Progress): PendingAppend {
+  return options.delayCommitBroadcast === true && !peer.awaitsCommit ? "commit" : "always";
 }
 
 /** Sends the commit index to followers that have not received it with an entry. */

@@ -53,7 +53,7 @@ export interface ArchivingNodeOptions extends NodeOptions {
   readonly watchProcedures?: boolean;
 }
 
-export interface RunningNode extends NodeService, Pick<Node, "metrics" | "gauges"> {
+export interface RunningNode extends NodeService, Pick<Node, "metrics" | "gauges" | "localGate"> {
   readonly engine: Pick<ProcessEngine, "writerPid" | "readers">;
   readonly logSyncs: Histogram;
   /** Null if no archive is configured. */

@@ -45,7 +45,9 @@ function fromFields(fields: RaftMessage): Message {
     }
     case "appendEntriesResult": {
       const { hintIndex, hintTerm } = fields;
-      return { kind: "AppendEntriesResult", from, to, term, index, rejected, hintIndex, hintTerm };
+      const kind = "AppendEntriesResult";
+      const message = { kind, from, to, term, index, rejected, hintIndex, hintTerm } as const;
+      return fields.awaitsCommit ? { ...message, awaitsCommit: true } : message;
     }
     case "heartbeat": {
       const leaderCommit = fields.commit;
@@ -109,6 +111,7 @@ function toFields(message: Message): RaftMessage {
     preVote: false,
     transfer: false,
     receiving: false,
+    awaitsCommit: false,
     entries: NO_ENTRIES,
   };
   switch (message.kind) {
@@ -123,6 +126,7 @@ function toFields(message: Message): RaftMessage {
       fields.hintIndex = message.hintIndex;
       fields.hintTerm = message.hintTerm;
       fields.rejected = message.rejected;
+      fields.awaitsCommit = message.awaitsCommit === true;
       return fields;
     case "Heartbeat":
       fields.commit = message.leaderCommit;

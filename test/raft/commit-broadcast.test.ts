@@ -43,6 +43,12 @@ describe("a delayed commit index", () => {
     expect(subject.raft.needsCommitBroadcast()).toBe(true);
   });
 
+  test("only a follower that awaits commits receives the commit index at once", () => {
+    const subject = aLeaderWithNews();
+    subject.receive({ ...appended({ term: 5, from: 3, index: 2 }), awaitsCommit: true });
+    expect(commitUpdates(subject)).toEqual([[3, 2, 0]]);
+  });
+
   test("broadcastCommit sends the commit index without an entry", () => {
     const subject = aLeaderWithNews();
     subject.raft.step({ kind: "broadcastCommit" });

@@ -299,10 +299,8 @@ export class Load {
   }
 
   #fail(pending: Pending<never>, error: unknown): void {
-    if (!(error instanceof BalsaError)) {
-      this.anomalies.push(
-        error instanceof SqlError ? `${error.code} ${error.message}` : `${error}`,
-      );
+    if (!isA(BalsaError, error)) {
+      this.anomalies.push(isA(SqlError, error) ? `${error.code} ${error.message}` : `${error}`);
       return;
     }
     const what = `${error.code} ${error.outcome}`;
@@ -315,12 +313,17 @@ export class Load {
   }
 }
 
+/** Compares names, because an embedded node's errors come from the built package. */
+function isA<E extends Error>(kind: new (...args: never[]) => E, error: unknown): error is E {
+  return error instanceof Error && error.name === kind.name;
+}
+
 async function insert(db: Database, key: string, value: number): Promise<"ok" | "exists"> {
   try {
     await db.prepare(SQL.insert).run([key, value]);
     return "ok";
   } catch (error) {
-    if (error instanceof SqlError && error.code === "SQLITE_CONSTRAINT_PRIMARYKEY") return "exists";
+    if (isA(SqlError, error) && error.code === "SQLITE_CONSTRAINT_PRIMARYKEY") return "exists";
     throw error;
   }
 }

@@ -51,6 +51,10 @@ export abstract class ReadCall extends Call {
     this.consistency = terms.request.consistency;
   }
 
+  get request(): ReadTerms["request"] {
+    return this.terms.request;
+  }
+
   /** Number of chunks that may arrive before any is consumed. */
   protected get window(): number {
     return WINDOW_CHUNKS;

@@ -60,10 +60,11 @@ async function runAttempts<T>(
     options.tracked?.restart();
     try {
       const result = await (isOptimistic ? runOptimistic : runHeld)(client, guarded, options);
-      if (client.awaitLocal !== undefined && !options.readOnly)
-        await client.awaitLocal(options.call);
+      if (client.local !== null && !options.readOnly)
+        await client.local.waitForIndex(client.seenIndex, options.call.deadlineMs);
       return result;
     } catch (error) {
+      client.local?.sawUnindexed();
       if (!(error instanceof BalsaError) || error.code !== "TRANSACTION_ABORTED") throw error;
       const { reason = "" } = error.facts;
       if (left <= 0 || !attempts.mayRetry || FINAL_REASONS.has(reason)) throw error;

@@ -14,6 +14,8 @@ SQLITE_EXTENSION_INIT1
 #define ROWID_NEAR_END (ROWID_MAX - (1LL << 32))
 /* The start of 1970, in the milliseconds since Julian day 0 that SQLite counts. */
 #define UNIX_EPOCH_MS 210866760000000LL
+/* A value for balsa_set_clock() that only sets the time zone. */
+#define REAL_TIME (-1)
 
 /* The bits that balsa_take_events() returns. hooks.ts has the same list. */
 enum { READ_CLOCK = 1, MOVED_SEQUENCE = 2, WROTE_LARGEST_ROWID = 4 };
@@ -36,7 +38,7 @@ static _Thread_local struct {
 /* This does not call the function that it replaces, because one VFS may wrap another. */
 static int read_clock(sqlite3_vfs *vfs, sqlite3_int64 *julian_ms) {
   struct timeval now;
-  if (fixed_clock.is_set) {
+  if (fixed_clock.is_set && fixed_clock.unix_ms != REAL_TIME) {
     fixed_clock.was_read = 1;
     *julian_ms = UNIX_EPOCH_MS + fixed_clock.unix_ms;
   } else {

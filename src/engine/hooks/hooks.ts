@@ -14,6 +14,9 @@ export const EVENT = {
   wroteLargestRowid: 4,
 } as const;
 
+/** A value for `setClock` that only sets the time zone. */
+export const REAL_TIME = -1;
+
 export class Hooks {
   /** Identifies the connection to another thread that interrupts it. */
   readonly handle: bigint;

@@ -35,6 +35,8 @@ import {
 export interface DatabaseReadersOptions extends ReadExecutorOptions {
   /** Limits the named databases that stay open. By default, 256 do. */
   readonly openLimit?: Partial<OpenLimit> | undefined;
+  /** Whether the process has other connections to the files, whose locks a `CommitWatch` would release. */
+  readonly sharesProcess?: boolean;
 }
 
 interface Use {
@@ -49,7 +51,7 @@ const CLOSES_MAX = 32;
 export class DatabaseReaders implements ReaderEngine {
   readonly #options: DatabaseReadersOptions;
   readonly #catalog: ReadExecutor;
-  readonly #commits: CommitWatch;
+  readonly #commits: CommitWatch | null;
   readonly #files: OpenFiles;
   /** main's row in the catalog, as of the last call to `#commits.hasChanged`. */
   #mainRow: ServedRow | undefined;
@@ -69,7 +71,7 @@ export class DatabaseReaders implements ReaderEngine {
     this.#options = options;
     this.#files = new OpenFiles("reader", options.openLimit);
     this.#catalog = new ReadExecutor({ path: catalogPath(options.path), cacheKiB: CACHE_KIB });
-    this.#commits = new CommitWatch(catalogPath(options.path));
+    this.#commits = options.sharesProcess ? null : new CommitWatch(catalogPath(options.path));
   }
 
   get cacheBytes(): number {
@@ -192,7 +194,7 @@ export class DatabaseReaders implements ReaderEngine {
   /** Caches the row of main, whose lookup would add a tenth to the latency of a read. */
   #find(name: string): ServedRow | undefined {
     if (name !== MAIN || this.#catalog.isHeld) return this.#catalog.findDatabase(name);
-    if (this.#commits.hasChanged()) this.#mainRow = undefined;
+    if (this.#commits?.hasChanged() !== false) this.#mainRow = undefined;
     this.#mainRow ??= this.#catalog.findDatabase(name);
     return this.#mainRow;
   }
@@ -239,6 +241,14 @@ export class DatabaseReaders implements ReaderEngine {
     this.#isHeld = true;
   }
 
+  /** Like `hold`, but takes the snapshot of a database now. @returns its applied index */
+  holdDatabase(database: string): number {
+    this.hold();
+    if (database !== MAIN) this.#catalog.hold();
+    this.#use = this.#held.get(database) ?? this.#begin(database);
+    return this.appliedIndex;
+  }
+
   release(): void {
     this.#isHeld = false;
     this.#catalog.release();
@@ -261,7 +271,7 @@ export class DatabaseReaders implements ReaderEngine {
   close(): void {
     for (const name of this.#open.keys()) this.#close(name);
     this.#catalog.close();
-    this.#commits.close();
+    this.#commits?.close();
   }
 }
 

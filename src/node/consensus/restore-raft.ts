@@ -46,6 +46,7 @@ export function restoreRaft(
       heartbeatTicks: Math.round(config.heartbeatMs / tickMs(config)),
       electionTicks: Math.round(config.electionMs / tickMs(config)),
       delayCommitBroadcast: true,
+      awaitsCommit: config.isReadLocally,
       random: () => environment.random(),
     },
     {

@@ -42,6 +42,8 @@ export interface WriterDriverEvents {
   settings(settings: ClusterSettings): void;
   /** A writer has opened the database. */
   opened(state: EngineState): void;
+  /** The database files may be replaced until the next `opened`. */
+  suspended?(): void;
   /** Reports the databases that need attention. */
   health(health: DatabaseHealth): void;
   /** The writer stopped before an entry whose effects differ from the leader's. */
@@ -153,6 +155,7 @@ export class WriterDriver {
   suspend(): void {
     const { writer } = this.#shared.state;
     this.#shared.state = { kind: "suspended", writer: null };
+    this.#parts.events.suspended?.();
     this.#backoff.cancel();
     this.leader.requeue();
     writer?.kill();

@@ -6430,6 +6430,8 @@ function RaftMessage$encode(m,w,q){
   }
   if(m.receiving)
     w.uint32(120).bool(m.receiving)
+  if(m.awaitsCommit)
+    w.uint32(128).bool(m.awaitsCommit)
   return w
 }
 function RaftMessage$decode(r,l,e,n){
@@ -6446,7 +6448,7 @@ function RaftMessage$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={kind:undefined,from:0,to:0,term:0,index:0,logTerm:0,commit:0,hintIndex:0,hintTerm:0,context:0,rejected:false,preVote:false,transfer:false,entries:[],receiving:false}
+  m={kind:undefined,from:0,to:0,term:0,index:0,logTerm:0,commit:0,hintIndex:0,hintTerm:0,context:0,rejected:false,preVote:false,transfer:false,entries:[],receiving:false,awaitsCommit:false}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -6510,6 +6512,10 @@ function RaftMessage$decode(r,l,e,n){
       }
       case 120:{
         m.receiving=r.bool()
+        break
+      }
+      case 128:{
+        m.awaitsCommit=r.bool()
         break
       }
       default:

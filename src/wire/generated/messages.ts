@@ -1002,6 +1002,8 @@ export interface RaftMessage {
   readonly entries: readonly LogEntry[];
   /** a heartbeat result that responds to part of a large message */
   readonly receiving: boolean;
+  /** an append result from a follower that needs each commit index without delay */
+  readonly awaitsCommit: boolean;
 }
 
 export interface LogEntry {

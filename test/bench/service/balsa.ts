@@ -5,6 +5,7 @@ import { join } from "node:path";
 import Sqlite from "better-sqlite3";
 import { Kysely } from "kysely";
 import type { ProcedureTransaction, Row, TransactionOptions } from "../../../src/client/index.ts";
+import { type EmbeddedRole, embed } from "./embedded.ts";
 import { run } from "./machine.ts";
 import {
   CREDIT,
@@ -24,7 +25,12 @@ const RETRYING = { retries: 20 };
 /** Long enough to scan the large database. */
 const DEADLINE_MS = 300_000;
 
-export async function startBalsa(root: string, dir: string, data: Dataset): Promise<Driver> {
+export async function startBalsa(
+  root: string,
+  dir: string,
+  data: Dataset,
+  role?: EmbeddedRole,
+): Promise<Driver> {
   const load = (path: string) => import(join(root, "dist", path, "index.js"));
   const { TestCluster }: typeof import("../../../src/testing/index.ts") = await load("testing");
   const { BalsaDialect } = await load("adapters/kysely");
@@ -38,7 +44,10 @@ export async function startBalsa(root: string, dir: string, data: Dataset): Prom
     directConnections: true,
     ...(hasProcedures ? { procedures: PROCEDURES } : {}),
   });
-  const db = cluster.connect({ deadlineMs: DEADLINE_MS });
+  const node = role && (await embed(root, cluster, role, PROCEDURES));
+  const db =
+    node?.db.with({ deadlineMs: DEADLINE_MS, consistency: "session" }) ??
+    cluster.connect({ deadlineMs: DEADLINE_MS });
   const interactive = (options: TransactionOptions) => (from: number, to: number) =>
     db.transaction((tx) => transfer(sessionOf(tx), from, to), options);
   const procedures = hasProcedures
@@ -78,7 +87,7 @@ export async function startBalsa(root: string, dir: string, data: Dataset): Prom
       const leader = await cluster.leader();
       return [leader, ...cluster.nodes.filter((node) => node !== leader)].map((node) => node.dir);
     },
-    caughtUp: () => cluster.caughtUp(DEADLINE_MS),
+    caughtUp: () => node?.barrier() ?? cluster.caughtUp(DEADLINE_MS),
   };
 }
 

@@ -68,8 +68,7 @@ export const GROUPS: readonly (readonly Workload[])[] = [
   ["kysely"],
 ];
 
-/** The default under every condition but `base`. */
-export const SHORT_LIST: readonly Workload[] = [
+const SHORT_LIST: readonly Workload[] = [
   "procedure",
   "function",
   "page",
@@ -83,5 +82,28 @@ export const CONDITIONS = {
   network: "1 ms more per round trip, between the client and the nodes and between nodes",
   disk: "A disk whose sync takes 1 ms",
   large: "A large database",
+  leader: "An embedded node that leads, with local session reads",
+  follower: "An embedded node that follows, with local session reads",
 };
 export type Condition = keyof typeof CONDITIONS;
+
+const EMBEDDED_TARGETS: { readonly [name in Workload]?: Comparison["targets"] } = {
+  read: { 1: 5 },
+  page: { 1: 1.2, 16: 1.5 },
+  insert: { 1: 0.5 },
+};
+
+export function isEmbedded(condition: Condition): boolean {
+  return condition === "leader" || condition === "follower";
+}
+
+export function defaultWorkloads(condition: Condition): readonly Workload[] {
+  if (isEmbedded(condition)) return Object.keys(EMBEDDED_TARGETS) as Workload[];
+  return condition === "base" ? WORKLOADS : SHORT_LIST;
+}
+
+/** Returns null if the condition has no targets. */
+export function targetsOf(workload: Workload, condition: Condition): Comparison["targets"] | null {
+  if (isEmbedded(condition)) return EMBEDDED_TARGETS[workload] ?? {};
+  return condition === "base" ? COMPARISONS[workload].targets : null;
+}

@@ -4,6 +4,7 @@ import {
   COMPARISONS,
   CONDITIONS,
   type Condition,
+  targetsOf,
   WORKLOADS,
   type Workload,
 } from "./comparisons.ts";
@@ -46,7 +47,7 @@ export interface RecordedReport extends Omit<Report, "results"> {
 export function tableOf({ condition, results }: Report | RecordedReport): string[] {
   const rows = WORKLOADS.flatMap((workload) => {
     const own = results.filter((result) => result.workload === workload);
-    return own.length === 0 ? [] : [cellsOf(workload, own, condition === "base")];
+    return own.length === 0 ? [] : [cellsOf(workload, own, condition)];
   });
   if (rows.length === 0) return [];
   const header = Object.keys(rows[0] ?? {});
@@ -72,9 +73,10 @@ export function markdownOf(report: Report): string {
 function cellsOf(
   workload: Workload,
   results: readonly Rate[],
-  hasTargets: boolean,
+  condition: Condition,
 ): Record<string, string> {
-  const { title, targets } = COMPARISONS[workload];
+  const { title } = COMPARISONS[workload];
+  const targets = targetsOf(workload, condition);
   const of = (name: string) => results.filter(({ system }) => system === name);
   const each = (text: (result: Rate, at: number) => string) => of(BALSA).map(text).join(" / ");
   const rates = (name: string) =>
@@ -89,7 +91,7 @@ function cellsOf(
   if (of(POSTGRES).length > 0) {
     cells[POSTGRES] = rates(POSTGRES);
     cells["ratio"] = ratios(POSTGRES);
-    if (hasTargets)
+    if (targets !== null)
       cells["target"] =
         Object.keys(targets).length === 0
           ? ""

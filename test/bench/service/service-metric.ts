@@ -4,7 +4,7 @@ import { writeFileSync } from "node:fs";
 import { cpus, release, totalmem, type } from "node:os";
 import { resolve } from "node:path";
 import type { ServiceSettings } from "../settings.ts";
-import type { Condition } from "./comparisons.ts";
+import { type Condition, isEmbedded } from "./comparisons.ts";
 import { Delay } from "./delay.ts";
 import { scratchDirectory } from "./machine.ts";
 import { findPostgres } from "./postgres.ts";
@@ -51,12 +51,17 @@ async function measure(
   const delay =
     condition === "network" || condition === "disk" ? new Delay(condition, scratch) : null;
   const data = condition === "large" ? datasetOfSize(settings.mib) : SMALL;
-  const start = (name: string, kind: SystemSpec["kind"], home: string | null) =>
+  const start = (name: string, kind: SystemSpec["kind"], home: string | null, more = {}) =>
     home === null
       ? []
-      : [new System(name, { kind, home: resolve(home), scratch, data }, delay?.env ?? {})];
+      : [new System(name, { kind, home: resolve(home), scratch, data, ...more }, delay?.env ?? {})];
   const systems = [
-    ...start(BALSA, "balsa", resolve(import.meta.dirname, "../../..")),
+    ...start(
+      BALSA,
+      "balsa",
+      resolve(import.meta.dirname, "../../.."),
+      isEmbedded(condition) ? { role: condition } : {},
+    ),
     ...start(POSTGRES, "postgres", postgres),
     ...start(PREVIOUS, "balsa", settings.against),
   ];

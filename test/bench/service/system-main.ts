@@ -3,6 +3,7 @@
 import { join } from "node:path";
 import { closedLoop } from "../measure.ts";
 import { startBalsa } from "./balsa.ts";
+import type { EmbeddedRole } from "./embedded.ts";
 import { startPostgres } from "./postgres.ts";
 import { type Dataset, type Operation, workloadsOn } from "./workloads.ts";
 
@@ -12,13 +13,15 @@ export interface SystemSpec {
   readonly home: string;
   readonly scratch: string;
   readonly data: Dataset;
+  /** The role of the node that runs in this process, if one does. */
+  readonly role?: EmbeddedRole;
 }
 
 process.on("disconnect", () => process.exit());
 
-const { kind, home, scratch, data }: SystemSpec = JSON.parse(process.argv[2] ?? "");
-const start = kind === "balsa" ? startBalsa : startPostgres;
-const db = await start(home, join(scratch, `${kind}-${process.pid}`), data);
+const { kind, home, scratch, data, role }: SystemSpec = JSON.parse(process.argv[2] ?? "");
+const start: typeof startBalsa = kind === "balsa" ? startBalsa : startPostgres;
+const db = await start(home, join(scratch, `${kind}-${process.pid}`), data, role);
 // Unlike the default action, exiting kills Balsa's nodes immediately.
 for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"]) process.on(signal, () => process.exit());
 const { operations, verify } = workloadsOn(db, data);

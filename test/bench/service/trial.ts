@@ -5,9 +5,8 @@ import type { ServiceSettings } from "../settings.ts";
 import {
   COMPARISONS,
   type Condition,
+  defaultWorkloads,
   GROUPS,
-  SHORT_LIST,
-  WORKLOADS,
   type Workload,
 } from "./comparisons.ts";
 import type { Delay } from "./delay.ts";
@@ -46,7 +45,7 @@ export class Trial {
     await this.#warmUp(this.#lanesOf(["insert", "read"]));
     if (delay !== null)
       notes.push(...(await delay.start(this.#systems, this.#settings.window / 2)));
-    const chosen = this.#settings.workloads ?? (condition === "base" ? WORKLOADS : SHORT_LIST);
+    const chosen = this.#settings.workloads ?? defaultWorkloads(condition);
     for (const group of GROUPS) {
       const workloads = group.filter((workload) => chosen.includes(workload));
       if (workloads.length > 0) await this.#measure(workloads);
