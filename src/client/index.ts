@@ -77,6 +77,7 @@ export type { Procedures } from "./procedures.ts";
 export { Query, type SqlTag } from "./query.ts";
 export { type QueryResult, type RowIterator, Statement } from "./statement.ts";
 export type { DatabaseOrUrl } from "./to-database.ts";
+export type { AnyTransaction } from "./transaction/any-transaction.ts";
 export {
   type OptimisticOptions,
   optimistically,

@@ -250,7 +250,7 @@ function isTransient(error: unknown): boolean {
 }
 
 /** Resolves after the delay, or as soon as the signal aborts. */
-async function pause(delayMs: number, signal: AbortSignal): Promise<void> {
+export async function pause(delayMs: number, signal: AbortSignal): Promise<void> {
   if (delayMs < 1) return;
   let timer: NodeJS.Timeout | undefined;
   const elapsed = new Promise<void>((resolve) => {

@@ -1,8 +1,7 @@
 /** The options of the job queue, and the validation of options and payloads. */
 
 import { types } from "node:util";
-import type { Database, Transaction } from "../client/index.ts";
-import { checkSameDatabase } from "../model/databases.ts";
+import type { AnyTransaction } from "../client/index.ts";
 import { BalsaError } from "../model/errors.ts";
 import { messageOf } from "../std/error-message.ts";
 import type { JobState } from "./job.ts";
@@ -10,15 +9,33 @@ import { ATTEMPTS_DEFAULT, PAYLOAD_BYTES_MAX } from "./job-tables.ts";
 
 /** Options for `new Jobs`. */
 export interface JobsOptions {
-  /** Receives the database errors of workers and schedules, which keep retrying. By default they become process warnings. */
-  readonly onError?: ((error: Error) => void) | undefined;
+  /**
+   * Serves all named databases that begin with `prefix`, including future ones, instead of the database of `db`.
+   * The default prefix is "". `main` is never included.
+   */
+  readonly databases?: { readonly prefix?: string | undefined } | undefined;
+  /**
+   * Receives the database errors of workers and schedules, which keep retrying, and report a lasting error once.
+   * `database` is null if the databases could not be listed. By default, the errors become process warnings.
+   */
+  readonly onError?: ((error: Error, database: string | null) => void) | undefined;
 }
 
 /** One job for `addMany`. */
 export interface NewJob<Payload = unknown> {
   readonly payload: Payload;
-  /** The job is not added if one with the same name and key exists, including a finished job that is still retained. */
+  /** The job is not added if another one with the same name holds this key. */
   readonly key?: string | undefined;
+  /**
+   * The other job holds the key until it has `started` running, has `finished`, or is `deleted` at the end of its retention,
+   * which is the default. After that, this job takes the key, and the other job's `key` becomes null.
+   */
+  readonly keyUntil?: "started" | "finished" | "deleted" | undefined;
+  /**
+   * Overwrites the waiting or delayed job with this key, including its start time, so with `delayMs` it debounces.
+   * It implies `keyUntil: "started"`. Default false.
+   */
+  readonly replace?: boolean | undefined;
   /** Jobs with a higher priority start first. Default 0. */
   readonly priority?: number | undefined;
   /** The job fails after its handler has thrown this many times. Default 20. */
@@ -31,14 +48,16 @@ export interface NewJob<Payload = unknown> {
 
 /** Options for `add`. */
 export interface AddJobOptions extends Omit<NewJob, "payload"> {
-  /** Adds the job as part of this transaction. */
-  readonly tx?: Transaction | undefined;
+  /** Adds the job as part of this transaction, which can be an ORM's. */
+  readonly tx?: AnyTransaction | undefined;
 }
 
 /** Options for `work`. */
 export interface WorkOptions {
-  /** Maximum number of jobs that this worker runs at once. Default 1. */
+  /** Maximum number of jobs that this worker runs at once, in all its databases together. Default 1. */
   readonly concurrency?: number | undefined;
+  /** An attempt fails after this many milliseconds: its signal aborts, and its slot is freed. By default there is no limit. */
+  readonly timeoutMs?: number | undefined;
   /** An unresponsive worker loses its job after 1.25 leases. Leases are renewed automatically. Default 20,000. */
   readonly leaseMs?: number | undefined;
   /** Returns the delay after a failed attempt. By default it starts at about a second and doubles up to an hour. */
@@ -104,11 +123,17 @@ export function checkFunctionOption<F>(option: string, value: F): F {
   throw invalid(option, "must be a function");
 }
 
-export function checkTransaction(tx: Transaction, queue: Database): Transaction {
-  if (typeof tx?.batch !== "function" || !("served" in tx))
-    throw invalid("tx", "must be the transaction that db.transaction passes to its function");
-  checkSameDatabase("the job queue", queue.databaseName, tx.databaseName);
-  return tx;
+/** Returns the states in which another job gives up its key to this one. */
+export function statesThatFreeKey({ key, keyUntil, replace = false }: NewJob): readonly JobState[] {
+  if (typeof replace !== "boolean") throw invalid("replace", "must be true or false");
+  if (key === undefined && (replace || keyUntil !== undefined))
+    throw invalid(replace ? "replace" : "keyUntil", 'needs a "key"');
+  const until = keyUntil ?? (replace ? "started" : "deleted");
+  if (until === "started") return ["running", "completed", "failed", "cancelled"];
+  if (replace) throw invalid("keyUntil", 'must be "started" or omitted with "replace"');
+  if (until === "finished") return ["completed", "failed", "cancelled"];
+  if (until === "deleted") return [];
+  throw invalid("keyUntil", 'must be "started", "finished" or "deleted"');
 }
 
 /** Validates the options that added and scheduled jobs share, and fills in their defaults. */

@@ -29,6 +29,7 @@ const IS_SUSPECT = `(losses >= ${LOSSES_TO_SUSPECT})`;
 /**
  * `token` is random for each claim, so it identifies an attempt even if a restore causes ids to be reused.
  * Until `turn_ends_at`, the attempt's process starts no other job. `alone` means that none was running either.
+ * The trigger delays the jobs that are added with SQL.
  */
 const JOB_TABLES = `
 CREATE TABLE IF NOT EXISTS db_job (
@@ -57,14 +58,24 @@ CREATE UNIQUE INDEX IF NOT EXISTS db_job_key ON db_job(name, key) WHERE key IS N
 CREATE INDEX IF NOT EXISTS db_job_waiting ON db_job(name, ${IS_SUSPECT}, priority DESC, id) WHERE state = 'waiting';
 CREATE INDEX IF NOT EXISTS db_job_due ON db_job(name, state, due_at) WHERE due_at IS NOT NULL;
 CREATE INDEX IF NOT EXISTS db_job_finished ON db_job(name, state, finished_at) WHERE finished_at IS NOT NULL;
+CREATE TRIGGER IF NOT EXISTS db_job_delay AFTER INSERT ON db_job WHEN new.state = 'waiting' AND new.run_at > ${CLOCK}
+BEGIN UPDATE db_job SET state = 'delayed', due_at = run_at WHERE id = new.id; END;
 CREATE TABLE IF NOT EXISTS db_job_schedule (
   id TEXT PRIMARY KEY NOT NULL,
   last_at INTEGER NOT NULL
 );
 `;
 
+/** Tables from an earlier release lack the trigger. */
+export const FIND_TRIGGER = "SELECT 1 FROM sqlite_schema WHERE name = 'db_job_delay'";
+
 export function isWithoutJobTables(error: unknown): boolean {
   return /^no such (table|index): db_job/.test(messageOf(error));
+}
+
+export function ignoreMissingTables(error: unknown): null {
+  if (isWithoutJobTables(error)) return null;
+  throw error;
 }
 
 export async function createJobTables(target: Database | Transaction): Promise<void> {
@@ -88,12 +99,23 @@ export async function withJobTables<T>(
 // --- adding and managing ---------------------------------------------------------------------------------------------
 
 /** :jobs is a JSON array of [key, priority, maxAttempts, runAt, delayMs, payload]. Ids increase in that order. */
-export const ADD = `INSERT INTO db_job(name, key, priority, max_attempts, run_at, state, due_at, payload)
+const INSERT = `INSERT INTO db_job(name, key, priority, max_attempts, run_at, state, due_at, payload)
 SELECT :name, value ->> 0, value ->> 1, value ->> 2, at, iif(at > ${NOW}, 'delayed', 'waiting'),
   iif(at > ${NOW}, at, NULL), value ->> 5
 FROM (SELECT key AS position, value, coalesce(value ->> 3, ${NOW} + (value ->> 4)) AS at FROM json_each(:jobs))
-WHERE true ORDER BY position
-ON CONFLICT DO NOTHING RETURNING id, key`;
+WHERE true ORDER BY position`;
+
+export const ADD = `${INSERT} ON CONFLICT DO NOTHING RETURNING id, key`;
+
+/** :keys is a JSON array of [key, the states in which a job gives it up]. */
+export const FREE_KEYS = `UPDATE db_job SET key = NULL WHERE id IN (
+  SELECT db_job.id FROM json_each(:keys) CROSS JOIN db_job INDEXED BY db_job_key
+  WHERE name = :name AND db_job.key = value ->> 0 AND instr(value ->> 1, state))`;
+
+/** Follows FREE_KEYS and ADD, so each key belongs to a job that has not started. It changes `token` as RETRY does. */
+export const REPLACE = `${INSERT} ON CONFLICT (name, key) WHERE key IS NOT NULL DO UPDATE
+SET priority = excluded.priority, max_attempts = excluded.max_attempts, run_at = excluded.run_at, state = excluded.state,
+  due_at = excluded.due_at, payload = excluded.payload, failures = 0, token = token + 1, progress = NULL`;
 
 export const FIND_KEYS = `SELECT db_job.id, db_job.key FROM json_each(:keys) CROSS JOIN db_job INDEXED BY db_job_key
 WHERE name = :name AND db_job.key = value`;
@@ -174,10 +196,13 @@ export const RELEASE = `UPDATE db_job SET state = 'waiting', due_at = NULL, loss
 export const STORE_ERROR = `UPDATE db_job SET error = :error
 WHERE id = :id AND token = :token AND state IN ('running', 'completed')`;
 
+/** :delayMs is null after a permanent failure. */
+const MAY_RETRY = "failures + 1 < max_attempts AND :delayMs IS NOT NULL";
+
 export const FAIL = `UPDATE db_job SET failures = failures + 1, losses = 0,
-  state = iif(failures + 1 < max_attempts, 'delayed', 'failed'),
-  due_at = iif(failures + 1 < max_attempts, ${NOW} + :delayMs, NULL),
-  finished_at = iif(failures + 1 < max_attempts, NULL, ${NOW})
+  state = iif(${MAY_RETRY}, 'delayed', 'failed'),
+  due_at = iif(${MAY_RETRY}, ${NOW} + :delayMs, NULL),
+  finished_at = iif(${MAY_RETRY}, NULL, ${NOW})
 WHERE ${IS_HELD}`;
 
 export const PROGRESS = `UPDATE db_job SET progress = :progress WHERE ${IS_HELD}`;
@@ -245,7 +270,13 @@ export const STATUS = `SELECT (SELECT id || '.' || token ${waiting("0")} LIMIT 1
   (SELECT id || '.' || token ${waiting("1")} LIMIT 1) AS suspect,
   (SELECT min(at) FROM (${dueTimes.join(" UNION ALL ")})) AS dueAt`;
 
-export const LOG_TIME = `SELECT ${CLOCK} AS now`;
+const pruneTimes = RETENTION.map(([state, keepMs]) => {
+  return `SELECT (SELECT min(finished_at) ${finished(state)}) + ${keepMs} AS at`;
+});
+
+/** STATUS with the time, and the end of the first retention period. */
+export const TIMED_STATUS = `${STATUS}, ${CLOCK} AS now,
+  (SELECT min(at) FROM (${pruneTimes.join(" UNION ALL ")})) AS pruneAt`;
 
 // --- schedules -------------------------------------------------------------------------------------------------------
 

@@ -1,6 +1,6 @@
 /** Jobs as handlers and callers see them. */
 
-import type { Transaction } from "../client/index.ts";
+import type { AnyTransaction } from "../client/index.ts";
 
 export const JOB_STATES = [
   "delayed",
@@ -16,7 +16,10 @@ export type JobState = (typeof JOB_STATES)[number];
 
 /** The job that a handler receives. */
 export interface Job<Payload = unknown> {
+  /** Unique within its database. */
   readonly id: number;
+  /** The name of the database that holds the job, for `db.database`. */
+  readonly database: string;
   readonly name: string;
   readonly payload: Payload;
   readonly key: string | null;
@@ -29,11 +32,11 @@ export interface Job<Payload = unknown> {
 
 /** A handler's access to its current attempt. */
 export interface JobContext {
-  /** Aborts when the job is cancelled, the attempt loses its lease, or the grace period of a shutdown ends. */
+  /** Aborts when the job is cancelled, the attempt times out or loses its lease, or the grace period of a shutdown ends. */
   readonly signal: AbortSignal;
   /**
    * Completes the job as part of a transaction, so that the transaction's writes take effect exactly once.
-   * For an ORM's transaction, pass a function that executes the given SQL in it, such as `(sql) => trx.raw(sql)`.
+   * The transaction can be an ORM's, and must be in the job's database.
    *
    * @throws BalsaError CANCELLED if the attempt no longer holds the job. Let the error propagate to roll back the transaction.
    * @example
@@ -44,7 +47,7 @@ export interface JobContext {
    *   });
    * });
    */
-  complete(tx: Transaction | ((sql: string) => PromiseLike<unknown>)): Promise<void>;
+  complete(tx: AnyTransaction): Promise<void>;
   /**
    * Reports progress as a number from 0 to 1. The latest value is stored in the background, about once per second.
    * Completing the job sets its progress to 1.
@@ -59,10 +62,22 @@ export interface JobContext {
 /** Runs a job. The job is completed when the function returns, and the attempt fails if it throws. */
 export type JobHandler<Payload = unknown> = (job: Job<Payload>, context: JobContext) => unknown;
 
+/**
+ * An error that a handler throws to fail its job without further attempts. `retry` can still restart the job.
+ *
+ * @example
+ * new Jobs<{ mail: string }>(db).work("mail", {}, ({ payload }) => {
+ *   if (!payload.includes("@")) throw new PermanentJobError(`${payload} is not an address`);
+ * });
+ */
+export class PermanentJobError extends Error {
+  override readonly name = "PermanentJobError";
+}
+
 /** The result of adding a job. */
 export interface AddedJob {
   readonly id: number;
-  /** False if a job with the same name and key already exists, in which case `id` identifies that job. */
+  /** False if a job with the same name and key already exists, in which case `id` identifies that job, even if it was replaced. */
   readonly added: boolean;
 }
 
@@ -70,7 +85,7 @@ export interface AddedJob {
 export interface JobInfo extends Omit<Job, "attempt"> {
   readonly state: JobState;
   readonly priority: number;
-  /** The number of attempts in which the handler threw an error. */
+  /** The number of attempts in which the handler threw an error or timed out. */
   readonly failures: number;
   readonly progress: number | null;
   /** The most recent error, which is kept even if a later attempt succeeds. */

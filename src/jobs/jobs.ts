@@ -1,11 +1,14 @@
 /** The job queue: adds, runs, schedules and manages jobs. */
 
-import type { Database } from "../client/index.ts";
+import type { Database, StatementInput, Transaction } from "../client/index.ts";
+import { withTransaction } from "../client/transaction/any-transaction.ts";
 import { traceCallers } from "../model/caller-stack.ts";
+import { checkSameDatabase, MAIN } from "../model/databases.ts";
 import { BalsaError } from "../model/errors.ts";
 import { checkNames } from "../model/option-names.ts";
 import { messageOf, toError } from "../std/error-message.ts";
 import { queueMicrotask } from "../std/timers.ts";
+import { AllDatabases, type LoopPlan } from "./all-databases.ts";
 import { type AddedJob, JOB_STATES, type JobHandler, type JobInfo } from "./job.ts";
 import {
   type AddJobOptions,
@@ -13,7 +16,6 @@ import {
   checkId,
   checkInteger,
   checkText,
-  checkTransaction,
   DAY_MS,
   encodeJob,
   invalid,
@@ -22,11 +24,12 @@ import {
   type NewJob,
   type ScheduleOptions,
   type StopJobsOptions,
+  statesThatFreeKey,
   type WorkOptions,
 } from "./job-options.ts";
 import * as sql from "./job-tables.ts";
-import { Schedule } from "./schedule.ts";
-import { Worker } from "./worker.ts";
+import { planSchedule } from "./schedule.ts";
+import { planWork } from "./worker.ts";
 
 /** A running worker or schedule. */
 export interface JobRunner {
@@ -42,14 +45,14 @@ export interface JobRunner {
 }
 
 /** A row returned by GET or LIST. */
-interface JobRow extends Omit<JobInfo, "payload" | "runAt" | "dueAt" | "finishedAt"> {
+interface JobRow extends Omit<JobInfo, "database" | "payload" | "runAt" | "dueAt" | "finishedAt"> {
   readonly payload: string;
   readonly runAt: number;
   readonly dueAt: number | null;
   readonly finishedAt: number | null;
 }
 
-const JOB_OPTIONS = ["key", "priority", "maxAttempts", "delayMs", "runAt"];
+const JOB_OPTIONS = ["key", "keyUntil", "replace", "priority", "maxAttempts", "delayMs", "runAt"];
 
 /**
  * A job queue with at-least-once delivery, stored in the tables `db_job` and `db_job_schedule`.
@@ -60,17 +63,41 @@ const JOB_OPTIONS = ["key", "priority", "maxAttempts", "delayMs", "runAt"];
  * const jobs = new Jobs<{ invoice: { order: number } }>(db);
  * jobs.work("invoice", { concurrency: 5 }, (job) => console.log(job.payload.order));
  * await jobs.add("invoice", { order: 7 });
+ * @example
+ * const jobs = new Jobs(db, { databases: { prefix: "shop-" } });
+ * jobs.work("invoice", {}, (job) => console.log(job.database, job.payload));
+ * await db.database("shop-faro").transaction((tx) => jobs.add("invoice", { order: 7 }, { tx }));
  */
 export class Jobs<Payloads extends object = Record<string, unknown>> {
   readonly #db: Database;
-  readonly #onError: (error: Error) => void;
-  readonly #runners = new Map<Worker | Schedule, JobRunner>();
+  /** The prefix of the databases that the queue serves, or null if it serves only that of `#db`. */
+  readonly #prefix: string | null = null;
+  readonly #onError: NonNullable<JobsOptions["onError"]>;
+  /** Each runner with the id of its schedule, or null for a worker. */
+  readonly #runners = new Map<JobRunner, string | null>();
 
   constructor(db: Database, options: JobsOptions = {}) {
     if (typeof db?.with !== "function") throw invalid("db", "must be a client from connect()");
-    checkNames("Jobs", options, ["onError"]);
+    checkNames("Jobs", options, ["databases", "onError"]);
     this.#db = db.with({ raw: false, integers: "auto" });
     this.#onError = checkFunctionOption("onError", options.onError ?? warn);
+    if (options.databases === undefined) return;
+    checkNames("databases", options.databases, ["prefix"]);
+    this.#prefix = options.databases.prefix ?? "";
+    if (typeof this.#prefix !== "string" || !/^[a-z0-9_-]*$/.test(this.#prefix))
+      throw invalid("prefix", 'must be the beginning of a database name, such as "shop-"');
+  }
+
+  /**
+   * Returns the queue of one database, to manage its jobs or to add them without a transaction.
+   *
+   * @throws BalsaError INVALID_ARGUMENT if the name is invalid
+   * @example
+   * const jobs = new Jobs(db, { databases: { prefix: "shop-" } });
+   * console.log(await jobs.database("shop-faro").list({ state: "failed" }));
+   */
+  database(name: string): Omit<Jobs<Payloads>, "work" | "schedule" | "stop"> {
+    return new Jobs<Payloads>(this.#db.database(name), { onError: this.#onError });
   }
 
   /**
@@ -81,12 +108,12 @@ export class Jobs<Payloads extends object = Record<string, unknown>> {
    * @example
    * await new Jobs(db).createTables();
    */
-  createTables(): Promise<void> {
-    return sql.createJobTables(this.#db);
+  async createTables(): Promise<void> {
+    await sql.createJobTables(this.#onlyDatabase());
   }
 
   /**
-   * Adds a job. With `tx`, the job is added only if that transaction commits.
+   * Adds a job. With `tx`, the job is added to that transaction's database, and only if it commits.
    *
    * @throws BalsaError INVALID_ARGUMENT if the payload is not plain JSON data of at most 128 KiB, or an option is invalid;
    *   or the same errors as `db.batch`
@@ -119,25 +146,21 @@ export class Jobs<Payloads extends object = Record<string, unknown>> {
     checkText("name", name);
     checkNames("addMany", options, ["tx"]);
     if (!Array.isArray(jobs)) throw invalid("jobs", "must be an array of { payload }");
-    const target = options.tx === undefined ? this.#db : checkTransaction(options.tx, this.#db);
-    const encoded = Array.from(jobs, (job) => {
-      checkNames("addMany", job, [...JOB_OPTIONS, "payload"]);
-      return encodeJob(job);
-    });
-    if (jobs.length === 0) return [];
+    for (const job of jobs) checkNames("addMany", job, [...JOB_OPTIONS, "payload"]);
+    const statements = addStatements(name, jobs);
     const keys = jobs.map(({ key }): string | null => key ?? null);
-    const statements = [
-      { sql: sql.ADD, args: { name, jobs: JSON.stringify(encoded) } },
-      ...(keys.some((key) => key !== null)
-        ? [{ sql: sql.FIND_KEYS, args: { name, keys: JSON.stringify(keys) } }]
-        : []),
-    ];
-    const results = await sql.withJobTables<readonly { rows: readonly object[] }[]>(target, () =>
-      target.batch(statements),
-    );
+    const send = (target: Database | Transaction) =>
+      sql.withJobTables<readonly { rows: readonly object[] }[]>(target, () =>
+        target.batch(statements),
+      );
+    const results = await (options.tx === undefined
+      ? send(this.#onlyDatabase())
+      : withTransaction(options.tx, async (tx) => await send(this.#checkServed(tx))));
     // The caller's transaction may return rows as arrays, and ids as bigints.
-    const [inserted = [], found = []] = results.map(({ rows }) =>
-      rows.map((row) => Object.values(row)).map(([id, key]) => [key, Number(id)] as const),
+    const [inserted = [], found = []] = [sql.ADD, sql.FIND_KEYS].map((text) =>
+      results[statements.findIndex((one) => one.sql === text)]?.rows
+        .map((row) => Object.values(row))
+        .map(([id, key]) => [key, Number(id)] as const),
     );
     const unkeyed = inserted.flatMap(([key, id]) => (key === null ? [id] : []));
     unkeyed.sort((a, b) => b - a);
@@ -162,7 +185,7 @@ export class Jobs<Payloads extends object = Record<string, unknown>> {
     options: WorkOptions,
     handler: JobHandler<Payloads[Name]>,
   ): JobRunner {
-    return this.#start(new Worker(this.#db, name, options, handler as JobHandler));
+    return this.#start(planWork(name, options, handler as JobHandler), null);
   }
 
   /**
@@ -180,13 +203,11 @@ export class Jobs<Payloads extends object = Record<string, unknown>> {
       ? [options?: ScheduleOptions<Payloads[Name]>]
       : [options: ScheduleOptions<Payloads[Name]> & { readonly payload: Payloads[Name] }]
   ): JobRunner {
-    const schedule = new Schedule(this.#db, name, pattern, options ?? {});
-    for (const other of this.#runners.keys()) {
-      if (other instanceof Schedule && other.id === schedule.id) {
-        throw invalid("id", `must be unique, but a schedule already has the id ${schedule.id}`);
-      }
-    }
-    return this.#start(schedule);
+    const plan = planSchedule(name, pattern, options ?? {});
+    const id = options?.id ?? name;
+    if ([...this.#runners.values()].includes(id))
+      throw invalid("id", `must be unique, but a schedule already has the id ${id}`);
+    return this.#start(plan, id);
   }
 
   /**
@@ -234,7 +255,8 @@ export class Jobs<Payloads extends object = Record<string, unknown>> {
   }
 
   /**
-   * Cancels a job. If it is running, it can no longer be completed, and its signal aborts at the next lease renewal.
+   * Cancels a job. If it is running, it can no longer be completed, and the next lease renewal aborts its signal
+   * and frees its slot.
    * Returns false if the job has finished or does not exist.
    *
    * @throws the same errors as `Statement.run`
@@ -256,29 +278,56 @@ export class Jobs<Payloads extends object = Record<string, unknown>> {
    * process.once("SIGTERM", () => jobs.stop({ graceMs: 20_000 }).then(() => db.close()));
    */
   async stop(options: StopJobsOptions = {}): Promise<void> {
-    await Promise.all([...this.#runners.values()].map((runner) => runner.stop(options)));
+    await Promise.all([...this.#runners.keys()].map((runner) => runner.stop(options)));
   }
 
-  #start(loop: Worker | Schedule): JobRunner {
-    const onError = (error: unknown) => {
+  #onlyDatabase(): Database {
+    if (this.#prefix === null) return this.#db;
+    const message =
+      "this queue serves many databases: choose one with jobs.database(name), or add the job with { tx }";
+    throw new BalsaError("INVALID_ARGUMENT", message);
+  }
+
+  #checkServed(tx: Transaction): Transaction {
+    const name = tx.databaseName;
+    if (this.#prefix === null) checkSameDatabase("the job queue", this.#db.databaseName, name);
+    else if (name === MAIN || !name.startsWith(this.#prefix)) {
+      const served = `this queue serves only named databases with the prefix "${this.#prefix}"`;
+      throw invalid("tx", `is in database "${name}", but ${served}: create another Jobs for it`);
+    }
+    return tx;
+  }
+
+  #start(plan: LoopPlan, scheduleId: string | null): JobRunner {
+    const db = this.#db;
+    const onError = (error: unknown, database: string | null = db.databaseName) => {
       if (error instanceof BalsaError && error.code === "CLOSED") loop.stop(0);
       // An exception in the callback must not end the loop.
-      queueMicrotask(() => this.#onError(toError(error)));
+      queueMicrotask(() => this.#onError(toError(error), database));
     };
-    const ended = loop.run(onError).finally(() => this.#runners.delete(loop));
+    const loop =
+      this.#prefix === null
+        ? plan.create({ db, onError, group: null })
+        : new AllDatabases(db, this.#prefix, plan, onError);
+    const ended = loop.run().finally(() => this.#runners.delete(runner));
     const stop = async (options: StopJobsOptions = {}) => {
       checkNames("stop", options, ["graceMs"]);
       loop.stop(checkInteger("graceMs", options.graceMs ?? 10_000, 0, DAY_MS));
       await ended;
     };
-    this.#runners.set(loop, { stop });
-    return { stop };
+    const runner: JobRunner = { stop };
+    this.#runners.set(runner, scheduleId);
+    return runner;
   }
 
   async #read(text: string, args: Record<string, string | number | null>): Promise<JobInfo[]> {
-    const rows = await this.#db.prepare<JobRow>(text).all(args).catch(ignoreMissingTables);
+    const rows = await this.#onlyDatabase()
+      .prepare<JobRow>(text)
+      .all(args)
+      .catch(sql.ignoreMissingTables);
     return (rows ?? []).map((row) => ({
       ...row,
+      database: this.#db.databaseName,
       payload: JSON.parse(row.payload),
       runAt: new Date(row.runAt),
       dueAt: row.dueAt === null ? null : new Date(row.dueAt),
@@ -288,19 +337,40 @@ export class Jobs<Payloads extends object = Record<string, unknown>> {
 
   async #change(text: string, id: number): Promise<boolean> {
     const args = { id: checkId("id", id) };
-    const result = await this.#db.prepare(text).run(args).catch(ignoreMissingTables);
+    const result = await this.#onlyDatabase()
+      .prepare(text)
+      .run(args)
+      .catch(sql.ignoreMissingTables);
     return result?.changes === 1;
   }
 }
 
 traceCallers(Jobs);
 
-function ignoreMissingTables(error: unknown): null {
-  if (sql.isWithoutJobTables(error)) return null;
-  throw error;
+function addStatements(name: string, jobs: readonly NewJob[]): StatementInput[] {
+  const encoded = jobs.map(encodeJob);
+  const freed = jobs.map((job) => [job.key, statesThatFreeKey(job)] as const);
+  const replacing = encoded.filter((_, at) => jobs[at]?.replace);
+  const unlessEmpty = (text: string, parameter: string, list: readonly unknown[]) =>
+    list.length === 0 ? [] : [{ sql: text, args: { name, [parameter]: JSON.stringify(list) } }];
+  return [
+    ...unlessEmpty(
+      sql.FREE_KEYS,
+      "keys",
+      freed.filter(([, states]) => states.length > 0),
+    ),
+    ...unlessEmpty(sql.ADD, "jobs", encoded),
+    ...unlessEmpty(sql.REPLACE, "jobs", replacing),
+    ...unlessEmpty(
+      sql.FIND_KEYS,
+      "keys",
+      jobs.flatMap(({ key }) => key ?? []),
+    ),
+  ];
 }
 
-function warn(error: Error): void {
-  const message = `a job worker or schedule could not use the database: ${messageOf(error)}`;
+function warn(error: Error, database: string | null): void {
+  const action = database === null ? "list the databases" : `use the database "${database}"`;
+  const message = `a job worker or schedule could not ${action}: ${messageOf(error)}`;
   process.emitWarning(message, { type: "BalsaWarning", code: "BALSA_JOBS" });
 }

@@ -1,38 +1,61 @@
 /**
- * Runs the jobs of one name.
+ * Runs the jobs of one name in one database.
  *
  * A worker has at most one request in flight. Each of these rounds is an atomic batch that reports outcomes, renews leases,
  * performs any maintenance that is due, and claims jobs for the free slots. Batches therefore grow with the load.
  */
 
 import { randomInt } from "node:crypto";
-import { inspect } from "node:util";
 import type { Database, StatementInput } from "../client/index.ts";
+import { withTransaction } from "../client/transaction/any-transaction.ts";
+import { checkSameDatabase } from "../model/databases.ts";
 import { BalsaError } from "../model/errors.ts";
 import { checkNames } from "../model/option-names.ts";
-import { backoffMs } from "../std/backoff.ts";
 import { messageOf } from "../std/error-message.ts";
 import { clearTimeout, nextTurn, performance, setTimeout } from "../std/timers.ts";
-import { Alarm, ERROR_PAUSE_MS } from "./alarm.ts";
-import type { Job, JobContext, JobHandler } from "./job.ts";
+import type { LoopPlan } from "./all-databases.ts";
+import {
+  type Attempt,
+  type AttemptOutcome,
+  type Claimed,
+  completeThrough,
+  defaultBackoffMs,
+  encodeAttempts,
+  failureOf,
+  jobOf,
+  lostError,
+  outcomeStatements,
+  takeProgress,
+} from "./attempt.ts";
+import type { JobContext, JobHandler } from "./job.ts";
 import {
   checkFunctionOption,
   checkInteger,
   checkText,
-  checkTransaction,
   DAY_MS,
   DURATION_MS_MAX,
   invalid,
   type WorkOptions,
 } from "./job-options.ts";
 import * as sql from "./job-tables.ts";
+import {
+  Alarm,
+  codeOf,
+  ERROR_PAUSE_MS,
+  ErrorBackoff,
+  type Loop,
+  type LoopGroup,
+  type LoopParts,
+  NEVER,
+  STALL_MS,
+} from "./loop.ts";
+import { type Claimant, Slots } from "./slots.ts";
 
 const RENEWALS_PER_LEASE = 4;
 const PROGRESS_MS = 1_000;
-/** Keeps a round within the limit on statements per batch. */
-const PROGRESS_JOBS_MAX = 5_000;
-/** An idle worker reads log time at least this often, because local timers drift and stop while the machine is suspended. */
+/** A single worker reads log time at least this often, because local timers drift and stop while the machine is suspended. */
 const IDLE_MS_MAX = 60_000;
+const RESERVE_MS_MAX = 2_000;
 const PRUNE_INTERVAL_MS = 60_000;
 /** How long a worker skips a job after a trigger or constraint has rejected a change to it. */
 const SKIP_MS = 60_000;
@@ -40,18 +63,7 @@ const SKIP_MS = 60_000;
 const SKIPPED_MAX = 1_000;
 /** The turns of a suspect, by its number of losses. The last one doubles with each further loss. */
 const TURNS_MS = [1_000, 20_000, 400_000] as const;
-const ERROR_LENGTH_MAX = 2_000;
 const LOCKED_OUT = /^(UNAUTHENTICATED|PERMISSION_DENIED|WRONG_CLUSTER|NO_SUCH_DATABASE)$/;
-const NEVER = Number.POSITIVE_INFINITY;
-
-/** A row returned by CLAIM. */
-interface Claimed extends Omit<Job<string>, "attempt" | "runAt"> {
-  readonly runAt: number;
-  readonly failures: number;
-  readonly priority: number;
-  readonly losses: number;
-  readonly token: number;
-}
 
 /** The row returned by STATUS. */
 interface QueueStatus {
@@ -60,21 +72,41 @@ interface QueueStatus {
   readonly dueAt: number | null;
 }
 
-type AttemptOutcome =
-  | { readonly kind: "completed" | "released" }
-  /** `error` is null if the disk has no space for it. */
-  | { readonly kind: "failed"; readonly error: string | null; readonly delayMs: number };
+interface TimedStatus extends QueueStatus {
+  readonly now: number;
+  readonly pruneAt: number | null;
+}
 
-interface Attempt {
-  readonly id: number;
-  readonly token: number;
-  /** The same as `Job.attempt`. */
-  readonly number: number;
-  readonly abort: AbortController;
-  /** Whether the process starts no other job during this attempt's turn. */
-  readonly isIsolated: boolean;
-  /** Progress that has not been sent yet. */
-  progress: number | null;
+/** What the workers of one call to `work` share. */
+interface WorkTerms {
+  readonly name: string;
+  readonly handler: JobHandler;
+  readonly slots: Slots;
+  readonly backoffMs: (attempt: number) => number;
+  readonly leaseMs: number;
+  readonly timeoutMs: number | null;
+  readonly retention: Readonly<Record<"keepCompletedMs" | "keepFailedMs", number>>;
+}
+
+export function planWork(name: string, options: WorkOptions, handler: JobHandler): LoopPlan {
+  const names = ["concurrency", "timeoutMs", "leaseMs", "backoffMs"];
+  checkNames("work", options, [...names, "keepCompletedMs", "keepFailedMs"]);
+  const { concurrency = 1, timeoutMs, leaseMs = 20_000, backoffMs = defaultBackoffMs } = options;
+  const { keepCompletedMs = DAY_MS, keepFailedMs = 30 * DAY_MS } = options;
+  const terms: WorkTerms = {
+    name: checkText("name", name),
+    handler: checkFunctionOption("handler", handler),
+    slots: new Slots(checkInteger("concurrency", concurrency, 1, 10_000)),
+    backoffMs: checkFunctionOption("backoffMs", backoffMs),
+    leaseMs: checkInteger("leaseMs", leaseMs, 100, DAY_MS),
+    timeoutMs:
+      timeoutMs === undefined ? null : checkInteger("timeoutMs", timeoutMs, 1, 20 * DAY_MS),
+    retention: {
+      keepCompletedMs: checkInteger("keepCompletedMs", keepCompletedMs, 0, DURATION_MS_MAX),
+      keepFailedMs: checkInteger("keepFailedMs", keepFailedMs, 0, DURATION_MS_MAX),
+    },
+  };
+  return { table: "db_job", intervalMs: 20, create: (parts) => new Worker(parts, terms) };
 }
 
 /** All workers in this process. A crash affects them all, even if they use different clients. */
@@ -88,14 +120,13 @@ let suspectOwner: Worker | null = null;
 let handlerCount = 0;
 const drained = new Alarm();
 
-export class Worker {
+class Worker implements Loop, Claimant {
   readonly #db: Database;
-  readonly #handler: JobHandler;
-  readonly #concurrency: number;
-  readonly #backoffMs: (attempt: number) => number;
-  readonly #queue: Readonly<
-    { name: string } & Record<"leaseMs" | "keepCompletedMs" | "keepFailedMs", number>
-  >;
+  readonly #group: LoopGroup | null;
+  readonly #onError: (error: unknown) => void;
+  readonly #errors: ErrorBackoff;
+  readonly #pruneErrors: ErrorBackoff;
+  readonly #queue: WorkTerms;
   readonly #alarm = new Alarm();
   readonly #running = new Set<Attempt>();
   /** Attempts that have ended, until the database has recorded their outcome. */
@@ -104,70 +135,71 @@ export class Worker {
   #suspect: Attempt | null = null;
   /** The ids of the jobs whose changes were rejected, with the time on the monotonic clock at which to try again. */
   readonly #skipped = new Map<number, number>();
-  #onError: (error: unknown) => void = () => {};
+  /** Whether a request is in flight, or waits to be sent. */
+  #isBusy = false;
+  /** How long a claim reserves its slots. It follows the duration of the last round, so that a slow database gets its turns too. */
+  #reserveMs = STALL_MS;
+  #hasTrigger = false;
   #isStopping = false;
   #graceTimer: NodeJS.Timeout | undefined;
   #graceEndsAt = NEVER;
 
   // These are cleared before a round is sent, so that its response cannot overwrite a newer result of the live query.
-  #hasNext = true;
+  #hasNext = false;
   #hasSuspect = false;
   /** The log time at which maintenance is due. */
-  #dueAt = 0;
+  #dueAt = NEVER;
+  /** Whether the queue may have changed since its status was last requested. */
+  #isStale = true;
 
   /** Log time minus the monotonic clock. It only decides when to send a round; the statements compare log time. */
   #clockOffset = 0;
   // These are times on the monotonic clock.
   #renewAt = 0;
-  #pollAt = 0;
+  #pollAt: number;
+  #retryAt = 0;
+  #pruneAt = NEVER;
+  #prunedAt = -NEVER;
+  #lastRoundAt = -NEVER;
 
-  constructor(db: Database, name: string, options: WorkOptions, handler: JobHandler) {
-    const names = ["concurrency", "leaseMs", "backoffMs", "keepCompletedMs", "keepFailedMs"];
-    checkNames("work", options, names);
-    const { concurrency = 1, leaseMs = 20_000, backoffMs = defaultBackoffMs } = options;
-    const { keepCompletedMs = DAY_MS, keepFailedMs = 30 * DAY_MS } = options;
+  constructor({ db, group, onError }: LoopParts, queue: WorkTerms) {
     this.#db = db;
-    this.#handler = checkFunctionOption("handler", handler);
-    this.#concurrency = checkInteger("concurrency", concurrency, 1, 10_000);
-    this.#backoffMs = checkFunctionOption("backoffMs", backoffMs);
-    this.#queue = {
-      name: checkText("name", name),
-      leaseMs: checkInteger("leaseMs", leaseMs, 100, DAY_MS),
-      keepCompletedMs: checkInteger("keepCompletedMs", keepCompletedMs, 0, DURATION_MS_MAX),
-      keepFailedMs: checkInteger("keepFailedMs", keepFailedMs, 0, DURATION_MS_MAX),
-    };
+    this.#group = group;
+    this.#onError = onError;
+    this.#errors = new ErrorBackoff(onError);
+    this.#pruneErrors = new ErrorBackoff(onError);
+    this.#queue = queue;
+    this.#pollAt = group === null ? 0 : NEVER;
   }
 
   /** Runs until `stop` is called and every outcome is recorded, or the grace period is over. Never rejects. */
-  async run(onError: (error: unknown) => void): Promise<void> {
+  async run(): Promise<void> {
     const done = new AbortController();
     workers.add(this);
-    this.#onError = onError;
-    void this.#watch(done.signal);
-    void this.#prune(done.signal);
-    while (!this.#isStopping || this.#running.size + this.#ended.size > 0) {
-      const delayMs = this.#nextRoundAt() - performance.now();
+    if (this.#group === null) void this.#watch(done.signal);
+    while (!this.#isStopping || this.#holdsJobs) {
+      this.#setBusy(false);
+      // A database that is waiting for a slot learns about changes from its claim.
+      const readAt = this.#isStale && !this.#hasNext ? 0 : this.#pruneAt;
+      const nextAt = Math.min(this.#nextRoundAt(), this.#isStopping ? NEVER : readAt);
+      const delayMs = Math.max(nextAt, this.#retryAt) - performance.now();
       if (delayMs > 0) {
         await this.#alarm.sleep(delayMs);
         continue;
       }
       try {
-        await this.#round()
-          .catch((error) => this.#recover(error))
-          .finally(() => this.#passSuspectTurn());
+        if (this.#group === null || this.#holdsJobs || this.#mayClaim) await this.#step();
+        else {
+          this.#setBusy(true);
+          await this.#group.throttle(() => this.#step());
+        }
       } catch (error) {
-        onError(error);
-        if (codeOf(error) === "NO_SPACE") this.#omitErrors();
-        // The leases cannot be renewed, so other workers will take over the jobs.
-        else if (LOCKED_OUT.test(codeOf(error))) this.#releaseAll(error);
-        // Jobs that could not be released restart when their leases expire.
-        if (performance.now() >= this.#graceEndsAt) break;
-        this.#pollAt = 0;
-        await this.#alarm.sleep(ERROR_PAUSE_MS);
+        if (!this.#backOff(error)) break;
       }
       // Lets handlers that finish immediately share the next round.
       await nextTurn();
     }
+    this.#queue.slots.request(this, false);
     this.#releaseAll();
     clearTimeout(this.#graceTimer);
     done.abort();
@@ -181,14 +213,103 @@ export class Worker {
     const endsAt = performance.now() + graceMs;
     if (!workers.has(this) || endsAt >= this.#graceEndsAt) return;
     this.#isStopping = true;
+    this.#retryAt = 0;
     this.#graceEndsAt = endsAt;
     clearTimeout(this.#graceTimer);
-    this.#graceTimer = setTimeout(() => this.#releaseAll(), graceMs);
+    this.#graceTimer = setTimeout(() => {
+      this.#retryAt = 0;
+      this.#releaseAll();
+    }, graceMs);
     this.wake();
   }
 
   wake(): void {
     this.#alarm.wake();
+  }
+
+  changed(): void {
+    this.#isStale = true;
+    this.wake();
+  }
+
+  get isReady(): boolean {
+    return !this.#isBusy && this.#retryAt <= performance.now();
+  }
+
+  #setBusy(isBusy: boolean): void {
+    this.#isBusy = isBusy;
+    this.#queue.slots.request(this, this.#hasWork);
+  }
+
+  /** Sends a round if one is due. Otherwise it only reads, so that a database without jobs is never written. */
+  async #step(): Promise<void> {
+    if (this.#nextRoundAt() <= performance.now()) {
+      await this.#round()
+        .catch((error) => this.#recover(error))
+        .finally(() => this.#passSuspectTurn());
+      this.#errors.succeeded();
+    } else {
+      await this.#readStatus();
+      if (!this.#hasWork && this.#nextRoundAt() > performance.now()) this.#errors.succeeded();
+    }
+    if (this.#pruneAt <= performance.now()) await this.#prune();
+  }
+
+  /** Handles a failed step. Returns false if the worker should end. */
+  #backOff(error: unknown): boolean {
+    const code = codeOf(error);
+    const pauseMs = this.#errors.failed(error);
+    if (code === "NO_SPACE" || code === "LIMIT_EXCEEDED") this.#omitErrors();
+    // The leases cannot be renewed, so other workers will take over the jobs.
+    else if (LOCKED_OUT.test(code)) this.#releaseAll(error);
+    // A suspect whose outcome cannot be recorded must not hold up the other queues.
+    if (this.#running.size === 0) this.#suspect = null;
+    this.#passSuspectTurn();
+    if (code === "NO_SUCH_DATABASE") {
+      this.#ended.clear();
+      // After a change, the database may exist again.
+      if (this.#group !== null && !this.#isStale) {
+        this.#group.leave();
+        return false;
+      }
+    }
+    this.#isStale = true;
+    if (this.#group === null || this.#holdsJobs) this.#pollAt = 0;
+    this.#retryAt = performance.now() + (this.#running.size > 0 ? ERROR_PAUSE_MS : pauseMs);
+    // Jobs that could not be released restart when their leases expire.
+    return performance.now() < this.#graceEndsAt;
+  }
+
+  async #readStatus(): Promise<void> {
+    const { name, leaseMs, retention } = this.#queue;
+    this.#beginRequest();
+    // Busy readers must not delay the renewal of leases.
+    const deadlineMs = this.#holdsJobs ? Math.min(STALL_MS, leaseMs >> 2) : undefined;
+    const rows = await this.#db
+      .with({ consistency: "linearizable", deadlineMs, signal: this.#group?.signal })
+      .prepare<TimedStatus>(sql.TIMED_STATUS)
+      .all({ name, ...retention, skipped: this.#skippedIds() })
+      .catch((error: unknown) => {
+        const isLate = deadlineMs !== undefined && codeOf(error) === "DEADLINE_EXCEEDED";
+        // A round also returns the status, and creates a missing index.
+        if (isLate || messageOf(error).startsWith("no such index")) this.#pollAt = 0;
+        return isLate ? null : sql.ignoreMissingTables(error);
+      });
+    const [status] = rows ?? [];
+    if (status === undefined) return;
+    // A follower's clock can differ from the log time that a round has seen.
+    if (performance.now() - this.#lastRoundAt > IDLE_MS_MAX)
+      this.#clockOffset = status.now - performance.now();
+    this.#observeTimed(status);
+  }
+
+  /** Clears the status, which the response will set again. */
+  #beginRequest(): void {
+    this.#setBusy(true);
+    this.#isStale = false;
+    this.#hasNext = false;
+    this.#dueAt = NEVER;
+    this.#pruneAt = NEVER;
   }
 
   /** Wakes the worker when its queue changes. While the live query fails, the worker polls instead. */
@@ -205,32 +326,37 @@ export class Worker {
         }
       } catch (error) {
         if (signal.aborted) return;
-        if (!isReported && !sql.isWithoutJobTables(error)) {
+        // The next round reports a lockout.
+        if (!isReported && !sql.isWithoutJobTables(error) && !LOCKED_OUT.test(codeOf(error))) {
           isReported = true;
           this.#onError(error);
         }
       }
       this.#pollAt = 0;
       this.wake();
-      if (!signal.aborted) await pause.sleep(ERROR_PAUSE_MS);
+      if (!signal.aborted)
+        await pause.sleep(Math.max(ERROR_PAUSE_MS, this.#retryAt - performance.now()));
     }
   }
 
   /** Deletes old jobs. This is not part of a round, so that a foreign key that prevents it cannot stop the queue. */
-  async #prune(signal: AbortSignal): Promise<void> {
-    const { name, keepCompletedMs, keepFailedMs } = this.#queue;
-    const prune = this.#db.prepare(sql.PRUNE).with({ signal });
-    const pause = new Alarm();
-    signal.addEventListener("abort", () => pause.wake());
-    while (!signal.aborted) {
-      try {
-        const { changes } = await prune.run({ name, keepCompletedMs, keepFailedMs });
-        if (changes === sql.MAINTENANCE_ROWS) continue;
-      } catch (error) {
-        if (!signal.aborted && !sql.isWithoutJobTables(error)) this.#onError(error);
-      }
-      if (!signal.aborted) await pause.sleep(PRUNE_INTERVAL_MS);
+  async #prune(): Promise<void> {
+    const { name, retention } = this.#queue;
+    try {
+      const { changes } = await this.#db.prepare(sql.PRUNE).run({ name, ...retention });
+      this.#pruneErrors.succeeded();
+      if (changes === sql.MAINTENANCE_ROWS) return;
+    } catch (error) {
+      if (!sql.isWithoutJobTables(error)) this.#pruneErrors.failed(error);
     }
+    this.#prunedAt = performance.now();
+    this.#pruneAt = this.#prunedAt + PRUNE_INTERVAL_MS;
+  }
+
+  #observeTimed(status: TimedStatus): void {
+    const pruneAt = performance.now() + ((status.pruneAt ?? NEVER) - status.now);
+    this.#pruneAt = Math.max(pruneAt, this.#prunedAt + PRUNE_INTERVAL_MS);
+    this.#observe(status);
   }
 
   #observe({ next, suspect, dueAt }: QueueStatus): void {
@@ -257,13 +383,24 @@ export class Worker {
   }
 
   /** Returns how many jobs the next round may claim. */
-  #capacity(): number {
-    return this.#mayStart ? Math.min(this.#concurrency - this.#running.size, sql.BATCH_JOBS) : 0;
+  #capacity(hasTurn = false): number {
+    return this.#mayStart ? Math.min(this.#queue.slots.shareOf(this, hasTurn), sql.BATCH_JOBS) : 0;
+  }
+
+  get #holdsJobs(): boolean {
+    return this.#running.size + this.#ended.size > 0;
+  }
+
+  get #hasWork(): boolean {
+    return (this.#hasNext || this.#mayClaimSuspect) && this.#mayStart;
+  }
+
+  get #mayClaim(): boolean {
+    return this.#hasWork && this.#capacity() > 0;
   }
 
   #nextRoundAt(): number {
-    const hasWork = this.#hasNext || this.#mayClaimSuspect;
-    if (this.#ended.size > 0 || (hasWork && this.#capacity() > 0)) return 0;
+    if (this.#ended.size > 0 || this.#mayClaim) return 0;
     const renewAt = this.#running.size > 0 ? this.#renewAt : NEVER;
     return Math.min(renewAt, this.#pollAt, this.#dueAt - this.#clockOffset);
   }
@@ -271,7 +408,7 @@ export class Worker {
   /** @param ids limits the round to the leases, maintenance and claims of these jobs */
   async #round(ids?: readonly number[]): Promise<void> {
     const startedAt = performance.now();
-    const { name, leaseMs } = this.#queue;
+    const { name, leaseMs, retention } = this.#queue;
     const renewalMs = Math.ceil(leaseMs / RENEWALS_PER_LEASE);
     const skipped = this.#skippedIds();
     const scope = { skipped, only: ids ? JSON.stringify(ids) : null };
@@ -291,20 +428,14 @@ export class Worker {
       add(sql.RENEW, { ...scope, attempts, leaseMs });
       lostAt = add(sql.LOST, { attempts });
     }
-    const reporting = renewed
-      .filter(({ progress }) => progress !== null)
-      .slice(0, ids ? 0 : PROGRESS_JOBS_MAX);
-    for (const attempt of reporting) {
-      const { id, token, progress } = attempt;
-      add(sql.PROGRESS, { id, token, progress });
-      attempt.progress = null;
-    }
+    if (!ids) statements.push(...takeProgress(renewed));
     if (isDue) {
       add(sql.EXPIRE, { ...scope, name, leaseMs });
       add(sql.MARK_OVERDUE, { ...scope, name, renewalMs });
       add(sql.PROMOTE, { ...scope, name });
     }
-    const capacity = this.#capacity();
+    // The parts of a rejected round continue its turn.
+    const capacity = this.#capacity(ids !== undefined);
     const token = randomInt(2 ** 47);
     const claim = (count: number, isSuspect: boolean) =>
       count > 0 ? add(sql.CLAIM, { ...scope, name, leaseMs, token, count, isSuspect }) : -1;
@@ -312,19 +443,22 @@ export class Worker {
     if (suspects > 0) suspectOwner = this;
     const suspectAt = claim(suspects, true);
     const claimedAt = claim(capacity - suspects, false);
-    const statusAt = add(sql.STATUS, { name, skipped });
-    const timeAt = add(sql.LOG_TIME);
+    const statusAt = add(sql.TIMED_STATUS, { name, ...retention, skipped });
+    const triggerAt = this.#hasTrigger ? -1 : add(sql.FIND_TRIGGER);
 
-    this.#hasNext = false;
     // The other parts of a rejected round must also try to claim the suspect.
     if (!ids) this.#hasSuspect = false;
-    this.#dueAt = NEVER;
+    const idleMs = this.#group === null ? IDLE_MS_MAX : NEVER;
     // A skipped job can hide other jobs from the live query.
-    this.#pollAt = startedAt + (this.#skipped.size > 0 ? ERROR_PAUSE_MS : IDLE_MS_MAX);
-    const results = await sql.withJobTables(this.#db, () => this.#db.batch<object>(statements));
+    this.#pollAt = startedAt + (this.#skipped.size > 0 ? ERROR_PAUSE_MS : idleMs);
+    const { results, endReservation } = await this.#send(statements, capacity);
+    // No other database may run between this and the start of the jobs.
+    endReservation();
     const rowsAt = <R>(at: number) => (results[at]?.rows ?? []) as readonly R[];
 
-    this.#clockOffset = (rowsAt(timeAt)[0] as { now: number }).now - performance.now();
+    const status = rowsAt<TimedStatus>(statusAt)[0] as TimedStatus;
+    this.#lastRoundAt = performance.now();
+    this.#clockOffset = status.now - this.#lastRoundAt;
     for (const [attempt] of ended) this.#forget(attempt);
     if (isRenewing) {
       const hasProgress = renewed.some(({ progress }) => progress !== null);
@@ -333,16 +467,32 @@ export class Worker {
     }
     for (const { position } of rowsAt<{ position: number }>(lostAt)) {
       const attempt = renewed[position] as Attempt;
-      if (this.#running.has(attempt)) attempt.abort.abort(lostError(attempt));
+      if (this.#end(attempt, { kind: "released" })) attempt.abort.abort(lostError(attempt));
     }
-    const status = rowsAt<QueueStatus>(statusAt)[0] as QueueStatus;
-    this.#observe(status);
+    this.#observeTimed(status);
     if (!ids) this.#skipIgnored(results[suspectAt]?.rows, status.suspect);
     if (!ids) this.#skipIgnored(results[claimedAt]?.rows, status.next);
     for (const row of rowsAt<Claimed>(suspectAt)) this.#start(row);
     const claimed = rowsAt<Claimed>(claimedAt);
     for (const row of claimed.toSorted((a, b) => b.priority - a.priority || a.id - b.id))
       this.#start(row);
+    this.#hasTrigger = true;
+    if (results[triggerAt]?.rows.length === 0) await sql.createJobTables(this.#db);
+  }
+
+  /** Sends a round, and reserves slots for the jobs that it claims. */
+  async #send(statements: readonly StatementInput[], claims: number) {
+    const sentAt = performance.now();
+    this.#beginRequest();
+    const endReservation = this.#queue.slots.reserve(this, claims, this.#reserveMs);
+    try {
+      const results = await sql.withJobTables(this.#db, () => this.#db.batch<object>(statements));
+      this.#reserveMs = Math.min(STALL_MS + 2 * (performance.now() - sentAt), RESERVE_MS_MAX);
+      return { results, endReservation };
+    } catch (error) {
+      endReservation();
+      throw error;
+    }
   }
 
   /**
@@ -430,7 +580,7 @@ export class Worker {
       } catch (error) {
         if (!isRejection(error)) return;
         if (outcome.kind === "completed") {
-          this.#ended.set(attempt, this.#failure(error, attempt.number));
+          this.#ended.set(attempt, failureOf(error, attempt.number, this.#queue.backoffMs));
           continue;
         }
       }
@@ -448,7 +598,7 @@ export class Worker {
     for (const [attempt, outcome] of this.#ended) {
       if (outcome.kind !== "failed" || outcome.error === null) continue;
       this.#ended.set(attempt, { ...outcome, error: null });
-      const message = `job ${attempt.id} failed, and the disk has no space for its error: ${outcome.error}`;
+      const message = `job ${attempt.id} failed, and there is no space for its error: ${outcome.error}`;
       this.#onError(new BalsaError("NO_SPACE", message, { facts: { job: `${attempt.id}` } }));
     }
   }
@@ -462,8 +612,9 @@ export class Worker {
       abort: new AbortController(),
       isIsolated: row.losses >= sql.LOSSES_TO_ISOLATE,
       progress: null,
+      timeout: undefined,
     };
-    if (this.#mayStart) void this.#execute(attempt, row);
+    if (this.#mayStart && this.#queue.slots.acquire()) void this.#execute(attempt, row);
     else this.#ended.set(attempt, { kind: "released" });
   }
 
@@ -475,14 +626,36 @@ export class Worker {
     handlerCount += 1;
     try {
       if (isReleased) outcome = { kind: "released" };
-      else await this.#handler(jobOf(row), this.#contextOf(attempt));
+      else {
+        this.#limitTime(attempt);
+        await this.#queue.handler(jobOf(row, this.#db.databaseName), this.#contextOf(attempt));
+      }
     } catch (error) {
-      outcome = this.#failure(error, attempt.number);
+      outcome = failureOf(error, attempt.number, this.#queue.backoffMs);
     }
     handlerCount -= 1;
     if (handlerCount === 0) drained.wake();
-    if (this.#running.delete(attempt)) this.#ended.set(attempt, outcome);
+    this.#end(attempt, outcome);
+  }
+
+  #limitTime(attempt: Attempt): void {
+    const { timeoutMs, backoffMs } = this.#queue;
+    if (timeoutMs === null) return;
+    attempt.timeout = setTimeout(() => {
+      const message = `the handler of job ${attempt.id} ran for longer than timeoutMs (${timeoutMs})`;
+      if (this.#end(attempt, failureOf(message, attempt.number, backoffMs)))
+        attempt.abort.abort(new BalsaError("DEADLINE_EXCEEDED", message));
+    }, timeoutMs);
+  }
+
+  /** Ends an attempt and frees its slot, even if its handler is still running. Returns false if it has ended before. */
+  #end(attempt: Attempt, outcome: AttemptOutcome): boolean {
+    if (!this.#running.delete(attempt)) return false;
+    clearTimeout(attempt.timeout);
+    this.#ended.set(attempt, outcome);
+    this.#queue.slots.release();
     this.wake();
+    return true;
   }
 
   #contextOf(attempt: Attempt): JobContext {
@@ -492,9 +665,12 @@ export class Worker {
         return attempt.abort.signal;
       },
       complete: async (tx) => {
-        if (typeof tx === "function") return await completeThrough(tx, attempt);
-        const statement = checkTransaction(tx, this.#db).prepare(sql.COMPLETE);
-        const { changes } = await statement.run({ attempts: encodeAttempts([attempt]) });
+        // A function needs none of Balsa's adapters here. Knex's transaction is a function too.
+        if (typeof tx === "function" && !("raw" in tx)) return await completeThrough(tx, attempt);
+        const { changes } = await withTransaction(tx, async (own) => {
+          checkSameDatabase("the job", this.#db.databaseName, own.databaseName);
+          return await own.prepare(sql.COMPLETE).run({ attempts: encodeAttempts([attempt]) });
+        });
         if (changes === 0) throw lostError(attempt);
       },
       progress: (fraction) => {
@@ -508,99 +684,14 @@ export class Worker {
     };
   }
 
-  #failure(thrown: unknown, attempt: number): AttemptOutcome {
-    let error = describe(thrown);
-    let delayMs: number;
-    try {
-      const given = Math.min(Math.round(this.#backoffMs(attempt)), DURATION_MS_MAX);
-      delayMs = checkInteger("backoffMs", given, 0, DURATION_MS_MAX);
-    } catch (backoffError) {
-      error += `\nThe default backoff was used because of ${describe(backoffError)}`;
-      delayMs = Math.round(defaultBackoffMs(attempt));
-    }
-    return { kind: "failed", error, delayMs };
-  }
-
   #releaseAll(reason: unknown = new BalsaError("CANCELLED", "the worker is shutting down")): void {
-    const attempts = [...this.#running];
-    this.#running.clear();
-    for (const attempt of attempts) {
-      this.#ended.set(attempt, { kind: "released" });
-      attempt.abort.abort(reason);
-    }
+    for (const attempt of [...this.#running])
+      if (this.#end(attempt, { kind: "released" })) attempt.abort.abort(reason);
     this.wake();
   }
-}
-
-function defaultBackoffMs(attempt: number): number {
-  return backoffMs(1_000, attempt - 1, 3_600_000) * (0.75 + Math.random() / 4);
-}
-
-function jobOf({ id, name, payload, key, failures, maxAttempts, runAt }: Claimed): Job {
-  const attempt = failures + 1;
-  return {
-    id,
-    name,
-    payload: JSON.parse(payload),
-    key,
-    attempt,
-    maxAttempts,
-    runAt: new Date(runAt),
-  };
-}
-
-/** Returns the stack and causes of an error. The round trip through UTF-8 replaces unpaired surrogates. */
-function describe(thrown: unknown): string {
-  const text = typeof thrown === "string" && thrown !== "" ? thrown : inspect(thrown);
-  return Buffer.from(text.slice(0, ERROR_LENGTH_MAX)).toString();
 }
 
 /** Whether the data caused the error, so that sending the same statements again would not help. */
 function isRejection(error: unknown): boolean {
   return /^SQLITE_(CONSTRAINT|ERROR|MISMATCH|TOOBIG)/.test(codeOf(error));
-}
-
-function codeOf(error: unknown): string {
-  return (error as { code?: string }).code ?? "";
-}
-
-function lostError({ id }: Attempt): BalsaError {
-  const message = `this attempt no longer holds job ${id}: the job has finished or was cancelled, or its lease expired`;
-  return new BalsaError("CANCELLED", message, { facts: { job: `${id}` } });
-}
-
-async function completeThrough(run: (sql: string) => unknown, attempt: Attempt): Promise<void> {
-  try {
-    await run(sql.completeOrFail(attempt.id, attempt.token));
-  } catch (error) {
-    // ORMs wrap the database's error in different ways.
-    throw sql.NOT_HELD.test(inspect(error)) ? lostError(attempt) : error;
-  }
-}
-
-function encodeAttempts(attempts: readonly Attempt[]): string {
-  return JSON.stringify(attempts.map(({ id, token }) => [id, token]));
-}
-
-/** The statements are fenced, so they can be sent again after an error. */
-function outcomeStatements(ended: readonly [Attempt, AttemptOutcome][]): StatementInput[] {
-  const statements: StatementInput[] = [];
-  const attempts = { completed: [] as Attempt[], released: [] as Attempt[] };
-  for (const [attempt, outcome] of ended) {
-    const { id, token } = attempt;
-    if (outcome.kind === "failed") {
-      const { error, delayMs } = outcome;
-      statements.push(
-        { sql: sql.STORE_ERROR, args: { id, token, error } },
-        { sql: sql.FAIL, args: { id, token, delayMs } },
-      );
-    } else attempts[outcome.kind].push(attempt);
-  }
-  for (const [text, some] of [
-    [sql.COMPLETE, attempts.completed],
-    [sql.RELEASE, attempts.released],
-  ] as const) {
-    if (some.length > 0) statements.push({ sql: text, args: { attempts: encodeAttempts(some) } });
-  }
-  return statements;
 }

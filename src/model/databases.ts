@@ -18,6 +18,10 @@ export const CATALOG_WITH_MOVES = "**";
 export const CATALOG_LIMITS = "*limits";
 /** Likewise, but the argument is a prefix of names, and the result has a `DatabaseStatus` without load for each. */
 export const CATALOG_STATUS = "*status";
+/** A query with this as its database returns each `DatabaseVersion` as JSON. A watch with it covers all named databases. */
+export const CATALOG_CHANGES = "*changes";
+/** A named database, the id of its file, and an index at or after its last write, which is null while it is quarantined. */
+export type DatabaseVersion = readonly [name: string, id: number, index: number | null];
 export const DATABASES_MAX = 10_000;
 /** Maximum size of a file that is loaded into a running cluster. All writes wait while the nodes assemble it. */
 export const LOAD_BYTES_MAX = 1024 ** 3;
@@ -57,6 +61,7 @@ export function nameFailure(name: string | undefined): Failure | null {
     name === CATALOG_WITH_MOVES ||
     name === CATALOG_LIMITS ||
     name === CATALOG_STATUS ||
+    name === CATALOG_CHANGES ||
     isStagingName(name) ||
     isDatabaseName(name);
   return isValid ? null : toFailure(invalidName(name));
@@ -110,6 +115,12 @@ export function checkSameDatabase(what: string, database: string, ofTransaction:
 /** Returns the key under which changes to a table of a named database are reported. Without a table, it stands for all. */
 export function tableKey(database: string, table?: string): string {
   return table === undefined ? `${database}\0` : `${database}\0\0${table}`;
+}
+
+/** Splits a `tableKey` into its database and the same table's key in `CATALOG_CHANGES`. Returns null for a table of main. */
+export function splitTableKey(key: string): readonly [database: string, sharedKey: string] | null {
+  const at = key.indexOf("\0");
+  return at === -1 ? null : [key.slice(0, at), CATALOG_CHANGES + key.slice(at)];
 }
 
 /** Reports a change by another program. */

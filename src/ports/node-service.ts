@@ -135,8 +135,11 @@ export interface WatchCall extends Watch {
 }
 
 export interface WatchSink {
-  /** A watched table may have changed, at or before `served.index`. */
-  changed(served: ServedBy): void;
+  /**
+   * A watched table may have changed, at or before `served.index`.
+   * @param databases for a watch on `CATALOG_CHANGES`, the databases in which it may have; empty if they are unknown
+   */
+  changed(served: ServedBy, databases: readonly string[]): void;
   failed(failure: Failure): void;
 }
 

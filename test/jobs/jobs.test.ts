@@ -2,8 +2,9 @@
 
 import { once } from "node:events";
 import { afterEach, beforeEach, describe, expect, onTestFinished, test, vi } from "vitest";
-import { type JobContext, type JobState, Jobs } from "../../src/jobs/index.ts";
+import { type JobContext, type JobState, Jobs, PermanentJobError } from "../../src/jobs/index.ts";
 import * as sql from "../../src/jobs/job-tables.ts";
+import { ErrorBackoff } from "../../src/jobs/loop.ts";
 import { BalsaError } from "../../src/model/errors.ts";
 import { LocalJobDatabase } from "./local-database.ts";
 
@@ -87,6 +88,9 @@ describe("adding", () => {
     { runAt: new Date("x") },
     { runAt: new Date(0), delayMs: 1 },
     { tx: {} },
+    { replace: true },
+    { key: "k", keyUntil: "done" },
+    { key: "k", keyUntil: "finished", replace: true },
   ])("the options %j are rejected", async (options) => {
     await expect(jobs.add("a", 1, options as object)).rejects.toMatchObject(INVALID);
   });
@@ -127,9 +131,91 @@ describe("adding", () => {
     expect(await jobs.add("a", 1, { key: "1" })).toEqual({ id, added: false });
     expect(await jobs.add("b", 1, { key: "1" })).toMatchObject({ added: true });
   });
+
+  test.each([
+    ["started", [false, true, true]],
+    ["finished", [false, false, true]],
+    ["deleted", [false, false, false]],
+  ] as const)("a key is held until its job is %s", async (keyUntil, expected) => {
+    const keyed = ["waiting", "running", "failed"].map((key) => ({ key, keyUntil, payload: 1 }));
+    await jobs.addMany("a", keyed);
+    local.sqlite.exec("UPDATE db_job SET state = key, due_at = iif(key = 'running', 0, NULL)");
+    expect((await jobs.addMany("a", keyed)).map(({ added }) => added)).toEqual(expected);
+    expect(await jobs.retry(3)).toBe(true);
+  });
+
+  test("replace postpones and overwrites a job until it starts, and then adds another", async () => {
+    const options = { key: "k", replace: true, delayMs: 1_000 };
+    const { id } = await jobs.add("a", 1, options);
+    local.nowMs += 900;
+    await jobs.addMany(
+      "a",
+      [2, 3].map((payload) => ({ ...options, payload })),
+    );
+    expect(await jobs.list()).toMatchObject([
+      { id, payload: 3, dueAt: new Date(local.nowMs + 1_000) },
+    ]);
+    const { attempt } = workManually("a");
+    expect(await jobs.add("a", 4, { ...options, delayMs: 0 })).toEqual({ id, added: false });
+    await attempt(0);
+    expect(await jobs.add("a", 5, options)).toMatchObject({ added: true });
+    expect(await jobs.list()).toMatchObject([
+      { payload: 5, key: "k" },
+      { payload: 4, state: "running" },
+    ]);
+  });
+
+  test("a job that is inserted with SQL waits for run_at, also in the tables of an earlier release", async () => {
+    local.sqlite.exec("DROP TRIGGER db_job_delay");
+    await maintain("a");
+    await runSql(
+      `INSERT INTO db_job (name, run_at) VALUES ('a', ${local.nowMs + 1}), ('a', ${local.nowMs})`,
+    );
+    jobs.work("a", {}, () => {});
+    await reaches(2, "completed");
+    expect(await jobs.get(1)).toMatchObject({ state: "delayed" });
+    local.nowMs += 1;
+    await reaches(1, "completed");
+  });
 });
 
 describe("working", () => {
+  test("a handler that hangs fails each attempt after timeoutMs", async () => {
+    const { id } = await jobs.add("a", 1, { maxAttempts: 2 });
+    const { attempt } = workManually("a", { timeoutMs: 5, backoffMs: () => 0 });
+    await reaches(id, "failed");
+    const { context } = await attempt(1);
+    expect(context.signal.reason).toMatchObject({ code: "DEADLINE_EXCEEDED" });
+    await expect(context.complete(local.db)).rejects.toMatchObject({ code: "CANCELLED" });
+    expect((await jobs.get(id))?.error).toContain("timeoutMs");
+  });
+
+  test("a cancelled job frees its slot although its handler hangs", async () => {
+    await jobs.addMany("a", Array(2).fill({ payload: 1 }));
+    const { attempt } = workManually("a", { leaseMs: 100 });
+    await jobs.cancel((await attempt(0)).id);
+    expect((await attempt(1)).id).toBe(2);
+  });
+
+  test("a PermanentJobError fails the job at its first attempt", async () => {
+    jobs.work("a", {}, () => Promise.reject(new PermanentJobError("no address")));
+    await reaches((await jobs.add("a", 1)).id, "failed");
+    expect(await jobs.get(1)).toMatchObject({
+      failures: 1,
+      error: expect.stringContaining("no address"),
+    });
+  });
+
+  test("a lasting error is reported once, and the pauses grow unless it is an outage", () => {
+    const backoff = new ErrorBackoff((error) => errors.push(error as Error));
+    const missing = new BalsaError("NO_SUCH_DATABASE", "missing");
+    const outage = new BalsaError("DEADLINE_EXCEEDED", "late");
+    const pauses = [missing, missing, missing, outage].map((error) => backoff.failed(error));
+    backoff.succeeded();
+    expect([...pauses, backoff.failed(missing)]).toEqual([1_000, 2_000, 4_000, 1_000, 1_000]);
+    expect(errors.splice(0)).toEqual([missing, outage, missing]);
+  });
+
   test("jobs start by priority and then in order, and delays use log time", async () => {
     await jobs.addMany(
       "a",
@@ -484,7 +570,7 @@ describe("working", () => {
     await jobs.addMany("a", Array(200).fill({ payload: 1 }));
     local.sqlite.exec("ANALYZE");
     for (const [name, text] of Object.entries(sql)) {
-      if (typeof text !== "string" || ["LIST", "COUNT", "ADD"].includes(name)) continue;
+      if (typeof text !== "string" || ["LIST", "COUNT", "ADD", "REPLACE"].includes(name)) continue;
       const args = Object.fromEntries([...text.matchAll(/:(\w+)/g)].map(([, arg]) => [arg, 1]));
       const plan = local.sqlite.prepare(`EXPLAIN QUERY PLAN ${text}`).all(args);
       expect.soft(JSON.stringify(plan), name).not.toMatch(/SCAN db_job\b|B-TREE|\(name=\?\)/);

@@ -1,4 +1,5 @@
 import { describe, expect, test } from "vitest";
+import { CATALOG_CHANGES, tableKey } from "../../src/model/databases.ts";
 import { Watches } from "../../src/node/read/watches.ts";
 
 function setUp() {
@@ -17,12 +18,15 @@ function setUp() {
     },
     refuseRead: () => null,
   });
-  /** `events` receives the index of a change, or the code of a failure. */
-  const add = (tables: string[], after: number, user = "ana") => {
+  /** `events` receives the index and the databases of a change, or the code of a failure. */
+  const add = (tables: string[], after: number, user = "ana", database?: string) => {
     const events: (number | string)[] = [];
     const { cancel } = watches.add(
-      { tables, after, user },
-      { changed: ({ index }) => events.push(index), failed: ({ code }) => events.push(code) },
+      { tables, after, user, database },
+      {
+        changed: ({ index }, names) => events.push(index, ...names),
+        failed: ({ code }) => events.push(code),
+      },
     );
     for (const run of deferred.splice(0)) run();
     return { events, cancel };
@@ -47,6 +51,22 @@ describe("watches", () => {
     watches.applied(6, ["a"]);
     const found = [add(["a"], 5), add(["b"], 5), add(["b"], 3), add([], 5)];
     expect(found.map(({ events }) => events)).toEqual([[6], [], [4], [6]]);
+  });
+
+  test("only a watch on all databases learns which of them have changed, if the node knows", () => {
+    const { watches, add } = setUp();
+    watches.applied(4, null);
+    watches.applied(5, [tableKey("old", "a")]);
+    const found = [CATALOG_CHANGES, "x"].map((database) => add(["a"], 5, "ana", database));
+    watches.applied(6, ["a", tableKey("other", "b")]);
+    watches.applied(7, [tableKey("x", "a"), tableKey("y")]);
+    found.push(...[4, 3].map((after) => add(["a"], after, "ana", CATALOG_CHANGES)));
+    expect(found.map(({ events }) => events)).toEqual([
+      [7, "y", "x"],
+      [7],
+      [7, "y", "old", "x"],
+      [7],
+    ]);
   });
 
   test("a change to unknown tables notifies every watch", () => {

@@ -72,7 +72,7 @@ const ARROWS: { readonly [module: string]: Arrows } = {
     packages: [],
   },
   shards: { values: ["std", "model", "wire", "client"], types: [], packages: ["better-sqlite3"] },
-  jobs: { values: ["std", "model"], types: ["client/index.ts"], packages: ["croner"] },
+  jobs: { values: ["std", "model", "client"], types: [], packages: ["croner"] },
   register: { values: ["model", "client", "adapters/sqlite3"], types: [], packages: [] },
   "adapters/drizzle": { values: ["model", "client"], types: [], packages: ["drizzle-orm"] },
   "adapters/knex": { values: ["model", "client"], types: [], packages: ["knex"] },

@@ -16,7 +16,7 @@ import { observe } from "../diagnostics.ts";
 import { onAbort } from "../on-abort.ts";
 import type { ResolvedCallOptions } from "../options.ts";
 import { decodeResults } from "../statement.ts";
-import type { Transaction } from "../transaction/transaction.ts";
+import { type AnyTransaction, withTransaction } from "../transaction/any-transaction.ts";
 import { type BlobSource, cut } from "./blob-source.ts";
 import {
   BEGIN_CONTENT,
@@ -103,7 +103,7 @@ export class StagedBlob {
 
   /**
    * Makes the blob visible, replacing any existing blob with the same name. This happens immediately or, if a transaction is
-   * given, when it commits. After a rollback, the blob can be published again.
+   * given, when it commits. After a rollback, the blob can be published again. The transaction can be an ORM's.
    *
    * @throws BalsaError NO_SUCH_BLOB if the blob has expired, or was already published or discarded; INVALID_ARGUMENT if `tx`
    *   is in another database; or any code of `Statement.run`. Without a transaction, `outcome` is `unknown` only if no leader can
@@ -112,7 +112,7 @@ export class StagedBlob {
    * const staged = await db.blob.stage("notes/faro.txt", Buffer.from("Capital of the Algarve"));
    * const { id } = await staged.publish();
    */
-  async publish(tx?: Transaction): Promise<WrittenBlob> {
+  async publish(tx?: AnyTransaction): Promise<WrittenBlob> {
     const statement = { sql: PUBLISH, args: { ...this.#terms, ...this.#content } };
     if (tx === undefined) {
       return await observe(this.#options, "blob.publish", [], async (options) => {
@@ -121,9 +121,12 @@ export class StagedBlob {
       });
     }
     this.#client.checkOpen(this.#options);
-    // Another database may have different content with the same id.
-    checkSameDatabase("the staged blob", databaseNameOf(this.#options), tx.databaseName);
-    return this.#written(await tx.batch([statement]), 0);
+    const results = await withTransaction(tx, async (own) => {
+      // Another database may have different content with the same id.
+      checkSameDatabase("the staged blob", databaseNameOf(this.#options), own.databaseName);
+      return await own.batch([statement]);
+    });
+    return this.#written(results, 0);
   }
 
   /**
@@ -171,7 +174,9 @@ export class StagedBlob {
   }
 
   #written(results: readonly StatementResult[], index: number): WrittenBlob {
-    const id = results[0]?.rows[0]?.["id"];
+    const row = results[0]?.rows[0];
+    // The caller's transaction may return rows as arrays.
+    const id = row?.["id"] ?? row?.[0];
     if (id === undefined) throw gone(this.name);
     const { name, size, sha256 } = this;
     return { id: Number(id), name, size, sha256, index };

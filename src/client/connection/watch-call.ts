@@ -3,6 +3,7 @@
 import type { Row } from "../../model/value.ts";
 import { performance } from "../../std/timers.ts";
 import type { QueryResponse } from "../../wire/generated/messages.ts";
+import { decodeChunkTables } from "../../wire/result-codec.ts";
 import type { RequestBody } from "../../wire/sql-codec.ts";
 import type { Receipt } from "./call.ts";
 import { currentLink } from "./cluster-link.ts";
@@ -43,6 +44,14 @@ export class WatchedRowsCall extends AllRowsCall {
 
 /** Waits for a change, on the node that would serve the query. */
 export class ChangeCall extends AllRowsCall {
+  /** See `WatchSink.changed`. */
+  databases: readonly string[] = [];
+
+  protected override take(response: QueryResponse): Receipt {
+    this.databases = decodeChunkTables(response.chunk);
+    return super.take(response);
+  }
+
   override get isMovable(): boolean {
     return false;
   }

@@ -49,6 +49,8 @@ export interface Shared<S extends TransactionSteps = TransactionSteps> {
  * propagates out of the function.
  */
 export class Transaction {
+  /** Functions that run in place of statements with this text; see `withTransaction`. @internal */
+  static readonly substitutes = new Map<string, (tx: Transaction) => Promise<unknown>>();
   readonly #shared: Shared;
   readonly #observed: ObservedCall | undefined;
   #state: "open" | "over" = "open";
@@ -83,6 +85,8 @@ export class Transaction {
   prepare<R extends object = Row>(sql: string): TransactionStatement<R> {
     const { options, calls } = this.#shared;
     const execute = (method: CallMethod, statement: StatementInput, shape: RowShape) => {
+      const substitute = Transaction.substitutes.get(sql);
+      if (substitute !== undefined) return substitute(this).then(() => emptyResult<Row>());
       return this.#observe(method, [statement], () => this.#only(statement, shape));
     };
     const { raw, integers } = options.call;

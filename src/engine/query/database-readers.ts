@@ -4,6 +4,7 @@ import { existsSync } from "node:fs";
 import type { DatabaseStatus } from "../../model/database-limits.ts";
 import {
   CATALOG,
+  CATALOG_CHANGES,
   CATALOG_LIMITS,
   CATALOG_STATUS,
   CATALOG_WITH_MOVES,
@@ -99,6 +100,8 @@ export class DatabaseReaders implements ReaderEngine {
       return this.#catalog.listWithMoves();
     if (database === CATALOG_LIMITS && statement.length > 0 && token === undefined)
       return this.#readLimits(argumentOf(statement));
+    if (database === CATALOG_CHANGES && statement.length > 0 && token === undefined)
+      return this.#catalog.readCatalog((catalog) => catalog.versions());
     if (database === CATALOG_STATUS && statement.length > 0 && token === undefined)
       return this.#catalog.readCatalog((catalog) => this.#describe(catalog, argumentOf(statement)));
     this.#use = this.#held.get(database) ?? this.#begin(database);

@@ -8,7 +8,13 @@
 import { basename, dirname, join } from "node:path";
 import type { Database, Statement } from "better-sqlite3";
 import { NO_LIMITS } from "../../model/database-limits.ts";
-import { isMainId, isStagingName, MAIN, MAIN_ID } from "../../model/databases.ts";
+import {
+  type DatabaseVersion,
+  isMainId,
+  isStagingName,
+  MAIN,
+  MAIN_ID,
+} from "../../model/databases.ts";
 import { survivesRestore } from "../../model/moves.ts";
 import type { Fault } from "../../model/quarantine.ts";
 import type { Verdict } from "../../ports/engine.ts";
@@ -153,6 +159,12 @@ export class Catalog {
   /** Returns the rows other than main's, sorted by name. */
   named(): CatalogRow[] {
     return this.#rows("WHERE name <> ? ORDER BY name", MAIN);
+  }
+
+  versions(): DatabaseVersion[] {
+    const select = `SELECT name, id, iif(id IN (SELECT id FROM main.balsa_quarantine), NULL, applied_index)
+      FROM main.balsa_database WHERE name <> ?`;
+    return this.#prepare(select).raw().all(MAIN) as DatabaseVersion[];
   }
 
   /** Returns what distinguishes a database from others that have had its name. Unlike the id, it outlasts a replace or a move. */

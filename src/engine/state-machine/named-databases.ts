@@ -552,6 +552,7 @@ export class NamedDatabases {
     const open = this.#openByName.get(name);
     if (open === undefined) return;
     open.name = to;
+    open.database.connection.requests.written.addAll();
     open.database.connection.requests.keys.databaseName = to;
     this.#openByName.delete(name);
     this.#openByName.set(to, open);

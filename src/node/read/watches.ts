@@ -3,7 +3,7 @@
  * The node remembers the last index at which each table changed, so a change just before a watch arrives is not missed.
  */
 
-import { isMain, tableKey } from "../../model/databases.ts";
+import { isMain, splitTableKey, tableKey } from "../../model/databases.ts";
 import { type Failure, failure, toFailure } from "../../model/errors.ts";
 import { limitExceeded } from "../../model/limits.ts";
 import type { Environment } from "../../ports/environment.ts";
@@ -68,6 +68,8 @@ export class Watches {
   readonly #countByUser = new Map<string, number>();
   /** The last index at which each table may have changed, if that is later than `#allChangedAt`. */
   readonly #changedAt = new Map<string | typeof ANY, LogIndex>();
+  /** The same for each database, by the keys of the watches that cover all databases. */
+  readonly #databasesChangedAt = new Map<string | typeof ANY, Map<string, LogIndex>>();
   #changedLength = 0;
   #allChangedAt: LogIndex = 0;
   #watchedAtMs = Number.NEGATIVE_INFINITY;
@@ -107,15 +109,40 @@ export class Watches {
       this.#allChangedAt = at;
       this.#changedLength = 0;
       if (this.#changedAt.size > 0) this.#changedAt.clear();
+      if (this.#databasesChangedAt.size > 0) this.#databasesChangedAt.clear();
       for (const watch of this.#waiting) if (at > watch.after) this.#notify(watch, at);
       return;
     }
-    for (const key of [...tables, ANY]) {
+    for (const key of [...tables, ...this.#recordDatabases(tables, at), ANY]) {
       if (!this.#changedAt.has(key)) this.#changedLength += key?.length ?? 0;
       this.#changedAt.set(key, at);
       for (const watch of this.#byTable.get(key) ?? [])
         if (at > watch.after) this.#notify(watch, at);
     }
+  }
+
+  /** Records the changes for the watches that cover all databases, and returns their keys. */
+  #recordDatabases(tables: readonly string[], at: LogIndex): Set<string> {
+    const keys = new Set<string>();
+    for (const table of tables) {
+      const split = splitTableKey(table);
+      if (split === null) continue;
+      const [database, key] = split;
+      const databases = this.#databasesChangedAt.get(key) ?? new Map<string, LogIndex>();
+      this.#databasesChangedAt.set(key, databases.set(database, at));
+      keys.add(key);
+    }
+    return keys;
+  }
+
+  /** See `WatchSink.changed`. */
+  #changedDatabases({ keys, after }: Waiting): string[] {
+    if (after < this.#allChangedAt) return [];
+    const names = new Set<string>();
+    for (const key of keys)
+      for (const [name, at] of this.#databasesChangedAt.get(key) ?? [])
+        if (at > after) names.add(name);
+    return [...names];
   }
 
   /** Called periodically. Rejects the watches if this node might miss a change, so that their clients try another node. */
@@ -160,7 +187,8 @@ export class Watches {
   }
 
   #notify(watch: Waiting, index: LogIndex): void {
-    if (this.#remove(watch)) watch.sink.changed({ node: this.#parts.id, index, lagMs: -1 });
+    if (!this.#remove(watch)) return;
+    watch.sink.changed({ node: this.#parts.id, index, lagMs: -1 }, this.#changedDatabases(watch));
   }
 
   #fail(watch: Waiting, why: Failure): void {

@@ -33,6 +33,7 @@ import type {
   Watch,
 } from "../../wire/generated/messages.ts";
 import { isReplay } from "../../wire/replay-codec.ts";
+import { withTables } from "../../wire/result-codec.ts";
 import { databaseOf, EMPTY_FRAME, lagOnWire, type ResponseBody } from "../../wire/sql-codec.ts";
 import { ADDRESS_KEY, CLUSTER_ID_KEY, metadataFor, NODE_KEY, toGrpc } from "../../wire/status.ts";
 import { type Access, ADDRESS_MAX, type Caller } from "../access/access.ts";
@@ -403,10 +404,10 @@ export class ConnectStream implements QueryOwner {
       this.#answer(id, body);
     };
     const sink: WatchSink = {
-      changed: (served) =>
+      changed: (served, databases) =>
         end({
           kind: "query",
-          chunk: NO_ROWS,
+          chunk: databases.length === 0 ? NO_ROWS : withTables(NO_ROWS, databases),
           done: true,
           ...served,
           lagMs: lagOnWire(served.lagMs),

@@ -728,7 +728,7 @@ export interface QueryRequest {
   readonly database?: string | undefined;
 }
 
-/** Waits, until it is cancelled, for one of the tables to change after a log index. False alarms are possible. */
+/** Waits, until it is cancelled, for one of the tables to change after a log index. False alarms are possible. The database "*changes" stands for all named ones. `tables` in the response then lists the changed databases, if they are known. */
 export interface Watch {
   /** copied from a RowChunk; an empty list matches every change */
   readonly tables: readonly string[];

@@ -2,9 +2,15 @@
 
 import { join } from "node:path";
 import { createClient } from "@libsql/client";
+import knex from "knex";
+import { Kysely } from "kysely";
 import { afterAll, beforeAll, beforeEach, expect, onTestFinished, test, vi } from "vitest";
+import { drizzle } from "../../../src/adapters/drizzle/index.ts";
+import { knexClient } from "../../../src/adapters/knex/index.ts";
+import { BalsaDialect } from "../../../src/adapters/kysely/index.ts";
 import { callAttributes } from "../../../src/adapters/opentelemetry/attributes.ts";
-import { type Database, subscribe } from "../../../src/client/index.ts";
+import { BalsaDataSource } from "../../../src/adapters/typeorm/index.ts";
+import { type AnyTransaction, type Database, subscribe } from "../../../src/client/index.ts";
 import { Jobs } from "../../../src/jobs/index.ts";
 import { clusterFetch } from "../../../src/libsql/index.ts";
 import { freePorts } from "../../../src/testing/free-ports.ts";
@@ -70,6 +76,58 @@ test("a transaction of another database cannot publish a blob, or add or complet
     jobs.work("mail", {}, (_job, { complete }) => db.transaction(complete).then(resolve, resolve));
   });
   expect(await completed).toMatchObject(refusal);
+});
+
+type InTransaction = (run: (tx: AnyTransaction) => Promise<unknown>) => Promise<unknown>;
+
+const kyselyOf = (database: Database) => new Kysely({ dialect: new BalsaDialect({ database }) });
+
+const TRANSACTIONS: Record<string, InTransaction> = {
+  "Balsa, with raw rows": (run) => acme.transaction(run, { raw: true }),
+  Drizzle: (run) => drizzle(acme).transaction(run),
+  "Drizzle, nested": (run) => drizzle(acme).transaction((tx) => tx.transaction(run)),
+  Kysely: (run) => kyselyOf(acme).transaction().execute(run),
+  Knex: (run) => knex({ client: knexClient(acme) }).transaction(run),
+  TypeORM: async (run) => {
+    const source = await new BalsaDataSource(`${cluster.url}/acme`).initialize();
+    return await source.transaction(run).finally(() => source.destroy());
+  },
+};
+
+test.for(Object.entries(TRANSACTIONS))(
+  "jobs and blobs commit and roll back with a transaction of %s",
+  async ([, inTransaction]) => {
+    const jobs = new Jobs(db, { databases: {} });
+    onTestFinished(() => jobs.stop({ graceMs: 0 }));
+    const staged = await acme.blob.stage("logo", Buffer.of(1));
+    const addAndPublish = async (tx: AnyTransaction) => {
+      expect(await jobs.add("mail", "it's ?", { tx })).toEqual({ id: 1, added: true });
+      await staged.publish(tx);
+    };
+    const undone = inTransaction((tx) =>
+      addAndPublish(tx).then(() => Promise.reject(new Error("undo"))),
+    );
+    await expect(undone).rejects.toThrow("undo");
+    await inTransaction(addAndPublish);
+    expect(await acme.blob.read("logo")).toEqual(Buffer.of(1));
+    const complete = await new Promise<Parameters<InTransaction>[0]>((resolve) => {
+      jobs.work("mail", {}, (_job, context) => new Promise(() => resolve(context.complete)));
+    });
+    await inTransaction(complete);
+    await expect(inTransaction(complete)).rejects.toMatchObject({ code: "CANCELLED" });
+    expect(await jobs.database("acme").list()).toMatchObject([
+      { database: "acme", payload: "it's ?", state: "completed" },
+    ]);
+  },
+);
+
+test("a queue for many databases refuses a job without a transaction in one of them", async () => {
+  const jobs = new Jobs(db, { databases: { prefix: "m" } });
+  const add = (tx?: AnyTransaction) => jobs.add("mail", null, { tx });
+  await expect(add()).rejects.toThrow("jobs.database(name)");
+  await expect(add(kyselyOf(acme))).rejects.toThrow("must be an open transaction");
+  for (const each of [db, acme])
+    await expect(drizzle(each).transaction(add)).rejects.toThrow("serves only");
 });
 
 test("a running job is aborted when its database is dropped", async () => {

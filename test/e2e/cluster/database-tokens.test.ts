@@ -39,6 +39,7 @@ const OTHERS = [
   "*",
   "*limits",
   "*status",
+  "*changes",
   "ACME",
   "acme ",
   "acme\0",

@@ -6,9 +6,13 @@ import { join } from "node:path";
 import { Kysely, type Migration, Migrator } from "kysely";
 import { afterAll, afterEach, beforeAll, expect, onTestFinished, test, vi } from "vitest";
 import { BalsaDialect } from "../../../src/adapters/kysely/index.ts";
-import type { Database } from "../../../src/client/index.ts";
+import { DatabaseChanges } from "../../../src/client/database-changes.ts";
+import { Databases } from "../../../src/client/databases.ts";
+import { type Database, subscribe } from "../../../src/client/index.ts";
+import { readFromCluster } from "../../../src/client/load-database.ts";
 import { Jobs } from "../../../src/jobs/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
+import * as codec from "../../../src/wire/result-codec.ts";
 import { balsa, RunningCommand } from "../../cli/command.ts";
 import { isSoak, seed } from "../../support/cases.ts";
 import { randomOf } from "../../support/random.ts";
@@ -136,6 +140,121 @@ test("a job survives a dump and a load into a new cluster", async () => {
   const job = await new Promise((resolve) => loaded.work("dumped", {}, resolve));
   await loaded.stop();
   expect(job).toMatchObject({ id, payload: { order: 7 } });
+});
+
+/** Creates databases and a queue that serves them. `ran` receives the database and payload of each job that `work` runs. */
+async function serveAll(prefix: string, ...suffixes: string[]) {
+  await Promise.all(suffixes.map((suffix) => db.databases.create(prefix + suffix)));
+  const [errors, ran] = [[] as unknown[], [] as string[]];
+  const all = new Jobs(db, {
+    databases: { prefix },
+    onError: (error, database) => errors.push([database, error.message]),
+  });
+  onTestFinished(() => all.stop({ graceMs: 0 }));
+  const work = () => all.work("a", {}, (job) => ran.push(`${job.database} ${job.payload}`));
+  // This is shorter than the interval at which the catalog would reveal a missed notification.
+  const runs = (text: string) => expect.poll(() => ran, { timeout: 25_000 }).toContain(text);
+  return { all, errors, ran, work, runs };
+}
+
+test("one worker serves databases that are created, copied and recreated, and leaves idle ones alone in a failover", async () => {
+  const { all, errors, ran, work, runs } = await serveAll("w-", "idle", "old");
+  const used: string[] = [];
+  onTestFinished(subscribe("balsa:call:end", ({ database }) => used.push(database)));
+  await db.databases.create("template");
+  await all.database("template").add("a", "copied");
+  await all.database("w-old").add("a", "early");
+  work();
+  await runs("w-old early");
+  await db.databases.create("w-new", { from: "template" });
+  await runs("w-new copied");
+  await db.databases.drop("w-old");
+  await db.databases.create("w-old", { from: "template" });
+  await runs("w-old copied");
+  await db.databases.drop("w-old");
+  const leader = await cluster.leader();
+  await leader.kill();
+  await all.database("w-new").add("a", "late", { delayMs: 100 });
+  await runs("w-new late");
+  leader.start();
+  await cluster.ready();
+  expect([ran.length, errors]).toEqual([4, []]);
+  expect(used.filter((name) => name === "w-idle")).toHaveLength(1);
+});
+
+test("the catalog reveals the databases that changed while a node could not name them", async () => {
+  await serveAll("c-", "idle", "written", "replaced", "dropped");
+  const [stop, reports] = [new AbortController(), [] as (readonly string[])[]];
+  onTestFinished(() => stop.abort());
+  const changed = (names: readonly string[]) => reports.push(names);
+  const terms = { table: "unused", prefix: "c-", intervalMs: 0, signal: stop.signal };
+  // Every watch gets the response of a node that has just started.
+  const take = vi.spyOn(codec, "decodeChunkTables").mockReturnValue([]);
+  onTestFinished(() => take.mockRestore());
+  void new DatabaseChanges(db.databases, { ...terms, changed, failed: () => {} }).run();
+  await until(() => reports.shift());
+  await db.database("c-written").exec("CREATE TABLE t (n)");
+  const [client] = Databases.partsOf(db.databases);
+  await Databases.load(
+    db.databases,
+    { name: "c-replaced", replace: true },
+    {},
+    async (sink, steps) => {
+      await readFromCluster(client, "c-written", steps, sink);
+    },
+  );
+  await db.databases.drop("c-dropped");
+  await until(() => reports.flat().includes("c-dropped"));
+  expect(new Set(reports.flat())).toEqual(new Set(["c-written", "c-replaced", "c-dropped"]));
+});
+
+test("databases share a worker's concurrency, and take turns", async () => {
+  const { all, ran } = await serveAll("t-", "busy", "quiet");
+  await all.database("t-busy").addMany("a", Array(5_000).fill({ payload: null }));
+  let [running, most] = [0, 0];
+  all.work("a", { concurrency: 2 }, async ({ database }) => {
+    most = Math.max(most, ++running);
+    await db.ready();
+    running -= 1;
+    ran.push(database);
+  });
+  await until(() => ran.length > 0);
+  await all.database("t-quiet").addMany("a", Array(10).fill({ payload: null }));
+  await until(() => ran.filter((name) => name === "t-quiet").length === 10);
+  expect(most).toBe(2);
+  expect(ran.lastIndexOf("t-quiet")).toBeLessThan(4_000);
+});
+
+test("a locked or read-only database does not hold up the others, and is served afterwards", async () => {
+  const { all, errors, work, runs } = await serveAll("h-", "locked", "frozen", "well");
+  for (const name of ["h-locked", "h-frozen"]) await all.database(name).add("a", 1);
+  await db.databases.setLimits("h-frozen", { readOnly: true });
+  const other = cluster.connect({ database: "h-locked", idleMs: 60_000, totalMs: 60_000 });
+  await other.transaction(
+    async (tx) => {
+      await tx.exec("CREATE TABLE t (n)");
+      work();
+      await until(() => errors.length > 0);
+      await all.database("h-well").add("a", 1);
+      await runs("h-well 1");
+    },
+    { locking: "pessimistic" },
+  );
+  await db.databases.setLimits("h-frozen", { readOnly: null });
+  await runs("h-locked 1");
+  await runs("h-frozen 1");
+  expect(errors).toEqual([["h-frozen", expect.stringContaining("read-only")]]);
+});
+
+test("one schedule adds jobs to all databases, including a new one", async () => {
+  const { all, errors, work, runs } = await serveAll("s-", "old");
+  work();
+  all.schedule("a", "* * * * * *");
+  await runs("s-old null");
+  await db.databases.drop("s-old");
+  await db.databases.create("s-new");
+  await runs("s-new null");
+  expect(errors).toEqual([]);
 });
 
 test("a job that crashes its worker fails, and the jobs that ran beside it complete", async () => {

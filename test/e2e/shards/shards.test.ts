@@ -164,6 +164,8 @@ test("live queries and job workers follow a database there and back", async () =
   const db = await createOn("a", "live");
   const jobs = new Jobs<{ append: number }>(db);
   const worker = jobs.work("append", {}, async ({ payload }) => void (await insert(db, payload)));
+  const everywhere = new Jobs<{ relay: number }>(newClient(), { databases: { prefix: "live" } });
+  everywhere.work("relay", {}, ({ payload }) => jobs.add("append", payload));
   const watch = newClient()
     .database("live")
     .with({ consistency: "stale" })
@@ -176,10 +178,11 @@ test("live queries and job workers follow a database there and back", async () =
       rows = value?.rows;
     });
     await admin.move("live", shard, LONG);
-    await jobs.add("append", n);
+    await everywhere.database("live").add("relay", n);
     // Without a notification, the watch would run again only after 30 s.
     await expect.poll(() => rows, { timeout: 20_000 }).toEqual([{ n }]);
   }
+  await everywhere.stop();
   await worker.stop();
 });
 
