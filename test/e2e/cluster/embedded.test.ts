@@ -75,7 +75,7 @@ describe("a node inside an app", () => {
     expect(node.local.prepare("SELECT sum(n) FROM t").pluck().get()).toBe(465);
     // The node's internal reads, which wait for its file to catch up, are not published.
     expect(published).toEqual(["run", "local.get"]);
-    expect(() => node.local.prepare("UPDATE t SET n = 0")).toThrow("use node.db instead");
+    expect(() => node.local.prepare("UPDATE t SET n = 0").run()).toThrow("use node.db instead");
   });
 
   it("an embedded node remains the leader while the app blocks its main thread", async () => {
