@@ -1,4 +1,4 @@
-/** Orders concurrent calls on a single SQLite connection. See docs/decisions/connections.md for the guarantees. */
+/** Orders concurrent calls on a single SQLite connection. See docs/SQL.md#the-order-of-concurrent-calls. */
 
 import { nextTick, nextTurn, queueMicrotask, setImmediate } from "../std/timers.ts";
 import { withResolvers } from "../std/with-resolvers.ts";
