@@ -14,7 +14,7 @@ import { type ClientLease, ClientPool, type ConsoleTarget } from "./caller-clien
 import type { ConsoleCaller } from "./console-answer.ts";
 import { ConsoleHttp } from "./console-http.ts";
 import { ConsoleService, type PlaygroundControls } from "./console-service.ts";
-import type { NodeFaults } from "./node-faults.ts";
+import type { FaultAction, Playground } from "./protocol.ts";
 import { LoadRun, NO_LOAD } from "./sample-load.ts";
 
 /** How long a shutdown waits for the sample load to drop its table. */
@@ -26,6 +26,13 @@ const NO_TOKEN = failure(
   "this cluster requires a token: create one with balsa user token",
 );
 
+/** Injects the faults that the page's buttons request. */
+export interface FaultButtons {
+  state(): Playground["nodes"];
+  act(id: number, action: FaultAction): Promise<void>;
+  close(): Promise<void>;
+}
+
 export class DevelopmentConsole {
   readonly #server = createServer((request, response) => {
     this.#answer(request, response).catch(() => response.destroy());
@@ -33,7 +40,7 @@ export class DevelopmentConsole {
   readonly #isSecured: boolean;
   readonly #pool: ClientPool;
   readonly #http: ConsoleHttp;
-  readonly #faults: NodeFaults;
+  readonly #faults: FaultButtons;
   /** The last known user of each token. It lets an administrator restart the nodes when none is left to check the token. */
   readonly #callers = new Map<string, ConsoleCaller>();
   /** Forgets revoked tokens while a node can still report them, even if they are not used. */
@@ -44,7 +51,7 @@ export class DevelopmentConsole {
   #closed: Promise<void> | null = null;
 
   /** @param target must not have a certificate, because each caller uses their own token */
-  constructor(target: ConsoleTarget, faults: NodeFaults) {
+  constructor(target: ConsoleTarget, faults: FaultButtons) {
     this.#isSecured = target.tls !== null;
     this.#pool = new ClientPool(target);
     this.#faults = faults;

@@ -101,7 +101,7 @@ const ARROWS: { readonly [module: string]: Arrows } = {
       "rpc/addresses.ts",
       "rpc/http/allowed-hosts.ts",
     ],
-    types: ["rpc", "testing"],
+    types: ["rpc"],
     packages: ["valibot"],
   },
   // The console's page runs in a browser. Its packages are bundled at build time.

@@ -7,7 +7,6 @@ import { join, relative, resolve } from "node:path";
 import { type Command, Option } from "commander";
 import { formatUrl } from "../../client/url.ts";
 import type { DevelopmentConsole } from "../../console/development-console.ts";
-import { NodeFaults } from "../../console/node-faults.ts";
 import type { ExtensionOptions } from "../../model/extension.ts";
 import { FIRST_ADMIN } from "../../model/users.ts";
 import { formatAddress, parseAddress } from "../../rpc/addresses.ts";
@@ -22,6 +21,7 @@ import { shellCommand } from "../../std/shell-command.ts";
 import { LinkedNode } from "../../testing/linked-node.ts";
 import { Network } from "../../testing/network.ts";
 import { certificateOf, tlsFlags, writeCertificates } from "../../tls/certificate-files.ts";
+import { NodeFaults } from "../node-faults.ts";
 import {
   acceptOption,
   archiveKeyOption,

@@ -1,11 +1,12 @@
 /** The failure buttons of `balsa cluster`, which act on the test kit's node processes and network. */
 
 import { connect } from "node:net";
+import type { FaultButtons } from "../console/development-console.ts";
+import type { FaultAction, Playground } from "../console/protocol.ts";
 import { BalsaError } from "../model/errors.ts";
 import { parseAddress } from "../rpc/addresses.ts";
 import type { LinkedNode } from "../testing/linked-node.ts";
 import type { Network } from "../testing/network.ts";
-import type { FaultAction, Playground } from "./protocol.ts";
 
 export interface NodeFaultsParts {
   readonly nodes: readonly LinkedNode[];
@@ -18,7 +19,7 @@ export interface NodeFaultsParts {
 /** How often the port of a stopped node is probed. */
 const PROBE_MS = 200;
 
-export class NodeFaults {
+export class NodeFaults implements FaultButtons {
   readonly #parts: NodeFaultsParts;
   readonly #isolated = new Set<number>();
   /** The nodes that a button has stopped and not started again. */
