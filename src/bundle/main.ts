@@ -4,6 +4,7 @@ import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { build, type Metafile, type Plugin } from "esbuild";
 import { hooksBinary } from "../engine/hooks/hooks-binary.ts";
+import { shareChunks, shareTypes } from "./client-files.ts";
 
 const manifest = JSON.parse(readFileSync("package.json", "utf8"));
 
@@ -136,5 +137,7 @@ function writeLicenses(bundles: readonly Metafile[], outdir: string): void {
 
 const groups = GROUPS.map((entries) => buildGroup(entries));
 writeLicenses(await Promise.all([...groups, buildGroup(["cli/program-main"], serveOnly)]), "dist");
+shareChunks(manifest.exports);
+shareTypes();
 await buildConsole();
 hooksBinary();

@@ -1,6 +1,6 @@
 /** The object that `db.procedures()` returns, which turns method calls into procedure calls. */
 
-import { isReservedName, type ProcedureTransaction } from "../model/procedure.ts";
+import { isReservedName } from "../model/procedure.ts";
 import type { BindValue } from "../model/value.ts";
 import { decodeReturned, encodeCall } from "../wire/procedure-codec.ts";
 import type { Client } from "./client.ts";
@@ -9,12 +9,18 @@ import type { ResolvedCallOptions } from "./options.ts";
 
 /** The functions of a procedure module as a client calls them: without `tx`, and asynchronously. */
 export type Procedures<Module> = {
-  readonly [Name in keyof Module as Module[Name] extends (...args: never) => unknown
-    ? Name
-    : never]: Module[Name] extends (tx: ProcedureTransaction, ...args: infer Args) => infer Result
+  readonly [Name in FunctionNames<Module>]: Module[Name] extends (
+    tx: never,
+    ...args: infer Args
+  ) => infer Result
     ? (...args: Args) => Promise<Result>
     : never;
 };
+
+/** With an `as` clause instead, TypeScript could not compare the `Database` of `balsa` with that of `balsa-client`. */
+type FunctionNames<Module> = {
+  [Name in keyof Module]: Module[Name] extends (...args: never) => unknown ? Name : never;
+}[keyof Module];
 
 export function proceduresOf<Module>(
   client: Client,

@@ -22,6 +22,7 @@ import { ConsoleClient } from "../../console/console-client.ts";
 import { isSoak } from "../../support/cases.ts";
 import {
   cachedPackages,
+  installPackages,
   linkModules,
   NODE_24,
   packBalsa,
@@ -181,6 +182,55 @@ test("apps that import all entry points compile with the strictest options and o
   expect(await errorsOf(TYPED_APP)).toBe("");
   // Drizzle's type declarations have errors of their own.
   expect(await errorsOf(TYPED_ADAPTERS, "--skipLibCheck")).toBe("");
+});
+
+const BOTH_PACKAGES = `
+  import { connect, type Database, SqlError } from "balsa-client";
+  import { migrateAll } from "balsa-client/migrate";
+  import { assertNoStaleReads, record, TestCluster } from "balsa/testing";
+  const cluster = await TestCluster.start({ nodes: 1 });
+  const db: Database = cluster.connect();
+  const own = record(connect(cluster.url));
+  await migrateAll(db.databases, "migrations");
+  console.log(await db.sql\`SELECT \${own.sql\`nothing\`}\`.get().catch((error) => error instanceof SqlError));
+  assertNoStaleReads(own);
+  await own.close();
+  await cluster.stop();`;
+
+test("the client package is small, loads alone, and shares its classes and types with the complete package", async () => {
+  const cwd = join(directory, "both", "app");
+  mkdirSync(join(cwd, "migrations"), { recursive: true });
+  writeFileSync(join(cwd, "migrations/001.sql"), "CREATE TABLE t (n);");
+  const packed = await run("npm", ["run", "--silent", "--ignore-scripts", "pack-client", cwd], {
+    cwd: ROOT,
+  });
+  await installPackages(cwd, [join(cwd, packed.stdout.trim())]);
+  const modules = join(cwd, "node_modules");
+  const read = (path: string) => JSON.parse(readFileSync(join(modules, path), "utf8"));
+  expect(Object.keys(read(".package-lock.json").packages).length).toBeLessThanOrEqual(45);
+  expect(Number.parseInt((await run("du", ["-sm", modules])).stdout, 10)).toBeLessThanOrEqual(20);
+  expect(
+    readdirSync(modules, { recursive: true }).filter((path) => /\.(node|so|gyp)$/.test(`${path}`)),
+  ).toEqual([]);
+
+  const { exports, peerDependencies } = read("balsa-client/package.json");
+  for (const [name = ""] of Object.keys(peerDependencies).map((peer) => peer.split("/")))
+    symlinkSync(join(ROOT, "node_modules", name), join(modules, name));
+  const entries = Object.keys(exports).filter((name) => !name.endsWith(".json"));
+  writeFileSync(
+    join(cwd, "alone.mjs"),
+    entries.map((name) => `import "${join("balsa-client", name)}";`).join(""),
+  );
+  await run(process.execPath, ["alone.mjs"], { cwd });
+
+  linkModules(dirname(unpack("both")));
+  writeFileSync(join(cwd, "app.mts"), BOTH_PACKAGES);
+  const options = ["--strict", "--skipLibCheck", "--module", "nodenext", "app.mts"];
+  expect(
+    (await run(join(ROOT, "node_modules/.bin/tsc"), options, { cwd }).catch((error) => error))
+      .stdout,
+  ).toBe("");
+  expect((await run(process.execPath, ["app.mjs"], { cwd })).stdout).toBe("true\n");
 });
 
 test("if the better-sqlite3 binary is missing, the CLI and openNode explain in one line how to install it", async () => {

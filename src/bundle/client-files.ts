@@ -1,0 +1,70 @@
+/** Finds the part of dist/ that `balsa-client` also contains, and lets both copies work as one. See docs/decisions/packages.md. */
+
+import { readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { dirname, join } from "node:path";
+
+/** These entry points run SQLite or a node. */
+const SERVER_ONLY = ["./archive", "./embedded", "./shards", "./testing", "./package.json"];
+const DOCSTRING_LINE = /^ *\/?\*.*/gm;
+const IMPORT = /^(?:(?:import|export|\}) (?:.* )?from |import )"([^"]+)"|\bimport\("([^"]+)"\)/gm;
+
+type Exports = Record<string, { readonly types: string; readonly default: string }>;
+
+export function clientExports(all: Exports): Exports {
+  return Object.fromEntries(Object.entries(all).filter(([name]) => !SERVER_ONLY.includes(name)));
+}
+
+/** Returns the built files that these need, including themselves, and the packages that they import. */
+export function reachableFrom(roots: readonly string[]): {
+  files: Set<string>;
+  packages: Set<string>;
+} {
+  const files = new Set(roots.map((path) => join(path)));
+  const packages = new Set<string>();
+  for (const file of files) {
+    const code = readFileSync(file, "utf8").replace(DOCSTRING_LINE, "");
+    for (const [, named, specifier = named ?? ""] of code.matchAll(IMPORT)) {
+      if (!specifier.startsWith(".")) packages.add(/^(@[^/]+\/)?[^/]+/.exec(specifier)?.[0] ?? "");
+      else
+        files.add(
+          join(
+            dirname(file),
+            file.endsWith(".d.ts") ? specifier.replace(/\.[jt]s$/, ".d.ts") : specifier,
+          ),
+        );
+    }
+  }
+  return { files, packages };
+}
+
+/** Makes each chunk of the client export what its first copy in the process has exported. A chunk's name has its hash. */
+export function shareChunks(all: Exports): void {
+  const { files } = reachableFrom(Object.values(clientExports(all)).map((entry) => entry.default));
+  for (const file of files) {
+    if (dirname(file) !== "dist/chunks") continue;
+    const text = readFileSync(file, "utf8");
+    if (text.includes("function packageFile("))
+      throw new Error(`${file} locates its package, so it cannot be shared`);
+    const imported = new Set(
+      text
+        .match(/^import [^"]*/gm)
+        ?.join()
+        .match(/[\w$]+(?=,|\s+\}| from)/g),
+    );
+    const shared = text.replace(/^export \{([^}]+)\}/m, (statement, list: string) => {
+      const exported = list.replace(/ as \w+|\s/g, "").split(",");
+      const names = `{${exported.filter((name) => !imported.has(name))}}`;
+      return `(${names} = globalThis[Symbol.for("balsa/${file}")] ??= ${names}); ${statement}`;
+    });
+    writeFileSync(file, shared);
+  }
+}
+
+/** Removes the marker that would make TypeScript tell the two packages' classes apart. */
+export function shareTypes(): void {
+  for (const name of readdirSync("dist", { recursive: true, encoding: "utf8" })) {
+    const file = join("dist", name);
+    if (name.endsWith(".d.ts"))
+      writeFileSync(file, readFileSync(file, "utf8").replace(/^ +#private;\n/gm, ""));
+  }
+}

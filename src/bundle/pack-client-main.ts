@@ -1,0 +1,47 @@
+/** Packs `balsa-client` from dist/ into the given directory, or the current one, and prints the name of the tarball. */
+
+import { execFileSync } from "node:child_process";
+import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join, resolve } from "node:path";
+import { clientExports, reachableFrom } from "./client-files.ts";
+
+const README = `# balsa-client
+
+The client of Balsa, a replicated SQLite for Node services, without the server or native code.
+The package \`balsa\` has the documentation; import from \`balsa-client\` wherever it says \`balsa\`.
+`;
+
+const whole = JSON.parse(readFileSync("package.json", "utf8"));
+const exports = clientExports(whole.exports);
+const { files, packages } = reachableFrom(
+  Object.values(exports).flatMap((entry) => [entry.types, entry.default]),
+);
+// Under fake timers, the client loads a second copy from its files.
+packages.add("@grpc/grpc-js");
+
+const { version, license, type, engines, keywords, peerDependencies, peerDependenciesMeta } = whole;
+const manifest = {
+  name: "balsa-client",
+  description: "The client of Balsa, a replicated SQLite for Node services",
+  ...{ version, license, type, engines, keywords, peerDependencies, peerDependenciesMeta },
+  exports: { ...exports, "./package.json": "./package.json" },
+  dependencies: Object.fromEntries(
+    Object.entries(whole.dependencies).filter(([name]) => packages.has(name)),
+  ),
+};
+
+const cwd = mkdtempSync(join(tmpdir(), "balsa-client-"));
+try {
+  const maps = [...files].filter((file) => file.endsWith(".js")).map((file) => `${file}.map`);
+  for (const file of [...files, ...maps, "dist/licenses.txt", "LICENSE"])
+    cpSync(file, join(cwd, file));
+  writeFileSync(join(cwd, "package.json"), JSON.stringify(manifest, null, 2));
+  writeFileSync(join(cwd, "README.md"), README);
+  execFileSync("npm", ["pack", "--silent", "--pack-destination", resolve(process.argv[2] ?? ".")], {
+    cwd,
+    stdio: "inherit",
+  });
+} finally {
+  rmSync(cwd, { recursive: true });
+}
