@@ -5,16 +5,15 @@
 
 import { CATALOG, databaseNameOf } from "../model/databases.ts";
 import type { SqlError } from "../model/errors.ts";
-import { BalsaError, type Failure, isBalsaCode, toError, toFailure } from "../model/errors.ts";
+import { BalsaError, type Failure, toError, toFailure } from "../model/errors.ts";
 import { DEFAULT_LIMITS, type Limits } from "../model/limits.ts";
 import { overloaded } from "../model/overload.ts";
 import type { Row } from "../model/value.ts";
 import { withoutForeignKeys } from "../model/write-action.ts";
-import { unreachable } from "../std/invariant.ts";
-import { clearTimeout, performance, setTimeout, sleep } from "../std/timers.ts";
+import { performance, sleep } from "../std/timers.ts";
 import { isCatalogChange } from "../wire/catalog-codec.ts";
 import type { ExecuteResponse, StatusRequest, Watch } from "../wire/generated/messages.ts";
-import { isNotApplied, type Rowid } from "../wire/result-codec.ts";
+import type { Rowid } from "../wire/result-codec.ts";
 import { encodeScript, encodeStatement } from "../wire/statement-codec.ts";
 import { awaitArchived } from "./admin/await-archived.ts";
 import { type ClusterStatus, type EndpointStatus, summarize } from "./admin/status.ts";
@@ -25,21 +24,14 @@ import { type ClusterLink, currentLink } from "./connection/cluster-link.ts";
 import { Connection } from "./connection/connection.ts";
 import { DatabaseRoutes, type RoutesOwner } from "./connection/database-routes.ts";
 import { Deadlines, type DeadlinesOwner } from "./connection/deadlines.ts";
-import { cancelledError, closedError, deadlineError, refusalError } from "./connection/outcome.ts";
-import {
-  AllRowsCall,
-  FirstRowCall,
-  ReadCall,
-  type ReadTerms,
-  RowStream,
-} from "./connection/read-call.ts";
+import { FailedAttempts } from "./connection/failed-attempts.ts";
+import { cancelledError, closedError, deadlineError } from "./connection/outcome.ts";
+import { AllRowsCall, FirstRowCall, type ReadTerms, RowStream } from "./connection/read-call.ts";
 import { ReplayOrder } from "./connection/replay-order.ts";
-import { NO_SPACE_RETRY_MS, pauseMs, RETRY, type RetryRule } from "./connection/retry.ts";
 import type { Router } from "./connection/router.ts";
 import { ChangeCall } from "./connection/watch-call.ts";
 import { NumberedCall, OpenSessionCall, type Remedy, WriteCall } from "./connection/write-call.ts";
 import { type WriteQueue, type WriteQueueOwner, WriteQueues } from "./connection/write-queue.ts";
-import { publishRetry } from "./diagnostics.ts";
 import type { LocalNode } from "./local-node.ts";
 import {
   CALL_DEFAULTS,
@@ -60,9 +52,6 @@ import {
 } from "./transaction/transaction-call.ts";
 import { isInTransaction, refuseInside, warnInside } from "./transaction/transaction-scope.ts";
 import { Turns } from "./transaction/turns.ts";
-
-/** Maximum number of attempts without backoff. This is enough to try a former leader and then follow its redirect. */
-const IMMEDIATE_ATTEMPTS_MAX = 3;
 
 /** How often `close` checks whether all work has finished. Polling adds no overhead to the calls. */
 const CLOSE_POLL_MS = 2;
@@ -114,9 +103,13 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
   readonly turns = new Turns();
   /** A function for each live query that ends it. */
   readonly watches = new Set<() => void>();
-  /** Calls that are backing off before a retry. */
-  readonly #paused = new Set<Call>();
-  #pauseTimer: NodeJS.Timeout | null = null;
+  readonly #attempts = new FailedAttempts({
+    dispatch: (call) => this.#dispatch(call),
+    settle: (call) => this.#settle(call),
+    followsMove: (call, failure) => this.routes.refused(call, failure),
+    renewsSession: (call) => this.#writes.of(call).sessionExpired(call),
+    resolve: (call, terms) => this.resolveTransaction(call, terms),
+  });
   #seenIndex = 0;
   /** Number of multi-call operations in progress, such as transactions. */
   #operations = 0;
@@ -129,8 +122,8 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
     this.requestLimits = { ...DEFAULT_LIMITS, ...options.limits };
     const owner: RoutesOwner = {
       dispatch: (call) => this.#dispatch(call),
-      reject: (call, failure) => this.#reject(call, failure),
-      pause: (call) => this.#pause(call),
+      reject: (call, failure) => this.#attempts.reject(call, failure),
+      pause: (call) => this.#attempts.pause(call),
       pending: () => this.#deadlines.calls(),
       probe: (link, database, batch) => {
         const terms = { ...inDatabase(CALL_DEFAULTS, database), deadlineMs: PROBE_MS };
@@ -480,128 +473,18 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
     count(call, -1);
     this.#deadlines.remove(call);
     currentLink(call).parked.delete(call);
-    this.#paused.delete(call);
+    this.#attempts.forget(call);
     if (call instanceof NumberedCall && !call.keepsNumber) this.#writes.of(call).settled(call);
   }
 
-  // --- failed attempts -----------------------------------------------------------------------------------------
-
   lost(call: Call, error: BalsaError, sent: "sent" | "unsent"): void {
-    if (call.settled) return;
-    call.lastFailure = toFailure(error);
-    if (sent === "sent") {
-      call.attempts += 1;
-      call.uncertain = true;
-    }
-    if (call.restart()) {
-      publishRetry(call.observed, "request", error);
-      this.#retry(call);
-    } else {
-      this.#settle(call);
-      const text = `${call.interrupted}: ${error.message}`;
-      call.fail(new BalsaError("UNAVAILABLE", text, { facts: error.facts, cause: error }));
-    }
+    this.#attempts.lost(call, error, sent);
   }
 
   refused(call: Call, failure: Failure, from: string): void {
-    if (call.settled) return;
-    if (call instanceof ReadCall && currentLink(call).spreader.refused(call, failure, from)) return;
     this.local?.sawUnindexed();
-    call.lastFailure = failure;
-    call.attempts += 1;
-    if (!call.isPinned && this.routes.refused(call, failure))
-      return publishRetry(call.observed, "request", failure);
-    const rule = ruleFor(call, failure);
-    if (failure.outcome === "applied" || rule === "never" || !call.restart()) {
-      if (isRepeated(call) && failure.outcome === "not-applied")
-        return this.#exclude(call, failure);
-      return this.#reject(call, failure);
-    }
-    if (failure.outcome === "unknown") call.uncertain = true;
-    if (rule !== "session") publishRetry(call.observed, "request", failure);
-    switch (rule) {
-      case "elsewhere":
-      case "same":
-        this.#doubt(call, failure, from);
-        this.#retry(call);
-        return;
-      case "later":
-        if (failure.code === "NO_LEADER")
-          currentLink(call).router.refuted(from, call.epoch, undefined);
-        this.#pause(call);
-        return;
-      case "session":
-        this.#onSessionExpired(call, failure);
-        return;
-      default:
-        unreachable(rule);
-    }
+    this.#attempts.refused(call, failure, from);
   }
-
-  /**
-   * Determines the outcome of a rejected write whose earlier attempt may still be in flight. Before the error is reported, the
-   * nodes either record that the write must never be applied or return the result of the earlier attempt.
-   */
-  #exclude(call: WriteCall, failure: Failure): void {
-    const { deadline, signal, writeOptions } = call;
-    const deadlineMs = deadline - performance.now();
-    this.resolveTransaction(call, { deadlineMs, signal, writeOptions }).then(
-      (response) => {
-        if (call.settled) return;
-        this.#settle(call);
-        if (!isNotApplied(response.result))
-          return void call.receive({ kind: "execute", ...response });
-        call.uncertain = false;
-        call.fail(refusalError(call, failure));
-      },
-      (error: BalsaError) => this.#reject(call, toFailure(error)),
-    );
-  }
-
-  /** Stops treating the node that rejected the call as the leader. A read also avoids that node on its next attempt. */
-  #doubt(call: Call, failure: Failure, from: string): void {
-    currentLink(call).router.refuted(from, call.epoch, failure.facts["leader"] || undefined);
-    if (call.readConsistency === null) return;
-    call.avoided ??= new Set();
-    call.avoided.add(from);
-    // Once every node has rejected the call, back off and then try them all again.
-    if (currentLink(call).router.isEachAvoided(call.avoided)) {
-      call.avoided = null;
-      call.attempts = Math.max(call.attempts, IMMEDIATE_ATTEMPTS_MAX + 1);
-    }
-  }
-
-  #onSessionExpired(call: Call, failure: Failure): void {
-    if (call instanceof NumberedCall && this.#writes.of(call).sessionExpired(call)) {
-      publishRetry(call.observed, "request", failure);
-      return;
-    }
-    this.#reject(call, failure);
-  }
-
-  #reject(call: Call, failure: Failure): void {
-    if (call.settled) return;
-    this.#settle(call);
-    call.fail(refusalError(call, failure));
-  }
-
-  #retry(call: Call): void {
-    if (call.attempts > IMMEDIATE_ATTEMPTS_MAX) this.#pause(call);
-    else this.#dispatch(call);
-  }
-
-  #pause(call: Call): void {
-    this.#paused.add(call);
-    if (this.#pauseTimer !== null) return;
-    this.#pauseTimer = setTimeout(this.#endPause, pauseMs(performance.now() - call.startedAt));
-  }
-
-  #endPause = (): void => {
-    this.#pauseTimer = null;
-    const calls = [...this.#paused];
-    this.#paused.clear();
-    for (const call of calls) this.#dispatch(call);
-  };
 
   // --- events from the write queue and the deadline timer --------------------------------------------------------
 
@@ -753,7 +636,7 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
     while (isBusy() && performance.now() < deadline) await sleep(CLOSE_POLL_MS);
     if (this.#closed) return;
     this.#closed = true;
-    if (this.#pauseTimer !== null) clearTimeout(this.#pauseTimer);
+    this.#attempts.close();
     for (const call of this.#deadlines.calls()) {
       if (call.settled) continue;
       call.fail(this.#withdraw(call, () => closedError(call)));
@@ -773,22 +656,6 @@ function count(call: Call, sign: 1 | -1): void {
   if (!isCounted(call)) return;
   currentLink(call).pendingRequests += sign;
   currentLink(call).pendingBytes += sign * call.bytes;
-}
-
-/** Whether the outcome of an earlier attempt is unknown. */
-function isRepeated(call: Call): call is WriteCall {
-  return call instanceof WriteCall && !call.keepsNumber && call.uncertain;
-}
-
-function ruleFor(call: Call, { code }: Failure): RetryRule {
-  if (code === "DATABASE_FROZEN" && call.isPinned) return "never";
-  if (code === "DATABASE_REPAIRING" && call.readConsistency !== null) return "elsewhere";
-  if (code !== "NO_SPACE") return isBalsaCode(code) ? RETRY[code] : "never";
-  const now = performance.now();
-  call.noSpaceAt ??= now;
-  // Stop retrying well before the deadline, because an attempt that is cut short would have an unknown outcome.
-  const endsAt = Math.min(call.noSpaceAt + NO_SPACE_RETRY_MS, call.deadline - call.deadlineMs / 2);
-  return now < endsAt ? RETRY[code] : "never";
 }
 
 /** Whether the call needs a sequence number before it can be sent. */

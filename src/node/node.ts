@@ -5,11 +5,10 @@ import type { Problem } from "../model/problems.ts";
 import { type ClusterSettings, DEFAULT_SETTINGS } from "../model/settings.ts";
 import type { Users } from "../model/users.ts";
 import type { EngineState } from "../ports/engine.ts";
-import type { Identity } from "../ports/log.ts";
 import type { LocalStatus, NodeService } from "../ports/node-service.ts";
 import type { RaftStatus } from "../raft/effect.ts";
 import { NO_NODE, type NodeId } from "../raft/entry.ts";
-import { memberIds, voterIds } from "../raft/quorum.ts";
+import { voterIds } from "../raft/quorum.ts";
 import type { Raft } from "../raft/raft.ts";
 import { toError } from "../std/error-message.ts";
 import { NodeActivity } from "./activity.ts";
@@ -24,13 +23,8 @@ import { restoreRaft, tickMs } from "./consensus/restore-raft.ts";
 import { DiskSpace } from "./disk-space.ts";
 import { AdminRequests } from "./membership/admin-requests.ts";
 import { EngineVersions } from "./membership/engine-versions.ts";
-import { Formation } from "./membership/formation.ts";
-import { Membership } from "./membership/membership.ts";
-import { OtherClusters } from "./membership/other-clusters.ts";
+import { Members } from "./membership/members.ts";
 import { PeerDirectory } from "./membership/peer-directory.ts";
-import { PeerTrust } from "./membership/peer-trust.ts";
-import { Revocations } from "./membership/revocations.ts";
-import { RollbackDetection } from "./membership/rollback-detection.ts";
 import { transportHandlers } from "./membership/transport-handlers.ts";
 import { type NodeGauges, NodeMetrics } from "./node-metrics.ts";
 import {
@@ -81,12 +75,7 @@ export class Node implements NodeService {
   readonly #watches: Watches;
   // Members.
   readonly #peers: PeerDirectory;
-  readonly #trust: PeerTrust;
-  readonly #formation: Formation;
-  readonly #membership: Membership;
-  readonly #revocations: Revocations;
-  readonly #others: OtherClusters;
-  readonly #rollbacks: RollbackDetection;
+  readonly #members: Members;
   readonly #versions: EngineVersions;
   readonly #admin: AdminRequests;
   // Storage.
@@ -97,7 +86,6 @@ export class Node implements NodeService {
   readonly #lag = new ReplicaLag();
   readonly #stuck = new StuckFollowers();
   readonly #subscribers = new Set<(status: LocalStatus) => void>();
-  #identity: Identity;
   /** The state of the database when the writer first started, or null until then. */
   #engineState: EngineState | null = null;
   /** The cluster settings, or null until the database is open. */
@@ -114,7 +102,6 @@ export class Node implements NodeService {
     const { id } = config;
     this.#config = config;
     this.#parts = parts;
-    this.#identity = log.identity;
     this.metrics = new NodeMetrics(environment);
     this.#availability = new Availability(logger, () => this.#notify());
     this.#admission = new AdmissionControl(config.limits);
@@ -123,7 +110,7 @@ export class Node implements NodeService {
       log,
       transport,
       environment,
-      idleStatus: () => idleStatus(id, this.#identity.members),
+      idleStatus: () => idleStatus(id, this.#members.identity.members),
       diskFacts: () => this.#disk.facts,
       expectsEntry: () => this.#driver.leader.isBusy,
     });
@@ -165,16 +152,16 @@ export class Node implements NodeService {
       readers: engine.readers,
     });
     this.activity = this.#createActivity();
-    const { electionMs, peers: listed } = config;
-    const view = { peers: this.#peers, raft: this.#raft, identity: () => this.#identity };
-    const io = { environment, logger, transport };
-    this.#trust = new PeerTrust({ id, listed, electionMs, ...view, ...io });
-    this.#formation = this.#createFormation();
-    this.#membership = this.#createMembership();
-    this.#revocations = new Revocations({ ...view, transport, trust: this.#trust });
-    this.#others = this.#createOtherClusters();
-    const detection = { electionMs, logger, log, withdraw: this.#withdraw };
-    this.#rollbacks = new RollbackDetection({ ...detection, raft: this.#raft, peers: this.#peers });
+    this.#members = new Members(config, parts, {
+      peers: this.#peers,
+      raft: this.#raft,
+      driver: this.#driver,
+      availability: this.#availability,
+      isStopped: () => this.#stopped,
+      notLeader: () => this.#notLeader(),
+      formed: () => this.#startRaft(),
+      withdraw: this.#withdraw,
+    });
     this.#versions = this.#createEngineVersions();
     this.#disk = this.#createDiskSpace();
     this.#handover = this.#createHandover();
@@ -254,50 +241,6 @@ export class Node implements NodeService {
     });
   }
 
-  #createFormation(): Formation {
-    const { environment, logger, log, transport } = this.#parts;
-    return new Formation({
-      members: this.#config.members,
-      environment,
-      logger,
-      log,
-      transport,
-      identity: () => this.#identity,
-      trust: this.#trust,
-      store: (identity, done) => this.#storeIdentity(identity, done),
-      formed: () => this.#startRaft(),
-      setUnavailable: (reason) => this.#availability.set("formation", reason),
-    });
-  }
-
-  #createMembership(): Membership {
-    const { environment, logger, transport } = this.#parts;
-    const { id, electionMs } = this.#config;
-    return new Membership({
-      id,
-      electionMs,
-      environment,
-      logger,
-      peers: this.#peers,
-      transport,
-      raft: this.#raft,
-      driver: this.#driver,
-      identity: () => this.#identity,
-      notLeader: () => this.#notLeader(),
-      setUnavailable: (reason) => this.#availability.set("removed", reason),
-    });
-  }
-
-  #createOtherClusters(): OtherClusters {
-    return new OtherClusters({
-      id: this.#config.id,
-      clusterId: () => (this.#identity.phase === "formed" ? this.#identity.clusterId : null),
-      isMember: (id) => this.isMember(id),
-      knowsMembers: () => this.#raft.isStarted,
-      changed: () => this.#availability.set("replaced", this.#others.unavailableReason),
-    });
-  }
-
   #createEngineVersions(): EngineVersions {
     const { environment, logger } = this.#parts;
     const { id, engineVersion, electionMs } = this.#config;
@@ -365,7 +308,7 @@ export class Node implements NodeService {
       id: this.#config.id,
       environment: this.#parts.environment,
       raft: this.#raft,
-      membership: this.#membership,
+      membership: this.#members.membership,
       handover: this.#handover,
       versions: this.#versions,
       writes: this.#writes,
@@ -421,7 +364,7 @@ export class Node implements NodeService {
       raft: this.#raft,
       driver: this.#driver,
       writes: this.#writes,
-      clusterId: () => this.#identity.clusterId,
+      clusterId: () => this.#members.identity.clusterId,
       isServing: () => this.#refuseRead() === null,
       stopServing: () => this.#refuseAll(this.#notServing()),
       setUnavailable: (reason) => this.#availability.set("repair", reason),
@@ -444,7 +387,7 @@ export class Node implements NodeService {
   start(): void {
     const { transport, log } = this.#parts;
     log.onFailure = (error) => this.#halt(error);
-    const shared = { peers: this.#peers, raft: this.#raft, rollbacks: this.#rollbacks };
+    const shared = { peers: this.#peers, raft: this.#raft, rollbacks: this.#members.rollbacks };
     const received = incomingMessages(this.#parts, {
       ...{ ...shared, disk: this.#disk, clock: this.#clock, lag: this.#lag, driver: this.#driver },
       hasLeftRaft: () => this.#hasLeftRaft,
@@ -452,41 +395,35 @@ export class Node implements NodeService {
     });
     const handlers = transportHandlers({
       ...shared,
-      formation: this.#formation,
-      trust: this.#trust,
-      others: this.#others,
+      formation: this.#members.formation,
+      trust: this.#members.trust,
+      others: this.#members.others,
       failover: this.#failover,
-      identity: () => this.#identity,
+      identity: () => this.#members.identity,
       received,
       finding: (from, finding) => this.#repairs.received(from, finding),
-      removed: (index) => this.#membership.removed(index),
+      removed: (index) => this.#members.membership.removed(index),
     });
-    transport.start(handlers, () => helloOf(this.#config, this.#identity, this.#rollbacks.known()));
+    transport.start(handlers, () =>
+      helloOf(this.#config, this.#members.identity, this.#members.rollbacks.known()),
+    );
     this.#driver.start((state) => {
       this.#engineState = state;
       this.#startRaft();
     });
-    this.#formation.start();
+    this.#members.formation.start();
     this.#disk.start();
-  }
-
-  #storeIdentity(identity: Identity, done: () => void): void {
-    this.#parts.log.setIdentity(identity, () => {
-      if (this.#stopped) return;
-      this.#identity = identity;
-      done();
-    });
   }
 
   /** Starts Raft once the cluster is formed and the database is open. */
   #startRaft(): void {
     const state = this.#engineState;
-    const isFormed = this.#identity.phase === "formed";
+    const isFormed = this.#members.identity.phase === "formed";
     if (!isFormed || state === null || this.#raft.isStarted || this.#stopped) return;
     const { log, environment } = this.#parts;
     let core: Raft;
     try {
-      core = restoreRaft(this.#config, this.#identity, log, state, environment);
+      core = restoreRaft(this.#config, this.#members.identity, log, state, environment);
     } catch (error) {
       return this.#halt(toError(error));
     }
@@ -502,13 +439,13 @@ export class Node implements NodeService {
     this.#raft.tickEvery(tickMs(this.#config), (lateMs) => this.#sweep(lateMs));
     this.#gate.start();
     if (!this.#repairs.node.mayLead) this.#raft.step({ kind: "abstain", isAbstaining: true });
-    this.#membership.changed(this.#raft.status());
-    this.#revocations.sweep();
+    this.#members.membership.changed(this.#raft.status());
+    this.#members.revocations.sweep();
     this.#versions.started();
     // A single node needs no election timeout.
-    if (this.#identity.members.length === 1) this.#raft.step({ kind: "campaign" });
-    this.#others.sweep();
-    this.#rollbacks.sweep();
+    if (this.#members.identity.members.length === 1) this.#raft.step({ kind: "campaign" });
+    this.#members.others.sweep();
+    this.#members.rollbacks.sweep();
     this.#notify();
   }
 
@@ -520,20 +457,20 @@ export class Node implements NodeService {
     this.#watches.sweep();
     this.#storage.sweep();
     this.#writes.periodic.sweep();
-    this.#membership.sweep();
-    this.#trust.sweep();
-    this.#revocations.sweep();
+    this.#members.membership.sweep();
+    this.#members.trust.sweep();
+    this.#members.revocations.sweep();
     this.#versions.sweep();
     this.#repairs.sweep();
-    this.#others.sweep();
-    this.#rollbacks.sweep();
+    this.#members.others.sweep();
+    this.#members.rollbacks.sweep();
   }
 
   // --- Raft status changes ----------------------------------------------------------------------------------------
 
   /** Called for each commit, and when the role, the term or the configuration changes. */
   #raftChanged(status: RaftStatus): void {
-    this.#membership.changed(status);
+    this.#members.membership.changed(status);
     const term = status.role === "leader" ? status.currentTerm : null;
     const before = this.#leadingTerm;
     if (before !== null && before !== term) {
@@ -557,7 +494,7 @@ export class Node implements NodeService {
     this.#failover.changed(status);
     // This node may be elected next, so it applies its backlog during the election.
     if (status.leader === NO_NODE) this.#driver.expedite();
-    this.#formation.leaderChanged(status.leader !== NO_NODE);
+    this.#members.formation.leaderChanged(status.leader !== NO_NODE);
     this.#handover.changed(status);
     this.#versions.sweep();
     this.#notify();
@@ -572,7 +509,7 @@ export class Node implements NodeService {
 
   readonly changeMembers: NodeService["changeMembers"] = (call, sink) =>
     this.#admin.changeMembers(call, sink);
-  readonly vouch: NodeService["vouch"] = (ids) => this.#trust.vouch(ids);
+  readonly vouch: NodeService["vouch"] = (ids) => this.#members.trust.vouch(ids);
   readonly transferLeadership: NodeService["transferLeadership"] = (call, sink) =>
     this.#admin.transferLeadership(call, sink);
   readonly set: NodeService["set"] = (call, sink) => this.#admin.set(call, sink);
@@ -604,7 +541,7 @@ export class Node implements NodeService {
 
   /** Returns the error to reject reads with, or null if this node is serving reads. */
   #refuseRead(): Failure | null {
-    if (this.#isOutOfService || this.#membership.isRemoved) return this.#notServing();
+    if (this.#isOutOfService || this.#members.membership.isRemoved) return this.#notServing();
     return this.#raft.isStarted ? null : notReady(this.#availability.reason, this.status());
   }
 
@@ -637,7 +574,7 @@ export class Node implements NodeService {
     return describeNode({
       proceduresVersion: this.#parts.proceduresVersion?.() ?? null,
       config: this.#config,
-      identity: this.#identity,
+      identity: this.#members.identity,
       raft: this.#availability.has("withdrawn")
         ? { ...raft, role: "follower", leader: NO_NODE }
         : raft,
@@ -664,8 +601,8 @@ export class Node implements NodeService {
       ...(reason === null ? [] : [notServingProblem(this.#config.id, reason)]),
       ...this.#repairs.databases.problems(),
       ...this.#repairs.contents.problems(),
-      ...this.#others.problems(),
-      ...this.#trust.problems(),
+      ...this.#members.others.problems(),
+      ...this.#members.trust.problems(),
       ...this.#clock.problems(this.#parts.environment.monotonicMs()),
       ...this.#disk.problems(),
       ...this.activity.problems(),
@@ -679,7 +616,7 @@ export class Node implements NodeService {
   }
 
   get isRemoved(): boolean {
-    return this.#membership.isRemoved;
+    return this.#members.membership.isRemoved;
   }
 
   /** The log index at which this node last fetched a database from another node, or 0 if it never has. */
@@ -697,9 +634,7 @@ export class Node implements NodeService {
   }
 
   isMember(id: NodeId): boolean {
-    if (id === this.#config.id) return !this.isRemoved;
-    const isListed = memberIds(this.#raft.status().configuration).includes(id);
-    return isListed && (!this.#raft.isStarted || this.#trust.trusts(id));
+    return this.#members.has(id);
   }
 
   /** Returns the monitoring values that are not part of the status. */
@@ -731,7 +666,7 @@ export class Node implements NodeService {
     this.#gate.abandon(why);
     this.#watches.abandon(why);
     this.#driver.follow(why);
-    this.#membership.stop(why);
+    this.#members.membership.stop(why);
     this.#proposals.abandon(why.code === "CLOSED" ? "CLOSED" : "NOT_SERVING", why.message);
   }
 
@@ -766,7 +701,7 @@ export class Node implements NodeService {
     this.#storage.stop();
     this.#repairs.databases.stop();
     this.#disk.stop();
-    this.#formation.stop();
+    this.#members.formation.stop();
   }
 
   /** Transfers leadership, fails pending requests, disconnects from the peers, and closes the engine and the log. */

@@ -129,7 +129,7 @@ class NamedDigest {
     this.id = id;
   }
 
-  /** Resolves when the node is ready to take its snapshot. */
+  /** Resolves when the node is ready to take its snapshot. If a node cannot relay the call, a new `digest` replaces it. */
   prepare(): Promise<void> {
     let attempts = 0;
     const ready = () => {

@@ -232,7 +232,7 @@ function unevenProcedures(answers: readonly Answer[], view: Answer): Problem[] {
   const members = answers.filter(({ id }) => view.members.some((member) => member.id === id));
   if (new Set(members.map(({ proceduresVersion }) => proceduresVersion)).size <= 1) return [];
   const versions = members.map((one) => `node ${one.id} has ${one.proceduresVersion ?? "none"}`);
-  const message = `calls depend on which node is the leader, because the procedures differ: ${versions.join(", ")}`;
+  const message = `nodes run different procedure versions, so results depend on the leader: ${versions.join(", ")}`;
   return [problem("PROCEDURES_DIFFER", message, "restart all nodes with the same --procedures")];
 }
 

@@ -5,14 +5,13 @@
  * committing the transaction, for sessions, and for the log.
  */
 
-import type { Database, RunResult, Statement } from "better-sqlite3";
+import type { Database, Statement } from "better-sqlite3";
 import { controlOf, ScriptKeys } from "../../model/control-statement.ts";
 import { BalsaError, failure, toFailure } from "../../model/errors.ts";
 import type { Limits } from "../../model/limits.ts";
 import { ANONYMOUS } from "../../model/users.ts";
 import { BatchResultWriter } from "../../wire/result-codec.ts";
 import type { BoundBatch } from "../../wire/statement-codec.ts";
-import type { SqliteValue } from "../../wire/value-codec.ts";
 import { isViolation, toExhaustion, toSchemaFailure, toStatementFailure } from "../engine-fault.ts";
 import { fileLimits } from "../hooks/file-limits.ts";
 import type { SpaceGuard } from "../state-machine/space-guard.ts";
@@ -28,7 +27,7 @@ import {
 import { SHOWN_SCHEMA } from "../statement/read-only-statement.ts";
 import { checkRequest } from "../statement/request-limits.ts";
 import { type SchemaFacts, SchemaReader } from "../statement/schema-facts.ts";
-import { connectionUseOf, givesOneRow, isShort } from "../statement/statement-program.ts";
+import { isShort } from "../statement/statement-program.ts";
 import {
   addsNoData,
   changesSchema,
@@ -36,10 +35,7 @@ import {
   isRead,
   isWithoutEffect,
   onlyDefines,
-  type RowidRule,
-  rowidRule,
   sendsFtsCommand,
-  usesConnectionState,
   walksSchema,
 } from "../statement/statement-rules.ts";
 import { SCHEMA_VERBS } from "../statement/statement-shape.ts";
@@ -84,6 +80,7 @@ import {
   schemaNotWritable,
 } from "./schema-editor.ts";
 import { SingleWriteFastPath } from "./single-write-fast-path.ts";
+import { StatementRunner } from "./statement-runner.ts";
 import { RELOAD_SCHEMA, ViewState } from "./view-state.ts";
 import { WriteValidator } from "./write-validator.ts";
 
@@ -137,6 +134,7 @@ export class RequestExecutor {
   readonly #release: Statement;
   readonly #rollbackTo: Statement;
   readonly #maxRowid: MaxRowidGuard;
+  readonly #runner: StatementRunner;
   readonly #fastPath: SingleWriteFastPath;
   /** Null while a log entry is executed. */
   #validator: WriteValidator | null = null;
@@ -167,6 +165,13 @@ export class RequestExecutor {
       quota: this.quota,
     });
     this.#maxRowid = new MaxRowidGuard(database, hooks);
+    this.#runner = new StatementRunner(database, {
+      hooks,
+      values: this.#values,
+      maxRowid: this.#maxRowid,
+      writer: this.#writer,
+      touchSavepoint: () => this.touchSavepoint(),
+    });
     this.keys = new ForeignKeys(database, parts.settings);
     this.dropped = new DroppedTables(database);
     this.#fts5 = new Fts5Counter(database);
@@ -587,7 +592,7 @@ export class RequestExecutor {
       : null;
     // This comes last, because preparing and checking the statement also compile views.
     if (hasInvalidView || this.#views.isChangedBy(prepared, facts)) this.#views.reload();
-    const changes = this.#execute(prepared, args, progress, facts);
+    const changes = this.#runner.run(prepared, args, progress, facts);
     if (changesSchema(prepared)) {
       this.dropped.schemaChanged();
       checkSize?.();
@@ -612,103 +617,6 @@ export class RequestExecutor {
   /** Reading the schema after each definition would make a long script take quadratic time. */
   #factsFor(prepared: PreparedStatement): SchemaFacts {
     return onlyDefines(prepared) ? this.#schema.latest : this.#schema.facts;
-  }
-
-  /** Executes a statement and encodes its result. @returns the number of rows that it changed directly */
-  #execute(
-    prepared: PreparedStatement,
-    args: readonly unknown[],
-    progress: RequestProgress,
-    facts: SchemaFacts,
-  ): number {
-    const rule = rowidRule(prepared, facts);
-    const isSet = this.#setValues(prepared, progress, facts, rule);
-    const counts = countsChanges(prepared);
-    if (counts) progress.changes = 0;
-    if (counts) this.#maxRowid.beforeWrite(facts);
-    let info: { readonly changes: number; readonly lastInsertRowid?: number | bigint };
-    try {
-      info =
-        prepared.columns === null
-          ? this.#runWithoutRows(prepared, args)
-          : this.#runRows(prepared, args, progress);
-    } catch (error) {
-      // With FAIL, changes() may be nonzero.
-      if (counts && isViolation(error)) progress.changes = this.#values.changes;
-      // As in SQLite, last_insert_rowid() keeps the rowid of a row that was rolled back.
-      if (isSet && rule !== "keeps") progress.rowid = this.#values.readRowid();
-      throw error;
-    }
-    this.#functions.hooks.collect();
-    this.#maxRowid.check();
-    const { changes } = info;
-    // If a statement inserts nothing and the rowid was not set first, SQLite returns the rowid from an earlier request.
-    if (rule !== "keeps" && (isSet || changes > 0)) {
-      const rowid = this.#values.readRowid(info.lastInsertRowid);
-      // A DELETE changes the rowid only if a virtual table inserts into its shadow tables.
-      if ((rowid !== progress.rowid || rule === "inserts") && changes > 0)
-        progress.isRowidInternal =
-          counts && prepared.shape.target === null && facts.hasContentlessDelete;
-      progress.rowid = rowid;
-    }
-    // A new virtual table inserts rows into its shadow tables, which SQLite counts.
-    const isCounted = counts || (rule === "ask" && changes > 0);
-    if (isCounted) progress.changes = changes;
-    this.#writer.endResult(isCounted ? changes : null, progress.rowid);
-    return changes;
-  }
-
-  /** Sets last_insert_rowid() and changes() if the statement needs them. @returns whether last_insert_rowid() was set */
-  #setValues(
-    prepared: PreparedStatement,
-    { rowid, changes, connection, transaction }: RequestProgress,
-    facts: SchemaFacts,
-    rule: RowidRule,
-  ): boolean {
-    if (facts.usesConnectionState || usesConnectionState(prepared)) {
-      // Flush virtual tables now. Otherwise they could flush when the statement starts, which would overwrite changes().
-      if (facts.needsSavepoint) this.touchSavepoint();
-      const values = {
-        rowid: rowid ?? connection?.rowid ?? null,
-        changes: changes ?? connection?.changes ?? null,
-      };
-      this.#values.set(values, connectionUseOf(this.#database, prepared));
-      return true;
-    }
-    // Only a caller that can continue after a failure needs the rowid of a failed insert.
-    const canContinue = connection !== undefined || transaction !== null;
-    if (rule === "keeps" || (rule === "inserts" && !canContinue)) return false;
-    this.#values.setRowid(rowid);
-    return true;
-  }
-
-  #runWithoutRows({ statement, shape }: PreparedStatement, args: readonly unknown[]): RunResult {
-    this.#writer.beginResult();
-    if (shape.pragma?.name !== "incremental_vacuum") return statement.run(...args);
-    // `run` would stop after the first page.
-    this.#database.exec(statement.source);
-    return { changes: 0, lastInsertRowid: 0 };
-  }
-
-  #runRows(
-    prepared: PreparedStatement,
-    args: readonly unknown[],
-    { resultBytes, transaction }: RequestProgress,
-  ): { readonly changes: number } {
-    this.#writer.beginResult(prepared.header);
-    for (const row of this.#rowsOf(prepared, args)) {
-      this.#writer.row(row);
-      if (this.#writer.length > resultBytes) throw resultTooLarge(resultBytes);
-      if (transaction?.isOneRowEnough === true && prepared.class === "readonly") break;
-    }
-    return { changes: countsChanges(prepared) ? this.#values.changes : 0 };
-  }
-
-  /** Returns the rows. For queries with at most one row, an array is returned because it is faster than an iterator. */
-  #rowsOf(prepared: PreparedStatement, args: readonly unknown[]): Iterable<SqliteValue[]> {
-    const { statement } = prepared;
-    const isSmall = prepared.class === "readonly" && givesOneRow(this.#database, prepared);
-    return isSmall ? statement.all(...args) : statement.iterate(...args);
   }
 
   #undo(

@@ -134,15 +134,15 @@ export class MetaTable {
    */
   begin(appliedIndex: number): void {
     this.#lock();
-    const row = this.#select.get();
-    if (row?.[5] !== this.#epoch) {
+    const [_format, index, _term, _time, _session, epoch] = this.#select.get() ?? [];
+    if (epoch !== this.#epoch) {
       this.#rollback.run();
       throw new EngineFault(
-        `the file was changed by another writer: it is at index ${row?.[1]} in epoch ${row?.[5]}, ` +
+        `the file was changed by another writer: it is at index ${index} in epoch ${epoch}, ` +
           `but this writer is at index ${appliedIndex} in epoch ${this.#epoch}`,
       );
     }
-    if (row[1] === BigInt(appliedIndex) && this.#version.get() === this.#opened) return;
+    if (index === BigInt(appliedIndex) && this.#version.get() === this.#opened) return;
     this.#rollback.run();
     throw new FileChanged(WRITTEN);
   }
