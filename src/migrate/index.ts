@@ -11,6 +11,7 @@ import { controlOf } from "../model/control-statement.ts";
 import { BalsaError, SqlError } from "../model/errors.ts";
 import { checkNames } from "../model/option-names.ts";
 import { placedStatements, quoteText, splitStatements } from "../model/tokenizer.ts";
+import { LostTriggers } from "./lost-triggers.ts";
 import { type Migration, readMigrations } from "./migration-files.ts";
 import { HISTORY_QUERIES, type HistoryRow, historyStatements, isRowOf } from "./tool-history.ts";
 
@@ -76,6 +77,7 @@ const DEADLINE_MS = 60_000;
  * if several instances call it at once, one applies each migration while the others wait.
  *
  * `PRAGMA foreign_keys` in a file works as it does in `db.exec`. A migration fails if it creates orphaned rows.
+ * If a migration rebuilds a table and thereby loses a trigger, the process emits the warning `BALSA_LOST_TRIGGER`.
  *
  * @param database a client, or a connection URL from which a temporary client is created
  * @returns the names of the migrations that this call applied
@@ -149,13 +151,22 @@ async function applyPending(
   const records = external.map((each) => recordOf(each, "INSERT OR IGNORE"));
   if (records.length > 0) await db.exec([CREATE, ...records].map(terminated).join(""));
   const done: string[] = [];
+  const triggers = new LostTriggers(db.with({ consistency: "linearizable" }), migrations);
   for (;;) {
     const [next] = pendingOf(migrations, await readApplied(db));
     if (next === undefined) break;
-    if (!(await apply(db.with({ deadlineMs }), next))) continue;
+    await triggers.before(next);
+    try {
+      if (!(await apply(db.with({ deadlineMs }), next))) continue;
+    } catch (error) {
+      // The earlier migrations stay applied, and the next run cannot know what they have lost.
+      if (isStatementError(error)) await triggers.warn();
+      throw error;
+    }
     done.push(next.name);
     onApplied(next.name);
   }
+  await triggers.warn();
   // With `node.db`, this waits until the local node has also caught up with migrations that other instances applied.
   await db.ready({ deadlineMs });
   return done;
@@ -186,13 +197,16 @@ async function tryPending(db: Database, folder: string, deadlineMs: number): Pro
   const [hasKeys] = (await db.prepare("PRAGMA foreign_keys").raw().get()) ?? [];
   const undo = new Error("undo");
   const run = async (tx: Transaction) => {
+    const triggers = new LostTriggers(tx, pending);
     for (const migration of pending) {
+      await triggers.before(migration);
       const before = hasKeys ? await countOrphans(tx) : Number.POSITIVE_INFINITY;
       await tx.exec(migration.sql).catch((error) => {
         throw isStatementError(error) ? withLocation(error, migration, 0) : error;
       });
       if (hasKeys && (await countOrphans(tx)) > before) throw orphanError(migration);
     }
+    await triggers.warn();
     throw undo;
   };
   const totalMs = deadlineMs * pending.length;

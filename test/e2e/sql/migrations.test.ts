@@ -8,7 +8,7 @@ import { createClient } from "@libsql/client";
 import Sqlite from "better-sqlite3";
 import { drizzle } from "drizzle-orm/libsql";
 import { migrate as migrateByDrizzle } from "drizzle-orm/libsql/migrator";
-import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
+import { afterAll, beforeAll, beforeEach, expect, onTestFinished, test, vi } from "vitest";
 import type { Database } from "../../../src/client/index.ts";
 import {
   migrate,
@@ -255,3 +255,29 @@ test("a migration cannot read the rowid of its own record", async () => {
   write("1.sql", "CREATE TABLE rowids (id); INSERT INTO rowids VALUES (last_insert_rowid())");
   await expect(migrate(db, folder)).rejects.toThrow(/has no value here/);
 });
+
+test.for([
+  ["migrate", migrate],
+  ["tryMigrations", tryMigrations],
+] as const)(
+  "%s warns only about a trigger that a table rebuild loses unintentionally",
+  async ([, run]) => {
+    const warn = vi.spyOn(process, "emitWarning").mockImplementation(() => {});
+    onTestFinished(() => warn.mockRestore());
+    const trigger = (name: string, table = "Note") =>
+      `CREATE TRIGGER ${name} AFTER INSERT ON ${table} BEGIN SELECT 1; END;`;
+    await db.exec(`DROP TABLE IF EXISTS Note; CREATE TABLE Note (a); CREATE TABLE obsolete (a);
+    ${trigger("lost")} ${trigger("restored")} ${trigger("unwanted")} ${trigger("gone", "obsolete")}`);
+    write(
+      "1_rebuild.sql",
+      "CREATE TABLE copy (a, b); DROP TABLE `NOTE`; ALTER TABLE copy RENAME TO note; DROP TABLE obsolete",
+    );
+    write("2_triggers.sql", `${trigger("restored")} DROP TRIGGER IF EXISTS "Unwanted"`);
+    await run(db, folder);
+    expect(warn.mock.calls.map(([message]) => message)).toEqual([
+      expect.stringContaining(
+        "1_rebuild.sql rebuilds the table note, which drops its trigger lost:",
+      ),
+    ]);
+  },
+);
