@@ -15,6 +15,7 @@ import { decodeUtf8 } from "../../std/utf8.ts";
 import { jsonText } from "../cell.ts";
 import { type ConnectionOptions, databaseOptions, withDatabase } from "../connection-options.ts";
 import { DAY_MS, parseInteger } from "../options.ts";
+import { callProcedure, isProcedureCall } from "../procedure-call.ts";
 import { isQueryPlan, queryPlanText } from "../query-plan.ts";
 import { CliError, EXIT, type Output } from "../result.ts";
 import { RowPrinter } from "../row-printer.ts";
@@ -32,7 +33,7 @@ export function define(command: Command, output: Output): void {
   command
     .argument(
       "<sql>",
-      "one statement, or a script that runs as one transaction; - reads standard input",
+      "one statement, a script that runs as one transaction, or CALL procedure(JSON, …); - reads standard input",
     )
     .addOption(
       new Option("--consistency <level>", "consistency of reads")
@@ -71,6 +72,7 @@ async function runSql(argument: string, options: SqlOptions, output: Output): Pr
   await withDatabase(options, async (connected) => {
     const db = connected.with({ consistency, maxStalenessMs, raw: true });
     if (options.watch === true) await showChanges(db, sql, options, output);
+    else if (isProcedureCall(sql)) output.data(`${await callProcedure(db, sql)}\n`);
     else if (kind === "script" || kind === "nothing") {
       // A dump that turns foreign keys off may contain orphaned rows.
       const first = controlOf(splitStatements(sql)[0]?.text ?? "");

@@ -1,5 +1,7 @@
 /** Imports the procedure module in a separate process, because importing it may crash or hang. */
 
+import { existsSync } from "node:fs";
+import { basename } from "node:path";
 import { DEFAULT_LIMITS } from "../../model/limits.ts";
 import type { Logger } from "../../ports/environment.ts";
 import { messageOf } from "../../std/error-message.ts";
@@ -64,6 +66,10 @@ async function importCode(code: ProcedureCode): Promise<ProcedureCode> {
 
 function explain(error: unknown): string {
   const message = `${error instanceof Error ? `${error.name}: ` : ""}${messageOf(error)}`;
+  const source = /Cannot find module '(.*?\.[cm]?js)'/.exec(message)?.[1]?.replace(/js$/, "ts");
+  if (source !== undefined && existsSync(source)) {
+    return `${message}; Node needs the real file name, so write ${basename(source)}, or compile it to JavaScript`;
+  }
   if (!/Unknown file extension "\.[cm]?ts"/.test(message)) return message;
   return `Node ${process.version} cannot load TypeScript; compile it to JavaScript, or use Node 22.18 or later`;
 }

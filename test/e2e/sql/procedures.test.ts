@@ -13,6 +13,7 @@ import {
 } from "../../../src/client/index.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
+import { balsa } from "../../cli/in-process.ts";
 import { isSoak } from "../../support/cases.ts";
 import { randomOf } from "../../support/random.ts";
 
@@ -87,6 +88,7 @@ const FILES = {
   "promise.cjs":
     "process.nextTick(() => setTimeout(() => {})); module.exports = typeof Promise.resolve();",
   "seed.cjs": `(async () => { await require("./lazy.cjs").tx.exec("UPDATE account SET balance = 0"); })();`,
+  "source.ts": "",
   "typed.mjs": "export default 1;",
   "untyped.js": "const value = await 1; export { value };",
   "node_modules/dual/package.json": '{"exports":{"module-sync":"./a.mjs","default":"./a.js"}}',
@@ -163,6 +165,15 @@ describe("calls", () => {
   test("awaiting or printing the procedures object calls nothing", async () => {
     const procedures = await Promise.resolve(call());
     expect([`${procedures}`, JSON.stringify(procedures)]).toEqual(["[object Object]", "{}"]);
+  });
+
+  test("balsa sql calls a procedure with JSON arguments, and refuses all others", async () => {
+    const sql = (text: string) => balsa("sql", text, "--url", cluster.url);
+    const args = String.raw`1.5,"a\";)",{"b":[null,true]}`;
+    expect(await sql(`call echo(${args});`)).toMatchObject({ code: 0, out: `[${args}]\n` });
+    expect(await sql("CALL echo")).toMatchObject({ code: 0, out: "[]\n" });
+    for (const wrong of ["echo('a')", "echo(9007199254740993)", "echo(); SELECT (1)", "toString()"])
+      expect(await sql(`CALL ${wrong}`)).toMatchObject({ code: 2 });
   });
 
   test("an unknown name is rejected", async () => {
@@ -413,6 +424,7 @@ describe("deployments", () => {
 
 test.concurrent.for<[string, string, RegExp]>([
   ["exports then", "export function then() {}", /cannot be named then/],
+  ["imports TypeScript as .js", 'import "./source.js";', /so write source\.ts/],
   ["exports no functions", "export const a = 1;", /exports no functions/],
   [
     "requires an ES module",
