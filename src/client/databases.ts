@@ -17,10 +17,12 @@ import {
   noSuchDatabase,
 } from "../model/databases.ts";
 import { needsAllShards, SHARD_MARK } from "../model/moves.ts";
+import { checkNames } from "../model/option-names.ts";
 import { encodeCatalogChange, limitsChange } from "../wire/catalog-codec.ts";
 import type { Client, DatabasePlacer } from "./client.ts";
 import { type LoadTarget, loadDatabase, type PartSink, readFromCluster } from "./load-database.ts";
 import {
+  CALL_NAMES,
   type CallOptions,
   inDatabase,
   invalid,
@@ -98,6 +100,7 @@ export class Databases {
    * await db.databases.create("trial", { from: "acme" });
    */
   async create(name: string, { from, ...options }: CreateDatabaseOptions = {}): Promise<void> {
+    checkNames("create", options, ["from", ...CALL_NAMES]);
     if (from === undefined) return this.#change("create", name, options);
     checkDatabaseName(from);
     await Databases.load(this, { name, replace: false, from }, options, (sink, steps) =>
@@ -169,6 +172,7 @@ export class Databases {
    * for (const name of await db.databases.list({ prefix: "tenant-" })) console.log(name);
    */
   async list({ prefix = "", ...options }: ListDatabasesOptions = {}): Promise<string[]> {
+    checkNames("list", options, ["prefix", ...CALL_NAMES]);
     if (typeof prefix !== "string") throw invalid("prefix", "must be a string");
     const names = await this.#client.operation(
       resolveCallOptions(this.#options, options),
@@ -186,6 +190,7 @@ export class Databases {
    * for (const { name, bytes, writesPerSecond } of await db.databases.status()) console.log(name, bytes, writesPerSecond);
    */
   async status({ prefix = "", ...options }: ListDatabasesOptions = {}): Promise<DatabaseStatus[]> {
+    checkNames("status", options, ["prefix", ...CALL_NAMES]);
     if (typeof prefix !== "string") throw invalid("prefix", "must be a string");
     const lists = await this.#client.operation(
       resolveCallOptions(this.#options, options),

@@ -3,6 +3,7 @@
 import type { ClusterAdmin } from "../client/admin/cluster-admin.ts";
 import { slowestStatements } from "../client/admin/slowest-statements.ts";
 import { type ClusterStatus, type NodeStatus, summarize } from "../client/admin/status.ts";
+import { MAIN } from "../model/databases.ts";
 import { BalsaError } from "../model/errors.ts";
 import { shellCommand } from "../std/shell-command.ts";
 import type { RequestTotals } from "../wire/generated/messages.ts";
@@ -143,7 +144,11 @@ export async function backupsOf(admin: ClusterAdmin): Promise<ConsoleBackups> {
 }
 
 /** @throws BalsaError REFUSED if the moment cannot be restored */
-export async function restoreCommand(admin: ClusterAdmin, atMs: number): Promise<string> {
+export async function restoreCommand(
+  admin: ClusterAdmin,
+  database: string,
+  atMs: number,
+): Promise<string> {
   const found = await listArchive(admin);
   const time = new Date(atMs).toISOString();
   if (found?.ranges.some(({ fromMs, toMs }) => fromMs <= atMs && atMs <= toMs) !== true) {
@@ -157,6 +162,7 @@ export async function restoreCommand(admin: ClusterAdmin, atMs: number): Promise
     "restore",
     found.url,
     "restored.db",
+    ...(database === MAIN ? [] : ["--database", database]),
     "--cluster",
     found.clusterId,
     "--at",

@@ -198,8 +198,8 @@ function commonCalls(
       return { changed: await inSession(context, session, (db) => new Jobs(db)[action](id)) };
     },
     backups: ({ admin }) => backupsOf(admin),
-    "restore-command": async ({ admin, fields }) => ({
-      command: await restoreCommand(admin, fields({ atMs: TIME }).atMs),
+    "restore-command": async ({ admin, db, fields }) => ({
+      command: await restoreCommand(admin, db.databaseName, fields({ atMs: TIME }).atMs),
     }),
   };
 }

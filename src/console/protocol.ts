@@ -7,7 +7,7 @@
  * images. It forbids inline scripts, `style` attributes and `<style>` elements, but not `element.style` or adopted style sheets.
  *
  * Each endpoint is `POST api/NAME` with `Content-Type: application/json` and a JSON body, which is `{}` if it has no fields.
- * Any body may have the field `database`, which selects the database for SQL and jobs. The default is "main".
+ * Any body may have the field `database`, which selects the database for SQL, jobs and restores. The default is "main".
  * A token is sent as `Authorization: Bearer TOKEN`. There are no cookies. Aborting a request cancels its statement.
  *
  * Status 200 carries the response. Any other status carries `{ error: ConsoleError }`: 401 means that the page must ask for a

@@ -18,7 +18,7 @@ import { copySeed, requoteAndCheckSeed } from "../../engine/import-export/import
 import { Catalog, catalogPath } from "../../engine/state-machine/catalog.ts";
 import { checkDatabaseName, MAIN } from "../../model/databases.ts";
 import type { ExtensionOptions } from "../../model/extension.ts";
-import { type ClusterOption, chooseArchive, clusterOption, URL_TEXT } from "../chosen-archive.ts";
+import { type ClusterOption, chooseArchive, clusterOption } from "../chosen-archive.ts";
 import { confirm } from "../confirm.ts";
 import { type ConnectionOptions, withAdmin, withDatabases } from "../connection-options.ts";
 import { archiveKeyOption, extensionOption } from "../options.ts";
@@ -56,7 +56,12 @@ export function defineRestore(command: Command, output: Output): void {
       ),
     )
     .option("--yes", "do not ask")
-    .option("--archive <url>", URL_TEXT)
+    .addOption(
+      new Option(
+        "--archive <url>",
+        "the archive; by default, the one that the cluster writes to",
+      ).env("BALSA_ARCHIVE"),
+    )
     .addOption(clusterOption())
     .addOption(archiveKeyOption())
     .addOption(extensionOption())
@@ -75,7 +80,8 @@ async function restore(name: string, options: RestoreOptions, output: Output): P
     await confirm(`this discards all later writes to the database ${name}`, name, output);
   const cluster =
     options.cluster ?? (await withAdmin(options, (admin) => admin.leader())).clusterId;
-  const archive = await chooseArchive(options.archive, { ...options, cluster });
+  const url = options.archive ?? (await archiveOfCluster(options, output));
+  const archive = await chooseArchive(url, { ...options, cluster });
   const extensions = readExtensions(options.extension ?? []).map(learnNames);
   let identity: string | undefined;
   const into = { name: to, replace, from: name, identity: () => identity };
@@ -92,6 +98,17 @@ async function restore(name: string, options: RestoreOptions, output: Output): P
     return result;
   });
   reportRestore(`${to}: the database ${name}`, restored, {}, output);
+}
+
+/** Returns the URL of the leader's archive. @throws CliError if it has none */
+function archiveOfCluster(options: ConnectionOptions, output: Output): Promise<string> {
+  return withAdmin(options, async (admin) => {
+    const { id, archive } = await admin.leader();
+    if (archive === undefined)
+      throw new CliError(EXIT.usage, "the cluster has no archive: specify one with --archive URL");
+    output.err(`using the archive of node ${id}; --archive URL selects another location\n`);
+    return (await admin.archiveRanges(id)).url;
+  });
 }
 
 /** Creates or replaces a database from an SQLite file, after the checks of `balsa import`. */

@@ -65,6 +65,9 @@ test("a fork has the source's data, and is independent of it", async () => {
   await expect(db.databases.create("fork-1", { from: "other" })).rejects.toMatchObject({
     code: "DATABASE_EXISTS",
   });
+  await expect(db.databases.create("fork-5", { ifNotExists: true } as never)).rejects.toThrow(
+    "the options are from, ",
+  );
   await expect(db.databases.create("fork-5", { from: "unknown" })).rejects.toMatchObject({
     code: "NO_SUCH_DATABASE",
     facts: { database: "unknown" },
@@ -118,7 +121,7 @@ test("one database is restored to a past entry without touching the others", asy
   await db.database("other").sql`INSERT INTO t VALUES ('later')`;
   await archived();
   const restore = (...more: string[]) =>
-    run("database", "restore", "acme", "--archive", url, "--index", `${index}`, ...more);
+    run("database", "restore", "acme", "--index", `${index}`, ...more);
   expect(await restore("--as", "acme-before")).toMatchObject({ code: 0 });
   expect([await valuesIn("acme-before"), await valuesIn("acme")]).toEqual([["acme", "kept"], []]);
   expect(await restore("--replace")).toMatchObject({

@@ -260,6 +260,8 @@ describe("the console of a secured node", () => {
       const words = command.replace("restored.db", join(home, `${atMs}.db`)).split(" ");
       expect(await balsa(...words.slice(1), "--force")).toMatchObject({ code: 0 });
     }
+    const named = { atMs: toMs, database: "acme" };
+    expect((await as.admin.call("restore-command", named)).command).toContain(" --database acme ");
     await expect(as.admin.call("restore-command", { atMs: fromMs - 1 })).rejects.toMatchObject({
       code: "REFUSED",
     });

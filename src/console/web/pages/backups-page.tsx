@@ -3,6 +3,7 @@
 import { useState } from "preact/hooks";
 import type { ConsoleBackups } from "../../protocol.ts";
 import { useCall, useRefusal } from "../hooks.ts";
+import { DatabaseChoice } from "../sql/database-choice.tsx";
 import { Copy } from "../ui/action.tsx";
 import { formatCount, formatDate, formatDuration } from "../ui/format.ts";
 import { Icon } from "../ui/icon.tsx";
@@ -101,7 +102,7 @@ function Restore({ ranges, fromMs, toMs }: Span) {
   const atMs = chosen ?? toMs;
   const restore = useCall("restore-command", Number.isNaN(atMs) ? null : { atMs });
   return (
-    <Card title="Restore a moment">
+    <Card title="Restore a moment" tools={<DatabaseChoice />}>
       <div class="stack padded">
         {ranges.length > 1 && <RangeBar ranges={ranges} fromMs={fromMs} toMs={toMs} />}
         <input
