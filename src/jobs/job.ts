@@ -77,7 +77,7 @@ export class PermanentJobError extends Error {
 /** The result of adding a job. */
 export interface AddedJob {
   readonly id: number;
-  /** False if a job with the same name and key already exists, in which case `id` identifies that job, even if it was replaced. */
+  /** False if another job holds the key, in which case `id` identifies that job, even if it was replaced. */
   readonly added: boolean;
 }
 

@@ -137,7 +137,7 @@ class Worker implements Loop, Claimant {
   readonly #skipped = new Map<number, number>();
   /** Whether a request is in flight, or waits to be sent. */
   #isBusy = false;
-  /** How long a claim reserves its slots. It follows the duration of the last round, so that a slow database gets its turns too. */
+  /** How long a claim reserves its slots. It grows after a slow round, so that a slow database gets its turns too. */
   #reserveMs = STALL_MS;
   #hasTrigger = false;
   #isStopping = false;
@@ -362,7 +362,8 @@ class Worker implements Loop, Claimant {
   #observe({ next, suspect, dueAt }: QueueStatus): void {
     this.#hasNext ||= next !== null;
     this.#hasSuspect ||= suspect !== null;
-    this.#dueAt = Math.min(this.#dueAt, dueAt ?? NEVER);
+    // SQL can store text in the column, and NaN would make the loop spin.
+    this.#dueAt = Math.min(this.#dueAt, typeof dueAt === "number" ? dueAt : NEVER);
     this.wake();
   }
 
