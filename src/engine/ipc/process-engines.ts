@@ -68,7 +68,7 @@ export interface WriterEngine {
   /** Commits the open transaction. `committed` is called while no transaction is open. */
   commit(last: EntryId, committed?: () => void): void;
   /** Returns the tables that may have changed since the last call, or null if any table may have. */
-  takeWrittenTables?(): string[] | null;
+  takeWrittenTables?(isWatched: boolean): string[] | null;
   configure(configuration: Configuration): void;
   /** Sets the majority verdict that governs subsequent entries. */
   settle(verdict: Verdict): void;

@@ -757,7 +757,8 @@ export class NamedDatabases {
   }
 
   /** See `WrittenDatabases.take`. */
-  takeWritten(): string[] | null {
+  takeWritten(isWatched: boolean): string[] | null {
+    if (!isWatched) return this.#written.discard();
     return this.#written.take((name) => {
       const database = this.#openByName.get(name)?.database;
       // The tables of an open transaction must still be reported when it commits.

@@ -463,8 +463,8 @@ export class StateMachine {
   }
 
   /** Returns the tables that may have changed since the last call, or null if any table may have. Call it after a commit. */
-  takeWrittenTables(): string[] | null {
-    return this.#named.takeWritten();
+  takeWrittenTables(isWatched = true): string[] | null {
+    return this.#named.takeWritten(isWatched);
   }
 
   /** Stores the cluster membership in the file, because the log entries that contain it may be compacted. */

@@ -327,7 +327,7 @@ class WriterLoop {
   }
 
   #sendTables(): void {
-    const tables = this.#reportsTables ? this.#engine.takeWrittenTables?.() : null;
+    const tables = this.#engine.takeWrittenTables?.(this.#reportsTables);
     if (tables != null) this.#channel.send(FROM_WRITER.tablesWritten, 0, encodeJson(tables));
   }
 

@@ -145,6 +145,17 @@ test("a job survives a dump and a load into a new cluster", async () => {
 /** Creates databases and a queue that serves them. `ran` receives the database and payload of each job that `work` runs. */
 async function serveAll(prefix: string, ...suffixes: string[]) {
   await Promise.all(suffixes.map((suffix) => db.databases.create(prefix + suffix)));
+  // A lagging node would report their creation again.
+  for (const endpoint of cluster.endpoints) {
+    const node = cluster.connect({
+      endpoints: [endpoint],
+      discover: false,
+      consistency: "stale",
+      deadlineMs: 60_000,
+    });
+    await until(async () => (await node.databases.list({ prefix })).length === suffixes.length);
+    await node.close();
+  }
   const [errors, ran] = [[] as unknown[], [] as string[]];
   const all = new Jobs(db, {
     databases: { prefix },
