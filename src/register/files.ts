@@ -9,6 +9,8 @@ import { resolveConnectOptions } from "../client/options.ts";
 import { toConnectOptions } from "../client/url.ts";
 import { isDatabaseName, MAIN } from "../model/databases.ts";
 import { BalsaError } from "../model/errors.ts";
+import { log, refused } from "./messages.ts";
+import { checkTimeZone } from "./statements.ts";
 
 export interface Redirection {
   readonly path: string;
@@ -20,20 +22,6 @@ export interface Redirection {
 const DAY_MS = 86_400_000;
 /** A file has no time limits, so a transaction gets as long as the nodes allow. */
 const PATIENT = { deadlineMs: 60_000, idleMs: DAY_MS, totalMs: DAY_MS };
-
-const logged = new Set<string>();
-
-/** Prints a message once. */
-export function log(message: string): void {
-  if (!logged.has(message)) process.stderr.write(`balsa/register: ${message}\n`);
-  logged.add(message);
-}
-
-/** The error is logged too, because the application may catch it. */
-function refused(message: string): BalsaError {
-  log(message);
-  return new BalsaError("REFUSED", `balsa/register: ${message}`);
-}
 
 export class FileRoutes {
   readonly #cluster: ConnectOptions | null;
@@ -132,30 +120,41 @@ function redirectionOf(path: string, options: ConnectOptions): Redirection {
   return { path, options, prepare };
 }
 
-/** Creates a missing database, as SQLite creates a missing file. The application must not start empty if its file has data. */
+/** Creates a missing database, as SQLite creates a missing file. The file must have no data, because that would be ignored. */
 async function prepareDatabase(db: Database, path: string): Promise<void> {
   const name = db.databaseName;
-  const object = await db
-    .prepare("SELECT 1 FROM sqlite_schema LIMIT 1")
-    .get()
+  const schema = await db
+    .prepare("SELECT sql FROM sqlite_schema")
+    .all()
     .catch(ignoring("NO_SUCH_DATABASE"));
-  if (object && !existsSync(path))
-    throw refused(
-      `${path} is missing, so the application could install itself again over the data in the database ${name}: ` +
-        `run touch ${path}, and start it again`,
-    );
-  if (object) return;
+  if (schema !== null && schema.length > 0) {
+    for (const { sql } of schema) checkTimeZone(`${sql}`);
+    return requireEmptyFile(path, name);
+  }
   if (await hasTables(path)) {
     const create = `run balsa database create ${name === MAIN ? "NAME" : name} --file ${path}`;
     const first =
-      object === null ? "" : name === MAIN ? "use a named database, and " : "drop it, and ";
+      schema === null ? "" : name === MAIN ? "use a named database, and " : "drop it, and ";
     throw refused(
       `${path} has data, but the database ${name} has none: ${first}${create}. To start empty, move the file away`,
     );
   }
-  if (object !== null) return;
+  if (schema !== null) return;
   await db.databases.create(name).catch(ignoring("DATABASE_EXISTS"));
   log(`created the database ${name}`);
+}
+
+async function requireEmptyFile(path: string, database: string): Promise<void> {
+  if (!existsSync(path))
+    throw refused(
+      `${path} is missing, so the application could install itself again over the data in the database ${database}: ` +
+        `run touch ${path}, and start it again`,
+    );
+  if (await hasTables(path))
+    throw refused(
+      `both ${path} and the database ${database} have data, so a process may have written without the preload: ` +
+        `if the database has all that you need, move the file and any -wal file away, and run touch ${path}`,
+    );
 }
 
 /** A file has no tables if it has at most one page. The header gives the page size, in which 1 stands for 65,536. */

@@ -6,7 +6,8 @@
 import { readFileSync } from "node:fs";
 import { syncBuiltinESMExports } from "node:module";
 import { basename } from "node:path";
-import { type FileRoutes, log } from "./files.ts";
+import type { FileRoutes } from "./files.ts";
+import { log } from "./messages.ts";
 
 const ADDON = /sqlite|libsql|sqlcipher|turso|query_engine/i;
 /** The exports of these addons that take a file name as their first argument. */

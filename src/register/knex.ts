@@ -8,6 +8,7 @@ import { controlOf } from "../model/control-statement.ts";
 import { BalsaError, SqlError } from "../model/errors.ts";
 import { splitStatements } from "../model/tokenizer.ts";
 import type { FileRoutes, Redirection } from "./files.ts";
+import { checked } from "./statements.ts";
 
 interface DriverOptions {
   readonly readonly?: boolean;
@@ -108,9 +109,9 @@ class PooledConnection {
       controlOf(query.sql).kind === "none"
     )
       throwAsSqliteError(new SqlError("SQLITE_READONLY", "attempt to write a readonly database"));
-    const result = await this.#sql
-      .query(query.sql, bindings.map(toParameter))
-      .catch(throwAsSqliteError);
+    const result = await checked(query.sql, bindings, () =>
+      this.#sql.query(query.sql, bindings.map(toParameter)),
+    ).catch(throwAsSqliteError);
     const isExact = query.options?.safeIntegers ?? this.#options.safeIntegers;
     const { columns, rows, changes, lastInsertRowid } = result;
     const lastID = isExact ? BigInt(lastInsertRowid) : Number(lastInsertRowid);

@@ -2,7 +2,10 @@
 
 import { redirectFile } from "../adapters/sqlite3/connection.ts";
 import sqlite3 from "../adapters/sqlite3/index.ts";
+import { BalsaError } from "../model/errors.ts";
 import type { FileRoutes } from "./files.ts";
+import { log } from "./messages.ts";
+import { checked } from "./statements.ts";
 
 type Driver = typeof sqlite3;
 
@@ -14,13 +17,19 @@ export function redirectingSqlite3(routes: FileRoutes, loadOriginal: () => Drive
       original ??= loadOriginal();
       return [original, [filename, ...rest]];
     }
-    redirectFile(redirection.path, redirection);
+    redirectFile(redirection.path, {
+      options: redirection.options,
+      prepare: (db) => whenAvailable(() => redirection.prepare(db)),
+      checked,
+    });
     return [sqlite3, [redirection.path, ...rest]];
   };
   const Database: Driver["Database"] = new Proxy(sqlite3.Database, {
     get(target, name, receiver) {
-      if (name !== Symbol.hasInstance || receiver !== Database) return Reflect.get(target, name, receiver);
-      return (value: unknown) => value instanceof target || value instanceof (original ?? sqlite3).Database;
+      if (name !== Symbol.hasInstance || receiver !== Database)
+        return Reflect.get(target, name, receiver);
+      return (value: unknown) =>
+        value instanceof target || value instanceof (original ?? sqlite3).Database;
     },
     construct(_, given, subclass) {
       const [driver, args] = route(given);
@@ -36,6 +45,18 @@ export function redirectingSqlite3(routes: FileRoutes, loadOriginal: () => Drive
   const cached = { ...sqlite3.cached, Database: cachedDatabase };
   const driver: object = { ...sqlite3, Database, cached, verbose: () => driver };
   return driver;
+}
+
+/** Retries until the cluster answers, because applications do not open a database again after that has failed. */
+async function whenAvailable(prepare: () => Promise<void>): Promise<void> {
+  for (;;) {
+    try {
+      return await prepare();
+    } catch (error) {
+      if (!(error instanceof BalsaError) || error.code !== "DEADLINE_EXCEEDED") throw error;
+      log(`still waiting for the cluster: ${error.message}`);
+    }
+  }
 }
 
 /** Gives a local database the methods that the application has added to the class, or defined in a subclass. */

@@ -68,6 +68,7 @@ const PROGRAMS: Record<string, string> = {
     return { [columnNames[0]]: Number(rows[0][0]) };`,
   "balsa/register": `
     process.stderr.write = () => true;
+    (await import("node:fs")).writeFileSync(home + "/app.db", "");
     const config = { client: "better-sqlite3", connection: { filename: home + "/app.db" }, useNullAsDefault: true };
     const k = (await import("knex")).default(config);
     return k("t").first().finally(() => k.destroy());`,

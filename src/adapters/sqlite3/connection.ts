@@ -26,6 +26,8 @@ interface Cluster {
   connections: number;
   /** Runs before each connection opens. */
   readonly prepare?: (client: Database) => Promise<void>;
+  /** Wraps each statement. */
+  checked?<T>(sql: string, values: readonly unknown[], run: () => Promise<T>): Promise<T>;
 }
 
 /** Registered clusters, keyed by absolute file name. */
@@ -53,7 +55,10 @@ export function useCluster(filename: string, cluster: ConnectTarget): void {
 }
 
 /** Like `useCluster`, for the preload. It keeps an existing registration. */
-export function redirectFile(path: string, target: Pick<Cluster, "options" | "prepare">): void {
+export function redirectFile(
+  path: string,
+  target: Pick<Cluster, "options" | "prepare" | "checked">,
+): void {
   if (!clusters.has(path)) clusters.set(path, { ...target, client: null, connections: 0 });
 }
 
@@ -125,7 +130,7 @@ export class Sqlite3Connection {
     }
     const start = performance.now();
     const given = QUOTED_DEFINITION.test(sql) ? await requoteDefinition(this.sql, sql) : sql;
-    const rows = await withQuotedStrings(given, async (text, strings) => {
+    const rows = await this.#run(given, Object.values(args), async (text, strings) => {
       const toRow = (row: Row) => withOriginalNames(withNumbers(row), strings);
       if (onRow !== undefined && !isWrite && QUERY.test(sql)) {
         for await (const row of this.sql.iterate(text, args)) onRow(toRow(row));
@@ -165,10 +170,19 @@ export class Sqlite3Connection {
     }
     await this.#executeAll(texts.slice(0, start));
     for (const text of whole) callUserCode(() => this.#events.emit("trace", text));
-    await withQuotedStrings(whole.join("\n;"), (text) => this.sql.exec(text));
+    await this.#run(whole.join("\n;"), [], (text) => this.sql.exec(text));
     const { rowid, changes } = this.sql.state;
     this.#recordLastValues({ lastInsertRowid: rowid, changes });
     await this.#executeAll(texts.slice(end));
+  }
+
+  #run<T>(
+    sql: string,
+    values: readonly unknown[],
+    send: (text: string, strings: readonly string[]) => Promise<T>,
+  ): Promise<T> {
+    const run = () => withQuotedStrings(sql, send);
+    return this.#cluster.checked?.(sql, values, run) ?? run();
   }
 
   async #executeAll(texts: readonly string[]): Promise<void> {

@@ -130,7 +130,9 @@ export async function importFile(
     );
     output.progress({ step: "checking the copy" });
     if (requoteAndCheckSeed(source, path, extensions))
-      output.err("Put the schema's double-quoted strings into single quotes; the original file is unchanged.\n");
+      output.err(
+        "Put the schema's double-quoted strings into single quotes; the original file is unchanged.\n",
+      );
     const isRebuilt = withDatabaseFile(path, { extensions }, (database) => {
       if (target.name === MAIN || !requestAutoVacuum(database)) return false;
       vacuumInto(database, `${path}.rebuilt`);

@@ -156,7 +156,11 @@ export function checkSeed(
  * Like `checkSeed`, but first puts the schema's double-quoted strings into single quotes if it has any.
  * @returns whether it has changed the copy
  */
-export function requoteAndCheckSeed(path: string, copy: string, extensions: readonly KnownExtension[]): boolean {
+export function requoteAndCheckSeed(
+  path: string,
+  copy: string,
+  extensions: readonly KnownExtension[],
+): boolean {
   try {
     checkSeed(path, copy, extensions);
     return false;
@@ -166,7 +170,9 @@ export function requoteAndCheckSeed(path: string, copy: string, extensions: read
       Reflect.apply(database.loadExtension, database, [hooksBinary(), "balsa_quotes_init"]);
       try {
         // SQLite requotes the whole schema whenever it renames a column.
-        database.exec("CREATE TABLE balsa_quotes (a); ALTER TABLE balsa_quotes RENAME a TO b; DROP TABLE balsa_quotes");
+        database.exec(
+          "CREATE TABLE balsa_quotes (a); ALTER TABLE balsa_quotes RENAME a TO b; DROP TABLE balsa_quotes",
+        );
       } catch {
         throw refusal;
       }

@@ -2,10 +2,11 @@
 
 import { deepStrictEqual, ok } from "node:assert";
 import { execFile } from "node:child_process";
-import { cpSync, existsSync, readFileSync, rmSync, symlinkSync } from "node:fs";
+import { cpSync, existsSync, mkdirSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { promisify } from "node:util";
 import Sqlite from "better-sqlite3";
+import { fileSize } from "../../../src/std/files.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { freePorts } from "../../../src/testing/free-ports.ts";
 import { originals } from "../../e2e/adapters/drivers.ts";
@@ -120,6 +121,9 @@ async function runWithFailovers(
       child.send("killed");
     },
   };
+  const file = join(options.dir, application.file);
+  mkdirSync(options.dir, { recursive: true });
+  if (template) writeFileSync(file, "");
   await withServer(application, options, async (api) => {
     const leader = await cluster.leader();
     await runLoad(api, async (name) => {
@@ -132,14 +136,7 @@ async function runWithFailovers(
     });
   });
   deepStrictEqual(events, ["killed under load", "killed before COMMIT", "replayed"]);
-  ok(
-    bytesOf(join(options.dir, application.file)).equals(bytesOf(template)),
-    "data went to the local file",
-  );
-}
-
-function bytesOf(file = ""): Buffer {
-  return existsSync(file) ? readFileSync(file) : Buffer.alloc(0);
+  ok(fileSize(file) === 0, "data went to the local file");
 }
 
 /** Continues the control's installation on the cluster. */
@@ -151,12 +148,12 @@ async function moveFile(
   const file = join(control.dir, application.file);
   new Sqlite(file).exec("PRAGMA journal_mode = DELETE").close();
   const env = { BALSA_URL: await prepareDatabase(cluster, "moved", application, file) };
-  const before = bytesOf(file);
+  writeFileSync(file, "");
   await withServer(application, { ...control, env, execArgv: PRELOAD }, async (api) => {
     await api.add("item-moved");
     deepStrictEqual((await api.list()).sort(), [...NAMES, "item-moved"]);
   });
-  ok(bytesOf(file).equals(before), "data went to the local file");
+  ok(fileSize(file) === 0, "data went to the local file");
 }
 
 /** Lists the schema and all rows. They are trimmed, because only SQLite stores the spaces that follow CREATE INDEX. */

@@ -206,9 +206,53 @@ test("a file with double-quoted strings moves to the cluster, and is not install
     new sqlite3.Database("app.db").exec(sql);`;
   await run(source, { BALSA_LOCAL_FILES: "app.db" });
   const env = { ...process.env, BALSA_URL: cluster.url };
-  execFileSync(process.execPath, [join(ROOT, "dist/cli/main.js"), "database", "create", name, "--file", "app.db"], { cwd, env });
+  execFileSync(
+    process.execPath,
+    [join(ROOT, "dist/cli/main.js"), "database", "create", name, "--file", "app.db"],
+    { cwd, env },
+  );
+  expect(await run(source)).toMatchObject({
+    ok: false,
+    log: expect.stringContaining("written without the preload"),
+  });
+  writeFileSync(join(cwd, "app.db"), "");
   await run(source);
   rmSync(join(cwd, "app.db"));
   expect(await run(source)).toMatchObject({ ok: false, log: expect.stringContaining("run touch") });
   expect(await stored()).toEqual(["ab"]);
+});
+
+test.for(DIALECTS)(
+  "on %s, SQL that uses local time requires TZ=UTC, and a swallowed refusal is logged",
+  async (client) => {
+    const source = `${KNEX} const k = open("${client}");
+    for (const args of [
+      ["SELECT date(), coalesce(NULL, 'utc')"],
+      ["SELECT datetime(max(1, 2), ?)", ["localtime"]],
+      ["CREATE TABLE t (at DEFAULT (DATETIME('now', 'localtime')))"],
+      ["CREATE VIRTUAL TABLE f USING fts4"],
+    ]) process.stdout.write(await k.raw(...args).then(() => "+", () => "-"));
+    await k.destroy();`;
+    const elsewhere = { TZ: "Europe/London" };
+    expect(await run(source, elsewhere)).toMatchObject({
+      out: "+---",
+      log: expect.stringContaining("TZ=UTC"),
+    });
+    expect(await run(source, { TZ: "UTC" })).toMatchObject({
+      out: "+++-",
+      log: expect.stringMatching(/refused: .*FTS/i),
+    });
+    expect((await run(source, elsewhere)).out).not.toContain("+");
+  },
+);
+
+test("sqlite3 opens its database once the cluster answers, even after its deadline", async () => {
+  const node = cluster.node(1);
+  node.signal("SIGSTOP");
+  const source = `import sqlite3 from "sqlite3";
+    process.stderr.write = (text) => /still waiting/.test(text) && process.kill(${node.pid}, "SIGCONT");
+    new sqlite3.Database("app.db", (error) => console.log(error));`;
+  const result = await run(source, { BALSA_URL: `${cluster.url}/${name}?deadlineMs=500` });
+  node.signal("SIGCONT");
+  expect(result.out).toBe("null");
 });

@@ -30,7 +30,7 @@ beforeAll(async () => {
   cluster = await TestCluster.start({
     args: [
       "--log-tail-entries",
-      "10",
+      "50",
       "--log-hold-bytes",
       "4096",
       "--log-level",
@@ -102,9 +102,11 @@ test("a loop of local reads lets the event loop turn", async () => {
 test.for([
   ["an error", (db: Database, n: number) => db.sql`INSERT INTO t VALUES (${n})`.run()],
   [
-    "a rolled-back transaction",
+    "a rolled-back optimistic transaction",
     (db: Database) =>
-      db.transaction(async (tx) => Promise.reject(await tx.sql`SELECT * FROM t`.all())),
+      db.transaction(async (tx) => Promise.reject(await tx.sql`SELECT * FROM t`.all()), {
+        locking: "optimistic",
+      }),
   ],
 ] as const)(
   "a session read on a lagging node sees the row that %s has revealed",
@@ -194,7 +196,7 @@ test("each consistency level holds under partitions, a snapshot, a vacuum and a 
       await recovers();
     }
     await lead(1);
-    await cluster.admin.vacuum(3);
+    await vi.waitFor(() => cluster.admin.vacuum(3), WAIT);
     await recovers();
     const file = `${filesOf(join(cluster.node(1).dir, "main.db")).get("busy")}`.replace(
       cluster.node(1).dir,
