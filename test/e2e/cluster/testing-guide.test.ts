@@ -31,7 +31,7 @@ function runNode(args: readonly string[], env: NodeJS.ProcessEnv = {}) {
 
 beforeAll(async () => {
   project = mkdtempSync(join(tmpdir(), "balsa-example-"));
-  cpSync(join(ROOT, "cluster/examples/orders"), project, {
+  cpSync(join(ROOT, "cluster/examples/helpdesk"), project, {
     recursive: true,
     filter: (path) => !path.includes("node_modules"),
   });
@@ -44,20 +44,21 @@ afterAll(() => removeDirectory(project));
 test("the example's tests detect and explain a stale read that is introduced into the code", {
   timeout: TIMEOUT_MS,
 }, async () => {
-  const path = join(project, "orders.ts");
+  const path = join(project, "src/customers.ts");
   const text = readFileSync(path, "utf8");
-  const [before = "", after = ""] = text.split(/(?=export async function findOrder)/);
+  const [before = "", after = ""] = text.split(/(?=export function ormOf)/);
   const guide = readFileSync(join(ROOT, "docs/guides/testing.md"), "utf8");
   const [, fresh = "no such sentence", stale = ""] =
     /replace `(.*?)` with `(.*?)`/.exec(guide) ?? [];
   expect(after).toContain(fresh);
   writeFileSync(path, before + after.replace(fresh, stale));
   // The guide's own test runs all of the example's tests on the correct code.
-  const only = "--test-name-pattern=sees a new order immediately";
-  const { status, output } = await runNode(["--import", "tsx", only, "orders.test.ts"]);
+  const only = "--test-name-pattern=sees a new ticket immediately";
+  expect(await runNode(["node_modules/.bin/tsc", "--noCheck"])).toMatchObject({ status: 0 });
+  const { status, output } = await runNode([only, "dist/service.test.js"]);
   writeFileSync(path, text);
   expect(status).toBe(1);
-  expect(output).toMatch(/SELECT \* FROM orders WHERE id = \? {2}\[ 'seen-\d+' \]\s+saw the state/);
+  expect(output).toMatch(/select "id", "reference", .*\s+saw the state/);
   expect(output).toMatch(/ fail 1\n/);
 });
 
