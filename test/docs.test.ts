@@ -1,35 +1,14 @@
-/** Checks the documentation against the code: links must be valid, and the API reference must be complete. */
+/** Checks the documentation against the code: links must be valid, and error codes and defaults must match. */
 
 import { existsSync, readdirSync, readFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { describe, expect, test } from "vitest";
-import * as client from "../src/client/index.ts";
-import * as node from "../src/embedded/index.ts";
 import { BALSA_CODES } from "../src/model/errors.ts";
 import { PROBLEMS } from "../src/model/problems.ts";
 import { checkOptions, type NodeOptions } from "../src/node/config.ts";
-import * as testing from "../src/testing/index.ts";
 import { blocksOf, GUIDES, untestedBlocks } from "./support/guide-blocks.ts";
-import { isNode, readSourceFiles, type SyntaxNode, walk } from "./support/source-file.ts";
 
 const ROOT = new URL("..", import.meta.url).pathname;
-const ENTRIES = [
-  "src/archive/index.ts",
-  "src/client/index.ts",
-  "src/adapters/drizzle/index.ts",
-  "src/adapters/knex/index.ts",
-  "src/adapters/kysely/index.ts",
-  "src/jobs/index.ts",
-  "src/libsql/index.ts",
-  "src/migrate/index.ts",
-  "src/shards/index.ts",
-  "src/adapters/opentelemetry/index.ts",
-  "src/adapters/prisma/index.ts",
-  "src/embedded/index.ts",
-  "src/adapters/sqlite3/index.ts",
-  "src/testing/index.ts",
-  "src/adapters/typeorm/index.ts",
-];
 
 const read = (path: string): string => readFileSync(join(ROOT, path), "utf8");
 
@@ -48,9 +27,13 @@ const documents = [
 
 /** Returns the anchors that GitHub generates for a page's headings. */
 function anchorsOf(page: string): string[] {
-  return [...page.matchAll(/^#+ (.*)$/gm)].map(([, heading = ""]) => {
+  const anchors = [...page.matchAll(/^#+ (.*)$/gm)].map(([, heading = ""]) => {
     const text = heading.toLowerCase().replaceAll(/[^\p{L}\p{N}\s_-]/gu, "");
     return text.trim().replaceAll(" ", "-");
+  });
+  return anchors.map((anchor, at) => {
+    const repeats = anchors.slice(0, at).filter((other) => other === anchor).length;
+    return repeats === 0 ? anchor : `${anchor}-${repeats}`;
   });
 }
 
@@ -83,8 +66,9 @@ describe("links", () => {
     expect(broken).toEqual([]);
   });
 
-  test("docs/README.md lists every document", () => {
-    const links = read("docs/README.md").matchAll(/\]\(([^)#\s]+)/g);
+  test("docs/README.md lists every document, and docs/API.md every page of the reference", () => {
+    const reference = read("docs/API.md").match(/\]\(reference\/\S+/g) ?? [];
+    const links = [read("docs/README.md"), ...reference].join("\n").matchAll(/\]\(([^)#\s]+)/g);
     const listed = ["README.md", ...[...links].map(([, to = ""]) => to)].map((to) =>
       join("docs", to),
     );
@@ -149,84 +133,25 @@ function amountOf(text: string): number {
   return Number(digits.replaceAll(",", "")) * 1024 ** " KMGT".indexOf(unit || " ");
 }
 
-describe("docs/API.md", () => {
-  const page = read("docs/API.md");
-  /** All words in backticks, including those within `a(b)` and `{ a }`. */
-  const named = new Set([...page.matchAll(/`[^`\n]+`/g)].flatMap(([code]) => code.match(/\w+/g)));
-
-  const exported = ENTRIES.flatMap((entry) => {
-    return [...read(entry).matchAll(/export (?:type )?\{([^}]*)\}/g)]
-      .flatMap(([, names = ""]) => names.split(","))
-      .map((name) => name.trim().replace(/^type /, ""))
-      .filter((name) => name !== "" && !name.endsWith('"module.exports"'))
-      .map((name) => ({ inside: name.split(" as ")[0], name: name.split(" as ").at(-1) ?? "" }));
-  });
-
-  test("docs/API.md mentions everything that the package exports", () => {
-    expect(exported.length).toBeGreaterThan(40);
-    expect(exported.map(({ name }) => name).filter((name) => !named.has(name))).toEqual([]);
-  });
-
+describe("the API documentation", () => {
   test("docs/API.md mentions every error code", () => {
-    expect(Object.keys(BALSA_CODES).filter((code) => !named.has(code))).toEqual([]);
+    const page = read("docs/API.md");
+    expect(Object.keys(BALSA_CODES).filter((code) => !page.includes(`\`${code}\``))).toEqual([]);
   });
 
-  test("docs/API.md mentions every method of the exported classes", () => {
-    const classes = Object.values({ ...client, ...node, ...testing }).filter((value) => {
-      return typeof value === "function" && Object.hasOwn(value, "prototype");
-    });
-    const methods = classes.flatMap((one) => {
-      const names = Object.getOwnPropertyNames((one as { prototype: object }).prototype);
-      return names.filter((name) => name !== "constructor").map((name) => `${one.name}.${name}`);
-    });
-    // Transaction.enter is internal to the client.
-    const missing = methods.filter((name) => !named.has(name.split(".")[1] ?? ""));
-    expect(missing).toEqual(["Transaction.enter"]);
-  });
-
-  test("docs/API.md mentions every client option", () => {
-    const names = exported.map(({ inside }) => inside);
-    const options: string[] = [];
-    const collect = (found: SyntaxNode): void => {
-      const { id, body } = found as unknown as { id: { name: string }; body: { body: unknown[] } };
-      if (!names.includes(id.name) || !/(Options|Limits|Change)$/.test(id.name)) return;
-      for (const member of body.body) {
-        const { key } = member as { key?: { name: string } };
-        if (key !== undefined) options.push(key.name);
-      }
-    };
-    for (const { program } of readSourceFiles(ROOT, ["src/client"])) {
-      walk(program, (found) => {
-        if (isNode(found) && found.type === "TSInterfaceDeclaration") collect(found);
-      });
-    }
-    expect(options).toContain("maxStalenessMs");
-    expect(options.filter((name) => !named.has(name))).toEqual([]);
-  });
-
-  test("docs/API.md lists every option of openNode", async () => {
-    const section = page.split(/^## /m).find((part) => part.startsWith("A node inside your app"));
-    const rows = [...(section ?? "").matchAll(/^\| `(\w+)` \|/gm)].map(([, name]) => name);
-    const unknown = { anything: 1 } as unknown as node.EmbeddedNodeOptions;
-    const { message } = (await node.openNode(unknown).catch((error: Error) => error)) as Error;
-    const options = /the options are (.*)/.exec(message)?.[1]?.split(", ") ?? [];
-    expect(options).toContain("heartbeatMs");
-    // engineVersion exists only for upgrade tests.
-    expect(options.filter((name) => !rows.includes(name))).toEqual(["engineVersion"]);
-  });
-
-  test("the defaults and ranges of the node options in docs/API.md match the code", () => {
+  test("the documented defaults and ranges of the node options match the code", () => {
+    const page = read("docs/reference/embedded.md");
     const base = { id: 1, dir: "data", advertise: "n1:1", peers: new Map([[1, "n1:1"]]) };
     const check = (name: string, value: number) => {
       return checkOptions({ ...base, [name]: value } as NodeOptions, "test");
     };
     const rows = [
-      ...page.matchAll(/^\| `(\w+)` \| \w+ \| (\d[^|]*) \| ([^|]+) \| (\d[^|]*) \|$/gm),
+      ...page.matchAll(/Default (.+), range (.+?) to ([^.]+)\.[^/]*\/\s+readonly (\w+)/g),
     ];
     expect(rows.length).toBe(21);
-    for (const [, name = "", byDefault = "", from = "", to = ""] of rows) {
+    for (const [, byDefault = "", from = "", to = "", name = ""] of rows) {
       expect(check(name, amountOf(byDefault)), name).toEqual(checkOptions(base, "test"));
-      const least = { "`readersMin`": 1 }[from] ?? amountOf(from);
+      const least = amountOf(from);
       for (const value of [least, amountOf(to)]) expect(() => check(name, value)).not.toThrow();
       for (const value of [least - 1, amountOf(to) + 1]) {
         expect(() => check(name, value), `${name} ${value}`).toThrow(name);

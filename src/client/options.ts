@@ -89,8 +89,8 @@ export interface TransactionOptions extends CallOptions {
    */
   readonly readOnly?: boolean | undefined;
   /**
-   * Set to false to disable foreign keys during the transaction and check them before the commit. This is useful for rebuilding
-   * tables, because `DROP TABLE` then does not delete child rows. Defaults to the cluster's setting.
+   * Set to false to disable foreign keys during the transaction and check them before the commit. Their actions, such as
+   * `ON DELETE CASCADE`, then do not run. Defaults to the database's setting.
    */
   readonly foreignKeys?: boolean | undefined;
 }

@@ -14,7 +14,7 @@ export interface EmbeddedNodeOptions
   extends Omit<ArchivingNodeOptions, "advertise" | "peers" | "extensions" | "isReadLocally"> {
   /** The HOST:PORT to listen on for peers and clients. Port 0 requires `advertise`. */
   readonly listen: string;
-  /** The HOST:PORT that other nodes and clients use to reach this node. Defaults to `listen`. */
+  /** The HOST:PORT at which others reach this node. Defaults to `listen`, or for 0.0.0.0 to its `peers` entry. */
   readonly advertise?: string;
   /** This node's certificate, key and CA from `balsa cert`, each as a file path or PEM text. */
   readonly tls?: OwnTlsOptions;

@@ -5,7 +5,7 @@
 
 import { messageOf } from "../std/error-message.ts";
 
-/** The outcome of a failed write. With `unknown`, the write may still take effect, but a retry in the same session is safe. */
+/** The outcome of a failed write. With `unknown`, it may have taken effect or may still do so: read before you write again. */
 export type Outcome = "applied" | "not-applied" | "unknown";
 
 /** Codes of `BalsaError` and their meanings. */

@@ -30,26 +30,38 @@ export interface NodeOptions {
   readonly join?: boolean;
   /** HOST:PORT at which clients and peers reach this node. */
   readonly advertise: string;
-  /** Interval between the leader's heartbeats. Default 200, or less if `electionMs` requires it. Range 10 to 10,000. */
+  /**
+   * Interval between the leader's heartbeats. The default is lowered if `electionMs` requires it.
+   * Default 200, range 10 to 10,000.
+   */
   readonly heartbeatMs?: number;
-  /** Election timeout, randomized between this value and twice this value. Default 500, minimum 2.5 heartbeats. */
+  /**
+   * Election timeout, randomized between this value and twice this value. It is at least 2.5 times a given `heartbeatMs`,
+   * which also raises the default.
+   * Default 500, range 30 to 600,000.
+   */
   readonly electionMs?: number;
   readonly limits?: Partial<Limits>;
-  /** Minimum and maximum number of reader processes. The defaults are 1 and 4. */
+  /** Minimum number of reader processes. Default 1, range 1 to 64. */
   readonly readersMin?: number;
+  /**
+   * Maximum number of reader processes. It is at least `readersMin`, which also raises the default.
+   * Default 4, range 1 to 64.
+   */
   readonly readersMax?: number;
-  /** How long a streamed read may hold its snapshot. Default 60,000, minimum 100. */
+  /** How long a streamed read may hold its snapshot. Default 60,000, range 100 to 86,400,000. */
   readonly snapshotMsMax?: number;
-  /** Maximum amount of WAL, in bytes, that streamed reads may pin. Default 256 MiB, minimum 1 MiB. */
+  /** Maximum amount of WAL, in bytes, that streamed reads may pin. Default 256 MiB, range 1 MiB to 1 TiB. */
   readonly snapshotBytesMax?: number;
-  /** Maximum execution time of a read. Default 10,000. */
+  /** Maximum execution time of a read. Default 10,000, range 1 to 86,400,000. */
   readonly readDeadlineMs?: number;
-  /** Maximum execution time of a write on the leader. Default 30,000. */
+  /** Maximum execution time of a write on the leader. Default 30,000, range 1 to 86,400,000. */
   readonly writeDeadlineMs?: number;
-  /** Maximum execution time of a procedure call, during which all other writes wait. Default 2,000. */
+  /** Maximum execution time of a procedure call, during which all other writes wait. Default 2,000, range 1 to 86,400,000. */
   readonly procedureDeadlineMs?: number;
-  /** Maximum idle time and total duration of an interactive transaction. The defaults are 30,000 and 120,000. */
+  /** Maximum idle time of an interactive transaction. Default 30,000, range 1 to 86,400,000. */
   readonly transactionIdleMs?: number;
+  /** Maximum total duration of an interactive transaction. Default 120,000, range 1 to 86,400,000. */
   readonly transactionTotalMs?: number;
   /** Number of log entries retained so that nodes can catch up after an outage. Default 100,000, range 1 to 10,000,000. */
   readonly logTailEntries?: number;
@@ -57,26 +69,38 @@ export interface NodeOptions {
   readonly logTailBytes?: number;
   /** Maximum log size, in bytes, that the leader retains for lagging followers. Default 1 GiB, range 4 KiB to 1 TiB. */
   readonly logHoldBytes?: number;
-  /** The time within which a write leaves the log's files, so that dropped data is erased. The default of 0 sets no limit. */
+  /**
+   * The time within which a write leaves the log's files, so that dropped data is erased.
+   * Default 0, range 0 to 8,760. 0 sets no limit.
+   */
   readonly logKeepHours?: number;
-  /** Interval between corruption checks of the sealed log segments. Default 3,600,000; 0 disables the checks. */
+  /**
+   * Interval between corruption checks of the sealed log segments.
+   * Default 3,600,000, range 0 to 86,400,000. 0 disables the checks.
+   */
   readonly scrubIntervalMs?: number;
-  /** Interval between content checks, which compare all nodes' data and repair corruption. Default 24; 0 disables them. */
+  /**
+   * Interval between content checks, which compare all nodes' data and repair corruption.
+   * Default 24, range 0 to 8,760. 0 disables the checks.
+   */
   readonly contentCheckHours?: number;
   /** Whether the application reads this node's file directly, in which case entries are applied promptly. Default false. */
   readonly isReadLocally?: boolean;
   /**
    * Minimum free disk space. Below this threshold, the node rejects writes and becomes leader only if no other node can.
-   * Default 64 MiB, maximum 1 TiB. If set to 0, writes are rejected only when the disk is completely full.
+   * Default 64 MiB, range 0 to 1 TiB. With 0, writes are rejected only when the disk is completely full.
    */
   readonly minFreeBytes?: number;
   /** Destination for continuous backups: `file:///DIR` or `s3://BUCKET/PREFIX`. Archiving is off by default. */
   readonly archive?: string;
-  /** Maximum delay before a write is uploaded to the archive. Default 10,000, minimum 100. */
+  /** Maximum delay before a write is uploaded to the archive. Default 10,000, range 100 to 86,400,000. */
   readonly archiveIntervalMs?: number;
   /** Maximum log size, in bytes, that is retained for the archive. Default 4 GiB, range 4 KiB to 1 TiB. */
   readonly archiveHoldBytes?: number;
-  /** Point-in-time recovery window in days. Older archive data is deleted. The default of 0 keeps everything. */
+  /**
+   * Point-in-time recovery window in days. Older archive data is deleted.
+   * Default 0, range 0 to 36,500. 0 keeps everything.
+   */
   readonly archiveKeepDays?: number;
   /** SQLite extensions to load, which must be the same on all nodes. None are loaded by default. */
   readonly extensions?: readonly Extension[];

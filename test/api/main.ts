@@ -1,15 +1,19 @@
-/** `npm run api`: updates the snapshot of the public types, checks the examples, and lists incomplete docstrings. */
+/** `npm run api`: writes docs/reference, checks the examples, and lists incomplete docstrings. */
 
-import { rmSync, writeFileSync } from "node:fs";
+import { mkdirSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { checkExamples, functionsWithout, readExamples } from "./examples.ts";
 import { PublicApi, ROOT } from "./public-api.ts";
-import { printSnapshot, SNAPSHOT_PATH } from "./snapshot.ts";
+import { printReference, REFERENCE_DIR } from "./reference.ts";
 
 const dir = join(ROOT, "build/api");
 rmSync(dir, { recursive: true, force: true });
 const api = new PublicApi(dir);
-writeFileSync(SNAPSHOT_PATH, printSnapshot(api));
+rmSync(REFERENCE_DIR, { recursive: true, force: true });
+mkdirSync(REFERENCE_DIR);
+for (const [name, page] of Object.entries(printReference(api))) {
+  writeFileSync(join(REFERENCE_DIR, name), page);
+}
 
 function report(title: string, lines: readonly string[]): void {
   console.log(`${title}: ${lines.length}${lines.map((line) => `\n  ${line}`).join("")}`);

@@ -1,6 +1,6 @@
-/** The public types match their snapshot, the examples in docstrings compile, and the package is well formed. */
+/** The API reference is current, the examples in docstrings compile, and the package is well formed. */
 
-import { mkdirSync, mkdtempSync, readFileSync } from "node:fs";
+import { mkdirSync, mkdtempSync, readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { publint } from "publint";
 import { formatMessage } from "publint/utils";
@@ -8,7 +8,7 @@ import { afterAll, beforeAll, expect, test } from "vitest";
 import { removeDirectory } from "../../src/std/files.ts";
 import { checkExamples, examplesIn, functionsWithout, readExamples } from "../api/examples.ts";
 import { PublicApi, ROOT } from "../api/public-api.ts";
-import { printSnapshot, SNAPSHOT_PATH } from "../api/snapshot.ts";
+import { printReference, REFERENCE_DIR } from "../api/reference.ts";
 
 let api: PublicApi;
 
@@ -20,9 +20,12 @@ beforeAll(() => {
 
 afterAll(() => removeDirectory(api.dir));
 
-test("the public types match their snapshot", () => {
+test("docs/reference matches the public types and their docstrings", () => {
   const advice = "if the change is intended, run `npm run api`";
-  expect(printSnapshot(api), advice).toBe(readFileSync(SNAPSHOT_PATH, "utf8"));
+  const pages = readdirSync(REFERENCE_DIR).map((name) => {
+    return [name, readFileSync(join(REFERENCE_DIR, name), "utf8")];
+  });
+  expect(printReference(api), advice).toEqual(Object.fromEntries(pages));
 });
 
 test("every example in a docstring compiles, and a wrong one is reported with its line", () => {

@@ -348,7 +348,7 @@ export class ClusterAdmin {
 
   /**
    * Creates an API token that is limited to one named database, and ends when that database is dropped. The cluster stores only
-   * its hash. A write or a transaction with this token is stopped after 1 s.
+   * its hash. A write or a transaction with this token is stopped after `writeMs`, 1 s by default.
    *
    * @param expires when the token expires; by default, never
    * @throws BalsaError NO_SUCH_DATABASE; INVALID_ARGUMENT for an invalid name; REFUSED for main, for another role, or if the

@@ -1,6 +1,6 @@
 /** Makes every asynchronous function of the public API fail, and checks that the error's stack names its caller. */
 
-import { readFileSync } from "node:fs";
+import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { Kysely, sql } from "kysely";
 import { afterAll, beforeAll, expect, test } from "vitest";
@@ -212,16 +212,17 @@ test("the stack of the application's own error is not changed", async () => {
 });
 
 test("every asynchronous function of the public API is covered", () => {
-  const snapshot = readFileSync(new URL("../../api/public-types.txt", import.meta.url), "utf8");
+  const dir = new URL("../../../docs/reference/", import.meta.url);
+  const reference = readdirSync(dir)
+    .map((name) => readFileSync(new URL(name, dir), "utf8"))
+    .join("");
   const isAsync = /\): (Promise<|AsyncIterableIterator<|RowIterator<|Readable)/;
-  const found = snapshot.split("\n\n").flatMap((declaration) => {
-    const [, kind, name] = /^(class|function) (\w+)/.exec(declaration) ?? [];
-    if (kind === "function") return isAsync.test(declaration) ? [name] : [];
-    const members = kind === "class" ? declaration.split(/\n {4}(?=[\w[])/) : [];
-    return members.flatMap((text) =>
-      isAsync.test(text) && /^\w/.test(text) ? `${name}.${/\w+/.exec(text)}` : [],
-    );
-  });
+  const functions = reference.matchAll(
+    /^(?:###|##(?= \w+\n\n```ts\nfunction)) ([\w.]+)\n\n```ts\n(\w.*?)^```/gms,
+  );
+  const found = [...functions].flatMap(([, name, signature = ""]) =>
+    isAsync.test(signature) ? [name] : [],
+  );
   expect(found).toContain("ClusterAdmin.upgrade");
   const names = [...CALLS, ...inTransaction(() => null as never)].map(([name]) => name);
   const covered = new Set([...names, ...NOT_CALLED]);
