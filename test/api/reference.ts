@@ -1,5 +1,6 @@
 /** Prints the API reference from the public declarations and their docstrings, one Markdown page per entry point. */
 
+import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { type Declaration, isHidden, type PublicApi, ROOT } from "./public-api.ts";
 
@@ -52,9 +53,11 @@ function printDeclaration(api: PublicApi, declaration: Declaration): string[] {
   const head = members.length === 0 ? text : text.slice(0, text.indexOf(" {\n"));
   const signature = head.replaceAll(/^declare |import\("\.[^"]*"\)\./g, "");
   const shown = members.filter((member) => !isHidden(member));
+  const source = readFileSync(join(ROOT, api.sourceOf(declaration.file)), "utf8");
+  const describesFile = source.startsWith(docstring);
   return [
     codeBlock(signature),
-    ...printDocstring(docstring),
+    ...(describesFile ? [] : printDocstring(docstring)),
     ...shown.flatMap((member) => [`### ${member.name}`, ...printDeclaration(api, member)]),
   ];
 }

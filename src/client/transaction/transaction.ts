@@ -64,7 +64,7 @@ export class Transaction {
     this.#observed = observed;
   }
 
-  /** Which node is running the transaction and how fresh its reads are. `node` is 0 until a node has opened the transaction. */
+  /** The node that runs the transaction, and how fresh its reads are. `node` is 0 until it opens, and while it is optimistic. */
   get served(): Served {
     return this.#shared.steps.served;
   }
