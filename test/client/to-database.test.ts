@@ -10,7 +10,7 @@ const db = connect({ endpoints: ["127.0.0.1:1"] });
 
 test.each<[string, (given: never) => unknown, unknown, RegExp]>([
   ["drizzle(address)", drizzle, "127.0.0.1:4001", /must begin with balsa:/],
-  ["drizzle({ client })", drizzle, { client: db }, /drizzle\("balsa:/],
+  ["drizzle({ schema })", drizzle, { schema: {} }, /drizzle\("balsa:/],
   ["drizzle()", drizzle, undefined, /URL is undefined/],
   ["new BalsaDialect(db)", (given) => new BalsaDialect(given), db, /\{ database: "balsa:/],
   ["new BalsaDialect()", (given) => new BalsaDialect(given), undefined, /\{ database: "balsa:/],
