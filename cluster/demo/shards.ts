@@ -6,7 +6,8 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { isDeepStrictEqual } from "node:util";
 import type { Database } from "balsa";
-import { connectShards, gather, type MoveProgress, ShardAdmin } from "balsa/shards";
+import { gather } from "balsa/gather";
+import { connectShards, type MoveProgress, ShardAdmin } from "balsa/shards";
 import { TestCluster } from "balsa/testing";
 import Sqlite from "better-sqlite3";
 import { allCities } from "./cities.ts";
@@ -105,13 +106,13 @@ async function rebalance(admin: ShardAdmin, first: TestCluster, visitors: Visito
 }
 
 async function check(
-  { databases }: Database,
+  shards: Database,
   single: Sqlite.Database,
   { acknowledged, failed }: Visitors,
 ): Promise<boolean> {
-  const rows = await gather(databases, { tables: { city: "SELECT * FROM city" }, sql: QUERY });
+  const rows = await gather(shards, { tables: { city: "SELECT * FROM city" }, sql: QUERY });
   const equal = isDeepStrictEqual(rows, single.prepare(QUERY).all());
-  const visits = await gather(databases, {
+  const visits = await gather(shards, {
     tables: { visit: "SELECT * FROM visit" },
     sql: "SELECT number FROM visit",
   });

@@ -4,7 +4,14 @@ import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 
 /** These entry points run SQLite or a node. */
-const SERVER_ONLY = ["./archive", "./embedded", "./shards", "./testing", "./package.json"];
+const SERVER_ONLY = [
+  "./archive",
+  "./embedded",
+  "./gather",
+  "./shards",
+  "./testing",
+  "./package.json",
+];
 const DOCSTRING_LINE = /^ *\/?\*.*/gm;
 const IMPORT = /^(?:(?:import|export|\}) (?:.* )?from |import )"([^"]+)"|\bimport\("([^"]+)"\)/gm;
 

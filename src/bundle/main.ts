@@ -27,7 +27,7 @@ const GROUPS = [
     "engine/procedure/module-hooks",
     "engine/writer/checkpointer-main",
     "libsql/thread-main",
-    "shards/gather-main",
+    "gather/gather-main",
     "testing/network-thread",
     "testing/node-preload",
   ],

@@ -68,7 +68,7 @@ export class Databases {
     this.#options = { ...inDatabase(options, MAIN), tracker: undefined };
   }
 
-  /** Returns what is needed to create a view of one of the databases; see `openerOf`. @internal */
+  /** Returns the client and its options for `main`. @internal */
   static partsOf(databases: Databases): readonly [Client, ResolvedCallOptions] {
     return [databases.#client, databases.#options];
   }

@@ -1,8 +1,7 @@
 /** Resolves an adapter's argument to a client, connecting first if the argument is a URL. */
 
 import { BalsaError } from "../model/errors.ts";
-import { connect, Database } from "./database.ts";
-import { Databases } from "./databases.ts";
+import { connect, type Database } from "./database.ts";
 import { isUrl } from "./url.ts";
 
 /** A client from `connect`, or a connection URL. As in `connect`, `undefined` type-checks but is rejected at runtime. */
@@ -22,18 +21,6 @@ export function toDatabase(given: DatabaseOrUrl | null, example: string): Databa
     : "";
   const message = `a URL or a client from connect() is required, as in ${example}${hint}`;
   throw new BalsaError("INVALID_ARGUMENT", message);
-}
-
-/**
- * Returns the equivalent of `db.database` for the given `db.databases`.
- *
- * @throws BalsaError INVALID_ARGUMENT for any other value
- */
-export function openerOf(given: Databases, example: string): (name: string) => Database {
-  if (!(given instanceof Databases))
-    throw new BalsaError("INVALID_ARGUMENT", `db.databases is required, as in ${example}`);
-  const main = new Database(...Databases.partsOf(given));
-  return (name) => main.database(name);
 }
 
 /** Calls the function with the client, and closes it afterwards if it was opened for a URL. */

@@ -6,7 +6,7 @@
  */
 
 import { type Database, Databases, type Transaction } from "../client/index.ts";
-import { type DatabaseOrUrl, openerOf, withClient } from "../client/to-database.ts";
+import { type DatabaseOrUrl, withClient } from "../client/to-database.ts";
 import { controlOf } from "../model/control-statement.ts";
 import { BalsaError, SqlError } from "../model/errors.ts";
 import { checkNames } from "../model/option-names.ts";
@@ -101,27 +101,36 @@ export function migrate(
  * Runs `migrate` on each named database, one at a time, so that other writes can proceed in between. It does not migrate main.
  * A database that fails does not stop the others, so check `failed`. To resume, call this function again.
  *
- * @param databases `db.databases`
+ * @param database a client, or a connection URL from which a temporary client is created
  * @throws BalsaError INVALID_ARGUMENT if the folder cannot be read or an option is invalid; or the same errors as
  *   `Databases.list`, which end the run if the cluster becomes unavailable or the client's signal aborts
  * @example
- * const { failed } = await migrateAll(db.databases, "migrations", {
+ * const { failed } = await migrateAll(db, "migrations", {
  *   prefix: "tenant-",
  *   onProgress: ({ done, total }) => console.log(`${done} of ${total}`),
  * });
  * for (const { database, error } of failed) console.error(database, error.message);
  */
-export async function migrateAll(
-  databases: Databases,
+export function migrateAll(
+  database: DatabaseOrUrl,
   folder: string,
   options: MigrateAllOptions = {},
 ): Promise<MigrateAllResult> {
-  const open = openerOf(databases, 'migrateAll(db.databases, "migrations")');
+  return withClient(database, 'migrateAll(db, "migrations")', (db) =>
+    applyToAll(db, folder, options),
+  );
+}
+
+async function applyToAll(
+  db: Database,
+  folder: string,
+  options: MigrateAllOptions,
+): Promise<MigrateAllResult> {
   checkNames("migrateAll", options, ["prefix", "deadlineMs", "onProgress"]);
   const { prefix, deadlineMs, onProgress } = options;
   const files = await readMigrations(folder);
   const list = () =>
-    Databases.listAll(databases, { prefix, deadlineMs, consistency: "linearizable" });
+    Databases.listAll(db.databases, { prefix, deadlineMs, consistency: "linearizable" });
   const names = await list();
   const result: MigrateAllResult = { applied: [], failed: [] };
   for (const [at, database] of names.entries()) {
@@ -129,7 +138,7 @@ export async function migrateAll(
     const onApplied = (name: string) => void migrations.push(name);
     let error: MigrateAllProgress["error"] = null;
     try {
-      await applyPending(open(database), files, { deadlineMs, onApplied });
+      await applyPending(db.database(database), files, { deadlineMs, onApplied });
       if (migrations.length > 0) result.applied.push(database);
     } catch (thrown) {
       if (!(thrown instanceof SqlError || thrown instanceof BalsaError)) throw thrown;

@@ -132,7 +132,7 @@ async function prepareDatabase(db: Database, path: string): Promise<void> {
     return requireEmptyFile(path, name);
   }
   if (await hasTables(path)) {
-    const create = `run balsa database create ${name === MAIN ? "NAME" : name} --file ${path}`;
+    const create = `run balsa database import ${name === MAIN ? "NAME" : name} ${path}`;
     const first =
       schema === null ? "" : name === MAIN ? "use a named database, and " : "drop it, and ";
     throw refused(

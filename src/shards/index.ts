@@ -1,7 +1,6 @@
-/** Entry point "balsa/shards": tools for data that is spread over many databases and clusters. */
+/** Entry point "balsa/shards": spreads named databases over several clusters. */
 
 export { connectShards } from "./connect-shards.ts";
-export { type GatherOptions, gather } from "./gather.ts";
 export type { MoveOptions, MoveProgress, PlannedMove } from "./move.ts";
 export {
   type RebalanceOptions,

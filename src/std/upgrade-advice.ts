@@ -12,6 +12,6 @@ export function versionAdvice(found: number, own: number, command = "balsa expor
   return (
     `it was written by an earlier build of Balsa (${what}), and has not been changed. To move its data, run ` +
     `"${command}" with that build, and start a new cluster from "balsa import FILE --node ID=NEW_DIR" with this build. ` +
-    `Copy each named database with --database NAME, and then "balsa database create NAME --file FILE"`
+    `Copy each named database with --database NAME, and then "balsa database import NAME FILE"`
   );
 }

@@ -141,12 +141,12 @@ async function measureAdministration(bed: Bed): Promise<void> {
   await forEach(bed, "add a column", full, (name) =>
     db.database(name).exec("ALTER TABLE t0 ADD COLUMN c"),
   );
-  const { gather } = (await built("shards")) as typeof import("../../src/shards/index.ts");
+  const { gather } = (await built("gather")) as typeof import("../../src/gather/index.ts");
   const { connect } = (await built("client")) as typeof import("../../src/client/index.ts");
   const client = connect({ endpoints: bed.cluster.endpoints, deadlineMs: 600_000 });
   const tables = { counts: "SELECT count(*) AS n FROM bench" };
   await timed(`gather a count from ${full.length} databases`, () =>
-    gather(client.databases, { prefix: "full-", tables, sql: "SELECT sum(n) FROM counts" }),
+    gather(client, { prefix: "full-", tables, sql: "SELECT sum(n) FROM counts" }),
   );
   await client.close();
   await timed("a new node catches up", async () => {

@@ -194,6 +194,17 @@ describe("one cluster", () => {
     await succeeds("max-bytes  1048576\n", "database", "limit", "acme", "--max-bytes", "1MiB");
     await succeeds("database acme is in service", "database", "repair", "acme");
     await succeeds(/^balsa_[\w-]{43}\n$/, "database", "token", "acme", "--role", "read");
+    const file = join(home, "acme.db");
+    await succeeds("", "export", file, "--database", "acme");
+    await succeeds(
+      "replaced database acme\n",
+      "database",
+      "import",
+      "acme",
+      file,
+      "--replace",
+      "--yes",
+    );
     await succeeds("dropped database acme\n", "database", "drop", "acme", "--yes");
   });
 

@@ -27,6 +27,9 @@ const PROGRAMS: Record<string, string> = {
     const { integer, sqliteTable } = await import("drizzle-orm/sqlite-core");
     const orm = entry.drizzle(url);
     return orm.select().from(sqliteTable("t", { n: integer() })).get().finally(() => orm.$client.close());`,
+  "balsa/gather": `
+    await db.databases.create("gathered");
+    return (await entry.gather(url, { tables: { t: "SELECT 7 AS n" }, sql: "SELECT n FROM t" }))[0];`,
   "balsa/jobs": `
     const jobs = new entry.Jobs(db);
     await jobs.add("echo", { n: 7 });
@@ -73,8 +76,8 @@ const PROGRAMS: Record<string, string> = {
     const k = (await import("knex")).default(config);
     return k("t").first().finally(() => k.destroy());`,
   "balsa/shards": `
-    await db.databases.create("shard");
-    return (await entry.gather(db.databases, { tables: { t: "SELECT 7 AS n" }, sql: "SELECT n FROM t" }))[0];`,
+    const shards = await entry.connectShards(url);
+    return shards.prepare("SELECT n FROM t").get().finally(() => shards.close());`,
   "balsa/sqlite3": `
     const sqlite3 = (await import("node:module")).createRequire(import.meta.url)("balsa/sqlite3");
     entry.useCluster("app.db", url);

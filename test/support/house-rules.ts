@@ -71,7 +71,12 @@ const ARROWS: { readonly [module: string]: Arrows } = {
     types: [],
     packages: [],
   },
-  shards: { values: ["std", "model", "wire", "client"], types: [], packages: ["better-sqlite3"] },
+  shards: { values: ["std", "model", "wire", "client"], types: [], packages: [] },
+  gather: {
+    values: ["std", "model", "wire", "client", "shards/shard.ts"],
+    types: [],
+    packages: ["better-sqlite3"],
+  },
   jobs: { values: ["std", "model", "client"], types: [], packages: ["croner"] },
   register: { values: ["model", "client", "adapters/sqlite3"], types: [], packages: [] },
   "adapters/drizzle": { values: ["model", "client"], types: [], packages: ["drizzle-orm"] },

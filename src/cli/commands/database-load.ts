@@ -1,4 +1,4 @@
-/** Loads one database into a running cluster: from a file for `balsa database create`, or from the archive for `restore`. */
+/** Loads one database into a running cluster: from a file for `balsa database import`, or from the archive for `restore`. */
 
 import { createReadStream, statSync } from "node:fs";
 import { mkdtemp, rename, rm } from "node:fs/promises";
@@ -34,18 +34,28 @@ import {
   targetOptions,
 } from "./restore.ts";
 
-export interface LoadOptions extends ConnectionOptions {
+interface LoadOptions extends ConnectionOptions {
   readonly extension?: readonly ExtensionOptions[];
+  readonly replace?: boolean;
+  readonly yes?: boolean;
 }
 
 interface RestoreOptions extends LoadOptions, TargetOptions, ClusterOption, AcceptedRisks {
   readonly archive?: string;
   readonly as?: string;
-  readonly replace?: boolean;
-  readonly yes?: boolean;
 }
 
 const PART_BYTES = 256 * 1024;
+
+export function defineImport(command: Command, output: Output): void {
+  command
+    .argument("<name>", "database to create or replace")
+    .argument("<file>", "SQLite file of up to 1 GiB; must not be open in another program")
+    .option("--replace", "replace the content of an existing database, after asking")
+    .option("--yes", "do not ask")
+    .addOption(extensionOption())
+    .action((name, file, options) => importFile(name, file, options, output));
+}
 
 export function defineRestore(command: Command, output: Output): void {
   targetOptions(command.argument("<name>", "database to restore"))
@@ -112,16 +122,19 @@ function archiveOfCluster(options: ConnectionOptions, output: Output): Promise<s
 }
 
 /** Creates or replaces a database from an SQLite file, after the checks of `balsa import`. */
-export async function importFile(
-  target: Pick<LoadTarget, "name" | "replace">,
+async function importFile(
+  name: string,
   file: string,
   options: LoadOptions,
   output: Output,
 ): Promise<void> {
+  const { replace = false } = options;
+  if (replace && options.yes !== true)
+    await confirm(`this discards all data of the database ${name}`, name, output);
   const source = resolve(file);
   const extensions = readExtensions(options.extension ?? []).map(learnNames);
   checkLoadSize(statSync(source, { throwIfNoEntry: false })?.size ?? 0);
-  await load(target, options, output, async (path, signal) => {
+  await load({ name, replace }, options, output, async (path, signal) => {
     await copySeed(
       source,
       [path],
@@ -134,12 +147,13 @@ export async function importFile(
         "Put the schema's double-quoted strings into single quotes; the original file is unchanged.\n",
       );
     const isRebuilt = withDatabaseFile(path, { extensions }, (database) => {
-      if (target.name === MAIN || !requestAutoVacuum(database)) return false;
+      if (name === MAIN || !requestAutoVacuum(database)) return false;
       vacuumInto(database, `${path}.rebuilt`);
       return true;
     });
     if (isRebuilt) await rename(`${path}.rebuilt`, path);
   });
+  output.out(`${replace ? "replaced" : "created"} database ${name}\n`);
 }
 
 /** Calls `write` to make a temporary file, and uploads it. A wrong name is reported before `write` is called. */

@@ -1,6 +1,6 @@
 /** `balsa database`: creates, lists, drops and restores the named databases of a cluster. */
 
-import { type Command, Option } from "commander";
+import type { Command } from "commander";
 import { Databases } from "../../client/databases.ts";
 import { checkDatabaseName, isStagingName, MAIN } from "../../model/databases.ts";
 import { DIRECTORY, SHARD_MARK } from "../../model/moves.ts";
@@ -11,18 +11,14 @@ import {
   withDatabase,
   withDatabases,
 } from "../connection-options.ts";
-import { extensionOption } from "../options.ts";
-import { CliError, EXIT, type Output } from "../result.ts";
+import type { Output } from "../result.ts";
 import { formatBytes, formatTable, right } from "../table.ts";
 import { defineLimit } from "./database-limit.ts";
-import { defineRestore, importFile, type LoadOptions } from "./database-load.ts";
+import { defineImport, defineRestore } from "./database-load.ts";
 import { defineToken } from "./database-token.ts";
 
-interface CreateOptions extends LoadOptions {
+interface CreateOptions extends ConnectionOptions {
   readonly from?: string;
-  readonly file?: string;
-  readonly replace?: boolean;
-  readonly yes?: boolean;
 }
 
 interface ListOptions extends ConnectionOptions {
@@ -38,20 +34,18 @@ interface DropOptions extends ConnectionOptions {
 
 export function define(databases: Command, output: Output): void {
   databases.description(
-    "create, list, limit, drop, repair and restore named databases (docs/guides/databases.md)",
+    "create, import, list, limit, drop, repair and restore named databases (docs/guides/databases.md)",
   );
   const add = (name: string, description: string): Command =>
     connectionOptions(databases.command(name).description(description), "for each request", 10_000);
-  add("create", "create a database: an empty one, a copy of another, or from a file")
+  add("create", "create an empty database, or a copy of another")
     .argument("<name>", 'up to 63 lowercase letters, digits, "_" and "-"')
     .option("--from <name>", "database to copy, of up to 1 GiB")
-    .addOption(
-      new Option("--file <file>", "SQLite file to import, of up to 1 GiB").conflicts("from"),
-    )
-    .option("--replace", "with --file: replace the content of an existing database, after asking")
-    .option("--yes", "do not ask")
-    .addOption(extensionOption())
-    .action((name, options) => create(name, options, output));
+    .action(async (name, options: CreateOptions) => {
+      await withDatabases(options, (db) => db.databases.create(name, { from: options.from }));
+      output.out(`created database ${name}\n`);
+    });
+  defineImport(add("import", "create or replace one database from a SQLite file"), output);
   add("list", "list the databases other than main")
     .option("--prefix <prefix>", "list only the names that begin with this")
     .option("--long", "show state, size and recent load; this is the default in a terminal")
@@ -78,16 +72,6 @@ export function define(databases: Command, output: Output): void {
   defineRestore(add("restore", "restore one database to a point in time from the archive"), output);
   defineLimit(add("limit", "show or change the limits of a database, or their defaults"), output);
   defineToken(databases, output);
-}
-
-async function create(name: string, options: CreateOptions, output: Output): Promise<void> {
-  const { file, from, replace = false } = options;
-  if (replace && file === undefined) throw new CliError(EXIT.usage, "--replace requires --file");
-  if (replace && options.yes !== true)
-    await confirm(`this discards all data of the database ${name}`, name, output);
-  if (file !== undefined) await importFile({ name, replace }, file, options, output);
-  else await withDatabases(options, (db) => db.databases.create(name, { from }));
-  output.out(`${replace ? "replaced" : "created"} database ${name}\n`);
 }
 
 async function list(options: ListOptions, output: Output): Promise<void> {

@@ -137,7 +137,7 @@ async function applyToAll(options: UpOptions, output: Output): Promise<void> {
   };
   const { applied, failed } = await withInterrupt("run the command again to resume", (signal) =>
     withDatabases(options, (db) =>
-      migrateAll(db.with({ signal }).databases, dir, { prefix, deadlineMs, onProgress }),
+      migrateAll(db.with({ signal }), dir, { prefix, deadlineMs, onProgress }),
     ),
   );
   const current = count - applied.length - failed.length;

@@ -96,7 +96,7 @@ async function prepareDatabase(
   const balsa = (...args: string[]) =>
     promisify(execFile)(join(ROOT, "dist/cli/main.js"), args, { env });
   if (file || editsSchema)
-    await balsa("database", "create", name, ...(file ? ["--file", file] : []));
+    await balsa("database", ...(file ? ["import", name, file] : ["create", name]));
   if (editsSchema) await balsa("setting", "allow_writable_schema", "on", "--database", name);
   return `${cluster.url}/${name}`;
 }

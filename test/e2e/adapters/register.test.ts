@@ -91,7 +91,7 @@ test.for(DIALECTS)(
   "Knex's %s dialect does not start empty while its file has data",
   async (client) => {
     new Sqlite(join(cwd, "app.db")).exec("PRAGMA page_size = 1024; CREATE TABLE t (n)").close();
-    const log = expect.stringContaining(`balsa database create ${name} --file`);
+    const log = expect.stringContaining(`balsa database import ${name} `);
     expect(await run(`${KNEX} await open("${client}").raw("SELECT 1");`)).toMatchObject({
       ok: false,
       log,
@@ -208,7 +208,7 @@ test("a file with double-quoted strings moves to the cluster, and is not install
   const env = { ...process.env, BALSA_URL: cluster.url };
   execFileSync(
     process.execPath,
-    [join(ROOT, "dist/cli/main.js"), "database", "create", name, "--file", "app.db"],
+    [join(ROOT, "dist/cli/main.js"), "database", "import", name, "app.db"],
     { cwd, env },
   );
   expect(await run(source)).toMatchObject({

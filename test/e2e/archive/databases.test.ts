@@ -83,7 +83,7 @@ test("a file of several parts is imported while the leader is killed", async () 
     )
     .close();
   const { index } = await db.sql`UPDATE t SET n = n`.run();
-  const importing = run("database", "create", "imported", "--file", path, "--deadline-ms", "60000");
+  const importing = run("database", "import", "imported", path, "--deadline-ms", "60000");
   await cluster.until("the upload did not start", 30_000, async () => {
     return (
       (await cluster.status()).nodes.some(

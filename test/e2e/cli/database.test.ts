@@ -110,7 +110,7 @@ test("balsa database limit changes only the given limits, which the next reset r
 test("an imported database keeps its rowids, and can return its free pages", async () => {
   const file = fileWith("plain.db", "");
   new Sqlite(file).exec("CREATE TABLE t (n); INSERT INTO t (rowid) VALUES (7)").close();
-  await run("database", "create", "imported", "--file", file);
+  await run("database", "import", "imported", file);
   const { sql } = db.database("imported");
   expect([await sql`SELECT rowid FROM t`.raw(), await sql`PRAGMA auto_vacuum`.raw()]).toEqual([
     [[7]],

@@ -191,7 +191,7 @@ const BOTH_PACKAGES = `
   const cluster = await TestCluster.start({ nodes: 1 });
   const db: Database = cluster.connect();
   const own = record(connect(cluster.url));
-  await migrateAll(db.databases, "migrations");
+  await migrateAll(db, "migrations");
   console.log(await db.sql\`SELECT \${own.sql\`nothing\`}\`.get().catch((error) => error instanceof SqlError));
   assertNoStaleReads(own);
   await own.close();

@@ -135,7 +135,7 @@ test("local reads follow a database that is restored from a copy, dropped and cr
   await run("export", copy, "--database", "shop");
   await own.exec("UPDATE counter SET n = 1");
   expect(await count()).toEqual({ n: 1 });
-  await run("database", "create", "shop", "--file", copy, "--replace", "--yes");
+  await run("database", "import", "shop", copy, "--replace", "--yes");
   await node.barrier();
   expect(await count()).toEqual({ n: 0 });
   await node.db.databases.drop("shop");

@@ -302,7 +302,7 @@ describe("a single node", () => {
     });
     const file = join(cluster.dir, "exported.db");
     expect(await run("export", file)).toMatchObject({ code: 1 });
-    const replaced = await run("database", "create", "main", "--file", file, "--replace", "--yes");
+    const replaced = await run("database", "import", "main", file, "--replace", "--yes");
     expect(replaced.code, replaced.err).toBe(0);
     expect(await stands()).toEqual({ n: 10 });
   });

@@ -54,9 +54,9 @@ const run = (...args: string[]) => balsa(...args, "--endpoints", cluster.endpoin
 const inArchive = (command: string[], ...args: string[]) =>
   balsa(...command, `file://${home}/backup`, ...args);
 const replace = async (name: string, file: string) =>
-  expect(await run("database", "create", name, "--file", file, "--replace", "--yes")).toMatchObject(
-    { code: 0 },
-  );
+  expect(await run("database", "import", name, file, "--replace", "--yes")).toMatchObject({
+    code: 0,
+  });
 const numbersIn = (path: string) =>
   withDatabaseFile(path, { readonly: true }, (file) =>
     file.prepare("SELECT n FROM t ORDER BY rowid").pluck().all(),

@@ -5,8 +5,9 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { createClient } from "@libsql/client/http";
 import type { Database } from "balsa";
+import { gather } from "balsa/gather";
 import { Jobs } from "balsa/jobs";
-import { connectShards, gather, ShardAdmin } from "balsa/shards";
+import { connectShards, ShardAdmin } from "balsa/shards";
 import { TestCluster } from "balsa/testing";
 import { Agent, fetch } from "undici";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
@@ -30,8 +31,8 @@ let shards: Database;
 const archiveOf = (name: string) => `file://${join(home, `${name}-archive`)}`;
 const insert = (db: Database, n: number) => db.sql`INSERT INTO ledger (n) VALUES (${n})`.run();
 const valuesIn = async (db: Database) => (await db.sql`SELECT n FROM ledger`.raw()).flat();
-const total = ({ databases }: Database) =>
-  gather(databases, {
+const total = (db: Database) =>
+  gather(db, {
     prefix: "t",
     tables: { ledger: "SELECT n FROM ledger" },
     sql: "SELECT sum(n) AS n FROM ledger",

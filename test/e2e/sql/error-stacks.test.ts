@@ -12,7 +12,8 @@ const built = (entry: string) =>
   import(new URL(`../../../dist/${entry}/index.js`, import.meta.url).href);
 const balsa: typeof import("../../../src/client/index.ts") = await built("client");
 const migrations: typeof import("../../../src/migrate/index.ts") = await built("migrate");
-const shards: typeof import("../../../src/shards/index.ts") = await built("shards");
+const { gather }: typeof import("../../../src/gather/index.ts") = await built("gather");
+const { ShardAdmin }: typeof import("../../../src/shards/index.ts") = await built("shards");
 const archive: typeof import("../../../src/archive/index.ts") = await built("archive");
 const embedded: typeof import("../../../src/embedded/index.ts") = await built("embedded");
 const { Jobs }: typeof import("../../../src/jobs/index.ts") = await built("jobs");
@@ -27,7 +28,7 @@ let db: ReturnType<typeof balsa.connect>;
 /** Calls to an unreachable cluster fail in a timer, far from the caller. */
 const down = balsa.connect(DOWN);
 const admin = new balsa.ClusterAdmin(DOWN);
-const shardAdmin = new shards.ShardAdmin(DOWN);
+const shardAdmin = new ShardAdmin(DOWN);
 const jobs = new Jobs(down);
 const folder = import.meta.dirname;
 
@@ -151,12 +152,12 @@ const CALLS: readonly (readonly [string, () => unknown])[] = [
   ...callsOf("Jobs", () => jobs, ["add", "addMany"], "a", [{ payload: 1 }]),
   ["optimistically", () => balsa.optimistically(db, async () => {}, { retries: -1 })],
   ["migrate", () => migrations.migrate(DOWN, folder)],
-  ["migrateAll", () => migrations.migrateAll(down.databases, folder)],
+  ["migrateAll", () => migrations.migrateAll(down, folder)],
   ["migrationStatus", () => migrations.migrationStatus(DOWN, folder)],
   ["recordMigrations", () => migrations.recordMigrations(DOWN, folder)],
   ["tryMigrations", () => migrations.tryMigrations(DOWN, folder)],
-  ["gather", () => shards.gather(db.databases, { tables: { t: WRONG }, sql: "SELECT 1" })],
-  ["gather", () => shards.gather(db.databases, { tables: { t: "SELECT 1" }, sql: WRONG })],
+  ["gather", () => gather(db, { tables: { t: WRONG }, sql: "SELECT 1" })],
+  ["gather", () => gather(db, { tables: { t: "SELECT 1" }, sql: WRONG })],
   ["openArchive", () => archive.openArchive(`file://${cluster.dir}/missing`)],
   [
     "openNode",

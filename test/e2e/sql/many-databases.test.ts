@@ -16,7 +16,7 @@ const { BalsaError, connect } = (await built(
   "client",
 )) as typeof import("../../../src/client/index.ts");
 const { migrateAll } = (await built("migrate")) as typeof import("../../../src/migrate/index.ts");
-const { gather } = (await built("shards")) as typeof import("../../../src/shards/index.ts");
+const { gather } = (await built("gather")) as typeof import("../../../src/gather/index.ts");
 
 let cluster: TestCluster;
 let db: ReturnType<typeof connect>;
@@ -53,7 +53,7 @@ describe("migrateAll", () => {
     const error = expect.objectContaining({
       message: expect.stringMatching(/0002_u.sql:1: table u already exists/),
     });
-    expect(await migrateAll(db.databases, folder, { prefix: "m-", onProgress })).toEqual({
+    expect(await migrateAll(db, folder, { prefix: "m-", onProgress })).toEqual({
       applied: ["m-a", "m-c"],
       failed: [{ database: "m-b", error }],
     });
@@ -63,7 +63,7 @@ describe("migrateAll", () => {
       { database: "m-c", migrations: ["0001_t", "0002_u"], error: null, done: 3, total: 3 },
     ]);
     await db.database("m-b").exec("DROP TABLE u");
-    expect(await migrateAll(db.databases, folder, { prefix: "m-" })).toEqual({
+    expect(await migrateAll(db, folder, { prefix: "m-" })).toEqual({
       applied: ["m-b"],
       failed: [],
     });
@@ -76,7 +76,7 @@ describe("migrateAll", () => {
     const onProgress = () => {
       dropped ??= db.databases.drop("d-b");
     };
-    expect(await migrateAll(db.databases, folder, { prefix: "d-", onProgress })).toEqual({
+    expect(await migrateAll(db, folder, { prefix: "d-", onProgress })).toEqual({
       applied: ["d-a", "d-c"],
       failed: [],
     });
@@ -86,8 +86,8 @@ describe("migrateAll", () => {
   test("an error that affects all databases ends migrateAll", async () => {
     await create("s-a", "s-b");
     const stop = new AbortController();
-    const { databases } = db.with({ signal: stop.signal });
-    const stopped = migrateAll(databases, folder, { prefix: "s-", onProgress: () => stop.abort() });
+    const client = db.with({ signal: stop.signal });
+    const stopped = migrateAll(client, folder, { prefix: "s-", onProgress: () => stop.abort() });
     await expect(stopped).rejects.toMatchObject({ code: "CANCELLED" });
     expect(await Promise.all(["s-a", "s-b"].map(tablesOf))).toEqual([["t", "u"], []]);
   });
@@ -142,10 +142,10 @@ describe("gather", () => {
     "SELECT name, count(*) FROM sale JOIN product p ON (p.database, p.id) = (sale.database, product) GROUP BY 1 ORDER BY 1",
   ])("gather returns the same as one file with all rows: %s", async (sql) => {
     const expected = reference.prepare(sql).all();
-    const { databases } = db.with({ integers: "bigint" });
-    expect(await gather(databases, { prefix: "g-", tables, sql })).toEqual(expected);
+    const exact = db.with({ integers: "bigint" });
+    expect(await gather(exact, { prefix: "g-", tables, sql })).toEqual(expected);
     if (sql.includes("JOIN")) return;
-    expect(await gather(databases, { prefix: "g-", tables: { sale: tables.sale }, sql })).toEqual(
+    expect(await gather(exact, { prefix: "g-", tables: { sale: tables.sale }, sql })).toEqual(
       expected,
     );
   });
@@ -154,7 +154,7 @@ describe("gather", () => {
     const tooOld = new BalsaError("SNAPSHOT_TOO_OLD", "the stream was not read");
     const spy = vi.spyOn(Object.getPrototypeOf(db), "transaction").mockRejectedValueOnce(tooOld);
     const sql = "SELECT count(*) AS n FROM product";
-    const rows = await gather(db.databases, { prefix: "g-14", tables, sql });
+    const rows = await gather(db, { prefix: "g-14", tables, sql });
     expect([rows, spy.mock.calls.length]).toEqual([[{ n: 2 }], 2]);
     spy.mockRestore();
   });
@@ -168,10 +168,8 @@ describe("gather", () => {
         args: { n: 3 },
       },
     };
-    expect(await gather(db.databases, options)).toEqual([{ part: 13, large: 9007199254740993n }]);
-    await expect(gather(db.with({ integers: "number" }).databases, options)).rejects.toThrow(
-      "too large",
-    );
+    expect(await gather(db, options)).toEqual([{ part: 13, large: 9007199254740993n }]);
+    await expect(gather(db.with({ integers: "number" }), options)).rejects.toThrow("too large");
   });
 
   test("the tables of one database come from one snapshot", async () => {
@@ -186,9 +184,7 @@ describe("gather", () => {
       "SELECT n, (WITH RECURSIVE c(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM c LIMIT 500000) SELECT max(i) FROM c)";
     const both = { a: `${slow} FROM t`, b: `${slow} FROM t`, c: "SELECT n FROM t" };
     const sql = "SELECT a.n = b.n AND b.n = c.n AS same FROM a, b, c";
-    const rows = await gather(db.databases, { prefix: "x", tables: both, sql }).finally(() =>
-      stop.abort(),
-    );
+    const rows = await gather(db, { prefix: "x", tables: both, sql }).finally(() => stop.abort());
     await writing;
     expect(rows).toEqual([{ same: 1 }]);
   });
@@ -200,7 +196,7 @@ describe("gather", () => {
       .exec("CREATE TABLE t (a, b); CREATE TABLE u (a); INSERT INTO t VALUES (1, 2)");
     await db.database("e-b").exec("CREATE TABLE t (b, a)");
     const run = (t: string, sql = "SELECT * FROM t", prefix = "e-") =>
-      gather(db.databases, { prefix, tables: { t }, sql });
+      gather(db, { prefix, tables: { t }, sql });
     await expect(run("SELECT * FROM u")).rejects.toMatchObject({
       code: "SQLITE_ERROR",
       message: 'database "e-b": no such table: u',
@@ -220,15 +216,16 @@ describe("gather", () => {
 
   test("gather leaves out a database that was dropped after it was listed, and stops when its signal aborts", async () => {
     await create("z-a");
-    const { databases } = db;
+    const [client, { databases }] = [db.with({}), db];
+    vi.spyOn(client, "databases", "get").mockReturnValue(databases);
     const stop = new AbortController();
     const options = { tables: { t: "SELECT 1 AS n" }, sql: "SELECT * FROM t", signal: stop.signal };
     const list = vi.spyOn(databases, "list").mockResolvedValueOnce(["z-a", "z-dropped"]);
-    expect(await gather(databases, options)).toEqual([{ database: "z-a", n: 1 }]);
+    expect(await gather(client, options)).toEqual([{ database: "z-a", n: 1 }]);
     list.mockImplementation(async () => {
       setImmediate(() => stop.abort());
       return ["z-a"];
     });
-    await expect(gather(databases, options)).rejects.toMatchObject({ code: "CANCELLED" });
+    await expect(gather(client, options)).rejects.toMatchObject({ code: "CANCELLED" });
   });
 });

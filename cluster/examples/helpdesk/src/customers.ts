@@ -30,6 +30,6 @@ export async function signUp(db: Database, database: string): Promise<void> {
 
 /** Migrates all customers. A failure is only logged, so that the others are still served. */
 export async function migrateCustomers(db: Database): Promise<void> {
-  const { failed } = await migrateAll(db.databases, MIGRATIONS, { prefix: PREFIX });
+  const { failed } = await migrateAll(db, MIGRATIONS, { prefix: PREFIX });
   for (const { database, error } of failed) console.error(`cannot migrate ${database}:`, error);
 }

@@ -1,17 +1,16 @@
-/** Runs a query across databases by copying rows from each into a local SQLite file. There is no query planner. */
+/** Entry point "balsa/gather": runs a query across databases by copying rows from each into a local SQLite file. */
 
 import { type Database, Databases } from "../client/index.ts";
 import { invalid } from "../client/options.ts";
 import { routeOf } from "../client/sql-text.ts";
-import { openerOf } from "../client/to-database.ts";
-import { MAIN } from "../model/databases.ts";
+import { type DatabaseOrUrl, withClient } from "../client/to-database.ts";
 import { BalsaError, SqlError, toError, toFailure } from "../model/errors.ts";
 import { checkNames } from "../model/option-names.ts";
 import type { StatementInput } from "../model/statement.ts";
 import type { IntegerMode, Row, Value } from "../model/value.ts";
+import { hasCode, onShard } from "../shards/shard.ts";
 import { toInteger } from "../wire/value-codec.ts";
 import { GatheredRows } from "./gather-client.ts";
-import { hasCode, onShard } from "./shard.ts";
 
 /** Options for `gather`. A query is SQL text, or `{ sql, args }`. */
 export interface GatherOptions {
@@ -36,26 +35,30 @@ const PART_BYTES = 256 * 1024;
 /**
  * Queries all named databases, and returns the rows of `sql`. It does not read main.
  *
- * Each database is read from one snapshot, with the options of the view that `databases` came from. There is no common snapshot.
+ * Each database is read from one snapshot, with the client's options. There is no common snapshot.
  * The rows are stored in a temporary file, and `sql` runs on a worker thread. Values keep their storage class, but columns lose
  * their affinity and collation.
  *
- * @param databases `db.databases`, from `connect` or `connectShards`
+ * @param database a client from `connect` or `connectShards`, or a connection URL
  * @throws SqlError or BalsaError if any read fails, naming `facts.database` and its `facts.shard`; SqlError if `sql` fails
  * @throws BalsaError INVALID_ARGUMENT if a query writes, or its columns differ between databases; NO_SUCH_DATABASE if no name
  *   begins with `prefix`
  * @example
- * const rows = await gather(db.databases, {
+ * const rows = await gather(db, {
  *   prefix: "tenant-",
  *   tables: { sales: "SELECT country, total(price) AS amount, count(price) AS n FROM orders GROUP BY 1" },
  *   sql: "SELECT country, sum(amount) / sum(n) AS average FROM sales GROUP BY 1",
  * });
  */
-export async function gather<R extends object = Row>(
-  databases: Databases,
+export function gather<R extends object = Row>(
+  database: DatabaseOrUrl,
   options: GatherOptions,
 ): Promise<R[]> {
-  const open = openerOf(databases, "gather(db.databases, { tables, sql })");
+  return withClient(database, "gather(db, { tables, sql })", (db) => gatherFrom<R>(db, options));
+}
+
+async function gatherFrom<R>(client: Database, options: GatherOptions): Promise<R[]> {
+  const { databases, integers } = client;
   checkNames("gather", options, ["tables", "sql", "prefix", "signal"]);
   const { prefix, signal } = options;
   const tables = tablesOf(options.tables);
@@ -67,7 +70,7 @@ export async function gather<R extends object = Row>(
   const copyAll = async () => {
     for (const name of waiting) {
       if (gathered.isClosed) return;
-      const db = open(name).with({ signal, raw: true, integers: "bigint" });
+      const db = client.database(name).with({ signal, raw: true, integers: "bigint" });
       await copy(db, tables, gathered).catch(async (error: unknown) => {
         // A database that was dropped after it was listed is skipped. A read can fail in this way only before its first row.
         const isListed = async () =>
@@ -86,7 +89,6 @@ export async function gather<R extends object = Row>(
       const which = prefix ? `database whose name begins with "${prefix}"` : "named database";
       throw new BalsaError("NO_SUCH_DATABASE", `there is no ${which} to gather rows from`);
     }
-    const { integers } = open(MAIN);
     // The caller declares the type of the rows; it is not checked.
     return (await gathered.query(query)).map((row) => toRow(row, integers)) as R[];
   } finally {

@@ -12,7 +12,7 @@ import { threadOptions } from "../std/own-environment.ts";
 import { threadEntry } from "../std/package-files.ts";
 import type { FromGatherThread, GatheredPart, ToGatherThread } from "./gather-main.ts";
 
-const MAIN = threadEntry("shards/gather-main");
+const MAIN = threadEntry("gather/gather-main");
 
 export class GatheredRows {
   /** Whether no database has delivered a result, so that the tables do not exist. */
