@@ -1,22 +1,22 @@
 /** Decides whether a database file is redirected or stays local, from BALSA_URL, BALSA_FILES and BALSA_LOCAL_FILES. */
 
-import { existsSync, statSync } from "node:fs";
-import { appendFile, open } from "node:fs/promises";
+import { existsSync } from "node:fs";
 import { normalize, resolve, sep } from "node:path";
 import { unrefConnections } from "../client/connection/channel-sockets.ts";
 import type { ConnectOptions, Database } from "../client/index.ts";
 import { resolveConnectOptions } from "../client/options.ts";
 import { toConnectOptions } from "../client/url.ts";
-import { isDatabaseName, MAIN } from "../model/databases.ts";
-import { BalsaError } from "../model/errors.ts";
+import { isDatabaseName } from "../model/databases.ts";
+import { BalsaError, SqlError } from "../model/errors.ts";
 import { log, refused } from "./messages.ts";
+import { readLocalFile, writePlaceholder } from "./placeholder.ts";
 import { checkTimeZone } from "./statements.ts";
 
 export interface Redirection {
   readonly path: string;
   readonly options: ConnectOptions;
-  /** Call this before a connection's first statement. It creates the database if needed. */
-  prepare(db: Database): Promise<void>;
+  /** Call this before a connection's first statement. @throws SqlError SQLITE_CANTOPEN for a new file, unless `mayCreate` */
+  prepare(db: Database, mayCreate: boolean): Promise<void>;
 }
 
 const DAY_MS = 86_400_000;
@@ -49,10 +49,10 @@ export class FileRoutes {
     if (path === null) return null;
     const keep = `or keep it on this machine with BALSA_LOCAL_FILES=${path}`;
     if (this.#cluster === null) throw refused(`${path} has no cluster: set BALSA_URL, ${keep}`);
-    const database =
-      this.#mapped.length > 0 ? this.#databaseOf(path) : (this.#cluster.database ?? MAIN);
+    const database = this.#mapped.length > 0 ? this.#databaseOf(path) : this.#cluster.database;
     const advice = `give each file its own database with BALSA_FILES=FILE=DATABASE,…, ${keep}`;
-    if (database === undefined) throw refused(`${path} has no database: ${advice}`);
+    const name = this.#mapped.length > 0 ? "" : "end BALSA_URL with /DATABASE, ";
+    if (database === undefined) throw refused(`${path} has no database: ${name}${advice}`);
     const known = this.#byDatabase.get(database);
     if (known?.path === path) return known;
     if (known !== undefined)
@@ -77,7 +77,8 @@ export class FileRoutes {
   }
 
   #replicatedPath(filename: unknown): string | null {
-    const path = pathOf(String(filename ?? ""));
+    // better-sqlite3 takes a Buffer as the content of a database in memory.
+    const path = Buffer.isBuffer(filename) ? null : pathOf(String(filename ?? ""));
     if (path === null || this.#databaseOf(path) !== undefined) return path;
     if (!this.#local.some((pattern) => pattern.test(path))) return path;
     log(`${path} stays on this machine, and is not replicated`);
@@ -109,61 +110,69 @@ function pathOf(name: string): string | null {
 function redirectionOf(path: string, options: ConnectOptions): Redirection {
   unrefConnections();
   let isPrepared = false;
-  const prepare = async (db: Database) => {
+  const prepare = async (db: Database, mayCreate: boolean) => {
     if (isPrepared) return;
-    await prepareDatabase(db, path);
-    // An application that does not find its file may install itself again. The folder can be read-only.
-    await appendFile(path, "").catch(() => {});
+    await prepareDatabase(db, path, mayCreate);
     isPrepared = true;
     log(`${path} is redirected to the database ${db.databaseName} on ${options.endpoints}`);
   };
   return { path, options, prepare };
 }
 
-/** Creates a missing database, as SQLite creates a missing file. The file must have no data, because that would be ignored. */
-async function prepareDatabase(db: Database, path: string): Promise<void> {
+/** Checks that the file and the database belong to one installation, and creates both for a new one. */
+async function prepareDatabase(db: Database, path: string, mayCreate: boolean): Promise<void> {
   const name = db.databaseName;
+  // Another process of the application may be creating the database, the placeholder and the schema, in that order.
+  const hadFile = existsSync(path);
   const schema = await db
     .prepare("SELECT sql FROM sqlite_schema")
     .all()
     .catch(ignoring("NO_SUCH_DATABASE"));
-  if (schema !== null && schema.length > 0) {
-    for (const { sql } of schema) checkTimeZone(`${sql}`);
-    return requireEmptyFile(path, name);
+  const isInstalled = schema !== null && schema.length > 0;
+  for (const { sql } of schema ?? []) checkTimeZone(`${sql}`);
+  const file = await readLocalFile(path);
+  switch (file.kind) {
+    case "data":
+      throw refused(
+        isInstalled ? bothHaveData(path, name) : notImported(path, name, schema !== null),
+      );
+    case "missing":
+      if (isInstalled)
+        throw refused(
+          `${path} is missing, so the application could install itself again over the data in the database ${name}: ` +
+            `run touch ${path}, and start it again`,
+        );
+      if (!mayCreate) throw new SqlError("SQLITE_CANTOPEN", "unable to open database file");
+      break;
+    case "placeholder":
+      if (file.database !== name)
+        throw refused(
+          `${path} belongs to the database ${file.database}, not ${name}: correct BALSA_URL or BALSA_FILES. ` +
+            `To switch to ${name}, empty the file`,
+        );
   }
-  if (await hasTables(path)) {
-    const create = `run balsa database import ${name === MAIN ? "NAME" : name} ${path}`;
-    const first =
-      schema === null ? "" : name === MAIN ? "use a named database, and " : "drop it, and ";
-    throw refused(
-      `${path} has data, but the database ${name} has none: ${first}${create}. To start empty, move the file away`,
-    );
+  if (schema === null) {
+    if (hadFile)
+      throw refused(
+        `${path} exists, but the cluster has no database ${name}: correct BALSA_URL or BALSA_FILES. ` +
+          `To start empty, run balsa database create ${name}`,
+      );
+    await db.databases.create(name).catch(ignoring("DATABASE_EXISTS"));
+    log(`created the database ${name}`);
   }
-  if (schema !== null) return;
-  await db.databases.create(name).catch(ignoring("DATABASE_EXISTS"));
-  log(`created the database ${name}`);
+  if (file.kind !== "placeholder") await writePlaceholder(path, name);
 }
 
-async function requireEmptyFile(path: string, database: string): Promise<void> {
-  if (!existsSync(path))
-    throw refused(
-      `${path} is missing, so the application could install itself again over the data in the database ${database}: ` +
-        `run touch ${path}, and start it again`,
-    );
-  if (await hasTables(path))
-    throw refused(
-      `both ${path} and the database ${database} have data, so a process may have written without the preload: ` +
-        `if the database has all that you need, move the file and any -wal file away, and run touch ${path}`,
-    );
+function bothHaveData(path: string, name: string): string {
+  return (
+    `both ${path} and the database ${name} have data, so a process may have written without the preload: ` +
+    `if the database has all that you need, move the file and any -wal file away, and run touch ${path}`
+  );
 }
 
-/** A file has no tables if it has at most one page. The header gives the page size, in which 1 stands for 65,536. */
-async function hasTables(path: string): Promise<boolean> {
-  const bytes = (file: string) => statSync(file, { throwIfNoEntry: false })?.size ?? 0;
-  if (bytes(path) === 0) return false;
-  const file = await open(path);
-  const { buffer } = await file.read(Buffer.alloc(2), 0, 2, 16).finally(() => file.close());
-  return bytes(path) + bytes(`${path}-wal`) > buffer.readUInt16LE() * 256;
+function notImported(path: string, name: string, exists: boolean): string {
+  const command = `balsa database import ${name} ${path}${exists ? " --replace" : ""}`;
+  return `${path} has data, but the database ${name} has none: run ${command}. To start empty, move the file away`;
 }
 
 function ignoring(code: BalsaError["code"]): (error: unknown) => null {

@@ -94,9 +94,9 @@ class PooledConnection {
     driver: DriverOptions,
   ): Promise<PooledConnection> {
     const db = connect({ ...options, integers: "bigint" });
-    await prepare(db).catch(async (error: unknown) => {
+    await prepare(db, driver.readonly !== true).catch(async (error: unknown) => {
       await db.close();
-      throw error;
+      throwAsSqliteError(error);
     });
     return new PooledConnection(new SqlConnection(db), driver);
   }

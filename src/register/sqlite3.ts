@@ -19,7 +19,7 @@ export function redirectingSqlite3(routes: FileRoutes, loadOriginal: () => Drive
     }
     redirectFile(redirection.path, {
       options: redirection.options,
-      prepare: (db) => whenAvailable(() => redirection.prepare(db)),
+      prepare: (db, mayCreate) => whenAvailable(() => redirection.prepare(db, mayCreate)),
       checked,
     });
     return [sqlite3, [redirection.path, ...rest]];

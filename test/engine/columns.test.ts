@@ -116,7 +116,10 @@ test("DESCRIBE prevents SQLite from applying a pragma while compiling it", () =>
   const reader = openReader(leader.path);
   const names = ["cache_size", "busy_timeout", "query_only", "defer_foreign_keys"];
   const state = () =>
-    names.map((name) => [readAll(reader, `PRAGMA ${name}`), leader.all(`PRAGMA ${name}`)]);
+    names.map((name) => [
+      readAll(reader, `SELECT * FROM pragma_${name}`),
+      leader.all(`PRAGMA ${name}`),
+    ]);
   const before = state();
   for (const pragma of [
     "cache_size = 7",

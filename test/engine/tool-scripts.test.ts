@@ -44,6 +44,7 @@ const AT_START = [
   ...["journal_mode = WAL", "busy_timeout = 5000", "synchronous = NORMAL", "cache_size = -20000"],
   ...["temp_store = MEMORY", "mmap_size(30000000000)", "wal_autocheckpoint = 1000", "optimize"],
   ...["locking_mode = normal", "encoding = 'UTF-8'", "query_only = OFF"],
+  ...["case_sensitive_like = OFF", "shrink_memory"],
 ];
 
 test("the pragmas that applications typically set at startup are accepted, even in a script that writes", () => {
@@ -54,6 +55,9 @@ test("the pragmas that applications typically set at startup are accepted, even 
   }
   leader.commit();
   const reader = openReader(leader.path);
+  for (const pragma of AT_START)
+    expect(() => readAll(reader, `PRAGMA ${pragma}`), pragma).not.toThrow();
+  expect(readAll(reader, "PRAGMA query_only")).toEqual([{ query_only: 0 }]);
   expect(readAll(reader, "PRAGMA journal_mode = WAL")).toEqual([{ journal_mode: "wal" }]);
   expect(readAll(reader, "PRAGMA busy_timeout = 5000")).toHaveLength(1);
 });

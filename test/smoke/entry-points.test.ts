@@ -125,7 +125,7 @@ test.each(names)("a program that imports %s reads a row through it", async (name
   const url = `${cluster.url}?deadlineMs=60000`;
   const source = `
     const { url, home, listen } = ${JSON.stringify({ url, home, listen })};
-    process.env.BALSA_URL = url;
+    process.env.BALSA_URL = url.replace("?", "/main?");
     const entry = await import("${name}");
     const db = (await import("balsa")).connect(url);
     async function program() { ${PROGRAMS[name] ?? "return 'it has no program in PROGRAMS';"} }

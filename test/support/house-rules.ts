@@ -78,7 +78,7 @@ const ARROWS: { readonly [module: string]: Arrows } = {
     packages: ["better-sqlite3"],
   },
   jobs: { values: ["std", "model", "client"], types: [], packages: ["croner"] },
-  register: { values: ["model", "client", "adapters/sqlite3"], types: [], packages: [] },
+  register: { values: ["std", "model", "client", "adapters/sqlite3"], types: [], packages: [] },
   "adapters/drizzle": { values: ["model", "client"], types: [], packages: ["drizzle-orm"] },
   "adapters/knex": { values: ["model", "client"], types: [], packages: ["knex"] },
   "adapters/kysely": { values: ["std", "model", "client"], types: [], packages: ["kysely"] },

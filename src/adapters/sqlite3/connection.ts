@@ -25,7 +25,7 @@ interface Cluster {
   client: Database | null;
   connections: number;
   /** Runs before each connection opens. */
-  readonly prepare?: (client: Database) => Promise<void>;
+  readonly prepare?: (client: Database, mayCreate: boolean) => Promise<void>;
   /** Wraps each statement. */
   checked?<T>(sql: string, values: readonly unknown[], run: () => Promise<T>): Promise<T>;
 }
@@ -92,9 +92,9 @@ export class Sqlite3Connection {
   }
 
   /** Call this before the first statement. If it fails, the connection is closed. */
-  async open(): Promise<this> {
+  async open(mayCreate: boolean): Promise<this> {
     const { prepare, client } = this.#cluster;
-    await prepare?.(client as Database).catch(async (error: unknown) => {
+    await prepare?.(client as Database, mayCreate).catch(async (error: unknown) => {
       await this.close();
       throw error;
     });

@@ -49,7 +49,7 @@ export class Database extends EventEmitter {
   /** The open connection, or the error to report while the database is not open. */
   #connection: Sqlite3Connection | Error = driverError("MISUSE", "Database is not open");
 
-  /** @param mode `OPEN_READONLY` rejects writes; all other flags are ignored */
+  /** @param mode `OPEN_READONLY` rejects writes; `OPEN_CREATE` matters only with the preload, and other flags are ignored */
   constructor(filename: string, mode?: number | DoneCallback, callback?: DoneCallback) {
     super();
     if (typeof filename !== "string") throw new TypeError("String expected");
@@ -71,9 +71,9 @@ export class Database extends EventEmitter {
           filename,
           (this.mode & OPEN_FLAGS.OPEN_READONLY) !== 0,
           this,
-        ).open();
+        ).open((this.mode & OPEN_FLAGS.OPEN_CREATE) !== 0);
       } catch (error) {
-        this.#connection = error as Error;
+        this.#connection = toDriverError(error);
         throw error;
       }
     };

@@ -25,12 +25,17 @@ function cachedDatabase(
   return database;
 }
 
+/** `new sqlite3.Statement(db, sql, callback)` is the same as `db.prepare(sql, callback)`. */
+const PublicStatement = new Proxy(Statement, {
+  construct: (_, [db, sql, ...args]) => (db as Database).prepare(sql, ...args),
+});
+
 /** The exports of the `sqlite3` package, plus `useCluster`. */
 const sqlite3 = {
   ...OPEN_FLAGS,
   ...RESULT_CODES,
   Database,
-  Statement,
+  Statement: PublicStatement,
   useCluster,
   cached: { Database: cachedDatabase, objects },
   /** Does nothing; exists for compatibility. */

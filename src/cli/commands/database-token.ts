@@ -19,7 +19,7 @@ interface DatabaseTokenOptions extends ConnectionOptions {
 
 const HELP = `
 The token can use only this database, and ends when the database is dropped. A database has at most 8 tokens.
-Its writes and transactions are stopped after 1 s. Nodes without TLS serve everyone.`;
+By default, its writes and transactions are stopped after 1 s. Nodes without TLS serve everyone.`;
 
 /** Adds the subcommand `token` to `balsa database`. */
 export function defineToken(database: Command, output: Output): void {

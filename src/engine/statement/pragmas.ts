@@ -156,7 +156,13 @@ export function readerPragmaText(pragma: Pragma): string {
     const user = quoteText(value ?? ANONYMOUS);
     return `SELECT ${user} NOT IN (SELECT value FROM json_each(settings, '$.libsqlKeysOff')) AS ${name} FROM main.balsa_meta`;
   }
-  if (!isSwitch(name)) return pragmaText(pragma);
+  const text = pragmaText(pragma);
+  // A client's connection can write, unlike the reader's own.
+  if (name === "query_only") return "SELECT 0 AS query_only";
+  // A reader accepts only statements that have columns.
+  if (name === "case_sensitive_like" || name === "shrink_memory")
+    return `SELECT 0 AS ${name} WHERE 0`;
+  if (!isSwitch(name)) return text;
   const field = SWITCHES[name];
   const otherwise = DEFAULT_SETTINGS[field] ? 1 : 0;
   const own = name === "foreign_keys" ? " AND NOT balsa_keys_off()" : "";

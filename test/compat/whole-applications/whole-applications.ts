@@ -6,7 +6,7 @@ import { cpSync, existsSync, mkdirSync, rmSync, symlinkSync, writeFileSync } fro
 import { join } from "node:path";
 import { promisify } from "node:util";
 import Sqlite from "better-sqlite3";
-import { fileSize } from "../../../src/std/files.ts";
+import { readLocalFile } from "../../../src/register/placeholder.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { freePorts } from "../../../src/testing/free-ports.ts";
 import { originals } from "../../e2e/adapters/drivers.ts";
@@ -136,7 +136,7 @@ async function runWithFailovers(
     });
   });
   deepStrictEqual(events, ["killed under load", "killed before COMMIT", "replayed"]);
-  ok(fileSize(file) === 0, "data went to the local file");
+  ok((await readLocalFile(file)).kind === "placeholder", "data went to the local file");
 }
 
 /** Continues the control's installation on the cluster. */
@@ -153,7 +153,7 @@ async function moveFile(
     await api.add("item-moved");
     deepStrictEqual((await api.list()).sort(), [...NAMES, "item-moved"]);
   });
-  ok(fileSize(file) === 0, "data went to the local file");
+  ok((await readLocalFile(file)).kind === "placeholder", "data went to the local file");
 }
 
 /** Lists the schema and all rows. They are trimmed, because only SQLite stores the spaces that follow CREATE INDEX. */

@@ -54,7 +54,8 @@ async function stored(database = name): Promise<unknown[]> {
   return (await cluster.connect({ database }).prepare("SELECT n FROM t").raw().all()).flat();
 }
 
-const hasData = (file: string) => fileSize(join(cwd, file)) > 0;
+/** The smallest database has 512 bytes, and a placeholder has fewer. */
+const hasData = (file: string) => fileSize(join(cwd, file)) >= 512;
 
 test("each file of sqlite3 goes to its own database, or stays local on purpose", async () => {
   const { ok, log } = await run(
@@ -188,6 +189,52 @@ test("a spawned process is redirected too, and finds the file that its parent ha
     const sql = fs.existsSync("app.db") ? "INSERT INTO t VALUES (2)" : "CREATE TABLE t AS SELECT 1 AS n";
     new sqlite3.Database("app.db").exec(sql, () => process.argv[2] ?? spawn(process.execPath, ["app.mjs", "child"]));`);
   expect([result.ok, await stored()]).toEqual([true, [1, 2]]);
+});
+
+test("a process or a worker that escapes the preload cannot write to the file", async () => {
+  const result =
+    await run(`import sqlite3 from "sqlite3"; import { spawnSync } from "node:child_process";
+    import { Worker } from "node:worker_threads";
+    const script = \`try { new (require("better-sqlite3"))("app.db").exec("CREATE TABLE u (n)"); }
+      catch ({ code }) { console.log(code); }\`;
+    new sqlite3.Database("app.db", () => {
+      spawnSync(process.execPath, ["-e", script], { env: {}, stdio: "inherit" });
+      new Worker(script, { eval: true, env: {}, execArgv: [] });
+    });`);
+  expect([result.out, hasData("app.db")]).toEqual(["SQLITE_NOTADB\nSQLITE_NOTADB", false]);
+});
+
+test("an application does not start empty if its URL names a wrong database, or none", async () => {
+  const source = `import sqlite3 from "sqlite3"; new sqlite3.Database("app.db").exec("CREATE TABLE IF NOT EXISTS t (n)");`;
+  const logOf = async (path: string) => (await run(source, { BALSA_URL: cluster.url + path })).log;
+  writeFileSync(join(cwd, "app.db"), "");
+  expect(await logOf("/typo")).toMatch("the cluster has no database typo");
+  expect(await logOf("")).toMatch("end BALSA_URL with /DATABASE");
+  await cluster.connect().databases.create(name);
+  expect(await run(source)).toMatchObject({ ok: true });
+  expect(await logOf("/main")).toMatch(`belongs to the database ${name}, not main`);
+  expect(await cluster.connect().databases.list()).not.toContain("typo");
+});
+
+test("without OPEN_CREATE, a new file cannot be opened until the application has created it", async () => {
+  const result = await run(`${KNEX} import sqlite3 from "sqlite3";
+    const k = knex({ client: "better-sqlite3", connection: { filename: "app.db", options: { readonly: true } },
+      useNullAsDefault: true, log: { warn() {} } });
+    console.log(await k.raw("SELECT 1").catch(({ code }) => code).finally(() => k.destroy()));
+    const { OPEN_READONLY, OPEN_READWRITE, OPEN_CREATE } = sqlite3;
+    for (const mode of [OPEN_READONLY, OPEN_READWRITE, OPEN_READWRITE | OPEN_CREATE, OPEN_READWRITE])
+      console.log(await new Promise((resolve) => new sqlite3.Database("app.db", mode, (error) => resolve(error?.code))));`);
+  expect(result.out).toBe(`${"SQLITE_CANTOPEN\n".repeat(3)}undefined\nundefined`);
+});
+
+test("a Buffer stays in memory, and sqlite3's Statement can be constructed", async () => {
+  const result =
+    await run(`${KNEX} import sqlite3 from "sqlite3"; import Sqlite from "better-sqlite3";
+    const k = open("better-sqlite3", new Sqlite().exec("CREATE TABLE t AS SELECT 7 AS n").serialize());
+    console.log((await k("t").first().finally(() => k.destroy())).n);
+    const statement = new sqlite3.Statement(new sqlite3.Database("app.db"), "SELECT 8 AS n", () => {});
+    statement.get((_, { n }) => console.log(n, statement instanceof sqlite3.Statement));`);
+  expect(result.out).toBe("7\n8 true");
 });
 
 test("a database in memory has the methods of the application's subclass", async () => {
