@@ -217,6 +217,23 @@ test("an administrator's repair is refused if a learner has the database in serv
   expect(events).toEqual(["fetch from 4"]);
 });
 
+test("reports from before a quarantine do not make a database broken, because their senders may have been repaired", () => {
+  for (const from of [2, 3]) answer(from, "unknown");
+  pass(1);
+  quarantine(CHANGED);
+  expect(codeForCallers()).toBe("DATABASE_REPAIRING");
+  for (const from of [2, 3]) answer(from, "unknown");
+  expect(codeForCallers()).toBe("DATABASE_BROKEN");
+});
+
+test("an outvoted node gives the majority time to apply the verdict before its database counts as broken", () => {
+  quarantine({ cause: "outvoted", reason: "" });
+  for (const from of [2, 3]) answer(from, "unknown");
+  expect(codeForCallers()).toBe("DATABASE_REPAIRING");
+  pass(5_001);
+  expect(codeForCallers()).toBe("DATABASE_BROKEN");
+});
+
 test("a single node accepts an administrator's repair at once", () => {
   state.voters = [1];
   quarantine(CHANGED);

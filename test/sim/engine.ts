@@ -319,6 +319,7 @@ class SimWriter implements Writer {
   #dead = false;
   /** The time at which the writer becomes free. This serializes its commands. */
   #freeAtMs = 0;
+  readonly #calls: ((engine: WriterEngine) => void)[] = [];
 
   constructor(
     { store, environment, random }: { store: Store; environment: SimEnvironment; random: Prng },
@@ -363,10 +364,13 @@ class SimWriter implements Writer {
   #do(run: (engine: WriterEngine) => void): void {
     const nowMs = this.#environment.monotonicMs();
     this.#freeAtMs = Math.max(this.#freeAtMs, nowMs) + this.#random.next() * 0.5;
+    // A change of the clock's rate can reorder the timers, but a pipe keeps its order.
+    this.#calls.push(run);
     this.#environment.after(this.#freeAtMs - nowMs, () => {
+      const oldest = this.#calls.shift();
       if (this.#dead || this.#engine === null) return;
       try {
-        run(this.#engine);
+        oldest?.(this.#engine);
         this.#reportHealth();
       } catch (error) {
         if (!(error instanceof EngineFault)) throw error;

@@ -38,6 +38,10 @@ export const FAILED_SEEDS = {
     1000861,
     // A request that was sent while the transactions of a replaced writer failed went to that writer.
     6919245,
+    // A change of the clock's rate reordered the calls of a simulated writer.
+    9102187,
+    // An outvoted leader reported its database as broken, because the majority's reports were out of date.
+    9102853,
   ],
   main: [
     // A main that crashed the writer when it was opened kept its node from starting.

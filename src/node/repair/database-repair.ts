@@ -346,7 +346,17 @@ export class DatabaseRepair {
   /** Whether callers should stop waiting. The node may still find later that its own file works again. */
   #isBroken(outage: Outage): boolean {
     const isUntried = outage.retries === 0 && this.#mayRetry(outage);
-    return !isUntried && this.#attempt?.outage !== outage && this.#plan(outage).kind === "none";
+    if (isUntried || this.#attempt?.outage === outage || this.#mayHaveRecovered(outage))
+      return false;
+    return this.#plan(outage).kind === "none";
+  }
+
+  /** Whether a member that has reported its copy as out of service may have it back by now. */
+  #mayHaveRecovered({ quarantine: { id, cause }, sinceMs }: Outage): boolean {
+    if (this.#nowMs - sinceMs > LONG_MS) return false;
+    // The majority's copies return to service when they apply the verdict.
+    if (cause === "outvoted") return true;
+    return [...(this.#answers.get(id)?.values() ?? [])].some(({ atMs }) => atMs < sinceMs);
   }
 
   // --- repairing --------------------------------------------------------------------------------------------------
