@@ -316,6 +316,7 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
       window: 0,
       maxWaitMs: undefined,
       database: options.writeOptions?.database,
+      tenantLimits: options.writeOptions?.tenantLimits,
     };
   }
 

@@ -11,6 +11,7 @@ import type { TemplateValue } from "../model/template.ts";
 import type { Args, Row } from "../model/value.ts";
 import { decodeStatement, encodeStatement } from "../wire/statement-codec.ts";
 import { type LocalFile, localFailure, type Prepared } from "./local-file.ts";
+import { inUtc } from "./time-zone.ts";
 
 const PREPARED_MAX = 500;
 
@@ -164,7 +165,7 @@ class LocalExecutor implements SyncExecutor {
   #read<T>(method: CallMethod, args: Args, read: () => T): T {
     const call = this.#start(method, args);
     try {
-      return this.#file.query(read);
+      return inUtc(() => this.#file.query(read));
     } catch (error) {
       return fail(error, this.#sql, call);
     } finally {
@@ -255,7 +256,7 @@ class LocalRows<R> implements IterableIterator<R> {
 
   next(): IteratorResult<R> {
     try {
-      const result = this.#rows.next();
+      const result = inUtc(() => this.#rows.next());
       if (result.done === true) this.#call?.end();
       else result.value = this.#toRow(result.value);
       return result;

@@ -3,15 +3,14 @@
  * A read that cannot run here, or that fails, goes to the cluster. See docs/decisions/embedded-node.md.
  */
 
-import Database from "better-sqlite3";
 import type { ReadCall } from "../client/connection/read-call.ts";
-import { Hooks, REAL_TIME } from "../engine/hooks/hooks.ts";
 import { openLimits } from "../engine/open-files.ts";
 import { DatabaseReaders, type DatabaseReadersOptions } from "../engine/query/database-readers.ts";
 import { MAIN } from "../model/databases.ts";
 import { BalsaError, toFailure } from "../model/errors.ts";
 import { clearTimeout, nextTurn, performance, setInterval } from "../std/timers.ts";
 import { type GateClient, type KnownFreshness, LATEST } from "./gate-client.ts";
+import { useUtc } from "./time-zone.ts";
 
 /** Reads go to the cluster if the node has not confirmed for this long that it is up to date. */
 const AGE_MS_MAX = 3_000;
@@ -26,15 +25,14 @@ const OPEN_MAX = 1_024;
 interface ReadTurn {
   readonly endsAtMs: number;
   readonly ended: Promise<void>;
+  /** The databases that were found to have no token that can write. */
+  readonly trusted: Set<string>;
 }
 
 export class LocalReads {
   readonly #id: number;
   readonly #gate: GateClient;
   readonly #options: DatabaseReadersOptions;
-  readonly #clockConnection = new Database(":memory:");
-  /** Makes UTC the local time zone during a read, as in a reader process. */
-  readonly #clock = new Hooks(this.#clockConnection);
   readonly #sweeper = setInterval(() => this.#sweep(), SWEEP_MS).unref();
   #open: { readonly known: KnownFreshness; readonly readers: DatabaseReaders } | null = null;
   #turn: ReadTurn | null = null;
@@ -115,7 +113,10 @@ export class LocalReads {
         atLeast > known.readable ? atLeast : known.applied,
       );
       if (readers === null) return "behind";
-      this.#clock.setClock(REAL_TIME);
+      // A tenant could block the application with a slow view.
+      if (!this.#turn?.trusted.has(database) && readers.hasWritingToken(database)) return "failed";
+      this.#turn?.trusted.add(database);
+      useUtc(true);
       const lagMs = Math.max(0, Math.ceil(call.startedAt - known.confirmedAtMs));
       for (
         let { bytes, done } = readers.start(statement, database);
@@ -138,7 +139,7 @@ export class LocalReads {
       const isDamaged = error instanceof BalsaError && error.facts["fault"] !== undefined;
       if (isDamaged && known === this.#gate.known) this.#gate.readFailed(toFailure(error));
     } finally {
-      this.#clock.setClock(null);
+      useUtc(false);
     }
     call.restart();
     return "failed";
@@ -149,7 +150,11 @@ export class LocalReads {
     if (this.#open?.known !== known) this.#closeFiles();
     this.#open ??= { known, readers: new DatabaseReaders(this.#options) };
     const { readers } = this.#open;
-    this.#turn ??= { endsAtMs: performance.now() + TURN_MS, ended: this.#endTurn() };
+    this.#turn ??= {
+      endsAtMs: performance.now() + TURN_MS,
+      ended: this.#endTurn(),
+      trusted: new Set(),
+    };
     if (readers.holdDatabase(database) >= index) return readers;
     readers.release();
     return readers.holdDatabase(database) >= index ? readers : null;
@@ -175,6 +180,5 @@ export class LocalReads {
   close(): void {
     clearTimeout(this.#sweeper);
     this.#closeFiles();
-    this.#clockConnection.close();
   }
 }

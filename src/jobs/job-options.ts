@@ -33,7 +33,7 @@ export interface NewJob<Payload = unknown> {
   readonly keyUntil?: "started" | "finished" | "deleted" | undefined;
   /**
    * Overwrites the waiting or delayed job with this key, including its start time, so with `delayMs` it debounces.
-   * It implies `keyUntil: "started"`. Default false.
+   * A running job gives up the key instead, and is not started again if its attempt fails or is interrupted. Default false.
    */
   readonly replace?: boolean | undefined;
   /** Jobs with a higher priority start first. Default 0. */
@@ -123,15 +123,21 @@ export function checkFunctionOption<F>(option: string, value: F): F {
   throw invalid(option, "must be a function");
 }
 
-/** Returns the states in which another job gives up its key to this one. */
-export function statesThatFreeKey({ key, keyUntil, replace = false }: NewJob): readonly JobState[] {
+/** Returns the states in which another job gives up its key to this one. A "retrying" job waits for a later attempt. */
+export function statesThatFreeKey({
+  key,
+  keyUntil,
+  replace = false,
+}: NewJob): readonly (JobState | "retrying")[] {
   if (typeof replace !== "boolean") throw invalid("replace", "must be true or false");
   if (key === undefined && (replace || keyUntil !== undefined))
     throw invalid(replace ? "replace" : "keyUntil", 'needs a "key"');
   const until = keyUntil ?? (replace ? "started" : "deleted");
-  if (until === "started") return ["running", "completed", "failed", "cancelled"];
+  const ended = ["completed", "failed", "cancelled"] as const;
+  if (until === "started")
+    return replace ? ["running", ...ended] : ["running", "retrying", ...ended];
   if (replace) throw invalid("keyUntil", 'must be "started" or omitted with "replace"');
-  if (until === "finished") return ["completed", "failed", "cancelled"];
+  if (until === "finished") return ended;
   if (until === "deleted") return [];
   throw invalid("keyUntil", 'must be "started", "finished" or "deleted"');
 }

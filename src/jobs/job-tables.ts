@@ -29,7 +29,7 @@ const IS_SUSPECT = `(losses >= ${LOSSES_TO_SUSPECT})`;
 /**
  * `token` is random for each claim, so it identifies an attempt even if a restore causes ids to be reused.
  * Until `turn_ends_at`, the attempt's process starts no other job. `alone` means that none was running either.
- * The trigger delays the jobs that are added with SQL.
+ * The triggers apply a `run_at` that is set with SQL.
  */
 const JOB_TABLES = `
 CREATE TABLE IF NOT EXISTS db_job (
@@ -60,14 +60,18 @@ CREATE INDEX IF NOT EXISTS db_job_due ON db_job(name, state, due_at) WHERE due_a
 CREATE INDEX IF NOT EXISTS db_job_finished ON db_job(name, state, finished_at) WHERE finished_at IS NOT NULL;
 CREATE TRIGGER IF NOT EXISTS db_job_delay AFTER INSERT ON db_job WHEN new.state = 'waiting' AND new.run_at > ${CLOCK}
 BEGIN UPDATE db_job SET state = 'delayed', due_at = run_at WHERE id = new.id; END;
+CREATE TRIGGER IF NOT EXISTS db_job_reschedule AFTER UPDATE OF run_at ON db_job
+WHEN new.state IN ('waiting', 'delayed') AND new.run_at <> old.run_at AND new.due_at IS old.due_at
+BEGIN UPDATE db_job SET state = iif(run_at > ${CLOCK}, 'delayed', 'waiting'), due_at = iif(run_at > ${CLOCK}, run_at, NULL)
+WHERE id = new.id; END;
 CREATE TABLE IF NOT EXISTS db_job_schedule (
   id TEXT PRIMARY KEY NOT NULL,
   last_at INTEGER NOT NULL
 );
 `;
 
-/** Tables from an earlier release lack the trigger. */
-export const FIND_TRIGGER = "SELECT 1 FROM sqlite_schema WHERE name = 'db_job_delay'";
+/** Tables from an earlier release lack the triggers, of which this is the latest. */
+export const FIND_TRIGGER = "SELECT 1 FROM sqlite_schema WHERE name = 'db_job_reschedule'";
 
 export function isWithoutJobTables(error: unknown): boolean {
   return /^no such (table|index): db_job/.test(messageOf(error));
@@ -107,10 +111,19 @@ WHERE true ORDER BY position`;
 
 export const ADD = `${INSERT} ON CONFLICT DO NOTHING RETURNING id, key`;
 
+const REPLACED = "'a newer job has replaced this one'";
+const IS_REPLACED = `error IS ${REPLACED}`;
+
+/** :keys is a JSON array of keys. It keeps a running job from starting again, which could be after its replacement. */
+export const SUPERSEDE = `UPDATE db_job SET max_attempts = failures + 1, error = ${REPLACED} WHERE id IN (
+  SELECT db_job.id FROM json_each(:keys) CROSS JOIN db_job INDEXED BY db_job_key
+  WHERE name = :name AND db_job.key = value AND state = 'running')`;
+
 /** :keys is a JSON array of [key, the states in which a job gives it up]. */
 export const FREE_KEYS = `UPDATE db_job SET key = NULL WHERE id IN (
   SELECT db_job.id FROM json_each(:keys) CROSS JOIN db_job INDEXED BY db_job_key
-  WHERE name = :name AND db_job.key = value ->> 0 AND instr(value ->> 1, state))`;
+  WHERE name = :name AND db_job.key = value ->> 0
+    AND (instr(value ->> 1, state) OR instr(value ->> 1, 'retrying') AND failures + losses > 0))`;
 
 /** Follows FREE_KEYS and ADD, so each key belongs to a job that has not started. It changes `token` as RETRY does. */
 export const REPLACE = `${INSERT} ON CONFLICT (name, key) WHERE key IS NOT NULL DO UPDATE
@@ -136,7 +149,7 @@ WHERE id = :id AND state IN ('delayed', 'waiting', 'running')`;
 
 /** Changes `token` so that the result of STATUS changes, which wakes the workers. */
 export const RETRY = `UPDATE db_job SET state = 'waiting', due_at = NULL, finished_at = NULL, failures = 0, losses = 0,
-  token = token + 1, progress = NULL
+  token = token + 1, progress = NULL, error = nullif(error, ${REPLACED})
 WHERE id = :id AND state IN ('delayed', 'failed', 'cancelled')`;
 
 // --- working ---------------------------------------------------------------------------------------------------------
@@ -190,7 +203,9 @@ ON CONFLICT (id) DO UPDATE ${SET_COMPLETED}`;
 
 export const NOT_HELD = /NOT NULL constraint failed: db_job\.state/;
 
-export const RELEASE = `UPDATE db_job SET state = 'waiting', due_at = NULL, losses = 0 WHERE ${ARE_HELD}`;
+export const RELEASE = `UPDATE db_job SET state = iif(${IS_REPLACED}, 'cancelled', 'waiting'), due_at = NULL, losses = 0,
+  finished_at = iif(${IS_REPLACED}, ${NOW}, NULL)
+WHERE ${ARE_HELD}`;
 
 /** A handler can also throw after it has completed its job. */
 export const STORE_ERROR = `UPDATE db_job SET error = :error
@@ -227,10 +242,11 @@ const IS_CULPRIT = "turn_ends_at IS NOT NULL AND alone";
 /** A job that outlived its turn restarts later, so that the job that started after it gets a turn alone. */
 const MUST_YIELD = `turn_ends_at IS NULL AND losses >= ${LOSSES_TO_ISOLATE}`;
 
-export const EXPIRE = `UPDATE db_job SET losses = losses + 1, error = '${LEASE_ERROR}',
-  state = CASE WHEN ${IS_CULPRIT} THEN 'failed' WHEN ${MUST_YIELD} THEN 'delayed' ELSE 'waiting' END,
-  due_at = iif(${MUST_YIELD}, ${NOW} + :leaseMs, NULL),
-  finished_at = iif(${IS_CULPRIT}, ${NOW}, NULL)
+export const EXPIRE = `UPDATE db_job SET losses = losses + 1, error = iif(${IS_REPLACED}, error, '${LEASE_ERROR}'),
+  state = CASE WHEN ${IS_REPLACED} THEN 'cancelled' WHEN ${IS_CULPRIT} THEN 'failed' WHEN ${MUST_YIELD} THEN 'delayed'
+    ELSE 'waiting' END,
+  due_at = iif(${MUST_YIELD} AND NOT ${IS_REPLACED}, ${NOW} + :leaseMs, NULL),
+  finished_at = iif(${IS_CULPRIT} OR ${IS_REPLACED}, ${NOW}, NULL)
 WHERE ${IS_SELECTED} AND id IN (${TO_EXPIRE})`;
 
 /**
@@ -252,6 +268,11 @@ export const CANDIDATES = [
   `SELECT id ${waiting("1")} LIMIT 1`,
 ]
   .map((select) => `SELECT id FROM (${select})`)
+  .join(" UNION ALL ");
+
+/** The jobs whose maintenance was due at :now. */
+export const OVERDUE = ["delayed", "running"]
+  .map((state) => `SELECT id FROM (SELECT id ${due(state)} AND due_at <= :now LIMIT ${BATCH_JOBS})`)
   .join(" UNION ALL ");
 
 const expired = RETENTION.map(([state, keepMs]) => {

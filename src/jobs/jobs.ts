@@ -355,6 +355,11 @@ function addStatements(name: string, jobs: readonly NewJob[]): StatementInput[] 
     list.length === 0 ? [] : [{ sql: text, args: { name, [parameter]: JSON.stringify(list) } }];
   return [
     ...unlessEmpty(
+      sql.SUPERSEDE,
+      "keys",
+      jobs.flatMap(({ key, replace }) => (replace ? [key] : [])),
+    ),
+    ...unlessEmpty(
       sql.FREE_KEYS,
       "keys",
       freed.filter(([, states]) => states.length > 0),

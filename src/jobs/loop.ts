@@ -82,6 +82,7 @@ export class ErrorBackoff {
 
 /** Whether the error may affect the whole cluster, and end at any moment. */
 export function isOutage(error: unknown): boolean {
+  if (Object(error).facts?.limit === "writeMs") return false;
   return /^(DEADLINE_EXCEEDED|UNAVAILABLE|NO_LEADER|OVERLOADED|NO_SPACE|CANCELLED)$/.test(
     codeOf(error),
   );

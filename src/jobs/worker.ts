@@ -388,6 +388,10 @@ class Worker implements Loop, Claimant {
     return this.#mayStart ? Math.min(this.#queue.slots.shareOf(this, hasTurn), sql.BATCH_JOBS) : 0;
   }
 
+  get #idleMs(): number {
+    return this.#group === null ? IDLE_MS_MAX : NEVER;
+  }
+
   get #holdsJobs(): boolean {
     return this.#running.size + this.#ended.size > 0;
   }
@@ -411,8 +415,7 @@ class Worker implements Loop, Claimant {
     const startedAt = performance.now();
     const { name, leaseMs, retention } = this.#queue;
     const renewalMs = Math.ceil(leaseMs / RENEWALS_PER_LEASE);
-    const skipped = this.#skippedIds();
-    const scope = { skipped, only: ids ? JSON.stringify(ids) : null };
+    const scope = { skipped: this.#skippedIds(), only: ids ? JSON.stringify(ids) : null };
     const ended = ids ? [] : [...this.#ended].slice(0, sql.BATCH_JOBS);
     const statements = outcomeStatements(ended);
     const add = (sql: string, args: StatementInput["args"] = []) =>
@@ -430,11 +433,13 @@ class Worker implements Loop, Claimant {
       lostAt = add(sql.LOST, { attempts });
     }
     if (!ids) statements.push(...takeProgress(renewed));
-    if (isDue) {
-      add(sql.EXPIRE, { ...scope, name, leaseMs });
-      add(sql.MARK_OVERDUE, { ...scope, name, renewalMs });
-      add(sql.PROMOTE, { ...scope, name });
-    }
+    const maintenanceAt = !isDue
+      ? []
+      : [
+          add(sql.EXPIRE, { ...scope, name, leaseMs }),
+          add(sql.MARK_OVERDUE, { ...scope, name, renewalMs }),
+          add(sql.PROMOTE, { ...scope, name }),
+        ];
     // The parts of a rejected round continue its turn.
     const capacity = this.#capacity(ids !== undefined);
     const token = randomInt(2 ** 47);
@@ -444,14 +449,13 @@ class Worker implements Loop, Claimant {
     if (suspects > 0) suspectOwner = this;
     const suspectAt = claim(suspects, true);
     const claimedAt = claim(capacity - suspects, false);
-    const statusAt = add(sql.TIMED_STATUS, { name, ...retention, skipped });
+    const statusAt = add(sql.TIMED_STATUS, { name, ...retention, skipped: scope.skipped });
     const triggerAt = this.#hasTrigger ? -1 : add(sql.FIND_TRIGGER);
 
     // The other parts of a rejected round must also try to claim the suspect.
     if (!ids) this.#hasSuspect = false;
-    const idleMs = this.#group === null ? IDLE_MS_MAX : NEVER;
     // A skipped job can hide other jobs from the live query.
-    this.#pollAt = startedAt + (this.#skipped.size > 0 ? ERROR_PAUSE_MS : idleMs);
+    this.#pollAt = startedAt + (this.#skipped.size > 0 ? ERROR_PAUSE_MS : this.#idleMs);
     const { results, endReservation } = await this.#send(statements, capacity);
     // No other database may run between this and the start of the jobs.
     endReservation();
@@ -466,19 +470,18 @@ class Worker implements Loop, Claimant {
       const intervalMs = Math.min(renewalMs, hasProgress ? PROGRESS_MS : NEVER);
       this.#renewAt = startedAt + intervalMs;
     }
-    for (const { position } of rowsAt<{ position: number }>(lostAt)) {
-      const attempt = renewed[position] as Attempt;
-      if (this.#end(attempt, { kind: "released" })) attempt.abort.abort(lostError(attempt));
-    }
+    for (const { position } of rowsAt<{ position: number }>(lostAt))
+      this.#lose(renewed[position] as Attempt);
     this.#observeTimed(status);
-    if (!ids) this.#skipIgnored(results[suspectAt]?.rows, status.suspect);
-    if (!ids) this.#skipIgnored(results[claimedAt]?.rows, status.next);
-    for (const row of rowsAt<Claimed>(suspectAt)) this.#start(row);
-    const claimed = rowsAt<Claimed>(claimedAt);
-    for (const row of claimed.toSorted((a, b) => b.priority - a.priority || a.id - b.id))
-      this.#start(row);
+    const claimed = rowsAt<Claimed>(claimedAt).toSorted(inClaimOrder);
+    for (const row of [...rowsAt<Claimed>(suspectAt), ...claimed]) this.#start(row);
     this.#hasTrigger = true;
     if (results[triggerAt]?.rows.length === 0) await sql.createJobTables(this.#db);
+    const didNothing = (at: number) =>
+      !ids && results[at]?.changes === 0 && rowsAt(at).length === 0;
+    if (didNothing(suspectAt)) this.#skipIgnored(status.suspect);
+    if (didNothing(claimedAt)) this.#skipIgnored(status.next);
+    if (isDue && maintenanceAt.every(didNothing)) await this.#skipOverdue(status);
   }
 
   /** Sends a round, and reserves slots for the jobs that it claims. */
@@ -550,10 +553,27 @@ class Worker implements Loop, Claimant {
     }
   }
 
-  /** A claim that returned nothing although a job is waiting has met a trigger with `raise(IGNORE)`. */
-  #skipIgnored(claimed: readonly object[] | undefined, first: string | null): void {
-    if (claimed?.length === 0 && first !== null)
-      this.#skip(Number.parseInt(first, 10), "its claim was ignored");
+  /**
+   * Skips a job that a statement should have changed, but that has met a trigger with `raise(IGNORE)`.
+   * @param job null, or its id as in `QueueStatus.next`
+   * @throws if the worker should pause instead
+   */
+  #skipIgnored(job: string | null): void {
+    if (job === null) return;
+    if (this.#skipped.size >= SKIPPED_MAX)
+      throw new BalsaError(
+        "REFUSED",
+        `a trigger ignores the changes to more than ${SKIPPED_MAX} jobs`,
+      );
+    this.#skip(Number.parseInt(job, 10), "its change was ignored");
+  }
+
+  /** Skips the jobs that are still due after a maintenance that has changed nothing. */
+  async #skipOverdue({ dueAt, now }: TimedStatus): Promise<void> {
+    if (typeof dueAt !== "number" || dueAt > now) return;
+    const args = { name: this.#queue.name, skipped: this.#skippedIds(), now };
+    for (const { id } of await this.#db.prepare<{ id: number }>(sql.OVERDUE).all(args))
+      this.#skipIgnored(`${id}`);
   }
 
   #skip(id: number, reason: string): void {
@@ -659,6 +679,10 @@ class Worker implements Loop, Claimant {
     return true;
   }
 
+  #lose(attempt: Attempt): void {
+    if (this.#end(attempt, { kind: "released" })) attempt.abort.abort(lostError(attempt));
+  }
+
   #contextOf(attempt: Attempt): JobContext {
     return {
       // Node creates the signal on first use, which takes longer than an empty job.
@@ -666,6 +690,8 @@ class Worker implements Loop, Claimant {
         return attempt.abort.signal;
       },
       complete: async (tx) => {
+        // The table may not have the attempt's outcome yet, because the transaction holds its lock.
+        if (!this.#running.has(attempt)) throw lostError(attempt);
         // A function needs none of Balsa's adapters here. Knex's transaction is a function too.
         if (typeof tx === "function" && !("raw" in tx)) return await completeThrough(tx, attempt);
         const { changes } = await withTransaction(tx, async (own) => {
@@ -690,6 +716,10 @@ class Worker implements Loop, Claimant {
       if (this.#end(attempt, { kind: "released" })) attempt.abort.abort(reason);
     this.wake();
   }
+}
+
+function inClaimOrder(a: Claimed, b: Claimed): number {
+  return b.priority - a.priority || a.id - b.id;
 }
 
 /** Whether the data caused the error, so that sending the same statements again would not help. */

@@ -165,8 +165,55 @@ describe("adding", () => {
     ]);
   });
 
+  test("a job that was replaced while it ran is not retried after an error", async () => {
+    const options = { key: "k", replace: true };
+    const payloads: unknown[] = [];
+    await jobs.add("a", "old", options);
+    jobs.work("a", { backoffMs: () => 0 }, async ({ payload }) => {
+      if (payloads.push(payload) > 1) return;
+      await jobs.add("a", "new", options);
+      throw new Error("transient");
+    });
+    await reaches(1, "failed");
+    await until(() => payloads.length === 2);
+    expect(payloads).toEqual(["old", "new"]);
+  });
+
+  test("a job that was replaced while it ran is cancelled if its worker stops or its lease expires", async () => {
+    const keyed = ["released", "expired"].map((key) => ({ key, replace: true, payload: 1 }));
+    await jobs.addMany("a", keyed);
+    const { attempt, runner } = workManually("a");
+    await attempt(0);
+    await runSql("UPDATE db_job SET state = 'running', due_at = 0, overdue = 1 WHERE id = 2");
+    await jobs.addMany(
+      "a",
+      keyed.map((job) => ({ ...job, delayMs: 1_000 })),
+    );
+    await runner.stop({ graceMs: 0 });
+    await maintain("a");
+    const cancelled = { state: "cancelled", error: expect.stringContaining("replaced") };
+    expect([await jobs.get(1), await jobs.get(2)]).toMatchObject([cancelled, cancelled]);
+  });
+
+  test("with keyUntil started, a job that waits for a retry gives up its key", async () => {
+    const options = { key: "k", keyUntil: "started" } as const;
+    await jobs.add("a", 1, options);
+    jobs.work("a", {}, () => Promise.reject("transient"));
+    await reaches(1, "delayed");
+    expect(await jobs.add("a", 2, options)).toMatchObject({ added: true });
+  });
+
+  test("updating run_at with SQL postpones or advances a job", async () => {
+    await jobs.addMany("a", [{ payload: 1 }, { payload: 2, delayMs: 1_000 }]);
+    await runSql(`UPDATE db_job SET run_at = ${local.nowMs} + iif(id = 1, 500, 0)`);
+    expect(await jobs.list()).toMatchObject([
+      { state: "waiting", dueAt: null },
+      { state: "delayed", dueAt: new Date(local.nowMs + 500) },
+    ]);
+  });
+
   test("a job that is inserted with SQL waits for run_at, also in the tables of an earlier release", async () => {
-    local.sqlite.exec("DROP TRIGGER db_job_delay");
+    local.sqlite.exec("DROP TRIGGER db_job_delay; DROP TRIGGER db_job_reschedule");
     await maintain("a");
     await runSql(
       `INSERT INTO db_job (name, run_at) VALUES ('a', ${local.nowMs + 1}), ('a', ${local.nowMs})`,
@@ -188,6 +235,17 @@ describe("working", () => {
     expect(context.signal.reason).toMatchObject({ code: "DEADLINE_EXCEEDED" });
     await expect(context.complete(local.db)).rejects.toMatchObject({ code: "CANCELLED" });
     expect((await jobs.get(id))?.error).toContain("timeoutMs");
+  });
+
+  test("an attempt that has timed out cannot complete its job before the timeout is recorded", async () => {
+    await jobs.add("a", 1, { maxAttempts: 1 });
+    const error = await new Promise((resolve) => {
+      jobs.work("a", { timeoutMs: 5 }, async (_, { signal, complete }) => {
+        await once(signal, "abort");
+        resolve(await complete(runSql).catch((error) => error));
+      });
+    });
+    expect(error).toMatchObject({ code: "CANCELLED" });
   });
 
   test("a cancelled job frees its slot although its handler hangs", async () => {
@@ -388,6 +446,8 @@ describe("working", () => {
     ["claim as a suspect", "losses = 2", "raise(ABORT, 'vetoed')"],
     ["grace period", "state = 'running', due_at = 0", "raise(ABORT, 'vetoed')"],
     ["lease expiry", "state = 'running', due_at = 0, overdue = 1", "raise(ABORT, 'vetoed')"],
+    ["lease expiry", "state = 'running', due_at = 0, overdue = 1", "raise(IGNORE)"],
+    ["end of delay", "state = 'delayed', due_at = 0", "raise(IGNORE)"],
     ["end of delay", "state = 'delayed', due_at = 0", "json('{')"],
   ])(
     "a job whose %s (%s) a trigger rejects with %s is reported and retried, and the others complete",

@@ -103,7 +103,7 @@ export class Ownership {
   limitsOf(write: WriteContext): DatabaseLimits {
     return this.#parts.catalog.limits.inEffect(
       databaseNameOf(write),
-      databaseOfUser(write.user) !== null,
+      databaseOfUser(write.user) !== null || write.writeOptions?.tenantLimits === true,
     );
   }
 

@@ -3886,6 +3886,8 @@ function WriteOptions$encode(m,w,q){
     w.uint32(8).bool(m.foreignKeys)
   if(m.database!==undefined)
     w.uint32(18).string(m.database)
+  if(m.tenantLimits!==undefined)
+    w.uint32(24).bool(m.tenantLimits)
   return w
 }
 function WriteOptions$decode(r,l,e,n){
@@ -3902,7 +3904,7 @@ function WriteOptions$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={foreignKeys:undefined,database:undefined}
+  m={foreignKeys:undefined,database:undefined,tenantLimits:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -3912,6 +3914,10 @@ function WriteOptions$decode(r,l,e,n){
       }
       case 18:{
         m.database=r.string()
+        break
+      }
+      case 24:{
+        m.tenantLimits=r.bool()
         break
       }
       default:
@@ -4541,6 +4547,8 @@ function QueryRequest$encode(m,w,q){
     Watch$encode(m.watch,w.uint32(66).fork(),q+1).ldelim()
   if(m.database!==undefined)
     w.uint32(74).string(m.database)
+  if(m.tenantLimits!==undefined)
+    w.uint32(80).bool(m.tenantLimits)
   return w
 }
 function QueryRequest$decode(r,l,e,n){
@@ -4557,7 +4565,7 @@ function QueryRequest$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={statement:NO_BYTES,consistency:"linearizable",atLeast:0,maxStalenessMs:0,timeoutMs:0,window:0,maxWaitMs:undefined,watch:undefined,database:undefined}
+  m={statement:NO_BYTES,consistency:"linearizable",atLeast:0,maxStalenessMs:0,timeoutMs:0,window:0,maxWaitMs:undefined,watch:undefined,database:undefined,tenantLimits:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -4595,6 +4603,10 @@ function QueryRequest$decode(r,l,e,n){
       }
       case 74:{
         m.database=r.string()
+        break
+      }
+      case 80:{
+        m.tenantLimits=r.bool()
         break
       }
       default:

@@ -628,6 +628,8 @@ export interface WriteOptions {
   readonly foreignKeys?: boolean | undefined;
   /** The database that the write, session or transaction belongs to. The default is main. */
   readonly database?: string | undefined;
+  /** Applies the time limit of the database's tokens, because the write may run a trigger that one of them has created. */
+  readonly tenantLimits?: boolean | undefined;
 }
 
 /** All steps of an optimistic transaction so far (docs/decisions/transactions.md). The leader executes them and compares their results with those that the client has received. If they differ, it responds with TRANSACTION_ABORTED. As the batch of a BeginRequest, it has no steps, and marks a further attempt of a transaction that was lost. The client then sends the steps again and compares the results itself. */
@@ -726,6 +728,8 @@ export interface QueryRequest {
   readonly watch?: Watch | undefined;
   /** see WriteOptions; "*" returns the names of the databases instead of running the statement */
   readonly database?: string | undefined;
+  /** counts the read toward the share of the database's tokens */
+  readonly tenantLimits?: boolean | undefined;
 }
 
 /** Waits, until it is cancelled, for one of the tables to change after a log index. False alarms are possible. The database "*changes" stands for all named ones. `tables` in the response then lists the changed databases, if they are known. */

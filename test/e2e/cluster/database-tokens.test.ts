@@ -10,6 +10,8 @@ import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
 import { openChannel } from "../../../src/client/connection/channel.ts";
 import { connect, type Database } from "../../../src/client/index.ts";
 import { openCredentials } from "../../../src/client/options.ts";
+import { Jobs } from "../../../src/jobs/index.ts";
+import { isOutage } from "../../../src/jobs/loop.ts";
 import { clusterFetch } from "../../../src/libsql/index.ts";
 import { outsideDatabase } from "../../../src/model/database-tokens.ts";
 import type { Failure } from "../../../src/model/errors.ts";
@@ -354,6 +356,27 @@ test("a token's write or transaction is stopped at its own time limit", async ()
   });
   await expect(busy).rejects.toMatchObject({ facts });
   expect(await valuesIn(own)).toEqual([]);
+});
+
+test("a tenant's trigger is stopped at the tenant's time limit in the writes of a worker for all databases", async () => {
+  const token = await tenant("trap");
+  const errors: unknown[] = [];
+  const jobs = new Jobs(db, {
+    databases: { prefix: "trap" },
+    onError: (error) => errors.push(error),
+  });
+  await jobs.database("trap").createTables();
+  await clientOf(
+    token,
+    "trap",
+  ).exec(`CREATE VIEW endless AS ${ENDLESS}; INSERT INTO db_job (name) VALUES ('mail');
+    CREATE TRIGGER slow AFTER UPDATE ON db_job BEGIN SELECT * FROM endless; END`);
+  jobs.work("mail", {}, () => {});
+  await vi
+    .waitUntil(() => errors.length > 0, { timeout: 60_000 })
+    .finally(() => jobs.stop({ graceMs: 0 }));
+  expect(errors[0]).toMatchObject({ facts: { limit: "writeMs", value: "1000" } });
+  expect(isOutage(errors[0])).toBe(false);
 });
 
 test.each([

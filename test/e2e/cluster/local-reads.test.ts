@@ -16,6 +16,9 @@ import { untilDropped } from "../../support/log-compaction.ts";
 
 const BUILT = new URL("../../../dist/embedded/index.js", import.meta.url);
 const { openNode } = (await import(BUILT.href)) as typeof import("../../../src/embedded/index.ts");
+const { Jobs } = (await import(
+  new URL("../jobs/index.js", BUILT).href
+)) as typeof import("../../../src/jobs/index.ts");
 
 const WAIT = { timeout: 60_000 };
 const STALE_MS = 100;
@@ -83,6 +86,8 @@ test("a local read returns what the cluster returns, in any time zone", async ()
     expect(await locally(() => statement(session).all())).toEqual(await statement(remote).all());
     expect(await locally(() => statement(session).get())).toEqual(await statement(remote).get());
   }
+  const epoch = node.local.prepare("SELECT datetime(0, 'unixepoch', 'localtime')").pluck();
+  expect([epoch.get(), ...epoch.iterate()]).toEqual(Array(2).fill("1970-01-01 00:00:00"));
   await expect(session.sql`SELECT * FROM balsa_meta`.all()).rejects.toMatchObject({
     code: "REFUSED",
   });
@@ -142,6 +147,27 @@ test("local reads follow a database that is restored from a copy, dropped and cr
   await expect(own.sql`SELECT 1`.get()).rejects.toMatchObject({ code: "NO_SUCH_DATABASE" });
   await node.db.databases.create("shop");
   expect(await locally(() => own.sql`SELECT * FROM sqlite_schema`.all())).toEqual([]);
+});
+
+test("a database that a tenant can write is read in the cluster, and so are the job tables of all databases", async () => {
+  await node.db.databases.create("tenant");
+  const tenant = session.database("tenant").with({ deadlineMs: 500 });
+  await tenant.exec(`CREATE VIEW db_job_schedule AS WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n FROM c)
+    SELECT 'report' AS id, max(n) AS last_at FROM c`);
+  await servesLocally("tenant");
+  // Either read would block this thread forever if it were local.
+  const error = await new Promise((onError) => {
+    const jobs = new Jobs(tenant, { databases: { prefix: "tenant" }, onError });
+    onTestFinished(() => jobs.stop());
+    jobs.schedule("report", "0 0 * * *");
+  });
+  expect(error).toMatchObject({ code: "DEADLINE_EXCEEDED" });
+  await cluster.admin.addDatabaseToken("tenant", "write");
+  await node.barrier();
+  await expect(tenant.sql`SELECT * FROM db_job_schedule`.all()).rejects.toMatchObject({
+    code: "DEADLINE_EXCEEDED",
+  });
+  await remote.databases.drop("tenant");
 });
 
 /** Checks session and stale reads against a counter that another client increments. @returns the violations */
