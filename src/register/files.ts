@@ -8,8 +8,9 @@ import { resolveConnectOptions } from "../client/options.ts";
 import { toConnectOptions } from "../client/url.ts";
 import { isDatabaseName } from "../model/databases.ts";
 import { BalsaError, SqlError } from "../model/errors.ts";
+import { messageOf } from "../std/error-message.ts";
 import { log, refused } from "./messages.ts";
-import { readLocalFile, writePlaceholder } from "./placeholder.ts";
+import { type LocalDatabaseFile, readLocalFile, writePlaceholder } from "./placeholder.ts";
 import { checkTimeZone } from "./statements.ts";
 
 export interface Redirection {
@@ -109,11 +110,17 @@ function pathOf(name: string): string | null {
 
 function redirectionOf(path: string, options: ConnectOptions): Redirection {
   unrefConnections();
-  let isPrepared = false;
+  let prepared: LocalDatabaseFile | null = null;
   const prepare = async (db: Database, mayCreate: boolean) => {
-    if (isPrepared) return;
+    if (prepared !== null) {
+      if (readLocalFile(path).kind === prepared.kind) return;
+      throw refused(
+        `${path} was deleted or replaced, which neither resets nor restores the database ${db.databaseName}: ` +
+          "use balsa database import --replace",
+      );
+    }
     await prepareDatabase(db, path, mayCreate);
-    isPrepared = true;
+    prepared = readLocalFile(path);
     log(`${path} is redirected to the database ${db.databaseName} on ${options.endpoints}`);
   };
   return { path, options, prepare };
@@ -130,7 +137,7 @@ async function prepareDatabase(db: Database, path: string, mayCreate: boolean): 
     .catch(ignoring("NO_SUCH_DATABASE"));
   const isInstalled = schema !== null && schema.length > 0;
   for (const { sql } of schema ?? []) checkTimeZone(`${sql}`);
-  const file = await readLocalFile(path);
+  const file = readLocalFile(path);
   switch (file.kind) {
     case "data":
       throw refused(
@@ -150,6 +157,11 @@ async function prepareDatabase(db: Database, path: string, mayCreate: boolean): 
           `${path} belongs to the database ${file.database}, not ${name}: correct BALSA_URL or BALSA_FILES. ` +
             `To switch to ${name}, empty the file`,
         );
+      if (file.original !== null)
+        throw refused(
+          `${path} is a copy of the placeholder ${file.original}, and would share its database: ` +
+            "copy the data with balsa export. If the application has moved, delete the other file",
+        );
   }
   if (schema === null) {
     if (hadFile)
@@ -160,19 +172,27 @@ async function prepareDatabase(db: Database, path: string, mayCreate: boolean): 
     await db.databases.create(name).catch(ignoring("DATABASE_EXISTS"));
     log(`created the database ${name}`);
   }
-  if (file.kind !== "placeholder") await writePlaceholder(path, name);
+  if (hadFile && schema?.length === 0)
+    log(`warning: ${path} exists, but the database ${name} is empty`);
+  try {
+    writePlaceholder(path, name);
+  } catch (error) {
+    if (file.kind === "missing")
+      throw refused(`cannot create the placeholder: ${messageOf(error)}`);
+    if (file.kind === "empty") log(`warning: cannot write the placeholder: ${messageOf(error)}`);
+  }
 }
 
 function bothHaveData(path: string, name: string): string {
   return (
     `both ${path} and the database ${name} have data, so a process may have written without the preload: ` +
-    `if the database has all that you need, move the file and any -wal file away, and run touch ${path}`
+    `if the database has all that you need, move the file and any -wal or -journal file away, and run touch ${path}`
   );
 }
 
 function notImported(path: string, name: string, exists: boolean): string {
   const command = `balsa database import ${name} ${path}${exists ? " --replace" : ""}`;
-  return `${path} has data, but the database ${name} has none: run ${command}. To start empty, move the file away`;
+  return `${path} has data, but the database ${name} has none: run ${command}. To start empty, move the file and any -wal file away`;
 }
 
 function ignoring(code: BalsaError["code"]): (error: unknown) => null {

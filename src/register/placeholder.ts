@@ -3,38 +3,64 @@
  * a process without the preload could write to an empty one. SQLite refuses this file with SQLITE_NOTADB.
  */
 
-import { statSync } from "node:fs";
-import { open, writeFile } from "node:fs/promises";
-import { messageOf } from "../std/error-message.ts";
-import { log } from "./messages.ts";
+import {
+  closeSync,
+  constants,
+  existsSync,
+  ftruncateSync,
+  openSync,
+  readSync,
+  realpathSync,
+  writeSync,
+} from "node:fs";
+import { fileSize } from "../std/files.ts";
 
 export type LocalDatabaseFile =
   | { readonly kind: "missing" | "empty" | "data" }
-  | { readonly kind: "placeholder"; readonly database: string };
+  /** `original` is the file that this one was copied from, or null if it is not a copy. */
+  | { readonly kind: "placeholder"; readonly database: string; readonly original: string | null };
 
-const PLACEHOLDER = /^This file is redirected to the Balsa database ([\w-]+)\./;
-const HEADER_BYTES = 128;
+const PLACEHOLDER = /^This file is redirected to the Balsa database ([\w-]+)\.\nPath: (.*)\n/;
+const HEADER_BYTES = 8_192;
 
 /** A SQLite file counts as empty if it has at most one page, because it then has no tables. */
-export async function readLocalFile(path: string): Promise<LocalDatabaseFile> {
-  const bytes = statSync(path, { throwIfNoEntry: false })?.size;
-  if (bytes === undefined) return { kind: "missing" };
-  if (bytes === 0) return { kind: "empty" };
-  const file = await open(path);
-  const header = Buffer.alloc(HEADER_BYTES);
-  await file.read(header, 0, HEADER_BYTES, 0).finally(() => file.close());
-  const text = header.toString("latin1");
-  const database = PLACEHOLDER.exec(text)?.[1];
-  if (database !== undefined) return { kind: "placeholder", database };
+export function readLocalFile(given: string): LocalDatabaseFile {
+  const path = existsSync(given) ? realpathSync(given) : given;
+  // SQLite would use these even if the file itself is not a database.
+  if (fileSize(`${path}-wal`) + fileSize(`${path}-journal`) > 0) return { kind: "data" };
+  if (!existsSync(path)) return { kind: "missing" };
+  const header = readHeader(path);
+  const [, database, written = path] = PLACEHOLDER.exec(header.toString()) ?? [];
+  if (database !== undefined) {
+    const isCopy = existsSync(written) && realpathSync(written) !== path && isPlaceholder(written);
+    return { kind: "placeholder", database, original: isCopy ? written : null };
+  }
+  if (header.length === 0) return { kind: "empty" };
+  const isSqlite = header.length >= 100 && header.toString("latin1").startsWith("SQLite format 3");
   // The header stores the page size 65,536 as 1.
-  const pageBytes = text.startsWith("SQLite format 3") ? header.readUInt16LE(16) * 256 : 1;
-  const walBytes = statSync(`${path}-wal`, { throwIfNoEntry: false })?.size ?? 0;
-  return { kind: bytes + walBytes > pageBytes ? "data" : "empty" };
+  return { kind: isSqlite && fileSize(path) <= header.readUInt16LE(16) * 256 ? "empty" : "data" };
 }
 
-export async function writePlaceholder(path: string, database: string): Promise<void> {
-  const text = `This file is redirected to the Balsa database ${database}.\nRun the application with --import balsa/register.\n`;
-  await writeFile(path, text).catch((error: unknown) =>
-    log(`warning: cannot mark ${path} as redirected: ${messageOf(error)}`),
-  );
+function isPlaceholder(path: string): boolean {
+  return PLACEHOLDER.test(readHeader(path).toString());
+}
+
+function readHeader(path: string): Buffer {
+  const [file, header] = [openSync(path, "r"), Buffer.alloc(HEADER_BYTES)];
+  try {
+    return header.subarray(0, readSync(file, header));
+  } finally {
+    closeSync(file);
+  }
+}
+
+/** Overwrites the file without emptying it first, because other processes of the application may be reading it. */
+export function writePlaceholder(path: string, database: string): void {
+  const file = openSync(path, constants.O_WRONLY | constants.O_CREAT);
+  try {
+    const text = `This file is redirected to the Balsa database ${database}.\nPath: ${realpathSync(path)}\n`;
+    ftruncateSync(file, writeSync(file, text));
+  } finally {
+    closeSync(file);
+  }
 }

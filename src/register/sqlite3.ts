@@ -22,7 +22,9 @@ export function redirectingSqlite3(routes: FileRoutes, loadOriginal: () => Drive
       prepare: (db, mayCreate) => whenAvailable(() => redirection.prepare(db, mayCreate)),
       checked,
     });
-    return [sqlite3, [redirection.path, ...rest]];
+    if (!/^file:.*[?&]mode=ro\b/.test(`${filename}`)) return [sqlite3, [redirection.path, ...rest]];
+    const callback = rest.find((arg) => typeof arg === "function");
+    return [sqlite3, [redirection.path, sqlite3.OPEN_READONLY, callback]];
   };
   const Database: Driver["Database"] = new Proxy(sqlite3.Database, {
     get(target, name, receiver) {

@@ -1,7 +1,7 @@
 /** Tests which SQLite files can be imported. */
 
 import { createHash } from "node:crypto";
-import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { existsSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import Database from "better-sqlite3";
@@ -76,6 +76,14 @@ test("a file with a WAL or a journal is not imported", async () => {
   }
   writeFileSync(`${file}-wal`, "");
   await take();
+});
+
+test("a link to a file with a WAL is not imported", async () => {
+  make("CREATE TABLE t (a)");
+  writeFileSync(`${file}-wal`, "something");
+  symlinkSync(file, join(home, "link.db"));
+  file = join(home, "link.db");
+  await expect(take()).rejects.toThrow("file.db-wal exists");
 });
 
 test("importing a node's own database fails with a message that suggests balsa export --dir", async () => {

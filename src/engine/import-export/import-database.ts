@@ -5,9 +5,17 @@
  */
 
 import { createHash } from "node:crypto";
-import { closeSync, existsSync, openSync, readSync, type Stats, statSync } from "node:fs";
+import {
+  closeSync,
+  existsSync,
+  openSync,
+  readSync,
+  realpathSync,
+  type Stats,
+  statSync,
+} from "node:fs";
 import { type FileHandle, open, stat } from "node:fs/promises";
-import { basename, dirname, join, resolve } from "node:path";
+import { basename, dirname, join } from "node:path";
 import Database from "better-sqlite3";
 import { BalsaError } from "../../model/errors.ts";
 import type { KnownExtension } from "../../model/extension.ts";
@@ -86,8 +94,8 @@ export async function copySeed(
 async function openSource(path: string): Promise<FileHandle> {
   if (!existsSync(path)) throw refused(path, "there is no such file");
   if (!statSync(path).isFile()) throw refused(path, "it is not a file");
-  const dir = dirname(resolve(path));
-  if (basename(path) === "main.db" && existsSync(join(dir, "node.lock"))) {
+  const dir = dirname(realpathSync(path));
+  if (basename(realpathSync(path)) === "main.db" && existsSync(join(dir, "node.lock"))) {
     const way = `make a copy with balsa export --dir ${dir} COPY.db, and import that`;
     throw refused(path, `it is the database of a node, which no other program may open: ${way}`);
   }
@@ -106,7 +114,8 @@ async function checkIsDatabase(source: FileHandle, path: string, { size }: Stats
 /** @throws BalsaError REFUSED if the file has a WAL or a journal */
 function checkNotInUse(path: string): void {
   for (const suffix of ["-wal", "-journal"]) {
-    const beside = path + suffix;
+    // SQLite keeps them beside the target of a link.
+    const beside = realpathSync(path) + suffix;
     if (fileSize(beside) === 0) continue;
     throw refused(
       path,

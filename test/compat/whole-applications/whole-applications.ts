@@ -136,7 +136,7 @@ async function runWithFailovers(
     });
   });
   deepStrictEqual(events, ["killed under load", "killed before COMMIT", "replayed"]);
-  ok((await readLocalFile(file)).kind === "placeholder", "data went to the local file");
+  ok(readLocalFile(file).kind === "placeholder", "data went to the local file");
 }
 
 /** Continues the control's installation on the cluster. */
@@ -153,7 +153,7 @@ async function moveFile(
     await api.add("item-moved");
     deepStrictEqual((await api.list()).sort(), [...NAMES, "item-moved"]);
   });
-  ok((await readLocalFile(file)).kind === "placeholder", "data went to the local file");
+  ok(readLocalFile(file).kind === "placeholder", "data went to the local file");
 }
 
 /** Lists the schema and all rows. They are trimmed, because only SQLite stores the spaces that follow CREATE INDEX. */

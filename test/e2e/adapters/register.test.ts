@@ -1,7 +1,7 @@
 /** Runs small unchanged applications with `--import balsa/register`. */
 
 import { execFile, execFileSync } from "node:child_process";
-import { mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
+import { cpSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import Sqlite from "better-sqlite3";
 import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
@@ -58,6 +58,7 @@ async function stored(database = name): Promise<unknown[]> {
 const hasData = (file: string) => fileSize(join(cwd, file)) >= 512;
 
 test("each file of sqlite3 goes to its own database, or stays local on purpose", async () => {
+  mkdirSync(join(cwd, "data"));
   const { ok, log } = await run(
     `import sqlite3 from "sqlite3";
      for (const [n, file] of ["a.db", "file:data/b.db?cache=shared", "x.cache", ":memory:"].entries())
@@ -214,6 +215,29 @@ test("an application does not start empty if its URL names a wrong database, or 
   expect(await run(source)).toMatchObject({ ok: true });
   expect(await logOf("/main")).toMatch(`belongs to the database ${name}, not main`);
   expect(await cluster.connect().databases.list()).not.toContain("typo");
+});
+
+test("a placeholder can move, but is refused as a copy, beside a WAL, and after the application has replaced it", async () => {
+  const opening = (file: string) => `import sqlite3 from "sqlite3"; import fs from "node:fs";
+    const open = (file) => new Promise((resolve) => new sqlite3.Database(file, (error) => resolve(error?.message)));
+    console.log(await open("${file}"));`;
+  await run(opening("app.db"));
+  cpSync(join(cwd, "app.db"), join(cwd, "copy.db"));
+  expect((await run(opening("copy.db"))).out).toMatch("is a copy of the placeholder");
+  rmSync(join(cwd, "app.db"));
+  const reset = `${opening("copy.db")} fs.rmSync("copy.db"); console.log(await open("copy.db"));`;
+  expect((await run(reset)).out).toMatch(/^undefined\n.*was deleted or replaced/);
+  writeFileSync(join(cwd, "real.db"), "");
+  writeFileSync(join(cwd, "real.db-wal"), "frames");
+  symlinkSync("real.db", join(cwd, "link.db"));
+  expect((await run(opening("link.db"))).out).toMatch("link.db has data");
+});
+
+test("a URI with mode=ro is read-only", async () => {
+  const result = await run(`import sqlite3 from "sqlite3";
+    new sqlite3.Database("app.db", () =>
+      new sqlite3.Database("file:app.db?mode=ro").exec("CREATE TABLE t (n)", (error) => console.log(error?.code)));`);
+  expect(result.out).toBe("SQLITE_READONLY");
 });
 
 test("without OPEN_CREATE, a new file cannot be opened until the application has created it", async () => {
