@@ -112,10 +112,10 @@ WHERE true ORDER BY position`;
 export const ADD = `${INSERT} ON CONFLICT DO NOTHING RETURNING id, key`;
 
 const REPLACED = "'a newer job has replaced this one'";
-const IS_REPLACED = `error IS ${REPLACED}`;
+const IS_REPLACED = `instr(error, ${REPLACED}) IS 1`;
 
 /** :keys is a JSON array of keys. It keeps a running job from starting again, which could be after its replacement. */
-export const SUPERSEDE = `UPDATE db_job SET max_attempts = failures + 1, error = ${REPLACED} WHERE id IN (
+export const SUPERSEDE = `UPDATE db_job SET error = ${REPLACED} WHERE id IN (
   SELECT db_job.id FROM json_each(:keys) CROSS JOIN db_job INDEXED BY db_job_key
   WHERE name = :name AND db_job.key = value AND state = 'running')`;
 
@@ -149,7 +149,7 @@ WHERE id = :id AND state IN ('delayed', 'waiting', 'running')`;
 
 /** Changes `token` so that the result of STATUS changes, which wakes the workers. */
 export const RETRY = `UPDATE db_job SET state = 'waiting', due_at = NULL, finished_at = NULL, failures = 0, losses = 0,
-  token = token + 1, progress = NULL, error = nullif(error, ${REPLACED})
+  token = token + 1, progress = NULL, error = iif(${IS_REPLACED}, NULL, error)
 WHERE id = :id AND state IN ('delayed', 'failed', 'cancelled')`;
 
 // --- working ---------------------------------------------------------------------------------------------------------
@@ -187,7 +187,8 @@ const IS_HELD = "id = :id AND token = :token AND state = 'running'";
 const ARE_HELD = `id IN (SELECT value ->> 0 FROM json_each(:attempts)) AND state = 'running'
   AND (+id, token) IN (SELECT value ->> 0, value ->> 1 FROM json_each(:attempts))`;
 
-const SET_COMPLETED = `SET state = 'completed', due_at = NULL, progress = 1, finished_at = ${NOW}`;
+const SET_COMPLETED = `SET state = 'completed', due_at = NULL, progress = 1, finished_at = ${NOW},
+  error = nullif(error, ${REPLACED})`;
 
 export const COMPLETE = `UPDATE db_job ${SET_COMPLETED} WHERE ${ARE_HELD}`;
 
@@ -208,14 +209,14 @@ export const RELEASE = `UPDATE db_job SET state = iif(${IS_REPLACED}, 'cancelled
 WHERE ${ARE_HELD}`;
 
 /** A handler can also throw after it has completed its job. */
-export const STORE_ERROR = `UPDATE db_job SET error = :error
+export const STORE_ERROR = `UPDATE db_job SET error = iif(${IS_REPLACED}, concat_ws(': ', ${REPLACED}, :error), :error)
 WHERE id = :id AND token = :token AND state IN ('running', 'completed')`;
 
 /** :delayMs is null after a permanent failure. */
-const MAY_RETRY = "failures + 1 < max_attempts AND :delayMs IS NOT NULL";
+const MAY_RETRY = `failures + 1 < max_attempts AND :delayMs IS NOT NULL AND NOT ${IS_REPLACED}`;
 
 export const FAIL = `UPDATE db_job SET failures = failures + 1, losses = 0,
-  state = iif(${MAY_RETRY}, 'delayed', 'failed'),
+  state = iif(${MAY_RETRY}, 'delayed', iif(${IS_REPLACED}, 'cancelled', 'failed')),
   due_at = iif(${MAY_RETRY}, ${NOW} + :delayMs, NULL),
   finished_at = iif(${MAY_RETRY}, NULL, ${NOW})
 WHERE ${IS_HELD}`;
@@ -279,7 +280,7 @@ const expired = RETENTION.map(([state, keepMs]) => {
   return `SELECT id ${finished(state)} AND finished_at <= ${NOW} - ${keepMs}`;
 });
 
-export const PRUNE = `DELETE FROM db_job WHERE id IN (${expired.join(" UNION ALL ")} LIMIT ${MAINTENANCE_ROWS})`;
+export const PRUNE = `DELETE FROM db_job WHERE id IN (${expired.join(" UNION ALL ")} LIMIT :count)`;
 
 const dueTimes = ["delayed", "running"].map((state) => `SELECT min(due_at) AS at ${due(state)}`);
 

@@ -82,10 +82,15 @@ export class ErrorBackoff {
 
 /** Whether the error may affect the whole cluster, and end at any moment. */
 export function isOutage(error: unknown): boolean {
-  if (Object(error).facts?.limit === "writeMs") return false;
+  if (isTooSlow(error)) return false;
   return /^(DEADLINE_EXCEEDED|UNAVAILABLE|NO_LEADER|OVERLOADED|NO_SPACE|CANCELLED)$/.test(
     codeOf(error),
   );
+}
+
+/** Whether a write has exceeded the time limit of its database. */
+export function isTooSlow(error: unknown): boolean {
+  return Object(error).facts?.limit === "writeMs";
 }
 
 export function codeOf(error: unknown): string {

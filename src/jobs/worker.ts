@@ -43,6 +43,7 @@ import {
   codeOf,
   ERROR_PAUSE_MS,
   ErrorBackoff,
+  isTooSlow,
   type Loop,
   type LoopGroup,
   type LoopParts,
@@ -139,6 +140,7 @@ class Worker implements Loop, Claimant {
   #isBusy = false;
   /** How long a claim reserves its slots. It grows after a slow round, so that a slow database gets its turns too. */
   #reserveMs = STALL_MS;
+  #pruneRows = sql.MAINTENANCE_ROWS;
   #hasTrigger = false;
   #isStopping = false;
   #graceTimer: NodeJS.Timeout | undefined;
@@ -342,11 +344,17 @@ class Worker implements Loop, Claimant {
   /** Deletes old jobs. This is not part of a round, so that a foreign key that prevents it cannot stop the queue. */
   async #prune(): Promise<void> {
     const { name, retention } = this.#queue;
+    const count = this.#pruneRows;
     try {
-      const { changes } = await this.#db.prepare(sql.PRUNE).run({ name, ...retention });
+      const { changes } = await this.#db.prepare(sql.PRUNE).run({ name, ...retention, count });
       this.#pruneErrors.succeeded();
-      if (changes === sql.MAINTENANCE_ROWS) return;
+      if (changes === count) return;
     } catch (error) {
+      // A foreign key without an index makes each deletion slow.
+      if (isTooSlow(error) && count > 1) {
+        this.#pruneRows = Math.ceil(count / 4);
+        return;
+      }
       if (!sql.isWithoutJobTables(error)) this.#pruneErrors.failed(error);
     }
     this.#prunedAt = performance.now();
@@ -477,11 +485,11 @@ class Worker implements Loop, Claimant {
     for (const row of [...rowsAt<Claimed>(suspectAt), ...claimed]) this.#start(row);
     this.#hasTrigger = true;
     if (results[triggerAt]?.rows.length === 0) await sql.createJobTables(this.#db);
-    const didNothing = (at: number) =>
-      !ids && results[at]?.changes === 0 && rowsAt(at).length === 0;
-    if (didNothing(suspectAt)) this.#skipIgnored(status.suspect);
-    if (didNothing(claimedAt)) this.#skipIgnored(status.next);
-    if (isDue && maintenanceAt.every(didNothing)) await this.#skipOverdue(status);
+    if (ids) return;
+    if (results[suspectAt]?.rows.length === 0) this.#skipIgnored(status.suspect);
+    if (results[claimedAt]?.rows.length === 0) this.#skipIgnored(status.next);
+    if (isDue && maintenanceAt.every((at) => isComplete(results[at])))
+      await this.#skipOverdue(status);
   }
 
   /** Sends a round, and reserves slots for the jobs that it claims. */
@@ -554,7 +562,7 @@ class Worker implements Loop, Claimant {
   }
 
   /**
-   * Skips a job that a statement should have changed, but that has met a trigger with `raise(IGNORE)`.
+   * Skips a job that a statement should have changed, but whose change a trigger has ignored or undone.
    * @param job null, or its id as in `QueueStatus.next`
    * @throws if the worker should pause instead
    */
@@ -568,7 +576,7 @@ class Worker implements Loop, Claimant {
     this.#skip(Number.parseInt(job, 10), "its change was ignored");
   }
 
-  /** Skips the jobs that are still due after a maintenance that has changed nothing. */
+  /** Skips the jobs that are still due after a complete maintenance. */
   async #skipOverdue({ dueAt, now }: TimedStatus): Promise<void> {
     if (typeof dueAt !== "number" || dueAt > now) return;
     const args = { name: this.#queue.name, skipped: this.#skippedIds(), now };
@@ -716,6 +724,11 @@ class Worker implements Loop, Claimant {
       if (this.#end(attempt, { kind: "released" })) attempt.abort.abort(reason);
     this.wake();
   }
+}
+
+/** Whether a maintenance statement has stayed below its limit on rows. */
+function isComplete(result: { readonly changes: number } | undefined): boolean {
+  return (result?.changes ?? 0) < sql.MAINTENANCE_ROWS;
 }
 
 function inClaimOrder(a: Claimed, b: Claimed): number {

@@ -174,7 +174,8 @@ describe("adding", () => {
       await jobs.add("a", "new", options);
       throw new Error("transient");
     });
-    await reaches(1, "failed");
+    await reaches(1, "cancelled");
+    expect((await jobs.get(1))?.error).toMatch(/replaced this one: Error: transient/);
     await until(() => payloads.length === 2);
     expect(payloads).toEqual(["old", "new"]);
   });
@@ -472,6 +473,14 @@ describe("working", () => {
       await completed(5);
     },
   );
+
+  test("a job whose promotion a trigger undoes is skipped", async () => {
+    await runSql(`INSERT INTO db_job (name, state, due_at) VALUES ('a', 'delayed', 0); CREATE TRIGGER undo AFTER UPDATE ON db_job
+      BEGIN UPDATE db_job SET state = 'delayed', due_at = 0; END`);
+    jobs.work("a", {}, () => {});
+    await until(() => errors.length > 0);
+    expect(errors.splice(0)).toMatchObject([{ facts: { job: "1" } }]);
+  });
 
   test("a job whose renewal a trigger rejects does not stop the renewals of others", async () => {
     await jobs.addMany("a", Array(2).fill({ payload: 1 }));

@@ -2,7 +2,6 @@
 
 import type { Database } from "better-sqlite3";
 import { type DatabaseLimits, NO_LIMITS } from "../../model/database-limits.ts";
-import { databaseOfUser } from "../../model/database-tokens.ts";
 import { BalsaError } from "../../model/errors.ts";
 import { limitExceeded } from "../../model/limits.ts";
 import { fileLimits, journalTooLarge } from "../hooks/file-limits.ts";
@@ -49,10 +48,10 @@ export class Quota {
   }
 
   /** Sets the limits for the next job. */
-  set(limits: DatabaseLimits, user: string): void {
+  set(limits: DatabaseLimits, isToken: boolean): void {
     this.isEarly = false;
     this.#limits = limits;
-    this.#isToken = databaseOfUser(user) !== null;
+    this.#isToken = isToken;
     this.#maxBytes = limits.maxBytes ?? this.#tokenShare(TOKEN_PART, TOKEN_BYTES_MIN);
     this.#journalBytes = this.#tokenShare(JOURNAL_PART, JOURNAL_BYTES_MIN);
     this.#isWalFull =
@@ -63,7 +62,7 @@ export class Quota {
 
   /** Removes the limits, before writes that have been accepted already. */
   clear(): void {
-    this.set(NO_LIMITS, "");
+    this.set(NO_LIMITS, false);
   }
 
   transactionEnded(): void {

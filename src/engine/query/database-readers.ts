@@ -252,11 +252,8 @@ export class DatabaseReaders implements ReaderEngine {
     return this.appliedIndex;
   }
 
-  /** Whether a token can write to a database, and thereby make its views endless. */
   hasWritingToken(database: string): boolean {
-    return (
-      database !== MAIN && this.#catalog.tokens.of(database).some(({ role }) => role === "write")
-    );
+    return database !== MAIN && this.#catalog.tokens.canWrite(database);
   }
 
   release(): void {

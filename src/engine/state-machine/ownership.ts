@@ -43,7 +43,7 @@ export interface OwnershipParts {
   readonly changes: CatalogChanges;
   readonly catalog: Pick<Catalog, "byName" | "identityOf" | "hidden" | "limits">;
   readonly moves: MoveTable;
-  readonly tokens: Pick<TokenTable, "replaceAll">;
+  readonly tokens: Pick<TokenTable, "replaceAll" | "canWrite">;
 }
 
 /** How long later writes of a session wait for a rejected one, and for how many sessions. */
@@ -101,9 +101,15 @@ export class Ownership {
 
   /** Returns the limits that apply to a write. */
   limitsOf(write: WriteContext): DatabaseLimits {
-    return this.#parts.catalog.limits.inEffect(
-      databaseNameOf(write),
-      databaseOfUser(write.user) !== null || write.writeOptions?.tenantLimits === true,
+    return this.#parts.catalog.limits.inEffect(databaseNameOf(write), this.isTenant(write));
+  }
+
+  /** Whether a write gets the limits of its database's tokens. It can ask for them, in case one has created a trigger. */
+  isTenant(write: WriteContext): boolean {
+    if (databaseOfUser(write.user) !== null) return true;
+    return (
+      write.writeOptions?.tenantLimits === true &&
+      this.#parts.tokens.canWrite(databaseNameOf(write))
     );
   }
 

@@ -319,7 +319,10 @@ export class StateMachine {
     );
     let outcome: ExecuteOutcome;
     try {
-      database.connection.requests.quota.set(this.#ownership.limitsOf(job), job.user);
+      database.connection.requests.quota.set(
+        this.#ownership.limitsOf(job),
+        this.#ownership.isTenant(job),
+      );
       outcome = database.execute(job, job.isEarly === true && this.#hasProposals);
     } catch (error) {
       if (watch?.finish() !== true) return this.#failed(database, job, error);

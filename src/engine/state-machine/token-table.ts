@@ -48,6 +48,11 @@ export class TokenReader {
     return this.#statements()?.database.all(database) ?? [];
   }
 
+  /** Whether a database has a token that can write, and that may therefore have created its triggers and views. */
+  canWrite(database: string): boolean {
+    return this.of(database).some(({ role }) => role === "write");
+  }
+
   /** Returns null until the table exists. It is never dropped, and the writer replaces its connection when it rolls back. */
   #statements() {
     if (this.#select !== null) return this.#select;

@@ -359,5 +359,5 @@ export class WriteScheduler {
 }
 
 function isToken({ call }: WriteRequest): boolean {
-  return databaseOfUser(call.user) !== null;
+  return databaseOfUser(call.user) !== null || call.writeOptions?.tenantLimits === true;
 }

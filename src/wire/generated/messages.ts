@@ -628,7 +628,7 @@ export interface WriteOptions {
   readonly foreignKeys?: boolean | undefined;
   /** The database that the write, session or transaction belongs to. The default is main. */
   readonly database?: string | undefined;
-  /** Applies the time limit of the database's tokens, because the write may run a trigger that one of them has created. */
+  /** Applies the limits of the database's tokens if one of them can write, because it may have created a trigger. */
   readonly tenantLimits?: boolean | undefined;
 }
 

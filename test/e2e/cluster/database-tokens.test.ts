@@ -9,7 +9,7 @@ import type { ServiceError } from "@grpc/grpc-js";
 import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
 import { openChannel } from "../../../src/client/connection/channel.ts";
 import { connect, type Database } from "../../../src/client/index.ts";
-import { openCredentials } from "../../../src/client/options.ts";
+import { openCredentials, withTenantLimits } from "../../../src/client/options.ts";
 import { Jobs } from "../../../src/jobs/index.ts";
 import { isOutage } from "../../../src/jobs/loop.ts";
 import { clusterFetch } from "../../../src/libsql/index.ts";
@@ -377,6 +377,32 @@ test("a tenant's trigger is stopped at the tenant's time limit in the writes of 
     .finally(() => jobs.stop({ graceMs: 0 }));
   expect(errors[0]).toMatchObject({ facts: { limit: "writeMs", value: "1000" } });
   expect(isOutage(errors[0])).toBe(false);
+});
+
+test("a write that asks for a tenant's limits gets all of them, but only while a token can write", async () => {
+  await db.databases.create("quota");
+  const service = db.database("quota").with(withTenantLimits());
+  const largeView = (name: string) =>
+    service.exec(`CREATE VIEW ${name} AS SELECT '${"x".repeat(600_000)}' AS text`);
+  await largeView("before_token");
+  await cluster.admin.addDatabaseToken("quota", "write");
+  await expect(largeView("after_token")).rejects.toMatchObject({ facts: { limit: "schemaBytes" } });
+});
+
+test("a worker prunes in smaller batches if a whole one exceeds the database's time limit", async () => {
+  await db.databases.create("pruned");
+  const own = db.database("pruned");
+  const jobs = new Jobs(own);
+  await jobs.createTables();
+  await own.exec(`CREATE VIEW numbers AS WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c LIMIT 20000) SELECT n FROM c;
+    INSERT INTO db_job (name, state, finished_at) SELECT 'mail', 'completed', 0 FROM numbers LIMIT 400;
+    CREATE TRIGGER slow AFTER DELETE ON db_job BEGIN SELECT count(*) FROM numbers; END`);
+  await db.databases.setLimits("pruned", { writeMs: 100 });
+  jobs.work("mail", {}, () => {});
+  await expect
+    .poll(() => jobs.list({ limit: 1 }), { timeout: 50_000 })
+    .toEqual([])
+    .finally(() => jobs.stop());
 });
 
 test.each([
