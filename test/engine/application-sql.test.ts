@@ -136,6 +136,21 @@ describe("writable_schema", () => {
     expect(stored("SELECT id FROM t WHERE a = 'x' AND b")).toEqual([2]);
   });
 
+  test.for(["CREATE TABLE IF NOT EXISTS", " create  table\n"])(
+    "a definition that begins with %j is stored in SQLite's form, so that a column can be added",
+    (start) => {
+      const { leader, stored } = allowed();
+      leader.script("CREATE TABLE e (a NOT NULL)");
+      leader.script(
+        `${WRITABLE}; UPDATE sqlite_master SET sql = '${start} e (a); ' WHERE name = 'e'`,
+      );
+      leader.script("ALTER TABLE e ADD COLUMN b");
+      expect(stored("SELECT sql FROM sqlite_schema WHERE name = 'e'")).toEqual([
+        "CREATE TABLE e (a, b)",
+      ]);
+    },
+  );
+
   test("an edit does not see Balsa's tables", () => {
     const { leader, steps } = allowed();
     leader.transact("begin");
@@ -163,8 +178,7 @@ describe("writable_schema", () => {
     [replace("t", "INT)", "INT) WITHOUT ROWID"), "no longer match"],
     [replace("t", "KEY", "KEY AUTOINCREMENT"), "is invalid"],
     [replace("t", "TABLE t", "TABLE T"), "store t differently"],
-    [replace("t", "TABLE t", "TABLE IF NOT EXISTS t"), "store t differently"],
-    [replace("t", "TABLE t", "TABLE   t"), "store t differently"],
+    [replace("t", "TABLE t", "TABLE /* comment */ t"), "store t differently"],
     [replace("t", "a TEXT", "z TEXT"), "no longer match"],
     [replace("i", "(b)", "(a)"), "missing from index"],
   ] as const)("the edit %s is rejected, and the database keeps working", ([sql, message]) => {

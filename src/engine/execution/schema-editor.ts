@@ -54,6 +54,7 @@ const LAYOUT = [
   "SELECT name, origin FROM temp.pragma_index_list(?, 'main') ORDER BY name",
   "SELECT type, wr FROM temp.pragma_table_list(?) WHERE schema = 'main'",
 ];
+const START = /^create\s+(unique\s+)?(table|view|trigger|index)\s+(?:if\s+not\s+exists\s+)?/i;
 const REBUILD = "create a new table and copy the rows";
 
 /** SQLite may have seen a corrupt schema, so the transaction ends and the connection is replaced. */
@@ -126,7 +127,7 @@ export class SchemaEditor {
     const checkSize = this.#parts.quota.beforeSchemaChange(database);
     database.exec(COPY);
     run(onCopy(update));
-    const edits = database.prepare<[], Edit>(EDITS).all();
+    const edits = database.prepare<[], Edit>(EDITS).all().map(inStoredForm);
     database.exec("DROP TABLE temp.balsa_edit");
     const layouts = new Map(
       isNew ? edits.map((edit) => [edit.table, this.#checkBefore(edit)]) : [],
@@ -220,6 +221,18 @@ export class SchemaEditor {
   #rows(sql: string, name: string): unknown[][] {
     return this.#database.prepare<[string], unknown[]>(sql).raw().all(name);
   }
+}
+
+/** Gives a definition the start and the end that SQLite stores. With others, `ADD COLUMN` would insert its text in the wrong place. */
+function inStoredForm(edit: Edit): Edit {
+  if (edit.isAllowed !== 1n) return edit;
+  const sql = edit.sql
+    .trim()
+    .replace(
+      START,
+      (_, unique = "", type) => `CREATE ${unique && "UNIQUE "}${type.toUpperCase()} `,
+    );
+  return { ...edit, sql: sql.endsWith(";") ? sql.slice(0, -1).trimEnd() : sql };
 }
 
 /** Redirects `UPDATE [OR …] [main.]sqlite_schema [AS name]` to the copy. */

@@ -23,10 +23,10 @@ import { packageVersion } from "../../std/package-files.ts";
 import { EngineFault, toStatementFailure } from "../engine-fault.ts";
 
 /** The version of Balsa's executor. CONTRIBUTING.md explains when to increment it. */
-const ENGINE = 4;
+const ENGINE = 5;
 
 /**
- * Identifies how this build applies log entries, for example `better-sqlite3 12.6.2, executor 4`. The better-sqlite3 version
+ * Identifies how this build applies log entries, for example `better-sqlite3 12.6.2, executor 5`. The better-sqlite3 version
  * determines SQLite's version and build options. Results are guaranteed to match only between nodes with the same value, so only
  * nodes that match the cluster's value execute requests (docs/decisions/settings-and-upgrades.md).
  */
