@@ -54,7 +54,7 @@ async function withServer(
   options: InstanceOptions,
   use: (api: ApplicationApi) => Promise<void>,
 ) {
-  const isNew = !existsSync(options.dir);
+  const isNew = !existsSync(join(options.dir, "output.log"));
   const instance = new Instance(options);
   try {
     await use(await application.start(instance, isNew));
