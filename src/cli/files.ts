@@ -1,6 +1,6 @@
 /** Helpers for writing large output files, which are renamed into place only once they are complete. */
 
-import { existsSync, statSync } from "node:fs";
+import { existsSync, realpathSync, statSync } from "node:fs";
 import { rename, rm } from "node:fs/promises";
 import { dirname } from "node:path";
 import { namedDirectory } from "../engine/state-machine/catalog.ts";
@@ -58,10 +58,12 @@ async function removeLeftovers(path: string): Promise<void> {
 
 /** Calls `write` to create a database under a temporary name, and renames the file to `path` once it is complete. */
 export function createDatabaseFile<T>(
-  path: string,
+  given: string,
   mayOverwrite: boolean,
   write: (part: string, signal: AbortSignal) => Promise<T>,
 ): Promise<T> {
+  // Replacing a link would move the database away from where the link points.
+  const path = mayOverwrite && existsSync(given) ? realpathSync(given) : given;
   const part = `${path}.${process.pid}.part`;
   const create = async (signal: AbortSignal) => {
     const result = await write(part, signal);

@@ -482,7 +482,7 @@ class Worker implements Loop, Claimant {
       this.#lose(renewed[position] as Attempt);
     this.#observeTimed(status);
     const claimed = rowsAt<Claimed>(claimedAt).toSorted(inClaimOrder);
-    for (const row of [...rowsAt<Claimed>(suspectAt), ...claimed]) this.#start(row);
+    for (const row of [...rowsAt<Claimed>(suspectAt), ...claimed]) this.#start(row, status);
     this.#hasTrigger = true;
     if (results[triggerAt]?.rows.length === 0) await sql.createJobTables(this.#db);
     if (ids) return;
@@ -632,8 +632,9 @@ class Worker implements Loop, Claimant {
     }
   }
 
-  #start(row: Claimed): void {
+  #start(row: Claimed, { next, suspect }: QueueStatus): void {
     const { id, token } = row;
+    if ([next, suspect].includes(`${id}.${token}`)) return this.#skip(id, "its claim was undone");
     const attempt: Attempt = {
       id,
       token,

@@ -157,11 +157,13 @@ async function prepareDatabase(db: Database, path: string, mayCreate: boolean): 
           `${path} belongs to the database ${file.database}, not ${name}: correct BALSA_URL or BALSA_FILES. ` +
             `To switch to ${name}, empty the file`,
         );
-      if (file.original !== null)
+      if (file.isCopy)
         throw refused(
-          `${path} is a copy of the placeholder ${file.original}, and would share its database: ` +
+          `${path} is a copy of the placeholder ${file.earlierPath}, and would share its database: ` +
             "copy the data with balsa export. If the application has moved, delete the other file",
         );
+      if (file.earlierPath !== null)
+        log(`warning: ${path} comes from ${file.earlierPath}, and opens the same database`);
   }
   if (schema === null) {
     if (hadFile)

@@ -17,8 +17,13 @@ import { fileSize } from "../std/files.ts";
 
 export type LocalDatabaseFile =
   | { readonly kind: "missing" | "empty" | "data" }
-  /** `original` is the file that this one was copied from, or null if it is not a copy. */
-  | { readonly kind: "placeholder"; readonly database: string; readonly original: string | null };
+  /** `earlierPath` is where it was written, if that is another place. It `isCopy` if that place still has a placeholder. */
+  | {
+      readonly kind: "placeholder";
+      readonly database: string;
+      readonly earlierPath: string | null;
+      readonly isCopy: boolean;
+    };
 
 const PLACEHOLDER = /^This file is redirected to the Balsa database ([\w-]+)\.\nPath: (.*)\n/;
 const HEADER_BYTES = 8_192;
@@ -33,7 +38,12 @@ export function readLocalFile(given: string): LocalDatabaseFile {
   const [, database, written = path] = PLACEHOLDER.exec(header.toString()) ?? [];
   if (database !== undefined) {
     const isCopy = existsSync(written) && realpathSync(written) !== path && isPlaceholder(written);
-    return { kind: "placeholder", database, original: isCopy ? written : null };
+    return {
+      kind: "placeholder",
+      database,
+      earlierPath: written === path ? null : written,
+      isCopy,
+    };
   }
   if (header.length === 0) return { kind: "empty" };
   const isSqlite = header.length >= 100 && header.toString("latin1").startsWith("SQLite format 3");

@@ -474,9 +474,12 @@ describe("working", () => {
     },
   );
 
-  test("a job whose promotion a trigger undoes is skipped", async () => {
-    await runSql(`INSERT INTO db_job (name, state, due_at) VALUES ('a', 'delayed', 0); CREATE TRIGGER undo AFTER UPDATE ON db_job
-      BEGIN UPDATE db_job SET state = 'delayed', due_at = 0; END`);
+  test.each([
+    ["promotion", "'delayed', 0"],
+    ["claim", "'waiting', NULL"],
+  ])("a job whose %s a trigger undoes is skipped", async (_, before) => {
+    await runSql(`INSERT INTO db_job (name, state, due_at) VALUES ('a', ${before}); CREATE TRIGGER undo AFTER UPDATE ON db_job
+      BEGIN UPDATE db_job SET (state, due_at) = (${before}); END`);
     jobs.work("a", {}, () => {});
     await until(() => errors.length > 0);
     expect(errors.splice(0)).toMatchObject([{ facts: { job: "1" } }]);

@@ -226,7 +226,10 @@ test("a placeholder can move, but is refused as a copy, beside a WAL, and after 
   expect((await run(opening("copy.db"))).out).toMatch("is a copy of the placeholder");
   rmSync(join(cwd, "app.db"));
   const reset = `${opening("copy.db")} fs.rmSync("copy.db"); console.log(await open("copy.db"));`;
-  expect((await run(reset)).out).toMatch(/^undefined\n.*was deleted or replaced/);
+  expect(await run(reset)).toMatchObject({
+    out: expect.stringMatching(/^undefined\n.*was deleted or replaced/),
+    log: expect.stringContaining("app.db, and opens the same database"),
+  });
   writeFileSync(join(cwd, "real.db"), "");
   writeFileSync(join(cwd, "real.db-wal"), "frames");
   symlinkSync("real.db", join(cwd, "link.db"));
