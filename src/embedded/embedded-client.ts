@@ -114,7 +114,10 @@ export class Replica implements LocalNode {
   }
 }
 
-/** Streams would hold a snapshot for long, live queries depend on the node that has served them, and local reads have no limits. */
+/**
+ * Streams would hold a snapshot for long, live queries depend on the node that has served them, and only a node can enforce a
+ * tenant's limits.
+ */
 function isPlainRead(call: Call): call is AllRowsCall | FirstRowCall {
   if (call.writeOptions?.tenantLimits === true) return false;
   const isPlain = call.constructor === AllRowsCall || call.constructor === FirstRowCall;

@@ -85,7 +85,7 @@ function describe(thrown: unknown): string {
 }
 
 export function lostError({ id }: Attempt): BalsaError {
-  const message = `this attempt no longer holds job ${id}: the job has finished or was cancelled, or the attempt has timed out or lost its lease`;
+  const message = `this attempt no longer holds job ${id}: it has finished, was cancelled, timed out, or its lease expired`;
   return new BalsaError("CANCELLED", message, { facts: { job: `${id}` } });
 }
 

@@ -194,7 +194,8 @@ function bothHaveData(path: string, name: string): string {
 
 function notImported(path: string, name: string, exists: boolean): string {
   const command = `balsa database import ${name} ${path}${exists ? " --replace" : ""}`;
-  return `${path} has data, but the database ${name} has none: run ${command}. To start empty, move the file and any -wal file away`;
+  const advice = `run ${command}. To start empty, move the file and any -wal file away`;
+  return `${path} has data, but the database ${name} has none: ${advice}`;
 }
 
 function ignoring(code: BalsaError["code"]): (error: unknown) => null {

@@ -223,7 +223,7 @@ export class SchemaEditor {
   }
 }
 
-/** Gives a definition the start and the end that SQLite stores. With others, `ADD COLUMN` would insert its text in the wrong place. */
+/** Gives a definition the start and the end that SQLite stores. Otherwise, `ADD COLUMN` would misplace its text. */
 function inStoredForm(edit: Edit): Edit {
   if (edit.isAllowed !== 1n) return edit;
   const sql = edit.sql

@@ -394,7 +394,8 @@ test("a worker prunes in smaller batches if a whole one exceeds the database's t
   const own = db.database("pruned");
   const jobs = new Jobs(own);
   await jobs.createTables();
-  await own.exec(`CREATE VIEW numbers AS WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c LIMIT 20000) SELECT n FROM c;
+  await own.exec(`CREATE VIEW numbers AS WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c LIMIT 20000)
+    SELECT n FROM c;
     INSERT INTO db_job (name, state, finished_at) SELECT 'mail', 'completed', 0 FROM numbers LIMIT 400;
     CREATE TRIGGER slow AFTER DELETE ON db_job BEGIN SELECT count(*) FROM numbers; END`);
   await db.databases.setLimits("pruned", { writeMs: 100 });
