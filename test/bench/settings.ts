@@ -83,7 +83,7 @@ Options of --metric service:
   --against DIR      also measures another built checkout
   --no-postgres      leaves out PostgreSQL
   --json FILE        also writes the results to a file
-  --record           updates docs/benchmark.json, the chart and the tables in the documentation`;
+  --record           updates docs/benchmark.json, the chart and the tables in the documentation; also for tenants`;
 
 /** @throws RangeError or TypeError for invalid options. */
 export function settingsOf(args: readonly string[]): Settings {

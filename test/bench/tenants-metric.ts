@@ -6,8 +6,10 @@ import type pg from "pg";
 import type { Database, Transaction } from "../../src/client/index.ts";
 import { Bed, TEXT } from "./bed.ts";
 import { closedLoop, type Figure, median, rounded } from "./measure.ts";
-import { becomesIdle, scratchDirectory } from "./service/machine.ts";
+import { becomesIdle, describeMachine, scratchDirectory } from "./service/machine.ts";
 import { findPostgres, startPostgres } from "./service/postgres.ts";
+import { recordTenants } from "./service/recording.ts";
+import type { TenantResult } from "./service/report.ts";
 import { datasetOfSize } from "./service/workloads.ts";
 import type { Settings } from "./settings.ts";
 
@@ -23,6 +25,7 @@ interface System {
 
 interface Workload {
   readonly metric: string;
+  readonly callers?: number;
   /** The required ratio to PostgreSQL. */
   readonly target?: number;
   measure(system: System, seconds: number): Promise<Figure>;
@@ -30,6 +33,7 @@ interface Workload {
 
 const TENANTS_MAX = 2_000;
 const CALLERS = 64;
+const FEW_CALLERS = 16;
 const INSERT = "INSERT INTO main.event (v) VALUES (?)";
 const SELECT = "SELECT * FROM main.account WHERE id = ?";
 const SCHEMA = `
@@ -38,7 +42,7 @@ const SCHEMA = `
   INSERT INTO main.account VALUES (1, 1000000), (2, 1000000)`;
 
 function workloadsFor(count: number): Workload[] {
-  const few = Math.min(100, count);
+  const [few, all] = [Math.min(100, count), count.toLocaleString("en")];
   const any = (among: number) => `t${Math.floor(Math.random() * among)}`;
   const inserts =
     (among: number, callers = CALLERS): Workload["measure"] =>
@@ -52,25 +56,26 @@ function workloadsFor(count: number): Workload[] {
   };
   const pay = (run: Run) => run(INSERT, TEXT).then(() => sleep(200));
   return [
-    { metric: `inserts, ${few} active`, measure: inserts(few) },
+    { metric: `Insert, ${few} active`, measure: inserts(few) },
     {
-      metric: "inserts beside 200 ms transactions",
+      metric: "Insert beside another's 200 ms transactions",
+      callers: FEW_CALLERS,
       target: 1.2,
       async measure(system, seconds) {
         const slow = closedLoop(1, seconds, () => system.transaction(`t${count - 1}`, pay));
-        const figure = await inserts(Math.min(16, count - 1), 16)(system, seconds);
+        const figure = await inserts(Math.min(16, count - 1), FEW_CALLERS)(system, seconds);
         return { ...(await slow), ...figure };
       },
     },
     {
-      metric: `transfers, ${few} active`,
+      metric: `Interactive transfer, ${few} active`,
       target: 1.2,
       measure: (system, seconds) =>
         closedLoop(CALLERS, seconds, () => system.transaction(any(few), transfer)),
     },
-    { metric: `inserts, ${count} active`, target: 0.2, measure: inserts(count) },
+    { metric: `Insert, ${all} active`, target: 0.2, measure: inserts(count) },
     {
-      metric: `reads, ${count} active`,
+      metric: `Read, ${all} active`,
       target: 0.4,
       measure: (system, seconds) =>
         closedLoop(CALLERS, seconds, () => system.on(any(count))(SELECT, 1)),
@@ -83,6 +88,7 @@ export async function tenants(settings: Settings, print: (figure: object) => voi
   const [scratch, bin] = [scratchDirectory(), findPostgres()];
   const stops = [scratch.remove];
   const systems: System[] = [];
+  let version: string | null = null;
   try {
     const builds = new Map([["balsa", Bed]]);
     if (settings.against !== "")
@@ -93,10 +99,13 @@ export async function tenants(settings: Settings, print: (figure: object) => voi
       systems.push(balsa(name, db.with({ deadlineMs: 120_000 })));
     }
     if (bin !== null && settings.service.withPostgres) {
-      const { pool } = await startPostgres(bin, join(scratch.dir, "postgres-1"), datasetOfSize(1));
+      const driver = await startPostgres(bin, join(scratch.dir, "postgres-1"), datasetOfSize(1));
+      const { pool } = driver;
+      version = driver.version;
       stops.unshift(() => pool.end());
       systems.push(postgres(pool));
     }
+    if (settings.service.record && version === null) throw new Error("--record needs PostgreSQL");
     for (const system of systems) {
       const left = Array.from({ length: count }).keys();
       const creator = async () => {
@@ -104,7 +113,15 @@ export async function tenants(settings: Settings, print: (figure: object) => voi
       };
       await Promise.all(Array.from({ length: 16 }, creator));
     }
-    for (const workload of workloadsFor(count)) print(await compare(workload, systems, settings));
+    const results: TenantResult[] = [];
+    for (const workload of workloadsFor(count)) {
+      const { metric, callers = CALLERS, target } = workload;
+      const figure = await compare(workload, systems, settings);
+      print(figure);
+      const [balsa, postgres] = [Number(figure["balsa"]), Number(figure["postgres"])];
+      results.push({ workload: metric, callers, balsa, postgres, target });
+    }
+    if (settings.service.record) recordTenants(results, describeMachine(), `${version}`);
   } finally {
     for (const stop of stops) await stop();
   }

@@ -1,7 +1,7 @@
 /** Draws the README's chart: for each workload and number of callers, which system is faster and by what factor. */
 
-import { WORKLOADS, type Workload } from "./comparisons.ts";
-import { BALSA, POSTGRES, type RecordedReport } from "./report.ts";
+import type { Workload } from "./comparisons.ts";
+import { BALSA, POSTGRES, type RecordedReport, type Recording } from "./report.ts";
 
 /** The rows from top to bottom, in words that need no knowledge of the benchmark. */
 const LABELS: Record<Workload, string> = {
@@ -21,13 +21,21 @@ const LABELS: Record<Workload, string> = {
   kysely: "… through Kysely",
 };
 
+const EMBEDDED_LABELS = { read: LABELS.read, page: LABELS.page, insert: LABELS.insert };
+
+/** A row without bars is a heading. */
+interface ChartRow {
+  readonly label: string;
+  readonly bars: readonly { callers: number; balsa: number; postgres: number }[];
+}
+
 /** A smaller factor is within the noise of a run. */
 const NOISE = 1.2;
 
 // Sizes in pixels.
-const WIDTH = 880;
+const WIDTH = 920;
 const MARGIN = 20;
-const LABELS_WIDTH = 250;
+const LABELS_WIDTH = 290;
 const FACTOR_WIDTH = 42;
 const ROWS_TOP = 112;
 const ROW_HEIGHT = 24;
@@ -69,7 +77,7 @@ function bar(x: number, y: number, rate: number, ratio: number, scale: number): 
 }
 
 /** @throws Error if a workload has no result for one of the systems */
-export function chartOf({ results, versions, machine, date }: RecordedReport): string {
+function rowsOf({ results }: RecordedReport, labels: Partial<typeof LABELS>): ChartRow[] {
   const rateOf = (system: string, workload: string, callers: number): number => {
     const rate = results.find((each) => {
       return each.system === system && each.workload === workload && each.callers === callers;
@@ -77,16 +85,37 @@ export function chartOf({ results, versions, machine, date }: RecordedReport): s
     if (!rate) throw new Error(`${system} has no result for ${workload} with ${callers} callers`);
     return rate;
   };
-  const ratioOf = (workload: string, callers: number) =>
-    rateOf(BALSA, workload, callers) / rateOf(POSTGRES, workload, callers);
+  return Object.entries(labels).map(([workload, label]) => ({
+    label,
+    bars: [...new Set(results.map(({ callers }) => callers))].map((callers) => ({
+      callers,
+      balsa: rateOf(BALSA, workload, callers),
+      postgres: rateOf(POSTGRES, workload, callers),
+    })),
+  }));
+}
 
-  const panels = [...new Set(results.map(({ callers }) => callers))];
+export function chartOf({ base, leader, follower, tenants }: Recording): string {
+  const { versions, machine, date } = base;
+  const heading = (label: string): ChartRow => ({ label, bars: [] });
+  const all = [
+    heading("A client in another process"),
+    ...rowsOf(base, LABELS),
+    heading("An embedded leader, session reads"),
+    ...rowsOf(leader, EMBEDDED_LABELS),
+    heading("An embedded follower, session reads"),
+    ...rowsOf(follower, EMBEDDED_LABELS),
+    heading("A database for each customer, vs schemas"),
+    ...tenants.results.map((result) => ({ label: result.workload, bars: [result] })),
+  ];
+  const bars = all.flatMap((row) => row.bars);
+  const panels = [...new Set(bars.map(({ callers }) => callers))].sort((a, b) => a - b);
   const panelWidth = (WIDTH - 2 * MARGIN - LABELS_WIDTH) / panels.length;
   const axisOf = (panel: number) => MARGIN + LABELS_WIDTH + (panel + 0.5) * panelWidth;
-  const ratios = WORKLOADS.flatMap((name) => panels.map((callers) => ratioOf(name, callers)));
+  const ratios = bars.map(({ balsa, postgres }) => balsa / postgres);
   const longest = Math.max(...[NOISE, ...ratios].map((ratio) => Math.abs(Math.log(ratio))));
   const scale = (panelWidth / 2 - FACTOR_WIDTH) / longest;
-  const bottom = ROWS_TOP + WORKLOADS.length * ROW_HEIGHT;
+  const bottom = ROWS_TOP + all.length * ROW_HEIGHT;
   const height = bottom + 58;
 
   const legend = [
@@ -97,15 +126,15 @@ export function chartOf({ results, versions, machine, date }: RecordedReport): s
     const x = MARGIN + at * 180;
     return [rect(style, x, 51, 12, 12), text("legend", x + 18, 62, meaning)];
   });
-  const rows = Object.entries(LABELS).flatMap(([workload, label], row) => {
+  const rows = all.flatMap(({ label, bars }, row) => {
     const y = ROWS_TOP + row * ROW_HEIGHT;
+    if (bars.length === 0) return [text("heading", MARGIN, y + 17, label)];
     return [
       ...(row % 2 === 0 ? [rect("stripe", MARGIN / 2, y, WIDTH - MARGIN, ROW_HEIGHT)] : []),
       text("label", MARGIN + (label.startsWith("…") ? 12 : 0), y + 17, label),
-      ...panels.flatMap((callers, panel) => {
-        const rate = rateOf(BALSA, workload, callers);
-        return bar(axisOf(panel), y, rate, ratioOf(workload, callers), scale);
-      }),
+      ...bars.flatMap(({ callers, balsa, postgres }) =>
+        bar(axisOf(panels.indexOf(callers)), y, balsa, balsa / postgres, scale),
+      ),
     ];
   });
   const axes = panels.flatMap((callers, panel) => [

@@ -3,7 +3,7 @@
 import { execFile, spawn } from "node:child_process";
 import { once } from "node:events";
 import { chmodSync, mkdtempSync } from "node:fs";
-import { cpus, tmpdir } from "node:os";
+import { cpus, release, tmpdir, totalmem, type } from "node:os";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
@@ -71,4 +71,10 @@ export async function cacheUse(dir: string): Promise<string> {
     lines.reduce((sum, line) => sum + Number(line.split(" ")[column] ?? 0), 0);
   if (total(0) === 0) return "unknown (fincore is not installed)";
   return `${Math.round((100 * total(1)) / total(0))} % of ${(total(0) / 1e9).toFixed(2)} GB`;
+}
+
+export function describeMachine(): string {
+  const memory = `${Math.round(totalmem() / 1e9)} GB of memory`;
+  const cores = `${cpus().length} cores (${cpus()[0]?.model})`;
+  return `${cores}, ${memory}, ${type()} ${release()}, Node ${process.versions.node}`;
 }

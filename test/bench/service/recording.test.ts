@@ -49,8 +49,9 @@ test("recording one condition updates its table and the chart, and keeps the oth
   const rows = read("docs/images/benchmark.svg").matchAll(
     /class="label".*>(.*)<.*\n<rect class="(\w+)".*\n.*>(.*)</g,
   );
-  const bars = [...rows].map(([, label, winner, factor]) => `${label}: ${winner} ${factor}`);
-  expect(bars).toHaveLength(WORKLOADS.length);
+  const all = [...rows].map(([, label, winner, factor]) => `${label}: ${winner} ${factor}`);
+  const bars = all.slice(0, WORKLOADS.length);
+  expect(all.at(-1)).toMatch(/^Read, 2,000 active/);
   expect(bars.filter((bar) => !bar.endsWith(": balsa 2.0×"))).toEqual([
     "Read a row by key: postgres 4.0×",
     expect.stringMatching(/^Web page.*: even 1.1×$/),

@@ -3,15 +3,19 @@
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { chartOf } from "./chart.ts";
-import type { Condition } from "./comparisons.ts";
-import { POSTGRES, type RecordedReport, type Report, tableOf } from "./report.ts";
+import {
+  POSTGRES,
+  type Recording,
+  type Report,
+  type TenantResult,
+  tableOf,
+  tenantTableOf,
+} from "./report.ts";
 
 const ROOT = join(import.meta.dirname, "../../..");
 const RESULTS = "docs/benchmark.json";
 const CHART = "docs/images/benchmark.svg";
 const PAGE = "docs/PERFORMANCE.md";
-
-export type Recording = Record<Condition, RecordedReport>;
 
 export function readRecording(root = ROOT): Recording {
   return JSON.parse(readFileSync(join(root, RESULTS), "utf8"));
@@ -25,14 +29,15 @@ export function filesOf(recording: Recording, root = ROOT): Record<string, strin
     const place = new RegExp(`${begin}.*?(?=<!-- end -->)`, "s");
     if (!place.test(page)) throw new Error(`${PAGE} lacks "${begin}" or its "<!-- end -->"`);
     const source = `Recorded on ${report.date} with ${report.machine}, and PostgreSQL ${report.versions[POSTGRES]}.`;
-    const lines = [begin, "", ...tableOf(report), "", source, ...report.notes, "", ""];
+    const table = "condition" in report ? tableOf(report) : tenantTableOf(report);
+    const lines = [begin, "", ...table, "", source, ...report.notes, "", ""];
     page = page.replace(place, () => lines.join("\n"));
   }
   // Each result takes one line.
   const json = JSON.stringify(recording, null, 2).replaceAll(/\{\s+"workload"[^}]*\}/g, (result) =>
     result.replaceAll(/\s+/g, " "),
   );
-  return { [RESULTS]: `${json}\n`, [CHART]: chartOf(recording.base), [PAGE]: page };
+  return { [RESULTS]: `${json}\n`, [CHART]: chartOf(recording), [PAGE]: page };
 }
 
 export function writeRecording(recording: Recording, root = ROOT): void {
@@ -49,7 +54,15 @@ export function writeRecording(recording: Recording, root = ROOT): void {
 export function record(report: Report, machine: string, root = ROOT): void {
   const problem = report.versions[POSTGRES] ? report.errors[0] : "PostgreSQL did not run";
   if (problem !== undefined) throw new Error(`the results were not recorded: ${problem}`);
-  const date = new Date().toISOString().slice(0, 10);
-  const recorded = { date, machine, ...report };
+  const recorded = { date: today(), machine, ...report };
   writeRecording({ ...readRecording(root), [report.condition]: recorded }, root);
+}
+
+export function recordTenants(results: TenantResult[], machine: string, version: string): void {
+  const tenants = { date: today(), machine, versions: { [POSTGRES]: version }, notes: [], results };
+  writeRecording({ ...readRecording(), tenants });
+}
+
+function today(): string {
+  return new Date().toISOString().slice(0, 10);
 }

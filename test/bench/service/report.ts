@@ -43,12 +43,45 @@ export interface RecordedReport extends Omit<Report, "results"> {
   readonly results: readonly Rate[];
 }
 
+/** One workload of the benchmark with a database for each customer, in operations per second. */
+export interface TenantResult {
+  readonly workload: string;
+  readonly callers: number;
+  readonly balsa: number;
+  readonly postgres: number;
+  readonly target?: number | undefined;
+}
+
+export interface TenantReport extends Omit<RecordedReport, "condition" | "errors" | "results"> {
+  readonly results: readonly TenantResult[];
+}
+
+/** The contents of docs/benchmark.json. */
+export type Recording = Record<Condition, RecordedReport> & { readonly tenants: TenantReport };
+
+export function tenantTableOf({ results }: TenantReport): string[] {
+  return linesOf(
+    results.map(({ workload, callers, balsa, postgres, target }) => ({
+      workload,
+      callers: `${callers}`,
+      [BALSA]: balsa.toLocaleString("en"),
+      [POSTGRES]: postgres.toLocaleString("en"),
+      ratio: (balsa / postgres).toFixed(2),
+      target: `${target ?? ""}`,
+    })),
+  );
+}
+
 /** Returns the lines of a Markdown table, or none if there are no results. */
 export function tableOf({ condition, results }: Report | RecordedReport): string[] {
   const rows = WORKLOADS.flatMap((workload) => {
     const own = results.filter((result) => result.workload === workload);
     return own.length === 0 ? [] : [cellsOf(workload, own, condition)];
   });
+  return linesOf(rows);
+}
+
+function linesOf(rows: readonly Record<string, string>[]): string[] {
   if (rows.length === 0) return [];
   const header = Object.keys(rows[0] ?? {});
   const line = (cells: readonly string[]) => `| ${cells.join(" | ")} |`;

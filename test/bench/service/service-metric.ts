@@ -1,12 +1,11 @@
 /** Compares Balsa with PostgreSQL on the work that services do. docs/PERFORMANCE.md describes the method. */
 
 import { writeFileSync } from "node:fs";
-import { cpus, release, totalmem, type } from "node:os";
 import { resolve } from "node:path";
 import type { ServiceSettings } from "../settings.ts";
 import { type Condition, isEmbedded } from "./comparisons.ts";
 import { Delay } from "./delay.ts";
-import { scratchDirectory } from "./machine.ts";
+import { describeMachine, scratchDirectory } from "./machine.ts";
 import { findPostgres } from "./postgres.ts";
 import { record } from "./recording.ts";
 import { BALSA, markdownOf, POSTGRES, PREVIOUS, type Report } from "./report.ts";
@@ -24,9 +23,7 @@ export async function service(settings: ServiceSettings): Promise<void> {
     );
     if (settings.record) throw new Error("--record needs PostgreSQL");
   }
-  const memory = `${Math.round(totalmem() / 1e9)} GB of memory`;
-  const cores = `${cpus().length} cores (${cpus()[0]?.model})`;
-  const machine = `${cores}, ${memory}, ${type()} ${release()}, Node ${process.versions.node}`;
+  const machine = describeMachine();
   const reports: Report[] = [];
   console.log(`${machine}\n`);
   for (const condition of settings.conditions) {
