@@ -243,7 +243,8 @@ describe("working", () => {
     const error = await new Promise((resolve) => {
       jobs.work("a", { timeoutMs: 5 }, async (_, { signal, complete }) => {
         await once(signal, "abort");
-        resolve(await complete(runSql).catch((error) => error));
+        // This transaction would still find the job running.
+        resolve(await complete(async () => {}).catch((error) => error));
       });
     });
     expect(error).toMatchObject({ code: "CANCELLED" });
