@@ -14,6 +14,7 @@ import { Node } from "../../src/node/node.ts";
 import type { Effects } from "../../src/raft/effect.ts";
 import type { Configuration, NodeId } from "../../src/raft/entry.ts";
 import type { Raft } from "../../src/raft/raft.ts";
+import { whyNotSource } from "../../src/rpc/snapshot/snapshot-source.ts";
 import type { MemberStep } from "../../src/wire/generated/messages.ts";
 import { next } from "./checkers/configuration-chain.ts";
 import { Referee } from "./checkers/referee.ts";
@@ -527,8 +528,7 @@ export class World {
     const { life, paused, store } = this.host(from);
     if (life === null || paused || !this.network.connects(from, to)) return null;
     // A copy of a changed database would exceed the damage that the cluster can survive.
-    const mayGive =
-      life.node.status().unavailableReason === undefined && !this.atlas.isDataChanged(from);
+    const mayGive = whyNotSource(life.node.status()) === null && !this.atlas.isDataChanged(from);
     return mayGive ? store : null;
   }
 

@@ -42,6 +42,8 @@ export const FAILED_SEEDS = {
     9102187,
     // An outvoted leader reported its database as broken, because the majority's reports were out of date.
     9102853,
+    // Unlike a real node, a simulated one sent a snapshot before it had recovered from a power cut.
+    9403689,
   ],
   main: [
     // A main that crashed the writer when it was opened kept its node from starting.

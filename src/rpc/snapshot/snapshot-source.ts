@@ -190,8 +190,13 @@ export class SnapshotSource {
 function refuse(want: GetSnapshot, status: LocalStatus): string | null {
   if (want.version !== SNAPSHOT_VERSION) return `it uses protocol version ${SNAPSHOT_VERSION}`;
   if (want.to !== status.id) return `it is node ${status.id}`;
-  const { role, clusterId, unavailableReason } = status;
+  const { clusterId } = status;
   if (want.clusterId !== clusterId) return `it belongs to cluster ${clusterId ?? "(none)"}`;
+  return whyNotSource(status);
+}
+
+/** Returns why a node's files must not be copied now, or null. Until Raft starts, they may lack what a power cut has taken. */
+export function whyNotSource({ role, unavailableReason }: LocalStatus): string | null {
   if (unavailableReason !== undefined) return `it is not serving: ${unavailableReason}`;
   const ready = role === "leader" || role === "follower" || role === "candidate";
   return ready ? null : `it is ${role}`;
