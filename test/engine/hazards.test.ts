@@ -9,6 +9,7 @@ import { readFileContent } from "../../src/engine/content/content-digest.ts";
 import { catalogPath } from "../../src/engine/state-machine/catalog.ts";
 import type { StatementWithArgs } from "../../src/model/statement.ts";
 import {
+  failureOf,
   freshPath,
   NEW_CONNECTION,
   openCore,
@@ -554,6 +555,14 @@ describe("SQL that could differ between nodes", () => {
     expect(leader.script(script)).toMatchObject({ failure: { code: "REFUSED" } });
     leader.exec("INSERT INTO t SELECT a FROM v; CREATE TABLE x AS SELECT 1 a, 1 a, 1 a, 1 a, 1 a");
     expectSameEverywhere(leader);
+  });
+
+  test("the refusal of rows that differ between nodes names only its own cause", () => {
+    const leader = leaderWith("CREATE TABLE t (a)");
+    const refusalOf = (read: string) =>
+      failureOf(leader.script(`INSERT INTO t VALUES (1); ${read}`)).message;
+    expect(refusalOf(`SELECT * FROM (${SIX})`)).toMatch(/^(?!.*EXPLAIN).*random names/);
+    expect(refusalOf("EXPLAIN SELECT 1")).toMatch(/^(?!.*random).*EXPLAIN/);
   });
 
   test("a write cannot use a random name that the client has learned, but can use a similar real one", () => {

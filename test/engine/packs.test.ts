@@ -235,17 +235,20 @@ describe("loading a file", () => {
 
   test("a follower that dies after a write to the loaded file loads it again", () => {
     const leader = leaderWith("a");
+    const before = [...leader.log];
     load(leader, "replace", "a", plain());
     leader.run("INSERT INTO t VALUES (8)", [], on("a"));
     leader.commit();
     const path = freshPath();
     const first = openCore({ path });
-    first.apply(leader.log.slice(0, 5));
+    const last = leader.log.slice(before.length);
+    first.apply(before);
+    // The first commit is the loaded file's, and the second the catalog's.
     const survive = crashAtCommit(2);
-    expect(() => first.apply(leader.log.slice(5))).toThrow("crashed");
+    expect(() => first.apply(last)).toThrow("crashed");
     survive();
     first.close();
-    expect(openCore({ path }).apply(leader.log.slice(5)).mismatch).toBeNull();
+    expect(openCore({ path }).apply(last).mismatch).toBeNull();
     expect(readersOf(path).read("a")).toEqual([7, 8]);
   });
 });

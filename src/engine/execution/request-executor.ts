@@ -98,7 +98,7 @@ const NOTHING_DONE: Done = {
   result: Buffer.alloc(0),
   digest: 0,
   wrote: false,
-  inspected: false,
+  localRows: null,
   guarded: false,
 };
 
@@ -327,7 +327,7 @@ export class RequestExecutor {
       index: 0,
       transaction,
       wrote: false,
-      inspected: false,
+      localRows: null,
       changedSchema: false,
       rowid: transaction?.rowid ?? null,
       isRowidInternal: transaction?.isRowidInternal === true,
@@ -479,8 +479,8 @@ export class RequestExecutor {
     this.#isOpen = true;
     const result = this.#writer.finish();
     const digest = digestOfEffects(result, changes, steps.length);
-    const { wrote, inspected } = progress;
-    return { kind: "done", result, digest, wrote, inspected, guarded };
+    const { wrote, localRows } = progress;
+    return { kind: "done", result, digest, wrote, localRows, guarded };
   }
 
   /** Determines which error to report. Call this before the rollback. `before` is total_changes() at the start of the request. */

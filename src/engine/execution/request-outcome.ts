@@ -20,8 +20,8 @@ export interface Done {
    * AUTOINCREMENT sequence undetectably.
    */
   readonly wrote: boolean;
-  /** Whether the request returned rows that may differ between nodes. */
-  readonly inspected: boolean;
+  /** Set if the request returned rows that may differ between nodes. */
+  readonly localRows: LocalRows | null;
   /** Whether the request ran inside a savepoint, which makes virtual tables flush their buffered changes. */
   readonly guarded: boolean;
   /** The statements that failed, if the batch continues on error. */
@@ -82,7 +82,7 @@ export interface RequestProgress extends LastValues {
   /** The transaction that the request belongs to, if any. */
   readonly transaction: TransactionProgress | null;
   wrote: boolean;
-  inspected: boolean;
+  localRows: LocalRows | null;
   /** CREATE, DROP, ALTER, ANALYZE, REINDEX or a full-text command has started. */
   changedSchema: boolean;
   /** The caller's connection state, or undefined if the caller has no connection. */
@@ -137,13 +137,19 @@ export function resultTooLarge(bytesMax: number): BalsaError {
   return limitExceeded("resultBytes", bytesMax, "the result", advice);
 }
 
+/** Why a statement's rows may differ between nodes. */
+export type LocalRows = keyof typeof LOCAL_ROWS;
+
+const LOCAL_ROWS = {
+  nodeState:
+    "EXPLAIN, and PRAGMAs and tables that describe a single node, are not allowed in a request that writes",
+  randomName:
+    "a request that writes cannot use the random names that SQLite gives to columns that occur more than five times",
+};
+
 /** A write request must not return rows that may differ between nodes. */
-export function readsNodeState(): BalsaError {
-  return new BalsaError(
-    "REFUSED",
-    "EXPLAIN, and PRAGMAs and tables that describe a single node, are not allowed in a request that " +
-      "writes, nor are the random names of columns that occur more than five times; send them in a separate request",
-  );
+export function readsLocalRows(cause: LocalRows): BalsaError {
+  return new BalsaError("REFUSED", `${LOCAL_ROWS[cause]}; send them in a separate request`);
 }
 
 export function readsInternalRowid(): BalsaError {

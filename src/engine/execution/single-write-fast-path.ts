@@ -138,7 +138,7 @@ export class SingleWriteFastPath {
           );
     if (result.length > resultBytesMax) throw resultTooLarge(resultBytesMax);
     const digest = digestOfEffects(result, changes, 1);
-    return { kind: "done", result, digest, wrote: true, inspected: false, guarded: false };
+    return { kind: "done", result, digest, wrote: true, localRows: null, guarded: false };
   }
 
   #encodeRow(

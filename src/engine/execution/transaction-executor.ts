@@ -54,9 +54,10 @@ import {
   describe,
   type Failed,
   isSqlite,
+  type LocalRows,
   type RequestBounds,
   type RequestOutcome,
-  readsNodeState,
+  readsLocalRows,
   type TransactionProgress,
 } from "./request-outcome.ts";
 
@@ -104,7 +105,7 @@ export interface TransactionExecutorParts {
 
 interface Open extends TransactionProgress {
   wrote: boolean;
-  inspected: boolean;
+  localRows: LocalRows | null;
   digest: number;
   readonly steps: LoggedStep[];
   /** Approximate size of `steps`. */
@@ -502,7 +503,7 @@ export class TransactionExecutor {
       }
       if (outcome.kind === "done") {
         open.wrote ||= outcome.wrote;
-        open.inspected ||= outcome.inspected;
+        open.localRows ??= outcome.localRows;
         parts.push(outcome.result);
       } else {
         const { code, message } = known ?? outcome.failure;
@@ -516,7 +517,7 @@ export class TransactionExecutor {
         return this.#abandon(error);
       }
     }
-    if (open.wrote && open.inspected) return this.#abandon(readsNodeState());
+    if (open.wrote && open.localRows !== null) return this.#abandon(readsLocalRows(open.localRows));
     const ending = this.#finish(bytes);
     if (ending.kind !== "done") return { ...ending, failure: causeOf(ending.failure, failed) };
     const result = Buffer.concat(parts);
@@ -575,7 +576,7 @@ export class TransactionExecutor {
       isProcedure: kind === "procedure",
       isOneRowEnough: false,
       wrote: false,
-      inspected: false,
+      localRows: null,
       digest: 0,
       steps: [],
       bytes: 0,
@@ -640,8 +641,8 @@ export class TransactionExecutor {
     this.#requests.keys.defer(false);
     this.#release.run();
     this.#open = null;
-    const { wrote, inspected, digest } = open;
-    return { kind: "done", result: EMPTY, digest, wrote, inspected, guarded: true };
+    const { wrote, localRows, digest } = open;
+    return { kind: "done", result: EMPTY, digest, wrote, localRows, guarded: true };
   }
 
   #rollback(): void {

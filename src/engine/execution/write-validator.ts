@@ -41,7 +41,12 @@ import {
 import { refuseOverShadowTable } from "../statement/virtual-tables.ts";
 import type { ConnectionValues } from "./connection-values.ts";
 import { actionForbidden, type ForeignKeys, keysNeededOff, showsKeys } from "./foreign-keys.ts";
-import { type RequestProgress, readsInternalRowid, readsNodeState } from "./request-outcome.ts";
+import {
+  type LocalRows,
+  type RequestProgress,
+  readsInternalRowid,
+  readsLocalRows,
+} from "./request-outcome.ts";
 
 /** Checks a statement that has run, given the rows that it changed directly and the schema after it. */
 export type AfterStatement = (changes: number, facts: SchemaFacts) => void;
@@ -68,7 +73,7 @@ export class WriteValidator {
     this.#parts.keys.forbidNewOrphans(connection, isMixed);
   }
 
-  /** Also sets `progress.inspected` if the statement's rows may differ between nodes. */
+  /** Also sets `progress.localRows` if the statement's rows may differ between nodes. */
   beforeStatement(
     prepared: PreparedStatement,
     facts: SchemaFacts,
@@ -81,7 +86,7 @@ export class WriteValidator {
     const isSchemaChange = changesSchema(prepared);
     const isAlter = isSchemaChange && shape.verb === "alter";
     if (isAlter) refuseRebinding(database, shape);
-    if (this.#readsNodeState(prepared, facts)) progress.inspected = true;
+    progress.localRows = this.#localRows(prepared, facts) ?? progress.localRows;
     const mayReadRowid = facts.usesConnectionState || usesConnectionState(prepared);
     if (progress.isRowidInternal && mayReadRowid && connectionUseOf(database, prepared).rowid)
       throw readsInternalRowid();
@@ -106,16 +111,17 @@ export class WriteValidator {
   }
 
   /** Call this after the last statement of a request or step that writes. */
-  afterWrite(facts: SchemaFacts, { inspected }: RequestProgress): void {
+  afterWrite(facts: SchemaFacts, { localRows }: RequestProgress): void {
     refuseOverShadowTable(facts);
-    if (inspected) throw readsNodeState();
+    if (localRows !== null) throw readsLocalRows(localRows);
   }
 
   /** Whether a query's rows may differ between nodes. A write that reads such values is refused. */
-  #readsNodeState(prepared: PreparedStatement, facts: SchemaFacts): boolean {
+  #localRows(prepared: PreparedStatement, facts: SchemaFacts): LocalRows | null {
     const { database } = this.#parts;
-    if (prepared.class === "inspection" || readsFts5Index(database, prepared, facts)) return true;
-    if (onlyDefines(prepared)) return false;
+    if (prepared.class === "inspection" || readsFts5Index(database, prepared, facts))
+      return "nodeState";
+    if (onlyDefines(prepared)) return null;
     prepared.usesCursorId ??= usesCursorId(
       database,
       prepared.shape,
@@ -123,7 +129,8 @@ export class WriteValidator {
       facts,
     );
     if (prepared.usesCursorId && prepared.class === "replicated") throw cursorIdRefused();
-    return prepared.usesCursorId || readsRandomName(database, prepared, facts);
+    if (prepared.usesCursorId) return "nodeState";
+    return readsRandomName(database, prepared, facts) ? "randomName" : null;
   }
 
   /** Refuses foreign key actions where the caller has turned foreign keys off, or may have. */

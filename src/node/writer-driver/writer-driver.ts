@@ -329,12 +329,7 @@ export class WriterDriver {
     const writerEvents: WriterEvents = {
       ready: ifCurrent((state) => {
         opened = state;
-        if (this.#isAfterCrash) writer.trace?.();
-        this.#isAfterCrash = false;
-        writer.quarantine?.(this.#quarantines, log.lastIndex());
-        const mayLackEntries = (state.floor ?? state.appliedIndex) < state.appliedIndex;
-        if (this.#isRecovered || !mayLackEntries || state.changed !== undefined) this.#ready(state);
-        else writer.recover?.([]);
+        this.#opened(writer, state);
       }),
       health: ifCurrent((health) => {
         this.#quarantines = health.quarantined;
@@ -365,6 +360,16 @@ export class WriterDriver {
     };
     const writer: Writer = engine.openWriter(writerEvents, this.#isAfterCrash);
     this.#shared.state = { kind: "starting", writer };
+  }
+
+  /** Tells a new writer what is quarantined, and starts the recovery if its files may have lost commits. */
+  #opened(writer: Writer, state: EngineState): void {
+    if (this.#isAfterCrash) writer.trace?.();
+    this.#isAfterCrash = false;
+    writer.quarantine?.(this.#quarantines, this.#parts.log.lastIndex());
+    const mayLackEntries = (state.floor ?? state.appliedIndex) < state.appliedIndex;
+    if (this.#isRecovered || !mayLackEntries || state.changed !== undefined) this.#ready(state);
+    else writer.recover?.([]);
   }
 
   /** Sends the entries that a power cut has taken from databases. The node does not start until they are complete. */
