@@ -19,11 +19,11 @@ run_part() {
 }
 export -f run_part
 
-# The other end-to-end files do the same in a soak as in CI.
+# The other end-to-end files do the same in a soak as in CI. The unit tests come last, because they can use every core.
 parts() {
-  echo '--project=unit*'
-  find test/soak -name '*.test.ts' | sort
   grep -rlE 'support/cases\.ts|shard-harness|make soak' test/e2e --include '*.test.ts' | sort
+  find test/soak -name '*.test.ts' | sort
+  echo '--project=unit*'
 }
 
 if parts | xargs -n 1 -P 2 bash -c 'run_part "$1"' -; then

@@ -2,6 +2,7 @@
 
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
+import { mayBeNumbered } from "../../src/model/args.ts";
 import { BalsaError, type Failure } from "../../src/model/errors.ts";
 import { type BindValue, Real } from "../../src/model/value.ts";
 import { decodeFailure, encodeFailure } from "../../src/wire/failure-codec.ts";
@@ -51,6 +52,8 @@ const TEXT = fc.oneof(
   fc.string({ maxLength: 300 }),
   fc.constantFrom("é".repeat(42), "€".repeat(42), "a".repeat(43), "\u0000", "😀".repeat(21)),
 );
+// The encoder names or refuses the values of a statement with a parameter such as `:1`.
+const SQL = TEXT.filter((sql) => !mayBeNumbered(sql));
 const SQLITE_VALUE: fc.Arbitrary<SqliteValue> = fc.oneof(
   fc.constant(null),
   INTEGERS,
@@ -82,7 +85,7 @@ function plain(value: SqliteValue): SqliteValue {
 describe("statements", () => {
   test("protobufjs and the engine decode a client's statements identically", () => {
     fc.assert(
-      fc.property(TEXT, fc.array(SQLITE_VALUE, { maxLength: 8 }), (sql, args) => {
+      fc.property(SQL, fc.array(SQLITE_VALUE, { maxLength: 8 }), (sql, args) => {
         const bytes = encodeStatement({ sql, args: args.map((a) => (a === null ? null : a)) });
         const ours = decodeStatement(bytes);
         expect(ours.sql).toBe(sql);
