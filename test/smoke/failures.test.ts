@@ -2,13 +2,14 @@
 
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { existsSync, rmSync } from "node:fs";
+import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { Client, credentials } from "@grpc/grpc-js";
 import Sqlite from "better-sqlite3";
 import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
 import type { Database } from "../../src/client/index.ts";
 import type { NodeProcess } from "../../src/server/node-process.ts";
+import { removeDirectory } from "../../src/std/files.ts";
 import { TestCluster } from "../../src/testing/cluster.ts";
 import { fromGrpc } from "../../src/wire/status.ts";
 import { balsa } from "../cli/command.ts";
@@ -124,7 +125,7 @@ test("a node that lost its disk becomes a voter again", async () => {
   const node = await follower();
   await insert(1);
   await node.kill();
-  rmSync(node.dir, { recursive: true });
+  removeDirectory(node.dir);
   await replaced(node, async () => node.start());
   await cluster.voter(node.id);
 });

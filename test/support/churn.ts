@@ -4,7 +4,6 @@
  * It never damages more disks than the cluster can survive.
  */
 
-import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import {
@@ -14,6 +13,7 @@ import {
   type MemberStatus,
 } from "../../src/client/index.ts";
 import { readFileContent } from "../../src/engine/content/content-digest.ts";
+import { removeDirectory } from "../../src/std/files.ts";
 import { TestCluster } from "../../src/testing/cluster.ts";
 import { damageLog } from "./damage.ts";
 import { randomOf } from "./random.ts";
@@ -112,7 +112,7 @@ export class Churn {
       case "shrink":
         if (members.length <= MEMBERS_MIN) return "";
         await this.cluster.remove(victim.id);
-        rmSync(this.cluster.node(victim.id).dir, { recursive: true, force: true });
+        removeDirectory(this.cluster.node(victim.id).dir);
         return `removed node ${victim.id}`;
       case "transfer":
         return this.#transfer();
@@ -145,7 +145,7 @@ export class Churn {
   async #wipe(id: number): Promise<string> {
     const node = this.cluster.node(id);
     await node.kill();
-    rmSync(node.dir, { recursive: true, force: true });
+    removeDirectory(node.dir);
     node.start();
     await this.cluster.voter(id, VOTER_MS_MAX);
     return `emptied the disk of node ${id}`;

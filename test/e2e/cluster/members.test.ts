@@ -1,12 +1,13 @@
 /** Tests duplicate node ids, forged hello messages, lost disks and address changes. */
 
-import { cpSync, rmSync } from "node:fs";
+import { cpSync } from "node:fs";
 import { connect } from "node:net";
 import { join } from "node:path";
 import { afterEach, beforeEach, describe, expect, it } from "vitest";
 import type { NodeStatus } from "../../../src/client/index.ts";
 import { ownPlatform } from "../../../src/rpc/peer/platform.ts";
 import { NodeProcess } from "../../../src/server/node-process.ts";
+import { removeDirectory } from "../../../src/std/files.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { freePorts } from "../../../src/testing/free-ports.ts";
 import { encodePeerFrame, PEER_MAGIC, PEER_VERSION } from "../../../src/wire/peer-codec.ts";
@@ -210,7 +211,7 @@ describe("a node that lost its disk", () => {
   if (!isSoak) return;
   it("a leader that lost its disk in a crash is readmitted", async () => {
     const leader = await cluster.killLeader();
-    rmSync(leader.dir, { recursive: true });
+    removeDirectory(leader.dir);
     leader.start();
     await cluster.voter(leader.id, 60_000);
     await write();

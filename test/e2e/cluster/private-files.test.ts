@@ -1,7 +1,7 @@
 /** Tests that only the owner can read Balsa's files under the usual umask, and that copies of the data contain no tokens. */
 
 import { createHash } from "node:crypto";
-import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, statSync } from "node:fs";
+import { mkdirSync, mkdtempSync, readdirSync, readFileSync, statSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
@@ -41,7 +41,7 @@ beforeAll(async () => {
   await db.archived((await db.prepare("INSERT INTO t VALUES (1)").run()).index);
   // Force this node to fetch its database from another node.
   await cluster.node(3).kill();
-  rmSync(cluster.node(3).dir, { recursive: true });
+  removeDirectory(cluster.node(3).dir);
   cluster.node(3).start();
   await cluster.voter(3);
   await cluster.caughtUp();

@@ -1,10 +1,11 @@
 /** Tests nodes whose data directory is empty, damaged, outdated, or that of another node or cluster. */
 
-import { cpSync, readdirSync, renameSync, rmSync } from "node:fs";
+import { cpSync, readdirSync, renameSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished } from "vitest";
 import type { BalsaError, NodeStatus } from "../../../src/client/index.ts";
 import type { NodeProcess } from "../../../src/server/node-process.ts";
+import { removeDirectory } from "../../../src/std/files.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { balsa } from "../../cli/command.ts";
 import { isSoak } from "../../support/cases.ts";
@@ -27,7 +28,7 @@ function statusWhere(
 
 async function wipe(node: NodeProcess): Promise<void> {
   await node.kill();
-  rmSync(node.dir, { recursive: true, maxRetries: 5 });
+  removeDirectory(node.dir);
 }
 
 describe("an incorrect data directory", () => {
@@ -102,7 +103,7 @@ describe("an incorrect data directory", () => {
       const db = cluster.connect({ deadlineMs: 20_000 });
       const insert = db.prepare("INSERT INTO t VALUES (?)");
       for (let id = 2; id <= 20; id += 1) await insert.run([id]);
-      if (what === "its disk") rmSync(lost.dir, { recursive: true });
+      if (what === "its disk") removeDirectory(lost.dir);
       else damageLog(join(lost.dir, "log"), () => 0.5);
       lost.start();
       await readmitted(lost);

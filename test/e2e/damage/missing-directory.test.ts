@@ -1,9 +1,10 @@
 /** Tests data directories that vanish under a running node or are replaced by an older copy. The steps follow the runbooks. */
 
-import { cpSync, existsSync, readdirSync, renameSync, rmSync } from "node:fs";
+import { cpSync, existsSync, readdirSync, renameSync } from "node:fs";
 import { afterAll, beforeAll, expect, it } from "vitest";
 import type { Database } from "../../../src/client/index.ts";
 import type { NodeProcess } from "../../../src/server/node-process.ts";
+import { removeDirectory } from "../../../src/std/files.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 
 const LIMIT_MS = 60_000;
@@ -42,7 +43,7 @@ it("a follower whose directory is deleted does not count toward the majority, an
   const [victim, other] = await followers();
   await other.kill();
   await db.exec("INSERT INTO t VALUES (1)");
-  rmSync(victim.dir, { recursive: true, maxRetries: 5 });
+  removeDirectory(victim.dir);
   await expect(db.exec("INSERT INTO t VALUES (2)", { deadlineMs: 2_000 })).rejects.toThrow();
   await expectReported(victim);
   await victim.stop();
@@ -74,7 +75,7 @@ it("a leader that restarts from an older copy of its directory is readmitted as 
   await db.exec("INSERT INTO t VALUES (4)");
   await cluster.caughtUp(LIMIT_MS);
   await node.kill();
-  rmSync(node.dir, { recursive: true, maxRetries: 5 });
+  removeDirectory(node.dir);
   renameSync(`${node.dir}.older`, node.dir);
   node.start();
   expect(await node.exited).toBe("exit status 1");
@@ -103,7 +104,7 @@ it("a node stops serving and keeps its directory if it has a committed write tha
     .toBeGreaterThanOrEqual(commitIndex);
   await copy.kill();
   await holder.stop();
-  rmSync(copy.dir, { recursive: true, maxRetries: 5 });
+  removeDirectory(copy.dir);
   renameSync(`${copy.dir}.older`, copy.dir);
   copy.start();
   lagging.start();
