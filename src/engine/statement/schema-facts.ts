@@ -329,7 +329,7 @@ export interface SchemaObject {
   readonly changedTables: ReadonlySet<string>;
   /** The module of a virtual table, or null for other objects. */
   readonly module: string | null;
-  /** False for a full-text table with the `content` option. */
+  /** False for a full-text table with the `content` option, unless it stores some columns. */
   readonly hasOwnContent: boolean;
   readonly externalContent: ExternalContent | null;
   /** Whether the object may be a full-text table with the `contentless_delete` option, which FTS5 lets users abbreviate. */
@@ -380,7 +380,7 @@ export function schemaObject([type, name, sql]: SchemaRow): SchemaObject {
     mentions: isPlainTable || isIndex ? NO_NAMES : names,
     changedTables: isVirtual || type === "view" ? NO_NAMES : changedTables(type, sql, tokens),
     module: isVirtual ? nameAt(sql, tokens[after("using")]) : null,
-    hasOwnContent: content === null,
+    hasOwnContent: content === null || (has("unindexed") && storesUnindexed(sql, tokens)),
     hasContentlessDelete: isVirtual && words.some((word) => word?.startsWith("contentl")),
     hasRowids: isPlainTable && !words.includes("without", end + 1),
     references: has("references"),
@@ -408,6 +408,10 @@ function changedTables(type: string, sql: string, tokens: readonly Token[]): Rea
     if (name !== null) names.add(name);
   }
   return names;
+}
+
+function storesUnindexed(sql: string, tokens: readonly Token[]): boolean {
+  return optionOf(sql, tokens, "contentless_unindexed", "contentless_u".length) === "1";
 }
 
 /** Returns the value of an FTS5 option, whose name may be abbreviated to `lengthMin` letters, or null if it is not set. */

@@ -243,7 +243,7 @@ function readsRootpage(shape: StatementShape): boolean {
   if (SCHEMA_TABLES.some((name) => wholeTables.has(name))) return true;
   // A full-text table over the schema reads all of its columns.
   if (verb === "create" && names.has("virtual")) return true;
-  return allColumns || names.has("rootpage") || names.has("natural");
+  return allColumns || names.has("rootpage") || strings.has("rootpage") || names.has("natural");
 }
 
 const WRITING_WORDS = ["insert", "replace", "update", "delete", "create"];
