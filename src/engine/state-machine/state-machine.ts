@@ -330,13 +330,13 @@ export class StateMachine {
       outcome = database.execute(job, job.isEarly === true && this.#hasProposals);
     } catch (error) {
       if (watch?.finish() !== true) return this.#failed(database, job, error);
-      return this.#restore(database, proposed, INTERRUPTED);
+      return this.#restore(database, job, proposed, INTERRUPTED);
     }
     // The interrupt may have hit any statement, including one whose error is ignored.
-    if (watch?.finish() === true) return this.#restore(database, proposed, INTERRUPTED);
+    if (watch?.finish() === true) return this.#restore(database, job, proposed, INTERRUPTED);
     if (outcome.kind === "broken") {
       if (outcome.scope === "writer" || SHORTAGE.test(outcome.failure.code)) return outcome;
-      return this.#restore(database, proposed, { ...outcome, scope: "database" });
+      return this.#restore(database, job, proposed, { ...outcome, scope: "database" });
     }
     if (database.isHeld) this.#named.held.set(databaseNameOf(job), database);
     else if (wasHeld) this.#named.held.delete(databaseNameOf(job));
@@ -345,11 +345,22 @@ export class StateMachine {
   }
 
   /** Replaces a database's connection, and repeats the first `count` of its uncommitted writes. @returns `outcome` */
-  #restore(database: ReplicatedDatabase, count: number, outcome: ExecuteOutcome): ExecuteOutcome {
+  #restore(
+    database: ReplicatedDatabase,
+    job: ExecuteJob,
+    count: number,
+    outcome: ExecuteOutcome,
+  ): ExecuteOutcome {
     if (database.proposals.length > count) this.#isEngineLogged = false;
+    let reopened: ReplicatedDatabase;
+    try {
+      reopened = this.#named.reopen(database.id ?? 0);
+    } catch (error) {
+      return this.#failed(database, job, error);
+    }
     // These writes have been proposed, so no limit may reject them.
     this.#leading = false;
-    this.#named.reopen(database.id ?? 0).redo(database.proposals.slice(0, count));
+    reopened.redo(database.proposals.slice(0, count));
     this.#leading = true;
     return outcome;
   }
