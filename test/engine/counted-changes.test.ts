@@ -1,7 +1,7 @@
 /** The change count in a digest matches SQLite's total_changes(), even where Balsa computes the count itself. */
 
 import { crc32 } from "node:zlib";
-import type { Database } from "better-sqlite3";
+import Sqlite, { type Database } from "better-sqlite3";
 import { expect, test } from "vitest";
 import { DeterministicFunctions } from "../../src/engine/execution/deterministic-functions.ts";
 import { RequestExecutor } from "../../src/engine/execution/request-executor.ts";
@@ -73,6 +73,7 @@ test.each([
   const database = openWriterConnection(":memory:");
   database.pragma("foreign_keys = ON");
   for (const sql of schema) database.exec(sql);
+  const reference = new Sqlite().defaultSafeIntegers().exec(`${schema.join(";")}; BEGIN`);
   const functions = new DeterministicFunctions(database);
   const executor = new RequestExecutor(database, {
     space: new SpaceGuard(database, { path: ":memory:", minFreeBytes: 0, limit: () => null }),
@@ -86,14 +87,13 @@ test.each([
   for (const sql of requests) {
     functions.beginRequest(1, writeSeed(2));
     const bytes = encodeBatch([{ sql }]);
-    const before = totalOf(database);
     const bounds = { limits: DEFAULT_LIMITS, resultBytesMax: 1_000_000 };
     const outcome = executor.run(decodeBatch(bytes), bytes.length, bounds);
     if (outcome.kind !== "done") throw new Error(JSON.stringify(outcome));
-    // Balsa changes a row in its scratch table to find out whether the statement inserted a row.
-    const own = database.prepare("DELETE FROM temp.balsa_scratch").run().changes;
-    const changes = totalOf(database) - before - 2n * BigInt(own);
+    const before = totalOf(reference);
+    const changes = totalOf(reference.exec(sql)) - before;
     expect(outcome.digest).toBe(digestOf(outcome.result, changes, 1));
   }
   database.close();
+  reference.close();
 });

@@ -9,6 +9,7 @@ import { Repairs } from "../../src/engine/quarantine/repairs.ts";
 import { copyOne } from "../../src/engine/snapshot/snapshot-main.ts";
 import { catalogPath, namedDirectory } from "../../src/engine/state-machine/catalog.ts";
 import { verdictCodec } from "../../src/engine/state-machine/majority-verdict.ts";
+import { MetaTable } from "../../src/engine/state-machine/meta-table.ts";
 import type { StateMachine } from "../../src/engine/state-machine/state-machine.ts";
 import { encodeCatalogChange } from "../../src/wire/catalog-codec.ts";
 import { corruptIndex } from "../support/damage.ts";
@@ -365,18 +366,35 @@ test("a reader that has found corruption can release its snapshot", () => {
 
 test("a database whose commit reports a full disk, although there is space, fails alone", () => {
   const leader = leaderWith("a", "b");
-  // FTS5 runs out of segment ids if it never merges.
-  leader.script(
-    "CREATE VIRTUAL TABLE f USING fts5(x); INSERT INTO f (f, rank) VALUES ('automerge', 0), ('crisismerge', 2000)",
-    on("a"),
-  );
-  for (let n = 0; n < 3_998; n += 1) leader.run("INSERT INTO f VALUES ('a')", [], on("a"));
-  leader.run(INSERT, [1], on("b"));
+  for (const name of ["a", "b"]) leader.run(INSERT, [1], on(name));
+  const failNextCommit = () =>
+    vi.spyOn(MetaTable.prototype, "commit").mockImplementationOnce(() => {
+      throw new Sqlite.SqliteError("database or disk is full", "SQLITE_FULL");
+    });
+  onTestFinished(() => void vi.restoreAllMocks());
+  failNextCommit();
   expect(() => leader.commit()).toThrow('"a" cannot commit');
   leader.core.close();
   const next = openFaultyCore({ path: leader.path });
+  failNextCommit();
   catchUp(next, leader.log);
   expect([causes(next), readersOf(leader.path).read("b")]).toEqual([["a failed"], [1]]);
+});
+
+test("a database whose file is gone when a write must be undone fails alone", () => {
+  const leader = leaderWith("a", "b");
+  leader.run(INSERT, [1], on("a"));
+  leader.commit();
+  leader.reopen(openFaultyCore);
+  leader.run("SELECT 1", [], on("a"));
+  rmSync(fileOf(leader.path, "a"));
+  expect(leader.script("INSERT OR ROLLBACK INTO t VALUES (1)", on("a"))).toMatchObject({
+    kind: "failure",
+    failure: { code: "DATABASE_REPAIRING" },
+  });
+  leader.run(INSERT, [1], on("b"));
+  leader.commit();
+  expect([causes(leader.core), readersOf(leader.path).read("b")]).toEqual([["a failed"], [1]]);
 });
 
 describe.each(["a", "main"])("the database %s on the leader", (name) => {

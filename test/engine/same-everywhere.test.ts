@@ -162,6 +162,26 @@ describe("values that depend on how they are computed", () => {
     expect(leader.fail("INSERT OR IGNORE INTO t(a) VALUES (NULL), (2)").code).toBe("SQLITE_FULL");
   });
 
+  test("a sequence that an ignored row of the same statement exhausts does not restart the writer", () => {
+    const leader = leaderWith("CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT, a NOT NULL)");
+    const insert = "INSERT OR IGNORE INTO t VALUES (9223372036854775807, NULL), (NULL, 2)";
+    expect(leader.script(insert)).toMatchObject({
+      scope: "database",
+      failure: { code: "SQLITE_FULL" },
+    });
+  });
+
+  test.each([
+    "INSERT INTO t SELECT s.'rootpage' FROM sqlite_schema AS s",
+    "CREATE VIEW v AS SELECT 'sqlite_master'.'RootPage' FROM 'sqlite_master'",
+    "INSERT INTO t SELECT name FROM sqlite_schema JOIN (SELECT 2 AS 'rootpage') USING ('rootpage')",
+    "INSERT INTO t VALUES (1); SELECT s.'rootpage' FROM sqlite_schema AS s",
+  ])("a write cannot read rootpage by putting its name in single quotes: %s", (sql) => {
+    expect(leaderWith("CREATE TABLE t (a)").script(sql)).toMatchObject({
+      failure: { code: "REFUSED" },
+    });
+  });
+
   test("a value can be as long as the longest JavaScript string, but not longer", () => {
     const leader = leaderWith("CREATE TABLE t (a)");
     const { code } = leader.fail("INSERT INTO t VALUES (length(zeroblob(536870889)))");

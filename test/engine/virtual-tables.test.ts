@@ -93,6 +93,44 @@ test("an external content table cannot have the name of the FTS5 table's own con
   expectSameOnFollowers(leader);
 });
 
+test.each(["contentless_unindexed=1", "contentless_delete=1, Contentless_U='1'"])(
+  "a contentless table with %s stores its unindexed columns",
+  (options) => {
+    const leader = leaderWithSchema(
+      `CREATE VIRTUAL TABLE f USING fts5(body, url UNINDEXED, content='', ${options})`,
+    );
+    leader.run("INSERT INTO f (rowid, body, url) VALUES (1, 'green tea', '/tea')");
+    leader.run("UPDATE f SET url = '/green' WHERE rowid = 1");
+    expect(leader.all("SELECT body, url FROM f('tea')")).toEqual([{ body: null, url: "/green" }]);
+    expectSameOnFollowers(leader);
+  },
+);
+
+test("a write fails by itself if its full-text index has no segment left, and the others commit", () => {
+  const leader = leaderWithSchema(`CREATE VIRTUAL TABLE f USING fts5(x);
+    INSERT INTO f (f, rank) VALUES ('automerge', 0), ('crisismerge', 2000)`);
+  // Descending rowids give each row its own segment. The first 1,999 are merged into one.
+  leader.exec(`WITH RECURSIVE n(i) AS (VALUES (3996) UNION ALL SELECT i - 1 FROM n WHERE i > 1)
+    INSERT INTO f (rowid, x) SELECT i, 'a' FROM n`);
+  leader.commit();
+  const outcomes = [1, 2, 3].map(() => leader.script("INSERT INTO f VALUES ('a')"));
+  expect(outcomes).toMatchObject([
+    { kind: "proposal" },
+    { kind: "broken", scope: "database", failure: { code: "SQLITE_FULL" } },
+    { kind: "broken", scope: "database", failure: { code: "SQLITE_FULL" } },
+  ]);
+  leader.commit();
+  leader.exec(`INSERT INTO f (f, rank) VALUES ('automerge', 4), ('crisismerge', 16);
+    INSERT INTO f (f) VALUES ('rebuild'); INSERT INTO f VALUES ('a')`);
+  expect(leader.all("SELECT count(*) AS n FROM f('a')")).toEqual([{ n: 3_998 }]);
+});
+
+test("a request with many rows adds one segment to a full-text index", () => {
+  const leader = leaderWithSchema("CREATE VIRTUAL TABLE f USING fts5(x)");
+  leader.batch(["a", "b", "c"].map((word) => ({ sql: "INSERT INTO f VALUES (?)", args: [word] })));
+  expect(leader.all("SELECT count(DISTINCT segid) AS n FROM f_idx")).toEqual([{ n: 1 }]);
+});
+
 test("a database can be checked and copied even if an FTS5 table's external content table is missing", () => {
   const leader =
     leaderWithSchema(`CREATE TABLE t (a); CREATE VIRTUAL TABLE f USING fts5(a, content='t');

@@ -165,7 +165,7 @@ export class RequestExecutor {
       schema: this.#schema,
       quota: this.quota,
     });
-    this.#maxRowid = new MaxRowidGuard(database, hooks);
+    this.#maxRowid = new MaxRowidGuard(hooks);
     this.#runner = new StatementRunner(database, {
       hooks,
       values: this.#values,
@@ -240,7 +240,6 @@ export class RequestExecutor {
     if (number > 0) this.#functions.beginStatement(number);
     this.written.add(prepared);
     try {
-      this.#maxRowid.beforeWrite(facts);
       let outcome: Done;
       // The two calls into the extension would add a tenth to the cost of a small insert.
       const { needsClock, hasEvents } = prepared.fastPlan as FastPlan;
@@ -254,7 +253,6 @@ export class RequestExecutor {
         else if (hasEvents || this.#fastPath.hasLargeRowid) this.#functions.hooks.collect();
       }
       this.#maxRowid.check();
-      this.#maxRowid.hasSeenAllRows = this.#fastPath.changes > 0;
       this.#space.check(prepared.shape.verb === "delete");
       if (prepared.shape.verb !== "delete") this.quota.check(false, outcome.result.length);
       if (transaction !== null) transaction.statement += 1;
@@ -362,7 +360,7 @@ export class RequestExecutor {
     return isSqlite(outcome.failure) ? withValues(outcome, progress) : outcome;
   }
 
-  /** Opens and releases a savepoint, to reproduce the effect of a request that ran in a savepoint but changed nothing. */
+  /** Opens and releases a savepoint, which makes virtual tables flush their buffers. */
   touchSavepoint(): void {
     this.#savepoint.run();
     this.#release.run();
@@ -439,6 +437,7 @@ export class RequestExecutor {
     this.#isOpen = false;
     this.#writer.start();
     const onlyDeletes = steps.every(({ classified }) => addsNoData(classified));
+    let changes: number;
     try {
       if (guarded) this.#space.begin(onlyDeletes);
       if (guarded) this.quota.begin();
@@ -456,6 +455,10 @@ export class RequestExecutor {
         }
         if (isCleanup) this.#writer.truncate(length);
       }
+      // The digest leaves out the rows that virtual tables write when they flush their buffers.
+      changes = this.#values.totalChanges - before;
+      // They would otherwise flush at the next savepoint or COMMIT, where nothing may fail.
+      if (progress.wrote && this.#schema.facts.needsSavepoint) this.touchSavepoint();
       fileLimits.lift();
       if (progress.wrote) this.#space.check(onlyDeletes);
       if (progress.wrote) this.quota.check(onlyDeletes, this.#writer.length);
@@ -471,8 +474,6 @@ export class RequestExecutor {
       return this.#undo(reason, progress, guarded);
     }
     if (progress.transaction === null) this.keys.defer(false);
-    // Count before releasing the savepoint, where FTS5 may flush its buffer depending on when SQLite last committed.
-    const changes = this.#values.totalChanges - before;
     if (guarded) this.#release.run();
     this.#fts5.afterRequest(this.#schema.facts);
     if (progress.changedSchema) this.#database.exec(RELOAD_SCHEMA);
@@ -628,11 +629,11 @@ export class RequestExecutor {
   ): Failed | Broken {
     const exhaustion = toExhaustion(error, index);
     const refusal = this.#maxRowid.takeRefusal();
-    // A write that exhausts a sequence is never logged, so a follower can only have run out of space.
-    const isAtEnd =
-      this.#validator !== null && (refusal !== null || this.#maxRowid.isSequenceAtEnd);
-    if (exhaustion?.code === "NO_SPACE" && isAtEnd) {
-      const message = "an AUTOINCREMENT has reached the largest rowid (sqlite_sequence)";
+    // A write that reaches a limit of SQLite is never logged, so a follower has run out of space.
+    if (exhaustion?.code === "NO_SPACE" && this.#validator !== null && !this.#isDiskFull()) {
+      const message =
+        "an AUTOINCREMENT has reached the largest rowid (sqlite_sequence), or a full-text index " +
+        "has too many segments: set its automerge and crisismerge back to 4 and 16, and rebuild it";
       const failure = { ...exhaustion, code: "SQLITE_FULL", message } as const;
       return { kind: "broken", failure, exhausted: false };
     }
@@ -649,6 +650,11 @@ export class RequestExecutor {
     }
     if (changedSchema) this.schemaUndone();
     return { kind: "failure", failure, guarded };
+  }
+
+  /** Whether SQLITE_FULL is due to the disk. The hooks miss the writes of an extension's VFS. */
+  #isDiskFull(): boolean {
+    return fileLimits.takeDiskFull() || !this.#space.isAmple();
   }
 }
 

@@ -41,8 +41,6 @@ export class SingleWriteFastPath {
   readonly #writer = new BatchResultWriter();
   /** Whether SQLite completed the statement in the most recent `run`. */
   hasWritten = false;
-  /** The number of rows that it changed. */
-  changes = 0;
   /** Whether the row that it inserted may be near the largest rowid. */
   hasLargeRowid = false;
 
@@ -114,7 +112,6 @@ export class SingleWriteFastPath {
     const { statement } = write as PreparedStatement;
     const { changes, lastInsertRowid } = runWith(statement, this.#batch.values);
     this.hasWritten = true;
-    this.changes = changes;
     // If a statement inserts nothing, SQLite still returns the rowid from an earlier request.
     const inserted = inserts && changes > 0;
     const found = inserted ? (lastInsertRowid as number) : 0;

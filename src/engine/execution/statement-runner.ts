@@ -54,7 +54,6 @@ export class StatementRunner {
     const isSet = this.#setValues(prepared, progress, facts, rule);
     const counts = countsChanges(prepared);
     if (counts) progress.changes = 0;
-    if (counts) this.#maxRowid.beforeWrite(facts);
     let info: { readonly changes: number; readonly lastInsertRowid?: number | bigint };
     try {
       info =

@@ -26,6 +26,7 @@ interface LimitedDisk {
 
 class FileLimits {
   #set: Database.Statement<[number, number], number> | null = null;
+  #takeDiskFull: Database.Statement<[], number> | null = null;
   #disk: LimitedDisk | null = null;
   #spareBytes = 0;
   #measuredAtMs = Number.NEGATIVE_INFINITY;
@@ -45,6 +46,12 @@ class FileLimits {
     this.#set = database
       .prepare<[number, number], number>("SELECT balsa_limit_files(?, ?)")
       .pluck();
+    this.#takeDiskFull = database.prepare<[], number>("SELECT balsa_take_disk_full()").pluck();
+  }
+
+  /** Whether the disk has had no space for a WAL or a temporary file since the last call. */
+  takeDiskFull(): boolean {
+    return this.#takeDiskFull?.get() === 1;
   }
 
   /** Sets the limits until the next call or `lift`. @param journalBytes the limit on the WAL and on a statement journal */

@@ -18,7 +18,7 @@ SQLITE_EXTENSION_INIT1
 #define REAL_TIME (-1)
 
 /* The bits that balsa_take_events() returns. hooks.ts has the same list. */
-enum { READ_CLOCK = 1, MOVED_SEQUENCE = 2, WROTE_LARGEST_ROWID = 4 };
+enum { READ_CLOCK = 1, WROTE_LARGEST_ROWID = 2 };
 
 typedef struct {
   /* Zero until the first call of a function. */
@@ -68,7 +68,6 @@ static void on_row(void *data, int operation, const char *schema, const char *ta
   Connection *connection = data;
   if (operation == SQLITE_DELETE || sqlite3_stricmp(schema, "main") != 0) return;
   const int is_sequence = sqlite3_stricmp(table, "sqlite_sequence") == 0;
-  if (is_sequence || rowid > ROWID_NEAR_END) connection->events |= MOVED_SEQUENCE;
   /* SQLite adds its own rows to sqlite_sequence without calling this hook, so they must not get near the largest rowid. */
   if (rowid == ROWID_MAX || (is_sequence && rowid > ROWID_NEAR_END)) connection->events |= WROTE_LARGEST_ROWID;
 }
@@ -84,6 +83,8 @@ static _Thread_local struct {
   sqlite3_int64 temporary_bytes;
   /* The kind of the last write that was refused, or zero. */
   int exceeded;
+  /* Whether the disk has had no space for a write. */
+  int was_disk_full;
 } files;
 
 /* Stored behind the file of the wrapped VFS, whose pMethods points here. */
@@ -105,8 +106,11 @@ static int write_limited(sqlite3_file *file, const void *data, int length, sqlit
     files.temporary_bytes += end - limited->bytes;
     limited->bytes = end;
   }
-  if (bytes_max == 0 || (limited->kind == TEMPORARY ? files.temporary_bytes : end) <= bytes_max)
-    return limited->wrapped->xWrite(file, data, length, offset);
+  if (bytes_max == 0 || (limited->kind == TEMPORARY ? files.temporary_bytes : end) <= bytes_max) {
+    const int status = limited->wrapped->xWrite(file, data, length, offset);
+    if (status == SQLITE_FULL) files.was_disk_full = 1;
+    return status;
+  }
   files.exceeded = limited->kind;
   return SQLITE_FULL;
 }
@@ -140,6 +144,12 @@ static void limit_files(sqlite3_context *context, int count, sqlite3_value **arg
   files.exceeded = 0;
 }
 
+/* balsa_take_disk_full() returns whether the disk has had no space for a write of this thread since the previous call. */
+static void take_disk_full(sqlite3_context *context, int count, sqlite3_value **args) {
+  sqlite3_result_int(context, files.was_disk_full);
+  files.was_disk_full = 0;
+}
+
 /* The entry point that wraps the default VFS for later connections. Its own connection never runs a client's SQL. */
 int balsa_files_init(sqlite3 *db, char **error, const sqlite3_api_routines *api) {
   SQLITE_EXTENSION_INIT2(api);
@@ -152,6 +162,7 @@ int balsa_files_init(sqlite3 *db, char **error, const sqlite3_api_routines *api)
     sqlite3_vfs_register(&limited_vfs, 1);
   }
   sqlite3_create_function(db, "balsa_limit_files", 2, SQLITE_UTF8, NULL, limit_files, NULL, NULL);
+  sqlite3_create_function(db, "balsa_take_disk_full", 0, SQLITE_UTF8, NULL, take_disk_full, NULL, NULL);
   return SQLITE_OK_LOAD_PERMANENTLY;
 }
 

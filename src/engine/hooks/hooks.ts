@@ -8,10 +8,8 @@ import { hooksBinary } from "./hooks-binary.ts";
 export const EVENT = {
   /** SQLite has asked for the current time. */
   readClock: 1,
-  /** A row of sqlite_sequence was written, or a row whose rowid is within 2^32 of the largest. */
-  movedSequence: 2,
   /** A row with the rowid 2^63 − 1 was written, or one near it in sqlite_sequence, even if it is gone again. */
-  wroteLargestRowid: 4,
+  wroteLargestRowid: 2,
 } as const;
 
 /** A value for `setClock` that only sets the time zone. */

@@ -77,17 +77,14 @@ export const HOOKS_CHECKS: {
       `INSERT INTO sqlite_sequence (rowid, name) VALUES (${MAX}, 'x')`,
       `UPDATE sqlite_sequence SET rowid = ${MAX - 1n}`,
     ]) {
-      assert.deepEqual(eventsOf(subject, sql), ["movedSequence", "wroteLargestRowid"], sql);
+      assert.deepEqual(eventsOf(subject, sql), ["wroteLargestRowid"], sql);
     }
   },
 
-  "writes that can exhaust a sequence are reported, and ordinary writes are not"(subject) {
+  "other writes are not reported"(subject) {
     for (const sql of [
       `INSERT INTO t VALUES (${MAX - 1n}, 2)`,
       "UPDATE sqlite_sequence SET seq = 5",
-    ])
-      assert.deepEqual(eventsOf(subject, sql), ["movedSequence"], sql);
-    for (const sql of [
       "INSERT INTO t (u) VALUES (2)",
       `INSERT INTO scratch (rowid) VALUES (${MAX})`,
     ])
