@@ -8,6 +8,7 @@ import { Jobs } from "../jobs/index.ts";
 import { JOB_STATES } from "../jobs/job.ts";
 import { COUNT, isWithoutJobTables } from "../jobs/job-tables.ts";
 import { controlOf } from "../model/control-statement.ts";
+import { LIBRARY_TABLE } from "../model/databases.ts";
 import { BalsaError, SqlError, toFailure } from "../model/errors.ts";
 import type { StatementResult } from "../model/result.ts";
 import { quoteName, splitStatements } from "../model/tokenizer.ts";
@@ -193,7 +194,6 @@ WHERE sql IS NOT NULL AND name NOT LIKE 'sqlite\\_%' ESCAPE '\\' ORDER BY name C
 const COLUMNS =
   'SELECT name, type, "notnull" AS required, pk FROM pragma_table_xinfo(?) WHERE hidden <> 1';
 const SHADOWS = "SELECT name FROM pragma_table_list WHERE type = 'shadow'";
-const OWN_TABLE = /^db_(blob(_chunk|_content|_value)?|job(_schedule)?|migration)$/;
 /** No further table is counted after this long. */
 const COUNTS_MS = 3_000;
 
@@ -218,7 +218,7 @@ export async function schemaOf(given: Database): Promise<SchemaTable[]> {
       notNull: required > 0,
       primaryKey: pk > 0,
     }));
-    const isInternal = shadows.has(name) || OWN_TABLE.test(name);
+    const isInternal = shadows.has(name) || LIBRARY_TABLE.test(name);
     tables.set(name.toLowerCase(), { name, isInternal, kind, sql, columns, related: [] });
   }
   for (const { type: kind, name, owner, sql } of objects) {

@@ -1,8 +1,9 @@
 /**
  * Entry point "balsa/migrate": applies each migration atomically and exactly once.
  *
- * A migration and the row that records it are sent as one script, and therefore form one log entry. If two application
- * instances run the same migration, the second script finds that row and fails. No lock is needed, so there are no stale locks.
+ * `migration-files.ts` reads the folder, `history.ts` reads the database, and `plan.ts` compares them.
+ * A migration and the row that records it are sent as one script, and therefore form one log entry.
+ * The script fails if another instance has changed the history, so there is no lock to go stale.
  */
 
 import { type Database, Databases, type Transaction } from "../client/index.ts";
@@ -10,21 +11,28 @@ import { type DatabaseOrUrl, withClient } from "../client/to-database.ts";
 import { controlOf } from "../model/control-statement.ts";
 import { BalsaError, SqlError } from "../model/errors.ts";
 import { checkNames } from "../model/option-names.ts";
-import { placedStatements, quoteText, splitStatements } from "../model/tokenizer.ts";
+import { placedStatements, splitStatements } from "../model/tokenizer.ts";
+import { CREATE, readHistory, recordStatement, TABLE, toolStatements } from "./history.ts";
 import { LostTriggers } from "./lost-triggers.ts";
-import { type Migration, readMigrations } from "./migration-files.ts";
-import { HISTORY_QUERIES, type HistoryRow, historyStatements, isRowOf } from "./tool-history.ts";
+import { type Migration, type MigrationFolder, readMigrations } from "./migration-files.ts";
+import { Plan } from "./plan.ts";
 
 /** Options for `migrate`. */
 export interface MigrateOptions {
   /** Time limit for each migration, in milliseconds. Default 60,000. The nodes' `--write-deadline-ms` also applies. */
   readonly deadlineMs?: number | undefined;
+  /**
+   * The name of the last migration that an existing database already has, or `"none"`. Migrations
+   * up to that one are recorded without running. Required if the database has tables, but no history
+   * that shows which migrations created them. Ignored otherwise, so a new database gets all of them.
+   */
+  readonly baseline?: string | undefined;
   /** Called after each migration that this call applies. */
   readonly onApplied?: ((name: string) => void) | undefined;
 }
 
 /** Options for `migrateAll`. */
-export interface MigrateAllOptions extends Pick<MigrateOptions, "deadlineMs"> {
+export interface MigrateAllOptions extends Pick<MigrateOptions, "deadlineMs" | "baseline"> {
   /** Migrates only the databases whose names begin with this. */
   readonly prefix?: string | undefined;
   /** Called after each database, whether it was migrated, was up to date, or failed. */
@@ -55,22 +63,17 @@ export interface MigrationStatus {
   readonly name: string;
   /** When the migration was applied, in ISO 8601 format, or null if it is pending. */
   readonly appliedAt: string | null;
-  /** The state of the file: `missing` or `changed` if it was removed or its statements were edited after it was applied. */
-  readonly file: "present" | "missing" | "changed";
-}
-
-interface Applied {
-  readonly name: string;
-  readonly checksum: string;
-  readonly appliedAt: string;
+  /**
+   * The state of the file: `missing` or `changed` if it was removed or its statements were edited
+   * after it was applied, and `refused` if it is pending and cannot be applied.
+   */
+  readonly file: "present" | "missing" | "changed" | "refused";
 }
 
 const EXAMPLE = 'migrate("balsa://127.0.0.1:4001", "migrations")';
-const TABLE = "db_migration";
-const CREATE = `CREATE TABLE IF NOT EXISTS ${TABLE}(
-     name TEXT PRIMARY KEY NOT NULL, checksum TEXT NOT NULL, applied_at TEXT NOT NULL)`;
-const NOW = "strftime('%Y-%m-%dT%H:%M:%SZ', 'now')";
 const DEADLINE_MS = 60_000;
+/** How often the history may change during a run, in addition to once for each migration. */
+const SPARE_ATTEMPTS = 10;
 
 /**
  * Applies the pending migrations in a folder, in name order. It is safe to call at application startup:
@@ -82,8 +85,8 @@ const DEADLINE_MS = 60_000;
  * @param database a client, or a connection URL from which a temporary client is created
  * @returns the names of the migrations that this call applied
  * @throws SqlError with the file and line of the failed statement; that migration is rolled back
- * @throws BalsaError INVALID_ARGUMENT if the folder cannot be read, an applied file has changed, or a pending file is empty;
- *   otherwise the same codes as `db.exec`
+ * @throws BalsaError INVALID_ARGUMENT, before anything is changed, if the folder cannot be read, an applied file has changed,
+ *   a pending file is refused, or `baseline` is required; otherwise the same codes as `db.exec`
  * @example
  * await migrate(process.env.DATABASE_URL, "migrations", { onApplied: (name) => console.log(`applied ${name}`) });
  */
@@ -92,9 +95,10 @@ export function migrate(
   folder: string,
   options: MigrateOptions = {},
 ): Promise<string[]> {
-  return withClient(database, EXAMPLE, async (db) =>
-    applyPending(db, await readMigrations(folder), options),
-  );
+  return withClient(database, EXAMPLE, async (db) => {
+    checkNames("migrate", options, ["deadlineMs", "baseline", "onApplied"]);
+    return applyPending(db, await readMigrations(folder), options);
+  });
 }
 
 /**
@@ -126,8 +130,8 @@ async function applyToAll(
   folder: string,
   options: MigrateAllOptions,
 ): Promise<MigrateAllResult> {
-  checkNames("migrateAll", options, ["prefix", "deadlineMs", "onProgress"]);
-  const { prefix, deadlineMs, onProgress } = options;
+  checkNames("migrateAll", options, ["prefix", "deadlineMs", "baseline", "onProgress"]);
+  const { prefix, deadlineMs, baseline, onProgress } = options;
   const files = await readMigrations(folder);
   const list = () =>
     Databases.listAll(db.databases, { prefix, deadlineMs, consistency: "linearizable" });
@@ -138,7 +142,7 @@ async function applyToAll(
     const onApplied = (name: string) => void migrations.push(name);
     let error: MigrateAllProgress["error"] = null;
     try {
-      await applyPending(db.database(database), files, { deadlineMs, onApplied });
+      await applyPending(db.database(database), files, { deadlineMs, baseline, onApplied });
       if (migrations.length > 0) result.applied.push(database);
     } catch (thrown) {
       if (!(thrown instanceof SqlError || thrown instanceof BalsaError)) throw thrown;
@@ -153,34 +157,54 @@ async function applyToAll(
 
 async function applyPending(
   db: Database,
-  migrations: readonly Migration[],
-  { deadlineMs = DEADLINE_MS, onApplied = () => {} }: MigrateOptions,
+  folder: MigrationFolder,
+  { deadlineMs = DEADLINE_MS, baseline, onApplied = () => {} }: MigrateOptions,
 ): Promise<string[]> {
-  const external = await readExternal(db, migrations, await readApplied(db));
-  const records = external.map((each) => recordOf(each, "INSERT OR IGNORE"));
-  if (records.length > 0) await db.exec([CREATE, ...records].map(terminated).join(""));
   const done: string[] = [];
-  const triggers = new LostTriggers(db.with({ consistency: "linearizable" }), migrations);
-  for (const tried = new Set<Migration>(); ; ) {
-    const [next] = pendingOf(migrations, await readApplied(db));
-    if (next === undefined) break;
-    if (tried.has(next)) throw notRecorded(next);
-    tried.add(next);
-    await triggers.before(next);
-    try {
-      if (!(await apply(db.with({ deadlineMs }), next))) continue;
-    } catch (error) {
-      // The earlier migrations stay applied, and the next run cannot know what they have lost.
-      if (isStatementError(error)) await triggers.warn();
-      throw error;
+  const writer = db.with({ deadlineMs });
+  const triggers = new LostTriggers(db.with({ consistency: "linearizable" }), folder.migrations);
+  const attempt = async (plan: Plan) => {
+    const forgotten = plan.pending.find(({ name }) => done.includes(name));
+    if (forgotten !== undefined) throw notRecorded(forgotten);
+    const { pending, history } = plan.toRun(baseline);
+    if (pending.length === 0) return record(writer, plan);
+    for (const [at, next] of pending.entries()) {
+      await triggers.before(next);
+      // The first migration carries the updates, so a wrong baseline is not kept if it fails.
+      const updates = at === 0 ? plan.updates() : [];
+      const records = [...updates, recordStatement(next), ...toolStatements(next, history)];
+      const rowCount = at === 0 ? history.applied.length : plan.rowCount + at;
+      if (!(await write(writer, rowCount, records, next))) break;
+      done.push(next.name);
+      onApplied(next.name);
     }
-    done.push(next.name);
-    onApplied(next.name);
+    // The next attempt confirms that the history lists them all.
+    return false;
+  };
+  try {
+    await withPlan(db, folder, attempt);
+  } catch (error) {
+    // The earlier migrations stay applied, and the next run cannot know what they have lost.
+    if (isStatementError(error)) await triggers.warn();
+    throw error;
   }
   await triggers.warn();
   // With `node.db`, this waits until the local node has also caught up with migrations that other instances applied.
   await db.ready({ deadlineMs });
   return done;
+}
+
+/** Calls the function with a plan for the current history until it returns true. */
+async function withPlan(
+  db: Database,
+  folder: MigrationFolder,
+  attempt: (plan: Plan) => Promise<boolean>,
+): Promise<void> {
+  for (let left = folder.migrations.length + SPARE_ATTEMPTS; left > 0; left -= 1) {
+    if (await attempt(new Plan(folder, await readHistory(db)))) return;
+  }
+  const message = `${TABLE} keeps changing: check what else writes to that table, and try again`;
+  throw new BalsaError("REFUSED", message);
 }
 
 function notRecorded({ path }: Migration): BalsaError {
@@ -201,14 +225,17 @@ function notRecorded({ path }: Migration): BalsaError {
 export function tryMigrations(
   database: DatabaseOrUrl,
   folder: string,
-  { deadlineMs = DEADLINE_MS }: Pick<MigrateOptions, "deadlineMs"> = {},
+  options: Pick<MigrateOptions, "deadlineMs" | "baseline"> = {},
 ): Promise<string[]> {
-  return withClient(database, EXAMPLE, (db) => tryPending(db, folder, deadlineMs));
+  return withClient(database, EXAMPLE, (db) => tryPending(db, folder, options));
 }
 
-async function tryPending(db: Database, folder: string, deadlineMs: number): Promise<string[]> {
-  const migrations = await readMigrations(folder);
-  const pending = pendingOf(migrations, await readAll(db, migrations));
+async function tryPending(
+  db: Database,
+  folder: string,
+  { deadlineMs = DEADLINE_MS, baseline }: MigrateOptions,
+): Promise<string[]> {
+  const { pending } = new Plan(await readMigrations(folder), await readHistory(db)).toRun(baseline);
   if (pending.length === 0) return [];
   const [hasKeys] = (await db.prepare("PRAGMA foreign_keys").raw().get()) ?? [];
   const undo = new Error("undo");
@@ -260,7 +287,7 @@ function orphanError({ path }: Migration): SqlError {
 }
 
 /**
- * Records all pending migrations as applied, without running them.
+ * Records pending migrations as applied, without running them: those up to `baseline`, or else all.
  *
  * @returns the names of the recorded migrations
  * @throws the same errors as `migrate`
@@ -268,15 +295,20 @@ function orphanError({ path }: Migration): SqlError {
  * // The imported database already has this schema.
  * await recordMigrations(db, "migrations");
  */
-export function recordMigrations(database: DatabaseOrUrl, folder: string): Promise<string[]> {
-  return withClient(database, EXAMPLE, (db) => recordPending(db, folder));
-}
-
-async function recordPending(db: Database, folder: string): Promise<string[]> {
-  const pending = pendingOf(await readMigrations(folder), await readApplied(db));
-  const records = pending.flatMap(recordsOf);
-  if (records.length > 0) await db.exec([CREATE, ...records].map(terminated).join(""));
-  return pending.map(({ name }) => name);
+export function recordMigrations(
+  database: DatabaseOrUrl,
+  folder: string,
+  options: Pick<MigrateOptions, "baseline"> = {},
+): Promise<string[]> {
+  return withClient(database, EXAMPLE, async (db) => {
+    checkNames("recordMigrations", options, ["baseline"]);
+    let names: string[] = [];
+    await withPlan(db, await readMigrations(folder), (plan) => {
+      names = plan.toRecord(options.baseline).map(({ name }) => name);
+      return record(db, plan);
+    });
+    return names;
+  });
 }
 
 /**
@@ -293,98 +325,49 @@ export function migrationStatus(
   return withClient(database, EXAMPLE, (db) => readStatus(db, folder));
 }
 
-async function readStatus(db: Database, folder: string): Promise<MigrationStatus[]> {
-  const migrations = new Map((await readMigrations(folder)).map((each) => [each.name, each]));
-  const applied = await readAll(db, [...migrations.values()]);
-  const names = [...new Set([...applied.keys(), ...migrations.keys()])];
-  return names.map((name) => {
-    const [file, record] = [migrations.get(name), applied.get(name)];
-    const isChanged = record !== undefined && file !== undefined && !isSame(file, record);
-    return {
-      name,
-      appliedAt: record?.appliedAt ?? null,
-      file: file === undefined ? "missing" : isChanged ? "changed" : "present",
-    };
+async function readStatus(db: Database, path: string): Promise<MigrationStatus[]> {
+  const folder = await readMigrations(path);
+  const plan = new Plan(folder, await readHistory(db));
+  const { applied } = plan.history;
+  const files = new Map([...plan.records].map(([migration, record]) => [record, migration]));
+  const adopted = [...files.keys()].filter((record) => !applied.includes(record));
+  const past = [...adopted, ...applied].map((record): MigrationStatus => {
+    const [migration, { name, appliedAt }] = [files.get(record), record];
+    if (migration === undefined || migration.checksums.length === 0)
+      return { name, appliedAt, file: folder.ignored.has(name) ? "present" : "missing" };
+    const file = plan.isChanged(migration) ? "changed" : "present";
+    return { name: migration.name, appliedAt, file };
   });
+  const pending = plan.pending.map(({ name, refusal }): MigrationStatus => {
+    return { name, appliedAt: null, file: refusal === null ? "present" : "refused" };
+  });
+  return [...past, ...pending];
 }
 
-type AppliedByName = ReadonlyMap<string, Applied>;
-
-async function readApplied(db: Database): Promise<AppliedByName> {
-  const text = `SELECT name, checksum, applied_at AS appliedAt FROM ${TABLE} ORDER BY rowid`;
-  return new Map((await readTable<Applied>(db, text)).map((row) => [row.name, row]));
+/** Writes a plan's updates to the history. Returns false if the plan is out of date. */
+async function record(db: Database, plan: Plan): Promise<boolean> {
+  const updates = plan.updates();
+  return updates.length === 0 || write(db, plan.history.applied.length, updates, null);
 }
 
-/** Reads all applied migrations, including those applied by Drizzle or Prisma. */
-async function readAll(db: Database, migrations: readonly Migration[]): Promise<AppliedByName> {
-  const applied = await readApplied(db);
-  const external = await readExternal(db, migrations, applied);
-  return new Map([...external.map((each) => [each.name, each] as const), ...applied]);
-}
-
-/** Finds the migrations that Drizzle or Prisma applied and that are not yet recorded in Balsa's table. */
-async function readExternal(
+/**
+ * Runs a migration and the statements that update the history as one script. Returns false, having
+ * changed nothing, unless the history has `rowCount` rows: another instance has then come first.
+ */
+async function write(
   db: Database,
-  migrations: readonly Migration[],
-  applied: AppliedByName,
-): Promise<Applied[]> {
-  if (migrations.every(({ name }) => applied.has(name))) return [];
-  const tables = await Promise.all(HISTORY_QUERIES.map((text) => readTable<HistoryRow>(db, text)));
-  const rows = tables.flat();
-  return migrations.flatMap((migration) => {
-    const { name, checksum } = migration;
-    // Two files may have the same content, so each row is consumed once, even by a migration that is already recorded.
-    const at = rows.findIndex((row) => isRowOf(migration, row));
-    const [row] = at < 0 ? [] : rows.splice(at, 1);
-    if (row === undefined || applied.has(name)) return [];
-    // An invalid date becomes null.
-    const time: string | null = new Date(
-      typeof row.at === "bigint" ? Number(row.at) : row.at,
-    ).toJSON();
-    const appliedAt = (time ?? new Date().toJSON()).replace(/\.\d+/, "");
-    return { name, checksum, appliedAt };
-  });
-}
-
-/** Runs a query, treating a missing table as empty. */
-async function readTable<R extends object>(db: Database, sql: string): Promise<R[]> {
-  try {
-    return await db.with({ raw: false, consistency: "linearizable" }).prepare<R>(sql).all();
-  } catch (error) {
-    if (error instanceof SqlError && error.message.startsWith("no such table: ")) return [];
-    throw error;
-  }
-}
-
-function isSame(migration: Migration, applied: Applied): boolean {
-  return migration.checksum === applied.checksum;
-}
-
-/** Returns the pending migrations. @throws BalsaError INVALID_ARGUMENT if an applied file changed or a pending one is empty */
-function pendingOf(migrations: readonly Migration[], applied: AppliedByName): Migration[] {
-  return migrations.filter((migration) => {
-    const record = applied.get(migration.name);
-    if (record === undefined && migration.isUnwritten) {
-      const message = `${migration.path} has no SQL statement: write the migration, or delete the file`;
-      throw new BalsaError("INVALID_ARGUMENT", message);
-    }
-    if (record === undefined) return true;
-    if (isSame(migration, record)) return false;
-    const message =
-      `${migration.path} has changed since it was applied at ${record.appliedAt}: ` +
-      "restore it, and put the change in a new migration";
-    throw new BalsaError("INVALID_ARGUMENT", message);
-  });
-}
-
-/** Applies a migration. Returns false if another instance applied it first. */
-async function apply(db: Database, migration: Migration): Promise<boolean> {
-  // A timestamp is not valid JSON, so this query fails if the migration is already recorded.
-  const guard = `SELECT json(applied_at) FROM ${TABLE} WHERE name = ${quoteText(migration.name)}`;
-  const own = splitStatements(migration.sql).map(({ text }) => text);
-  // The records come last, so that they do not set last_insert_rowid() for the migration.
+  rowCount: number,
+  records: readonly string[],
+  migration: Migration | null,
+): Promise<boolean> {
+  const guard = `SELECT json(iif(count(*) = ${rowCount}, '0', 'malformed')) FROM ${TABLE}`;
   // The pragma makes the request check for new orphans, and lets it run with foreign keys off if the migration requires it.
-  const script = [CREATE, guard, ...own, "PRAGMA foreign_keys = OFF", ...recordsOf(migration)];
+  const own =
+    migration === null
+      ? []
+      : [...splitStatements(migration.sql).map(({ text }) => text), "PRAGMA foreign_keys = OFF"];
+  // The records come last, so that they do not set last_insert_rowid() for the migration.
+  const script = [CREATE, guard, ...own, ...records];
   try {
     await db.exec(script.map(terminated).join(""));
     return true;
@@ -392,20 +375,8 @@ async function apply(db: Database, migration: Migration): Promise<boolean> {
     if (!isStatementError(error)) throw error;
     if (error.statementIndex === script.indexOf(guard) && error.message === "malformed JSON")
       return false;
-    throw withLocation(error, migration, script.indexOf(guard) + 1);
+    throw migration === null ? error : withLocation(error, migration, script.indexOf(guard) + 1);
   }
-}
-
-/** Builds the statements that record a migration for Balsa, and for the tool that generated it. */
-function recordsOf(migration: Migration): string[] {
-  return [recordOf(migration), ...historyStatements(migration)];
-}
-
-/** Builds the statement that records a migration, keeping its original timestamp if it was applied earlier. */
-function recordOf(migration: Migration | Applied, verb = "INSERT"): string {
-  const { name, checksum } = migration;
-  const at = "appliedAt" in migration ? `'${migration.appliedAt}'` : NOW;
-  return `${verb} INTO ${TABLE} VALUES (${quoteText(name)}, '${checksum}', ${at})`;
 }
 
 /** Appends a semicolon on a new line, in case the SQL ends with a line comment. */

@@ -28,6 +28,9 @@ export const LOAD_BYTES_MAX = 1024 ** 3;
 /** A database with this prefix is hidden. It holds the parts of a file that is being loaded, in the table `STAGING_TABLE`. */
 export const STAGING_PREFIX = "_";
 export const STAGING_TABLE = "part";
+/** Matches the tables and views that blobs, jobs, migrations and the console add to a database. */
+export const LIBRARY_TABLE =
+  /^db_(blob(_chunk|_content|_value)?|job(_schedule)?|migration|console_load)$/;
 
 const NAME = /^[a-z0-9][a-z0-9_-]{0,62}$/;
 

@@ -181,8 +181,9 @@ describe("one cluster", () => {
     expect(made.out).toMatch(/0001_add_city\.sql\n$/);
     writeFileSync(made.out.trim(), "CREATE TABLE city (name TEXT)");
     const tried = "0001_add_city: succeeds; nothing was changed\n";
-    await succeeds(tried, "migrate", "up", "--dry-run", ...dir);
-    await succeeds("0001_add_city: applied\n", "migrate", "up", ...dir);
+    const up = ["migrate", "up", "--baseline", "none", ...dir];
+    await succeeds(tried, ...up, "--dry-run");
+    await succeeds("0001_add_city: applied\n", ...up);
     await succeeds("all migrations are applied\n", "migrate", "up", ...dir);
     await succeeds(/^0001_add_city +\d{4}-.*Z$/m, "migrate", "status", ...dir);
     expect((await inProcess("migrate", "new", "next", ...dir)).out).toMatch(/0002_next\.sql\n$/);

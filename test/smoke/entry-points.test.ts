@@ -48,7 +48,7 @@ const PROGRAMS: Record<string, string> = {
     await fetch.close();
     return rows[0];`,
   "balsa/migrate": `
-    await entry.migrate(url, home + "/migrations");
+    await entry.migrate(url, home + "/migrations", { baseline: "none" });
     return db.prepare("SELECT n FROM migrated").get();`,
   "balsa/embedded": `
     const node = await entry.openNode({ id: 1, dir: home + "/node", listen, peers: { 1: listen }, logLevel: "silent" });

@@ -32,6 +32,7 @@ interface MigrateOptions extends ConnectionOptions {
 interface UpOptions extends MigrateOptions {
   readonly dryRun?: boolean;
   readonly recordOnly?: boolean;
+  readonly baseline?: string;
   readonly all?: boolean;
   readonly prefix?: string;
 }
@@ -79,7 +80,14 @@ export function define(migrations: Command, output: Output): void {
       "--dry-run",
       "run the migrations and roll them back; blocks other writes until it finishes",
     )
-    .option("--record-only", "record the migrations as applied without running them")
+    .option(
+      "--baseline <name>",
+      'for a database with tables but no history: the last migration that it has, or "none"',
+    )
+    .option(
+      "--record-only",
+      "record the pending migrations, or those up to --baseline, without running them",
+    )
     .addOption(
       new Option(
         "--all",
@@ -102,27 +110,29 @@ export function define(migrations: Command, output: Output): void {
 }
 
 async function applyPending(options: UpOptions, output: Output): Promise<void> {
-  const { deadlineMs, dryRun, recordOnly } = options;
+  const { deadlineMs, baseline, dryRun, recordOnly } = options;
   const dir = folderOf(options);
   const report = (what: string) => (name: string) => output.out(`${name}: ${what}\n`);
   const names = await withDatabase(options, async (db) => {
     if (dryRun === true) {
-      const tried = await tryMigrations(db, dir, { deadlineMs });
+      const tried = await tryMigrations(db, dir, { deadlineMs, baseline });
       tried.forEach(report("succeeds; nothing was changed"));
       return tried;
     }
     if (recordOnly === true) {
-      const recorded = await recordMigrations(db, dir);
+      const recorded = await recordMigrations(db, dir, { baseline });
       recorded.forEach(report("recorded as applied"));
       return recorded;
     }
-    return migrate(db, dir, { deadlineMs, onApplied: report("applied") });
+    return migrate(db, dir, { deadlineMs, baseline, onApplied: report("applied") });
   });
-  if (names.length === 0) output.out("all migrations are applied\n");
+  if (names.length > 0) return;
+  const isUnchanged = baseline !== undefined && (dryRun === true || recordOnly === true);
+  output.out(isUnchanged ? "nothing to do\n" : "all migrations are applied\n");
 }
 
 async function applyToAll(options: UpOptions, output: Output): Promise<void> {
-  const { deadlineMs, prefix, database } = options;
+  const { deadlineMs, baseline, prefix, database } = options;
   if (!isMain(database)) {
     const message = `--all cannot be limited to the database "${database}": remove --database, or the path from the URL`;
     throw new CliError(EXIT.usage, message);
@@ -137,7 +147,7 @@ async function applyToAll(options: UpOptions, output: Output): Promise<void> {
   };
   const { applied, failed } = await withInterrupt("run the command again to resume", (signal) =>
     withDatabases(options, (db) =>
-      migrateAll(db.with({ signal }), dir, { prefix, deadlineMs, onProgress }),
+      migrateAll(db.with({ signal }), dir, { prefix, deadlineMs, baseline, onProgress }),
     ),
   );
   const current = count - applied.length - failed.length;
@@ -164,8 +174,14 @@ function folderOf({ dir, from }: MigrateOptions): string {
 /** Creates an empty migration with the next number, and returns its path. */
 function createMigration(dir: string, name: string): string {
   mkdirSync(dir, { recursive: true });
-  const numbers = readdirSync(dir).map((file) => Number(/^\d+/.exec(file)?.[0] ?? 0));
-  const number = `${Math.max(0, ...numbers) + 1}`.padStart(4, "0");
+  const numbers = readdirSync(dir).flatMap((file) => /^v?\d+/i.exec(file)?.[0] ?? []);
+  const numberIn = (text: string) => BigInt(text.replace(/^v/i, ""));
+  const last =
+    numbers.sort((one, other) => Number(numberIn(one) - numberIn(other))).at(-1) ?? "0000";
+  // The new number has the same form as the last, so that it sorts after it.
+  const number = last.replace(/\d+/, (digits) =>
+    `${BigInt(digits) + 1n}`.padStart(digits.length, "0"),
+  );
   const words = name.replaceAll(/[^\p{L}\p{N}]+/gu, "_");
   const path = join(dir, `${number}_${words}.sql`);
   writeFileSync(path, `-- ${name}\n`, { flag: "wx" });

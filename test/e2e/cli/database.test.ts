@@ -165,13 +165,13 @@ test("balsa migrate --all lists the databases that fail, and resumes", async () 
     code: 1,
     out: "t-b: 0001_t: applied\ndatabases: 1 migrated, 0 up to date, 1 failed\n",
     err: expect.stringMatching(
-      /^t-a: SQLITE_ERROR: .*0001_t.sql:1: table t already exists\n.*run the command again/,
+      /^t-a: .*has tables \(t\), but no migration history.*\n.*run the command again/,
     ),
   });
-  await db.database("t-a").exec("DROP TABLE t");
-  expect(await run("migrate", "up", ...flags)).toEqual({
+  fileWith("all/0002_u.sql", "CREATE TABLE u (n)");
+  expect(await run("migrate", "up", "--baseline", "0001_t", ...flags)).toEqual({
     code: 0,
-    out: "t-a: 0001_t: applied\ndatabases: 1 migrated, 1 up to date, 0 failed\n",
+    out: "t-a: 0002_u: applied\nt-b: 0002_u: applied\ndatabases: 2 migrated, 0 up to date, 0 failed\n",
     err: "",
   });
   expect((await run("database", "list", "--prefix", "t-", "--json")).out).toMatch(

@@ -54,7 +54,7 @@ describe("migrateAll", () => {
     const error = expect.objectContaining({
       message: expect.stringMatching(/0002_u.sql:1: table u already exists/),
     });
-    expect(await migrateAll(db, folder, { prefix: "m-", onProgress })).toEqual({
+    expect(await migrateAll(db, folder, { prefix: "m-", baseline: "none", onProgress })).toEqual({
       applied: ["m-a", "m-c"],
       failed: [{ database: "m-b", error }],
     });
@@ -87,11 +87,8 @@ describe("migrateAll", () => {
       CREATE TRIGGER forget BEFORE INSERT ON db_migration BEGIN SELECT raise(IGNORE); END`);
     const error = { message: expect.stringContaining("does not list it") };
     expect(await migrateAll(db, folder, { prefix: "f-" })).toMatchObject({
-      applied: ["f-date", "f-z"],
-      failed: [
-        { database: "f-collation", error },
-        { database: "f-trigger", error },
-      ],
+      applied: ["f-collation", "f-date", "f-z"],
+      failed: [{ database: "f-trigger", error }],
     });
   });
 

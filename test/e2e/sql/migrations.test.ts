@@ -1,7 +1,7 @@
 /** Tests that migrations on three nodes are applied atomically and exactly once. */
 
 import { createHash } from "node:crypto";
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { mkdirSync, mkdtempSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { createClient } from "@libsql/client";
@@ -10,6 +10,7 @@ import { drizzle } from "drizzle-orm/libsql";
 import { migrate as migrateByDrizzle } from "drizzle-orm/libsql/migrator";
 import { afterAll, beforeAll, beforeEach, expect, onTestFinished, test, vi } from "vitest";
 import type { Database } from "../../../src/client/index.ts";
+import { Jobs } from "../../../src/jobs/index.ts";
 import {
   migrate,
   migrationStatus,
@@ -18,21 +19,32 @@ import {
 } from "../../../src/migrate/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 
+const RUN_ALL = { baseline: "none" };
+
 let cluster: TestCluster;
+let client: Database;
 let db: Database;
 let folder = "";
+let databases = 0;
 
 beforeAll(async () => {
   cluster = await TestCluster.start({ directConnections: true });
   await cluster.ready();
-  db = cluster.connect();
+  client = cluster.connect();
 });
 afterAll(() => cluster?.stop());
 beforeEach(async () => {
   folder = mkdtempSync(join(tmpdir(), "balsa-migrations-"));
-  for (const table of ["db_migration", "__drizzle_migrations", "_prisma_migrations"])
-    await db.exec(`DROP TABLE IF EXISTS ${table}`);
+  databases += 1;
+  await client.databases.create(`test-${databases}`);
+  db = client.database(`test-${databases}`);
 });
+
+async function runDrizzle(): Promise<void> {
+  const libsql = createClient({ url: `http://${cluster.endpoints[0]}/db/test-${databases}/` });
+  await migrateByDrizzle(drizzle(libsql), { migrationsFolder: folder });
+  libsql.close();
+}
 
 function write(name: string, sql: string): void {
   writeFileSync(join(folder, name), sql);
@@ -47,7 +59,11 @@ test("each migration runs once when twenty clients migrate concurrently and the 
     write(`000${number}_entry.sql`, `INSERT INTO log VALUES ('${number}')`);
   }
   const clients = Array.from({ length: 20 }, () => cluster.connect());
-  const applied = Promise.all(clients.map((client) => migrate(client, folder)));
+  const applied = Promise.all(
+    clients.map((each) =>
+      migrate(each.database(`test-${databases}`), folder, { baseline: "0005_entry" }),
+    ),
+  );
   const leader = await cluster.killLeader();
   const names = (await applied).flat().sort();
   leader.start();
@@ -128,6 +144,70 @@ test("down migrations are not applied", async () => {
   expect(await count("tree")).toBe(0);
 });
 
+test("a file with its own transaction and a down section is tried and applied alike", async () => {
+  write(
+    "1.sql",
+    "-- migrate:up\nBEGIN; CREATE TABLE t (id); COMMIT;\n-- migrate:down\nDROP TABLE t;",
+  );
+  write("2.sql", "INSERT INTO t VALUES (1)");
+  expect(await tryMigrations(db, folder)).toEqual(["1", "2"]);
+  expect(await migrate(db, folder)).toEqual(["1", "2"]);
+  write("3.js", "");
+  for (const run of [tryMigrations, migrate, recordMigrations])
+    await expect(run(db, folder)).rejects.toThrow("3.js looks like a migration");
+  expect(await migrationStatus(db, folder)).toContainEqual({
+    name: "./3.js",
+    appliedAt: null,
+    file: "refused",
+  });
+});
+
+test("a renamed migration is recorded under its new name, and does not run again", async () => {
+  write("1_a.sql", "CREATE TABLE IF NOT EXISTS t (id); INSERT INTO t VALUES (1)");
+  await migrate(db, folder);
+  renameSync(join(folder, "1_a.sql"), join(folder, "01_b.sql"));
+  expect(await migrate(db, folder)).toEqual([]);
+  write("01_b.sql", "INSERT INTO t VALUES (2)");
+  await expect(migrate(db, folder)).rejects.toThrow("01_b.sql has changed");
+  expect(await count("t")).toBe(1);
+});
+
+test("a database with tables of its own needs a baseline, which is kept only if it works", async () => {
+  write("1.sql", "CREATE TABLE t (id)");
+  write("2.sql", "ALTER TABLE t ADD name");
+  write("3.sql", "INSERT INTO t VALUES (1, 'a')");
+  await db.blob.write("logo", Buffer.alloc(1));
+  await new Jobs(db).add("mail", null);
+  expect(await tryMigrations(db, folder)).toHaveLength(3);
+  await db.exec("CREATE TABLE t (id, name)");
+  for (const run of [tryMigrations, migrate])
+    await expect(run(db, folder)).rejects.toThrow("the database has tables (t), but no");
+  await expect(migrate(db, folder, { baseline: "1" })).rejects.toThrow("duplicate column name");
+  const runs = Array.from({ length: 5 }, () => migrate(db, folder, { baseline: "2" }));
+  expect((await Promise.all(runs)).flat()).toEqual(["3"]);
+  expect([await count("t"), await count("db_migration")]).toEqual([1, 3]);
+});
+
+test("Balsa reads and writes the history of Drizzle 1.0", async () => {
+  const add = (name: string) => {
+    mkdirSync(join(folder, name));
+    write(`${name}/migration.sql`, `CREATE TABLE "${name}" (id)`);
+    write(`${name}/snapshot.json`, "{}");
+  };
+  add("20260105120000_a");
+  await migrate(db, folder);
+  add("20260105120001_b");
+  add("20260105120002_c");
+  await db.exec("INSERT INTO __drizzle_migrations (hash, name) VALUES ('', '20260105120001_b')");
+  expect(await migrate(db, folder)).toEqual(["20260105120002_c"]);
+  expect(await db.sql`SELECT name, created_at FROM __drizzle_migrations`.raw()).toEqual([
+    ["20260105120000_a", Date.UTC(2026, 0, 5, 12)],
+    ["20260105120001_b", null],
+    ["20260105120002_c", Date.UTC(2026, 0, 5, 12, 0, 2)],
+  ]);
+  await expect(count("_prisma_migrations")).rejects.toThrow("no such table");
+});
+
 test("a changed migration is refused, but its comments may change", async () => {
   write("1.sql", "CREATE TABLE kept (id)");
   await migrate(db, folder);
@@ -171,9 +251,7 @@ test("migrations that Drizzle applied are not run again, and new ones follow the
   };
   write("zebra.sql", "CREATE TABLE IF NOT EXISTS zoo (id)");
   list(1);
-  const client = createClient({ url: `http://${cluster.endpoints[0]}` });
-  await migrateByDrizzle(drizzle(client), { migrationsFolder: folder });
-  client.close();
+  await runDrizzle();
 
   write("apple.sql", "INSERT INTO zoo VALUES (1)");
   // This file has the same content as an earlier migration.
@@ -201,11 +279,9 @@ test.each([
     write(`${tag}.sql`, "INSERT INTO runs VALUES (1)");
   };
   add("first");
-  await run(db, folder);
+  await run(db, folder, { baseline: rows === 1 ? "none" : "first" });
   add("second");
-  const client = createClient({ url: `http://${cluster.endpoints[0]}` });
-  await migrateByDrizzle(drizzle(client), { migrationsFolder: folder });
-  client.close();
+  await runDrizzle();
   expect(await count("runs")).toBe(rows + 1);
 
   // Neither a new comment nor the removal of an identical file changes which migrations are pending.
@@ -230,7 +306,8 @@ test("Balsa adds its migrations to Prisma's history, and runs only those that di
   );
   await insert.run(...done, 1798092381202);
   await insert.run(...failed, null);
-  expect(await migrate(db, folder)).toEqual(["3_failed"]);
+  await expect(migrate(db, folder)).rejects.toThrow(/Prisma began .*3_failed/);
+  expect(await migrate(db, folder, { baseline: "none" })).toEqual(["3_failed"]);
   const finished = `SELECT migration_name, checksum FROM _prisma_migrations WHERE finished_at > 1e12 ORDER BY 1`;
   expect(await db.prepare(finished).raw().all()).toEqual([first, done, failed]);
 });
@@ -244,8 +321,8 @@ test.each(["", "PRAGMA foreign_keys = ON;", "PRAGMA foreign_keys = OFF;"])(
     const sql = `${pragma} DELETE FROM owner; INSERT INTO owner (name) VALUES ('b')`;
     await db.exec(schema);
     write("0001_replace.sql", sql);
-    expect(await tryMigrations(db, folder)).toEqual(["0001_replace"]);
-    expect(await migrate(db, folder)).toEqual(["0001_replace"]);
+    expect(await tryMigrations(db, folder, RUN_ALL)).toEqual(["0001_replace"]);
+    expect(await migrate(db, folder, RUN_ALL)).toEqual(["0001_replace"]);
     const control = new Sqlite(":memory:").exec(schema + sql);
     expect(await count("pet")).toBe(control.prepare("SELECT count(*) FROM pet").pluck().get());
   },
@@ -273,7 +350,7 @@ test.for([
       "CREATE TABLE copy (a, b); DROP TABLE `NOTE`; ALTER TABLE copy RENAME TO note; DROP TABLE obsolete",
     );
     write("2_triggers.sql", `${trigger("restored")} DROP TRIGGER IF EXISTS "Unwanted"`);
-    await run(db, folder);
+    await run(db, folder, RUN_ALL);
     expect(warn.mock.calls.map(([message]) => message)).toEqual([
       expect.stringContaining(
         "1_rebuild.sql rebuilds the table note, which drops its trigger lost:",

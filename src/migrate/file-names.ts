@@ -1,0 +1,52 @@
+/** What the names in a folder say about its files: their numbers, and which ones are rollbacks. */
+
+/** A name that begins with a number, such as `0001_name` or Flyway's `V1__name`. */
+export const NUMBERED = /^v?\d/i;
+/** The rollbacks of golang-migrate, sqlx, Postgrator, yoyo and Flyway. */
+const ROLLBACK = /\.(?:down|undo|rollback)(?:\.|$)|^U\d[\d._]*__/i;
+/** A word that marks a rollback in `1-name-down`, but not in `2_scale_down`. */
+const ROLLBACK_WORD = /(^|[\W_])(?:down|downgrade|undo|rollback|revert)(?=$|[\W_])/gi;
+/** The text before the first number, and that number with its further parts, as in `V1.2__name`. */
+const VERSION = /^(\D*)(\d+(?:[._-]\d+(?![a-z\d]))*)/i;
+
+/** Whether a file undoes one of the others. The names have no `.sql`. */
+export function isRollback(name: string, names: readonly string[]): boolean {
+  if (ROLLBACK.test(name)) return true;
+  return [...name.matchAll(ROLLBACK_WORD)].some(({ 0: word, 1: separator, index }) =>
+    ["", `${separator}up`, `${separator}UP`].some((up) =>
+      names.includes(name.slice(0, index) + up + name.slice(index + word.length)),
+    ),
+  );
+}
+
+/** Returns why the name leaves it unclear whether the file is a migration, or null. */
+export function nameRefusal(name: string, names: readonly string[]): string | null {
+  if (!NUMBERED.test(name) && names.some((other) => NUMBERED.test(other)))
+    return "has no number, unlike other migrations: give it one to run it once, or move it out of the folder";
+  if (/\.(?:postgres\w*|mysql|mariadb|cockroach|mssql)(?:\.|$)/i.test(name))
+    return "is for another kind of database: move it out of the folder";
+  if (name.search(ROLLBACK_WORD) < 0) return null;
+  const numberOf = (each: string) => VERSION.exec(each)?.[2];
+  const twin = names.find((other) => other !== name && numberOf(other) === numberOf(name));
+  if (twin === undefined) return null;
+  return `may be the rollback of ${twin}: end its name with .down.sql, or else give it a number of its own`;
+}
+
+/** Whether `later`, which follows `earlier` in alphabetical order, has the lower number. */
+export function isMisordered(earlier: string, later: string): boolean {
+  const [one, other] = [versionOf(earlier), versionOf(later)];
+  if (one === null || other === null || one.prefix !== other.prefix) return false;
+  const at = one.parts.findIndex((part, index) => part !== other.parts[index]);
+  return at >= 0 && (one.parts[at] ?? 0n) > (other.parts[at] ?? -1n);
+}
+
+function versionOf(name: string): { readonly prefix: string; readonly parts: bigint[] } | null {
+  const [, prefix = "", version] = VERSION.exec(name) ?? [];
+  if (version === undefined) return null;
+  return { prefix: prefix.replace(/^v$/i, ""), parts: version.split(/\D/).map(BigInt) };
+}
+
+/** Returns a name without its number. */
+export function labelOf(name: string): string {
+  return name.replace(/^v?[\d\W_]+/i, "");
+}

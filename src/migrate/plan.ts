@@ -1,0 +1,218 @@
+/** Compares a folder with a database's history. It finds every reason to refuse before any write. */
+
+import { BalsaError } from "../model/errors.ts";
+import { isMisordered, labelOf } from "./file-names.ts";
+import {
+  type History,
+  type MigrationRecord,
+  matchToolRows,
+  recordStatement,
+  renameStatement,
+  type ToolRow,
+  toolStatements,
+} from "./history.ts";
+import type { Migration, MigrationFolder } from "./migration-files.ts";
+
+/** The baseline of a database that has none of the migrations. */
+const NONE = "none";
+
+export class Plan {
+  readonly history: History;
+  /** The record of each applied migration, which has the former name of a renamed one. */
+  readonly records = new Map<Migration, MigrationRecord>();
+  readonly #migrations: readonly Migration[];
+  readonly #toolRows: ReadonlyMap<Migration, ToolRow>;
+  /** The migrations that only Drizzle or Prisma has recorded. */
+  readonly #adopted = new Set<Migration>();
+  /** Files that are either renamed, or new and identical to a deleted one, with that one's name. */
+  readonly #ambiguous = new Map<Migration, string>();
+  /** The pending migrations that are to be recorded without running them. */
+  #skipped: readonly Migration[] = [];
+
+  constructor({ migrations, ignored }: MigrationFolder, history: History) {
+    this.history = history;
+    this.#migrations = migrations;
+    this.#toolRows = matchToolRows(migrations, history.toolRows);
+    const unclaimed = new Map(history.applied.map((record) => [record.name, record]));
+    for (const name of ignored) unclaimed.delete(name);
+    for (const migration of migrations) {
+      const record = history.applied.find(({ name }) => name === migration.name);
+      if (record !== undefined) this.records.set(migration, record);
+      unclaimed.delete(migration.name);
+    }
+    for (const migration of this.pending) this.#findRecord(migration, unclaimed);
+  }
+
+  /** Looks for a migration's record under another name, and then in its tool's history. */
+  #findRecord(migration: Migration, unclaimed: Map<string, MigrationRecord>): void {
+    const { name, checksums } = migration;
+    const same = [...unclaimed.values()].filter(({ checksum }) => checksums.includes(checksum));
+    const former =
+      same.find((record) => labelOf(record.name) === labelOf(name)) ??
+      same.find((record) => this.#keepsOrder(migration, record));
+    const row = this.#toolRows.get(migration);
+    if (former !== undefined) {
+      unclaimed.delete(former.name);
+      this.records.set(migration, former);
+    } else if (same[0] !== undefined && row?.name !== name) {
+      this.#ambiguous.set(migration, same[0].name);
+    } else if (row !== undefined) {
+      this.#adopted.add(migration);
+      this.records.set(migration, { name, checksum: checksums[0] ?? "", appliedAt: timeOf(row) });
+    }
+  }
+
+  /** Whether no file before this migration has kept its name and was applied after the record. */
+  #keepsOrder(migration: Migration, record: MigrationRecord): boolean {
+    const { applied } = this.history;
+    const later = applied.slice(applied.indexOf(record)).map(({ name }) => name);
+    const earlier = this.#migrations.slice(0, this.#migrations.indexOf(migration));
+    return !earlier.some(({ name }) => later.includes(name));
+  }
+
+  /** The migrations to run, in order. */
+  get pending(): Migration[] {
+    return this.#migrations.filter(
+      (each) => !this.records.has(each) && !this.#skipped.includes(each),
+    );
+  }
+
+  /** The number of rows in Balsa's table after the statements of `updates`. */
+  get rowCount(): number {
+    return this.history.applied.length + this.#adopted.size + this.#skipped.length;
+  }
+
+  /** Builds the statements that add what is already applied to each history that lacks it. */
+  updates(): string[] {
+    const statements = this.#migrations.flatMap((migration) => {
+      const record = this.records.get(migration);
+      if (record === undefined && !this.#skipped.includes(migration)) return [];
+      const row = this.#toolRows.get(migration);
+      // 0.2.0 recorded the folders of Drizzle 1.0 in Prisma's table.
+      const isMisplaced = migration.tool?.kind === "drizzle-folder" && row?.time === null;
+      const isShared = (row !== undefined && !isMisplaced) || migration.checksums.length === 0;
+      const shared = isShared ? [] : toolStatements(migration, this.history);
+      if (record === undefined || this.#adopted.has(migration))
+        return [recordStatement(migration, record?.appliedAt), ...shared];
+      if (record.name === migration.name) return shared;
+      return [renameStatement(record.name, migration.name), ...shared];
+    });
+    return [...new Set(statements)];
+  }
+
+  /** Whether the statements of an applied migration have been edited. */
+  isChanged(migration: Migration): boolean {
+    const checksum = this.records.get(migration)?.checksum;
+    const { checksums } = migration;
+    return Boolean(checksum) && checksums.length > 0 && !checksums.includes(checksum ?? "");
+  }
+
+  /**
+   * Prepares to run the pending migrations. The baseline is used only if the history does not show
+   * which ones the database has.
+   * @throws BalsaError INVALID_ARGUMENT if running them would be a guess
+   */
+  toRun(baseline: string | undefined): this {
+    this.#checkFiles();
+    for (const [{ path, name }, former] of this.#ambiguous) {
+      throw invalid(
+        `${path} has the same statements as ${former}, which is applied and no longer in the folder: ` +
+          `if it is new, restore ${former}; if it was renamed, run balsa migrate up --record-only --baseline ${name}`,
+      );
+    }
+    const doubt = this.#doubt();
+    if (doubt === null) return this;
+    if (baseline !== undefined) {
+      this.#skipped = this.#pendingThrough(baseline);
+      return this;
+    }
+    throw invalid(
+      `${doubt}: name the last migration that the database already has with --baseline NAME or the option baseline, ` +
+        `or pass "${NONE}" to run all pending migrations`,
+    );
+  }
+
+  /**
+   * Prepares to record the pending migrations, or those up to the baseline, and returns them.
+   * @throws BalsaError INVALID_ARGUMENT if a file is refused
+   */
+  toRecord(baseline: string | undefined): readonly Migration[] {
+    this.#checkFiles();
+    this.#skipped = baseline === undefined ? this.pending : this.#pendingThrough(baseline);
+    return this.#skipped;
+  }
+
+  #pendingThrough(baseline: string): Migration[] {
+    const names = this.#migrations.map(({ name }) => name);
+    const last = names.indexOf(baseline.replace(/\.sql$/i, ""));
+    if (last < 0 && baseline !== NONE) {
+      const example = `use a name that balsa migrate status lists, such as ${names.at(-1)}`;
+      throw invalid(`the baseline "${baseline}" is not in the folder: ${example}`);
+    }
+    return this.#migrations.slice(0, last + 1).filter((each) => !this.records.has(each));
+  }
+
+  #checkFiles(): void {
+    for (const migration of this.#migrations) {
+      const { path, refusal } = migration;
+      const record = this.records.get(migration);
+      if (record === undefined && refusal !== null) throw invalid(`${path} ${refusal}`);
+      if (!this.isChanged(migration)) continue;
+      throw invalid(
+        `${path} has changed since it was applied at ${record?.appliedAt}: ` +
+          "restore it, and put the change in a new migration",
+      );
+    }
+    if (this.pending.length === 0) return;
+    const byName = this.#migrations.filter(({ tool }) => tool?.kind !== "drizzle-journal");
+    // Applied files that are already out of order must not block the next one.
+    const isTolerated = misorderedPair(byName.filter((each) => this.records.has(each))) !== null;
+    const pair = misorderedPair(byName.filter((each) => !(isTolerated && this.records.has(each))));
+    if (pair === null) return;
+    throw invalid(
+      `${pair[0].path} sorts before ${pair[1].name}, which has a lower number: ` +
+        "give all numbers the same length with leading zeros; renaming an applied file does not run it again",
+    );
+  }
+
+  /** Returns why the database may already have some of the pending migrations, or null. */
+  #doubt(): string | null {
+    const { applied, toolRows, tables } = this.history;
+    const { pending } = this;
+    if (pending.length === 0) return null;
+    const failed = pending.find(({ name }) => toolRows.some((row) => row.name === name));
+    if (failed !== undefined) return `Prisma began ${failed.path}, and may have applied part of it`;
+    const newest = Math.max(
+      ...[...this.#adopted].map((each) => this.#toolRows.get(each)?.time ?? 0),
+    );
+    const passed = pending.find(
+      ({ tool }) => tool?.kind === "drizzle-journal" && tool.time <= newest,
+    );
+    if (passed !== undefined)
+      return `Drizzle skips ${passed.path}, because it has applied a newer migration`;
+    if (applied.length > 0 || tables.length === 0) return null;
+    if (toolRows.filter(({ at }) => at !== null).length > this.#toolRows.size)
+      return "Drizzle or Prisma has applied migrations that are not in the folder";
+    if (this.#adopted.size > 0) return null;
+    const shown = tables.slice(0, 3).join(", ") + (tables.length > 3 ? ", …" : "");
+    return `the database has tables (${shown}), but no migration history that Balsa can read`;
+  }
+}
+
+function misorderedPair(sorted: readonly Migration[]): [Migration, Migration] | null {
+  for (const [at, later] of sorted.entries()) {
+    const earlier = sorted[at - 1];
+    if (earlier !== undefined && isMisordered(earlier.name, later.name)) return [earlier, later];
+  }
+  return null;
+}
+
+function timeOf({ at }: ToolRow): string {
+  // An invalid date becomes null.
+  const time: string | null = new Date(typeof at === "bigint" ? Number(at) : (at ?? "")).toJSON();
+  return (time ?? new Date().toJSON()).replace(/\.\d+/, "");
+}
+
+function invalid(message: string): BalsaError {
+  return new BalsaError("INVALID_ARGUMENT", message);
+}
