@@ -68,6 +68,7 @@ export async function openNode(given: OrUndefined<EmbeddedNodeOptions>): Promise
     network,
     logLevel,
     epoch: new Int32Array(new SharedArrayBuffer(4)),
+    joinIndex: new Float64Array(new SharedArrayBuffer(8)),
   };
   const thread = new Worker(THREAD, {
     workerData: data,
@@ -78,6 +79,7 @@ export async function openNode(given: OrUndefined<EmbeddedNodeOptions>): Promise
   const port = await opened(thread).catch(throwWithCaller);
   return new EmbeddedNode({
     gate: new GateClient(thread, data.epoch),
+    joinIndex: () => data.joinIndex[0] as number,
     thread,
     options,
     network,
@@ -115,6 +117,7 @@ function opened(thread: Worker): Promise<number> {
 
 interface Opened {
   readonly gate: GateClient;
+  readonly joinIndex: () => number;
   readonly thread: Worker;
   readonly options: EmbeddedNodeOptions;
   readonly network: NetworkConfig;
@@ -151,7 +154,7 @@ export class EmbeddedNode {
   #closing: Promise<void> | null = null;
 
   /** Use `openNode` instead of calling this constructor. @internal */
-  constructor({ gate, thread, options, network, port, peers, extensions }: Opened) {
+  constructor({ gate, joinIndex, thread, options, network, port, peers, extensions }: Opened) {
     this.id = options.id;
     this.#thread = thread;
     const { host } = network.listen;
@@ -164,7 +167,7 @@ export class EmbeddedNode {
     const reads = options.localReads
       ? new LocalReads(this.id, gate, { path, limits, extensions })
       : null;
-    this.#file = new LocalFile(path, extensions);
+    this.#file = new LocalFile(path, extensions, joinIndex);
     this.#replica = new Replica(
       { id: this.id, file: this.#file, gate, reads },
       { endpoints: [this.address], ...tls },

@@ -66,12 +66,20 @@ export class LocalFile {
   #closed = false;
   /** Reads fail until this log index has been applied. The value is 0 if the file is up to date. */
   #requiredIndex = 0;
+  /** Null once the node has caught up. */
+  #joinIndex: (() => number) | null;
 
   /**
    * @param path the path of main.db
    * @param extensions the extensions that the node has loaded
+   * @param joinIndex returns the log index that the node must have applied before the first read
    */
-  constructor(path: string, extensions: readonly Extension[] = []) {
+  constructor(
+    path: string,
+    extensions: readonly Extension[] = [],
+    joinIndex: (() => number) | null = null,
+  ) {
+    this.#joinIndex = joinIndex;
     this.#path = path;
     this.#extensions = extensions;
   }
@@ -88,9 +96,19 @@ export class LocalFile {
 
   /** Returns the connection to the current file, or the connection of the transaction in progress. */
   #current(): Connection {
+    if (this.#joinIndex !== null) this.#checkJoinIndex(this.#joinIndex());
     if (!this.#inTransaction && performance.now() >= this.#checkAtMs) this.refresh();
     if (this.#requiredIndex !== 0 && !this.#inTransaction) this.#checkRequiredIndex();
     return this.#connection ?? this.#open();
+  }
+
+  #checkJoinIndex(index: number): void {
+    if (!this.has(index)) {
+      this.#requireInService();
+      const message = "this node has not caught up with its cluster yet: await node.db.ready()";
+      throw new BalsaError("UNAVAILABLE", message);
+    }
+    this.#joinIndex = null;
   }
 
   /** Makes reads fail until this log index is applied. */

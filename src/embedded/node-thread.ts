@@ -23,6 +23,8 @@ export interface NodeThreadData {
   readonly logLevel: LogLevel;
   /** A shared counter, which the thread increments to revoke all admissions. */
   readonly epoch: Int32Array;
+  /** The node's `joinIndex`, which the thread keeps up to date. */
+  readonly joinIndex: Float64Array;
 }
 
 /** A message to the worker. `credentials` is null if the application's callback failed. */
@@ -48,7 +50,8 @@ const WAITING_REPEAT = 30;
 const port = parentPort;
 invariant(port !== null, "it runs in a thread");
 const send = (message: FromNodeThread) => port.postMessage(message);
-const { options, hasCredentials, network, logLevel, epoch } = workerData as NodeThreadData;
+const { options, hasCredentials, network, logLevel, epoch, joinIndex } =
+  workerData as NodeThreadData;
 const writer = new LogWriter(2);
 const logger = openLogger({ level: logLevel, format: "auto", base: { node: options.id } }, writer);
 
@@ -72,6 +75,9 @@ try {
     logger.error({ error: error.message }, "the node has halted");
     send({ kind: "halted", message: error.message });
   };
+  const shareJoinIndex = () => joinIndex.fill(served.node.joinIndex);
+  shareJoinIndex();
+  served.node.watch(shareJoinIndex);
   const { localGate } = served.node;
   localGate.onRevoked = () => void Atomics.add(epoch, 0, 1);
   port.on("message", (message: ToNodeThread) => {

@@ -13,6 +13,7 @@ import { isVoter, memberIds } from "../raft/quorum.ts";
 import type { KnownLogs, MemberStatus } from "../wire/generated/messages.ts";
 import type { NodeConfig } from "./config.ts";
 import type { PeerDirectory } from "./membership/peer-directory.ts";
+import { CONFIRM_MS } from "./read/read-gate.ts";
 
 export interface NodeState {
   readonly config: NodeConfig;
@@ -121,6 +122,9 @@ export function idleStatus(id: NodeId, members: readonly NodeId[]): RaftStatus {
   };
 }
 
+/** How long heartbeats count after a message with the leader's actual commit index. */
+const HEARTBEATS_COUNT_MS = 2 * CONFIRM_MS;
+
 /**
  * Measures how far a follower lags behind its leader, for the status.
  * The estimate ignores message latency, so reads rely on the read gate instead.
@@ -129,13 +133,20 @@ export class ReplicaLag {
   #caughtUpAtMs = Number.NEGATIVE_INFINITY;
   /** The earliest reported leader commit index that this node has not applied yet, and when it was reported. */
   #behind: { index: LogIndex; atMs: number } | null = null;
+  /** The highest commit index that a leader has reported, and when one last reported it in full. */
+  #commitIndex: LogIndex = 0;
+  #reportedAtMs = Number.NEGATIVE_INFINITY;
 
   received(message: Message, applied: LogIndex, nowMs: number): void {
-    if (message.kind !== "AppendEntries" && message.kind !== "Heartbeat") return;
-    const { leaderCommit } = message;
-    if (leaderCommit > applied) this.#behind ??= { index: leaderCommit, atMs: nowMs };
-    // Until the leader knows how far this node's log extends, it sends an index below its actual commit index.
-    else if (leaderCommit === applied) this.#caughtUpAtMs = nowMs;
+    const { kind } = message;
+    if (kind === "AppendEntries" || kind === "ReadIndexResult") this.#reportedAtMs = nowMs;
+    // A heartbeat's index never exceeds this node's log, however far ahead the leader is.
+    else if (kind !== "Heartbeat" || nowMs - this.#reportedAtMs > HEARTBEATS_COUNT_MS) return;
+    const reported = kind === "ReadIndexResult" ? message.index : message.leaderCommit;
+    const index = Math.max(this.#commitIndex, reported);
+    this.#commitIndex = index;
+    if (index > applied) this.#behind ??= { index, atMs: nowMs };
+    else if (index === applied) this.#caughtUpAtMs = nowMs;
   }
 
   applied(index: LogIndex): void {

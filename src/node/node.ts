@@ -7,7 +7,7 @@ import type { Users } from "../model/users.ts";
 import type { EngineState } from "../ports/engine.ts";
 import type { LocalStatus, NodeService } from "../ports/node-service.ts";
 import type { RaftStatus } from "../raft/effect.ts";
-import { NO_NODE, type NodeId } from "../raft/entry.ts";
+import { type LogIndex, NO_NODE, type NodeId } from "../raft/entry.ts";
 import { voterIds } from "../raft/quorum.ts";
 import type { Raft } from "../raft/raft.ts";
 import { toError } from "../std/error-message.ts";
@@ -42,7 +42,7 @@ import { Watches } from "./read/watches.ts";
 import { NodeRepairs } from "./repair/node-repairs.ts";
 import { StorageMaintenance } from "./snapshot/storage-maintenance.ts";
 import { LogClock } from "./time/log-clock.ts";
-import { notLeader, notReady, notServing, refuseVacuum } from "./unavailable-errors.ts";
+import { catchingUp, notLeader, notReady, notServing, refuseVacuum } from "./unavailable-errors.ts";
 import { Proposals } from "./write/proposals.ts";
 import { Writes } from "./write/writes.ts";
 import { WriterDriver } from "./writer-driver/writer-driver.ts";
@@ -95,6 +95,10 @@ export class Node implements NodeService {
   /** The role, leader and term when subscribers were last notified. */
   #leadership: string | null = null;
   readonly #availability: Availability;
+  /** The log's commit index at startup if the databases were empty then, and otherwise 0. */
+  #rebuildIndex: LogIndex = 0;
+  /** Whether the node was catching up when subscribers were last notified. */
+  #wasCatchingUp = true;
   #stopped = false;
 
   constructor(config: NodeConfig, parts: NodeParts) {
@@ -125,7 +129,7 @@ export class Node implements NodeService {
     });
     this.#driver = this.#createWriterDriver();
     this.#gate = new ReadGate({ environment, raft: this.#raft, driver: this.#driver });
-    const refuseRead = () => this.#refuseRead();
+    const refuseRead = () => this.#refuseRequest() ?? this.refuseIncomplete();
     this.#writes = new Writes({
       config,
       environment,
@@ -192,6 +196,7 @@ export class Node implements NodeService {
       events: {
         applied: (index, tables) => {
           this.#lag.applied(index);
+          if (this.#wasCatchingUp && !this.#isCatchingUp) this.#notify();
           this.#gate.applied(index);
           this.#watches.applied(index, tables);
         },
@@ -312,7 +317,8 @@ export class Node implements NodeService {
       handover: this.#handover,
       versions: this.#versions,
       writes: this.#writes,
-      refusal: () => this.#refuseRead() ?? (this.#leadingTerm === null ? this.#notLeader() : null),
+      refusal: () =>
+        this.#refuseRequest() ?? (this.#leadingTerm === null ? this.#notLeader() : null),
     });
   }
 
@@ -331,7 +337,7 @@ export class Node implements NodeService {
       archiveHold: () => (this.#disk.isNearlyLow ? null : (this.#parts.archiveHold?.() ?? null)),
       isDiskTight: () => this.#disk.isTight,
       replaced: (mark) => this.#repairs.replaced(mark),
-      refuseVacuum: () => this.#refuseRead() ?? refuseVacuum(this.#raft.status()),
+      refuseVacuum: () => this.#refuseRequest() ?? refuseVacuum(this.#raft.status()),
       pause: (why) => {
         this.#gate.applyPaused(why);
         const isAbstaining = why !== null || !this.#repairs.node.mayLead;
@@ -365,7 +371,7 @@ export class Node implements NodeService {
       driver: this.#driver,
       writes: this.#writes,
       clusterId: () => this.#members.identity.clusterId,
-      isServing: () => this.#refuseRead() === null,
+      isServing: () => this.#refuseRequest() === null,
       stopServing: () => this.#refuseAll(this.#notServing()),
       setUnavailable: (reason) => this.#availability.set("repair", reason),
       restore: (sources, atLeast) => this.#storage.repair(sources, atLeast),
@@ -409,6 +415,7 @@ export class Node implements NodeService {
     );
     this.#driver.start((state) => {
       this.#engineState = state;
+      if (state.appliedIndex === 0) this.#rebuildIndex = log.hardState.commitIndex;
       this.#startRaft();
     });
     this.#members.formation.start();
@@ -494,6 +501,8 @@ export class Node implements NodeService {
     this.#failover.changed(status);
     // This node may be elected next, so it applies its backlog during the election.
     if (status.leader === NO_NODE) this.#driver.expedite();
+    // The response has the leader's commit index, without which the lag is unknown.
+    else if (status.role !== "leader") this.#gate.confirm();
     this.#members.formation.leaderChanged(status.leader !== NO_NODE);
     this.#handover.changed(status);
     this.#versions.sweep();
@@ -525,7 +534,7 @@ export class Node implements NodeService {
   };
 
   readonly leaderElsewhere: NodeService["leaderElsewhere"] = () => {
-    if (this.#leadingTerm !== null || this.#refuseRead() !== null) return null;
+    if (this.#leadingTerm !== null || this.#refuseRequest() !== null) return null;
     const { leader } = this.#raft.status();
     const { id, advertise } = this.#config;
     const address = leader === NO_NODE || leader === id ? null : this.#peers.addressOf(leader);
@@ -539,10 +548,24 @@ export class Node implements NodeService {
     return this.#versions.refusal() ?? this.#disk.refusal();
   }
 
-  /** Returns the error to reject reads with, or null if this node is serving reads. */
-  #refuseRead(): Failure | null {
+  /** Returns the error to reject requests with, or null if this node is a running member. */
+  #refuseRequest(): Failure | null {
     if (this.#isOutOfService || this.#members.membership.isRemoved) return this.#notServing();
     return this.#raft.isStarted ? null : notReady(this.#availability.reason, this.status());
+  }
+
+  refuseIncomplete(): Failure | null {
+    if (!this.#isCatchingUp) return null;
+    return this.#refuseRequest() ?? catchingUp(this.#driver.applied, this.joinIndex);
+  }
+
+  /** The entry that this node must apply before it serves reads. See `Members.joinIndex`. */
+  get joinIndex(): LogIndex {
+    return Math.max(this.#members.joinIndex, this.#rebuildIndex);
+  }
+
+  get #isCatchingUp(): boolean {
+    return this.#driver.applied < this.joinIndex;
   }
 
   get #isOutOfService(): boolean {
@@ -555,7 +578,10 @@ export class Node implements NodeService {
 
   /** Why this node is not serving, or null if it is. */
   get #reason(): string | null {
-    return this.#availability.reason ?? this.#disk.unavailableReason;
+    const reason = this.#availability.reason ?? this.#disk.unavailableReason;
+    // It is normal for a founding member to wait for the first entry.
+    if (reason !== null || !this.#raft.isStarted || this.joinIndex === 1) return reason;
+    return this.#isCatchingUp ? catchingUp(this.#driver.applied, this.joinIndex).message : null;
   }
 
   #notServing(): Failure {
@@ -571,6 +597,7 @@ export class Node implements NodeService {
 
   status(): LocalStatus {
     const raft = this.#raft.status();
+    const lagMs = this.#leadingTerm ? 0 : this.#lag.lagMs(this.#parts.environment.monotonicMs());
     return describeNode({
       proceduresVersion: this.#parts.proceduresVersion?.() ?? null,
       config: this.#config,
@@ -584,7 +611,7 @@ export class Node implements NodeService {
           ? "running"
           : "waiting",
       appliedIndex: this.#driver.applied,
-      lagMs: this.#leadingTerm ? 0 : this.#lag.lagMs(this.#parts.environment.monotonicMs()),
+      lagMs: this.#isCatchingUp ? -1 : lagMs,
       databaseBytes: this.#parts.engine.readers.databaseBytes(),
       peers: this.#peers,
       progress: this.#raft.progress(),
@@ -652,6 +679,7 @@ export class Node implements NodeService {
   };
 
   #notify(): void {
+    this.#wasCatchingUp = this.#isCatchingUp;
     this.localGate.update();
     if (this.#subscribers.size === 0) return;
     const status = this.status();

@@ -37,6 +37,13 @@ export function notServing(reason: string | null, isStopping: boolean): Failure 
     : failure("NOT_SERVING", reason ?? "the node is not serving");
 }
 
+export function catchingUp(applied: LogIndex, joinIndex: LogIndex): Failure {
+  const message =
+    `this node is catching up: it has applied log entry ${applied}, and serves reads once it has ` +
+    `applied entry ${joinIndex}. Until then, use another node`;
+  return failure("NOT_SERVING", message);
+}
+
 export function notLeader(
   { id, leader }: RaftStatus,
   addressOf: (id: NodeId) => string | null,

@@ -161,6 +161,8 @@ export interface NodeService {
    * Returns the leader's HOST:PORT if this node would refuse a write with NOT_LEADER, or null otherwise. This check is cheap.
    */
   leaderElsewhere(): string | null;
+  /** Returns an error if this node has not reached the cluster's state since it joined. */
+  refuseIncomplete(): Failure | null;
   status(): LocalStatus;
   /** The requests that this node is processing. `find` returns null if the request does not exist or has finished. */
   readonly activity: { list(): ActiveRequest[]; find(id: string): ActiveRequest | null };

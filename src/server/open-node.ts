@@ -53,7 +53,9 @@ export interface ArchivingNodeOptions extends NodeOptions {
   readonly watchProcedures?: boolean;
 }
 
-export interface RunningNode extends NodeService, Pick<Node, "metrics" | "gauges" | "localGate"> {
+export interface RunningNode
+  extends NodeService,
+    Pick<Node, "metrics" | "gauges" | "localGate" | "joinIndex"> {
   readonly engine: Pick<ProcessEngine, "writerPid" | "readers">;
   readonly logSyncs: Histogram;
   /** Null if no archive is configured. */

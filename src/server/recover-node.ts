@@ -88,6 +88,12 @@ async function recover(dir: string, acceptChangedFile: boolean): Promise<Recover
           `but its log ends at ${lastIndex}. Choose another node, or restore from the archive`;
         throw new BalsaError("REFUSED", message);
       }
+      if (log.identity.votesFrom > lastIndex) {
+        const message =
+          `node ${id} was still catching up: it joined at log entry ${log.identity.votesFrom}, ` +
+          `but its log ends at ${lastIndex}. Choose another node, or restore from the archive`;
+        throw new BalsaError("REFUSED", message);
+      }
       // This supersedes every configuration in the log.
       engine.configure({ ...votersOnly([id]), index: lastIndex });
       engine.commit({ index: appliedIndex, term: appliedTerm });

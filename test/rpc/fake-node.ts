@@ -237,6 +237,10 @@ export class FakeNode implements NodeService {
     return this.full;
   }
 
+  refuseIncomplete(): null {
+    return null;
+  }
+
   leaderElsewhere(): string | null {
     const { role, leaderAddress, address } = this.current;
     return role === "leader" || leaderAddress === address ? null : leaderAddress || null;

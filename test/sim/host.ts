@@ -39,6 +39,8 @@ export interface Host {
   incarnation: string;
   /** The engine version of the installed program. */
   engineVersion: string;
+  /** The cluster's commit index when the disk was last replaced with an empty one, or 0. */
+  wipedAt?: number;
   /** Whether the node starts with --join. */
   joins: boolean;
   /** How many times the database was modified externally. */

@@ -143,6 +143,21 @@ export function simulate(options: SimOptions): SimReport {
   }
 }
 
+/** Checks that a wiped node admits no read and reports no lag while it lacks earlier writes. */
+function checkWipedNode({ id, life, wipedAt = 0 }: Host): void {
+  if (life === null || wipedAt === 0) return;
+  const { appliedIndex, lagMs } = life.node.status();
+  if (appliedIndex >= wipedAt) return;
+  let isServing = lagMs >= 0;
+  const read = { consistency: "session", atLeast: 0, maxStalenessMs: 0 } as const;
+  life.node.localGate.admit(read, 0, (admission) => {
+    isServing ||= admission !== null;
+  });
+  demand(!isServing, "a wiped node catches up before it serves", () => {
+    return `node ${id} was wiped at index ${wipedAt}, and has applied ${appliedIndex}`;
+  });
+}
+
 class Simulation {
   readonly #options: SimOptions;
   readonly #size: Size;
@@ -190,7 +205,10 @@ class Simulation {
         rows += 1;
         return rows;
       },
-      nodes: () => this.#world.running.map(({ node }) => node),
+      nodes: () => {
+        for (const host of this.#world.hosts) checkWipedNode(host);
+        return this.#world.running.map(({ node }) => node);
+      },
       hasMainChanged: () => this.#world.hosts.some(({ store }) => store.hasMainChanged),
       fail: (error) => this.#world.fail(error),
     };

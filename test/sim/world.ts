@@ -371,6 +371,7 @@ export class World {
     // Without --join, a single founder would bootstrap a second cluster.
     if (this.#founders.length === 1) host.joins = true;
     this.#lost(host);
+    host.wipedAt = this.referee.ledger.length;
   }
 
   /** Replaces the directory of a stopped node with an older copy. */
@@ -409,6 +410,7 @@ export class World {
   #lost(host: Host): void {
     this.victimFaults += 1;
     host.incarnation = "";
+    host.wipedAt = 0;
     host.rollbackWitness = null;
     this.network.onlyHellos.delete(host.id);
     this.atlas.lost(host.id);

@@ -2,7 +2,7 @@
 
 import type { Failure } from "../../model/errors.ts";
 import type { Identity } from "../../ports/log.ts";
-import type { NodeId } from "../../raft/entry.ts";
+import type { LogIndex, NodeId } from "../../raft/entry.ts";
 import { memberIds } from "../../raft/quorum.ts";
 import type { Availability } from "../availability.ts";
 import type { NodeConfig, NodeParts } from "../config.ts";
@@ -84,6 +84,16 @@ export class Members {
       changed: () => availability.set("replaced", this.others.unavailableReason),
     });
     this.rollbacks = new RollbackDetection({ electionMs, logger, log, withdraw, raft, peers });
+  }
+
+  /**
+   * The log index that the cluster had reached when this node joined it, or Infinity if it has not
+   * joined yet. The node serves no reads until it has applied this entry.
+   */
+  get joinIndex(): LogIndex {
+    const { phase, votesFrom } = this.identity;
+    if (phase !== "formed") return Number.POSITIVE_INFINITY;
+    return Math.max(1, votesFrom, this.membership.rejoinedAt);
   }
 
   has(id: NodeId): boolean {

@@ -53,6 +53,8 @@ const RETRY_MS = 300;
 const SILENT_ELECTIONS = 6;
 
 export class Membership {
+  /** The index at which this node was added again after its removal, or 0. */
+  rejoinedAt: LogIndex = 0;
   readonly #parts: MembershipParts;
   #pending: Pending | null = null;
   readonly #notifiedAtMs = new Map<NodeId, number>();
@@ -88,7 +90,10 @@ export class Membership {
     const isBack = this.isRemoved && !this.#isOut && configuration.index >= this.#removedAt;
     if (this.#isOut && commitIndex >= this.#parts.identity().votesFrom) {
       if (!this.isRemoved) this.#setRemoved(configuration.index, removedText(configuration.index));
-    } else if (isBack) this.#setRemoved(0, null);
+    } else if (isBack) {
+      this.rejoinedAt = configuration.index;
+      this.#setRemoved(0, null);
+    }
     // This runs for each commit, so it must be cheap.
     if (isNew || this.#pending !== null) this.sweep();
   }

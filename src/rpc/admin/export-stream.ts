@@ -32,6 +32,8 @@ export async function serveExport(
     const { stale, database, asIs = false } = ExportRequestCodec.decode(call.request);
     const { id, appliedIndex } = node.status();
     const name = checkDatabaseName(database ?? MAIN);
+    const refusal = node.refuseIncomplete();
+    if (refusal !== null) throw refusal;
     const atLeast = stale
       ? appliedIndex
       : await currentIndex(node, READ_MS_MAX, name).catch((why: Failure) => {

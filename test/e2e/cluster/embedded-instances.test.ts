@@ -91,6 +91,27 @@ test("node.local immediately sees every kind of write made through node.db, on t
   }
 });
 
+test("node.local refuses reads on a wiped node until it has caught up, but not after a restart", async () => {
+  const reopen = async (isWiped: boolean) => {
+    await nodes.pop()?.close();
+    if (isWiped) removeDirectory(join(home, "node3"));
+    return (await open(3)).local.prepare("SELECT count(*) FROM y").pluck();
+  };
+  expect((await reopen(false)).get()).toBe(0);
+  const count = await reopen(true);
+  const errors = new Set<unknown>();
+  const read = () => {
+    try {
+      return count.get();
+    } catch (error) {
+      errors.add((error as { code?: string }).code);
+      return null;
+    }
+  };
+  await expect.poll(read, { ...WAIT, interval: 5 }).toBe(0);
+  expect([...errors]).toEqual(["UNAVAILABLE"]);
+});
+
 test("an app run with --watch and a preload script opens its node, serves libSQL and logs the missing peer", async () => {
   const own = await freePorts(3);
   const [alone, first, absent] = [0, 1, 2].map((at) => `127.0.0.1:${own + at}`);

@@ -4,7 +4,9 @@ import { existsSync, readdirSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { afterEach, beforeEach, describe, expect, it } from "vitest";
+import { exportDatabase } from "../../../src/client/admin/database-export.ts";
 import type { Database } from "../../../src/client/index.ts";
+import { removeDirectory } from "../../../src/std/files.ts";
 import { isSoak } from "../../support/cases.ts";
 import { FaultCluster } from "../../support/cluster.ts";
 import { untilDropped } from "../../support/log-compaction.ts";
@@ -96,10 +98,11 @@ async function expectEqualContents(): Promise<void> {
 }
 
 /** Returns a follower that has received about a third of a snapshot of 24 MiB. */
-async function beginSlowTransfer(): Promise<number> {
+async function beginSlowTransfer({ isWiped = false } = {}): Promise<number> {
   const [away] = await cluster.followers();
   if (away === undefined) throw new Error("no follower");
   await cluster.kill(away);
+  if (isWiped) removeDirectory(cluster.dirOf(away));
   await writeBeyondTheTail(24);
   // The delay slows the transfer to four chunks per round trip.
   const links = cluster.network.links((from, to) => from === away || to === away);
@@ -107,6 +110,34 @@ async function beginSlowTransfer(): Promise<number> {
   await cluster.restart(away);
   await until("a part of the snapshot", () => incomingBytes(away) > 8 * MIB);
   return away;
+}
+
+/** Checks that a node reports that it is catching up, refuses reads, and that clients avoid it. */
+async function expectNoReads(id: number): Promise<void> {
+  const [endpoint = ""] = cluster.clients.endpoints([id]);
+  const own = cluster.connect({ only: id, consistency: "stale", deadlineMs: 300 });
+  const refusal = /is catching up/;
+  const { signal } = new AbortController();
+  const exported = { endpoint, tls: null, stale: true, silenceMs: 10_000, signal };
+  const reads = [
+    () => own.prepare("SELECT 1").get(),
+    () => own.transaction((tx) => tx.prepare("SELECT 1").get(), { readOnly: true }),
+    () => exportDatabase(exported, async () => {}),
+  ];
+  const isServed = (read: () => Promise<unknown>) =>
+    read().then(
+      () => true,
+      ({ message }) => (refusal.test(message) ? false : null),
+    );
+  for (const read of reads)
+    expect(await cluster.until("no response", 30_000, () => isServed(read))).toBe(false);
+  const ready = await fetch(`http://${endpoint}/readyz`);
+  expect([ready.status, await ready.text()]).toEqual([
+    503,
+    expect.stringContaining("not caught up"),
+  ]);
+  const count = db.prepare("SELECT count(*) FROM t").with({ consistency: "stale" }).pluck();
+  for (let at = 0; at < 20; at += 1) expect(await count.get()).toBeGreaterThan(0);
 }
 
 describe("snapshots", () => {
@@ -143,19 +174,30 @@ describe("snapshots", () => {
     expect(readdirSync(join(cluster.dirOf(away), "snapshots"))).toEqual([]);
   });
 
-  it("a node that is killed during a snapshot transfer resumes it after its restart", async () => {
-    const away = await beginSlowTransfer();
+  it("a wiped node that is killed during its snapshot transfer resumes it, and serves reads only afterwards", async () => {
+    const away = await beginSlowTransfer({ isWiped: true });
     await cluster.kill(away);
     const before = incomingBytes(away);
     expect(before).toBeLessThan(23 * MIB);
     await db.prepare("INSERT INTO t(blob) VALUES (randomblob(20))").run();
+    // The transfer cannot finish before the checks do.
+    const links = cluster.network.links((from, to) => from === away || to === away);
+    await cluster.network.change(links, { delayMs: 60_000 });
+    await cluster.restart(away);
+    await expectNoReads(away);
+    await cluster.kill(away);
+    await cluster.network.heal();
     await cluster.restart(away);
     await until("a snapshot", () => linesOf(away, "fetched a snapshot").length > 0);
     const [fetched] = linesOf(away, "fetched a snapshot");
     expect(fetched?.["kept"]).toBeGreaterThanOrEqual(7);
     expect(fetched?.["bytes"]).toBeLessThan(20 * MIB);
-    await cluster.network.heal();
     await expectEqualContents();
+
+    await cluster.kill(...cluster.ids);
+    await cluster.restart(away);
+    const alone = cluster.connect({ only: away, consistency: "stale", deadlineMs: 30_000 });
+    expect(await alone.prepare("SELECT count(*) FROM t").pluck().get()).toBeGreaterThan(24 * 128);
   });
 
   // The unit tests in test/node cover the choice of the next source.
