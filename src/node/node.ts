@@ -16,7 +16,7 @@ import { AdmissionControl } from "./admission.ts";
 import { Availability } from "./availability.ts";
 import type { NodeConfig, NodeParts } from "./config.ts";
 import { Failover } from "./consensus/failover.ts";
-import { Handover } from "./consensus/handover.ts";
+import { DRAIN_MS_MAX, Handover } from "./consensus/handover.ts";
 import { incomingMessages } from "./consensus/incoming-messages.ts";
 import { RaftLoop } from "./consensus/raft-loop.ts";
 import { restoreRaft, tickMs } from "./consensus/restore-raft.ts";
@@ -46,6 +46,9 @@ import { catchingUp, notLeader, notReady, notServing, refuseVacuum } from "./una
 import { Proposals } from "./write/proposals.ts";
 import { Writes } from "./write/writes.ts";
 import { WriterDriver } from "./writer-driver/writer-driver.ts";
+
+/** How often a stopping node checks whether its reads have finished. */
+const READS_POLL_MS = 5;
 
 export class Node implements NodeService {
   /** Called when the node halts on a fatal error, such as a violated invariant or a disk failure. Set it before start(). */
@@ -99,6 +102,8 @@ export class Node implements NodeService {
   #rebuildIndex: LogIndex = 0;
   /** Whether the node was catching up when subscribers were last notified. */
   #wasCatchingUp = true;
+  /** Whether the node is about to stop, and only finishes the reads that it has accepted. */
+  #isFinishingReads = false;
   #stopped = false;
 
   constructor(config: NodeConfig, parts: NodeParts) {
@@ -129,7 +134,7 @@ export class Node implements NodeService {
     });
     this.#driver = this.#createWriterDriver();
     this.#gate = new ReadGate({ environment, raft: this.#raft, driver: this.#driver });
-    const refuseRead = () => this.#refuseRequest() ?? this.refuseIncomplete();
+    const refuseRead = () => this.#refuseRead();
     this.#writes = new Writes({
       config,
       environment,
@@ -554,6 +559,12 @@ export class Node implements NodeService {
     return this.#raft.isStarted ? null : notReady(this.#availability.reason, this.status());
   }
 
+  /** Returns the error to reject reads with, or null if this node is serving reads. */
+  #refuseRead(): Failure | null {
+    if (this.#isFinishingReads) return notServing(null, true);
+    return this.#refuseRequest() ?? this.refuseIncomplete();
+  }
+
   refuseIncomplete(): Failure | null {
     if (!this.#isCatchingUp) return null;
     return this.#refuseRequest() ?? catchingUp(this.#driver.applied, this.joinIndex);
@@ -734,8 +745,18 @@ export class Node implements NodeService {
 
   /** Transfers leadership, fails pending requests, disconnects from the peers, and closes the engine and the log. */
   stop(done: () => void): void {
-    if (this.#hasLeftRaft) this.#end(done);
-    else this.#handover.start(() => this.#end(done));
+    if (this.#hasLeftRaft) return this.#end(done);
+    const untilMs = this.#parts.environment.monotonicMs() + DRAIN_MS_MAX;
+    this.#handover.start(() => this.#finishReads(untilMs, done));
+  }
+
+  /** Gives read-only transactions and streamed reads the same time to finish as writes. */
+  #finishReads(untilMs: number, done: () => void): void {
+    const { environment } = this.#parts;
+    this.#isFinishingReads = true;
+    if (this.#admission.pending.reads === 0 || environment.monotonicMs() >= untilMs)
+      this.#end(done);
+    else environment.after(READS_POLL_MS, () => this.#finishReads(untilMs, done));
   }
 
   #end(done: () => void): void {

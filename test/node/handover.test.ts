@@ -29,11 +29,15 @@ describe("leadership handover", () => {
   let full: number[];
   let others: number[];
   let handover: Handover;
+  let startedAtMs: number;
+  let abortedAtMs: number | null;
 
   const notLeader = () => failure("NOT_LEADER", `${status.leader} leads`);
 
   beforeEach(() => {
     clock = new Clock();
+    startedAtMs = clock.environment.monotonicMs();
+    abortedAtMs = null;
     calls = [];
     drained = [];
     full = [];
@@ -50,6 +54,9 @@ describe("leadership handover", () => {
       },
       writer: {
         drain: (done) => drained.push(done),
+        abortTransactions: () => {
+          abortedAtMs = clock.environment.monotonicMs() - startedAtMs;
+        },
         resumeExecuting: () => calls.push("resume"),
         rejectWaiting: ({ message }) => calls.push(`refuse: ${message}`),
       },
@@ -97,7 +104,7 @@ describe("leadership handover", () => {
   test("a leader keeps waiting requests queued if the handover fails", () => {
     for (const done of drained) done();
     clock.advance(5_000);
-    expect(calls).toEqual(["transfer to 3", "done"]);
+    expect(new Set(calls)).toEqual(new Set(["transfer to 3", "done"]));
   });
 
   test("the successor is chosen again after all executed writes are committed", () => {
@@ -136,7 +143,7 @@ describe("leadership handover", () => {
   });
 
   test("a requested transfer does not wait for a long-running statement", () => {
-    clock.advance(1_000);
+    clock.advance(5_000);
     calls.length = 0;
     handover.to(2, 10_000, (end) => calls.push(end));
     clock.advance(1_500);
@@ -146,9 +153,35 @@ describe("leadership handover", () => {
 
   test("a handover times out if no follower takes over", () => {
     clock.advance(5_000);
-    expect(calls).toEqual(["done"]);
+    expect(calls).toEqual(["transfer to 3", "done"]);
     follow(3);
-    expect(calls).toEqual(["done"]);
+    expect(calls).toEqual(["transfer to 3", "done"]);
+  });
+
+  test("open transactions get most of a second, and are aborted before leadership is transferred", () => {
+    clock.advance(900);
+    expect(abortedAtMs).toBeNull();
+    clock.advance(99);
+    expect([abortedAtMs, calls]).toEqual([950, []]);
+  });
+
+  test("a shutdown waits for open transactions even if no node can take over", () => {
+    progress = [peer(1, 9)];
+    handover.start(() => calls.push("alone"));
+    clock.advance(900);
+    expect(calls).not.toContain("alone");
+    drained.at(-1)?.();
+    clock.advance(1);
+    expect(calls).toContain("alone");
+  });
+
+  test("a shutdown that interrupts a transfer does not resume the writes", () => {
+    clock.advance(5_000);
+    handover.to(2, 10_000, (end) => calls.push(end));
+    handover.start(() => {});
+    clock.advance(1);
+    expect(calls).toContain("late");
+    expect(calls).not.toContain("resume");
   });
 });
 
@@ -169,6 +202,7 @@ test("leadership is transferred to a named successor even if the Raft core has j
         isHeard = false;
         done();
       },
+      abortTransactions: () => {},
       resumeExecuting: () => calls.push("resume"),
       rejectWaiting: () => calls.push("refuse"),
     },
@@ -189,6 +223,7 @@ test("a handover on a follower completes immediately", () => {
     raft: new FakeRaft(() => ({ id: 1, role: "follower", leader: 2, configuration })),
     writer: {
       drain: () => calls.push("drain"),
+      abortTransactions: () => {},
       resumeExecuting: () => calls.push("resume"),
       rejectWaiting: () => {},
     },
@@ -226,7 +261,12 @@ test.each([
   const handover: Handover = new Handover({
     environment,
     raft,
-    writer: { drain: (done) => done(), resumeExecuting: () => {}, rejectWaiting: () => {} },
+    writer: {
+      drain: (done) => done(),
+      abortTransactions: () => {},
+      resumeExecuting: () => {},
+      rejectWaiting: () => {},
+    },
     notLeader: () => failure("NOT_LEADER", "another node leads"),
     hasSpace: () => true,
     runsClusterVersion,

@@ -632,20 +632,20 @@ describe("an interactive transaction", () => {
     expect(first.failed).toMatchObject({ code: "TRANSACTION_ABORTED", outcome: "not-applied" });
   });
 
-  it("a leadership handover aborts an open transaction", () => {
-    const [running, state] = begin();
+  it.each(["commit", "rollback"])("a handover waits for a %s, and holds back new work", (end) => {
+    const [running] = begin();
     answer();
-    step(running);
-    answer();
-    let drained = false;
-    driver.leader.drain(() => {
-      drained = true;
-    });
-    expect(state.ended?.code).toBe("TRANSACTION_ABORTED");
-    expect(verbs().at(-1)).toBe("rollback");
+    let drainedAfter: unknown;
+    driver.leader.drain(() => (drainedAfter = verbs()));
+    begin({ writeOptions: { database: "other" } });
+    clock.advance(1);
+    if (end === "commit") step(running, end);
+    else driver.leader.abortTransactions();
     answer();
     clock.advance(1);
-    expect(drained).toBe(true);
+    driver.leader.resumeExecuting();
+    expect(drainedAfter).toEqual(["begin", end]);
+    expect(verbs()).toEqual(["begin", end, "begin"]);
   });
 
   describe("with several databases", () => {

@@ -1,6 +1,7 @@
 /**
  * Transfers leadership to another node, either on request or before this node stops.
- * The leader stops executing new requests, waits for earlier ones to commit, and then asks a follower to take over.
+ * The leader holds back new requests, lets open transactions finish, waits for all writes to commit,
+ * and then asks a follower to take over.
  * If no follower takes over in time, this node remains the leader.
  */
 
@@ -15,7 +16,10 @@ import type { RaftLoop } from "./raft-loop.ts";
 export interface HandoverParts {
   readonly environment: Environment;
   readonly raft: Pick<RaftLoop, "status" | "progress" | "step">;
-  readonly writer: Pick<WriterLeader, "drain" | "resumeExecuting" | "rejectWaiting">;
+  readonly writer: Pick<
+    WriterLeader,
+    "drain" | "abortTransactions" | "resumeExecuting" | "rejectWaiting"
+  >;
   /** Returns the error that redirects waiting requests to the new leader. */
   notLeader(): Failure;
   /** Whether this peer's disk has free space. */
@@ -46,15 +50,19 @@ export function bestSuccessor(
   return best?.id ?? NO_NODE;
 }
 
-/** Draining and the election normally take tens of milliseconds. This limit prevents a slow disk from delaying shutdown. */
-const HANDOVER_MS_MAX = 1_000;
-/** A requested transfer starts after this long even if a statement is still running, so that clients cannot block it. */
-const DRAIN_MS_MAX = 1_000;
+/** Draining and the election normally take tens of milliseconds. */
+const HANDOVER_MS_MAX = 2_000;
+/** A shutdown waits only this long for the successor, which may be stopping too. */
+const SHUTDOWN_ELECTION_MS_MAX = 1_000;
+/** The transfer starts after this long even if a statement is still running, so that clients cannot block it. */
+export const DRAIN_MS_MAX = 1_000;
+/** Open transactions are aborted a little earlier, which leaves time to roll them back. */
+const TRANSACTIONS_MS_MAX = 950;
 
 export class Handover {
   readonly #parts: HandoverParts;
   #done: ((end: HandoverEnd) => void) | null = null;
-  #timer: Timer | null = null;
+  #timers: Timer[] = [];
 
   constructor(parts: HandoverParts) {
     this.#parts = parts;
@@ -71,32 +79,41 @@ export class Handover {
 
   /**
    * Starts a handover before shutdown. `done` is called once: when another node takes over, when none is eligible, or on timeout.
+   * Open transactions may finish even if no node can take over.
    */
   start(done: () => void): void {
     this.#end("late");
-    this.#begin(NO_NODE, HANDOVER_MS_MAX, () => done());
+    if (this.#parts.raft.status().role !== "leader") return this.#parts.environment.defer(done);
+    this.#begin(NO_NODE, HANDOVER_MS_MAX, done, SHUTDOWN_ELECTION_MS_MAX);
   }
 
   /** Transfers leadership to `target`, or to the best voter if it is NO_NODE. Must not be called during another handover. */
   to(target: NodeId, timeoutMs: number, done: (end: HandoverEnd) => void): void {
-    this.#begin(target, Math.min(timeoutMs, HANDOVER_MS_MAX + DRAIN_MS_MAX), (end) => {
-      drainTimer.cancel();
-      if (end !== "done") this.#parts.writer.resumeExecuting();
+    const { environment, writer } = this.#parts;
+    if (this.#best(target) === NO_NODE) return environment.defer(() => done("none"));
+    this.#begin(target, Math.min(timeoutMs, HANDOVER_MS_MAX), (end) => {
+      // A shutdown may have begun another handover.
+      if (end !== "done" && !this.isInProgress) writer.resumeExecuting();
       done(end);
-    });
-    const drainTimer = this.#parts.environment.after(DRAIN_MS_MAX, () => {
-      if (this.isInProgress && this.#parts.raft.status().role === "leader") this.#transfer(target);
     });
   }
 
-  #begin(target: NodeId, ms: number, done: (end: HandoverEnd) => void): void {
-    const { environment, writer } = this.#parts;
+  /** @param ms the limit for the whole handover, of which the election may take `electionMs` */
+  #begin(target: NodeId, ms: number, done: (end: HandoverEnd) => void, electionMs = ms): void {
+    const { environment, writer, raft } = this.#parts;
+    const endAfter = (delayMs: number) => environment.after(delayMs, () => this.#end("late"));
+    const transfer = () => {
+      if (this.#done !== done) return;
+      this.#timers.push(endAfter(electionMs));
+      if (raft.status().role === "leader") this.#transfer(target);
+    };
     this.#done = done;
-    this.#timer = environment.after(ms, () => this.#end("late"));
-    if (this.#best(target) === NO_NODE) return this.#end("none");
-    writer.drain(() => {
-      if (this.#done === done) this.#transfer(target);
-    });
+    this.#timers = [
+      environment.after(Math.min(TRANSACTIONS_MS_MAX, ms / 2), () => writer.abortTransactions()),
+      environment.after(DRAIN_MS_MAX, transfer),
+      endAfter(ms),
+    ];
+    writer.drain(transfer);
   }
 
   #transfer(target: NodeId): void {
@@ -127,7 +144,7 @@ export class Handover {
   #end(end: HandoverEnd): void {
     const done = this.#done;
     this.#done = null;
-    this.#timer?.cancel();
+    for (const timer of this.#timers) timer.cancel();
     if (done === null) return;
     const { raft, writer, environment, notLeader } = this.#parts;
     if (raft.status().role !== "leader") writer.rejectWaiting(notLeader());

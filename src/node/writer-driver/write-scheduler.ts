@@ -69,7 +69,7 @@ export class WriteScheduler {
   readonly #ready = new Deque<DatabaseQueue>();
   /** The queues whose next request needs a COMMIT first. They go first afterward. */
   #blocked: DatabaseQueue[] = [];
-  /** The queues that had their turn while a COMMIT was due. */
+  /** The queues that had their turn while only open transactions could run. */
   #paused: DatabaseQueue[] = [];
   #dirty: DatabaseQueue[] = [];
   readonly #holders = new Set<HoldingTransaction>();
@@ -237,6 +237,11 @@ export class WriteScheduler {
     for (const queue of this.#dirty) queue.isDirty = queue.mustCommit = false;
     this.#dirty = [];
     this.#hasSetting = false;
+    this.resume();
+  }
+
+  /** Gives the queues that have been held back another turn. */
+  resume(): void {
     if (this.#blocked.length + this.#paused.length === 0) return;
     this.#ready.unshift([...this.#blocked, ...this.#paused]);
     [this.#blocked, this.#paused] = [[], []];
@@ -268,9 +273,9 @@ export class WriteScheduler {
 
   /**
    * Dequeues the next request to execute, or returns undefined if the writer has to wait.
-   * @param isCommitDue if true, only the steps of open transactions run
+   * @param onlySteps if true, only the steps of open transactions run
    */
-  next(executing: Deque<WriteRequest>, isCommitDue: boolean): WriteRequest | undefined {
+  next(executing: Deque<WriteRequest>, onlySteps: boolean): WriteRequest | undefined {
     if (this.#hasSetting || executing.length >= EXECUTING_MAX) return undefined;
     for (let queue = this.#ready.first(); queue !== undefined; queue = this.#ready.first()) {
       const request = queue.first();
@@ -281,7 +286,7 @@ export class WriteScheduler {
       this.#ready.shift();
       if (request === undefined || this.#yields(queue, request)) queue.isListed = false;
       else if (this.#isBlocked(queue, request)) this.#blocked.push(queue);
-      else if (this.isLocked ? queue !== this.#catalog : isCommitDue && queue.holder === null)
+      else if (this.isLocked ? queue !== this.#catalog : onlySteps && queue.holder === null)
         this.#paused.push(queue);
       else return this.#take(queue, request);
     }

@@ -57,7 +57,7 @@ interface Driver {
   replaceWriter(cause: WriterRestart, reason: string): void;
 }
 
-/** Before a leadership handover, the leader stops executing requests and commits those that it has executed. */
+/** Before a leadership handover, the leader only finishes the work that it has begun. */
 type Handover = { readonly kind: "none" | "drained" } | { readonly kind: "draining"; done(): void };
 
 /** A running request that the writer has been asked to interrupt. */
@@ -259,17 +259,25 @@ export class WriterLeader {
     request.fail(error);
   }
 
-  /** Stops executing requests before a handover, and calls `done` once all executed requests are committed. */
+  /**
+   * Holds back new requests before a handover. Calls `done` once the open transactions have ended
+   * and all executed requests are committed.
+   */
   drain(done: () => void): void {
     this.#handover = { kind: "draining", done };
+    this.#driver.pump();
+  }
+
+  /** Aborts the open transactions, because a handover cannot wait for them any longer. */
+  abortTransactions(): void {
     for (const holder of [...this.#scheduler.holders])
       holder.abort(aborted("the node is transferring leadership"));
-    this.#driver.pump();
   }
 
   /** Resumes executing requests after a failed handover. */
   resumeExecuting(): void {
     this.#handover = { kind: "none" };
+    this.#scheduler.resume();
     this.#driver.pump();
   }
 
@@ -280,6 +288,7 @@ export class WriterLeader {
     this.#lastWritten = 0;
     this.#lastProposed = noop;
     this.#handover = { kind: "none" };
+    this.#scheduler.resume();
   }
 
   /** Steps down as leader. Returns the requests to reject, and whether the writer can continue as a follower. */
@@ -346,9 +355,10 @@ export class WriterLeader {
     for (;;) {
       const isDue = this.#hasUncommitted && this.#isCommitDue();
       // Open transactions continue until the COMMIT can be sent.
-      const isPaused = this.#handover.kind !== "none" || (isDue && this.#isReplicated);
+      const isPaused = isDue && this.#isReplicated;
+      const onlySteps = isDue || this.#handover.kind !== "none";
       while (!isPaused) {
-        const request = this.#scheduler.next(this.executing, isDue);
+        const request = this.#scheduler.next(this.executing, onlySteps);
         if (request === undefined) break;
         this.#execute(request);
       }

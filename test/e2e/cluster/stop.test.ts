@@ -1,6 +1,9 @@
-/** Tests a graceful shutdown of the leader under load. */
+/** Tests graceful shutdowns and leadership transfers under load. */
 
+import { setTimeout as pause } from "node:timers/promises";
+import Knex from "knex";
 import { afterEach, expect, it } from "vitest";
+import { knexClient } from "../../../src/adapters/knex/index.ts";
 import type { NodeProcess } from "../../../src/server/node-process.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { cases, isSoak } from "../../support/cases.ts";
@@ -80,4 +83,76 @@ it("a leader that shuts down transfers leadership without causing an error or lo
   await Promise.all(loops);
   expect(failures).toEqual([]);
   expect(await count.get()).toEqual({ n: written });
+});
+
+it("transfers and rolling restarts fail no transaction that has seen a generated id", {
+  timeout: isSoak ? 900_000 : 120_000,
+}, async () => {
+  // A long election timeout keeps a busy machine from adding failovers.
+  const own = await TestCluster.start({ args: ["--election-ms", "3000"], directConnections: true });
+  cluster = own;
+  const db = own.connect({ deadlineMs: 30_000 });
+  await db.exec("CREATE TABLE cart (id INTEGER PRIMARY KEY, n); CREATE TABLE item (cart)");
+  let [running, committed] = [true, 0];
+  const failures: unknown[] = [];
+  const loops = [1, 2, 3].map(async (n) => {
+    const knex = Knex({ client: knexClient(own.connect({ deadlineMs: 30_000 })) });
+    while (running) {
+      try {
+        await knex.transaction(async (tx) => {
+          const [cart] = await tx("cart").insert({ n });
+          await pause(5);
+          await tx("item").insert({ cart });
+        });
+        committed += 1;
+      } catch (error) {
+        failures.push(error);
+      }
+    }
+  });
+  const progress = () => {
+    const goal = committed + 6;
+    return own.until("no progress", 30_000, async () => committed >= goal || null);
+  };
+  try {
+    for (let transfer = 0; transfer < (isSoak ? 50 : 4); transfer += 1) {
+      await progress();
+      await own.admin.transferLeadership(((await own.ready()).id % 3) + 1);
+    }
+    for (let round = 0; round < (isSoak ? 10 : 1); round += 1) {
+      for (const node of isSoak ? own.nodes : [await own.ready()]) {
+        await progress();
+        await node.stop();
+        node.start();
+        await own.ready();
+      }
+    }
+  } finally {
+    running = false;
+    await Promise.all(loops);
+  }
+  expect(failures).toEqual([]);
+  const counts = "SELECT count(*), count(DISTINCT cart), (SELECT count(*) FROM cart) FROM item";
+  expect(await db.prepare(counts).raw().get()).toEqual([committed, committed, committed]);
+});
+
+it.each([
+  ["a write transaction", false],
+  ["a read-only transaction", true],
+])("a single node that shuts down lets %s finish", async (_, readOnly) => {
+  cluster = await TestCluster.start({ nodes: 1, directConnections: true });
+  const [db, node] = [cluster.connect({ deadlineMs: 3_000 }), await cluster.ready()];
+  await db.exec("CREATE TABLE t (n)");
+  let stopped: Promise<unknown> | undefined;
+  await db.transaction(
+    async (tx) => {
+      const step = tx.prepare(readOnly ? "SELECT 1" : "INSERT INTO t VALUES (1) RETURNING n");
+      await step.get();
+      stopped ??= node.stop();
+      while (!/stopping/.test(node.logTail(5))) await step.get();
+      for (let at = 0; at < 5; at += 1) await step.get();
+    },
+    { readOnly },
+  );
+  await stopped;
 });
