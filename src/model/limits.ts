@@ -27,10 +27,12 @@ export interface Limits {
 
 const MIB = 1024 * 1024;
 
+/** The maximum size of a log entry's payload. Nodes and archives need not accept a larger one. */
+export const ENTRY_BYTES_MAX = 8 * MIB;
+
 /** The highest values that the limits can be set to. */
 export const LIMITS_MAX: Readonly<Partial<Limits>> = {
-  // A log entry, including the request and its metadata, is limited to 8 MiB.
-  requestBytes: 8 * MIB - 64 * 1024,
+  requestBytes: ENTRY_BYTES_MAX - 64 * 1024,
   resultBytes: 128 * MIB,
   parameters: 32_766,
 };
@@ -69,6 +71,11 @@ export function limitExceeded(
 export function requestTooLarge(size: number, bytesMax: number): BalsaError {
   const advice = "split it into several requests, or split a large value over several rows";
   return limitExceeded("requestBytes", bytesMax, `the request (${size} bytes)`, advice, { size });
+}
+
+export function entryTooLarge(size: number): BalsaError {
+  const subject = `the write's log entry, with its errors and results (${size} bytes),`;
+  return limitExceeded("entryBytes", ENTRY_BYTES_MAX, subject, "split the write", { size });
 }
 
 /** @throws BalsaError LIMIT_EXCEEDED */

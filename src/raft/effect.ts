@@ -166,6 +166,8 @@ export type ProposalResult =
       readonly reason:
         | "notLeader"
         | "tooMuchUncommitted"
+        /** The node refuses a payload that its followers might never accept. */
+        | "tooLarge"
         | "transferring"
         /** An earlier configuration change may be uncommitted. */
         | "changePending"

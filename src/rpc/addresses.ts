@@ -9,6 +9,8 @@ export interface Address {
   readonly port: number;
 }
 
+/** The limit of DNS. */
+const HOST_LENGTH_MAX = 254;
 const NAME = "(?<name>[A-Za-z0-9._-]+)";
 const BRACKETED = "\\[(?<v6>[0-9A-Fa-f:.]+(?:%[A-Za-z0-9._-]+)?)\\]";
 const SHAPE = new RegExp(`^(?:${NAME}|${BRACKETED}):(?<port>[0-9]{1,5})$`);
@@ -21,7 +23,7 @@ export function parseAddress(text: string): Address {
   const groups = SHAPE.exec(text)?.groups;
   const host = groups?.["v6"] ?? groups?.["name"];
   const port = Number(groups?.["port"]);
-  if (host === undefined || port > 65_535) {
+  if (host === undefined || host.length > HOST_LENGTH_MAX || port > 65_535) {
     const message = `invalid address "${text}": expected HOST:PORT, such as 127.0.0.1:4001 or [::1]:4001`;
     throw new BalsaError("INVALID_ARGUMENT", message, { facts: { address: text } });
   }

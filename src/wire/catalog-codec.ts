@@ -10,6 +10,18 @@ import { BATCH } from "./generated/tags.ts";
 import { MessageReader } from "./message-reader.ts";
 import { MessageWriter } from "./message-writer.ts";
 
+/** The largest change has a route with the addresses of a shard, and a database's tokens. */
+const CHANGE_BYTES_MAX = 8 * 1024;
+const SECRET_LENGTH_MAX = 64;
+
+/** Checks a change before it is logged. @throws BalsaError INVALID_ARGUMENT */
+export function checkChangeSize(change: CatalogChange): void {
+  const isSmall = CatalogChangeCodec.encode(change).length <= CHANGE_BYTES_MAX;
+  if (isSmall && (change.move?.secret?.length ?? 0) <= SECRET_LENGTH_MAX) return;
+  const message = `a catalog change can have at most ${CHANGE_BYTES_MAX} bytes, and its secret ${SECRET_LENGTH_MAX} characters`;
+  throw new BalsaError("INVALID_ARGUMENT", message);
+}
+
 /** Whether an encoded balsa.v1.Batch is a change to the list of databases. */
 export function isCatalogChange(batch: Uint8Array): boolean {
   return batch[0] === BATCH.catalog;

@@ -1,4 +1,4 @@
-/** Codec for balsa.v1.Command, the payload of a "command" log entry. A client's batch is stored as received, not re-encoded. */
+/** Codec for balsa.v1.Command, the payload of a "command" log entry. A batch stays encoded. */
 
 import { BalsaError } from "../model/errors.ts";
 import { ANONYMOUS } from "../model/users.ts";

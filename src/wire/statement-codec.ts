@@ -27,7 +27,12 @@ import {
 import { MessageReader } from "./message-reader.ts";
 import { MessageWriter } from "./message-writer.ts";
 import { TextCache } from "./text-cache.ts";
-import { readSqliteValue, type SqliteValue, writeBindValue } from "./value-codec.ts";
+import {
+  readSqliteValue,
+  type SqliteValue,
+  writeBindValue,
+  writeSqliteValue,
+} from "./value-codec.ts";
 
 /** Parameters in the form that SQLite binds. Named parameters are keyed by name, without the prefix. */
 export type BoundArgs =
@@ -101,6 +106,29 @@ export function encodeScript(sql: string, limits: Limits = DEFAULT_LIMITS): Buff
   writer.uint32(BATCH.script).bool(true);
   checkRequest(limits);
   return writer.finish();
+}
+
+/** The inverse of `decodeBatch`. */
+export function encodeBoundBatch({ statements, script, onError, connection }: BoundBatch): Buffer {
+  writer.start();
+  for (const { sql, args } of statements) {
+    const begin = writer.beginMessage(BATCH.statements);
+    writer.uint32(STATEMENT.sql).string(sql);
+    if (args.kind === "positional")
+      for (const value of args.values) writeSqliteValue(writer, STATEMENT.args, value);
+    else
+      for (const [name, value] of Object.entries(args.values)) {
+        const entry = writer.beginMessage(STATEMENT.named);
+        writer.uint32(STATEMENT_NAMED_ENTRY.key).string(name);
+        writeSqliteValue(writer, STATEMENT_NAMED_ENTRY.value, value);
+        writer.endMessage(entry);
+      }
+    writer.endMessage(begin);
+  }
+  if (script) writer.uint32(BATCH.script).bool(true);
+  if (onError !== "stop") writer.uint32(BATCH.onError).uint32(ON_ERROR_VALUES.indexOf(onError));
+  const encoded = writer.finish();
+  return connection === undefined ? encoded : withConnection(encoded, "batch", connection);
 }
 
 /** Adds connection state to an encoded statement or batch. */

@@ -107,6 +107,12 @@ export function checkSize(bytes: number, bytesMax: number, name: string | number
   });
 }
 
+/** Returns the size of a text or blob, and 0 for other values. */
+export function sqliteValueBytes(value: SqliteValue): number {
+  if (typeof value === "string") return Buffer.byteLength(value);
+  return value instanceof Uint8Array ? value.length : 0;
+}
+
 /** Writes a value returned by SQLite. */
 export function writeSqliteValue(writer: MessageWriter, tag: number, value: SqliteValue): void {
   if (typeof value === "bigint") return writer.int64Message(tag, INTEGER, value);

@@ -48,7 +48,7 @@ class Mover {
     };
     const outcome = leader.execute(encodeCatalogChange({ ...moveChange("a", move), ...upload }));
     leader.commit();
-    return outcome.kind === "proposal" ? "ok" : failureOf(outcome).code;
+    return "failure" in outcome ? outcome.failure.code : "ok";
   }
 
   async receive(tokens: MovedToken[] = []): Promise<string> {

@@ -124,6 +124,12 @@ describe("the Raft loop", () => {
     expect(applicable).toEqual([3]);
   });
 
+  test("an entry that followers might not accept is refused", () => {
+    const { loop } = aLoop();
+    const reasons = [0, 1].map((more) => loop.propose(Buffer.alloc(8 * 1024 * 1024 + more)));
+    expect(reasons).toMatchObject([{ reason: "notLeader" }, { reason: "tooLarge" }]);
+  });
+
   test("a log write that completes after the loop has stopped sends no messages", () => {
     const { clock, log, loop, sent, receive } = aLoop();
     receive(requestVote({ term: 6 }));

@@ -347,7 +347,7 @@ export class RequestExecutor {
     let outcome: RequestOutcome;
     this.#functions.fixClock();
     try {
-      outcome = this.#runSteps(steps, progress, guarded, bounds.resultBytesMax);
+      outcome = this.#runSteps({ batch, steps }, progress, guarded, bounds.resultBytesMax);
     } finally {
       this.#functions.releaseClock();
     }
@@ -427,11 +427,12 @@ export class RequestExecutor {
   }
 
   #runSteps(
-    steps: readonly RequestStep[],
+    executed: { readonly batch: BoundBatch; readonly steps: readonly RequestStep[] },
     progress: RequestProgress,
     guarded: boolean,
     resultBytesMax: number,
   ): RequestOutcome {
+    const { steps } = executed;
     const before = this.#values.totalChanges;
     const wasDeferring = this.keys.isDeferring;
     this.#isOpen = false;
@@ -481,7 +482,7 @@ export class RequestExecutor {
     const result = this.#writer.finish();
     const digest = digestOfEffects(result, changes, steps.length);
     const { wrote, localRows } = progress;
-    return { kind: "done", result, digest, wrote, localRows, guarded };
+    return { kind: "done", result, digest, wrote, localRows, guarded, executed };
   }
 
   /** Determines which error to report. Call this before the rollback. `before` is total_changes() at the start of the request. */
@@ -514,6 +515,7 @@ export class RequestExecutor {
       this.#editor.notePragma(classified.shape, progress, this.keys.databaseName);
     const isDeferring = deferralOf(classified);
     if (isDeferring !== null) {
+      if (progress.transaction !== null) this.quota.requireWritable();
       this.keys.defer(isDeferring);
       // Log the pragma, because followers need it for the subsequent steps.
       if (progress.transaction !== null) progress.wrote = true;

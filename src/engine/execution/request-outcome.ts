@@ -6,6 +6,7 @@ import { type Limits, limitExceeded } from "../../model/limits.ts";
 import { checksum } from "../../std/crc.ts";
 import type { FailedStatement } from "../../wire/generated/messages.ts";
 import type { LastValues } from "./connection-values.ts";
+import type { ExecutedBatch } from "./logged-batch.ts";
 
 export type RequestOutcome = Done | Failed | Broken;
 
@@ -24,6 +25,8 @@ export interface Done {
   readonly localRows: LocalRows | null;
   /** Whether the request ran inside a savepoint, which makes virtual tables flush their buffered changes. */
   readonly guarded: boolean;
+  /** Absent after the fast path, which accepts only batches that need no trimming. */
+  readonly executed?: ExecutedBatch;
   /** The statements that failed, if the batch continues on error. */
   readonly failed?: readonly FailedStatement[];
   /** The value that the cluster must store if the request was a libSQL stream's `PRAGMA foreign_keys`. */

@@ -22,6 +22,7 @@ import type { SchemaFacts } from "../statement/schema-facts.ts";
 import { callsFunction, isAtomic } from "../statement/statement-program.ts";
 import { isPlainWrite, rowidRule } from "../statement/statement-rules.ts";
 import type { ForeignKeys } from "./foreign-keys.ts";
+import { isPadded, SLACK_BYTES } from "./logged-batch.ts";
 import {
   type Done,
   digestOfEffects,
@@ -79,8 +80,11 @@ export class SingleWriteFastPath {
     if (prepared.fastPlan.write === null) return null;
     // Undoing a write is expensive here, so leave it to the full path if its own values could make the result too large.
     if ((prepared.columns?.length ?? 0) * length > resultBytesMax) return null;
+    const { sql, values } = this.#batch;
+    if (length > SLACK_BYTES && isPadded(bytes, [{ sql, args: { kind: "positional", values } }]))
+      return null;
     const { count } = prepared.shape.parameters;
-    return count === this.#batch.values.length && count <= limits.parameters ? prepared : null;
+    return count === values.length && count <= limits.parameters ? prepared : null;
   }
 
   #plan(prepared: PreparedStatement, facts: SchemaFacts): FastPlan {

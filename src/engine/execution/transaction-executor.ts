@@ -46,6 +46,7 @@ import {
   withoutTemporary,
 } from "../statement/script.ts";
 import type { DeterministicFunctions } from "./deterministic-functions.ts";
+import { loggedBatch } from "./logged-batch.ts";
 import { conflict, isCurrent, NEEDS_WRITER, ReplayResults } from "./replay-results.ts";
 import { NeedsSavepoint, type RequestExecutor } from "./request-executor.ts";
 import {
@@ -60,6 +61,7 @@ import {
   readsLocalRows,
   type TransactionProgress,
 } from "./request-outcome.ts";
+import type { RequestStep } from "./request-steps.ts";
 
 export type StepOutcome =
   | Exclude<ExecuteOutcome, { kind: "proposal" | "needsOwnTransaction" }>
@@ -121,6 +123,8 @@ interface Open extends TransactionProgress {
 /** Size of a recorded step, excluding its batch. */
 const STEP_BYTES = 32;
 const NESTED_MAX = 100;
+/** The length at which a failed statement's message is cut if its batch continues. */
+const LOGGED_MESSAGE_MAX = 4096;
 /**
  * Once its steps and results exceed this size, a transaction waits for earlier writes to commit, because that commit reruns
  * its steps.
@@ -323,6 +327,7 @@ export class TransactionExecutor {
     }
     if (outcome.kind === "broken") return { kind: "broken", failure: outcome.failure };
     if (outcome.kind === "done") {
+      if (outcome.wrote) batch = loggedBatch(batch, outcome.executed);
       this.#note(open, { kind: "run", batch, statement, failed: "", timeMs }, outcome);
       return { kind: "answer", result: outcome.result, index: 0 };
     }
@@ -400,7 +405,7 @@ export class TransactionExecutor {
       const outcome = new ProcedureRun(call, this.#procedureSteps, limits).run(procedure);
       if (outcome.kind === "broken") return outcome;
       // If the result of a resent call were not stored, a delayed earlier attempt could still write.
-      open.wrote ||= call.isResent;
+      open.wrote ||= call.isResent && context.session !== 0;
       if (outcome.kind === "failure" || open.bytes + outcome.result.length > limits.requestBytes) {
         this.#rollback();
         return outcome.kind === "failure"
@@ -486,6 +491,7 @@ export class TransactionExecutor {
     const { resultBytesMax } = bounds;
     const failed: FailedStatement[] = [];
     const parts: Uint8Array[] = [];
+    const steps: (RequestStep | null)[] = [];
     let bytes = 0;
     for (const [index, statement] of batch.statements.entries()) {
       const known = expected?.find((each) => each.index === index) ?? null;
@@ -501,12 +507,14 @@ export class TransactionExecutor {
         const failure = causeOf({ ...outcome.failure, statementIndex: index }, failed);
         return { kind: "broken", failure, exhausted: false };
       }
+      steps.push((outcome.kind === "done" && outcome.executed?.steps[0]) || null);
       if (outcome.kind === "done") {
         open.wrote ||= outcome.wrote;
         open.localRows ??= outcome.localRows;
         parts.push(outcome.result);
       } else {
-        const { code, message } = known ?? outcome.failure;
+        const { code } = outcome.failure;
+        const message = known?.message ?? outcome.failure.message.slice(0, LOGGED_MESSAGE_MAX);
         const values = valuesAfter(outcome, open);
         failed.push({ index, code, message, savepoint: outcome.guarded, values });
         parts.push(this.#failedResult(code as Failure["code"], message));
@@ -521,7 +529,7 @@ export class TransactionExecutor {
     const ending = this.#finish(bytes);
     if (ending.kind !== "done") return { ...ending, failure: causeOf(ending.failure, failed) };
     const result = Buffer.concat(parts);
-    return { ...ending, digest: crc32(result), result, failed };
+    return { ...ending, digest: crc32(result), result, failed, executed: { batch, steps } };
   }
 
   /** Runs one statement of a batch. Followers skip it if it failed on the leader. */

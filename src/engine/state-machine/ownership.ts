@@ -30,7 +30,7 @@ import {
   SHARD_MARK,
 } from "../../model/moves.ts";
 import { invariant, unreachable } from "../../std/invariant.ts";
-import { isUploadOf, ticketOf } from "../../wire/catalog-codec.ts";
+import { checkChangeSize, isUploadOf, ticketOf } from "../../wire/catalog-codec.ts";
 import type {
   CatalogAction,
   CatalogChange,
@@ -120,9 +120,14 @@ export class Ownership {
     return this.#parts.catalog.limits.takeTrustChanges();
   }
 
-  /** Turns a request into the action to log, on the leader. @throws BalsaError if the change is not possible */
-  plan(change: CatalogChange, context: WriteContext): CatalogAction {
+  /**
+   * Turns a request into the action to log, on the leader.
+   * @returns null for an activation without an effect, which any writer of the database can send
+   * @throws BalsaError if the change is not possible
+   */
+  plan(change: CatalogChange, context: WriteContext): CatalogAction | null {
     const { changes } = this.#parts;
+    checkChangeSize(change);
     const { verb, name, move, identity } = change;
     if (verb === "repair") {
       const { id = 0, rebuiltIndex } = this.#parts.catalog.byName(name) ?? {};
@@ -149,6 +154,8 @@ export class Ownership {
       return changes.plan(change, context);
     }
     this.#check(checkDatabaseName(name), move, context.timeMs);
+    if (move.step === "activate" && this.#find(name, move.ticket)?.state !== "arriving")
+      return null;
     return { change, id: move.step === "receive" ? changes.plan(copyOf(change), context).id : 0 };
   }
 

@@ -7,7 +7,7 @@
 
 import { CATALOG, isMainId } from "../../model/databases.ts";
 import { BalsaError, failure, toFailure } from "../../model/errors.ts";
-import type { Limits } from "../../model/limits.ts";
+import { ENTRY_BYTES_MAX, entryTooLarge, type Limits } from "../../model/limits.ts";
 import {
   type ClusterSettings,
   isOfDatabase,
@@ -26,6 +26,7 @@ import { messageOf } from "../../std/error-message.ts";
 import { invariant, unreachable } from "../../std/invariant.ts";
 import { upgradeAdvice } from "../../std/upgrade-advice.ts";
 import { decodeCatalogChange, isCatalogChange } from "../../wire/catalog-codec.ts";
+import { NO_BYTES } from "../../wire/codec.ts";
 import { OpenSessionResponseCodec } from "../../wire/generated/codecs.ts";
 import type {
   CatalogAction,
@@ -53,6 +54,7 @@ import { NOT_APPLIED, SETTING_DONE } from "../../wire/result-codec.ts";
 import { type BoundBatch, decodeBatch } from "../../wire/statement-codec.ts";
 import { EngineFault, orCorruption, toStatementFailure } from "../engine-fault.ts";
 import { NO_SEED } from "../execution/deterministic-functions.ts";
+import { loggedBatch } from "../execution/logged-batch.ts";
 import { type Done, describe, type RequestOutcome } from "../execution/request-outcome.ts";
 import type {
   InterruptedTransaction,
@@ -85,7 +87,7 @@ export interface ReplicatedDatabaseParts {
   readonly applying?: ((index: number, id: number, leaderMs: number) => void) | undefined;
   /** Returns the databases. It is present only for the catalog. */
   named?(): {
-    plan(change: CatalogChange, context: WriteContext): CatalogAction;
+    plan(change: CatalogChange, context: WriteContext): CatalogAction | null;
     change(action: CatalogAction, timeMs: number): void;
     apply(action: CatalogAction, timeMs: number): string | null;
   };
@@ -114,6 +116,15 @@ const ALREADY_ENDED: ExecuteOutcome = {
     "SEQUENCE_EXPIRED",
     "this request is a late duplicate: the transaction with this sequence number has already ended",
     "unknown",
+  ),
+};
+
+const SETTING_LENGTH_MAX = 512;
+const SETTING_TOO_LONG: ExecuteOutcome = {
+  kind: "failure",
+  failure: failure(
+    "INVALID_ARGUMENT",
+    `a setting's name and value can have at most ${SETTING_LENGTH_MAX} characters together`,
   ),
 };
 
@@ -338,12 +349,12 @@ export class ReplicatedDatabase {
       if (outcome.needsOwnTransaction) return { kind: "needsOwnTransaction" };
       return { kind: "failure", failure: outcome.failure };
     }
-    const { result, digest, wrote, failed = NONE_FAILED, libsqlKeys } = outcome;
+    const { result, digest, wrote, failed = NONE_FAILED, libsqlKeys, executed } = outcome;
     if (libsqlKeys !== undefined) {
       return this.#set(context, { name: LIBSQL_KEYS + context.user, value: libsqlKeys });
     }
     if (!wrote) return { kind: "answer", result, index: 0 };
-    const action: LoggedAction = { kind: "batch", batch, failed };
+    const action: LoggedAction = { kind: "batch", batch: loggedBatch(batch, executed), failed };
     return this.#propose(this.#executedCommand(context, digest, action), result);
   }
 
@@ -361,7 +372,7 @@ export class ReplicatedDatabase {
 
   #changeCatalog(context: WriteContext, batch: Uint8Array): ExecuteOutcome {
     const named = this.#parts.named?.();
-    let action: CatalogAction;
+    let action: CatalogAction | null;
     try {
       if (named === undefined)
         throw new BalsaError(
@@ -373,6 +384,7 @@ export class ReplicatedDatabase {
       if (!(error instanceof BalsaError)) throw error;
       return { kind: "failure", failure: toStatementFailure(error, 0) };
     }
+    if (action === null) return { kind: "answer", result: SETTING_DONE, index: 0 };
     named.change(action, context.timeMs);
     const command = commandOf(context, 0, { kind: "catalog", ...action });
     return this.#propose(command, SETTING_DONE);
@@ -396,6 +408,7 @@ export class ReplicatedDatabase {
 
   /** Changes a setting. Pragma settings are changed between transactions and apply from the next transaction on. */
   #set(context: WriteContext, setting: Setting): ExecuteOutcome {
+    if (setting.name.length + setting.value.length > SETTING_LENGTH_MAX) return SETTING_TOO_LONG;
     const store = this.#storeOf(setting);
     if (store.has(setting)) return { kind: "answer", result: SETTING_DONE, index: 0 };
     const problem = store.set(setting);
@@ -420,11 +433,17 @@ export class ReplicatedDatabase {
   }
 
   #propose(command: Command, result: Uint8Array): ExecuteOutcome {
+    const payload = this.#encode(command);
+    if (payload.length > ENTRY_BYTES_MAX) {
+      // The write has left its savepoint, so only a new connection can undo it.
+      const tooLarge = toFailure(entryTooLarge(payload.length));
+      this.#broken = tooLarge.message;
+      return { kind: "broken", failure: tooLarge };
+    }
     this.timeMs = commitTimeOf(command);
     const nowMs = lastNowOf(command.timeMs, command.action);
     if (nowMs > command.timeMs) this.connection.functions.latestNowMs = nowMs;
     if (command.session !== 0) this.connection.sessions.remember(command, result, 0);
-    const payload = this.#encode(command);
     const warning = this.connection.requests.dropped.takeWarning();
     if (warning === null) return { kind: "proposal", payload, result };
     return { kind: "proposal", payload, result, warning };
@@ -504,7 +523,9 @@ export class ReplicatedDatabase {
     if (outcome.kind === "broken") this.#broken = outcome.failure.message;
     if (outcome.kind !== "committed") return outcome;
     const { context, digest, transaction } = outcome;
-    const action: LoggedAction = { kind: "transaction", ...transaction };
+    // Other nodes need the result only to store it in the session.
+    const result = context.session === 0 ? NO_BYTES : transaction.result;
+    const action: LoggedAction = { kind: "transaction", ...transaction, result };
     const command = this.#executedCommand(context, digest, action);
     if (this.runMs !== undefined) Object.assign(command, { runMs: Math.ceil(this.runMs) });
     return this.#propose(command, transaction.result);

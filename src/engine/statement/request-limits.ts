@@ -9,7 +9,7 @@ import {
   requestTooLarge,
 } from "../../model/limits.ts";
 import type { BoundBatch, BoundStatement } from "../../wire/statement-codec.ts";
-import type { SqliteValue } from "../../wire/value-codec.ts";
+import { sqliteValueBytes } from "../../wire/value-codec.ts";
 
 /** Limits for applying log entries. The leader has already accepted these entries, so no other node may reject them. */
 export const UNBOUNDED: Limits = {
@@ -60,7 +60,7 @@ export function checkStatement({ sql, args }: BoundStatement, limits: Limits, in
   checkStatementText(sql, limits.statementBytes, index);
   const values = args.kind === "positional" ? args.values : Object.values(args.values);
   for (const value of values) {
-    const bytes = sizeOf(value);
+    const bytes = sqliteValueBytes(value);
     if (bytes <= limits.valueBytes) continue;
     const advice = "split it over several rows";
     throw limitExceeded("valueBytes", limits.valueBytes, `a value (${bytes} bytes)`, advice, {
@@ -73,9 +73,4 @@ export function checkStatement({ sql, args }: BoundStatement, limits: Limits, in
 function hasArgs(statement: BoundStatement | undefined): boolean {
   if (statement === undefined) return false;
   return Object.keys(statement.args.values).length > 0;
-}
-
-function sizeOf(value: SqliteValue): number {
-  if (typeof value === "string") return Buffer.byteLength(value);
-  return value instanceof Uint8Array ? value.length : 0;
 }

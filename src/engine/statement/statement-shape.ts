@@ -17,6 +17,8 @@ export interface ParameterList {
   readonly count: number;
   /** Parameter names without their prefix, stored at index − 1. The entry is null for a plain `?` or an unused index. */
   readonly names: readonly (string | null)[];
+  /** The positions in `names` that the statement skips, as it does with `?2` alone. */
+  readonly unused: ReadonlySet<number>;
   /** Whether every parameter is a plain `?`, so that the values can be bound unchanged. */
   readonly plain: boolean;
 }
@@ -220,6 +222,7 @@ function isColumnsStar(text: string, tokens: readonly Token[], index: number): b
 function parametersOf(text: string, tokens: readonly Token[]): ParameterList {
   const names: (string | null)[] = [];
   const indexes = new Map<string, number>();
+  const unused = new Set<number>();
   let plain = true;
   for (const token of tokens) {
     if (token.kind !== "parameter") continue;
@@ -231,7 +234,8 @@ function parametersOf(text: string, tokens: readonly Token[]): ParameterList {
       const index = Number(name.slice(1));
       // SQLite rejects an out-of-range index when it compiles the statement.
       if (index < 1 || index > 32_766) continue;
-      while (names.length < index) names.push(null);
+      while (names.length < index) unused.add(names.push(null) - 1);
+      unused.delete(index - 1);
       names[index - 1] ??= name.slice(1);
     } else {
       plain = false;
@@ -240,5 +244,5 @@ function parametersOf(text: string, tokens: readonly Token[]): ParameterList {
       indexes.set(name, names.length);
     }
   }
-  return { count: names.length, names, plain };
+  return { count: names.length, names, unused, plain };
 }

@@ -3,6 +3,7 @@
  * Until `start` is called, it behaves like a follower with no known leader.
  */
 
+import { ENTRY_BYTES_MAX } from "../../model/limits.ts";
 import type { Environment, Timer } from "../../ports/environment.ts";
 import type { Log } from "../../ports/log.ts";
 import type { DiskFacts, Transport } from "../../ports/transport.ts";
@@ -117,6 +118,7 @@ export class RaftLoop {
 
   propose(payload: Uint8Array): ProposalResult {
     if (this.#raft === null) return NOT_RUNNING;
+    if (payload.length > ENTRY_BYTES_MAX) return { kind: "refused", reason: "tooLarge" };
     try {
       return this.#raft.propose([payload]);
     } catch (error) {

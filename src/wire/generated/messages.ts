@@ -478,7 +478,7 @@ export interface WriteContext {
 }
 
 export interface BatchAction {
-  /** Encoded balsa.v1.Batch: as the client sent it */
+  /** Encoded balsa.v1.Batch: as the client sent it, or without the parts that had no effect */
   readonly batch: Uint8Array;
   /** the statements that failed on the leader, if the batch continues on error */
   readonly failed: readonly FailedStatement[];
