@@ -24,6 +24,18 @@ const FALLBACKS: { readonly [name: string]: string } = {
   LogEntryKind: "unknown",
 };
 
+/** The maximum length of each list that a client can send. Decoded, an item can take fifty times its size on the wire. */
+export const LIST_LENGTHS_MAX: { readonly [field: string]: number } = {
+  "ChangeMembersRequest.steps": 1_000,
+  "ClientFrame.requests": 100_000,
+  "Move.tokens": 1_000,
+  "Replay.stepTimesMs": 1_000_000,
+  "Replay.steps": 100_000,
+  "ReplayStep.rowids": 100_000,
+  "VouchRequest.ids": 1_000,
+  "Watch.tables": 10_000,
+};
+
 const DEFAULTS: { readonly [type: string]: string } = {
   bool: "false",
   bytes: "NO_BYTES",
@@ -31,7 +43,7 @@ const DEFAULTS: { readonly [type: string]: string } = {
 };
 
 const PRELUDE = `// @ts-nocheck: protobufjs generates JavaScript. The exports have types.
-import { Codec, missing, NO_BYTES, unknownValue } from "../codec.ts";
+import { checkListLength, Codec, missing, NO_BYTES, unknownValue } from "../codec.ts";
 import { malformed } from "../message-reader.ts";
 import type * as messages from "./messages.ts";
 import * as tags from "./tags.ts";
@@ -122,6 +134,11 @@ function decoderOf(type: protobuf.Type): string {
     const packed = isPackable ? `case ${field.id * 8 + 2}:` : "";
     source.replace(`\ncase ${field.id}: {`, `\n${packed}case ${tagOf(field)}:{`);
     adaptValue(source, field, index);
+    const name = `${type.name}.${field.name}`;
+    if (name in LIST_LENGTHS_MAX) {
+      const check = `checkListLength(m.${field.name},${LIST_LENGTHS_MAX[name]},"${name}")`;
+      source.replace(`m.${field.name}.push(`, `${check}.push(`);
+    }
     const isRequired = defaultOf(field) === "undefined" && !mayBeUndefined(field);
     if (isRequired || oneofOf(field) !== null) required.add(oneofOf(field) ?? field.name);
   }

@@ -30,11 +30,14 @@ const MIB = 1024 * 1024;
 /** The maximum size of a log entry's payload. Nodes and archives need not accept a larger one. */
 export const ENTRY_BYTES_MAX = 8 * MIB;
 
+/** SQLite's limit on the parameters of a statement. */
+export const PARAMETERS_MAX = 32_766;
+
 /** The highest values that the limits can be set to. */
 export const LIMITS_MAX: Readonly<Partial<Limits>> = {
   requestBytes: ENTRY_BYTES_MAX - 64 * 1024,
   resultBytes: 128 * MIB,
-  parameters: 32_766,
+  parameters: PARAMETERS_MAX,
 };
 
 export const DEFAULT_LIMITS: Limits = {
@@ -42,7 +45,7 @@ export const DEFAULT_LIMITS: Limits = {
   valueBytes: 6 * MIB,
   statementBytes: 1 * MIB,
   statements: 10_000,
-  parameters: 32_766,
+  parameters: PARAMETERS_MAX,
   resultBytes: 64 * MIB,
   pendingWrites: 10_000,
   pendingReads: 20_000,
@@ -83,6 +86,12 @@ export function checkStatementCount(count: number, countMax: number): void {
   if (count <= countMax) return;
   const subject = `the request (${count} statements)`;
   throw limitExceeded("statements", countMax, subject, "split it", { size: count });
+}
+
+export function tooManyParameters(size: number, countMax: number, statementIndex = 0): BalsaError {
+  const advice = "bind a JSON array, and read it with json_each(?)";
+  const subject = `the statement (${size} parameters)`;
+  return limitExceeded("parameters", countMax, subject, advice, { size, statementIndex });
 }
 
 /** @throws BalsaError LIMIT_EXCEEDED */

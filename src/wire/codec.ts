@@ -1,6 +1,7 @@
 /** The message codec class and the errors thrown by the decoders in generated/codecs.ts. */
 
 import type { BalsaError } from "../model/errors.ts";
+import { limitExceeded } from "../model/limits.ts";
 import { MessageReader, malformed } from "./message-reader.ts";
 import { MessageWriter } from "./message-writer.ts";
 
@@ -43,4 +44,10 @@ export function missing(field: string): BalsaError {
 
 export function unknownValue(type: string): never {
   throw malformed(`unknown ${type} value`);
+}
+
+/** Returns a list that is being decoded, if it has room for another item. @throws BalsaError LIMIT_EXCEEDED */
+export function checkListLength<T>(list: T[], lengthMax: number, field: string): T[] {
+  if (list.length < lengthMax) return list;
+  throw limitExceeded("listLength", lengthMax, `the list ${field}`, "send fewer items");
 }

@@ -5,6 +5,7 @@
 
 import type { ConnectionState } from "../model/connection.ts";
 import { BalsaError } from "../model/errors.ts";
+import { PARAMETERS_MAX } from "../model/limits.ts";
 import { BATCH, STATEMENT } from "./generated/tags.ts";
 import { MessageReader } from "./message-reader.ts";
 import { readConnection } from "./statement-codec.ts";
@@ -37,7 +38,7 @@ export class PlainBatchReader {
     this.sql = reader.knownString(this.#texts);
     let count = 0;
     for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-      if (tag !== STATEMENT.args) return false;
+      if (tag !== STATEMENT.args || count === PARAMETERS_MAX) return false;
       this.values[count] = readSqliteValue(reader);
       count += 1;
     }

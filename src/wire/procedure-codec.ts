@@ -6,7 +6,7 @@
 import { Buffer } from "node:buffer";
 import { types } from "node:util";
 import { BalsaError } from "../model/errors.ts";
-import { requestTooLarge } from "../model/limits.ts";
+import { limitExceeded, requestTooLarge } from "../model/limits.ts";
 import {
   BATCH,
   BATCH_RESULT,
@@ -29,6 +29,8 @@ export interface ProcedureCall {
 
 /** Maximum nesting of arrays and objects. */
 const DEPTH_MAX = 32;
+/** Maximum number of values in a call's arguments, including those in arrays and objects. */
+const VALUES_MAX = 1_000_000;
 const LONE_SURROGATE = /\p{Surrogate}/u;
 const RESENT = Uint8Array.of(BATCH.resent, 1);
 const SUPPORTED =
@@ -100,9 +102,9 @@ export function callNotAlone(): BalsaError {
   return new BalsaError("INVALID_ARGUMENT", "a batch with a call cannot contain anything else");
 }
 
-/** @throws BalsaError PROTOCOL */
+/** @throws BalsaError PROTOCOL or LIMIT_EXCEEDED */
 export function decodeArguments({ encoded }: ProcedureCall): unknown[] {
-  return readList(new MessageReader(encoded), PROCEDURE_CALL.args, 0);
+  return readList(new ValueReader(encoded, VALUES_MAX), PROCEDURE_CALL.args, 0);
 }
 
 /** @returns an encoded balsa.v1.BatchResult @throws BalsaError INVALID_ARGUMENT or LIMIT_EXCEEDED */
@@ -115,7 +117,7 @@ export function encodeReturned(name: string, value: unknown, bytesMax: number): 
 
 /** @throws BalsaError PROTOCOL */
 export function decodeReturned(result: Uint8Array): unknown {
-  const values = readList(new MessageReader(result), BATCH_RESULT.returned, 0);
+  const values = readList(new ValueReader(result, Infinity), BATCH_RESULT.returned, 0);
   if (values.length !== 1) throw malformed("the procedure's result is missing");
   return values[0];
 }
@@ -207,8 +209,26 @@ function unsupported({ subject }: Target, what: string, advice: string): BalsaEr
   return new BalsaError("INVALID_ARGUMENT", `${subject} contains ${what}; ${advice}`);
 }
 
+class ValueReader extends MessageReader {
+  /** The number of values so far. */
+  values = 0;
+  readonly #valuesMax: number;
+
+  constructor(bytes: Uint8Array, valuesMax: number) {
+    super(bytes);
+    this.#valuesMax = valuesMax;
+  }
+
+  /** Call this before each value. @throws BalsaError LIMIT_EXCEEDED */
+  count(): void {
+    if (++this.values <= this.#valuesMax) return;
+    const subject = "the number of values in the arguments";
+    throw limitExceeded("listLength", this.#valuesMax, subject, "pass them as JSON text");
+  }
+}
+
 /** Reads the values with the given tag from the current message. */
-function readList(reader: MessageReader, wanted: number, depth: number): unknown[] {
+function readList(reader: ValueReader, wanted: number, depth: number): unknown[] {
   const values: unknown[] = [];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     if (tag === wanted) values.push(readValue(reader, depth));
@@ -217,7 +237,8 @@ function readList(reader: MessageReader, wanted: number, depth: number): unknown
   return values;
 }
 
-function readValue(reader: MessageReader, depth: number): unknown {
+function readValue(reader: ValueReader, depth: number): unknown {
+  reader.count();
   const outer = reader.enter();
   let value: unknown = null;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) value = readKind(reader, tag, depth);
@@ -225,7 +246,7 @@ function readValue(reader: MessageReader, depth: number): unknown {
   return value;
 }
 
-function readKind(reader: MessageReader, tag: number, depth: number): unknown {
+function readKind(reader: ValueReader, tag: number, depth: number): unknown {
   switch (tag) {
     case PROCEDURE_VALUE.undefined:
       return void reader.bool();
@@ -260,13 +281,14 @@ function readKind(reader: MessageReader, tag: number, depth: number): unknown {
   }
 }
 
-function readProperties(reader: MessageReader, depth: number): object {
+function readProperties(reader: ValueReader, depth: number): object {
   const entries: [name: string, value: unknown][] = [];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     if (tag !== PROCEDURE_OBJECT.properties) {
       reader.skip(tag);
       continue;
     }
+    const before = reader.values;
     const entry: [string, unknown] = ["", null];
     const outer = reader.enter();
     for (let field = reader.tag(); field !== 0; field = reader.tag()) {
@@ -275,6 +297,8 @@ function readProperties(reader: MessageReader, depth: number): object {
       else reader.skip(field);
     }
     reader.leave(outer);
+    // A property without a value is null.
+    if (reader.values === before) reader.count();
     entries.push(entry);
   }
   // Unlike an assignment, this treats __proto__ as an ordinary name.

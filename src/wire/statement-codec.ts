@@ -11,7 +11,9 @@ import {
   checkStatementText,
   DEFAULT_LIMITS,
   type Limits,
+  PARAMETERS_MAX,
   requestTooLarge,
+  tooManyParameters,
 } from "../model/limits.ts";
 import type { OnError, StatementInput, StatementWithArgs } from "../model/statement.ts";
 import type { Args, BindValue } from "../model/value.ts";
@@ -56,6 +58,11 @@ export interface BoundBatch {
   readonly onError: OnError;
   readonly connection?: ConnectionState | undefined;
 }
+
+const NO_LIST_LIMITS: Pick<Limits, "statements" | "parameters"> = {
+  statements: Infinity,
+  parameters: Infinity,
+};
 
 const writer = new MessageWriter();
 const texts = new TextCache();
@@ -186,11 +193,13 @@ export function readConnection(reader: MessageReader): ConnectionState {
   return { rowid, changes, keys };
 }
 
+/** @throws BalsaError PROTOCOL, INVALID_ARGUMENT or LIMIT_EXCEEDED */
 export function decodeStatement(bytes: Uint8Array): BoundStatement {
-  return readStatement(new MessageReader(bytes));
+  return readStatement(new MessageReader(bytes), PARAMETERS_MAX, 0);
 }
 
-export function decodeBatch(bytes: Uint8Array): BoundBatch {
+/** Decodes a batch, but no list beyond its limit. A log entry has no limits. It throws like `decodeStatement`. */
+export function decodeBatch(bytes: Uint8Array, limits = NO_LIST_LIMITS): BoundBatch {
   const reader = new MessageReader(bytes);
   const statements: BoundStatement[] = [];
   let script = false;
@@ -198,8 +207,10 @@ export function decodeBatch(bytes: Uint8Array): BoundBatch {
   let connection: ConnectionState | undefined;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     if (tag === BATCH.statements) {
+      const { length } = statements;
+      if (length === limits.statements) checkStatementCount(peekBatch(bytes).count, length);
       const outer = reader.enter();
-      statements.push(readStatement(reader));
+      statements.push(readStatement(reader, limits.parameters, length));
       reader.leave(outer);
     } else if (tag === BATCH.script) script = reader.bool();
     else if (tag === BATCH.connection) connection = reader.inside(readConnection);
@@ -296,14 +307,23 @@ function readText(reader: MessageReader): string {
   return sql;
 }
 
-function readStatement(reader: MessageReader): BoundStatement {
+function readStatement(
+  reader: MessageReader,
+  parametersMax: number,
+  index: number,
+): BoundStatement {
+  // Named values need not be used, so a lower limit is checked against the statement's text.
+  const countMax = Math.max(parametersMax, PARAMETERS_MAX);
+  let count = 0;
   let sql = "";
   const positional: SqliteValue[] = [];
   let named: { [name: string]: SqliteValue } | null = null;
   let connection: ConnectionState | undefined;
   let wanted: WantedRows | undefined;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (tag === STATEMENT.sql) sql = reader.knownString(texts);
+    if (tag === STATEMENT.args || tag === STATEMENT.named) count += 1;
+    if (count > countMax) reader.skip(tag);
+    else if (tag === STATEMENT.sql) sql = reader.knownString(texts);
     else if (tag === STATEMENT.args) positional.push(readSqliteValue(reader));
     else if (tag === STATEMENT.connection) connection = reader.inside(readConnection);
     else if (tag === STATEMENT.wanted) wanted = STATEMENT_WANTED_VALUES[reader.uint64()];
@@ -313,6 +333,7 @@ function readStatement(reader: MessageReader): BoundStatement {
       readNamed(reader, named);
     } else reader.skip(tag);
   }
+  if (count > countMax) throw tooManyParameters(count, parametersMax, index);
   if (named !== null && positional.length > 0) {
     throw new BalsaError("INVALID_ARGUMENT", "cannot mix positional and named parameters");
   }

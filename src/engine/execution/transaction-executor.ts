@@ -311,7 +311,7 @@ export class TransactionExecutor {
       let bound: BoundBatch;
       let permanent: ReturnType<typeof withoutTemporary>;
       try {
-        bound = decodeBatch(batch);
+        bound = decodeBatch(batch, limits);
         refuseContinuing(bound);
         permanent = withoutTemporary(bound.statements, open.temporaries);
       } catch (error) {

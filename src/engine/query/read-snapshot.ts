@@ -59,7 +59,7 @@ export class ReadSnapshot {
   }
 
   #read(bytes: Uint8Array): Buffer {
-    const batch = decodeBatch(bytes);
+    const batch = decodeBatch(bytes, this.#limits);
     this.#functions.state = batch.connection;
     checkRequest(batch, bytes.length, this.#limits);
     const statements = batch.script

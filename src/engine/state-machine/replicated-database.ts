@@ -55,6 +55,7 @@ import { type BoundBatch, decodeBatch } from "../../wire/statement-codec.ts";
 import { EngineFault, orCorruption, toStatementFailure } from "../engine-fault.ts";
 import { NO_SEED } from "../execution/deterministic-functions.ts";
 import { loggedBatch } from "../execution/logged-batch.ts";
+import { NEEDS_WRITER } from "../execution/replay-results.ts";
 import { type Done, describe, type RequestOutcome } from "../execution/request-outcome.ts";
 import type {
   InterruptedTransaction,
@@ -336,7 +337,8 @@ export class ReplicatedDatabase {
     try {
       replay = decodeReplay(batch);
     } catch (error) {
-      return { kind: "failure", failure: toStatementFailure(error, 0) };
+      const why = toStatementFailure(error, 0);
+      return { kind: "failure", failure: why.code === "LIMIT_EXCEEDED" ? NEEDS_WRITER : why };
     }
     if (replay !== null)
       return this.#finishStep(this.connection.transactions.repeat(context, replay));
@@ -479,7 +481,7 @@ export class ReplicatedDatabase {
     const { length } = encoded;
     let batch: BoundBatch;
     try {
-      batch = decodeBatch(encoded);
+      batch = decodeBatch(encoded, limits);
       if (expected === null && containsCall(encoded)) throw callNotAlone();
       if (batch.onError === "continue") checkRequest(batch, length, limits);
     } catch (error) {

@@ -7,6 +7,7 @@ import {
   type Limits,
   limitExceeded,
   requestTooLarge,
+  tooManyParameters,
 } from "../../model/limits.ts";
 import type { BoundBatch, BoundStatement } from "../../wire/statement-codec.ts";
 import { sqliteValueBytes } from "../../wire/value-codec.ts";
@@ -49,10 +50,7 @@ export function checkRequest(batch: BoundBatch, batchBytes: number, limits: Limi
 
 /** Checks the number of parameters in a statement. @throws BalsaError LIMIT_EXCEEDED. */
 export function checkParameters(count: number, limits: Limits): void {
-  if (count <= limits.parameters) return;
-  const advice = "bind a JSON array, and read it with json_each(?)";
-  const subject = `the statement (${count} parameters)`;
-  throw limitExceeded("parameters", limits.parameters, subject, advice, { size: count });
+  if (count > limits.parameters) throw tooManyParameters(count, limits.parameters);
 }
 
 /** Checks the size of a statement and its values. `index` is its position in the request. @throws BalsaError LIMIT_EXCEEDED. */

@@ -1,7 +1,7 @@
 // Code generated from proto/ by `npm run generate`. DO NOT EDIT.
 
 // @ts-nocheck: protobufjs generates JavaScript. The exports have types.
-import { Codec, missing, NO_BYTES, unknownValue } from "../codec.ts";
+import { checkListLength, Codec, missing, NO_BYTES, unknownValue } from "../codec.ts";
 import { malformed } from "../message-reader.ts";
 import type * as messages from "./messages.ts";
 import * as tags from "./tags.ts";
@@ -897,7 +897,7 @@ function ChangeMembersRequest$decode(r,l,e,n){
       case 10:{
         if(!(m.steps&&m.steps.length))
           m.steps=[]
-        m.steps.push(MemberStep$decode(r,r.uint64(),undefined,n+1))
+        checkListLength(m.steps,1000,"ChangeMembersRequest.steps").push(MemberStep$decode(r,r.uint64(),undefined,n+1))
         break
       }
       case 16:{
@@ -1005,12 +1005,12 @@ function VouchRequest$decode(r,l,e,n){
             throw RangeError("index out of range")
           r.len=c2
           while(r.pos<c2)
-            m.ids.push(r.uint64())
+            checkListLength(m.ids,1000,"VouchRequest.ids").push(r.uint64())
           if(r.pos!==c2)
             throw RangeError("index out of range")
           r.len=c
         }else
-          m.ids.push(r.uint64())
+          checkListLength(m.ids,1000,"VouchRequest.ids").push(r.uint64())
         break
       }
       default:
@@ -3755,7 +3755,7 @@ function Move$decode(r,l,e,n){
       case 50:{
         if(!(m.tokens&&m.tokens.length))
           m.tokens=[]
-        m.tokens.push(MovedToken$decode(r,r.uint64(),undefined,n+1))
+        checkListLength(m.tokens,1000,"Move.tokens").push(MovedToken$decode(r,r.uint64(),undefined,n+1))
         break
       }
       default:
@@ -3989,7 +3989,7 @@ function Replay$decode(r,l,e,n){
       case 34:{
         if(!(m.steps&&m.steps.length))
           m.steps=[]
-        m.steps.push(ReplayStep$decode(r,r.uint64(),undefined,n+1))
+        checkListLength(m.steps,100000,"Replay.steps").push(ReplayStep$decode(r,r.uint64(),undefined,n+1))
         break
       }
       case 40:{
@@ -4005,12 +4005,12 @@ function Replay$decode(r,l,e,n){
             throw RangeError("index out of range")
           r.len=c2
           while(r.pos<c2)
-            m.stepTimesMs.push(r.uint64())
+            checkListLength(m.stepTimesMs,1000000,"Replay.stepTimesMs").push(r.uint64())
           if(r.pos!==c2)
             throw RangeError("index out of range")
           r.len=c
         }else
-          m.stepTimesMs.push(r.uint64())
+          checkListLength(m.stepTimesMs,1000000,"Replay.stepTimesMs").push(r.uint64())
         break
       }
       default:
@@ -4082,12 +4082,12 @@ function ReplayStep$decode(r,l,e,n){
             throw RangeError("index out of range")
           r.len=c2
           while(r.pos<c2)
-            m.rowids.push(r.int64())
+            checkListLength(m.rowids,100000,"ReplayStep.rowids").push(r.int64())
           if(r.pos!==c2)
             throw RangeError("index out of range")
           r.len=c
         }else
-          m.rowids.push(r.int64())
+          checkListLength(m.rowids,100000,"ReplayStep.rowids").push(r.int64())
         break
       }
       default:
@@ -4656,7 +4656,7 @@ function Watch$decode(r,l,e,n){
       case 10:{
         if(!(m.tables&&m.tables.length))
           m.tables=[]
-        m.tables.push(r.string())
+        checkListLength(m.tables,10000,"Watch.tables").push(r.string())
         break
       }
       case 16:{
@@ -5273,7 +5273,7 @@ function ClientFrame$decode(r,l,e,n){
       case 10:{
         if(!(m.requests&&m.requests.length))
           m.requests=[]
-        m.requests.push(Request$decode(r,r.uint64(),undefined,n+1))
+        checkListLength(m.requests,100000,"ClientFrame.requests").push(Request$decode(r,r.uint64(),undefined,n+1))
         break
       }
       default:
