@@ -198,6 +198,7 @@ export class Node implements NodeService {
       isLowOnSpace: () => this.#disk.isLow,
       memoryBytes: () => this.#peers.leastMemoryBytes(this.#config.limits.memoryBytes),
       idOf: (request) => this.activity.idOf(request),
+      followUp: (database, batch) => this.#writes.followUp(database, batch),
       events: {
         applied: (index, tables) => {
           this.#lag.applied(index);

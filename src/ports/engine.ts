@@ -22,6 +22,8 @@ export type ExecuteOutcome =
       readonly result: Uint8Array;
       /** A warning for the node to log. */
       readonly warning?: string;
+      /** An encoded balsa.v1.Batch that the node should queue for the same database. It may be lost or fail. */
+      readonly followUp?: Uint8Array;
     }
   /** There is nothing to log, because the request was read-only or was a duplicate write that receives its original result. */
   | { readonly kind: "answer"; readonly result: Uint8Array; readonly index: number }

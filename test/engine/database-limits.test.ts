@@ -5,6 +5,7 @@ import { expect, onTestFinished, test } from "vitest";
 import { openDatabaseFile, withDatabaseFile } from "../../src/engine/database-file.ts";
 import { fileLimits } from "../../src/engine/hooks/file-limits.ts";
 import { stripForSeed } from "../../src/engine/import-export/export-database.ts";
+import { decodeOutcome, encodeOutcome } from "../../src/engine/ipc/pipe-messages.ts";
 import { Catalog, catalogPath } from "../../src/engine/state-machine/catalog.ts";
 import {
   type DatabaseLimitsChange,
@@ -109,6 +110,102 @@ test("a deletion cannot store data through a trigger or its result, but can upda
     "maxBytes",
   );
   expect(run("DELETE FROM f")).toBe("ok");
+});
+
+/** Executes the write that a proposal asks for, as the node does. @returns the result of the first write */
+function withFollowUp(leader: TestLeader, outcome: ExecuteOutcome): string {
+  const piped = decodeOutcome(Buffer.concat(encodeOutcome(outcome)));
+  if (piped.kind === "proposal" && piped.followUp !== undefined)
+    expect(resultOf(leader.execute(piped.followUp, on("a")))).toBe("ok");
+  return resultOf(outcome);
+}
+
+/** Fills `note` with 1.6 MB of distinct words, and lowers the limit far below that. */
+function oversized(schema: string): TestLeader {
+  const leader = tenants();
+  const filled = leader.script(
+    `CREATE TABLE note (id INTEGER PRIMARY KEY, body); INSERT INTO t VALUES (1000); ${schema};
+     WITH RECURSIVE n(i) AS (VALUES (0) UNION ALL SELECT i + 1 FROM n WHERE i < 49999)
+     INSERT INTO note SELECT i / 50, group_concat(hex(randomblob(16)), ' ') FROM n GROUP BY 1`,
+    on("a"),
+  );
+  expect(resultOf(filled)).toBe("ok");
+  limit(leader, "a", { maxBytes: MIB / 4 });
+  return leader;
+}
+
+const fullText = (options: string, deletion = "") => `
+  CREATE VIRTUAL TABLE "F x" USING fts5(body, ${options});
+  CREATE TRIGGER added AFTER INSERT ON note BEGIN INSERT INTO "F x" (rowid, body) VALUES (new.id, new.body); END;
+  CREATE TRIGGER removed AFTER DELETE ON note BEGIN ${deletion || 'DELETE FROM "F x" WHERE rowid = old.id'}; END`;
+const DELETE_COMMAND = `INSERT INTO "F x" ("F x", rowid, body) VALUES ('delete', old.id, old.body)`;
+const NEW_NOTE = "INSERT INTO note (body) VALUES ('hello')";
+
+test.each([
+  ["its own content", fullText("prefix = 3")],
+  ["external content", fullText("content = note, content_rowid = id", DELETE_COMMAND)],
+  ["contentless_delete", fullText("content = '', contentless_delete = 1")],
+])(
+  "an oversized database can be emptied and used again if it has a full-text index with %s",
+  (_what, schema) => {
+    const leader = oversized(schema);
+    const run = (sql: string) => withFollowUp(leader, leader.script(sql, on("a")));
+    expect(run(NEW_NOTE)).toBe("maxBytes");
+    expect(run("DELETE FROM note WHERE id % 20 = 0; UPDATE t SET n = n - 50")).toBe("ok");
+    leader.transact("begin", on("a"));
+    for (const sql of [
+      "UPDATE t SET n = 500",
+      "DELETE FROM note WHERE id % 2 = 0",
+      "UPDATE t SET n = 499",
+    ])
+      expect(resultOf(leader.step(sql))).toBe("ok");
+    expect(withFollowUp(leader, leader.transact("commit"))).toBe("ok");
+    expect([NEW_NOTE, "DELETE FROM note", NEW_NOTE].map(run)).toEqual(["maxBytes", "ok", "ok"]);
+    expectReplicated(leader);
+  },
+);
+
+test("the commands of a contentless index count as deletions, and only many of them cause a merge", () => {
+  const leader = oversized(fullText("content = ''"));
+  const remove = (where: string) =>
+    leader.script(
+      `INSERT INTO "F x" ("F x", rowid, body) SELECT 'delete', id, body FROM note WHERE ${where}`,
+      on("a"),
+    );
+  expect(Object.keys(remove("id < 100"))).toEqual(["kind", "payload", "result"]);
+  expect(remove("id BETWEEN 100 AND 199")).toHaveProperty("followUp");
+});
+
+test("an oversized database can be emptied through a cascade whose trigger keeps a larger copy", () => {
+  const leader = oversized(`CREATE TABLE part (note REFERENCES note ON DELETE CASCADE);
+    CREATE TRIGGER added AFTER INSERT ON note BEGIN INSERT INTO part VALUES (new.id); END;
+    CREATE TRIGGER audit AFTER DELETE ON part BEGIN INSERT INTO big VALUES (zeroblob(3000)); END`);
+  const run = (sql: string) => resultOf(leader.script(sql, on("a")));
+  expect(["DELETE FROM note", "DROP TABLE big", NEW_NOTE].map(run)).toEqual(["ok", "ok", "ok"]);
+});
+
+test("a deletion lets its transaction add only as much as it has freed", () => {
+  const leader = oversized("SELECT 1");
+  const run = (sql: string) => resultOf(leader.script(sql, on("a")));
+  expect(run("DELETE FROM note WHERE id = 0; UPDATE t SET n = zeroblob(1e5)")).toBe("maxBytes");
+  leader.transact("begin", on("a"));
+  const steps = [
+    leader.step("DELETE FROM note WHERE id < 100"),
+    leader.step(ADD, [1e5]),
+    leader.step(ADD, [2e5]),
+  ];
+  expect(steps.map(resultOf)).toEqual(["ok", "ok", "maxBytes"]);
+  leader.transact("commit");
+  expect(add(leader, 1)).toBe("maxBytes");
+});
+
+test("repeated deletions cannot grow a database without end", () => {
+  const leader = oversized(
+    "CREATE TRIGGER keep AFTER DELETE ON note BEGIN INSERT INTO big VALUES (zeroblob(1e6)); END",
+  );
+  const remove = (id: number) =>
+    resultOf(leader.script(`DELETE FROM note WHERE id = ${id}`, on("a")));
+  expect([1, 2, 3, 4].map(remove)).toEqual(["ok", "ok", "ok", "maxBytes"]);
 });
 
 test("a step that is rejected before earlier writes have committed ends its transaction", () => {

@@ -8,6 +8,9 @@ import { limitExceeded } from "../../model/limits.ts";
 import { ANONYMOUS } from "../../model/users.ts";
 import { fileLimits, journalTooLarge } from "../hooks/file-limits.ts";
 import type { SpaceGuard } from "../state-machine/space-guard.ts";
+import type { SchemaFacts } from "../statement/schema-facts.ts";
+import { addsNoData, removesData } from "../statement/statement-rules.ts";
+import type { RequestStep } from "./request-steps.ts";
 
 const MIB = 1024 * 1024;
 const UNLIMITED = Number.POSITIVE_INFINITY;
@@ -21,14 +24,39 @@ const JOURNAL_BYTES_MIN = 16 * MIB;
 const DELETION_JOURNALS = 2.25;
 /** Closer to the limit, each write runs in a savepoint, so that rejecting it is cheap. */
 const AMPLE_BYTES = 2 * MIB;
-/** Deletions may exceed the limit by this part, or by 1 MiB, because they add entries to a full-text index. */
-const DELETION_PART = 1 / 8;
+/** Deletions may grow a database to this multiple of its size, plus 1 MiB, as a full-text index or an audit trigger does. */
+const DELETION_GROWTH = 2;
 /** A larger result counts as data, because its session stores it in the database. */
 const SMALL_RESULT_BYTES = 256;
 /** The limit on a schema that a token extends. Opening a database parses its schema, which cannot be interrupted. */
 const SCHEMA_BYTES_MAX = MIB / 2;
 /** A token cannot write beyond this WAL size on any disk, because all databases wait for its checkpoint. */
 const WAL_BYTES_MAX = 256 * MIB;
+
+/** The kinds of statement in a request, which decide what it may do to a database beyond its size limit. */
+export interface WriteKinds {
+  readonly deletes: boolean;
+  readonly inserts: boolean;
+  /** Whether any growth is a side effect of removing data. */
+  readonly isRemoval: boolean;
+}
+
+const DELETION: WriteKinds = { deletes: true, inserts: false, isRemoval: true };
+export const INSERTION: WriteKinds = { deletes: false, inserts: true, isRemoval: false };
+
+export function writeKindsOf(steps: readonly RequestStep[], facts: SchemaFacts): WriteKinds {
+  let [deletes, inserts, updates] = [false, false, false];
+  for (const { classified } of steps) {
+    const { verb, insertTarget } = classified.shape;
+    if (removesData(classified, facts)) deletes = true;
+    else if (addsNoData(classified)) continue;
+    else if (insertTarget !== null || verb === "create") inserts = true;
+    else updates = true;
+  }
+  // FTS5 writes the deletion's entries later, so they cannot be told from the growth of an update.
+  const mayUpdate = deletes && facts.fts5Tables.length > 0;
+  return { deletes, inserts, isRemoval: !inserts && (!updates || mayUpdate) };
+}
 
 export class Quota {
   /** Whether the current step will be repeated after a commit. Its rejection must then end the transaction. */
@@ -46,6 +74,10 @@ export class Quota {
   #isWalFull = false;
   /** The size at the last measurement, or null if a write without a limit has followed it. */
   #usedBytes: number | null = null;
+  /** The smallest size before a deletion since the database was last within its limit. */
+  #oversizeBytes = UNLIMITED;
+  /** The size before the first deletion of the current request or transaction, or null if it has none. */
+  #beforeDeletionBytes: number | null = null;
   /** The large results since the last commit. */
   #resultBytes = 0;
 
@@ -64,7 +96,15 @@ export class Quota {
     this.#isWalFull =
       this.#isTenant &&
       this.#space.room().walBytes > Math.min(1.5 * this.#journalBytes, WAL_BYTES_MAX);
-    if (this.#maxBytes === UNLIMITED) this.#usedBytes = null;
+    if (this.#maxBytes !== UNLIMITED) return;
+    this.#usedBytes = null;
+    this.#oversizeBytes = UNLIMITED;
+  }
+
+  /** Called before a request or transaction, but not before its further steps. */
+  startWrite(): void {
+    this.hasTokenChangedSchema = false;
+    this.#beforeDeletionBytes = null;
   }
 
   /** Removes the limits, before writes that have been accepted already. */
@@ -79,9 +119,13 @@ export class Quota {
   /** Whether a small write is sure to be accepted. */
   isAmple(): boolean {
     if (this.#limits.readOnly === true || this.#isWalFull) return false;
-    if (this.#maxBytes === UNLIMITED) return true;
+    return !this.isNearLimit();
+  }
+
+  isNearLimit(): boolean {
+    if (this.#maxBytes === UNLIMITED) return false;
     this.#usedBytes ??= this.#measure();
-    return this.#usedBytes + AMPLE_BYTES <= this.#maxBytes;
+    return this.#usedBytes + AMPLE_BYTES > this.#maxBytes;
   }
 
   /** Bounds a request's files until `fileLimits.lift`. Statements on the fast path use no temporary files. */
@@ -106,25 +150,34 @@ export class Quota {
   }
 
   /** Called after a write. @throws BalsaError LIMIT_EXCEEDED; the caller undoes the write */
-  check(onlyDeletes: boolean, resultBytes: number): void {
+  check(kinds: WriteKinds, resultBytes: number): void {
     const max = this.#maxBytes;
     if (max === UNLIMITED) return;
     const stored = resultBytes > SMALL_RESULT_BYTES ? resultBytes : 0;
     const [before, used] = [this.#usedBytes ?? 0, this.#measure() + stored];
     this.#usedBytes = used;
-    // Other writes must shrink an oversized database, because FTS5 writes its index only after this check.
-    const isAccepted = onlyDeletes
-      ? used <= Math.max(before, max + Math.max(MIB, max * DELETION_PART))
-      : used <= max || used < before;
-    if (!isAccepted) throw this.#tooLarge();
+    if (kinds.deletes) this.#beforeDeletionBytes ??= before;
+    if (used <= max) this.#oversizeBytes = UNLIMITED;
+    else if (used > this.#oversizeMax(kinds, before)) throw this.#tooLarge(kinds);
     this.#resultBytes += stored;
+  }
+
+  /** Returns the size that a write may leave, if that is beyond the limit. */
+  #oversizeMax({ inserts, isRemoval }: WriteKinds, before: number): number {
+    if (isRemoval) {
+      this.#oversizeBytes = Math.min(this.#oversizeBytes, Math.max(before, this.#maxBytes));
+      return Math.max(before, DELETION_GROWTH * this.#oversizeBytes + MIB);
+    }
+    if (this.#beforeDeletionBytes !== null) return Math.max(before, this.#beforeDeletionBytes);
+    // An insert is refused even if it happens to fit into a page.
+    return inserts ? before - 1 : before;
   }
 
   /** Like `check`, for the result of a whole transaction, which can include the rows of its queries. */
   checkResult(bytes: number): void {
     if (bytes <= SMALL_RESULT_BYTES) return;
     this.begin();
-    this.check(true, bytes);
+    this.check(DELETION, bytes);
   }
 
   /** Called before a schema change. @returns the check for afterward, which throws BalsaError LIMIT_EXCEEDED */
@@ -146,12 +199,15 @@ export class Quota {
     };
   }
 
-  #tooLarge(): BalsaError {
+  #tooLarge({ isRemoval }: WriteKinds): BalsaError {
     const origin =
       this.#limits.maxBytes === undefined
         ? "by default, a tenant's database may fill a quarter of the available disk space: "
         : "";
-    const advice = `${origin}DELETE or DROP data, or ask an administrator to run balsa database limit NAME --max-bytes SIZE`;
+    const fix = isRemoval
+      ? "this deletion adds more than it removes: leave out RETURNING, DROP the trigger that adds data or the table itself"
+      : "DELETE or DROP data, shrink any full-text table f with INSERT INTO f(f) VALUES ('optimize')";
+    const advice = `${origin}${fix}, or ask an administrator to run balsa database limit NAME --max-bytes SIZE`;
     return limitExceeded("maxBytes", this.#maxBytes, "with this write, the database", advice);
   }
 

@@ -56,8 +56,9 @@ import {
   showsKeys,
 } from "./foreign-keys.ts";
 import { Fts5Counter } from "./fts5-counter.ts";
+import { Fts5Merges } from "./fts5-merges.ts";
 import { MaxRowidGuard } from "./max-rowid.ts";
-import { Quota } from "./quota.ts";
+import { INSERTION, Quota, writeKindsOf } from "./quota.ts";
 import {
   type Broken,
   changesSchemaInProcedure,
@@ -120,6 +121,7 @@ export class RequestExecutor {
   readonly dropped: DroppedTables;
   readonly written: WrittenTables;
   readonly quota: Quota;
+  readonly merges: Fts5Merges;
   readonly #fts5: Fts5Counter;
   readonly #database: Database;
   readonly #functions: DeterministicFunctions;
@@ -175,6 +177,7 @@ export class RequestExecutor {
     });
     this.keys = new ForeignKeys(database, parts.settings);
     this.dropped = new DroppedTables(database);
+    this.merges = new Fts5Merges(database, () => this.#schema.facts);
     this.#fts5 = new Fts5Counter(database);
     this.written = new WrittenTables(database, () => this.keys.epoch);
     this.#savepoint = database.prepare("SAVEPOINT balsa_request");
@@ -254,7 +257,7 @@ export class RequestExecutor {
       }
       this.#maxRowid.check();
       this.#space.check(prepared.shape.verb === "delete");
-      if (prepared.shape.verb !== "delete") this.quota.check(false, outcome.result.length);
+      if (prepared.shape.verb !== "delete") this.quota.check(INSERTION, outcome.result.length);
       if (transaction !== null) transaction.statement += 1;
       this.#isOpen = true;
       return outcome;
@@ -438,11 +441,13 @@ export class RequestExecutor {
     this.#isOpen = false;
     this.#writer.start();
     const onlyDeletes = steps.every(({ classified }) => addsNoData(classified));
+    const kinds = writeKindsOf(steps, this.#schema.latest);
     let changes: number;
     try {
       if (guarded) this.#space.begin(onlyDeletes);
       if (guarded) this.quota.begin();
-      if (this.#validator !== null) this.quota.limitFiles(false, onlyDeletes);
+      if (kinds.deletes && this.quota.isNearLimit()) this.merges.beforeDeletion();
+      if (this.#validator !== null) this.quota.limitFiles(false, kinds.isRemoval);
       for (const [at, step] of steps.entries()) {
         const isCleanup = step.isCleanup === true;
         // A failed cleanup is attributed to the last statement of the script.
@@ -462,7 +467,7 @@ export class RequestExecutor {
       if (progress.wrote && this.#schema.facts.needsSavepoint) this.touchSavepoint();
       fileLimits.lift();
       if (progress.wrote) this.#space.check(onlyDeletes);
-      if (progress.wrote) this.quota.check(onlyDeletes, this.#writer.length);
+      if (progress.wrote) this.quota.check(kinds, this.#writer.length);
       if (progress.wrote) this.#checkWrite(progress, resultBytesMax);
     } catch (error) {
       const exceeded = liftFileLimits(progress.index);

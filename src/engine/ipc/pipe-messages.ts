@@ -284,25 +284,33 @@ const OUTCOME = {
   needsCommit: 6,
   interrupted: 7,
   turnOver: 8,
+  followUp: 14,
   warning: 15,
 } as const;
 
 const proposalHead = new Uint8Array(5);
 const answerHead = new Uint8Array(9);
 
+function withPrefix(kind: number, bytes: Uint8Array, outcome: ExecuteOutcome): Uint8Array[] {
+  const head = Uint8Array.of(kind, 0, 0, 0, 0);
+  putU32(head, 1, bytes.length);
+  return [head, bytes, ...encodeOutcome(outcome)];
+}
+
 /**
  * Encodes an `executed` frame, whose first part is valid only until the next call. A proposal is its kind, a u32 payload
- * length, the payload and the result. It may be preceded by a warning, which is a kind, a u32 length and the text.
+ * length, the payload and the result. A warning and a follow-up may precede it, each as a kind, a u32 length and its bytes.
  */
 export function encodeOutcome(outcome: ExecuteOutcome): readonly Uint8Array[] {
   switch (outcome.kind) {
     case "proposal":
       if (outcome.warning !== undefined) {
         const { warning, ...proposal } = outcome;
-        const text = Buffer.from(warning);
-        const head = Uint8Array.of(OUTCOME.warning, 0, 0, 0, 0);
-        putU32(head, 1, text.length);
-        return [head, text, ...encodeOutcome(proposal)];
+        return withPrefix(OUTCOME.warning, Buffer.from(warning), proposal);
+      }
+      if (outcome.followUp !== undefined) {
+        const { followUp, ...proposal } = outcome;
+        return withPrefix(OUTCOME.followUp, followUp, proposal);
       }
       proposalHead[0] = OUTCOME.proposal;
       putU32(proposalHead, 1, outcome.payload.length);
@@ -333,10 +341,11 @@ export function decodeOutcome(bytes: Uint8Array): ExecuteOutcome {
     const end = 5 + getU32(bytes, 1);
     return { kind: "proposal", payload: bytes.subarray(5, end), result: bytes.subarray(end) };
   }
-  if (kind === OUTCOME.warning) {
+  if (kind === OUTCOME.warning || kind === OUTCOME.followUp) {
     const end = 5 + getU32(bytes, 1);
-    const warning = Buffer.from(bytes.subarray(5, end)).toString();
-    return Object.assign(decodeOutcome(bytes.subarray(end)), { warning });
+    const prefix = Buffer.from(bytes.subarray(5, end));
+    const field = kind === OUTCOME.warning ? { warning: prefix.toString() } : { followUp: prefix };
+    return Object.assign(decodeOutcome(bytes.subarray(end)), field);
   }
   if (kind === OUTCOME.answer) {
     return { kind: "answer", index: getF64(bytes, 1), result: bytes.subarray(9) };

@@ -301,7 +301,7 @@ export class ReplicatedDatabase {
    */
   execute(context: ExecuteJob, isEarly: boolean): ExecuteOutcome {
     const { action } = context;
-    if (!isStep(action)) this.connection.requests.quota.hasTokenChangedSchema = false;
+    if (!isStep(action)) this.connection.requests.quota.startWrite();
     if (action.kind === "setting") {
       if (this.#parts.id === undefined || isOfDatabase(action.setting.name))
         return this.#set(context, action.setting);
@@ -447,8 +447,11 @@ export class ReplicatedDatabase {
     if (nowMs > command.timeMs) this.connection.functions.latestNowMs = nowMs;
     if (command.session !== 0) this.connection.sessions.remember(command, result, 0);
     const warning = this.connection.requests.dropped.takeWarning();
-    if (warning === null) return { kind: "proposal", payload, result };
-    return { kind: "proposal", payload, result, warning };
+    const followUp = this.connection.requests.merges.takeDue();
+    const proposal = { kind: "proposal", payload, result } as const;
+    if (warning !== null) Object.assign(proposal, { warning });
+    if (followUp !== null) Object.assign(proposal, { followUp });
+    return proposal;
   }
 
   /**

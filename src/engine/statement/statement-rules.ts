@@ -63,6 +63,14 @@ export function addsNoData(classified: ClassifiedStatement): boolean {
   return isRead(classified) || (verb === "with" && target === null);
 }
 
+/** Whether the statement deletes rows, drops an object, or is a command such as 'delete' or 'optimize' to a full-text table. */
+export function removesData(classified: ClassifiedStatement, { fts5Tables }: SchemaFacts): boolean {
+  const { verb, insertTarget, sendsFtsCommand, strings, names } = classified.shape;
+  if (insertTarget !== null)
+    return fts5Tables.includes(insertTarget) && (sendsFtsCommand || strings.has("delete"));
+  return verb === "delete" || verb === "drop" || (verb === "with" && names.has("delete"));
+}
+
 /**
  * Whether the statement is a write that needs no checks apart from those of its rowid. `isAtomic` in statement-program.ts also
  * rules out triggers and foreign key actions.

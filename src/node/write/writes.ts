@@ -4,6 +4,7 @@ import { databaseOfUser } from "../../model/database-tokens.ts";
 import { CATALOG, databaseNameOf, isMain, MAIN } from "../../model/databases.ts";
 import type { Failure } from "../../model/errors.ts";
 import { parseSettingName } from "../../model/settings.ts";
+import { ANONYMOUS } from "../../model/users.ts";
 import type { Engine, Readers } from "../../ports/engine.ts";
 import type { Environment } from "../../ports/environment.ts";
 import type {
@@ -68,10 +69,20 @@ export class Writes {
       },
       cancelled: (request, error) => this.#leader.cancel(request, error),
     };
-    const write = (call: ExecuteCall) => {
-      if (parts.refuseWrite() === null) this.execute(call, { done() {}, failed() {} });
-    };
+    const write = (call: ExecuteCall) => this.#executeOwn(call);
     this.periodic = new PeriodicWrite({ config, environment, write });
+  }
+
+  /** Queues a batch that the writer has asked for, ahead of any write that is sent after the current response. */
+  followUp(database: string, batch: Uint8Array): void {
+    const numbers = { session: 0, sequence: 0, acknowledgedThrough: 0, timeoutMs: 0 };
+    const action = { kind: "batch", batch } as const;
+    this.#executeOwn({ ...numbers, action, user: ANONYMOUS, writeOptions: { database } });
+  }
+
+  /** Executes a write of the node itself, and ignores its outcome. */
+  #executeOwn(call: ExecuteCall): void {
+    if (this.#parts.refuseWrite() === null) this.execute(call, { done() {}, failed() {} });
   }
 
   execute(call: ExecuteCall, sink: ExecuteSink): { cancel(): void } {

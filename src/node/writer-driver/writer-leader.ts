@@ -47,6 +47,8 @@ export interface WriterLeaderParts {
   memoryBytes(): number;
   /** Returns the request's ID in `balsa activity`. */
   idOf(request: Listable): string;
+  /** Queues a write that the writer has asked for. */
+  followUp?(database: string, batch: Uint8Array): void;
   readonly events: { broken(error: Error): void };
 }
 
@@ -457,6 +459,8 @@ export class WriterLeader {
       this.#lastProposed = entry;
       if (outcome.warning !== undefined) logger.warn({ index: entry.index }, outcome.warning);
       this.#lastWritten = entry.index;
+      if (outcome.followUp !== undefined)
+        this.#parts.followUp?.(request.database, outcome.followUp);
     } else if (outcome.kind === "needsOwnTransaction") {
       request.needsOwnTransaction = true;
       this.#scheduler.putBack(request);
