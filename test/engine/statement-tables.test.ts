@@ -33,6 +33,17 @@ describe("the tables of a statement", () => {
     expect(watched(openReader(leaderWithSchema(SCHEMA).path), sql).tables).toEqual(tables);
   });
 
+  test("a write with a very long program counts as changing any table", () => {
+    const body = "INSERT INTO audit VALUES (1);".repeat(3_000);
+    const leader = leaderWithSchema(
+      `${SCHEMA}; CREATE TRIGGER long AFTER INSERT ON parent WHEN 0 BEGIN ${body} END`,
+    );
+    leader.core.takeWrittenTables();
+    leader.run("INSERT INTO parent VALUES (1)");
+    leader.commit();
+    expect(leader.core.takeWrittenTables()).toBeNull();
+  });
+
   test.each([
     ["INSERT INTO audit SELECT id FROM parent", ["audit"]],
     ["DELETE FROM parent", ["audit", "child", "parent"]],

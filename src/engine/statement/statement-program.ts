@@ -37,9 +37,21 @@ export function programOf(
 
 /** Like `programOf`, for a statement that has not been prepared. */
 export function compile(database: Database, shape: StatementShape, text: string): Instruction[] {
+  return explainOf(database, shape, text).all();
+}
+
+/** Like `programOf`, but loads one instruction at a time. */
+export function instructionsOf(
+  database: Database,
+  { shape, statement }: PreparedStatement,
+): Iterable<Instruction> {
+  return explainOf(database, shape, statement.source).iterate();
+}
+
+function explainOf(database: Database, shape: StatementShape, text: string) {
   invariant(shape.pragma === null, "EXPLAIN of a PRAGMA may execute it");
   const explain = database.prepare<unknown[], Instruction>(`EXPLAIN ${text}`).safeIntegers();
-  return explain.all(...bindArguments({ shape }, unknownValues(shape.parameters)));
+  return explain.bind(...bindArguments({ shape }, unknownValues(shape.parameters)));
 }
 
 /** Returns the steps of the query plan for `text`, which must have the same parameters as `prepared`. */

@@ -2,11 +2,14 @@
 
 import type { Database } from "better-sqlite3";
 import { KEEP_TEXT, type PreparedStatement } from "./prepared-statement.ts";
-import { type Instruction, programOf } from "./statement-program.ts";
+import { type Instruction, instructionsOf } from "./statement-program.ts";
 import { COUNTED_VERBS } from "./statement-shape.ts";
 
 /** Beyond this many different statements in one commit, analyzing them would slow down the writer too much. */
 const STATEMENTS_MAX = 100;
+
+/** The same goes for a longer program, because a write is analyzed outside its time limit. */
+const INSTRUCTIONS_MAX = 10_000;
 
 const TABLES_AT = `
   SELECT tbl_name FROM temp.json_each(?) LEFT JOIN main.sqlite_schema ON rootpage = value ORDER BY 1`;
@@ -34,7 +37,13 @@ function analyze(database: Database, prepared: PreparedStatement): readonly stri
   if (!accessesOnlyRows(prepared)) return null;
   const rootPage = prepared.class === "replicated" ? writtenPage : readPage;
   try {
-    const pages = new Set(programOf(database, prepared).flatMap((step) => rootPage(step) ?? []));
+    const pages = new Set<bigint>();
+    let count = 0;
+    for (const step of instructionsOf(database, prepared)) {
+      if (++count > INSTRUCTIONS_MAX) return null;
+      const page = rootPage(step);
+      if (page !== null) pages.add(page);
+    }
     const names = database.prepare<[string], string | null>(TABLES_AT).pluck(true);
     const tables = names.all(`[${[...pages].join()}]`);
     return tables.every((name) => name !== null) ? [...new Set(tables)] : null;
