@@ -6,7 +6,7 @@ import { request } from "node:https";
 import { join } from "node:path";
 import { text } from "node:stream/consumers";
 import type { ServiceError } from "@grpc/grpc-js";
-import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
+import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
 import { openChannel } from "../../../src/client/connection/channel.ts";
 import { connect, type Database } from "../../../src/client/index.ts";
 import { openCredentials } from "../../../src/client/options.ts";
@@ -407,6 +407,23 @@ test("a tenant's trigger and view get its limits in the service's requests, even
   stop.abort();
   await reads;
   for (const name of ["legacy", "heir"]) await db.databases.drop(name);
+});
+
+test("a tenant beyond its size limit can delete its blobs and indexed rows, and then write again", async () => {
+  const token = await tenant("full");
+  const own = connect({ endpoints: cluster.endpoints, tls: { ca }, token, database: "full" });
+  onTestFinished(() => own.close());
+  await db.database("full").exec(`CREATE VIRTUAL TABLE f USING fts5(body);
+    WITH RECURSIVE n(i) AS (VALUES (0) UNION ALL SELECT i + 1 FROM n WHERE i < 19999)
+    INSERT INTO f SELECT group_concat(hex(randomblob(16)), ' ') FROM n GROUP BY i / 200`);
+  await own.blob.write("small", Buffer.alloc(100));
+  await db.databases.setLimits("full", { maxBytes: 256 * 1024 });
+  const insert = () => own.exec("INSERT INTO f VALUES ('hello')");
+  await expect(insert()).rejects.toMatchObject({ facts: { limit: "maxBytes" } });
+  expect(await own.blob.delete("small")).toBe(true);
+  await own.transaction((tx) => tx.exec("DELETE FROM f"));
+  await insert();
+  await db.databases.drop("full");
 });
 
 test("a worker prunes in smaller batches if a whole one exceeds the database's time limit", async () => {
