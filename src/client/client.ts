@@ -5,11 +5,11 @@
 
 import { CATALOG, databaseNameOf } from "../model/databases.ts";
 import type { SqlError } from "../model/errors.ts";
-import { BalsaError, type Failure, toError, toFailure } from "../model/errors.ts";
+import { BalsaError, type Failure, toFailure } from "../model/errors.ts";
 import { DEFAULT_LIMITS, type Limits } from "../model/limits.ts";
-import { overloaded } from "../model/overload.ts";
 import type { Row } from "../model/value.ts";
 import { withoutForeignKeys } from "../model/write-action.ts";
+import type { Semaphore } from "../std/semaphore.ts";
 import { performance, sleep } from "../std/timers.ts";
 import { isCatalogChange } from "../wire/catalog-codec.ts";
 import type { ExecuteResponse, StatusRequest, Watch } from "../wire/generated/messages.ts";
@@ -27,7 +27,6 @@ import { Deadlines, type DeadlinesOwner } from "./connection/deadlines.ts";
 import { FailedAttempts } from "./connection/failed-attempts.ts";
 import { cancelledError, closedError, deadlineError } from "./connection/outcome.ts";
 import { AllRowsCall, FirstRowCall, type ReadTerms, RowStream } from "./connection/read-call.ts";
-import { ReplayOrder } from "./connection/replay-order.ts";
 import type { Router } from "./connection/router.ts";
 import { ChangeCall } from "./connection/watch-call.ts";
 import { NumberedCall, OpenSessionCall, type Remedy, WriteCall } from "./connection/write-call.ts";
@@ -50,7 +49,12 @@ import {
   TransactionBeginCall,
   TransactionStepCall,
 } from "./transaction/transaction-call.ts";
-import { isInTransaction, refuseInside, warnInside } from "./transaction/transaction-scope.ts";
+import {
+  isInTransaction,
+  noteOuterRead,
+  outsideScopes,
+  refuseInside,
+} from "./transaction/transaction-scope.ts";
 import { Turns } from "./transaction/turns.ts";
 
 /** How often `close` checks whether all work has finished. Polling adds no overhead to the calls. */
@@ -99,7 +103,6 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
   readonly #router: Router;
   readonly #deadlines: Deadlines;
   readonly #writes = new WriteQueues(this);
-  readonly #replayOrder = new ReplayOrder((call) => this.#dispatch(call));
   readonly turns = new Turns();
   /** A function for each live query that ends it. */
   readonly watches = new Set<() => void>();
@@ -108,6 +111,7 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
     settle: (call) => this.#settle(call),
     followsMove: (call, failure) => this.routes.refused(call, failure),
     renewsSession: (call) => this.#writes.of(call).sessionExpired(call),
+    outOfOrder: (call) => this.#writes.of(call).outOfOrder(call),
     resolve: (call, terms) => this.resolveTransaction(call, terms),
   });
   #seenIndex = 0;
@@ -124,7 +128,6 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
       dispatch: (call) => this.#dispatch(call),
       reject: (call, failure) => this.#attempts.reject(call, failure),
       pause: (call) => this.#attempts.pause(call),
-      pending: () => this.#deadlines.calls(),
       probe: (link, database, batch) => {
         const terms = { ...inDatabase(CALL_DEFAULTS, database), deadlineMs: PROBE_MS };
         const call =
@@ -182,7 +185,8 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
     if (!isKeyWithoutTables(error)) return null;
     const write = (bytes: Uint8Array) =>
       this.#submit(new WriteCall(this, termsOf(bytes, terms), bytes)).promise;
-    return write(encodeScript(BLOB_TABLES, this.requestLimits)).then(() => write(batch));
+    const writes = [write(encodeScript(BLOB_TABLES, this.requestLimits)), write(batch)] as const;
+    return Promise.all(writes).then(([, response]) => response);
   };
 
   /**
@@ -193,7 +197,7 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
     { call: options, foreignKeys, readOnly }: ResolvedTransactionOptions,
     batch: Uint8Array,
     replayed: TransactionBeginCall | null,
-    { opened, failed }: BeginEvents,
+    events: BeginEvents,
   ): TransactionBeginCall {
     const writeOptions = foreignKeys
       ? options.writeOptions
@@ -201,19 +205,8 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
     const { idleMs, totalMs } = options;
     const query = this.#query(NOTHING, options);
     const request = { ...query, idleMs, totalMs, readOnly, batch, writeOptions };
-    const call = new TransactionBeginCall(this, { ...termsOf(batch, options), request }, replayed, {
-      opened: (begin, result) => {
-        opened(begin, result);
-        this.#replayOrder.release(begin);
-      },
-      failed: (error) => {
-        // This may start another replay, which the later writes must also wait for.
-        failed(error);
-        this.#replayOrder.release(call);
-      },
-    });
-    if (call.isReplay && !readOnly) this.#replayOrder.add(call);
-    return this.#submit(call);
+    const terms = { ...termsOf(batch, options), request };
+    return this.#submit(new TransactionBeginCall(this, terms, replayed, events));
   }
 
   /** Sends a step immediately on the transaction's connection. */
@@ -246,6 +239,11 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
   endTransaction(numbered: TransactionBeginCall | CommitCall): void {
     this.abandon(numbered);
     if (numbered.readConsistency === null) this.#writes.of(numbered).settled(numbered);
+  }
+
+  /** Returns the limits on blob chunks in flight: that of the database, and that of its cluster. */
+  blobChunks(options: ResolvedCallOptions): readonly Semaphore[] {
+    return [this.#writes.of(options).blobChunks, this.routes.linkOf(options).blobChunks];
   }
 
   /** Executes an encoded balsa.v1.Statement as a read and collects all rows. */
@@ -285,7 +283,7 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
 
   #readTerms(statement: Uint8Array, options: ResolvedCallOptions): ReadTerms {
     const { deadlineMs, signal, clientAddress, observed, integers, raw, writeOptions } = options;
-    warnInside(this, options);
+    noteOuterRead(this, options);
     const request = this.#query(statement, options);
     const bytes = statement.length + CALL_BYTES;
     const now = performance.now();
@@ -359,13 +357,8 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
 
   #readLatest(options: ResolvedCallOptions, pinned?: ClusterLink): AllRowsCall {
     const statement = encodeStatement({ sql: "SELECT 1" });
-    return this.readWith(
-      AllRowsCall,
-      statement,
-      { ...options, consistency: "linearizable" },
-      undefined,
-      pinned,
-    );
+    const latest = { ...options, consistency: "linearizable" } as const;
+    return outsideScopes(() => this.readWith(AllRowsCall, statement, latest, undefined, pinned));
   }
 
   #statusOf(endpoint: string, timeoutMs: number): Promise<EndpointStatus> {
@@ -396,7 +389,7 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
     }
     count(call, 1);
     this.#deadlines.add(call);
-    if (isUnnumbered(call)) this.#writes.of(call).add(call);
+    if (isQueued(call) && call.session === null) this.#writes.of(call).add(call);
     else if (this.local === null || call.link !== this.routes.home) this.#dispatch(call);
     else this.local.serve(call, () => this.#dispatch(call));
     return call;
@@ -407,19 +400,19 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
     if (this.#closed) return closedError(null);
     if (link.router.conflict !== null) return link.router.conflict;
     if (call.signal?.aborted === true) return cancelledError(call);
-    if (!isCounted(call) || call.isReplay) return null;
-    const { pendingRequests, pendingBytes } = this.options.limits;
-    if (link.pendingRequests >= pendingRequests) {
-      return toError(overloaded("client.pendingRequests", pendingRequests));
-    }
-    if (link.pendingRequests > 0 && link.pendingBytes + call.bytes > pendingBytes) {
-      return toError(overloaded("client.pendingBytes", pendingBytes));
-    }
-    return null;
+    // The pending writes may be waiting for the transaction that a step or a replay belongs to.
+    if (!isCounted(call) || call.isReplay || call instanceof TransactionStepCall) return null;
+    return link.overload(call);
   }
 
   #dispatch(call: Call): void {
-    if (call.settled || this.#closed || this.#replayOrder.defers(call)) return;
+    if (!isQueued(call)) this.send(call);
+    else if (!call.settled) this.#writes.of(call).resend(call);
+  }
+
+  /** Makes one attempt, or parks the call until that is possible. */
+  send(call: Call): void {
+    if (call.settled || this.#closed) return;
     if (!call.isPinned && this.routes.defers(call)) return;
     const link = call.isPinned ? currentLink(call) : this.routes.linkOf(call);
     if (link !== currentLink(call)) {
@@ -441,10 +434,6 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
     connection.send(call);
   }
 
-  numbered(call: NumberedCall): void {
-    this.#dispatch(call);
-  }
-
   /** Fails a step that was never sent because its transaction has ended. */
   #settleLost(call: TransactionStepCall): void {
     this.#settle(call);
@@ -460,7 +449,6 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
     if (call.settled) return;
     call.connection?.drop(call);
     this.#settle(call);
-    if (call instanceof TransactionBeginCall) this.#replayOrder.release(call);
   }
 
   rescheduled(call: Call): void {
@@ -531,10 +519,11 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
   }
 
   #failUnnumbered(queue: WriteQueue, error: Parameters<Call["fail"]>[0]): void {
-    for (const call of queue.openFailed()) {
+    queue.openFailed((call) => {
+      if (call.settled) return;
       this.#settle(call);
       call.fail(error);
-    }
+    });
   }
 
   expired(call: Call): void {
@@ -653,14 +642,12 @@ function isCounted(call: Call): boolean {
 
 /** Adds a call to the pending requests of its cluster, or removes it. */
 function count(call: Call, sign: 1 | -1): void {
-  if (!isCounted(call)) return;
-  currentLink(call).pendingRequests += sign;
-  currentLink(call).pendingBytes += sign * call.bytes;
+  if (isCounted(call)) currentLink(call).count(call, sign);
 }
 
-/** Whether the call needs a sequence number before it can be sent. */
-function isUnnumbered(call: Call): call is NumberedCall {
-  return call instanceof NumberedCall && call.session === null && call.readConsistency === null;
+/** Whether the call is sent through its database's `WriteQueue`. */
+function isQueued(call: Call): call is NumberedCall {
+  return call instanceof NumberedCall && call.readConsistency === null;
 }
 
 function termsOf(bytes: Uint8Array, terms: CallerTerms): CallTerms {

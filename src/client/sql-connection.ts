@@ -165,6 +165,11 @@ export class SqlConnection {
     if (this.#attempts !== undefined) this.#attempts.mayRetry = false;
   }
 
+  /** Prevents a replay of the transaction, because its callback has read outside of it. */
+  preventReplay(): void {
+    this.#open?.preventReplay();
+  }
+
   /** Called when the query builder releases the connection. Rolls back any open transaction, which would block other writes. */
   async release(): Promise<void> {
     this.#isOver = true;

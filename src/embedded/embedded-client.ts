@@ -15,6 +15,7 @@ import {
   type ResolvedCallOptions,
   resolveConnectOptions,
 } from "../client/options.ts";
+import { noteOuterRead } from "../client/transaction/transaction-scope.ts";
 import { databaseNameOf, isDatabaseName } from "../model/databases.ts";
 import { BalsaError } from "../model/errors.ts";
 import { performance, sleep } from "../std/timers.ts";
@@ -29,6 +30,7 @@ const DEADLINE_MS = 10_000;
 const WAIT_MS_MIN = 1_000;
 /** The pause after the node has refused to wait, for example because it is replacing its files. */
 const RETRY_MS = 20;
+const STALE_MAIN = { consistency: "stale" } as const;
 
 interface ReplicaParts {
   readonly id: number;
@@ -82,6 +84,11 @@ export class Replica implements LocalNode {
     else send();
   }
 
+  /** Treats reads of the local file as stale reads through this client. */
+  attach(client: Client): void {
+    this.#file.onRead = () => noteOuterRead(client, STALE_MAIN);
+  }
+
   sawUnindexed(): void {
     this.#reads?.requireLatest();
   }
@@ -131,6 +138,7 @@ class EmbeddedClient extends Client {
   constructor(options: Client["options"], replica: Replica) {
     super(options);
     this.local = replica;
+    replica.attach(this);
   }
 
   override write(batch: Uint8Array, options: ResolvedCallOptions): Promise<WriteResponse> {

@@ -50,6 +50,8 @@ interface Connection {
 }
 
 export class LocalFile {
+  /** Called before each read. */
+  onRead = (): void => {};
   readonly #path: string;
   readonly #extensions: readonly Extension[];
   #connection: Connection | null = null;
@@ -227,6 +229,7 @@ export class LocalFile {
 
   /** Runs `read` in a transaction. If an open iterator prevents that, `mayShare` allows using the iterator's snapshot. */
   #inSnapshot<T>(read: () => T, mayShare: boolean): T {
+    this.onRead();
     const connection = this.#current();
     if (this.#inTransaction) return read();
     try {

@@ -31,6 +31,8 @@ export const BALSA_CODES = {
   CANCELLED: "the request was cancelled by its caller, or by balsa cancel (see facts.activity)",
   SESSION_EXPIRED: "the session has expired; the request was not executed. Open another session",
   SEQUENCE_EXPIRED: "a late duplicate of a write whose response was already acknowledged",
+  OUT_OF_ORDER:
+    "an earlier write of the session has not run; the client sends both again, in order",
   SNAPSHOT_TOO_OLD: "a streamed read held its snapshot for too long",
   NO_SUCH_BLOB: "there is no blob with that name or id, or it was removed during the operation",
   NO_SUCH_DATABASE: "the cluster has no database with that name; facts.database is the name",

@@ -19,7 +19,7 @@ const LIMITS = {
   ],
   streamReads: ["open reads on one connection", "finish some of them, then try again"],
   streamTransactions: [
-    "open transactions on one connection",
+    "read-only transactions on one connection",
     "finish some of them, then try again",
   ],
   openTransactions: ["databases with an open transaction", LATER],

@@ -45,6 +45,16 @@ export class AdmissionControl {
     return this.#requests[kind].isExceeded(user, 1) ? this.#tooMany(kind) : null;
   }
 
+  /**
+   * Like `full`, for a write that must wait for an open transaction. Such writes are admitted only
+   * up to half of each limit, which leaves room for the user's other databases.
+   */
+  halfFull(user = ANONYMOUS): Failure | null {
+    const { pendingWrites, pendingBytes } = this.#limits;
+    if (2 * this.#bytes.write.of(user) >= pendingBytes) return this.#overloaded.pendingBytes;
+    return 2 * this.#requests.write.of(user) >= pendingWrites ? this.#tooMany("write") : null;
+  }
+
   /** Counts the write even if it is rejected, so every call must be paired with `leaveWrite`. */
   enterWrite(bytes: number, user = ANONYMOUS): Failure | null {
     return this.#enter("write", bytes, user);

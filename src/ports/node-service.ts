@@ -37,6 +37,8 @@ export interface ExecuteCall extends Sender {
   readonly session: number;
   readonly sequence: number;
   readonly acknowledgedThrough: number;
+  /** See `ExecuteRequest.follows`. */
+  readonly follows?: number | undefined;
   /** The timeout, measured from now. 0 selects the node's default. */
   readonly timeoutMs: number;
   readonly writeOptions?: WriteOptions | undefined;

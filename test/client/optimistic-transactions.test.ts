@@ -155,6 +155,26 @@ test.each([
   expect([runs, settled]).toEqual([expected, [1]]);
 });
 
+test("a resent commit that has conflicted reports that it was not applied", async () => {
+  for (const node of cluster.nodes) {
+    node.script = (request, stream) =>
+      !("resolveTransaction" in request.body && request.body.resolveTransaction === true) &&
+      cluster.serveTransactions(request, stream);
+  }
+  let commits = 0;
+  cluster.answer = ({ end }, id, stream) => {
+    if (end !== "commit") return false;
+    if (++commits === 1) stream.drop();
+    else stream.fail(id, "TRANSACTION_ABORTED", CONFLICT);
+    return true;
+  };
+  await expect(db.transaction(insert, { locking: "optimistic" })).rejects.toMatchObject({
+    code: "TRANSACTION_ABORTED",
+    outcome: "not-applied",
+    ...CONFLICT,
+  });
+});
+
 test("a conflict does not cause unhandled rejections in concurrent calls", async () => {
   let conflicts = 1;
   cluster.answer = ({ steps }, id, stream) => {

@@ -10,7 +10,7 @@ import { BatchResultWriter } from "../../src/wire/result-codec.ts";
 import { decodeBatch } from "../../src/wire/statement-codec.ts";
 import { headerOf } from "../support/header.ts";
 import { writeSeed } from "../support/random.ts";
-import { FakeCluster, type FakeStream, type Script, until } from "./fake-cluster.ts";
+import { FakeCluster, type FakeNode, type FakeStream, type Script, until } from "./fake-cluster.ts";
 
 const EMPTY = Buffer.alloc(0);
 const ABORTED = { code: "TRANSACTION_ABORTED", outcome: "not-applied" };
@@ -169,7 +169,7 @@ test("a replay asks for the times and the seed that its steps have used", async 
   expect(replay).toMatchObject({ stepTimesMs: [0, 77], seed: Buffer.from(writeSeed(3)) });
 });
 
-test("the client sends its later writes only after a node has opened the replay", async () => {
+test("the client sends a replay ahead of its later writes, which follow it", async () => {
   await db.exec("FIRST");
   const held = new SqlConnection(db);
   await held.query("BEGIN");
@@ -178,11 +178,54 @@ test("the client sends its later writes only after a node has opened the replay"
   const later = db.exec("LATER");
   await until(() => received.includes("LATER"));
   received = [];
-  // The replay is refused once, so it is resent after a backoff.
-  at("begin", (_, id, stream) => stream.fail(id, "OVERLOADED"));
+  fault = () => false;
   failOver();
   await later;
-  expect(received).toEqual(["begin", "begin", "SELECT 1", "LATER"]);
+  expect(received.slice(0, 2)).toEqual(["begin", "LATER"]);
+  const leader = cluster.leader as FakeNode;
+  expect(leader.of("execute")[0]?.follows).toBe(leader.of("begin")[0]?.sequence);
+});
+
+const OUTER_READS = {
+  "a read": () => db.prepare("SELECT 2").get(),
+  "a stale read": () => db.with({ consistency: "stale" }).prepare("SELECT 2").all(),
+  "an iterator": () => db.prepare("SELECT 2").iterate().next(),
+  "a read-only transaction": () => db.transaction(async () => {}, { readOnly: true }),
+};
+
+test.each(Object.entries(OUTER_READS))(
+  "a transaction is not replayed after %s through the outer client",
+  async (_, read) => {
+    const transaction = db.transaction(async (tx) => {
+      await tx.exec("LOCK");
+      await read();
+      failOver();
+      await tx.exec("WITHDRAW");
+    });
+    await expect(transaction).rejects.toMatchObject({ ...ABORTED, facts: { reason: "outerRead" } });
+    expect(received.filter((name) => name === "LOCK")).toHaveLength(1);
+  },
+);
+
+test("a transaction fails if it reads through the outer client while its replay has no lock", async () => {
+  const transaction = db.transaction(async (tx) => {
+    await tx.exec("LOCK");
+    fault = (name) => name === "begin";
+    failOver();
+    await until(() => received.filter((name) => name === "begin").length === 2);
+    await db.prepare("SELECT 2").get();
+  });
+  await expect(transaction).rejects.toMatchObject({ ...ABORTED, facts: { reason: "outerRead" } });
+});
+
+test("a transaction is replayed after a read of another database through the outer client", async () => {
+  await db.transaction(async (tx) => {
+    await tx.exec("LOCK");
+    await db.database("other").prepare("SELECT 2").get();
+    failOver();
+    await tx.exec("WITHDRAW");
+  });
+  expect(received.slice(-3)).toEqual(["LOCK", "WITHDRAW", "commit"]);
 });
 
 test("the function's own error survives a loss during the rollback", async () => {

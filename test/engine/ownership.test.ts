@@ -112,7 +112,10 @@ test("a freeze that ends amid pipelined writes does not reorder them", async () 
   const { source } = mover;
   source.transact("openSession", on("a", { seed: 0 }));
   const write = (sequence: number) =>
-    source.batch([{ sql: INSERT, args: [sequence] }], on("a", { session: 1, sequence })).kind;
+    source.batch(
+      [{ sql: INSERT, args: [sequence] }],
+      on("a", { session: 1, sequence, follows: sequence - 1 }),
+    ).kind;
   await mover.prepare();
   expect(write(1)).toBe("failure");
   mover.step("cancel");

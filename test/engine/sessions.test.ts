@@ -365,3 +365,64 @@ test("the session table is identical regardless of commit boundaries and returns
     }
   }
 });
+
+describe("the order of a session's writes", () => {
+  function ordered() {
+    const leader = leaderWithTable();
+    const session = leader.openSession();
+    const numbers = (sequence: number) => ({ session, sequence, follows: sequence - 1 });
+    const write = (sequence: number, sql = `INSERT INTO t(a) VALUES (${sequence})`) =>
+      leader.batch([{ sql }], numbers(sequence));
+    return { leader, numbers, write };
+  }
+
+  test("a write is refused until the write that it follows has run, also after a restart", () => {
+    const { leader, write } = ordered();
+    write(1);
+    leader.commit();
+    leader.reopen();
+    expect(failureOf(write(3)).code).toBe("OUT_OF_ORDER");
+    expect([write(2).kind, write(3).kind]).toEqual(["proposal", "proposal"]);
+  });
+
+  test.each(["INSERT INTO t(a) VALUES (1)", "SELECT 1", "ATTACH 'x' AS x"])(
+    "a write can follow one that has no log entry: %s",
+    (sql) => {
+      const { write } = ordered();
+      write(1);
+      expect(write(2, sql).kind).not.toBe("proposal");
+      expect(write(3).kind).toBe("proposal");
+    },
+  );
+
+  test("a write that has failed does not take effect when it is resent after a later one", () => {
+    const { leader, write } = ordered();
+    const duplicate = "INSERT INTO t(a) VALUES (1)";
+    write(1);
+    write(2, duplicate);
+    write(3);
+    expect(failureOf(write(2, duplicate)).code).toBe("SQLITE_CONSTRAINT_UNIQUE");
+    write(4, "DELETE FROM t WHERE a = 1");
+    expect(write(2, duplicate)).toMatchObject({ failure: { code: "TRANSACTION_ABORTED" } });
+    leader.commit();
+    expect(leader.all("SELECT a FROM t")).toEqual([{ a: 3 }]);
+    leader.follower();
+  });
+
+  test("a write follows a transaction that its client has rolled back, but not one that was aborted", () => {
+    const { leader, numbers, write } = ordered();
+    leader.transact("begin", numbers(1));
+    leader.transact("rollback", { ...numbers(1), session: 0 });
+    expect(failureOf(write(2)).code).toBe("OUT_OF_ORDER");
+    leader.transact("begin", numbers(1));
+    leader.transact("rollback", numbers(1));
+    expect(write(2).kind).toBe("proposal");
+  });
+
+  test("writes that do not ask for an order run as they arrive", () => {
+    const { leader, numbers } = ordered();
+    const write = (sequence: number) =>
+      leader.batch([{ sql: "DELETE FROM t" }], { ...numbers(sequence), follows: undefined }).kind;
+    expect([write(2), write(1)]).toEqual(["proposal", "proposal"]);
+  });
+});

@@ -52,6 +52,17 @@ describe("responses that wait for Raft", () => {
     expect(waiting.answer).toEqual({ result: bytes, index: 3 });
   });
 
+  it("a step of an open transaction reports no index, because the entries that it has seen may be lost", () => {
+    const step = request();
+    Object.defineProperty(step.request, "isProvisional", { value: true });
+    proposals.respond(
+      step.request,
+      { kind: "answer", result: bytes, index: 0 },
+      { index: 3, term: 1 },
+    );
+    expect(step.answer).toEqual({ result: bytes, index: 0 });
+  });
+
   it("an SQL error is returned only once all entries that the statement may have seen are committed", () => {
     const [write, error] = [request(), request()];
     propose({ index: 3, term: 1 }, write.request);

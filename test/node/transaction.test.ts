@@ -140,19 +140,13 @@ describe("an interactive transaction", () => {
     expect(verbs()).toEqual(["begin", "rollback", "begin", "rollback"]);
   });
 
-  it("a replay ends its earlier attempt and overtakes only the later writes of its own session", () => {
+  it("a replay ends its earlier attempt, whose rollback does not end its turn in the session", () => {
     const [, earlier] = begin();
     answer();
-    const waiting = [begin({ sequence: 4 }), begin({ session: 8, sequence: 9 })];
-    waiting.push(begin({ isReplay: true }));
+    begin({ isReplay: true });
     expect(earlier.ended?.code).toBe("TRANSACTION_ABORTED");
-    for (const at of [1, 2, 0]) {
-      answer();
-      answer();
-      waiting[at]?.[0].cancel();
-    }
-    const begun = engine.writer.jobs.filter(({ action }) => action.kind === "begin");
-    expect(begun.map(({ sequence }) => sequence)).toEqual([3, 9, 3, 4]);
+    const rollback = engine.writer.jobs.find(({ action }) => action.kind === "rollback");
+    expect(rollback?.session).toBe(0);
   });
 
   function begin(limits: Partial<BeginCall> = {}): [RunningTransaction, TransactionState] {
@@ -598,13 +592,14 @@ describe("an interactive transaction", () => {
     answer();
     driver.leader.submit(request().request);
     const { pendingBytes } = DEFAULT_LIMITS;
+    step(running, "run");
     admission.enterWrite(pendingBytes);
     const commit = step(running, "commit");
     admission.leaveWrite(pendingBytes);
     clock.advance(1);
     expect(commit.failed?.code).toBe("OVERLOADED");
     expect(state.ended?.code).toBe("OVERLOADED");
-    expect(verbs()).toEqual(["begin", "rollback", "batch"]);
+    expect(verbs()).toEqual(["begin", "run", "rollback", "batch"]);
   });
 
   it("committing a transaction before it is open fails, and the transaction is dropped or rolled back", () => {

@@ -1,6 +1,5 @@
 /** Tests the Connect stream: response matching, batching, flow control, cancellation, limits and misbehaving clients. */
 
-import { setImmediate as turn } from "node:timers/promises";
 import { type ClientDuplexStream, status as Code } from "@grpc/grpc-js";
 import { afterEach, describe, expect, test } from "vitest";
 import type { ExecuteSink } from "../../src/ports/node-service.ts";
@@ -11,7 +10,6 @@ import {
   FakeNode,
   failure,
   type Loose,
-  type SeenExecute,
   serve,
   settled,
   sqlClient,
@@ -281,43 +279,17 @@ describe("the end of a stream", () => {
 });
 
 describe("bounds", () => {
-  test("the server stops reading from a stream with too many pending writes until they complete", async () => {
-    const { node, stream } = await open({ bounds: { writes: 10 } });
-    const waiting: [SeenExecute, ExecuteSink][] = [];
-    node.onExecute = (call, sink) => waiting.push([call, sink]);
-    for (let id = 1; id <= 100; id++) stream.send({ id, execute: { batch: BATCH } });
-    await eventually(() => expect(waiting.length).toBeGreaterThan(10));
-    await settled(() => node.executes.length);
-    expect(node.executes.length).toBeLessThan(20);
-    while (stream.responses.length < 100) {
-      for (const [, sink] of waiting.splice(0)) sink.done(EMPTY_RESULT, 1);
-      await turn();
-    }
-    expect(stream.responses.map(({ id }) => id).sort((a, b) => a - b)).toEqual(
-      Array.from({ length: 100 }, (_, at) => at + 1),
-    );
-  });
-
-  test("the server stops reading from a stream that has too many pending bytes", async () => {
-    const { node, stream } = await open({ bounds: { writeBytes: 4_000_000 } });
-    const sinks: ExecuteSink[] = [];
-    node.onExecute = (_call, sink) => sinks.push(sink);
+  test("pending writes do not stop the server from reading the stream", async () => {
+    const { node, stream } = await open();
+    node.onExecute = () => {};
     const batch = { statements: [{ sql: "x", args: [{ blob: Buffer.alloc(1_000_000) }] }] };
-    let taken = 0;
-    for (let id = 1; id <= 40; id++) {
-      stream.call.write({ requests: [{ id, execute: { batch } }] }, () => {
-        taken += 1;
-      });
-    }
-    await eventually(() => expect(node.executes.length).toBeGreaterThan(3));
-    await settled(() => taken);
-    expect(node.executes.length).toBeLessThan(8);
-    // The rest are buffered: one message in the stream, one in gRPC, and 1 MiB in the HTTP/2 window.
-    expect(taken).toBeLessThan(14);
+    for (let id = 1; id <= 24; id++) stream.send({ id, execute: { batch } });
+    stream.send({ id: 25, query: SELECT });
+    await eventually(() => expect(stream.of(25)).toHaveLength(1));
   });
 
   test("reads that are waiting for a Fetch do not stop the server from reading the stream", async () => {
-    const { node, stream } = await open({ bounds: { chunks: 8, writes: 8 } });
+    const { node, stream } = await open({ bounds: { chunks: 8 } });
     node.chunks = 2;
     for (let id = 1; id <= 200; id++) stream.send({ id, query: { ...SELECT, window: 1 } });
     await eventually(() => expect(stream.responses).toHaveLength(200));

@@ -23,6 +23,7 @@ import { chooseCore, mendAll, mendCore } from "./liveness.ts";
 import { ModelStore } from "./model-engine.ts";
 import { watchSyncs } from "./named-files.ts";
 import { Operator } from "./operator.ts";
+import { PipeliningClient } from "./pipelining-client.ts";
 import { Prng } from "./prng.ts";
 import { RefusedClient } from "./refused-client.ts";
 import type { SimSession } from "./sim-session.ts";
@@ -238,6 +239,8 @@ class Simulation {
     // The model has no blobs, and named databases add nothing to their test.
     if (directory !== null && !hasNamed)
       clients.push(new BlobClient(this.#partsOf("blobs"), this.#blobs));
+    if (directory !== null && victim === null)
+      clients.push(new PipeliningClient(this.#partsOf("pipeline")));
     this.#clients = clients;
   }
 

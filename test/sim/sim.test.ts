@@ -36,11 +36,12 @@ describe("the simulator", { timeout: 120_000 }, () => {
     expect(coverage["blobs taken back"]).toBeGreaterThan(0);
   });
 
-  it("a run with real SQLite includes refused requests, and transactions that follow them", () => {
+  it("a run with real SQLite includes refused requests, transactions that follow them, and pipelined writes", () => {
     const { error, coverage } = simulate({ seed: 28 });
     expect(error).toBe("");
     expect(coverage["invalid requests refused"]).toBeGreaterThan(0);
     expect(coverage["transactions after a refusal"]).toBeGreaterThan(0);
+    expect(coverage["pipelined writes"]).toBeGreaterThan(0);
   });
 
   it("a run with real SQLite leaves no files open", () => {

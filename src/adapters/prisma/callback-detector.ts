@@ -28,7 +28,7 @@ const IDLE_MS = { own: 1000, other: 4000 };
 const POLL_MS = 100;
 
 /** `idleSince` is when the transaction's last statement finished, or Infinity while a statement is running. */
-type Transaction = { readonly idleSince: number; preventRetry(): void };
+type Transaction = { readonly idleSince: number; preventRetry(): void; preventReplay(): void };
 
 /** The callback of an interactive transaction. */
 interface Callback {
@@ -96,6 +96,12 @@ export class CallbackDetector {
       throw new BalsaError("NESTED_CALL", message);
     }
     callback.hasBlockedWrite = true;
+  }
+
+  /** Prevents the replay of a transaction whose callback has started a query on the outer client. */
+  noteOuterQuery(): void {
+    for (const [transaction, callback] of this.#open)
+      if (openCallbacks().includes(callback)) transaction.preventReplay();
   }
 
   /**

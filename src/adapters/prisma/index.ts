@@ -110,6 +110,7 @@ class PrismaConnection extends Queryable {
     tracker.order.guardRead = (writes) => callbacks.guardRead(writes);
     super((sql, args) => {
       callbacks.checkWrite(sql);
+      callbacks.noteOuterQuery();
       return executeAutocommit(new SqlConnection(db, { tracker }), sql, args);
     }, format);
     this.#callbacks = callbacks;
@@ -162,6 +163,10 @@ class PrismaTransaction extends Queryable {
 
   preventRetry(): void {
     this.#connection.preventRetry();
+  }
+
+  preventReplay(): void {
+    this.#connection.preventReplay();
   }
 
   commit(): Promise<void> {

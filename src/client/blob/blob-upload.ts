@@ -206,7 +206,7 @@ class Upload {
   /** Stops reading the source when the caller cancels or a chunk fails. */
   readonly #stop = new AbortController();
   readonly #inFlight = new Set<Promise<void>>();
-  readonly #slots: Semaphore;
+  readonly #limits: readonly Semaphore[];
   #content = 0;
   #size = 0;
 
@@ -214,7 +214,7 @@ class Upload {
     this.#client = client;
     this.#name = name;
     this.#options = options;
-    this.#slots = client.routes.linkOf(options).blobChunks;
+    this.#limits = client.blobChunks(options);
     const { valueBytes, requestBytes } = client.options.limits;
     const room = Math.min(valueBytes, requestBytes - REQUEST_BYTES);
     this.#chunkBytes = Math.max(1, Math.min(CHUNK_BYTES, room));
@@ -253,7 +253,7 @@ class Upload {
   async #send(source: BlobSource): Promise<void> {
     let part = 0;
     for await (const data of cut(source, this.#chunkBytes, this.#stop.signal)) {
-      await this.#slots.acquire();
+      for (const limit of this.#limits) await limit.acquire();
       this.#hash.update(data);
       this.#size += data.length;
       this.#put(part, data);
@@ -269,7 +269,7 @@ class Upload {
       .catch((error: unknown) => this.#stop.abort(error))
       .finally(() => {
         this.#inFlight.delete(written);
-        this.#slots.release();
+        for (const limit of this.#limits) limit.release();
       });
     this.#inFlight.add(written);
   }

@@ -1,7 +1,16 @@
 /** A client's connections to one cluster, and the calls that wait for it. Each has its own limits, so an outage stays local. */
 
-import { type BalsaError, type Failure, toFailure } from "../../model/errors.ts";
+import { databaseNameOf } from "../../model/databases.ts";
+import {
+  type BalsaError,
+  type Failure,
+  type SqlError,
+  toError,
+  toFailure,
+} from "../../model/errors.ts";
+import { overloaded } from "../../model/overload.ts";
 import { Semaphore } from "../../std/semaphore.ts";
+import { UserLimit } from "../../std/user-limit.ts";
 import type { ClientOptions } from "../options.ts";
 import type { Call } from "./call.ts";
 import type { Connection } from "./connection.ts";
@@ -10,8 +19,8 @@ import { ReadSpreader } from "./read-spreader.ts";
 import { Router, type RouterOwner } from "./router.ts";
 import { WatchSlots } from "./watch-slots.ts";
 
-/** Maximum number of blob chunks in flight. */
-const BLOB_CHUNKS_MAX = 16;
+/** Maximum number of blob chunks in flight to all databases. Each database has a lower limit. */
+const BLOB_CHUNKS_MAX = 128;
 /** Maximum number of live queries that run at once. One write can wake thousands. */
 const WATCH_RUNS_MAX = 128;
 
@@ -29,19 +38,44 @@ export class ClusterLink implements RouterOwner {
   /** Calls that are waiting for a leader, or for any node to become available. */
   readonly parked = new Set<Call>();
   readonly watchRuns: WatchSlots;
-  /** Shared by all uploads. An upload that is waiting does not read from its source. */
   readonly blobChunks = new Semaphore(BLOB_CHUNKS_MAX);
-  pendingRequests = 0;
-  pendingBytes = 0;
+  /** The pending calls and their bytes. A database whose writes are waiting leaves room for others. */
+  readonly #requests: UserLimit;
+  readonly #bytes: UserLimit;
+  readonly #limits: ClientOptions["limits"];
   readonly #owner: LinkOwner;
 
   constructor(owner: LinkOwner, options: ClientOptions, shard: string | null) {
     this.#owner = owner;
     this.shard = shard;
+    this.#limits = options.limits;
+    this.#requests = new UserLimit(options.limits.pendingRequests);
+    this.#bytes = new UserLimit(options.limits.pendingBytes);
     const share = Math.ceil(options.limits.pendingRequests / 2);
     this.watchRuns = new WatchSlots(Math.min(WATCH_RUNS_MAX, share));
     this.router = new Router(this, options);
     this.spreader = new ReadSpreader(this.router, owner.dispatch);
+  }
+
+  get pendingRequests(): number {
+    return this.#requests.total;
+  }
+
+  /** Adds a call to the pending requests, or removes it. */
+  count(call: Call, sign: 1 | -1): void {
+    const database = databaseNameOf(call);
+    this.#requests.add(database, sign);
+    this.#bytes.add(database, sign * call.bytes);
+  }
+
+  /** Returns the error for a call that would exceed a limit on pending requests, or null. */
+  overload(call: Call): BalsaError | SqlError | null {
+    const database = databaseNameOf(call);
+    if (this.#requests.isExceeded(database, 1))
+      return toError(overloaded("client.pendingRequests", this.#limits.pendingRequests));
+    if (this.pendingRequests > 0 && this.#bytes.isExceeded(database, call.bytes))
+      return toError(overloaded("client.pendingBytes", this.#limits.pendingBytes));
+    return null;
   }
 
   /** Returns the connection for a call, or null if the call must be parked. */

@@ -22,7 +22,6 @@ export type ShardAddress = Omit<MoveRoute, "source">;
 export interface RoutesOwner extends LinkOwner {
   /** Dispatches a call after a backoff. */
   pause(call: Call): void;
-  pending(): Iterable<Call>;
   /** Sends a batch without a session, or else a trivial read, to one cluster. @returns null if it succeeds */
   probe(link: ClusterLink, database: string, batch?: Uint8Array): Promise<Failure | null>;
 }
@@ -83,7 +82,6 @@ export class DatabaseRoutes {
     const before = this.#linkTo(name);
     this.#routes.set(name, { link, secret });
     if (before === link || (before === this.home && this.refresh !== null)) return;
-    if (this.#hasStragglers(name)) this.#hold(name, []);
     before.unpark();
   }
 
@@ -164,18 +162,16 @@ export class DatabaseRoutes {
     this.#held.set(name, calls);
     void this.#awaitMove(name, calls).then(() => {
       this.#held.delete(name);
-      calls.sort((one, other) => one.startedAt - other.startedAt);
       for (const call of calls) this.#owner.dispatch(call);
     });
   }
 
-  /** Polls with a write that has no effect. Retrying the real writes would reorder them when the move ends amid the retries. */
+  /** Polls with a write that has no effect. That costs less than retrying all the real writes. */
   async #awaitMove(name: string, calls: readonly Call[]): Promise<void> {
     const beganAt = performance.now();
     for (;;) {
       // Half the usual backoff, because it adds to the pause that callers see.
       await sleep(pauseMs(performance.now() - beganAt) / 2);
-      if (this.#hasStragglers(name)) continue;
       if (calls.every(({ settled }) => settled)) return;
       const link = this.#linkTo(name);
       const why = await this.#owner.probe(link, name, encodeBatch([{ sql: "SELECT 1" }]));
@@ -183,14 +179,6 @@ export class DatabaseRoutes {
       for (const call of calls) call.lastFailure = why;
       this.#follow(name, link, why);
     }
-  }
-
-  /** Whether any write to a database is still on a connection. It may yet be rejected, and must not be overtaken. */
-  #hasStragglers(name: string): boolean {
-    for (const call of this.#owner.pending())
-      if (call.kind === "write" && call.connection !== null && databaseNameOf(call) === name)
-        return true;
-    return false;
   }
 
   /** Fails a call unless another cluster than `tried` is reported to have its database. */

@@ -24,6 +24,8 @@ interface AttemptsOwner {
   followsMove(call: Call, failure: Failure): boolean;
   /** Returns whether the call will be sent again in a new session. */
   renewsSession(call: NumberedCall): boolean;
+  /** See `WriteQueue.outOfOrder`. */
+  outOfOrder(call: NumberedCall): void;
   /** See `Client.resolveTransaction`. */
   resolve(call: NumberedCall, terms: CallerTerms): Promise<ExecuteResponse>;
 }
@@ -58,6 +60,9 @@ export class FailedAttempts {
   refused(call: Call, failure: Failure, from: string): void {
     if (call.settled) return;
     if (call instanceof ReadCall && currentLink(call).spreader.refused(call, failure, from)) return;
+    // The attempt that has failed is an earlier write's.
+    if (call instanceof NumberedCall && failure.code === "OUT_OF_ORDER")
+      return this.#owner.outOfOrder(call);
     call.lastFailure = failure;
     call.attempts += 1;
     if (!call.isPinned && this.#owner.followsMove(call, failure))

@@ -30,6 +30,7 @@ export const RETRY: Readonly<Record<BalsaCode, RetryRule>> = {
   CANCELLED: "never",
   SESSION_EXPIRED: "session",
   SEQUENCE_EXPIRED: "never",
+  OUT_OF_ORDER: "later",
   SNAPSHOT_TOO_OLD: "never",
   NO_SUCH_BLOB: "never",
   NO_SUCH_DATABASE: "never",

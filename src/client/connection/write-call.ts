@@ -17,13 +17,37 @@ import {
   unexpected,
 } from "./call.ts";
 
+/** The position of a pending write in its `WriteQueue`. */
+export interface Place {
+  /** The call that makes the current attempt. */
+  call: NumberedCall;
+  readonly bytes: number;
+  previous: Place | null;
+  next: Place | null;
+  /** Whether the write has been sent since the last attempt of any earlier write. */
+  isSent: boolean;
+  /** Whether the call waits only for its turn, rather than for a response or a backoff. */
+  isReady: boolean;
+}
+
 /** A call with a sequence number in a session, which makes it idempotent. */
 export abstract class NumberedCall extends Call {
   /** Null until the call has a sequence number. */
   session: Session | null = null;
   sequence = 0;
+  /** See `ExecuteRequest.follows`. */
+  follows: number | undefined = undefined;
+  /** Null before the call is queued, and after its sequence number has been released. */
+  place: Place | null = null;
   /** Whether the sequence number is released explicitly rather than when the call finishes. */
   readonly keepsNumber: boolean = false;
+
+  /** Makes this call a further attempt of another one. */
+  protected continues({ session, sequence, place }: NumberedCall): void {
+    this.session = session;
+    this.sequence = sequence;
+    this.place = place;
+  }
 }
 
 /** Tries to recover from a batch's failure. Returns null if the error is final. */
@@ -67,6 +91,7 @@ export class WriteCall extends NumberedCall {
       session: this.session?.id ?? 0,
       sequence: this.sequence,
       acknowledgedThrough: this.session?.acknowledgedThrough ?? 0,
+      follows: this.follows,
       timeoutMs: this.timeoutMs(now),
       noForward: true,
       writeOptions: this.writeOptions,
@@ -78,7 +103,7 @@ export class WriteCall extends NumberedCall {
     this.saw(response.index);
     if (this.uncertain && !this.keepsNumber && isNotApplied(response.result)) {
       const message = "another copy of this request has already failed; run it again to see why";
-      this.#reject(new BalsaError("SEQUENCE_EXPIRED", message, { outcome: "unknown" }));
+      this.#reject(new BalsaError("SEQUENCE_EXPIRED", message));
     } else this.#resolve(response);
     return "last";
   }

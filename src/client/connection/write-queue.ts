@@ -1,67 +1,119 @@
 /**
- * Assigns sequence numbers to the writes of one database in order. Opens a session before the first write, and a new one
- * whenever the session expires.
+ * Sends a client's writes to one database, and keeps their order through failed attempts.
+ *
+ * Writes are pipelined, and each names the pending write that it follows. The leader refuses a write
+ * whose predecessor has not run, and the queue then sends everything again from the first write that
+ * failed. This is go-back-N, as in Kafka's idempotent producer (docs/decisions/connections.md).
  */
 
+import { CATALOG } from "../../model/databases.ts";
+import { Semaphore } from "../../std/semaphore.ts";
 import { Session } from "../session.ts";
 import type { CallTerms } from "./call.ts";
-import type { NumberedCall } from "./write-call.ts";
+import type { NumberedCall, Place } from "./write-call.ts";
+
+/**
+ * Further writes stay in the client once this many bytes are in flight. They would only wait on the
+ * node, and delay the requests for other databases on the way there.
+ */
+const WINDOW_BYTES = 8 * 1024 * 1024;
+/** Maximum number of blob chunks in flight to one database. */
+const BLOB_CHUNKS_MAX = 16;
 
 export interface WriteQueueOwner {
   /** Tries to open a session for this write until `deadline`, and reports the result through `opened` or `openFailed`. */
   openSession(queue: WriteQueue, deadline: number, first: NumberedCall): void;
-  /** Called when the write has been assigned its sequence number. */
-  numbered(call: NumberedCall): void;
+  /** Makes one attempt. The queue must then get the call back through `resend` or `settled`. */
+  send(call: NumberedCall): void;
 }
 
 export class WriteQueue {
+  /** Shared by the database's uploads. An upload that is waiting does not read from its source. */
+  readonly blobChunks = new Semaphore(BLOB_CHUNKS_MAX);
   readonly #owner: WriteQueueOwner;
+  readonly #isOrdered: boolean;
   #session: Session | null = null;
   #isOpening = false;
   #isAdopted = false;
-  readonly #waiting = new Set<NumberedCall>();
+  /** The newest of the pending writes, which form a linked list. */
+  #last: Place | null = null;
+  /** The next write to send. All earlier ones have been sent, in order. */
+  #next: Place | null = null;
+  /** The total size of the writes before `#next`. */
+  #sentBytes = 0;
 
-  constructor(owner: WriteQueueOwner) {
+  /** @param isOrdered whether the leader must keep the order */
+  constructor(owner: WriteQueueOwner, isOrdered = true) {
     this.#owner = owner;
+    this.#isOrdered = isOrdered;
   }
 
   /** Whether the queue can be discarded without affecting any write. */
   get isIdle(): boolean {
-    return (
-      !this.#isAdopted &&
-      !this.#isOpening &&
-      this.#waiting.size === 0 &&
-      this.#session?.isIdle !== false
-    );
+    return !this.#isAdopted && !this.#isOpening && this.#last === null;
   }
 
-  /** Assigns a sequence number to the write as soon as a session is open and its window is not full. */
+  /** Appends a write, and sends it as soon as a session is open and the window is not full. */
   add(call: NumberedCall): void {
-    if (this.#waiting.size === 0 && this.#number(call)) return;
-    this.#waiting.add(call);
-    this.#ensureSession();
+    const previous = this.#last;
+    const { bytes } = call;
+    const place = { call, bytes, previous, next: null, isSent: false, isReady: true };
+    call.place = place;
+    if (previous !== null) previous.next = place;
+    this.#last = place;
+    this.#next ??= place;
+    this.#pump();
   }
 
-  #number(call: NumberedCall): boolean {
-    const sequence = this.#session?.take() ?? 0;
-    if (sequence === 0) return false;
-    call.session = this.#session;
-    call.sequence = sequence;
-    // Another client's copy of the write is like an earlier attempt, so it is excluded before an error is reported.
-    if (this.#isAdopted) call.uncertain = true;
-    this.#owner.numbered(call);
-    return true;
+  /**
+   * Sends a write again after a failed attempt. The call may also take over the place of another:
+   * a replay does so for its transaction, and a lookup for its write.
+   */
+  resend(call: NumberedCall): void {
+    const { place } = call;
+    if (place === null) return;
+    place.call = call;
+    place.isReady = true;
+    this.#rewind(place);
+    this.#pump();
+  }
+
+  /** Sends a write again once its predecessor has either been sent again or finished. */
+  outOfOrder(call: NumberedCall): void {
+    const previous = call.place?.previous;
+    if (previous != null) {
+      // This write shares the fate of its predecessor, including the time left for retries.
+      call.lastFailure = previous.call.lastFailure;
+      call.noSpaceAt ??= previous.call.noSpaceAt;
+      if (call.place?.isSent === true) this.#rewind(previous);
+    }
+    this.resend(call);
+  }
+
+  /** Makes a write the next one to send. The later ones wait until their own attempts have ended. */
+  #rewind(to: Place): void {
+    if (!to.isSent) return;
+    this.#next = to;
+    for (let place: Place | null = to; place?.isSent === true; place = place.next) {
+      place.isSent = false;
+      this.#sentBytes -= place.bytes;
+    }
   }
 
   /** Marks a write as finished. This method is idempotent. */
   settled(call: NumberedCall): void {
-    const { session } = call;
-    if (session === null) this.#waiting.delete(call);
-    else {
-      call.session = null;
-      session.settle(call.sequence);
-      if (this.#waiting.size > 0) this.#pump();
-    }
+    const { place, session } = call;
+    if (place === null) return;
+    session?.settle(call.sequence);
+    call.session = null;
+    call.place = place.call.place = null;
+    const { previous, next } = place;
+    if (previous !== null) previous.next = next;
+    if (next !== null) next.previous = previous;
+    else this.#last = previous;
+    if (place.isSent) this.#sentBytes -= place.bytes;
+    if (this.#next === place) this.#next = next;
+    this.#pump();
   }
 
   /** Moves a write from an expired session to a new one. Returns false instead if the write may already have been applied. */
@@ -74,7 +126,7 @@ export class WriteQueue {
       return false;
     call.session = null;
     call.sequence = 0;
-    this.add(call);
+    this.resend(call);
     return true;
   }
 
@@ -93,33 +145,58 @@ export class WriteQueue {
   /** Handles a timeout while opening the session. Retries on behalf of the writes whose deadlines have not expired. */
   openOverdue(): void {
     this.#isOpening = false;
-    this.#ensureSession();
+    this.#pump();
   }
 
-  /** Handles a failure to open a session, and returns the writes that were waiting for it. */
-  openFailed(): readonly NumberedCall[] {
-    this.#isOpening = false;
-    return [...this.#waiting];
+  /** Handles a failure to open a session, by passing each write that was waiting for it to `fail`. */
+  openFailed(fail: (call: NumberedCall) => void): void {
+    for (const call of this.#unnumbered()) fail(call);
+    this.openOverdue();
   }
 
-  #ensureSession(): void {
-    if (this.#session !== null || this.#isOpening) return;
-    const [first] = this.#waiting;
-    if (first === undefined) return;
-    let deadline = 0;
-    for (const call of this.#waiting) deadline = Math.max(deadline, call.deadline);
-    this.#isOpening = true;
-    this.#owner.openSession(this, deadline, first);
+  #unnumbered(): NumberedCall[] {
+    const calls: NumberedCall[] = [];
+    for (let place = this.#next; place !== null; place = place.next)
+      if (place.call.session === null) calls.push(place.call);
+    return calls;
   }
 
   #pump(): void {
-    for (const call of this.#waiting) {
-      if (this.#session?.hasRoom !== true) break;
-      // Remove the write first, because it may finish as soon as it has its number.
-      this.#waiting.delete(call);
-      this.#number(call);
+    for (let place = this.#next; place?.isReady === true; place = this.#next) {
+      const { call, previous } = place;
+      const session = call.session ?? this.#session;
+      if (session === null) return this.#openSession(call);
+      // The leader knows no order between two sessions.
+      if (previous !== null && previous.call.session !== session) return;
+      if (this.#sentBytes >= WINDOW_BYTES) return;
+      if (call.session === null && !this.#number(call, session)) return;
+      if (this.#isOrdered) call.follows = previous?.call.sequence ?? 0;
+      place.isReady = false;
+      place.isSent = true;
+      this.#sentBytes += place.bytes;
+      this.#next = place.next;
+      this.#owner.send(call);
     }
-    this.#ensureSession();
+  }
+
+  /** Returns false if the session's window is full. */
+  #number(call: NumberedCall, session: Session): boolean {
+    call.sequence = session.take();
+    if (call.sequence === 0) return false;
+    call.session = session;
+    // Another client's copy of the write is like an earlier attempt, so it is excluded before an error is reported.
+    if (this.#isAdopted) call.uncertain = true;
+    return true;
+  }
+
+  #openSession(first: NumberedCall): void {
+    if (this.#isOpening) return;
+    this.#isOpening = true;
+    const deadline = this.#unnumbered().reduce(
+      (latest, call) => Math.max(latest, call.deadline),
+      0,
+    );
+    this.#owner.openSession(this, deadline, first);
   }
 }
 
@@ -146,7 +223,8 @@ export class WriteQueues {
       if (this.#named.size < QUEUES_MAX) break;
       if (isIdle) this.#named.delete(other);
     }
-    queue = new WriteQueue(this.#owner);
+    // A change to the catalog waits for the database that it concerns, so others may overtake it.
+    queue = new WriteQueue(this.#owner, name !== CATALOG);
     this.#named.set(name, queue);
     return queue;
   }

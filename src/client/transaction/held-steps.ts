@@ -91,6 +91,8 @@ export class HeldSteps implements TransactionSteps {
   #bytes = 0;
   #seed: Uint8Array = NOTHING;
   #isReplayable = true;
+  /** Whether the function has read the database outside the transaction. */
+  #hasOuterRead = false;
   /** Null before the first step and after the end. */
   #attempt: Attempt | null = null;
   #begin: TransactionBeginCall | null = null;
@@ -136,6 +138,20 @@ export class HeldSteps implements TransactionSteps {
   async rollback(): Promise<void> {
     // A snapshot contains only committed data.
     if (this.numbered !== null && !this.#parts.options.readOnly) await this.step("rollback");
+  }
+
+  preventReplay(): void {
+    this.#hasOuterRead = true;
+    // Until a replay has opened, the transaction has no lock that could protect the read.
+    if (this.#loss !== null && this.#attempt?.open === null) this.#endUnchecked(this.#loss);
+  }
+
+  #endUnchecked(loss: BalsaError): void {
+    this.#loss = loss;
+    const why =
+      "its function has read through the outer client, which a replay cannot check; " +
+      "it can be retried, and should read through its tx";
+    this.#end(this.#notReplayed(why, { reason: "outerRead" }));
   }
 
   /** Rolls back the transaction if it is still open, fails its pending steps, and releases its sequence number. */
@@ -243,6 +259,7 @@ export class HeldSteps implements TransactionSteps {
     // A begin request retries by itself unless the writer has executed it.
     const isLost = isLoss(error) && (attempt.open !== null || error.code === "TRANSACTION_ABORTED");
     if (!isLost) return this.#end(this.#explain(attempt, error));
+    if (this.#hasOuterRead) return this.#endUnchecked(error);
     if (attempt.open === null || attempt.done < this.#steps.length) this.#stalls.push(error);
     const crashes = this.#stalls.filter(({ facts }) => facts["reason"] === WRITER_EXITED).length;
     if (!this.#isReplayable || crashes > 1 || this.#stalls.length > STALLS_MAX)

@@ -60,6 +60,11 @@ export class HeldTransaction {
     }
   }
 
+  /** See `Transaction.preventReplay`. */
+  preventReplay(): void {
+    this.#tx.preventReplay();
+  }
+
   /** Commits the transaction. If the commit fails, the transaction has ended too. */
   async commit(): Promise<void> {
     if (this.#failure !== null) {

@@ -17,7 +17,7 @@ import { OpenCalls } from "./open-calls.ts";
 import { OptimisticSteps } from "./optimistic-steps.ts";
 import { checkFunction, type Shared, Transaction } from "./transaction.ts";
 import { abortedBy, endingError } from "./transaction-call.ts";
-import { refuseInside, warnInside } from "./transaction-scope.ts";
+import { noteOuterRead, refuseInside } from "./transaction-scope.ts";
 import type { TransactionEnds, TransactionSteps } from "./transaction-steps.ts";
 
 type Run<T> = (tx: Transaction) => Promise<T>;
@@ -32,7 +32,7 @@ export async function runTransaction<T>(
   options: ResolvedTransactionOptions,
 ): Promise<T> {
   checkFunction(run);
-  if (options.readOnly) warnInside(client, options.call);
+  if (options.readOnly) noteOuterRead(client, options.call);
   else refuseInside(client, "a transaction", options.call);
   const { tracker } = options.call;
   if (tracker === undefined) return runAttempts(client, run, options);
@@ -269,7 +269,10 @@ async function afterFailedCommit(
   if (!(cause instanceof BalsaError)) throw cause;
   // Timeouts and cancellations on the node keep their codes, so that they are not retried.
   const isFinal = cause.code.startsWith("TRANSACTION_") || "activity" in cause.facts;
-  if (!isUncertain || isFinal) throw abortedBy(cause);
+  if (!isUncertain) throw abortedBy(cause);
+  // The error itself may have an unknown outcome, which the lookup has now determined.
+  if (isFinal)
+    throw new BalsaError(cause.code, cause.message, { facts: cause.facts, cause: cause.cause });
   const message = `the transaction was rolled back: ${cause.message}; it can be retried`;
   throw new BalsaError("TRANSACTION_ABORTED", message, { cause });
 }

@@ -22,7 +22,7 @@ export interface BeginTerms extends CallTerms {
   /** The request fields that are the same for every attempt. */
   readonly request: Omit<
     BeginRequest,
-    "session" | "sequence" | "acknowledgedThrough" | "timeoutMs"
+    "session" | "sequence" | "acknowledgedThrough" | "follows" | "timeoutMs"
   >;
 }
 
@@ -57,8 +57,7 @@ export class TransactionBeginCall extends NumberedCall {
     this.#terms = terms;
     this.#events = events;
     this.isReplay = replayed !== null;
-    this.session = replayed?.session ?? null;
-    this.sequence = replayed?.sequence ?? 0;
+    if (replayed !== null) this.continues(replayed);
   }
 
   override get readConsistency(): Consistency | null {
@@ -74,6 +73,7 @@ export class TransactionBeginCall extends NumberedCall {
       session: this.session?.id ?? 0,
       sequence: this.sequence,
       acknowledgedThrough: this.session?.acknowledgedThrough ?? 0,
+      follows: this.follows,
       timeoutMs: this.timeoutMs(now),
     };
   }
@@ -211,10 +211,9 @@ export class ReplayCall extends Call {
 export class ResolveTransactionCall extends WriteCall {
   override readonly keepsNumber = true;
 
-  constructor({ owner, session, sequence }: NumberedCall, terms: CallTerms) {
-    super(owner, terms, new Uint8Array(0));
-    this.session = session;
-    this.sequence = sequence;
+  constructor(write: NumberedCall, terms: CallTerms) {
+    super(write.owner, terms, new Uint8Array(0));
+    this.continues(write);
     this.uncertain = true;
   }
 

@@ -1,6 +1,6 @@
 /**
  * Detects calls on `db` inside `db.transaction`, at any depth. A write on `db` would deadlock with the transaction, and a
- * read would miss the transaction's writes.
+ * read would miss the transaction's writes, and could not be checked by a replay.
  */
 
 import { AsyncLocalStorage } from "node:async_hooks";
@@ -15,19 +15,22 @@ interface Scope {
   /** The client that owns the transaction, or null if the scope only points to `outer`. */
   readonly client: object | null;
   readonly database?: string;
+  /** See `TransactionSteps.preventReplay`. */
+  readonly preventReplay?: () => void;
   isOpen: boolean;
   outer: Scope | undefined;
 }
 
-const scopes = new AsyncLocalStorage<Scope>();
+const scopes = new AsyncLocalStorage<Scope | undefined>();
 
 /** Runs a transaction callback in a scope that belongs to the given client and database. */
 export async function runInScope<T>(
   client: object,
   database: string,
+  preventReplay: () => void,
   run: () => Promise<T>,
 ): Promise<T> {
-  const scope: Scope = { client, database, isOpen: true, outer: scopes.getStore() };
+  const scope: Scope = { client, database, preventReplay, isOpen: true, outer: scopes.getStore() };
   try {
     return await scopes.run(scope, run);
   } finally {
@@ -58,10 +61,15 @@ export function reserveScope(): () => void {
   };
 }
 
-/** Returns the database of this client's open read-write transaction whose callback the caller is running in, or null. */
-function enclosingDatabase(client: object): string | null {
+/** Runs a call that the client makes for itself, and that no transaction's function depends on. */
+export function outsideScopes<T>(run: () => T): T {
+  return scopes.getStore() === undefined ? run() : scopes.run(undefined, run);
+}
+
+/** Returns this client's open read-write transaction whose callback the caller is running in, or null. */
+function enclosing(client: object): Scope | null {
   for (let scope = scopes.getStore(); scope !== undefined; scope = scope.outer) {
-    if (scope.client === client && scope.isOpen) return scope.database ?? null;
+    if (scope.client === client && scope.isOpen) return scope;
   }
   return null;
 }
@@ -74,10 +82,10 @@ export function isInTransaction(): boolean {
 
 /** @throws BalsaError NESTED_CALL if called inside one of this client's transactions */
 export function refuseInside(client: object, what: string, options: InnerCall): void {
-  const database = enclosingDatabase(client);
-  if (database === null) return;
+  const scope = enclosing(client);
+  if (scope === null) return;
   const message =
-    database === databaseNameOf(options)
+    scope.database === databaseNameOf(options)
       ? `${what} inside db.transaction would cause a deadlock, because it waits for the transaction to end: ` +
         "use the tx passed to the function"
       : `${what} inside another database's db.transaction could cause a deadlock, and would not be rolled back with it: ` +
@@ -87,13 +95,19 @@ export function refuseInside(client: object, what: string, options: InnerCall): 
 
 const warned = new WeakSet<object>();
 
-/** Emits a process warning on the first read through `db` inside a transaction. Stale reads and other databases are exempt. */
-export function warnInside(client: object, options: InnerCall): void {
+/**
+ * Handles a read through `db`. Inside a transaction on the same database, its result is protected
+ * only by the transaction's lock, so the transaction must fail if it loses that lock. The first such
+ * read that is not stale also emits a process warning.
+ */
+export function noteOuterRead(client: object, options: InnerCall): void {
+  const scope = enclosing(client);
+  if (scope?.database !== databaseNameOf(options)) return;
+  scope.preventReplay?.();
   if (options.consistency === "stale" || warned.has(client)) return;
-  if (enclosingDatabase(client) !== databaseNameOf(options)) return;
   warned.add(client);
   const message =
-    "a read through db inside db.transaction does not see what the transaction has written: use the tx that the function " +
-    'receives, or { consistency: "stale" } if that is intended';
+    "a read through db inside db.transaction does not see what the transaction has written, and makes it fail in a " +
+    'failover: use the tx that the function receives, or { consistency: "stale" } if that is intended';
   process.emitWarning(message, { type: "BalsaWarning", code: "BALSA_READ_OUTSIDE_TRANSACTION" });
 }

@@ -18,6 +18,8 @@ export interface TransactionSteps {
   step(kind: InnerStepKind, batch: Uint8Array): Promise<StepResponse>;
   /** Rolls back. Resolves if all data that the steps have read is confirmed as committed, and rejects otherwise. */
   rollback(): Promise<void>;
+  /** Makes the transaction fail instead of being replayed if it loses its lock. Absent if it has no lock. */
+  preventReplay?(): void;
 }
 
 export interface TransactionEnds {

@@ -207,6 +207,11 @@ export class Transaction {
     }
   }
 
+  /** Makes the transaction fail instead of being replayed if it loses its lock. @internal */
+  preventReplay(): void {
+    this.#shared.steps.preventReplay?.();
+  }
+
   /** Runs the function and then closes this object to further calls. @internal */
   async enter<T>(run: (tx: Transaction) => Promise<T>): Promise<T> {
     const { client, options } = this.#shared;
@@ -214,7 +219,7 @@ export class Transaction {
     try {
       const result = await (options.readOnly
         ? call()
-        : runInScope(client, this.databaseName, call));
+        : runInScope(client, this.databaseName, () => this.preventReplay(), call));
       if (!this.#isNesting) {
         await this.#savepoints.end("release");
         return result;

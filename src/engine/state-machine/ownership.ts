@@ -51,16 +51,10 @@ export interface OwnershipParts {
   readonly tokens: Pick<TokenTable, "replaceAll">;
 }
 
-/** How long later writes of a session wait for a rejected one, and for how many sessions. */
-const ORDER_MS = 1_000;
-const REJECTED_MAX = 10_000;
-
 export class Ownership {
   readonly #parts: OwnershipParts;
   /** The databases that are leaving, by name. Every write to a database consults this. */
   readonly #leaving: Map<string, MoveRecord>;
-  /** The first write of each session that a freeze has rejected. It is not replicated, because it only delays writes. */
-  readonly #rejected = new Map<string, { sequence: number; timeMs: number; error: unknown }>();
 
   constructor(parts: OwnershipParts) {
     this.#parts = parts;
@@ -72,35 +66,15 @@ export class Ownership {
   }
 
   /** @throws BalsaError DATABASE_FROZEN */
-  #requireThawed(name: string, timeMs: number): void {
+  requireThawed(name: string, timeMs: number): void {
     const record = this.#leaving.get(name);
     if (record !== undefined && timeMs < record.frozenUntilMs) throw moveError(record);
-  }
-
-  /** Checks a write. If a freeze ends amid a session's pipelined writes, the later ones do not overtake the others. */
-  admit(name: string, { session, sequence, acknowledgedThrough, timeMs }: WriteContext): void {
-    if (this.#leaving.size + this.#rejected.size === 0) return;
-    for (const [key, each] of this.#rejected) {
-      if (timeMs - each.timeMs < ORDER_MS && this.#rejected.size < REJECTED_MAX) break;
-      this.#rejected.delete(key);
-    }
-    const key = `${name} ${session}`;
-    const first = this.#rejected.get(key);
-    if (first !== undefined && acknowledgedThrough < first.sequence && first.sequence < sequence)
-      throw first.error;
-    this.#rejected.delete(key);
-    try {
-      this.#requireThawed(name, timeMs);
-    } catch (error) {
-      this.#rejected.set(key, { sequence, timeMs, error });
-      throw error;
-    }
   }
 
   /** @throws BalsaError if a change to the database or its tokens would be lost in a move */
   requireUnmoved(name: string, timeMs: number): void {
     const { moves } = this.#parts;
-    this.#requireThawed(name, timeMs);
+    this.requireThawed(name, timeMs);
     if (!this.#has(name) && moves.of(name).length > 0) throw moves.missing(name);
   }
 

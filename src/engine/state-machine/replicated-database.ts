@@ -66,7 +66,7 @@ import { findProcedure, type LoadedProcedures } from "../procedure/procedure-mod
 import { checkRequest, UNBOUNDED } from "../statement/request-limits.ts";
 import { digestOfSetting } from "./cluster-settings.ts";
 import type { StoredMeta } from "./meta-table.ts";
-import type { SessionLimits } from "./sessions.ts";
+import { isFinal, OVERTAKEN, type SessionLimits } from "./sessions.ts";
 import { SpaceReclaimer } from "./space-reclaimer.ts";
 import { TokenTable } from "./token-table.ts";
 import { WriterConnection, type WriterConnectionOptions } from "./writer-connection.ts";
@@ -318,16 +318,36 @@ export class ReplicatedDatabase {
     const uncommitted = this.hasProposals ? "here" : isEarly ? "elsewhere" : "none";
     switch (action.kind) {
       case "batch":
-        return this.#deduplicate(context) ?? this.#executeBatch(context, action.batch);
+        return (
+          this.#deduplicate(context) ??
+          this.#endTurn(context, this.#executeBatch(context, action.batch))
+        );
       case "openSession":
         return this.#proposeSession(context);
       case "begin":
         return this.#beginTransaction(context, action.batch, uncommitted);
       case "resolveTransaction":
         return this.#deduplicate(context) ?? this.#resolveTransaction(context);
-      default:
-        return this.#finishStep(transactions.continue(action, context.timeMs, uncommitted));
+      default: {
+        const outcome = this.#finishStep(
+          transactions.continue(action, context.timeMs, uncommitted),
+        );
+        return transactions.isOpen ? outcome : this.#endTurn(context, outcome);
+      }
     }
+  }
+
+  /** Lets the session's next write run if this one has no entry, and its client will not resend it. */
+  #endTurn(context: WriteContext, outcome: ExecuteOutcome): ExecuteOutcome {
+    if (outcome.kind === "answer" || (outcome.kind === "failure" && isFinal(outcome.failure)))
+      this.connection.sessions.endUnlogged(context);
+    return outcome;
+  }
+
+  /** Discards the effects of a write that would take effect after a later one of its session. */
+  #discardOvertaken(): ExecuteOutcome {
+    this.#broken = OVERTAKEN.message;
+    return { kind: "broken", failure: OVERTAKEN };
   }
 
   #executeBatch(context: WriteContext, batch: Uint8Array): ExecuteOutcome {
@@ -356,6 +376,7 @@ export class ReplicatedDatabase {
       return this.#set(context, { name: LIBSQL_KEYS + context.user, value: libsqlKeys });
     }
     if (!wrote) return { kind: "answer", result, index: 0 };
+    if (this.connection.sessions.isOvertaken(context)) return this.#discardOvertaken();
     const action: LoggedAction = { kind: "batch", batch: loggedBatch(batch, executed), failed };
     return this.#propose(this.#executedCommand(context, digest, action), result);
   }
@@ -528,6 +549,11 @@ export class ReplicatedDatabase {
     if (outcome.kind === "broken") this.#broken = outcome.failure.message;
     if (outcome.kind !== "committed") return outcome;
     const { context, digest, transaction } = outcome;
+    // A resent procedure call is logged even if it only reads.
+    const isOvertaken =
+      this.connection.sessions.isOvertaken(context) &&
+      transaction.steps.some(({ batch }) => batch.length > 0);
+    if (isOvertaken) return this.#discardOvertaken();
     // Other nodes need the result only to store it in the session.
     const result = context.session === 0 ? NO_BYTES : transaction.result;
     const action: LoggedAction = { kind: "transaction", ...transaction, result };

@@ -1,7 +1,8 @@
 /**
  * Deduplicates writes by storing each session's results until the client acknowledges them.
  *
- * Sessions are part of the replicated state, so every decision depends only on the log.
+ * Sessions are part of the replicated state, so every decision about a logged write depends only on
+ * the log. The leader also keeps a session's writes in order, if they ask for that with `follows`.
  *
  * A session's results are grouped into blocks in log order. The open block is stored in the session's row. A full block gets its
  * own row, which is written once and deleted when all of its results are acknowledged. A COMMIT therefore writes only new results
@@ -10,7 +11,7 @@
 
 import type { Database, Statement } from "better-sqlite3";
 import { databaseOfUser } from "../../model/database-tokens.ts";
-import { BalsaError, toError } from "../../model/errors.ts";
+import { BalsaError, type Failure, failure, isBalsaCode, toError } from "../../model/errors.ts";
 import { limitExceeded } from "../../model/limits.ts";
 import { overloaded } from "../../model/overload.ts";
 import { ANONYMOUS } from "../../model/users.ts";
@@ -78,6 +79,10 @@ interface Session {
   usedMs: number;
   /** Results up to this sequence number have been acknowledged. */
   floor: number;
+  /** The highest sequence number with a stored result. */
+  last: number;
+  /** The highest sequence number that has ended on this connection without a result to store. */
+  lastUnlogged: number;
   /** Maps the sequence number of each unacknowledged result to its block. */
   readonly answers: Map<number, Block>;
   /** The block that receives the next result, or null if a new block is needed. */
@@ -101,6 +106,31 @@ const PART_BYTES = 32 * 1024;
 /** The part of `allRememberedBytes` that a tenant's tokens may fill, because opening a database reads all of its results. */
 const TOKEN_PART = 1 / 8;
 const NO_ANSWERS = Buffer.alloc(0);
+const OUT_OF_ORDER = new BalsaError(
+  "OUT_OF_ORDER",
+  "an earlier write of this session has not run; send this write again after it",
+);
+
+/** See `Sessions.isOvertaken`. */
+export const OVERTAKEN = failure(
+  "TRANSACTION_ABORTED",
+  "this write failed or changed nothing, and its response was lost. It was not repeated, because " +
+    "later writes of this client have taken effect since; it can be retried",
+);
+
+const FINAL_CODES: ReadonlySet<string> = new Set([
+  "INVALID_ARGUMENT",
+  "REFUSED",
+  "LIMIT_EXCEEDED",
+  "NO_SUCH_PROCEDURE",
+  "PROCEDURE_FAILED",
+  "TRANSACTION_ABORTED",
+]);
+
+/** Whether a client reports this failure to its caller, rather than sending the write again. */
+export function isFinal({ code }: Failure): boolean {
+  return FINAL_CODES.has(code) || !isBalsaCode(code);
+}
 
 /** The row with sequence 0 holds the session and its open block. The other rows hold the parts of its closed blocks. */
 export const SESSION_SCHEMA = `CREATE TABLE IF NOT EXISTS balsa_session(
@@ -199,7 +229,7 @@ export class Sessions {
   /**
    * Checks for a duplicate before a write is executed. Returns the original result, or null if the write must be executed.
    *
-   * @throws BalsaError SESSION_EXPIRED, SEQUENCE_EXPIRED, LIMIT_EXCEEDED, OVERLOADED or INVALID_ARGUMENT.
+   * @throws BalsaError SESSION_EXPIRED, SEQUENCE_EXPIRED, OUT_OF_ORDER, LIMIT_EXCEEDED, OVERLOADED or INVALID_ARGUMENT.
    */
   admit(write: WriteContext): { result: Uint8Array; index: number } | null {
     const { sequence, acknowledgedThrough } = write;
@@ -221,8 +251,24 @@ export class Sessions {
       // Only the client that acknowledged the write can determine whether it was applied.
       throw new BalsaError("SEQUENCE_EXPIRED", message, { outcome: "unknown" });
     }
+    if (!isNext(session, write)) throw OUT_OF_ORDER;
     this.#refuseFull(session, write);
     return null;
+  }
+
+  /** Lets the next write of the session run, after this one has failed for good or has only read. */
+  endUnlogged(write: WriteContext): void {
+    const session = this.#find(write.session);
+    if (session !== undefined && write.sequence > session.lastUnlogged)
+      session.lastUnlogged = write.sequence;
+  }
+
+  /**
+   * Whether a write must not take effect, because a later one of its session has. That happens if
+   * its first attempt had no effect, and the response was lost.
+   */
+  isOvertaken({ session, sequence, follows }: WriteContext): boolean {
+    return follows !== undefined && sequence < (this.#find(session)?.last ?? 0);
   }
 
   #resultOf(block: Block, sequence: number): Uint8Array {
@@ -294,6 +340,7 @@ export class Sessions {
     session.bytes += bytes;
     this.#bytes += bytes;
     if (sequence > block.last) block.last = sequence;
+    if (sequence > session.last) session.last = sequence;
     if (sequence > session.floor) session.answers.set(sequence, block);
   }
 
@@ -464,7 +511,23 @@ function heaviestOwner(
 }
 
 function newSession(id: number, owner: string, usedMs: number, floor: number): Session {
-  return { id, owner, usedMs, floor, answers: new Map(), open: null, bytes: 0, isDirty: false };
+  return {
+    id,
+    owner,
+    usedMs,
+    floor,
+    last: floor,
+    lastUnlogged: 0,
+    answers: new Map(),
+    open: null,
+    bytes: 0,
+    isDirty: false,
+  };
+}
+
+/** Whether the write that this one follows has run. That write has passed the same check. */
+function isNext({ last, lastUnlogged }: Session, { follows = 0 }: WriteContext): boolean {
+  return follows <= last || follows <= lastUnlogged;
 }
 
 function newBlock(session: Session, first: number): Block {

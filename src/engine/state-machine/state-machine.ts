@@ -261,7 +261,8 @@ export class StateMachine {
     if (database.id !== undefined) this.#named.touch(database.id);
     const refusal = isRollback ? null : (this.#refusal(job) ?? this.#stepRefusal(job, database));
     if (refusal === null) return this.#run(database, job);
-    const outcome = this.#run(database, { ...job, action: { kind: "rollback" } });
+    // The client may replay the transaction, so the rollback must not end its turn in the session.
+    const outcome = this.#run(database, { ...job, session: 0, action: { kind: "rollback" } });
     return outcome.kind === "answer" ? { kind: "aborted", failure: refusal } : outcome;
   }
 
@@ -415,7 +416,7 @@ export class StateMachine {
     if (ofToken !== undefined) this.#ownership.requireUnmoved(ofToken, timeMs);
     if (isForCatalog(job)) return this.#catalog;
     const name = writeOptions?.database ?? MAIN;
-    this.#ownership.admit(name, job);
+    this.#ownership.requireThawed(name, timeMs);
     const database = this.#named.byName(name);
     // A leader has applied its whole log. A file that is still ahead would not commit its writes.
     if (database.applied.index <= this.#catalog.applied.index) return database;

@@ -75,6 +75,17 @@ const DATA_INDEPENDENT = new Set([
   "TRANSACTION_ABORTED",
 ]);
 
+function isDataIndependent({ code }: Failure, { isCall }: WriteRequest): boolean {
+  // Any error of a procedure may depend on the data that it has read.
+  return code === "OUT_OF_ORDER" || (DATA_INDEPENDENT.has(code) && !isCall);
+}
+
+/**
+ * The log index of a result that does not wait for Raft. The entries that it has seen may never
+ * commit, and a client that knew their index would wait for it in its session reads.
+ */
+export const UNCOMMITTED = 0;
+
 export class Proposals {
   readonly #parts: ProposalsParts;
   /** Pending answers of the current term, ordered by log index. */
@@ -112,17 +123,15 @@ export class Proposals {
   /** Answers a request that produced no log entry. `seen` is the last entry that was proposed before it. */
   respond(request: WriteRequest, outcome: UnloggedOutcome, seen: EntryId): void {
     const { raft, metrics } = this.#parts;
+    if (outcome.kind === "answer" && request.isProvisional)
+      return request.done(outcome.result, UNCOMMITTED);
     const answer: Answer =
       outcome.kind === "answer"
         ? // Index 0 marks a duplicate of a write that is not committed yet, so its entry is at or before `seen`.
           { kind: "result", bytes: outcome.result, index: outcome.index || seen.index }
         : { kind: "failure", failure: this.#parts.explain?.(outcome.failure) ?? outcome.failure };
-    const isImmediate =
-      outcome.kind === "answer"
-        ? request.isProvisional
-        : // Any error of a procedure may depend on the data that it has read.
-          DATA_INDEPENDENT.has(outcome.failure.code) && !request.isCall;
-    if (isImmediate) return deliver(request, answer);
+    if (outcome.kind !== "answer" && isDataIndependent(outcome.failure, request))
+      return deliver(request, answer);
     const { commitIndex, lastIndex } = raft.status();
     if (seen.index <= commitIndex) return this.#confirmLeadership(request, answer, seen.term);
     const sinceMs = metrics.nowMs();

@@ -100,7 +100,9 @@ export class LeaderTransaction implements HoldingTransaction, RunningTransaction
     const action = step === "run" ? { kind: step, batch } : { kind: step };
     const request = this.#request(action, deadlineAtMs, sink);
     const overload = admission.enterWrite(request.bytes, this.call.user);
-    const refusal = this.#refusal() ?? overload;
+    // The pending writes may be waiting for this transaction, so it can always send one step.
+    const isNext = this.#steps.size === 0 && overload?.code === "OVERLOADED";
+    const refusal = this.#refusal() ?? (isNext ? null : overload);
     if (refusal !== null) {
       environment.defer(() => {
         request.fail(refusal);
@@ -171,12 +173,15 @@ export class LeaderTransaction implements HoldingTransaction, RunningTransaction
   }
 
   #request(action: WriteAction, deadlineAtMs: number, sink: ExecuteSink): WriteRequest {
-    const { session, sequence, acknowledgedThrough, user, token, writeOptions } = this.call;
+    const { session, sequence, acknowledgedThrough, follows, user, token, writeOptions } =
+      this.call;
     const call = {
       action,
-      session,
+      // The client may replay an aborted transaction, so its rollback must not end its turn in the session.
+      session: this.isOver ? 0 : session,
       sequence,
       acknowledgedThrough,
+      follows,
       timeoutMs: 0,
       user,
       token,

@@ -45,6 +45,8 @@ export interface WritesParts {
   refuseRepair(name: string): Failure | null;
 }
 
+type FailureSink = Pick<ExecuteSink, "failed">;
+
 export class Writes {
   readonly periodic: PeriodicWrite;
   readonly #parts: WritesParts;
@@ -86,6 +88,8 @@ export class Writes {
   }
 
   execute(call: ExecuteCall, sink: ExecuteSink): { cancel(): void } {
+    const rejected = this.#rejectBlocked(call, sink);
+    if (rejected !== null) return rejected;
     const { admission, environment, metrics, refuseWrite } = this.#parts;
     const deadlineAtMs = this.#deadlineAtMs(call.timeoutMs);
     const request = new WriteRequest(this.#newId(), call, deadlineAtMs, sink, this.#owner);
@@ -95,6 +99,22 @@ export class Writes {
     if (refusal === null) this.#leader.submit(request);
     else environment.defer(() => request.fail(refusal));
     return request;
+  }
+
+  /**
+   * Rejects a request without counting it, if too many are already waiting for a transaction.
+   * @returns the handle of the rejected request, or null if it may be queued
+   */
+  #rejectBlocked(call: ExecuteCall | BeginCall, sink: FailureSink): RunningTransaction | null {
+    const { admission, environment, metrics } = this.#parts;
+    const full = this.#leader.isLocked(databaseNameOf(call)) ? admission.halfFull(call.user) : null;
+    if (full === null) return null;
+    metrics.answered("write", full);
+    const reject = (each: FailureSink): RunningTransaction => {
+      environment.defer(() => each.failed(full));
+      return { cancel() {}, keepAlive() {}, step: (_step, stepSink) => reject(stepSink) };
+    };
+    return reject(sink);
   }
 
   /** Makes a change to the catalog wait for the lock of the database that it concerns. @returns why it is refused, or null */
@@ -133,6 +153,9 @@ export class Writes {
 
   begin(call: BeginCall, sink: BeginSink): RunningTransaction {
     if (call.readOnly) return this.#beginReadOnly(call, sink);
+    // A replay may be waiting for its own earlier attempt, which it ends.
+    const rejected = call.isReplay === true ? null : this.#rejectBlocked(call, sink);
+    if (rejected !== null) return rejected;
     const { config, environment, admission, gate, metrics, refuseWrite } = this.#parts;
     const transaction = new LeaderTransaction(call, this.#deadlineAtMs(call.timeoutMs), sink, {
       id: config.id,

@@ -2,7 +2,7 @@
 
 import { type Failure, failure } from "../../model/errors.ts";
 import { CancellableQueue } from "../../std/deque.ts";
-import { isSameSession, type WriteRequest } from "./write-request.ts";
+import type { WriteRequest } from "./write-request.ts";
 
 const CANCELLED = failure("CANCELLED", "the caller cancelled the request before it was executed");
 
@@ -13,15 +13,7 @@ export class WaitingWrites extends CancellableQueue<WriteRequest> {
 
   override push(request: WriteRequest): void {
     if (request.isUrgent) super.unshift([...this.#shiftUrgent(), request]);
-    else if (request.isReplay) this.#pushReplay(request);
     else super.push(request);
-  }
-
-  /** Moves the session's later writes behind its replay, because they could change the results that the client has seen. */
-  #pushReplay(replay: WriteRequest): void {
-    const isLater = ({ call }: WriteRequest) =>
-      isSameSession(call, replay.call) && call.sequence > replay.call.sequence;
-    for (const request of [replay, ...this.filter((each) => !isLater(each))]) super.push(request);
   }
 
   /** Requeues a request that the writer did not execute, at its earlier position. */

@@ -141,6 +141,7 @@ export class WriteRequest implements Listable {
       session: call.session,
       sequence: call.sequence,
       acknowledgedThrough: call.acknowledgedThrough,
+      follows: call.follows,
       user: call.user,
       token: call.token,
       writeOptions: disablesKeys ? withoutForeignKeys(call.writeOptions) : call.writeOptions,

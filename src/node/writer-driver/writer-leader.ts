@@ -20,7 +20,7 @@ import type { Listable } from "../listable.ts";
 import type { WriterRestart } from "../node-metrics.ts";
 import { CachedClock } from "../time/cached-clock.ts";
 import type { LogClock } from "../time/log-clock.ts";
-import type { Proposals } from "../write/proposals.ts";
+import { type Proposals, UNCOMMITTED } from "../write/proposals.ts";
 import { GroupCommit } from "./group-commit.ts";
 import {
   type HoldingTransaction,
@@ -172,6 +172,11 @@ export class WriterLeader {
 
   get #isLeading(): boolean {
     return this.#shared.state.kind === "leading";
+  }
+
+  /** Whether a transaction holds the lock of this database. */
+  isLocked(database: string): boolean {
+    return this.#isHeld && this.#scheduler.holderOf(database) !== null;
   }
 
   /** Lists the queued and executing requests. For a transaction step, the transaction itself is listed. */
@@ -470,8 +475,7 @@ export class WriterLeader {
     } else if (outcome.kind === "turnOver") {
       this.#scheduler.charge(request, TURN_MS);
       this.#scheduler.putBack(request);
-    } else if (outcome.kind === "provisional")
-      request.done(outcome.result, this.#lastProposed.index);
+    } else if (outcome.kind === "provisional") request.done(outcome.result, UNCOMMITTED);
     else if (outcome.kind === "interrupted") this.#interrupted(request, stop?.error ?? null);
     else if (outcome.kind === "aborted") this.#endTransaction(request, outcome.failure);
     else {

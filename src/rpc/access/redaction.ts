@@ -20,6 +20,7 @@ const SHOWN_CODES: ReadonlySet<string> = new Set<BalsaCode>([
   "NO_SUCH_DATABASE",
   "NO_SUCH_PROCEDURE",
   "NOT_LEADER",
+  "OUT_OF_ORDER",
   "OVERLOADED",
   "PERMISSION_DENIED",
   "PROCEDURE_FAILED",

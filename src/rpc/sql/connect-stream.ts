@@ -1,13 +1,13 @@
 /**
- * The server side of a client stream (Sql.Connect), which limits pending work. It stops reading when too many requests are
- * pending, and stops fetching rows from the node when the client reads too slowly. Open reads that are waiting for the client
- * never pause the stream, because a Fetch or Cancel must always get through.
+ * The server side of a client stream (Sql.Connect), which limits pending work. It stops reading when
+ * too many rows are pending, and stops fetching rows from the node when the client reads too slowly.
+ * Pending writes and idle reads never pause the stream, because the step, Fetch or Cancel that they
+ * wait for must get through. The node limits their number instead.
  */
 
 import type { ServerDuplexStream } from "@grpc/grpc-js";
 import { BalsaError, type Failure, failure, toFailure } from "../../model/errors.ts";
 import { overloaded } from "../../model/overload.ts";
-import { batchBytes } from "../../model/write-action.ts";
 import type { RunningQuery } from "../../ports/engine.ts";
 import type { Monitor } from "../../ports/monitor.ts";
 import type {
@@ -64,14 +64,12 @@ type Complete = (write: StreamWrite, body: ResponseBody) => void;
 /** A pending write on this stream. Using a class avoids allocating four closures per request. */
 class StreamWrite implements ExecuteSink {
   readonly id: number;
-  readonly bytes: number;
   running: RunningWrite | null = null;
   readonly #openSession: boolean;
   readonly #complete: Complete;
 
-  constructor(id: number, bytes: number, openSession: boolean, complete: Complete) {
+  constructor(id: number, openSession: boolean, complete: Complete) {
     this.id = id;
-    this.bytes = bytes;
     this.#openSession = openSession;
     this.#complete = complete;
   }
@@ -148,7 +146,6 @@ export class ConnectStream implements QueryOwner {
   readonly #unanswered = new SlowArrival(() => this.#sendEmpty());
   /** Size of the messages in `#inbox`. */
   #inboxBytes = 0;
-  #writeBytes = 0;
   #granted = 0;
   readonly #answers = new AnswerFrames();
   /** Total size of `#answers` and of the frames that the socket has not accepted yet. */
@@ -325,10 +322,8 @@ export class ConnectStream implements QueryOwner {
     if (!this.#admit(id)) return;
     const refusal = access.writeDenial(caller) ?? node.overloaded("write", caller.user);
     if (this.#isRefused(id, refusal ?? gate.overloaded(request))) return;
-    const { action } = request;
-    const opensSession = action.kind === "openSession";
-    const write = new StreamWrite(id, batchBytes(action), opensSession, this.#complete);
-    this.#track(write);
+    const write = new StreamWrite(id, request.action.kind === "openSession", this.#complete);
+    this.#writes.add(write);
     write.running = gate.execute(request, write);
   }
 
@@ -349,19 +344,14 @@ export class ConnectStream implements QueryOwner {
 
   #step(id: number, request: StepRequest): void {
     if (!this.#admit(id)) return;
-    const write = new StreamWrite(id, request.batch.length, false, this.#complete);
-    this.#track(write);
-    write.running = this.#transactions.step({ ...request, batch: detached(request.batch) }, write);
-  }
-
-  #track(write: StreamWrite): void {
+    const write = new StreamWrite(id, false, this.#complete);
     this.#writes.add(write);
-    this.#writeBytes += write.bytes;
+    write.running = this.#transactions.step({ ...request, batch: detached(request.batch) }, write);
   }
 
   #complete = (write: StreamWrite, body: ResponseBody): void => {
     if (this.#writes.get(write.id) !== write) return;
-    this.#forgetWrite(write.id, write);
+    this.#writes.delete(write.id);
     this.#answer(write.id, body);
   };
 
@@ -454,7 +444,7 @@ export class ConnectStream implements QueryOwner {
   #cancel(id: number): void {
     const write = this.#writes.get(id);
     if (write !== null) {
-      this.#forgetWrite(id, write);
+      this.#writes.delete(id);
       write.running?.cancel();
     }
     const query = this.#queries.get(id);
@@ -466,11 +456,6 @@ export class ConnectStream implements QueryOwner {
     this.#watches.delete(id);
     this.#transactions.cancel(id);
     this.#endIfIdle();
-  }
-
-  #forgetWrite(id: number, write: StreamWrite): void {
-    this.#writes.delete(id);
-    this.#writeBytes -= write.bytes;
   }
 
   #forgetQuery(id: number, query: StreamQuery): void {
@@ -548,12 +533,7 @@ export class ConnectStream implements QueryOwner {
   /** Pauses or resumes reading. Reads that are waiting for a Fetch are not counted, since pausing would deadlock them. */
   #regulate(): void {
     if (this.#over) return;
-    const { writes, writeBytes, chunks } = this.#parts.bounds;
-    const utilization = Math.max(
-      this.#writes.size / writes,
-      this.#writeBytes / writeBytes,
-      this.#granted / chunks,
-    );
+    const utilization = this.#granted / this.#parts.bounds.chunks;
     if (this.#refused >= FLOOD && this.#inbox.isEmpty) this.#throttle();
     const mayRead = this.#inbox.isEmpty && !this.#congested && !this.#isThrottled;
     if (!this.#paused && (!mayRead || utilization > 1)) {

@@ -285,6 +285,7 @@ function toBody(call: ExecuteCall, timeoutMs: number): RequestBody {
     session: call.session,
     sequence: call.sequence,
     acknowledgedThrough: call.acknowledgedThrough,
+    follows: call.follows,
     timeoutMs,
     noForward: true,
     resolveTransaction: action.kind === "resolveTransaction" ? true : undefined,

@@ -1,17 +1,13 @@
 /** The limits that apply to a single client stream. */
 
 export interface StreamBounds {
-  /** Maximum pending writes per stream before reading pauses. Defaults to 4,096. */
-  readonly writes: number;
-  /** Maximum total size of the pending writes. Defaults to 16 MiB. */
-  readonly writeBytes: number;
   /** Maximum number of row chunks requested from the node but not yet sent to the client. Defaults to 512. */
   readonly chunks: number;
   /** Maximum total size of unread responses before the stream stops fetching rows. Defaults to 2 MiB. */
   readonly answerBytes: number;
   /** Maximum open reads per stream, including idle ones. Further reads fail with OVERLOADED. Defaults to 20,000. */
   readonly openQueries: number;
-  /** Maximum open or queued interactive transactions per stream. Any more fail with OVERLOADED. Defaults to 1,000. */
+  /** Maximum open or queued read-only transactions per stream. Any more fail with OVERLOADED. Defaults to 1,000. */
   readonly transactions: number;
   /** The rate of rejected requests, across all streams, above which the affected streams are throttled. Defaults to 50,000. */
   readonly refusalsPerSecond: number;
@@ -20,8 +16,6 @@ export interface StreamBounds {
 }
 
 export const DEFAULT_STREAM_BOUNDS: StreamBounds = {
-  writes: 4096,
-  writeBytes: 16 * 1024 * 1024,
   chunks: 512,
   answerBytes: 2 * 1024 * 1024,
   openQueries: 20_000,

@@ -15,7 +15,7 @@ import type { RunningWrite } from "./forwarder.ts";
 
 export interface StreamTransactionsParts {
   readonly node: NodeService;
-  /** Maximum open or queued transactions per stream. Further transactions fail with OVERLOADED. */
+  /** Maximum read-only transactions per stream. The node limits the others, as it limits writes. */
   readonly maxOpen: number;
   answer(id: number, body: ResponseBody): void;
 }
@@ -23,6 +23,7 @@ export interface StreamTransactionsParts {
 export class StreamTransactions {
   readonly #parts: StreamTransactionsParts;
   readonly #open = new Map<number, RunningTransaction>();
+  readonly #readOnly = new Set<number>();
 
   constructor(parts: StreamTransactionsParts) {
     this.#parts = parts;
@@ -38,7 +39,7 @@ export class StreamTransactions {
 
   begin(id: number, request: BeginCall): void {
     const { node, maxOpen, answer } = this.#parts;
-    if (this.#open.size >= maxOpen) {
+    if (request.readOnly && this.#readOnly.size >= maxOpen) {
       return answer(id, { kind: "failure", failure: overloaded("streamTransactions", maxOpen) });
     }
     const running: RunningTransaction = node.begin(request, {
@@ -48,11 +49,17 @@ export class StreamTransactions {
       },
       failed: (failure) => {
         if (this.#open.get(id) !== running) return;
-        this.#open.delete(id);
+        this.#forget(id);
         answer(id, { kind: "failure", failure });
       },
     });
     this.#open.set(id, running);
+    if (request.readOnly) this.#readOnly.add(id);
+  }
+
+  #forget(id: number): void {
+    this.#open.delete(id);
+    this.#readOnly.delete(id);
   }
 
   /** Runs one step of a transaction. The sink is called once, and never synchronously. */
@@ -64,7 +71,7 @@ export class StreamTransactions {
       const timer = setImmediate(() => sink.failed(failure("TRANSACTION_ABORTED", message)));
       return { cancel: () => clearImmediate(timer) };
     }
-    if (step === "commit" || step === "rollback") this.#open.delete(transaction);
+    if (step === "commit" || step === "rollback") this.#forget(transaction);
     return running.step(request, sink);
   }
 
@@ -76,7 +83,7 @@ export class StreamTransactions {
   /** Rolls back the transaction with this id, if there is one. */
   cancel(id: number): void {
     const running = this.#open.get(id);
-    this.#open.delete(id);
+    this.#forget(id);
     running?.cancel();
   }
 

@@ -37,6 +37,7 @@ export function toWrite(
     session: request.session,
     sequence: request.sequence,
     acknowledgedThrough: request.acknowledgedThrough,
+    follows: request.follows,
     timeoutMs: request.timeoutMs,
     noForward: request.noForward,
     user: caller.user,

@@ -2874,6 +2874,8 @@ function WriteContext$encode(m,w,q){
     WriteOptions$encode(m.writeOptions,w.uint32(66).fork(),q+1).ldelim()
   if(m.token!==undefined)
     w.uint32(74).string(m.token)
+  if(m.follows!==undefined)
+    w.uint32(80).uint64(m.follows)
   return w
 }
 function WriteContext$decode(r,l,e,n){
@@ -2890,7 +2892,7 @@ function WriteContext$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={timeMs:0,seed:NO_BYTES,session:0,sequence:0,acknowledgedThrough:0,user:"",writeOptions:undefined,token:undefined}
+  m={timeMs:0,seed:NO_BYTES,session:0,sequence:0,acknowledgedThrough:0,user:"",writeOptions:undefined,token:undefined,follows:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -2924,6 +2926,10 @@ function WriteContext$decode(r,l,e,n){
       }
       case 74:{
         m.token=r.string()
+        break
+      }
+      case 80:{
+        m.follows=r.uint64()
         break
       }
       default:
@@ -4309,6 +4315,8 @@ function ExecuteRequest$encode(m,w,q){
     w.uint32(56).bool(m.resolveTransaction)
   if(m.writeOptions!==undefined)
     WriteOptions$encode(m.writeOptions,w.uint32(74).fork(),q+1).ldelim()
+  if(m.follows!==undefined)
+    w.uint32(80).uint64(m.follows)
   return w
 }
 function ExecuteRequest$decode(r,l,e,n){
@@ -4325,7 +4333,7 @@ function ExecuteRequest$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={batch:NO_BYTES,session:0,sequence:0,acknowledgedThrough:0,timeoutMs:0,noForward:false,resolveTransaction:undefined,writeOptions:undefined}
+  m={batch:NO_BYTES,session:0,sequence:0,acknowledgedThrough:0,timeoutMs:0,noForward:false,resolveTransaction:undefined,writeOptions:undefined,follows:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -4359,6 +4367,10 @@ function ExecuteRequest$decode(r,l,e,n){
       }
       case 74:{
         m.writeOptions=WriteOptions$decode(r,r.uint64(),undefined,n+1)
+        break
+      }
+      case 80:{
+        m.follows=r.uint64()
         break
       }
       default:
@@ -4956,6 +4968,8 @@ function BeginRequest$encode(m,w,q){
     WriteOptions$encode(m.writeOptions,w.uint32(90).fork(),q+1).ldelim()
   if(m.batch.length>0)
     w.uint32(98).bytes(m.batch)
+  if(m.follows!==undefined)
+    w.uint32(104).uint64(m.follows)
   return w
 }
 function BeginRequest$decode(r,l,e,n){
@@ -4972,7 +4986,7 @@ function BeginRequest$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={session:0,sequence:0,acknowledgedThrough:0,timeoutMs:0,idleMs:0,totalMs:0,readOnly:false,consistency:"linearizable",atLeast:0,maxStalenessMs:0,writeOptions:undefined,batch:NO_BYTES}
+  m={session:0,sequence:0,acknowledgedThrough:0,timeoutMs:0,idleMs:0,totalMs:0,readOnly:false,consistency:"linearizable",atLeast:0,maxStalenessMs:0,writeOptions:undefined,batch:NO_BYTES,follows:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -5022,6 +5036,10 @@ function BeginRequest$decode(r,l,e,n){
       }
       case 98:{
         m.batch=r.bytes()
+        break
+      }
+      case 104:{
+        m.follows=r.uint64()
         break
       }
       default:

@@ -475,6 +475,8 @@ export interface WriteContext {
   readonly writeOptions?: WriteOptions | undefined;
   /** hex-encoded SHA-256 of the token that the user presented; never written to the log */
   readonly token?: string | undefined;
+  /** see ExecuteRequest; never written to the log */
+  readonly follows?: number | undefined;
 }
 
 export interface BatchAction {
@@ -691,6 +693,8 @@ export interface ExecuteRequest {
   /** Sent instead of a batch to ask whether the transaction whose commit has this sequence number was applied. If it was not, it never will be. */
   readonly resolveTransaction?: boolean | undefined;
   readonly writeOptions?: WriteOptions | undefined;
+  /** If set, the session's writes take effect in the order of their sequence numbers. It is the sequence of the last earlier write that is still pending, or 0 if there is none. Unless that write has run, this one fails with OUT_OF_ORDER, and must be sent again after it. */
+  readonly follows?: number | undefined;
 }
 
 export interface ExecuteResponse {
@@ -793,6 +797,8 @@ export interface BeginRequest {
   readonly writeOptions?: WriteOptions | undefined;
   /** Encoded balsa.v1.Batch: the first step, which saves a round trip */
   readonly batch: Uint8Array;
+  /** see ExecuteRequest */
+  readonly follows?: number | undefined;
 }
 
 export interface BeginResponse {

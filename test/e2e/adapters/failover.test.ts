@@ -293,6 +293,54 @@ test.each(["db.transaction", "Drizzle", "Knex", "Kysely", "Prisma"])(
   },
 );
 
+test("concurrent writes and transactions keep their order through a partition, a transfer and a restart", async () => {
+  const tools = await Promise.all(
+    ["Drizzle", "Knex", "Kysely"].map((name) => TOOLS[name]?.(`${cluster.url}?deadlineMs=60000`)),
+  );
+  const writes: Promise<unknown>[] = [];
+  let issued = 0;
+  const issue = () => {
+    issued += 1;
+    for (const [at, tool] of (tools as Tool[]).entries()) {
+      const sql = `INSERT INTO item (n, token) VALUES (${issued}, ${at})`;
+      writes.push(issued % 7 === 0 ? tool.transaction((send) => send(sql)) : tool.send(sql));
+    }
+  };
+  const timer = setInterval(issue, 20);
+  onTestFinished(() => clearInterval(timer));
+  const faults = [
+    (id: number) => cluster.partition([[id]]).then(() => writerReleased()),
+    (id: number) => cluster.admin.transferLeadership((id % 3) + 1),
+    (id: number) => cluster.node(id).stop(),
+  ];
+  for (const fault of faults) {
+    await Promise.all(writes);
+    await fault((await cluster.ready()).id);
+    await cluster.heal();
+  }
+  clearInterval(timer);
+  await Promise.all(writes);
+  const stored = db.prepare("SELECT n FROM item WHERE token = ? ORDER BY id").pluck();
+  const expected = Array.from({ length: issued }, (_, at) => at + 1);
+  for (const at of tools.keys()) expect(await stored.all(at)).toEqual(expected);
+});
+
+test.each(["Drizzle", "Knex", "Kysely"])(
+  "with %s, a transaction that has read through the outer client is not replayed",
+  { tags: ["linux"] },
+  async (name) => {
+    const tool = (await TOOLS[name]?.(cluster.url)) as Tool;
+    const transaction = tool.transaction(async (send) => {
+      await send("INSERT INTO item (id) VALUES (1)");
+      await tool.send("SELECT count(*) FROM item");
+      process.kill(writerOf((await cluster.leader()).pid), "SIGKILL");
+      await send("INSERT INTO item (id) VALUES (2)");
+    });
+    await expect(transaction).rejects.toThrow();
+    expect(await ids()).toEqual([]);
+  },
+);
+
 test("the error of a lost COMMIT has the caller in its stack", async () => {
   const connection = new SqlConnection(db, { idleMs: IDLE_MS });
   await connection.query("BEGIN");

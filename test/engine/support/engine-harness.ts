@@ -75,6 +75,7 @@ export interface Request {
   readonly session?: number;
   readonly sequence?: number;
   readonly acknowledgedThrough?: number;
+  readonly follows?: number | undefined;
   readonly timeMs?: number;
   readonly seed?: number;
   readonly user?: string;
@@ -120,6 +121,7 @@ export class TestLeader {
       session: request.session ?? 0,
       sequence: request.sequence ?? 0,
       acknowledgedThrough: request.acknowledgedThrough ?? 0,
+      follows: request.follows,
       user: request.user ?? "",
       token: request.token,
       writeOptions: request.writeOptions,

@@ -21,6 +21,27 @@ const WRITES: readonly Mutant[] = [
     killedBy: ["raft/learners"],
   },
   {
+    guards: ["P48"],
+    effect: "a write runs before the write that it follows",
+    function: "isNext",
+    change: { begin: "return true;" },
+    killedBy: ["engine/sessions"],
+  },
+  {
+    guards: ["P48"],
+    effect: "a write that has failed takes effect after a later one",
+    function: "Sessions.isOvertaken",
+    change: { begin: "return false;" },
+    killedBy: ["engine/sessions"],
+  },
+  {
+    guards: ["P11"],
+    effect: "a transaction is replayed after a read through the outer client",
+    function: "HeldSteps.preventReplay",
+    change: { begin: "return;" },
+    killedBy: ["client/replayed-transactions"],
+  },
+  {
     guards: ["P2"],
     effect: "a repeated write is applied again",
     function: "Sessions.admit",
