@@ -21,6 +21,22 @@ export interface Claimed extends Omit<Job<string>, "attempt" | "runAt" | "databa
   readonly token: number;
 }
 
+/** Returns why a job cannot run, or null. SQL can store any value, including text and 64-bit integers. */
+export function rowProblem(row: Claimed): string | null {
+  const isCount = (value: number) => Number.isSafeInteger(value) && value >= 0;
+  const checks = {
+    id: Number.isSafeInteger(row.id),
+    failures: isCount(row.failures),
+    losses: isCount(row.losses),
+    priority: Number.isFinite(row.priority),
+    max_attempts: Number.isFinite(row.maxAttempts),
+    run_at: Number.isFinite(row.runAt),
+  };
+  const [column] = Object.entries(checks).find(([, isValid]) => !isValid) ?? [];
+  if (column === undefined) return null;
+  return `the job's ${column} in db_job is not a number in the valid range: correct the row, and retry the job`;
+}
+
 export type AttemptOutcome =
   | { readonly kind: "completed" | "released" }
   /** `error` is null if there is no space for it, and `delayMs` is null if the failure is permanent. */
@@ -102,7 +118,8 @@ export async function completeThrough(
 }
 
 export function encodeAttempts(attempts: readonly Attempt[]): string {
-  return JSON.stringify(attempts.map(({ id, token }) => [id, token]));
+  // JSON.stringify would throw for the id of an invalid row, which can be a bigint.
+  return `[${attempts.map(({ id, token }) => `[${id},${token}]`).join()}]`;
 }
 
 /** Returns the statements that store the attempts' progress, and marks it as sent. */

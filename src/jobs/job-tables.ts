@@ -302,7 +302,11 @@ export const TIMED_STATUS = `${STATUS}, ${CLOCK} AS now,
 
 // --- schedules -------------------------------------------------------------------------------------------------------
 
-export const REGISTER_SCHEDULE = `INSERT INTO db_job_schedule(id, last_at) VALUES (:id, ${NOW}) ON CONFLICT DO NOTHING`;
+/** A schedule whose time is not between the years 1970 and 3000 starts again as if it were new. */
+const HAS_VALID_TIME = `last_at BETWEEN 0 AND ${Date.UTC(3000, 0)}`;
+
+export const REGISTER_SCHEDULE = `INSERT INTO db_job_schedule(id, last_at) VALUES (:id, ${NOW})
+ON CONFLICT DO UPDATE SET last_at = excluded.last_at WHERE NOT ${HAS_VALID_TIME}`;
 
 /** True if the run at :runAt is due, and no other instance has advanced the schedule since :lastAt was read. */
 const IS_RUN_DUE = `id = :id AND last_at = :lastAt AND :runAt <= ${NOW}`;
@@ -312,4 +316,5 @@ SELECT :name, :payload, :priority, :maxAttempts, :runAt FROM db_job_schedule WHE
 
 export const ADVANCE_SCHEDULE = `UPDATE db_job_schedule SET last_at = ${NOW} WHERE ${IS_RUN_DUE}`;
 
-export const READ_SCHEDULE = `SELECT last_at AS lastAt, ${CLOCK} AS now FROM db_job_schedule WHERE id = :id`;
+export const READ_SCHEDULE = `SELECT last_at AS lastAt, ${CLOCK} AS now FROM db_job_schedule
+WHERE id = :id AND ${HAS_VALID_TIME}`;

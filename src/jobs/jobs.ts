@@ -329,9 +329,12 @@ export class Jobs<Payloads extends object = Record<string, unknown>> {
       ...row,
       database: this.#db.databaseName,
       payload: JSON.parse(row.payload),
-      runAt: new Date(row.runAt),
-      dueAt: row.dueAt === null ? null : new Date(row.dueAt),
-      finishedAt: row.finishedAt === null ? null : new Date(row.finishedAt),
+      // SQL can store bigints, which Date and JSON.stringify reject.
+      id: Number(row.id),
+      failures: Number(row.failures),
+      runAt: new Date(Number(row.runAt)),
+      dueAt: row.dueAt === null ? null : new Date(Number(row.dueAt)),
+      finishedAt: row.finishedAt === null ? null : new Date(Number(row.finishedAt)),
     }));
   }
 

@@ -25,6 +25,7 @@ import {
   jobOf,
   lostError,
   outcomeStatements,
+  rowProblem,
   takeProgress,
 } from "./attempt.ts";
 import type { JobContext, JobHandler } from "./job.ts";
@@ -72,12 +73,13 @@ const LOCKED_OUT = /^(UNAUTHENTICATED|PERMISSION_DENIED|WRONG_CLUSTER|NO_SUCH_DA
 interface QueueStatus {
   readonly next: string | null;
   readonly suspect: string | null;
-  readonly dueAt: number | null;
+  /** Any value, if it was set with SQL. */
+  readonly dueAt: unknown;
 }
 
 interface TimedStatus extends QueueStatus {
   readonly now: number;
-  readonly pruneAt: number | null;
+  readonly pruneAt: unknown;
 }
 
 /** What the workers of one call to `work` share. */
@@ -140,7 +142,7 @@ class Worker implements Loop, Claimant {
   /** The attempt of the suspect that this worker runs, until its outcome is recorded or its turn is over. */
   #suspect: Attempt | null = null;
   /** The ids of the jobs whose changes were rejected, with the time on the monotonic clock at which to try again. */
-  readonly #skipped = new Map<number, number>();
+  readonly #skipped = new Map<string, number>();
   /** Whether a request is in flight, or waits to be sent. */
   #isBusy = false;
   /** How long a claim reserves its slots. It grows after a slow round, so that a slow database gets its turns too. */
@@ -367,7 +369,7 @@ class Worker implements Loop, Claimant {
   }
 
   #observeTimed(status: TimedStatus): void {
-    const pruneAt = performance.now() + ((status.pruneAt ?? NEVER) - status.now);
+    const pruneAt = performance.now() + (timeOf(status.pruneAt) - status.now);
     this.#pruneAt = Math.max(pruneAt, this.#prunedAt + PRUNE_INTERVAL_MS);
     this.#observe(status);
   }
@@ -375,8 +377,7 @@ class Worker implements Loop, Claimant {
   #observe({ next, suspect, dueAt }: QueueStatus): void {
     this.#hasNext ||= next !== null;
     this.#hasSuspect ||= suspect !== null;
-    // SQL can store text in the column, and NaN would make the loop spin.
-    this.#dueAt = Math.min(this.#dueAt, typeof dueAt === "number" ? dueAt : NEVER);
+    this.#dueAt = Math.min(this.#dueAt, timeOf(dueAt));
     this.wake();
   }
 
@@ -432,7 +433,7 @@ class Worker implements Loop, Claimant {
     const startedAt = performance.now();
     const { name, leaseMs, retention } = this.#queue;
     const renewalMs = Math.ceil(leaseMs / RENEWALS_PER_LEASE);
-    const scope = { skipped: this.#skippedIds(), only: ids ? JSON.stringify(ids) : null };
+    const scope = { skipped: this.#skippedIds(), only: ids ? `[${ids.join()}]` : null };
     const ended = ids ? [] : [...this.#ended].slice(0, sql.BATCH_JOBS);
     const statements = outcomeStatements(ended);
     const add = (sql: string, args: StatementInput["args"] = []) =>
@@ -568,7 +569,7 @@ class Worker implements Loop, Claimant {
       await this.#round(ids).finally(() => this.#passSuspectTurn());
     } catch (error) {
       if (!isRejection(error) || ids.length === 0) throw error;
-      if (ids.length === 1) return this.#skip(ids[0] as number, messageOf(error));
+      if (ids.length === 1) return this.#skip(`${ids[0]}`, messageOf(error));
       await this.#bisect(ids.slice(0, ids.length >> 1));
       await this.#bisect(ids.slice(ids.length >> 1));
     }
@@ -586,29 +587,29 @@ class Worker implements Loop, Claimant {
         "REFUSED",
         `a trigger ignores the changes to more than ${SKIPPED_MAX} jobs`,
       );
-    this.#skip(Number.parseInt(job, 10), "its change was ignored");
+    this.#skip(job.replace(/\..*/s, ""), "its change was ignored");
   }
 
   /** Skips the jobs that are still due after a complete maintenance. */
   async #skipOverdue({ dueAt, now }: TimedStatus): Promise<void> {
-    if (typeof dueAt !== "number" || dueAt > now) return;
+    if (timeOf(dueAt) > now) return;
     const args = { name: this.#queue.name, skipped: this.#skippedIds(), now };
     for (const { id } of await this.#db.prepare<{ id: number }>(sql.OVERDUE).all(args))
       this.#skipIgnored(`${id}`);
   }
 
-  #skip(id: number, reason: string): void {
+  #skip(id: string, reason: string): void {
     this.#skipped.set(id, performance.now() + SKIP_MS);
     this.#pollAt = 0;
     const message = `job ${id} is skipped for ${SKIP_MS / 1_000} s, because a trigger or constraint rejects it: ${reason}`;
-    this.#onError(new BalsaError("REFUSED", message, { facts: { job: `${id}` } }));
+    this.#onError(new BalsaError("REFUSED", message, { facts: { job: id } }));
   }
 
   /** Returns the jobs that are still skipped, as JSON. */
   #skippedIds(): string {
     for (const [id, until] of this.#skipped)
       if (until <= performance.now()) this.#skipped.delete(id);
-    return JSON.stringify([...this.#skipped.keys()]);
+    return `[${[...this.#skipped.keys()].join()}]`;
   }
 
   /**
@@ -647,17 +648,21 @@ class Worker implements Loop, Claimant {
 
   #start(row: Claimed, { next, suspect }: QueueStatus): void {
     const { id, token } = row;
-    if ([next, suspect].includes(`${id}.${token}`)) return this.#skip(id, "its claim was undone");
+    if ([next, suspect].includes(`${id}.${token}`))
+      return this.#skip(`${id}`, "its claim was undone");
+    const problem = rowProblem(row);
     const attempt: Attempt = {
       id,
       token,
-      number: row.failures + 1,
+      number: problem === null ? row.failures + 1 : 1,
       abort: new AbortController(),
       isIsolated: row.losses >= sql.LOSSES_TO_ISOLATE,
       progress: null,
       timeout: undefined,
     };
-    if (this.#mayStart && this.#queue.slots.acquire()) void this.#execute(attempt, row);
+    if (problem !== null)
+      this.#ended.set(attempt, { kind: "failed", error: problem, delayMs: null });
+    else if (this.#mayStart && this.#queue.slots.acquire()) void this.#execute(attempt, row);
     else this.#ended.set(attempt, { kind: "released" });
   }
 
@@ -753,8 +758,13 @@ function isComplete(result: { readonly changes: number } | undefined): boolean {
   return (result?.changes ?? 0) < sql.MAINTENANCE_ROWS;
 }
 
+/** Converts a stored time. Text is never due, since SQLite sorts it after all numbers. */
+function timeOf(value: unknown): number {
+  return typeof value === "number" || typeof value === "bigint" ? Number(value) : NEVER;
+}
+
 function inClaimOrder(a: Claimed, b: Claimed): number {
-  return b.priority - a.priority || a.id - b.id;
+  return Number(b.priority) - Number(a.priority) || Number(a.id) - Number(b.id);
 }
 
 /** Whether the data caused the error, so that sending the same statements again would not help. */

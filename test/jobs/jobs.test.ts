@@ -486,6 +486,38 @@ describe("working", () => {
     expect(errors.splice(0)).toMatchObject([{ facts: { job: "1" } }]);
   });
 
+  const VALUES = ["1 << 60", "-1 << 60", "-5", "2.5", "9e999", "-9e999", "'x'", "x'00'"];
+  test.each(["id", "failures", "losses", "token", "due_at", "finished_at", "turn_ends_at"])(
+    "no value of %s in any state crashes the worker, keeps it busy, or blocks other jobs",
+    async (column) => {
+      const { id } = await jobs.add("a", "good", { priority: -1 });
+      for (const value of VALUES) {
+        for (const state of ["waiting", "delayed", "running", "failed"]) {
+          const dueAt = /delayed|running/.test(state) ? "0" : "NULL";
+          const row = { name: "'a'", state: `'${state}'`, due_at: dueAt, [column]: value };
+          const insert = `INSERT INTO db_job (${Object.keys(row)}) VALUES (${Object.values(row)})`;
+          // The table's constraints reject some of these.
+          await runSql(insert).catch(() => {});
+        }
+      }
+      jobs.work("a", { concurrency: 5 }, ({ payload }) => {
+        if (payload === null) throw new Error("again");
+      });
+      await reaches(id, "completed");
+      const busy = `SELECT count(*) FROM db_job WHERE state = 'waiting' OR due_at <= ${local.nowMs}`;
+      await until(() => local.sqlite.prepare(busy).pluck().get() === 0);
+      expect(JSON.stringify(await jobs.list())).toContain("good");
+      expect(local.batches).toBeLessThan(100);
+    },
+  );
+
+  test("a job with an invalid row fails without running, and its error names the column", async () => {
+    await runSql("INSERT INTO db_job (name, losses) VALUES ('a', 1 << 60)");
+    jobs.work("a", {}, () => {});
+    await reaches(1, "failed");
+    expect((await jobs.get(1))?.error).toContain("losses in db_job");
+  });
+
   test("a job whose renewal a trigger rejects does not stop the renewals of others", async () => {
     await jobs.addMany("a", Array(2).fill({ payload: 1 }));
     await workManually("a", { concurrency: 2, leaseMs: 100 }).attempt(1);
@@ -671,6 +703,15 @@ describe("schedules", () => {
     for (const time of expected) await runAt(time, "30 1 * * *");
     expect(await runs()).toEqual(expected.slice(1));
   });
+
+  test.each(["1 << 60", "-8e15", "9e999", "'x'"])(
+    "a schedule with the time %s starts anew",
+    async (value) => {
+      await runSql(`INSERT INTO db_job_schedule VALUES ('a', ${value})`);
+      for (const day of ["01", "02"]) await runAt(`2027-01-${day}T12:00Z`, "0 6 * * *");
+      expect(await runs()).toEqual(["2027-01-02T06:00:00.000Z"]);
+    },
+  );
 
   test("runs that were missed during downtime become one job", async () => {
     for (const day of ["01", "09", "10"]) await runAt(`2027-01-${day}T12:00Z`, "0 6 * * *");

@@ -4,6 +4,13 @@ import { EventEmitter, on } from "node:events";
 import Sqlite from "better-sqlite3";
 import type { Database, StatementInput, Transaction } from "../../src/client/index.ts";
 
+/** Converts integers to numbers where that is exact, as the client does. */
+function withAutoIntegers(row: object): object {
+  const convert = (value: unknown) =>
+    typeof value === "bigint" && Number.isSafeInteger(Number(value)) ? Number(value) : value;
+  return Object.fromEntries(Object.entries(row).map(([name, value]) => [name, convert(value)]));
+}
+
 export class LocalJobDatabase {
   readonly sqlite = new Sqlite(":memory:");
   nowMs = Date.parse("2027-01-01T00:00:00Z");
@@ -57,7 +64,10 @@ export class LocalJobDatabase {
       Object.entries(args).map(([name, value]) => [name, toSqlite(value)]),
     );
     if (!statement.readonly) queueMicrotask(() => this.#changes.emit("change"));
-    if (statement.reader) return { rows: statement.all(bound), changes: 0 };
+    if (statement.reader) {
+      const rows = statement.safeIntegers().all(bound) as object[];
+      return { rows: rows.map(withAutoIntegers), changes: 0 };
+    }
     return { rows: [], changes: statement.run(bound).changes };
   }
 
