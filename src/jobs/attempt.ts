@@ -4,13 +4,13 @@ import { inspect } from "node:util";
 import type { StatementInput } from "../client/index.ts";
 import { BalsaError } from "../model/errors.ts";
 import { backoffMs } from "../std/backoff.ts";
+import { describeFailure } from "./error-text.ts";
 import { type Job, PermanentJobError } from "./job.ts";
 import { checkInteger, DURATION_MS_MAX } from "./job-options.ts";
 import * as sql from "./job-tables.ts";
 
 /** Keeps a round within the limit on statements per batch. */
 const PROGRESS_JOBS_MAX = 5_000;
-const ERROR_LENGTH_MAX = 2_000;
 
 /** A row returned by CLAIM. */
 export interface Claimed extends Omit<Job<string>, "attempt" | "runAt" | "database"> {
@@ -60,14 +60,14 @@ export function failureOf(
   attempt: number,
   backoff: (attempt: number) => number,
 ): AttemptOutcome {
-  let error = describe(thrown);
+  let error = describeFailure(thrown);
   if (thrown instanceof PermanentJobError) return { kind: "failed", error, delayMs: null };
   let delayMs: number;
   try {
     const given = Math.min(Math.round(backoff(attempt)), DURATION_MS_MAX);
     delayMs = checkInteger("backoffMs", given, 0, DURATION_MS_MAX);
   } catch (backoffError) {
-    error += `\nThe default backoff was used because of ${describe(backoffError)}`;
+    error += `\nThe default backoff was used because of ${describeFailure(backoffError)}`;
     delayMs = Math.round(defaultBackoffMs(attempt));
   }
   return { kind: "failed", error, delayMs };
@@ -92,12 +92,6 @@ export function jobOf(
     maxAttempts,
     runAt: new Date(runAt),
   };
-}
-
-/** Returns the stack and causes of an error. The round trip through UTF-8 replaces unpaired surrogates. */
-function describe(thrown: unknown): string {
-  const text = typeof thrown === "string" && thrown !== "" ? thrown : inspect(thrown);
-  return Buffer.from(text.slice(0, ERROR_LENGTH_MAX)).toString();
 }
 
 export function lostError({ id }: Attempt): BalsaError {

@@ -1,6 +1,14 @@
 /** Entry point "balsa/jobs": a job queue in ordinary tables (docs/guides/jobs.md). */
 
-export type { AddedJob, Job, JobContext, JobHandler, JobInfo, JobState } from "./job.ts";
+export type {
+  AddedJob,
+  FailedAttempt,
+  Job,
+  JobContext,
+  JobHandler,
+  JobInfo,
+  JobState,
+} from "./job.ts";
 export { PermanentJobError } from "./job.ts";
 export type {
   AddJobOptions,

@@ -4,7 +4,7 @@ import { types } from "node:util";
 import type { AnyTransaction } from "../client/index.ts";
 import { BalsaError } from "../model/errors.ts";
 import { messageOf } from "../std/error-message.ts";
-import type { JobState } from "./job.ts";
+import type { FailedAttempt, JobState } from "./job.ts";
 import { ATTEMPTS_DEFAULT, PAYLOAD_BYTES_MAX } from "./job-tables.ts";
 
 /** Options for `new Jobs`. */
@@ -19,6 +19,11 @@ export interface JobsOptions {
    * `database` is null if the databases could not be listed. By default, the errors become process warnings.
    */
   readonly onError?: ((error: Error, database: string | null) => void) | undefined;
+  /**
+   * Called for each failed attempt with what the handler threw, or with an error that describes a
+   * timeout or an invalid row. By default, the innermost cause becomes the process warning `BALSA_JOB_FAILED`.
+   */
+  readonly onFailure?: ((error: unknown, attempt: FailedAttempt) => void) | undefined;
 }
 
 /** One job for `addMany`. */

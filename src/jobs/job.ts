@@ -30,6 +30,9 @@ export interface Job<Payload = unknown> {
   readonly runAt: Date;
 }
 
+/** The attempt that `onFailure` reports. */
+export type FailedAttempt = Pick<Job, "id" | "database" | "name" | "attempt">;
+
 /** A handler's access to its current attempt. */
 export interface JobContext {
   /** Aborts when the job is cancelled, the attempt times out or loses its lease, or the grace period of a shutdown ends. */
@@ -88,7 +91,7 @@ export interface JobInfo extends Omit<Job, "attempt"> {
   /** The number of attempts in which the handler threw an error or timed out. */
   readonly failures: number;
   readonly progress: number | null;
-  /** The most recent error, which is kept even if a later attempt succeeds. */
+  /** The most recent error, beginning with its innermost cause. It is kept even if a later attempt succeeds. */
   readonly error: string | null;
   /** When a delayed job becomes ready, or when the lease of a running job expires. */
   readonly dueAt: Date | null;

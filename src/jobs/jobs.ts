@@ -9,7 +9,14 @@ import { checkNames } from "../model/option-names.ts";
 import { messageOf, toError } from "../std/error-message.ts";
 import { queueMicrotask } from "../std/timers.ts";
 import { AllDatabases, type LoopPlan } from "./all-databases.ts";
-import { type AddedJob, JOB_STATES, type JobHandler, type JobInfo } from "./job.ts";
+import { describeFailure } from "./error-text.ts";
+import {
+  type AddedJob,
+  type FailedAttempt,
+  JOB_STATES,
+  type JobHandler,
+  type JobInfo,
+} from "./job.ts";
 import {
   type AddJobOptions,
   checkFunctionOption,
@@ -73,14 +80,16 @@ export class Jobs<Payloads extends object = Record<string, unknown>> {
   /** The prefix of the databases that the queue serves, or null if it serves only that of `#db`. */
   readonly #prefix: string | null = null;
   readonly #onError: NonNullable<JobsOptions["onError"]>;
+  readonly #onFailure: NonNullable<JobsOptions["onFailure"]>;
   /** Each runner with the id of its schedule, or null for a worker. */
   readonly #runners = new Map<JobRunner, string | null>();
 
   constructor(db: Database, options: JobsOptions = {}) {
     if (typeof db?.with !== "function") throw invalid("db", "must be a client from connect()");
-    checkNames("Jobs", options, ["databases", "onError"]);
+    checkNames("Jobs", options, ["databases", "onError", "onFailure"]);
     this.#db = db.with({ raw: false, integers: "auto" });
     this.#onError = checkFunctionOption("onError", options.onError ?? warn);
+    this.#onFailure = checkFunctionOption("onFailure", options.onFailure ?? warnOfFailure);
     if (options.databases === undefined) return;
     checkNames("databases", options.databases, ["prefix"]);
     this.#prefix = options.databases.prefix ?? "";
@@ -185,7 +194,10 @@ export class Jobs<Payloads extends object = Record<string, unknown>> {
     options: WorkOptions,
     handler: JobHandler<Payloads[Name]>,
   ): JobRunner {
-    return this.#start(planWork(name, options, handler as JobHandler), null);
+    // An exception in the callback must not end the worker.
+    const onFailure = (error: unknown, attempt: FailedAttempt) =>
+      queueMicrotask(() => this.#onFailure(error, attempt));
+    return this.#start(planWork(name, options, handler as JobHandler, onFailure), null);
   }
 
   /**
@@ -375,6 +387,12 @@ function addStatements(name: string, jobs: readonly NewJob[]): StatementInput[] 
       jobs.flatMap(({ key }) => key ?? []),
     ),
   ];
+}
+
+function warnOfFailure(error: unknown, { id, database, name, attempt }: FailedAttempt): void {
+  const [reason] = describeFailure(error).split("\n");
+  const message = `attempt ${attempt} of job ${id} (${name}) in the database "${database}" failed: ${reason}`;
+  process.emitWarning(message, { type: "BalsaWarning", code: "BALSA_JOB_FAILED" });
 }
 
 function warn(error: Error, database: string | null): void {

@@ -28,7 +28,7 @@ import {
   rowProblem,
   takeProgress,
 } from "./attempt.ts";
-import type { JobContext, JobHandler } from "./job.ts";
+import { type FailedAttempt, type JobContext, type JobHandler, PermanentJobError } from "./job.ts";
 import {
   checkFunctionOption,
   checkInteger,
@@ -86,6 +86,7 @@ interface TimedStatus extends QueueStatus {
 interface WorkTerms {
   readonly name: string;
   readonly handler: JobHandler;
+  readonly onFailure: (error: unknown, attempt: FailedAttempt) => void;
   readonly slots: Slots;
   readonly backoffMs: (attempt: number) => number;
   readonly leaseMs: number;
@@ -93,7 +94,12 @@ interface WorkTerms {
   readonly retention: Readonly<Record<"keepCompletedMs" | "keepFailedMs", number>>;
 }
 
-export function planWork(name: string, options: WorkOptions, handler: JobHandler): LoopPlan {
+export function planWork(
+  name: string,
+  options: WorkOptions,
+  handler: JobHandler,
+  onFailure: WorkTerms["onFailure"],
+): LoopPlan {
   const names = ["concurrency", "timeoutMs", "leaseMs", "backoffMs"];
   checkNames("work", options, [...names, "keepCompletedMs", "keepFailedMs"]);
   const { concurrency = 1, timeoutMs, leaseMs = 20_000, backoffMs = defaultBackoffMs } = options;
@@ -101,6 +107,7 @@ export function planWork(name: string, options: WorkOptions, handler: JobHandler
   const terms: WorkTerms = {
     name: checkText("name", name),
     handler: checkFunctionOption("handler", handler),
+    onFailure,
     slots: new Slots(checkInteger("concurrency", concurrency, 1, 10_000)),
     backoffMs: checkFunctionOption("backoffMs", backoffMs),
     leaseMs: checkInteger("leaseMs", leaseMs, 100, DAY_MS),
@@ -624,6 +631,7 @@ class Worker implements Loop, Claimant {
         if (!isRejection(error)) return;
         if (outcome.kind === "completed") {
           this.#ended.set(attempt, failureOf(error, attempt.number, this.#queue.backoffMs));
+          this.#reportFailure(attempt, error);
           continue;
         }
       }
@@ -660,9 +668,10 @@ class Worker implements Loop, Claimant {
       progress: null,
       timeout: undefined,
     };
-    if (problem !== null)
+    if (problem !== null) {
       this.#ended.set(attempt, { kind: "failed", error: problem, delayMs: null });
-    else if (this.#mayStart && this.#queue.slots.acquire()) void this.#execute(attempt, row);
+      this.#reportFailure(attempt, new PermanentJobError(problem));
+    } else if (this.#mayStart && this.#queue.slots.acquire()) void this.#execute(attempt, row);
     else this.#ended.set(attempt, { kind: "released" });
   }
 
@@ -680,9 +689,16 @@ class Worker implements Loop, Claimant {
       }
     } catch (error) {
       outcome = failureOf(error, attempt.number, this.#queue.backoffMs);
+      // A handler usually throws after its attempt was cancelled, released or timed out.
+      if (this.#running.has(attempt)) this.#reportFailure(attempt, error);
     }
     this.#countHandlers(-1);
     this.#end(attempt, outcome);
+  }
+
+  #reportFailure({ id, number }: Attempt, error: unknown): void {
+    const { name, onFailure } = this.#queue;
+    onFailure(error, { id: Number(id), database: this.#db.databaseName, name, attempt: number });
   }
 
   #countHandlers(change: number): void {
@@ -698,8 +714,10 @@ class Worker implements Loop, Claimant {
     if (timeoutMs === null) return;
     attempt.timeout = setTimeout(() => {
       const message = `the handler of job ${attempt.id} ran for longer than timeoutMs (${timeoutMs})`;
-      if (this.#end(attempt, failureOf(message, attempt.number, backoffMs)))
-        attempt.abort.abort(new BalsaError("DEADLINE_EXCEEDED", message));
+      if (!this.#end(attempt, failureOf(message, attempt.number, backoffMs))) return;
+      const error = new BalsaError("DEADLINE_EXCEEDED", message);
+      this.#reportFailure(attempt, error);
+      attempt.abort.abort(error);
     }, timeoutMs);
   }
 

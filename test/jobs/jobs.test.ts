@@ -30,7 +30,7 @@ beforeEach(async () => {
   local = new LocalJobDatabase();
   errors = [];
   time.long = [];
-  jobs = new Jobs(local.db, { onError: (error) => errors.push(error) });
+  jobs = new Jobs(local.db, { onError: (error) => errors.push(error), onFailure: () => {} });
   await jobs.createTables();
 });
 
@@ -309,12 +309,36 @@ describe("working", () => {
     });
     const { id } = await jobs.add("a", 1, { maxAttempts: 3 });
     await reaches(id, "failed");
-    expect((await jobs.get(id))?.error).toMatch(/^Error: no paper\n/);
+    expect((await jobs.get(id))?.error).toMatch(/^jam\nWrapped in Error: no paper\n/);
     expect(await jobs.retry(id)).toBe(true);
     await reaches(id, "completed");
     expect(attempts).toEqual([1, 2, 3, 1]);
     expect([await jobs.retry(id), await jobs.cancel(id)]).toEqual([false, false]);
   });
+
+  const LONG = "x".repeat(5_000);
+  const cycle = new Error("the reason");
+  cycle.cause = cycle;
+  test.each([
+    ["a wrapper", new Error(LONG, { cause: new Error(LONG, { cause: new Error("the reason") }) })],
+    ["a long query", new Error(`\nINSERT\n${LONG} - the reason`)],
+    ["an AggregateError", new Error("fetch", { cause: new AggregateError(["the reason"]) })],
+    ["a cycle", cycle],
+  ])(
+    "the first line of a job's error and a warning give the reason behind %s",
+    async (_, error) => {
+      const warn = vi.spyOn(process, "emitWarning").mockImplementation(() => {});
+      onTestFinished(() => warn.mockRestore());
+      jobs = new Jobs(local.db);
+      const { id } = await jobs.add("a", 1, { maxAttempts: 1 });
+      jobs.work("a", {}, () => Promise.reject(error));
+      await reaches(id, "failed");
+      expect((await jobs.get(id))?.error).toMatch(/^.*the reason\n/);
+      expect(warn.mock.calls).toMatchObject([
+        [expect.stringMatching(/job 1 \(a\).*the reason$/), {}],
+      ]);
+    },
+  );
 
   test("an invalid backoff falls back to the default", async () => {
     jobs.work("a", { backoffMs: () => Number.NaN }, () => Promise.reject(null));
