@@ -3,8 +3,8 @@
 import type { Client } from "../client.ts";
 import type { ResolvedCallOptions } from "../options.ts";
 import { Statement } from "../statement.ts";
+import { execute } from "./blob-execute.ts";
 import { ABANDON, DUE, isWithoutTables, REMOVE_CHUNKS, REMOVE_CONTENT } from "./blob-tables.ts";
-import { execute } from "./blob-upload.ts";
 
 /** Number of chunks deleted per request (8 MiB). */
 const STEP_CHUNKS = 32;
@@ -33,7 +33,8 @@ async function findDue(client: Client, options: ResolvedCallOptions): Promise<nu
   }
 }
 
-async function remove(
+/** Deletes content that has expired. Returns false if it has not. */
+export async function remove(
   client: Client,
   content: number,
   options: ResolvedCallOptions,

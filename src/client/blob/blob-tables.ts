@@ -3,7 +3,7 @@
 /** Time without progress after which an upload is abandoned. */
 const UPLOAD_SECONDS = 3_600;
 /** How long removed content is retained so that reads in progress can finish. */
-const KEPT_SECONDS = 60;
+export const KEPT_SECONDS = 60;
 
 /**
  * Triggers maintain each content record's state, no matter which statement changes the rows: `writing` until a row of db_blob

@@ -1,6 +1,6 @@
 /**
  * Uploads a blob by creating a content record and writing a few chunks at a time; it is published at the end. A failed upload
- * is discarded immediately or, if no leader can be reached, when it expires.
+ * is removed immediately or, if no leader can be reached, when it expires.
  */
 
 import { createHash, type Hash } from "node:crypto";
@@ -17,7 +17,9 @@ import { onAbort } from "../on-abort.ts";
 import type { ResolvedCallOptions } from "../options.ts";
 import { decodeResults } from "../statement.ts";
 import { type AnyTransaction, withTransaction } from "../transaction/any-transaction.ts";
+import { execute } from "./blob-execute.ts";
 import { type BlobSource, cut } from "./blob-source.ts";
+import { remove, sweep } from "./blob-sweep.ts";
 import {
   BEGIN_CONTENT,
   BLOB_TABLES,
@@ -57,16 +59,6 @@ interface Content {
   readonly size: number;
   readonly sha256: string;
   readonly chunkBytes: number;
-}
-
-/** Executes statements as one write. */
-export async function execute(
-  client: Client,
-  statements: readonly StatementInput[],
-  options: ResolvedCallOptions,
-): Promise<{ readonly results: readonly StatementResult[]; readonly index: number }> {
-  const response = await client.write(encodeBatch(statements, client.requestLimits), options);
-  return { results: decodeResults(response, options), index: response.index };
 }
 
 /**
@@ -130,7 +122,7 @@ export class StagedBlob {
   }
 
   /**
-   * Removes the blob unless it has been published. Its data is garbage-collected later.
+   * Removes the blob and its data, unless it has been published.
    *
    * @throws the same errors as `Statement.run`
    * @example
@@ -222,11 +214,12 @@ class Upload {
 
   async begin(): Promise<void> {
     const statement = { sql: BEGIN_CONTENT };
-    const begun = await execute(this.#client, [statement], this.#options).catch(async (error) => {
+    const begin = () => execute(this.#client, [statement], this.#options);
+    const begun = await this.#withSweep(begin).catch(async (error) => {
       if (!(error instanceof SqlError) || !isWithoutTables(error)) throw error;
       const script = encodeScript(BLOB_TABLES, this.#client.requestLimits);
       await this.#client.write(script, this.#options);
-      return execute(this.#client, [statement], this.#options);
+      return begin();
     });
     this.#content = Number(begun.results[0]?.rows[0]?.["id"]);
   }
@@ -239,9 +232,7 @@ class Upload {
       if (signal?.aborted === true) abort();
       await this.#send(source);
     } catch (error) {
-      // This is not awaited, because the upload expires anyway if no leader can be reached.
-      // If this fails, a later sweep removes the remaining data.
-      discard(this.#client, this.#content, this.#options).catch(() => {});
+      await cleanUpAfter(error, discard(this.#client, this.#content, this.#options));
       throw error;
     } finally {
       forget();
@@ -281,13 +272,25 @@ class Upload {
     // Copies the bytes before the first await.
     const batch = encodeBatch([touch, put], this.#client.requestLimits);
     const terms = { ...this.#options, signal: this.#stop.signal };
-    const response = await this.#client.write(batch, terms).catch((error: unknown) => {
+    const write = () => this.#client.write(batch, terms);
+    const response = await this.#withSweep(write).catch((error: unknown) => {
       // It is safe to write a chunk twice because the statement is idempotent.
       if (!(error instanceof BalsaError) || error.code !== "SESSION_EXPIRED") throw error;
-      return this.#client.write(batch, terms);
+      return write();
     });
     const [touched] = decodeResults(response, this.#options);
     if (touched?.changes !== 1) throw gone(this.#name);
+  }
+
+  /** Retries a write once after a sweep if the database is full, since removed blobs may fill it. */
+  async #withSweep<T>(write: () => Promise<T>): Promise<T> {
+    try {
+      return await write();
+    } catch (error) {
+      if (!isFull(error)) throw error;
+      await sweep(this.#client, this.#options).catch(() => 0);
+      return await write();
+    }
   }
 }
 
@@ -298,6 +301,20 @@ async function discard(
 ): Promise<void> {
   const patient = { ...options, signal: undefined };
   await execute(client, [{ sql: DISCARD, args: { content } }], patient);
+  await remove(client, content, patient);
+}
+
+/**
+ * Waits for the removal of a failed upload only if the next write needs its space. Other errors may
+ * mean that no leader can be reached. If the removal fails, a sweep completes it.
+ */
+export async function cleanUpAfter(error: unknown, removal: Promise<void>): Promise<void> {
+  const ended = removal.catch(() => {});
+  if (isFull(error)) await ended;
+}
+
+function isFull(error: unknown): boolean {
+  return error instanceof BalsaError && error.facts["limit"] === "maxBytes";
 }
 
 function gone(name: string): BalsaError {

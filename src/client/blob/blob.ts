@@ -6,11 +6,13 @@ import { addCaller, currentFrames, traceCallers } from "../../model/caller-stack
 import { BalsaError } from "../../model/errors.ts";
 import { limitExceeded } from "../../model/limits.ts";
 import type { Value } from "../../model/value.ts";
+import { clearTimeout, setTimeout } from "../../std/timers.ts";
 import type { Client } from "../client.ts";
 import { type CallMethod, observe, observeIterator, shouldObserve } from "../diagnostics.ts";
 import { onAbort } from "../on-abort.ts";
 import { type CallOptions, type ResolvedCallOptions, resolveCallOptions } from "../options.ts";
 import { Statement } from "../statement.ts";
+import { execute } from "./blob-execute.ts";
 import {
   type BlobListOptions,
   type BlobReadOptions,
@@ -21,8 +23,14 @@ import {
 import { readContent, type StoredContent } from "./blob-reader.ts";
 import { type BlobSource, closeSource, keepErrors } from "./blob-source.ts";
 import { sweep } from "./blob-sweep.ts";
-import { BLOB_COLUMNS, isWithoutTables } from "./blob-tables.ts";
-import { cancelled, execute, type StagedBlob, stage, type WrittenBlob } from "./blob-upload.ts";
+import { BLOB_COLUMNS, isWithoutTables, KEPT_SECONDS } from "./blob-tables.ts";
+import {
+  cancelled,
+  cleanUpAfter,
+  type StagedBlob,
+  stage,
+  type WrittenBlob,
+} from "./blob-upload.ts";
 
 /** Identifies a blob by its name or by the `id` of its row, which is what a foreign key stores. */
 export type BlobRef = string | { readonly id: number | bigint };
@@ -48,6 +56,9 @@ const LAST = "\u{10ffff}";
 
 /** The databases in which each client is sweeping. */
 const sweeping = new WeakMap<Client, Set<string | undefined>>();
+
+/** The timers for the sweep that follows each client's latest change to a database's blobs. */
+const sweepTimers = new WeakMap<Client, Map<string | undefined, NodeJS.Timeout>>();
 
 /** Stores large values; see `Database.blob`. */
 export class BlobStore {
@@ -81,7 +92,12 @@ export class BlobStore {
     if (shouldObserve(this.#options)) {
       return await this.#observe("blob.write", (store) => store.write(name, source, options));
     }
-    const written = await this.#upload(name, source, options, (staged) => staged.publish());
+    const written = await this.#upload(name, source, options, (staged) =>
+      staged.publish().catch(async (error: unknown) => {
+        await cleanUpAfter(error, staged.discard());
+        throw error;
+      }),
+    );
     this.#sweepSoon();
     return written;
   }
@@ -264,7 +280,7 @@ export class BlobStore {
 
   /**
    * Garbage-collects blobs that were removed more than a minute ago and uploads that stalled more than an hour ago. Returns how
-   * many it removed. Every `write` and `delete` also starts a sweep in the background.
+   * many it removed. Every `write` and `delete` also starts a sweep in the background, and another a minute later.
    *
    * @throws the same errors as `Statement.run`
    * @example
@@ -284,8 +300,22 @@ export class BlobStore {
     );
   }
 
-  /** Starts a background sweep unless one is already running. If the sweep fails, the next one finishes the job. */
+  /** Sweeps now, and again when the content that was just deleted or replaced has expired. */
   #sweepSoon(): void {
+    const database = this.#options.writeOptions?.database;
+    const timers = sweepTimers.get(this.#client) ?? new Map();
+    clearTimeout(timers.get(database));
+    const sweepAgain = () => {
+      timers.delete(database);
+      this.#startSweep();
+    };
+    const timer = setTimeout(sweepAgain, (KEPT_SECONDS + 2) * 1_000).unref();
+    sweepTimers.set(this.#client, timers.set(database, timer));
+    this.#startSweep();
+  }
+
+  /** Starts a background sweep unless one is already running. If the sweep fails, the next one finishes the job. */
+  #startSweep(): void {
     const client = this.#client;
     const database = this.#options.writeOptions?.database;
     const databases = sweeping.get(client) ?? new Set();

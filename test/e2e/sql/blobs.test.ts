@@ -350,3 +350,16 @@ describe("a blob", () => {
     expect(await count("db_blob_content WHERE state <> 'stored'")).toBe(0);
   });
 });
+
+it("neither a refused upload nor an expired blob keeps a database full", async () => {
+  await db.databases.create("small");
+  await db.databases.setLimits("small", { maxBytes: 3 * MIB });
+  const small = db.database("small");
+  await expect(small.blob.write("large", Buffer.alloc(5 * MIB))).rejects.toMatchObject({
+    code: "LIMIT_EXCEEDED",
+  });
+  expect(await small.sql`SELECT count(*) FROM db_blob_chunk`.pluck().get()).toBe(0);
+  await small.blob.stage("abandoned", Buffer.alloc(2 * MIB));
+  await small.exec("UPDATE db_blob_content SET keep_until = 0");
+  expect(await small.blob.write("next", Buffer.alloc(2 * MIB))).toMatchObject({ size: 2 * MIB });
+});
