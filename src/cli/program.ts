@@ -5,6 +5,7 @@
 
 import { Command, CommanderError } from "commander";
 import { bindingFailure, checkBindingVersion } from "../engine/native-binding.ts";
+import { isServiceVariable, variableWarnings } from "../model/environment-names.ts";
 import { packageVersion } from "../std/package-files.ts";
 import { hideSecrets } from "../std/secrets.ts";
 import type { ConnectionOptions } from "./connection-options.ts";
@@ -129,12 +130,16 @@ export async function runProgram(
   };
   const program = newProgram(streams, isJson).hook("preAction", (_program, command) => {
     running = command;
+    const flags = command.options.flatMap(({ long }) => long ?? []);
+    for (const warning of variableWarnings(process.env, flags)) output.err(`warning: ${warning}\n`);
     if (!isTerminal || command.opts()["endpoints"] === undefined) return;
     timer = setTimeout(() => void explainSilence(command.opts()), SILENCE_MS);
   });
   const finish: Finish = (code) => {
     status = code;
   };
+  for (const [name, value] of Object.entries(process.env))
+    if (isServiceVariable(name, value)) delete process.env[name];
   try {
     const isCompletion = argv[0] === "__complete";
     const words = isCompletion ? argv.slice(1) : argv;

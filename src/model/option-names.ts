@@ -19,7 +19,7 @@ export function checkNames(where: string, options: unknown, names: readonly stri
 }
 
 /** Whether two names differ by a typo, or one is a prefix of the other. */
-function isNear(given: string, known: string): boolean {
+export function isNear(given: string, known: string): boolean {
   if (given.length >= 4 && (known.startsWith(given) || given.startsWith(known))) return true;
   let from = 0;
   while (from < given.length && given[from] === known[from]) from += 1;

@@ -6,6 +6,7 @@
  */
 
 import Module from "node:module";
+import { variableWarnings } from "../model/environment-names.ts";
 import { FileRoutes } from "./files.ts";
 import { guardDrivers, warnAboutModule } from "./guards.ts";
 import { redirectBetterSqlite3, reportFailedCommits } from "./knex.ts";
@@ -19,6 +20,9 @@ interface Loader {
 
 const SQLITE3 = "/sqlite3/lib/sqlite3.js";
 const KNEX_DIALECTS = "/knex/lib/dialects";
+
+for (const warning of variableWarnings(process.env))
+  process.emitWarning(warning, { type: "BalsaWarning", code: "BALSA_UNKNOWN_VARIABLE" });
 
 const routes = new FileRoutes(process.env);
 const loader = Module as unknown as Loader;
