@@ -133,7 +133,8 @@ export class Node implements NodeService {
       barrier: (waiter) => this.#gate.barrier(waiter),
     });
     this.#driver = this.#createWriterDriver();
-    this.#gate = new ReadGate({ environment, raft: this.#raft, driver: this.#driver });
+    const { electionMs } = config;
+    this.#gate = new ReadGate({ environment, electionMs, raft: this.#raft, driver: this.#driver });
     const refuseRead = () => this.#refuseRead();
     this.#writes = new Writes({
       config,

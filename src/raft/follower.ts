@@ -82,8 +82,9 @@ export function onReceiving(core: Core, from: NodeId): void {
 export function forwardRead(core: Core, context: number): "accepted" | "refused" {
   const { leader, forwarded, options } = core;
   if (leader === NO_NODE || forwarded.isFull) return "refused";
-  // The read needs a timeout, because the request or its response may be lost.
-  const wireContext = forwarded.add(context, core.ticks + options.electionTicks);
+  // The read needs a timeout, because the request or its response may be lost. It takes two
+  // round trips, each of which can last almost an election timeout.
+  const wireContext = forwarded.add(context, core.ticks + 2 * options.electionTicks);
   core.send.push({
     kind: "ReadIndex",
     from: core.id,

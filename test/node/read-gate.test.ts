@@ -1,4 +1,4 @@
-import { beforeEach, describe, expect, it } from "vitest";
+import { beforeEach, describe, expect, it, vi } from "vitest";
 import type { Failure } from "../../src/model/errors.ts";
 import { failure } from "../../src/model/errors.ts";
 import type { Consistency } from "../../src/model/statement.ts";
@@ -60,6 +60,7 @@ describe("the read gate", () => {
     overdue = 0;
     gate = new ReadGate({
       environment: clock.environment,
+      electionMs: 1_000,
       raft: {
         status: () => ({ role: "follower" }) as RaftStatus,
         readIndex: (context) => {
@@ -252,6 +253,15 @@ describe("the read gate", () => {
     clock.advance(450);
     gate.readStates([{ context: contexts[1] ?? 0, index: 5 }]);
     expect(slow.lagMs).not.toBeNull();
+  });
+
+  it("a round may take up to two election timeouts", () => {
+    const far = { ...waiter(), deadlineAtMs: Number.POSITIVE_INFINITY, admit: vi.fn() };
+    gate.admit(read("linearizable"), far);
+    for (let ms = 0; contexts.length < 4 && ms < 5_000; ms += 10) clock.advance(10);
+    clock.advance(1_900);
+    gate.readStates([{ context: contexts[3] ?? 0, index: 5 }]);
+    expect(far.admit).toHaveBeenCalled();
   });
 
   it("a confirmation's age is measured from the start of its round, however late the response arrives (P7)", () => {

@@ -203,11 +203,13 @@ test("a follower's pending reads are dropped when its leader changes or stops re
 
   const silent = aFollower({ options: { electionTicks: 10 } });
   silent.raft.readIndex(3);
-  for (let i = 0; i < 10; i++)
+  for (let i = 0; i < 20; i++) {
+    expect(silent.dropped).toEqual([]);
     silent
       .tick()
       .receive(heartbeat({ term: 5 }))
       .settle();
+  }
   expect(silent.dropped).toEqual([3]);
 });
 

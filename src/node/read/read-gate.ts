@@ -16,6 +16,7 @@ import type { RaftLoop } from "../consensus/raft-loop.ts";
 
 export interface ReadGateParts {
   readonly environment: Environment;
+  readonly electionMs: number;
   readonly raft: Pick<RaftLoop, "readIndex" | "status">;
   /** The writer driver. */
   readonly driver: {
@@ -59,7 +60,10 @@ interface IndexGroup {
 
 /** Maximum concurrent read index rounds. Each costs a message per node, so additional reads wait and share the next round. */
 const ROUNDS_MAX = 2;
-/** An unanswered round is retried in case its messages were lost. The timeout adapts to slow links within these limits. */
+/**
+ * An unanswered round is retried in case its messages were lost. The timeout adapts to slow links
+ * within these limits, or up to two election timeouts if that is longer.
+ */
 const RETRY_MS_MIN = 300;
 const RETRY_MS_MAX = 1_200;
 /** How often a node confirms that its data is up to date, even without reads. */
@@ -215,7 +219,8 @@ export class ReadGate {
   }
 
   #expectRoundOf(durationMs: number): void {
-    this.#retryMs = Math.min(Math.max(2 * durationMs, RETRY_MS_MIN), RETRY_MS_MAX);
+    const maxMs = Math.max(RETRY_MS_MAX, 2 * this.#parts.electionMs);
+    this.#retryMs = Math.min(Math.max(2 * durationMs, RETRY_MS_MIN), maxMs);
   }
 
   #retry(context: number): void {
