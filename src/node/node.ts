@@ -416,6 +416,7 @@ export class Node implements NodeService {
       received,
       finding: (from, finding) => this.#repairs.received(from, finding),
       removed: (index) => this.#members.membership.removed(index),
+      moved: (address) => this.#members.membership.moved(address),
     });
     transport.start(handlers, () =>
       helloOf(this.#config, this.#members.identity, this.#members.rollbacks.known()),

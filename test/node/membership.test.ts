@@ -30,6 +30,7 @@ let answer: ProposalResult["kind"] | "changePending";
 let forms: { to: number; request: FormRequest }[];
 /** The removed nodes that were notified, each with the index of the entry that removed it. */
 let dismissed: [to: number, removedAt: number][];
+let reportedMoves: [to: number, address: string][];
 let configured: Configuration[];
 let unavailable: string;
 let dialed: ReadonlyMap<number, readonly string[]>;
@@ -40,6 +41,7 @@ beforeEach(() => {
   [proposed, forms, configured, progress] = [[], [], [], []];
   unavailable = "";
   dismissed = [];
+  reportedMoves = [];
   answer = "accepted";
   identity = {
     nodeId: 1,
@@ -88,7 +90,8 @@ beforeEach(() => {
     notLeader: () => failure("NOT_LEADER", "node 2 leads"),
     transport: {
       sendForm: (to, request) => forms.push({ to, request }),
-      sendFormResult: (to, { removedAt }) => dismissed.push([to, removedAt]),
+      sendFormResult: (to, { removedAt, movedTo }) =>
+        movedTo === undefined ? dismissed.push([to, removedAt]) : reportedMoves.push([to, movedTo]),
     },
     driver: { configure: (configuration) => configured.push(configuration) },
     setUnavailable: (reason) => {
@@ -548,5 +551,30 @@ test("a member's new address is written to the configuration exactly once", () =
   expect(status.configuration.voters).toEqual([1, 2, 3]);
   clock.advance(1_000);
   membership.sweep();
+  expect(proposed).toHaveLength(1);
+});
+
+test("a follower reports the leader's new address to it, unless the old one still works", () => {
+  status = { ...status, role: "follower", leader: 3 };
+  const moved = { id: 3, clusterId: CLUSTER, phase: "formed", incarnation: "disk of 3" } as const;
+  const rest = { members: [1, 2, 3], seed: null, votesFrom: 0, engineVersion: "" };
+  peers.hello({ ...moved, ...rest, address: "behind-proxy:1" }, "h3:1");
+  membership.sweep();
+  expect(reportedMoves).toEqual([]);
+  peers.hello({ ...moved, ...rest, address: "new:1" }, "new:1");
+  membership.sweep();
+  membership.sweep();
+  expect(reportedMoves).toEqual([[3, "new:1"]]);
+});
+
+test("a leader records a reported address once, and only if it is its own", () => {
+  membership.moved("other:1");
+  expect(proposed).toEqual([]);
+  membership.moved("h1:1");
+  const record = { address: "h1:1", incarnation: "one", awaitsVote: false };
+  expect(steps()).toEqual([{ kind: "update", id: 1, record }]);
+  commit();
+  clock.advance(1_000);
+  membership.moved("h1:1");
   expect(proposed).toHaveLength(1);
 });

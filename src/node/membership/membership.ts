@@ -203,7 +203,7 @@ export class Membership {
     this.#advance();
     const nowMs = this.#parts.environment.monotonicMs();
     this.#findSilent(status, nowMs);
-    if (status.role !== "leader") return;
+    if (status.role !== "leader") return this.#reportMove(status.leader, nowMs);
     for (const id of memberIds(status.configuration)) {
       if (id !== this.#parts.id) this.#maintain(id, status, nowMs);
     }
@@ -229,15 +229,30 @@ export class Membership {
       if (isNamed && isLearner(status.configuration, id)) this.#admit(id, view, nowMs);
       else this.#readmit(id, view, nowMs);
     } else if (this.#recordOf(id)?.awaitsVote === true) this.#promote(id, nowMs);
-    else this.#relocate(id, view, nowMs);
+    else this.#relocate(id, peers.movedTo(id), view.incarnation, nowMs);
   }
 
   /** Records a member's new address in the configuration, so that the other nodes learn it. */
-  #relocate(id: NodeId, { incarnation }: PeerView, nowMs: number): void {
-    const address = this.#parts.peers.movedTo(id);
-    if (address === null) return;
+  #relocate(id: NodeId, address: string | null, incarnation: string, nowMs: number): void {
+    if (address === null || address === this.#recordOf(id)?.address) return;
     const record = { awaitsVote: false, ...this.#recordOf(id), address, incarnation };
     this.#propose([{ kind: "update", id, record }], nowMs, "a member's address has changed");
+  }
+
+  /** Notifies a leader that has moved. Only another node can tell that its old address fails. */
+  #reportMove(leader: NodeId, nowMs: number): void {
+    const movedTo = this.#parts.peers.movedTo(leader);
+    const { clusterId, phase, votesFrom } = this.#parts.identity();
+    if (movedTo === null || clusterId === null || !this.#isDue(leader, nowMs)) return;
+    const report = { clusterId, phase, removedAt: 0, votesFrom, movedTo };
+    this.#parts.transport.sendFormResult(leader, report);
+  }
+
+  /** Handles a follower's report that this node has moved to `address`. */
+  moved(address: string): void {
+    const { id, peers, raft, environment, identity } = this.#parts;
+    if (raft.status().role !== "leader" || address !== peers.addressOf(id)) return;
+    this.#relocate(id, address, identity().incarnation, environment.monotonicMs());
   }
 
   /** Marks members that have been unresponsive for too long as silent, even if they are still connected. */

@@ -31,6 +31,8 @@ export interface TransportHandlersParts {
   finding(from: NodeId, finding: Finding): void;
   /** Called when a peer reports that this node was removed at `index`. */
   removed(index: LogIndex): void;
+  /** Called when a peer reports that it has found this node at a new address. */
+  moved(address: string): void;
 }
 
 export function transportHandlers(parts: TransportHandlersParts): TransportEvents {
@@ -78,6 +80,7 @@ export function transportHandlers(parts: TransportHandlersParts): TransportEvent
       formation.formResult(from, answer);
       const isOwn = raft.isStarted && answer.clusterId === parts.identity().clusterId;
       if (isOwn && answer.removedAt > 0 && trust.accepts(from)) parts.removed(answer.removedAt);
+      if (isOwn && answer.movedTo !== undefined && trust.trusts(from)) parts.moved(answer.movedTo);
     },
     finding: (from, finding, incarnation) => {
       const isAdmitted = peers.admits(from, incarnation, parts.identity());

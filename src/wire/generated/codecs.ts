@@ -6141,6 +6141,8 @@ function FormResult$encode(m,w,q){
     w.uint32(32).uint64(m.votesFrom)
   if(m.current!==undefined)
     CurrentMembers$encode(m.current,w.uint32(42).fork(),q+1).ldelim()
+  if(m.movedTo!==undefined)
+    w.uint32(50).string(m.movedTo)
   return w
 }
 function FormResult$decode(r,l,e,n){
@@ -6157,7 +6159,7 @@ function FormResult$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={clusterId:"",phase:undefined,removedAt:0,votesFrom:0,current:undefined}
+  m={clusterId:"",phase:undefined,removedAt:0,votesFrom:0,current:undefined,movedTo:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -6179,6 +6181,10 @@ function FormResult$decode(r,l,e,n){
       }
       case 42:{
         m.current=CurrentMembers$decode(r,r.uint64(),undefined,n+1)
+        break
+      }
+      case 50:{
+        m.movedTo=r.string()
         break
       }
       default:

@@ -957,6 +957,8 @@ export interface FormResult {
   readonly votesFrom: number;
   /** set when a formed node responds to a Form */
   readonly current?: CurrentMembers | undefined;
+  /** the receiver's new address, if the sender has found it there and it is not recorded */
+  readonly movedTo?: string | undefined;
 }
 
 /** The sender's configuration. It vouches for members whose addition the receiver has missed. */

@@ -226,7 +226,6 @@ describe("a node that moved to another address", () => {
     await moved.stop();
     const there = await start(moved.id, `node${moved.id}`);
     await voter(there);
-    // Only another leader records a node's new address.
     await logs(leader, /a member's address has changed/);
     await write(there);
     await leader.stop();
@@ -246,5 +245,17 @@ describe("a node that moved to another address", () => {
     await voter(await start(other.id, `node${other.id}`));
     await leader.kill();
     await write(...others);
+  });
+
+  it("a moved node that becomes the leader at once records its own address", async () => {
+    const leader = await cluster.leader();
+    const [other, absent] = cluster.nodes.filter(({ id }) => id !== leader.id);
+    // The node that moves has the longer log, so only it can be elected.
+    await other?.kill();
+    await write();
+    await Promise.all([leader.kill(), absent?.kill()]);
+    const there = await start(leader.id, `node${leader.id}`);
+    other?.start();
+    await logs(there, /a member's address has changed/);
   });
 });
