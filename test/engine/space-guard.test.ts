@@ -75,6 +75,13 @@ describe("a leader with a full disk", () => {
     },
   );
 
+  it("a row can be deleted from a full-text table although its index grows", () => {
+    const words = Array.from({ length: 5_000 }, (_, at) => `w${at}`).join(" ");
+    const leader = fullLeader(`CREATE TABLE t (a); INSERT INTO t VALUES ('${words}');
+      CREATE VIRTUAL TABLE f USING fts5(a, content = t); INSERT INTO f (f) VALUES ('rebuild')`);
+    expect(leader.run("DELETE FROM f WHERE rowid = 1").changes).toBe(1);
+  });
+
   it("a transaction can continue after one of its steps is rejected for lack of space", () => {
     const leader = fullLeader();
     leader.transact("begin");

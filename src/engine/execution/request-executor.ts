@@ -461,12 +461,13 @@ export class RequestExecutor {
         }
         if (isCleanup) this.#writer.truncate(length);
       }
+      // This precedes the flush, so that a small deletion from a full-text table works on a full disk.
+      if (progress.wrote) this.#space.check(onlyDeletes);
       // The digest leaves out the rows that virtual tables write when they flush their buffers.
       changes = this.#values.totalChanges - before;
       // They would otherwise flush at the next savepoint or COMMIT, where nothing may fail.
       if (progress.wrote && this.#schema.facts.needsSavepoint) this.touchSavepoint();
       fileLimits.lift();
-      if (progress.wrote) this.#space.check(onlyDeletes);
       if (progress.wrote) this.quota.check(kinds, this.#writer.length);
       if (progress.wrote) this.#checkWrite(progress, resultBytesMax);
     } catch (error) {
