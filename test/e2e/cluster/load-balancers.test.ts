@@ -54,7 +54,8 @@ beforeAll(async () => {
     tokens[user] = await cluster.admin.addToken(user);
   }
   vi.stubEnv("BALSA_TOKEN", tokens.admin);
-  writeFileSync(join(dir, "0001_t.sql"), "CREATE TABLE t (id INTEGER PRIMARY KEY, v);");
+  mkdirSync(join(dir, "migrations"));
+  writeFileSync(join(dir, "migrations/0001_t.sql"), "CREATE TABLE t (id INTEGER PRIMARY KEY, v);");
   const ports = cluster.endpoints.map((endpoint) => Number(endpoint.split(":")[1]));
   Socket.prototype.connect = function (this: Socket, ...all: unknown[]) {
     const options = [all[0]].flat()[0] as { port?: unknown };
@@ -135,7 +136,7 @@ async function nodeThat(role: string): Promise<number> {
 
 function testClients(name: string): void {
   test("clients can migrate, write, read and wait for the archive through the load balancer", async () => {
-    await migrate(db, dir);
+    await migrate(db, join(dir, "migrations"));
     await useEverything(name);
     const { index } = await db.prepare("INSERT INTO t (v) VALUES (0)").run();
     await db.archived(index);
