@@ -6,7 +6,7 @@ export const SHARD_MUTANTS: readonly Mutant[] = [
   {
     guards: ["P45"],
     effect: "a frozen database accepts writes",
-    function: "Ownership.#requireThawed",
+    function: "Ownership.requireThawed",
     change: { begin: "return;" },
     killedBy: ["engine/ownership: competing movers"],
   },
