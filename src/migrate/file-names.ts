@@ -3,9 +3,11 @@
 /** A name that begins with a number, such as `0001_name` or Flyway's `V1__name`. */
 export const NUMBERED = /^v?\d/i;
 /** The rollbacks of golang-migrate, sqlx, Postgrator, yoyo and Flyway. */
-const ROLLBACK = /\.(?:down|undo|rollback)(?:\.|$)|^U\d[\d._]*__/i;
+const ROLLBACK = /(?<!^\d+\.do)\.(?:down|undo|rollback)(?:\.|$)|^U\d[\d._]*__/i;
 /** A word that marks a rollback in `1-name-down`, but not in `2_scale_down`. */
 const ROLLBACK_WORD = /(^|[\W_])(?:down|downgrade|undo|rollback|revert)(?=$|[\W_])/gi;
+/** Words that may mark a rollback if another file has the same number. */
+const POSSIBLE_ROLLBACK = /down|undo|rollback|rever[st]|backward|drop|\bdn\b/i;
 /** The text before the first number, and that number with its further parts, as in `V1.2__name`. */
 const VERSION = /^(\D*)(\d+(?:[._-]\d+(?![a-z\d]))*)/i;
 
@@ -25,7 +27,7 @@ export function nameRefusal(name: string, names: readonly string[]): string | nu
     return "has no number, unlike other migrations: give it one to run it once, or move it out of the folder";
   if (/\.(?:postgres\w*|mysql|mariadb|cockroach|mssql)(?:\.|$)/i.test(name))
     return "is for another kind of database: move it out of the folder";
-  if (name.search(ROLLBACK_WORD) < 0) return null;
+  if (!POSSIBLE_ROLLBACK.test(name)) return null;
   const numberOf = (each: string) => VERSION.exec(each)?.[2];
   const twin = names.find((other) => other !== name && numberOf(other) === numberOf(name));
   if (twin === undefined) return null;
@@ -38,6 +40,11 @@ export function isMisordered(earlier: string, later: string): boolean {
   if (one === null || other === null || one.prefix !== other.prefix) return false;
   const at = one.parts.findIndex((part, index) => part !== other.parts[index]);
   return at >= 0 && (one.parts[at] ?? 0n) > (other.parts[at] ?? -1n);
+}
+
+/** Whether a name has a higher number than another, or else comes later in alphabetical order. */
+export function isLater(name: string, other: string): boolean {
+  return NUMBERED.test(name) && NUMBERED.test(other) ? isMisordered(name, other) : name > other;
 }
 
 function versionOf(name: string): { readonly prefix: string; readonly parts: bigint[] } | null {

@@ -71,9 +71,14 @@ export async function readHistory(db: Database): Promise<History> {
   return {
     applied: await readTable(db, own),
     toolRows: toolRows.flat(),
-    tables: names.filter((name) => !Object.hasOwn(queries, name) && !LIBRARY_TABLE.test(name)),
+    tables: names.filter(isOwnTable),
     isDrizzleUnnamed,
   };
+}
+
+/** Whether a table belongs to the application, rather than to Balsa or to a history that it reads. */
+export function isOwnTable(name: string): boolean {
+  return name !== DRIZZLE && name !== PRISMA && !LIBRARY_TABLE.test(name);
 }
 
 /** Runs a query, treating a missing table as empty. */

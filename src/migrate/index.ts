@@ -6,16 +6,17 @@
  * The script fails if another instance has changed the history, so there is no lock to go stale.
  */
 
-import { type Database, Databases, type Transaction } from "../client/index.ts";
+import { type Database, Databases } from "../client/index.ts";
 import { type DatabaseOrUrl, withClient } from "../client/to-database.ts";
-import { controlOf } from "../model/control-statement.ts";
 import { BalsaError, SqlError } from "../model/errors.ts";
 import { checkNames } from "../model/option-names.ts";
-import { placedStatements, splitStatements } from "../model/tokenizer.ts";
+import { splitStatements } from "../model/tokenizer.ts";
+import { dryRun } from "./dry-run.ts";
 import { CREATE, readHistory, recordStatement, TABLE, toolStatements } from "./history.ts";
 import { LostTriggers } from "./lost-triggers.ts";
 import { type Migration, type MigrationFolder, readMigrations } from "./migration-files.ts";
 import { Plan } from "./plan.ts";
+import { isStatementError, withLocation } from "./statement-errors.ts";
 
 /** Options for `migrate`. */
 export interface MigrateOptions {
@@ -24,7 +25,7 @@ export interface MigrateOptions {
   /**
    * The name of the last migration that an existing database already has, or `"none"`. Migrations
    * up to that one are recorded without running. Required if the database has tables, but no history
-   * that shows which migrations created them. Ignored otherwise, so a new database gets all of them.
+   * that shows which migrations created them, as after a squash. Ignored otherwise, so a new database gets all of them.
    */
   readonly baseline?: string | undefined;
   /** Called after each migration that this call applies. */
@@ -176,6 +177,7 @@ async function applyPending(
       const rowCount = at === 0 ? history.applied.length : plan.rowCount + at;
       if (!(await write(writer, rowCount, records, next))) break;
       done.push(next.name);
+      warnIfLate(plan, next);
       onApplied(next.name);
     }
     // The next attempt confirms that the history lists them all.
@@ -207,6 +209,14 @@ async function withPlan(
   throw new BalsaError("REFUSED", message);
 }
 
+/** Warns that a migration has run after a later one, as happens when two branches are merged. */
+function warnIfLate(plan: Plan, migration: Migration): void {
+  const later = plan.appliedAfter(migration);
+  if (later === null) return;
+  const message = `${migration.path} has run after ${later.name}, although a new database runs it before`;
+  process.emitWarning(message, { type: "BalsaWarning", code: "BALSA_MIGRATION_OUT_OF_ORDER" });
+}
+
 function notRecorded({ path }: Migration): BalsaError {
   const message = `${path} has been applied, but ${TABLE} does not list it: check that table's rows, definition and triggers`;
   return new BalsaError("REFUSED", message);
@@ -214,7 +224,7 @@ function notRecorded({ path }: Migration): BalsaError {
 
 /**
  * Dry-runs all pending migrations in one transaction, then rolls it back. Other writes are blocked until it finishes.
- * If any migration turns foreign keys off, they are off for the whole run.
+ * If a migration cannot run with foreign keys on, they are off for the later ones too.
  *
  * @returns the names of the pending migrations
  * @throws the same errors as `migrate`
@@ -236,54 +246,8 @@ async function tryPending(
   { deadlineMs = DEADLINE_MS, baseline }: MigrateOptions,
 ): Promise<string[]> {
   const { pending } = new Plan(await readMigrations(folder), await readHistory(db)).toRun(baseline);
-  if (pending.length === 0) return [];
-  const [hasKeys] = (await db.prepare("PRAGMA foreign_keys").raw().get()) ?? [];
-  const undo = new Error("undo");
-  const run = async (tx: Transaction) => {
-    const triggers = new LostTriggers(tx, pending);
-    for (const migration of pending) {
-      await triggers.before(migration);
-      const before = hasKeys ? await countOrphans(tx) : Number.POSITIVE_INFINITY;
-      await tx.exec(migration.sql).catch((error) => {
-        throw isStatementError(error) ? withLocation(error, migration, 0) : error;
-      });
-      if (hasKeys && (await countOrphans(tx)) > before) throw orphanError(migration);
-    }
-    await triggers.warn();
-    throw undo;
-  };
-  const totalMs = deadlineMs * pending.length;
-  // The pragma has no effect in a transaction.
-  const foreignKeys = !pending.some(turnsKeysOff);
-  await db
-    .transaction(run, { locking: "pessimistic", foreignKeys, deadlineMs, totalMs })
-    .catch((error) => {
-      if (error !== undo) throw error;
-    });
+  if (pending.length > 0) await dryRun(db, pending, deadlineMs);
   return pending.map(({ name }) => name);
-}
-
-function turnsKeysOff({ sql }: Migration): boolean {
-  return splitStatements(sql).some(({ text }) => {
-    const control = controlOf(text);
-    return control.kind === "keys" && control.isOff;
-  });
-}
-
-/** Counts orphaned rows. A foreign key that does not match its parent's columns counts as one orphan. */
-async function countOrphans(tx: Transaction): Promise<number> {
-  const check = tx.prepare("SELECT count(*) FROM pragma_foreign_key_check").raw();
-  try {
-    return Number((await check.get())?.[0]);
-  } catch (error) {
-    if (error instanceof SqlError) return 1;
-    throw error;
-  }
-}
-
-function orphanError({ path }: Migration): SqlError {
-  const message = `${path}: FOREIGN KEY constraint failed: the migration leaves additional rows without a parent`;
-  return new SqlError("SQLITE_CONSTRAINT_FOREIGNKEY", message);
 }
 
 /**
@@ -382,26 +346,4 @@ async function write(
 /** Appends a semicolon on a new line, in case the SQL ends with a line comment. */
 function terminated(sql: string): string {
   return `${sql}\n;`;
-}
-
-type StatementError = SqlError | BalsaError;
-
-/** Whether the error was caused by a statement rather than by the cluster. */
-function isStatementError(error: unknown): error is StatementError {
-  if (error instanceof SqlError) return true;
-  return error instanceof BalsaError && ["REFUSED", "LIMIT_EXCEEDED"].includes(error.code);
-}
-
-/** Adds the statement's file and line to an error. `first` is the index of the migration's first statement in the script. */
-function withLocation(
-  error: StatementError,
-  { path, sql }: Migration,
-  first: number,
-): StatementError {
-  const statementIndex = error.statementIndex - first;
-  const start = [...placedStatements(sql)][statementIndex]?.start;
-  const line = start === undefined ? "" : `:${sql.slice(0, start).split("\n").length}`;
-  const message = `${path}${line}: ${error.message}`;
-  if (error instanceof SqlError) return new SqlError(error.code, message, statementIndex);
-  return new BalsaError(error.code, message, { facts: error.facts, statementIndex });
 }

@@ -55,6 +55,7 @@ const POSSIBLE_SQL = /\.(?:\w*sql|ddl)(?:\W|$)|\.(?:zip|tar|t?gz|bz2|xz|zst|br|7
 const NOTE_OR_BACKUP = /(?<!\.sql)\.(?:md|txt|json)$|\.(?:bak|orig)$|~$/i;
 /** The ordered list of migrations that Drizzle wrote before 1.0. */
 const JOURNAL = "meta/_journal.json";
+const BREAKPOINT = /^--> statement-breakpoint/gm;
 const UNLISTED = `is not in ${JOURNAL}, so Drizzle never runs it: remove it, or use drizzle-kit generate --custom`;
 
 /** @throws BalsaError INVALID_ARGUMENT if the folder or one of its migrations cannot be read */
@@ -121,8 +122,9 @@ async function readFolder(folder: string): Promise<MigrationFolder> {
   });
   const ranks = new Map([...(journal?.keys() ?? [])].map((name, at) => [name, at]));
   const rankOf = ({ name }: Migration) => ranks.get(name) ?? ranks.size;
+  const keyOf = ({ name }: Migration) => name.replace(/^\.\//, "");
   const sorted = [...migrations, ...unusable].sort(
-    (one, other) => rankOf(one) - rankOf(other) || (one.name < other.name ? -1 : 1),
+    (one, other) => rankOf(one) - rankOf(other) || (keyOf(one) < keyOf(other) ? -1 : 1),
   );
   return { migrations: sorted, ignored };
 }
@@ -160,7 +162,8 @@ function migrationOf(
   return {
     name,
     path: join(folder, entry),
-    sql,
+    // Drizzle needs no semicolon before a breakpoint.
+    sql: tool === null || tool.kind === "prisma" ? sql : sql.replace(BREAKPOINT, ";$&"),
     checksums: [...new Set([sql, text])].map(checksumOf),
     fileHash: createHash("sha256").update(text).digest("hex"),
     tool,
@@ -189,7 +192,9 @@ function sqlRefusal(
   if (isTemplate && statements.some((statement) => /\$\{[\w:.-]+\}/.test(statement)))
     return "has a placeholder of Flyway or MyBatis: replace it with its value";
   const needed = /^--\s*depends:(.*)/m.exec(sql)?.[1]?.split(/\s+/) ?? [];
-  const later = needed.find((other) => NUMBERED.test(other) && other > name);
+  const later = needed.find(
+    (other) => other > name && (NUMBERED.test(other) || names.includes(other)),
+  );
   return later === undefined ? null : `depends on ${later}, which comes later: renumber the files`;
 }
 

@@ -1,9 +1,11 @@
 /** Compares a folder with a database's history. It finds every reason to refuse before any write. */
 
 import { BalsaError } from "../model/errors.ts";
-import { isMisordered, labelOf } from "./file-names.ts";
+import { foldCase } from "../model/tokenizer.ts";
+import { isLater, isMisordered, labelOf } from "./file-names.ts";
 import {
   type History,
+  isOwnTable,
   type MigrationRecord,
   matchToolRows,
   recordStatement,
@@ -12,6 +14,7 @@ import {
   toolStatements,
 } from "./history.ts";
 import type { Migration, MigrationFolder } from "./migration-files.ts";
+import { tableChanges } from "./statements.ts";
 
 /** The baseline of a database that has none of the migrations. */
 const NONE = "none";
@@ -26,6 +29,8 @@ export class Plan {
   readonly #adopted = new Set<Migration>();
   /** Files that are either renamed, or new and identical to a deleted one, with that one's name. */
   readonly #ambiguous = new Map<Migration, string>();
+  /** The records that have no file. */
+  readonly #missing: readonly MigrationRecord[];
   /** The pending migrations that are to be recorded without running them. */
   #skipped: readonly Migration[] = [];
 
@@ -41,6 +46,7 @@ export class Plan {
       unclaimed.delete(migration.name);
     }
     for (const migration of this.pending) this.#findRecord(migration, unclaimed);
+    this.#missing = [...unclaimed.values()];
   }
 
   /** Looks for a migration's record under another name, and then in its tool's history. */
@@ -75,6 +81,12 @@ export class Plan {
     return this.#migrations.filter(
       (each) => !this.records.has(each) && !this.#skipped.includes(each),
     );
+  }
+
+  /** Returns an applied migration that comes after this one in the folder, or null. */
+  appliedAfter(migration: Migration): Migration | null {
+    const later = this.#migrations.slice(this.#migrations.indexOf(migration));
+    return later.find((each) => this.records.has(each)) ?? null;
   }
 
   /** The number of rows in Balsa's table after the statements of `updates`. */
@@ -113,6 +125,11 @@ export class Plan {
    * @throws BalsaError INVALID_ARGUMENT if running them would be a guess
    */
   toRun(baseline: string | undefined): this {
+    const doubt = this.#doubt();
+    const [first] = this.pending;
+    const maySquash = first !== undefined && this.#missingAt(first).length > 0;
+    if (baseline !== undefined && (doubt !== null || maySquash))
+      this.#skipped = this.#pendingThrough(baseline);
     this.#checkFiles();
     for (const [{ path, name }, former] of this.#ambiguous) {
       throw invalid(
@@ -120,12 +137,8 @@ export class Plan {
           `if it is new, restore ${former}; if it was renamed, run balsa migrate up --record-only --baseline ${name}`,
       );
     }
-    const doubt = this.#doubt();
-    if (doubt === null) return this;
-    if (baseline !== undefined) {
-      this.#skipped = this.#pendingThrough(baseline);
-      return this;
-    }
+    this.#checkSkipped(baseline);
+    if (doubt === null || baseline !== undefined) return this;
     throw invalid(
       `${doubt}: name the last migration that the database already has with --baseline NAME or the option baseline, ` +
         `or pass "${NONE}" to run all pending migrations`,
@@ -137,8 +150,9 @@ export class Plan {
    * @throws BalsaError INVALID_ARGUMENT if a file is refused
    */
   toRecord(baseline: string | undefined): readonly Migration[] {
+    if (baseline !== undefined) this.#skipped = this.#pendingThrough(baseline);
     this.#checkFiles();
-    this.#skipped = baseline === undefined ? this.pending : this.#pendingThrough(baseline);
+    if (baseline === undefined) this.#skipped = this.pending;
     return this.#skipped;
   }
 
@@ -152,11 +166,44 @@ export class Plan {
     return this.#migrations.slice(0, last + 1).filter((each) => !this.records.has(each));
   }
 
+  /** Checks that the database has the tables that the skipped migrations would have left. */
+  #checkSkipped(baseline: string | undefined): void {
+    if (this.#skipped.length === 0) return;
+    const creators = new Map<string, Migration>();
+    const { pending } = this;
+    for (const migration of this.#migrations.filter((each) => !pending.includes(each))) {
+      for (const { removed, added, isTemporary } of tableChanges(migration.sql)) {
+        creators.delete(removed ?? "");
+        if (added !== null && !isTemporary) creators.set(added, migration);
+      }
+    }
+    const tables = new Set(this.history.tables.map(foldCase));
+    for (const [table, migration] of creators) {
+      if (tables.has(table) || !isOwnTable(table) || !this.#skipped.includes(migration)) continue;
+      throw invalid(
+        `the baseline ${baseline} would skip ${migration.path}, but the database lacks its table ${table}: ` +
+          `name an earlier migration or "${NONE}", or insist with balsa migrate up --record-only --baseline ${baseline}`,
+      );
+    }
+  }
+
+  /** Returns the deleted migrations that were applied where this pending one is in the folder. */
+  #missingAt(migration: Migration): MigrationRecord[] {
+    const { applied } = this.history;
+    const before = this.#migrations.slice(0, this.#migrations.indexOf(migration));
+    const positions = before.map((each) =>
+      applied.indexOf(this.records.get(each) as MigrationRecord),
+    );
+    const last = Math.max(-1, ...positions);
+    return this.#missing.filter((record) => applied.indexOf(record) > last);
+  }
+
   #checkFiles(): void {
     for (const migration of this.#migrations) {
       const { path, refusal } = migration;
       const record = this.records.get(migration);
-      if (record === undefined && refusal !== null) throw invalid(`${path} ${refusal}`);
+      const isPending = record === undefined && !this.#skipped.includes(migration);
+      if (isPending && refusal !== null) throw invalid(`${path} ${refusal}`);
       if (!this.isChanged(migration)) continue;
       throw invalid(
         `${path} has changed since it was applied at ${record?.appliedAt}: ` +
@@ -171,7 +218,7 @@ export class Plan {
     if (pair === null) return;
     throw invalid(
       `${pair[0].path} sorts before ${pair[1].name}, which has a lower number: ` +
-        "give all numbers the same length with leading zeros; renaming an applied file does not run it again",
+        "give all numbers the same length, with leading zeros and with parts such as .0; renaming an applied file does not run it again",
     );
   }
 
@@ -190,6 +237,11 @@ export class Plan {
     );
     if (passed !== undefined)
       return `Drizzle skips ${passed.path}, because it has applied a newer migration`;
+    for (const migration of this.#missing.length > 0 ? pending : []) {
+      const gone = this.#missingAt(migration).find(({ name }) => !isLater(migration.name, name));
+      if (gone !== undefined)
+        return `${migration.path} may replace ${gone.name}, which is applied and no longer in the folder`;
+    }
     if (applied.length > 0 || tables.length === 0) return null;
     if (toolRows.filter(({ at }) => at !== null).length > this.#toolRows.size)
       return "Drizzle or Prisma has applied migrations that are not in the folder";

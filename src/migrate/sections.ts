@@ -18,6 +18,10 @@ const PLAIN_MARKER = /^--[\s=-]*(up|down)(?: migration)?[\s=-]*$/i;
 /** A comment that may introduce a rollback in a format that is not known. */
 const POSSIBLE_MARKER =
   /^\W*(?:(?:\+\w+|migrat\w+|goose|rambler|begin|start)\W*)?(?:downs?|downgrade|undo|roll ?back|revert)\b|drop below/i;
+/** A short comment with such a word may do so too, if the next statement removes something. */
+const POSSIBLE_LABEL =
+  /^\W*(?:\w+\W+){0,2}(?:downs?|downgrade|teardown|undo|roll ?back|revert|reverse)\b\W*(?:\w+\W*){0,2}$/i;
+const REMOVAL = /^(?:drop|delete|alter)\b/i;
 /** Directives that change which statements their tool runs. */
 const DIRECTIVE =
   /^--\s*(?:liquibase formatted|changeset \S+:|atlas:(?:checkpoint|txtar|delimiter|import)|\+goose envsub on|deploy \S+ to sqlite)/i;
@@ -37,10 +41,10 @@ export function upSection(sql: string): UpSection {
 
   const statements = [...placedStatements(sql)];
   const firstStart = statements[0]?.start ?? sql.length;
-  let next = 0;
+  let at = 0;
   const between = comments.filter(({ start }) => {
-    while ((statements[next]?.end ?? Number.POSITIVE_INFINITY) <= start) next += 1;
-    return start < (statements[next]?.start ?? Number.POSITIVE_INFINITY);
+    while ((statements[at]?.end ?? Number.POSITIVE_INFINITY) <= start) at += 1;
+    return start < (statements[at]?.start ?? Number.POSITIVE_INFINITY);
   });
   const toolMarkers = markersOf(comments, TOOL_MARKER);
   const hasToolMarkers = toolMarkers.some(({ isUp }) => !isUp);
@@ -57,7 +61,11 @@ export function upSection(sql: string): UpSection {
   const suspect = [...toolMarkers, ...between].find(({ text, start }) => {
     // Prose above the first statement describes the file.
     const isHeader = start < firstStart && !isPaired && markers.every((each) => each.start > start);
-    return !isHeader && start < lastToken && POSSIBLE_MARKER.test(text.replace(/_/g, " "));
+    if (isHeader || start >= lastToken) return false;
+    const words = text.replace(/_/g, " ");
+    if (POSSIBLE_MARKER.test(words)) return true;
+    const next = statements.find((statement) => statement.start > start);
+    return REMOVAL.test(sql.slice(next?.start)) && POSSIBLE_LABEL.test(words);
   });
   if (suspect === undefined) return { sql: up };
   const advice = "remove the statements that undo the migration, or else reword the comment";

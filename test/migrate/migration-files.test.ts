@@ -77,7 +77,10 @@ describe("files", () => {
 
   test.for([
     [["1_a.up.sql", "1_a.DOWN.sql"], ["1_a.up"]],
-    [["1.do.a.sql", "1.undo.a.sql", "2.undo.sql"], ["1.do.a"]],
+    [
+      ["1.do.a.sql", "1.undo.a.sql", "2.undo.sql", "3.do.undo.sql"],
+      ["1.do.a", "3.do.undo"],
+    ],
     [
       ["1-a-up.sql", "1-a-down.sql", "2_up_b.sql", "2_down_b.sql"],
       ["1-a-up", "2_up_b"],
@@ -115,6 +118,7 @@ describe("files", () => {
     ["2_b.sql.txt", "only plain .sql files"],
     ["R__view.sql", "has no number"],
     ["1_undo_it.sql", "may be the rollback of 1_a"],
+    ["1_drop_a.sql", "may be the rollback of 1_a"],
     ["2_b.postgres.up.sql", "another kind of database"],
     ["1_a/migration.sql", "have the same name"],
     ["02_b.sql", "sorts before 1_a"],
@@ -170,6 +174,17 @@ describe("sections", () => {
     expect(migration?.sql.split("\n")).toHaveLength(sql.split("\n").length);
   });
 
+  test("a file is refused if it depends on one with a later name", async () => {
+    write({ "a.sql": `-- depends: b\n${UP}`, ...named("b.sql") });
+    await expect(pending()).rejects.toThrow("depends on b, which comes later");
+  });
+
+  test("Drizzle's breakpoint ends a statement without a semicolon", async () => {
+    write({ ...journal("a"), "a.sql": `${UP}\n--> statement-breakpoint\n${DOWN}` });
+    const [migration] = (await planOf()).pending;
+    expect(splitStatements(migration?.sql ?? "").map(({ text }) => text)).toEqual([UP, DOWN]);
+  });
+
   test("an empty up part is applied if a later migration follows", async () => {
     write({ "1/up.sql": "-- only for MySQL", "2.sql": UP });
     expect(await pending()).toEqual(["1", "2"]);
@@ -189,6 +204,8 @@ describe("sections", () => {
     [`${UP}; /* ROLLBACK */ ${DOWN}`, "may begin a rollback"],
     [`${UP};\n-- +micrate Down\n${DOWN}`, "may begin a rollback"],
     [`${UP};\n---- create above / drop below ----\n${DOWN}`, "may begin a rollback"],
+    [`-- name: up\n${UP};\n-- name: down\n${DOWN}`, "may begin a rollback"],
+    [`${UP};\n-- Reverse migration\n${DOWN}`, "may begin a rollback"],
     [`-- +goose Up\n-- +goose Down\n${DOWN}`, "has no SQL statement"],
     [`--liquibase formatted sql\n${UP}`, "does not interpret"],
     [`-- atlas:checkpoint\n${UP}`, "does not interpret"],
@@ -241,6 +258,34 @@ describe("history", () => {
     expect(await pending({ tables }, "none")).toEqual(["1", "2", "3"]);
     expect(await pending({}, "2")).toEqual(["1", "2", "3"]);
     expect(await pending(history, "2")).toEqual(["2", "3"]);
+  });
+
+  test("a baseline is refused if the database lacks a table that it would skip", async () => {
+    const rebuild = "CREATE TABLE n (a); DROP TABLE t; ALTER TABLE n RENAME TO U";
+    write({ "1.sql": `${UP}; CREATE TEMP TABLE x (a)`, "2.sql": rebuild, ...named("3.sql") });
+    await expect(pending({ tables: ["sessions"] }, "1")).rejects.toThrow("lacks its table t");
+    await expect(pending({ tables: ["t"] }, "2")).rejects.toThrow("lacks its table u");
+    expect(await pending({ tables: ["u"] }, "2")).toEqual(["3"]);
+  });
+
+  test("a baseline passes the refused files that it covers, but no later one", async () => {
+    write(named("1_a.go", "2_b.sql", "3_c.sql"));
+    expect(await pending({ tables: ["t"] }, "2_b")).toEqual(["3_c"]);
+    write(named("2_b.sql", "3_c.go"));
+    await expect(pending({ tables: ["t"] }, "2_b")).rejects.toThrow("only plain .sql files");
+  });
+
+  test("a file that takes the place of deleted ones needs a baseline, but a later file does not", async () => {
+    const history = await historyOf(named("1_a.sql", "2_b.sql"));
+    write({ "1_squashed.sql": UP });
+    await expect(pending(history)).rejects.toThrow("1_squashed.sql may replace 1_a");
+    expect(await pending(history, "1_squashed")).toEqual([]);
+    write({ "3_c.sql": UP });
+    expect(await pending(history)).toEqual(["3_c"]);
+    expect(await pending(history, "3_c")).toEqual([]);
+    const squashed = await historyOf(named("7_a.sql", "8_b.sql", "1_squashed.sql"));
+    write(named("1_squashed.sql", "2_next.sql"));
+    expect(await pending(squashed)).toEqual(["2_next"]);
   });
 
   test.for([

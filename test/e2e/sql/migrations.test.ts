@@ -229,6 +229,47 @@ test("a migration with no statements is rejected before any other migration is a
   expect(await migrate(db, folder)).toEqual(["1", "2"]);
 });
 
+const REBUILD = `PRAGMA foreign_keys = OFF; CREATE TABLE new (id INTEGER PRIMARY KEY);
+  INSERT INTO new SELECT id FROM parent; DROP TABLE parent; ALTER TABLE new RENAME TO parent;
+  PRAGMA foreign_keys = ON`;
+const CHILD_FIRST = "INSERT INTO child VALUES (2); INSERT INTO parent VALUES (2)";
+const TEMPORARY = "CREATE TEMP TABLE copy AS SELECT * FROM parent";
+
+test.for([
+  ["a cascade before a rebuild", "DELETE FROM parent", REBUILD, true],
+  ["a violation before a rebuild", CHILD_FIRST, REBUILD, false],
+  ["a violation after a rebuild", REBUILD, CHILD_FIRST, false],
+  [
+    "keys that must be off",
+    "DELETE FROM parent",
+    `PRAGMA foreign_keys = OFF; ${CHILD_FIRST}`,
+    true,
+  ],
+  ["a temporary table that is created twice", TEMPORARY, TEMPORARY, true],
+  ["another file's temporary table", TEMPORARY, "DELETE FROM copy", false],
+] as const)("a dry run agrees with the run about %s", async ([, first, second, succeeds]) => {
+  await db.exec(`CREATE TABLE parent (id INTEGER PRIMARY KEY); INSERT INTO parent VALUES (1);
+    CREATE TABLE child (id REFERENCES parent ON DELETE CASCADE); INSERT INTO child VALUES (1)`);
+  write("1.sql", first);
+  write("2.sql", second);
+  for (const run of [tryMigrations, migrate]) {
+    const [result] = await Promise.allSettled([run(db, folder, RUN_ALL)]);
+    expect(result?.status).toBe(succeeds ? "fulfilled" : "rejected");
+  }
+});
+
+test("a migration that runs after a later one causes a warning", async () => {
+  const warn = vi.spyOn(process, "emitWarning").mockImplementation(() => {});
+  onTestFinished(() => warn.mockRestore());
+  write("2.sql", "CREATE TABLE b (id)");
+  await migrate(db, folder);
+  write("1.sql", "CREATE TABLE a (id)");
+  expect(await migrate(db, folder)).toEqual(["1"]);
+  expect(warn.mock.calls).toMatchObject([
+    [expect.stringContaining("has run after 2"), { code: "BALSA_MIGRATION_OUT_OF_ORDER" }],
+  ]);
+});
+
 test("migrations can be marked as applied without running them, and can be tried in a dry run", async () => {
   write("1.sql", "CREATE TABLE made_before (id)");
   await db.exec("CREATE TABLE made_before (id)");

@@ -1,0 +1,79 @@
+/**
+ * Runs migrations in one transaction, and rolls it back.
+ *
+ * A transaction cannot switch foreign keys on or off. They are therefore on, which also suits the
+ * table rebuilds of Drizzle and Prisma, unless a migration turns out to need them off.
+ */
+
+import type { Database, Transaction } from "../client/index.ts";
+import { SqlError } from "../model/errors.ts";
+import { quoteName } from "../model/tokenizer.ts";
+import { LostTriggers } from "./lost-triggers.ts";
+import type { Migration } from "./migration-files.ts";
+import { isStatementError, withLocation } from "./statement-errors.ts";
+import { keysOf, tableChanges } from "./statements.ts";
+
+const UNDO = new Error("undo");
+
+/** @throws the error that running the migrations would throw */
+export async function dryRun(
+  db: Database,
+  pending: readonly Migration[],
+  deadlineMs: number,
+): Promise<void> {
+  const [hasKeys] = (await db.prepare("PRAGMA foreign_keys").raw().get()) ?? [];
+  const passed = new Set<Migration>();
+  const run = async (tx: Transaction, foreignKeys: boolean) => {
+    const triggers = new LostTriggers(tx, pending);
+    for (const migration of pending) {
+      const keys = foreignKeys && hasKeys ? keysOf(migration.sql) : "on";
+      if (keys === "off") throw UNDO;
+      await triggers.before(migration);
+      const mustCount = hasKeys && !passed.has(migration);
+      const before = mustCount ? await countOrphans(tx) : 0;
+      await tx.exec(migration.sql).catch((error) => {
+        if (!isStatementError(error)) throw error;
+        throw keys === "either" ? UNDO : withLocation(error, migration, 0);
+      });
+      if (mustCount && (await countOrphans(tx)) > before) throw orphanError(migration);
+      await dropTemporary(tx, migration);
+      passed.add(migration);
+    }
+    await triggers.warn();
+    throw UNDO;
+  };
+  const totalMs = deadlineMs * pending.length;
+  for (const foreignKeys of [true, false]) {
+    if (passed.size === pending.length) return;
+    const options = { locking: "pessimistic", foreignKeys, deadlineMs, totalMs } as const;
+    await db
+      .transaction((tx) => run(tx, foreignKeys), options)
+      .catch((error) => {
+        if (error !== UNDO) throw error;
+      });
+  }
+}
+
+/** Drops the temporary tables and views that would end with the migration's own transaction. */
+async function dropTemporary(tx: Transaction, { sql }: Migration): Promise<void> {
+  const left = new Map<string | null, string>();
+  for (const { removed, added, isTemporary, type } of tableChanges(sql))
+    if ((left.delete(removed) || isTemporary) && added !== null) left.set(added, type);
+  for (const [name, type] of left) await tx.exec(`DROP ${type} ${quoteName(name ?? "")}`);
+}
+
+/** Counts orphaned rows. A foreign key that does not match its parent's columns counts as one orphan. */
+async function countOrphans(tx: Transaction): Promise<number> {
+  const check = tx.prepare("SELECT count(*) FROM pragma_foreign_key_check").raw();
+  try {
+    return Number((await check.get())?.[0]);
+  } catch (error) {
+    if (error instanceof SqlError) return 1;
+    throw error;
+  }
+}
+
+function orphanError({ path }: Migration): SqlError {
+  const message = `${path}: FOREIGN KEY constraint failed: the migration leaves additional rows without a parent`;
+  return new SqlError("SQLITE_CONSTRAINT_FOREIGNKEY", message);
+}
