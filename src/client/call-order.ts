@@ -4,8 +4,11 @@ import { nextTick, nextTurn, queueMicrotask, setImmediate } from "../std/timers.
 import { withResolvers } from "../std/with-resolvers.ts";
 import { isInTransaction } from "./transaction/transaction-scope.ts";
 
-/** A snapshot is a read-only transaction. */
-export type CallKind = "read" | "write" | "transaction" | "snapshot";
+/**
+ * A snapshot is a read-only transaction. A batch of reads is sent like a write, but its result is not
+ * stored. The writes of its turn therefore wait for it, or a retry could see their effects.
+ */
+export type CallKind = "read" | "readBatch" | "write" | "transaction" | "snapshot";
 
 /** Calls in progress. */
 class Pending {
@@ -70,8 +73,9 @@ export class CallOrder {
     if (kind === "transaction") this.#transactions += 1;
     try {
       const isWrite = kind === "write" || kind === "transaction";
-      const result = isWrite ? this.#write(turn, kind, prepare()) : this.#read(turn, prepare());
-      if (kind === "read") turn.reads.add(result);
+      const isQueued = isWrite || kind === "readBatch";
+      const result = isQueued ? this.#write(turn, kind, prepare()) : this.#read(turn, prepare());
+      if (kind === "read" || kind === "readBatch") turn.reads.add(result);
       if (isWrite) turn.writes.add(result);
       if (kind === "transaction") this.#allTransactions.add(result);
       if (kind === "write" || (isWrite && !this.hasCallback())) {
@@ -127,11 +131,12 @@ export class CallOrder {
 
   #write<T>(turn: Turn, kind: CallKind, run: () => Promise<T>): Promise<T> {
     const send = () => {
-      if (kind === "write") this.#openBefore(null);
+      if (kind !== "transaction") this.#openBefore(null);
       return run();
     };
-    if (turn.reads.ended === null && this.#unsentWrites.ended === null) return send();
-    const ready = Promise.all([turn.reads.ended, this.#unsentWrites.ended]);
+    const reads = kind === "readBatch" ? null : turn.reads.ended;
+    if (reads === null && this.#unsentWrites.ended === null) return send();
+    const ready = Promise.all([reads, this.#unsentWrites.ended]);
     const result = ready.then(send);
     this.#unsentWrites.add(ready);
     return result;

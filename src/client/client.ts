@@ -3,7 +3,7 @@
  * signal, or when the client closes. All objects derived from one `connect` call share a client.
  */
 
-import { CATALOG, databaseNameOf } from "../model/databases.ts";
+import { CATALOG, databaseNameOf, NO_BLOB_TABLES } from "../model/databases.ts";
 import type { SqlError } from "../model/errors.ts";
 import { BalsaError, type Failure, toFailure } from "../model/errors.ts";
 import { DEFAULT_LIMITS, type Limits } from "../model/limits.ts";
@@ -18,7 +18,7 @@ import { encodeScript, encodeStatement } from "../wire/statement-codec.ts";
 import { awaitArchived } from "./admin/await-archived.ts";
 import { type ClusterStatus, type EndpointStatus, summarize } from "./admin/status.ts";
 import { NodeCalls, type NodeRoute, Pools, survey } from "./admin/survey.ts";
-import { BLOB_TABLES, isKeyWithoutTables } from "./blob/blob-tables.ts";
+import { BLOB_TABLES } from "./blob/blob-tables.ts";
 import type { Call, CallerTerms, CallOwner, CallTerms } from "./connection/call.ts";
 import { type ClusterLink, currentLink } from "./connection/cluster-link.ts";
 import { Connection } from "./connection/connection.ts";
@@ -29,7 +29,7 @@ import { cancelledError, closedError, deadlineError } from "./connection/outcome
 import { AllRowsCall, FirstRowCall, type ReadTerms, RowStream } from "./connection/read-call.ts";
 import type { Router } from "./connection/router.ts";
 import { ChangeCall } from "./connection/watch-call.ts";
-import { NumberedCall, OpenSessionCall, type Remedy, WriteCall } from "./connection/write-call.ts";
+import { NumberedCall, OpenSessionCall, WriteCall } from "./connection/write-call.ts";
 import { type WriteQueue, type WriteQueueOwner, WriteQueues } from "./connection/write-queue.ts";
 import type { LocalNode } from "./local-node.ts";
 import {
@@ -158,13 +158,17 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
    * Executes an encoded balsa.v1.Batch. This method is not async because an extra promise would cost each write three turns of
    * the microtask queue.
    */
-  write(batch: Uint8Array, options: ResolvedCallOptions): Promise<WriteResponse> {
+  write(
+    batch: Uint8Array,
+    options: ResolvedCallOptions,
+    kind: "write" | "readBatch" = "write",
+  ): Promise<WriteResponse> {
     refuseInside(this, "a write", options);
     this.checkOpen(options);
     const { tracker } = options;
     if (tracker === undefined) return this.#write(batch, options);
     return this.operation(options, () =>
-      tracker.track("write", async (call) => {
+      tracker.track(kind, async (call) => {
         const { result, index } = await call.send(batch, (bytes) => this.#write(bytes, options));
         return { result, index, rowidBefore: call.rowidBefore };
       }),
@@ -176,18 +180,16 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
     const own = isCatalogChange(batch)
       ? { ...options, writeOptions: { database: CATALOG } }
       : options;
-    return this.#submit(new WriteCall(this, termsOf(batch, own), batch, this.#withBlobTables))
-      .promise;
+    return this.#submit(new WriteCall(this, termsOf(batch, own), batch)).promise;
   }
 
-  /** Creates the blob tables and retries the write if a foreign key references them before any blob has been written. */
-  readonly #withBlobTables: Remedy = (error, batch, terms) => {
-    if (!isKeyWithoutTables(error)) return null;
-    const write = (bytes: Uint8Array) =>
-      this.#submit(new WriteCall(this, termsOf(bytes, terms), bytes)).promise;
-    const writes = [write(encodeScript(BLOB_TABLES, this.requestLimits)), write(batch)] as const;
-    return Promise.all(writes).then(([, response]) => response);
-  };
+  /** Creates the blob tables that a write's foreign key references, and resends it in its place. */
+  #createBlobTables(call: WriteCall, giveUp: () => void): void {
+    call.hasCreatedBlobTables = true;
+    const script = encodeScript(BLOB_TABLES, this.requestLimits);
+    const create = this.#submit(new ReplayCall(this, termsOf(script, call), script));
+    create.promise.then(() => this.#dispatch(call), giveUp);
+  }
 
   /**
    * Begins a transaction. `batch` is its first step and may be empty. The caller must always call `endTransaction` for the first
@@ -400,8 +402,9 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
     if (this.#closed) return closedError(null);
     if (link.router.conflict !== null) return link.router.conflict;
     if (call.signal?.aborted === true) return cancelledError(call);
-    // The pending writes may be waiting for the transaction that a step or a replay belongs to.
-    if (!isCounted(call) || call.isReplay || call instanceof TransactionStepCall) return null;
+    // The pending writes may be waiting for the write that a replay, a step or a lookup belongs to.
+    const isPart = call instanceof TransactionStepCall || call instanceof ResolveTransactionCall;
+    if (!isCounted(call) || call.isReplay || isPart) return null;
     return link.overload(call);
   }
 
@@ -471,7 +474,10 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
 
   refused(call: Call, failure: Failure, from: string): void {
     this.local?.sawUnindexed();
-    this.#attempts.refused(call, failure, from);
+    const refuse = () => this.#attempts.refused(call, failure, from);
+    const isPlain = call instanceof WriteCall && !call.keepsNumber && !call.hasCreatedBlobTables;
+    if (isPlain && failure.message === NO_BLOB_TABLES) this.#createBlobTables(call, refuse);
+    else refuse();
   }
 
   // --- events from the write queue and the deadline timer --------------------------------------------------------

@@ -28,6 +28,7 @@ import {
 } from "./options.ts";
 import { type Procedures, proceduresOf } from "./procedures.ts";
 import { Query, type SqlTag, tagOf } from "./query.ts";
+import { routeOf } from "./sql-text.ts";
 import { decodeResults, Statement, toExecResult } from "./statement.ts";
 import { runTransaction } from "./transaction/run-transaction.ts";
 import type { Transaction } from "./transaction/transaction.ts";
@@ -165,7 +166,9 @@ export class Database {
     resolved: ResolvedCallOptions,
   ): Promise<BatchStatementResult<R>[]> {
     const batch = encodeBatch(statements, this.#client.requestLimits, onError);
-    const response = await this.#client.write(batch, resolved);
+    const isRead =
+      resolved.tracker !== undefined && statements.every(({ sql }) => routeOf(sql) === "read");
+    const response = await this.#client.write(batch, resolved, isRead ? "readBatch" : "write");
     const { index } = response;
     return decodeResults(response, resolved).map(({ failure, ...each }, statementIndex) => {
       // The caller declares the type of the rows; it is not checked.

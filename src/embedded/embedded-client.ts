@@ -141,9 +141,9 @@ class EmbeddedClient extends Client {
     replica.attach(this);
   }
 
-  override write(batch: Uint8Array, options: ResolvedCallOptions): Promise<WriteResponse> {
+  override write(...[batch, options, kind]: Parameters<Client["write"]>): Promise<WriteResponse> {
     const end = performance.now() + options.deadlineMs;
-    return super.write(batch, options).then(async (response) => {
+    return super.write(batch, options, kind).then(async (response) => {
       // The index is from another cluster if the database has moved.
       const index = Math.min(response.index, this.seenIndex);
       await this.local.waitForIndex(index, end - performance.now());

@@ -1,5 +1,6 @@
 /** Dispatches libSQL requests to per-user worker threads, each started on the user's first request. */
 
+import { setTimeout as sleep } from "node:timers/promises";
 import { Worker } from "node:worker_threads";
 import type { HttpAnswer, HttpHandler, HttpRequest } from "../rpc/http/http-handler.ts";
 import { threadOptions } from "../std/own-environment.ts";
@@ -17,6 +18,7 @@ const THREADS_MAX = 8;
 const SLOW_MS = 200;
 /** How long to wait for a thread to shut down before terminating it. */
 const CLOSE_MS_MAX = 2_000;
+const DRAIN_POLL_MS = 2;
 
 /** Isolates users in separate threads, so that one user exhausting a thread's memory does not affect other users' requests. */
 export class LibsqlThreads implements HttpHandler {
@@ -44,6 +46,13 @@ export class LibsqlThreads implements HttpHandler {
       return refusal(405, "REFUSED", `${request.path} supports only GET`);
     }
     return this.#threadOf(request.caller.user).answer(request);
+  }
+
+  /** Waits until no request or stream is open, for at most `waitMs`. New ones are still served. */
+  async drain(waitMs: number): Promise<void> {
+    const untilMs = performance.now() + waitMs;
+    while (this.#threads.some(({ isBusy }) => isBusy) && performance.now() < untilMs)
+      await sleep(DRAIN_POLL_MS);
   }
 
   async close(): Promise<void> {
@@ -89,6 +98,10 @@ class LibsqlThread {
   get isSlow(): boolean {
     const [oldest] = this.#pending.values();
     return oldest !== undefined && performance.now() - oldest.sentAtMs > SLOW_MS;
+  }
+
+  get isBusy(): boolean {
+    return this.#streaming.size > 0 || this.#pending.size > 0;
   }
 
   isUsedBy(user: string): boolean {

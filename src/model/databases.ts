@@ -32,6 +32,9 @@ export const STAGING_TABLE = "part";
 export const LIBRARY_TABLE =
   /^db_(blob(_chunk|_content|_value)?|job(_schedule)?|migration|console_load)$/;
 
+/** SQLite's error if a foreign key references the blob tables before the client has created them. */
+export const NO_BLOB_TABLES = "no such table: main.db_blob";
+
 const NAME = /^[a-z0-9][a-z0-9_-]{0,62}$/;
 
 export function isDatabaseName(name: unknown): name is string {

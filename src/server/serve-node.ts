@@ -8,6 +8,7 @@ import { ConsoleHttp } from "../console/console-http.ts";
 import { ConsoleThread } from "../console/thread-client.ts";
 import { LibsqlThreads } from "../libsql/thread-client.ts";
 import { BalsaError } from "../model/errors.ts";
+import { DRAIN_MS_MAX } from "../node/consensus/handover.ts";
 import type { Logger } from "../ports/environment.ts";
 import type { LocalStatus } from "../ports/node-service.ts";
 import { type Address, checkExposure, formatAddress, parseAddress } from "../rpc/addresses.ts";
@@ -160,7 +161,7 @@ export async function serveNode(
   const facts = { address: formatAddress(address), dir, pid: process.pid };
   logger.info({ ...event, ...facts }, "listening");
   const served = node;
-  return { node, address, stop: () => stopInOrder(served, server, logger) };
+  return { node, address, stop: () => stopInOrder(http, served, server, logger) };
 }
 
 /** Logs leader changes, role changes and recovery from unavailability. The node itself logs why it was unavailable. */
@@ -180,8 +181,12 @@ function logChanges(node: RunningNode, logger: Logger): void {
   });
 }
 
-/** Stops the node before the server, because the node still needs the server to answer pending requests. */
+/**
+ * Lets the transactions of libSQL clients finish, because they end with this node even if it is a
+ * follower. It then stops the node, which still needs the server to answer pending requests.
+ */
 async function stopInOrder(
+  libsql: LibsqlThreads,
   node: RunningNode,
   server: RunningServer,
   logger: Logger,
@@ -190,6 +195,7 @@ async function stopInOrder(
   const overdue = new Promise<"overdue">((resolve) => {
     timer = setTimeout(() => resolve("overdue"), STOP_MS_MAX);
   });
+  await libsql.drain(DRAIN_MS_MAX);
   const stopped = node.stop().then(() => server.stop());
   const inTime = (await Promise.race([stopped, overdue])) !== "overdue";
   clearTimeout(timer);

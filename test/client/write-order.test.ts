@@ -2,6 +2,8 @@
 
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { connect, type Database } from "../../src/client/index.ts";
+import { SqlConnection } from "../../src/client/sql-connection.ts";
+import { NO_BLOB_TABLES } from "../../src/model/databases.ts";
 import { decodeBatch } from "../../src/wire/statement-codec.ts";
 import { type Body, FakeCluster, type FakeStream, type Script, until } from "./fake-cluster.ts";
 
@@ -105,6 +107,35 @@ test("later writes continue when the write that they follow has given up", async
   await expect(first).rejects.toMatchObject({ code: "CANCELLED" });
   await second;
   expect(cluster.executed).toEqual(["WRITE 1"]);
+});
+
+test("a write that needs the blob tables keeps its place while they are created", async () => {
+  atFirst("WRITE 0", (id, stream) => stream.fail(id, "SQLITE_ERROR", { message: NO_BLOB_TABLES }));
+  await db.exec("FIRST");
+  cluster.sessions.set(0, new Map());
+  await Promise.all(numbers(2).map((sql) => db.exec(sql)));
+  expect(cluster.executed.slice(1)).toEqual([expect.stringContaining("db_blob"), ...numbers(2)]);
+});
+
+test("a connection's write waits for a batch of reads from the same turn, which is not stored", async () => {
+  const connection = new SqlConnection(db);
+  atFirst("SELECT 1", (_, stream) => stream.drop());
+  await Promise.all([connection.db.batch([{ sql: "SELECT 1" }]), connection.db.exec("WRITE 0")]);
+  const sent = cluster.node(0).of("execute");
+  expect(sent.map(({ acknowledgedThrough }) => acknowledgedThrough)).toEqual([0, 0, 1]);
+});
+
+test("the lookup of a write's outcome is not subject to the client's limit", async () => {
+  await db.close();
+  db = connect({ endpoints: cluster.endpoints, limits: { pendingRequests: 1 } });
+  fault = (sql, id, stream) => {
+    if (sql !== "WRITE 0") return false;
+    return attempts.length === 1 ? stream.drop() : stream.fail(id, "REFUSED");
+  };
+  await expect(db.exec("WRITE 0")).rejects.toMatchObject({
+    code: "REFUSED",
+    outcome: "not-applied",
+  });
 });
 
 test("changes to the catalog have no order, because each waits for the database that it concerns", async () => {

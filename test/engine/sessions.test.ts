@@ -395,6 +395,13 @@ describe("the order of a session's writes", () => {
     },
   );
 
+  test("no write follows one that its client resends after creating the blob tables", () => {
+    const { leader, write } = ordered();
+    leader.exec("CREATE TABLE pet (picture REFERENCES db_blob)");
+    write(1, "INSERT INTO pet VALUES (NULL)");
+    expect(failureOf(write(2)).code).toBe("OUT_OF_ORDER");
+  });
+
   test("a write that has failed does not take effect when it is resent after a later one", () => {
     const { leader, write } = ordered();
     const duplicate = "INSERT INTO t(a) VALUES (1)";

@@ -177,9 +177,7 @@ async function vouchForMember(
 async function removeMember(options: MemberOptions, output: Output): Promise<void> {
   const { id } = options;
   return withAdmin(options, async (admin) => {
-    const { members, id: leader } = await admin.leader();
-    // A transfer lets open transactions finish. If it fails, the leader can still remove itself.
-    if (id === leader && members.length > 1) await admin.transferLeadership().catch(() => {});
+    const { members } = await admin.leader();
     await admin.changeMembers({ steps: [{ kind: "remove", id }] });
     const { nodes } = await admin.status();
     const others = nodes.flatMap(({ status }) =>

@@ -197,8 +197,13 @@ export class ClusterAdmin {
     });
     const request = { steps: wire, expected };
     const added = wire.filter(({ kind }) => kind === "add");
-    const before = added.length === 0 ? [] : (await this.leader()).members;
-    const ids = before.map(({ id }) => id);
+    const removed = wire.filter(({ kind }) => kind === "remove").map(({ id }) => id);
+    const leader = added.length + removed.length === 0 ? null : await this.leader();
+    const ids = leader?.members.map(({ id }) => id) ?? [];
+    // A transfer lets open transactions finish. If it fails, the leader can still remove itself.
+    const successor = ids.find((id) => !removed.includes(id));
+    if (leader !== null && removed.includes(leader.id) && successor !== undefined)
+      await this.transferLeadership(removed.length > 1 ? successor : 0).catch(() => {});
     // A node started with --join knows no member yet. One started with --peers does, so this call may fail.
     const introduce = async (step: MemberStep) => {
       const route = { endpoint: step.address, node: step.id };

@@ -1,5 +1,7 @@
 /** The blob tables and the statements that read and write them (docs/decisions/blobs.md). */
 
+import { NO_BLOB_TABLES } from "../../model/databases.ts";
+
 /** Time without progress after which an upload is abandoned. */
 const UPLOAD_SECONDS = 3_600;
 /** How long removed content is retained so that reads in progress can finish. */
@@ -118,7 +120,7 @@ WHERE content = ? AND part BETWEEN ? AND ? ORDER BY part`;
 
 /** Whether SQLite failed because a foreign key references the blob tables before they exist. */
 export function isKeyWithoutTables(error: unknown): boolean {
-  return error instanceof Error && error.message === "no such table: main.db_blob";
+  return error instanceof Error && error.message === NO_BLOB_TABLES;
 }
 
 /** Whether SQLite failed because the blob tables do not exist. */

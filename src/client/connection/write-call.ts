@@ -8,14 +8,7 @@ import type { RequestBody, ResponseBody } from "../../wire/sql-codec.ts";
 import { statementAt } from "../../wire/statement-text.ts";
 import type { Session } from "../session.ts";
 import { answerOf } from "./answer.ts";
-import {
-  Call,
-  type CallerTerms,
-  type CallOwner,
-  type CallTerms,
-  type Receipt,
-  unexpected,
-} from "./call.ts";
+import { Call, type CallOwner, type CallTerms, type Receipt, unexpected } from "./call.ts";
 
 /** The position of a pending write in its `WriteQueue`. */
 export interface Place {
@@ -50,26 +43,19 @@ export abstract class NumberedCall extends Call {
   }
 }
 
-/** Tries to recover from a batch's failure. Returns null if the error is final. */
-export type Remedy = (
-  error: BalsaError | SqlError,
-  batch: Uint8Array,
-  terms: CallerTerms,
-) => Promise<ExecuteResponse> | null;
-
 /** Executes encoded statements on the leader, atomically and exactly once. The result is not decoded. */
 export class WriteCall extends NumberedCall {
   readonly kind: "write" = "write";
   readonly promise: Promise<ExecuteResponse>;
   readonly #batch: Uint8Array;
-  readonly #remedy: Remedy | null;
-  #resolve!: (response: ExecuteResponse | Promise<ExecuteResponse>) => void;
+  /** Whether the client has already tried to create the blob tables for this write. */
+  hasCreatedBlobTables = false;
+  #resolve!: (response: ExecuteResponse) => void;
   #reject!: (error: BalsaError | SqlError) => void;
 
-  constructor(owner: CallOwner, terms: CallTerms, batch: Uint8Array, remedy: Remedy | null = null) {
+  constructor(owner: CallOwner, terms: CallTerms, batch: Uint8Array) {
     super(owner, terms);
     this.#batch = batch;
-    this.#remedy = remedy;
     this.promise = answerOf((resolve, reject) => {
       this.#resolve = resolve;
       this.#reject = reject;
@@ -109,9 +95,7 @@ export class WriteCall extends NumberedCall {
   }
 
   fail(error: BalsaError | SqlError): void {
-    const remedied = this.#remedy?.(error, this.#batch, this) ?? null;
-    if (remedied === null) this.#reject(error);
-    else this.#resolve(remedied);
+    this.#reject(error);
   }
 }
 

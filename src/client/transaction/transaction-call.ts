@@ -165,7 +165,7 @@ export class CommitCall extends WriteCall {
   override readonly keepsNumber = true;
 }
 
-/** Replays an optimistic transaction. A replay has no effect, so it can be retried without a sequence number. */
+/** An idempotent batch, such as the replay of an optimistic transaction. It needs no sequence number. */
 export class ReplayCall extends Call {
   readonly kind = "step";
   readonly promise: Promise<ExecuteResponse>;

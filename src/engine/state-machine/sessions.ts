@@ -11,6 +11,7 @@
 
 import type { Database, Statement } from "better-sqlite3";
 import { databaseOfUser } from "../../model/database-tokens.ts";
+import { NO_BLOB_TABLES } from "../../model/databases.ts";
 import { BalsaError, type Failure, failure, isBalsaCode, toError } from "../../model/errors.ts";
 import { limitExceeded } from "../../model/limits.ts";
 import { overloaded } from "../../model/overload.ts";
@@ -128,8 +129,8 @@ const FINAL_CODES: ReadonlySet<string> = new Set([
 ]);
 
 /** Whether a client reports this failure to its caller, rather than sending the write again. */
-export function isFinal({ code }: Failure): boolean {
-  return FINAL_CODES.has(code) || !isBalsaCode(code);
+export function isFinal({ code, message }: Failure): boolean {
+  return isBalsaCode(code) ? FINAL_CODES.has(code) : message !== NO_BLOB_TABLES;
 }
 
 /** The row with sequence 0 holds the session and its open block. The other rows hold the parts of its closed blocks. */

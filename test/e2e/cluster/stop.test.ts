@@ -1,6 +1,7 @@
 /** Tests graceful shutdowns and leadership transfers under load. */
 
 import { setTimeout as pause } from "node:timers/promises";
+import { createClient } from "@libsql/client/http";
 import Knex from "knex";
 import { afterEach, expect, it } from "vitest";
 import { knexClient } from "../../../src/adapters/knex/index.ts";
@@ -134,6 +135,21 @@ it("transfers and rolling restarts fail no transaction that has seen a generated
   expect(failures).toEqual([]);
   const counts = "SELECT count(*), count(DISTINCT cart), (SELECT count(*) FROM cart) FROM item";
   expect(await db.prepare(counts).raw().get()).toEqual([committed, committed, committed]);
+});
+
+it("a follower that shuts down lets the transaction of a libSQL client finish", async () => {
+  cluster = await TestCluster.start({ directConnections: true });
+  const follower = cluster.node(((await cluster.ready()).id % 3) + 1);
+  const db = cluster.connect();
+  await db.exec("CREATE TABLE t (n)");
+  const tx = await createClient({ url: `http://${follower.endpoint}` }).transaction("write");
+  await tx.execute("INSERT INTO t VALUES (1)");
+  const stopped = follower.stop();
+  while (!/stopping/.test(follower.logTail(5))) await tx.execute("SELECT 1");
+  for (let at = 0; at < 5; at += 1) await tx.execute("SELECT 1");
+  await tx.commit();
+  await stopped;
+  expect(await db.prepare("SELECT n FROM t").all()).toEqual([{ n: 1 }]);
 });
 
 it.each([
