@@ -34,6 +34,9 @@ import {
   TestLeader,
 } from "./support/engine-harness.ts";
 
+/** The fields of an outcome that describe its path, rather than its effect. */
+const BOOKKEEPING = { guarded: null, executed: null };
+
 const SCHEMA = [
   "CREATE TABLE a (id INTEGER PRIMARY KEY AUTOINCREMENT, k UNIQUE, v, at DEFAULT CURRENT_TIMESTAMP)",
   "CREATE TABLE b (x NOT NULL CHECK (x <> 3), r DEFAULT (random()))",
@@ -136,7 +139,7 @@ describe("the fast path and the full path", () => {
           isBroken = outcome.kind === "broken";
           if (isBroken) break;
           // Only the full path opens a savepoint.
-          expect({ ...outcome, guarded: null }).toStrictEqual({ ...expected, guarded: null });
+          expect({ ...outcome, ...BOOKKEEPING }).toStrictEqual({ ...expected, ...BOOKKEEPING });
         }
         if (!isBroken) expect(short.content).toStrictEqual(long.content);
         taken += short.plain;
@@ -265,7 +268,7 @@ describe("the fast path and the full path", () => {
       const run = (statement: StatementWithArgs) => {
         const batch = encodeBatch([statement]);
         const [outcome, expected] = [short.run(batch, false), long.run(batch, true)];
-        expect({ ...outcome, guarded: null }).toStrictEqual({ ...expected, guarded: null });
+        expect({ ...outcome, ...BOOKKEEPING }).toStrictEqual({ ...expected, ...BOOKKEEPING });
       };
       for (const [at, type] of types.entries()) {
         const columns = `x ${type} CHECK (length(x) >= 0), id INTEGER PRIMARY KEY, y REAL DEFAULT 2, z ${type} UNIQUE`;
@@ -454,7 +457,7 @@ describe("the fast path and the full path", () => {
     ]) {
       const batch = encodeBatch([statement]);
       const [outcome, expected] = [short.run(batch, false), long.run(batch, true)];
-      expect({ ...outcome, guarded: null }).toStrictEqual({ ...expected, guarded: null });
+      expect({ ...outcome, ...BOOKKEEPING }).toStrictEqual({ ...expected, ...BOOKKEEPING });
     }
     short.close();
     long.close();
