@@ -11,7 +11,7 @@ import { quoteName } from "../model/tokenizer.ts";
 import { LostTriggers } from "./lost-triggers.ts";
 import type { Migration } from "./migration-files.ts";
 import { isStatementError, withLocation } from "./statement-errors.ts";
-import { keysOf, tableChanges } from "./statements.ts";
+import { keysOf, temporaryObjects } from "./statements.ts";
 
 const UNDO = new Error("undo");
 
@@ -36,7 +36,7 @@ export async function dryRun(
         throw keys === "either" ? UNDO : withLocation(error, migration, 0);
       });
       if (mustCount && (await countOrphans(tx)) > before) throw orphanError(migration);
-      await dropTemporary(tx, migration);
+      await endRequest(tx, migration);
       passed.add(migration);
     }
     await triggers.warn();
@@ -45,6 +45,7 @@ export async function dryRun(
   const totalMs = deadlineMs * pending.length;
   for (const foreignKeys of [true, false]) {
     if (passed.size === pending.length) return;
+    if (!foreignKeys && pending.length > 1) warnInexact(pending[passed.size] as Migration);
     const options = { locking: "pessimistic", foreignKeys, deadlineMs, totalMs } as const;
     await db
       .transaction((tx) => run(tx, foreignKeys), options)
@@ -54,12 +55,16 @@ export async function dryRun(
   }
 }
 
-/** Drops the temporary tables and views that would end with the migration's own transaction. */
-async function dropTemporary(tx: Transaction, { sql }: Migration): Promise<void> {
-  const left = new Map<string | null, string>();
-  for (const { removed, added, isTemporary, type } of tableChanges(sql))
-    if ((left.delete(removed) || isTemporary) && added !== null) left.set(added, type);
-  for (const [name, type] of left) await tx.exec(`DROP ${type} ${quoteName(name ?? "")}`);
+function warnInexact({ path }: Migration): void {
+  const message = `${path} fails or deletes rows with foreign keys on, so this dry run turns them off for all pending migrations, and its result may differ from a real run`;
+  process.emitWarning(message, { type: "BalsaWarning", code: "BALSA_INEXACT_DRY_RUN" });
+}
+
+/** Ends what would end with the migration's own transaction. */
+async function endRequest(tx: Transaction, { sql }: Migration): Promise<void> {
+  for (const { type, name } of temporaryObjects(sql))
+    await tx.exec(`DROP ${type} IF EXISTS ${quoteName(name)}`);
+  if (/defer_foreign_keys/i.test(sql)) await tx.exec("PRAGMA defer_foreign_keys = OFF");
 }
 
 /** Counts orphaned rows. A foreign key that does not match its parent's columns counts as one orphan. */

@@ -7,7 +7,9 @@ const ROLLBACK = /(?<!^\d+\.do)\.(?:down|undo|rollback)(?:\.|$)|^U\d[\d._]*__/i;
 /** A word that marks a rollback in `1-name-down`, but not in `2_scale_down`. */
 const ROLLBACK_WORD = /(^|[\W_])(?:down|downgrade|undo|rollback|revert)(?=$|[\W_])/gi;
 /** Words that may mark a rollback if another file has the same number. */
-const POSSIBLE_ROLLBACK = /down|undo|rollback|rever[st]|backward|drop|\bdn\b/i;
+const POSSIBLE_ROLLBACK = /(?<![a-z])(?:down|reverse|backwards?|dn)(?![a-z])|Down(?![a-z])/;
+/** A name that says nothing else, such as `999_rollback`. */
+const ONLY_ROLLBACK = /^[\d\W_]*(?:down|downgrade|undo|rollback|revert)[\d\W_]*$/i;
 /** The text before the first number, and that number with its further parts, as in `V1.2__name`. */
 const VERSION = /^(\D*)(\d+(?:[._-]\d+(?![a-z\d]))*)/i;
 
@@ -27,11 +29,15 @@ export function nameRefusal(name: string, names: readonly string[]): string | nu
     return "has no number, unlike other migrations: give it one to run it once, or move it out of the folder";
   if (/\.(?:postgres\w*|mysql|mariadb|cockroach|mssql)(?:\.|$)/i.test(name))
     return "is for another kind of database: move it out of the folder";
-  if (!POSSIBLE_ROLLBACK.test(name)) return null;
+  const advice = "if it is one, end its name with .down.sql, and otherwise rename it";
+  if (ONLY_ROLLBACK.test(name)) return `may be a rollback: ${advice}`;
   const numberOf = (each: string) => VERSION.exec(each)?.[2];
-  const twin = names.find((other) => other !== name && numberOf(other) === numberOf(name));
-  if (twin === undefined) return null;
-  return `may be the rollback of ${twin}: end its name with .down.sql, or else give it a number of its own`;
+  const isMarked =
+    name.search(ROLLBACK_WORD) >= 0 || (NUMBERED.test(name) && POSSIBLE_ROLLBACK.test(name));
+  const twin = names
+    .filter((other) => other !== name && numberOf(other) === numberOf(name))
+    .find((other) => isMarked || other === name.replace("drop", "create"));
+  return twin === undefined ? null : `may be the rollback of ${twin}: ${advice}`;
 }
 
 /** Whether `later`, which follows `earlier` in alphabetical order, has the lower number. */

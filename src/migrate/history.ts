@@ -34,6 +34,8 @@ export interface History {
   readonly toolRows: readonly ToolRow[];
   /** The application's tables and views. */
   readonly tables: readonly string[];
+  /** The statements that create them. */
+  readonly schema: string;
   /** Whether Drizzle's table exists without the column `name`, which 1.0 adds. */
   readonly isDrizzleUnnamed: boolean;
 }
@@ -53,7 +55,7 @@ const NOW_MS = "CAST(unixepoch('subsec') * 1000 AS INTEGER)";
 export async function readHistory(db: Database): Promise<History> {
   const schema = await readTable<{ name: string; sql: string }>(
     db,
-    `SELECT name, iif(name = '${DRIZZLE}', sql, '') AS sql FROM sqlite_schema
+    `SELECT name, sql FROM sqlite_schema
        WHERE type IN ('table', 'view') AND name NOT GLOB 'sqlite_*'`,
   );
   const names = schema.map(({ name }) => name);
@@ -72,6 +74,7 @@ export async function readHistory(db: Database): Promise<History> {
     applied: await readTable(db, own),
     toolRows: toolRows.flat(),
     tables: names.filter(isOwnTable),
+    schema: schema.map(({ sql }) => `${sql}\n;`).join(""),
     isDrizzleUnnamed,
   };
 }
@@ -132,9 +135,11 @@ function timeOf(name: string): number | null {
 }
 
 /** Builds the statement that records a migration, as applied now unless a time is given. */
-export function recordStatement({ name, checksums }: Migration, appliedAt?: string): string {
+export function recordStatement(migration: Migration, appliedAt?: string): string {
   const at = appliedAt === undefined ? NOW : quoteText(appliedAt);
-  return `INSERT INTO ${TABLE} VALUES (${quoteText(name)}, '${checksums[0] ?? ""}', ${at})`;
+  // A refused file must be edited before a new database can run it.
+  const checksum = migration.refusal === null ? (migration.checksums[0] ?? "") : "";
+  return `INSERT INTO ${TABLE} VALUES (${quoteText(migration.name)}, '${checksum}', ${at})`;
 }
 
 export function renameStatement(from: string, to: string): string {

@@ -224,7 +224,7 @@ function notRecorded({ path }: Migration): BalsaError {
 
 /**
  * Dry-runs all pending migrations in one transaction, then rolls it back. Other writes are blocked until it finishes.
- * If a migration cannot run with foreign keys on, they are off for the later ones too.
+ * If a migration cannot run with foreign keys on, they are off for all, and the process emits a warning.
  *
  * @returns the names of the pending migrations
  * @throws the same errors as `migrate`
@@ -297,7 +297,10 @@ async function readStatus(db: Database, path: string): Promise<MigrationStatus[]
   const adopted = [...files.keys()].filter((record) => !applied.includes(record));
   const past = [...adopted, ...applied].map((record): MigrationStatus => {
     const [migration, { name, appliedAt }] = [files.get(record), record];
-    if (migration === undefined || migration.checksums.length === 0)
+    if (
+      migration === undefined ||
+      (migration.tool?.kind === "drizzle-journal" && migration.checksums.length === 0)
+    )
       return { name, appliedAt, file: folder.ignored.has(name) ? "present" : "missing" };
     const file = plan.isChanged(migration) ? "changed" : "present";
     return { name: migration.name, appliedAt, file };

@@ -191,7 +191,9 @@ function sqlRefusal(
   const isTemplate = /^V\d[\d._]*__/.test(name) || /\/\/\s*@undo/i.test(text);
   if (isTemplate && statements.some((statement) => /\$\{[\w:.-]+\}/.test(statement)))
     return "has a placeholder of Flyway or MyBatis: replace it with its value";
-  const needed = /^--\s*depends:(.*)/m.exec(sql)?.[1]?.split(/\s+/) ?? [];
+  const needed = [...sql.matchAll(/^--\s*depends\s*:(.*)/gm)].flatMap(([, list = ""]) =>
+    list.split(/\s+/),
+  );
   const later = needed.find(
     (other) => other > name && (NUMBERED.test(other) || names.includes(other)),
   );

@@ -1,7 +1,7 @@
 /** Compares a folder with a database's history. It finds every reason to refuse before any write. */
 
 import { BalsaError } from "../model/errors.ts";
-import { foldCase } from "../model/tokenizer.ts";
+import { quoteText } from "../model/tokenizer.ts";
 import { isLater, isMisordered, labelOf } from "./file-names.ts";
 import {
   type History,
@@ -10,14 +10,23 @@ import {
   matchToolRows,
   recordStatement,
   renameStatement,
+  TABLE,
   type ToolRow,
   toolStatements,
 } from "./history.ts";
 import type { Migration, MigrationFolder } from "./migration-files.ts";
-import { tableChanges } from "./statements.ts";
+import { Schema } from "./statements.ts";
 
 /** The baseline of a database that has none of the migrations. */
 const NONE = "none";
+
+/** Why the database may already have a pending migration. */
+interface Doubt {
+  readonly migration: Migration;
+  readonly reason: string;
+  /** How to have it run, once the database has a history. */
+  readonly toRun: string;
+}
 
 export class Plan {
   readonly history: History;
@@ -54,6 +63,8 @@ export class Plan {
     const { name, checksums } = migration;
     const same = [...unclaimed.values()].filter(({ checksum }) => checksums.includes(checksum));
     const former =
+      // The file has been converted to SQL from another language.
+      [...unclaimed.values()].find((record) => record.name.replace(/\.\w+$/, "") === `./${name}`) ??
       same.find((record) => labelOf(record.name) === labelOf(name)) ??
       same.find((record) => this.#keepsOrder(migration, record));
     const row = this.#toolRows.get(migration);
@@ -125,11 +136,6 @@ export class Plan {
    * @throws BalsaError INVALID_ARGUMENT if running them would be a guess
    */
   toRun(baseline: string | undefined): this {
-    const doubt = this.#doubt();
-    const [first] = this.pending;
-    const maySquash = first !== undefined && this.#missingAt(first).length > 0;
-    if (baseline !== undefined && (doubt !== null || maySquash))
-      this.#skipped = this.#pendingThrough(baseline);
     this.#checkFiles();
     for (const [{ path, name }, former] of this.#ambiguous) {
       throw invalid(
@@ -137,11 +143,21 @@ export class Plan {
           `if it is new, restore ${former}; if it was renamed, run balsa migrate up --record-only --baseline ${name}`,
       );
     }
-    this.#checkSkipped(baseline);
-    if (doubt === null || baseline !== undefined) return this;
+    const doubt = this.#doubt();
+    if (doubt === null) return this;
+    // Once there is a history, a baseline may be left over from the start, so it cannot mean "run".
+    const isFirstRun = this.history.applied.length === 0;
+    if (
+      baseline !== undefined &&
+      (isFirstRun || this.pending.some(({ name }) => name === nameOf(baseline)))
+    ) {
+      this.#skipped = this.#pendingThrough(baseline);
+      this.#checkSkipped(baseline);
+      if (isFirstRun || this.#skipped.includes(doubt.migration)) return this;
+    }
+    const toRun = isFirstRun ? `pass "${NONE}" to run all pending migrations` : doubt.toRun;
     throw invalid(
-      `${doubt}: name the last migration that the database already has with --baseline NAME or the option baseline, ` +
-        `or pass "${NONE}" to run all pending migrations`,
+      `${doubt.reason}: name the last migration that the database already has with --baseline NAME or the option baseline, or ${toRun}`,
     );
   }
 
@@ -158,7 +174,7 @@ export class Plan {
 
   #pendingThrough(baseline: string): Migration[] {
     const names = this.#migrations.map(({ name }) => name);
-    const last = names.indexOf(baseline.replace(/\.sql$/i, ""));
+    const last = names.indexOf(nameOf(baseline));
     if (last < 0 && baseline !== NONE) {
       const example = `use a name that balsa migrate status lists, such as ${names.at(-1)}`;
       throw invalid(`the baseline "${baseline}" is not in the folder: ${example}`);
@@ -166,29 +182,29 @@ export class Plan {
     return this.#migrations.slice(0, last + 1).filter((each) => !this.records.has(each));
   }
 
-  /** Checks that the database has the tables that the skipped migrations would have left. */
-  #checkSkipped(baseline: string | undefined): void {
+  /** Checks that the database has the tables and columns that the migrations so far would leave. */
+  #checkSkipped(baseline: string): void {
     if (this.#skipped.length === 0) return;
-    const creators = new Map<string, Migration>();
     const { pending } = this;
-    for (const migration of this.#migrations.filter((each) => !pending.includes(each))) {
-      for (const { removed, added, isTemporary } of tableChanges(migration.sql)) {
-        creators.delete(removed ?? "");
-        if (added !== null && !isTemporary) creators.set(added, migration);
-      }
-    }
-    const tables = new Set(this.history.tables.map(foldCase));
-    for (const [table, migration] of creators) {
-      if (tables.has(table) || !isOwnTable(table) || !this.#skipped.includes(migration)) continue;
+    const expected = new Schema();
+    for (const migration of this.#migrations)
+      if (!pending.includes(migration)) expected.apply(migration.sql);
+    const { tables } = new Schema().apply(this.history.schema);
+    for (const [table, columns] of expected.tables) {
+      const found = tables.get(table);
+      const column = [...columns].find((each) => found?.has(each) === false);
+      if (!isOwnTable(table) || (found !== undefined && column === undefined)) continue;
+      const what = column === undefined ? `table ${table}` : `column ${table}.${column}`;
       throw invalid(
-        `the baseline ${baseline} would skip ${migration.path}, but the database lacks its table ${table}: ` +
-          `name an earlier migration or "${NONE}", or insist with balsa migrate up --record-only --baseline ${baseline}`,
+        `the database lacks the ${what}, which it would have after the baseline ${baseline}: ` +
+          `apply the migrations that it lacks, or insist with balsa migrate up --record-only --baseline ${baseline}`,
       );
     }
   }
 
   /** Returns the deleted migrations that were applied where this pending one is in the folder. */
   #missingAt(migration: Migration): MigrationRecord[] {
+    if (this.#missing.length === 0) return [];
     const { applied } = this.history;
     const before = this.#migrations.slice(0, this.#migrations.indexOf(migration));
     const positions = before.map((each) =>
@@ -198,12 +214,18 @@ export class Plan {
     return this.#missing.filter((record) => applied.indexOf(record) > last);
   }
 
+  get #recordHint(): string {
+    const { applied, tables } = this.history;
+    if (applied.length > 0 || tables.length === 0) return "";
+    return ". If the database already has it, run balsa migrate up --record-only --baseline NAME";
+  }
+
   #checkFiles(): void {
     for (const migration of this.#migrations) {
       const { path, refusal } = migration;
       const record = this.records.get(migration);
       const isPending = record === undefined && !this.#skipped.includes(migration);
-      if (isPending && refusal !== null) throw invalid(`${path} ${refusal}`);
+      if (isPending && refusal !== null) throw invalid(`${path} ${refusal}${this.#recordHint}`);
       if (!this.isChanged(migration)) continue;
       throw invalid(
         `${path} has changed since it was applied at ${record?.appliedAt}: ` +
@@ -223,25 +245,39 @@ export class Plan {
   }
 
   /** Returns why the database may already have some of the pending migrations, or null. */
-  #doubt(): string | null {
-    const { applied, toolRows, tables } = this.history;
-    const { pending } = this;
-    if (pending.length === 0) return null;
-    const failed = pending.find(({ name }) => toolRows.some((row) => row.name === name));
-    if (failed !== undefined) return `Prisma began ${failed.path}, and may have applied part of it`;
-    const newest = Math.max(
-      ...[...this.#adopted].map((each) => this.#toolRows.get(each)?.time ?? 0),
-    );
-    const passed = pending.find(
-      ({ tool }) => tool?.kind === "drizzle-journal" && tool.time <= newest,
-    );
-    if (passed !== undefined)
-      return `Drizzle skips ${passed.path}, because it has applied a newer migration`;
-    for (const migration of this.#missing.length > 0 ? pending : []) {
-      const gone = this.#missingAt(migration).find(({ name }) => !isLater(migration.name, name));
-      if (gone !== undefined)
-        return `${migration.path} may replace ${gone.name}, which is applied and no longer in the folder`;
+  #doubt(): Doubt | null {
+    const times = [...this.#adopted].map((each) => this.#toolRows.get(each)?.time ?? 0);
+    for (const migration of this.pending) {
+      const doubt = this.#doubtAbout(migration, Math.max(...times));
+      if (doubt !== null) return { migration, ...doubt };
     }
+    const [migration] = this.pending;
+    const reason = this.#doubtAboutAll();
+    return migration === undefined || reason === null ? null : { migration, reason, toRun: "" };
+  }
+
+  /** @param newest the time of the newest migration that only Drizzle has recorded */
+  #doubtAbout(migration: Migration, newest: number): Omit<Doubt, "migration"> | null {
+    const { name, path, tool } = migration;
+    if (this.history.toolRows.some((row) => row.name === name)) {
+      const reason = `Prisma began ${path}, and may have applied part of it`;
+      return { reason, toRun: `run prisma migrate resolve --rolled-back ${name} to repeat it` };
+    }
+    if (tool?.kind === "drizzle-journal" && tool.time <= newest) {
+      const reason = `Drizzle skips ${path}, because it has applied a newer migration`;
+      return { reason, toRun: 'give it a later "when" in the journal to run it' };
+    }
+    const gone = this.#missingAt(migration).map((record) => record.name);
+    const last = gone.at(-1);
+    // Deleting the newest migration and adding another is common, and cannot be a squash.
+    if (last === undefined || (gone.length === 1 && isLater(name, last))) return null;
+    const reason = `${path} may replace ${last}, which is applied and no longer in the folder`;
+    const names = gone.map(quoteText).join(", ");
+    return { reason, toRun: `if it is new, run DELETE FROM ${TABLE} WHERE name IN (${names})` };
+  }
+
+  #doubtAboutAll(): string | null {
+    const { applied, toolRows, tables } = this.history;
     if (applied.length > 0 || tables.length === 0) return null;
     if (toolRows.filter(({ at }) => at !== null).length > this.#toolRows.size)
       return "Drizzle or Prisma has applied migrations that are not in the folder";
@@ -249,6 +285,10 @@ export class Plan {
     const shown = tables.slice(0, 3).join(", ") + (tables.length > 3 ? ", …" : "");
     return `the database has tables (${shown}), but no migration history that Balsa can read`;
   }
+}
+
+function nameOf(baseline: string): string {
+  return baseline.replace(/\.sql$/i, "");
 }
 
 function misorderedPair(sorted: readonly Migration[]): [Migration, Migration] | null {

@@ -1,6 +1,7 @@
 /** Finds the part of a file that migrates forward, in formats that also hold its rollback. */
 
 import { placedStatements, tokenize } from "../model/tokenizer.ts";
+import { Schema } from "./statements.ts";
 
 /** The SQL to run, with its line numbers unchanged, or the reason why the file is refused. */
 export type UpSection = { readonly sql: string } | { readonly refusal: string };
@@ -18,10 +19,11 @@ const PLAIN_MARKER = /^--[\s=-]*(up|down)(?: migration)?[\s=-]*$/i;
 /** A comment that may introduce a rollback in a format that is not known. */
 const POSSIBLE_MARKER =
   /^\W*(?:(?:\+\w+|migrat\w+|goose|rambler|begin|start)\W*)?(?:downs?|downgrade|undo|roll ?back|revert)\b|drop below/i;
-/** A short comment with such a word may do so too, if the next statement removes something. */
-const POSSIBLE_LABEL =
-  /^\W*(?:\w+\W+){0,2}(?:downs?|downgrade|teardown|undo|roll ?back|revert|reverse)\b\W*(?:\w+\W*){0,2}$/i;
-const REMOVAL = /^(?:drop|delete|alter)\b/i;
+/** A word that suggests a rollback anywhere in a comment, if the statements around it agree. */
+const ROLLBACK_WORD =
+  /(?<![a-z])(?:down(?:s|grade|migration)?|teardown|undo|roll(?:ed)? ?back|revert|reverse|backwards?)(?![a-z])/i;
+/** A comment with at most this many words is a label rather than prose. */
+const LABEL_WORDS_MAX = 4;
 /** Directives that change which statements their tool runs. */
 const DIRECTIVE =
   /^--\s*(?:liquibase formatted|changeset \S+:|atlas:(?:checkpoint|txtar|delimiter|import)|\+goose envsub on|deploy \S+ to sqlite)/i;
@@ -64,12 +66,22 @@ export function upSection(sql: string): UpSection {
     if (isHeader || start >= lastToken) return false;
     const words = text.replace(/_/g, " ");
     if (POSSIBLE_MARKER.test(words)) return true;
+    if (!ROLLBACK_WORD.test(words)) return false;
+    const twin = text.toLowerCase().replace("down", "up");
+    if (between.some((each) => each.start < start && each.text.toLowerCase() === twin)) return true;
     const next = statements.find((statement) => statement.start > start);
-    return REMOVAL.test(sql.slice(next?.start)) && POSSIBLE_LABEL.test(words);
+    const isLabel = (words.match(/\w+/g) ?? []).length <= LABEL_WORDS_MAX;
+    return (isLabel && /^(?:drop|delete)\b/i.test(sql.slice(next?.start))) || undoes(up, start);
   });
   if (suspect === undefined) return { sql: up };
   const advice = "remove the statements that undo the migration, or else reword the comment";
   return refuse(suspect, `which may begin a rollback: ${advice}`);
+}
+
+/** Whether the statements from `start` on drop all tables that the earlier ones have created. */
+function undoes(sql: string, start: number): boolean {
+  const schema = new Schema().apply(sql.slice(0, start));
+  return schema.tables.size > 0 && schema.apply(sql.slice(start)).tables.size === 0;
 }
 
 type Marker = Comment & { readonly isUp: boolean };

@@ -10,34 +10,87 @@ import {
   wordOf,
 } from "../model/tokenizer.ts";
 
-/** A statement that creates, drops or renames a table or view. The names are in lower case. */
-export interface TableChange {
-  readonly removed: string | null;
-  readonly added: string | null;
-  readonly isTemporary: boolean;
-  /** `table` or `view`. */
+/** The start of a statement that creates, drops or alters a table or view. */
+interface Head {
+  readonly verb: string;
   readonly type: string;
+  readonly isTemporary: boolean;
+  readonly name: string;
+  /** The names and operators that follow, in lower case. */
+  readonly rest: readonly string[];
 }
 
-const TABLE_STATEMENT =
+const HEAD =
   /^(create|drop|alter) (temp |temporary |virtual )?(table|view) (?:if (?:not )?exists )?/;
+const CONSTRAINTS = ["constraint", "primary", "unique", "check", "foreign"];
 const WRITES = ["insert", "update", "delete", "replace", "with"];
 
-export function tableChanges(sql: string): TableChange[] {
-  return splitStatements(sql).flatMap(({ text, tokens }): TableChange[] => {
-    const words = (from: number, count: number) =>
-      tokens.slice(from, from + count).map((token) => `${wordOf(text, token)} `);
-    const [head, verb, kind, type = ""] = TABLE_STATEMENT.exec(words(0, 6).join("")) ?? [];
-    if (head === undefined) return [];
-    const first = head.split(" ").length - 1;
-    const at = isOperator(text, tokens[first + 1], ".") ? first + 2 : first;
-    const nameOf = (index: number) => foldCase(nameAt(text, tokens[index]) ?? "");
-    const isTemporary = kind?.startsWith("temp") === true;
-    if (verb === "create") return [{ removed: null, added: nameOf(at), isTemporary, type }];
-    if (verb === "drop") return [{ removed: nameOf(at), added: null, isTemporary, type }];
-    if (words(at + 1, 2).join("") !== "rename to ") return [];
-    return [{ removed: nameOf(at), added: nameOf(at + 3), isTemporary, type }];
-  });
+function headOf({ text, tokens }: SplitStatement): Head | null {
+  const start = tokens.slice(0, 6).map((token) => `${wordOf(text, token)} `);
+  const [head, verb = "", kind, type = ""] = HEAD.exec(start.join("")) ?? [];
+  if (head === undefined) return null;
+  const words = tokens
+    .slice(head.split(" ").length - 1)
+    .map((token) => foldCase(nameAt(text, token) ?? text.slice(token.start, token.end)));
+  const [name = "", ...rest] = words[1] === "." ? words.slice(2) : words;
+  return { verb, type, isTemporary: kind?.startsWith("temp") === true, name, rest };
+}
+
+/** Follows the tables and views that statements create, and the columns that they declare. */
+export class Schema {
+  /** The names are in lower case. */
+  readonly tables = new Map<string, Set<string>>();
+
+  apply(sql: string): this {
+    for (const statement of splitStatements(sql)) {
+      const head = headOf(statement);
+      if (head !== null && !head.isTemporary) this.#apply(head);
+    }
+    return this;
+  }
+
+  #apply({ verb, name, type, rest }: Head): void {
+    const columns = this.tables.get(name);
+    if (verb === "drop") this.tables.delete(name);
+    else if (verb === "create")
+      this.tables.set(name, columns ?? new Set(type === "table" ? columnsOf(rest) : []));
+    else if (columns !== undefined) {
+      const [action, first = "", , last = ""] = rest.filter(
+        (word, at) => at !== 1 || word !== "column",
+      );
+      if (action === "add" && !CONSTRAINTS.includes(first)) columns.add(first);
+      else if (action === "drop") columns.delete(first);
+      else if (action === "rename" && first === "to") {
+        this.tables.delete(name);
+        this.tables.set(rest[2] ?? "", columns);
+      } else if (action === "rename" && columns.delete(first)) columns.add(last);
+    }
+  }
+}
+
+/** Returns the first word of each column definition in `(a TEXT, b, PRIMARY KEY (a))`. */
+function columnsOf(words: readonly string[]): string[] {
+  const columns: string[] = [];
+  let depth = 0;
+  for (const [at, word] of words.entries()) {
+    if (word === "(") depth += 1;
+    else if (word === ")") depth -= 1;
+    if (depth === 0) break;
+    const next = words[at + 1] ?? "";
+    if (depth === 1 && (at === 0 || word === ",") && !CONSTRAINTS.includes(next))
+      columns.push(next);
+  }
+  return columns;
+}
+
+/** Returns the temporary tables and views that the statements leave behind. */
+export function temporaryObjects(sql: string): Pick<Head, "type" | "name">[] {
+  const left = new Map<string, Head>();
+  for (const head of splitStatements(sql).map(headOf)) {
+    if (head?.isTemporary === true) left.set(head.name, head);
+    else if (head?.verb === "drop") left.delete(head.name);
+  }
+  return [...left.values()];
 }
 
 /**
@@ -56,14 +109,16 @@ export function keysOf(sql: string): "on" | "off" | "either" {
     if (!WRITES.includes(wordOf(statement.text, statement.tokens[0]) ?? "")) continue;
     // One request cannot have both, so a write that needs them on decides.
     if (!isOff) return "on";
-    mayFireAction ||= changesRows(statement);
+    mayFireAction ||= deletesRows(statement);
   }
   if (!hasOff) return "on";
   return mayFireAction ? "off" : "either";
 }
 
-function changesRows({ text, tokens }: SplitStatement): boolean {
-  return tokens.some((token) =>
-    ["update", "delete", "replace"].includes(wordOf(text, token) ?? ""),
-  );
+/** An update fires an action only if it changes a parent key, which migrations hardly do. */
+function deletesRows({ text, tokens }: SplitStatement): boolean {
+  return tokens.some((token, at) => {
+    const word = wordOf(text, token);
+    return word === "delete" || (word === "replace" && !isOperator(text, tokens[at + 1], "("));
+  });
 }

@@ -13,6 +13,7 @@ type Files = { readonly [path: string]: string | Buffer };
 
 const UP = "CREATE TABLE t (a)";
 const DOWN = "DROP TABLE t";
+const NO_HISTORY = { applied: [], toolRows: [], tables: [], schema: "", isDrizzleUnnamed: false };
 const before = process.cwd();
 let folder = "";
 
@@ -46,8 +47,7 @@ function journal(...tags: string[]): Files {
 }
 
 async function planOf(history: Partial<History> = {}, baseline?: string): Promise<Plan> {
-  const empty = { applied: [], toolRows: [], tables: [], isDrizzleUnnamed: false };
-  return new Plan(await readMigrations(folder), { ...empty, ...history }).toRun(baseline);
+  return new Plan(await readMigrations(folder), { ...NO_HISTORY, ...history }).toRun(baseline);
 }
 
 async function pending(history?: Partial<History>, baseline?: string): Promise<string[]> {
@@ -95,8 +95,8 @@ describe("files", () => {
     ],
     [["1_a/up.sql", "1_a/down.sql", "1_a/metadata.toml"], ["1_a"]],
     [
-      ["1_scale_up.sql", "2_scale_down.sql", "3_undo.sql"],
-      ["1_scale_up", "2_scale_down", "3_undo"],
+      ["1_scale_up.sql", "2_scale_down.sql", "3_add_markdown.sql", "3_drop_b.sql"],
+      ["1_scale_up", "2_scale_down", "3_add_markdown", "3_drop_b"],
     ],
     [["1.SQL", "._1.sql", ".old/1.sql", "1.sql~", "1.md", "atlas.sum", "schema.ts"], ["1"]],
     [
@@ -118,7 +118,8 @@ describe("files", () => {
     ["2_b.sql.txt", "only plain .sql files"],
     ["R__view.sql", "has no number"],
     ["1_undo_it.sql", "may be the rollback of 1_a"],
-    ["1_drop_a.sql", "may be the rollback of 1_a"],
+    ["1_a_reverse.sql", "may be the rollback of 1_a"],
+    ["9_rollback.sql", "may be a rollback"],
     ["2_b.postgres.up.sql", "another kind of database"],
     ["1_a/migration.sql", "have the same name"],
     ["02_b.sql", "sorts before 1_a"],
@@ -190,6 +191,11 @@ describe("sections", () => {
     expect(await pending()).toEqual(["1", "2"]);
   });
 
+  test("prose that resembles a marker has no effect", async () => {
+    write({ "1.sql": `${UP};\n-- Thumbs down count\nALTER TABLE t ADD b` });
+    expect(await pending()).toEqual(["1"]);
+  });
+
   test("a marker in a string or between columns has no effect", async () => {
     const sql = "SELECT '\n-- +goose Down\n'; CREATE TABLE t (\n-- up\na,\n-- down\nb); SELECT 1";
     write({ "1.sql": sql });
@@ -205,6 +211,11 @@ describe("sections", () => {
     [`${UP};\n-- +micrate Down\n${DOWN}`, "may begin a rollback"],
     [`${UP};\n---- create above / drop below ----\n${DOWN}`, "may begin a rollback"],
     [`-- name: up\n${UP};\n-- name: down\n${DOWN}`, "may begin a rollback"],
+    ["-- name: up\nUPDATE t SET a = 1;\n-- name: down\nUPDATE t SET a = 0", "may begin a rollback"],
+    [
+      `${UP};\n-- Run this to go backwards by one step:\nBEGIN; ${DOWN}; END`,
+      "may begin a rollback",
+    ],
     [`${UP};\n-- Reverse migration\n${DOWN}`, "may begin a rollback"],
     [`-- +goose Up\n-- +goose Down\n${DOWN}`, "has no SQL statement"],
     [`--liquibase formatted sql\n${UP}`, "does not interpret"],
@@ -260,32 +271,47 @@ describe("history", () => {
     expect(await pending(history, "2")).toEqual(["2", "3"]);
   });
 
-  test("a baseline is refused if the database lacks a table that it would skip", async () => {
-    const rebuild = "CREATE TABLE n (a); DROP TABLE t; ALTER TABLE n RENAME TO U";
+  test("a baseline is refused if the database lacks a table or column that it would skip", async () => {
+    const rebuild = `CREATE TABLE n (a, "b" DECIMAL(1, 2), x, PRIMARY KEY (a, b)); DROP TABLE t;
+      ALTER TABLE n RENAME TO U; ALTER TABLE u RENAME b TO c; ALTER TABLE u DROP COLUMN x;
+      ALTER TABLE main.u ADD COLUMN d`;
     write({ "1.sql": `${UP}; CREATE TEMP TABLE x (a)`, "2.sql": rebuild, ...named("3.sql") });
-    await expect(pending({ tables: ["sessions"] }, "1")).rejects.toThrow("lacks its table t");
-    await expect(pending({ tables: ["t"] }, "2")).rejects.toThrow("lacks its table u");
-    expect(await pending({ tables: ["u"] }, "2")).toEqual(["3"]);
+    const having = (table: string) => ({ tables: ["any"], schema: `CREATE TABLE ${table}` });
+    await expect(pending(having("sessions (a)"), "1")).rejects.toThrow("lacks the table t");
+    await expect(pending(having("t (a)"), "2")).rejects.toThrow("lacks the table u");
+    await expect(pending(having("u (a, c)"), "2")).rejects.toThrow("lacks the column u.d");
+    expect(await pending(having("u (a, c, d)"), "2")).toEqual(["3"]);
   });
 
-  test("a baseline passes the refused files that it covers, but no later one", async () => {
+  test("a refused file can be recorded, and then be converted without running again", async () => {
     write(named("1_a.go", "2_b.sql", "3_c.sql"));
-    expect(await pending({ tables: ["t"] }, "2_b")).toEqual(["3_c"]);
+    await expect(pending({ tables: ["t"] }, "2_b")).rejects.toThrow("--record-only");
+    const plan = new Plan(await readMigrations(folder), NO_HISTORY);
+    const applied = plan.toRecord("2_b").map(({ name }) => ({ name, checksum: "", appliedAt: "" }));
+    write(named("1_a.sql", "2_b.sql", "3_c.sql"));
+    expect(await pending({ applied })).toEqual(["3_c"]);
     write(named("2_b.sql", "3_c.go"));
-    await expect(pending({ tables: ["t"] }, "2_b")).rejects.toThrow("only plain .sql files");
+    const later = new Plan(await readMigrations(folder), NO_HISTORY);
+    expect(() => later.toRecord("2_b")).toThrow("only plain .sql files");
   });
 
-  test("a file that takes the place of deleted ones needs a baseline, but a later file does not", async () => {
-    const history = await historyOf(named("1_a.sql", "2_b.sql"));
-    write({ "1_squashed.sql": UP });
-    await expect(pending(history)).rejects.toThrow("1_squashed.sql may replace 1_a");
-    expect(await pending(history, "1_squashed")).toEqual([]);
-    write({ "3_c.sql": UP });
-    expect(await pending(history)).toEqual(["3_c"]);
-    expect(await pending(history, "3_c")).toEqual([]);
-    const squashed = await historyOf(named("7_a.sql", "8_b.sql", "1_squashed.sql"));
-    write(named("1_squashed.sql", "2_next.sql"));
-    expect(await pending(squashed)).toEqual(["2_next"]);
+  test.for(["1_squashed", "3_squashed"])(
+    "%s needs to be the baseline after a squash",
+    async (name) => {
+      const history = await historyOf(named("0.sql", "1_a.sql", "2_b.sql"));
+      write(named("0.sql", `${name}.sql`));
+      for (const leftOver of [undefined, "none", "0", "1_a"])
+        await expect(pending(history, leftOver)).rejects.toThrow(`${name}.sql may replace 2_b`);
+      expect(await pending(history, name)).toEqual([]);
+    },
+  );
+
+  test("new files run after a squash, and after the oldest files or the newest one were deleted", async () => {
+    const history = await historyOf(named("7_a.sql", "8_b.sql", "1_squashed.sql", "2_c.sql"));
+    for (const kept of ["1_squashed.sql", "2_c.sql"]) {
+      write(named(kept, "3_next.sql"));
+      expect(await pending(history)).toEqual(["3_next"]);
+    }
   });
 
   test.for([

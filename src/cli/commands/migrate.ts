@@ -84,9 +84,11 @@ export function define(migrations: Command, output: Output): void {
       "--baseline <name>",
       'for a database with tables but no history: the last migration that it has, or "none"',
     )
-    .option(
-      "--record-only",
-      "record the pending migrations, or those up to --baseline, without running them",
+    .addOption(
+      new Option(
+        "--record-only",
+        "record the pending migrations, or those up to --baseline, without running them",
+      ).conflicts("dryRun"),
     )
     .addOption(
       new Option(

@@ -246,6 +246,7 @@ test.for([
     true,
   ],
   ["a temporary table that is created twice", TEMPORARY, TEMPORARY, true],
+  ["deferred keys", "PRAGMA defer_foreign_keys = ON; DELETE FROM child", CHILD_FIRST, false],
   ["another file's temporary table", TEMPORARY, "DELETE FROM copy", false],
 ] as const)("a dry run agrees with the run about %s", async ([, first, second, succeeds]) => {
   await db.exec(`CREATE TABLE parent (id INTEGER PRIMARY KEY); INSERT INTO parent VALUES (1);
@@ -347,8 +348,10 @@ test("Balsa adds its migrations to Prisma's history, and runs only those that di
   );
   await insert.run(...done, 1798092381202);
   await insert.run(...failed, null);
-  await expect(migrate(db, folder)).rejects.toThrow(/Prisma began .*3_failed/);
-  expect(await migrate(db, folder, { baseline: "none" })).toEqual(["3_failed"]);
+  await expect(migrate(db, folder, RUN_ALL)).rejects.toThrow(/Prisma began .*3_failed/);
+  // This is what `prisma migrate resolve --rolled-back` does.
+  await db.exec("UPDATE _prisma_migrations SET rolled_back_at = 1 WHERE finished_at IS NULL");
+  expect(await migrate(db, folder)).toEqual(["3_failed"]);
   const finished = `SELECT migration_name, checksum FROM _prisma_migrations WHERE finished_at > 1e12 ORDER BY 1`;
   expect(await db.prepare(finished).raw().all()).toEqual([first, done, failed]);
 });
