@@ -34,7 +34,7 @@ export interface History {
   readonly toolRows: readonly ToolRow[];
   /** The application's tables and views. */
   readonly tables: readonly string[];
-  /** The statements that create them. */
+  /** The statements that create them, and then their indexes and triggers. */
   readonly schema: string;
   /** Whether Drizzle's table exists without the column `name`, which 1.0 adds. */
   readonly isDrizzleUnnamed: boolean;
@@ -53,12 +53,13 @@ const NOW_MS = "CAST(unixepoch('subsec') * 1000 AS INTEGER)";
  * seen, even while another instance is migrating.
  */
 export async function readHistory(db: Database): Promise<History> {
-  const schema = await readTable<{ name: string; sql: string }>(
+  const schema = await readTable<{ name: string; type: string; sql: string }>(
     db,
-    `SELECT name, sql FROM sqlite_schema
-       WHERE type IN ('table', 'view') AND name NOT GLOB 'sqlite_*'`,
+    `SELECT name, type, sql FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*'
+       ORDER BY type IN ('index', 'trigger')`,
   );
-  const names = schema.map(({ name }) => name);
+  const tables = schema.filter(({ type }) => type === "table" || type === "view");
+  const names = tables.map(({ name }) => name);
   const isDrizzleUnnamed = schema.some(({ name, sql }) => name === DRIZZLE && !/name/.test(sql));
   const queries = {
     [DRIZZLE]: `SELECT ${isDrizzleUnnamed ? "NULL AS" : ""} name, CAST(coalesce(created_at, 0) AS REAL) AS time, hash,

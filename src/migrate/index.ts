@@ -28,12 +28,18 @@ export interface MigrateOptions {
    * that shows which migrations created them, as after a squash. Ignored otherwise, so a new database gets all of them.
    */
   readonly baseline?: string | undefined;
+  /**
+   * The name of a pending migration that runs although the database may already have it, for
+   * example because applied files are missing from the folder. The error says when this is required.
+   */
+  readonly assumeNew?: string | undefined;
   /** Called after each migration that this call applies. */
   readonly onApplied?: ((name: string) => void) | undefined;
 }
 
 /** Options for `migrateAll`. */
-export interface MigrateAllOptions extends Pick<MigrateOptions, "deadlineMs" | "baseline"> {
+export interface MigrateAllOptions
+  extends Pick<MigrateOptions, "deadlineMs" | "baseline" | "assumeNew"> {
   /** Migrates only the databases whose names begin with this. */
   readonly prefix?: string | undefined;
   /** Called after each database, whether it was migrated, was up to date, or failed. */
@@ -97,7 +103,7 @@ export function migrate(
   options: MigrateOptions = {},
 ): Promise<string[]> {
   return withClient(database, EXAMPLE, async (db) => {
-    checkNames("migrate", options, ["deadlineMs", "baseline", "onApplied"]);
+    checkNames("migrate", options, ["deadlineMs", "baseline", "assumeNew", "onApplied"]);
     return applyPending(db, await readMigrations(folder), options);
   });
 }
@@ -131,8 +137,14 @@ async function applyToAll(
   folder: string,
   options: MigrateAllOptions,
 ): Promise<MigrateAllResult> {
-  checkNames("migrateAll", options, ["prefix", "deadlineMs", "baseline", "onProgress"]);
-  const { prefix, deadlineMs, baseline, onProgress } = options;
+  checkNames("migrateAll", options, [
+    "prefix",
+    "deadlineMs",
+    "baseline",
+    "assumeNew",
+    "onProgress",
+  ]);
+  const { prefix, deadlineMs, onProgress } = options;
   const files = await readMigrations(folder);
   const list = () =>
     Databases.listAll(db.databases, { prefix, deadlineMs, consistency: "linearizable" });
@@ -143,7 +155,7 @@ async function applyToAll(
     const onApplied = (name: string) => void migrations.push(name);
     let error: MigrateAllProgress["error"] = null;
     try {
-      await applyPending(db.database(database), files, { deadlineMs, baseline, onApplied });
+      await applyPending(db.database(database), files, { ...options, onApplied });
       if (migrations.length > 0) result.applied.push(database);
     } catch (thrown) {
       if (!(thrown instanceof SqlError || thrown instanceof BalsaError)) throw thrown;
@@ -159,7 +171,7 @@ async function applyToAll(
 async function applyPending(
   db: Database,
   folder: MigrationFolder,
-  { deadlineMs = DEADLINE_MS, baseline, onApplied = () => {} }: MigrateOptions,
+  { deadlineMs = DEADLINE_MS, onApplied = () => {}, ...choices }: MigrateOptions,
 ): Promise<string[]> {
   const done: string[] = [];
   const writer = db.with({ deadlineMs });
@@ -167,7 +179,7 @@ async function applyPending(
   const attempt = async (plan: Plan) => {
     const forgotten = plan.pending.find(({ name }) => done.includes(name));
     if (forgotten !== undefined) throw notRecorded(forgotten);
-    const { pending, history } = plan.toRun(baseline);
+    const { pending, history } = plan.toRun(choices);
     if (pending.length === 0) return record(writer, plan);
     for (const [at, next] of pending.entries()) {
       await triggers.before(next);
@@ -235,7 +247,7 @@ function notRecorded({ path }: Migration): BalsaError {
 export function tryMigrations(
   database: DatabaseOrUrl,
   folder: string,
-  options: Pick<MigrateOptions, "deadlineMs" | "baseline"> = {},
+  options: Pick<MigrateOptions, "deadlineMs" | "baseline" | "assumeNew"> = {},
 ): Promise<string[]> {
   return withClient(database, EXAMPLE, (db) => tryPending(db, folder, options));
 }
@@ -243,9 +255,9 @@ export function tryMigrations(
 async function tryPending(
   db: Database,
   folder: string,
-  { deadlineMs = DEADLINE_MS, baseline }: MigrateOptions,
+  { deadlineMs = DEADLINE_MS, ...choices }: MigrateOptions,
 ): Promise<string[]> {
-  const { pending } = new Plan(await readMigrations(folder), await readHistory(db)).toRun(baseline);
+  const { pending } = new Plan(await readMigrations(folder), await readHistory(db)).toRun(choices);
   if (pending.length > 0) await dryRun(db, pending, deadlineMs);
   return pending.map(({ name }) => name);
 }

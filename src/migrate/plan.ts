@@ -1,7 +1,6 @@
 /** Compares a folder with a database's history. It finds every reason to refuse before any write. */
 
 import { BalsaError } from "../model/errors.ts";
-import { quoteText } from "../model/tokenizer.ts";
 import { isLater, isMisordered, labelOf } from "./file-names.ts";
 import {
   type History,
@@ -10,7 +9,6 @@ import {
   matchToolRows,
   recordStatement,
   renameStatement,
-  TABLE,
   type ToolRow,
   toolStatements,
 } from "./history.ts";
@@ -20,12 +18,10 @@ import { Schema } from "./statements.ts";
 /** The baseline of a database that has none of the migrations. */
 const NONE = "none";
 
-/** Why the database may already have a pending migration. */
-interface Doubt {
-  readonly migration: Migration;
-  readonly reason: string;
-  /** How to have it run, once the database has a history. */
-  readonly toRun: string;
+/** What the caller has said about migrations that the history leaves in doubt; see `MigrateOptions`. */
+interface Choices {
+  readonly baseline?: string | undefined;
+  readonly assumeNew?: string | undefined;
 }
 
 export class Plan {
@@ -63,8 +59,6 @@ export class Plan {
     const { name, checksums } = migration;
     const same = [...unclaimed.values()].filter(({ checksum }) => checksums.includes(checksum));
     const former =
-      // The file has been converted to SQL from another language.
-      [...unclaimed.values()].find((record) => record.name.replace(/\.\w+$/, "") === `./${name}`) ??
       same.find((record) => labelOf(record.name) === labelOf(name)) ??
       same.find((record) => this.#keepsOrder(migration, record));
     const row = this.#toolRows.get(migration);
@@ -135,7 +129,7 @@ export class Plan {
    * which ones the database has.
    * @throws BalsaError INVALID_ARGUMENT if running them would be a guess
    */
-  toRun(baseline: string | undefined): this {
+  toRun({ baseline, assumeNew }: Choices): this {
     this.#checkFiles();
     for (const [{ path, name }, former] of this.#ambiguous) {
       throw invalid(
@@ -143,22 +137,24 @@ export class Plan {
           `if it is new, restore ${former}; if it was renamed, run balsa migrate up --record-only --baseline ${name}`,
       );
     }
-    const doubt = this.#doubt();
-    if (doubt === null) return this;
-    // Once there is a history, a baseline may be left over from the start, so it cannot mean "run".
-    const isFirstRun = this.history.applied.length === 0;
+    const { applied } = this.history;
+    const doubt = this.#doubtAboutAll() ?? this.#doubt(assumeNew);
+    // A baseline may be left over in the code. It must not skip what another instance is about to run.
+    const isIncomplete =
+      this.#missing.length > 0 || (applied.length === 0 && this.#adopted.size > 0);
+    const namesPending = this.pending.some(({ name }) => name === nameOf(baseline));
+    const isAnswer = applied.length === 0 && doubt !== null;
     if (
       baseline !== undefined &&
-      (isFirstRun || this.pending.some(({ name }) => name === nameOf(baseline)))
+      (isAnswer || (namesPending && (isIncomplete || doubt !== null)))
     ) {
       this.#skipped = this.#pendingThrough(baseline);
       this.#checkSkipped(baseline);
-      if (isFirstRun || this.#skipped.includes(doubt.migration)) return this;
-    }
-    const toRun = isFirstRun ? `pass "${NONE}" to run all pending migrations` : doubt.toRun;
-    throw invalid(
-      `${doubt.reason}: name the last migration that the database already has with --baseline NAME or the option baseline, or ${toRun}`,
-    );
+      if (isAnswer) return this;
+    } else if (doubt === null) return this;
+    const left = this.#doubtAboutAll() ?? this.#doubt(assumeNew);
+    if (left === null) return this;
+    throw invalid(left);
   }
 
   /**
@@ -182,7 +178,7 @@ export class Plan {
     return this.#migrations.slice(0, last + 1).filter((each) => !this.records.has(each));
   }
 
-  /** Checks that the database has the tables and columns that the migrations so far would leave. */
+  /** Checks that the database has the schema objects that the migrations so far would leave. */
   #checkSkipped(baseline: string): void {
     if (this.#skipped.length === 0) return;
     const { pending } = this;
@@ -190,13 +186,12 @@ export class Plan {
     for (const migration of this.#migrations)
       if (!pending.includes(migration)) expected.apply(migration.sql);
     const { tables } = new Schema().apply(this.history.schema);
-    for (const [table, columns] of expected.tables) {
+    for (const [table, parts] of expected.tables) {
       const found = tables.get(table);
-      const column = [...columns].find((each) => found?.has(each) === false);
-      if (!isOwnTable(table) || (found !== undefined && column === undefined)) continue;
-      const what = column === undefined ? `table ${table}` : `column ${table}.${column}`;
+      const part = [...parts].find((each) => found?.has(each) === false);
+      if (!isOwnTable(table) || (found !== undefined && part === undefined)) continue;
       throw invalid(
-        `the database lacks the ${what}, which it would have after the baseline ${baseline}: ` +
+        `the database lacks ${part === undefined ? "" : `the ${part} of `}the table ${table}, which it would have after the baseline ${baseline}: ` +
           `apply the migrations that it lacks, or insist with balsa migrate up --record-only --baseline ${baseline}`,
       );
     }
@@ -207,6 +202,8 @@ export class Plan {
     if (this.#missing.length === 0) return [];
     const { applied } = this.history;
     const before = this.#migrations.slice(0, this.#migrations.indexOf(migration));
+    // These are about to be recorded, after all others.
+    if (before.some((each) => this.#adopted.has(each) || this.#skipped.includes(each))) return [];
     const positions = before.map((each) =>
       applied.indexOf(this.records.get(each) as MigrationRecord),
     );
@@ -244,51 +241,53 @@ export class Plan {
     );
   }
 
-  /** Returns why the database may already have some of the pending migrations, or null. */
-  #doubt(): Doubt | null {
+  /** Returns the error if the database may already have a pending migration before `assumeNew`. */
+  #doubt(assumeNew: string | undefined): string | null {
     const times = [...this.#adopted].map((each) => this.#toolRows.get(each)?.time ?? 0);
     for (const migration of this.pending) {
-      const doubt = this.#doubtAbout(migration, Math.max(...times));
-      if (doubt !== null) return { migration, ...doubt };
+      const { name } = migration;
+      if (name === nameOf(assumeNew)) return null;
+      const reason = this.#doubtAbout(migration, Math.max(...times));
+      if (reason === null) continue;
+      return `${reason}: if the database has it, pass --baseline ${name} or the option baseline; to run it, pass --assume-new ${name} or the option assumeNew`;
     }
-    const [migration] = this.pending;
-    const reason = this.#doubtAboutAll();
-    return migration === undefined || reason === null ? null : { migration, reason, toRun: "" };
+    return null;
   }
 
   /** @param newest the time of the newest migration that only Drizzle has recorded */
-  #doubtAbout(migration: Migration, newest: number): Omit<Doubt, "migration"> | null {
+  #doubtAbout(migration: Migration, newest: number): string | null {
     const { name, path, tool } = migration;
-    if (this.history.toolRows.some((row) => row.name === name)) {
-      const reason = `Prisma began ${path}, and may have applied part of it`;
-      return { reason, toRun: `run prisma migrate resolve --rolled-back ${name} to repeat it` };
-    }
-    if (tool?.kind === "drizzle-journal" && tool.time <= newest) {
-      const reason = `Drizzle skips ${path}, because it has applied a newer migration`;
-      return { reason, toRun: 'give it a later "when" in the journal to run it' };
-    }
-    const gone = this.#missingAt(migration).map((record) => record.name);
-    const last = gone.at(-1);
-    // Deleting the newest migration and adding another is common, and cannot be a squash.
-    if (last === undefined || (gone.length === 1 && isLater(name, last))) return null;
-    const reason = `${path} may replace ${last}, which is applied and no longer in the folder`;
-    const names = gone.map(quoteText).join(", ");
-    return { reason, toRun: `if it is new, run DELETE FROM ${TABLE} WHERE name IN (${names})` };
+    if (this.history.toolRows.some((row) => row.name === name))
+      return `Prisma began ${path}, and may have applied part of it`;
+    if (tool?.kind === "drizzle-journal" && tool.time <= newest)
+      return `Drizzle skips ${path}, because it has applied a newer migration`;
+    const gone = this.#missingAt(migration);
+    const hasLabel = (record: MigrationRecord) => record.name.includes(labelOf(name) || name);
+    // Deleting the newest migration and adding another is common. A record without a checksum is of
+    // a refused file, which may have been converted.
+    const former =
+      gone.findLast((each) => gone.length > 1 || !isLater(name, each.name) || !each.checksum) ??
+      gone.find((each) => labelOf(name) !== "" && labelOf(each.name) === labelOf(name)) ??
+      this.#missing.find((each) => !each.checksum && hasLabel(each));
+    if (former === undefined) return null;
+    return `${path} may replace ${former.name}, which is applied and no longer in the folder`;
   }
 
+  /** Returns the error if the history does not account for the database's tables. */
   #doubtAboutAll(): string | null {
     const { applied, toolRows, tables } = this.history;
-    if (applied.length > 0 || tables.length === 0) return null;
+    if (applied.length > 0 || tables.length === 0 || this.pending.length === 0) return null;
+    const advice = `name the last migration that the database already has with --baseline NAME or the option baseline, or pass "${NONE}" to run all pending migrations`;
     if (toolRows.filter(({ at }) => at !== null).length > this.#toolRows.size)
-      return "Drizzle or Prisma has applied migrations that are not in the folder";
+      return `Drizzle or Prisma has applied migrations that are not in the folder: ${advice}`;
     if (this.#adopted.size > 0) return null;
     const shown = tables.slice(0, 3).join(", ") + (tables.length > 3 ? ", …" : "");
-    return `the database has tables (${shown}), but no migration history that Balsa can read`;
+    return `the database has tables (${shown}), but no migration history that Balsa can read: ${advice}`;
   }
 }
 
-function nameOf(baseline: string): string {
-  return baseline.replace(/\.sql$/i, "");
+function nameOf(given = ""): string {
+  return given.replace(/\.sql$/i, "");
 }
 
 function misorderedPair(sorted: readonly Migration[]): [Migration, Migration] | null {

@@ -10,7 +10,7 @@ import {
   wordOf,
 } from "../model/tokenizer.ts";
 
-/** The start of a statement that creates, drops or alters a table or view. */
+/** The start of a statement that creates, drops or alters a schema object. */
 interface Head {
   readonly verb: string;
   readonly type: string;
@@ -21,7 +21,7 @@ interface Head {
 }
 
 const HEAD =
-  /^(create|drop|alter) (temp |temporary |virtual )?(table|view) (?:if (?:not )?exists )?/;
+  /^(create|drop|alter) (temp |temporary |virtual |unique )?(table|view|index|trigger) (?:if (?:not )?exists )?/;
 const CONSTRAINTS = ["constraint", "primary", "unique", "check", "foreign"];
 const WRITES = ["insert", "update", "delete", "replace", "with"];
 
@@ -36,9 +36,9 @@ function headOf({ text, tokens }: SplitStatement): Head | null {
   return { verb, type, isTemporary: kind?.startsWith("temp") === true, name, rest };
 }
 
-/** Follows the tables and views that statements create, and the columns that they declare. */
+/** Follows the tables and views that statements create. */
 export class Schema {
-  /** The names are in lower case. */
+  /** The parts of each, such as `column a`, `index b` and `trigger c`. All names are in lower case. */
   readonly tables = new Map<string, Set<string>>();
 
   apply(sql: string): this {
@@ -50,21 +50,28 @@ export class Schema {
   }
 
   #apply({ verb, name, type, rest }: Head): void {
-    const columns = this.tables.get(name);
-    if (verb === "drop") this.tables.delete(name);
-    else if (verb === "create")
-      this.tables.set(name, columns ?? new Set(type === "table" ? columnsOf(rest) : []));
-    else if (columns !== undefined) {
-      const [action, first = "", , last = ""] = rest.filter(
-        (word, at) => at !== 1 || word !== "column",
-      );
-      if (action === "add" && !CONSTRAINTS.includes(first)) columns.add(first);
-      else if (action === "drop") columns.delete(first);
-      else if (action === "rename" && first === "to") {
-        this.tables.delete(name);
-        this.tables.set(rest[2] ?? "", columns);
-      } else if (action === "rename" && columns.delete(first)) columns.add(last);
-    }
+    const parts = this.tables.get(name);
+    if (type === "index" || type === "trigger") {
+      const table = rest[rest.indexOf("on") + 1] ?? "";
+      if (verb === "create") this.tables.get(table)?.add(`${type} ${name}`);
+      else for (const each of this.tables.values()) each.delete(`${type} ${name}`);
+    } else if (verb === "drop") this.tables.delete(name);
+    else if (verb === "create") {
+      const columns = type === "table" ? columnsOf(rest) : [];
+      this.tables.set(name, parts ?? new Set(columns.map((column) => `column ${column}`)));
+    } else if (parts !== undefined) this.#alter(name, parts, rest);
+  }
+
+  #alter(table: string, parts: Set<string>, words: readonly string[]): void {
+    const [action, first = "", second = "", third] = words.filter(
+      (word, at) => at !== 1 || word !== "column",
+    );
+    if (action === "add" && !CONSTRAINTS.includes(first)) parts.add(`column ${first}`);
+    else if (action === "drop") parts.delete(`column ${first}`);
+    else if (action === "rename" && third === undefined) {
+      this.tables.delete(table);
+      this.tables.set(second, parts);
+    } else if (action === "rename" && parts.delete(`column ${first}`)) parts.add(`column ${third}`);
   }
 }
 
@@ -83,7 +90,7 @@ function columnsOf(words: readonly string[]): string[] {
   return columns;
 }
 
-/** Returns the temporary tables and views that the statements leave behind. */
+/** Returns the temporary objects that the statements leave behind. */
 export function temporaryObjects(sql: string): Pick<Head, "type" | "name">[] {
   const left = new Map<string, Head>();
   for (const head of splitStatements(sql).map(headOf)) {

@@ -47,7 +47,7 @@ function journal(...tags: string[]): Files {
 }
 
 async function planOf(history: Partial<History> = {}, baseline?: string): Promise<Plan> {
-  return new Plan(await readMigrations(folder), { ...NO_HISTORY, ...history }).toRun(baseline);
+  return new Plan(await readMigrations(folder), { ...NO_HISTORY, ...history }).toRun({ baseline });
 }
 
 async function pending(history?: Partial<History>, baseline?: string): Promise<string[]> {
@@ -274,13 +274,15 @@ describe("history", () => {
   test("a baseline is refused if the database lacks a table or column that it would skip", async () => {
     const rebuild = `CREATE TABLE n (a, "b" DECIMAL(1, 2), x, PRIMARY KEY (a, b)); DROP TABLE t;
       ALTER TABLE n RENAME TO U; ALTER TABLE u RENAME b TO c; ALTER TABLE u DROP COLUMN x;
-      ALTER TABLE main.u ADD COLUMN d`;
+      ALTER TABLE main.u ADD COLUMN d; CREATE INDEX old ON u (a); DROP INDEX old;
+      CREATE UNIQUE INDEX i ON u (d)`;
     write({ "1.sql": `${UP}; CREATE TEMP TABLE x (a)`, "2.sql": rebuild, ...named("3.sql") });
     const having = (table: string) => ({ tables: ["any"], schema: `CREATE TABLE ${table}` });
     await expect(pending(having("sessions (a)"), "1")).rejects.toThrow("lacks the table t");
     await expect(pending(having("t (a)"), "2")).rejects.toThrow("lacks the table u");
-    await expect(pending(having("u (a, c)"), "2")).rejects.toThrow("lacks the column u.d");
-    expect(await pending(having("u (a, c, d)"), "2")).toEqual(["3"]);
+    await expect(pending(having("u (a, c)"), "2")).rejects.toThrow("lacks the column d");
+    await expect(pending(having("u (a, c, d)"), "2")).rejects.toThrow("lacks the index i");
+    expect(await pending(having("u (a, c, d); CREATE INDEX i ON u (d)"), "2")).toEqual(["3"]);
   });
 
   test("a refused file can be recorded, and then be converted without running again", async () => {
@@ -288,8 +290,9 @@ describe("history", () => {
     await expect(pending({ tables: ["t"] }, "2_b")).rejects.toThrow("--record-only");
     const plan = new Plan(await readMigrations(folder), NO_HISTORY);
     const applied = plan.toRecord("2_b").map(({ name }) => ({ name, checksum: "", appliedAt: "" }));
-    write(named("1_a.sql", "2_b.sql", "3_c.sql"));
-    expect(await pending({ applied })).toEqual(["3_c"]);
+    write(named("1_a.up.sql", "2_b.sql", "3_c.sql"));
+    await expect(pending({ applied })).rejects.toThrow("may replace ./1_a.go");
+    expect(await pending({ applied }, "1_a.up")).toEqual(["3_c"]);
     write(named("2_b.sql", "3_c.go"));
     const later = new Plan(await readMigrations(folder), NO_HISTORY);
     expect(() => later.toRecord("2_b")).toThrow("only plain .sql files");
@@ -305,6 +308,22 @@ describe("history", () => {
       expect(await pending(history, name)).toEqual([]);
     },
   );
+
+  test("a hotfix to an earlier release runs only with assumeNew", async () => {
+    const history = { ...NO_HISTORY, ...(await historyOf(named("1.sql", "2_a.sql", "3_b.sql"))) };
+    write(named("1.sql", "4_hotfix.sql", "5_more.sql"));
+    await expect(pending(history)).rejects.toThrow("--assume-new 4_hotfix");
+    const plan = new Plan(await readMigrations(folder), history).toRun({ assumeNew: "4_hotfix" });
+    expect(plan.pending).toHaveLength(2);
+  });
+
+  test("a baseline never runs the file that it names if applied files are missing", async () => {
+    const history = await historyOf(named("1_a.sql"));
+    write({ "3_squashed.sql": UP });
+    await expect(pending(history, "3_squashed")).rejects.toThrow("lacks the table t");
+    write({ "2_a.sql": UP });
+    await expect(pending(history)).rejects.toThrow("may replace 1_a");
+  });
 
   test("new files run after a squash, and after the oldest files or the newest one were deleted", async () => {
     const history = await historyOf(named("7_a.sql", "8_b.sql", "1_squashed.sql", "2_c.sql"));

@@ -33,6 +33,7 @@ interface UpOptions extends MigrateOptions {
   readonly dryRun?: boolean;
   readonly recordOnly?: boolean;
   readonly baseline?: string;
+  readonly assumeNew?: string;
   readonly all?: boolean;
   readonly prefix?: string;
 }
@@ -84,6 +85,7 @@ export function define(migrations: Command, output: Output): void {
       "--baseline <name>",
       'for a database with tables but no history: the last migration that it has, or "none"',
     )
+    .option("--assume-new <name>", "run this migration although the database may already have it")
     .addOption(
       new Option(
         "--record-only",
@@ -112,12 +114,12 @@ export function define(migrations: Command, output: Output): void {
 }
 
 async function applyPending(options: UpOptions, output: Output): Promise<void> {
-  const { deadlineMs, baseline, dryRun, recordOnly } = options;
+  const { deadlineMs, baseline, assumeNew, dryRun, recordOnly } = options;
   const dir = folderOf(options);
   const report = (what: string) => (name: string) => output.out(`${name}: ${what}\n`);
   const names = await withDatabase(options, async (db) => {
     if (dryRun === true) {
-      const tried = await tryMigrations(db, dir, { deadlineMs, baseline });
+      const tried = await tryMigrations(db, dir, { deadlineMs, baseline, assumeNew });
       tried.forEach(report("succeeds; nothing was changed"));
       return tried;
     }
@@ -126,7 +128,7 @@ async function applyPending(options: UpOptions, output: Output): Promise<void> {
       recorded.forEach(report("recorded as applied"));
       return recorded;
     }
-    return migrate(db, dir, { deadlineMs, baseline, onApplied: report("applied") });
+    return migrate(db, dir, { deadlineMs, baseline, assumeNew, onApplied: report("applied") });
   });
   if (names.length > 0) return;
   const isUnchanged = baseline !== undefined && (dryRun === true || recordOnly === true);
@@ -134,7 +136,7 @@ async function applyPending(options: UpOptions, output: Output): Promise<void> {
 }
 
 async function applyToAll(options: UpOptions, output: Output): Promise<void> {
-  const { deadlineMs, baseline, prefix, database } = options;
+  const { deadlineMs, baseline, assumeNew, prefix, database } = options;
   if (!isMain(database)) {
     const message = `--all cannot be limited to the database "${database}": remove --database, or the path from the URL`;
     throw new CliError(EXIT.usage, message);
@@ -149,7 +151,7 @@ async function applyToAll(options: UpOptions, output: Output): Promise<void> {
   };
   const { applied, failed } = await withInterrupt("run the command again to resume", (signal) =>
     withDatabases(options, (db) =>
-      migrateAll(db.with({ signal }), dir, { prefix, deadlineMs, baseline, onProgress }),
+      migrateAll(db.with({ signal }), dir, { prefix, deadlineMs, baseline, assumeNew, onProgress }),
     ),
   );
   const current = count - applied.length - failed.length;

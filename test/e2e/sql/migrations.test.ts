@@ -349,9 +349,7 @@ test("Balsa adds its migrations to Prisma's history, and runs only those that di
   await insert.run(...done, 1798092381202);
   await insert.run(...failed, null);
   await expect(migrate(db, folder, RUN_ALL)).rejects.toThrow(/Prisma began .*3_failed/);
-  // This is what `prisma migrate resolve --rolled-back` does.
-  await db.exec("UPDATE _prisma_migrations SET rolled_back_at = 1 WHERE finished_at IS NULL");
-  expect(await migrate(db, folder)).toEqual(["3_failed"]);
+  expect(await migrate(db, folder, { assumeNew: "3_failed" })).toEqual(["3_failed"]);
   const finished = `SELECT migration_name, checksum FROM _prisma_migrations WHERE finished_at > 1e12 ORDER BY 1`;
   expect(await db.prepare(finished).raw().all()).toEqual([first, done, failed]);
 });
