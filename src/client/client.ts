@@ -183,12 +183,12 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
     return this.#submit(new WriteCall(this, termsOf(batch, own), batch)).promise;
   }
 
-  /** Creates the blob tables that a write's foreign key references, and resends it in its place. */
-  #createBlobTables(call: WriteCall, giveUp: () => void): void {
-    call.hasCreatedBlobTables = true;
+  /** Creates the blob tables, ahead of this client's waiting writes and regardless of its limits. */
+  createBlobTables(terms: CallerTerms): Promise<ExecuteResponse> {
     const script = encodeScript(BLOB_TABLES, this.requestLimits);
-    const create = this.#submit(new ReplayCall(this, termsOf(script, call), script));
-    create.promise.then(() => this.#dispatch(call), giveUp);
+    const call = new ReplayCall(this, termsOf(script, terms), script);
+    call.isReplay = true;
+    return this.#submit(call).promise;
   }
 
   /**
@@ -476,8 +476,10 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
     this.local?.sawUnindexed();
     const refuse = () => this.#attempts.refused(call, failure, from);
     const isPlain = call instanceof WriteCall && !call.keepsNumber && !call.hasCreatedBlobTables;
-    if (isPlain && failure.message === NO_BLOB_TABLES) this.#createBlobTables(call, refuse);
-    else refuse();
+    if (!isPlain || failure.message !== NO_BLOB_TABLES) return refuse();
+    // The write keeps its place, because the leader refuses those that follow it.
+    call.hasCreatedBlobTables = true;
+    this.createBlobTables(call).then(() => this.#dispatch(call), refuse);
   }
 
   // --- events from the write queue and the deadline timer --------------------------------------------------------

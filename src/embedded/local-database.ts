@@ -139,6 +139,7 @@ class LocalExecutor implements SyncExecutor {
   iterate(args: Args): IterableIterator<unknown> {
     const call = this.#start("local.iterate", args);
     try {
+      this.#file.onRead();
       this.#file.connect();
       // Use a separate statement, so that this one can still run while the iterator is open.
       return new LocalRows(

@@ -19,6 +19,8 @@ const SLOW_MS = 200;
 /** How long to wait for a thread to shut down before terminating it. */
 const CLOSE_MS_MAX = 2_000;
 const DRAIN_POLL_MS = 2;
+/** Matches a request whose baton names the node that holds its stream. */
+const CONTINUES_STREAM = /"baton"\s*:\s*"[^"]*@\d+"/;
 
 /** Isolates users in separate threads, so that one user exhausting a thread's memory does not affect other users' requests. */
 export class LibsqlThreads implements HttpHandler {
@@ -26,6 +28,7 @@ export class LibsqlThreads implements HttpHandler {
   readonly #threads: LibsqlThread[] = [];
   readonly #byUser = new Map<string, LibsqlThread>();
   #moves = 0;
+  #isDraining = false;
   #isClosed = false;
 
   constructor(data: LibsqlThreadData) {
@@ -41,15 +44,17 @@ export class LibsqlThreads implements HttpHandler {
   }
 
   async answer(request: HttpRequest): Promise<HttpAnswer> {
-    if (this.#isClosed) return refusal(503, "UNAVAILABLE", "the node is stopping");
+    if (this.#isClosed || (this.#isDraining && !CONTINUES_STREAM.test(request.body)))
+      return refusal(503, "UNAVAILABLE", "the node is stopping");
     if (parsePath(request.path)?.endpoint === null) {
       return refusal(405, "REFUSED", `${request.path} supports only GET`);
     }
     return this.#threadOf(request.caller.user).answer(request);
   }
 
-  /** Waits until no request or stream is open, for at most `waitMs`. New ones are still served. */
+  /** Waits until no request or stream is open, for at most `waitMs`, and refuses new streams. */
   async drain(waitMs: number): Promise<void> {
+    this.#isDraining = true;
     const untilMs = performance.now() + waitMs;
     while (this.#threads.some(({ isBusy }) => isBusy) && performance.now() < untilMs)
       await sleep(DRAIN_POLL_MS);

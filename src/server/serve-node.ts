@@ -182,8 +182,8 @@ function logChanges(node: RunningNode, logger: Logger): void {
 }
 
 /**
- * Lets the transactions of libSQL clients finish, because they end with this node even if it is a
- * follower. It then stops the node, which still needs the server to answer pending requests.
+ * Stops the node before the server, because the node still needs the server to answer pending
+ * requests. So do the transactions of libSQL clients, which can finish through another node.
  */
 async function stopInOrder(
   libsql: LibsqlThreads,
@@ -195,8 +195,7 @@ async function stopInOrder(
   const overdue = new Promise<"overdue">((resolve) => {
     timer = setTimeout(() => resolve("overdue"), STOP_MS_MAX);
   });
-  await libsql.drain(DRAIN_MS_MAX);
-  const stopped = node.stop().then(() => server.stop());
+  const stopped = Promise.all([node.stop(), libsql.drain(DRAIN_MS_MAX)]).then(() => server.stop());
   const inTime = (await Promise.race([stopped, overdue])) !== "overdue";
   clearTimeout(timer);
   if (inTime) logger.info({}, "stopped");

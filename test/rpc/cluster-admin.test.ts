@@ -30,6 +30,18 @@ beforeEach(async () => {
 
 afterEach(closeEverything);
 
+test("the leader hands over before it is removed, unless the change would be refused", async () => {
+  const { id, configurationIndex } = node.current;
+  const members = node.current.members.flatMap((member) => [member, { ...member, id: id + 1 }]);
+  node.current = { ...node.current, members };
+  const transfers: number[] = [];
+  node.onTransfer = (_call, sink) => sink.done(transfers.push(node.changes.length));
+  const steps = [{ kind: "remove", id }] as const;
+  await admin.changeMembers({ steps, expected: configurationIndex + 1 });
+  await admin.changeMembers({ steps });
+  expect(transfers).toEqual([1]);
+});
+
 test("a membership change reaches the node with all its steps and returns the new index", async () => {
   const steps = [
     { kind: "add", id: 4, address: "[::1]:4004", learner: true },

@@ -197,13 +197,13 @@ export class ClusterAdmin {
     });
     const request = { steps: wire, expected };
     const added = wire.filter(({ kind }) => kind === "add");
-    const removed = wire.filter(({ kind }) => kind === "remove").map(({ id }) => id);
-    const leader = added.length + removed.length === 0 ? null : await this.leader();
+    const removed = wire.length === 1 && wire[0]?.kind === "remove" ? wire[0].id : null;
+    const leader = added.length === 0 && removed === null ? null : await this.leader();
     const ids = leader?.members.map(({ id }) => id) ?? [];
+    const isCurrent = expected === undefined || expected === leader?.configurationIndex;
     // A transfer lets open transactions finish. If it fails, the leader can still remove itself.
-    const successor = ids.find((id) => !removed.includes(id));
-    if (leader !== null && removed.includes(leader.id) && successor !== undefined)
-      await this.transferLeadership(removed.length > 1 ? successor : 0).catch(() => {});
+    if (leader?.id === removed && isCurrent && ids.length > 1)
+      await this.transferLeadership().catch(() => {});
     // A node started with --join knows no member yet. One started with --peers does, so this call may fail.
     const introduce = async (step: MemberStep) => {
       const route = { endpoint: step.address, node: step.id };

@@ -78,6 +78,19 @@ describe("a node inside an app", () => {
     expect(() => node.local.prepare("UPDATE t SET n = 0").run()).toThrow("use node.db instead");
   });
 
+  it("a transaction that has read node.local fails instead of being replayed", async () => {
+    const node = await embed();
+    const local = node.local.prepare("SELECT n FROM t");
+    for (const read of [() => local.get(), () => [...local.iterate()]]) {
+      const transaction = node.db.transaction(async (tx) => {
+        await tx.exec("DELETE FROM t");
+        read();
+        await cluster.admin.transferLeadership();
+      });
+      await expect(transaction).rejects.toMatchObject({ facts: { reason: "outerRead" } });
+    }
+  });
+
   it("an embedded node remains the leader while the app blocks its main thread", async () => {
     const node = await embed();
     await cluster.admin.transferLeadership(3);

@@ -122,9 +122,22 @@ describe("a blob", () => {
     await db.prepare("INSERT INTO early VALUES (1, NULL)").run();
     await db.exec(`DROP VIEW db_blob_value; DROP TABLE db_blob; DROP TABLE db_blob_chunk;
       DROP TABLE db_blob_content`);
-    await db.transaction(async (tx) => {
+    const undo = new Error("undo");
+    const alone = db.transaction(async (tx) => {
       await tx.prepare("INSERT INTO early VALUES (2, NULL)").run();
+      throw undo;
     });
+    await expect(alone).rejects.toBe(undo);
+    // The insert cannot be repeated behind the update.
+    const pipelined = () =>
+      db.transaction((tx) =>
+        Promise.all([
+          tx.exec("INSERT INTO early (id) VALUES (9)"),
+          tx.exec("UPDATE early SET id = 2 WHERE id = 9"),
+        ]),
+      );
+    await expect(pipelined()).rejects.toThrow("run the transaction again");
+    expect((await pipelined()).map(({ changes }) => changes)).toEqual([1, 1]);
     expect(await count("early")).toBe(2);
     const refused = { code: "SQLITE_CONSTRAINT_FOREIGNKEY" };
     await expect(db.exec("INSERT INTO early VALUES (3, 1)")).rejects.toMatchObject(refused);
