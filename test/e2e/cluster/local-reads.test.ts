@@ -20,6 +20,8 @@ const { openNode } = (await import(BUILT.href)) as typeof import("../../../src/e
 const WAIT = { timeout: 60_000 };
 const STALE_MS = 100;
 const COUNTER = "CREATE TABLE counter (n); INSERT INTO counter VALUES (0)";
+/** Enough that the load does not outrun a snapshot, which takes seconds on a busy machine. */
+const TAIL_ENTRIES = 1_000;
 
 let cluster: TestCluster;
 let node: EmbeddedNode;
@@ -30,7 +32,7 @@ beforeAll(async () => {
   cluster = await TestCluster.start({
     args: [
       "--log-tail-entries",
-      "50",
+      `${TAIL_ENTRIES}`,
       "--log-hold-bytes",
       "4096",
       "--log-level",
@@ -211,6 +213,9 @@ test("each consistency level holds under partitions, a snapshot, a vacuum and a 
       await load.progress(200);
       if (leader === 1) {
         const { index } = await remote.exec("DELETE FROM t");
+        await Promise.all(
+          Array.from({ length: 2 * TAIL_ENTRIES }, () => remote.exec("DELETE FROM t")),
+        );
         await untilDropped(index, () => cluster.node(1).logTail(1_000));
       }
       await cluster.heal();
