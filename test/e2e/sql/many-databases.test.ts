@@ -87,8 +87,11 @@ describe("migrateAll", () => {
       CREATE TRIGGER forget BEFORE INSERT ON db_migration BEGIN SELECT raise(IGNORE); END`);
     const error = { message: expect.stringContaining("does not list it") };
     expect(await migrateAll(db, folder, { prefix: "f-" })).toMatchObject({
-      applied: ["f-collation", "f-date", "f-z"],
-      failed: [{ database: "f-trigger", error }],
+      applied: ["f-date", "f-z"],
+      failed: [
+        { database: "f-collation", error: { message: expect.stringContaining("may replace") } },
+        { database: "f-trigger", error },
+      ],
     });
   });
 
