@@ -333,7 +333,7 @@ test("the client backs off when the leader keeps responding with UNAVAILABLE", a
     stream.fail(request.id, "UNAVAILABLE");
     return true;
   });
-  await expect(insert(1, db.with({ deadlineMs: 400 }))).rejects.toThrow("UNAVAILABLE");
+  await expect(insert(1, db.with({ deadlineMs: 1_500 }))).rejects.toThrow("UNAVAILABLE");
   expect(insertsSeen().length).toBeGreaterThan(3);
   expect(insertsSeen().length).toBeLessThan(40);
 });
