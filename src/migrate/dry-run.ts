@@ -56,7 +56,9 @@ export async function dryRun(
 }
 
 function warnInexact({ path }: Migration): void {
-  const message = `${path} fails or deletes rows with foreign keys on, so this dry run turns them off for all pending migrations, and its result may differ from a real run`;
+  const message =
+    `${path} fails or deletes rows with foreign keys on, so this dry run turns them off ` +
+    `for all pending migrations, and its result may differ from a real run`;
   process.emitWarning(message, { type: "BalsaWarning", code: "BALSA_INEXACT_DRY_RUN" });
 }
 

@@ -191,7 +191,8 @@ export class Plan {
       const part = [...parts].find((each) => found?.has(each) === false);
       if (!isOwnTable(table) || (found !== undefined && part === undefined)) continue;
       throw invalid(
-        `the database lacks ${part === undefined ? "" : `the ${part} of `}the table ${table}, which it would have after the baseline ${baseline}: ` +
+        `the database lacks ${part === undefined ? "" : `the ${part} of `}the table ${table}, ` +
+          `which it would have after the baseline ${baseline}: ` +
           `apply the migrations that it lacks, or insist with balsa migrate up --record-only --baseline ${baseline}`,
       );
     }
@@ -237,7 +238,8 @@ export class Plan {
     if (pair === null) return;
     throw invalid(
       `${pair[0].path} sorts before ${pair[1].name}, which has a lower number: ` +
-        "give all numbers the same length, with leading zeros and with parts such as .0; renaming an applied file does not run it again",
+        "give all numbers the same length, with leading zeros and with parts such as .0; " +
+        "renaming an applied file does not run it again",
     );
   }
 
@@ -249,7 +251,10 @@ export class Plan {
       if (name === nameOf(assumeNew)) return null;
       const reason = this.#doubtAbout(migration, Math.max(...times));
       if (reason === null) continue;
-      return `${reason}: if the database has it, pass --baseline ${name} or the option baseline; to run it, pass --assume-new ${name} or the option assumeNew`;
+      return (
+        `${reason}: if the database has it, pass --baseline ${name} or the option baseline; ` +
+        `to run it, pass --assume-new ${name} or the option assumeNew`
+      );
     }
     return null;
   }
@@ -277,7 +282,9 @@ export class Plan {
   #doubtAboutAll(): string | null {
     const { applied, toolRows, tables } = this.history;
     if (applied.length > 0 || tables.length === 0 || this.pending.length === 0) return null;
-    const advice = `name the last migration that the database already has with --baseline NAME or the option baseline, or pass "${NONE}" to run all pending migrations`;
+    const advice =
+      "name the last migration that the database already has with --baseline NAME or the option baseline, " +
+      `or pass "${NONE}" to run all pending migrations`;
     if (toolRows.filter(({ at }) => at !== null).length > this.#toolRows.size)
       return `Drizzle or Prisma has applied migrations that are not in the folder: ${advice}`;
     if (this.#adopted.size > 0) return null;
