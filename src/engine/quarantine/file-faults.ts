@@ -7,6 +7,7 @@ import type { DigestMismatch } from "../../ports/engine.ts";
 import type { LogIndex } from "../../raft/entry.ts";
 import { withDatabaseFile } from "../database-file.ts";
 import { DatabaseFault } from "../engine-fault.ts";
+import { fileLimits } from "../hooks/file-limits.ts";
 
 export const MISSING: Fault = { cause: "failed", reason: "its file is missing or empty" };
 export const CHANGED: Fault = {
@@ -41,6 +42,8 @@ const LOW_BYTES = 64 * 1024 * 1024;
 
 /** Whether the host lacks file descriptors, or space in this directory. */
 export function isShort(dir: string): boolean {
+  // Another program may have freed space since the write that failed.
+  if (fileLimits.takeDiskFull()) return true;
   const { bavail, bsize } = statfsSync(dir);
   return bavail * bsize < LOW_BYTES || isOutOfDescriptors();
 }
