@@ -156,6 +156,7 @@ test.for([
   const tenant = session.database("tenant").with({ deadlineMs: 500 });
   await tenant.exec(
     "CREATE VIEW endless AS WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n FROM c) SELECT max(n) FROM c",
+    { deadlineMs: WAIT.timeout },
   );
   await servesLocally("tenant");
   await distrust("tenant");
