@@ -158,7 +158,7 @@ test("balsa database drop deletes nothing until the user has typed the name", as
 
 test("balsa migrate --all lists the databases that fail, and resumes", async () => {
   for (const name of ["t-a", "t-b"]) await db.databases.create(name);
-  await db.database("t-a").exec("CREATE TABLE t (old)");
+  await db.database("t-a").exec("CREATE TABLE t (n)");
   fileWith("all/0001_t.sql", "CREATE TABLE t (n)");
   const flags = ["--all", "--prefix", "t-", "--dir", join(cluster.dir, "all")];
   expect(await run("migrate", ...flags)).toEqual({
