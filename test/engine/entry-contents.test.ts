@@ -24,7 +24,7 @@ function entryBytes(outcome: ExecuteOutcome): number {
   return outcome.payload.length;
 }
 
-test("a write whose entry would be too large fails alone, and its session can go on", () => {
+test("a write whose entry would be too large fails, and its session continues", () => {
   const leader = leaderWith("a");
   leader.script(`CREATE TABLE c (a CONSTRAINT ${PADDING} CHECK (a > 0))`, on("a"));
   const session = leader.openSession(undefined, 0, on("a"));

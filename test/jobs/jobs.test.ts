@@ -729,7 +729,7 @@ describe("schedules", () => {
   });
 
   test.each(["1 << 60", "-8e15", "9e999", "'x'"])(
-    "a schedule with the time %s starts anew",
+    "a schedule with the time %s is restarted",
     async (value) => {
       await runSql(`INSERT INTO db_job_schedule VALUES ('a', ${value})`);
       for (const day of ["01", "02"]) await runAt(`2027-01-${day}T12:00Z`, "0 6 * * *");
