@@ -415,6 +415,7 @@ export class Node implements NodeService {
       identity: () => this.#members.identity,
       received,
       finding: (from, finding) => this.#repairs.received(from, finding),
+      contentReport: (from, report) => this.#repairs.contents.received(from, report),
       removed: (index) => this.#members.membership.removed(index),
       moved: (address) => this.#members.membership.moved(address),
     });

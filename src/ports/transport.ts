@@ -3,6 +3,7 @@
 import type { LogIndex, NodeId } from "../raft/entry.ts";
 import type { Message } from "../raft/message.ts";
 import type {
+  ContentReport,
   Finding,
   Form,
   FormResult,
@@ -43,6 +44,7 @@ export interface TransportEvents {
   form(from: NodeId, request: FormRequest): void;
   formResult(from: NodeId, answer: FormResult): void;
   finding(from: NodeId, finding: Finding, incarnation: string): void;
+  contentReport(from: NodeId, report: ContentReport, incarnation: string): void;
   /**
    * Called when an established connection to or from this peer closes. `crashed` means that it sent no goodbye message.
    * Called once for each connection.
@@ -76,6 +78,7 @@ export interface Transport {
   sendForm(to: NodeId, request: FormRequest): void;
   sendFormResult(to: NodeId, answer: FormResult): void;
   sendFinding(to: NodeId, finding: Finding): void;
+  sendContentReport(to: NodeId, report: ContentReport): void;
   /** Sends a goodbye message to each peer and closes the connections. */
   stop(done: () => void): void;
 }

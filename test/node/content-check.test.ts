@@ -9,7 +9,7 @@ import type { BeginSink } from "../../src/ports/node-service.ts";
 import type { DigestEvents } from "../../src/ports/snapshot.ts";
 import type { RaftStatus } from "../../src/raft/effect.ts";
 import { type Entry, votersOnly } from "../../src/raft/entry.ts";
-import type { Finding } from "../../src/wire/generated/messages.ts";
+import type { ContentReport } from "../../src/wire/generated/messages.ts";
 import { Clock, silent } from "./fakes.ts";
 
 const HOUR_MS = 3_600_000;
@@ -23,7 +23,7 @@ const beginning = (index: number): Entry => ({ ...write(index), payload: BEGINNI
 let clock: Clock;
 let events: string[];
 let proposed: Uint8Array[];
-let sent: { readonly to: number; readonly finding: Finding }[];
+let sent: { readonly to: number; readonly report: ContentReport }[];
 let reading: DigestEvents | null;
 let transaction: BeginSink | null;
 let role: RaftStatus["role"];
@@ -46,7 +46,7 @@ function begin(voters: readonly number[], clusterId = "80000000"): void {
     environment,
     logger: silent,
     contents: contentCodec,
-    transport: { sendFinding: (to, finding) => sent.push({ to, finding }) },
+    transport: { sendContentReport: (to, report) => sent.push({ to, report }) },
     contentReader: {
       digest: (_deep, given) => {
         reading = given;
@@ -117,9 +117,8 @@ function receive(from: number, index: number, detail: string, asks = false): voi
   check.received(from, {
     index,
     term: 1,
-    kind: "content",
-    digest: 0,
-    detail: ofMain(detail),
+    isInitiator: false,
+    digests: [{ database: 0, digest: detail }],
     asks,
   });
 }
@@ -168,9 +167,8 @@ describe("a leader", () => {
     check.received(2, {
       index: 11,
       term: 2,
-      kind: "content",
-      digest: 0,
-      detail: ofMain("same"),
+      isInitiator: false,
+      digests: [{ database: 0, digest: "same" }],
       asks: false,
     });
     check.sweep();
@@ -208,24 +206,23 @@ describe("a follower", () => {
   it("a follower sends its content digest to all voters and resends it to any that have not responded", () => {
     check.admit([beginning(6)]);
     finish("same");
-    const finding = {
+    const report = {
       index: 6,
       term: 1,
-      kind: "content",
-      digest: 0,
-      detail: ofMain("same"),
+      isInitiator: false,
+      digests: [{ database: 0, digest: "same" }],
       asks: true,
     };
     expect(sent).toEqual([
-      { to: 2, finding },
-      { to: 3, finding },
+      { to: 2, report },
+      { to: 3, report },
     ]);
     receive(3, 6, "other", true);
-    expect(sent.at(-1)).toEqual({ to: 3, finding: { ...finding, asks: false } });
+    expect(sent.at(-1)).toEqual({ to: 3, report: { ...report, asks: false } });
     sent = [];
     clock.advance(2_000);
     check.sweep();
-    expect(sent).toEqual([{ to: 2, finding }]);
+    expect(sent).toEqual([{ to: 2, report }]);
   });
 
   it("a follower whose content differs fetches the database from a node in the majority", () => {
@@ -313,13 +310,12 @@ describe("a round of named databases", () => {
     events = [];
   }
   const end = () => reading?.ended(null, { content: null, all: "", index: 5 });
-  const answer = (from: number, digests: Record<number, string>, digest = 0) =>
+  const answer = (from: number, digests: Record<number, string>, isInitiator = false) =>
     check.received(from, {
       index: 6,
       term: 1,
-      kind: "content",
-      digest,
-      detail: JSON.stringify(digests),
+      isInitiator,
+      digests: Object.entries(digests).map(([id, digest]) => ({ database: Number(id), digest })),
       asks: false,
     });
 
@@ -338,7 +334,7 @@ describe("a round of named databases", () => {
     begin([1, 2, 3, 4]);
     read({ 7: "a" });
     end();
-    answer(2, { 7: "b" }, 1);
+    answer(2, { 7: "b" }, true);
     answer(3, { 7: "c" });
     expect(events).toEqual([]);
     answer(4, { 7: "d" });

@@ -90,13 +90,14 @@ function quarantine(fault: Fault): void {
   });
 }
 
-function answer(from: number, kind: Finding["kind"], digest = 0): void {
+function answer(from: number, kind: Finding["kind"], digest = 0, quarantinedCount = 0): void {
   repair.received(from, ID, {
     database: ID,
     index: 10,
     term: 0,
     kind,
     digest,
+    quarantinedCount,
     detail: "",
     asks: false,
   });
@@ -162,7 +163,7 @@ test.each([
   "a leader with a slow transfer from a node with %i quarantined databases does this: %j",
   (count, expected) => {
     quarantine(CHANGED);
-    answer(2, "agrees", count);
+    answer(2, "agrees", 0, count);
     pass(3_000);
     expect(events).toEqual(["fetch from 2"]);
     fetch?.offered();

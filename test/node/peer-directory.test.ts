@@ -7,7 +7,7 @@ import type { Identity } from "../../src/ports/log.ts";
 import type { PeerHello } from "../../src/ports/transport.ts";
 import type { Input } from "../../src/raft/effect.ts";
 import { votersOnly } from "../../src/raft/entry.ts";
-import type { Finding } from "../../src/wire/generated/messages.ts";
+import type { ContentReport, Finding } from "../../src/wire/generated/messages.ts";
 import { heartbeat } from "../raft/raft-harness.ts";
 
 const CLUSTER = "c".repeat(32);
@@ -118,6 +118,7 @@ describe("a peer that is not a member", () => {
       raft: { isStarted: true, step: () => effects.push("raft") },
       received() {},
       finding: () => effects.push("finding"),
+      contentReport: () => effects.push("report"),
       removed: () => effects.push("removed"),
     } as unknown as Parameters<typeof transportHandlers>[0]);
     directory.configure(votersOnly([1, 2, 3]));
@@ -129,11 +130,12 @@ describe("a peer that is not a member", () => {
     });
     events.formResult(from, { ...answer, current: { index: 99, ids: [] } });
     events.finding(from, {} as Finding, "a");
+    events.contentReport(from, {} as ContentReport, "a");
     events.removed(from, 99);
     events.taken(from, { address: "n:1", incarnation: "own" });
     return effects;
   }
-  const FOLLOWING = ["raft", "removed", "finding", "removed"];
+  const FOLLOWING = ["raft", "removed", "finding", "report", "removed"];
 
   test("a node processes frames from members but ignores frames from untrusted ids", () => {
     expect(effectsOf(9, 0)).toEqual([]);

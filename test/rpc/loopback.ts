@@ -56,6 +56,7 @@ export class EventRecorder implements TransportEvents {
   finding(from: NodeId, finding: Finding): void {
     this.seen.push({ kind: "finding", from, finding });
   }
+  contentReport(): void {}
   disconnected(peer: NodeId, how: "crashed" | "goodbye"): void {
     this.seen.push({ kind: "disconnected", peer, how });
   }

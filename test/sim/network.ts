@@ -13,7 +13,7 @@ import type {
 } from "../../src/ports/transport.ts";
 import type { NodeId } from "../../src/raft/entry.ts";
 import type { Message } from "../../src/raft/message.ts";
-import type { Finding, FormResult } from "../../src/wire/generated/messages.ts";
+import type { ContentReport, Finding, FormResult } from "../../src/wire/generated/messages.ts";
 import type { Coverage } from "./coverage.ts";
 import { type Delivery, Link } from "./link.ts";
 import type { Prng } from "./prng.ts";
@@ -318,6 +318,12 @@ export class SimTransport implements Transport {
 
   /** The simulated network has no certificates. */
   revoke(): void {}
+
+  sendContentReport(to: NodeId, report: ContentReport): void {
+    this.#network.carry(this, to, (end) => {
+      end.receive((events) => events.contentReport(this.id, report, this.incarnation));
+    });
+  }
 
   sendFinding(to: NodeId, finding: Finding): void {
     this.#network.carry(this, to, (end) => {

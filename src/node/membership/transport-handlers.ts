@@ -7,7 +7,7 @@ import type { Identity } from "../../ports/log.ts";
 import type { MessageFacts, TransportEvents } from "../../ports/transport.ts";
 import type { LogIndex, NodeId } from "../../raft/entry.ts";
 import type { Message } from "../../raft/message.ts";
-import type { Finding } from "../../wire/generated/messages.ts";
+import type { ContentReport, Finding } from "../../wire/generated/messages.ts";
 import type { Failover } from "../consensus/failover.ts";
 import type { RaftLoop } from "../consensus/raft-loop.ts";
 import type { Formation } from "./formation.ts";
@@ -29,6 +29,8 @@ export interface TransportHandlersParts {
   received(from: NodeId, messages: readonly Message[], facts: MessageFacts): void;
   /** Called when another node reports the effects that it computed for a log entry. */
   finding(from: NodeId, finding: Finding): void;
+  /** Called when another node reports the digests of its databases in a content check. */
+  contentReport(from: NodeId, report: ContentReport): void;
   /** Called when a peer reports that this node was removed at `index`. */
   removed(index: LogIndex): void;
   /** Called when a peer reports that it has found this node at a new address. */
@@ -85,6 +87,10 @@ export function transportHandlers(parts: TransportHandlersParts): TransportEvent
     finding: (from, finding, incarnation) => {
       const isAdmitted = peers.admits(from, incarnation, parts.identity());
       if (isAdmitted && trust.trusts(from)) parts.finding(from, finding);
+    },
+    contentReport: (from, report, incarnation) => {
+      const isAdmitted = peers.admits(from, incarnation, parts.identity());
+      if (isAdmitted && trust.trusts(from)) parts.contentReport(from, report);
     },
     disconnected: (peer) => {
       peers.gone(peer);

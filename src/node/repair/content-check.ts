@@ -26,7 +26,7 @@ import type {
 import type { Transport } from "../../ports/transport.ts";
 import type { Entry, EntryId, LogIndex, NodeId } from "../../raft/entry.ts";
 import { voterIds } from "../../raft/quorum.ts";
-import type { Finding } from "../../wire/generated/messages.ts";
+import type { ContentReport } from "../../wire/generated/messages.ts";
 import type { RaftLoop } from "../consensus/raft-loop.ts";
 import type { Writes } from "../write/writes.ts";
 import { countVotes, UNKNOWN } from "./divergence-vote.ts";
@@ -36,7 +36,7 @@ export interface ContentCheckParts {
   readonly environment: Environment;
   readonly logger: Logger;
   readonly contents: ContentCodec;
-  readonly transport: Pick<Transport, "sendFinding">;
+  readonly transport: Pick<Transport, "sendContentReport">;
   /** If undefined, this node does not participate in checks. */
   readonly contentReader: ContentReader | undefined;
   /** Interval between the checks that this node starts as leader, or 0 to disable them. */
@@ -119,7 +119,7 @@ export class ContentCheck {
   #isHeld = false;
   /** The most recently computed digests, which may belong to an earlier check. Read them through `#own`. */
   #digests: Reading | null = null;
-  readonly #found = new Map<NodeId, Finding>();
+  readonly #found = new Map<NodeId, ContentReport>();
   #askedAtMs = 0;
   /** For each database whose comparison has ended, whether a majority has the same content as this node. */
   readonly #confirmed = new Map<number, boolean>();
@@ -331,9 +331,9 @@ export class ContentCheck {
   // --- comparing --------------------------------------------------------------------------------------------------
 
   /** Handles a digest from another node. */
-  received(from: NodeId, finding: Finding): void {
-    this.#found.set(from, finding);
-    if (finding.asks) this.#send(from, false);
+  received(from: NodeId, report: ContentReport): void {
+    this.#found.set(from, report);
+    if (report.asks) this.#send(from, false);
     this.#compare();
   }
 
@@ -348,16 +348,17 @@ export class ContentCheck {
   }
 
   #send(to: NodeId, asks: boolean): void {
-    if (this.#own !== null) this.#parts.transport.sendFinding(to, this.#finding(this.#own, asks));
+    if (this.#own !== null)
+      this.#parts.transport.sendContentReport(to, this.#report(this.#own, asks));
   }
 
-  #finding(own: Reading["digests"], asks: boolean): Finding {
-    const detail = JSON.stringify(Object.fromEntries([...own].map(([id, { all }]) => [id, all])));
-    return { ...this.#at, kind: "content", digest: Number(this.#hasBegun), detail, asks };
+  #report(own: Reading["digests"], asks: boolean): ContentReport {
+    const digests = [...own].map(([database, { all }]) => ({ database, digest: all }));
+    return { ...this.#at, isInitiator: this.#hasBegun, digests, asks };
   }
 
-  #isForCurrentCheck(finding: Finding | undefined): finding is Finding {
-    return finding?.index === this.#at.index && finding.term === this.#at.term;
+  #isForCurrentCheck(report: ContentReport | undefined): report is ContentReport {
+    return report?.index === this.#at.index && report.term === this.#at.term;
   }
 
   #compare(): void {
@@ -365,23 +366,27 @@ export class ContentCheck {
     const own = this.#own;
     if (own === null || this.#isDecided) return;
     const { configuration } = raft.status();
-    const findings = [...this.#found, [self, this.#finding(own, false)] as const]
-      .filter(([, finding]) => this.#isForCurrentCheck(finding))
-      .map(([node, { digest, detail }]) => ({
+    const reports = [...this.#found, [self, this.#report(own, false)] as const]
+      .filter(([, report]) => this.#isForCurrentCheck(report))
+      .map(([node, { isInitiator, digests }]) => ({
         node,
-        isLeader: digest === 1,
-        digests: parseDigests(detail),
+        isInitiator,
+        digests: new Map(digests.map(({ database, digest }) => [database, digest])),
       }));
     const isComplete = voterIds(configuration).every((voter) =>
-      findings.some(({ node }) => node === voter),
+      reports.some(({ node }) => node === voter),
     );
     for (const [id, { all }] of own) {
       if (this.#confirmed.has(id)) continue;
-      const digests = new Map(findings.map(({ node, digests }) => [node, digests[id] ?? UNKNOWN]));
+      const digests = new Map(
+        reports.map(({ node, digests }) => [node, digests.get(id) ?? UNKNOWN]),
+      );
       const vote = countVotes(configuration, digests);
       if (vote.kind !== "majority" && !isComplete) continue;
       const isDisputed = vote.kind !== "majority";
-      const chosen = isDisputed ? findings.find(({ isLeader }) => isLeader)?.digests[id] : vote.key;
+      const chosen = isDisputed
+        ? reports.find(({ isInitiator }) => isInitiator)?.digests.get(id)
+        : vote.key;
       this.#confirmed.set(id, !isDisputed && chosen === all);
       if (
         chosen === all ||
@@ -405,13 +410,5 @@ export class ContentCheck {
     if (confirmed.length === 0) return;
     const digest = JSON.stringify(Object.fromEntries(confirmed));
     if (raft.propose(contents.encode({ index, digest })).kind === "accepted") this.#logged = index;
-  }
-}
-
-function parseDigests(text: string): { readonly [id: number]: string | undefined } {
-  try {
-    return Object(JSON.parse(text));
-  } catch {
-    return {};
   }
 }

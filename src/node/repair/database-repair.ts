@@ -269,7 +269,8 @@ export class DatabaseRepair {
     if (quarantine?.mismatch?.index === index && index > originIndex())
       return { ...about, ...quarantine.mismatch, kind: "differs" };
     if (quarantine !== undefined) return { ...about, kind: "unknown" };
-    if (index <= driver.applied) return { ...about, kind: "agrees", digest: this.#outages.size };
+    if (index <= driver.applied)
+      return { ...about, kind: "agrees", quarantinedCount: this.#outages.size };
     driver.expedite();
     return { ...about, kind: "notYet" };
   }
@@ -468,7 +469,7 @@ export class DatabaseRepair {
   /** Moves leadership to a node with an intact copy. It must have fewer quarantined databases, so that leadership settles. */
   #handOver({ quarantine }: Outage, to: NodeId): void {
     const { finding } = this.#answers.get(quarantine.id)?.get(to) ?? {};
-    const isBetter = finding?.kind === "agrees" && finding.digest < this.#outages.size;
+    const isBetter = (finding?.quarantinedCount ?? Infinity) < this.#outages.size;
     const { role, configuration } = this.#parts.raft.status();
     if (isBetter && role === "leader" && isVoter(configuration, to)) this.#parts.handOver(to);
   }

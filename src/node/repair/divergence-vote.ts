@@ -35,7 +35,6 @@ export function keyOfPeer(finding: Finding): FindingKey | null {
     case "unknown":
       return UNKNOWN;
     case "notYet":
-    case "content":
       return null;
   }
 }

@@ -34,7 +34,7 @@ export class NodeRepairs {
 
   received(from: NodeId, finding: Finding): void {
     if (finding.database !== undefined) this.databases.received(from, finding.database, finding);
-    else (finding.kind === "content" ? this.contents : this.node).received(from, finding);
+    else this.node.received(from, finding);
   }
 
   /** Must be called periodically. */

@@ -18,7 +18,7 @@ import type { NodeId } from "../../raft/entry.ts";
 import type { Message } from "../../raft/message.ts";
 import type { Histogram } from "../../std/metrics.ts";
 import { type CallerIdentity, identityOf, mismatchOf } from "../../tls/identity.ts";
-import type { Finding, FormResult, Hello } from "../../wire/generated/messages.ts";
+import type { ContentReport, Finding, FormResult, Hello } from "../../wire/generated/messages.ts";
 import type { PeerMessage } from "../../wire/peer-codec.ts";
 import { encodePeerFrame, FRAME_BYTES_MAX, PEER_VERSION } from "../../wire/peer-codec.ts";
 import type { RaftBatch } from "../../wire/raft-codec.ts";
@@ -181,6 +181,10 @@ export class PeerTransport implements Transport {
     this.#links.get(to)?.sendFrame(encodePeerFrame("formResult", answer));
   }
 
+  sendContentReport(to: NodeId, report: ContentReport): void {
+    this.#links.get(to)?.sendFrame(encodePeerFrame("contentReport", report));
+  }
+
   sendFinding(to: NodeId, finding: Finding): void {
     this.#links.get(to)?.sendFrame(encodePeerFrame("finding", finding));
   }
@@ -339,6 +343,9 @@ export class PeerTransport implements Transport {
         return;
       case "formResult":
         this.#events?.formResult(peer, frame.formResult);
+        return;
+      case "contentReport":
+        this.#events?.contentReport(peer, frame.contentReport, incarnation);
         return;
       case "finding":
         this.#events?.finding(peer, frame.finding, incarnation);

@@ -5475,6 +5475,8 @@ function PeerFrame$encode(m,w,q){
     Taken$encode(m.body.taken,w.uint32(66).fork(),q+1).ldelim()
   if(m.body.kind==="refused")
     Refused$encode(m.body.refused,w.uint32(74).fork(),q+1).ldelim()
+  if(m.body.kind==="contentReport")
+    ContentReport$encode(m.body.contentReport,w.uint32(82).fork(),q+1).ldelim()
   return w
 }
 function PeerFrame$decode(r,l,e,n){
@@ -5529,6 +5531,10 @@ function PeerFrame$decode(r,l,e,n){
       }
       case 74:{
         m.body={kind:"refused",refused:Refused$decode(r,r.uint64(),undefined,n+1)}
+        break
+      }
+      case 82:{
+        m.body={kind:"contentReport",contentReport:ContentReport$decode(r,r.uint64(),undefined,n+1)}
         break
       }
       default:
@@ -6288,6 +6294,8 @@ function Finding$encode(m,w,q){
     w.uint32(48).bool(m.asks)
   if(m.database!==undefined)
     w.uint32(56).uint64(m.database)
+  if(m.quarantinedCount!==undefined)
+    w.uint32(64).uint32(m.quarantinedCount)
   return w
 }
 function Finding$decode(r,l,e,n){
@@ -6304,7 +6312,7 @@ function Finding$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={index:0,term:0,kind:undefined,digest:0,detail:"",asks:false,database:undefined}
+  m={index:0,term:0,kind:undefined,digest:0,detail:"",asks:false,database:undefined,quarantinedCount:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -6336,6 +6344,10 @@ function Finding$decode(r,l,e,n){
         m.database=r.uint64()
         break
       }
+      case 64:{
+        m.quarantinedCount=r.uint32()
+        break
+      }
       default:
       r.skipType(t&7,n)
       break
@@ -6348,6 +6360,128 @@ function Finding$decode(r,l,e,n){
   }
   if(m.kind===undefined)
     throw missing("Finding.kind")
+  return m
+}
+
+export const ContentReportCodec: Codec<messages.ContentReport> = new Codec(ContentReport$encode, ContentReport$decode);
+function ContentReport$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.index)
+    w.uint32(8).uint64(m.index)
+  if(m.term)
+    w.uint32(16).uint64(m.term)
+  if(m.isInitiator)
+    w.uint32(24).bool(m.isInitiator)
+  if(m.digests!=null&&m.digests.length){
+    for(var i=0;i<m.digests.length;++i)
+      DatabaseDigest$encode(m.digests[i],w.uint32(34).fork(),q+1).ldelim()
+  }
+  if(m.asks)
+    w.uint32(40).bool(m.asks)
+  return w
+}
+function ContentReport$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={index:0,term:0,isInitiator:false,digests:[],asks:false}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.index=r.uint64()
+        break
+      }
+      case 16:{
+        m.term=r.uint64()
+        break
+      }
+      case 24:{
+        m.isInitiator=r.bool()
+        break
+      }
+      case 34:{
+        if(!(m.digests&&m.digests.length))
+          m.digests=[]
+        m.digests.push(DatabaseDigest$decode(r,r.uint64(),undefined,n+1))
+        break
+      }
+      case 40:{
+        m.asks=r.bool()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const DatabaseDigestCodec: Codec<messages.DatabaseDigest> = new Codec(DatabaseDigest$encode, DatabaseDigest$decode);
+function DatabaseDigest$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.database)
+    w.uint32(8).uint64(m.database)
+  if(m.digest)
+    w.uint32(18).string(m.digest)
+  return w
+}
+function DatabaseDigest$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={database:0,digest:""}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.database=r.uint64()
+        break
+      }
+      case 18:{
+        m.digest=r.string()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
   return m
 }
 

@@ -39,7 +39,7 @@ export type WireOutcome = "notApplied" | "applied" | "unknown";
 
 export type Phase = "blank" | "forming" | "formed" | "lost";
 
-export type FindingKind = "notYet" | "agrees" | "differs" | "unknown" | "content";
+export type FindingKind = "notYet" | "agrees" | "differs" | "unknown";
 
 export type RaftMessageKind = "appendEntries" | "appendEntriesResult" | "heartbeat" | "heartbeatResult" | "requestVote" | "requestVoteResult" | "readIndex" | "readIndexResult" | "timeoutNow" | "installSnapshot";
 
@@ -859,7 +859,8 @@ export interface PeerFrame {
     | { readonly kind: "ping"; readonly ping: Ping }
     | { readonly kind: "finding"; readonly finding: Finding }
     | { readonly kind: "taken"; readonly taken: Taken }
-    | { readonly kind: "refused"; readonly refused: Refused };
+    | { readonly kind: "refused"; readonly refused: Refused }
+    | { readonly kind: "contentReport"; readonly contentReport: ContentReport };
 }
 
 /** The first message in each direction on every connection. */
@@ -973,14 +974,35 @@ export interface Finding {
   /** the entry's term */
   readonly term: number;
   readonly kind: FindingKind;
-  /** KIND_DIFFERS: the sender's digest, or 0. KIND_CONTENT: 1 if the sender began the check */
+  /** KIND_DIFFERS: the sender's digest, or 0 */
   readonly digest: number;
-  /** why there is no digest (KIND_DIFFERS), or JSON with a digest by database id (KIND_CONTENT) */
+  /** KIND_DIFFERS: why there is no digest */
   readonly detail: string;
   /** requests the receiver's finding */
   readonly asks: boolean;
-  /** The id of a database, if the finding concerns only that (docs/decisions/quarantine.md). KIND_AGREES then means that it is in service, and the digest is the number of the sender's quarantined databases. KIND_UNKNOWN means that it is quarantined. */
+  /** The id of a database, if the finding concerns only that (docs/decisions/quarantine.md). KIND_AGREES then means that it is in service, and KIND_UNKNOWN means that it is quarantined. */
   readonly database?: number | undefined;
+  /** KIND_AGREES: how many databases the sender has quarantined */
+  readonly quarantinedCount?: number | undefined;
+}
+
+/** The digests of the sender's databases in one round of a content check. */
+export interface ContentReport {
+  /** the entry that began the round; the digests cover all earlier entries */
+  readonly index: number;
+  /** the entry's term */
+  readonly term: number;
+  /** the sender logged that entry */
+  readonly isInitiator: boolean;
+  readonly digests: readonly DatabaseDigest[];
+  /** requests the receiver's report */
+  readonly asks: boolean;
+}
+
+export interface DatabaseDigest {
+  /** the database's id */
+  readonly database: number;
+  readonly digest: string;
 }
 
 export interface RaftMessages {
