@@ -13,7 +13,7 @@ export interface Schema {
   readonly services: readonly protobuf.Service[];
 }
 
-/** Messages that get only tags, because their codecs are hand-written (docs/decisions/wire-code.md). */
+/** Messages that get only tags, because their codecs are hand-written (docs/decisions/network.md#wire-code). */
 const HAND_WRITTEN: ReadonlySet<string> = new Set([
   "Value",
   "Statement",

@@ -1,4 +1,4 @@
-/** Finds the part of dist/ that `balsa-client` also contains, and makes both copies one (docs/decisions/packages.md). */
+/** Finds the part of dist/ that `balsa-client` also contains, and makes both copies one (docs/decisions/clients.md#packages). */
 
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";

@@ -1,4 +1,7 @@
-/** Writes the JavaScript and the SQLite extension of dist/. `tsc` adds the type declarations. See docs/decisions/footprint.md. */
+/**
+ * Writes the JavaScript and the SQLite extension of dist/. `tsc` adds the type declarations. See
+ * docs/decisions/nodes.md#footprint.
+ */
 
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";

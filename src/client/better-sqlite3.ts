@@ -1,4 +1,4 @@
-/** Converts values and errors for the adapters that emulate better-sqlite3. See docs/decisions/adapters.md. */
+/** Converts values and errors for the adapters that emulate better-sqlite3. See docs/decisions/clients.md#adapters. */
 
 import { throwWithCaller } from "../model/caller-stack.ts";
 import { SqlError } from "../model/errors.ts";

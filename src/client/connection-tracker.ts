@@ -1,6 +1,6 @@
 /**
  * Tracks SQLite's per-connection state and sends it with each request: last_insert_rowid(), changes() and `PRAGMA
- * foreign_keys`. See docs/decisions/connections.md.
+ * foreign_keys`. See docs/decisions/clients.md#connections.
  */
 
 import type { ConnectionKeys, ConnectionState } from "../model/connection.ts";

@@ -1,5 +1,5 @@
 /**
- * Reports the named databases in which a table may have changed, without opening their files (docs/decisions/jobs.md).
+ * Reports the named databases in which a table may have changed, without opening their files (docs/decisions/writes.md#jobs).
  *
  * One watch covers all databases of a cluster, and its response names them. If the node cannot name them, as after a failover,
  * the catalog shows which databases have been written since.

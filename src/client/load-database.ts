@@ -1,5 +1,5 @@
 /**
- * Loads an SQLite file into a running cluster as a named database (docs/decisions/named-databases.md).
+ * Loads an SQLite file into a running cluster as a named database (docs/decisions/databases.md#one-log).
  *
  * The file is written to a hidden staging database with ordinary writes. One last write makes every node assemble it.
  */

@@ -1,5 +1,5 @@
 /**
- * Emulates a SQLite connection for query builders and libSQL clients (docs/decisions/connections.md).
+ * Emulates a SQLite connection for query builders and libSQL clients (docs/decisions/clients.md#connections).
  *
  * It accepts BEGIN, COMMIT, ROLLBACK, SAVEPOINT and the foreign key pragmas as SQL, and carries last_insert_rowid() and
  * changes() from one statement to the next. It is built on `db.transaction` and runs one transaction at a time.

@@ -1,4 +1,4 @@
-/** Live queries: a loop that runs a query and then waits for its tables to change (docs/decisions/live-queries.md). */
+/** Live queries: a loop that runs a query and then waits for its tables to change (docs/decisions/reads.md#live-queries). */
 
 import { databaseNameOf } from "../model/databases.ts";
 import { type BalsaCode, BalsaError, SqlError } from "../model/errors.ts";

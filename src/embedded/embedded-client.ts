@@ -1,6 +1,6 @@
 /**
  * The client of an embedded node. Its writes resolve only once they are visible in the node's local database file.
- * See docs/decisions/embedded-node.md.
+ * See docs/decisions/reads.md#embedded-nodes.
  */
 
 import { Client, type WriteResponse } from "../client/client.ts";

@@ -1,6 +1,6 @@
 /**
  * Runs the reads of `node.db` on the application's thread, with the same code as a reader process.
- * A read that cannot run here, or that fails, goes to the cluster. See docs/decisions/embedded-node.md.
+ * A read that cannot run here, or that fails, goes to the cluster. See docs/decisions/reads.md#local-reads.
  */
 
 import type { ReadCall } from "../client/connection/read-call.ts";

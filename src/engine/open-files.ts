@@ -1,5 +1,5 @@
 /**
- * Decides how many named databases a writer or a reader keeps open (docs/decisions/tenant-isolation.md).
+ * Decides how many named databases a writer or a reader keeps open (docs/decisions/databases.md#open-files).
  * Opening one costs as much as ten to twenty requests, so the number is limited by memory rather than fixed.
  */
 

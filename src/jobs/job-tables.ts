@@ -1,5 +1,5 @@
 /**
- * The job tables and the statements that read and write them (docs/decisions/jobs.md).
+ * The job tables and the statements that read and write them (docs/decisions/writes.md#jobs).
  *
  * Times are milliseconds of log time. Searches name their index, because the distribution of states changes constantly.
  */

@@ -240,7 +240,10 @@ export class SqlStream {
     return Number(isOn) === 1 ? result : { ...result, rows: [[0n]] };
   }
 
-  /** Records the pragma in the cluster, because the client may continue on another stream (docs/decisions/connections.md). */
+  /**
+   * Records the pragma in the cluster, because the client may continue on another stream
+   * (docs/decisions/clients.md#foreign-keys).
+   */
   async #announceKeys(pragma: string): Promise<void> {
     const { db, canWrite } = this.#parts;
     if (canWrite)

@@ -1,5 +1,5 @@
 /**
- * Sets aside a log that can no longer be trusted (docs/decisions/membership.md).
+ * Sets aside a log that can no longer be trusted (docs/decisions/consensus.md#lost-disks).
  *
  * The node renames the old log, and starts with a new log and a new incarnation, keeping only the cluster id.
  * Nothing is deleted.

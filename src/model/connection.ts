@@ -1,4 +1,7 @@
-/** The state of a caller's SQLite connection, which the client sends with each request (docs/decisions/connections.md). */
+/**
+ * The state of a caller's SQLite connection, which the client sends with each request
+ * (docs/decisions/clients.md#connections).
+ */
 
 import { BalsaError } from "./errors.ts";
 

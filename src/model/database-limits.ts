@@ -1,4 +1,4 @@
-/** The limits that an administrator sets for a database (docs/decisions/database-limits.md). */
+/** The limits that an administrator sets for a database (docs/decisions/databases.md#limits). */
 
 import { DATABASE_TOKEN_MS } from "./database-tokens.ts";
 import { CATALOG, isDatabaseName, isStagingName, MAIN } from "./databases.ts";

@@ -1,4 +1,4 @@
-/** API tokens that are limited to one named database (docs/decisions/users.md). */
+/** API tokens that are limited to one named database (docs/decisions/security.md#users). */
 
 import { type Failure, failure } from "./errors.ts";
 

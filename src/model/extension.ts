@@ -1,4 +1,4 @@
-/** Loadable SQLite extensions. All nodes of a cluster use the same files (docs/decisions/extensions.md). */
+/** Loadable SQLite extensions. All nodes of a cluster use the same files (docs/decisions/execution.md#extensions). */
 
 /** An extension in a node's options. */
 export interface ExtensionOptions {

@@ -1,4 +1,4 @@
-/** The names, records and errors of databases that move between clusters (docs/decisions/shards.md). */
+/** The names, records and errors of databases that move between clusters (docs/decisions/databases.md#shards). */
 
 import type { MoveRoute } from "../wire/generated/messages.ts";
 import { BalsaError } from "./errors.ts";

@@ -1,4 +1,4 @@
-/** Why a database is out of service on a node, and the errors that its callers get (docs/decisions/quarantine.md). */
+/** Why a database is out of service on a node, and the errors that its callers get (docs/decisions/repair.md#quarantine). */
 
 import { isStagingName, MAIN } from "./databases.ts";
 import { BalsaError } from "./errors.ts";

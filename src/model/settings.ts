@@ -16,7 +16,7 @@ export interface ClusterSettings {
   /** The engine version that a node must be running to become leader. If null, none has been set and any node may lead. */
   readonly engineVersion: string | null;
   readonly users: Users;
-  /** Users who last set `PRAGMA foreign_keys` to OFF through libSQL (docs/decisions/connections.md). */
+  /** Users who last set `PRAGMA foreign_keys` to OFF through libSQL (docs/decisions/clients.md#foreign-keys). */
   readonly libsqlKeysOff?: readonly string[];
 }
 

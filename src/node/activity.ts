@@ -1,6 +1,6 @@
 /**
  * Lists and cancels a node's active requests. Requests are not registered when they arrive. Instead, the list is built on demand
- * from the queues that hold them (docs/decisions/activity.md).
+ * from the queues that hold them (docs/decisions/operations.md#activity).
  */
 
 import { databaseOfUser } from "../model/database-tokens.ts";

@@ -1,5 +1,5 @@
 /**
- * Handles a full, stalled or missing disk, and a writer process that cannot start (docs/decisions/full-disks.md).
+ * Handles a full, stalled or missing disk, and a writer process that cannot start (docs/decisions/nodes.md#full-disks).
  * The leader limits the database to what a majority can store. If its own disk is full, it transfers leadership to a follower
  * with free space. A follower with a full disk avoids starting elections. Voting, reads and deletions continue to work.
  * Normal operation resumes as soon as the cause is resolved.

@@ -89,7 +89,8 @@ export interface EntryEffect {
 
 /**
  * The effects of entry `index` according to a majority, where they differ from the leader's digest. The verdict is logged
- * as entry `at`, and the leader's digests are ignored from `index` up to that entry (docs/decisions/divergence.md).
+ * as entry `at`, and the leader's digests are ignored from `index` up to that entry
+ * (docs/decisions/repair.md#when-the-leader-was-wrong).
  */
 export interface Verdict extends EntryEffect {
   readonly index: LogIndex;
@@ -114,7 +115,7 @@ export interface SpaceLimit {
   readonly reason: string;
 }
 
-/** The databases that need attention on this node (docs/decisions/quarantine.md). */
+/** The databases that need attention on this node (docs/decisions/repair.md#quarantine). */
 export interface DatabaseHealth {
   readonly quarantined: readonly (Quarantine & { readonly failedRepair?: FailedRepair })[];
   /** The copies that this node gave up although they may have been the right ones, until an operator deletes them. */

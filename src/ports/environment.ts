@@ -43,7 +43,7 @@ export interface DiskUsage {
   readonly isTight: boolean;
 }
 
-/** The disk that holds a data directory, with space reserved for deletions (docs/decisions/full-disks.md). */
+/** The disk that holds a data directory, with space reserved for deletions (docs/decisions/nodes.md#full-disks). */
 export interface DataDisk {
   /** Measures disk usage. @returns null if usage is unknown or the check is disabled */
   measure(): DiskUsage | null;

@@ -15,7 +15,7 @@ export interface Identity {
   /**
    * A `blank` node has never belonged to a cluster. A `forming` node knows the cluster's id and members, but may not vote
    * yet. A `formed` node participates fully. A `lost` node belonged to a cluster, but its log is damaged or gone; like a
-   * blank node it waits to be admitted, but it never helps to form a new cluster. See docs/decisions/membership.md.
+   * blank node it waits to be admitted, but it never helps to form a new cluster. See docs/decisions/consensus.md#lost-disks.
    */
   readonly phase: Phase;
   /** The initial voters in ascending order, or empty while the node is blank. */

@@ -29,7 +29,7 @@ export interface Stored {
   readonly appliedIndex: LogIndex;
   /**
    * A node that replaces a voter with the same id does not know which votes its predecessor cast. It stays a learner up
-   * to this entry, and votes only after committing it (docs/decisions/membership.md). Defaults to 0.
+   * to this entry, and votes only after committing it (docs/decisions/consensus.md#lost-disks). Defaults to 0.
    */
   readonly votesFrom?: LogIndex;
 }

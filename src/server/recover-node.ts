@@ -1,6 +1,6 @@
 /**
  * Recovers from the permanent loss of a majority by making a stopped node the only member of a new cluster.
- * The node keeps its data, and the new cluster id locks out the old members (see docs/decisions/membership.md).
+ * The node keeps its data, and the new cluster id locks out the old members (see docs/decisions/operations.md#health).
  */
 
 import { randomBytes } from "node:crypto";

@@ -1,5 +1,5 @@
 /**
- * Moves one database to another shard while it is in use (docs/decisions/shards.md).
+ * Moves one database to another shard while it is in use (docs/decisions/databases.md#shards).
  *
  * The nodes check every step, so a mover may die or stall at any point, and several may run at once.
  */

@@ -2,7 +2,7 @@
  * Resolves host names for all of Balsa's connections, so that slow DNS delays only the first connection to a host.
  *
  * The system resolver cannot be cancelled, and Node runs only two lookups at a time. If each connection attempt started its own,
- * the lookups of one unresponsive name would pile up ahead of all others. See docs/decisions/slow-networks.md.
+ * the lookups of one unresponsive name would pile up ahead of all others. See docs/decisions/network.md#slow-networks.
  */
 
 import dns, { type LookupAddress } from "node:dns";

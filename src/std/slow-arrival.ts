@@ -1,6 +1,6 @@
 /**
  * Detects a message that is arriving slowly, so that its sender and its receiver do not mistake the wait for silence.
- * See docs/decisions/slow-networks.md.
+ * See docs/decisions/network.md#slow-networks.
  */
 
 import { performance } from "./timers.ts";

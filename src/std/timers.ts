@@ -1,6 +1,6 @@
 /**
  * Node's real timers and clock, for code that runs in the user's process.
- * Test runners can replace the global timers with fakes, which would stall every call. See docs/decisions/fake-timers.md.
+ * Test runners can replace the global timers with fakes, which would stall every call. See docs/decisions/clients.md#fake-timers.
  */
 
 import timers from "node:timers";

@@ -1,4 +1,4 @@
-/** Tests the crashes and mix-ups that the rules in docs/decisions/named-databases.md prevent, one at a time. */
+/** Tests the crashes and mix-ups that the rules in docs/decisions/databases.md#one-log prevent, one at a time. */
 
 import { existsSync, readFileSync } from "node:fs";
 import { dirname, join } from "node:path";

@@ -16,7 +16,7 @@ const EXPECTED = new Set([
   "DATABASE_BROKEN",
   "NO_SUCH_DATABASE",
   "PROCESS_CRASHED",
-  // Corruption that recurs soon after a repair (docs/decisions/quarantine.md).
+  // Corruption that recurs soon after a repair (docs/decisions/repair.md#quarantine).
   "SQLITE_CORRUPT",
   "SQLITE_ERROR",
 ]);

@@ -3,7 +3,7 @@
  *
  * The async context shows which callbacks started a query, and V8's async stack trace shows whether they are awaiting it.
  * If Prisma renames its private method, a deadlock is only detected once the transaction is idle.
- * See docs/decisions/adapters.md.
+ * See docs/decisions/clients.md#deadlocks.
  */
 
 import { AsyncLocalStorage } from "node:async_hooks";

@@ -1,5 +1,5 @@
 /**
- * Accepts strings in double quotes, as the `sqlite3` package does (docs/decisions/applications.md).
+ * Accepts strings in double quotes, as the `sqlite3` package does (docs/decisions/clients.md#applications).
  *
  * The nodes reject such a string when they compile the statement. It is then sent again, in single quotes.
  */

@@ -3,7 +3,7 @@
  *
  * On better-sqlite3 every call joins the open transaction, which is safe because no other request runs between its statements.
  * Over a network, requests interleave, so only the code that began the transaction joins it. Other calls wait for it to end.
- * See docs/decisions/adapters.md.
+ * See docs/decisions/clients.md#adapters.
  */
 
 import { AsyncLocalStorage } from "node:async_hooks";

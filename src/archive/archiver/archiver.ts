@@ -3,7 +3,7 @@
  *
  * Every node with an archive runs an archiver, which works in rounds: `ArchiveMonitor` reads the archive, and `ArchiveWriter`
  * uploads anything that is missing. The first follower uploads promptly; the other nodes step in only when work is overdue
- * (docs/decisions/archive.md). Concurrent uploads are harmless, because a committed entry is identical on all nodes.
+ * (docs/decisions/backups.md#archive). Concurrent uploads are harmless, because a committed entry is identical on all nodes.
  */
 
 import { MAIN } from "../../model/databases.ts";

@@ -9,7 +9,7 @@
  *   53   n  ciphertext
  * 53+n  16  authentication tag, which also covers the header and the object's name
  *
- * docs/decisions/archive-encryption.md specifies the derivation.
+ * docs/decisions/security.md#archive-encryption specifies the derivation.
  */
 
 import { createCipheriv, createDecipheriv, randomBytes } from "node:crypto";

@@ -1,6 +1,6 @@
 /**
  * Allows a dump's transaction to exceed the size of a log entry. As long as it has only created and filled new tables, it can
- * be committed in parts and undone by dropping those tables. See docs/decisions/shell-scripts.md.
+ * be committed in parts and undone by dropping those tables. See docs/decisions/operations.md#shell.
  */
 
 import { BalsaError, type Database, SqlError } from "../../client/index.ts";

@@ -1,6 +1,6 @@
 /**
  * Batches the consecutive inserts of a script into fewer requests. The result matches sequential execution: if one insert
- * fails, the earlier ones take effect and the later ones do not. See docs/decisions/shell-scripts.md.
+ * fails, the earlier ones take effect and the later ones do not. See docs/decisions/operations.md#shell.
  */
 
 import { BalsaError, SqlError, type StatementInput } from "../../client/index.ts";

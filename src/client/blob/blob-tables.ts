@@ -1,4 +1,4 @@
-/** The blob tables and the statements that read and write them (docs/decisions/blobs.md). */
+/** The blob tables and the statements that read and write them (docs/decisions/writes.md#blobs). */
 
 import { NO_BLOB_TABLES } from "../../model/databases.ts";
 

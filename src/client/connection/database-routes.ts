@@ -1,5 +1,5 @@
 /**
- * Chooses the cluster for each call, and follows databases that move (docs/decisions/shards.md).
+ * Chooses the cluster for each call, and follows databases that move (docs/decisions/databases.md#shards).
  *
  * A route is only a hint, because a cluster serves only the databases that it owns. A write keeps its session and sequence number
  * when it follows its database, so it still takes effect once.

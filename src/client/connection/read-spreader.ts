@@ -1,5 +1,5 @@
 /**
- * Moves session and linearizable reads to followers while the leader is busy (docs/decisions/follower-reads.md).
+ * Moves session and linearizable reads to followers while the leader is busy (docs/decisions/reads.md#follower-reads).
  *
  * Each read asks its node to return it if it cannot start promptly. When the leader returns a read, the client sends reads to the
  * followers for a while. During that time it probes all nodes, and uses only the followers that respond about as fast as the

@@ -3,7 +3,7 @@
  *
  * While no leader is known and calls are waiting, the router probes all nodes in parallel with a short backoff. It keeps using
  * a leader until the leader steps down or fails, or another node reports a later term. If the leader is not directly reachable,
- * for example behind a load balancer, another node relays the connection (docs/decisions/load-balancers.md).
+ * for example behind a load balancer, another node relays the connection (docs/decisions/network.md#load-balancers).
  */
 
 import { isSuccessor } from "../../model/cluster-id.ts";

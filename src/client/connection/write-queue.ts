@@ -3,7 +3,7 @@
  *
  * Writes are pipelined, and each names the pending write that it follows. The leader refuses a write
  * whose predecessor has not run, and the queue then sends everything again from the first write that
- * failed. This is go-back-N, as in Kafka's idempotent producer (docs/decisions/connections.md).
+ * failed. This is go-back-N, as in Kafka's idempotent producer (docs/decisions/writes.md#order).
  */
 
 import { CATALOG } from "../../model/databases.ts";

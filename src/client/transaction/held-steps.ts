@@ -1,6 +1,7 @@
 /**
  * The steps of a transaction that a node holds open. If the node, its writer or the connection is lost, the transaction is
- * replayed: it begins again, and its steps must return the results that the caller has seen (docs/decisions/transactions.md).
+ * replayed: it begins again, and its steps must return the results that the caller has seen
+ * (docs/decisions/writes.md#transactions).
  *
  * All attempts share one sequence number. A node does not open a transaction whose number has committed, so at most one attempt
  * takes effect.

@@ -2,7 +2,7 @@
  * Implements `db.transaction`: runs the function, commits, and reports the outcome as committed, not applied or unknown.
  *
  * A pessimistic transaction holds the leader's writer (held-steps.ts). An optimistic transaction is not open on any node, so
- * other writes do not wait for it (optimistic-steps.ts). See docs/decisions/transactions.md.
+ * other writes do not wait for it (optimistic-steps.ts). See docs/decisions/writes.md#transactions.
  */
 
 import { BalsaError, type SqlError } from "../../model/errors.ts";

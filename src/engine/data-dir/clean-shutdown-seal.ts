@@ -1,5 +1,5 @@
 /**
- * Detects whether another program has modified the catalog (docs/decisions/divergence.md).
+ * Detects whether another program has modified the catalog (docs/decisions/repair.md#other-programs).
  *
  *   catalog.db.seal      the sizes and mtimes of all files after a clean shutdown; removed before the node resumes writing
  *   catalog.db.changed   marks a file that was found to be modified and has not been replaced since

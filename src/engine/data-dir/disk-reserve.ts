@@ -1,5 +1,5 @@
 /**
- * Measures the free space of a data directory, and maintains its `reserve` file (docs/decisions/full-disks.md).
+ * Measures the free space of a data directory, and maintains its `reserve` file (docs/decisions/nodes.md#full-disks).
  * The writer releases half of the reserve to execute a deletion. The node releases the rest if a committed entry does not fit,
  * or if it would otherwise be unable to start.
  */

@@ -1,5 +1,5 @@
 /**
- * The WALs that the writer has left in place when it closed their databases (docs/decisions/tenant-isolation.md).
+ * The WALs that the writer has left in place when it closed their databases (docs/decisions/databases.md#open-files).
  *
  * SQLite checkpoints, syncs and deletes a WAL when it closes the last connection, but only if it can lock the file exclusively.
  * A shared lock prevents that, in the writer and in any program that only reads. A changed file therefore still means a write.

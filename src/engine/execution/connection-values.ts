@@ -2,7 +2,8 @@
  * Manages last_insert_rowid() and changes() on the writer's connection, which all clients share.
  *
  * SQLite's built-in functions are kept, because only they behave correctly inside triggers. Before a statement that may call
- * them, they are set to the values produced by its request or, failing that, sent by its client (docs/decisions/connections.md).
+ * them, they are set to the values produced by its request or, failing that, sent by its client
+ * (docs/decisions/clients.md#connections).
  */
 
 import type { Database, Statement } from "better-sqlite3";

@@ -1,6 +1,7 @@
 /**
  * Gives the writer's connection the entry's log time and random seed, including in triggers, defaults and views
- * (docs/decisions/determinism.md). The random functions are replaced. The date functions are SQLite's own, with a fixed clock.
+ * (docs/decisions/execution.md#determinism). The random functions are replaced. The date functions
+ * are SQLite's own, with a fixed clock.
  */
 
 import type { Database } from "better-sqlite3";

@@ -1,6 +1,6 @@
 /**
  * Runs DROP TABLE without foreign key actions or checks, so that rebuilding a table never deletes the rows that refer to it
- * (docs/decisions/connections.md).
+ * (docs/decisions/clients.md#foreign-keys).
  *
  * SQLite cannot disable single foreign keys, so the keys are temporarily pointed at a nonexistent table instead.
  */

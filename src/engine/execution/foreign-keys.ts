@@ -2,7 +2,8 @@
  * Disables or defers foreign keys when a request or transaction asks for it, and checks them at the end.
  *
  * `PRAGMA foreign_keys = OFF` in a script or batch applies only to that request, which must not orphan any rows. If a
- * connection has disabled foreign keys, its requests carry a flag, and nothing is checked (docs/decisions/connections.md).
+ * connection has disabled foreign keys, its requests carry a flag, and nothing is checked
+ * (docs/decisions/clients.md#foreign-keys).
  */
 
 import type { Database, Statement } from "better-sqlite3";

@@ -1,4 +1,4 @@
-/** Enforces a database's limits on the writes that a leader executes (docs/decisions/database-limits.md). */
+/** Enforces a database's limits on the writes that a leader executes (docs/decisions/databases.md#limits). */
 
 import type { Database } from "better-sqlite3";
 import { type DatabaseLimits, NO_LIMITS } from "../../model/database-limits.ts";

@@ -1,5 +1,6 @@
 /**
- * Executes `UPDATE sqlite_schema`, which migrations send after `PRAGMA writable_schema = ON` (docs/decisions/applications.md).
+ * Executes `UPDATE sqlite_schema`, which migrations send after `PRAGMA writable_schema = ON`
+ * (docs/decisions/clients.md#applications).
  *
  * That pragma never reaches SQLite. The client's statement updates a copy of the schema, from which Balsa takes the new text.
  */

@@ -1,7 +1,8 @@
 /**
  * Discards the state that SQLite stores on a view when it compiles a statement, before a statement that could depend on it.
  *
- * That state depends on what each node has compiled, including reads and failed requests (docs/decisions/determinism.md).
+ * That state depends on what each node has compiled, including reads and failed requests
+ * (docs/decisions/execution.md#determinism).
  */
 
 import type { Database } from "better-sqlite3";

@@ -1,5 +1,6 @@
 /**
- * Runs jobs on database files in a child process, and kills it if a job exceeds its budget (docs/decisions/damaged-copies.md).
+ * Runs jobs on database files in a child process, and kills it if a job exceeds its budget
+ * (docs/decisions/backups.md#damaged-databases).
  *
  * A schema can make one SQLite call run for hours or crash. One process serves many jobs, and is replaced after it has died.
  */

@@ -1,5 +1,5 @@
 /**
- * Bounds the files that a statement writes while it runs (docs/decisions/database-limits.md).
+ * Bounds the files that a statement writes while it runs (docs/decisions/databases.md#limits).
  * The limits belong to the thread, like SQLite's VFS belongs to the process, so there is only one object.
  */
 

@@ -1,4 +1,4 @@
-/** Loads hooks.c into a connection that executes writes, and wraps its functions. See docs/decisions/hooks.md. */
+/** Loads hooks.c into a connection that executes writes, and wraps its functions. See docs/decisions/execution.md#hooks. */
 
 import { randomInt } from "node:crypto";
 import type { Database, Statement } from "better-sqlite3";

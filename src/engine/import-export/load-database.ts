@@ -1,5 +1,5 @@
 /**
- * Turns the rows of a staging database into the file of a new database (docs/decisions/named-databases.md).
+ * Turns the rows of a staging database into the file of a new database (docs/decisions/databases.md#one-log).
  *
  * Imports, forks, moves and restores of one database all end here, on every node, when the entry that loads the file is applied.
  */

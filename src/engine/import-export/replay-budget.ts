@@ -1,4 +1,4 @@
-/** Computes how much CPU time a replay may spend on some entries (docs/decisions/damaged-copies.md). */
+/** Computes how much CPU time a replay may spend on some entries (docs/decisions/backups.md#damaged-databases). */
 
 import { LOAD_BYTES_MAX } from "../../model/databases.ts";
 import type { Entry } from "../../raft/entry.ts";

@@ -1,5 +1,5 @@
 /**
- * Starts child processes, and keeps a spare one in reserve (docs/decisions/processes.md).
+ * Starts child processes, and keeps a spare one in reserve (docs/decisions/nodes.md#processes).
  *
  * The spare has already loaded its program and can assume any role within milliseconds. A cold start takes 100 ms or more.
  */

@@ -2,7 +2,7 @@
  * Loads the procedure module in a child process.
  *
  * When a node starts, a separate process imports the module and records its code. Writers replay the recorded ES modules,
- * and refuse to run if a file that is loaded with `require` has changed (docs/decisions/procedures.md).
+ * and refuse to run if a file that is loaded with `require` has changed (docs/decisions/writes.md#procedures).
  */
 
 import { writeSync } from "node:fs";

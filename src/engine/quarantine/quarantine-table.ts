@@ -1,6 +1,6 @@
 /**
  * The databases that are out of service on this node, and the log entries that their files lack
- * (docs/decisions/quarantine.md). catalog.ts creates both tables. They are not replicated.
+ * (docs/decisions/repair.md#quarantine). catalog.ts creates both tables. They are not replicated.
  */
 
 import type { Database } from "better-sqlite3";

@@ -1,5 +1,5 @@
 /**
- * Returns quarantined databases to service (docs/decisions/quarantine.md).
+ * Returns quarantined databases to service (docs/decisions/repair.md#quarantine).
  *
  * Every repair ends in the same way: the saved entries are applied, the file is synced, and only then does the catalog forget
  * them. Before that, a repair may replace the file with another node's copy, or rebuild its indexes.

@@ -1,5 +1,5 @@
 /**
- * Manages a node's snapshot directory, and replaces its database file (docs/decisions/snapshots.md).
+ * Manages a node's snapshot directory, and replaces its database file (docs/decisions/consensus.md#snapshots).
  *
  *   outgoing-<n>.db, .hashes   copies for other nodes; deleted at a restart
  *   incoming.db, .json         a snapshot that is being fetched, and its manifest

@@ -28,7 +28,7 @@ const ENGINE = 6;
 /**
  * Identifies how this build applies log entries, for example `better-sqlite3 12.6.2, executor 5`. The better-sqlite3 version
  * determines SQLite's version and build options. Results are guaranteed to match only between nodes with the same value, so only
- * nodes that match the cluster's value execute requests (docs/decisions/settings-and-upgrades.md).
+ * nodes that match the cluster's value execute requests (docs/decisions/execution.md#settings-and-versions).
  */
 export function ownEngineVersion(): string {
   return `better-sqlite3 ${packageVersion("better-sqlite3")}, executor ${ENGINE}`;

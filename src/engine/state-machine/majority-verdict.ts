@@ -1,5 +1,5 @@
 /**
- * Tracks entries that are applied under a majority verdict (docs/decisions/divergence.md).
+ * Tracks entries that are applied under a majority verdict (docs/decisions/repair.md#when-the-leader-was-wrong).
  *
  * If an entry has different effects on its leader than on a majority of the nodes, a later entry (the verdict) records the
  * majority's result. From the disputed entry up to the verdict, only the verdict's digest is checked.

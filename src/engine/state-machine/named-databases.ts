@@ -1,11 +1,11 @@
 /**
- * Opens, commits and syncs the files of all databases, including main (docs/decisions/named-databases.md).
+ * Opens, commits and syncs the files of all databases, including main (docs/decisions/databases.md#one-log).
  *
  * These files commit before the catalog, which records how far each has got and whether that is on disk. A file can
  * therefore be ahead of the catalog, and then skips the entries that it has. After a power cut it can also be behind, and then
  * needs the entries after its floor again.
  *
- * A file that fails is quarantined, and its entries are saved instead of applied (docs/decisions/quarantine.md).
+ * A file that fails is quarantined, and its entries are saved instead of applied (docs/decisions/repair.md#quarantine).
  */
 
 import { existsSync, readdirSync, rmSync, statSync } from "node:fs";

@@ -1,5 +1,6 @@
 /**
- * Decides which databases this cluster owns: every change to the catalog passes through here (docs/decisions/shards.md).
+ * Decides which databases this cluster owns: every change to the catalog passes through here
+ * (docs/decisions/databases.md#shards).
  *
  * Invariant: at most one cluster owns a database. The source releases it only while it has been frozen without a break, and the
  * target activates it only with the secret that the release reveals.

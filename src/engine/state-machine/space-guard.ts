@@ -1,5 +1,5 @@
 /**
- * Rejects a write before it enters the log if it adds more data than the disks can hold (docs/decisions/full-disks.md).
+ * Rejects a write before it enters the log if it adds more data than the disks can hold (docs/decisions/nodes.md#full-disks).
  * Only used pages are counted, so free pages inside the file can be reused, and deletions succeed unless they add pages.
  */
 

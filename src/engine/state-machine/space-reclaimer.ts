@@ -1,6 +1,6 @@
 /**
  * Returns the free pages and the oversized WAL of a named database to the file system, so that other databases can use the
- * space (docs/decisions/full-disks.md). Each node does this on its own, because no write can observe where a page is.
+ * space (docs/decisions/nodes.md#full-disks). Each node does this on its own, because no write can observe where a page is.
  */
 
 import { statfsSync } from "node:fs";

@@ -1,7 +1,7 @@
 /**
  * Implements libSQL's `ALTER TABLE t ALTER COLUMN c TO c definition`, which drizzle-kit sends but SQLite does not support.
  *
- * It runs as ordinary statements that rebuild the table, so SQLite validates every row (docs/decisions/libsql.md).
+ * It runs as ordinary statements that rebuild the table, so SQLite validates every row (docs/decisions/clients.md#libsql).
  */
 
 import type { Database } from "better-sqlite3";

@@ -1,4 +1,4 @@
-/** Finds the tables that statements read and write, for live queries (docs/decisions/live-queries.md). */
+/** Finds the tables that statements read and write, for live queries (docs/decisions/reads.md#live-queries). */
 
 import type { Database } from "better-sqlite3";
 import { KEEP_TEXT, type PreparedStatement } from "./prepared-statement.ts";

@@ -1,5 +1,5 @@
 /**
- * Detects a log entry that the writer would never finish applying (docs/decisions/quarantine.md).
+ * Detects a log entry that the writer would never finish applying (docs/decisions/repair.md#quarantine).
  * The entry has finished on its leader, but a database that has diverged can send the same SQL into an endless loop.
  */
 

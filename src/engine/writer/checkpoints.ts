@@ -1,5 +1,5 @@
 /**
- * Schedules the writer's checkpoints and the background copy passes (docs/decisions/latency-and-memory.md).
+ * Schedules the writer's checkpoints and the background copy passes (docs/decisions/nodes.md#latency).
  * Only the writer's own checkpoint, made between two transactions, proves that the database file is complete.
  */
 

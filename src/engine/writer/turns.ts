@@ -1,4 +1,4 @@
-/** Limits the work between two COMMITs, by returning further writes to the node (docs/decisions/tenant-isolation.md). */
+/** Limits the work between two COMMITs, by returning further writes to the node (docs/decisions/databases.md#taking-turns). */
 
 import { CATALOG, databaseNameOf, MAIN } from "../../model/databases.ts";
 import { overloaded } from "../../model/overload.ts";

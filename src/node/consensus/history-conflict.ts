@@ -1,5 +1,5 @@
 /**
- * Detects when the leader's committed entries conflict with this node's (docs/decisions/membership.md).
+ * Detects when the leader's committed entries conflict with this node's (docs/decisions/consensus.md#older-copies).
  * Raft rules this out unless a voter has lost entries, in which case the core would reject the leader's appends forever.
  */
 

@@ -1,5 +1,5 @@
 /**
- * Determines which nodes may become leader during a rolling upgrade (docs/decisions/settings-and-upgrades.md).
+ * Determines which nodes may become leader during a rolling upgrade (docs/decisions/execution.md#settings-and-versions).
  * The cluster's engine version is stored in the database and raised by a logged command. A node with a different version votes
  * and applies entries, but does not campaign while a node with the cluster's version could lead. If it is elected anyway, it
  * executes no requests and transfers leadership as soon as possible. It raises the cluster's version itself only if no other

@@ -1,5 +1,5 @@
 /**
- * Bootstraps a new cluster from blank nodes (docs/decisions/membership.md).
+ * Bootstraps a new cluster from blank nodes (docs/decisions/consensus.md#joining).
  * When all listed peers are `blank`, the node with the lowest id proposes a cluster id. Each peer stores the id, enters the
  * `forming` phase and acknowledges. Once all have done so, the proposer enters the `formed` phase and notifies the others.
  * Only `formed` nodes vote. A `blank` node that finds an existing cluster is either new or has lost its disk, so it waits to be

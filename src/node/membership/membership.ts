@@ -1,5 +1,5 @@
 /**
- * Performs membership changes on the leader (docs/decisions/membership.md).
+ * Performs membership changes on the leader (docs/decisions/consensus.md).
  * It readmits members that have lost their disk, promotes learners that have caught up, and carries out operator requests, one
  * change at a time.
  */

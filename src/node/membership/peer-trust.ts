@@ -1,5 +1,5 @@
 /**
- * Decides which node ids may influence this node (docs/decisions/membership.md).
+ * Decides which node ids may influence this node (docs/decisions/consensus.md#unknown-ids).
  * A certificate proves an id, but not that the id is a member. A node that missed a membership change must still follow the new
  * members, so it also trusts the ids that a trusted node or an operator has vouched for.
  */

@@ -1,5 +1,6 @@
 /**
- * Detects a node running on an old copy of its data directory, such as a restored VM snapshot (docs/decisions/membership.md).
+ * Detects a node running on an old copy of its data directory, such as a restored VM snapshot
+ * (docs/decisions/consensus.md#older-copies).
  * Every frame includes the sender's count of durable log writes, and every hello includes the highest count known for each node.
  * A crash never loses a durable write, so a node whose count is lower than a member has previously seen must be a copy.
  * Such a node leaves Raft immediately, but discards its log only once the remaining nodes have shown that they have a quorum.

@@ -1,4 +1,4 @@
-/** The read gate for an application that reads this node's files itself (docs/decisions/embedded-node.md). */
+/** The read gate for an application that reads this node's files itself (docs/decisions/reads.md#local-reads). */
 
 import type { Failure } from "../../model/errors.ts";
 import type { LogIndex } from "../../raft/entry.ts";

@@ -1,6 +1,6 @@
 /**
  * Returns reads that have waited longer than their `maxWaitMs`, so that their clients can try another node
- * (docs/decisions/follower-reads.md). Reads are not registered here. A timer finds them in the queues that hold them.
+ * (docs/decisions/reads.md#follower-reads). Reads are not registered here. A timer finds them in the queues that hold them.
  */
 
 import { type Failure, failure } from "../../model/errors.ts";

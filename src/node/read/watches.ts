@@ -1,5 +1,5 @@
 /**
- * Notifies live queries when their tables may have changed (docs/decisions/live-queries.md).
+ * Notifies live queries when their tables may have changed (docs/decisions/reads.md#live-queries).
  * The node remembers the last index at which each table changed, so a change just before a watch arrives is not missed.
  */
 

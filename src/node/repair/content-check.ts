@@ -1,5 +1,5 @@
 /**
- * Compares each database across all nodes, once a day by default (docs/decisions/divergence.md).
+ * Compares each database across all nodes, once a day by default (docs/decisions/repair.md#content-check).
  *
  * 1. The leader pauses writes, logs the start of the check, and takes a snapshot of its database.
  * 2. Each follower takes a snapshot of its own database just before it applies that entry.

@@ -1,5 +1,5 @@
 /**
- * Decides how to repair the databases that this node has quarantined (docs/decisions/quarantine.md).
+ * Decides how to repair the databases that this node has quarantined (docs/decisions/repair.md#deciding-which-copy-is-right).
  *
  * The node asks the other members about each one, and fetches it from one that has it in service. If an entry had other
  * effects here than on its leader, the voters' answers first decide which side is wrong.

@@ -1,5 +1,5 @@
 /**
- * Repairs a node whose catalog has diverged from the rest of the cluster (docs/decisions/divergence.md).
+ * Repairs a node whose catalog has diverged from the rest of the cluster (docs/decisions/repair.md#divergence).
  * Divergence is detected when the effects of a log entry do not match the leader's digest, when another program changes
  * catalog.db, or when a content check finds corruption.
  * The node stops serving, avoids leadership and queries the other voters. It then fetches all files from a healthy node.

@@ -1,7 +1,8 @@
 /**
  * Checks at startup whether another program has changed catalog.db since the node closed it
- * (docs/decisions/divergence.md). If there are other voters, startup continues and the node fetches all files from one of
- * them. Otherwise startup fails, unless the operator accepts the files as they are. The writer checks the databases.
+ * (docs/decisions/repair.md#other-programs). If there are other voters, startup continues and the
+ * node fetches all files from one of them. Otherwise startup fails, unless the operator accepts the
+ * files as they are. The writer checks the databases.
  */
 
 import { modifiedExternally } from "../../model/databases.ts";

@@ -2,7 +2,7 @@
  * Fetches a snapshot from another node and replaces this node's database with it.
  * During catch-up, the other nodes have truncated entries that this node needs, so its log is reset to the snapshot.
  * During a repair, the log is kept, and the files are swapped once the log has reached the snapshot's index.
- * The steps are ordered so that a crash at any point is safe (docs/decisions/snapshots.md).
+ * The steps are ordered so that a crash at any point is safe (docs/decisions/consensus.md#snapshots).
  */
 
 import type { Engine } from "../../ports/engine.ts";

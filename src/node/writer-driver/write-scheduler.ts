@@ -1,5 +1,5 @@
 /**
- * Chooses the next request for the writer (docs/decisions/tenant-isolation.md).
+ * Chooses the next request for the writer (docs/decisions/databases.md#taking-turns).
  *
  * Each database has a queue and a lock, which an interactive transaction holds from its begin to its last step.
  * The queues are served round-robin. All databases share one group commit.

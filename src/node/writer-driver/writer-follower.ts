@@ -29,7 +29,7 @@ const UNREAD_BATCH_BYTES = 192 * 1024;
 const UNREAD_BATCH_MS = 30;
 /** How long the shorter interval stays in effect after a stale read. */
 const RECENT_READ_MS = 1_000;
-/** Reads do not wait for a write that runs longer than this (docs/decisions/execute-then-replicate.md). */
+/** Reads do not wait for a write that runs longer than this (docs/decisions/execution.md#execute-first). */
 export const LONG_WRITE_MS = 500;
 
 export class WriterFollower {

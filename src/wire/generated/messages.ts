@@ -499,14 +499,14 @@ export interface OpenSessionAction {}
 /** Records that the transaction with this session and sequence number was not committed, so that a late commit is rejected. */
 export interface ResolveTransactionAction {}
 
-/** A cluster-wide setting that applies from this entry on (docs/decisions/settings-and-upgrades.md). */
+/** A cluster-wide setting that applies from this entry on (docs/decisions/execution.md#settings-and-versions). */
 export interface Setting {
   /** One of foreign_keys or recursive_triggers (on or off), engine_version, user.NAME (a role) or token.SHA256 (user and expiry). */
   readonly name: string;
   readonly value: string;
 }
 
-/** A step of the daily content check (docs/decisions/divergence.md). It does not change any data. */
+/** A step of the daily content check (docs/decisions/repair.md#content-check). It does not change any data. */
 export interface LoggedContent {
   /** the entry that started the check, or 0 if this entry starts one */
   readonly index: number;
@@ -516,7 +516,7 @@ export interface LoggedContent {
   readonly from?: number | undefined;
 }
 
-/** The digest that a majority computed for an entry whose leader had diverged. The leader's digests are ignored from that entry up to this one (docs/decisions/divergence.md). */
+/** The digest that a majority computed for an entry whose leader had diverged. The leader's digests are ignored from that entry up to this one (docs/decisions/repair.md#when-the-leader-was-wrong). */
 export interface LoggedVerdict {
   readonly index: number;
   /** digest of the effects, or 0 if the entry has no effect */
@@ -595,7 +595,7 @@ export interface CatalogChange {
   readonly untrusted?: boolean | undefined;
 }
 
-/** One step of moving a database to another cluster (docs/decisions/shards.md). */
+/** One step of moving a database to another cluster (docs/decisions/databases.md#shards). */
 export interface Move {
   readonly step: MoveStep;
   /** the first 32 hex digits of the SHA-256 of the secret */
@@ -636,7 +636,7 @@ export interface WriteOptions {
   readonly database?: string | undefined;
 }
 
-/** All steps of an optimistic transaction so far (docs/decisions/transactions.md). The leader executes them and compares their results with those that the client has received. If they differ, it responds with TRANSACTION_ABORTED. As the batch of a BeginRequest, it has no steps, and marks a further attempt of a transaction that was lost. The client then sends the steps again and compares the results itself. */
+/** All steps of an optimistic transaction so far (docs/decisions/writes.md#transactions). The leader executes them and compares their results with those that the client has received. If they differ, it responds with TRANSACTION_ABORTED. As the batch of a BeginRequest, it has no steps, and marks a further attempt of a transaction that was lost. The client then sends the steps again and compares the results itself. */
 export interface Replay {
   /** time_ms and seed are copied from the last response, and are unset at first */
   readonly timeMs: number;
@@ -898,7 +898,7 @@ export interface Hello {
   readonly known?: KnownLogs | undefined;
 }
 
-/** The known write counts of the sender's log and the other members' logs (docs/decisions/membership.md). */
+/** The known write counts of the sender's log and the other members' logs (docs/decisions/consensus.md#older-copies). */
 export interface KnownLogs {
   readonly logs: readonly KnownLog[];
 }
@@ -932,7 +932,7 @@ export interface Ping {
   readonly answer: boolean;
 }
 
-/** A cluster formation or admission request (docs/decisions/membership.md). */
+/** A cluster formation or admission request (docs/decisions/consensus.md#joining). */
 export interface Form {
   readonly clusterId: string;
   /** forming or formed */
@@ -943,7 +943,7 @@ export interface Form {
 }
 
 export interface Admission {
-  /** identifies the directory that is admitted (docs/decisions/membership.md) */
+  /** identifies the directory that is admitted (docs/decisions/consensus.md#lost-disks) */
   readonly incarnation: string;
   /** the entry that the node must have committed before it votes */
   readonly votesFrom: number;
@@ -968,7 +968,7 @@ export interface CurrentMembers {
   readonly ids: readonly number[];
 }
 
-/** The effects that the sender computed for a log entry, optionally with a request for the receiver's finding (docs/decisions/divergence.md). */
+/** The effects that the sender computed for a log entry, optionally with a request for the receiver's finding (docs/decisions/repair.md#divergence). */
 export interface Finding {
   readonly index: number;
   /** the entry's term */
@@ -980,7 +980,7 @@ export interface Finding {
   readonly detail: string;
   /** requests the receiver's finding */
   readonly asks: boolean;
-  /** The id of a database, if the finding concerns only that (docs/decisions/quarantine.md). KIND_AGREES then means that it is in service, and KIND_UNKNOWN means that it is quarantined. */
+  /** The id of a database, if the finding concerns only that (docs/decisions/repair.md#quarantine). KIND_AGREES then means that it is in service, and KIND_UNKNOWN means that it is quarantined. */
   readonly database?: number | undefined;
   /** KIND_AGREES: how many databases the sender has quarantined */
   readonly quarantinedCount?: number | undefined;

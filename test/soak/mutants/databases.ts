@@ -1,4 +1,4 @@
-/** Mutants that break the rules in docs/decisions/named-databases.md. */
+/** Mutants that break the rules in docs/decisions/databases.md#one-log. */
 
 import type { Mutant } from "./mutation.ts";
 

@@ -1,4 +1,4 @@
-/** Mutants that break the rules in docs/decisions/shards.md. */
+/** Mutants that break the rules in docs/decisions/databases.md#shards. */
 
 import type { Mutant } from "./mutation.ts";
 
