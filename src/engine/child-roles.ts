@@ -2,13 +2,12 @@
 
 import { join } from "node:path";
 import { unreachable } from "../std/invariant.ts";
+import { runDigestTask } from "./content/digest-main.ts";
 import { FileSeal } from "./data-dir/clean-shutdown-seal.ts";
 import { takeWriterLock } from "./data-dir/writer-lock.ts";
-import { runExtensionCheck } from "./extension/extension-check.ts";
 import { runFileWorker } from "./file-worker/file-worker-main.ts";
 import { fileLimits } from "./hooks/file-limits.ts";
 import { awaitRole } from "./ipc/child-role.ts";
-import { runProcedureCheck } from "./procedure/procedure-check.ts";
 import {
   importRecorded,
   type LoadedProcedures,
@@ -16,7 +15,6 @@ import {
 } from "./procedure/procedure-module.ts";
 import { DatabaseReaders } from "./query/database-readers.ts";
 import { runReader } from "./reader/reader-main.ts";
-import { runSnapshotTask } from "./snapshot/snapshot-main.ts";
 import { StateMachine } from "./state-machine/state-machine.ts";
 import { WalCopier } from "./writer/checkpointer-client.ts";
 import { runWriter } from "./writer/writer-main.ts";
@@ -75,13 +73,9 @@ switch (given.role) {
     });
     break;
   case "snapshot":
-    await (given.task?.kind === "files" ? runFileWorker(given) : runSnapshotTask(given, path));
-    break;
-  case "extensions":
-    runExtensionCheck(given);
-    break;
-  case "procedures":
-    await runProcedureCheck(given);
+    await (given.task?.kind === "digest"
+      ? runDigestTask(given, path, given.task)
+      : runFileWorker(given));
     break;
   default:
     unreachable(given.role);

@@ -2,14 +2,23 @@
 
 import type { KnownExtension } from "../../model/extension.ts";
 import { inspectFile } from "../content/whole-file.ts";
+import { learnNames } from "../extension/extension-names.ts";
 import { makePlain, stripForSeed } from "../import-export/export-database.ts";
 import { describeReplay, endReplay, replayEntries } from "../import-export/replay-jobs.ts";
+import { tryProcedures } from "../procedure/procedure-module.ts";
 import { readCatalogState } from "../snapshot/catalog-file.ts";
 import { compactFile, writeBack } from "../snapshot/compact-file.ts";
 import { extractPart, readCatalog, readContents } from "../snapshot/pack.ts";
 import { finishReceiving, useOwnFile, verifyAndUnpack } from "../snapshot/receive-pack.ts";
+import { acceptFiles, copyAsBase, inspectCatalog, makeCopy } from "../snapshot/snapshot-main.ts";
 
 const JOBS = {
+  learnNames,
+  tryProcedures,
+  makeCopy,
+  copyAsBase,
+  inspectCatalog,
+  acceptFiles,
   inspectFile,
   readCatalog,
   readCatalogState,

@@ -9,6 +9,7 @@ import { deserialize, serialize } from "node:v8";
 import { type BalsaCode, BalsaError } from "../../model/errors.ts";
 import type { Extension } from "../../model/extension.ts";
 import { DEFAULT_LIMITS } from "../../model/limits.ts";
+import type { Logger } from "../../ports/environment.ts";
 import { asBuffer } from "../../std/bytes.ts";
 import { invariant } from "../../std/invariant.ts";
 import { type ChildEvents, EngineProcess } from "../ipc/child-process.ts";
@@ -133,7 +134,7 @@ export class ProcessFileWorker implements FileWorker {
     let waitedMs = 0;
     const timer = setInterval(() => {
       waitedMs += POKE_MS;
-      if (waitedMs > realMsMax) this.#exceed(`it took more than ${realMsMax} ms`);
+      if (waitedMs > realMsMax) this.#exceed(`it took longer than ${realMsMax} ms`);
       else if (Number.isFinite(cpuMsMax) && this.#isReady) child.poke();
     }, POKE_MS);
     return new Promise((resolve, reject) => {
@@ -215,19 +216,23 @@ export interface FileWorkerOptions {
   /** Kills the worker. */
   readonly signal?: AbortSignal | undefined;
   readonly budget?: Partial<Budget>;
+  /** Receives the process's output. */
+  readonly logger?: Logger;
+  /** Whether the process may import a procedure module. */
+  readonly runsProcedures?: boolean;
 }
 
 const SILENT = { debug() {}, info() {}, warn() {}, error() {} };
 
-/** Provides a worker outside a node. Its process starts with the first job, and has exited when this function returns. */
+/** Provides a worker without a running node. Its process starts with the first job, and has exited when this function returns. */
 export async function withFileWorker<T>(
-  { dir, extensions, signal, budget }: FileWorkerOptions,
+  { dir, extensions, signal, budget, logger = SILENT, runsProcedures = false }: FileWorkerOptions,
   use: (worker: FileWorker) => Promise<T>,
 ): Promise<T> {
   const known = extensions.map((one) => ({ functions: [], collations: [], modules: [], ...one }));
   const given = { dir, extensions: known, limits: DEFAULT_LIMITS, lockWaitMs: 0, walBytesMax: 0 };
   const worker = new ProcessFileWorker((events) => {
-    const child = new EngineProcess({ logger: SILENT, dir });
+    const child = new EngineProcess({ logger, dir, runsProcedures });
     child.start();
     child.become({ ...given, role: "snapshot", task: { kind: "files" } }, events);
     return child;

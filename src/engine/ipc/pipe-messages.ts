@@ -111,9 +111,6 @@ export const FROM_READER = {
   snapshot: 9,
 } as const;
 
-/** Frames from a snapshot process to the node. The process sends one of them and then exits. */
-export const FROM_SNAPSHOT = { done: 1, fault: 2 } as const;
-
 /** Frames between a file worker and its client. Each job gets one response. */
 export const TO_FILE_WORKER = { job: 1 } as const;
 export const FROM_FILE_WORKER = { ready: 1, done: 2, failed: 3 } as const;
@@ -130,25 +127,12 @@ export const FROM_DIGEST = {
   database: 7,
 } as const;
 
-export type ChildRole = "writer" | "reader" | "snapshot" | "extensions" | "procedures";
+export type ChildRole = "writer" | "reader" | "snapshot";
 
 /** The task of a snapshot process. */
 export type SnapshotTask =
-  /** Copies `database` to `to`, or packs all databases if it is null. Writes the hashes, and responds with a SnapshotManifest. */
-  | {
-      readonly kind: "copy";
-      /** A name, or the id of a database. */
-      readonly database: string | number | null;
-      readonly to: string;
-      readonly hashes: string;
-    }
-  /** Copies all pages without hashing them, as the starting point for fetching a snapshot. */
-  | { readonly kind: "seed"; readonly to: string }
   /** Computes the content digest (see digest-main.ts). */
   | ({ readonly kind: "digest" } & DigestScope)
-  /** Checks the database, which no other process may have open, and responds with its last applied entry. */
-  | { readonly kind: "inspect" }
-  | { readonly kind: "accept" }
   /** Runs the jobs of a file worker. */
   | { readonly kind: "files" };
 
@@ -175,7 +159,7 @@ export interface ChildArguments {
   /** The WAL size that forces a checkpoint. */
   readonly walBytesMax: number;
   readonly extensions: readonly KnownExtension[];
-  /** The procedure code, which only a writer and the `procedures` role receive. */
+  /** The procedure code, which only a writer receives. */
   readonly procedures?: ProcedureCode | undefined;
   /** The task, if the role is `snapshot`. */
   readonly task?: SnapshotTask;

@@ -5,8 +5,9 @@
  * and refuse to run if a file that is loaded with `require` has changed (docs/decisions/writes.md#procedures).
  */
 
-import { writeSync } from "node:fs";
+import { existsSync, writeSync } from "node:fs";
 import { register, syncBuiltinESMExports } from "node:module";
+import { basename } from "node:path";
 import { fileURLToPath } from "node:url";
 import { MessageChannel, receiveMessageOnPort } from "node:worker_threads";
 import { type Failure, failure } from "../../model/errors.ts";
@@ -55,8 +56,30 @@ export function findProcedure(
   return failure("NO_SUCH_PROCEDURE", message, "not-applied", { procedure });
 }
 
+/** The job of `checkProcedures`. A process can run it only once. */
+export async function tryProcedures(code: ProcedureCode): Promise<ProcedureCode> {
+  if (code.kind === "missing") return code;
+  try {
+    if (code.kind === "unread") return await recordProcedures(code.url);
+    const procedures = await importRecorded(code);
+    return typeof procedures === "string" ? { kind: "missing", reason: procedures } : code;
+  } catch (error) {
+    return { kind: "missing", reason: explain(error) };
+  }
+}
+
+function explain(error: unknown): string {
+  const message = `${error instanceof Error ? `${error.name}: ` : ""}${messageOf(error)}`;
+  const source = /Cannot find module '(.*?\.[cm]?js)'/.exec(message)?.[1]?.replace(/js$/, "ts");
+  if (source !== undefined && existsSync(source)) {
+    return `${message}; Node needs the real file name, so write ${basename(source)}, or compile it to JavaScript`;
+  }
+  if (!/Unknown file extension "\.[cm]?ts"/.test(message)) return message;
+  return `Node ${process.version} cannot load TypeScript; compile it to JavaScript, or use Node 22.18 or later`;
+}
+
 /** Imports the module from disk. @throws whatever the module throws */
-export async function recordProcedures(url: string): Promise<RecordedCode> {
+async function recordProcedures(url: string): Promise<RecordedCode> {
   const finish = recordRequired();
   const { port1, port2: port } = new MessageChannel();
   await importProcedures(url, { kind: "record", port });

@@ -34,10 +34,10 @@ import { PAGE_HASH_BYTES, PAGES_IN_CHUNK } from "../../wire/snapshot-sizes.ts";
 import { withDeepCheck } from "../content/deep-check.ts";
 import { startDigest } from "../content/digest-client.ts";
 import { checkFile } from "../file-worker/check-file.ts";
+import type { JobInput, JobName, JobResult } from "../file-worker/file-jobs.ts";
 import { ProcessFileWorker } from "../file-worker/file-worker-client.ts";
 import type { ChildEvents } from "../ipc/child-process.ts";
 import type { ChildSupply } from "../ipc/child-supply.ts";
-import { decodeJson, decodeText, FROM_SNAPSHOT, type SnapshotTask } from "../ipc/pipe-messages.ts";
 import { databasePath } from "../state-machine/catalog.ts";
 import { checkCopy, checkSnapshot } from "./check-pack.ts";
 import { compactAll } from "./compact.ts";
@@ -226,8 +226,8 @@ export class ProcessSnapshotFiles
     const hashesPath = `${path}.hashes`;
     const startedAtMs = performance.now();
     try {
-      const task: SnapshotTask = { kind: "copy", database, to: path, hashes: hashesPath };
-      const manifest = (await this.#run(task)) as SnapshotManifest;
+      const request = { path: directory.database, database, to: path, hashes: hashesPath };
+      const manifest = await this.#run("makeCopy", request);
       const file = await open(path, "r");
       const hashes = await open(hashesPath, "r");
       const copy: Copy = {
@@ -337,7 +337,7 @@ export class ProcessSnapshotFiles
   async #seed(): Promise<void> {
     const { directory, logger } = this.#options;
     try {
-      await this.#run({ kind: "seed", to: directory.incoming });
+      await this.#run("copyAsBase", { path: directory.database, to: directory.incoming });
     } catch (error) {
       logger.warn(
         { error: (error as Error).message },
@@ -369,12 +369,12 @@ export class ProcessSnapshotFiles
   }
 
   /** Checks the database before the first writer starts. @returns its last applied entry @throws Error if it is damaged */
-  async inspect(): Promise<EntryId> {
-    return (await this.#run({ kind: "inspect" })) as EntryId;
+  inspect(): Promise<EntryId> {
+    return this.#run("inspectCatalog", this.#options.directory.database);
   }
 
-  async accept(): Promise<void> {
-    await this.#run({ kind: "accept" });
+  accept(): Promise<void> {
+    return this.#run("acceptFiles", this.#options.directory.database);
   }
 
   compact(done: Completion<Compacted>): { cancel(): void } {
@@ -449,28 +449,8 @@ export class ProcessSnapshotFiles
 
   // --- children -----------------------------------------------------------------------------------------------
 
-  #run(task: SnapshotTask): Promise<unknown> {
-    const { supply, taskMsMax } = this.#options;
-    return new Promise((resolve, reject) => {
-      if (this.#closed) return reject(new Error("the node is closing"));
-      if (this.#suspended) return reject(new Error("the database is being replaced"));
-      let answer: unknown = null;
-      let reason: string | null = null;
-      const child = supply.run(task, {
-        frame: (type, _id, payload) => {
-          if (type === FROM_SNAPSHOT.done) answer = decodeJson(payload);
-          else reason = decodeText(payload);
-        },
-        exited: (why) => {
-          clearTimeout(timer);
-          if (answer !== null) resolve(answer);
-          else reject(new Error(reason ?? why));
-          this.#forget(child);
-        },
-      });
-      const timer = setTimeout(() => child.kill("it took too long"), taskMsMax).unref();
-      this.#tasks.add(child);
-    });
+  #run<N extends JobName>(name: N, input: JobInput<N>): Promise<JobResult<N>> {
+    return this.#withWorker((worker) => worker.run(name, input));
   }
 
   async #withWorker<T>(use: (worker: ProcessFileWorker) => Promise<T>): Promise<T> {

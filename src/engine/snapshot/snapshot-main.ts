@@ -1,4 +1,4 @@
-/** The main function of a snapshot process, which copies or inspects a node's databases, and then exits. */
+/** The jobs with which a file worker copies or inspects a node's databases. */
 
 import { createHash } from "node:crypto";
 import { closeSync, openSync, readSync, writeSync } from "node:fs";
@@ -11,7 +11,6 @@ import type { PackEnd, SnapshotManifest } from "../../ports/snapshot.ts";
 import type { Configuration, EntryId } from "../../raft/entry.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { createPrivateFile, fileSize } from "../../std/files.ts";
-import { invariant, unreachable } from "../../std/invariant.ts";
 import { decodeConfiguration } from "../../wire/configuration-codec.ts";
 import { readCommitTime } from "../../wire/log-codec.ts";
 import {
@@ -19,12 +18,9 @@ import {
   SNAPSHOT_CHUNK_BYTES,
   SNAPSHOT_PAGE_BYTES,
 } from "../../wire/snapshot-sizes.ts";
-import { runDigestTask } from "../content/digest-main.ts";
 import { findDamage } from "../content/find-damage.ts";
 import { openDatabaseFile, withDatabaseFile } from "../database-file.ts";
 import { ForeignFile, isDamage } from "../engine-fault.ts";
-import { ChildChannel } from "../ipc/child-channel.ts";
-import { type ChildArguments, encodeJson, FROM_SNAPSHOT } from "../ipc/pipe-messages.ts";
 import { Catalog, type CatalogRow, catalogPath, databasePath } from "../state-machine/catalog.ts";
 import {
   finishPack,
@@ -39,37 +35,26 @@ export const COPY_PAGES = 4_096;
 /** Maximum attempts to take the snapshots of the catalog and main between two commits. */
 const SNAPSHOT_ATTEMPTS_MAX = 100;
 
-/** Executes the task and exits. @param path the path of main.db */
-export async function runSnapshotTask(given: ChildArguments, path: string): Promise<never> {
-  if (given.task?.kind === "digest") return runDigestTask(given, path, given.task);
-  const channel = new ChildChannel(() => undefined);
-  const done = (answer: object) => channel.end(FROM_SNAPSHOT.done, 0, encodeJson(answer));
-  try {
-    channel.startWatchdog();
-    const { task } = given;
-    invariant(task !== undefined && task.kind !== "files", "a snapshot process has a task");
-    switch (task.kind) {
-      case "copy": {
-        const { database, to, hashes } = task;
-        const at = await (database === null
-          ? packDatabases(path, to)
-          : copyOne(path, database, to));
-        return done(describe(at, to, hashes));
-      }
-      case "seed":
-        await copyDatabase(path, task.to);
-        return done({});
-      case "accept":
-        acceptFiles(path);
-        return done({});
-      case "inspect":
-        return done(inspectCatalog(path));
-      default:
-        return unreachable(task);
-    }
-  } catch (error) {
-    return channel.end(FROM_SNAPSHOT.fault, 0, Buffer.from(messageOf(error)));
-  }
+export interface CopyRequest {
+  /** The path of main.db. */
+  readonly path: string;
+  /** The name or id of a database, or null to pack all databases. */
+  readonly database: string | number | null;
+  readonly to: string;
+  /** The path for the hashes of the copy's pages. */
+  readonly hashes: string;
+}
+
+/** Makes a copy for another node, an export or the archive. */
+export async function makeCopy(request: CopyRequest): Promise<SnapshotManifest> {
+  const { path, database, to, hashes } = request;
+  const at = await (database === null ? packDatabases(path, to) : copyOne(path, database, to));
+  return describe(at, to, hashes);
+}
+
+/** Copies all pages without hashing them, as the starting point for fetching a snapshot. */
+export async function copyAsBase({ path, to }: Pick<CopyRequest, "path" | "to">): Promise<void> {
+  await copyDatabase(path, to);
 }
 
 /** The last applied entry, its log time, and the members. */

@@ -34,10 +34,6 @@ describe("node startup", () => {
     ]);
   });
 
-  test("a node without extensions does not start a process to load them", async () => {
-    expect(await checkExtensions([], { logger: SILENT, command: ["/does/not/exist"] })).toEqual([]);
-  });
-
   test.each([
     ["crashes", "CRASHES", /extension crashes cannot be used: the process ended with signal SIG/],
     ["hangs", "HANGS", /extension hangs cannot be used: it took longer than 1500 ms/],
