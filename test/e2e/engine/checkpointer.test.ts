@@ -58,9 +58,10 @@ class Bench {
     });
   }
 
-  async write(sql: string): Promise<number> {
+  async write(sql: string, beforeCommit = (): void => {}): Promise<number> {
     this.execute(sql);
     expect((await this.one.expect("executed")).outcome.kind).toBe("proposal");
+    beforeCommit();
     this.one.writer.commit({ index: this.#index, term: 1 });
     await this.one.expect("committed");
     return this.#index;
@@ -148,9 +149,11 @@ test("a failed sync in a background checkpoint is reported once, and the writer 
 test("a background checkpoint quarantines main if main.db was replaced by another file", async () => {
   const bench = await begun();
   const path = join(bench.dir, "main.db");
-  renameSync(path, `${path}.old`);
-  writeFileSync(path, "");
-  await bench.fill(2_500_000);
+  // Any earlier, the periodic check of the files could reject this write.
+  await bench.write("INSERT INTO t (y) VALUES (zeroblob(2500000))", () => {
+    renameSync(path, `${path}.old`);
+    writeFileSync(path, "");
+  });
   bench.execute("INSERT INTO t (y) VALUES (1)");
   expect((await bench.one.expect("executed")).outcome).toMatchObject({
     failure: { code: "DATABASE_REPAIRING" },
