@@ -7,7 +7,7 @@ import { DeterministicFunctions } from "../../src/engine/execution/deterministic
 import { RequestExecutor } from "../../src/engine/execution/request-executor.ts";
 import { SpaceGuard } from "../../src/engine/state-machine/space-guard.ts";
 import { openWriterConnection } from "../../src/engine/state-machine/writer-connection.ts";
-import { DEFAULT_LIMITS } from "../../src/model/limits.ts";
+import { DEFAULT_LIMITS, NO_SPACE_LIMIT } from "../../src/model/limits.ts";
 import { DEFAULT_SETTINGS } from "../../src/model/settings.ts";
 import { decodeBatch, encodeBatch } from "../../src/wire/statement-codec.ts";
 import { writeSeed } from "../support/random.ts";
@@ -76,7 +76,11 @@ test.each([
   const reference = new Sqlite().defaultSafeIntegers().exec(`${schema.join(";")}; BEGIN`);
   const functions = new DeterministicFunctions(database);
   const executor = new RequestExecutor(database, {
-    space: new SpaceGuard(database, { path: ":memory:", minFreeBytes: 0, limit: () => null }),
+    space: new SpaceGuard(database, {
+      path: ":memory:",
+      minFreeBytes: 0,
+      limit: () => NO_SPACE_LIMIT,
+    }),
     functions,
     flush: () => {},
     preparedStatements: 10,

@@ -9,7 +9,7 @@ import { RequestExecutor } from "../../src/engine/execution/request-executor.ts"
 import { SpaceGuard } from "../../src/engine/state-machine/space-guard.ts";
 import { StatementCache } from "../../src/engine/statement/prepared-statement.ts";
 import { readingText } from "../../src/engine/statement/read-only-statement.ts";
-import { DEFAULT_LIMITS } from "../../src/model/limits.ts";
+import { DEFAULT_LIMITS, NO_SPACE_LIMIT } from "../../src/model/limits.ts";
 import { DEFAULT_SETTINGS } from "../../src/model/settings.ts";
 import { tokenize } from "../../src/model/tokenizer.ts";
 import { cases } from "../support/cases.ts";
@@ -109,7 +109,11 @@ test.each([false, true])(
   (script) => {
     const database = open();
     const executor = new RequestExecutor(database, {
-      space: new SpaceGuard(database, { path: ":memory:", minFreeBytes: 0, limit: () => null }),
+      space: new SpaceGuard(database, {
+        path: ":memory:",
+        minFreeBytes: 0,
+        limit: () => NO_SPACE_LIMIT,
+      }),
       functions: new DeterministicFunctions(database),
       flush() {},
       preparedStatements: 10,

@@ -12,7 +12,7 @@ import { digestOfEffects } from "../../src/engine/execution/request-outcome.ts";
 import { ReplicatedDatabase } from "../../src/engine/state-machine/replicated-database.ts";
 import { SpaceGuard } from "../../src/engine/state-machine/space-guard.ts";
 import { openWriterConnection } from "../../src/engine/state-machine/writer-connection.ts";
-import { DEFAULT_LIMITS } from "../../src/model/limits.ts";
+import { DEFAULT_LIMITS, NO_SPACE_LIMIT } from "../../src/model/limits.ts";
 import { DEFAULT_SETTINGS } from "../../src/model/settings.ts";
 import type { StatementWithArgs } from "../../src/model/statement.ts";
 import { encodeReplay } from "../../src/wire/replay-codec.ts";
@@ -90,7 +90,7 @@ class Executor {
       space: new SpaceGuard(this.database, {
         path: ":memory:",
         minFreeBytes: 0,
-        limit: () => null,
+        limit: () => NO_SPACE_LIMIT,
       }),
       flush: () => undefined,
       preparedStatements,

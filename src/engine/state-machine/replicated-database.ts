@@ -227,6 +227,7 @@ export class ReplicatedDatabase {
     this.begin();
     sessions.logged(last.index);
     requests.transactionEnded();
+    space.mode = "measure";
     space.beforeCommit();
     sessions.flush();
     const state = { applied: last, timeMs: this.timeMs, nextSession: this.#nextSession };
@@ -251,6 +252,7 @@ export class ReplicatedDatabase {
   /** Reruns an interactive transaction that was interrupted by a commit. */
   resume(interrupted: InterruptedTransaction): void {
     this.begin();
+    this.connection.space.mode = "enforce";
     this.connection.requests.quota.clear();
     this.connection.transactions.resume(interrupted);
   }
@@ -301,6 +303,7 @@ export class ReplicatedDatabase {
    */
   execute(context: ExecuteJob, isEarly: boolean): ExecuteOutcome {
     const { action } = context;
+    this.connection.space.mode = action.kind === "setting" ? "measure" : "enforce";
     if (!isStep(action)) this.connection.requests.quota.startWrite();
     if (action.kind === "setting") {
       if (this.#parts.id === undefined || isOfDatabase(action.setting.name))
@@ -594,6 +597,7 @@ export class ReplicatedDatabase {
     const { index } = entry;
     const { session, timeMs, digest } = command;
     requests.skipValidation();
+    this.connection.space.mode = "measure";
     if (command.writeOptions?.foreignKeys === false) settings.suspendKeys();
     const problem =
       action.kind === "setting" ? this.#storeOf(action.setting).set(action.setting) : null;

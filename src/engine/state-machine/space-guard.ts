@@ -33,8 +33,8 @@ export interface SpaceGuardOptions {
   /** The path of main.db, if this is another file. A disk's capacity is the size that main.db could reach. */
   readonly mainPath?: string | undefined;
   readonly minFreeBytes: number;
-  /** Returns the limit set by the node, or null while log entries are being applied, because those are never rejected. */
-  limit(): SpaceLimit | null;
+  /** Returns the space that a majority of the nodes has. */
+  limit(): SpaceLimit;
 }
 
 /** The disk space of one database. */
@@ -45,6 +45,8 @@ export interface DatabaseRoom {
 }
 
 export class SpaceGuard {
+  /** Only a request can be rejected. Log entries, settings and commits are only measured. */
+  mode: "enforce" | "measure" = "measure";
   readonly #database: Database;
   readonly #options: SpaceGuardOptions;
   readonly #reserve: DiskReserve;
@@ -135,7 +137,7 @@ export class SpaceGuard {
 
   /** Called after each write. @throws BalsaError NO_SPACE; the caller undoes the write */
   check(onlyDeletes: boolean): void {
-    if (this.#options.limit() === null || (this.#wasAmple() && !this.#isStale())) return;
+    if (this.mode === "measure" || (this.#wasAmple() && !this.#isStale())) return;
     const before = this.#usedBytes;
     this.#measure();
     if (!onlyDeletes) this.#requireSpace(before, DELETE_FIX);
@@ -143,8 +145,8 @@ export class SpaceGuard {
   }
 
   #requireSpace(before: number, fix: string): void {
+    if (this.mode === "measure") return;
     const limit = this.#options.limit();
-    if (limit === null) return;
     const used = this.#usedBytes;
     const exceeds = (capacity: number, needed: number) =>
       capacity === 0 || (used > before && needed > capacity + this.#offsetBytes);
@@ -176,12 +178,12 @@ export class SpaceGuard {
     const isShort = (capacity: number) => capacity === 0 || capacity < needed;
     if (disk !== null && (isShort(disk.capacityBytes) || this.#reserve.isNeeded(disk)))
       return false;
-    return !isShort(this.#options.limit()?.bytes ?? Number.POSITIVE_INFINITY);
+    return this.mode === "measure" || !isShort(this.#options.limit().bytes);
   }
 
   /** Returns the size that this database's file could reach. */
   #capacityBytes(): number {
-    const limit = this.#options.limit()?.bytes ?? Number.POSITIVE_INFINITY;
+    const limit = this.#options.limit().bytes;
     return Math.min(limit, this.#disk?.capacityBytes ?? limit) + this.#offsetBytes;
   }
 

@@ -48,7 +48,7 @@ import { decodeConfiguration, encodeConfiguration } from "../../wire/configurati
 import type { Command } from "../../wire/generated/messages.ts";
 import { commitTimeOf, decodeCommand } from "../../wire/log-codec.ts";
 import { SETTING_DONE } from "../../wire/result-codec.ts";
-import { EngineFault, FileChanged, isSqliteError } from "../engine-fault.ts";
+import { EngineFault, isSqliteError } from "../engine-fault.ts";
 import type { EngineSpace, JobWatch, NamedUsage } from "../ipc/process-engines.ts";
 import type { OpenLimit } from "../open-files.ts";
 import { type LoadedProcedures, NO_PROCEDURES } from "../procedure/procedure-module.ts";
@@ -111,6 +111,22 @@ export interface Applied {
   readonly mismatch: DigestMismatch | null;
 }
 
+/**
+ * What the writer is doing. An interactive transaction that waits for its next step does not count,
+ * because it holds only its own database.
+ *
+ * - `idle`: nothing awaits a commit, so entries may be applied, and files repaired or checkpointed.
+ * - `begun`: a request has opened an SQLite transaction, but none has produced a log entry.
+ * - `proposed`: the open transactions contain requests whose entries are being replicated.
+ * - `rebuilding`: an administrator's repair is running, within its own deadline.
+ * - `lost`: SQLite has rolled back proposed requests. Only a new writer can apply them.
+ */
+type Phase =
+  | { readonly kind: "idle" | "begun" | "proposed" | "rebuilding" }
+  | { readonly kind: "lost"; readonly reason: string };
+
+const IDLE: Phase = { kind: "idle" };
+const PROPOSED: Phase = { kind: "proposed" };
 const NO_DELAY = (): number => 0;
 const INTERRUPTED: ExecuteOutcome = { kind: "interrupted" };
 const ROLLED_BACK: ExecuteOutcome = { kind: "answer", result: Buffer.alloc(0), index: 0 };
@@ -129,8 +145,7 @@ export class StateMachine {
   #named: NamedDatabases;
   #ownership: Ownership;
   #repairs: Repairs;
-  /** Whether a request has been proposed since the last commit. */
-  #hasProposals = false;
+  #phase = IDLE;
   /** The log time of the last entry in any database. */
   #timeMs = 0;
   readonly #verdicts = new VerdictState();
@@ -141,14 +156,8 @@ export class StateMachine {
   #delayMs = NO_DELAY;
   /** The configuration that is stored in the file or will be stored by the next commit. */
   #configuration: Configuration | null = null;
-  /** Whether a request is running or awaits its commit. The idle transaction of a database does not count. */
-  #leading = false;
-  /** Why that transaction was lost, or null if it is intact. Only a new writer can apply or save its requests. */
-  #lost: string | null = null;
   /** Whether this writer produced the most recent SQL entry, in which case its engine is already recorded in the log. */
   #isEngineLogged = false;
-  /** Whether an administrator's repair is running. Its deadline replaces the limit on applying an entry. */
-  #isRebuilding = false;
   #spaceLimit = NO_SPACE_LIMIT;
   /** Whether the WAL of the catalog may have old pages with the saved entries of a dropped database. */
   #hasDroppedInWal = false;
@@ -281,27 +290,18 @@ export class StateMachine {
   }
 
   #run(database: ReplicatedDatabase, job: ExecuteJob): ExecuteOutcome {
-    const wasLeading = this.#leading;
-    if (job.action.kind !== "setting") this.#leading = true;
-    let outcome: ExecuteOutcome;
-    if (database === this.#catalog) {
-      try {
-        outcome = database.execute(job, false);
-      } catch (error) {
-        // If the file has been changed, no transaction has begun, and `apply` must report the change too.
-        if (error instanceof FileChanged) this.#leading = wasLeading;
-        throw error;
-      }
-    } else {
-      outcome = this.#runWatched(database, job);
-      if (this.#named.held.has(databaseNameOf(job))) this.#leading = wasLeading;
+    const outcome =
+      database === this.#catalog ? database.execute(job, false) : this.#runWatched(database, job);
+    if (outcome.kind === "proposal") {
+      if (database.connection.requests.quota.hasTokenChangedSchema) this.#distrust(database.id);
+      this.#timeMs = Math.max(this.#timeMs, database.timeMs);
+      this.#phase = PROPOSED;
+    } else if (outcome.kind === "broken" && outcome.scope !== "database") {
+      this.#phase = { kind: "lost", reason: outcome.failure.message };
+    } else if (this.#phase.kind === "idle" && job.action.kind !== "setting") {
+      const isHeld = this.#named.held.get(databaseNameOf(job)) === database;
+      if (!isHeld) this.#phase = { kind: "begun" };
     }
-    if (outcome.kind === "broken" && outcome.scope !== "database")
-      this.#lost = outcome.failure.message;
-    if (outcome.kind !== "proposal") return outcome;
-    if (database.connection.requests.quota.hasTokenChangedSchema) this.#distrust(database.id);
-    this.#leading = this.#hasProposals = true;
-    this.#timeMs = Math.max(this.#timeMs, database.timeMs);
     return outcome;
   }
 
@@ -328,7 +328,7 @@ export class StateMachine {
     let outcome: ExecuteOutcome;
     try {
       database.connection.requests.quota.set(this.#ownership.limitsOf(job), job.user);
-      outcome = database.execute(job, job.isEarly === true && this.#hasProposals);
+      outcome = database.execute(job, job.isEarly === true && this.#phase.kind === "proposed");
     } catch (error) {
       if (watch?.finish() !== true) return this.#failed(database, job, error);
       return this.#restore(database, job, proposed, INTERRUPTED);
@@ -359,16 +359,14 @@ export class StateMachine {
     } catch (error) {
       return this.#failed(database, job, error);
     }
-    // These writes have been proposed, so no limit may reject them.
-    this.#leading = false;
     reopened.redo(database.proposals.slice(0, count));
-    this.#leading = true;
     return outcome;
   }
 
   /** Without this, the next use of a database whose statement has ended the transaction would look like a fault in its file. */
   #requireTransaction(): void {
-    if (this.#lost !== null) throw new EngineFault(`the transaction was lost: ${this.#lost}`);
+    if (this.#phase.kind === "lost")
+      throw new EngineFault(`the transaction was lost: ${this.#phase.reason}`);
   }
 
   /** Quarantines a database if a request has found a fault in it. Any other error is due to the request. */
@@ -393,15 +391,15 @@ export class StateMachine {
    * @returns null if the request must be logged. A repeated one is too, because the first entry may have been lost
    */
   #rebuild(name: string): ExecuteOutcome | null {
-    if (this.#leading) return { kind: "needsOwnTransaction" };
+    if (this.#phase.kind !== "idle") return { kind: "needsOwnTransaction" };
     const catalog = new Catalog(this.#catalog.connection.database);
     const row = catalog.byName(name);
     if (row === undefined) throw noSuchDatabase(name);
-    this.#isRebuilding = true;
+    this.#phase = { kind: "rebuilding" };
     try {
       this.#repairs.rebuild(row, this.#catalog.applied);
     } finally {
-      this.#isRebuilding = false;
+      this.#phase = IDLE;
     }
     this.#named.openMain();
     this.#commit(this.#catalog.applied);
@@ -437,10 +435,8 @@ export class StateMachine {
     this.#commit(last);
     this.#maintain();
     committed();
-    this.#leading = true;
     for (const [at, [name, database]] of early.entries())
       if (steps[at] != null && held.has(name)) database.resume(steps[at]);
-    this.#leading = false;
   }
 
   /** Commits the catalog last, so that no file lacks an entry up to its index unless the power fails. */
@@ -450,12 +446,12 @@ export class StateMachine {
     this.#named.commit(last, catalog.applied.index);
     catalog.timeMs = this.#timeMs;
     catalog.commit(last);
-    this.#leading = this.#hasProposals = false;
+    this.#phase = IDLE;
   }
 
   /** Stores new quarantines and runs the waiting repairs, unless a leader's transaction is open. */
   #maintain(): void {
-    if (this.#leading) return;
+    if (this.#phase.kind !== "idle") return;
     const catalog = this.#catalog;
     if (this.#repairs.isDue) {
       this.#repairs.run(catalog.applied);
@@ -512,7 +508,7 @@ export class StateMachine {
   /** Applies entries on a follower in a single transaction. Entries covered by a verdict are committed one at a time. */
   apply(entries: readonly Entry[]): Applied {
     invariant(
-      !this.#leading && this.#named.held.size === 0,
+      this.#phase.kind === "idle" && this.#named.held.size === 0,
       "entries must not be applied during a leader transaction",
     );
     // Every leader starts its term by applying an entry, so the engine is logged again after each election.
@@ -647,8 +643,8 @@ export class StateMachine {
    */
   checkpoint(): Checkpoint | null {
     const { connection } = this.#catalog;
-    if (this.#leading || connection.database.inTransaction || this.#named.hasTransaction)
-      return null;
+    if (this.#phase.kind !== "idle") return null;
+    if (connection.database.inTransaction || this.#named.hasTransaction) return null;
     const isMainCopied =
       this.#named.main?.isHeld === true ||
       this.#named.inMain((main) => main.checkpoint()) !== false;
@@ -720,13 +716,13 @@ export class StateMachine {
 
   #connectionOptions(path: string): WriterConnectionOptions {
     const { limits = DEFAULT_LIMITS, sessionLimits = DEFAULT_SESSION_LIMITS } = this.#options;
-    const spaceLimit = () => (this.#leading ? this.#spaceLimit : null);
+    const spaceLimit = () => this.#spaceLimit;
     const mainPath = path === this.#options.path ? undefined : this.#options.path;
     return { ...this.#options, path, mainPath, limits, sessionLimits, spaceLimit };
   }
 
   #connect(path: string, id: number): ReplicatedDatabase {
-    const applying = this.#isRebuilding ? undefined : this.#options.applying;
+    const applying = this.#phase.kind === "rebuilding" ? undefined : this.#options.applying;
     const parts = { leader: this.#leaderParts, id, applying };
     return new ReplicatedDatabase(this.#connectionOptions(path), parts);
   }

@@ -55,8 +55,7 @@ export interface WriterConnectionOptions {
   readonly extensions?: readonly KnownExtension[];
   readonly autoVacuum?: AutoVacuum;
   readonly minFreeBytes?: number;
-  /** Returns the space limit, or null while log entries are being applied. */
-  spaceLimit(): SpaceLimit | null;
+  spaceLimit(): SpaceLimit;
 }
 
 export class WriterConnection {
