@@ -52,8 +52,8 @@ mutants: install ## mutation tests: ONLY=A3,D9 for some guards
 determinism: install ## random requests on a leader and its followers: RUNS=500 SEED=1
 	npm run --silent determinism -- --runs $(or $(RUNS),500) --seed $(or $(SEED),1)
 
-differential: build ## random requests on Balsa and plain SQLite: RUNS=400 SEED=1, CLUSTER=1 on three nodes, REPLAY=7 shortens run 7
-	@npm run --silent differential -- $(if $(REPLAY),--replay $(REPLAY),--runs $(or $(RUNS),400) --seed $(or $(SEED),1)) \
+differential: build ## random requests on Balsa and plain SQLite: RUNS=400 SEED=1, CLUSTER=1 on three nodes, REPRODUCE=7 shortens run 7
+	@npm run --silent differential -- $(if $(REPRODUCE),--reproduce $(REPRODUCE),--runs $(or $(RUNS),400) --seed $(or $(SEED),1)) \
 	  $(if $(CLUSTER),--cluster)
 
 bench: build ## measure a cluster on this machine: METRIC=write for one figure

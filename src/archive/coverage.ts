@@ -55,7 +55,7 @@ export interface ArchiveCoverage {
 export interface RestorePlan {
   readonly copies: ListedCopies;
   readonly base: BaseManifest;
-  /** The last entry to replay. For a time target, the replay stops earlier, at the first commit after that time. */
+  /** The last entry to apply. For a time target, the roll-forward stops earlier, at the first commit after that time. */
   readonly lastIndex: LogIndex;
   /** Upper bounds on the number and total size of the log objects to read. */
   readonly logObjects: number;

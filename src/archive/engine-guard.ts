@@ -1,10 +1,10 @@
 /**
- * Tracks which engine executed the SQL in the log, because replaying it on a different engine may store different values.
+ * Tracks which engine executed the SQL in the log, because applying it on a different engine may store different values.
  *
  * Each leader logs its engine along with its first SQL entry. A base copy's manifest records the leader's engine at that point.
  */
 
-import { unknownEntryError } from "../engine/import-export/log-replay.ts";
+import { unknownEntryError } from "../engine/import-export/roll-forward.ts";
 import { BalsaError } from "../model/errors.ts";
 import type { Entry, LogIndex, Term } from "../raft/entry.ts";
 import { messageOf } from "../std/error-message.ts";
@@ -58,7 +58,7 @@ export function missingExtensions(
   return names.filter((name) => !engine.extensions.some((other) => other.name === name));
 }
 
-/** Finds the first entry after a base copy that no single engine can replay. */
+/** Finds the first entry after a base copy that no single engine can apply. */
 export class EngineChange {
   readonly #base: EngineIdentity;
   readonly #logged: LoggedEngines;
@@ -81,7 +81,7 @@ export class EngineChange {
   }
 }
 
-/** Stops a replay before it runs SQL that the cluster executed on a different engine. */
+/** Stops a roll-forward before it runs SQL that the cluster executed on a different engine. */
 export class EngineGuard {
   readonly #logged: LoggedEngines;
   readonly #own: EngineIdentity;

@@ -1,4 +1,4 @@
-/** Identifies everything besides the database and the log that affects the result of a replay. */
+/** Identifies everything besides the database and the log that affects the result of a roll-forward. */
 
 import { ownHost } from "../engine/math-fingerprint.ts";
 import { ownEngineVersion } from "../engine/state-machine/cluster-settings.ts";

@@ -37,7 +37,7 @@ export interface OpenArchiveOptions {
   /** The path of the key file, as with `--archive-key`. Required if the archive is encrypted. */
   readonly archiveKey?: string | undefined;
   /**
-   * Replays writes even if the cluster ran a different SQLite version, platform or set of extensions. Values may then differ.
+   * Applies writes even if the cluster ran a different SQLite version, platform or set of extensions. Values may then differ.
    * Defaults to false.
    */
   readonly allowOtherEngine?: boolean | undefined;
@@ -53,7 +53,7 @@ export interface PastDatabase {
   readonly writtenAt: Date;
   /**
    * The last entry at which all stored values matched a digest that a majority of the nodes confirmed in a daily content check.
-   * Null if the replayed log contains no such check. For other entries, only results and row counts are compared.
+   * Null if the applied log contains no such check. For other entries, only results and row counts are compared.
    */
   readonly verifiedIndex: number | null;
   /** The warnings that `balsa restore` would print, for example about a damaged object that was skipped. Usually empty. */
@@ -74,7 +74,8 @@ export async function listArchives(
 }
 
 /**
- * Restores the database as of a past time or log entry to a temporary file. Checking and replaying run in a child process.
+ * Restores the database as of a past time or log entry to a temporary file. The checks and the
+ * roll-forward run in a child process.
  *
  * @example
  * const past = await openArchive("file:///mnt/backup", { at: new Date("2026-12-18T14:05:00Z") });
@@ -84,7 +85,7 @@ export async function listArchives(
  * @throws BalsaError INVALID_ARGUMENT if the target is outside the archive, or a key is missing or wrong;
  * NO_SUCH_DATABASE if the database did not exist then;
  * REFUSED if required objects are missing or damaged, the archive has forked, or its format or engine differs; INTERNAL if
- * the replay diverges from the cluster's results; UNAVAILABLE if the archive cannot be read right now, so a retry may help
+ * the roll-forward diverges from the cluster's results; UNAVAILABLE if the archive cannot be read right now, so a retry may help
  */
 export async function openArchive(
   url: string,
@@ -136,7 +137,7 @@ async function restoreMoment(
   const close = () => rm(dir, { recursive: true, force: true });
   try {
     const path = join(dir, "past.db");
-    const events = { planned() {}, fetched: nextTurn, replayed: nextTurn };
+    const events = { planned() {}, fetched: nextTurn, applied: nextTurn };
     const task = { allowOtherEngine, acceptFork, target, path, database, extensions, events };
     const { index, timeMs, verifiedIndex, warnings } = await withFileWorker(
       { dir, extensions },

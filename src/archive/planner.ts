@@ -22,7 +22,7 @@ export interface ArchivePart<Base = BaseManifest> extends EntryRange {
   readonly bases: readonly Base[];
 }
 
-/** Entries that no restore can replay. */
+/** Entries that no restore can apply. */
 export interface ArchiveGap extends EntryRange {
   /** The reason declared by the next base copy, or null if objects were lost or damaged. */
   readonly reason: string | null;

@@ -1,8 +1,9 @@
 /**
  * Restores one database, or all of them, as of any log entry or time in a cluster's archive.
  *
- * The planned base copy is downloaded and checked, and the log after it is replayed through the writer's own code. If an object
- * is damaged, or the replay from a copy diverges from the cluster's results, the restore is replanned without that object or
+ * The planned base copy is downloaded and checked, and the log after it is applied through the writer's own code. If an object
+ * is damaged, or the roll-forward from a copy diverges from the cluster's results, the restore is
+ * replanned without that object or
  * copy. When all databases are restored, one that fails is left out at first, and then restored alone.
  */
 
@@ -12,12 +13,12 @@ import { EngineFault, isDamage } from "../engine/engine-fault.ts";
 import { checkFile, findingText } from "../engine/file-worker/check-file.ts";
 import type { FileWorker } from "../engine/file-worker/file-worker-client.ts";
 import { extractDatabase } from "../engine/import-export/export-database.ts";
-import { ReplayDiffers } from "../engine/import-export/log-replay.ts";
+import { RollForwardDiffers } from "../engine/import-export/roll-forward.ts";
 import {
   quarantineSkipped,
-  ReplayClient,
-  type ReplayOutage,
-} from "../engine/import-export/replay-client.ts";
+  RollForwardClient,
+  type RollForwardOutage,
+} from "../engine/import-export/roll-forward-client.ts";
 import { markOrigin, removeDatabaseFiles } from "../engine/snapshot/pack.ts";
 import {
   Catalog,
@@ -60,7 +61,7 @@ import { type KnownDamage, type ReadLimit, readLog } from "./log-reader.ts";
 
 /** Risks that the user has accepted. Each defaults to false. */
 export interface AcceptedRisks {
-  /** Replays SQL even if the cluster ran a different SQLite version, platform or set of extensions. */
+  /** Applies SQL even if the cluster ran a different SQLite version, platform or set of extensions. */
   readonly allowOtherEngine?: boolean;
   /** Restores entries even if they may belong to a second cluster with the same id. */
   readonly acceptFork?: boolean;
@@ -79,16 +80,16 @@ export interface RestoreOptions extends AcceptedRisks {
   /** The databases to leave out when all are restored. */
   readonly without?: readonly string[] | undefined;
   /** Whether an entry that takes far longer than on its leader is abandoned. Defaults to true. */
-  readonly replayLimit?: boolean | undefined;
+  readonly rollForwardLimit?: boolean | undefined;
   readonly worker: FileWorker;
   readonly extensions: readonly KnownExtension[];
   readonly events: {
     /** Called with the initial plan, and again whenever damage forces a new plan. */
     planned(plan: RestorePlan): void;
     fetched(bytes: number, total: number): Promise<void>;
-    replayed(index: LogIndex): Promise<void>;
-    /** Called when the replay of a single database from one of the copies ends with that database quarantined. */
-    failed?(outage: ReplayOutage): void;
+    applied(index: LogIndex): Promise<void>;
+    /** Called when the roll-forward of a single database from one of the copies ends with that database quarantined. */
+    failed?(outage: RollForwardOutage): void;
   };
 }
 
@@ -109,14 +110,17 @@ export interface Restored extends Moment {
    * already wrong on that node.
    */
   readonly matchesManifest: boolean;
-  /** The restored files that are damaged: either `keepDamaged` was needed, or the replay has reproduced the cluster's damage. */
+  /**
+   * The restored files that are damaged: either `keepDamaged` was needed, or the roll-forward has
+   * reproduced the cluster's damage.
+   */
   readonly damaged: readonly DamagedDatabase[];
   /** The databases that could not be restored along with the others. They have no file. */
   readonly lost: readonly DamagedDatabase[];
-  /** Identifies the inputs of each replay. Two restores of one entry have the same content if these are the same. */
+  /** Identifies the inputs of each roll-forward. Two restores of one entry have the same content if these are the same. */
   readonly sources: readonly string[];
-  /** Where the replay has lost a database, which it may have restored from another copy. */
-  readonly outages: readonly ReplayOutage[];
+  /** Where the roll-forward has lost a database, which it may have restored from another copy. */
+  readonly outages: readonly RollForwardOutage[];
   readonly warnings: readonly string[];
   /** The cluster's settings at the restored entry. */
   readonly settings: ClusterSettings;
@@ -125,14 +129,15 @@ export interface Restored extends Moment {
 /** Maximum plausible clock skew between two machines. */
 const AHEAD_MS_MAX = 5_000;
 
-/** A replay of one database is not repeated from ever older copies, because each would take longer. */
-const FAILED_REPLAYS_MAX = 2;
+/** A roll-forward of one database is not repeated from ever older copies, because each would take longer. */
+const FAILURES_MAX = 2;
 
 /**
  * Writes the databases as of the target to `path` and its `namedDirectory`.
  *
  * @throws BalsaError INVALID_ARGUMENT if the target is outside the archive; REFUSED if objects are missing or damaged, or a
- * risk was not accepted; INTERNAL if the replay diverges from the cluster's results. Store and disk errors are passed through.
+ * risk was not accepted; INTERNAL if the roll-forward diverges from the cluster's results. Store
+ * and disk errors are passed through.
  */
 export async function restoreDatabase(
   archive: Archive,
@@ -218,7 +223,7 @@ async function searchCopies(archive: Archive, options: RestoreOptions): Promise<
     hasAvoided: false,
     differs: null,
     neededId: options.databaseId ?? null,
-    failedReplays: 0,
+    failures: 0,
   };
   // The second attempt allows suspect copies, because no other copy can reach the target.
   for (;;) {
@@ -229,9 +234,9 @@ async function searchCopies(archive: Archive, options: RestoreOptions): Promise<
       const { avoidsSuspect, hasAvoided, differs } = search;
       if (avoidsSuspect && hasAvoided)
         Object.assign(search, { avoidsSuspect: false, differs: null });
-      else if (differs === null || error instanceof ReplayDiffers) throw error;
+      else if (differs === null || error instanceof RollForwardDiffers) throw error;
       else
-        throw new ReplayDiffers(
+        throw new RollForwardDiffers(
           `${differs.message}. Restoring from an older copy also failed: ${error.message}`,
         );
     }
@@ -243,11 +248,11 @@ interface Search {
   avoidsSuspect: boolean;
   hasAvoided: boolean;
   /** The first divergence that caused a copy to be abandoned, if any. */
-  differs: ReplayDiffers | null;
-  /** The id of the database that a copy must have intact. Only a replay can tell which id it has. */
+  differs: RollForwardDiffers | null;
+  /** The id of the database that a copy must have intact. Only a roll-forward can tell which id it has. */
   neededId: number | null;
-  /** How often a replay has quarantined the database. */
-  failedReplays: number;
+  /** How often a roll-forward has quarantined the database. */
+  failures: number;
 }
 
 /** Returns the reason the planned copy may contain wrong values, or null if there is none. */
@@ -264,7 +269,7 @@ async function restoreFromAny(
 ): Promise<Restored> {
   const { target, events } = options;
   const damage: KnownDamage = new Map();
-  /** The folders of the copies in which the needed database is damaged, and whether it could still be replayed. */
+  /** The folders of the copies in which the needed database is damaged, and whether it could still be rolled forward. */
   const withDamagedPages = new Map<string, boolean>();
   let mayBeDamaged = false;
   // The loop repeats only after finding more damage, or once to allow damaged pages.
@@ -274,8 +279,8 @@ async function restoreFromAny(
       plan = await planRestore(archive, target, damage);
     } catch (error) {
       if (!isAboutContent(error)) throw error;
-      const usable = [...withDamagedPages].flatMap(([folder, isWhole]) =>
-        isWhole ? [folder] : [],
+      const usable = [...withDamagedPages].flatMap(([folder, hasAllEntries]) =>
+        hasAllEntries ? [folder] : [],
       );
       if (usable.length === 0 || mayBeDamaged) throw search.differs ?? error;
       if (options.keepDamaged !== true) {
@@ -319,7 +324,11 @@ async function restoreFromAny(
     const known = damage.size;
     const skipped = [...copy.skipped, ...unusable.map(({ id }) => id)];
     const attempt = { archive, damage, plan, options, search, wants, names };
-    const restored = await replayPlan(attempt, { ...copy, skipped }, withDamagedPages.size > 0);
+    const restored = await restoreFromPlan(
+      attempt,
+      { ...copy, skipped },
+      withDamagedPages.size > 0,
+    );
     const lost = restored?.lost.find(({ name }) => name === options.database);
     if (lost !== undefined) {
       search.neededId = lost.id;
@@ -335,7 +344,7 @@ async function restoreFromAny(
   }
 }
 
-/** Whether a database is replayed. Any hidden one may later become the wanted database. */
+/** Whether a database is rolled forward. Any hidden one may later become the wanted database. */
 function isWanted(name: string, { database, without = [] }: RestoreOptions): boolean {
   return isStagingName(name) || (name === (database ?? name) && !without.includes(name));
 }
@@ -354,27 +363,36 @@ function prepareCatalog(
   );
 }
 
-/** Moves the search to an older copy after a replay has quarantined the database. @throws ReplayDiffers if it gives up */
+/**
+ * Moves the search to an older copy after a roll-forward has quarantined the database. @throws
+ * RollForwardDiffers if it gives up
+ */
 function avoidFailedCopy(
   { damage, plan, search }: Attempt,
   { name, reason }: DamagedDatabase,
 ): void {
   const { base } = plan;
-  const problem = `the log cannot be replayed on database "${name}" from the copy at entry ${base.index}: ${reason}`;
-  search.differs ??= replayFailure(problem, plan);
-  search.failedReplays += 1;
-  if (search.failedReplays >= FAILED_REPLAYS_MAX) throw search.differs;
+  const problem = `the log cannot be applied to database "${name}" from the copy at entry ${base.index}: ${reason}`;
+  search.differs ??= rollForwardFailure(problem, plan);
+  search.failures += 1;
+  if (search.failures >= FAILURES_MAX) throw search.differs;
   damage.set(baseFolder(base), problem);
 }
 
-/** Builds the error for a failed replay. It names the damaged copies, because one of them may have made that replay necessary. */
-function replayFailure(problem: string, { copies: { damaged } }: RestorePlan): ReplayDiffers {
+/**
+ * Builds the error for a failed roll-forward. It names the damaged copies, because one of them may
+ * have made that roll-forward necessary.
+ */
+function rollForwardFailure(
+  problem: string,
+  { copies: { damaged } }: RestorePlan,
+): RollForwardDiffers {
   const also = damaged.length === 0 ? "" : `. The archive also has damage: ${damaged.join("; ")}`;
-  return new ReplayDiffers(problem + also);
+  return new RollForwardDiffers(problem + also);
 }
 
 /**
- * Checks that the options permit a replay up to `index`.
+ * Checks that the options permit a roll-forward up to `index`.
  * @throws BalsaError if extensions are missing or a fork is not accepted
  */
 function requirePermitted(
@@ -407,11 +425,11 @@ interface Attempt {
 }
 
 /**
- * Replays a plan.
- * @param hasAvoidedDamage whether the needed database is damaged in a later copy, which the replay may reproduce
+ * Rolls a plan's base copy forward.
+ * @param hasAvoidedDamage whether the needed database is damaged in a later copy, which the roll-forward may reproduce
  * @returns null if planned entries are unreadable, or if the base copy may have caused a divergence
  */
-async function replayPlan(
+async function restoreFromPlan(
   attempt: Attempt,
   { databases, skipped }: FetchedCopy & { readonly kind: "fetched" },
   hasAvoidedDamage: boolean,
@@ -419,29 +437,29 @@ async function replayPlan(
   const { damage, plan, options, search, wants } = attempt;
   const { path, extensions, allowOtherEngine = false } = options;
   const guard = new EngineGuard(plan.base, ownEngine(extensions), allowOtherEngine);
-  const isUnlimited = options.replayLimit === false;
-  const replay = new ReplayClient(options.worker, path, {
+  const isUnlimited = options.rollForwardLimit === false;
+  const rollForward = new RollForwardClient(options.worker, path, {
     index: plan.base.index,
     skipped,
     wants,
     isUnlimited,
   });
   try {
-    const end = await replayLog(attempt, replay, guard);
+    const end = await applyLog(attempt, rollForward, guard);
     if (end === null) return null;
-    await applyLaterVerdicts(attempt, replay);
-    const { at } = replay;
+    await applyLaterVerdicts(attempt, rollForward);
+    const { at } = rollForward;
     const {
       timeMs,
       settings,
       checkedIndex,
       databases: rows,
-    } = await replay.describe(options.database);
-    await replay.close();
+    } = await rollForward.describe(options.database);
+    await rollForward.close();
     const { findings, ...state } = await assessFiles(
       attempt,
       databases,
-      rows.map((row) => withSkipFault(row, replay)),
+      rows.map((row) => withSkipFault(row, rollForward)),
       hasAvoidedDamage,
     );
     const avoided = new Set([...plan.copies.damaged, ...damage.values()]);
@@ -454,7 +472,7 @@ async function replayPlan(
       ...plan.copies.forks.map(forkText),
       ...[...avoided].map((problem) => problem + remark),
       ...findings,
-      ...replay.warnings,
+      ...rollForward.warnings,
       ...(guard.warning === null ? [] : [guard.warning]),
       ...(at.index < indexOfCopy(plan.base)
         ? [
@@ -466,35 +484,39 @@ async function replayPlan(
     // Another engine may store other values, while the cluster's own reproduces them on any machine.
     const engine = guard.warning === null ? [] : [encodeEngine(ownEngine(extensions))];
     const sources = [plan.base.sha256, ...engine];
-    const checks = { verifiedIndex: checkedIndex, outages: [...replay.outages.values()], ...state };
+    const checks = {
+      verifiedIndex: checkedIndex,
+      outages: [...rollForward.outages.values()],
+      ...state,
+    };
     return { index: at.index, timeMs, ...end, plan, ...checks, sources, warnings, settings };
   } catch (error) {
     // Try an older copy, unless a content check has confirmed this one, in which case an older copy would fail in the same way.
     if (
-      error instanceof ReplayDiffers &&
-      (await replay.describe(options.database)).checkedIndex === null
+      error instanceof RollForwardDiffers &&
+      (await rollForward.describe(options.database)).checkedIndex === null
     ) {
       const { index, node } = plan.base;
-      search.differs ??= replayFailure(error.message, plan);
+      search.differs ??= rollForwardFailure(error.message, plan);
       const problem = `node ${node}'s copy at entry ${index} produces results that differ from the cluster's`;
       damage.set(baseFolder(plan.base), problem);
       return null;
     }
     if (!(error instanceof EngineFault)) throw error;
-    const message = `the log cannot be replayed on the copy at entry ${plan.base.index}: ${error.message}`;
+    const message = `the log cannot be applied to the copy at entry ${plan.base.index}: ${error.message}`;
     throw new BalsaError("INTERNAL", message, { cause: error });
   } finally {
-    await replay.close();
+    await rollForward.close();
   }
 }
 
 /** Gives a skipped database a fault. It may be wanted under the name that a move has given it since. */
-function withSkipFault(row: CatalogRow, replay: ReplayClient): CatalogRow {
-  if (row.fault !== null || !replay.isSkipped(row.id)) return row;
+function withSkipFault(row: CatalogRow, rollForward: RollForwardClient): CatalogRow {
+  if (row.fault !== null || !rollForward.isSkipped(row.id)) return row;
   return { ...row, fault: { cause: "failed", reason: "it was left out under an earlier name" } };
 }
 
-/** Determines which databases a replay has restored, and what is known about their files. */
+/** Determines which databases a roll-forward has restored, and what is known about their files. */
 async function assessFiles(
   { plan, options, search, names }: Attempt,
   fetched: readonly FetchedDatabase[],
@@ -515,7 +537,7 @@ async function assessFiles(
     const path = databasePath(options.path, needed.id);
     const check = await checkFile(options.worker, { path, check: "integrity_check" });
     if (check.kind !== "intact") {
-      const reason = `after the replay, ${findingText(needed.name, check)}`;
+      const reason = `after the roll-forward, ${findingText(needed.name, check)}`;
       findings.push(reason);
       if (check.kind === "damaged") damaged.push({ id: needed.id, name: needed.name, reason });
     }
@@ -524,8 +546,8 @@ async function assessFiles(
 }
 
 /**
- * Returns the databases that a replay has not restored.
- * @param earlier further names that `without` may have, because their databases were dropped in the replay
+ * Returns the databases that a roll-forward has not restored.
+ * @param earlier further names that `without` may have, because their databases were dropped in the roll-forward
  * @throws BalsaError if `without` has an unknown name
  */
 function lostAmong(
@@ -549,17 +571,17 @@ function lostAmong(
   });
 }
 
-/** Replays the log up to the target. @returns null if the usable log ends before the target */
-async function replayLog(
+/** Applies the log up to the target. @returns null if the usable log ends before the target */
+async function applyLog(
   attempt: Attempt,
-  replay: ReplayClient,
+  rollForward: RollForwardClient,
   guard: EngineGuard,
 ): Promise<Pick<Restored, "next"> | null> {
   const { archive, damage, plan, options } = attempt;
   const { base } = plan;
-  await replay.apply([]);
-  if (replay.at.index !== base.index || replay.at.term !== base.term) {
-    const message = `the copy at entry ${base.index} holds entry ${replay.at.index}`;
+  await rollForward.apply([]);
+  if (rollForward.at.index !== base.index || rollForward.at.term !== base.term) {
+    const message = `the copy at entry ${base.index} holds entry ${rollForward.at.index}`;
     throw new BalsaError("INTERNAL", message);
   }
   const { target, events } = options;
@@ -573,10 +595,10 @@ async function replayLog(
     const wanted = entries.filter(({ index }) => index <= limit.until);
     requirePermitted(plan, wanted.at(-1)?.index ?? 0, options);
     guard.admit(wanted);
-    await applyAll(attempt, replay, wanted);
-    await events.replayed(replay.at.index);
+    await applyAll(attempt, rollForward, wanted);
+    await events.applied(rollForward.at.index);
   }
-  return replay.at.index === limit.until ? { next } : null;
+  return rollForward.at.index === limit.until ? { next } : null;
 }
 
 function firstAfter(entries: readonly Entry[], limitMs: number): Moment | null {
@@ -590,31 +612,33 @@ function firstAfter(entries: readonly Entry[], limitMs: number): Moment | null {
 /** Applies entries. If an entry's effects differ from those on the leader, the majority's result in the log is authoritative. */
 async function applyAll(
   attempt: Attempt,
-  replay: ReplayClient,
+  rollForward: RollForwardClient,
   entries: readonly Entry[],
 ): Promise<void> {
   let resolvedIndex = 0;
   for (let rest = entries; rest.length > 0; ) {
-    const mismatch = await replay.apply(rest);
+    const mismatch = await rollForward.apply(rest);
     if (mismatch === null) return;
-    const verdict = await findVerdict(attempt, replay.at, mismatch.index);
+    const verdict = await findVerdict(attempt, rollForward.at, mismatch.index);
     if (verdict === null || resolvedIndex === mismatch.index) throw divergenceError(mismatch);
     resolvedIndex = mismatch.index;
-    replay.settle(verdict);
-    rest = rest.filter(({ index }) => index > replay.at.index);
+    rollForward.settle(verdict);
+    rest = rest.filter(({ index }) => index > rollForward.at.index);
   }
 }
 
 /** Restores the databases whose disputed entry precedes the target, while the verdict on it follows the target. */
-async function applyLaterVerdicts(attempt: Attempt, replay: ReplayClient): Promise<void> {
-  const { databases } = await replay.describe(undefined);
+async function applyLaterVerdicts(attempt: Attempt, rollForward: RollForwardClient): Promise<void> {
+  const { databases } = await rollForward.describe(undefined);
   for (const { id, fault } of databases) {
-    if (fault?.mismatch === undefined || replay.isSkipped(id)) continue;
-    const verdict = await findVerdict(attempt, replay.at, fault.mismatch.index).catch((error) => {
-      if (isAboutContent(error)) return null;
-      throw error;
-    });
-    if (verdict !== null) await replay.settleDatabase(id, verdict);
+    if (fault?.mismatch === undefined || rollForward.isSkipped(id)) continue;
+    const verdict = await findVerdict(attempt, rollForward.at, fault.mismatch.index).catch(
+      (error) => {
+        if (isAboutContent(error)) return null;
+        throw error;
+      },
+    );
+    if (verdict !== null) await rollForward.settleDatabase(id, verdict);
   }
 }
 
@@ -636,7 +660,7 @@ async function findVerdict(
 
 function divergenceError({ index, detail }: DigestMismatch): BalsaError {
   const message = `entry ${index} has different effects here than it had on the leader (${detail})`;
-  return new ReplayDiffers(`${message}. The last restorable index is ${index - 1}`);
+  return new RollForwardDiffers(`${message}. The last restorable index is ${index - 1}`);
 }
 
 /**

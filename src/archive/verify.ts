@@ -1,6 +1,6 @@
-/** Verifies an archive by reading every object and replaying the log, and works out what can be restored despite any damage. */
+/** Verifies an archive by reading every object and applying the log, and works out what can be restored despite any damage. */
 
-import type { ReplayOutage } from "../engine/import-export/replay-client.ts";
+import type { RollForwardOutage } from "../engine/import-export/roll-forward-client.ts";
 import { isStagingName } from "../model/databases.ts";
 import { BalsaError } from "../model/errors.ts";
 import type { KnownExtension } from "../model/extension.ts";
@@ -44,8 +44,8 @@ export interface Verification extends ArchiveCoverage {
   readonly findings: readonly string[];
   /** The exceptions to `parts`: ranges in which one database cannot be restored, or none if `database` is null. */
   readonly unrestorable: readonly Unrestorable[];
-  /** Why the log was not replayed in some ranges, such as a missing extension. */
-  readonly unreplayed: readonly (EntryRange & { readonly reason: string })[];
+  /** Why the log was not applied in some ranges, such as a missing extension. */
+  readonly unapplied: readonly (EntryRange & { readonly reason: string })[];
 }
 
 interface Unrestorable extends EntryRange {
@@ -106,7 +106,7 @@ export async function verifyArchive(
         if (complete.includes(base)) problems.push(...copy.damagedPieces);
       }
     }
-    // A restore skips a damaged copy and replays the log from the previous one.
+    // A restore skips a damaged copy and applies the log from the previous one.
     if (change === undefined || (usable.includes(base) && !damage.has(baseFolder(base)))) {
       change = new EngineChange(base);
       changes.set(base.index, change);
@@ -118,20 +118,17 @@ export async function verifyArchive(
   const coverage = await readCoverage(archive, damage, until);
   const damaged = [...coverage.damaged, ...problems];
   const mixed = mixedRanges(coverage, changes);
-  const replayed = await replayAll(archive, coverage, { ...options, progress });
-  return { ...coverage, damaged, verified, unverified, mixed, findings, ...replayed };
+  const applied = await restoreAll(archive, coverage, { ...options, progress });
+  return { ...coverage, damaged, verified, unverified, mixed, findings, ...applied };
 }
 
-/** Restores the last point before each copy, and of each part. That replays the whole log, as any restore would. */
-async function replayAll(
+/** Restores the last point before each copy, and of each part. That applies the whole log, as any restore would. */
+async function restoreAll(
   archive: Archive,
   { parts }: ArchiveCoverage,
   options: Omit<VerifyOptions, "progress"> & { progress(index: LogIndex): Promise<void> },
-): Promise<Pick<Verification, "unrestorable" | "unreplayed">> {
-  const [unrestorable, unreplayed]: [Unrestorable[], Verification["unreplayed"][number][]] = [
-    [],
-    [],
-  ];
+): Promise<Pick<Verification, "unrestorable" | "unapplied">> {
+  const [unrestorable, unapplied]: [Unrestorable[], Verification["unapplied"][number][]] = [[], []];
   const add = (found: Unrestorable) => {
     const at = unrestorable.findIndex(
       ({ database, last }) => database === found.database && last + 1 === found.first,
@@ -141,13 +138,13 @@ async function replayAll(
     else unrestorable[at] = { ...before, last: found.last };
   };
   for (const { first, last } of parts.flatMap(rangesOfCopies)) {
-    /** For each database, the first entry that none of its failed replays has reached. */
+    /** For each database, the first entry that none of its failed roll-forwards has reached. */
     const failsFrom = new Map<number, LogIndex>();
     const events = {
       planned() {},
       fetched: () => options.progress(first),
-      replayed: options.progress,
-      failed({ id, first: index }: ReplayOutage) {
+      applied: options.progress,
+      failed({ id, first: index }: RollForwardOutage) {
         failsFrom.set(id, Math.max(index, failsFrom.get(id) ?? 0));
       },
     };
@@ -165,7 +162,7 @@ async function replayAll(
     const all = await restore(last);
     if (all instanceof BalsaError) {
       if (all.code === "INTERNAL") add({ database: null, first, last, reason: all.message });
-      else unreplayed.push({ first, last, reason: all.message });
+      else unapplied.push({ first, last, reason: all.message });
       continue;
     }
     for (const { id, name, ...outage } of all.outages) {
@@ -176,17 +173,17 @@ async function replayAll(
           ? alone.message
           : [...all.lost, ...(alone ?? all).damaged].find((one) => one.id === id)?.reason;
       if (reason === undefined) continue;
-      // The replay from an older copy may fail only later, in which case the points before that can be restored.
+      // The roll-forward from an older copy may fail only later, in which case the points before that can be restored.
       const [start, later] = [Math.max(first, outage.first), failsFrom.get(id) ?? 0];
       const before = later > start ? await restore(later - 1, name, id) : null;
       const isLater = !(before instanceof BalsaError) && before?.damaged.length === 0;
       add({ database: name, first: isLater ? later : start, last: outage.last, reason });
     }
   }
-  return { unrestorable, unreplayed };
+  return { unrestorable, unapplied };
 }
 
-/** Divides a part into the ranges that a restore replays from each of its copies. */
+/** Divides a part into the ranges that a restore applies from each of its copies. */
 function rangesOfCopies({ bases, last }: ArchivePart): EntryRange[] {
   const firsts = bases.map(indexOfCopy);
   return firsts

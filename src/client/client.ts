@@ -42,7 +42,7 @@ import {
 import {
   type BeginEvents,
   CommitCall,
-  ReplayCall,
+  IdempotentCall,
   ResolveTransactionCall,
   type StepEvents,
   type StepToSend,
@@ -133,7 +133,7 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
         const call =
           batch === undefined
             ? this.#readLatest(terms, link)
-            : this.#submit(new ReplayCall(this, termsOf(batch, terms), batch), link);
+            : this.#submit(new IdempotentCall(this, termsOf(batch, terms), batch), link);
         return call.promise.then(() => null, toFailure);
       },
     };
@@ -186,7 +186,7 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
   /** Creates the blob tables, ahead of this client's waiting writes and regardless of its limits. */
   createBlobTables(terms: CallerTerms): Promise<ExecuteResponse> {
     const script = encodeScript(BLOB_TABLES, this.requestLimits);
-    const call = new ReplayCall(this, termsOf(script, terms), script);
+    const call = new IdempotentCall(this, termsOf(script, terms), script);
     call.isReplay = true;
     return this.#submit(call).promise;
   }
@@ -222,9 +222,9 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
     this.#submit(call, currentLink(begin));
   }
 
-  /** Replays an optimistic transaction without applying it. The result is an encoded balsa.v1.BatchResult. */
-  replay(batch: Uint8Array, options: ResolvedCallOptions): Promise<ExecuteResponse> {
-    return this.#submit(new ReplayCall(this, termsOf(batch, options), batch)).promise;
+  /** Validates an optimistic transaction without applying it. The result is an encoded balsa.v1.BatchResult. */
+  validate(batch: Uint8Array, options: ResolvedCallOptions): Promise<ExecuteResponse> {
+    return this.#submit(new IdempotentCall(this, termsOf(batch, options), batch)).promise;
   }
 
   /** Commits an optimistic transaction. The caller must always call `endTransaction`. */

@@ -9,10 +9,10 @@ import {
   codeOf,
   ErrorBackoff,
   isOutage,
-  type Loop,
   type LoopParts,
+  type PollingLoop,
   STALL_MS,
-} from "./loop.ts";
+} from "./polling-loop.ts";
 
 const THROTTLED_MAX = 4;
 /** An outage is reported this often, instead of once for each database. */
@@ -22,7 +22,7 @@ const CLOCK_JUMP_MS = 5_000;
 
 /** A worker or a schedule, which can run in any database. */
 export interface LoopPlan extends Pick<DatabaseSubscription, "table" | "intervalMs"> {
-  create(parts: LoopParts): Loop;
+  create(parts: LoopParts): PollingLoop;
 }
 
 type OnError = (error: unknown, database: string | null) => void;
@@ -32,7 +32,10 @@ export class AllDatabases {
   readonly #plan: LoopPlan;
   readonly #onError: OnError;
   readonly #changes: DatabaseChanges;
-  readonly #loops = new Map<string, { readonly loop: Loop; readonly ended: Promise<void> }>();
+  readonly #loops = new Map<
+    string,
+    { readonly loop: PollingLoop; readonly ended: Promise<void> }
+  >();
   readonly #stop = new AbortController();
   readonly #requests = new Semaphore(THROTTLED_MAX);
   #clockOffset = Date.now() - performance.now();

@@ -12,10 +12,10 @@ import {
   codeOf,
   ERROR_PAUSE_MS,
   ErrorBackoff,
-  type Loop,
   type LoopParts,
   NEVER,
-} from "./loop.ts";
+  type PollingLoop,
+} from "./polling-loop.ts";
 
 /** A single loop reads log time at least this often, because local timers drift and stop while the machine is suspended. */
 const SLEEP_MS_MAX = 600_000;
@@ -41,7 +41,7 @@ export function planSchedule(name: string, pattern: string, options: ScheduleOpt
   };
 }
 
-class Schedule implements Loop {
+class Schedule implements PollingLoop {
   readonly #parts: LoopParts;
   readonly #terms: ScheduleTerms;
   readonly #alarm = new Alarm();

@@ -45,12 +45,12 @@ import {
   ERROR_PAUSE_MS,
   ErrorBackoff,
   isTooSlow,
-  type Loop,
   type LoopGroup,
   type LoopParts,
   NEVER,
+  type PollingLoop,
   STALL_MS,
-} from "./loop.ts";
+} from "./polling-loop.ts";
 import { type Claimant, Slots } from "./slots.ts";
 
 const RENEWALS_PER_LEASE = 4;
@@ -135,7 +135,7 @@ let suspectOwner: Worker | null = null;
 const handlerCounts = new Map<string, number>();
 const drained = new Alarm();
 
-class Worker implements Loop, Claimant {
+class Worker implements PollingLoop, Claimant {
   readonly #db: Database;
   readonly #group: LoopGroup | null;
   readonly #onError: (error: unknown) => void;

@@ -228,7 +228,7 @@ class Recovery {
         this.#checkIsTorn(segment, at, header, batch);
         return { at, torn: true };
       }
-      this.#replay(segment, at, header, batch);
+      this.#loadBatch(segment, at, header, batch);
       this.#sequence = header.sequence;
       this.#previous = headerCrc(batch, 0);
       at = end;
@@ -316,14 +316,14 @@ class Recovery {
     return to > end ? [{ segment, from: end, to }] : [];
   }
 
-  #replay(segment: Segment, batchAt: number, header: BatchHeader, batch: Buffer): void {
+  #loadBatch(segment: Segment, batchAt: number, header: BatchHeader, batch: Buffer): void {
     let inBatch = BATCH_HEADER_BYTES;
     for (let count = 0; count < header.records; count += 1) {
       const at = batchAt + inBatch;
       const record = readRecord(batch, inBatch, batch.length);
       if (record === null) this.#corrupt(at, "the record's header is damaged");
       this.#check(isPayloadIntact(batch, inBatch, record), at, "the record's payload is damaged");
-      this.#replayRecord(segment, at, record, batch);
+      this.#loadRecord(segment, at, record, batch);
       inBatch = record.end;
     }
     const last = this.#index.last;
@@ -331,7 +331,7 @@ class Recovery {
       this.#corrupt(batchAt, `the log should end at ${header.lastIndex} here, but ends at ${last}`);
   }
 
-  #replayRecord(segment: Segment, at: number, record: RecordView, batch: Buffer): void {
+  #loadRecord(segment: Segment, at: number, record: RecordView, batch: Buffer): void {
     const { type, index, term } = record;
     if (type === RecordType.HardState) {
       this.#check(record.payloadBytes === 8, at, "the hard state has the wrong length");

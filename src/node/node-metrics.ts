@@ -65,7 +65,7 @@ export class NodeMetrics {
   digestMismatches = 0;
   /** The longest delay of Raft's timer since the monitor reset this. A separate timer would wake an idle node. */
   eventLoopDelayMs = 0;
-  /** Reads that were returned to their clients because they waited too long. */
+  /** Reads that were rejected after waiting too long, so that their clients can try another node. */
   readsReturned = 0;
   readonly #clock: CachedClock;
 

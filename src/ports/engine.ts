@@ -120,7 +120,7 @@ export interface DatabaseHealth {
   readonly quarantined: readonly (Quarantine & { readonly failedRepair?: FailedRepair })[];
   /** The copies that this node gave up although they may have been the right ones, until an operator deletes them. */
   readonly setAside: readonly { readonly name: string; readonly path: string }[];
-  /** The archive needs a base copy at or after this index, because a replay might not reproduce a repair. */
+  /** The archive needs a base copy at or after this index, because a roll-forward might not reproduce a repair. */
   readonly rebuiltIndex: LogIndex;
   /** The id of the database that this repair concerns, if there was one. */
   readonly rebuiltId?: number | undefined;
@@ -193,7 +193,7 @@ export interface Writer {
    * open. One whose database has such entries is re-executed; its steps were all short.
    */
   commit(last: EntryId): void;
-  /** Replays entries that databases have lost. Start without entries, and continue as `recovered` asks. */
+  /** Redoes entries that databases have lost. Start without entries, and continue as `recovered` asks. */
   recover?(entries: readonly Entry[]): void;
   /**
    * Takes databases out of service.

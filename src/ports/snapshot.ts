@@ -129,7 +129,7 @@ export interface SnapshotFiles {
 export type CheckResult =
   /** The digest is that of `ContentDigests.content`, or null if it was not requested. */
   | { readonly kind: "intact"; readonly contentDigest: string | null }
-  /** A file that is incomplete may also lack entries, so no log can be replayed on it. */
+  /** A file that is incomplete may also lack entries, so it cannot be rolled forward. */
   | { readonly kind: "damaged"; readonly reason: string; readonly isIncomplete?: boolean }
   /** The check exceeded its budget, crashed, or failed for a reason other than damage. */
   | { readonly kind: "unchecked"; readonly reason: string };

@@ -9,8 +9,8 @@ import { openStore } from "../archive/open-store.ts";
 import type { ArchiveCredentials } from "../archive/s3-store.ts";
 import { DirectoryLock } from "../engine/data-dir/directory-lock.ts";
 import { DiskReserve } from "../engine/data-dir/disk-reserve.ts";
+import { EngineSupervisor } from "../engine/engine-supervisor.ts";
 import { checkExtensions } from "../engine/extension/extension-check.ts";
-import { ProcessEngine } from "../engine/process-engine.ts";
 import { ownEngineVersion } from "../engine/state-machine/cluster-settings.ts";
 import { LogUntrustedError } from "../log/errors.ts";
 import { FsDisk, makeDirectoryDurably } from "../log/fs-disk.ts";
@@ -56,7 +56,7 @@ export interface ArchivingNodeOptions extends NodeOptions {
 export interface RunningNode
   extends NodeService,
     Pick<Node, "metrics" | "gauges" | "localGate" | "joinIndex"> {
-  readonly engine: Pick<ProcessEngine, "writerPid" | "readers">;
+  readonly engine: Pick<EngineSupervisor, "writerPid" | "readers">;
   readonly logSyncs: Histogram;
   /** Null if no archive is configured. */
   readonly archiver: Pick<Archiver, "state" | "archived" | "ranges"> | null;
@@ -148,7 +148,7 @@ export async function openNode(
 
 interface OpenedParts {
   readonly log: Log;
-  readonly engine: ProcessEngine;
+  readonly engine: EngineSupervisor;
   readonly build: EngineIdentity;
   readonly store: ReturnType<typeof storeOf>;
   readonly procedures: ProcedureFile | null;
@@ -210,8 +210,8 @@ function createEngine(
   }: { extensions: readonly KnownExtension[]; procedures: ProcedureFile | null },
   engine: EngineIdentity,
   logger: Logger,
-): ProcessEngine {
-  return new ProcessEngine({
+): EngineSupervisor {
+  return new EngineSupervisor({
     dir: config.dir,
     readersMin: config.readersMin,
     readersMax: config.readersMax,

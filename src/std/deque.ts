@@ -49,11 +49,11 @@ export class Deque<T> {
     return items;
   }
 
-  /** Keeps the items that match the predicate, in order, and returns the removed items. */
-  filter(keep: (item: T) => boolean): T[] {
+  /** Removes and returns the items that match the predicate. The others keep their order. */
+  removeWhere(matches: (item: T) => boolean): T[] {
     const out: T[] = [];
     const kept: T[] = [];
-    for (const item of this.toArray()) (keep(item) ? kept : out).push(item);
+    for (const item of this.toArray()) (matches(item) ? out : kept).push(item);
     this.#items = kept;
     this.#head = 0;
     return out;
@@ -78,7 +78,7 @@ export class CancellableQueue<T> extends Deque<T> {
   /** Records that an item in the queue has been cancelled. */
   cancelled(): void {
     this.#cancelled += 1;
-    if (this.#cancelled * 2 > this.length) this.filter(() => true);
+    if (this.#cancelled * 2 > this.length) this.removeWhere(() => false);
   }
 
   /** Returns the first item that is not cancelled. */
@@ -98,13 +98,13 @@ export class CancellableQueue<T> extends Deque<T> {
 
   /** Empties the queue and returns the items that are not cancelled. */
   override drain(): T[] {
-    return this.filter(() => false);
+    return this.removeWhere(() => true);
   }
 
-  /** Like `Deque.filter`, but discards cancelled items first. */
-  override filter(keep: (item: T) => boolean): T[] {
-    super.filter((item) => !this.#isCancelled(item));
+  /** Like `Deque.removeWhere`, but discards cancelled items first. */
+  override removeWhere(matches: (item: T) => boolean): T[] {
+    super.removeWhere(this.#isCancelled);
     this.#cancelled = 0;
-    return super.filter(keep);
+    return super.removeWhere(matches);
   }
 }

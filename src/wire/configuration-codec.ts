@@ -57,7 +57,7 @@ function checkRecord(value: unknown): MemberRecord {
 
 function ids(fields: Fields, name: string): readonly number[] {
   const found = list(fields, name);
-  if (!found.every(isWhole)) throw malformed(name);
+  if (!found.every(isWholeNumber)) throw malformed(name);
   return found;
 }
 
@@ -69,7 +69,7 @@ function list(fields: Fields, name: string): readonly unknown[] {
 
 function whole(fields: Fields, name: string): number {
   const found = fields[name];
-  if (!isWhole(found)) throw malformed(name);
+  if (!isWholeNumber(found)) throw malformed(name);
   return found;
 }
 
@@ -79,6 +79,6 @@ function text(fields: Fields, name: string): string {
   return found;
 }
 
-function isWhole(value: unknown): value is number {
+function isWholeNumber(value: unknown): value is number {
   return Number.isSafeInteger(value) && (value as number) >= 0;
 }

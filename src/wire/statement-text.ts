@@ -4,8 +4,8 @@ import { BalsaError } from "../model/errors.ts";
 import { splitStatements, tokenize } from "../model/tokenizer.ts";
 import type { EncodedSql } from "../ports/activity.ts";
 import { decodeCall, isCall } from "./procedure-codec.ts";
-import { decodeReplay } from "./replay-codec.ts";
 import { decodeBatch, peekBatch, peekStatement } from "./statement-codec.ts";
+import { decodeOptimistic } from "./transaction-codec.ts";
 
 /** Maximum number of characters kept from each statement. */
 const LENGTH_MAX = 1_000;
@@ -18,7 +18,7 @@ export function textOf({ kind, bytes }: EncodedSql): string | null {
   try {
     if (kind === "statement") return withoutValues(peekStatement(bytes)) || null;
     if (isCall(bytes)) return withoutValues(`CALL ${decodeCall(bytes).name}`) || null;
-    const step = decodeReplay(bytes)?.steps.findLast(({ batch }) => batch.length > 0);
+    const step = decodeOptimistic(bytes)?.steps.findLast(({ batch }) => batch.length > 0);
     const { sql, count } = peekBatch(step?.batch ?? bytes);
     const text = withoutValues(sql) || null;
     return count > 1 && text !== null ? `${text}; and ${count - 1} more` : text;

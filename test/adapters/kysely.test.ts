@@ -4,11 +4,11 @@ import { Kysely, sql } from "kysely";
 import { expect, onTestFinished, test } from "vitest";
 import { BalsaDialect } from "../../src/adapters/kysely/index.ts";
 import { connect } from "../../src/client/index.ts";
-import { ReplayCluster } from "../client/replay-cluster.ts";
+import { OptimisticCluster } from "../client/optimistic-cluster.ts";
 import { gate } from "../support/gate.ts";
 
 test("the first transaction does not cause writes to be rejected for a request that was already waiting", async () => {
-  const cluster = new ReplayCluster();
+  const cluster = new OptimisticCluster();
   await cluster.start(1);
   onTestFinished(() => cluster.stop());
   const database = connect({ endpoints: cluster.endpoints });

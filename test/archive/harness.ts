@@ -349,12 +349,12 @@ export class ArchivingCluster {
   async restore(
     target: RestoreTarget,
     risks: AcceptedRisks &
-      Partial<Pick<RestoreOptions, "database" | "without" | "worker" | "replayLimit">> = {},
+      Partial<Pick<RestoreOptions, "database" | "without" | "worker" | "rollForwardLimit">> = {},
     archive = this.archive,
   ) {
     this.#copies += 1;
     const path = `${this.writer.path}-restored${this.#copies}`;
-    const events = { planned() {}, fetched: async () => {}, replayed: async () => {} };
+    const events = { planned() {}, fetched: async () => {}, applied: async () => {} };
     const options = { worker: inlineWorker(), ...risks, target, path, extensions: [], events };
     const restored = await restoreDatabase(archive, options);
     return { ...restored, path, digest: existsSync(path) ? readFileContent(path).digest : null };

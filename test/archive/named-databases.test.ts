@@ -7,7 +7,7 @@ import { readFileContent } from "../../src/engine/content/content-digest.ts";
 import { ContentSnapshot } from "../../src/engine/content/content-snapshot.ts";
 import { withDatabaseFile } from "../../src/engine/database-file.ts";
 import { extractDatabase } from "../../src/engine/import-export/export-database.ts";
-import { LogReplay } from "../../src/engine/import-export/log-replay.ts";
+import { RollForward } from "../../src/engine/import-export/roll-forward.ts";
 import { copyOne, packDatabases } from "../../src/engine/snapshot/snapshot-main.ts";
 import { contentCodec } from "../../src/engine/state-machine/majority-verdict.ts";
 import { MetaTable } from "../../src/engine/state-machine/meta-table.ts";
@@ -161,8 +161,8 @@ test("an extracted database has the commits that a reader kept in its WAL", () =
 
 test("a database counts as verified only by the round of a content check that covers it", () => {
   const leader = leaderWith("a");
-  const replay = new LogReplay(freshPath());
-  onTestFinished(() => replay.close());
+  const rollForward = new RollForward(freshPath());
+  onTestFinished(() => rollForward.close());
   const check = (from: number | undefined) => {
     const snapshot = new ContentSnapshot(leader.path, [], from);
     const index = snapshot.open().index + 1;
@@ -175,8 +175,8 @@ test("a database counts as verified only by the round of a content check that co
     }
     snapshot.close();
     leader.commit();
-    replay.apply(leader.log.slice(replay.at.index));
-    return ["main", "a", undefined].map((name) => replay.checkedIndex(name));
+    rollForward.apply(leader.log.slice(rollForward.at.index));
+    return ["main", "a", undefined].map((name) => rollForward.checkedIndex(name));
   };
   expect(check(undefined)).toEqual([2, null, null]);
   expect(check(0)).toEqual([2, 4, 2]);

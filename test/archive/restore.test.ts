@@ -191,7 +191,7 @@ describe("engines", () => {
   const latest = { kind: "latest" } as const;
 
   test.each([{ engineVersion: "better-sqlite3 1.0.0, machine 1" }, { platform: "mips uclibc" }])(
-    "writes from a cluster with %o are replayed only on request",
+    "writes from a cluster with %o are applied only on request",
     async (other) => {
       const [base] = await cluster.bases();
       await cluster.archive.putManifest({ ...(base as BaseManifest), ...other });
@@ -219,7 +219,7 @@ describe("engines", () => {
   const extensions = [{ name: "x", sha256: "00", entry: null, deterministic: true }];
 
   test.each([{ engineVersion: "better-sqlite3 99" }, { platform: "mips uclibc" }, { extensions }])(
-    "a replay stops at the first write from a leader with %o, and verify fails until a base copy follows",
+    "a roll-forward stops at the first write from a leader with %o, and verify fails until a base copy follows",
     async (change) => {
       insertWith({});
       const first = insertWith(change);
@@ -638,7 +638,7 @@ test.for([
   await cluster.pass(2_000);
   await expect(cluster.restore({ kind: "latest" })).rejects.toMatchObject({
     code: "PROTOCOL",
-    message: expect.stringMatching(`^cannot replay log entry ${index}: .*upgrade Balsa`),
+    message: expect.stringMatching(`^cannot apply log entry ${index}: .*upgrade Balsa`),
   });
   expect(await cluster.restore({ kind: "index", index: last })).toMatchObject({ index: last });
 });

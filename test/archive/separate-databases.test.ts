@@ -21,8 +21,11 @@ import { ContentSnapshot } from "../../src/engine/content/content-snapshot.ts";
 import { withDatabaseFile } from "../../src/engine/database-file.ts";
 import { EngineFault } from "../../src/engine/engine-fault.ts";
 import { Abandoned } from "../../src/engine/file-worker/file-worker-client.ts";
-import { replayBudget } from "../../src/engine/import-export/replay-budget.ts";
-import { endReplay, type ReplayBatch } from "../../src/engine/import-export/replay-jobs.ts";
+import { rollForwardBudget } from "../../src/engine/import-export/roll-forward-budget.ts";
+import {
+  endRollForward,
+  type RollForwardBatch,
+} from "../../src/engine/import-export/roll-forward-jobs.ts";
 import { catalogOf } from "../../src/engine/snapshot/pack.ts";
 import { copyOne, packDatabases } from "../../src/engine/snapshot/snapshot-main.ts";
 import { namedPath } from "../../src/engine/state-machine/catalog.ts";
@@ -88,12 +91,12 @@ const idOf = (name: string) =>
   catalogOf(cluster.writer.path, true).find((row) => row.name === name)?.id ?? 0;
 
 /** Returns a worker that crashes whenever `crashes` returns true for a batch with the command at `index`. */
-function crashingAt(index: number, crashes: (batch: ReplayBatch) => boolean = () => true) {
+function crashingAt(index: number, crashes: (batch: RollForwardBatch) => boolean = () => true) {
   return abandoningWorker((input) => {
-    const { path = "", entries = [] } = input as Partial<ReplayBatch>;
+    const { path = "", entries = [] } = input as Partial<RollForwardBatch>;
     if (!entries.some((entry) => entry.index === index && entry.kind === "command")) return null;
-    if (!crashes(input as ReplayBatch)) return null;
-    endReplay(path);
+    if (!crashes(input as RollForwardBatch)) return null;
+    endRollForward(path);
     return "signal SIGSEGV";
   });
 }
@@ -140,7 +143,7 @@ async function restoreNode(...args: string[]) {
   return { ...result, path: join(dir, "main.db") };
 }
 
-test("the restore of one database downloads no large database, and replays no other one", async () => {
+test("the restore of one database downloads no large database, and rolls no other one forward", async () => {
   for (const name of ["main", "bad"]) write(name, "INSERT INTO t VALUES (randomblob(1e6))");
   await archiveDay();
   let bytes = 0;
@@ -290,7 +293,7 @@ test("a main that no copy has intact is restored from its replacement on, alone 
 });
 
 test.each(["bad", "main"])(
-  "if %s diverges in the replay, verify lists exactly those points, and the others are restored",
+  "if %s diverges in the roll-forward, verify lists exactly those points, and the others are restored",
   async (bad) => {
     await archiveDay();
     const { log } = cluster.writer;
@@ -324,7 +327,7 @@ test.each(["bad", "main"])(
 );
 
 test.each(["bad", "main"])(
-  "if an entry of %s crashes the replay, it is reported, and the others are restored exactly",
+  "if an entry of %s crashes the roll-forward, it is reported, and the others are restored exactly",
   async (bad) => {
     await archiveDay();
     const fatal = write(bad);
@@ -333,13 +336,13 @@ test.each(["bad", "main"])(
     const { path, lost } = await cluster.restore(LATEST, { worker: crashingAt(fatal) });
     expectRestored(path, othersOf(bad));
     expect(lost).toMatchObject([
-      { name: bad, reason: expect.stringContaining(`entry ${fatal} crashes the replay`) },
+      { name: bad, reason: expect.stringContaining(`entry ${fatal} crashes the roll-forward`) },
     ]);
     expect(existsSync(filesOf(path).get(bad) ?? "")).toBe(false);
   },
 );
 
-test("damage that the replay from an older copy reproduces is reported", async () => {
+test("damage that the roll-forward from an older copy reproduces is reported", async () => {
   // A stored value loses its subtype, so this index misses the JSON value below.
   cluster.writer.core.close();
   withDatabaseFile(filesOf(cluster.writer.path).get("bad") ?? "", {}, (file) =>
@@ -350,12 +353,12 @@ test("damage that the replay from an older copy reproduces is reported", async (
   write("bad", "INSERT INTO t VALUES (json('[1]'))");
   await archiveDay();
   const warnings = expect.arrayContaining([
-    expect.stringMatching(/after the replay, database "bad" is damaged/),
+    expect.stringMatching(/after the roll-forward, database "bad" is damaged/),
   ]);
   expect(await cluster.restore(LATEST)).toMatchObject({ damaged: [{ name: "bad" }], warnings });
   expect(await cluster.restore(LATEST, { database: "a" })).toMatchObject({ damaged: [] });
   const { code, text } = await balsa("archive", "verify", `file://${cluster.dir}`);
-  expect(text).toMatch(/database "bad" cannot be restored at entries .*: after the replay/);
+  expect(text).toMatch(/database "bad" cannot be restored at entries .*: after the roll-forward/);
   expect(code).toBe(1);
 });
 
@@ -452,7 +455,7 @@ test("a copy is repeated with backoff while it marks a database that the node se
 });
 
 test.each(["bad", "main"])(
-  "if loading an upload into %s crashes the replay, only that database is lost",
+  "if loading an upload into %s crashes the roll-forward, only that database is lost",
   async (bad) => {
     await archiveDay();
     const file = freshPath();
@@ -514,7 +517,7 @@ test("a content check reads only the databases with a logged digest, and its cra
   const restored = await cluster.restore(LATEST, { worker: crashingAt(begun) });
   expect(restored).toMatchObject({ index: begun + 1, verifiedIndex: null, lost: [] });
   expect(restored.warnings).toEqual([expect.stringContaining("a content check was skipped")]);
-  const [bytes] = replayBudget(cluster.writer.path, cluster.writer.log.slice(-1));
+  const [bytes] = rollForwardBudget(cluster.writer.path, cluster.writer.log.slice(-1));
   expect(bytes).toBeGreaterThan(0);
   expectRestored(restored.path);
 });
@@ -548,7 +551,7 @@ test.each(["bad", "main"])(
   },
 );
 
-test("the replay waits for an entry that was slow on its leader, and leaves out a database whose entry was not", async () => {
+test("a restore waits for an entry that was slow on its leader, and leaves out a database whose entry was not", async () => {
   await archiveDay();
   const { log } = cluster.writer;
   const [endless, migration] = [write("bad"), write("a")];
@@ -559,10 +562,10 @@ test("the replay waits for an entry that was slow on its leader, and leaves out 
   await cluster.pass(3_000);
   // Each of the two entries needs a day here.
   const worker = abandoningWorker((input, extraMs) => {
-    const { path = "", entries = [] } = input as Partial<ReplayBatch>;
+    const { path = "", entries = [] } = input as Partial<RollForwardBatch>;
     const slow = entries.filter(({ index, kind }) => index >= endless && kind === "command");
     if (slow.length * DAY_MS * 1.5 <= extraMs) return null;
-    endReplay(path);
+    endRollForward(path);
     return new Abandoned("it needs more time", true);
   });
   const { path, lost } = await cluster.restore(LATEST, { worker });
@@ -570,10 +573,10 @@ test("the replay waits for an entry that was slow on its leader, and leaves out 
   expect(lost).toMatchObject([
     { name: "bad", reason: expect.stringContaining(`entry ${endless} is too costly`) },
   ]);
-  expectRestored((await cluster.restore(LATEST, { worker, replayLimit: false })).path);
+  expectRestored((await cluster.restore(LATEST, { worker, rollForwardLimit: false })).path);
 });
 
-test("if the saved entries of a verdict crash the replay, only their database is lost, at any target", async () => {
+test("if the saved entries of a verdict crash the roll-forward, only their database is lost, at any target", async () => {
   await archiveDay();
   writeDisputed("bad");
   const fatal = write("bad");
@@ -587,27 +590,27 @@ test("if the saved entries of a verdict crash the replay, only their database is
   cluster.node(1).applied = log.length;
   await cluster.pass(3_000);
   // The error passes through the state machine as one of the host, which leaves the files as a crash does.
-  const { replay } = ReplicatedDatabase.prototype;
-  const crash = vi.spyOn(ReplicatedDatabase.prototype, "replay").mockImplementation(function (
+  const { redo } = ReplicatedDatabase.prototype;
+  const crash = vi.spyOn(ReplicatedDatabase.prototype, "redo").mockImplementation(function (
     this: ReplicatedDatabase,
     entry,
     command,
   ) {
     if (entry.index === fatal) throw Object.assign(new Error("crash"), { code: "EMFILE" });
-    return replay.call(this, entry, command);
+    return redo.call(this, entry, command);
   });
   onTestFinished(() => crash.mockRestore());
   const worker = inlineWorker();
   worker.attempt = (name, input) =>
     worker.run(name, input).catch(() => {
-      endReplay((input as ReplayBatch).path);
+      endRollForward((input as RollForwardBatch).path);
       return new Abandoned("signal SIGSEGV");
     });
   for (const index of [verdict - 1, verdict + 1]) {
     const { path, lost } = await cluster.restore({ kind: "index", index }, { worker });
     expectRestored(path, othersOf("bad"));
     expect(lost).toMatchObject([
-      { name: "bad", reason: expect.stringContaining(`entry ${verdict} crashes the replay`) },
+      { name: "bad", reason: expect.stringContaining(`entry ${verdict} crashes the roll-forward`) },
     ]);
   }
 });
@@ -624,7 +627,7 @@ test("a database that was dropped after the base copy can be left out", async ()
 });
 
 test.each(["bad", "main"])(
-  "after a repair of %s, a follower archives its result, and no restore replays across it",
+  "after a repair of %s, a follower archives its result, and no restore rolls forward across it",
   async (name) => {
     await archiveDay();
     const { writer } = cluster;
@@ -773,7 +776,7 @@ test("if a repair follows a copy that marks the database, verify lists only the 
   expect((await cluster.verify()).unrestorable).toMatchObject([expected]);
 });
 
-test("if the replay from an older copy fails, the error also names the damaged object of the newer copy", async () => {
+test("if the roll-forward from an older copy fails, the error also names the damaged object of the newer copy", async () => {
   await archiveDay();
   const fatal = write("bad");
   await archiveDay();
@@ -781,7 +784,7 @@ test("if the replay from an older copy fails, the error also names the damaged o
   corruptList(base);
   await expect(
     cluster.restore(LATEST, { database: "bad", worker: crashingAt(fatal) }),
-  ).rejects.toThrow(new RegExp(`crashes the replay.*${baseFolder(base)}/ cannot be used`));
+  ).rejects.toThrow(new RegExp(`crashes the roll-forward.*${baseFolder(base)}/ cannot be used`));
 });
 
 test("the sources that identify a seed name each copy used, and do not depend on the speed of the machine", async () => {

@@ -7,7 +7,7 @@
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { ProcessEngine } from "../../src/engine/process-engine.ts";
+import { EngineSupervisor } from "../../src/engine/engine-supervisor.ts";
 import { job, SILENT, TOY } from "../engine/support/toy-processes.ts";
 
 const SECONDS = 2;
@@ -57,7 +57,7 @@ function pssMiB(pid: number): string {
 }
 
 /** Time from openWriter to ready after a kill, with and without a process in reserve. */
-async function replacements(engine: ProcessEngine, old: { kill(): void }): Promise<void> {
+async function replacements(engine: EngineSupervisor, old: { kill(): void }): Promise<void> {
   for (const name of ["reserve", "cold"]) {
     const beganMs = performance.now();
     await new Promise<void>((resolve) => {
@@ -81,10 +81,10 @@ async function replacements(engine: ProcessEngine, old: { kill(): void }): Promi
 
 async function main(): Promise<void> {
   const dir = mkdtempSync(join(tmpdir(), "balsa-pipe-"));
-  const engine = new ProcessEngine({ dir, logger: SILENT, command: TOY, readersMin: 2 });
+  const engine = new EngineSupervisor({ dir, logger: SILENT, command: TOY, readersMin: 2 });
   const waiting: (() => void)[] = [];
   let nextJob = 1;
-  const writer = await new Promise<ReturnType<ProcessEngine["openWriter"]>>((resolve) => {
+  const writer = await new Promise<ReturnType<EngineSupervisor["openWriter"]>>((resolve) => {
     const opened = engine.openWriter({
       ready: () => resolve(opened),
       executed: () => waiting.shift()?.(),

@@ -11,7 +11,7 @@ import { join } from "node:path";
 import { parseArgs } from "node:util";
 import Database from "better-sqlite3";
 import { withDatabaseFile } from "../../src/engine/database-file.ts";
-import { ProcessEngine } from "../../src/engine/process-engine.ts";
+import { EngineSupervisor } from "../../src/engine/engine-supervisor.ts";
 import { catalogPath } from "../../src/engine/state-machine/catalog.ts";
 import type { Writer } from "../../src/ports/engine.ts";
 import type { Logger } from "../../src/ports/environment.ts";
@@ -34,7 +34,7 @@ const logger: Logger = {
   error() {},
 };
 
-function opened(engine: ProcessEngine): Promise<Writer> {
+function opened(engine: EngineSupervisor): Promise<Writer> {
   return new Promise((resolve) => {
     const ignore = (): void => undefined;
     const quiet = { executed: ignore, applied: ignore, committed: ignore, exited: ignore };
@@ -108,8 +108,8 @@ async function main(): Promise<void> {
   const { values } = parseArgs({ options: { mib: { type: "string", default: "128" } } });
   const home = mkdtempSync(join(tmpdir(), "balsa-snapshot-"));
   const dirs = [mkdtempSync(join(home, "from-")), mkdtempSync(join(home, "to-"))] as const;
-  const engines = dirs.map((dir) => new ProcessEngine({ dir, logger, copyKeepMs: 0 }));
-  const [from, to] = engines as [ProcessEngine, ProcessEngine];
+  const engines = dirs.map((dir) => new EngineSupervisor({ dir, logger, copyKeepMs: 0 }));
+  const [from, to] = engines as [EngineSupervisor, EngineSupervisor];
   const server = createServer();
   try {
     for (const engine of engines) {

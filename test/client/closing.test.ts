@@ -5,15 +5,15 @@ import { ConnectionTracker } from "../../src/client/connection-tracker.ts";
 import { connect, type Database } from "../../src/client/index.ts";
 import { trackedBy } from "../../src/client/options.ts";
 import { gate } from "../support/gate.ts";
-import { insert, RETRIES, ReplayCluster } from "./replay-cluster.ts";
+import { insert, OptimisticCluster, RETRIES } from "./optimistic-cluster.ts";
 
 const CLOSED = { code: "CLOSED", outcome: "not-applied" };
 
-let cluster: ReplayCluster;
+let cluster: OptimisticCluster;
 let db: Database;
 
 beforeEach(async () => {
-  cluster = new ReplayCluster();
+  cluster = new OptimisticCluster();
   await cluster.start(1);
   db = connect(`balsa://${cluster.endpoints}?deadlineMs=60000`);
 });
@@ -46,7 +46,7 @@ test("close refuses new calls but lets an open transaction commit", async () => 
   await expect(db.blob.write("a", Buffer.from("a"))).rejects.toMatchObject(CLOSED);
   proceed.open();
   await Promise.all([closed, transaction]);
-  expect(cluster.replays.at(-1)?.end).toBe("commit");
+  expect(cluster.validations.at(-1)?.end).toBe("commit");
 });
 
 test("an iterator delivers its remaining rows while close waits", async () => {

@@ -9,13 +9,13 @@ import {
   subscribe,
 } from "../../src/client/index.ts";
 import { SqlConnection } from "../../src/client/sql-connection.ts";
-import { CONFLICT, insert, RETRIES, ReplayCluster } from "./replay-cluster.ts";
+import { CONFLICT, insert, OptimisticCluster, RETRIES } from "./optimistic-cluster.ts";
 
-let cluster: ReplayCluster;
+let cluster: OptimisticCluster;
 let db: Database;
 
 beforeEach(async () => {
-  cluster = new ReplayCluster();
+  cluster = new OptimisticCluster();
   await cluster.start(2);
   db = connect({ endpoints: cluster.endpoints });
 });
@@ -67,9 +67,9 @@ test("an iterator's call spans from the first row until the loop exits", async (
 
 test("statement events reference their transaction, and rerunning the callback is published as a retry", async () => {
   const [ends, retries] = [collect("balsa:call:end"), collect("balsa:retry")];
-  cluster.answer = (_replay, id, stream) => {
-    if (cluster.replays.length === 1) stream.fail(id, "TRANSACTION_ABORTED", CONFLICT);
-    return cluster.replays.length === 1;
+  cluster.answer = (_optimistic, id, stream) => {
+    if (cluster.validations.length === 1) stream.fail(id, "TRANSACTION_ABORTED", CONFLICT);
+    return cluster.validations.length === 1;
   };
   await db.transaction((tx) => tx.transaction(insert), RETRIES);
   const [statement, nested, outer] = ends.slice(2);

@@ -77,7 +77,7 @@ const SITUATIONS: [what: string, Situation, codes: string, canLose: number, exit
   ["followers disconnected from each other", { nodes: { 3: WITHOUT_2 } }, "NO_SPARE_VOTER NODE_UNREACHABLE", 0, 1],
   ["two nodes with the same id", { size: 2, nodes: { 2: { id: 1, role: "leader" } } }, "TWO_CLUSTERS", 0, 1],
   ["a voter with stale data", { nodes: { 3: { lagMs: 9_000 } } }, "NO_SPARE_VOTER NODE_BEHIND", 0, 1],
-  ["a voter replaying its log", { nodes: { 3: { lagMs: LAG_NEVER, appliedIndex: 9 } } }, "NO_SPARE_VOTER NODE_BEHIND", 0, 1],
+  ["a voter applying its log", { nodes: { 3: { lagMs: LAG_NEVER, appliedIndex: 9 } } }, "NO_SPARE_VOTER NODE_BEHIND", 0, 1],
   ["a new member", { size: 4, members: { 4: { role: "learner", awaitsVote: true } } }, "NODE_BEHIND", 1, 4],
   ["a node that is not serving", { nodes: { 3: STOPPED } }, "NOT_SERVING NO_SPARE_VOTER", 0, 1],
   ["a stalled disk", { nodes: { 3: having("DISK_STALLED") } }, "DISK_STALLED NO_SPARE_VOTER", 0, 1],

@@ -1,22 +1,22 @@
-/** Tests transactions that are interrupted by an error, a lost connection, a deadline or an abort, and malformed replays. */
+/** Tests transactions that are interrupted by an error, a lost connection, a deadline or an abort, and malformed validations. */
 
 import { inspect } from "node:util";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { connect, type Database, type Transaction } from "../../src/client/index.ts";
 import { SqlConnection } from "../../src/client/sql-connection.ts";
 import { DEFAULT_LIMITS } from "../../src/model/limits.ts";
-import type { ReplayStep } from "../../src/wire/generated/messages.ts";
-import { encodeReplay } from "../../src/wire/replay-codec.ts";
+import type { OptimisticStep } from "../../src/wire/generated/messages.ts";
 import { encodeBatch } from "../../src/wire/statement-codec.ts";
+import { encodeOptimistic } from "../../src/wire/transaction-codec.ts";
 import { TestLeader } from "../engine/support/engine-harness.ts";
 import { writeSeed } from "../support/random.ts";
-import { CONFLICT, insert, ReplayCluster } from "./replay-cluster.ts";
+import { CONFLICT, insert, OptimisticCluster } from "./optimistic-cluster.ts";
 
-let cluster: ReplayCluster;
+let cluster: OptimisticCluster;
 let db: Database;
 
 beforeEach(async () => {
-  cluster = new ReplayCluster();
+  cluster = new OptimisticCluster();
   await cluster.start(3);
   db = connect({ endpoints: cluster.endpoints });
 });
@@ -151,15 +151,15 @@ test("an optimistic transaction can exceed the per-batch statement limit", () =>
   leader.transact("begin");
   for (let at = 0; at < 6; at += 1) expect(leader.step("SELECT 1").kind).toBe("answer");
   leader.transact("rollback");
-  const step: ReplayStep = { kind: "run", batch, checksum: Buffer.alloc(0), rowids: [] };
-  const replay = encodeReplay({
+  const step: OptimisticStep = { kind: "run", batch, checksum: Buffer.alloc(0), rowids: [] };
+  const optimistic = encodeOptimistic({
     timeMs: 0,
     seed: writeSeed(1),
     steps: Array(6).fill(step),
     end: "open",
   });
   // The outcome may also be needsWriter.
-  expect(leader.execute(replay)).not.toMatchObject({ failure: { code: "LIMIT_EXCEEDED" } });
+  expect(leader.execute(optimistic)).not.toMatchObject({ failure: { code: "LIMIT_EXCEEDED" } });
 });
 
 test("a transaction fails at its first deadline if the cluster has no majority", async () => {
@@ -175,14 +175,14 @@ test("a transaction fails at its first deadline if the cluster has no majority",
 });
 
 test.each([
-  ["an unknown end", [34, 2, 0x28, 9]],
-  ["an unknown step kind", [34, 4, 34, 2, 8, 9]],
-  ["a truncated message", [34, 9, 34, 2, 8]],
-  ["a field of the wrong type", [34, 3, 0x2a, 1, 1]],
-  ["a step that is a replay", [34, 6, 34, 4, 18, 2, 34, 0]],
-  ["a step without a batch", [34, 2, 34, 0]],
-  ["a huge time", [34, 11, 8, 255, 255, 255, 255, 255, 255, 255, 255, 255, 1]],
-])("a replay with %s does not affect later writes", (_what, bytes) => {
+  ["an unknown end", [74, 2, 0x28, 9]],
+  ["an unknown step kind", [74, 4, 34, 2, 8, 9]],
+  ["a truncated message", [74, 9, 34, 2, 8]],
+  ["a field of the wrong type", [74, 3, 0x2a, 1, 1]],
+  ["a step that is an optimistic transaction", [74, 6, 34, 4, 18, 2, 74, 0]],
+  ["a step without a batch", [74, 2, 34, 0]],
+  ["a huge time", [74, 11, 8, 255, 255, 255, 255, 255, 255, 255, 255, 255, 1]],
+])("an optimistic transaction with %s does not affect later writes", (_what, bytes) => {
   const leader = new TestLeader();
   leader.exec("CREATE TABLE t (x)");
   const outcome = leader.execute(Uint8Array.from(bytes));
@@ -192,7 +192,7 @@ test.each([
 
 test("using a statement from an earlier attempt fails with INVALID_ARGUMENT instead of a conflict", async () => {
   let conflicts = 1;
-  cluster.answer = (_replay, id, stream) => {
+  cluster.answer = (_optimistic, id, stream) => {
     if (conflicts-- <= 0) return false;
     stream.fail(id, "TRANSACTION_ABORTED", CONFLICT);
     return true;
@@ -214,7 +214,7 @@ test("using a statement from an earlier attempt fails with INVALID_ARGUMENT inst
 
 test("an abort signal aborts the transaction even between attempts", async () => {
   const controller = new AbortController();
-  cluster.answer = (_replay, id, stream) => {
+  cluster.answer = (_optimistic, id, stream) => {
     stream.fail(id, "TRANSACTION_ABORTED", CONFLICT);
     return true;
   };

@@ -7,13 +7,13 @@ import { Turns } from "../../src/client/transaction/turns.ts";
 import { NOT_APPLIED } from "../../src/wire/result-codec.ts";
 import { gate } from "../support/gate.ts";
 import { writeSeed } from "../support/random.ts";
-import { CONFLICT, insert, RETRIES, ReplayCluster, resultOf } from "./replay-cluster.ts";
+import { CONFLICT, insert, OptimisticCluster, RETRIES, resultOf } from "./optimistic-cluster.ts";
 
-let cluster: ReplayCluster;
+let cluster: OptimisticCluster;
 let db: Database;
 
 beforeEach(async () => {
-  cluster = new ReplayCluster();
+  cluster = new OptimisticCluster();
   await cluster.start(3);
   db = connect({ endpoints: cluster.endpoints });
 });
@@ -23,26 +23,28 @@ afterEach(async () => {
   cluster.stop();
 });
 
-const ends = () => cluster.replays.map(({ end }) => end);
+const ends = () => cluster.validations.map(({ end }) => end);
 
-test("each request replays the earlier steps, and concurrent steps are sent together", async () => {
+test("each request validates the earlier steps, and concurrent steps are sent together", async () => {
   const result = await db.transaction(async (tx) => {
     await insert(tx);
     await Promise.all([insert(tx), insert(tx)]);
     return insert(tx);
   }, RETRIES);
   expect(cluster.begins).toBe(0);
-  expect(cluster.replays.map(({ steps }) => steps.length)).toEqual([1, 3, 4, 4]);
-  expect(cluster.replays[2]).toMatchObject({ timeMs: 1_000, seed: writeSeed(7), end: "open" });
-  expect(cluster.replays[2]?.steps.map(({ checksum }) => checksum.length)).toEqual([1, 1, 1, 0]);
+  expect(cluster.validations.map(({ steps }) => steps.length)).toEqual([1, 3, 4, 4]);
+  expect(cluster.validations[2]).toMatchObject({ timeMs: 1_000, seed: writeSeed(7), end: "open" });
+  expect(cluster.validations[2]?.steps.map(({ checksum }) => checksum.length)).toEqual([
+    1, 1, 1, 0,
+  ]);
   expect(ends()).toEqual(["open", "open", "open", "commit"]);
   // The result has the rowid assigned at commit, because the function never read the provisional one.
   expect(result).toEqual({ changes: 1, lastInsertRowid: 6, index: 0 });
 });
 
 test("a rowid that is too large for a JavaScript number does not cause a committed transaction to fail", async () => {
-  cluster.answer = (replay, id, stream) => {
-    const result = resultOf(replay, 2n ** 60n);
+  cluster.answer = (optimistic, id, stream) => {
+    const result = resultOf(optimistic, 2n ** 60n);
     stream.send(id, { kind: "execute", result, index: 4 });
     return true;
   };
@@ -51,16 +53,16 @@ test("a rowid that is too large for a JavaScript number does not cause a committ
   expect(() => result.lastInsertRowid).toThrow("too large for a number");
 });
 
-test("a rowid that the callback has read is pinned in later replays", async () => {
+test("a rowid that the callback has read is pinned in later validations", async () => {
   await db.transaction(async (tx) => {
     const { lastInsertRowid } = await insert(tx);
     await tx.prepare("UPDATE t SET a = 1 WHERE id = ?").run(lastInsertRowid);
   }, RETRIES);
-  expect(cluster.replays.map(({ steps }) => steps[0]?.rowids)).toEqual([[], [5], [5]]);
+  expect(cluster.validations.map(({ steps }) => steps[0]?.rowids)).toEqual([[], [5], [5]]);
 });
 
 test("the callback is rerun after a conflict, and the last attempt locks the writer", async () => {
-  cluster.answer = (_replay, id, stream) => {
+  cluster.answer = (_optimistic, id, stream) => {
     stream.fail(id, "TRANSACTION_ABORTED", CONFLICT);
     return true;
   };
@@ -70,7 +72,7 @@ test("the callback is rerun after a conflict, and the last attempt locks the wri
     await insert(tx);
   };
   await db.transaction(once, RETRIES);
-  expect([runs, cluster.replays.length, cluster.begins]).toEqual([4, 3, 1]);
+  expect([runs, cluster.validations.length, cluster.begins]).toEqual([4, 3, 1]);
   expect(cluster.nodes.flatMap((node) => node.of("step")).map(({ step }) => step)).toEqual([
     "run",
     "commit",
@@ -79,7 +81,7 @@ test("the callback is rerun after a conflict, and the last attempt locks the wri
 
 test("setting retries does not make a transaction optimistic", async () => {
   for (const retries of [0, 1, 3]) await db.transaction(insert, { retries });
-  expect([cluster.replays.length, cluster.begins]).toEqual([0, 3]);
+  expect([cluster.validations.length, cluster.begins]).toEqual([0, 3]);
 });
 
 test.each([
@@ -88,12 +90,12 @@ test.each([
 ])(
   "an optimistic transaction without retries that is aborted for %s fails with %s",
   async (reason, code) => {
-    cluster.answer = (_replay, id, stream) => {
+    cluster.answer = (_optimistic, id, stream) => {
       stream.fail(id, "TRANSACTION_ABORTED", { facts: { reason } });
       return true;
     };
     await expect(db.transaction(insert, { locking: "optimistic" })).rejects.toMatchObject({ code });
-    expect([cluster.replays.length, cluster.begins]).toEqual([1, 0]);
+    expect([cluster.validations.length, cluster.begins]).toEqual([1, 0]);
   },
 );
 
@@ -205,12 +207,12 @@ test("a conflict does not cause unhandled rejections in concurrent calls", async
 });
 
 test("a transaction with slow statements locks the writer on its next attempt", async () => {
-  cluster.answer = (_replay, id, stream) => {
+  cluster.answer = (_optimistic, id, stream) => {
     stream.fail(id, "DEADLINE_EXCEEDED");
     return true;
   };
   await db.transaction(insert, RETRIES);
-  expect([cluster.replays.length, cluster.begins]).toEqual([1, 1]);
+  expect([cluster.validations.length, cluster.begins]).toEqual([1, 1]);
 });
 
 test("a closed client does not rerun the transaction callback", async () => {

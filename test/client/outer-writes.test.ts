@@ -11,16 +11,16 @@ import { PrismaBalsa } from "../../src/adapters/prisma/index.ts";
 import { connect } from "../../src/client/index.ts";
 import { nextTurn, performance } from "../../src/std/timers.ts";
 import { gate } from "../support/gate.ts";
-import { ReplayCluster } from "./replay-cluster.ts";
+import { OptimisticCluster } from "./optimistic-cluster.ts";
 
 const WRITE = "DELETE FROM t";
 
-let cluster: ReplayCluster;
+let cluster: OptimisticCluster;
 /** The clock that measures how long a transaction has been idle. */
 let now: number;
 
 beforeEach(async () => {
-  cluster = new ReplayCluster();
+  cluster = new OptimisticCluster();
   await cluster.start(1);
   now = Math.ceil(performance.now());
   const clock = vi.spyOn(performance, "now").mockImplementation(() => now);

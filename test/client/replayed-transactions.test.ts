@@ -5,9 +5,9 @@ import { connect, type Database, type Transaction } from "../../src/client/index
 import { SqlConnection } from "../../src/client/sql-connection.ts";
 import { WRITER_EXITED } from "../../src/model/transaction-ends.ts";
 import type { Request } from "../../src/wire/generated/messages.ts";
-import { decodeReplay, withContext } from "../../src/wire/replay-codec.ts";
 import { BatchResultWriter } from "../../src/wire/result-codec.ts";
 import { decodeBatch } from "../../src/wire/statement-codec.ts";
+import { decodeReplay, withContext } from "../../src/wire/transaction-codec.ts";
 import { headerOf } from "../support/header.ts";
 import { writeSeed } from "../support/random.ts";
 import { FakeCluster, type FakeNode, type FakeStream, type Script, until } from "./fake-cluster.ts";

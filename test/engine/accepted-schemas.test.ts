@@ -1,4 +1,4 @@
-/** Whatever schema CREATE and ALTER accept, the file can be reopened, replayed, vacuumed, exported and imported. */
+/** Whatever schema CREATE and ALTER accept, the file can be reopened, replicated, vacuumed, exported and imported. */
 
 import { copyFileSync } from "node:fs";
 import fc from "fast-check";

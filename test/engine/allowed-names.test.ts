@@ -54,7 +54,7 @@ test.each([
   expect(leaderWithSchema("CREATE TABLE t (a)").fail(sql).code).toBe("REFUSED");
 });
 
-test("a function that loses its place on the allowlist is refused, but the log that has it is still replayed", () => {
+test("a function that loses its place on the allowlist is refused, but the log that has it is still applied", () => {
   const leader = leaderWithSchema("CREATE TABLE t (a)");
   leader.run("INSERT INTO t VALUES (soundex('tea'))");
   const isAllowed = vi

@@ -8,16 +8,17 @@ import { DEFAULT_LIMITS } from "../../src/model/limits.ts";
 import type { ExecuteOutcome } from "../../src/ports/engine.ts";
 import { encodeCatalogChange } from "../../src/wire/catalog-codec.ts";
 import { encodeCall } from "../../src/wire/procedure-codec.ts";
-import { encodeReplay } from "../../src/wire/replay-codec.ts";
 import { encodeBatch, encodeScript } from "../../src/wire/statement-codec.ts";
+import { encodeOptimistic, encodeReplay } from "../../src/wire/transaction-codec.ts";
 import { TestLeader } from "./support/engine-harness.ts";
 import { on, readersOf } from "./support/named-harness.ts";
 
 const SQL = "CREATE TABLE planted (n)";
 const BATCH = encodeBatch([{ sql: SQL }]);
 const STEP = { kind: "run", batch: BATCH, checksum: new Uint8Array(0), rowids: [] } as const;
-const replay = (end: "open" | "commit") =>
-  encodeReplay({ timeMs: 0, seed: new Uint8Array(0), steps: [STEP], end });
+const seed = new Uint8Array(0);
+const OPTIMISTIC = encodeOptimistic({ timeMs: 0, seed, steps: [STEP], end: "commit" });
+const REPLAY = encodeReplay({ seed, stepTimesMs: [] });
 
 const WAYS: Record<string, (leader: TestLeader) => ExecuteOutcome> = {
   "a batch": (leader) => leader.execute(BATCH, on(CATALOG)),
@@ -25,8 +26,8 @@ const WAYS: Record<string, (leader: TestLeader) => ExecuteOutcome> = {
     leader.execute(encodeBatch([{ sql: SQL }], DEFAULT_LIMITS, "continue"), on(CATALOG)),
   "a script": (leader) => leader.execute(encodeScript(SQL), on(CATALOG)),
   "a procedure call": (leader) => leader.execute(encodeCall("plant", [], Infinity), on(CATALOG)),
-  "a replay that commits": (leader) => leader.execute(replay("commit"), on(CATALOG)),
-  "a replay that opens a transaction": (leader) => leader.begin(replay("open"), on(CATALOG)),
+  "an optimistic transaction": (leader) => leader.execute(OPTIMISTIC, on(CATALOG)),
+  "a replay that opens a transaction": (leader) => leader.begin(REPLAY, on(CATALOG)),
   "the first step of a transaction": (leader) => leader.begin(BATCH, on(CATALOG)),
   "a later step of a transaction": (leader) => {
     leader.transact("begin", on(CATALOG));

@@ -76,14 +76,14 @@ test("a file is not blamed if the process does not start, or if the worker is cl
   await expect(closed.check).rejects.toThrow("the node is closing");
 });
 
-test("a replay has a higher memory limit, and what it leaves behind does not count against a check", async () => {
+test("a roll-forward has a higher memory limit, and what it leaves behind does not count against a check", async () => {
   let events: ChildEvents | undefined;
   const worker = new ProcessFileWorker((given) => {
     events = given;
     return { send() {}, poke() {}, kill: given.exited };
   });
   const isAbandoned = async (extraMs: number, gibibytes: number) => {
-    const result = worker.attempt("endReplay", "", 0, extraMs);
+    const result = worker.attempt("endRollForward", "", 0, extraMs);
     events?.frame(FROM_FILE_WORKER.ready, 0, new Uint8Array(0));
     events?.frame(POKED, gibibytes * 1024 * 1024, new Uint8Array(8));
     events?.frame(FROM_FILE_WORKER.done, 0, serialize(undefined));

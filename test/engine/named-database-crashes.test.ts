@@ -147,7 +147,7 @@ test("a file from an entry that never committed does not become part of a later 
   survive();
   leader.log.length = 2;
   leader.reopen();
-  // The same seed gives the same id, which otherwise happens only when the entry is replayed.
+  // The same seed gives the same id, which otherwise happens only when the entry is redone.
   change(leader, "create", "c", { seed: 77 });
   leader.commit();
   expect(readersOf(leader.path).read("c", "SELECT name FROM sqlite_schema")).not.toContain(

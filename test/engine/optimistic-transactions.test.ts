@@ -8,10 +8,10 @@ import { BalsaError, toError } from "../../src/model/errors.ts";
 import { DEFAULT_LIMITS } from "../../src/model/limits.ts";
 import type { StatementResult } from "../../src/model/result.ts";
 import type { BindValue } from "../../src/model/value.ts";
-import type { ReplayStep } from "../../src/wire/generated/messages.ts";
-import { decodeReplayResult, encodeReplay } from "../../src/wire/replay-codec.ts";
+import type { OptimisticStep } from "../../src/wire/generated/messages.ts";
 import { decodeBatchResult } from "../../src/wire/result-codec.ts";
 import { encodeBatch } from "../../src/wire/statement-codec.ts";
+import { decodeOptimisticResult, encodeOptimistic } from "../../src/wire/transaction-codec.ts";
 import { cases } from "../support/cases.ts";
 import { writeSeed } from "../support/random.ts";
 import { expectAgreement, leaderWith, TEXTS } from "./support/agreement.ts";
@@ -97,7 +97,7 @@ async function transact(requests: Requests, order: Attempt[], run: Run): Promise
       const batch = await steps.finish("commit");
       const answer = await requests.send(batch);
       steps.committed(answer);
-      const { timeMs, seed } = decodeReplayResult(answer);
+      const { timeMs, seed } = decodeOptimisticResult(answer);
       order.push({
         seen,
         context: { timeMs, seed: Buffer.from(seed).readUInt32LE() },
@@ -112,7 +112,7 @@ async function transact(requests: Requests, order: Attempt[], run: Run): Promise
 }
 
 /** Executes the same transactions serially, each holding the writer exclusively. */
-function replaySerially(scripts: readonly string[], order: readonly Attempt[]): void {
+function runSerially(scripts: readonly string[], order: readonly Attempt[]): void {
   const leader = leaderWith(...scripts);
   for (const { seen, context } of order) {
     leader.transact("begin", context);
@@ -273,7 +273,7 @@ describe("optimistic transactions", () => {
           conflicts += (await Promise.all(all)).reduce((sum, attempts) => sum + attempts - 1, 0);
           expect(order).toHaveLength(plans.length);
           for (const check of [...checks.values()].flat()) check();
-          replaySerially([TEXTS], order);
+          runSerially([TEXTS], order);
           expectAgreement(leader);
         },
       ),
@@ -282,25 +282,25 @@ describe("optimistic transactions", () => {
     expect(conflicts).toBeGreaterThan(0);
   }, 60_000);
 
-  test("a replay with an impossible time, too many steps or a failed last step changes nothing", () => {
+  test("an optimistic transaction with an impossible time, too many steps or a failed last step changes nothing", () => {
     const leader = leaderWith(ACCOUNTS);
     const insert = {
       kind: "run",
       batch: encodeBatch([{ sql: "INSERT INTO history DEFAULT VALUES" }]),
     };
-    const step = { ...insert, checksum: Buffer.alloc(0), rowids: [] } as ReplayStep;
-    const release = { ...step, kind: "release", batch: Buffer.alloc(0) } as ReplayStep;
-    const replay = { timeMs: 0, seed: writeSeed(1), steps: [step], end: "commit" } as const;
+    const step = { ...insert, checksum: Buffer.alloc(0), rowids: [] } as OptimisticStep;
+    const release = { ...step, kind: "release", batch: Buffer.alloc(0) } as OptimisticStep;
+    const optimistic = { timeMs: 0, seed: writeSeed(1), steps: [step], end: "commit" } as const;
     for (const [wrong, code] of [
-      [{ ...replay, timeMs: 2 ** 52 }, "TRANSACTION_ABORTED"],
-      [{ ...replay, steps: Array(10_001).fill(step) }, "TRANSACTION_ABORTED"],
-      [{ ...replay, steps: [step, release] }, "TRANSACTION_ABORTED"],
+      [{ ...optimistic, timeMs: 2 ** 52 }, "TRANSACTION_ABORTED"],
+      [{ ...optimistic, steps: Array(10_001).fill(step) }, "TRANSACTION_ABORTED"],
+      [{ ...optimistic, steps: [step, release] }, "TRANSACTION_ABORTED"],
     ] as const) {
-      expect(failureOf(leader.execute(encodeReplay(wrong))).code).toBe(code);
+      expect(failureOf(leader.execute(encodeOptimistic(wrong))).code).toBe(code);
     }
     expect(leader.all("SELECT * FROM history")).toEqual([]);
-    // A valid replay succeeds even without the checksums of the steps.
-    expect(leader.execute(encodeReplay(replay))).toMatchObject({ kind: "proposal" });
+    // A valid transaction succeeds even without the checksums of the steps.
+    expect(leader.execute(encodeOptimistic(optimistic))).toMatchObject({ kind: "proposal" });
     expectAgreement(leader);
   });
 
@@ -308,9 +308,9 @@ describe("optimistic transactions", () => {
     const leader = leaderWith(`CREATE TABLE g (x);
       CREATE TRIGGER gt AFTER INSERT ON g BEGIN SELECT RAISE(ABORT, hex(zeroblob(new.x))); END`);
     const batch = encodeBatch([{ sql: "INSERT INTO g VALUES (1000000)" }]);
-    const step: ReplayStep = { kind: "run", batch, checksum: Buffer.alloc(0), rowids: [] };
-    const steps = Array<ReplayStep>(50).fill(step);
-    const outcome = leader.execute(encodeReplay({ ...NEW, steps, end: "open" }));
+    const step: OptimisticStep = { kind: "run", batch, checksum: Buffer.alloc(0), rowids: [] };
+    const steps = Array<OptimisticStep>(50).fill(step);
+    const outcome = leader.execute(encodeOptimistic({ ...NEW, steps, end: "open" }));
     const bytes = "result" in outcome ? outcome.result.length : 0;
     expect(bytes).toBeLessThanOrEqual(DEFAULT_LIMITS.resultBytes);
   });
@@ -318,12 +318,17 @@ describe("optimistic transactions", () => {
   test("a transaction whose timestamp is too old fails with a conflict", () => {
     const leader = leaderWith(ACCOUNTS);
     const batch = encodeBatch([{ sql: "SELECT unixepoch()" }]);
-    const step: ReplayStep = { kind: "run", batch, checksum: Buffer.alloc(0), rowids: [] };
-    const opened = leader.execute(encodeReplay({ ...NEW, steps: [step], end: "open" }));
+    const step: OptimisticStep = { kind: "run", batch, checksum: Buffer.alloc(0), rowids: [] };
+    const opened = leader.execute(encodeOptimistic({ ...NEW, steps: [step], end: "open" }));
     if (opened.kind !== "provisional") throw new Error(opened.kind);
-    const { answers, timeMs } = decodeReplayResult(opened.result);
+    const { answers, timeMs } = decodeOptimisticResult(opened.result);
     const checksum = answers[0]?.checksum ?? Buffer.alloc(0);
-    const again = encodeReplay({ ...NEW, timeMs, steps: [{ ...step, checksum }], end: "commit" });
+    const again = encodeOptimistic({
+      ...NEW,
+      timeMs,
+      steps: [{ ...step, checksum }],
+      end: "commit",
+    });
     expect(leader.execute(again).kind).toBe("answer");
     leader.timeMs += 31_000;
     expect(failureOf(leader.execute(again)).facts).toMatchObject({ reason: "conflict" });

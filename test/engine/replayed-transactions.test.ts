@@ -2,8 +2,8 @@
 
 import { expect, test } from "vitest";
 import type { ExecuteOutcome } from "../../src/ports/engine.ts";
-import { contextOf, encodeReplay } from "../../src/wire/replay-codec.ts";
 import { decodeBatchResult } from "../../src/wire/result-codec.ts";
+import { contextOf, encodeReplay } from "../../src/wire/transaction-codec.ts";
 import { expectAgreement, leaderWith } from "./support/agreement.ts";
 import type { TestLeader } from "./support/engine-harness.ts";
 
@@ -25,8 +25,7 @@ function attempt(leader: TestLeader, batch: Uint8Array = new Uint8Array(0)) {
   });
   const contexts = results.map(contextOf);
   const seed = contexts.at(-1)?.seed ?? new Uint8Array(0);
-  const replayAt = (times: number[]) =>
-    encodeReplay({ timeMs: 0, seed, steps: [], end: "open" }, times);
+  const replayAt = (times: number[]) => encodeReplay({ seed, stepTimesMs: times });
   return {
     contexts,
     values: results.map((result) => decodeBatchResult(result, "auto")[0]?.rows[0]?.["v"]),
@@ -72,6 +71,6 @@ test("a replay does not open if its sequence number has committed", () => {
   leader.transact("begin", numbers);
   leader.step(NOW);
   leader.transact("commit");
-  const replay = encodeReplay({ timeMs: 0, seed: new Uint8Array(0), steps: [], end: "open" });
+  const replay = encodeReplay({ seed: new Uint8Array(0), stepTimesMs: [] });
   expect(leader.begin(replay, numbers)).toMatchObject({ failure: { code: "SEQUENCE_EXPIRED" } });
 });

@@ -15,13 +15,13 @@ import { openWriterConnection } from "../../src/engine/state-machine/writer-conn
 import { DEFAULT_LIMITS, NO_SPACE_LIMIT } from "../../src/model/limits.ts";
 import { DEFAULT_SETTINGS } from "../../src/model/settings.ts";
 import type { StatementWithArgs } from "../../src/model/statement.ts";
-import { encodeReplay } from "../../src/wire/replay-codec.ts";
 import {
   BatchResultWriter,
   decodeBatchResult,
   encodePlainResult,
 } from "../../src/wire/result-codec.ts";
 import { decodeBatch, encodeBatch, withConnection } from "../../src/wire/statement-codec.ts";
+import { encodeOptimistic } from "../../src/wire/transaction-codec.ts";
 import { cases } from "../support/cases.ts";
 import { writeSeed } from "../support/random.ts";
 import {
@@ -352,7 +352,7 @@ describe("the fast path and the full path", () => {
     },
   );
 
-  test('a new follower replays repeated inserts if the schema only mentions the word "deferred"', () => {
+  test('a new follower applies repeated inserts if the schema only mentions the word "deferred"', () => {
     const leader = leaderWithSchema("CREATE TABLE job (v, deferred)");
     for (const v of [1, 2, 3]) leader.run("INSERT INTO job (v) VALUES (?)", [v]);
     leader.commit();
@@ -379,7 +379,7 @@ describe("the fast path and the full path", () => {
       const leader = leaderWithSchema("CREATE TABLE t (v UNIQUE)");
       leader.run(first, [5]);
       return failureOf(
-        leader.execute(encodeReplay({ steps, end: "commit", timeMs: 0, seed: none })),
+        leader.execute(encodeOptimistic({ steps, end: "commit", timeMs: 0, seed: none })),
       );
     });
     expect(cold?.facts).toMatchObject({ lastInsertRowid: "2" });
@@ -429,7 +429,7 @@ describe("the fast path and the full path", () => {
         "PRAGMA defer_foreign_keys = ON",
       ],
     ],
-  ])("a follower can use the fast path to replay a transaction that %s", (_what, steps) => {
+  ])("a follower can use the fast path to apply a transaction that %s", (_what, steps) => {
     const leader = new TestLeader();
     leader.run("CREATE TABLE p (id INTEGER PRIMARY KEY)");
     leader.run("CREATE TABLE c (p REFERENCES p)");

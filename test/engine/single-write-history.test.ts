@@ -279,8 +279,8 @@ class Pair {
     });
   }
 
-  /** Replays each leader's log on followers with and without the fast path. */
-  replay(): void {
+  /** Applies each leader's log on followers with and without the fast path. */
+  applyLogs(): void {
     const contents = this.sides.map((leader) => {
       leader.commit();
       return readFileContent(leader.path);
@@ -317,7 +317,7 @@ test("leaders and followers end up with the same content with and without the fa
     const pair = new Pair(seed + run);
     try {
       for (let step = 0; step < STEPS; step += 1) pair.step();
-      pair.replay();
+      pair.applyLogs();
     } catch (error) {
       throw new Error(`repeat it with BALSA_SEED=${seed + run}`, { cause: error });
     }

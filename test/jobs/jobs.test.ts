@@ -4,7 +4,7 @@ import { once } from "node:events";
 import { afterEach, beforeEach, describe, expect, onTestFinished, test, vi } from "vitest";
 import { type JobContext, type JobState, Jobs, PermanentJobError } from "../../src/jobs/index.ts";
 import * as sql from "../../src/jobs/job-tables.ts";
-import { ErrorBackoff } from "../../src/jobs/loop.ts";
+import { ErrorBackoff } from "../../src/jobs/polling-loop.ts";
 import { BalsaError } from "../../src/model/errors.ts";
 import { LocalJobDatabase } from "./local-database.ts";
 

@@ -521,7 +521,7 @@ describe("a removed node", () => {
     expect(membership.isRemoved).toBe(false);
   });
 
-  test("a new node does not consider itself removed while it replays entries from before it was added", () => {
+  test("a new node does not consider itself removed while it applies entries from before it was added", () => {
     identity = { ...identity, votesFrom: 40 };
     membership.changed({ ...status, configuration: without(21) });
     expect(membership.isRemoved).toBe(false);

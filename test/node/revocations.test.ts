@@ -57,6 +57,6 @@ test("a removed member's certificate is accepted once its id has been vouched fo
   expect(revoked({ vouched: 4 })).toEqual([3]);
 });
 
-test("a new node revokes nothing while it replays the log from before it joined", () => {
+test("a new node revokes nothing while it applies the log from before it joined", () => {
   expect(revoked({ votesFrom: 13 })).toEqual([]);
 });

@@ -1,14 +1,14 @@
 import { expect, it } from "vitest";
 import { WriterFollower } from "../../src/node/writer-driver/writer-follower.ts";
-import { SharedState } from "../../src/node/writer-driver/writer-state.ts";
+import { WriterProgress } from "../../src/node/writer-driver/writer-state.ts";
 import { Clock, FakeLog } from "./fakes.ts";
 
 function setUp(isReadLocally: boolean, entries = 1) {
   const clock = new Clock();
   const log = new FakeLog();
   log.terms.push(...new Array<number>(entries).fill(1));
-  const shared = new SharedState();
-  shared.applicable = entries;
+  const progress = new WriterProgress();
+  progress.applicable = entries;
   let isDue = false;
   const events = { broken: (error: Error) => expect.fail(error.message) };
   const parts = {
@@ -18,7 +18,7 @@ function setUp(isReadLocally: boolean, entries = 1) {
     admit: () => entries,
     events,
   };
-  const follower = new WriterFollower(parts, shared, () => {
+  const follower = new WriterFollower(parts, progress, () => {
     isDue = true;
   });
   /** Applies a batch and returns the milliseconds until the next batch is due, capped at 200. */
@@ -32,12 +32,12 @@ function setUp(isReadLocally: boolean, entries = 1) {
     for (; !isDue && ms < 200; ms += 1) clock.advance(1);
     return ms;
   };
-  return { clock, shared, follower, throttleMs };
+  return { clock, progress, follower, throttleMs };
 }
 
 it("a follower that serves reads applies entries every 25 ms, or every 5 ms while stale reads are arriving", () => {
-  const { clock, shared, follower, throttleMs } = setUp(false, 8);
-  shared.readUntilMs = Number.POSITIVE_INFINITY;
+  const { clock, progress, follower, throttleMs } = setUp(false, 8);
+  progress.readUntilMs = Number.POSITIVE_INFINITY;
   expect(throttleMs()).toBe(25);
   follower.recordStaleRead(clock.environment.monotonicMs());
   expect(throttleMs()).toBe(5);

@@ -17,10 +17,10 @@ import { encodeMessage, messageType } from "../wire/schema.ts";
 import {
   DATA,
   ENTRY_KINDS,
+  entriesAfterBase,
   NAMED,
   NAMED_ROWS,
   ROWS,
-  replayedEntries,
   rowsOf,
   storeProgram,
   TARBALL,
@@ -146,7 +146,7 @@ mkdirSync(join(dir, "archive"));
 const cluster = await TestCluster.start({ dir, args, directConnections: true });
 try {
   const db = cluster.connect({ deadlineMs: WAIT_MS, integers: "bigint" });
-  // Everything else must follow the first base copy, so that a restore replays it.
+  // Everything else must follow the first base copy, so that a restore applies it.
   await db.archived((await cluster.admin.leader()).commitIndex);
   await writeRows(cluster, db);
   await resolveTransaction((await cluster.leader()).endpoint);
@@ -162,7 +162,7 @@ try {
   await cluster.stopNodes();
 
   renameSync(cluster.node(1).dir, join(dir, "node"));
-  const kinds = new Set(replayedEntries(dir).map(({ kind }) => kind));
+  const kinds = new Set(entriesAfterBase(dir).map(({ kind }) => kind));
   assert.deepEqual([...kinds].sort(), ENTRY_KINDS, "this script must write every kind of entry");
   const target = join(DATA, manifest.version);
   mkdirSync(target, { recursive: true });

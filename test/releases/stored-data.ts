@@ -63,8 +63,8 @@ export function baseCopies(dir: string): { path: string; index: number }[] {
   return names.map((name) => ({ path: join(base, name), index: Number.parseInt(name, 10) }));
 }
 
-/** The log entries that a restore from the oldest base copy replays, read from the stopped node. */
-export function replayedEntries(dir: string): { index: number; kind: string }[] {
+/** The log entries that a restore from the oldest base copy applies, read from the stopped node. */
+export function entriesAfterBase(dir: string): { index: number; kind: string }[] {
   const from = baseCopies(dir)[0]!.index + 1;
   const entries = [...readEntries(join(dir, "node/log"), from, Number.MAX_SAFE_INTEGER)];
   return entries.map(({ index, kind, payload }) => {

@@ -1,7 +1,7 @@
 /** The simulated writer and readers of a node. Commands take virtual time and run one after another. */
 
 import { EngineFault, FileChanged } from "../../src/engine/engine-fault.ts";
-import type { ReaderEngine, WriterEngine } from "../../src/engine/ipc/process-engines.ts";
+import type { ReaderEngine, WriterEngine } from "../../src/engine/ipc/child-engines.ts";
 import { contentCodec, verdictCodec } from "../../src/engine/state-machine/majority-verdict.ts";
 import { MAIN } from "../../src/model/databases.ts";
 import { toFailure } from "../../src/model/errors.ts";

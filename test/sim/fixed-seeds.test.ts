@@ -1,4 +1,7 @@
-/** Runs the simulator with a fixed set of seeds on every change. `make sim SEED=7` replays one seed and prints the node logs. */
+/**
+ * Runs the simulator with a fixed set of seeds on every change. `make sim SEED=7` reproduces one
+ * seed and prints the node logs.
+ */
 
 import { expect, test } from "vitest";
 import { fixedSeeds } from "../support/failed-seeds.ts";

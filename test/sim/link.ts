@@ -1,11 +1,11 @@
-/** A one-way link between two simulated nodes, with latency, loss and replay of old messages. */
+/** A one-way link between two simulated nodes, with latency, loss and redelivery of old messages. */
 
 import type { Prng } from "./prng.ts";
 
 /** Delivers a message to the receiver. */
 export type Delivery = () => void;
 
-/** The number of recent messages that are kept for replay. */
+/** The number of recent messages that are kept for redelivery. */
 const RECENT_MAX = 32;
 /** The maximum number of held messages. The oldest are dropped first. */
 const HELD_MAX = 512;

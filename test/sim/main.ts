@@ -58,7 +58,7 @@ const program = new Command("sim")
   )
   .addHelpText(
     "after",
-    "\nA failing seed is replayed by: make sim SEED=n [WITHOUT=..] [ONLY=..] [SHRINK=1]",
+    "\nA failing seed is reproduced by: make sim SEED=n [WITHOUT=..] [ONLY=..] [SHRINK=1]",
   );
 
 function optionsOf(given: Given, seed: number): SimOptions {
@@ -93,7 +93,7 @@ function show({ seed, error, virtualMs }: SimReport): void {
   );
 }
 
-function replay(given: Given, seed: number): number {
+function reproduce(given: Given, seed: number): number {
   const options = optionsOf(given, seed);
   let report = runTwice(options);
   if (!report.ok && given.shrink) {
@@ -113,5 +113,5 @@ function replay(given: Given, seed: number): number {
 
 const given = program.parse().opts<Given>();
 if (isSeedWorker) serveSeeds((seed) => runInWorker(given, seed));
-else if (given.seed !== undefined) process.exitCode = replay(given, given.seed);
+else if (given.seed !== undefined) process.exitCode = reproduce(given, given.seed);
 else process.exitCode = await runMany(given.from, given.seeds, given.engine === undefined, show);

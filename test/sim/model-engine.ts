@@ -2,8 +2,8 @@
 
 import { crc32 } from "node:zlib";
 import { FileChanged } from "../../src/engine/engine-fault.ts";
-import { conflict, ReplayResults } from "../../src/engine/execution/replay-results.ts";
-import type { ResultChunk, WriterEngine } from "../../src/engine/ipc/process-engines.ts";
+import { conflict, OptimisticResults } from "../../src/engine/execution/optimistic-results.ts";
+import type { ResultChunk, WriterEngine } from "../../src/engine/ipc/child-engines.ts";
 import { NO_WAL, type WalSize } from "../../src/engine/state-machine/wal-state.ts";
 import { CATALOG_ID } from "../../src/model/databases.ts";
 import { BalsaError, SqlError, toFailure } from "../../src/model/errors.ts";
@@ -25,15 +25,15 @@ import type {
 import type { ContentDigests, DigestEvents } from "../../src/ports/snapshot.ts";
 import type { Configuration, Entry, EntryId, LogIndex } from "../../src/raft/entry.ts";
 import { OpenSessionResponseCodec } from "../../src/wire/generated/codecs.ts";
-import type { Command, Replay } from "../../src/wire/generated/messages.ts";
+import type { Command, OptimisticTransaction } from "../../src/wire/generated/messages.ts";
 import { decodeCommand, encodeCommand, type LoggedAction } from "../../src/wire/log-codec.ts";
-import { decodeReplay } from "../../src/wire/replay-codec.ts";
 import { BatchResultWriter, NOT_APPLIED, RowChunkWriter } from "../../src/wire/result-codec.ts";
 import {
   type BoundStatement,
   decodeBatch,
   decodeStatement,
 } from "../../src/wire/statement-codec.ts";
+import { decodeOptimistic } from "../../src/wire/transaction-codec.ts";
 import { headerOf } from "../support/header.ts";
 import type { Content, SimReader, SimSnapshot, Store } from "./engine.ts";
 import type { Prng } from "./prng.ts";
@@ -240,14 +240,14 @@ export class ModelWriter implements WriterEngine {
     this.detectChange();
     const refusal = job.action.kind === "setting" ? null : this.#refusal(job);
     if (refusal !== null) return refusal;
-    const replay = job.action.kind === "batch" ? decodeReplay(job.action.batch) : null;
-    return replay === null ? this.#propose(job) : this.#repeat(job, replay);
+    const optimistic = job.action.kind === "batch" ? decodeOptimistic(job.action.batch) : null;
+    return optimistic === null ? this.#propose(job) : this.#validate(job, optimistic);
   }
 
-  /** Replays an optimistic transaction, using the real result comparison. Its commit is logged as one batch. */
-  #repeat(job: ExecuteJob, { steps, end }: Replay): ExecuteOutcome {
+  /** Validates an optimistic transaction, using the real result comparison. Its commit is logged as one batch. */
+  #validate(job: ExecuteJob, { steps, end }: OptimisticTransaction): ExecuteOutcome {
     const mark = this.#undo.length;
-    const results = new ReplayResults(end === "open", DEFAULT_LIMITS);
+    const results = new OptimisticResults(end === "open", DEFAULT_LIMITS);
     for (const [at, step] of steps.entries()) {
       const result = Buffer.from(this.#runAll(step.batch, numberOf(job.seed)));
       if (results.add(step, { kind: "answer", result, index: 0 }) === "same") continue;

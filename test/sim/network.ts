@@ -1,5 +1,5 @@
 /**
- * A simulated network that loses, duplicates, reorders, delays and replays messages, and breaks connections.
+ * A simulated network that loses, duplicates, reorders, delays and redelivers messages, and breaks connections.
  *
  * A connection is tied to the data directories at both ends, so a replacement node never receives its predecessor's messages.
  */
@@ -107,11 +107,11 @@ export class SimNetwork {
     this.#greetAll();
   }
 
-  /** Replays this link's old messages up to a few seconds later. */
-  replay(from: NodeId, to: NodeId): void {
+  /** Redelivers this link's old messages up to a few seconds later. */
+  redeliver(from: NodeId, to: NodeId): void {
     for (const delivery of this.link(from, to).recent) {
       if (!this.#random.chance(0.4)) continue;
-      this.#coverage.add("messages replayed");
+      this.#coverage.add("messages redelivered");
       this.#scheduler.after(this.#random.next() * 4_000, delivery);
     }
   }

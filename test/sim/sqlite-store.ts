@@ -9,7 +9,7 @@ import Database from "better-sqlite3";
 import { ContentSnapshot } from "../../src/engine/content/content-snapshot.ts";
 import { findDamage } from "../../src/engine/content/find-damage.ts";
 import { withDatabaseFile } from "../../src/engine/database-file.ts";
-import type { ReaderEngine, WriterEngine } from "../../src/engine/ipc/process-engines.ts";
+import type { ReaderEngine, WriterEngine } from "../../src/engine/ipc/child-engines.ts";
 import { storedIndex } from "../../src/engine/quarantine/file-faults.ts";
 import { DatabaseReaders } from "../../src/engine/query/database-readers.ts";
 import { markOrigin, removeDatabaseFiles } from "../../src/engine/snapshot/pack.ts";

@@ -1,10 +1,10 @@
 /** Simulated clients that issue sequential numbered writes, both kinds of transaction, and linearizable and session reads. */
 
 import type { StatementWithArgs } from "../../src/model/statement.ts";
-import type { ReplayStep } from "../../src/wire/generated/messages.ts";
-import { decodeReplayResult, encodeReplay } from "../../src/wire/replay-codec.ts";
+import type { OptimisticStep } from "../../src/wire/generated/messages.ts";
 import { decodeBatchResult, decodeRowChunk } from "../../src/wire/result-codec.ts";
 import { encodeBatch, encodeStatement } from "../../src/wire/statement-codec.ts";
+import { decodeOptimisticResult, encodeOptimistic } from "../../src/wire/transaction-codec.ts";
 import { writeSeed } from "../support/random.ts";
 import { demand } from "./checkers/violation.ts";
 import type { ClientHistory } from "./client-history.ts";
@@ -17,7 +17,7 @@ export const SCHEMA = [
   "CREATE TABLE IF NOT EXISTS counter (id INTEGER PRIMARY KEY, value INTEGER NOT NULL)",
 ];
 
-type SimReplay = Parameters<typeof encodeReplay>[0];
+type SimOptimistic = Parameters<typeof encodeOptimistic>[0];
 
 const INSERT = "INSERT INTO ledger VALUES (?, ?, random(), datetime('now'))";
 const SELECT = "SELECT coalesce(max(value), 0) AS value FROM counter WHERE id = ?";
@@ -174,21 +174,21 @@ export class SimClient extends SimSession {
     const tickets = keys.map((key) => history.beginRead(key));
     const read = stepOf(keys.map((key) => ({ sql: SELECT, args: [key] })));
     const begin = { timeMs: 0, seed: writeSeed(0), steps: [read] };
-    this.#repeat({ ...begin, end: "open" }, (result) => {
-      const { answers, ...context } = decodeReplayResult(result);
+    this.#validate({ ...begin, end: "open" }, (result) => {
+      const { answers, ...context } = decodeOptimisticResult(result);
       const { result: rows = NOTHING, checksum = NOTHING } = answers[0] ?? {};
       const values = decodeBatchResult(rows, "number").map((each) =>
         Number(each.rows[0]?.["value"]),
       );
       const seen = new Map(values.map((value, at) => [keys[at] as number, value]));
-      const replay = { ...context, steps: [{ ...read, checksum }] };
+      const optimistic = { ...context, steps: [{ ...read, checksum }] };
       const confirmed = (): void => {
         for (const ticket of tickets) history.endRead(ticket, seen.get(ticket.key) ?? 0);
       };
       this.later(2, () => {
         if (this.isStopped) return;
-        if (random.chance(0.7)) return this.#raise(replay, keys[0], seen, confirmed);
-        this.#repeat({ ...replay, end: "rollback" }, () => {
+        if (random.chance(0.7)) return this.#raise(optimistic, keys[0], seen, confirmed);
+        this.#validate({ ...optimistic, end: "rollback" }, () => {
           confirmed();
           this.later(5, () => this.next());
         });
@@ -198,7 +198,7 @@ export class SimClient extends SimSession {
 
   /** Commits the transaction with a new counter value, computed from the value that it read. */
   #raise(
-    replay: Omit<SimReplay, "end">,
+    optimistic: Omit<SimOptimistic, "end">,
     key: number,
     seen: ReadonlyMap<number, number>,
     confirmed: () => void,
@@ -221,14 +221,18 @@ export class SimClient extends SimSession {
       if (bySql) throw new Error(`row ${row} should not have failed`);
       history.refuse(key, row);
     };
-    const batch = encodeReplay({ ...replay, steps: [...replay.steps, write], end: "commit" });
+    const batch = encodeOptimistic({
+      ...optimistic,
+      steps: [...optimistic.steps, write],
+      end: "commit",
+    });
     this.send(this.numbered(batch, done, refused), true);
   }
 
-  /** Sends a replay that has no effect. If it fails, the transaction is abandoned. */
-  #repeat(replay: SimReplay, done: (result: Uint8Array) => void): void {
+  /** Sends a validation that has no effect. If it fails, the transaction is abandoned. */
+  #validate(optimistic: SimOptimistic, done: (result: Uint8Array) => void): void {
     const next = (): void => this.later(5, () => this.next());
-    const action = { kind: "batch" as const, batch: encodeReplay(replay) };
+    const action = { kind: "batch" as const, batch: encodeOptimistic(optimistic) };
     const call = {
       action,
       session: 0,
@@ -245,7 +249,7 @@ export class SimClient extends SimSession {
           once(() => {
             if (code === "TRANSACTION_ABORTED") this.#parts.coverage.add("conflicts");
             else if (!this.mayRetry(code))
-              throw new Error(`a replay failed with ${code}: ${message}`);
+              throw new Error(`a validation failed with ${code}: ${message}`);
             next();
           }),
       });
@@ -294,7 +298,7 @@ export class SimClient extends SimSession {
   }
 }
 
-/** Returns a replay step that has no recorded result. */
-function stepOf(statements: readonly StatementWithArgs[]): ReplayStep {
+/** Returns an optimistic step that has no recorded result. */
+function stepOf(statements: readonly StatementWithArgs[]): OptimisticStep {
   return { kind: "run", batch: encodeBatch(statements), checksum: NOTHING, rowids: [] };
 }

@@ -34,7 +34,7 @@ test("items that are not cancelled are dequeued exactly once and in order", () =
     if (random() < 0.2) expect(queue.shift()).toBe(model.shift());
     if (id % 100 === 0) expect(queue.size).toBe(model.length);
   }
-  expect(queue.filter(() => false)).toEqual(model);
+  expect(queue.removeWhere(() => true)).toEqual(model);
   expect(queue.length).toBe(0);
 });
 
@@ -50,5 +50,5 @@ test("cancelled items do not accumulate in a queue that is never consumed", () =
     most = Math.max(most, queue.length);
   }
   expect(most).toBeLessThanOrEqual(2 * kept.length + 1);
-  expect(queue.filter(() => false)).toEqual(kept);
+  expect(queue.removeWhere(() => true)).toEqual(kept);
 });

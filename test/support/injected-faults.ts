@@ -7,7 +7,7 @@ import type { WriteAction } from "../../src/model/write-action.ts";
 import { ReadGate } from "../../src/node/read/read-gate.ts";
 import { Proposals } from "../../src/node/write/proposals.ts";
 import { Writes } from "../../src/node/write/writes.ts";
-import { decodeReplay, encodeReplay } from "../../src/wire/replay-codec.ts";
+import { decodeOptimistic, encodeOptimistic } from "../../src/wire/transaction-codec.ts";
 
 export type InjectedFault =
   | "answer-before-quorum"
@@ -63,10 +63,14 @@ export function injectFault(fault: InjectedFault): () => void {
 
 /** Strips the results from the end of an optimistic transaction, so that there is nothing to compare. */
 function withoutResults(action: WriteAction): WriteAction {
-  const replay = action.kind === "batch" ? decodeReplay(action.batch) : null;
-  if (replay === null || replay.end === "open") return action;
-  const steps = replay.steps.map((step) => ({ ...step, checksum: new Uint8Array(0), rowids: [] }));
-  return { kind: "batch", batch: encodeReplay({ ...replay, steps }) };
+  const optimistic = action.kind === "batch" ? decodeOptimistic(action.batch) : null;
+  if (optimistic === null || optimistic.end === "open") return action;
+  const steps = optimistic.steps.map((step) => ({
+    ...step,
+    checksum: new Uint8Array(0),
+    rowids: [],
+  }));
+  return { kind: "batch", batch: encodeOptimistic({ ...optimistic, steps }) };
 }
 
 export const FAULT_VARIABLE = "BALSA_TEST_FAULT";

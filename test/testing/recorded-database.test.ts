@@ -5,13 +5,13 @@ import { afterEach, beforeEach, expect, test } from "vitest";
 import { drizzle } from "../../src/adapters/drizzle/index.ts";
 import { connect, type Database, type Transaction } from "../../src/client/index.ts";
 import { record, recordingOf } from "../../src/testing/recorded-database.ts";
-import { CONFLICT, ReplayCluster } from "../client/replay-cluster.ts";
+import { CONFLICT, OptimisticCluster } from "../client/optimistic-cluster.ts";
 
-let cluster: ReplayCluster;
+let cluster: OptimisticCluster;
 let db: Database;
 
 beforeEach(async () => {
-  cluster = new ReplayCluster();
+  cluster = new OptimisticCluster();
   await cluster.start(1);
   db = record(connect({ endpoints: cluster.endpoints }));
 });

@@ -1,13 +1,13 @@
 import { afterEach, beforeEach, expect, test } from "vitest";
 import type { Database } from "../../src/client/index.ts";
 import { connectRepeating } from "../../src/testing/repeating-database.ts";
-import { insert, RETRIES, ReplayCluster } from "../client/replay-cluster.ts";
+import { insert, OptimisticCluster, RETRIES } from "../client/optimistic-cluster.ts";
 
-let cluster: ReplayCluster;
+let cluster: OptimisticCluster;
 let db: Database;
 
 beforeEach(async () => {
-  cluster = new ReplayCluster();
+  cluster = new OptimisticCluster();
   await cluster.start(1);
   db = connectRepeating({ endpoints: cluster.endpoints });
 });
@@ -17,7 +17,7 @@ afterEach(async () => {
   cluster.stop();
 });
 
-const ends = () => cluster.replays.map(({ end }) => end);
+const ends = () => cluster.validations.map(({ end }) => end);
 
 test("with repeatTransactions, a callback with retries enabled runs twice and only the second run commits", async () => {
   let runs = 0;

@@ -70,7 +70,7 @@ spec:
             # This is for `kubectl exec balsa-1 -- balsa status`. The Service has no endpoints while no node is ready.
             - name: BALSA_ENDPOINTS
               value: balsa-1.balsa-peers:4001,balsa-2.balsa-peers:4001,balsa-3.balsa-peers:4001
-          # Allow ten minutes for a node that has to replay a large part of its log at startup.
+          # Allow ten minutes for a node that has to apply a large part of its log at startup.
           startupProbe:
             {
               httpGet: { path: /livez, port: balsa, scheme: HTTPS },

@@ -103,7 +103,8 @@ export function watch<R>(
 ): AsyncIterableIterator<OrmWatchResult<R[]>> {
   if (typeof query?.withPlugin !== "function") throw notWatchable();
   return watchOrmQuery((source) => {
-    // This plugin runs last, so the connection receives its node. Other queries may share the original node and the query id.
+    // Marks a copy of the query's syntax tree, because other queries may share the original and the
+    // query id. This plugin runs last, so the connection receives that copy.
     const mark: KyselyPlugin = {
       transformQuery({ node }) {
         const copy = { ...node };

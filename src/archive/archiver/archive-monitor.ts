@@ -49,7 +49,7 @@ export class ArchiveMonitor {
   }
 
   /** The last entry that a restore can reach: the end of the archived log, or the newest base copy if the log may not fit it. */
-  get replayable(): LogIndex {
+  get reachable(): LogIndex {
     return this.#isBaseStale ? (this.view.copies.base?.index ?? 0) : this.view.coverage.end;
   }
 
@@ -74,7 +74,7 @@ export class ArchiveMonitor {
     if (this.situation.kind !== "continuing" || this.store.unverified > 0) return 0;
     const { agreed, copies } = this.view;
     return Math.min(
-      this.replayable,
+      this.reachable,
       agreed,
       (copies.forks[0]?.index ?? Number.POSITIVE_INFINITY) - 1,
     );

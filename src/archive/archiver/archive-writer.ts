@@ -30,7 +30,7 @@ const URGENT_COPY_TAKEOVER_MS = 60_000;
 const COPY_TAKEOVER_MS = 3_600_000;
 /** How long a takeover lasts before the node defers to the first-ranked node again. */
 const DUTY_MS = 600_000;
-/** A new base copy is due after this much time or this many entries, which bounds the replay during a restore. */
+/** A new base copy is due after this much time or this many entries, which bounds the roll-forward during a restore. */
 const BASE_MS = 86_400_000;
 const BASE_ENTRIES = 20_000_000;
 /** The first delay before a copy with a damaged database is repeated. It doubles while the new copies have damage too. */

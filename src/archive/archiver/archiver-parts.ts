@@ -19,7 +19,7 @@ export interface ArchiverParts {
   status(): LocalStatus;
   /** Returns the log index at which this node last fetched its database from another node, or 0 if it never did. */
   originIndex(): LogIndex;
-  /** Returns the last repair that a replay might not reproduce. */
+  /** Returns the last repair that a roll-forward might not reproduce. */
   rebuilt?(): Pick<DatabaseHealth, "rebuiltIndex" | "rebuiltId">;
   /** Whether a database is out of service on this node. */
   isQuarantined(id: number): boolean;

@@ -129,7 +129,7 @@ export class Archiver {
       await this.#runRound(writer, true);
     }
     const isHealthy = this.#failure === null && monitor.situation.kind === "continuing";
-    return isHealthy && index <= monitor.replayable ? null : this.#explain(index);
+    return isHealthy && index <= monitor.reachable ? null : this.#explain(index);
   }
 
   /** Abandons all work immediately. */
@@ -218,7 +218,7 @@ export class Archiver {
     const { copies, coverage } = monitor.view;
     const { index, ageMs } = monitor.store.backlog(copies.base);
     const gaps = copies.gaps + coverage.gaps.length;
-    const archivedIndex = Math.min(monitor.replayable, index);
+    const archivedIndex = Math.min(monitor.reachable, index);
     return { lagMs: Math.max(lagMs, ageMs), archivedIndex, gaps };
   }
 

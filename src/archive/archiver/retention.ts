@@ -44,7 +44,7 @@ async function firstToKeep(
 async function oldestSource(archive: Archive, bases: readonly BaseManifest[]): Promise<number> {
   let oldest = 0;
   let lacking: number[] | null = null;
-  const newestWhole = new Map<number, number>();
+  const newestWithAllEntries = new Map<number, number>();
   for (const [at, base] of [...bases.entries()].reverse()) {
     const parts = await archive.damagedDatabases(base);
     // A restore skips this copy too.
@@ -54,11 +54,11 @@ async function oldestSource(archive: Archive, bases: readonly BaseManifest[]): P
     lacking = (lacking ?? [...damaged]).filter((id) => damaged.has(id));
     if (lacking.length === 0) break;
     for (const { id, check } of parts) {
-      const isWhole = check.kind === "damaged" && check.isIncomplete !== true;
-      if (isWhole && !newestWhole.has(id)) newestWhole.set(id, at);
+      const hasAllEntries = check.kind === "damaged" && check.isIncomplete !== true;
+      if (hasAllEntries && !newestWithAllEntries.has(id)) newestWithAllEntries.set(id, at);
     }
   }
-  for (const id of lacking ?? []) oldest = Math.min(oldest, newestWhole.get(id) ?? oldest);
+  for (const id of lacking ?? []) oldest = Math.min(oldest, newestWithAllEntries.get(id) ?? oldest);
   return oldest;
 }
 

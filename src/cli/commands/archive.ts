@@ -66,7 +66,7 @@ export function define(archive: Command, output: Output, finish: Finish): void {
     json,
   );
   defineDrill(archive.command("drill"), output, finish);
-  add("verify", "read all objects and replay the log, to find exactly what can be restored", verify)
+  add("verify", "read all objects and apply the log, to find exactly what can be restored", verify)
     .option("--scratch <dir>", "directory with space for one copy of the database", tmpdir())
     .addOption(extensionOption());
 }
@@ -190,7 +190,7 @@ async function verify(url: Url, options: ArchiveOptions, output: Output): Promis
 
 /** Describes what `verify` did and did not check. */
 function checkedLines(found: Verification, extensions: readonly Extension[]): string[] {
-  const { parts, verified, unverified, mixed, findings, unrestorable, unreplayed } = found;
+  const { parts, verified, unverified, mixed, findings, unrestorable, unapplied } = found;
   const lines = mixed.map(
     ({ first, last }) =>
       `entries ${first} to ${last} can be restored only with --allow-other-engine: the engine changed after the preceding copy`,
@@ -199,8 +199,8 @@ function checkedLines(found: Verification, extensions: readonly Extension[]): st
     const what = database === null ? "the catalog" : `database "${database}"`;
     lines.push(`${what} cannot be restored at entries ${first} to ${last}: ${reason}`);
   }
-  for (const { first, last, reason } of unreplayed)
-    lines.push(`entries ${first} to ${last} were not replayed: ${reason}`);
+  for (const { first, last, reason } of unapplied)
+    lines.push(`entries ${first} to ${last} were not applied: ${reason}`);
   for (const finding of findings) lines.push(finding);
   const own = ownEngine(extensions);
   const engines = new Map<string, number[]>();
@@ -210,7 +210,7 @@ function checkedLines(found: Verification, extensions: readonly Extension[]): st
   }
   for (const [text, indexes] of engines) {
     lines.push(
-      `replaying the log after ${copiesText(indexes)} requires a different engine: this program has ${text}`,
+      `applying the log after ${copiesText(indexes)} requires a different engine: this program has ${text}`,
     );
   }
   if (unverified.length > 0) {
@@ -225,11 +225,9 @@ function checkedLines(found: Verification, extensions: readonly Extension[]): st
     );
   if (hasProblems(found)) return lines;
   const intact = `all objects are intact up to entry ${parts.at(-1)?.last}: their checksums match`;
-  const replayed =
-    unreplayed.length === 0
-      ? ["the log was replayed, and all of these points can be restored"]
-      : [];
-  return [...lines, intact, ...replayed];
+  const applied =
+    unapplied.length === 0 ? ["the log was applied, and all of these points can be restored"] : [];
+  return [...lines, intact, ...applied];
 }
 
 function copiesText(indexes: readonly number[]): string {

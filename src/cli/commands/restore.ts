@@ -53,7 +53,7 @@ export interface TargetOptions {
 
 interface RestoreOptions extends TargetOptions, ClusterOption, AcceptedRisks {
   readonly plan?: boolean;
-  readonly replayLimit?: boolean;
+  readonly rollForwardLimit?: boolean;
   readonly database?: string;
   readonly without?: readonly string[];
   /** Data directories of a new cluster, by node id. */
@@ -96,7 +96,7 @@ export function define(command: Command, output: Output, finish: Finish): void {
     .addOption(acceptForkOption())
     .option("--keep-damaged", "write the file even if it has damaged pages; the exit status is 1")
     .option(
-      "--no-replay-limit",
+      "--no-roll-forward-limit",
       "wait for a write that takes far longer than it did in the cluster",
     )
     .option("--force", "replace an existing file")
@@ -129,7 +129,7 @@ export function acceptForkOption(): Option {
 
 export function otherEngineOption(): Option {
   const text =
-    "replay writes that the cluster executed with a different SQLite version, platform or set of extensions";
+    "apply writes that the cluster executed with a different SQLite version, platform or set of extensions";
   return new Option("--allow-other-engine", `${text}; stored values may differ`);
 }
 
@@ -238,7 +238,7 @@ interface Task extends AcceptedRisks {
   readonly target: RestoreTarget;
   readonly database?: string | undefined;
   readonly without?: readonly string[] | undefined;
-  readonly replayLimit?: boolean | undefined;
+  readonly rollForwardLimit?: boolean | undefined;
   readonly extensions: readonly KnownExtension[];
 }
 
@@ -289,10 +289,10 @@ export async function restoreFiles(
       output.progress({ step: "fetching a copy of the database", done, total });
       await checkInterrupt(signal);
     },
-    replayed: async (index: number) => {
+    applied: async (index: number) => {
       const first = plan?.base.index ?? 0;
       const total = (plan?.lastIndex ?? index) - first;
-      output.progress({ step: "replaying the log", done: index - first, total, unit: "entries" });
+      output.progress({ step: "applying the log", done: index - first, total, unit: "entries" });
       await checkInterrupt(signal);
     },
   };
@@ -337,9 +337,9 @@ export function reportRestore(
   const damaged = restored.damaged.length > 0;
   const time = formatTime(timeMs);
   if (json) {
-    const replayed = index - plan.base.index;
+    const applied = index - plan.base.index;
     const lost = restored.lost.map(({ name }) => name);
-    const result = { path, index, time, replayed, verifiedIndex, damaged, lost, warnings };
+    const result = { path, index, time, applied, verifiedIndex, damaged, lost, warnings };
     return output.out(`${JSON.stringify(result)}\n`);
   }
   const except = restored.lost.map(({ name }) => name).join(", ");
@@ -353,7 +353,7 @@ export function reportRestore(
   const first = (verifiedIndex ?? plan.base.index) + 1;
   if (first > index) return;
   output.out(
-    `entries ${first} to ${index} replayed: their results and row counts match, their stored values were not compared\n`,
+    `entries ${first} to ${index} applied: their results and row counts match, their stored values were not compared\n`,
   );
 }
 

@@ -11,8 +11,8 @@ import { BalsaError, type SqlError } from "../../model/errors.ts";
 import { totalTimeout, WRITER_EXITED } from "../../model/transaction-ends.ts";
 import { performance } from "../../std/timers.ts";
 import type { StepKind } from "../../wire/generated/messages.ts";
-import { checksumOf, contextOf, encodeReplay } from "../../wire/replay-codec.ts";
 import { splitRowids } from "../../wire/result-codec.ts";
+import { checksumOf, contextOf, encodeReplay } from "../../wire/transaction-codec.ts";
 import type { Client } from "../client.ts";
 import { answerOf } from "../connection/answer.ts";
 import { RETRY } from "../connection/retry.ts";
@@ -283,7 +283,7 @@ export class HeldSteps implements TransactionSteps {
   #context(): Uint8Array {
     const runs = (this.#steps.slice(0, this.#seen) as Step[]).filter(({ kind }) => kind === "run");
     const stepTimesMs = runs.map(({ timeMs }) => timeMs);
-    return encodeReplay({ timeMs: 0, seed: this.#seed, steps: [], end: "open" }, stepTimesMs);
+    return encodeReplay({ seed: this.#seed, stepTimesMs });
   }
 
   /** Returns the error to report for an attempt that failed without being lost. */

@@ -1,14 +1,23 @@
 /**
- * The steps of an optimistic transaction, which is never held open on a node. Each request replays all steps from the beginning,
+ * The steps of an optimistic transaction, which is never held open on a node. Each request
+ * validates all steps by executing them again,
  * with a checksum of every result that the function has seen. The leader executes the steps, compares the checksums and, except
  * for the commit, rolls back.
  */
 
 import { BalsaError, type SqlError, toError } from "../../model/errors.ts";
 import { nextTurn } from "../../std/timers.ts";
-import type { InnerStepKind, Replay, ReplayStep } from "../../wire/generated/messages.ts";
-import type { DecodedReplayResult } from "../../wire/replay-codec.ts";
-import { decodeReplayResult, encodeReplay, type ReplayContext } from "../../wire/replay-codec.ts";
+import type {
+  InnerStepKind,
+  OptimisticStep,
+  OptimisticTransaction,
+} from "../../wire/generated/messages.ts";
+import type { DecodedOptimisticResult } from "../../wire/transaction-codec.ts";
+import {
+  decodeOptimisticResult,
+  encodeOptimistic,
+  type TransactionContext,
+} from "../../wire/transaction-codec.ts";
 import { StepRowids } from "./rowids.ts";
 import {
   NO_NODE,
@@ -18,13 +27,13 @@ import {
 } from "./transaction-steps.ts";
 import type { Turns } from "./turns.ts";
 
-/** Beyond these limits, the transaction needs pessimistic locking because the cost of replaying it is quadratic. */
+/** Beyond these limits, the transaction needs pessimistic locking because the cost of validating it is quadratic. */
 const STEPS_MAX = 50;
 const BYTES_MAX = 256 * 1024;
 const NOTHING = new Uint8Array(0);
 
-class Step implements ReplayStep {
-  readonly kind: ReplayStep["kind"];
+class Step implements OptimisticStep {
+  readonly kind: OptimisticStep["kind"];
   readonly batch: Uint8Array;
   checksum: Uint8Array = NOTHING;
   readonly allRowids = new StepRowids();
@@ -43,7 +52,7 @@ class Step implements ReplayStep {
     this.reject = reject;
   }
 
-  get rowids(): ReplayStep["rowids"] {
+  get rowids(): OptimisticStep["rowids"] {
     return this.allRowids.fixed;
   }
 }
@@ -52,7 +61,7 @@ export interface OptimisticParts {
   readonly turns: Turns;
   /** Undefined for main. */
   readonly database?: string | undefined;
-  /** Sends a replay that has no effect, and returns its result. */
+  /** Sends a validation that has no effect, and returns its result. */
   send(batch: Uint8Array): Promise<{ readonly result: Uint8Array }>;
   /** Called when the transaction has failed or must be rerun. */
   onEnd(error: BalsaError | SqlError): void;
@@ -64,7 +73,7 @@ export class OptimisticSteps implements TransactionSteps {
   readonly #steps: Step[] = [];
   #answered = 0;
   #bytes = 0;
-  #context: ReplayContext = { timeMs: 0, seed: new Uint8Array(0) };
+  #context: TransactionContext = { timeMs: 0, seed: new Uint8Array(0) };
   #sending: Promise<void> | null = null;
   #end: BalsaError | SqlError | null = null;
   /** Whether the transaction's function has finished. */
@@ -105,7 +114,7 @@ export class OptimisticSteps implements TransactionSteps {
 
   /** Records the final rowids from the commit's result. */
   committed(result: Uint8Array): void {
-    const { rowids } = decodeReplayResult(result);
+    const { rowids } = decodeOptimisticResult(result);
     for (const [at, values] of rowids.entries()) this.#steps[at]?.allRowids.commit(values);
   }
 
@@ -118,7 +127,7 @@ export class OptimisticSteps implements TransactionSteps {
         const turn = this.#endTurn === null ? this.#nextTurn() : null;
         if (turn !== null) this.#endTurn = await turn;
         const { result } = await this.#parts.send(this.#encode("open"));
-        this.#take(decodeReplayResult(result));
+        this.#take(decodeOptimisticResult(result));
       }
     } catch (error) {
       // The limits apply per request, and this request also contains the earlier steps.
@@ -152,12 +161,12 @@ export class OptimisticSteps implements TransactionSteps {
     this.#endTurn = null;
   }
 
-  #encode(end: Replay["end"]): Buffer {
+  #encode(end: OptimisticTransaction["end"]): Buffer {
     const { timeMs, seed } = this.#context;
-    return encodeReplay({ timeMs, seed, steps: this.#steps, end });
+    return encodeOptimistic({ timeMs, seed, steps: this.#steps, end });
   }
 
-  #take(result: DecodedReplayResult): void {
+  #take(result: DecodedOptimisticResult): void {
     const { timeMs, seed, answers } = result;
     this.#context = { timeMs, seed };
     this.#update(result);
@@ -172,7 +181,7 @@ export class OptimisticSteps implements TransactionSteps {
     }
   }
 
-  #update({ rowids }: DecodedReplayResult): void {
+  #update({ rowids }: DecodedOptimisticResult): void {
     for (const [at, values] of rowids.entries()) {
       if (this.#steps[at]?.allRowids.update(values) === false) throw changedRowid(at);
     }
@@ -202,6 +211,6 @@ function changedRowid(step: number): BalsaError {
 }
 
 function tooLong(): BalsaError {
-  const message = "the transaction is too long to be replayed for each step; it can be retried";
+  const message = "the transaction is too long to be validated at each step; it can be retried";
   return new BalsaError("TRANSACTION_ABORTED", message, { facts: { reason: "needsWriter" } });
 }

@@ -1,4 +1,7 @@
-/** Tracks the provisional rowids of the rows that a transaction inserts. A replay can change them until the commit. */
+/**
+ * Tracks the provisional rowids of the rows that a transaction inserts. A replay or a validation
+ * can change them until the commit.
+ */
 
 import { inspect } from "node:util";
 import type { StatementResult } from "../../model/result.ts";
@@ -15,7 +18,7 @@ export class StepRowids {
     this.#values = values;
   }
 
-  /** The values that must not change in the next replay. */
+  /** The values that must not change in the next replay or validation. */
   get fixed(): readonly Rowid[] {
     return this.#isRead ? this.#values : [];
   }

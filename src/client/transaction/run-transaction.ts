@@ -75,7 +75,7 @@ async function runAttempts<T>(
       else if (reason === "needsWriter") attempts.conflicts = CONFLICTS_MAX;
       else if (reason === "DEADLINE_EXCEEDED") {
         if (!isOptimistic) throw error;
-        // Fall back to pessimistic locking, so that slow statements are not replayed for each step.
+        // Fall back to pessimistic locking, so that slow statements are not executed again at each step.
         attempts.conflicts = CONFLICTS_MAX;
       }
       publishRetry(options.call.observed, "transaction", error);
@@ -178,7 +178,7 @@ async function runOptimistic<T>(
   options: ResolvedTransactionOptions,
 ): Promise<T> {
   const { call } = options;
-  const send = (batch: Uint8Array) => client.replay(batch, call);
+  const send = (batch: Uint8Array) => client.validate(batch, call);
   const shared = share(client, options, ({ onEnd }) => {
     return new OptimisticSteps({
       turns: client.turns,

@@ -165,8 +165,8 @@ export class CommitCall extends WriteCall {
   override readonly keepsNumber = true;
 }
 
-/** An idempotent batch, such as the replay of an optimistic transaction. It needs no sequence number. */
-export class ReplayCall extends Call {
+/** An idempotent batch, such as the validation of an optimistic transaction. It needs no sequence number. */
+export class IdempotentCall extends Call {
   readonly kind = "step";
   readonly promise: Promise<ExecuteResponse>;
   readonly #batch: Uint8Array;

@@ -99,8 +99,10 @@ function digestOf([schema, ...tables]: readonly TableContent[]): string {
 
 /** Computes the digests of tables that `readTables` returned with the `beneath` option. */
 export function digestsOf(tables: readonly TableContent[]): ContentDigests {
-  const isWhole = !tables.some(({ hash }) => hash.startsWith("unreadable"));
-  const content = isWhole ? digestOf(tables.filter(({ isBeneath }) => isBeneath !== true)) : null;
+  const isReadable = !tables.some(({ hash }) => hash.startsWith("unreadable"));
+  const content = isReadable
+    ? digestOf(tables.filter(({ isBeneath }) => isBeneath !== true))
+    : null;
   return { content, all: digestOf(tables) };
 }
 

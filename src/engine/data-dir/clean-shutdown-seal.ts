@@ -24,7 +24,7 @@ import { messageOf } from "../../std/error-message.ts";
 import { fileSize, PRIVATE_FILE, syncPathNow } from "../../std/files.ts";
 import { decodeConfiguration, encodeConfiguration } from "../../wire/configuration-codec.ts";
 import { FileChanged } from "../engine-fault.ts";
-import type { WriterEngine } from "../ipc/process-engines.ts";
+import type { WriterEngine } from "../ipc/child-engines.ts";
 import { catalogPath, databasePath, namedDirectory } from "../state-machine/catalog.ts";
 import { decodeSettings, encodeSettings } from "../state-machine/cluster-settings.ts";
 import { changedSince, encodeStamps, isRoundedTime } from "./file-stamps.ts";

@@ -16,6 +16,7 @@ import { isViolation, toExhaustion, toSchemaFailure, toStatementFailure } from "
 import { fileLimits } from "../hooks/file-limits.ts";
 import type { SpaceGuard } from "../state-machine/space-guard.ts";
 import { type ColumnChange, columnChangeOf, rebuildStatements } from "../statement/alter-column.ts";
+import { isShort } from "../statement/bytecode.ts";
 import { mayRollBack, refusalOfFail } from "../statement/conflict-fail.ts";
 import type { UndeclaredNames } from "../statement/nondeterministic-names.ts";
 import { settingOf } from "../statement/pragmas.ts";
@@ -28,7 +29,6 @@ import {
 import { SHOWN_SCHEMA } from "../statement/read-only-statement.ts";
 import { checkRequest } from "../statement/request-limits.ts";
 import { type SchemaFacts, SchemaReader } from "../statement/schema-facts.ts";
-import { isShort } from "../statement/statement-program.ts";
 import {
   addsNoData,
   changesSchema,
@@ -83,7 +83,7 @@ import {
 } from "./schema-editor.ts";
 import { SingleWriteFastPath } from "./single-write-fast-path.ts";
 import { StatementRunner } from "./statement-runner.ts";
-import { RELOAD_SCHEMA, ViewState } from "./view-state.ts";
+import { RELOAD_SCHEMA, ViewCacheReset } from "./view-cache-reset.ts";
 import { WriteValidator } from "./write-validator.ts";
 
 /** Signals that the caller must retry the request in a separate transaction. */
@@ -129,7 +129,7 @@ export class RequestExecutor {
   readonly #space: SpaceGuard;
   readonly #cache: StatementCache;
   readonly #schema: SchemaReader;
-  readonly #views: ViewState;
+  readonly #views: ViewCacheReset;
   readonly #editor: SchemaEditor;
   readonly #values: ConnectionValues;
   readonly #writer = new BatchResultWriter();
@@ -161,7 +161,7 @@ export class RequestExecutor {
       epoch: () => this.keys.epoch,
     });
     this.#schema = new SchemaReader(database);
-    this.#views = new ViewState(database);
+    this.#views = new ViewCacheReset(database);
     this.#editor = new SchemaEditor(database, {
       ...parts,
       schema: this.#schema,
@@ -200,7 +200,7 @@ export class RequestExecutor {
   skipValidation(): void {
     this.#validator = null;
     this.quota.clear();
-    this.#cache.setMode("replay");
+    this.#cache.setMode("apply");
   }
 
   get statements(): Pick<StatementCache, "count" | "compileMs"> {
@@ -338,7 +338,7 @@ export class RequestExecutor {
       isSchemaWritable: transaction?.isSchemaWritable === true,
       resultBytes: bounds.limits.resultBytes,
     };
-    // SQLite does not roll back every failed statement (see `isAtomic` in statement-program.ts).
+    // SQLite does not roll back every failed statement (see `isAtomic` in bytecode.ts).
     const guarded =
       facts.needsSavepoint ||
       !steps.every(({ classified }) => isRead(classified) && deferralOf(classified) === null);

@@ -12,6 +12,7 @@ import type { Limits } from "../../model/limits.ts";
 import { PlainBatchReader } from "../../wire/plain-batch.ts";
 import { BatchResultWriter, encodePlainResult, type Rowid } from "../../wire/result-codec.ts";
 import type { SqliteValue } from "../../wire/value-codec.ts";
+import { callsFunction, isAtomic } from "../statement/bytecode.ts";
 import type {
   FastPlan,
   PreparedStatement,
@@ -19,7 +20,6 @@ import type {
 } from "../statement/prepared-statement.ts";
 import { splitReturning } from "../statement/returning-clause.ts";
 import type { SchemaFacts } from "../statement/schema-facts.ts";
-import { callsFunction, isAtomic } from "../statement/statement-program.ts";
 import { isPlainWrite, rowidRule } from "../statement/statement-rules.ts";
 import type { ForeignKeys } from "./foreign-keys.ts";
 import { isPadded, SLACK_BYTES } from "./logged-batch.ts";

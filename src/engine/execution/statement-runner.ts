@@ -5,9 +5,9 @@ import type { BatchResultWriter } from "../../wire/result-codec.ts";
 import type { SqliteValue } from "../../wire/value-codec.ts";
 import { isViolation } from "../engine-fault.ts";
 import type { Hooks } from "../hooks/hooks.ts";
+import { connectionUseOf, givesOneRow } from "../statement/bytecode.ts";
 import type { PreparedStatement } from "../statement/prepared-statement.ts";
 import type { SchemaFacts } from "../statement/schema-facts.ts";
-import { connectionUseOf, givesOneRow } from "../statement/statement-program.ts";
 import {
   countsChanges,
   type RowidRule,

@@ -2,7 +2,7 @@
  * Executes multi-step transactions inside the open SQLite transaction.
  *
  * The leader executes each step of an interactive transaction as the client sends it, and records the step for the log.
- * Followers replay the recorded steps. Procedures and batches that continue on error work the same way, without round trips.
+ * Followers apply the recorded steps. Procedures and batches that continue on error work the same way, without round trips.
  * A failed step is rolled back. Followers do not execute it, because no check can show that it was deterministic.
  */
 
@@ -18,13 +18,13 @@ import { invariant, unreachable } from "../../std/invariant.ts";
 import type {
   FailedStatement,
   LoggedStep,
+  OptimisticTransaction,
   Replay,
   TransactionAction,
   ValuesAfterError,
   WriteContext,
 } from "../../wire/generated/messages.ts";
 import type { ProcedureCall } from "../../wire/procedure-codec.ts";
-import { decodeReplay, isReplay, withContext } from "../../wire/replay-codec.ts";
 import { BatchResultWriter } from "../../wire/result-codec.ts";
 import {
   type BoundBatch,
@@ -32,6 +32,7 @@ import {
   encodeScript,
   withTexts,
 } from "../../wire/statement-codec.ts";
+import { decodeReplay, isReplay, withContext } from "../../wire/transaction-codec.ts";
 import { EngineFault, toStatementFailure } from "../engine-fault.ts";
 import {
   type ProcedureFunction,
@@ -47,7 +48,7 @@ import {
 } from "../statement/script.ts";
 import type { DeterministicFunctions } from "./deterministic-functions.ts";
 import { loggedBatch } from "./logged-batch.ts";
-import { conflict, isCurrent, NEEDS_WRITER, ReplayResults } from "./replay-results.ts";
+import { conflict, isCurrent, NEEDS_WRITER, OptimisticResults } from "./optimistic-results.ts";
 import { NeedsSavepoint, type RequestExecutor } from "./request-executor.ts";
 import {
   type Broken,
@@ -93,8 +94,8 @@ export interface InterruptedTransaction {
   readonly steps: readonly EarlyStep[];
 }
 
-/** The digest of a replayed transaction, or a description of how it diverged from the leader. */
-export type ReplayOutcome = { readonly digest: number } | { readonly difference: string };
+/** The digest of an applied transaction, or a description of how it diverged from the leader. */
+export type ApplyOutcome = { readonly digest: number } | { readonly difference: string };
 
 export interface TransactionExecutorParts {
   readonly requests: RequestExecutor;
@@ -199,7 +200,7 @@ export class TransactionExecutor {
   #beginReplay(context: WriteContext, batch: Uint8Array): StepOutcome {
     let replay: Replay;
     try {
-      replay = decodeReplay(batch) as Replay;
+      replay = decodeReplay(batch);
     } catch (error) {
       return { kind: "failure", failure: toStatementFailure(error, 0) };
     }
@@ -362,22 +363,23 @@ export class TransactionExecutor {
    * Executes an optimistic transaction from the start on the leader. Its changes are kept only if it commits. Fails with
    * TRANSACTION_ABORTED if a step's result differs from the result that the client has seen.
    */
-  repeat(context: WriteContext, replay: Replay): StepOutcome {
-    return this.#runWhole(() => this.#repeat(context, replay));
+  runOptimistic(context: WriteContext, optimistic: OptimisticTransaction): StepOutcome {
+    return this.#runWhole(() => this.#runOptimistic(context, optimistic));
   }
 
-  #repeat(context: WriteContext, replay: Replay): StepOutcome {
+  #runOptimistic(context: WriteContext, optimistic: OptimisticTransaction): StepOutcome {
     const { limits } = this.#parts;
-    if (replay.steps.length > limits.statements) return { kind: "failure", failure: NEEDS_WRITER };
-    if (!isCurrent(replay, context.timeMs)) return { kind: "failure", failure: conflict(0) };
-    const { timeMs: firstMs, seed } = replay.timeMs > 0 ? replay : context;
+    if (optimistic.steps.length > limits.statements)
+      return { kind: "failure", failure: NEEDS_WRITER };
+    if (!isCurrent(optimistic, context.timeMs)) return { kind: "failure", failure: conflict(0) };
+    const { timeMs: firstMs, seed } = optimistic.timeMs > 0 ? optimistic : context;
     if (seed.length !== SEED_BYTES) return { kind: "failure", failure: conflict(0) };
     // The transaction may see timestamps from later writes. If the client has already seen the earlier time, this is a conflict.
     const timeMs = Math.max(firstMs, this.#parts.functions.latestNowMs);
     this.#parts.functions.beginRequest(timeMs, seed);
     this.#begin("optimistic");
-    const results = new ReplayResults(replay.end === "open", limits);
-    for (const [at, step] of replay.steps.entries()) {
+    const results = new OptimisticResults(optimistic.end === "open", limits);
+    for (const [at, step] of optimistic.steps.entries()) {
       const outcome = step.kind === "run" ? this.#run(step.batch) : this.#control(step.kind);
       if (outcome.kind === "broken") return outcome;
       const isExclusive = this.#current().levels.includes(true);
@@ -388,11 +390,11 @@ export class TransactionExecutor {
       return { kind: "failure", failure: verdict === "needsWriter" ? NEEDS_WRITER : conflict(at) };
     }
     const result = results.encode({ timeMs, seed });
-    if (replay.end === "commit") {
+    if (optimistic.end === "commit") {
       return this.#commit({ ...context, seed }, timeMs, result);
     }
     this.#rollback();
-    return replay.end === "open" ? { kind: "provisional", result } : DONE;
+    return optimistic.end === "open" ? { kind: "provisional", result } : DONE;
   }
 
   /** Runs a procedure on the leader. Its statements are recorded like the steps of an interactive transaction. */
@@ -430,30 +432,26 @@ export class TransactionExecutor {
   }
 
   /** Executes the leader's recorded steps on a follower. */
-  replay(context: WriteContext, transaction: TransactionAction, limits: Limits): ReplayOutcome {
-    return this.#runWhole(() => this.#replay(context, transaction, limits));
+  apply(context: WriteContext, transaction: TransactionAction, limits: Limits): ApplyOutcome {
+    return this.#runWhole(() => this.#apply(context, transaction, limits));
   }
 
-  #replay(
-    context: WriteContext,
-    { steps, nowMs }: TransactionAction,
-    limits: Limits,
-  ): ReplayOutcome {
+  #apply(context: WriteContext, { steps, nowMs }: TransactionAction, limits: Limits): ApplyOutcome {
     const { timeMs, seed } = context;
     this.#parts.functions.beginRequest(nowMs > 0 ? nowMs : timeMs, seed);
     if (steps.some(({ kind }) => kind === "rollbackTo")) this.#parts.flush();
     this.#begin();
     const bounds = { limits, resultBytesMax: Number.POSITIVE_INFINITY };
     for (const [at, step] of steps.entries()) {
-      const difference = this.#replayStep(step, bounds);
+      const difference = this.#applyStep(step, bounds);
       if (difference !== null) return { difference: `step ${at}: ${difference}` };
     }
     const ending = this.#finish();
     return ending.kind === "done" ? ending : { difference: describe(ending.failure) };
   }
 
-  /** Replays one step. Returns a description of how it diverged from the leader, or null if it matched. */
-  #replayStep(step: LoggedStep, bounds: RequestBounds): string | null {
+  /** Applies one step. Returns a description of how it diverged from the leader, or null if it matched. */
+  #applyStep(step: LoggedStep, bounds: RequestBounds): string | null {
     const open = this.#current();
     if (step.kind !== "run") {
       const failure = this.#nest(step.kind);

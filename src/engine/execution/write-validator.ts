@@ -2,12 +2,14 @@
  * The checks that only the leader makes, on a request that is not yet in the log.
  *
  * Other nodes and restores execute an entry without a validator. A refusal that is added here, or to `refuseStatement` in
- * statement-policy.ts, therefore never stops the replay of an existing log. Compiling a query fills some of SQLite's caches on
- * the leader alone (see view-state.ts); a check must change nothing else.
+ * statement-policy.ts, therefore never stops an existing log from being applied. Compiling a query
+ * fills some of SQLite's caches on
+ * the leader alone (see view-cache-reset.ts); a check must change nothing else.
  */
 
 import type { Database } from "better-sqlite3";
 import type { ConnectionState } from "../../model/connection.ts";
+import { connectionUseOf } from "../statement/bytecode.ts";
 import {
   checkAlteredTable,
   readsRandomName,
@@ -30,7 +32,6 @@ import { candidateIndexes, refuseSubtypeIndexes } from "../statement/index-funct
 import { refuseChangedMeaning } from "../statement/own-data.ts";
 import type { PreparedStatement } from "../statement/prepared-statement.ts";
 import type { SchemaFacts } from "../statement/schema-facts.ts";
-import { connectionUseOf } from "../statement/statement-program.ts";
 import {
   changesSchema,
   countsChanges,

@@ -4,7 +4,11 @@ import type { KnownExtension } from "../../model/extension.ts";
 import { inspectFile } from "../content/whole-file.ts";
 import { learnNames } from "../extension/extension-names.ts";
 import { makePlain, stripForSeed } from "../import-export/export-database.ts";
-import { describeReplay, endReplay, replayEntries } from "../import-export/replay-jobs.ts";
+import {
+  describeRollForward,
+  endRollForward,
+  rollForward,
+} from "../import-export/roll-forward-jobs.ts";
 import { tryProcedures } from "../procedure/procedure-module.ts";
 import { readCatalogState } from "../snapshot/catalog-file.ts";
 import { compactFile, writeBack } from "../snapshot/compact-file.ts";
@@ -31,9 +35,9 @@ const JOBS = {
   writeBack,
   makePlain,
   stripForSeed,
-  replayEntries,
-  describeReplay,
-  endReplay,
+  rollForward,
+  describeRollForward,
+  endRollForward,
 };
 
 export type JobName = keyof typeof JOBS;

@@ -1,5 +1,5 @@
 /**
- * Module loader hooks that record how ES modules were loaded, or replay that recording instead of the files.
+ * Module loader hooks that record how ES modules were loaded, or load that recording instead of the files.
  * Node runs them on a separate thread.
  */
 
@@ -19,7 +19,7 @@ export type ModuleRecording = readonly (readonly [key: string, result: HookResul
 
 export type HooksData =
   | { readonly kind: "record"; readonly port: MessagePort }
-  | { readonly kind: "replay"; readonly recording: ModuleRecording };
+  | { readonly kind: "load"; readonly recording: ModuleRecording };
 
 let port: MessagePort | null = null;
 let recorded = new Map<string, HookResult>();

@@ -1,7 +1,7 @@
 /**
  * Loads the procedure module in a child process.
  *
- * When a node starts, a separate process imports the module and records its code. Writers replay the recorded ES modules,
+ * When a node starts, a separate process imports the module and records its code. Writers load the recorded ES modules,
  * and refuse to run if a file that is loaded with `require` has changed (docs/decisions/writes.md#procedures).
  */
 
@@ -103,7 +103,7 @@ export async function importRecorded(code: RecordedCode): Promise<LoadedProcedur
   };
   try {
     guardRequired(code.required, () => isImporting || activeRun() !== null, reject);
-    const procedures = await importProcedures(code.url, { ...code, kind: "replay" });
+    const procedures = await importProcedures(code.url, { ...code, kind: "load" });
     detectAsynchronousWork();
     // The module may have caught the error.
     return difference ?? procedures;

@@ -1,6 +1,6 @@
 /**
  * Records the files that procedures load with `require`, and detects when they change.
- * Node's own CommonJS loader reads these files from disk, so they cannot be replayed like ES modules.
+ * Node's own CommonJS loader reads these files from disk, so they cannot be loaded from a recording like ES modules.
  */
 
 import { hash } from "node:crypto";
@@ -63,7 +63,7 @@ function observeRequire(observe: (request: string, path: string | null) => void)
 
 /**
  * Calls `check` just before `require` reads a file, and `reject` if the file is an ES module or has a syntax error.
- * Child processes cannot require ES modules, because Node would load their imports without recording or replaying them.
+ * Child processes cannot require ES modules, because Node would load their imports without the recording.
  */
 function observeLoad(check: (path: string) => void, reject: (problem: string) => never): void {
   const { load } = loader.prototype;

@@ -227,7 +227,7 @@ export class Repairs {
         database = this.#applyUnderVerdict(row, database, entry, verdict);
         continue;
       }
-      const difference = database.replay(entry, decodeCommand(entry.payload));
+      const difference = database.redo(entry, decodeCommand(entry.payload));
       if (difference !== null) throw diverged(difference.mismatch);
       if (++count % ENTRIES_PER_COMMIT === 0) database.commit(entry);
     }
@@ -244,7 +244,7 @@ export class Repairs {
     const { named } = this.#parts;
     const { index, term } = entry;
     before.commit({ index: index - 1, term });
-    const difference = before.replay(entry, decodeCommand(entry.payload));
+    const difference = before.redo(entry, decodeCommand(entry.payload));
     const found: DigestMismatch | null = difference?.mismatch ?? null;
     if (found?.isUnknown === true) throw diverged(found);
     if (index === verdict.index && compare(verdict, found) !== null)

@@ -17,7 +17,7 @@ import { fileSize } from "../../std/files.ts";
 import { decodeStatement } from "../../wire/statement-codec.ts";
 import { faultOf, isDamage } from "../engine-fault.ts";
 import { fileLimits } from "../hooks/file-limits.ts";
-import type { ReaderEngine } from "../ipc/process-engines.ts";
+import type { ReaderEngine } from "../ipc/child-engines.ts";
 import { CACHE_KIB, OpenFiles, type OpenLimit } from "../open-files.ts";
 import {
   type Catalog,

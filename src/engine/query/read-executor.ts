@@ -20,6 +20,7 @@ import { fileLimits } from "../hooks/file-limits.ts";
 import { Catalog, type ServedRow } from "../state-machine/catalog.ts";
 import { MoveTable } from "../state-machine/move-table.ts";
 import { TokenReader } from "../state-machine/token-table.ts";
+import { givesOneRow } from "../statement/bytecode.ts";
 import {
   bindArguments,
   type PreparedStatement,
@@ -29,7 +30,6 @@ import {
 import { SHOWN_SCHEMA } from "../statement/read-only-statement.ts";
 import { checkStatement } from "../statement/request-limits.ts";
 import { SEND_AS_WRITE } from "../statement/statement-policy.ts";
-import { givesOneRow } from "../statement/statement-program.ts";
 import { tablesOf } from "../statement/statement-tables.ts";
 import { ConnectionFunctions } from "./connection-functions.ts";
 import { prepareQuery, ReadSnapshot, writes } from "./read-snapshot.ts";

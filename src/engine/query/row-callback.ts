@@ -8,8 +8,8 @@
 import type { Database, Statement } from "better-sqlite3";
 import type { SqliteValue } from "../../wire/value-codec.ts";
 import { isSqliteError } from "../engine-fault.ts";
+import { type Instruction, planOf, programOf } from "../statement/bytecode.ts";
 import type { PreparedStatement } from "../statement/prepared-statement.ts";
-import { type Instruction, planOf, programOf } from "../statement/statement-program.ts";
 
 const FUNCTION = "balsa_row";
 const SUBQUERY = "balsa_rows";

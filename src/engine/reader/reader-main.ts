@@ -10,6 +10,7 @@ import { toFailure } from "../../model/errors.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { invariant } from "../../std/invariant.ts";
 import { ChildChannel } from "../ipc/child-channel.ts";
+import type { ReaderEngine, ResultChunk } from "../ipc/child-engines.ts";
 import {
   decodeCount,
   decodeText,
@@ -18,7 +19,6 @@ import {
   FROM_READER,
   TO_READER,
 } from "../ipc/pipe-messages.ts";
-import type { ReaderEngine, ResultChunk } from "../ipc/process-engines.ts";
 
 /**
  * After running queries for this long, the reader checks with the node before continuing, because the node may have reassigned or

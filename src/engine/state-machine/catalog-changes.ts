@@ -118,7 +118,7 @@ export class CatalogChanges {
   }
 
   /**
-   * Creates a database on disk. An existing file is from an earlier attempt, whose later entries are all replayed.
+   * Creates a database on disk. An existing file is from an earlier attempt, whose later entries are all redone.
    * @param staging holds the content, or is null for an empty database
    * @throws BalsaError PROTOCOL if the content does not match the change's digest
    */

@@ -51,7 +51,7 @@ export interface CatalogRow {
   readonly floor: LogIndex | null;
   /** How often the file has been repaired. A connection to an earlier generation is obsolete. */
   readonly generation: number;
-  /** The index of the last repair that a replay of the log might not reproduce, or 0. */
+  /** The index of the last repair that a roll-forward might not reproduce, or 0. */
   readonly rebuiltIndex: LogIndex;
   /** The last verdict on the database's entries. */
   readonly verdict: Verdict | null;

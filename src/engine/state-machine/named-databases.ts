@@ -22,7 +22,7 @@ import { ClosedFiles, changedSince, stampOf } from "../data-dir/file-stamps.ts";
 import { KeptWals } from "../data-dir/kept-wals.ts";
 import { withDatabaseFile } from "../database-file.ts";
 import { DatabaseFault, EngineFault, FileChanged, faultOf, isDamage } from "../engine-fault.ts";
-import type { NamedUsage } from "../ipc/process-engines.ts";
+import type { NamedUsage } from "../ipc/child-engines.ts";
 import { IDLE_OPEN_MAX, OpenFiles, type OpenLimit } from "../open-files.ts";
 import { keepAsideFiles } from "../quarantine/aside-files.ts";
 import {
@@ -625,7 +625,7 @@ export class NamedDatabases {
         continue;
       }
       this.#written.add(name);
-      // Without new entries the file keeps its index, because no replay could restore a later one after a power cut.
+      // Without new entries the file keeps its index, because no redo could restore a later one after a power cut.
       const at = last.index === before ? database.applied : last;
       // A file that is ahead has only skipped entries. The writer that committed them may not have synced them.
       const commit = () => database.applied.index <= at.index && database.commit(at);
@@ -673,7 +673,7 @@ export class NamedDatabases {
     return this.#synced.size > 0;
   }
 
-  /** Commits a file and writes it to disk, so that its entries up to `last` are never replayed. */
+  /** Commits a file and writes it to disk, so that its entries up to `last` are never redone. */
   commitDurably(database: ReplicatedDatabase, last: EntryId): void {
     if (database.applied.index <= last.index) database.commit(last);
     this.#syncWal(database.id ?? 0);
@@ -725,7 +725,7 @@ export class NamedDatabases {
       if (this.quarantines.has(id)) for (const [entry] of own) this.save(id, entry);
       else if (isComplete || own.length > 0) {
         // The entries before this step must then be saved too.
-        if (!this.#use(id, () => this.#replay(row, own, last))) return (first.floor ?? 0) + 1;
+        if (!this.#use(id, () => this.#redo(row, own, last))) return (first.floor ?? 0) + 1;
       }
     }
     if (!isComplete) return last.index + 1;
@@ -739,10 +739,10 @@ export class NamedDatabases {
     return null;
   }
 
-  #replay(row: CatalogRow, entries: readonly [Entry, Command][], { index, term }: EntryId): void {
+  #redo(row: CatalogRow, entries: readonly [Entry, Command][], { index, term }: EntryId): void {
     const database = this.open(row, row.syncedIndex);
     for (const [entry, command] of entries) {
-      const difference = database.replay(entry, command);
+      const difference = database.redo(entry, command);
       if (difference !== null) throw diverged(difference.mismatch);
     }
     if (database.applied.index < index) database.commit({ index, term });

@@ -1,7 +1,7 @@
 /**
  * One file of the state machine, which is a database or the catalog: its connection, sessions and settings.
  *
- * A write depends on one database and changes only that database, so its file can be committed and replayed on its own.
+ * A write depends on one database and changes only that database, so its file can be committed and recovered on its own.
  * state-machine.ts decides when to commit, and in which order.
  */
 
@@ -33,7 +33,7 @@ import type {
   CatalogChange,
   Command,
   FailedStatement,
-  Replay,
+  OptimisticTransaction,
   WriteContext,
 } from "../../wire/generated/messages.ts";
 import {
@@ -49,13 +49,13 @@ import {
   isCall,
   type ProcedureCall,
 } from "../../wire/procedure-codec.ts";
-import { decodeReplay } from "../../wire/replay-codec.ts";
 import { NOT_APPLIED, SETTING_DONE } from "../../wire/result-codec.ts";
 import { type BoundBatch, decodeBatch } from "../../wire/statement-codec.ts";
+import { decodeOptimistic } from "../../wire/transaction-codec.ts";
 import { EngineFault, orCorruption, toStatementFailure } from "../engine-fault.ts";
 import { NO_SEED } from "../execution/deterministic-functions.ts";
 import { loggedBatch } from "../execution/logged-batch.ts";
-import { NEEDS_WRITER } from "../execution/replay-results.ts";
+import { NEEDS_WRITER } from "../execution/optimistic-results.ts";
 import { type Done, describe, type RequestOutcome } from "../execution/request-outcome.ts";
 import type {
   InterruptedTransaction,
@@ -258,7 +258,7 @@ export class ReplicatedDatabase {
   }
 
   /** Executes the proposals of an earlier connection again. @throws EngineFault if one has other effects now */
-  redo(proposals: readonly Uint8Array[]): void {
+  reexecute(proposals: readonly Uint8Array[]): void {
     for (const payload of proposals) {
       const command = decodeCommand(payload);
       // Index 0 marks a result as not yet logged.
@@ -356,15 +356,15 @@ export class ReplicatedDatabase {
   #executeBatch(context: WriteContext, batch: Uint8Array): ExecuteOutcome {
     if (isCall(batch)) return this.#executeCall(context, batch);
     if (isCatalogChange(batch)) return this.#changeCatalog(context, batch);
-    let replay: Replay | null;
+    let optimistic: OptimisticTransaction | null;
     try {
-      replay = decodeReplay(batch);
+      optimistic = decodeOptimistic(batch);
     } catch (error) {
       const why = toStatementFailure(error, 0);
       return { kind: "failure", failure: why.code === "LIMIT_EXCEEDED" ? NEEDS_WRITER : why };
     }
-    if (replay !== null)
-      return this.#finishStep(this.connection.transactions.repeat(context, replay));
+    if (optimistic !== null)
+      return this.#finishStep(this.connection.transactions.runOptimistic(context, optimistic));
     const outcome = this.#runBatch(context, batch, this.#limits, null);
     if (outcome.kind === "broken") {
       this.#broken = outcome.failure.message;
@@ -622,7 +622,7 @@ export class ReplicatedDatabase {
   }
 
   /** Like `apply`, for an entry that the file may have already. It commits as needed. */
-  replay(entry: Entry, command: Command): Difference | null {
+  redo(entry: Entry, command: Command): Difference | null {
     const { index, term } = entry;
     const { action } = command;
     if (index <= this.applied.index || action.kind === "verdict" || action.kind === "content")
@@ -663,7 +663,7 @@ export class ReplicatedDatabase {
         return outcome.kind === "done" ? outcome : describe(outcome.failure);
       }
       case "transaction": {
-        const outcome = this.connection.transactions.replay(command, action, UNBOUNDED);
+        const outcome = this.connection.transactions.apply(command, action, UNBOUNDED);
         if ("difference" in outcome) return outcome.difference;
         return { digest: outcome.digest, result: action.result, wrote: true };
       }

@@ -20,7 +20,10 @@ const WAL_BYTES_MAX = 12 * MIB;
 /** All databases of the process together get `BUDGET_MS` in each period. */
 const PERIOD_MS = 1_000;
 const BUDGET_MS = 50;
-/** The periodic call may always find a busy database in a transaction, so it also reclaims after this many commits. */
+/**
+ * The timer that calls `run` skips a database with an open transaction, which a busy one may always
+ * have. Space is therefore also reclaimed after this many commits.
+ */
 const BUSY_COMMITS = 16;
 const budget = { renewAtMs: 0, leftMs: 0 };
 

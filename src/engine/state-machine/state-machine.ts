@@ -49,7 +49,7 @@ import type { Command } from "../../wire/generated/messages.ts";
 import { commitTimeOf, decodeCommand } from "../../wire/log-codec.ts";
 import { SETTING_DONE } from "../../wire/result-codec.ts";
 import { EngineFault, isSqliteError } from "../engine-fault.ts";
-import type { EngineSpace, JobWatch, NamedUsage } from "../ipc/process-engines.ts";
+import type { EngineSpace, JobWatch, NamedUsage } from "../ipc/child-engines.ts";
 import type { OpenLimit } from "../open-files.ts";
 import { type LoadedProcedures, NO_PROCEDURES } from "../procedure/procedure-module.ts";
 import { AHEAD } from "../quarantine/file-faults.ts";
@@ -359,7 +359,7 @@ export class StateMachine {
     } catch (error) {
       return this.#failed(database, job, error);
     }
-    reopened.redo(database.proposals.slice(0, count));
+    reopened.reexecute(database.proposals.slice(0, count));
     return outcome;
   }
 

@@ -7,9 +7,9 @@
 
 import type { Database } from "better-sqlite3";
 import { BalsaError } from "../../model/errors.ts";
+import { type Instruction, programOf, splitPrograms } from "./bytecode.ts";
 import type { PreparedStatement } from "./prepared-statement.ts";
 import type { SchemaFacts } from "./schema-facts.ts";
-import { type Instruction, programOf, splitPrograms } from "./statement-program.ts";
 
 /** The codes of conflict clauses, found in p2 of a Halt and in p5 of a VUpdate. */
 const ROLLBACK = 1n;

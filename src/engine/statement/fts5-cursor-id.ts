@@ -8,6 +8,7 @@
 import type { Database } from "better-sqlite3";
 import { BalsaError } from "../../model/errors.ts";
 import { onlyStatement, quoteName, tokenize } from "../../model/tokenizer.ts";
+import { compile, type Instruction, splitPrograms } from "./bytecode.ts";
 import { isCompileError } from "./column-names.ts";
 import {
   FTS5_AUXILIARY,
@@ -15,7 +16,6 @@ import {
   mayUseCursorId,
   operandsOf,
 } from "./schema-facts.ts";
-import { compile, type Instruction, splitPrograms } from "./statement-program.ts";
 import { type StatementShape, shapeOf } from "./statement-shape.ts";
 
 /** The flag of a column that an UPDATE passes on unchanged. */

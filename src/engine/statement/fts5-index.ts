@@ -7,9 +7,9 @@
 import type { Database } from "better-sqlite3";
 import { BalsaError } from "../../model/errors.ts";
 import { isOperator, nameAt, quoteName, tokenize } from "../../model/tokenizer.ts";
+import { programOf } from "./bytecode.ts";
 import type { PreparedStatement } from "./prepared-statement.ts";
 import { type Fts5IndexFacts, intersects, type SchemaRow, schemaObject } from "./schema-facts.ts";
-import { programOf } from "./statement-program.ts";
 
 /** @throws BalsaError REFUSED if a virtual table uses an FTS5 index table as its content, because its reads cannot be checked */
 export function refuseOverFts5Index({ overFts5Index }: Fts5IndexFacts): void {

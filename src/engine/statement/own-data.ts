@@ -5,8 +5,8 @@ import type { Database } from "better-sqlite3";
 import { BalsaError } from "../../model/errors.ts";
 import { isOperator, nameOf, tokenize } from "../../model/tokenizer.ts";
 import { ROWID_NAMES } from "../content/table-reader.ts";
+import { compile } from "./bytecode.ts";
 import { mayListSchema, TABLE_LIST, unqualify } from "./read-only-statement.ts";
-import { compile } from "./statement-program.ts";
 import type { StatementShape } from "./statement-shape.ts";
 
 const SCHEMA_PAGE = 1n;

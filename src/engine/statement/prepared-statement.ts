@@ -39,13 +39,13 @@ export interface PreparedStatement extends ClassifiedStatement {
   wroteUnder: SchemaFacts | null;
   /** How the fast path executes the statement. It is null until a second request uses the same text. */
   fastPlan: FastPlan | null;
-  /** Cached result of `givesOneRow` in statement-program.ts, or null if it has not been computed. */
+  /** Cached result of `givesOneRow` in bytecode.ts, or null if it has not been computed. */
   givesOneRow: boolean | null;
   /** The number of rows that a reader produced when it last ran the query. */
   lastRows: number;
   /** The size of that result in bytes, or Infinity if the query did not finish. */
   lastBytes: number;
-  /** Cached result of `isShort` in statement-program.ts, or null if it has not been computed. */
+  /** Cached result of `isShort` in bytecode.ts, or null if it has not been computed. */
   isShort: boolean | null;
   /** Whether the statement opens an FTS5 index table (fts5-index.ts), or null if that has not been checked. */
   opensFts5Index: boolean | null;
@@ -127,9 +127,9 @@ export class StatementCache {
     this.#statements.clear();
   }
 
-  /** Switches between new requests and log entries. Statements that were cached during a replay have not been checked. */
-  setMode(mode: "write" | "replay"): void {
-    if (mode === "write" && this.#mode === "replay") this.clear();
+  /** Switches between new requests and log entries. Statements that were cached for log entries have not been checked. */
+  setMode(mode: "write" | "apply"): void {
+    if (mode === "write" && this.#mode === "apply") this.clear();
     this.#mode = mode;
   }
 

@@ -50,7 +50,7 @@ export interface SchemaFacts extends Fts5IndexFacts, Fts5CursorFacts {
   readonly sendsFtsCommand: boolean;
   /** The INSTEAD OF UPDATE and INSTEAD OF DELETE triggers. */
   readonly viewTriggers: ReadonlySet<string>;
-  /** The views that may use an unknown collation or a trigger's row (see view-state.ts). */
+  /** The views that may use an unknown collation or a trigger's row (see view-cache-reset.ts). */
   readonly suspectViews: readonly string[];
 }
 

@@ -18,10 +18,10 @@ import {
 } from "./statement-shape.ts";
 
 /**
- * A `read` runs on one node. A `write` runs on every node, so it must be deterministic. A `replay` is a write from the log, which
+ * A `read` runs on one node. A `write` runs on every node, so it must be deterministic. An `apply` is a write from the log, which
  * its leader has already checked.
  */
-export type PolicyMode = "read" | "write" | "replay";
+export type PolicyMode = "read" | "write" | "apply";
 
 /**
  * - `replicated`: is appended to the log if it succeeds.
@@ -103,7 +103,7 @@ export function classify(
   undeclared: UndeclaredNames | null = null,
 ): StatementClass {
   refuseEscape(shape);
-  if (mode !== "replay") refuseStatement(shape, mode, undeclared);
+  if (mode !== "apply") refuseStatement(shape, mode, undeclared);
   if (shape.pragma !== null) {
     const found = classifyPragma(shape.pragma);
     if (mode !== "read" || found === "readonly" || found === "inspection") return found;

@@ -72,7 +72,7 @@ export function removesData(classified: ClassifiedStatement, { fts5Tables }: Sch
 }
 
 /**
- * Whether the statement is a write that needs no checks apart from those of its rowid. `isAtomic` in statement-program.ts also
+ * Whether the statement is a write that needs no checks apart from those of its rowid. `isAtomic` in bytecode.ts also
  * rules out triggers and foreign key actions.
  */
 export function isPlainWrite(prepared: PreparedStatement, facts: SchemaFacts): boolean {

@@ -202,9 +202,9 @@ function onlyDeletes(text: string, tokens: readonly Token[], start: number): boo
     else if (!isValues || !isOperator(text, token, ",")) continue;
     const first = at + (isValues || wordOf(text, tokens[at + 1]) === "distinct" ? 2 : 1);
     const isLiteral = tokens[first]?.kind === "string" && nameAt(text, tokens[first]) === "delete";
-    const isWhole =
+    const isEntireValue =
       isOperator(text, tokens[first + 1], ",") || wordOf(text, tokens[first + 1]) === "as";
-    if (!isLiteral || !isWhole) return false;
+    if (!isLiteral || !isEntireValue) return false;
   }
   return true;
 }

@@ -1,8 +1,8 @@
 /** Finds the tables that statements read and write, for live queries (docs/decisions/reads.md#live-queries). */
 
 import type { Database } from "better-sqlite3";
+import { type Instruction, instructionsOf } from "./bytecode.ts";
 import { KEEP_TEXT, type PreparedStatement } from "./prepared-statement.ts";
-import { type Instruction, instructionsOf } from "./statement-program.ts";
 import { COUNTED_VERBS } from "./statement-shape.ts";
 
 /** Beyond this many different statements in one commit, analyzing them would slow down the writer too much. */

@@ -4,8 +4,8 @@
  */
 
 import { EngineFault } from "../engine-fault.ts";
+import type { WriterEngine } from "../ipc/child-engines.ts";
 import { encodeEntryId, encodeJson, FROM_WRITER } from "../ipc/pipe-messages.ts";
-import type { WriterEngine } from "../ipc/process-engines.ts";
 import { WAL_FRAME_BYTES, type WalSize } from "../state-machine/wal-state.ts";
 import type { Copier } from "./checkpointer-client.ts";
 

@@ -21,6 +21,7 @@ import type { Configuration, Entry, EntryId, LogIndex } from "../../raft/entry.t
 import { alignedInterval } from "../../std/aligned-interval.ts";
 import { invariant } from "../../std/invariant.ts";
 import { encodeConfiguration } from "../../wire/configuration-codec.ts";
+import type { NamedUsage } from "../ipc/child-engines.ts";
 import type { ChildEvents, EngineProcess } from "../ipc/child-process.ts";
 import type { ChildSupply } from "../ipc/child-supply.ts";
 import { POKED } from "../ipc/frames.ts";
@@ -37,7 +38,6 @@ import {
   FROM_WRITER,
   TO_WRITER,
 } from "../ipc/pipe-messages.ts";
-import type { NamedUsage } from "../ipc/process-engines.ts";
 import { hostMonotonicMs } from "../ipc/running-job.ts";
 import { ApplyLimit } from "./apply-limit.ts";
 

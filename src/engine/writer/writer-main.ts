@@ -22,6 +22,7 @@ import { isCall } from "../../wire/procedure-codec.ts";
 import type { FileSeal } from "../data-dir/clean-shutdown-seal.ts";
 import { FileChanged } from "../engine-fault.ts";
 import { ChildChannel } from "../ipc/child-channel.ts";
+import type { JobWatch, WriterEngine } from "../ipc/child-engines.ts";
 import {
   type ChildArguments,
   decodeEntries,
@@ -36,7 +37,6 @@ import {
   FROM_WRITER,
   TO_WRITER,
 } from "../ipc/pipe-messages.ts";
-import type { JobWatch, WriterEngine } from "../ipc/process-engines.ts";
 import { hostMonotonicMs } from "../ipc/running-job.ts";
 import type { Applying } from "./apply-limit.ts";
 import type { Copier } from "./checkpointer-client.ts";

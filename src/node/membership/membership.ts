@@ -86,7 +86,7 @@ export class Membership {
       this.#parts.peers.configure(configuration);
       this.#parts.driver.configure(configuration);
     }
-    // A new node is also missing from the old configurations that it replays, since they predate its joining.
+    // A new node is also missing from the old configurations that it applies, since they predate its joining.
     const isBack = this.isRemoved && !this.#isOut && configuration.index >= this.#removedAt;
     if (this.#isOut && commitIndex >= this.#parts.identity().votesFrom) {
       if (!this.isRemoved) this.#setRemoved(configuration.index, removedText(configuration.index));

@@ -109,7 +109,8 @@ export class PeerTrust {
     const { raft, identity } = this.#parts;
     const isOwn = [null, clusterId].includes(identity().clusterId);
     if (current === undefined || !isOwn || !this.trusts(from)) return;
-    // The leader's report replaces all others, so that no wrong report or voucher outlives the node's catch-up.
+    // The leader's list of members replaces the lists of other peers and the ids that an operator
+    // has vouched for. Otherwise a wrong id from either source would stay trusted forever.
     const isLeader = from === raft.status().leader;
     if (isLeader) this.#vouched.clear();
     if (isLeader || current.index > this.#reported.index) this.#reported = current;

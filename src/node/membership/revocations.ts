@@ -28,7 +28,7 @@ export class Revocations {
   sweep(): void {
     const { transport, peers, trust, raft, identity } = this.#parts;
     const { configuration, commitIndex } = raft.status();
-    // A new node that is replaying the log passes through configurations that are long out of date.
+    // A new node that is applying the log passes through configurations that are long out of date.
     const removed = commitIndex < identity().votesFrom ? [] : configuration.removed;
     // This node may not know yet that a removed id was added again.
     transport.revoke(removed.filter((id) => !trust.isVouchedFor(id) && !peers.isInvited(id)));

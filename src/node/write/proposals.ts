@@ -196,7 +196,7 @@ export class Proposals {
     const isExpired = ({ request }: PendingAnswer) => request.deadlineAtMs <= nowMs;
     const expired: PendingAnswer[] = this.#orphans.filter(isExpired);
     this.#orphans = this.#orphans.filter((orphan) => !isExpired(orphan));
-    expired.push(...this.#pending.filter((pending) => !isExpired(pending)));
+    expired.push(...this.#pending.removeWhere(isExpired));
     const message = "the deadline passed while waiting for a majority of the nodes";
     for (const pending of expired) failUnresolved(pending, "DEADLINE_EXCEEDED", message);
     const isAbandoned = ({ lostAtMs }: Orphan) => nowMs - lostAtMs >= ORPHAN_MS_MAX;

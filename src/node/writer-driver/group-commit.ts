@@ -1,7 +1,7 @@
 /** Group commit: decides when the leader commits its open SQLite transaction, so that many writes share one COMMIT. */
 
 import type { Environment } from "../../ports/environment.ts";
-import { BUSY_WRITES_MIN, type SharedState, UNREAD_TRANSACTION_MS } from "./writer-state.ts";
+import { BUSY_WRITES_MIN, UNREAD_TRANSACTION_MS, type WriterProgress } from "./writer-state.ts";
 
 /**
  * How long to delay a COMMIT when nothing is waiting for it, so that it can include a sequential client's next write.
@@ -13,7 +13,7 @@ const OPEN_MS_MAX = 10;
 const REQUESTS_MAX = 1_000;
 
 export class GroupCommit {
-  readonly #shared: Pick<SharedState, "readUntilMs">;
+  readonly #progress: Pick<WriterProgress, "readUntilMs">;
   #isOpen = false;
   #sinceMs = 0;
   /** When a COMMIT first became possible after the last request, or null if it has not. */
@@ -21,8 +21,8 @@ export class GroupCommit {
   #requests = 0;
   #isDelayed = false;
 
-  constructor(shared: Pick<SharedState, "readUntilMs">) {
-    this.#shared = shared;
+  constructor(progress: Pick<WriterProgress, "readUntilMs">) {
+    this.#progress = progress;
   }
 
   get isOpen(): boolean {
@@ -61,7 +61,7 @@ export class GroupCommit {
     this.#idleSinceMs ??= nowMs;
     const isExtended = !isHeld && this.#isLong(nowMs) && !this.isDue(nowMs);
     const fromMs = isExtended ? this.#idleSinceMs : this.#sinceMs;
-    const isUnread = nowMs >= this.#shared.readUntilMs;
+    const isUnread = nowMs >= this.#progress.readUntilMs;
     const remainingMs = fromMs + (isHeld || isUnread ? OPEN_MS_MAX : DELAY_MS) - nowMs;
     if (remainingMs <= 0) return false;
     if (this.#isDelayed) return true;
@@ -81,6 +81,6 @@ export class GroupCommit {
 
   /** Whether the node is busy with writes and serves no reads. */
   #isLong(nowMs: number): boolean {
-    return this.#requests >= BUSY_WRITES_MIN && nowMs >= this.#shared.readUntilMs;
+    return this.#requests >= BUSY_WRITES_MIN && nowMs >= this.#progress.readUntilMs;
   }
 }

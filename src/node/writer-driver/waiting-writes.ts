@@ -39,7 +39,7 @@ export class WaitingWrites extends CancellableQueue<WriteRequest> {
   /** Fails requests whose deadline has passed. */
   expire(nowMs: number, explain: (request: WriteRequest) => Failure): void {
     if (this.length === 0) return;
-    const expired = this.filter((request) => request.deadlineAtMs > nowMs);
+    const expired = this.removeWhere((request) => request.deadlineAtMs <= nowMs);
     if (expired[0] === undefined) return;
     const error = explain(expired[0]);
     for (const request of expired) request.fail(error);

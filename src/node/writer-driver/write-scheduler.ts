@@ -253,7 +253,7 @@ export class WriteScheduler {
     for (const [name, queue] of this.#queues) {
       queue.waiting.expire(nowMs, explain);
       if (queue.suspension !== null)
-        for (const request of queue.waiting.filter((each) => !this.#isSuspended(queue, each)))
+        for (const request of queue.waiting.removeWhere((each) => this.#isSuspended(queue, each)))
           request.fail(SUSPENDED);
       const step = queue.holder?.waiting.first();
       if (step !== undefined && step.deadlineAtMs <= nowMs) queue.holder?.abort(queueTimeout());

@@ -25,7 +25,7 @@ import type { WriterRestart } from "../node-metrics.ts";
 import { RestartBackoff } from "./restart-backoff.ts";
 import { WriterFollower, type WriterFollowerParts } from "./writer-follower.ts";
 import { WriterLeader, type WriterLeaderParts } from "./writer-leader.ts";
-import { type RunningKind, SharedState } from "./writer-state.ts";
+import { type RunningKind, WriterProgress } from "./writer-state.ts";
 
 export interface WriterDriverParts extends WriterLeaderParts, WriterFollowerParts {
   readonly engine: Pick<Engine, "openWriter" | "untrusted">;
@@ -71,7 +71,7 @@ export class WriterDriver {
   /** Accepts write requests. They are queued until the writer is in the `leading` state. */
   readonly leader: WriterLeader;
   readonly #follower: WriterFollower;
-  readonly #shared = new SharedState();
+  readonly #progress = new WriterProgress();
   readonly #parts: WriterDriverParts;
   readonly #backoff: RestartBackoff;
   #onFirstReady: ((state: EngineState) => void) | null = null;
@@ -96,10 +96,10 @@ export class WriterDriver {
   constructor(parts: WriterDriverParts) {
     const pump = () => this.#pump();
     this.#parts = parts;
-    if (parts.isReadLocally) this.#shared.readUntilMs = Number.POSITIVE_INFINITY;
+    if (parts.isReadLocally) this.#progress.readUntilMs = Number.POSITIVE_INFINITY;
     this.#backoff = new RestartBackoff(parts.environment, parts.events.paused);
-    this.#follower = new WriterFollower(parts, this.#shared, pump);
-    this.leader = new WriterLeader(parts, this.#shared, {
+    this.#follower = new WriterFollower(parts, this.#progress, pump);
+    this.leader = new WriterLeader(parts, this.#progress, {
       pump,
       progressed: () => this.#backoff.reset(),
       replaceWriter: (cause, reason) => this.#replace(cause, reason),
@@ -107,16 +107,16 @@ export class WriterDriver {
   }
 
   get applied(): LogIndex {
-    return this.#shared.applied;
+    return this.#progress.applied;
   }
 
   get applicableIndex(): LogIndex {
-    return this.#shared.applicable;
+    return this.#progress.applicable;
   }
 
   /** The highest index whose effects are visible to reads. */
   get readable(): LogIndex {
-    return this.#shared.state.kind === "leading" ? this.leader.readable : this.applied;
+    return this.#progress.state.kind === "leading" ? this.leader.readable : this.applied;
   }
 
   get isApplyingLongWrite(): boolean {
@@ -137,7 +137,7 @@ export class WriterDriver {
     this.#follower.cancelThrottle();
     this.leader.stop();
     this.#backoff.cancel();
-    const { kind, writer } = this.#shared.state;
+    const { kind, writer } = this.#progress.state;
     if (writer === null && kind !== "suspended") return this.#parts.environment.defer(done);
     this.#onStopped = done;
     if (kind === "leading" && !this.leader.isClean) writer.kill();
@@ -148,13 +148,13 @@ export class WriterDriver {
   /** Kills the writer permanently, without closing the database. */
   kill(): void {
     this.suspend();
-    this.#shared.state = { kind: "closed", writer: null };
+    this.#progress.state = { kind: "closed", writer: null };
   }
 
   /** Kills the writer so that the database file can be replaced. `resume` starts a new writer. */
   suspend(): void {
-    const { writer } = this.#shared.state;
-    this.#shared.state = { kind: "suspended", writer: null };
+    const { writer } = this.#progress.state;
+    this.#progress.state = { kind: "suspended", writer: null };
     this.#parts.events.suspended?.();
     this.#backoff.cancel();
     this.leader.requeue();
@@ -163,7 +163,7 @@ export class WriterDriver {
 
   /** Starts a writer after `suspend`. If the new database is at an earlier index (`stored`), reads wait for it to catch up. */
   resume(stored = this.applied): void {
-    this.#shared.applied = Math.min(this.applied, stored);
+    this.#progress.applied = Math.min(this.applied, stored);
     this.#backoff.forgetCrashes();
     this.#quarantines = [];
     if (this.#onStopped !== null) return this.#onStopped();
@@ -172,27 +172,27 @@ export class WriterDriver {
 
   /** Replaces a working writer to load new procedures. In any other state, the writer executes no requests. */
   reload(): void {
-    const { kind } = this.#shared.state;
+    const { kind } = this.#progress.state;
     const isWorking = kind === "starting" || kind === "following" || kind === "leading";
     if (isWorking) this.#replace("reload", "the procedures have changed");
   }
 
   /** Replaces a leading writer, so that an entry which the node has just proposed is applied before any further request. */
   reapply(reason: string): void {
-    if (this.#shared.state.kind === "leading") this.#replace("rollback", reason);
+    if (this.#progress.state.kind === "leading") this.#replace("rollback", reason);
   }
 
   /** Takes a database out of service. */
   quarantine(request: QuarantineRequest): void {
     if (this.#quarantines.some(({ id }) => id === request.id)) return;
     this.#quarantines = [...this.#quarantines, request];
-    const { kind, writer } = this.#shared.state;
+    const { kind, writer } = this.#progress.state;
     if (kind !== "starting") writer?.quarantine?.([request]);
   }
 
   /** @returns false if no writer can take the job now */
   repair(job: RepairJob): boolean {
-    const { kind, writer } = this.#shared.state;
+    const { kind, writer } = this.#progress.state;
     if (kind !== "following" && kind !== "leading") return false;
     writer.repair?.(job);
     return true;
@@ -207,7 +207,7 @@ export class WriterDriver {
   /** Sets the database size limit for all subsequent requests. */
   limitSpace(limit: SpaceLimit): void {
     this.#spaceLimit = limit;
-    const { kind, writer } = this.#shared.state;
+    const { kind, writer } = this.#progress.state;
     if (kind !== "starting") writer?.limitSpace(limit);
   }
 
@@ -215,14 +215,14 @@ export class WriterDriver {
   reportTables(isOn: boolean): void {
     if (isOn === this.#reportsTables) return;
     this.#reportsTables = isOn;
-    const { kind, writer } = this.#shared.state;
+    const { kind, writer } = this.#progress.state;
     if (kind !== "starting") writer?.reportTables?.(isOn);
   }
 
   /** Resumes after a divergence. Entries covered by the verdict are checked against the majority's digest. */
   applyVerdict(verdict: Verdict): void {
-    this.#shared.state.writer?.settle(verdict);
-    if (this.#shared.state.kind === "halted") this.#enter("following");
+    this.#progress.state.writer?.settle(verdict);
+    if (this.#progress.state.kind === "halted") this.#enter("following");
     this.#pump();
   }
 
@@ -230,7 +230,7 @@ export class WriterDriver {
 
   /** Reports that all entries up to `index` are committed and are durable in this node's log. */
   applicable(index: LogIndex): void {
-    this.#shared.applicable = index;
+    this.#progress.applicable = index;
     this.#pump();
   }
 
@@ -247,7 +247,7 @@ export class WriterDriver {
   follow(error: Failure, keepWaiting = false): void {
     if (!this.leader.isElected) return this.leader.rejectWaiting(error);
     const { wasClean, rejected } = this.leader.stepDown(keepWaiting);
-    if (this.#shared.state.kind === "leading") {
+    if (this.#progress.state.kind === "leading") {
       if (wasClean) this.#enter("following");
       else this.#replace("leadership", "leadership was lost");
     }
@@ -259,14 +259,14 @@ export class WriterDriver {
 
   /** Expedites the SQLite commit of `index`, because a read is waiting for it. */
   demand(index: LogIndex): void {
-    if (index <= this.#shared.demanded) return;
-    this.#shared.demanded = index;
+    if (index <= this.#progress.demanded) return;
+    this.#progress.demanded = index;
     this.#pump();
   }
 
   /** On the leader, expedites the commit of all Raft-committed entries, because reads awaiting confirmation will need them. */
   demandCommitted(): void {
-    if (this.leader.isElected) this.demand(this.#shared.applicable);
+    if (this.leader.isElected) this.demand(this.#progress.applicable);
   }
 
   /**
@@ -274,7 +274,7 @@ export class WriterDriver {
    * @returns the last entry that was deferred for longer because there were no reads, or 0 if a stale read should not wait for it
    */
   recordRead(isStale: boolean): LogIndex {
-    const shared = this.#shared;
+    const shared = this.#progress;
     const nowMs = this.#parts.environment.monotonicMs();
     const wasUnread = nowMs >= shared.readUntilMs;
     shared.readUntilMs = Math.max(shared.readUntilMs, nowMs + READ_MEMORY_MS);
@@ -289,14 +289,14 @@ export class WriterDriver {
   /** Commits all deferred entries in SQLite as soon as possible. */
   expedite(): void {
     this.#follower.cancelThrottle();
-    this.demand(this.#shared.applicable);
+    this.demand(this.#progress.applicable);
   }
 
   // --- state transitions --------------------------------------------------------------------------------------------
 
   /** Sends the writer whatever work is due in the current state. */
   #pump(): void {
-    switch (this.#shared.state.kind) {
+    switch (this.#progress.state.kind) {
       case "leading":
         return this.leader.pump();
       case "following":
@@ -310,8 +310,8 @@ export class WriterDriver {
 
   /** Changes the state of the current writer process, if there is one. */
   #enter(kind: RunningKind): void {
-    const { writer } = this.#shared.state;
-    if (writer !== null) this.#shared.state = { kind, writer };
+    const { writer } = this.#progress.state;
+    if (writer !== null) this.#progress.state = { kind, writer };
   }
 
   #open(): void {
@@ -322,7 +322,7 @@ export class WriterDriver {
     const ifCurrent =
       <A extends unknown[]>(handle: (...args: A) => void) =>
       (...args: A): void => {
-        if (this.#shared.state.writer === writer) handle(...args);
+        if (this.#progress.state.writer === writer) handle(...args);
       };
     let opened: EngineState | null = null;
     this.#using = 0;
@@ -348,7 +348,7 @@ export class WriterDriver {
       settings: ifCurrent((settings) => events.settings(settings)),
       checkpointed: ifCurrent((index) => events.checkpointed(index)),
       changed: ifCurrent((what) => {
-        if (this.#shared.state.kind === "starting" && opened !== null)
+        if (this.#progress.state.kind === "starting" && opened !== null)
           return this.#ready({ ...opened, changed: what });
         this.#enter("halted");
         events.externallyChanged(what);
@@ -359,7 +359,7 @@ export class WriterDriver {
       exited: ifCurrent((reason) => this.#exited(reason)),
     };
     const writer: Writer = engine.openWriter(writerEvents, this.#isAfterCrash);
-    this.#shared.state = { kind: "starting", writer };
+    this.#progress.state = { kind: "starting", writer };
   }
 
   /** Tells a new writer what is quarantined, and starts the recovery if its files may have lost commits. */
@@ -374,7 +374,7 @@ export class WriterDriver {
 
   /** Sends the entries that a power cut has taken from databases. The node does not start until they are complete. */
   #recover(opened: EngineState, next: LogIndex | null): void {
-    const { kind, writer } = this.#shared.state;
+    const { kind, writer } = this.#progress.state;
     if (kind !== "starting") return;
     if (next === null) return this.#ready(opened);
     try {
@@ -386,7 +386,7 @@ export class WriterDriver {
 
   #ready(database: EngineState): void {
     const { events } = this.#parts;
-    const shared = this.#shared;
+    const shared = this.#progress;
     // Update the indexes first, because the events below can cause entries to be sent to the writer.
     this.#follower.endBatch();
     const hasAdvanced = database.appliedIndex > shared.applied;
@@ -412,7 +412,7 @@ export class WriterDriver {
 
   #storeConfiguration(): void {
     const configuration = this.#configuration;
-    const { kind, writer } = this.#shared.state;
+    const { kind, writer } = this.#progress.state;
     if (kind === "starting" || writer === null) return;
     if (configuration === null || configuration.index <= this.#storedConfiguration) return;
     this.#storedConfiguration = configuration.index;
@@ -427,7 +427,7 @@ export class WriterDriver {
   }
 
   #advance(index: LogIndex): void {
-    const shared = this.#shared;
+    const shared = this.#progress;
     const tables = this.#tablesWritten;
     this.#tablesWritten = null;
     this.#backoff.reset();
@@ -444,7 +444,7 @@ export class WriterDriver {
     const level = cause === "reload" ? "info" : "warn";
     this.#parts.logger[level]({ reason, applied: this.applied }, "replacing the writer process");
     this.#parts.events.restarted(cause);
-    const { writer } = this.#shared.state;
+    const { writer } = this.#progress.state;
     // A caller whose transaction fails now may send its next request at once, which must not reach the old writer.
     this.#enter("starting");
     this.leader.requeue(cause !== "crash");
@@ -461,7 +461,7 @@ export class WriterDriver {
 
   #exited(reason: string): void {
     const { events, logger, isLowOnSpace } = this.#parts;
-    this.#shared.state = { kind: "exited", writer: null };
+    this.#progress.state = { kind: "exited", writer: null };
     if (this.#onStopped !== null) return this.#onStopped();
     this.#isAfterCrash = true;
     const action = this.#backoff.exited({

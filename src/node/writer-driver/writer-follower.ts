@@ -6,7 +6,7 @@
 import type { Environment, Timer } from "../../ports/environment.ts";
 import type { Log } from "../../ports/log.ts";
 import type { Entry, LogIndex } from "../../raft/entry.ts";
-import { BUSY_WRITES_MIN, type SharedState, UNREAD_TRANSACTION_MS } from "./writer-state.ts";
+import { BUSY_WRITES_MIN, UNREAD_TRANSACTION_MS, type WriterProgress } from "./writer-state.ts";
 
 export interface WriterFollowerParts {
   readonly log: Log;
@@ -34,7 +34,7 @@ export const LONG_WRITE_MS = 500;
 
 export class WriterFollower {
   readonly #parts: WriterFollowerParts;
-  readonly #shared: SharedState;
+  readonly #progress: WriterProgress;
   readonly #pump: () => void;
   /** The time at which the current batch was sent, or null if no batch is in progress. */
   #applyingSinceMs: number | null = null;
@@ -48,9 +48,9 @@ export class WriterFollower {
   /** Entries up to this index are applied one at a time, to isolate an entry that crashes the writer. */
   #isolateThrough: LogIndex = 0;
 
-  constructor(parts: WriterFollowerParts, shared: SharedState, pump: () => void) {
+  constructor(parts: WriterFollowerParts, progress: WriterProgress, pump: () => void) {
     this.#parts = parts;
-    this.#shared = shared;
+    this.#progress = progress;
     this.#pump = pump;
   }
 
@@ -61,7 +61,7 @@ export class WriterFollower {
 
   /** Sends the next batch if one is due. Returns true if the writer is idle and has applied every applicable entry. */
   catchUp(isElected: boolean): boolean {
-    const { applied, committing, applicable, demanded } = this.#shared;
+    const { applied, committing, applicable, demanded } = this.#progress;
     // If this node has just stepped down, its last COMMIT may still be in progress.
     if (this.#applyingSinceMs !== null || committing > applied) return false;
     if (applied >= applicable) return true;
@@ -80,7 +80,7 @@ export class WriterFollower {
     const nowMs = environment.monotonicMs();
     if (isReadLocally || nowMs - this.#staleReadAtMs < RECENT_READ_MS) {
       this.#intervalMs = THROTTLE_WITH_READS_MS;
-    } else if (nowMs < this.#shared.readUntilMs || entries < BUSY_WRITES_MIN) {
+    } else if (nowMs < this.#progress.readUntilMs || entries < BUSY_WRITES_MIN) {
       this.#intervalMs = THROTTLE_MS;
     } else {
       const load = Math.max(bytes / UNREAD_BATCH_BYTES, (nowMs - sinceMs) / UNREAD_BATCH_MS);
@@ -112,9 +112,9 @@ export class WriterFollower {
 
   #applyNext(isUrgent: boolean): void {
     const { log, admit, environment, events } = this.#parts;
-    const from = this.#shared.applied + 1;
+    const from = this.#progress.applied + 1;
     const countMax = from <= this.#isolateThrough ? 1 : BATCH_ENTRIES_MAX;
-    this.#batchEnd = Math.min(this.#shared.applicable, from + countMax - 1);
+    this.#batchEnd = Math.min(this.#progress.applicable, from + countMax - 1);
     try {
       const entries = log.entries(from, this.#batchEnd + 1, BATCH_BYTES_MAX);
       const count = admit(entries);
@@ -122,7 +122,9 @@ export class WriterFollower {
       this.#applyingSinceMs = environment.monotonicMs();
       const bytes = entries.reduce((sum, { payload }) => sum + payload.length, 0);
       this.#throttled = isUrgent ? null : { entries: count, bytes };
-      this.#shared.state.writer?.apply(count < entries.length ? entries.slice(0, count) : entries);
+      this.#progress.state.writer?.apply(
+        count < entries.length ? entries.slice(0, count) : entries,
+      );
     } catch (error) {
       return events.broken(error instanceof Error ? error : new Error(String(error)));
     }

@@ -31,7 +31,7 @@ import {
 import { WriteScheduler } from "./write-scheduler.ts";
 import { LONG_WRITE_MS } from "./writer-follower.ts";
 import { describeHolder, type WriterHolder } from "./writer-holder.ts";
-import type { SharedState } from "./writer-state.ts";
+import type { WriterProgress } from "./writer-state.ts";
 
 export interface WriterLeaderParts {
   readonly log: Log;
@@ -104,7 +104,7 @@ export class WriterLeader {
   );
   readonly #group: GroupCommit;
   readonly #parts: WriterLeaderParts;
-  readonly #shared: SharedState;
+  readonly #progress: WriterProgress;
   readonly #driver: Driver;
   readonly #clock: CachedClock;
 
@@ -130,11 +130,11 @@ export class WriterLeader {
   /** The call that had exceeded its time limit at the last check. */
   #overdueCall: WriteRequest | null = null;
 
-  constructor(parts: WriterLeaderParts, shared: SharedState, driver: Driver) {
+  constructor(parts: WriterLeaderParts, progress: WriterProgress, driver: Driver) {
     this.#parts = parts;
-    this.#shared = shared;
+    this.#progress = progress;
     this.#driver = driver;
-    this.#group = new GroupCommit(shared);
+    this.#group = new GroupCommit(progress);
     this.#clock = new CachedClock(parts.environment);
   }
 
@@ -144,7 +144,7 @@ export class WriterLeader {
 
   /** Whether this node is the Raft leader and its database contains the whole log, so that it can execute requests. */
   get isCaughtUp(): boolean {
-    const { applied } = this.#shared;
+    const { applied } = this.#progress;
     if (this.#noop === null || applied < this.#noop.index) return false;
     // Entries proposed in this turn of the event loop may not have reached the log yet.
     return applied === Math.max(this.#parts.log.lastIndex(), this.#lastProposed.index);
@@ -166,12 +166,12 @@ export class WriterLeader {
 
   /** The highest index whose effects are visible to reads. Reads need not wait for a COMMIT that contains no writes. */
   get readable(): LogIndex {
-    const { applied } = this.#shared;
+    const { applied } = this.#progress;
     return this.#lastWritten <= applied ? Math.max(applied, this.#lastProposed.index) : applied;
   }
 
   get #isLeading(): boolean {
-    return this.#shared.state.kind === "leading";
+    return this.#progress.state.kind === "leading";
   }
 
   /** Whether a transaction holds the lock of this database. */
@@ -382,13 +382,13 @@ export class WriterLeader {
   /** Whether a COMMIT has anything to do. It leaves out the steps of open transactions. */
   get #hasUncommitted(): boolean {
     const { isDirty, isLocked } = this.#scheduler;
-    const hasEntries = this.#lastProposed.index > this.#shared.committing;
+    const hasEntries = this.#lastProposed.index > this.#progress.committing;
     return !isLocked && (isDirty || (this.#group.isOpen && (hasEntries || !this.#isHeld)));
   }
 
   /** Whether Raft has committed all proposed entries, and they are durable in this node's log. */
   get #isReplicated(): boolean {
-    return this.#shared.applicable >= this.#lastProposed.index;
+    return this.#progress.applicable >= this.#lastProposed.index;
   }
 
   #canCommit(): boolean {
@@ -396,15 +396,15 @@ export class WriterLeader {
   }
 
   #commit(): void {
-    this.#shared.state.writer?.commit(this.#lastProposed);
-    this.#shared.committing = this.#lastProposed.index;
+    this.#progress.state.writer?.commit(this.#lastProposed);
+    this.#progress.committing = this.#lastProposed.index;
     this.#group.end();
     this.#scheduler.committed();
   }
 
   /** Delays the COMMIT so that it can include more writes, unless something is waiting for it. Returns true if delayed. */
   #delayCommit(): boolean {
-    const { demanded, committing } = this.#shared;
+    const { demanded, committing } = this.#progress;
     if (this.#handover.kind !== "none" || demanded > committing) return false;
     // Without requests, there is no sequential client whose next write could share the COMMIT.
     if (this.#group.isEmpty) return false;
@@ -418,7 +418,7 @@ export class WriterLeader {
 
   /** Includes committed entries that have no associated request, such as configuration changes, in the next COMMIT. */
   #includeOtherEntries(): void {
-    const { applicable } = this.#shared;
+    const { applicable } = this.#progress;
     if (this.#noop === null || applicable <= this.#lastProposed.index) return;
     this.#lastProposed = { index: applicable, term: this.#noop.term };
     this.#group.open(this.#clock.nowMs());
@@ -426,7 +426,7 @@ export class WriterLeader {
 
   #isCommitDue(): boolean {
     if (this.#scheduler.needsCommit) return true;
-    const { demanded, committing } = this.#shared;
+    const { demanded, committing } = this.#progress;
     return demanded > committing || this.#group.isDue(this.#clock.nowMs());
   }
 
@@ -440,7 +440,7 @@ export class WriterLeader {
     this.advanceTime(this.#parts.clock.timeMs(nowMs));
     const isEarly = request.isProvisional && this.#scheduler.isDirty;
     const job = request.toJob(this.#timeMs, this.#parts.environment.seed(), isEarly);
-    this.#shared.state.writer?.execute(job);
+    this.#progress.state.writer?.execute(job);
     this.#scheduleDeadlineCheck();
   }
 
@@ -527,7 +527,7 @@ export class WriterLeader {
   }
 
   #checkRunning(head: WriteRequest, nowMs: number): void {
-    const { writer } = this.#shared.state;
+    const { writer } = this.#progress.state;
     const busyMs = writer?.busyMs ?? 0;
     const ranMs = nowMs - this.#headSinceMs;
     const isSlow = busyMs >= SLOW_CPU_MS_MIN && ranMs >= SLOW_CPU_MS_MIN;
@@ -570,7 +570,7 @@ export class WriterLeader {
       if (!head.isOver) head.fail(failure("DEADLINE_EXCEEDED", message, "unknown"));
       isExpired = false;
     }
-    const own = this.#shared.state.writer?.timeLimit;
+    const own = this.#progress.state.writer?.timeLimit;
     if (isSlow && own !== undefined && own.usedMs >= own.limitMs)
       return {
         cause: "deadline",
@@ -585,7 +585,7 @@ export class WriterLeader {
     // Waiting for a write with a short limit costs less than running it twice.
     if (own !== undefined && own.limitMs <= 2 * LONG_WRITE_MS) return null;
     // Reads cannot see earlier writes until SQLite commits them, and SQLite cannot commit while `head` is running.
-    const blocksCommit = this.#lastWritten > this.#shared.committing && head.transaction === null;
+    const blocksCommit = this.#lastWritten > this.#progress.committing && head.transaction === null;
     return isSlow && ranMs >= LONG_WRITE_MS && blocksCommit
       ? { cause: "long_write", error: null }
       : null;

@@ -29,7 +29,8 @@ export const UNREAD_TRANSACTION_MS = 100;
 /** A transaction is lengthened only if the node handles at least this many writes at a time. With fewer, it saves little. */
 export const BUSY_WRITES_MIN = 8;
 
-export class SharedState {
+/** The writer's state and how far it has got in the log. */
+export class WriterProgress {
   /** Only `WriterDriver` changes the state. */
   state: WriterState = { kind: "closed", writer: null };
   /** The last index that SQLite has committed. */

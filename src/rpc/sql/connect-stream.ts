@@ -32,10 +32,10 @@ import type {
   StepRequest,
   Watch,
 } from "../../wire/generated/messages.ts";
-import { isReplay } from "../../wire/replay-codec.ts";
 import { withTables } from "../../wire/result-codec.ts";
 import { databaseOf, EMPTY_FRAME, lagOnWire, type ResponseBody } from "../../wire/sql-codec.ts";
 import { ADDRESS_KEY, CLUSTER_ID_KEY, metadataFor, NODE_KEY, toGrpc } from "../../wire/status.ts";
+import { isReplay } from "../../wire/transaction-codec.ts";
 import { type Access, ADDRESS_MAX, type Caller } from "../access/access.ts";
 import type { Charge } from "../access/call-memory.ts";
 import { redactFailure } from "../access/redaction.ts";

@@ -3950,16 +3950,8 @@ function Replay$encode(m,w,q){
   if(q===undefined)q=0
   if(q>util.recursionLimit)
     throw Error("max depth exceeded")
-  if(m.timeMs)
-    w.uint32(8).uint64(m.timeMs)
   if(m.seed.length>0)
     w.uint32(18).bytes(m.seed)
-  if(m.steps!=null&&m.steps.length){
-    for(var i=0;i<m.steps.length;++i)
-      ReplayStep$encode(m.steps[i],w.uint32(34).fork(m.steps[i].batch.length+m.steps[i].checksum.length),q+1).ldelim()
-  }
-  if(m.end!=="open")
-    w.uint32(40).uint32(tags.REPLAY_END_VALUES.indexOf(m.end))
   if(m.stepTimesMs!=null&&m.stepTimesMs.length){
     for(var i=0;i<m.stepTimesMs.length;++i)
       w.uint32(48).uint64(m.stepTimesMs[i])
@@ -3980,26 +3972,12 @@ function Replay$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={timeMs:0,seed:NO_BYTES,steps:[],end:"open",stepTimesMs:[]}
+  m={seed:NO_BYTES,stepTimesMs:[]}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
-      case 8:{
-        m.timeMs=r.uint64()
-        break
-      }
       case 18:{
         m.seed=r.bytes()
-        break
-      }
-      case 34:{
-        if(!(m.steps&&m.steps.length))
-          m.steps=[]
-        checkListLength(m.steps,100000,"Replay.steps").push(ReplayStep$decode(r,r.uint64(),undefined,n+1))
-        break
-      }
-      case 40:{
-        m.end=tags.REPLAY_END_VALUES[r.uint64()]??unknownValue("ReplayEnd")
         break
       }
       case 50:case 48:{
@@ -4032,8 +4010,74 @@ function Replay$decode(r,l,e,n){
   return m
 }
 
-export const ReplayStepCodec: Codec<messages.ReplayStep> = new Codec(ReplayStep$encode, ReplayStep$decode);
-function ReplayStep$encode(m,w,q){
+export const OptimisticTransactionCodec: Codec<messages.OptimisticTransaction> = new Codec(OptimisticTransaction$encode, OptimisticTransaction$decode);
+function OptimisticTransaction$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.timeMs)
+    w.uint32(8).uint64(m.timeMs)
+  if(m.seed.length>0)
+    w.uint32(18).bytes(m.seed)
+  if(m.steps!=null&&m.steps.length){
+    for(var i=0;i<m.steps.length;++i)
+      OptimisticStep$encode(m.steps[i],w.uint32(34).fork(m.steps[i].batch.length+m.steps[i].checksum.length),q+1).ldelim()
+  }
+  if(m.end!=="open")
+    w.uint32(40).uint32(tags.OPTIMISTIC_TRANSACTION_END_VALUES.indexOf(m.end))
+  return w
+}
+function OptimisticTransaction$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={timeMs:0,seed:NO_BYTES,steps:[],end:"open"}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.timeMs=r.uint64()
+        break
+      }
+      case 18:{
+        m.seed=r.bytes()
+        break
+      }
+      case 34:{
+        if(!(m.steps&&m.steps.length))
+          m.steps=[]
+        checkListLength(m.steps,100000,"OptimisticTransaction.steps").push(OptimisticStep$decode(r,r.uint64(),undefined,n+1))
+        break
+      }
+      case 40:{
+        m.end=tags.OPTIMISTIC_TRANSACTION_END_VALUES[r.uint64()]??unknownValue("OptimisticTransactionEnd")
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const OptimisticStepCodec: Codec<messages.OptimisticStep> = new Codec(OptimisticStep$encode, OptimisticStep$decode);
+function OptimisticStep$encode(m,w,q){
   if(q===undefined)q=0
   if(q>util.recursionLimit)
     throw Error("max depth exceeded")
@@ -4049,7 +4093,7 @@ function ReplayStep$encode(m,w,q){
   }
   return w
 }
-function ReplayStep$decode(r,l,e,n){
+function OptimisticStep$decode(r,l,e,n){
   if(n===undefined)n=0
   if(n>Reader.recursionLimit)
     throw Error("maximum nesting depth exceeded")
@@ -4088,12 +4132,12 @@ function ReplayStep$decode(r,l,e,n){
             throw RangeError("index out of range")
           r.len=c2
           while(r.pos<c2)
-            checkListLength(m.rowids,100000,"ReplayStep.rowids").push(r.int64())
+            checkListLength(m.rowids,100000,"OptimisticStep.rowids").push(r.int64())
           if(r.pos!==c2)
             throw RangeError("index out of range")
           r.len=c
         }else
-          checkListLength(m.rowids,100000,"ReplayStep.rowids").push(r.int64())
+          checkListLength(m.rowids,100000,"OptimisticStep.rowids").push(r.int64())
         break
       }
       default:
@@ -4109,8 +4153,8 @@ function ReplayStep$decode(r,l,e,n){
   return m
 }
 
-export const ReplayResultCodec: Codec<messages.ReplayResult> = new Codec(ReplayResult$encode, ReplayResult$decode);
-function ReplayResult$encode(m,w,q){
+export const OptimisticResultCodec: Codec<messages.OptimisticResult> = new Codec(OptimisticResult$encode, OptimisticResult$decode);
+function OptimisticResult$encode(m,w,q){
   if(q===undefined)q=0
   if(q>util.recursionLimit)
     throw Error("max depth exceeded")
@@ -4120,7 +4164,7 @@ function ReplayResult$encode(m,w,q){
     w.uint32(18).bytes(m.seed)
   if(m.answers!=null&&m.answers.length){
     for(var i=0;i<m.answers.length;++i)
-      ReplayAnswer$encode(m.answers[i],w.uint32(34).fork(m.answers[i].result.length+m.answers[i].checksum.length+m.answers[i].failure.length),q+1).ldelim()
+      OptimisticAnswer$encode(m.answers[i],w.uint32(34).fork(m.answers[i].result.length+m.answers[i].checksum.length+m.answers[i].failure.length),q+1).ldelim()
   }
   if(m.rowids!=null&&m.rowids.length){
     for(var i=0;i<m.rowids.length;++i)
@@ -4128,7 +4172,7 @@ function ReplayResult$encode(m,w,q){
   }
   return w
 }
-function ReplayResult$decode(r,l,e,n){
+function OptimisticResult$decode(r,l,e,n){
   if(n===undefined)n=0
   if(n>Reader.recursionLimit)
     throw Error("maximum nesting depth exceeded")
@@ -4157,7 +4201,7 @@ function ReplayResult$decode(r,l,e,n){
       case 34:{
         if(!(m.answers&&m.answers.length))
           m.answers=[]
-        m.answers.push(ReplayAnswer$decode(r,r.uint64(),undefined,n+1))
+        m.answers.push(OptimisticAnswer$decode(r,r.uint64(),undefined,n+1))
         break
       }
       case 42:{
@@ -4179,8 +4223,8 @@ function ReplayResult$decode(r,l,e,n){
   return m
 }
 
-export const ReplayAnswerCodec: Codec<messages.ReplayAnswer> = new Codec(ReplayAnswer$encode, ReplayAnswer$decode);
-function ReplayAnswer$encode(m,w,q){
+export const OptimisticAnswerCodec: Codec<messages.OptimisticAnswer> = new Codec(OptimisticAnswer$encode, OptimisticAnswer$decode);
+function OptimisticAnswer$encode(m,w,q){
   if(q===undefined)q=0
   if(q>util.recursionLimit)
     throw Error("max depth exceeded")
@@ -4192,7 +4236,7 @@ function ReplayAnswer$encode(m,w,q){
     w.uint32(26).bytes(m.failure)
   return w
 }
-function ReplayAnswer$decode(r,l,e,n){
+function OptimisticAnswer$decode(r,l,e,n){
   if(n===undefined)n=0
   if(n>Reader.recursionLimit)
     throw Error("maximum nesting depth exceeded")

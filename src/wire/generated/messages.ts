@@ -26,7 +26,7 @@ export type MoveStep = "leave" | "freeze" | "receive" | "release" | "activate" |
 /** What happens when a statement in a batch fails. */
 export type WireOnError = "stop" | "continue";
 
-export type ReplayEnd = "open" | "commit" | "rollback";
+export type OptimisticTransactionEnd = "open" | "commit" | "rollback";
 
 export type WireConsistency = "linearizable" | "session" | "stale";
 
@@ -490,7 +490,7 @@ export interface BatchAction {
 export interface CatalogAction {
   readonly change?: CatalogChange | undefined;
   readonly id: number;
-  /** With the verb repair: the last entry before the leader's file was accepted. No replay reproduces that content. */
+  /** With the verb repair: the last entry before the leader's file was accepted. No roll-forward reproduces that content. */
   readonly rebuiltIndex?: number | undefined;
 }
 
@@ -636,18 +636,23 @@ export interface WriteOptions {
   readonly database?: string | undefined;
 }
 
-/** All steps of an optimistic transaction so far (docs/decisions/writes.md#transactions). The leader executes them and compares their results with those that the client has received. If they differ, it responds with TRANSACTION_ABORTED. As the batch of a BeginRequest, it has no steps, and marks a further attempt of a transaction that was lost. The client then sends the steps again and compares the results itself. */
+/** Begins a further attempt of a transaction that was lost. The client then sends the steps again, and compares the results itself. */
 export interface Replay {
-  /** time_ms and seed are copied from the last response, and are unset at first */
-  readonly timeMs: number;
   readonly seed: Uint8Array;
-  readonly steps: readonly ReplayStep[];
-  readonly end: ReplayEnd;
-  /** In a BeginRequest, the time that each RUN step reported in the earlier attempt, or 0 if it reported none. */
+  /** The time that each RUN step reported in the earlier attempt, or 0 if it reported none. */
   readonly stepTimesMs: readonly number[];
 }
 
-export interface ReplayStep {
+/** All steps of an optimistic transaction so far (docs/decisions/writes.md#transactions). The leader executes them and compares their results with those that the client has received. If they differ, it responds with TRANSACTION_ABORTED. */
+export interface OptimisticTransaction {
+  /** time_ms and seed are copied from the last response, and are unset at first */
+  readonly timeMs: number;
+  readonly seed: Uint8Array;
+  readonly steps: readonly OptimisticStep[];
+  readonly end: OptimisticTransactionEnd;
+}
+
+export interface OptimisticStep {
   readonly kind: InnerStepKind;
   /** Encoded balsa.v1.Batch: set for RUN */
   readonly batch: Uint8Array;
@@ -657,16 +662,16 @@ export interface ReplayStep {
   readonly rowids: readonly (number | bigint)[];
 }
 
-export interface ReplayResult {
+export interface OptimisticResult {
   readonly timeMs: number;
   readonly seed: Uint8Array;
   /** the results of the steps without a checksum, or a prefix of those results */
-  readonly answers: readonly ReplayAnswer[];
+  readonly answers: readonly OptimisticAnswer[];
   /** last_insert_rowid() after each statement, grouped by step */
   readonly rowids: readonly Rowids[];
 }
 
-export interface ReplayAnswer {
+export interface OptimisticAnswer {
   /** Encoded balsa.v1.BatchResult */
   readonly result: Uint8Array;
   readonly checksum: Uint8Array;

@@ -91,8 +91,8 @@ test("a restore checks the entire database against the digest that the cluster l
       "--json",
       "--force",
     );
-    const result = JSON.parse(out) as { index: number; replayed: number; verifiedIndex: number };
-    return result.verifiedIndex > result.index - result.replayed || null;
+    const result = JSON.parse(out) as { index: number; applied: number; verifiedIndex: number };
+    return result.verifiedIndex > result.index - result.applied || null;
   });
 });
 

@@ -11,7 +11,7 @@ import { openChannel } from "../../../src/client/connection/channel.ts";
 import { connect, type Database } from "../../../src/client/index.ts";
 import { openCredentials } from "../../../src/client/options.ts";
 import { Jobs } from "../../../src/jobs/index.ts";
-import { isOutage } from "../../../src/jobs/loop.ts";
+import { isOutage } from "../../../src/jobs/polling-loop.ts";
 import { clusterFetch } from "../../../src/libsql/index.ts";
 import { outsideDatabase } from "../../../src/model/database-tokens.ts";
 import type { Failure } from "../../../src/model/errors.ts";

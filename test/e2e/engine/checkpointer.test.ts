@@ -5,7 +5,7 @@ import { join } from "node:path";
 import Database from "better-sqlite3";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { FileSeal } from "../../../src/engine/data-dir/clean-shutdown-seal.ts";
-import type { ProcessEngineOptions } from "../../../src/engine/process-engine.ts";
+import type { EngineSupervisorOptions } from "../../../src/engine/engine-supervisor.ts";
 import { WalCopier } from "../../../src/engine/writer/checkpointer-client.ts";
 import type { Logger } from "../../../src/ports/environment.ts";
 import { encodeScript } from "../../../src/wire/statement-codec.ts";
@@ -30,7 +30,7 @@ class Bench {
   one: WatchedWriter;
   #index = 0;
 
-  constructor(options: Partial<ProcessEngineOptions> = {}) {
+  constructor(options: Partial<EngineSupervisorOptions> = {}) {
     const warn = (facts: object, text: string): void => {
       this.warnings.push(`${text} ${JSON.stringify(facts)}`);
     };
@@ -73,7 +73,7 @@ class Bench {
   }
 }
 
-async function begun(options: Partial<ProcessEngineOptions> = {}): Promise<Bench> {
+async function begun(options: Partial<EngineSupervisorOptions> = {}): Promise<Bench> {
   const bench = new Bench(options);
   await bench.one.expect("ready");
   await bench.write("CREATE TABLE t (x INTEGER PRIMARY KEY, y)");

@@ -3,7 +3,7 @@
 import { statSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
-import type { ProcessEngine } from "../../../src/engine/process-engine.ts";
+import type { EngineSupervisor } from "../../../src/engine/engine-supervisor.ts";
 import type { Value } from "../../../src/model/value.ts";
 import { readCommitTime } from "../../../src/wire/log-codec.ts";
 import { decodeRowChunk } from "../../../src/wire/result-codec.ts";
@@ -29,7 +29,7 @@ class RowSink extends WatchedQuery {
   }
 }
 
-async function read(engine: ProcessEngine, sql: string, window = 3): Promise<Value[][]> {
+async function read(engine: EngineSupervisor, sql: string, window = 3): Promise<Value[][]> {
   const sink = new RowSink();
   const limits = { deadlineMs: 10_000, window };
   const running = engine.readers.query(encodeStatement({ sql }), limits, sink);

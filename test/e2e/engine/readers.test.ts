@@ -1,7 +1,7 @@
 /** Tests the reader pool with real processes: batches, streams, deadlines, cancellation, crashes and pool growth. */
 
 import { expect, test } from "vitest";
-import type { ProcessEngine } from "../../../src/engine/process-engine.ts";
+import type { EngineSupervisor } from "../../../src/engine/engine-supervisor.ts";
 import {
   ask,
   cpuTicks,
@@ -20,7 +20,7 @@ const STREAM = `${COUNTING} SELECT x FROM c`;
 
 type Options = Parameters<typeof toyEngine>[0];
 
-async function readyEngine(options: Options = {}): Promise<ProcessEngine> {
+async function readyEngine(options: Options = {}): Promise<EngineSupervisor> {
   const engine = toyEngine(options);
   const one = new WatchedWriter(engine);
   await one.expect("ready");
@@ -29,7 +29,7 @@ async function readyEngine(options: Options = {}): Promise<ProcessEngine> {
   return engine;
 }
 
-async function pidOfReader(engine: ProcessEngine): Promise<number> {
+async function pidOfReader(engine: EngineSupervisor): Promise<number> {
   return Number((await ask(engine, "pid").over()).chunks[0]);
 }
 

@@ -4,7 +4,7 @@ import { existsSync, readdirSync } from "node:fs";
 import { join } from "node:path";
 import Database from "better-sqlite3";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { ProcessEngine } from "../../../src/engine/process-engine.ts";
+import { EngineSupervisor } from "../../../src/engine/engine-supervisor.ts";
 import { WriterClient } from "../../../src/engine/writer/writer-client.ts";
 import type {
   IncomingSnapshot,
@@ -19,12 +19,12 @@ import { writeSeed } from "../../support/random.ts";
 
 interface Bench {
   readonly dir: string;
-  readonly engine: ProcessEngine;
+  readonly engine: EngineSupervisor;
   readonly writer: WatchedWriter;
 }
 
 async function started(dir = freshDirectory()): Promise<Bench> {
-  const engine = new ProcessEngine({ dir, logger: SILENT });
+  const engine = new EngineSupervisor({ dir, logger: SILENT });
   onTestFinished(() => new Promise<void>((done) => engine.readers.close(() => engine.close(done))));
   await engine.recover({ index: 0, term: 0 }, () => false);
   const writer = new WatchedWriter(engine);
@@ -52,7 +52,7 @@ function until(condition: () => boolean): Promise<unknown> {
   return vi.waitUntil(condition, { timeout: 10_000, interval: 5 });
 }
 
-function offer(engine: ProcessEngine, atLeast: number, id = ""): Promise<OutgoingSnapshot> {
+function offer(engine: EngineSupervisor, atLeast: number, id = ""): Promise<OutgoingSnapshot> {
   return new Promise((resolve, reject) => {
     engine.snapshots.offer(atLeast, id, (error, snapshot) => {
       if (snapshot !== null) resolve(snapshot);
@@ -70,7 +70,7 @@ function read(snapshot: OutgoingSnapshot, chunk: number): Promise<Uint8Array> {
   });
 }
 
-async function take(engine: ProcessEngine, from: OutgoingSnapshot): Promise<SnapshotManifest> {
+async function take(engine: EngineSupervisor, from: OutgoingSnapshot): Promise<SnapshotManifest> {
   const { manifest } = from;
   const incoming = await new Promise<IncomingSnapshot | null>((resolve) => {
     engine.snapshots.receive(manifest, (_error, value) => resolve(value));
@@ -88,13 +88,13 @@ async function take(engine: ProcessEngine, from: OutgoingSnapshot): Promise<Snap
   return manifest;
 }
 
-function install(engine: ProcessEngine, mark: { index: number; term: number }): Promise<void> {
+function install(engine: EngineSupervisor, mark: { index: number; term: number }): Promise<void> {
   return new Promise((resolve, reject) => {
     engine.install(mark, (error) => (error === null ? resolve() : reject(error)));
   });
 }
 
-function count(engine: ProcessEngine): Promise<WatchedQuery> {
+function count(engine: EngineSupervisor): Promise<WatchedQuery> {
   const query = new WatchedQuery();
   const statement = encodeStatement({ sql: "SELECT count(*) FROM t" });
   engine.readers.query(statement, { deadlineMs: 10_000, window: 1 }, query);

@@ -15,10 +15,10 @@ import {
   baseCopies,
   DATA,
   ENTRY_KINDS,
+  entriesAfterBase,
   NAMED,
   NAMED_ROWS,
   ROWS,
-  replayedEntries,
   rowsOf,
   unpack,
   VERSIONS,
@@ -32,7 +32,7 @@ function unpacked(version: string): string {
 }
 
 test("the stored data covers every kind of log entry", () => {
-  const entries = VERSIONS.flatMap((version) => replayedEntries(unpacked(version)));
+  const entries = VERSIONS.flatMap((version) => entriesAfterBase(unpacked(version)));
   const kinds = [...new Set(entries.map(({ kind }) => kind))].sort();
   expect(kinds, "see test/releases/record-data.ts").toEqual(ENTRY_KINDS);
 });
@@ -64,14 +64,14 @@ describe.for(VERSIONS)("the data of release %s", (version) => {
     await db.exec("INSERT INTO city (name, country) VALUES ('Nice', 'FR')");
   });
 
-  test("a restore that replays the whole archive produces the same rows", async () => {
+  test("a restore that applies the whole archive produces the same rows", async () => {
     const dir = unpacked(version);
     for (const { path } of baseCopies(dir).slice(1)) removeDirectory(path);
     const path = join(dir, "restored.db");
     const flags = ["--latest", "--allow-other-engine", "--json"];
     const restored = await balsa("restore", `file://${dir}/archive`, path, ...flags);
     expect(restored.code, restored.err).toBe(0);
-    expect(JSON.parse(restored.out)).toMatchObject({ index: replayedEntries(dir).at(-1)?.index });
+    expect(JSON.parse(restored.out)).toMatchObject({ index: entriesAfterBase(dir).at(-1)?.index });
 
     const file = new Sqlite(path, { readonly: true }).defaultSafeIntegers();
     onTestFinished(() => void file.close());

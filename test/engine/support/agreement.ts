@@ -1,4 +1,4 @@
-/** Creates a leader with tables for transaction tests, and compares it with followers that replay its log. */
+/** Creates a leader with tables for transaction tests, and compares it with followers that apply its log. */
 
 import Database from "better-sqlite3";
 import { expect } from "vitest";

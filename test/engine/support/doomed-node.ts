@@ -1,13 +1,13 @@
 /** A node for tests to kill. Its writer and reader run endless queries, and it prints their process ids. */
 
-import { ProcessEngine } from "../../../src/engine/process-engine.ts";
+import { EngineSupervisor } from "../../../src/engine/engine-supervisor.ts";
 import { job, SILENT, TOY } from "./toy-processes.ts";
 
 const ENDLESS =
   "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c) SELECT x FROM c WHERE x < 0";
 
 const dir = process.argv[2] ?? "";
-const engine = new ProcessEngine({ dir, logger: SILENT, command: TOY });
+const engine = new EngineSupervisor({ dir, logger: SILENT, command: TOY });
 const writer = engine.openWriter({
   ready() {
     const sink = { chunk: begin, failed: () => undefined };

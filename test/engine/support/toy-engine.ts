@@ -1,5 +1,5 @@
 /**
- * Creates a `ProcessEngine` with a fresh directory and, by default, toy child processes.
+ * Creates a `EngineSupervisor` with a fresh directory and, by default, toy child processes.
  *
  * Also provides a writer whose events can be awaited and a sink that collects results. All processes exit when the test ends.
  */
@@ -8,7 +8,10 @@ import { mkdtempSync, readdirSync, readFileSync, readlinkSync, rmSync } from "no
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { onTestFinished } from "vitest";
-import { ProcessEngine, type ProcessEngineOptions } from "../../../src/engine/process-engine.ts";
+import {
+  EngineSupervisor,
+  type EngineSupervisorOptions,
+} from "../../../src/engine/engine-supervisor.ts";
 import type { Failure } from "../../../src/model/errors.ts";
 import type { ClusterSettings } from "../../../src/model/settings.ts";
 import type {
@@ -26,17 +29,17 @@ export function freshDirectory(): string {
   return dir;
 }
 
-function watched(engine: ProcessEngine): ProcessEngine {
+function watched(engine: EngineSupervisor): EngineSupervisor {
   onTestFinished(() => new Promise<void>((resolve) => engine.readers.close(resolve)));
   return engine;
 }
 
 /** Creates an engine that uses the compiled child processes and the real state machine. */
-export function realEngine(options: Partial<ProcessEngineOptions> = {}): ProcessEngine {
-  return watched(new ProcessEngine({ dir: freshDirectory(), logger: SILENT, ...options }));
+export function realEngine(options: Partial<EngineSupervisorOptions> = {}): EngineSupervisor {
+  return watched(new EngineSupervisor({ dir: freshDirectory(), logger: SILENT, ...options }));
 }
 
-export function toyEngine(options: Partial<ProcessEngineOptions> = {}): ProcessEngine {
+export function toyEngine(options: Partial<EngineSupervisorOptions> = {}): EngineSupervisor {
   return realEngine({ command: TOY, ...options });
 }
 
@@ -55,11 +58,11 @@ export class WatchedWriter {
   readonly checkpoints: number[] = [];
   readonly settings: ClusterSettings[] = [];
   readonly memoryUsed: number[] = [];
-  readonly writer: ReturnType<ProcessEngine["openWriter"]>;
+  readonly writer: ReturnType<EngineSupervisor["openWriter"]>;
   #taken = 0;
   #wake: (() => void) | null = null;
 
-  constructor(engine: ProcessEngine) {
+  constructor(engine: EngineSupervisor) {
     let inCall = true;
     const take = (event: WriterEvent): void => {
       if (inCall) throw new Error("an event inside the call that causes it");
@@ -158,7 +161,7 @@ export class WatchedQuery implements QuerySink {
 }
 
 export function ask(
-  engine: ProcessEngine,
+  engine: EngineSupervisor,
   sql: string,
   limits: { deadlineMs?: number; window?: number } = {},
 ) {

@@ -1,13 +1,13 @@
 /**
  * Injects faults at random times. The seed determines which kinds of fault are used.
  *
- * Each fault has its own random stream, so that a failing seed can be replayed with some faults removed.
+ * Each fault has its own random stream, so that a failing seed can be rerun with some faults removed.
  */
 
 import { Prng } from "../prng.ts";
 import type { World } from "../world.ts";
 import { breakDatabase } from "./database-faults.ts";
-import { clog, cut, heal, replay, reset, slowLink, storm } from "./network-faults.ts";
+import { clog, cut, heal, redeliver, reset, slowLink, storm } from "./network-faults.ts";
 import { clock, crash, pause, wipe } from "./process-faults.ts";
 import {
   changeData,
@@ -33,7 +33,7 @@ const FAULTS = {
   storm,
   clog,
   "slow-link": slowLink,
-  replay,
+  redeliver,
   reset,
   "slow-disk": slowDisk,
   "hang-disk": hangDisk,

@@ -1,4 +1,4 @@
-/** Network faults: partitions, loss, latency, broken connections and replayed messages. */
+/** Network faults: partitions, loss, latency, broken connections and redelivered messages. */
 
 import type { NodeId } from "../../../src/raft/entry.ts";
 import { FAIR } from "../network.ts";
@@ -125,11 +125,11 @@ export function slowLink(strike: Strike): void {
   link.tail = random.next() * 0.1;
 }
 
-export function replay(strike: Strike): void {
+export function redeliver(strike: Strike): void {
   const { world } = strike;
   const host = anyHost(strike);
-  world.coverage.add("replays");
-  for (const { id } of world.hosts) if (id !== host.id) world.network.replay(id, host.id);
+  world.coverage.add("redeliveries");
+  for (const { id } of world.hosts) if (id !== host.id) world.network.redeliver(id, host.id);
 }
 
 export function reset(strike: Strike): void {

@@ -1,4 +1,4 @@
-/** Runs a plan on a leader and replays its log on followers in different ways. */
+/** Runs a plan on a leader and applies its log on followers in different ways. */
 
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";

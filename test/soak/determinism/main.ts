@@ -1,6 +1,7 @@
 /**
  * `npm run determinism -- --runs 500 --seed N` executes runs N to N + 499 on all cores and prints their coverage. It fails if a
- * node differs from its leader or if a feature was never covered. `--replay N` repeats one run and, if it fails, prints a shorter
+ * node differs from its leader or if a feature was never covered. `--reproduce N` repeats one run
+ * and, if it fails, prints a shorter
  * script that still fails.
  */
 
@@ -20,7 +21,7 @@ interface Totals {
   entries: number;
 }
 
-function replay(seed: number): number {
+function reproduce(seed: number): number {
   const plan = makePlan(seed);
   const report = play(plan);
   if (report.failure === null) {
@@ -44,7 +45,7 @@ function take(report: RunReport, totals: Totals, count: number): void {
   totals.coverage.merge(report.coverage);
   if (report.failure !== null) {
     console.log(`\nrun ${report.seed} failed: ${report.failure}`);
-    console.log(`replay with: npm run determinism -- --replay ${report.seed}\n`);
+    console.log(`reproduce with: npm run determinism -- --reproduce ${report.seed}\n`);
   }
   const done = totals.passed + totals.failed;
   if (done % 100 === 0) console.log(`${done} of ${count} runs, ${totals.failed} failed`);
@@ -77,9 +78,9 @@ async function many(from: number, count: number): Promise<number> {
 const given = new Command("determinism")
   .option("--runs <n>", "how many runs, over all cores", wholeNumber, 500)
   .option("--seed <n>", "the first run's seed", wholeNumber, 1)
-  .option("--replay <seed>", "play this run alone and shorten it if it fails", wholeNumber)
+  .option("--reproduce <seed>", "play this run alone and shorten it if it fails", wholeNumber)
   .parse()
-  .opts<{ runs: number; seed: number; replay?: number }>();
+  .opts<{ runs: number; seed: number; reproduce?: number }>();
 if (isSeedWorker) serveSeeds(run);
-else if (given.replay !== undefined) process.exitCode = replay(given.replay);
+else if (given.reproduce !== undefined) process.exitCode = reproduce(given.reproduce);
 else process.exitCode = await many(given.seed, given.runs);

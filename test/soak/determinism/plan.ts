@@ -1,5 +1,5 @@
 /**
- * Represents the steps of a determinism run as data that can be stored, shrunk and replayed. Also lists the features that the
+ * Represents the steps of a determinism run as data that can be stored, shrunk and reproduced. Also lists the features that the
  * runs must cover at least once.
  */
 

@@ -10,7 +10,8 @@
  * - in this process, through the state machine and a reader, with a follower that applies the log at the end (run.ts);
  * - with `--cluster`, through the real client on three nodes, using every method and consistency level (cluster.ts).
  *
- * A failing run prints its seed. `make differential REPLAY=7` replays run 7 in this process and shrinks it to a small SQL script.
+ * A failing run prints its seed. `make differential REPRODUCE=7` reproduces run 7 in this process
+ * and shrinks it to a small SQL script.
  *
  * The generator is shared with test/soak/determinism, which only compares nodes with each other. A bug that affects all nodes
  * equally passes that test but is caught by this one.
@@ -27,7 +28,7 @@ import { script, shrink } from "./shrink.ts";
 interface Given {
   readonly runs: number;
   readonly seed: number;
-  readonly replay?: number;
+  readonly reproduce?: number;
   readonly cluster: boolean;
   readonly coverage: boolean;
 }
@@ -43,11 +44,11 @@ const program = new Command("differential")
     400,
   )
   .option("--seed <n>", "the first run's seed", wholeNumber, 1)
-  .option("--replay <seed>", "play this run alone and make it smaller if it fails", wholeNumber)
+  .option("--reproduce <seed>", "play this run alone and make it smaller if it fails", wholeNumber)
   .option("--cluster", "through the real client on three real nodes; needs a build", false)
   .option("--coverage", "list what happened, and how often", false);
 
-function replay(seed: number): number {
+function reproduce(seed: number): number {
   const plan = makePlan(seed);
   const report = play(plan);
   if (report.failure === null) {
@@ -72,7 +73,7 @@ async function many({ seed: from, runs, cluster, coverage: isListed }: Given): P
       console.log(
         `\nrun ${report.seed}, request ${report.at}: ${report.kind}: ${report.failure.slice(0, 1_000)}`,
       );
-      console.log(`make it smaller with: npm run differential -- --replay ${report.seed}`);
+      console.log(`make it smaller with: npm run differential -- --reproduce ${report.seed}`);
     }
     if ((passed + failed) % 200 === 0)
       console.log(`${passed + failed} of ${runs} runs, ${failed} failed`);
@@ -91,4 +92,5 @@ async function many({ seed: from, runs, cluster, coverage: isListed }: Given): P
 
 const given = program.parse().opts<Given>();
 if (isSeedWorker) serveSeeds((seed) => (given.cluster ? playOnCluster(makePlan(seed)) : run(seed)));
-else process.exitCode = given.replay === undefined ? await many(given) : replay(given.replay);
+else
+  process.exitCode = given.reproduce === undefined ? await many(given) : reproduce(given.reproduce);

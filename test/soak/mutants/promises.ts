@@ -175,7 +175,7 @@ const TRANSACTIONS: readonly Mutant[] = [
   {
     guards: ["P11"],
     effect: "an optimistic transaction commits although its results have changed",
-    function: "ReplayResults.add",
+    function: "OptimisticResults.add",
     change: { begin: "step = { ...step, checksum: this.#isOpen ? step.checksum : NOTHING };" },
     killedBy: ["engine/optimistic-transactions"],
   },

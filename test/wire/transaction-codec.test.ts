@@ -2,14 +2,16 @@
 
 import fc from "fast-check";
 import { expect, test } from "vitest";
-import {
-  decodeReplay,
-  decodeReplayResult,
-  encodeReplay,
-  encodeReplayResult,
-} from "../../src/wire/replay-codec.ts";
 import { BatchResultWriter, splitRowids } from "../../src/wire/result-codec.ts";
 import { encodeBatch } from "../../src/wire/statement-codec.ts";
+import {
+  decodeOptimistic,
+  decodeOptimisticResult,
+  decodeReplay,
+  encodeOptimistic,
+  encodeOptimisticResult,
+  encodeReplay,
+} from "../../src/wire/transaction-codec.ts";
 import { writeSeed } from "../support/random.ts";
 import { messageType } from "./schema.ts";
 
@@ -17,7 +19,7 @@ const ROWID = fc.oneof(fc.maxSafeInteger(), fc.constantFrom(2n ** 62n, -(2n ** 6
 const BYTES = fc.uint8Array({ maxLength: 20 }).map((bytes) => Buffer.from(bytes));
 const CONTEXT = { timeMs: fc.maxSafeNat(), seed: fc.nat().map(writeSeed) };
 const BATCH = fc.string().map((sql) => encodeBatch([{ sql }]));
-const REPLAY = fc.record({
+const OPTIMISTIC = fc.record({
   ...CONTEXT,
   steps: fc.array(
     fc.oneof(
@@ -38,7 +40,7 @@ const REPLAY = fc.record({
   end: fc.constantFrom("open", "commit", "rollback"),
 });
 
-test("a replay and its result survive a round trip", () => {
+test("a replay, an optimistic transaction and its result survive a round trip", () => {
   const answer = fc.record({ result: BYTES, checksum: BYTES, failure: fc.constant(null) });
   const result = fc.record({
     ...CONTEXT,
@@ -46,15 +48,22 @@ test("a replay and its result survive a round trip", () => {
     rowids: fc.array(fc.array(ROWID)),
   });
   fc.assert(
-    fc.property(REPLAY, fc.array(fc.maxSafeNat()), result, (replay, stepTimesMs, answered) => {
-      expect(decodeReplay(encodeReplay(replay, stepTimesMs))).toEqual({ ...replay, stepTimesMs });
-      expect(decodeReplayResult(encodeReplayResult(answered))).toEqual(answered);
-    }),
+    fc.property(
+      OPTIMISTIC,
+      fc.array(fc.maxSafeNat()),
+      result,
+      (optimistic, stepTimesMs, answered) => {
+        const replay = { seed: optimistic.seed, stepTimesMs };
+        expect(decodeOptimistic(encodeOptimistic(optimistic))).toEqual(optimistic);
+        expect(decodeReplay(encodeReplay(replay))).toEqual(replay);
+        expect(decodeOptimisticResult(encodeOptimisticResult(answered))).toEqual(answered);
+      },
+    ),
   );
-  expect(decodeReplay(encodeBatch([{ sql: "SELECT 1" }]))).toBeNull();
+  expect(decodeOptimistic(encodeBatch([{ sql: "SELECT 1" }]))).toBeNull();
 });
 
-test("protobufjs decodes a replay as the .proto schema describes it", () => {
+test("protobufjs decodes an optimistic transaction as the .proto schema describes it", () => {
   const type = messageType("Batch");
   const steps = [
     {
@@ -65,9 +74,9 @@ test("protobufjs decodes a replay as the .proto schema describes it", () => {
     },
     { kind: "savepoint" as const, batch: Buffer.alloc(0), checksum: Buffer.alloc(0), rowids: [] },
   ];
-  const bytes = encodeReplay({ timeMs: 9, seed: writeSeed(1), steps, end: "commit" });
+  const bytes = encodeOptimistic({ timeMs: 9, seed: writeSeed(1), steps, end: "commit" });
   expect(type.toObject(type.decode(bytes), { longs: Number, enums: String })).toEqual({
-    replay: {
+    optimistic: {
       ...{ timeMs: 9, seed: writeSeed(1), end: "END_COMMIT" },
       steps: [
         { batch: { statements: [{ sql: "SELECT 1" }] }, checksum: Buffer.of(7), rowids: [5, 6] },

@@ -2,10 +2,7 @@
 
 import Database from "better-sqlite3";
 import { afterAll, expect, test } from "vitest";
-import {
-  givesNoSecondRow,
-  type Instruction,
-} from "../../src/engine/statement/statement-program.ts";
+import { givesNoSecondRow, type Instruction } from "../../src/engine/statement/bytecode.ts";
 
 const database = new Database(":memory:").defaultSafeIntegers(true);
 database.exec(`

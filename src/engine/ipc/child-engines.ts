@@ -67,7 +67,7 @@ export interface WriterEngine {
     readonly last: EntryId;
     readonly mismatch: DigestMismatch | null;
   };
-  /** Replays entries that databases have lost. Returns the index of the next entry that is needed, if any. */
+  /** Redoes entries that databases have lost. Returns the index of the next entry that is needed, if any. */
   recover?(entries: readonly Entry[]): LogIndex | null;
   /** Commits the open transaction. `committed` is called while no transaction is open. */
   commit(last: EntryId, committed?: () => void): void;

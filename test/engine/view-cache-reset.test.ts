@@ -1,7 +1,7 @@
 /** Tests that what SQLite stores on a view when it compiles a statement never affects a later write. */
 
 import { describe, expect, test, vi } from "vitest";
-import { ViewState } from "../../src/engine/execution/view-state.ts";
+import { ViewCacheReset } from "../../src/engine/execution/view-cache-reset.ts";
 import { expectAgreement } from "./support/agreement.ts";
 import { leaderWithSchema } from "./support/engine-harness.ts";
 
@@ -112,7 +112,7 @@ test("only a write that updates or deletes from a valid view reloads the schema"
   const leader = leaderWithSchema(`
     ${UPDATABLE}; CREATE VIEW aliased AS SELECT new.zip FROM t AS new;
     CREATE TRIGGER added INSTEAD OF INSERT ON v BEGIN INSERT INTO t (zip) VALUES (new.zip); END`);
-  const reload = vi.spyOn(ViewState.prototype, "reload");
+  const reload = vi.spyOn(ViewCacheReset.prototype, "reload");
   leader.exec("INSERT INTO v (zip) VALUES (1); UPDATE t SET zip = (SELECT max(zip) FROM aliased)");
   expect(reload).not.toHaveBeenCalled();
   leader.run("UPDATE v SET zip = 6");

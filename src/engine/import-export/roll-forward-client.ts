@@ -1,7 +1,7 @@
 /**
- * Replays the log for some of the databases, in a file worker. The entries of the others are skipped, so their files are not
+ * Applies the log for some of the databases, in a file worker. The entries of the others are skipped, so their files are not
  * needed. A database is quarantined if its entry crashes the worker or is too costly, or if an administrator has repaired it.
- * The replay then continues without it.
+ * The roll-forward then continues without it.
  */
 
 import type Database from "better-sqlite3";
@@ -14,22 +14,22 @@ import { EngineFault } from "../engine-fault.ts";
 import { Abandoned, type FileWorker } from "../file-worker/file-worker-client.ts";
 import { removeDatabaseFiles } from "../snapshot/pack.ts";
 import { Catalog, catalogPath, namedPath } from "../state-machine/catalog.ts";
-import { replayBudget } from "./replay-budget.ts";
+import { rollForwardBudget } from "./roll-forward-budget.ts";
 
-/** Which databases a replay skips. */
-export interface ReplayScope {
-  /** The index of the copy that the replay starts from. */
+/** Which databases a roll-forward skips. */
+export interface RollForwardScope {
+  /** The index of the copy that the roll-forward starts from. */
   readonly index: LogIndex;
   /** The ids of the databases that exist at the start and are skipped. */
   readonly skipped: readonly number[];
-  /** Whether to replay a database that is created later. */
+  /** Whether to roll forward a database that is created later. */
   wants(name: string, id: number): boolean;
   /** Whether an entry may take any time and memory. */
   readonly isUnlimited?: boolean;
 }
 
-/** The entries at which a database was quarantined in a replay. */
-export interface ReplayOutage {
+/** The entries at which a database was quarantined in a roll-forward. */
+export interface RollForwardOutage {
   readonly id: number;
   readonly name: string;
   readonly first: LogIndex;
@@ -48,19 +48,19 @@ function isAppliedAlone({ kind, payload }: Entry): boolean {
 
 function abandonedText(entry: string, { reason, isOverBudget }: Abandoned): string {
   return isOverBudget
-    ? `${entry} is too costly in the replay: ${reason} (balsa restore --no-replay-limit lifts the limit)`
-    : `${entry} crashes the replay: ${reason}`;
+    ? `${entry} is too costly in the roll-forward: ${reason} (balsa restore --no-roll-forward-limit lifts the limit)`
+    : `${entry} crashes the roll-forward: ${reason}`;
 }
 
 function repairedText(index: LogIndex): string {
   return (
-    `balsa database repair accepted a node's file after entry ${index}, which a replay cannot reproduce. ` +
+    `balsa database repair accepted a node's file after entry ${index}, which a roll-forward cannot reproduce. ` +
     `Restore up to --index ${index}, or from a later copy that has the database intact`
   );
 }
 
 /**
- * Quarantines a database whose entries a replay skips. This replaces any earlier fault, because a verdict would return a
+ * Quarantines a database whose entries a roll-forward skips. This replaces any earlier fault, because a verdict would return a
  * diverged database to service without those entries.
  */
 export function quarantineSkipped(
@@ -72,10 +72,10 @@ export function quarantineSkipped(
   if (catalog.byId(id) !== undefined) catalog.quarantine.set(id, { cause: "corrupt", reason });
 }
 
-export class ReplayClient {
+export class RollForwardClient {
   readonly #worker: FileWorker;
   readonly #path: string;
-  readonly #scope: ReplayScope;
+  readonly #scope: RollForwardScope;
   readonly #skipped: Set<number>;
   /** How many of the skipped ids the worker's process knows. */
   #sentSkipped = 0;
@@ -85,18 +85,18 @@ export class ReplayClient {
   /** The last applied entry. It is known once `apply` has been called, even without entries. */
   at: EntryId = { index: 0, term: 0 };
   /** The last outage of each database, by id. */
-  readonly outages = new Map<number, ReplayOutage>();
+  readonly outages = new Map<number, RollForwardOutage>();
   readonly warnings: string[] = [];
 
   /** @param path the path of main.db */
-  constructor(worker: FileWorker, path: string, scope: ReplayScope) {
+  constructor(worker: FileWorker, path: string, scope: RollForwardScope) {
     this.#worker = worker;
     this.#path = path;
     this.#scope = scope;
     this.#skipped = new Set(scope.skipped);
   }
 
-  /** Like `LogReplay.apply`. @throws EngineFault if the catalog cannot be replayed */
+  /** Like `RollForward.apply`. @throws EngineFault if the catalog cannot be rolled forward */
   async apply(all: readonly Entry[]): Promise<DigestMismatch | null> {
     let step: Entry[] = [];
     for (const entry of all) {
@@ -145,7 +145,7 @@ export class ReplayClient {
     return this.#continueWithout(id, reason, [entry]);
   }
 
-  /** Applies a verdict on a quarantined database that follows the last entry of the replay. */
+  /** Applies a verdict on a quarantined database that follows the last entry of the roll-forward. */
   async settleDatabase(id: number, verdict: Verdict): Promise<void> {
     this.settle(verdict);
     const result = await this.#send([], [], id);
@@ -182,9 +182,9 @@ export class ReplayClient {
     const skipped = [...this.#skipped].slice(this.#sentSkipped);
     const step = { path: this.#path, entries, skipped, failed, verdict: this.#verdict };
     const [bytes, limitMs] =
-      disputed === undefined ? replayBudget(this.#path, entries) : this.#savedBudget(disputed);
+      disputed === undefined ? rollForwardBudget(this.#path, entries) : this.#savedBudget(disputed);
     const extraMs = this.#scope.isUnlimited === true ? Number.POSITIVE_INFINITY : limitMs;
-    const answer = await this.#worker.attempt("replayEntries", step, bytes, extraMs);
+    const answer = await this.#worker.attempt("rollForward", step, bytes, extraMs);
     const result =
       answer instanceof Abandoned || answer.kind !== "outOfMemory"
         ? answer
@@ -200,7 +200,7 @@ export class ReplayClient {
 
   #savedBudget(id: number) {
     return withDatabaseFile(catalogPath(this.#path), { readonly: true }, (file) =>
-      replayBudget(this.#path, new Catalog(file).quarantine.saved(id, 0)),
+      rollForwardBudget(this.#path, new Catalog(file).quarantine.saved(id, 0)),
     );
   }
 
@@ -238,14 +238,14 @@ export class ReplayClient {
     });
   }
 
-  /** Like `LogReplay.settle`. It takes effect with the next call to `apply`. */
+  /** Like `RollForward.settle`. It takes effect with the next call to `apply`. */
   settle(verdict: Verdict): void {
     this.#verdict = verdict;
   }
 
-  /** Returns the state after the last entry. @param database see `LogReplay.checkedIndex` */
+  /** Returns the state after the last entry. @param database see `RollForward.checkedIndex` */
   async describe(database: string | undefined) {
-    const state = await this.#worker.run("describeReplay", { path: this.#path, database });
+    const state = await this.#worker.run("describeRollForward", { path: this.#path, database });
     return { ...state, timeMs: Math.max(state.timeMs, this.#skippedMs) };
   }
 
@@ -256,6 +256,6 @@ export class ReplayClient {
   /** Closes the files. This is idempotent. */
   async close(): Promise<void> {
     this.#sentSkipped = 0;
-    if (!this.#worker.isClosed) await this.#worker.run("endReplay", this.#path);
+    if (!this.#worker.isClosed) await this.#worker.run("endRollForward", this.#path);
   }
 }

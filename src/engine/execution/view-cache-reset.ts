@@ -6,10 +6,10 @@
  */
 
 import type { Database } from "better-sqlite3";
+import { connectionUseOf } from "../statement/bytecode.ts";
 import { isCompileError } from "../statement/column-names.ts";
 import type { PreparedStatement } from "../statement/prepared-statement.ts";
 import { intersects, type SchemaFacts } from "../statement/schema-facts.ts";
-import { connectionUseOf } from "../statement/statement-program.ts";
 import { countsChanges } from "../statement/statement-rules.ts";
 
 /** Forces SQLite to reload its schema by rolling back a schema change. */
@@ -22,7 +22,7 @@ export const RELOAD_SCHEMA = `
 /** Compiling any DROP makes SQLite forget the columns of all views. This is never executed. */
 const FORGET_VIEW_COLUMNS = "DROP TABLE IF EXISTS main.balsa_meta";
 
-export class ViewState {
+export class ViewCacheReset {
   readonly #database: Database;
   readonly #hasInvalidView = new WeakMap<SchemaFacts, boolean>();
 

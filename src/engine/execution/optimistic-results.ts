@@ -1,13 +1,17 @@
-/** Compares the results of a replayed transaction with the results its client has seen, and collects the new results. */
+/** Compares the results of an optimistic transaction with the results its client has seen, and collects the new results. */
 
 import { type Failure, failure } from "../../model/errors.ts";
 import type { Limits } from "../../model/limits.ts";
 import type { ExecuteOutcome } from "../../ports/engine.ts";
-import type { Replay, ReplayStep } from "../../wire/generated/messages.ts";
-import type { DecodedAnswer } from "../../wire/replay-codec.ts";
-import { checksumOf, encodeReplayResult, type ReplayContext } from "../../wire/replay-codec.ts";
+import type { OptimisticStep, OptimisticTransaction } from "../../wire/generated/messages.ts";
 import type { Rowid } from "../../wire/result-codec.ts";
 import { splitRowids } from "../../wire/result-codec.ts";
+import type { DecodedAnswer } from "../../wire/transaction-codec.ts";
+import {
+  checksumOf,
+  encodeOptimisticResult,
+  type TransactionContext,
+} from "../../wire/transaction-codec.ts";
 
 type Outcome = Extract<ExecuteOutcome, { kind: "answer" | "failure" }>;
 
@@ -29,18 +33,21 @@ export function conflict(step: number): Failure {
   });
 }
 
-/** Maximum age or skew of a replay's timestamp, which was set by the first attempt, possibly from another leader's clock. */
+/** Maximum age or skew of a transaction's timestamp, which was set by the first attempt, possibly from another leader's clock. */
 const TIME_OLD_MS = 30_000;
 const TIME_AHEAD_MS = 5_000;
-/** Maximum duration of a replay. Other writes must wait for a replay, so a slow one would block them at every step. */
-const REPLAY_MS_MAX = 200;
+/** Maximum duration of a validation. Other writes must wait for it, so a slow one would block them at every step. */
+const VALIDATION_MS_MAX = 200;
 
-/** Whether the replay's timestamp is still acceptable. If not, the transaction function must be retried with a new timestamp. */
-export function isCurrent({ timeMs }: Replay, nowMs: number): boolean {
+/**
+ * Whether the transaction's timestamp is still acceptable. If not, the transaction function must be
+ * retried with a new timestamp.
+ */
+export function isCurrent({ timeMs }: OptimisticTransaction, nowMs: number): boolean {
   return timeMs === 0 || (timeMs >= nowMs - TIME_OLD_MS && timeMs <= nowMs + TIME_AHEAD_MS);
 }
 
-export class ReplayResults {
+export class OptimisticResults {
   readonly #isOpen: boolean;
   readonly #limits: Limits;
   readonly #answers: DecodedAnswer[] = [];
@@ -56,14 +63,14 @@ export class ReplayResults {
   }
 
   /** Records a step's outcome. Returns `full` if the client must request this result and all later ones again. */
-  add(step: ReplayStep, outcome: Outcome): "same" | "differs" | "full" | "needsWriter" {
+  add(step: OptimisticStep, outcome: Outcome): "same" | "differs" | "full" | "needsWriter" {
     const result = outcome.kind === "answer" ? outcome.result : NOTHING;
     const { content, rowids } = splitRowids(result);
     const why = outcome.kind === "failure" ? outcome.failure : null;
     const checksum = checksumOf(why === null ? content : describe(why));
     // The commit's log entry contains a rowid for each statement.
     this.#statements += rowids.length;
-    const isSlow = this.#isOpen && performance.now() - this.#beganAt > REPLAY_MS_MAX;
+    const isSlow = this.#isOpen && performance.now() - this.#beganAt > VALIDATION_MS_MAX;
     if (isSlow || this.#statements > this.#limits.statements) return "needsWriter";
     if (step.checksum.length > 0) {
       if (!isEqual(checksum, step.checksum)) return "differs";
@@ -78,10 +85,10 @@ export class ReplayResults {
   }
 
   /** @returns an encoded balsa.v1.BatchResult */
-  encode(context: ReplayContext): Buffer {
+  encode(context: TransactionContext): Buffer {
     const { timeMs, seed } = context;
     const [answers, rowids] = [this.#answers, this.#rowids];
-    return encodeReplayResult({ timeMs, seed, answers, rowids });
+    return encodeOptimisticResult({ timeMs, seed, answers, rowids });
   }
 }
 

@@ -1,5 +1,5 @@
 /**
- * Replays log entries on a copy of a database, using the same code as a node's writer.
+ * Rolls a copy of a database forward: applies archived log entries to it, using the same code as a node's writer.
  *
  * Each entry's effects are checked against the leader's digest, and the database against every content digest in the log.
  */
@@ -19,8 +19,8 @@ import { StateMachine } from "../state-machine/state-machine.ts";
 /** The WAL size that triggers a checkpoint. */
 const WAL_BYTES_MAX = 64 * 1024 * 1024;
 
-/** Thrown when a replay produces different results than the cluster did. Its code is INTERNAL. */
-export class ReplayDiffers extends BalsaError {
+/** Thrown when a roll-forward produces different results than the cluster did. Its code is INTERNAL. */
+export class RollForwardDiffers extends BalsaError {
   constructor(message: string) {
     super("INTERNAL", message);
   }
@@ -28,11 +28,11 @@ export class ReplayDiffers extends BalsaError {
 
 /** Builds the error for an entry written by a newer build. Starting from an older copy of the database would not help. */
 export function unknownEntryError(index: LogIndex, detail: string): BalsaError {
-  const message = `cannot replay log entry ${index}: ${detail}, or restore only up to --index ${index - 1}`;
+  const message = `cannot apply log entry ${index}: ${detail}, or restore only up to --index ${index - 1}`;
   return new BalsaError("PROTOCOL", message);
 }
 
-export class LogReplay {
+export class RollForward {
   readonly #path: string;
   readonly #extensions: readonly KnownExtension[];
   readonly #engine: StateMachine;

@@ -1,4 +1,4 @@
-/** What the loops of workers and schedules have in common. Each loop serves one database. */
+/** Shared code of the loops in which workers and schedules poll one database for due jobs. */
 
 import type { Database } from "../client/index.ts";
 import { backoffMs } from "../std/backoff.ts";
@@ -12,7 +12,7 @@ const ERROR_PAUSE_MS_MAX = 30_000;
 export const STALL_MS = 250;
 export const NEVER = Number.POSITIVE_INFINITY;
 
-export interface Loop {
+export interface PollingLoop {
   /** Runs until it is stopped. Never rejects. */
   run(): Promise<void>;
   stop(graceMs: number): void;

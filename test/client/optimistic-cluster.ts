@@ -1,9 +1,9 @@
 /** A fake cluster that serves optimistic and pessimistic transactions without conflicts. */
 
 import type { Transaction } from "../../src/client/index.ts";
-import type { Replay, Request } from "../../src/wire/generated/messages.ts";
-import { decodeReplay, encodeReplayResult } from "../../src/wire/replay-codec.ts";
+import type { OptimisticTransaction, Request } from "../../src/wire/generated/messages.ts";
 import { BatchResultWriter } from "../../src/wire/result-codec.ts";
+import { decodeOptimistic, encodeOptimisticResult } from "../../src/wire/transaction-codec.ts";
 import { writeSeed } from "../support/random.ts";
 import { FakeCluster, type FakeStream, type Script } from "./fake-cluster.ts";
 
@@ -12,11 +12,12 @@ export const RETRIES = { locking: "optimistic", retries: 3 } as const;
 
 export const insert = (tx: Transaction) => tx.prepare("INSERT INTO t VALUES (?)").run(1);
 
-export class ReplayCluster extends FakeCluster {
-  /** All replays that the nodes have received. */
-  readonly replays: Replay[] = [];
-  /** Lets a test answer a replay. Returning false selects the default response. */
-  answer: (replay: Replay, id: number, stream: FakeStream) => boolean = () => false;
+export class OptimisticCluster extends FakeCluster {
+  /** All optimistic transactions that the nodes have received. */
+  readonly validations: OptimisticTransaction[] = [];
+  /** Lets a test answer a validation. Returning false selects the default response. */
+  answer: (optimistic: OptimisticTransaction, id: number, stream: FakeStream) => boolean = () =>
+    false;
   /** Lets a test answer a step of a pessimistic transaction. Returning false selects the default response. */
   answerStep: (id: number, stream: FakeStream) => boolean = () => false;
 
@@ -46,12 +47,12 @@ export class ReplayCluster extends FakeCluster {
       }
       return true;
     }
-    const replay = body.kind === "execute" ? decodeReplay(body.batch) : null;
-    if (replay === null) return false;
-    this.replays.push(replay);
-    if (!this.answer(replay, id, stream)) {
-      const index = replay.end === "open" ? 0 : 40;
-      stream.send(id, { kind: "execute", result: resultOf(replay), index });
+    const optimistic = body.kind === "execute" ? decodeOptimistic(body.batch) : null;
+    if (optimistic === null) return false;
+    this.validations.push(optimistic);
+    if (!this.answer(optimistic, id, stream)) {
+      const index = optimistic.end === "open" ? 0 : 40;
+      stream.send(id, { kind: "execute", result: resultOf(optimistic), index });
     }
     return true;
   };
@@ -66,10 +67,13 @@ function plainResult(): Buffer {
   return writer.finish();
 }
 
-/** Encodes the result of a replay. On commit, rowids that the function has not read change to 6. */
-export function resultOf({ steps, end }: Replay, rowid: number | bigint = 5): Uint8Array {
+/** Encodes the result of a validation. On commit, rowids that the function has not read change to 6. */
+export function resultOf(
+  { steps, end }: OptimisticTransaction,
+  rowid: number | bigint = 5,
+): Uint8Array {
   const fresh = steps.filter(({ checksum }) => checksum.length === 0);
-  return encodeReplayResult({
+  return encodeOptimisticResult({
     ...{ timeMs: 1_000, seed: writeSeed(7) },
     answers: fresh.map(() => {
       return { result: plainResult(), checksum: Buffer.of(1), failure: null };

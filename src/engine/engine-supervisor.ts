@@ -43,7 +43,7 @@ import { namedDirectory } from "./state-machine/catalog.ts";
 import { contentCodec, verdictCodec } from "./state-machine/majority-verdict.ts";
 import { WriterClient } from "./writer/writer-client.ts";
 
-export interface ProcessEngineOptions {
+export interface EngineSupervisorOptions {
   /** The data directory, which contains `catalog.db`, `main.db` and `writer.lock`. It must already exist. */
   readonly dir: string;
   readonly logger: Logger;
@@ -88,8 +88,8 @@ const MIB = 1024 * 1024;
 /** Timeout for copying or checking a database. A healthy disk needs far less time. */
 const SNAPSHOT_TASK_MS_MAX = 3_600_000;
 
-/** Runs SQLite in child processes. The writer starts first, and the readers start once it is ready. */
-export class ProcessEngine implements Engine, Compactor {
+/** Starts and supervises the child processes that run SQLite: first the writer, then the readers. */
+export class EngineSupervisor implements Engine, Compactor {
   readonly verdicts = verdictCodec;
   readonly catalogChangeOf = catalogChangeOf;
   readonly readCommitTime = readCommitTime;
@@ -100,7 +100,7 @@ export class ProcessEngine implements Engine, Compactor {
   readonly #directory: SnapshotDirectory;
   readonly #seal: FileSeal;
   readonly #logger: Logger;
-  readonly #proceduresFailed: ProcessEngineOptions["proceduresFailed"];
+  readonly #proceduresFailed: EngineSupervisorOptions["proceduresFailed"];
   readonly #snapshots: ProcessSnapshotFiles;
   readonly #memoryBytes: number;
   readonly #snapshotMsMax: number;
@@ -114,7 +114,7 @@ export class ProcessEngine implements Engine, Compactor {
   #namedBytes = 0;
   largest: readonly DatabaseSize[] = [];
 
-  constructor(options: ProcessEngineOptions) {
+  constructor(options: EngineSupervisorOptions) {
     this.#supply = new ChildSupply(supplyOptions(options));
     this.#directory = new SnapshotDirectory(options.dir);
     this.#snapshotMsMax = options.snapshotMsMax ?? 60_000;
@@ -316,7 +316,7 @@ export class ProcessEngine implements Engine, Compactor {
   }
 }
 
-function supplyOptions(options: ProcessEngineOptions): ChildSupplyOptions {
+function supplyOptions(options: EngineSupervisorOptions): ChildSupplyOptions {
   const { dir, limits, engineVersion, autoVacuum, lockWaitMs, walBytesMax, command, logger } =
     options;
   const given = {

@@ -1,4 +1,4 @@
-/** Computes how much CPU time a replay may spend on some entries (docs/decisions/backups.md#damaged-databases). */
+/** Computes how much CPU time a roll-forward may spend on some entries (docs/decisions/backups.md#damaged-databases). */
 
 import { LOAD_BYTES_MAX } from "../../model/databases.ts";
 import type { Entry } from "../../raft/entry.ts";
@@ -7,12 +7,12 @@ import { commitTimeOf, decodeCommand } from "../../wire/log-codec.ts";
 import { databasePath } from "../state-machine/catalog.ts";
 import { SLOWDOWN_MAX } from "../writer/apply-limit.ts";
 
-const REPLAY_MS_MIN = 60_000;
+const BUDGET_MS_MIN = 60_000;
 /** The average duration assumed for entries that were too fast to record theirs. */
 const FAST_ENTRY_MS = 1;
 
 /** Returns the arguments for `FileWorker.attempt`. @param path the path of main.db */
-export function replayBudget(
+export function rollForwardBudget(
   path: string,
   entries: Iterable<Entry>,
 ): [bytes: number, extraMs: number] {
@@ -32,5 +32,5 @@ export function replayBudget(
     const file = databasePath(path, id);
     bytes += fileSize(file) + fileSize(`${file}-wal`);
   }
-  return [bytes, REPLAY_MS_MIN + SLOWDOWN_MAX * leaderMs];
+  return [bytes, BUDGET_MS_MIN + SLOWDOWN_MAX * leaderMs];
 }
