@@ -1,10 +1,11 @@
 /** Seeds the empty data directories of a new cluster from a SQLite file. On failure, all of them are left empty. */
 
 import { existsSync, readdirSync } from "node:fs";
-import { mkdir, mkdtemp, rm } from "node:fs/promises";
+import { copyFile, mkdir, mkdtemp, rm } from "node:fs/promises";
 import { join, resolve } from "node:path";
 import { DirectoryLock } from "../engine/data-dir/directory-lock.ts";
 import {
+  checkSeed,
   copySeed,
   createCatalogSeed,
   finishSeed,
@@ -12,6 +13,7 @@ import {
 import type { DatabaseSeed } from "../engine/import-export/restored-seed.ts";
 import { catalogPath, databasePath, namedDirectory } from "../engine/state-machine/catalog.ts";
 import { seedLog } from "../log/seed-log.ts";
+import type { KnownExtension } from "../model/extension.ts";
 import type { ClusterSettings } from "../model/settings.ts";
 import type { EntryId } from "../raft/entry.ts";
 import { PRIVATE_DIRECTORY, syncPath } from "../std/files.ts";
@@ -33,7 +35,7 @@ export interface Seed {
   readonly settings: ClusterSettings | null;
   /** Identifies the content: nodes form a cluster only if theirs is the same. Defaults to the SHA-256 of the last file. */
   readonly digest?: string;
-  /** Validates one copy of each file before Balsa's tables are added. Throws to reject the file. */
+  /** Checks a copy of each file, and may change it. Throws to reject the file. */
   check?(copy: string): void;
 }
 
@@ -87,8 +89,14 @@ async function fill(
   let sha256 = "";
   for (const one of databases) {
     const paths = mains.map((main) => databasePath(main, one.id));
-    sha256 = await copySeed(one.file, paths, show, signal);
-    check?.(paths[0] ?? "");
+    const [checked = "", ...others] = paths;
+    sha256 = await copySeed(one.file, [checked], show, signal);
+    check?.(checked);
+    for (const path of others) {
+      await checkInterrupt(signal);
+      await copyFile(checked, path);
+      await syncPath(path);
+    }
     await checkInterrupt(signal);
     for (const path of paths) finishSeed(path, { index: 0, term: 0 }, one.settings);
   }
@@ -105,6 +113,20 @@ async function fill(
     await seedLog(dir, id, digest, at);
   }
   return digest;
+}
+
+/** The check of both import commands. @throws BalsaError REFUSED if the file cannot be imported */
+export function checkImport(
+  source: string,
+  copy: string,
+  extensions: readonly KnownExtension[],
+  output: Output,
+): void {
+  output.progress({ step: "checking the copy" });
+  if (!checkSeed(source, copy, extensions)) return;
+  output.err(
+    "Put the schema's double-quoted strings into single quotes; the original file is unchanged.\n",
+  );
 }
 
 /** Checks that all directories are empty or missing. @throws CliError otherwise */

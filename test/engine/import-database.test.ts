@@ -147,7 +147,7 @@ test.each([
     "CREATE VIEW v AS SELECT a FROM t; CREATE TRIGGER r INSTEAD OF UPDATE ON v BEGIN DELETE FROM t WHERE a = 'text'; END",
   ],
 ])(
-  "a file with a double-quoted string is not imported, and the error names %s (%s)",
+  "a file with a double-quoted string that SQLite cannot requote is not imported, and the error names %s (%s)",
   async (name, sql) => {
     make("CREATE TABLE t (a, b); CREATE VIEW gone AS SELECT a FROM gone_table", sql);
     expect(await checkSource()).toBeUndefined();

@@ -14,7 +14,7 @@ import { readExtensions } from "../../engine/extension/extension-files.ts";
 import { learnNames } from "../../engine/extension/extension-names.ts";
 import { withFileWorker } from "../../engine/file-worker/file-worker-client.ts";
 import { extractDatabase } from "../../engine/import-export/export-database.ts";
-import { copySeed, requoteAndCheckSeed } from "../../engine/import-export/import-database.ts";
+import { copySeed } from "../../engine/import-export/import-database.ts";
 import { Catalog, catalogPath } from "../../engine/state-machine/catalog.ts";
 import { checkDatabaseName, MAIN } from "../../model/databases.ts";
 import type { ExtensionOptions } from "../../model/extension.ts";
@@ -23,6 +23,7 @@ import { confirm } from "../confirm.ts";
 import { type ConnectionOptions, withAdmin, withDatabases } from "../connection-options.ts";
 import { archiveKeyOption, extensionOption } from "../options.ts";
 import { CliError, EXIT, type Output } from "../result.ts";
+import { checkImport } from "../seed-directories.ts";
 import { withInterrupt } from "../shutdown.ts";
 import {
   acceptForkOption,
@@ -151,11 +152,7 @@ async function importFile(
       (done, total) => output.progress({ step: "copying", done, total }),
       signal,
     );
-    output.progress({ step: "checking the copy" });
-    if (requoteAndCheckSeed(source, path, extensions))
-      output.err(
-        "Put the schema's double-quoted strings into single quotes; the original file is unchanged.\n",
-      );
+    checkImport(source, path, extensions, output);
     const isRebuilt = withDatabaseFile(path, { extensions }, (database) => {
       if (name === MAIN || !requestAutoVacuum(database)) return false;
       vacuumInto(database, `${path}.rebuilt`);

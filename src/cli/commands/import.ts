@@ -5,12 +5,11 @@ import { resolve } from "node:path";
 import type { Command } from "commander";
 import { readExtensions } from "../../engine/extension/extension-files.ts";
 import { learnNames } from "../../engine/extension/extension-names.ts";
-import { checkSeed } from "../../engine/import-export/import-database.ts";
 import { MAIN_ID } from "../../model/databases.ts";
 import type { ExtensionOptions } from "../../model/extension.ts";
 import { extensionOption, parseDirectories } from "../options.ts";
 import { CliError, EXIT, type Output } from "../result.ts";
-import { requireEmpty, seedDirectories } from "../seed-directories.ts";
+import { checkImport, requireEmpty, seedDirectories } from "../seed-directories.ts";
 
 interface ImportOptions {
   /** Data directories by node id. */
@@ -44,10 +43,7 @@ async function importFile(
   if (!existsSync(file)) throw new CliError(EXIT.failed, `the file ${file} does not exist`);
   requireEmpty(places);
   const path = resolve(file);
-  const check = (copy: string): void => {
-    output.progress({ step: "checking the copy" });
-    checkSeed(path, copy, extensions);
-  };
+  const check = (copy: string) => checkImport(path, copy, extensions, output);
   const seed = { databases: [{ id: MAIN_ID, file: path, settings: null }], ...BEGIN, check };
   const digest = await seedDirectories(places, async () => seed, output);
   for (const [id, dir] of places)

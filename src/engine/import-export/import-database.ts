@@ -133,12 +133,7 @@ async function checkUnchanged(path: string, before: Stats, copied: number): Prom
   throw refused(path, "it was changed during the copy; close the program that uses it");
 }
 
-/** Checks a copy of `path`. @throws BalsaError REFUSED if it cannot be imported */
-export function checkSeed(
-  path: string,
-  copy: string,
-  extensions: readonly KnownExtension[] = [],
-): void {
+function refuseUnusable(path: string, copy: string, extensions: readonly KnownExtension[]): void {
   const database = new Database(copy, { fileMustExist: true });
   try {
     loadExtensions(database, extensions);
@@ -162,16 +157,19 @@ export function checkSeed(
 }
 
 /**
- * Like `checkSeed`, but first puts the schema's double-quoted strings into single quotes if it has any.
- * @returns whether it has changed the copy
+ * Checks a copy of `path`, and may change it. The schema's double-quoted strings are put into
+ * single quotes.
+ *
+ * @returns whether the schema has been requoted
+ * @throws BalsaError REFUSED if it cannot be imported
  */
-export function requoteAndCheckSeed(
+export function checkSeed(
   path: string,
   copy: string,
-  extensions: readonly KnownExtension[],
+  extensions: readonly KnownExtension[] = [],
 ): boolean {
   try {
-    checkSeed(path, copy, extensions);
+    refuseUnusable(path, copy, extensions);
     return false;
   } catch (refusal) {
     if (!messageOf(refusal).includes("should this be a string literal")) throw refusal;
@@ -186,7 +184,7 @@ export function requoteAndCheckSeed(
         throw refusal;
       }
     });
-    checkSeed(path, copy, extensions);
+    refuseUnusable(path, copy, extensions);
     return true;
   }
 }

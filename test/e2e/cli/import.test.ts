@@ -148,6 +148,20 @@ describe("a cluster with an imported file", () => {
     expect((await balsa("import", out, "--node", `1=${join(home, "again")}`)).code).toBe(0);
   });
 
+  test("balsa import puts double-quoted strings into single quotes on every node", async () => {
+    make("CREATE TABLE t (s CHECK (s <> 'none'))");
+    const raw = new Database(file).unsafeMode(true);
+    raw.pragma("writable_schema = ON");
+    raw.exec(`UPDATE sqlite_schema SET sql = replace(sql, char(39), char(34))`).close();
+    const done = await balsa("import", file, ...nodes(2));
+    expect(done).toMatchObject({ code: 0, err: expect.stringContaining("into single quotes") });
+    for (const node of ["node1", "node2"]) {
+      expect(schemaOf(join(home, "data", node, "main.db"))).toEqual([
+        { name: "t", sql: "CREATE TABLE t (s CHECK (s <> 'none'))" },
+      ]);
+    }
+  });
+
   test("nodes seeded from different files do not form a cluster", async () => {
     make("CREATE TABLE t (a)");
     expect((await balsa("import", file, ...nodes(1))).code).toBe(0);
