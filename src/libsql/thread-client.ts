@@ -1,6 +1,5 @@
 /** Dispatches libSQL requests to per-user worker threads, each started on the user's first request. */
 
-import { setTimeout as sleep } from "node:timers/promises";
 import { Worker } from "node:worker_threads";
 import type { HttpAnswer, HttpHandler, HttpRequest } from "../rpc/http/http-handler.ts";
 import { threadOptions } from "../std/own-environment.ts";
@@ -18,7 +17,6 @@ const THREADS_MAX = 8;
 const SLOW_MS = 200;
 /** How long to wait for a thread to shut down before terminating it. */
 const CLOSE_MS_MAX = 2_000;
-const DRAIN_POLL_MS = 2;
 /** Matches a request whose baton names the node that holds its stream. */
 const CONTINUES_STREAM = /"baton"\s*:\s*"[^"]*@\d+"/;
 
@@ -52,12 +50,10 @@ export class LibsqlThreads implements HttpHandler {
     return this.#threadOf(request.caller.user).answer(request);
   }
 
-  /** Waits until no request or stream is open, for at most `waitMs`, and refuses new streams. */
-  async drain(waitMs: number): Promise<void> {
+  /** Refuses new streams. @returns a function that tells whether every request and stream has ended */
+  drain(): () => boolean {
     this.#isDraining = true;
-    const untilMs = performance.now() + waitMs;
-    while (this.#threads.some(({ isBusy }) => isBusy) && performance.now() < untilMs)
-      await sleep(DRAIN_POLL_MS);
+    return () => !this.#threads.some(({ isBusy }) => isBusy);
   }
 
   async close(): Promise<void> {

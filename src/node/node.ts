@@ -747,20 +747,23 @@ export class Node implements NodeService {
     this.#members.formation.stop();
   }
 
-  /** Transfers leadership, fails pending requests, disconnects from the peers, and closes the engine and the log. */
-  stop(done: () => void): void {
+  /**
+   * Transfers leadership, fails pending requests, disconnects from the peers, and closes the engine
+   * and the log. Other nodes relay requests only to a peer that is connected, so `isDrained` must
+   * tell whether the streams that this node owns have ended.
+   */
+  stop(done: () => void, isDrained = () => true): void {
     if (this.#hasLeftRaft) return this.#end(done);
-    const untilMs = this.#parts.environment.monotonicMs() + DRAIN_MS_MAX;
-    this.#handover.start(() => this.#finishReads(untilMs, done));
-  }
-
-  /** Gives read-only transactions and streamed reads the same time to finish as writes. */
-  #finishReads(untilMs: number, done: () => void): void {
     const { environment } = this.#parts;
-    this.#isFinishingReads = true;
-    if (this.#admission.pending.reads === 0 || environment.monotonicMs() >= untilMs)
-      this.#end(done);
-    else environment.after(READS_POLL_MS, () => this.#finishReads(untilMs, done));
+    const untilMs = environment.monotonicMs() + DRAIN_MS_MAX;
+    // Read-only transactions and streamed reads get the same time to finish as writes.
+    const finishReads = (): void => {
+      this.#isFinishingReads = true;
+      const isIdle = this.#admission.pending.reads === 0 && isDrained();
+      if (isIdle || environment.monotonicMs() >= untilMs) this.#end(done);
+      else environment.after(READS_POLL_MS, finishReads);
+    };
+    this.#handover.start(finishReads);
   }
 
   #end(done: () => void): void {

@@ -64,7 +64,8 @@ export interface RunningNode
   routeTo(id: NodeId): string | null;
   /** Called when the node halts after a fatal error. The process should then exit. */
   onHalt: (error: Error) => void;
-  stop(): Promise<void>;
+  /** See `Node.stop`. */
+  stop(isDrained?: () => boolean): Promise<void>;
 }
 
 interface NetworkParts {
@@ -123,12 +124,12 @@ export async function openNode(
     snapshots.start(engine.snapshots, () => node.status());
     // Keep the original method, because `stop` below overwrites it.
     const stopNode = node.stop.bind(node);
-    const stop = () =>
+    const stop = (isDrained?: () => boolean) =>
       new Promise<void>((resolve) => {
         procedures?.close();
         stopNode(() => {
           snapshots.stop(() => engine.close(() => resolve(lock.release())));
-        });
+        }, isDrained);
       });
     // If a log file has disappeared, the directory may no longer belong to this node.
     node.watch(() => {

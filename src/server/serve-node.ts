@@ -8,7 +8,6 @@ import { ConsoleHttp } from "../console/console-http.ts";
 import { ConsoleThread } from "../console/thread-client.ts";
 import { LibsqlThreads } from "../libsql/thread-client.ts";
 import { BalsaError } from "../model/errors.ts";
-import { DRAIN_MS_MAX } from "../node/consensus/handover.ts";
 import type { Logger } from "../ports/environment.ts";
 import type { LocalStatus } from "../ports/node-service.ts";
 import { type Address, checkExposure, formatAddress, parseAddress } from "../rpc/addresses.ts";
@@ -195,7 +194,7 @@ async function stopInOrder(
   const overdue = new Promise<"overdue">((resolve) => {
     timer = setTimeout(() => resolve("overdue"), STOP_MS_MAX);
   });
-  const stopped = Promise.all([node.stop(), libsql.drain(DRAIN_MS_MAX)]).then(() => server.stop());
+  const stopped = node.stop(libsql.drain()).then(() => server.stop());
   const inTime = (await Promise.race([stopped, overdue])) !== "overdue";
   clearTimeout(timer);
   if (inTime) logger.info({}, "stopped");

@@ -137,16 +137,24 @@ it("transfers and rolling restarts fail no transaction that has seen a generated
   expect(await db.prepare(counts).raw().get()).toEqual([committed, committed, committed]);
 });
 
-it("a follower that shuts down lets the transaction of a libSQL client finish", async () => {
+it("a follower that shuts down lets a libSQL transaction finish, also through another node", async () => {
   cluster = await TestCluster.start({ directConnections: true });
-  const follower = cluster.node(((await cluster.ready()).id % 3) + 1);
+  const leader = await cluster.ready();
+  const follower = cluster.node((leader.id % 3) + 1);
   const db = cluster.connect();
   await db.exec("CREATE TABLE t (n)");
-  const tx = await createClient({ url: `http://${follower.endpoint}` }).transaction("write");
+  let { endpoint } = follower;
+  const balance = async (request: Request) => {
+    const url = `http://${endpoint}${new URL(request.url).pathname}`;
+    return fetch(url, { method: "POST", body: await request.text() });
+  };
+  await createClient({ url: `http://${leader.endpoint}` }).execute("SELECT 1");
+  const tx = await createClient({ url: "http://balancer", fetch: balance }).transaction("write");
   await tx.execute("INSERT INTO t VALUES (1)");
   const stopped = follower.stop();
   while (!/stopping/.test(follower.logTail(5))) await tx.execute("SELECT 1");
   for (let at = 0; at < 5; at += 1) await tx.execute("SELECT 1");
+  endpoint = leader.endpoint;
   await tx.commit();
   await stopped;
   expect(await db.prepare("SELECT n FROM t").all()).toEqual([{ n: 1 }]);
