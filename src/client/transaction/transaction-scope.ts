@@ -96,9 +96,9 @@ export function refuseInside(client: object, what: string, options: InnerCall): 
 const warned = new WeakSet<object>();
 
 /**
- * Handles a read through `db`. Inside a transaction on the same database, its result is protected
- * only by the transaction's lock, so the transaction must fail if it loses that lock. The first such
- * read that is not stale also emits a process warning.
+ * Handles a read through `db`. Inside a transaction on the same database, nothing but the
+ * transaction's lock can protect its result, so the transaction must fail if it loses that lock.
+ * The first such read that is not stale also emits a process warning.
  */
 export function noteOuterRead(client: object, options: InnerCall): void {
   const scope = enclosing(client);
@@ -107,7 +107,8 @@ export function noteOuterRead(client: object, options: InnerCall): void {
   if (options.consistency === "stale" || warned.has(client)) return;
   warned.add(client);
   const message =
-    "a read through db inside db.transaction does not see what the transaction has written, and makes it fail in a " +
-    'failover: use the tx that the function receives, or { consistency: "stale" } if that is intended';
+    "a read through db inside db.transaction is not part of the transaction: it misses the transaction's writes, " +
+    "another write may change its result before the commit, and a failover may abort it: " +
+    'use the tx that the function receives, or { consistency: "stale" } if that is intended';
   process.emitWarning(message, { type: "BalsaWarning", code: "BALSA_READ_OUTSIDE_TRANSACTION" });
 }
