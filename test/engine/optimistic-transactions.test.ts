@@ -74,6 +74,7 @@ interface Attempt {
 async function transact(requests: Requests, order: Attempt[], run: Run): Promise<number> {
   for (let attempt = 1; ; attempt += 1) {
     const steps = new OptimisticSteps({
+      createBlobTables: () => expect.unreachable(),
       turns: new Turns(),
       send: async (batch) => ({ result: await requests.send(batch) }),
       onEnd: () => {},
@@ -215,6 +216,7 @@ describe("optimistic transactions", () => {
     ]) {
       const requests = new Requests(leader);
       const steps = new OptimisticSteps({
+        createBlobTables: () => expect.unreachable(),
         turns: new Turns(),
         send: async (batch) => ({ result: await requests.send(batch) }),
         onEnd: () => {},

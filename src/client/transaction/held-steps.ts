@@ -12,7 +12,9 @@ import { totalTimeout, WRITER_EXITED } from "../../model/transaction-ends.ts";
 import { performance } from "../../std/timers.ts";
 import type { StepKind } from "../../wire/generated/messages.ts";
 import { splitRowids } from "../../wire/result-codec.ts";
+import { encodeScript } from "../../wire/statement-codec.ts";
 import { checksumOf, contextOf, encodeReplay } from "../../wire/transaction-codec.ts";
+import { BLOB_TABLES, isKeyWithoutTables } from "../blob/blob-tables.ts";
 import type { Client } from "../client.ts";
 import { answerOf } from "../connection/answer.ts";
 import { RETRY } from "../connection/retry.ts";
@@ -58,6 +60,8 @@ interface Step {
   rowids: StepRowids | null;
   /** The value of 'now', or 0 if the step did not read the clock. */
   timeMs: number;
+  /** Whether a step that creates the blob tables has been inserted before this one. */
+  hasBlobTables?: true;
 }
 
 /** One execution of the transaction on a node. */
@@ -231,11 +235,38 @@ export class HeldSteps implements TransactionSteps {
       const position = attempt.done++;
       const step = this.#steps[position] as Step;
       outcomes.delete(position);
+      if (position >= this.#seen && isKeyWithoutTables(next) && this.#mayRepeat(step))
+        return this.#repeatWithBlobTables(attempt, step);
       if (position >= this.#seen) this.#deliver(step, next);
       else if (!isReproduced(step, next)) return this.#end(this.#conflict(position));
       if (!this.#isReplayable) this.#steps[position] = null;
     }
     this.#sendSteps();
+  }
+
+  #mayRepeat(step: Step): boolean {
+    return step.hasBlobTables !== true && this.#steps.at(-1)?.kind !== "rollback";
+  }
+
+  /**
+   * Creates the blob tables for a step whose foreign key references them, and sends it again. If
+   * later steps have run ahead of it, the caller has not seen their results, so a new attempt
+   * restores the order.
+   */
+  #repeatWithBlobTables(attempt: Attempt, step: Step): void {
+    const { client, options } = this.#parts;
+    const batch = encodeScript(BLOB_TABLES, client.requestLimits);
+    this.#steps.splice(this.#seen, 0, { ...step, batch, resolve() {}, reject() {} });
+    step.hasBlobTables = true;
+    if (attempt.sent === attempt.done) {
+      attempt.sent = attempt.done = this.#seen;
+      return this.#sendSteps();
+    }
+    const message =
+      "the transaction needed the blob tables, which did not exist; it can be retried";
+    const facts = { reason: "blobTables" };
+    this.#failed(attempt, new BalsaError("TRANSACTION_ABORTED", message, { facts }));
+    if (this.#ended !== null) client.createBlobTables(options.call).catch(() => {});
   }
 
   #deliver(step: Step, outcome: StepOutcome): void {

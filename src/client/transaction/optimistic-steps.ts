@@ -5,6 +5,7 @@
  * for the commit, rolls back.
  */
 
+import { NO_BLOB_TABLES } from "../../model/databases.ts";
 import { BalsaError, type SqlError, toError } from "../../model/errors.ts";
 import { nextTurn } from "../../std/timers.ts";
 import type {
@@ -63,6 +64,8 @@ export interface OptimisticParts {
   readonly database?: string | undefined;
   /** Sends a validation that has no effect, and returns its result. */
   send(batch: Uint8Array): Promise<{ readonly result: Uint8Array }>;
+  /** Creates the blob tables outside the transaction. */
+  createBlobTables(): Promise<unknown>;
   /** Called when the transaction has failed or must be rerun. */
   onEnd(error: BalsaError | SqlError): void;
 }
@@ -78,6 +81,7 @@ export class OptimisticSteps implements TransactionSteps {
   #end: BalsaError | SqlError | null = null;
   /** Whether the transaction's function has finished. */
   #isFinished = false;
+  #hasBlobTables = false;
   #endTurn: (() => void) | null = null;
 
   constructor(parts: OptimisticParts) {
@@ -126,8 +130,14 @@ export class OptimisticSteps implements TransactionSteps {
         if (this.#steps.length > STEPS_MAX || this.#bytes > BYTES_MAX) throw tooLong();
         const turn = this.#endTurn === null ? this.#nextTurn() : null;
         if (turn !== null) this.#endTurn = await turn;
-        const { result } = await this.#parts.send(this.#encode("open"));
-        this.#take(decodeOptimisticResult(result));
+        const result = decodeOptimisticResult(
+          (await this.#parts.send(this.#encode("open"))).result,
+        );
+        const needsTables = result.answers.some((one) => one.failure?.message === NO_BLOB_TABLES);
+        if (needsTables && !this.#hasBlobTables) {
+          this.#hasBlobTables = true;
+          await this.#parts.createBlobTables();
+        } else this.#take(result);
       }
     } catch (error) {
       // The limits apply per request, and this request also contains the earlier steps.

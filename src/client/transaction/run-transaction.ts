@@ -184,6 +184,7 @@ async function runOptimistic<T>(
       turns: client.turns,
       database: call.writeOptions?.database,
       send,
+      createBlobTables: () => client.createBlobTables(call),
       onEnd,
     });
   });

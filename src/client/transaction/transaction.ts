@@ -15,11 +15,10 @@ import { decodeBatchResult } from "../../wire/result-codec.ts";
 import { encodeBatch, encodeScript } from "../../wire/statement-codec.ts";
 import { statementAt } from "../../wire/statement-text.ts";
 import { refuseParameters } from "../args.ts";
-import { BLOB_TABLES, isKeyWithoutTables } from "../blob/blob-tables.ts";
 import type { Client } from "../client.ts";
 import type { Served } from "../connection/served.ts";
 import { type CallMethod, hasSubscribers, ObservedCall } from "../diagnostics.ts";
-import type { ResolvedCallOptions, ResolvedTransactionOptions } from "../options.ts";
+import type { ResolvedTransactionOptions } from "../options.ts";
 import { Query, type SqlTag, tagOf } from "../query.ts";
 import { toExecResult } from "../statement.ts";
 import type { OpenCalls } from "./open-calls.ts";
@@ -53,8 +52,6 @@ export class Transaction {
   static readonly substitutes = new Map<string, (tx: Transaction) => Promise<unknown>>();
   readonly #shared: Shared;
   readonly #observed: ObservedCall | undefined;
-  /** The number of batches that have been sent. */
-  #batches = 0;
   #state: "open" | "over" = "open";
   /** Whether a nested transaction is open. If so, only the nested transaction may be used. */
   #isNesting = false;
@@ -261,15 +258,7 @@ export class Transaction {
     integers = this.#shared.options.call.integers,
   ): Promise<StatementResult[]> {
     this.#check();
-    const position = ++this.#batches;
-    const send = (bytes: Uint8Array) =>
-      this.#step("run", bytes).catch(async (error: unknown) => {
-        if (!isKeyWithoutTables(error)) throw error;
-        const { client, options } = this.#shared;
-        if (position !== this.#batches) throw overtakenByLater(client, options.call, error);
-        const tables = encodeScript(BLOB_TABLES, client.requestLimits);
-        return (await Promise.all([this.#step("run", tables), this.#step("run", bytes)]))[1];
-      });
+    const send = (bytes: Uint8Array) => this.#step("run", bytes);
     const { tracked } = this.#shared.options;
     const { result, rowids } = await (tracked?.send(batch, send) ?? send(batch));
     const results = decodeBatchResult(result, integers, raw, tracked?.rowidBefore);
@@ -318,19 +307,4 @@ export function checkFunction(run: unknown): void {
     "INVALID_ARGUMENT",
     "transaction() expects a function with one argument, tx",
   );
-}
-
-/**
- * Returns the error for a statement that needed the blob tables, and cannot be repeated because later
- * ones have been sent. The tables are created after the transaction, so that a retry succeeds.
- */
-function overtakenByLater(
-  client: Client,
-  options: ResolvedCallOptions,
-  cause: unknown,
-): BalsaError {
-  client.createBlobTables(options).catch(() => {});
-  const message =
-    "this statement needs the blob tables, which are created once the transaction has ended: run the transaction again";
-  return new BalsaError("REFUSED", message, { cause });
 }

@@ -6,8 +6,8 @@ import { spawn } from "node:child_process";
 import { createHash, randomBytes } from "node:crypto";
 import { once } from "node:events";
 import { join } from "node:path";
-import { afterAll, beforeAll, describe, expect, it } from "vitest";
-import type { Database } from "../../../src/client/index.ts";
+import { afterAll, beforeAll, describe, expect, it, onTestFinished } from "vitest";
+import type { Database, Transaction } from "../../../src/client/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { isSoak } from "../../support/cases.ts";
 import { gate } from "../../support/gate.ts";
@@ -128,20 +128,55 @@ describe("a blob", () => {
       throw undo;
     });
     await expect(alone).rejects.toBe(undo);
-    // The insert cannot be repeated behind the update.
-    const pipelined = () =>
-      db.transaction((tx) =>
-        Promise.all([
-          tx.exec("INSERT INTO early (id) VALUES (9)"),
-          tx.exec("UPDATE early SET id = 2 WHERE id = 9"),
-        ]),
-      );
-    await expect(pipelined()).rejects.toThrow("run the transaction again");
-    expect((await pipelined()).map(({ changes }) => changes)).toEqual([1, 1]);
-    expect(await count("early")).toBe(2);
+    await db.exec("INSERT INTO early VALUES (2, NULL)");
     const refused = { code: "SQLITE_CONSTRAINT_FOREIGNKEY" };
     await expect(db.exec("INSERT INTO early VALUES (3, 1)")).rejects.toMatchObject(refused);
     await db.exec("DROP TABLE early");
+  });
+
+  describe.each(["pessimistic", "optimistic"] as const)("in a %s transaction", (locking) => {
+    const INSERT = "INSERT INTO doc (id) VALUES (1)";
+    const fail = () => Promise.reject(new Error("undo"));
+    const cases: [string, (tx: Transaction) => unknown, number[]][] = [
+      ["is awaited", (tx) => tx.exec(INSERT), [1]],
+      ["is not awaited", (tx) => void tx.exec(INSERT), [1]],
+      [
+        "an update follows",
+        (tx) => Promise.all([tx.exec(INSERT), tx.exec("UPDATE doc SET id = 2")]),
+        [2],
+      ],
+      [
+        "a failing nested transaction follows",
+        (tx) => Promise.all([tx.exec(INSERT), tx.transaction(fail).catch(() => {})]),
+        [1],
+      ],
+      [
+        "is rolled back",
+        (tx) => Promise.all(["SAVEPOINT s", INSERT, "ROLLBACK TO s"].map((sql) => tx.exec(sql))),
+        [],
+      ],
+    ];
+
+    it.each(cases)(
+      "the first write that references db_blob keeps its place: %s",
+      async (_, run, ids) => {
+        await db.databases.create("first");
+        onTestFinished(async () => void (await db.databases.drop("first")));
+        const first = db.database("first");
+        await first.exec(
+          "CREATE TABLE doc (id INTEGER PRIMARY KEY, file REFERENCES db_blob); CREATE TABLE log (x)",
+        );
+        await first.transaction(
+          async (tx) => {
+            await tx.exec("INSERT INTO log VALUES (1)");
+            await run(tx);
+          },
+          { locking },
+        );
+        expect(await first.prepare("SELECT id FROM doc").pluck().all()).toEqual(ids);
+        expect(await first.prepare("SELECT x FROM log").pluck().all()).toEqual([1]);
+      },
+    );
   });
 
   it.each([0, 1, CHUNK - 1, CHUNK, CHUNK + 1, 9 * CHUNK + 5])(
