@@ -595,7 +595,8 @@ async function applyLog(
     const wanted = entries.filter(({ index }) => index <= limit.until);
     requirePermitted(plan, wanted.at(-1)?.index ?? 0, options);
     guard.admit(wanted);
-    await applyAll(attempt, rollForward, wanted);
+    const mismatch = wanted.length > 0 ? await rollForward.apply(wanted) : null;
+    if (mismatch !== null) throw divergenceError(mismatch);
     await events.applied(rollForward.at.index);
   }
   return rollForward.at.index === limit.until ? { next } : null;
@@ -609,24 +610,6 @@ function firstAfter(entries: readonly Entry[], limitMs: number): Moment | null {
   return null;
 }
 
-/** Applies entries. If an entry's effects differ from those on the leader, the majority's result in the log is authoritative. */
-async function applyAll(
-  attempt: Attempt,
-  rollForward: RollForwardClient,
-  entries: readonly Entry[],
-): Promise<void> {
-  let resolvedIndex = 0;
-  for (let rest = entries; rest.length > 0; ) {
-    const mismatch = await rollForward.apply(rest);
-    if (mismatch === null) return;
-    const verdict = await findVerdict(attempt, rollForward.at, mismatch.index);
-    if (verdict === null || resolvedIndex === mismatch.index) throw divergenceError(mismatch);
-    resolvedIndex = mismatch.index;
-    rollForward.settle(verdict);
-    rest = rest.filter(({ index }) => index > rollForward.at.index);
-  }
-}
-
 /** Restores the databases whose disputed entry precedes the target, while the verdict on it follows the target. */
 async function applyLaterVerdicts(attempt: Attempt, rollForward: RollForwardClient): Promise<void> {
   const { databases } = await rollForward.describe(undefined);
@@ -638,7 +621,7 @@ async function applyLaterVerdicts(attempt: Attempt, rollForward: RollForwardClie
         throw error;
       },
     );
-    if (verdict !== null) await rollForward.settleDatabase(id, verdict);
+    if (verdict !== null) await rollForward.applyVerdict(id, verdict);
   }
 }
 

@@ -40,7 +40,7 @@ import { ReaderPool } from "./reader/reader-pool.ts";
 import { SnapshotDirectory } from "./snapshot/snapshot-directory.ts";
 import { ProcessSnapshotFiles } from "./snapshot/snapshot-files.ts";
 import { namedDirectory } from "./state-machine/catalog.ts";
-import { contentCodec, verdictCodec } from "./state-machine/majority-verdict.ts";
+import { contentCodec, verdictCodec } from "./state-machine/node-actions.ts";
 import { WriterClient } from "./writer/writer-client.ts";
 
 export interface EngineSupervisorOptions {

@@ -39,7 +39,7 @@ import { LocalGate } from "./read/local-gate.ts";
 import { ReadGate } from "./read/read-gate.ts";
 import { Reads } from "./read/reads.ts";
 import { Watches } from "./read/watches.ts";
-import { NodeRepairs } from "./repair/node-repairs.ts";
+import { IntegrityMonitor } from "./repair/integrity-monitor.ts";
 import { StorageMaintenance } from "./snapshot/storage-maintenance.ts";
 import { LogClock } from "./time/log-clock.ts";
 import { catchingUp, notLeader, notReady, notServing, refuseVacuum } from "./unavailable-errors.ts";
@@ -83,7 +83,7 @@ export class Node implements NodeService {
   readonly #admin: AdminRequests;
   // Storage.
   readonly #storage: StorageMaintenance;
-  readonly #repairs: NodeRepairs;
+  readonly #integrity: IntegrityMonitor;
   readonly #disk: DiskSpace;
 
   readonly #lag = new ReplicaLag();
@@ -124,7 +124,7 @@ export class Node implements NodeService {
       expectsEntry: () => this.#driver.leader.isBusy,
     });
     this.#clock = new LogClock({ id, environment, logger, raft: this.#raft });
-    const explain = (why: Failure) => this.#repairs.databases.explain(why);
+    const explain = (why: Failure) => this.#integrity.databases.explain(why);
     this.#proposals = new Proposals({
       explain,
       raft: this.#raft,
@@ -148,7 +148,7 @@ export class Node implements NodeService {
       refuseRead,
       explain,
       engine,
-      refuseRepair: (name) => this.#repairs.databases.refuseRepair(name),
+      refuseRepair: (name) => this.#integrity.databases.refuseRepair(name),
     });
     const reading = { id, environment, gate: this.#gate, driver: this.#driver, refuseRead };
     this.localGate = new LocalGate({ ...reading, explain });
@@ -178,7 +178,7 @@ export class Node implements NodeService {
     this.#failover = this.#createFailover();
     this.#admin = this.#createAdminRequests();
     this.#storage = this.#createStorageMaintenance();
-    this.#repairs = this.#createRepairs();
+    this.#integrity = this.#createIntegrityMonitor();
   }
 
   // --- components -------------------------------------------------------------------------------------------------
@@ -195,7 +195,7 @@ export class Node implements NodeService {
       writeDeadlineMs: this.#config.writeDeadlineMs,
       procedureDeadlineMs: this.#config.procedureDeadlineMs,
       isReadLocally: this.#config.isReadLocally,
-      admit: (entries) => this.#repairs.contents.admit(entries),
+      admit: (entries) => this.#integrity.contents.admit(entries),
       isLowOnSpace: () => this.#disk.isLow,
       memoryBytes: () => this.#peers.leastMemoryBytes(this.#config.limits.memoryBytes),
       idOf: (request) => this.activity.idOf(request),
@@ -219,17 +219,17 @@ export class Node implements NodeService {
         opened: (state) => {
           this.localGate.update(state.changed === undefined);
           this.#watches.applied(state.appliedIndex, null);
-          this.#repairs.node.opened(state);
-          this.#repairs.databases.writerReplaced();
+          this.#integrity.resync.opened(state);
+          this.#integrity.databases.writerReplaced();
         },
-        health: (health) => this.#repairs.databases.changed(health),
+        health: (health) => this.#integrity.databases.changed(health),
         diverged: (mismatch) => {
           if (mismatch.isUnknown !== true) this.metrics.digestMismatches += 1;
-          this.#repairs.node.diverged(mismatch);
+          this.#integrity.resync.diverged(mismatch);
         },
         externallyChanged: (what) => {
           // If the whole directory is gone, a repair would create a database without a log.
-          if (log.checkFiles()) this.#repairs.node.externallyChanged(what);
+          if (log.checkFiles()) this.#integrity.resync.externallyChanged(what);
         },
         spaceUsed: (bytes) => this.#disk.spaceUsed(bytes),
         restarted: (cause) => this.metrics.writerRestarts.add(cause),
@@ -311,7 +311,7 @@ export class Node implements NodeService {
       environment: this.#parts.environment,
       raft: this.#raft,
       mayLead: (dead) =>
-        this.#repairs.node.mayLead && this.#versions.mayLead() && this.#disk.mayLead(dead),
+        this.#integrity.resync.mayLead && this.#versions.mayLead() && this.#disk.mayLead(dead),
     });
   }
 
@@ -343,30 +343,28 @@ export class Node implements NodeService {
       driver: this.#driver,
       archiveHold: () => (this.#disk.isNearlyLow ? null : (this.#parts.archiveHold?.() ?? null)),
       isDiskTight: () => this.#disk.isTight,
-      replaced: (mark) => this.#repairs.replaced(mark),
+      replaced: () => this.#integrity.replaced(),
       refuseVacuum: () => this.#refuseRequest() ?? refuseVacuum(this.#raft.status()),
       pause: (why) => {
         this.#gate.applyPaused(why);
-        const isAbstaining = why !== null || !this.#repairs.node.mayLead;
+        const isAbstaining = why !== null || !this.#integrity.resync.mayLead;
         this.#raft.step({ kind: "abstain", isAbstaining });
       },
       broken: (error) => this.#halt(error),
     });
   }
 
-  #createRepairs(): NodeRepairs {
-    const { environment, logger, log, engine, transport, fetcher, checker, contentReader } =
-      this.#parts;
+  #createIntegrityMonitor(): IntegrityMonitor {
+    const { environment, logger, engine, transport, fetcher, checker, contentReader } = this.#parts;
     const { id, electionMs, contentCheckMs } = this.#config;
     const runsClusterVersion = (voter: NodeId) => this.#versions.runsClusterVersion(voter);
-    return new NodeRepairs({
+    return new IntegrityMonitor({
       ...{
         id,
         electionMs,
         contentCheckMs,
         environment,
         logger,
-        log,
         transport,
         fetcher,
         checker,
@@ -414,8 +412,8 @@ export class Node implements NodeService {
       failover: this.#failover,
       identity: () => this.#members.identity,
       received,
-      finding: (from, finding) => this.#repairs.received(from, finding),
-      contentReport: (from, report) => this.#repairs.contents.received(from, report),
+      finding: (from, finding) => this.#integrity.received(from, finding),
+      contentReport: (from, report) => this.#integrity.contents.received(from, report),
       removed: (index) => this.#members.membership.removed(index),
       moved: (address) => this.#members.membership.moved(address),
     });
@@ -454,7 +452,7 @@ export class Node implements NodeService {
     });
     this.#raft.tickEvery(tickMs(this.#config), (lateMs) => this.#sweep(lateMs));
     this.#gate.start();
-    if (!this.#repairs.node.mayLead) this.#raft.step({ kind: "abstain", isAbstaining: true });
+    if (!this.#integrity.resync.mayLead) this.#raft.step({ kind: "abstain", isAbstaining: true });
     this.#members.membership.changed(this.#raft.status());
     this.#members.revocations.sweep();
     this.#versions.started();
@@ -477,7 +475,7 @@ export class Node implements NodeService {
     this.#members.trust.sweep();
     this.#members.revocations.sweep();
     this.#versions.sweep();
-    this.#repairs.sweep();
+    this.#integrity.sweep();
     this.#members.others.sweep();
     this.#members.rollbacks.sweep();
   }
@@ -641,8 +639,8 @@ export class Node implements NodeService {
     const reason = this.#reason === this.#disk.unavailableReason ? null : this.#reason;
     return [
       ...(reason === null ? [] : [notServingProblem(this.#config.id, reason)]),
-      ...this.#repairs.databases.problems(),
-      ...this.#repairs.contents.problems(),
+      ...this.#integrity.databases.problems(),
+      ...this.#integrity.contents.problems(),
       ...this.#members.others.problems(),
       ...this.#members.trust.problems(),
       ...this.#clock.problems(this.#parts.environment.monotonicMs()),
@@ -663,16 +661,16 @@ export class Node implements NodeService {
 
   /** The log index at which this node last fetched a database from another node, or 0 if it never has. */
   get originIndex(): number {
-    return Math.max(this.#repairs.node.originIndex, this.#repairs.databases.fetchedIndex);
+    return Math.max(this.#integrity.resync.originIndex, this.#integrity.databases.fetchedIndex);
   }
 
   /** See `DatabaseHealth`. */
   get rebuilt() {
-    return this.#repairs.databases.rebuilt;
+    return this.#integrity.databases.rebuilt;
   }
 
   isQuarantined(id: number): boolean {
-    return this.#repairs.databases.isQuarantined(id);
+    return this.#integrity.databases.isQuarantined(id);
   }
 
   isMember(id: NodeId): boolean {
@@ -742,7 +740,7 @@ export class Node implements NodeService {
     this.#raft.stop();
     this.#gate.stop();
     this.#storage.stop();
-    this.#repairs.databases.stop();
+    this.#integrity.databases.stop();
     this.#disk.stop();
     this.#members.formation.stop();
   }

@@ -63,8 +63,6 @@ export interface EngineState {
   readonly settings: ClusterSettings;
   /** The index at which the file was copied from another node. This node did not apply the earlier entries itself. */
   readonly originIndex: LogIndex;
-  /** The most recent verdict that was used to apply entries, or null if there was none. */
-  readonly settled: Verdict | null;
   /**
    * Set if another program changed the file, in which case the writer leaves it alone. The other fields describe its prior
    * state.
@@ -88,9 +86,9 @@ export interface EntryEffect {
 }
 
 /**
- * The effects of entry `index` according to a majority, where they differ from the leader's digest. The verdict is logged
- * as entry `at`, and the leader's digests are ignored from `index` up to that entry
- * (docs/decisions/repair.md#when-the-leader-was-wrong).
+ * A majority's result for entry `index` of a database, where it differs from the leader's digest.
+ * The verdict is logged as entry `at`, and the leader's digests are ignored from `index` up to that
+ * entry (docs/decisions/repair.md#when-the-leader-was-wrong).
  */
 export interface Verdict extends EntryEffect {
   readonly index: LogIndex;
@@ -204,8 +202,6 @@ export interface Writer {
   repair?(job: RepairJob): void;
   /** Turns the `using` event on for a few seconds, so that a crash can be attributed to a database. */
   trace?(): void;
-  /** In follower mode, makes the writer skip the digest comparison for the entries covered by this verdict. */
-  settle(verdict: Verdict): void;
   /** Stores the configuration with the next commit. */
   configure(configuration: Configuration): void;
   /** Sets the space limit for subsequent jobs. */
@@ -307,10 +303,7 @@ export interface Engine {
 }
 
 export interface VerdictCodec {
-  /** @param database the id of a database, if the verdict concerns only its entries */
-  encode(verdict: Omit<Verdict, "at">, database?: number): Uint8Array;
-  /** @returns null for any other entry, including a verdict on a database */
-  read(entry: Entry): Verdict | null;
+  encode(verdict: Omit<Verdict, "at">, database: number): Uint8Array;
 }
 
 /** A step of a content check: either its start (`index` is 0), or the digests of the content before entry `index`. */

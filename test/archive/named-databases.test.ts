@@ -9,8 +9,8 @@ import { withDatabaseFile } from "../../src/engine/database-file.ts";
 import { extractDatabase } from "../../src/engine/import-export/export-database.ts";
 import { RollForward } from "../../src/engine/import-export/roll-forward.ts";
 import { copyOne, packDatabases } from "../../src/engine/snapshot/snapshot-main.ts";
-import { contentCodec } from "../../src/engine/state-machine/majority-verdict.ts";
 import { MetaTable } from "../../src/engine/state-machine/meta-table.ts";
+import { contentCodec } from "../../src/engine/state-machine/node-actions.ts";
 import { MAIN_ID } from "../../src/model/databases.ts";
 import { freshPath, openFaultyCore } from "../engine/support/engine-harness.ts";
 import {

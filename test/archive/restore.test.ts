@@ -19,7 +19,7 @@ import { openArchive } from "../../src/archive/open-archive.ts";
 import { hasProblems } from "../../src/archive/verify.ts";
 import { runProgram } from "../../src/cli/program.ts";
 import { readFileContent } from "../../src/engine/content/content-digest.ts";
-import { contentCodec, verdictCodec } from "../../src/engine/state-machine/majority-verdict.ts";
+import { contentCodec, verdictCodec } from "../../src/engine/state-machine/node-actions.ts";
 import { MAIN_ID } from "../../src/model/databases.ts";
 import type { Entry } from "../../src/raft/entry.ts";
 import type { Command } from "../../src/wire/generated/messages.ts";

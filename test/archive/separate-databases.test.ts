@@ -29,12 +29,12 @@ import {
 import { catalogOf } from "../../src/engine/snapshot/pack.ts";
 import { copyOne, packDatabases } from "../../src/engine/snapshot/snapshot-main.ts";
 import { namedPath } from "../../src/engine/state-machine/catalog.ts";
-import { contentCodec, verdictCodec } from "../../src/engine/state-machine/majority-verdict.ts";
+import { contentCodec, verdictCodec } from "../../src/engine/state-machine/node-actions.ts";
 import { ReplicatedDatabase } from "../../src/engine/state-machine/replicated-database.ts";
 import type { Verdict } from "../../src/ports/engine.ts";
 import type { Entry } from "../../src/raft/entry.ts";
 import { encodeCatalogChange, moveChange, ticketOf } from "../../src/wire/catalog-codec.ts";
-import { decodeCommand, encodeCommand } from "../../src/wire/log-codec.ts";
+import { decodeCommand, encodeCommand, encodeNodeAction } from "../../src/wire/log-codec.ts";
 import { freshPath, openFaultyCore } from "../engine/support/engine-harness.ts";
 import { addColumn, damageTable, UNREBUILDABLE_COLUMN } from "../engine/support/file-faults.ts";
 import { abandoningWorker, inlineWorker } from "../engine/support/inline-worker.ts";
@@ -716,7 +716,7 @@ test("if SQLite runs out of memory in an entry, only its database is lost", asyn
   expect(lost).toMatchObject([{ name: "bad", reason: expect.stringContaining("out of memory") }]);
 });
 
-test("one database is restored after a verdict on an entry of a dropped one", async () => {
+test("a restore stops before an entry for a dropped database, even if a verdict on the catalog follows", async () => {
   await archiveDay();
   const { log } = cluster.writer;
   const { payload } = log[write("bad") - 1] as Entry;
@@ -724,9 +724,10 @@ test("one database is restored after a verdict on an entry of a dropped one", as
   const index = propose(payload);
   const { found: digest = 0, detail = "" } =
     openFaultyCore({ path: freshPath() }).apply(log).mismatch ?? {};
-  propose(verdictCodec.encode({ index, digest, detail }));
+  propose(encodeNodeAction({ kind: "verdict", verdict: { index, digest, detail } }));
   await cluster.pass(3_000);
-  expectRestored((await cluster.restore(LATEST, { database: "a" })).path, ["a"]);
+  const restored = cluster.restore(LATEST, { database: "a" });
+  await expect(restored).rejects.toThrow(`The last restorable index is ${index - 1}`);
 });
 
 /** Corrupts the piece that lists a copy's databases, without changing its size. */

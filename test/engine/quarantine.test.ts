@@ -5,11 +5,11 @@ import { basename, join } from "node:path";
 import Sqlite from "better-sqlite3";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { withDatabaseFile } from "../../src/engine/database-file.ts";
-import { Repairs } from "../../src/engine/quarantine/repairs.ts";
+import { Reinstatement } from "../../src/engine/quarantine/reinstatement.ts";
 import { copyOne } from "../../src/engine/snapshot/snapshot-main.ts";
 import { catalogPath, namedDirectory } from "../../src/engine/state-machine/catalog.ts";
-import { verdictCodec } from "../../src/engine/state-machine/majority-verdict.ts";
 import { MetaTable } from "../../src/engine/state-machine/meta-table.ts";
+import { verdictCodec } from "../../src/engine/state-machine/node-actions.ts";
 import type { StateMachine } from "../../src/engine/state-machine/state-machine.ts";
 import { encodeCatalogChange } from "../../src/wire/catalog-codec.ts";
 import { corruptIndex } from "../support/damage.ts";
@@ -306,7 +306,7 @@ describe.each(["a", "main"])("a verdict on the database %s", (name) => {
   test("saved entries that crash the writer at a verdict are not applied by every new writer", () => {
     const { leader, path, core } = dispute();
     const [{ id = 0 } = {}] = core.health.quarantined;
-    const run = vi.spyOn(Repairs.prototype, "run").mockImplementationOnce(() => {
+    const run = vi.spyOn(Reinstatement.prototype, "run").mockImplementationOnce(() => {
       throw new Error("crashed");
     });
     onTestFinished(() => run.mockRestore());

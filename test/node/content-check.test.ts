@@ -1,7 +1,7 @@
 /** Tests the daily content check on one node: taking a snapshot at a given log index and acting on the digests. */
 
 import { beforeEach, describe, expect, it } from "vitest";
-import { contentCodec } from "../../src/engine/state-machine/majority-verdict.ts";
+import { contentCodec } from "../../src/engine/state-machine/node-actions.ts";
 import { FIRST_NAMED_ID, MAIN_ID } from "../../src/model/databases.ts";
 import { failure } from "../../src/model/errors.ts";
 import { ContentCheck } from "../../src/node/repair/content-check.ts";

@@ -1,7 +1,7 @@
 /** Tests how one node decides to repair a quarantined database, and when its leadership moves. */
 
 import { beforeEach, expect, test } from "vitest";
-import { verdictCodec } from "../../src/engine/state-machine/majority-verdict.ts";
+import { verdictCodec } from "../../src/engine/state-machine/node-actions.ts";
 import { toFailure } from "../../src/model/errors.ts";
 import { databaseRepairing, type Fault } from "../../src/model/quarantine.ts";
 import { DatabaseRepair } from "../../src/node/repair/database-repair.ts";
@@ -91,10 +91,9 @@ function quarantine(fault: Fault): void {
 }
 
 function answer(from: number, kind: Finding["kind"], digest = 0, quarantinedCount = 0): void {
-  repair.received(from, ID, {
+  repair.received(from, {
     database: ID,
     index: 10,
-    term: 0,
     kind,
     digest,
     quarantinedCount,

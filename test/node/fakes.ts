@@ -1,6 +1,6 @@
 /** Fake implementations of a node's ports. The test decides when they respond. */
 
-import { contentCodec, verdictCodec } from "../../src/engine/state-machine/majority-verdict.ts";
+import { contentCodec, verdictCodec } from "../../src/engine/state-machine/node-actions.ts";
 import type { Failure } from "../../src/model/errors.ts";
 import { DEFAULT_SETTINGS } from "../../src/model/settings.ts";
 import type { WriteAction } from "../../src/model/write-action.ts";
@@ -19,7 +19,6 @@ import type {
   ExecuteOutcome,
   Readers,
   SpaceLimit,
-  Verdict,
   Writer,
   WriterEvents,
 } from "../../src/ports/engine.ts";
@@ -57,7 +56,6 @@ export const EMPTY_STATE: EngineState = {
   configuration: null,
   settings: DEFAULT_SETTINGS,
   originIndex: 0,
-  settled: null,
 };
 
 /** A writer that records its commands. */
@@ -65,7 +63,6 @@ export class FakeWriter implements Writer {
   readonly events: WriterEvents;
   readonly jobs: ExecuteJob[] = [];
   readonly applies: (readonly Entry[])[] = [];
-  readonly verdicts: Verdict[] = [];
   readonly commits: EntryId[] = [];
   readonly configurations: Configuration[] = [];
   /** By default, a job that has no outcome is using the CPU. */
@@ -87,10 +84,6 @@ export class FakeWriter implements Writer {
 
   commit(last: EntryId): void {
     this.commits.push(last);
-  }
-
-  settle(verdict: Verdict): void {
-    this.verdicts.push(verdict);
   }
 
   configure(configuration: Configuration): void {

@@ -41,7 +41,6 @@ export const COVERED = [
   "databases changed",
   "changes from outside found",
   "databases exchanged",
-  "majority verdicts applied",
   "compactions",
   "snapshots installed",
   "installations finished at a start",

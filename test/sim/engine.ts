@@ -2,7 +2,7 @@
 
 import { EngineFault, FileChanged } from "../../src/engine/engine-fault.ts";
 import type { ReaderEngine, WriterEngine } from "../../src/engine/ipc/child-engines.ts";
-import { contentCodec, verdictCodec } from "../../src/engine/state-machine/majority-verdict.ts";
+import { contentCodec, verdictCodec } from "../../src/engine/state-machine/node-actions.ts";
 import { MAIN } from "../../src/model/databases.ts";
 import { toFailure } from "../../src/model/errors.ts";
 import type { QuarantineRequest } from "../../src/model/quarantine.ts";
@@ -16,7 +16,6 @@ import type {
   Readers,
   RepairJob,
   RunningQuery,
-  Verdict,
   Writer,
   WriterEvents,
 } from "../../src/ports/engine.ts";
@@ -124,7 +123,6 @@ export class SimEngine implements Engine, ContentReader {
   onContentRead: () => void = () => {};
   /** Called when the database was replaced. An `exchange` replaces it without restarting the log. */
   onReplaced: (mark: EntryId, how: "install" | "exchange") => void = () => {};
-  onSettled: () => void = () => {};
   onChanged: () => void = () => {};
   /** Called when databases have turned out to lack entries. */
   onRecovered: () => void = () => {};
@@ -186,7 +184,6 @@ export class SimEngine implements Engine, ContentReader {
       watched,
       this.#writer,
     );
-    writer.onSettled = () => this.onSettled();
     this.#writer = writer;
     return writer;
   }
@@ -306,7 +303,6 @@ const LONG_WRITE_MS = 700;
 class SimWriter implements Writer {
   /** A simulated job never waits for a core. */
   readonly busyMs = Number.POSITIVE_INFINITY;
-  onSettled: () => void = () => {};
   readonly #store: Store;
   readonly #random: Prng;
   readonly #environment: SimEnvironment;
@@ -451,13 +447,6 @@ class SimWriter implements Writer {
 
   recover(entries: readonly Entry[]): void {
     this.#do((engine) => this.#events.recovered?.(engine.recover?.(entries) ?? null));
-  }
-
-  settle(verdict: Verdict): void {
-    this.#do((engine) => {
-      engine.settle(verdict);
-      this.onSettled();
-    });
   }
 
   configure(configuration: Configuration): void {

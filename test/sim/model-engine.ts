@@ -20,7 +20,6 @@ import type {
   EngineState,
   ExecuteJob,
   ExecuteOutcome,
-  Verdict,
 } from "../../src/ports/engine.ts";
 import type { ContentDigests, DigestEvents } from "../../src/ports/snapshot.ts";
 import type { Configuration, Entry, EntryId, LogIndex } from "../../src/raft/entry.ts";
@@ -38,6 +37,9 @@ import { headerOf } from "../support/header.ts";
 import type { Content, SimReader, SimSnapshot, Store } from "./engine.ts";
 import type { Prng } from "./prng.ts";
 
+/** The row that another program inserts. */
+const FOREIGN_ROW = "0/0/0";
+
 interface Session {
   floor: number;
   results: Map<number, Uint8Array>;
@@ -50,7 +52,6 @@ export class ModelState {
   configuration: Configuration | null = null;
   settings: ClusterSettings = DEFAULT_SETTINGS;
   originIndex = 0;
-  settled: Verdict | null = null;
   /** Whether the content was modified externally. */
   isDataChanged = false;
   rows: string[] = [];
@@ -159,7 +160,7 @@ export class ModelStore implements Store {
     if (this.#random.chance(0.5)) this.state.counters.set(-1, 1);
     else {
       // Insert it as the first row, because a rollback removes the last ones.
-      this.state.rows.unshift("0/0/0");
+      this.state.rows.unshift(FOREIGN_ROW);
       // An undetectable change simulates disk corruption.
       this.isTouched ||= this.#random.chance(0.5);
     }
@@ -222,7 +223,6 @@ export class ModelWriter implements WriterEngine {
   readonly #engineVersion: string;
   /** The settings as of the last commit. */
   #stored: ClusterSettings;
-  #verdict: Verdict | null = null;
 
   constructor(file: ModelStore, engineVersion: string) {
     this.#file = file;
@@ -238,6 +238,8 @@ export class ModelWriter implements WriterEngine {
 
   execute(job: ExecuteJob): ExecuteOutcome {
     this.detectChange();
+    // The model is a catalog. If a leader logged wrong digests for it, all followers would halt.
+    if (this.#file.state.rows[0] === FOREIGN_ROW) throw new FileChanged("it has a foreign row");
     const refusal = job.action.kind === "setting" ? null : this.#refusal(job);
     if (refusal !== null) return refusal;
     const optimistic = job.action.kind === "batch" ? decodeOptimistic(job.action.batch) : null;
@@ -290,10 +292,6 @@ export class ModelWriter implements WriterEngine {
     return isLate ? fail(new BalsaError("SEQUENCE_EXPIRED", "late")) : null;
   }
 
-  settle(verdict: Verdict): void {
-    this.#verdict = verdict;
-  }
-
   apply(entries: readonly Entry[]): { last: EntryId; mismatch: DigestMismatch | null } {
     this.detectChange();
     for (const entry of entries) {
@@ -310,31 +308,11 @@ export class ModelWriter implements WriterEngine {
 
   /** Applies a command as the real state machine does. */
   #applyCommand({ index, payload }: Entry): DigestMismatch | null {
-    const { state } = this.#file;
     const command = decodeCommand(payload);
-    const differs = (expected: number, found: number): DigestMismatch => {
-      return { index, expected, found, detail: "model" };
-    };
     if (command.action.kind === "content") return null;
-    if (command.action.kind === "verdict") {
-      const { index: about, digest } = command.action.verdict;
-      const isSame = state.settled?.index === about && state.settled.digest === digest;
-      return isSame ? null : differs(digest, 0);
-    }
-    const verdict = this.#verdict;
-    const isUnder = verdict !== null && index >= verdict.index && index < verdict.at;
-    if (isUnder && index > verdict.index && state.settled?.index !== verdict.index)
-      return differs(verdict.digest, 0);
     const found = crc32(this.#perform(command));
-    if (!isUnder) return found === command.digest ? null : differs(command.digest, found);
-    if (index !== verdict.index) return null;
-    if (found !== verdict.digest) return differs(verdict.digest, found);
-    const before = state.settled;
-    state.settled = verdict;
-    this.#undo.push((old) => {
-      old.settled = before;
-    });
-    return null;
+    const expected = command.digest;
+    return found === expected ? null : { index, expected, found, detail: "model" };
   }
 
   commit(last: EntryId, committed = (): void => {}): void {

@@ -301,7 +301,6 @@ export class World {
     engine.onChanged = () => this.coverage.add("changes from outside found");
     engine.onHealth = () => this.#checkChangedData(host);
     engine.onRecovered = () => this.coverage.add("databases recovered");
-    engine.onSettled = () => this.coverage.add("majority verdicts applied");
     engine.onReplaced = (mark, how) => {
       this.#checkChangedData(host);
       if (how === "install") return;
@@ -455,7 +454,7 @@ export class World {
   /** A node may halt only after a failed write or corruption. */
   #halted(host: Host, error: Error): void {
     // The other voters have only copies, so an operator must decide.
-    const isDivided = error.message.includes("no majority of the voters agrees (found");
+    const isDivided = error.message.includes("no majority of the voters agrees");
     if (isDivided && this.atlas.isDataChanged(host.id)) return this.replaceByHand(host);
     const isRefused = host.faults.refusals.EIO > 0;
     const isHurt = isRefused || this.#isHurt(host);

@@ -138,7 +138,8 @@ export const ALERTS: readonly Alert[] = [
     for: "0m",
     severity: "critical",
     summary: "The data on {{ $labels.instance }} diverged from the other nodes",
-    description: "The node repairs itself. If this happens again, check its disk and memory.",
+    description:
+      "The node repairs itself, or halts if no majority confirms the catalog. Check its disk and memory.",
     runbook: "docs/operating/runbooks.md#a-nodes-data-differs",
   },
 ];

@@ -359,5 +359,5 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "The data on {{ $labels.instance }} diverged from the other nodes"
-          description: "The node repairs itself. If this happens again, check its disk and memory."
+          description: "The node repairs itself, or halts if no majority confirms the catalog. Check its disk and memory."
           runbook_url: "docs/operating/runbooks.md#a-nodes-data-differs"

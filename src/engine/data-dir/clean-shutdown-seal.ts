@@ -19,7 +19,7 @@ import {
   writeSync,
 } from "node:fs";
 import { dirname, relative } from "node:path";
-import type { EngineState, FileCheck, Verdict } from "../../ports/engine.ts";
+import type { EngineState, FileCheck } from "../../ports/engine.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { fileSize, PRIVATE_FILE, syncPathNow } from "../../std/files.ts";
 import { decodeConfiguration, encodeConfiguration } from "../../wire/configuration-codec.ts";
@@ -308,8 +308,8 @@ function toState(given: unknown): EngineState | null {
   try {
     const found = given as {
       readonly [name: string]: number;
-    } & { configuration: string | null; settings: string; settled: Verdict | null };
-    const { configuration: text, settings, settled } = found;
+    } & { configuration: string | null; settings: string };
+    const { configuration: text, settings } = found;
     const number = (name: string): number => {
       const value = found[name];
       if (Number.isSafeInteger(value) && (value as number) >= 0) return value as number;
@@ -323,7 +323,6 @@ function toState(given: unknown): EngineState | null {
       originIndex: number("originIndex"),
       configuration: text === null ? null : decodeConfiguration(text),
       settings: decodeSettings(settings),
-      settled,
     };
   } catch {
     return null;

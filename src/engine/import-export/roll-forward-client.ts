@@ -81,7 +81,6 @@ export class RollForwardClient {
   #sentSkipped = 0;
   /** The log time of the last skipped entry. */
   #skippedMs = 0;
-  #verdict: Verdict | null = null;
   /** The last applied entry. It is known once `apply` has been called, even without entries. */
   at: EntryId = { index: 0, term: 0 };
   /** The last outage of each database, by id. */
@@ -146,11 +145,9 @@ export class RollForwardClient {
   }
 
   /** Applies a verdict on a quarantined database that follows the last entry of the roll-forward. */
-  async settleDatabase(id: number, verdict: Verdict): Promise<void> {
-    this.settle(verdict);
-    const result = await this.#send([], [], id);
+  async applyVerdict(id: number, verdict: Verdict): Promise<void> {
+    const result = await this.#send([], [], id, verdict);
     if (!(result instanceof Abandoned)) return;
-    this.#verdict = null;
     await this.#continueWithout(id, abandonedText(`entry ${verdict.at}`, result), []);
   }
 
@@ -177,10 +174,12 @@ export class RollForwardClient {
     all: readonly Entry[],
     failed: readonly QuarantineRequest[] = [],
     disputed?: number,
+    verdict?: Verdict,
   ): Promise<DigestMismatch | null | Abandoned> {
     const entries = this.#narrow(all);
     const skipped = [...this.#skipped].slice(this.#sentSkipped);
-    const step = { path: this.#path, entries, skipped, failed, verdict: this.#verdict };
+    const later = disputed === undefined ? undefined : verdict && { id: disputed, verdict };
+    const step = { path: this.#path, entries, skipped, failed, verdict: later };
     const [bytes, limitMs] =
       disputed === undefined ? rollForwardBudget(this.#path, entries) : this.#savedBudget(disputed);
     const extraMs = this.#scope.isUnlimited === true ? Number.POSITIVE_INFINITY : limitMs;
@@ -191,7 +190,6 @@ export class RollForwardClient {
         : new Abandoned("out of memory");
     this.#sentSkipped = result instanceof Abandoned ? 0 : this.#skipped.size;
     if (result instanceof Abandoned) return result;
-    this.#verdict = null;
     if (result.kind === "fault") throw new EngineFault(result.message);
     this.#noteOutages(result.quarantined, entries[0]?.index ?? result.at.index, result.at.index);
     this.at = result.at;
@@ -224,7 +222,7 @@ export class RollForwardClient {
       }
       if (database !== undefined && this.#skipped.has(database)) ids.add(database);
     }
-    // An entry for a database that no longer exists is a divergence of the catalog, which a verdict expects to find.
+    // An entry for a database that no longer exists is a divergence of the catalog, which must not be hidden.
     if (ids.size > 0)
       withDatabaseFile(catalogPath(this.#path), { readonly: true }, (file) => {
         const catalog = new Catalog(file);
@@ -236,11 +234,6 @@ export class RollForwardClient {
       this.#skippedMs = Math.max(this.#skippedMs, commitTimeOf(command));
       return asNoop(entry);
     });
-  }
-
-  /** Like `RollForward.settle`. It takes effect with the next call to `apply`. */
-  settle(verdict: Verdict): void {
-    this.#verdict = verdict;
   }
 
   /** Returns the state after the last entry. @param database see `RollForward.checkedIndex` */

@@ -15,7 +15,8 @@ export interface RollForwardBatch {
   readonly skipped: readonly number[];
   /** The databases to quarantine first, or as soon as an entry creates them. */
   readonly failed: readonly QuarantineRequest[];
-  readonly verdict: Verdict | null;
+  /** A verdict on a quarantined database that follows the last entry. */
+  readonly verdict?: { readonly id: number; readonly verdict: Verdict } | undefined;
 }
 
 export type RollForwardOutcome =
@@ -40,7 +41,7 @@ export function rollForward(
     rollForwards.set(path, run);
     run.skip(skipped);
     if (failed.length > 0) run.quarantine(failed);
-    if (verdict !== null) run.settle(verdict);
+    if (verdict !== undefined) run.applyVerdict(verdict.id, verdict.verdict);
     // An earlier process may have crashed after it had committed some of the entries.
     const { index: applied } = run.at;
     const mismatch = run.apply(entries.filter(({ index }) => index > applied));

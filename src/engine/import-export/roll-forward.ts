@@ -13,7 +13,7 @@ import type { Entry, EntryId, LogIndex } from "../../raft/entry.ts";
 import { ContentSnapshot } from "../content/content-snapshot.ts";
 import { catalogOf } from "../snapshot/pack.ts";
 import type { CatalogRow } from "../state-machine/catalog.ts";
-import { contentCodec } from "../state-machine/majority-verdict.ts";
+import { contentCodec } from "../state-machine/node-actions.ts";
 import { StateMachine } from "../state-machine/state-machine.ts";
 
 /** The WAL size that triggers a checkpoint. */
@@ -120,12 +120,8 @@ export class RollForward {
     this.#engine.quarantine(requests);
   }
 
-  /** Applies a majority verdict to the database that has diverged, or else to the following entries of the catalog. */
-  settle(verdict: Verdict): void {
-    const { quarantined } = this.#engine.health;
-    const disputed = quarantined.find(({ mismatch }) => mismatch?.index === verdict.index);
-    if (disputed === undefined) this.#engine.settle(verdict);
-    else this.#engine.settleDatabase(disputed.id, verdict);
+  applyVerdict(id: number, verdict: Verdict): void {
+    this.#engine.applyVerdict(id, verdict);
   }
 
   #beginCheck(index: number, from: number | undefined): void {

@@ -11,7 +11,6 @@ import type {
   ExecuteOutcome,
   RepairJob,
   SpaceLimit,
-  Verdict,
 } from "../../ports/engine.ts";
 import type { Configuration, Entry, EntryId, LogIndex } from "../../raft/entry.ts";
 
@@ -76,8 +75,6 @@ export interface WriterEngine {
   /** Returns null if no database has become trusted or untrusted since the last call. */
   takeTrustChanges?(): TrustChanges | null;
   configure(configuration: Configuration): void;
-  /** Sets the majority verdict that governs subsequent entries. */
-  settle(verdict: Verdict): void;
   /** Returns the size of the WAL and of its uncheckpointed part. Both are 0 while a transaction is open. */
   walSize(): { readonly all: number; readonly uncopied: number };
   /**

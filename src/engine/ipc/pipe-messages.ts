@@ -28,7 +28,7 @@ import type { ProcedureCode } from "../procedure/procedure-module.ts";
  * - `checkpoint` is answered by one of these:
  *   `checkpointed` with the entry up to which the file is complete; `pinned` with the bytes of WAL that readers hold back;
  *   `copying` if the request should be repeated. Their id is 1, or 0 if the writer started the checkpoint itself.
- * - `configure`, `settle`, `limitSpace` and `checkFile` have no response. `spaceUsed` can follow `ready` and `checkFile`.
+ * - `configure`, `limitSpace` and `checkFile` have no response. `spaceUsed` can follow `ready` and `checkFile`.
  * - `reportTables` has no response. While it is on, `tablesWritten` precedes `applied` and `committed` if the tables are known.
  * - `quarantine` and `repair` are answered by `done`. `trace` has no response.
  * - `health`, `trust` and `using` can precede any other frame.
@@ -43,7 +43,6 @@ export const TO_WRITER = {
   checkpoint: 4,
   close: 5,
   configure: 6,
-  settle: 7,
   checkFile: 8,
   limitSpace: 9,
   reportTables: 10,

@@ -53,10 +53,9 @@ import type { EngineSpace, JobWatch, NamedUsage } from "../ipc/child-engines.ts"
 import type { OpenLimit } from "../open-files.ts";
 import { type LoadedProcedures, NO_PROCEDURES } from "../procedure/procedure-module.ts";
 import { AHEAD } from "../quarantine/file-faults.ts";
-import { Repairs } from "../quarantine/repairs.ts";
+import { Reinstatement } from "../quarantine/reinstatement.ts";
 import { Catalog, catalogPath } from "./catalog.ts";
 import { CatalogChanges } from "./catalog-changes.ts";
-import { compare, VerdictState } from "./majority-verdict.ts";
 import { MoveTable } from "./move-table.ts";
 import { NamedDatabases } from "./named-databases.ts";
 import { Ownership } from "./ownership.ts";
@@ -144,11 +143,10 @@ export class StateMachine {
   #catalog: ReplicatedDatabase;
   #named: NamedDatabases;
   #ownership: Ownership;
-  #repairs: Repairs;
+  #reinstatement: Reinstatement;
   #phase = IDLE;
   /** The log time of the last entry in any database. */
   #timeMs = 0;
-  readonly #verdicts = new VerdictState();
   #originIndex = 0;
   #lastIndexAtStart = Number.POSITIVE_INFINITY;
   /** The log time of the current job (see `execute`). */
@@ -189,7 +187,7 @@ export class StateMachine {
   constructor(options: StateMachineOptions) {
     this.#options = options;
     this.#catalog = this.#connectCatalog();
-    [this.#named, this.#ownership, this.#repairs] = this.#load();
+    [this.#named, this.#ownership, this.#reinstatement] = this.#load();
     if (options.isAfterCrash !== true) this.#named.openMain();
     if (this.#named.quarantines.hasUnsaved) this.#commit(this.#catalog.applied);
   }
@@ -208,7 +206,6 @@ export class StateMachine {
       configuration: this.#configuration,
       settings: this.#storedSettings(),
       originIndex: this.#originIndex,
-      settled: this.#verdicts.applied,
     };
   }
 
@@ -387,7 +384,7 @@ export class StateMachine {
   }
 
   /**
-   * Repairs a database on an administrator's request. The other nodes fetch the result.
+   * Reinstatement a database on an administrator's request. The other nodes fetch the result.
    * @returns null if the request must be logged. A repeated one is too, because the first entry may have been lost
    */
   #rebuild(name: string): ExecuteOutcome | null {
@@ -397,7 +394,7 @@ export class StateMachine {
     if (row === undefined) throw noSuchDatabase(name);
     this.#phase = { kind: "rebuilding" };
     try {
-      this.#repairs.rebuild(row, this.#catalog.applied);
+      this.#reinstatement.rebuild(row, this.#catalog.applied);
     } finally {
       this.#phase = IDLE;
     }
@@ -453,8 +450,8 @@ export class StateMachine {
   #maintain(): void {
     if (this.#phase.kind !== "idle") return;
     const catalog = this.#catalog;
-    if (this.#repairs.isDue) {
-      this.#repairs.run(catalog.applied);
+    if (this.#reinstatement.isDue) {
+      this.#reinstatement.run(catalog.applied);
       this.#named.openMain();
     }
     if (this.#named.quarantines.hasUnsaved || catalog.connection.database.inTransaction)
@@ -466,14 +463,14 @@ export class StateMachine {
     if (lastIndex !== undefined) this.#lastIndexAtStart = Math.max(lastIndex, this.#originIndex);
     for (const request of requests) {
       this.#named.quarantines.add(request);
-      if (request.crash !== undefined) this.#repairs.crashed(request.id, request.crash);
+      if (request.crash !== undefined) this.#reinstatement.crashed(request.id, request.crash);
     }
     this.#named.openMain();
     this.#maintain();
   }
 
   repair(job: RepairJob): void {
-    this.#repairs.jobs.push(job);
+    this.#reinstatement.jobs.push(job);
     this.#maintain();
   }
 
@@ -494,18 +491,13 @@ export class StateMachine {
 
   // --- applying entries ---------------------------------------------------------------------------------------
 
-  /** Registers a verdict, which then governs how the entries it covers are applied (majority-verdict.ts). */
-  settle(verdict: Verdict): void {
-    this.#verdicts.begin(verdict);
-  }
-
   /** Applies a verdict on a quarantined database ahead of its entry, for a restore that ends before that entry. */
-  settleDatabase(id: number, verdict: Verdict): void {
-    this.#repairs.applyVerdict(id, verdict);
+  applyVerdict(id: number, verdict: Verdict): void {
+    this.#reinstatement.applyVerdict(id, verdict);
     this.#maintain();
   }
 
-  /** Applies entries on a follower in a single transaction. Entries covered by a verdict are committed one at a time. */
+  /** Applies entries on a follower in a single transaction. */
   apply(entries: readonly Entry[]): Applied {
     invariant(
       this.#phase.kind === "idle" && this.#named.held.size === 0,
@@ -513,44 +505,9 @@ export class StateMachine {
     );
     // Every leader starts its term by applying an entry, so the engine is logged again after each election.
     this.#isEngineLogged = false;
-    const { from, to } = this.#verdicts.rangeIn(entries);
-    let applied: Applied = { last: this.#catalog.applied, mismatch: null };
-    if (from > 0) applied = this.#applyTogether(entries.slice(0, from));
-    for (let at = from; at < to && applied.mismatch === null; at += 1) {
-      applied = this.#applyUnderVerdict(entries[at] as Entry);
-    }
-    if (to < entries.length && applied.mismatch === null) {
-      applied = this.#applyTogether(entries.slice(to));
-    }
+    const applied = this.#applyTogether(entries);
     this.#maintain();
     return applied;
-  }
-
-  /**
-   * Applies an entry regardless of its digest, except that the verdict's first entry must match the verdict. If the entry fails
-   * on this node, it only advances the log time, and the connection is replaced.
-   */
-  #applyUnderVerdict(entry: Entry): Applied {
-    const { index, term } = entry;
-    const before = this.#catalog.applied;
-    const verdict = this.#verdicts.at(index);
-    const problem = this.#verdicts.problem(index);
-    if (problem !== null) return { last: before, mismatch: problem };
-    const difference = entry.kind === "command" ? this.#applyEntry(entry, before) : null;
-    const found = difference?.mismatch ?? null;
-    if (found?.isUnknown === true) return { last: this.#catalog.applied, mismatch: found };
-    const isFirst = index === verdict.index;
-    const mismatch = isFirst ? compare(verdict, found) : null;
-    const command = entry.kind === "command" ? decodeCommand(entry.payload) : null;
-    if (mismatch !== null || difference?.keep === null) {
-      this.#reopen();
-      if (mismatch !== null) return { last: this.#catalog.applied, mismatch };
-    } else difference?.keep();
-    if (command !== null) this.#timeMs = Math.max(this.#timeMs, commitTimeOf(command));
-    if (isFirst) this.#catalog.setVerdict(verdict);
-    this.#commit({ index, term });
-    if (isFirst) this.#verdicts.applied = verdict;
-    return { last: this.#catalog.applied, mismatch: null };
   }
 
   #applyTogether(entries: readonly Entry[]): Applied {
@@ -580,11 +537,14 @@ export class StateMachine {
     if (action.kind === "content") return null;
     if (action.kind === "verdict") {
       if (command.database !== undefined) {
-        this.#repairs.applyVerdict(command.database, { ...action.verdict, at: index });
+        this.#reinstatement.applyVerdict(command.database, { ...action.verdict, at: index });
         return null;
       }
-      const mismatch = this.#verdicts.check(action.verdict, index);
-      return mismatch && { mismatch, keep: null };
+      // Only release 0.2.0 logged verdicts on the catalog. A catalog that has followed one records it.
+      const { index: disputed, digest: expected } = action.verdict;
+      if (this.#catalog.settled?.index === disputed) return null;
+      const detail = `a majority of the nodes found other effects for entry ${disputed}`;
+      return { mismatch: { index, expected, found: 0, detail }, keep: null };
     }
     const isApart = needsOwnTransaction(command) || this.#named.isCommitDue(command.database);
     if (isApart && before.index > this.#catalog.applied.index) this.#commit(before);
@@ -595,8 +555,7 @@ export class StateMachine {
     if (difference !== null) return difference;
     if (command.untrusted === true) this.#distrust(command.database);
     this.#timeMs = Math.max(this.#timeMs, commitTimeOf(command));
-    if (command.writeOptions?.foreignKeys === false && !this.#verdicts.covers(index))
-      this.#commit({ index, term });
+    if (command.writeOptions?.foreignKeys === false) this.#commit({ index, term });
     return null;
   }
 
@@ -622,7 +581,7 @@ export class StateMachine {
    */
   recover(entries: readonly Entry[]): LogIndex | null {
     const next = this.#named.recover(entries, this.#catalog.applied.index);
-    if (next === null) this.#repairs.confirmAll();
+    if (next === null) this.#reinstatement.confirmAll();
     this.#maintain();
     return next;
   }
@@ -699,7 +658,7 @@ export class StateMachine {
 
   /** Rolls back, and replaces the connection. */
   #reopen(): void {
-    const [{ quarantined }, { jobs }] = [this.health, this.#repairs];
+    const [{ quarantined }, { jobs }] = [this.health, this.#reinstatement];
     this.#named.close();
     this.#catalog.rollback();
     this.#catalog.detectChange();
@@ -707,10 +666,10 @@ export class StateMachine {
     const configuration = this.#configuration;
     this.close();
     this.#catalog = this.#connectCatalog();
-    [this.#named, this.#ownership, this.#repairs] = this.#load();
+    [this.#named, this.#ownership, this.#reinstatement] = this.#load();
     for (const request of quarantined) this.#named.quarantines.add(request);
     this.#named.openMain();
-    this.#repairs.jobs.push(...jobs);
+    this.#reinstatement.jobs.push(...jobs);
     if (configuration !== null) this.configure(configuration);
   }
 
@@ -750,12 +709,11 @@ export class StateMachine {
   }
 
   /** Reads the committed state of the catalog. @returns its databases */
-  #load(): [NamedDatabases, Ownership, Repairs] {
-    const { configuration, originIndex, settled, timeMs } = this.#catalog.load();
+  #load(): [NamedDatabases, Ownership, Reinstatement] {
+    const { configuration, originIndex, timeMs } = this.#catalog.load();
     const { meta, database } = this.#catalog.connection;
     meta.claim(database);
     this.#originIndex = originIndex;
-    this.#verdicts.applied = settled;
     this.#configuration = configuration === null ? null : decodeConfiguration(configuration);
     this.#timeMs = timeMs;
     const { path: mainPath, openLimit } = this.#options;
@@ -789,7 +747,7 @@ export class StateMachine {
     return [
       named,
       new Ownership({ ...tables, named, changes }),
-      new Repairs({ catalog: tables.catalog, mainPath, extensions, named, begin }),
+      new Reinstatement({ catalog: tables.catalog, mainPath, extensions, named, begin }),
     ];
   }
 }

@@ -13,7 +13,6 @@ import type {
   ExecuteJob,
   RepairJob,
   SpaceLimit,
-  Verdict,
   Writer,
   WriterEvents,
 } from "../../ports/engine.ts";
@@ -170,11 +169,6 @@ export class WriterClient implements Writer {
     if (this.#state !== "open") return;
     const text = encodeConfiguration(configuration);
     this.#child?.send(TO_WRITER.configure, 0, Buffer.from(text));
-  }
-
-  settle(verdict: Verdict): void {
-    if (this.#state !== "open") return;
-    this.#child?.send(TO_WRITER.settle, 0, encodeJson(verdict));
   }
 
   quarantine(requests: readonly QuarantineRequest[], lastIndex?: LogIndex): void {

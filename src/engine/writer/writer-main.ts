@@ -14,7 +14,6 @@ import type {
   ExecuteOutcome,
   FileCheck,
   SpaceLimit,
-  Verdict,
 } from "../../ports/engine.ts";
 import { invariant } from "../../std/invariant.ts";
 import { decodeConfiguration } from "../../wire/configuration-codec.ts";
@@ -260,8 +259,6 @@ class WriterLoop {
         return this.#trace(nowMs);
       case TO_WRITER.configure:
         return engine.configure(decodeConfiguration(decodeText(payload)));
-      case TO_WRITER.settle:
-        return engine.settle(decodeJson(payload) as Verdict);
       case TO_WRITER.checkpoint:
         return this.#checkpoints.request(id);
       case TO_WRITER.checkFile:

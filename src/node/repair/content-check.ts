@@ -29,7 +29,7 @@ import { voterIds } from "../../raft/quorum.ts";
 import type { ContentReport } from "../../wire/generated/messages.ts";
 import type { RaftLoop } from "../consensus/raft-loop.ts";
 import type { Writes } from "../write/writes.ts";
-import { countVotes, UNKNOWN } from "./divergence-vote.ts";
+import { countVotes, UNKNOWN } from "./findings.ts";
 
 export interface ContentCheckParts {
   readonly id: NodeId;

@@ -14,23 +14,28 @@ import {
   remedyOf,
 } from "../../model/quarantine.ts";
 import type { DatabaseHealth, RepairJob, VerdictCodec } from "../../ports/engine.ts";
-import type { Environment, Logger } from "../../ports/environment.ts";
+import type { Logger } from "../../ports/environment.ts";
 import type { DatabaseChecker, SnapshotFetcher } from "../../ports/snapshot.ts";
-import type { Transport } from "../../ports/transport.ts";
 import type { LogIndex, NodeId } from "../../raft/entry.ts";
-import { isMember, isVoter, memberIds, voterIds } from "../../raft/quorum.ts";
+import { isVoter, memberIds, voterIds } from "../../raft/quorum.ts";
 import { backoffMs } from "../../std/backoff.ts";
 import type { Finding } from "../../wire/generated/messages.ts";
 import type { RaftLoop } from "../consensus/raft-loop.ts";
 import type { WriterDriver } from "../writer-driver/writer-driver.ts";
-import { AS_LOGGED, countVotes, type FindingKey, keyOfPeer } from "./divergence-vote.ts";
+import {
+  AS_LOGGED,
+  countVotes,
+  FindingPoll,
+  type FindingPollParts,
+  keyOf,
+  LONG_MS,
+  type OwnFinding,
+  pollIntervalMs,
+} from "./findings.ts";
 
-export interface DatabaseRepairParts {
-  readonly id: NodeId;
-  readonly environment: Environment;
+export interface DatabaseRepairParts extends FindingPollParts {
   readonly logger: Logger;
   readonly verdicts: VerdictCodec;
-  readonly transport: Pick<Transport, "sendFinding">;
   readonly fetcher: Pick<SnapshotFetcher, "fetchDatabase">;
   readonly checker: DatabaseChecker | undefined;
   readonly raft: Pick<RaftLoop, "status" | "propose">;
@@ -82,16 +87,6 @@ type Plan =
   /** No node has a copy that this node could take. */
   | { readonly kind: "none" };
 
-interface Answer {
-  readonly finding: Finding;
-  readonly atMs: number;
-}
-
-/** The interval between questions, which grows once a database has been quarantined for `LONG_MS`. */
-const ASK_MS = 200;
-const ASK_SLOWLY_MS = 2_000;
-const LONG_MS = 5_000;
-const ANSWER_LASTS_MS = 3 * ASK_SLOWLY_MS;
 /** Maximum number of databases that one sweep asks about. */
 const QUESTIONS_MAX = 16;
 const DELAY_MS_MIN = 250;
@@ -110,8 +105,7 @@ export class DatabaseRepair {
   #health: DatabaseHealth = { quarantined: [], setAside: [], rebuiltIndex: 0 };
   /** By id, and ordered by the time of their last question. */
   readonly #outages = new Map<number, Outage>();
-  /** The members' latest findings, by database id. */
-  readonly #answers = new Map<number, Map<NodeId, Answer>>();
+  readonly #poll: FindingPoll;
   /** The databases that were repaired recently, by id. */
   readonly #repaired = new Map<
     number,
@@ -126,6 +120,7 @@ export class DatabaseRepair {
 
   constructor(parts: DatabaseRepairParts) {
     this.#parts = parts;
+    this.#poll = new FindingPoll(parts, (database, index) => this.#ownFinding(database, index));
   }
 
   get rebuilt(): Pick<DatabaseHealth, "rebuiltIndex" | "rebuiltId"> {
@@ -224,7 +219,7 @@ export class DatabaseRepair {
     const { id, raft } = this.#parts;
     const outage = [...this.#outages.values()].find(({ quarantine }) => quarantine.name === name);
     if (outage === undefined) return null;
-    const findings = this.#findings(outage.quarantine.id, outage.index);
+    const findings = this.#poll.findings(outage.quarantine.id, outage.index);
     const others = memberIds(raft.status().configuration).filter((member) => member !== id);
     const refused = (why: string) =>
       failure(
@@ -237,7 +232,7 @@ export class DatabaseRepair {
       return refused(`node ${healthy} has it in service. Wait for the automatic repair`);
     const pending = others.filter((member) => !findings.has(member));
     if (pending.length === 0) return null;
-    const away = pending.find((node) => this.#recentAnswer(outage.quarantine.id, node) === null);
+    const away = pending.find((node) => this.#poll.recent(outage.quarantine.id, node) === null);
     if (away !== undefined && this.#nowMs - outage.sinceMs > LONG_MS)
       return refused(
         `node ${away} does not answer, and may have a healthy copy. Start or remove that node`,
@@ -248,64 +243,32 @@ export class DatabaseRepair {
 
   // --- findings ---------------------------------------------------------------------------------------------------
 
-  received(from: NodeId, database: number, finding: Finding): void {
-    const { transport, raft } = this.#parts;
-    if (finding.asks) transport.sendFinding(from, this.#ownFinding(database, finding.index));
-    if (!isMember(raft.status().configuration, from)) return;
-    const answers = this.#answers.get(database) ?? new Map<NodeId, Answer>();
-    const { index: own = finding.index } = this.#outages.get(database) ?? {};
-    // A question about another entry says nothing new, unless it reveals that the sender's copy is out of service.
-    if (finding.index === own || finding.asks) answers.set(from, { finding, atMs: this.#nowMs });
-    this.#answers.set(database, answers);
-    if (finding.kind === "differs") this.#logVerdict(database, finding);
+  received(from: NodeId, finding: Finding): void {
+    this.#poll.received(from, finding, this.#outages.get(finding.database)?.index);
+    if (finding.kind === "differs") this.#logVerdict(finding);
   }
 
-  #ownFinding(database: number, index: LogIndex): Finding {
+  #ownFinding(database: number, index: LogIndex): OwnFinding {
     const { driver, isServing, originIndex } = this.#parts;
-    const about = { database, index, term: 0, digest: 0, detail: "", asks: false };
-    if (!isServing()) return { ...about, kind: "notYet" };
+    if (!isServing()) return { kind: "notYet" };
     const quarantine = this.#outages.get(database)?.quarantine;
     // A snapshot includes the quarantines of its source, which must not count twice.
     if (quarantine?.mismatch?.index === index && index > originIndex())
-      return { ...about, ...quarantine.mismatch, kind: "differs" };
-    if (quarantine !== undefined) return { ...about, kind: "unknown" };
-    if (index <= driver.applied)
-      return { ...about, kind: "agrees", quarantinedCount: this.#outages.size };
+      return { ...quarantine.mismatch, kind: "differs" };
+    if (quarantine !== undefined) return { kind: "unknown" };
+    if (index <= driver.applied) return { kind: "agrees", quarantinedCount: this.#outages.size };
     driver.expedite();
-    return { ...about, kind: "notYet" };
-  }
-
-  /** Returns the recent findings of all members on an entry, including this node's. */
-  #findings(database: number, index: LogIndex): Map<NodeId, FindingKey> {
-    const { id, raft } = this.#parts;
-    const found = new Map<NodeId, FindingKey>();
-    for (const member of memberIds(raft.status().configuration)) {
-      const finding =
-        member === id ? this.#ownFinding(database, index) : this.#recentAnswer(database, member);
-      if (finding === null) continue;
-      const isOther = finding.index !== index;
-      const key = keyOfPeer(
-        isOther ? { ...finding, kind: finding.asks ? "unknown" : "notYet" } : finding,
-      );
-      if (key !== null) found.set(member, key);
-    }
-    return found;
-  }
-
-  #recentAnswer(database: number, from: NodeId): Finding | null {
-    const answer = this.#answers.get(database)?.get(from);
-    const isRecent = answer !== undefined && this.#nowMs - answer.atMs < ANSWER_LASTS_MS;
-    return isRecent ? answer.finding : null;
+    return { kind: "notYet" };
   }
 
   /** On the leader, logs a verdict if a majority has found these effects for the entry. */
-  #logVerdict(database: number, finding: Finding): void {
+  #logVerdict(finding: Finding): void {
     const { raft, verdicts, driver, logger } = this.#parts;
     const { role, currentTerm, configuration } = raft.status();
-    const { index, digest, detail } = finding;
+    const { database, index, digest, detail } = finding;
     if (role !== "leader" || this.#proposed.get(database) === `${index} ${currentTerm}`) return;
-    const vote = countVotes(configuration, this.#findings(database, index));
-    if (vote.kind !== "majority" || vote.key !== keyOfPeer(finding)) return;
+    const vote = countVotes(configuration, this.#poll.findings(database, index));
+    if (vote.kind !== "majority" || vote.key !== keyOf(finding)) return;
     if (raft.propose(verdicts.encode({ index, digest, detail }, database)).kind === "refused")
       return;
     this.#proposed.set(database, `${index} ${currentTerm}`);
@@ -316,7 +279,7 @@ export class DatabaseRepair {
   #plan({ quarantine, index }: Outage): Plan {
     const { id, raft } = this.#parts;
     const { configuration, leader } = raft.status();
-    const findings = this.#findings(quarantine.id, index);
+    const findings = this.#poll.findings(quarantine.id, index);
     const isComplete = voterIds(configuration).every(
       (voter) => voter === id || findings.has(voter),
     );
@@ -357,24 +320,22 @@ export class DatabaseRepair {
     if (this.#nowMs - sinceMs > LONG_MS) return false;
     // The majority's copies return to service when they apply the verdict.
     if (cause === "outvoted") return true;
-    return [...(this.#answers.get(id)?.values() ?? [])].some(({ atMs }) => atMs < sinceMs);
+    return this.#poll.hasAnswerBefore(id, sinceMs);
   }
 
   // --- repairing --------------------------------------------------------------------------------------------------
 
   /** Must be called periodically. */
   sweep(): void {
-    if (this.#outages.size + this.#answers.size + this.#repaired.size === 0) return;
+    this.#poll.prune();
+    if (this.#outages.size + this.#repaired.size === 0) return;
     const nowMs = this.#nowMs;
     for (const [id, { atMs }] of this.#repaired)
       if (nowMs - atMs > RECURRENCE_MS) this.#repaired.delete(id);
-    for (const [id, answers] of this.#answers)
-      if ([...answers.values()].every(({ atMs }) => nowMs - atMs > ANSWER_LASTS_MS))
-        this.#answers.delete(id);
     if (!this.#parts.isServing()) return;
     let questions = 0;
     for (const outage of [...this.#outages.values()]) {
-      const intervalMs = nowMs - outage.sinceMs > LONG_MS ? ASK_SLOWLY_MS : ASK_MS;
+      const intervalMs = pollIntervalMs(nowMs - outage.sinceMs);
       if (nowMs - outage.askedAtMs >= intervalMs && questions++ < QUESTIONS_MAX) this.#ask(outage);
       if (this.#attempt === null && nowMs >= outage.dueAtMs) this.#start(outage);
     }
@@ -386,14 +347,11 @@ export class DatabaseRepair {
   }
 
   #ask(outage: Outage): void {
-    const { id, raft, transport } = this.#parts;
     const database = outage.quarantine.id;
     outage.askedAtMs = this.#nowMs;
     this.#outages.delete(database);
     this.#outages.set(database, outage);
-    const own = this.#ownFinding(database, outage.index);
-    for (const to of memberIds(raft.status().configuration))
-      if (to !== id) transport.sendFinding(to, { ...own, asks: true });
+    this.#poll.ask(database, outage.index);
   }
 
   #start(outage: Outage): void {
@@ -468,7 +426,7 @@ export class DatabaseRepair {
 
   /** Moves leadership to a node with an intact copy. It must have fewer quarantined databases, so that leadership settles. */
   #handOver({ quarantine }: Outage, to: NodeId): void {
-    const { finding } = this.#answers.get(quarantine.id)?.get(to) ?? {};
+    const finding = this.#poll.recent(quarantine.id, to);
     const isBetter = (finding?.quarantinedCount ?? Infinity) < this.#outages.size;
     const { role, configuration } = this.#parts.raft.status();
     if (isBetter && role === "leader" && isVoter(configuration, to)) this.#parts.handOver(to);

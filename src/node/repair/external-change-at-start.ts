@@ -12,7 +12,6 @@ import type { Logger } from "../../ports/environment.ts";
 import type { Identity } from "../../ports/log.ts";
 import { type EntryId, type NodeId, votersOnly } from "../../raft/entry.ts";
 import { voterIds } from "../../raft/quorum.ts";
-import { changedAlone } from "./divergence-messages.ts";
 
 export interface FileAtStartParts {
   readonly id: NodeId;
@@ -68,6 +67,15 @@ async function accept({ engine, logger, holds }: FileAtStartParts, what: string)
     throw notAccepted(what, error.message);
   });
   logger.warn({ what, ...at }, "accepted catalog.db and the databases as they are");
+}
+
+/** The message for a changed catalog on a node that has no other voter. */
+export function changedAlone(what: string): string {
+  return (
+    `${modifiedExternally(what)}. There is no other node to fetch it from. If the directory was only copied or restored ` +
+    "without its modification times, start the node once with --accept-changed-file (option acceptChangedFile), which accepts " +
+    "all files as they are. Otherwise, restore the original directory, or create a new cluster from a backup (balsa import)"
+  );
 }
 
 function notAccepted(what: string, why: string): BalsaError {

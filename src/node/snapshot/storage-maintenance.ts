@@ -11,7 +11,7 @@ import type { Log, LogHold } from "../../ports/log.ts";
 import type { VacuumSink } from "../../ports/node-service.ts";
 import type { Compactor, SnapshotFetcher } from "../../ports/snapshot.ts";
 import type { SnapshotMark, SnapshotRequest } from "../../raft/effect.ts";
-import type { EntryId, LogIndex, NodeId, Term } from "../../raft/entry.ts";
+import type { LogIndex, NodeId, Term } from "../../raft/entry.ts";
 import type { RaftLoop } from "../consensus/raft-loop.ts";
 import type { WriterDriver } from "../writer-driver/writer-driver.ts";
 import { Compaction, type CompactionLimits } from "./compaction.ts";
@@ -31,7 +31,7 @@ export interface StorageMaintenanceParts {
   archiveHold(): LogHold | null;
   isDiskTight(): boolean;
   /** Called after a snapshot from another node has replaced the database. */
-  replaced(mark: EntryId): void;
+  replaced(): void;
   /** Returns the reason that this node cannot be vacuumed now, or null if it can. */
   refuseVacuum(): Failure | null;
   /** Pauses the application of log entries and prevents this node from becoming leader. Pass null to resume. */
@@ -78,7 +78,7 @@ export class StorageMaintenance {
       driver,
       replaced: (mark) => {
         this.#compaction.replaced(mark.index);
-        parts.replaced(mark);
+        parts.replaced();
       },
       broken,
     });

@@ -15,7 +15,6 @@ import type {
   EngineState,
   RepairJob,
   SpaceLimit,
-  Verdict,
   Writer,
   WriterEvents,
 } from "../../ports/engine.ts";
@@ -217,13 +216,6 @@ export class WriterDriver {
     this.#reportsTables = isOn;
     const { kind, writer } = this.#progress.state;
     if (kind !== "starting") writer?.reportTables?.(isOn);
-  }
-
-  /** Resumes after a divergence. Entries covered by the verdict are checked against the majority's digest. */
-  applyVerdict(verdict: Verdict): void {
-    this.#progress.state.writer?.settle(verdict);
-    if (this.#progress.state.kind === "halted") this.#enter("following");
-    this.#pump();
   }
 
   // --- Raft events --------------------------------------------------------------------------------------------------

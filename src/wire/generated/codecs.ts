@@ -6326,8 +6326,6 @@ function Finding$encode(m,w,q){
     throw Error("max depth exceeded")
   if(m.index)
     w.uint32(8).uint64(m.index)
-  if(m.term)
-    w.uint32(16).uint64(m.term)
   if(m.kind!==undefined)
     w.uint32(24).uint32(tags.FINDING_KIND_VALUES.indexOf(m.kind))
   if(m.digest)
@@ -6336,7 +6334,7 @@ function Finding$encode(m,w,q){
     w.uint32(42).string(m.detail)
   if(m.asks)
     w.uint32(48).bool(m.asks)
-  if(m.database!==undefined)
+  if(m.database)
     w.uint32(56).uint64(m.database)
   if(m.quarantinedCount!==undefined)
     w.uint32(64).uint32(m.quarantinedCount)
@@ -6356,16 +6354,12 @@ function Finding$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={index:0,term:0,kind:undefined,digest:0,detail:"",asks:false,database:undefined,quarantinedCount:undefined}
+  m={index:0,kind:undefined,digest:0,detail:"",asks:false,database:0,quarantinedCount:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
       case 8:{
         m.index=r.uint64()
-        break
-      }
-      case 16:{
-        m.term=r.uint64()
         break
       }
       case 24:{

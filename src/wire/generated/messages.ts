@@ -39,7 +39,7 @@ export type WireOutcome = "notApplied" | "applied" | "unknown";
 
 export type Phase = "blank" | "forming" | "formed" | "lost";
 
-export type FindingKind = "notYet" | "agrees" | "differs" | "unknown";
+export type FindingKind = "notYet" | "agrees" | "differs" | "unknown" | "copied";
 
 export type RaftMessageKind = "appendEntries" | "appendEntriesResult" | "heartbeat" | "heartbeatResult" | "requestVote" | "requestVoteResult" | "readIndex" | "readIndexResult" | "timeoutNow" | "installSnapshot";
 
@@ -973,11 +973,9 @@ export interface CurrentMembers {
   readonly ids: readonly number[];
 }
 
-/** The effects that the sender computed for a log entry, optionally with a request for the receiver's finding (docs/decisions/repair.md#divergence). */
+/** What the sender knows about one log entry of a database or of the catalog. */
 export interface Finding {
   readonly index: number;
-  /** the entry's term */
-  readonly term: number;
   readonly kind: FindingKind;
   /** KIND_DIFFERS: the sender's digest, or 0 */
   readonly digest: number;
@@ -985,8 +983,8 @@ export interface Finding {
   readonly detail: string;
   /** requests the receiver's finding */
   readonly asks: boolean;
-  /** The id of a database, if the finding concerns only that (docs/decisions/repair.md#quarantine). KIND_AGREES then means that it is in service, and KIND_UNKNOWN means that it is quarantined. */
-  readonly database?: number | undefined;
+  /** the database's id, or 0 for the catalog */
+  readonly database: number;
   /** KIND_AGREES: how many databases the sender has quarantined */
   readonly quarantinedCount?: number | undefined;
 }

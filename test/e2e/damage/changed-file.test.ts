@@ -217,6 +217,49 @@ describe("a cluster of three nodes", () => {
     expect(newLogOf(corrupt)).not.toContain(REPLACED);
     await expectEqualFiles(10);
   });
+
+  /** Changes the id of the catalog's next session, in a way that the node does not notice. */
+  async function damageCatalog(node: NodeProcess): Promise<void> {
+    await node.stop();
+    rmSync(join(node.dir, "catalog.db.seal"));
+    const file = new Database(join(node.dir, "catalog.db"));
+    file.exec("UPDATE balsa_meta SET next_session = next_session + 5").close();
+    node.start();
+    await cluster.ready();
+  }
+
+  it("a follower on whose catalog an entry has other effects fetches all files from the majority", async () => {
+    const node = await follower();
+    await damageCatalog(node);
+    await cluster.connect().databases.create("first");
+    await healed(node, REPLACED);
+    await expectEqualFiles(10);
+  });
+
+  // This test comes last, because it ends the cluster.
+  it("the followers of a leader with a damaged catalog halt, and balsa recover keeps all writes", async () => {
+    const leader = await follower();
+    const others = cluster.nodes.filter((node) => node !== leader);
+    await damageCatalog(leader);
+    const moved = await balsa("transfer", "--to", `${leader.id}`, "--endpoints", leader.endpoint);
+    expect(moved.code, moved.err).toBe(0);
+    // Opening the session is enough, so the followers may halt before the database is created.
+    const client = cluster.connect();
+    client.databases.create("second").catch(() => {});
+    await until(() => others.every(({ pid }) => pid === null), "the followers did not halt");
+    for (const node of others) {
+      expect(newLogOf(node)).toContain("no majority of the voters agrees with the leader");
+      expect(newLogOf(node)).toContain(`node ${leader.id}: as logged`);
+      expect(newLogOf(node)).not.toContain(REPLACED);
+    }
+    await client.close();
+    await leader.stop();
+    expect(await balsa("recover", "--dir", leader.dir, "--yes")).toMatchObject({ code: 0 });
+    leader.start();
+    const recovered = cluster.connectTo(leader.id).with({ deadlineMs: WAIT_MS });
+    await recovered.databases.create("third");
+    expect(await recovered.prepare("SELECT n FROM t WHERE id = 2").get()).toEqual({ n: 10 });
+  });
 });
 
 describe("a single node", () => {

@@ -1,53 +1,54 @@
-/** Creates and connects the components that find and repair wrong data: the content check, and the two kinds of repair. */
+/**
+ * Connects the components that keep a node's data equal to the cluster's: the daily comparison of
+ * all data, the repair of one database, and the full resync that replaces a wrong catalog.
+ */
 
 import { CATALOG_ID } from "../../model/databases.ts";
-import type { EntryId, NodeId } from "../../raft/entry.ts";
+import type { NodeId } from "../../raft/entry.ts";
 import type { Finding } from "../../wire/generated/messages.ts";
 import { ContentCheck, type ContentCheckParts, type ContentDifference } from "./content-check.ts";
 import { DatabaseRepair, type DatabaseRepairParts } from "./database-repair.ts";
-import { DivergenceRepair, type DivergenceRepairParts } from "./divergence-repair.ts";
+import { FullResync, type FullResyncParts } from "./full-resync.ts";
 
-export type NodeRepairsParts = DivergenceRepairParts &
+export type IntegrityMonitorParts = FullResyncParts &
   Omit<DatabaseRepairParts, "originIndex"> &
   Omit<ContentCheckParts, "differs"> & { countMismatch(): void };
 
-export class NodeRepairs {
-  /** Replaces all databases of the node. */
-  readonly node: DivergenceRepair;
+export class IntegrityMonitor {
+  readonly resync: FullResync;
   readonly databases: DatabaseRepair;
   readonly contents: ContentCheck;
-  readonly #parts: NodeRepairsParts;
+  readonly #parts: IntegrityMonitorParts;
 
-  constructor(parts: NodeRepairsParts) {
+  constructor(parts: IntegrityMonitorParts) {
     this.#parts = parts;
-    this.node = new DivergenceRepair(parts);
-    this.databases = new DatabaseRepair({ ...parts, originIndex: () => this.node.originIndex });
+    this.resync = new FullResync(parts);
+    this.databases = new DatabaseRepair({ ...parts, originIndex: () => this.resync.originIndex });
     this.contents = new ContentCheck({ ...parts, differs: (found) => this.#differs(found) });
   }
 
   #differs({ at, id, sources, isDisputed }: ContentDifference): void {
     this.#parts.countMismatch();
-    if (id === CATALOG_ID) return this.node.contentDiffers(at, sources);
+    if (id === CATALOG_ID) return this.resync.contentDiffers(at.index, isDisputed ? null : sources);
     const reason = `its content before log entry ${at.index} differs from that of other nodes`;
     this.#parts.driver.quarantine({ id, cause: "outvoted", reason, sources, isDisputed });
   }
 
   received(from: NodeId, finding: Finding): void {
-    if (finding.database !== undefined) this.databases.received(from, finding.database, finding);
-    else this.node.received(from, finding);
+    (finding.database === CATALOG_ID ? this.resync : this.databases).received(from, finding);
   }
 
   /** Must be called periodically. */
   sweep(): void {
-    this.node.sweep();
+    this.resync.sweep();
     this.databases.sweep();
     this.contents.sweep();
   }
 
   /** Called after a snapshot from another node has replaced all databases. */
-  replaced(mark: EntryId): void {
+  replaced(): void {
     this.contents.replaced();
     this.databases.stop();
-    this.node.replaced(mark);
+    this.resync.replaced();
   }
 }

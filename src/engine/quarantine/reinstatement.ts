@@ -1,6 +1,7 @@
 /**
- * Returns quarantined databases to service (docs/decisions/repair.md#quarantine).
+ * Returns quarantined databases to service in the writer process (docs/decisions/repair.md#quarantine).
  *
+ * The node decides on a repair (node/repair/database-repair.ts), and this class carries it out.
  * Every repair ends in the same way: the saved entries are applied, the file is synced, and only then does the catalog forget
  * them. Before that, a repair may replace the file with another node's copy, or rebuild its indexes.
  */
@@ -11,7 +12,7 @@ import { BalsaError } from "../../model/errors.ts";
 import type { Extension } from "../../model/extension.ts";
 import { runbookOf } from "../../model/problems.ts";
 import type { Fault, Quarantine } from "../../model/quarantine.ts";
-import type { DigestMismatch, RepairJob, Verdict } from "../../ports/engine.ts";
+import type { DigestMismatch, EntryEffect, RepairJob, Verdict } from "../../ports/engine.ts";
 import type { Entry, EntryId } from "../../raft/entry.ts";
 import { PRIVATE_DIRECTORY, syncPathNow } from "../../std/files.ts";
 import { decodeCommand } from "../../wire/log-codec.ts";
@@ -26,12 +27,11 @@ import {
   databasePath,
   namedPath,
 } from "../state-machine/catalog.ts";
-import { compare, isSame } from "../state-machine/majority-verdict.ts";
 import type { NamedDatabases } from "../state-machine/named-databases.ts";
 import type { ReplicatedDatabase } from "../state-machine/replicated-database.ts";
 import { diverged } from "./file-faults.ts";
 
-export interface RepairsParts {
+export interface ReinstatementParts {
   readonly mainPath: string;
   readonly extensions: readonly Extension[];
   readonly catalog: Catalog;
@@ -43,12 +43,12 @@ export interface RepairsParts {
 /** A repair that is interrupted keeps all but this many of the entries that it has applied. */
 const ENTRIES_PER_COMMIT = 1_000;
 
-export class Repairs {
-  readonly #parts: RepairsParts;
+export class Reinstatement {
+  readonly #parts: ReinstatementParts;
   /** The jobs that wait for a moment without a transaction. */
   jobs: RepairJob[] = [];
 
-  constructor(parts: RepairsParts) {
+  constructor(parts: ReinstatementParts) {
     this.#parts = parts;
     this.confirmAll();
   }
@@ -247,8 +247,8 @@ export class Repairs {
     const difference = before.redo(entry, decodeCommand(entry.payload));
     const found: DigestMismatch | null = difference?.mismatch ?? null;
     if (found?.isUnknown === true) throw diverged(found);
-    if (index === verdict.index && compare(verdict, found) !== null)
-      throw new DatabaseFault(outvoted(verdict));
+    const isAsDecided = found !== null && isSame(verdict, { ...found, digest: found.found });
+    if (index === verdict.index && !isAsDecided) throw new DatabaseFault(outvoted(verdict));
     if (difference?.keep === null) named.discard(row.id);
     else difference?.keep();
     const database = named.open(row, 0);
@@ -256,6 +256,11 @@ export class Repairs {
     database.commit({ index, term });
     return database;
   }
+}
+
+/** Compares two effects by digest, or by `detail` if they have no digest. */
+function isSame(one: EntryEffect, other: EntryEffect): boolean {
+  return one.digest === other.digest && (one.digest !== 0 || one.detail === other.detail);
 }
 
 function outvoted({ index }: Verdict): Fault {
