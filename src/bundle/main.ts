@@ -30,7 +30,7 @@ const GROUPS = [
     "engine/procedure/module-hooks",
     "engine/writer/checkpointer-main",
     "libsql/thread-main",
-    "gather/gather-main",
+    "toolkit/gather/gather-main",
     "testing/network-thread",
     "testing/node-preload",
   ],

@@ -172,7 +172,7 @@ export function withDatabases<T>(
 ): Promise<T> {
   return withDatabase(options, async (db) => {
     if (!(await Databases.isOneShard(db.databases))) return run(db);
-    const { connectShards } = await import("../shards/connect-shards.ts");
+    const { connectShards } = await import("../toolkit/shards/connect-shards.ts");
     return withDatabase(options, run, connectShards);
   });
 }

@@ -2,14 +2,14 @@
 
 import * as v from "valibot";
 import type { Database } from "../client/index.ts";
-import { Jobs } from "../jobs/index.ts";
-import { JOB_STATES } from "../jobs/job.ts";
 import { checkDatabaseName, MAIN } from "../model/databases.ts";
 import { BalsaError, failure, toError, toFailure } from "../model/errors.ts";
 import { CONSISTENCIES } from "../model/statement.ts";
 import { ANONYMOUS, permissionDenied } from "../model/users.ts";
 import { BOOLEAN, integer, oneOf, parseStrictOptions, STRING } from "../model/validation.ts";
 import { packageVersion } from "../std/package-files.ts";
+import { Jobs } from "../toolkit/jobs/index.ts";
+import { JOB_STATES } from "../toolkit/jobs/job.ts";
 import type { CallerClients, ClientLease, ClientPool } from "./caller-clients.ts";
 import { activityOf, backupsOf, describeCluster, restoreCommand } from "./cluster-state.ts";
 import {

@@ -4,15 +4,15 @@ import { isUtf8 } from "node:buffer";
 import type { Database } from "../client/index.ts";
 import { withKeysOff } from "../client/options.ts";
 import { routeOf } from "../client/sql-text.ts";
-import { Jobs } from "../jobs/index.ts";
-import { JOB_STATES } from "../jobs/job.ts";
-import { COUNT, isWithoutJobTables } from "../jobs/job-tables.ts";
 import { controlOf } from "../model/control-statement.ts";
 import { LIBRARY_TABLE } from "../model/databases.ts";
 import { BalsaError, SqlError, toFailure } from "../model/errors.ts";
 import type { StatementResult } from "../model/result.ts";
 import { quoteName, splitStatements } from "../model/tokenizer.ts";
 import type { Value } from "../model/value.ts";
+import { Jobs } from "../toolkit/jobs/index.ts";
+import { JOB_STATES } from "../toolkit/jobs/job.ts";
+import { COUNT, isWithoutJobTables } from "../toolkit/jobs/job-tables.ts";
 import { consoleError } from "./console-answer.ts";
 import type {
   ConsoleJobState,

@@ -5,7 +5,7 @@ import { BalsaError } from "./errors.ts";
 
 /** The hidden database that lists the shards and their databases. It is on the first shard. */
 export const DIRECTORY = "_shards";
-/** The hidden database that marks a cluster as a shard (shards/mark.ts). */
+/** The hidden database that marks a cluster as a shard (toolkit/shards/mark.ts). */
 export const SHARD_MARK = "_shard";
 export const REBUILDING_GUIDE = "docs/guides/shards.md#repair-the-directory";
 

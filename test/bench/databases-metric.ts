@@ -141,7 +141,9 @@ async function measureAdministration(bed: Bed): Promise<void> {
   await forEach(bed, "add a column", full, (name) =>
     db.database(name).exec("ALTER TABLE t0 ADD COLUMN c"),
   );
-  const { gather } = (await built("gather")) as typeof import("../../src/gather/index.ts");
+  const { gather } = (await built(
+    "toolkit/gather",
+  )) as typeof import("../../src/toolkit/gather/index.ts");
   const { connect } = (await built("client")) as typeof import("../../src/client/index.ts");
   const client = connect({ endpoints: bed.cluster.endpoints, deadlineMs: 600_000 });
   const tables = { counts: "SELECT count(*) AS n FROM bench" };

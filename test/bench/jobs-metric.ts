@@ -113,7 +113,7 @@ async function drain(queue: Queue, count: number, concurrency: number): Promise<
 async function startBalsa(): Promise<Queue> {
   const load = (name: string) => import(join(import.meta.dirname, "../../dist", name, "index.js"));
   const { TestCluster }: typeof import("../../src/testing/index.ts") = await load("testing");
-  const { Jobs }: typeof import("../../src/jobs/index.ts") = await load("jobs");
+  const { Jobs }: typeof import("../../src/toolkit/jobs/index.ts") = await load("toolkit/jobs");
   const cluster = await TestCluster.start({ directConnections: true });
   const queue = new Jobs(cluster.connect({ deadlineMs: TURN_MS_MAX }));
   return {

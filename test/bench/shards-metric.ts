@@ -1,8 +1,8 @@
 /** Metrics of shards: how long a move pauses writes, and how many databases a third cluster takes over. */
 
 import type { Database } from "../../src/client/index.ts";
-import { connectShards, ShardAdmin } from "../../src/shards/index.ts";
 import { TestCluster } from "../../src/testing/cluster.ts";
+import { connectShards, ShardAdmin } from "../../src/toolkit/shards/index.ts";
 import { median, rounded } from "./measure.ts";
 import type { Settings } from "./settings.ts";
 

@@ -6,10 +6,10 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 import { Kysely, sql } from "kysely";
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
-import { BalsaDialect } from "../../src/adapters/kysely/index.ts";
-import { PrismaBalsa } from "../../src/adapters/prisma/index.ts";
 import { connect } from "../../src/client/index.ts";
 import { nextTurn, performance } from "../../src/std/timers.ts";
+import { BalsaDialect } from "../../src/toolkit/adapters/kysely/index.ts";
+import { PrismaBalsa } from "../../src/toolkit/adapters/prisma/index.ts";
 import { gate } from "../support/gate.ts";
 import { OptimisticCluster } from "./optimistic-cluster.ts";
 

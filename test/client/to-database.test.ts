@@ -1,10 +1,10 @@
 /** Tests that the ORM and query builder adapters accept only a client or a URL. */
 
 import { expect, test } from "vitest";
-import { drizzle } from "../../src/adapters/drizzle/index.ts";
-import { knexClient } from "../../src/adapters/knex/index.ts";
-import { BalsaDialect } from "../../src/adapters/kysely/index.ts";
 import { connect } from "../../src/client/index.ts";
+import { drizzle } from "../../src/toolkit/adapters/drizzle/index.ts";
+import { knexClient } from "../../src/toolkit/adapters/knex/index.ts";
+import { BalsaDialect } from "../../src/toolkit/adapters/kysely/index.ts";
 
 const db = connect({ endpoints: ["127.0.0.1:1"] });
 

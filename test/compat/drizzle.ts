@@ -2,7 +2,7 @@
 
 import { connect, type Database } from "../../src/client/index.ts";
 
-export { drizzle } from "../../src/adapters/drizzle/index.ts";
+export { drizzle } from "../../src/toolkit/adapters/drizzle/index.ts";
 
 export function createClient(): Database {
   return connect({ endpoints: `${process.env["BALSA_ENDPOINTS"]}`.split(",") });

@@ -1,8 +1,8 @@
 /** Re-exports Kysely for its own tests, with Balsa's dialect in place of the SQLite dialect. */
 
 import type { Driver } from "kysely";
-import { BalsaDialect } from "../../src/adapters/kysely/index.ts";
 import { connect, type Database } from "../../src/client/index.ts";
+import { BalsaDialect } from "../../src/toolkit/adapters/kysely/index.ts";
 import { clear } from "./clear.ts";
 
 export * from "kysely";

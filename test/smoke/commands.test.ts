@@ -7,11 +7,11 @@ import Sqlite from "better-sqlite3";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
 import { runProgram } from "../../src/cli/program.ts";
 import { readFileContent } from "../../src/engine/content/content-digest.ts";
-import { Jobs } from "../../src/jobs/index.ts";
 import { removeDirectory } from "../../src/std/files.ts";
 import { TestCluster } from "../../src/testing/cluster.ts";
 import { freePorts } from "../../src/testing/free-ports.ts";
 import { certificateOf, tlsFlags } from "../../src/tls/certificate-files.ts";
+import { Jobs } from "../../src/toolkit/jobs/index.ts";
 import {
   balsa as asProcess,
   commandLines,

@@ -66,30 +66,42 @@ const ARROWS: { readonly [module: string]: Arrows } = {
     ],
   },
   client: { values: ["std", "model", "tls", "wire"], types: [], packages: ["@grpc/grpc-js"] },
-  migrate: {
+  "toolkit/migrate": {
     values: ["std", "model", "client"],
     types: [],
     packages: [],
   },
-  shards: { values: ["std", "model", "wire", "client"], types: [], packages: [] },
-  gather: {
-    values: ["std", "model", "wire", "client", "shards/shard.ts"],
+  "toolkit/shards": { values: ["std", "model", "wire", "client"], types: [], packages: [] },
+  "toolkit/gather": {
+    values: ["std", "model", "wire", "client", "toolkit/shards/shard.ts"],
     types: [],
     packages: ["better-sqlite3"],
   },
-  jobs: { values: ["std", "model", "client"], types: [], packages: ["croner"] },
-  register: { values: ["std", "model", "client", "adapters/sqlite3"], types: [], packages: [] },
-  "adapters/drizzle": { values: ["model", "client"], types: [], packages: ["drizzle-orm"] },
-  "adapters/knex": { values: ["model", "client"], types: [], packages: ["knex"] },
-  "adapters/kysely": { values: ["std", "model", "client"], types: [], packages: ["kysely"] },
-  "adapters/opentelemetry": {
+  "toolkit/jobs": { values: ["std", "model", "client"], types: [], packages: ["croner"] },
+  "toolkit/register": {
+    values: ["std", "model", "client", "toolkit/adapters/sqlite3"],
+    types: [],
+    packages: [],
+  },
+  "toolkit/adapters/drizzle": { values: ["model", "client"], types: [], packages: ["drizzle-orm"] },
+  "toolkit/adapters/knex": { values: ["model", "client"], types: [], packages: ["knex"] },
+  "toolkit/adapters/kysely": {
+    values: ["std", "model", "client"],
+    types: [],
+    packages: ["kysely"],
+  },
+  "toolkit/adapters/opentelemetry": {
     values: ["model", "client"],
     types: [],
     packages: ["@opentelemetry/api"],
   },
-  "adapters/prisma": { values: ["std", "model", "client"], types: [], packages: [] },
-  "adapters/sqlite3": { values: ["std", "model", "client"], types: [], packages: [] },
-  "adapters/typeorm": { values: ["std", "model", "client"], types: [], packages: ["typeorm"] },
+  "toolkit/adapters/prisma": { values: ["std", "model", "client"], types: [], packages: [] },
+  "toolkit/adapters/sqlite3": { values: ["std", "model", "client"], types: [], packages: [] },
+  "toolkit/adapters/typeorm": {
+    values: ["std", "model", "client"],
+    types: [],
+    packages: ["typeorm"],
+  },
   libsql: {
     values: ["std", "model", "client"],
     types: ["rpc", "tls"],
@@ -102,7 +114,7 @@ const ARROWS: { readonly [module: string]: Arrows } = {
       "tls",
       "wire",
       "client",
-      "jobs",
+      "toolkit/jobs",
       "rpc/addresses.ts",
       "rpc/http/allowed-hosts.ts",
     ],
@@ -170,9 +182,9 @@ const ARROWS: { readonly [module: string]: Arrows } = {
       "archive",
       "rpc",
       "client",
-      "migrate",
-      "shards",
-      "jobs",
+      "toolkit/migrate",
+      "toolkit/shards",
+      "toolkit/jobs",
       "server",
       "console",
       "testing/linked-node.ts",
@@ -209,7 +221,10 @@ export const importMatrix: Rule = (file) => {
 /** Finds exported types in src that share a name, and types that are imported under a different name. */
 export function typeNameClashes(files: readonly SourceFile[], generated: string): string[] {
   // A drop-in replacement must use the class names of the package that it replaces.
-  const dropIns = ["src/adapters/sqlite3/database.ts", "src/adapters/sqlite3/statement.ts"];
+  const dropIns = [
+    "src/toolkit/adapters/sqlite3/database.ts",
+    "src/toolkit/adapters/sqlite3/statement.ts",
+  ];
   const homes = new Map<string, string>();
   const clashes: string[] = [];
   for (const { path, text } of [{ path: "src/wire/generated", text: generated }, ...files]) {
@@ -231,7 +246,7 @@ function moduleOf(path: string): string {
   const [top, own, ...rest] = path.split("/");
   if (top !== "src" || own === undefined || rest.length === 0) return "";
   if (own === "console" && rest[0] === "web") return "console/web";
-  return own === "adapters" ? `${own}/${rest[0]}` : own;
+  return /^src\/(toolkit\/(adapters\/)?[^/]+)\//.exec(path)?.[1] ?? own;
 }
 
 function refusePackage(own: string, specifier: string, arrows: Arrows): string {

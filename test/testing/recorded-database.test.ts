@@ -2,9 +2,9 @@
 
 import { sql } from "drizzle-orm";
 import { afterEach, beforeEach, expect, test } from "vitest";
-import { drizzle } from "../../src/adapters/drizzle/index.ts";
 import { connect, type Database, type Transaction } from "../../src/client/index.ts";
 import { record, recordingOf } from "../../src/testing/recorded-database.ts";
+import { drizzle } from "../../src/toolkit/adapters/drizzle/index.ts";
 import { CONFLICT, OptimisticCluster } from "../client/optimistic-cluster.ts";
 
 let cluster: OptimisticCluster;

@@ -1,8 +1,8 @@
 /** `balsa jobs`: lists, retries and cancels the jobs of `balsa/jobs`. */
 
 import { type Command, Option } from "commander";
-import { type JobInfo, type JobListOptions, Jobs } from "../../jobs/index.ts";
-import { JOB_STATES } from "../../jobs/job.ts";
+import { type JobInfo, type JobListOptions, Jobs } from "../../toolkit/jobs/index.ts";
+import { JOB_STATES } from "../../toolkit/jobs/job.ts";
 import { cellText } from "../cell.ts";
 import { type ConnectionOptions, databaseOptions, withDatabase } from "../connection-options.ts";
 import { parseInteger } from "../options.ts";

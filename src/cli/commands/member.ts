@@ -202,7 +202,7 @@ async function updateDirectory(
   const all = { ...options, endpoints: [...new Set([...options.endpoints, ...addresses])] };
   try {
     if (!(await withDatabase(all, (db) => Databases.isOneShard(db.databases)))) return;
-    const { followMembers } = await import("../../shards/follow-members.ts");
+    const { followMembers } = await import("../../toolkit/shards/follow-members.ts");
     await followMembers(clientOptions(all), addresses);
   } catch (error) {
     const advice = "if this cluster is a shard, run balsa shards status to update its addresses";

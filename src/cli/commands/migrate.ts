@@ -3,6 +3,7 @@
 import { mkdirSync, readdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { type Command, Option } from "commander";
+import { isMain } from "../../model/databases.ts";
 import {
   type MigrateAllProgress,
   type MigrationStatus,
@@ -11,8 +12,7 @@ import {
   migrationStatus,
   recordMigrations,
   tryMigrations,
-} from "../../migrate/index.ts";
-import { isMain } from "../../model/databases.ts";
+} from "../../toolkit/migrate/index.ts";
 import {
   type ConnectionOptions,
   databaseOptions,

@@ -1,7 +1,7 @@
 /** `balsa shards`: spreads named databases over several clusters. */
 
 import { type Command, Option } from "commander";
-import { type MoveOptions, ShardAdmin } from "../../shards/index.ts";
+import { type MoveOptions, ShardAdmin } from "../../toolkit/shards/index.ts";
 import { type ConnectionOptions, clientOptions, connectionOptions } from "../connection-options.ts";
 import { parseInteger } from "../options.ts";
 import { CliError, EXIT, type Output } from "../result.ts";

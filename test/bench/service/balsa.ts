@@ -1,6 +1,7 @@
 /** Three Balsa nodes and their client, both from the `dist` directory of a checkout. */
 
 import { mkdirSync, rmSync } from "node:fs";
+import { createRequire } from "node:module";
 import { join } from "node:path";
 import Sqlite from "better-sqlite3";
 import { Kysely } from "kysely";
@@ -31,10 +32,11 @@ export async function startBalsa(
   data: Dataset,
   role?: EmbeddedRole,
 ): Promise<Driver> {
-  const load = (path: string) => import(join(root, "dist", path, "index.js"));
-  const { TestCluster }: typeof import("../../../src/testing/index.ts") = await load("testing");
-  const { BalsaDialect } = await load("adapters/kysely");
-  const { Database, optimistically } = await load("client");
+  const load = (name: string) => import(createRequire(join(root, "package.json")).resolve(name));
+  const { TestCluster }: typeof import("../../../src/testing/index.ts") =
+    await load("balsa/testing");
+  const { BalsaDialect } = await load("balsa/kysely");
+  const { Database, optimistically } = await load("balsa");
   const hasProcedures = "procedures" in Database.prototype;
 
   await seed(root, dir, data);

@@ -6,9 +6,9 @@ import { cpSync, existsSync, mkdirSync, rmSync, symlinkSync, writeFileSync } fro
 import { join } from "node:path";
 import { promisify } from "node:util";
 import Sqlite from "better-sqlite3";
-import { readLocalFile } from "../../../src/register/placeholder.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { freePorts } from "../../../src/testing/free-ports.ts";
+import { readLocalFile } from "../../../src/toolkit/register/placeholder.ts";
 import { originals } from "../../e2e/adapters/drivers.ts";
 import { cachedPackages, NODE_24 } from "../../support/npm-packages.ts";
 import { storedRows } from "../../support/stored-rows.ts";

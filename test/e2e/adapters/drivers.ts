@@ -9,13 +9,16 @@ import { drizzle as drizzleOnFile } from "drizzle-orm/better-sqlite3";
 import knex, { type Knex } from "knex";
 import { CompiledQuery, type Dialect, Kysely, SqliteDialect } from "kysely";
 import { DataSource } from "typeorm";
-import { drizzle } from "../../../src/adapters/drizzle/index.ts";
-import { knexClient } from "../../../src/adapters/knex/index.ts";
-import { BalsaDialect } from "../../../src/adapters/kysely/index.ts";
-import { PrismaBalsa, type PrismaBalsaOptions } from "../../../src/adapters/prisma/index.ts";
-import sqlite3 from "../../../src/adapters/sqlite3/index.ts";
-import { BalsaDataSource } from "../../../src/adapters/typeorm/index.ts";
 import { connect } from "../../../src/client/index.ts";
+import { drizzle } from "../../../src/toolkit/adapters/drizzle/index.ts";
+import { knexClient } from "../../../src/toolkit/adapters/knex/index.ts";
+import { BalsaDialect } from "../../../src/toolkit/adapters/kysely/index.ts";
+import {
+  PrismaBalsa,
+  type PrismaBalsaOptions,
+} from "../../../src/toolkit/adapters/prisma/index.ts";
+import sqlite3 from "../../../src/toolkit/adapters/sqlite3/index.ts";
+import { BalsaDataSource } from "../../../src/toolkit/adapters/typeorm/index.ts";
 import { cachedPackages } from "../../support/npm-packages.ts";
 
 type Send = (sql: string, args?: readonly unknown[]) => Promise<unknown>;

@@ -16,18 +16,18 @@ import {
   onTestFinished,
   vi,
 } from "vitest";
-import { knexClient } from "../../../src/adapters/knex/index.ts";
-import { BalsaDialect } from "../../../src/adapters/kysely/index.ts";
-import { PrismaBalsa } from "../../../src/adapters/prisma/index.ts";
-import { BalsaDataSource } from "../../../src/adapters/typeorm/index.ts";
 import {
   BalsaError,
   type Database,
   type OptimisticOptions,
   optimistically,
 } from "../../../src/client/index.ts";
-import { Jobs } from "../../../src/jobs/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
+import { knexClient } from "../../../src/toolkit/adapters/knex/index.ts";
+import { BalsaDialect } from "../../../src/toolkit/adapters/kysely/index.ts";
+import { PrismaBalsa } from "../../../src/toolkit/adapters/prisma/index.ts";
+import { BalsaDataSource } from "../../../src/toolkit/adapters/typeorm/index.ts";
+import { Jobs } from "../../../src/toolkit/jobs/index.ts";
 
 let cluster: TestCluster;
 /** An unrelated client. */

@@ -10,8 +10,6 @@ import {
   ParseJSONResultsPlugin,
 } from "kysely";
 import { afterAll, beforeAll, beforeEach, expect, expectTypeOf, test } from "vitest";
-import { drizzle, watch } from "../../../src/adapters/drizzle/index.ts";
-import { BalsaDialect, watch as watchKysely } from "../../../src/adapters/kysely/index.ts";
 import {
   type Database,
   findDatabaseError,
@@ -19,8 +17,10 @@ import {
   type OrmWatchResult,
   SqlError,
 } from "../../../src/client/index.ts";
-import { migrate } from "../../../src/migrate/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
+import { drizzle, watch } from "../../../src/toolkit/adapters/drizzle/index.ts";
+import { BalsaDialect, watch as watchKysely } from "../../../src/toolkit/adapters/kysely/index.ts";
+import { migrate } from "../../../src/toolkit/migrate/index.ts";
 
 const ticket = sqliteTable("ticket", {
   id: integer().primaryKey(),

@@ -2,8 +2,8 @@
 
 import { join } from "node:path";
 import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
-import sqlite3, { type Database } from "../../../src/adapters/sqlite3/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
+import sqlite3, { type Database } from "../../../src/toolkit/adapters/sqlite3/index.ts";
 import { clear } from "../../compat/clear.ts";
 import { originals } from "./drivers.ts";
 

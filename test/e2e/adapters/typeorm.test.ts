@@ -2,9 +2,9 @@
 
 import { DataSource, EntitySchema } from "typeorm";
 import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
-import { BalsaDataSource } from "../../../src/adapters/typeorm/index.ts";
 import { optimistically } from "../../../src/client/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
+import { BalsaDataSource } from "../../../src/toolkit/adapters/typeorm/index.ts";
 import { clear } from "../../compat/clear.ts";
 import { gate } from "../../support/gate.ts";
 

@@ -10,14 +10,14 @@ import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 
 import { openChannel } from "../../../src/client/connection/channel.ts";
 import { connect, type Database } from "../../../src/client/index.ts";
 import { openCredentials } from "../../../src/client/options.ts";
-import { Jobs } from "../../../src/jobs/index.ts";
-import { isOutage } from "../../../src/jobs/polling-loop.ts";
 import { clusterFetch } from "../../../src/libsql/index.ts";
 import { outsideDatabase } from "../../../src/model/database-tokens.ts";
 import type { Failure } from "../../../src/model/errors.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { tlsFlags } from "../../../src/tls/certificate-files.ts";
 import { hashToken } from "../../../src/tls/token.ts";
+import { Jobs } from "../../../src/toolkit/jobs/index.ts";
+import { isOutage } from "../../../src/toolkit/jobs/polling-loop.ts";
 import { encodeCatalogChange } from "../../../src/wire/catalog-codec.ts";
 import { CLUSTER_METHODS, SQL_METHODS } from "../../../src/wire/generated/methods.ts";
 import {

@@ -15,8 +15,8 @@ const { openNode } = (await import(
   built("embedded")
 )) as typeof import("../../../src/embedded/index.ts");
 const { migrate } = (await import(
-  built("migrate")
-)) as typeof import("../../../src/migrate/index.ts");
+  built("toolkit/migrate")
+)) as typeof import("../../../src/toolkit/migrate/index.ts");
 
 const WAIT = { timeout: 60_000 };
 const home = mkdtempSync(join(tmpdir(), "balsa-instances-"));

@@ -4,9 +4,9 @@ import { setTimeout as pause } from "node:timers/promises";
 import { createClient } from "@libsql/client/http";
 import Knex from "knex";
 import { afterEach, expect, it } from "vitest";
-import { knexClient } from "../../../src/adapters/knex/index.ts";
 import type { NodeProcess } from "../../../src/server/node-process.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
+import { knexClient } from "../../../src/toolkit/adapters/knex/index.ts";
 import { cases, isSoak } from "../../support/cases.ts";
 
 const WRITERS = 16;

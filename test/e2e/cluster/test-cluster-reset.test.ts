@@ -3,9 +3,9 @@
 import { PassThrough } from "node:stream";
 import { Kysely, sql } from "kysely";
 import { afterAll, afterEach, beforeAll, expect, onTestFinished, test, vi } from "vitest";
-import { BalsaDialect } from "../../../src/adapters/kysely/index.ts";
 import { connect, type Database } from "../../../src/client/index.ts";
 import { TestCluster } from "../../../src/testing/index.ts";
+import { BalsaDialect } from "../../../src/toolkit/adapters/kysely/index.ts";
 
 let cluster: TestCluster;
 let db: Database;

@@ -8,11 +8,11 @@ import { join } from "node:path";
 import { createClient } from "@libsql/client";
 import { Kysely, sql } from "kysely";
 import { expect } from "vitest";
-import { BalsaDialect } from "../../../src/adapters/kysely/index.ts";
 import { runProgram } from "../../../src/cli/program.ts";
 import { clusterFetch } from "../../../src/libsql/index.ts";
 import type { TestCluster } from "../../../src/testing/cluster.ts";
 import { certificateOf, tlsFlags } from "../../../src/tls/certificate-files.ts";
+import { BalsaDialect } from "../../../src/toolkit/adapters/kysely/index.ts";
 import { testFaults } from "../../support/fault-table.ts";
 
 const LIMIT_MS = 60_000;

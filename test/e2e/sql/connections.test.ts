@@ -7,13 +7,13 @@ import { sql as drizzleSql } from "drizzle-orm";
 import knex from "knex";
 import { Kysely, Migrator, sql } from "kysely";
 import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished, vi } from "vitest";
-import { drizzle } from "../../../src/adapters/drizzle/index.ts";
-import { knexClient } from "../../../src/adapters/knex/index.ts";
-import { BalsaDialect } from "../../../src/adapters/kysely/index.ts";
-import { PrismaBalsa } from "../../../src/adapters/prisma/index.ts";
 import type { Database } from "../../../src/client/index.ts";
 import { SqlConnection } from "../../../src/client/sql-connection.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
+import { drizzle } from "../../../src/toolkit/adapters/drizzle/index.ts";
+import { knexClient } from "../../../src/toolkit/adapters/knex/index.ts";
+import { BalsaDialect } from "../../../src/toolkit/adapters/kysely/index.ts";
+import { PrismaBalsa } from "../../../src/toolkit/adapters/prisma/index.ts";
 
 const SCHEMA = `
   DROP TABLE IF EXISTS item; DROP TABLE IF EXISTS post; DROP TABLE IF EXISTS tag; DROP TABLE IF EXISTS seen;

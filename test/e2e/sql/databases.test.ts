@@ -5,9 +5,9 @@ import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { connect, type Database } from "../../../src/client/index.ts";
 import { withDatabaseFile } from "../../../src/engine/database-file.ts";
-import { Jobs } from "../../../src/jobs/index.ts";
 import { fileSize } from "../../../src/std/files.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
+import { Jobs } from "../../../src/toolkit/jobs/index.ts";
 import { processesOf } from "../../bench/processes.ts";
 import { filesOf } from "../../engine/support/named-harness.ts";
 

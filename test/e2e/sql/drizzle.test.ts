@@ -3,9 +3,9 @@
 import { asc, count, DrizzleQueryError, eq, relations, sql } from "drizzle-orm";
 import { blob, integer, real, sqliteTable, text } from "drizzle-orm/sqlite-core";
 import { afterAll, beforeAll, beforeEach, expect, expectTypeOf, test } from "vitest";
-import { type DrizzleDatabase, drizzle } from "../../../src/adapters/drizzle/index.ts";
 import type { Database, RunResult } from "../../../src/client/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
+import { type DrizzleDatabase, drizzle } from "../../../src/toolkit/adapters/drizzle/index.ts";
 
 const crew = sqliteTable("crew", {
   id: integer("id").primaryKey({ autoIncrement: true }),

@@ -11,14 +11,17 @@ import { TestCluster } from "../../../src/testing/cluster.ts";
 const built = (entry: string) =>
   import(new URL(`../../../dist/${entry}/index.js`, import.meta.url).href);
 const balsa: typeof import("../../../src/client/index.ts") = await built("client");
-const migrations: typeof import("../../../src/migrate/index.ts") = await built("migrate");
-const { gather }: typeof import("../../../src/gather/index.ts") = await built("gather");
-const { ShardAdmin }: typeof import("../../../src/shards/index.ts") = await built("shards");
+const migrations: typeof import("../../../src/toolkit/migrate/index.ts") =
+  await built("toolkit/migrate");
+const { gather }: typeof import("../../../src/toolkit/gather/index.ts") =
+  await built("toolkit/gather");
+const { ShardAdmin }: typeof import("../../../src/toolkit/shards/index.ts") =
+  await built("toolkit/shards");
 const archive: typeof import("../../../src/archive/index.ts") = await built("archive");
 const embedded: typeof import("../../../src/embedded/index.ts") = await built("embedded");
-const { Jobs }: typeof import("../../../src/jobs/index.ts") = await built("jobs");
-const { BalsaDialect, watch }: typeof import("../../../src/adapters/kysely/index.ts") =
-  await built("adapters/kysely");
+const { Jobs }: typeof import("../../../src/toolkit/jobs/index.ts") = await built("toolkit/jobs");
+const { BalsaDialect, watch }: typeof import("../../../src/toolkit/adapters/kysely/index.ts") =
+  await built("toolkit/adapters/kysely");
 
 const DOWN = "balsa://127.0.0.1:1?deadlineMs=20";
 const WRONG = "SELECT * FROM missing";

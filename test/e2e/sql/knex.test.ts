@@ -2,8 +2,8 @@
 
 import knex, { type Knex } from "knex";
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from "vitest";
-import { knexClient } from "../../../src/adapters/knex/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
+import { knexClient } from "../../../src/toolkit/adapters/knex/index.ts";
 
 let cluster: TestCluster;
 let k: Knex;

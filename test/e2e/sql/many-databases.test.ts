@@ -16,8 +16,12 @@ const built = (name: string) =>
 const { BalsaError, connect } = (await built(
   "client",
 )) as typeof import("../../../src/client/index.ts");
-const { migrateAll } = (await built("migrate")) as typeof import("../../../src/migrate/index.ts");
-const { gather } = (await built("gather")) as typeof import("../../../src/gather/index.ts");
+const { migrateAll } = (await built(
+  "toolkit/migrate",
+)) as typeof import("../../../src/toolkit/migrate/index.ts");
+const { gather } = (await built(
+  "toolkit/gather",
+)) as typeof import("../../../src/toolkit/gather/index.ts");
 
 let cluster: TestCluster;
 let db: ReturnType<typeof connect>;

@@ -10,14 +10,14 @@ import { drizzle } from "drizzle-orm/libsql";
 import { migrate as migrateByDrizzle } from "drizzle-orm/libsql/migrator";
 import { afterAll, beforeAll, beforeEach, expect, onTestFinished, test, vi } from "vitest";
 import type { Database } from "../../../src/client/index.ts";
-import { Jobs } from "../../../src/jobs/index.ts";
+import { TestCluster } from "../../../src/testing/cluster.ts";
+import { Jobs } from "../../../src/toolkit/jobs/index.ts";
 import {
   migrate,
   migrationStatus,
   recordMigrations,
   tryMigrations,
-} from "../../../src/migrate/index.ts";
-import { TestCluster } from "../../../src/testing/cluster.ts";
+} from "../../../src/toolkit/migrate/index.ts";
 
 const RUN_ALL = { baseline: "none" };
 

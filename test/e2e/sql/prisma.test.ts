@@ -1,8 +1,8 @@
 /** Calls the Prisma driver adapter the way Prisma does. The test of docs/guides/prisma.md uses Prisma itself. */
 
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from "vitest";
-import { PrismaBalsa } from "../../../src/adapters/prisma/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
+import { PrismaBalsa } from "../../../src/toolkit/adapters/prisma/index.ts";
 
 type Connection = Awaited<ReturnType<PrismaBalsa["connect"]>>;
 

@@ -277,14 +277,14 @@ const JOBS: readonly Mutant[] = [
     effect: "an attempt that lost its job commits its transaction",
     function: "Worker.#contextOf",
     change: { call: "run", becomes: "{ changes: 1 }" },
-    killedBy: ["jobs/jobs: lease expired"],
+    killedBy: ["toolkit/jobs/jobs: lease expired"],
   },
   {
     guards: ["P34"],
     effect: "suspects run together",
     function: "Worker.#mayClaimSuspect",
     change: { begin: "return this.#hasSuspect;" },
-    killedBy: ["jobs/jobs: several leases"],
+    killedBy: ["toolkit/jobs/jobs: several leases"],
   },
 ];
 

@@ -1,0 +1,222 @@
+/** Entry point "balsa/prisma": a driver adapter for Prisma ORM. */
+
+import { ConnectionTracker } from "../../../client/connection-tracker.ts";
+import { type ConnectOptions, connect, type Database } from "../../../client/index.ts";
+import { SqlConnection } from "../../../client/sql-connection.ts";
+import { type ConnectTarget, toConnectOptions } from "../../../client/url.ts";
+import { BalsaError } from "../../../model/errors.ts";
+import { DEFAULT_LIMITS } from "../../../model/limits.ts";
+import { checkNames } from "../../../model/option-names.ts";
+import type { StatementResult } from "../../../model/result.ts";
+import type { BindValue, Value } from "../../../model/value.ts";
+import { performance } from "../../../std/timers.ts";
+import { CallbackDetector, hasCallback } from "./callback-detector.ts";
+import { toPrismaError } from "./errors.ts";
+import {
+  type ResultSet,
+  TIMESTAMP_FORMATS,
+  type TimestampFormat,
+  toResultSet,
+  toValue,
+} from "./values.ts";
+
+interface Query {
+  readonly sql: string;
+  readonly args: readonly unknown[];
+  readonly argTypes: readonly { readonly scalarType: string }[];
+}
+
+/** Options for `PrismaBalsa`, the same as for Prisma's own SQLite adapters. */
+export interface PrismaBalsaOptions {
+  /**
+   * How a DateTime is stored and compared: as text (`iso8601`, the default), or as milliseconds (`unixepoch-ms`). It must match
+   * existing data: Prisma 6 and earlier stored milliseconds when used without an adapter.
+   */
+  readonly timestampFormat?: TimestampFormat | undefined;
+  /** Ignored, because `prisma migrate` does not run through an adapter. */
+  readonly shadowDatabaseUrl?: string | undefined;
+}
+
+type Execute = (sql: string, args: readonly BindValue[]) => Promise<StatementResult<Value[]>>;
+
+/**
+ * A Prisma driver adapter that connects to a Balsa cluster. Prisma's `$disconnect` closes its connections.
+ *
+ * @example
+ * new PrismaClient({ adapter: new PrismaBalsa(process.env.DATABASE_URL, { timestampFormat: "unixepoch-ms" }) });
+ */
+export class PrismaBalsa {
+  readonly provider = "sqlite";
+  readonly adapterName = "balsa";
+  readonly #cluster: ConnectOptions;
+  readonly #format: TimestampFormat;
+
+  /**
+   * @param cluster a connection URL, or the options of `connect`
+   * @throws BalsaError INVALID_ARGUMENT if the URL or an option is invalid
+   */
+  constructor(cluster: ConnectTarget, options: PrismaBalsaOptions = {}) {
+    checkNames("PrismaBalsa", options, ["timestampFormat", "shadowDatabaseUrl"]);
+    const { timestampFormat = "iso8601" } = options;
+    if (!TIMESTAMP_FORMATS.includes(timestampFormat)) {
+      const message = `timestampFormat must be ${TIMESTAMP_FORMATS.join(" or ")}`;
+      throw new BalsaError("INVALID_ARGUMENT", message, { facts: { option: "timestampFormat" } });
+    }
+    this.#cluster = toConnectOptions(cluster);
+    this.#format = timestampFormat;
+  }
+
+  /** Opens a connection. Prisma calls this before the first query, and again after `$disconnect`. @internal */
+  async connect(): Promise<PrismaConnection> {
+    return new PrismaConnection(connect(this.#cluster).with({ integers: "bigint" }), this.#format);
+  }
+}
+
+class Queryable {
+  readonly provider = "sqlite";
+  readonly adapterName = "balsa";
+  readonly #execute: Execute;
+  protected readonly format: TimestampFormat;
+
+  constructor(execute: Execute, format: TimestampFormat) {
+    this.format = format;
+    this.#execute = execute;
+  }
+
+  async queryRaw(query: Query): Promise<ResultSet> {
+    return toResultSet(await this.#run(query));
+  }
+
+  async executeRaw(query: Query): Promise<number> {
+    return (await this.#run(query)).changes;
+  }
+
+  #run({ sql, args, argTypes }: Query): Promise<StatementResult<Value[]>> {
+    const values = args.map((value, at) => toValue(value, argTypes[at]?.scalarType, this.format));
+    return mapErrors(this.#execute(sql, values));
+  }
+}
+
+class PrismaConnection extends Queryable {
+  readonly #db: Database;
+  /** Shared by all queries, because Prisma's SQLite adapter uses a single connection. */
+  readonly #tracker: ConnectionTracker;
+  readonly #callbacks: CallbackDetector;
+
+  constructor(db: Database, format: TimestampFormat) {
+    const tracker = new ConnectionTracker();
+    const callbacks = new CallbackDetector();
+    tracker.order.hasCallback = hasCallback;
+    tracker.order.guardRead = (writes) => callbacks.guardRead(writes);
+    super((sql, args) => {
+      callbacks.checkWrite(sql);
+      callbacks.noteOuterQuery();
+      return executeAutocommit(new SqlConnection(db, { tracker }), sql, args);
+    }, format);
+    this.#callbacks = callbacks;
+    this.#db = db;
+    this.#tracker = tracker;
+  }
+
+  /** Reports Balsa's parameter limit. By default, Prisma splits or rejects statements with more than 999 parameters. */
+  getConnectionInfo() {
+    return { maxBindValues: DEFAULT_LIMITS.parameters, supportsRelationJoins: false };
+  }
+
+  async executeScript(script: string): Promise<void> {
+    await mapErrors(new SqlConnection(this.#db, { tracker: this.#tracker }).exec(script));
+  }
+
+  /** Begins a transaction. Serializable is the only isolation level that Prisma offers for SQLite. */
+  startTransaction(): Promise<PrismaTransaction> {
+    return this.#callbacks.start(async () => {
+      const connection = new SqlConnection(this.#db, {
+        isForOneTransaction: true,
+        tracker: this.#tracker,
+      });
+      await mapErrors(connection.query("BEGIN"));
+      return new PrismaTransaction(connection, this.format, this.#callbacks);
+    });
+  }
+
+  async dispose(): Promise<void> {
+    await this.#tracker.order.drain({ transactions: false });
+    await this.#db.close();
+  }
+}
+
+class PrismaTransaction extends Queryable {
+  /** Makes Prisma call `commit` and `rollback` instead of sending them as SQL. */
+  readonly options = { usePhantomQuery: true };
+  idleSince = performance.now();
+  readonly #connection: SqlConnection;
+  readonly #callbacks: CallbackDetector;
+
+  constructor(connection: SqlConnection, format: TimestampFormat, callbacks: CallbackDetector) {
+    super((sql, args) => {
+      this.idleSince = Infinity;
+      return connection.queryRaw(sql, args).finally(() => (this.idleSince = performance.now()));
+    }, format);
+    this.#connection = connection;
+    this.#callbacks = callbacks;
+  }
+
+  preventRetry(): void {
+    this.#connection.preventRetry();
+  }
+
+  preventReplay(): void {
+    this.#connection.preventReplay();
+  }
+
+  commit(): Promise<void> {
+    this.#callbacks.end(this);
+    return this.#send("COMMIT");
+  }
+
+  /** Rolls back the transaction, if it is still open. Prisma also calls this after a failed commit. */
+  async rollback(): Promise<void> {
+    this.#callbacks.end(this);
+    if (this.#connection.acceptsRollback) await this.#send("ROLLBACK");
+  }
+
+  createSavepoint(name: string): Promise<void> {
+    return this.#send(`SAVEPOINT ${name}`);
+  }
+
+  rollbackToSavepoint(name: string): Promise<void> {
+    return this.#send(`ROLLBACK TO ${name}`);
+  }
+
+  releaseSavepoint(name: string): Promise<void> {
+    return this.#send(`RELEASE ${name}`);
+  }
+
+  async #send(sql: string): Promise<void> {
+    await mapErrors(this.#connection.query(sql));
+  }
+}
+
+/** Executes a statement outside a transaction. @throws BalsaError REFUSED if the statement would begin a transaction */
+async function executeAutocommit(
+  connection: SqlConnection,
+  sql: string,
+  args: readonly BindValue[],
+): ReturnType<Execute> {
+  try {
+    const result = await connection.queryRaw(sql, args);
+    if (!connection.isOpen) return result;
+    const message = `${sql.trim()} has no effect here, because the next query would not be part of it: use $transaction()`;
+    throw new BalsaError("REFUSED", message);
+  } finally {
+    await connection.release();
+  }
+}
+
+async function mapErrors<T>(result: Promise<T>): Promise<T> {
+  try {
+    return await result;
+  } catch (error) {
+    throw toPrismaError(error);
+  }
+}

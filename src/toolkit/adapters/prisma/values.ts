@@ -1,0 +1,96 @@
+/** Converts parameters and results exactly like Prisma's better-sqlite3 adapter, so that existing databases keep working. */
+
+import { types } from "node:util";
+import { toParameter } from "../../../client/better-sqlite3.ts";
+import type { StatementResult } from "../../../model/result.ts";
+import type { BindValue, Value } from "../../../model/value.ts";
+
+export const TIMESTAMP_FORMATS = ["iso8601", "unixepoch-ms"] as const;
+export type TimestampFormat = (typeof TIMESTAMP_FORMATS)[number];
+
+/** Prisma's numeric column type codes. */
+const COLUMN = {
+  ...{ int32: 0, int64: 1, float: 2, double: 3, numeric: 4, boolean: 5, text: 7, date: 8 },
+  ...{ time: 9, dateTime: 10, json: 11, bytes: 13, unknownNumber: 128 },
+} as const;
+
+/** The declared types that Prisma recognizes. Any other type, such as VARCHAR(10), is inferred from the first non-null value. */
+const DECLARED: readonly (readonly [RegExp, number])[] = [
+  [/^(?:(?:tiny|small|medium)?int|integer|serial|int2)$/i, COLUMN.int32],
+  [/^(?:bigint|unsigned big int|int8)$/i, COLUMN.int64],
+  [/^(?:text|clob|n?varchar|nchar|(?:varying |native )?character)$/i, COLUMN.text],
+  [/^(?:datetime|timestamp)$/i, COLUMN.dateTime],
+  [/^(?:double|double precision|numeric|real)$/i, COLUMN.double],
+  [/^float$/i, COLUMN.float],
+  [/^decimal$/i, COLUMN.numeric],
+  [/^boolean$/i, COLUMN.boolean],
+  [/^date$/i, COLUMN.date],
+  [/^time$/i, COLUMN.time],
+  [/^jsonb$/i, COLUMN.json],
+  [/^blob$/i, COLUMN.bytes],
+];
+
+export interface ResultSet {
+  columnNames: string[];
+  // biome-ignore lint/suspicious/noExplicitAny: Prisma's type is a union of numbers, from a package that Balsa does not import.
+  columnTypes: any[];
+  rows: unknown[][];
+}
+
+/** Converts a query argument to a bind value. @param type Prisma's `scalarType`, which determines how a string is parsed */
+export function toValue(
+  given: unknown,
+  type: string | undefined,
+  format: TimestampFormat,
+): BindValue {
+  const value = typeof given === "string" ? parse(given, type) : given;
+  if (!types.isDate(value)) return toParameter(value);
+  if (format === "unixepoch-ms") return toParameter(value.getTime());
+  return value.toISOString().replace("Z", "+00:00");
+}
+
+function parse(text: string, type: string | undefined): unknown {
+  switch (type) {
+    case "int":
+      return Number.parseInt(text, 10);
+    case "float":
+    case "decimal":
+      return Number.parseFloat(text);
+    case "bigint":
+      return BigInt(text);
+    case "datetime":
+      return new Date(text);
+    case "bytes":
+      return Buffer.from(text, "base64");
+    default:
+      return text;
+  }
+}
+
+/** Converts a statement result, in which every INTEGER must be a bigint, to Prisma's format. */
+export function toResultSet({ columns, types, rows }: StatementResult<Value[]>): ResultSet {
+  const columnTypes = columns.map((_, at) => {
+    const declared = DECLARED.find(([names]) => names.test(types[at] ?? ""));
+    return declared?.[1] ?? typeOf(rows.find((row) => row[at] !== null)?.[at]);
+  });
+  return {
+    columnNames: [...columns],
+    columnTypes,
+    rows: rows.map((row) => row.map((value, at) => fromValue(value, columnTypes[at]))),
+  };
+}
+
+function typeOf(value: Value | undefined): number {
+  if (value === undefined) return COLUMN.int32;
+  if (typeof value === "string") return COLUMN.text;
+  if (typeof value === "bigint") return COLUMN.int64;
+  return typeof value === "number" ? COLUMN.unknownNumber : COLUMN.bytes;
+}
+
+function fromValue(value: Value, type: number | undefined): unknown {
+  if (typeof value !== "number" && typeof value !== "bigint") return value;
+  const number = Number(value);
+  if (type === COLUMN.dateTime) return new Date(number).toISOString();
+  if (typeof value === "bigint") return Number.isSafeInteger(number) ? number : `${value}`;
+  return type === COLUMN.int32 || type === COLUMN.int64 ? Math.trunc(value) : value;
+}

@@ -1,0 +1,323 @@
+/**
+ * Entry point "balsa/typeorm": a data source for TypeORM.
+ *
+ * TypeORM's better-sqlite3 classes build the SQL and change the schema. This file only replaces query execution.
+ */
+
+import { AsyncLocalStorage, AsyncResource } from "node:async_hooks";
+import {
+  DataSource,
+  type EntityManager,
+  QueryFailedError,
+  QueryResult,
+  type QueryRunner,
+} from "typeorm";
+import type { BaseDataSourceOptions } from "typeorm/data-source/BaseDataSourceOptions.js";
+import { BetterSqlite3Driver } from "typeorm/driver/better-sqlite3/BetterSqlite3Driver.js";
+import { BetterSqlite3QueryRunner } from "typeorm/driver/better-sqlite3/BetterSqlite3QueryRunner.js";
+import type { IsolationLevel } from "typeorm/driver/types/IsolationLevel.js";
+import { NamedPlaceholdersNotSupportedError } from "typeorm/error/NamedPlaceholdersNotSupportedError.js";
+import { BroadcasterResult } from "typeorm/subscriber/BroadcasterResult.js";
+import { throwAsSqliteError, toParameter, withNumbers } from "../../../client/better-sqlite3.ts";
+import { type ConnectOptions, connect, type Database } from "../../../client/index.ts";
+import { CALL_DEFAULTS } from "../../../client/options.ts";
+import { SqlConnection } from "../../../client/sql-connection.ts";
+import { routeOf } from "../../../client/sql-text.ts";
+import { opensSavepoint } from "../../../client/transaction/savepoints.ts";
+import { type ConnectTarget, toConnectOptions } from "../../../client/url.ts";
+import { controlOf } from "../../../model/control-statement.ts";
+import { BalsaError } from "../../../model/errors.ts";
+import { checkNames } from "../../../model/option-names.ts";
+import { quoteName } from "../../../model/tokenizer.ts";
+import type { Args } from "../../../model/value.ts";
+import { ConnectionQueue, type Ticket } from "./connection-queue.ts";
+
+const OPTION_NAMES = [
+  ...(["entities", "subscribers", "migrations", "migrationsTableName", "migrationsRun"] as const),
+  ...(["migrationsTransactionMode", "metadataTableName", "namingStrategy", "typename"] as const),
+  ...(["logging", "logger", "maxQueryExecutionTime", "synchronize", "dropSchema"] as const),
+  ...(["entityPrefix", "entitySkipConstructor", "relationLoadStrategy", "cache"] as const),
+  ...(["isolationLevel", "isolateWhereStatements", "invalidWhereValuesBehavior"] as const),
+];
+
+/** TypeORM's common data source options, except for `type`, `poolSize` and `extra`. */
+export type BalsaDataSourceOptions = Pick<BaseDataSourceOptions, (typeof OPTION_NAMES)[number]>;
+
+/**
+ * A TypeORM `DataSource` for a Balsa cluster that behaves like the `better-sqlite3` type.
+ * `initialize` connects, and `destroy` disconnects.
+ *
+ * A failed query throws a `QueryFailedError` with SQLite's or Balsa's error `code`.
+ *
+ * @example
+ * const dataSource = new BalsaDataSource(process.env.DATABASE_URL, { entities: [City], synchronize: true });
+ * await dataSource.initialize();
+ */
+export class BalsaDataSource extends DataSource {
+  static {
+    // typeorm-transactional recognizes a data source by its class name.
+    Object.defineProperty(BalsaDataSource, "name", { value: DataSource.name });
+  }
+
+  /**
+   * @param cluster a connection URL, or the options of `connect`
+   * @throws BalsaError INVALID_ARGUMENT if the URL is invalid or an option is unknown
+   */
+  constructor(cluster: ConnectTarget, options: BalsaDataSourceOptions = {}) {
+    checkNames("BalsaDataSource", options, OPTION_NAMES);
+    // Passing `driver` stops TypeORM from loading better-sqlite3.
+    super({ ...options, type: "better-sqlite3", database: "balsa", driver: {} });
+    this.driver = new BalsaDriver(this, toConnectOptions(cluster));
+    // Use a separate async scope, so that only the callback joins the transaction, and not a caller that does not await it.
+    const { manager } = this;
+    const transaction = manager.transaction.bind(manager) as (...args: unknown[]) => never;
+    manager.transaction = (...args: unknown[]) => AsyncResource.bind(transaction)(...args);
+  }
+
+  /** Called by TypeORM. @internal */
+  override createEntityManager(queryRunner?: QueryRunner): EntityManager {
+    const manager = super.createEntityManager(queryRunner);
+    const transaction = manager.transaction.bind(manager) as (...args: unknown[]) => never;
+    manager.transaction = (...args: unknown[]) => transaction(...args.map(trackCallback));
+    return manager;
+  }
+}
+
+/** One outermost transaction of a runner. */
+interface Attempt {
+  readonly runner: Runner;
+  /** Set if the cluster has ended the transaction, such as after a conflict or a timeout. */
+  loss: { readonly error: BalsaError; readonly atMs: number } | null;
+}
+
+/** The transaction whose callback has started the running code. */
+const callbacks = new AsyncLocalStorage<Attempt | null>();
+/** Errors after which a transaction continues. */
+const STATEMENT_ERRORS: readonly string[] = ["REFUSED", "INVALID_ARGUMENT", "LIMIT_EXCEEDED"];
+
+function trackCallback(argument: unknown): unknown {
+  if (typeof argument !== "function") return argument;
+  return (manager: EntityManager) =>
+    callbacks.run((manager.queryRunner as Runner).attempt, () => argument(manager));
+}
+
+class BalsaDriver extends BetterSqlite3Driver {
+  readonly #cluster: ConnectOptions;
+  #open: { readonly db: Database; readonly queue: ConnectionQueue<Runner> } | null = null;
+
+  constructor(dataSource: DataSource, cluster: ConnectOptions) {
+    super(dataSource);
+    this.#cluster = cluster;
+  }
+
+  /** The queue of the open connection. @throws BalsaError CLOSED if the data source is not connected */
+  get queue(): ConnectionQueue<Runner> {
+    if (this.#open !== null) return this.#open.queue;
+    throw new BalsaError("CLOSED", "the data source is not connected: call initialize() first");
+  }
+
+  get hasExactIntegers(): boolean {
+    return this.#cluster.integers === "bigint";
+  }
+
+  get idleMs(): number {
+    return this.#cluster.idleMs ?? CALL_DEFAULTS.idleMs;
+  }
+
+  override async connect(): Promise<void> {
+    const db = connect(this.#cluster);
+    this.#open = { db, queue: new ConnectionQueue(new SqlConnection(db), this.idleMs) };
+  }
+
+  override async disconnect(): Promise<void> {
+    const open = this.#open;
+    this.#open = null;
+    await open?.queue.close().finally(() => open.db.close());
+  }
+
+  override createQueryRunner(): QueryRunner {
+    return this.#open?.queue.joined?.borrow() ?? new Runner(this);
+  }
+}
+
+class Runner extends BetterSqlite3QueryRunner {
+  declare driver: BalsaDriver;
+  /** The ticket that `startTransaction` created for its BEGIN statement. */
+  #ticket: Ticket<Runner> | null = null;
+  /** The error of a COMMIT that ended this runner's last transaction. The connection may be in another transaction by now. */
+  #lostCommit: QueryFailedError | null = null;
+  /** The current or last transaction, or null if there has been none. */
+  attempt: Attempt | null = null;
+  /** Whether its owner has released the runner since that transaction was lost. TypeORM does not reject its use on SQLite. */
+  #isAbandoned = false;
+  /** The number of calls that have joined a transaction and will release the runner too. */
+  #borrowers = 0;
+
+  borrow(): this {
+    this.#borrowers += 1;
+    return this;
+  }
+
+  override async startTransaction(isolationLevel?: IsolationLevel): Promise<void> {
+    const { queue } = this.driver;
+    if (queue.isInTransaction(this)) return super.startTransaction(isolationLevel);
+    this.#refuseStraggler("BEGIN");
+    this.#ticket = queue.enter(this);
+    this.#lostCommit = null;
+    this.attempt = { runner: this, loss: null };
+    try {
+      await super.startTransaction(isolationLevel);
+    } finally {
+      this.#ticket = null;
+      this.#forgetEndedTransaction();
+    }
+  }
+
+  override async commitTransaction(): Promise<void> {
+    try {
+      await super.commitTransaction();
+      if (this.attempt !== null) this.attempt.loss = null;
+    } catch (error) {
+      const isLost = this.isTransactionActive && !this.driver.queue.isInTransaction(this);
+      if (isLost && error instanceof QueryFailedError) this.#lostCommit = error;
+      this.#forgetEndedTransaction();
+      throw error;
+    }
+  }
+
+  override async rollbackTransaction(): Promise<void> {
+    const lost = this.#lostCommit;
+    this.#lostCommit = null;
+    if (lost !== null) {
+      if ((lost.driverError as BalsaError).outcome !== "not-applied") throw lost;
+      await this.broadcaster.broadcast("BeforeTransactionRollback");
+      return this.broadcaster.broadcast("AfterTransactionRollback");
+    }
+    try {
+      await super.rollbackTransaction();
+    } finally {
+      this.#forgetEndedTransaction();
+    }
+  }
+
+  override release(): Promise<void> {
+    if (this.#borrowers > 0) this.#borrowers -= 1;
+    else if (this.attempt?.loss != null) this.#isAbandoned = true;
+    return super.release();
+  }
+
+  /** Resets TypeORM's state after a failed BEGIN, COMMIT or ROLLBACK. Otherwise `save` would run without a transaction. */
+  #forgetEndedTransaction(): void {
+    if (this.driver.queue.isInTransaction(this)) return;
+    this.isTransactionActive = false;
+    this.transactionDepth = 0;
+  }
+
+  override async beforeMigration(): Promise<void> {
+    await this.#execute("PRAGMA foreign_keys = OFF");
+  }
+
+  override async afterMigration(): Promise<void> {
+    await this.#execute("PRAGMA foreign_keys = ON");
+  }
+
+  protected override async loadPragmaRecords(tablePath: string, pragma: string): Promise<unknown> {
+    const [, table = ""] = this.splitTablePath(tablePath);
+    return (await this.#execute(`PRAGMA ${pragma}(${quoteName(table)})`)).records;
+  }
+
+  // biome-ignore lint/suspicious/noExplicitAny: TypeORM's signature.
+  override async query(sql: string, given: unknown = [], isStructured = false): Promise<any> {
+    if (!Array.isArray(given)) throw new NamedPlaceholdersNotSupportedError();
+    const parameters = given.map((value) => (typeof value === "boolean" ? Number(value) : value));
+    const { queue } = this.driver;
+    const isBegin = !queue.isInTransaction(this) && beginsTransaction(sql);
+    const ticket = isBegin ? (this.#ticket ?? queue.enter(this)) : null;
+    const { logger, options } = this.dataSource;
+    logger.logQuery(sql, parameters, this);
+    await this.broadcaster.broadcast("BeforeQuery", sql, parameters);
+    const after = new BroadcasterResult();
+    const notify = this.broadcaster.broadcastAfterQueryEvent.bind(
+      this.broadcaster,
+      after,
+      sql,
+      parameters,
+    );
+    const start = performance.now();
+    try {
+      const result = await this.#execute(sql, toArgs(parameters), ticket);
+      const ms = performance.now() - start;
+      if (ms > (options.maxQueryExecutionTime || ms))
+        logger.logQuerySlow(ms, sql, parameters, this);
+      notify(true, ms, result.raw, undefined);
+      return isStructured ? result : result.raw;
+    } catch (error) {
+      logger.logQueryError(error as Error, sql, parameters, this);
+      notify(false, undefined, undefined, error);
+      throw new QueryFailedError(sql, parameters, error as Error);
+    } finally {
+      await after.wait();
+    }
+  }
+
+  /**
+   * Fails a call that was meant for a transaction that the cluster has ended. Its code may still have branches running, and their
+   * statements would otherwise commit on their own.
+   */
+  #refuseStraggler(sql: string): void {
+    const attempt = this.#isAbandoned ? this.attempt : callbacks.getStore();
+    if (attempt?.loss == null || attempt.runner.driver !== this.driver) return;
+    // Unrelated work, such as a timer, can inherit the callback's context, so other runners are refused only briefly.
+    const isRecent = performance.now() - attempt.loss.atMs < this.driver.idleMs;
+    const mayWrite = routeOf(sql) !== "read" || beginsTransaction(sql);
+    if (attempt.runner !== this && !(isRecent && mayWrite)) return;
+    const advice = this.#isAbandoned ? "; create a new query runner" : "";
+    const message = `the statement was not executed, because its transaction has been rolled back${advice}`;
+    throw new BalsaError("TRANSACTION_ABORTED", message, { cause: attempt.loss.error });
+  }
+
+  async #execute(
+    sql: string,
+    args: Args = [],
+    ticket: Ticket<Runner> | null = null,
+  ): Promise<QueryResult> {
+    const { queue } = this.driver;
+    const attempt = queue.isInTransaction(this) ? this.attempt : null;
+    const { columns, rows, changes, lastInsertRowid } = await queue
+      .run(this, ticket, async (connection) => {
+        // A ROLLBACK in progress may yet report that the transaction was lost.
+        while (attempt !== null && connection.transition !== null) await connection.transition;
+        if (!connection.isOpen || callbacks.getStore() !== attempt) this.#refuseStraggler(sql);
+        return connection.query(sql, args).catch((error: unknown) => {
+          const isLoss = error instanceof BalsaError && !STATEMENT_ERRORS.includes(error.code);
+          if (isLoss && attempt !== null) attempt.loss ??= { error, atMs: performance.now() };
+          throw error;
+        });
+      })
+      .catch(throwAsSqliteError);
+    const result = new QueryResult();
+    if (columns.length > 0) {
+      result.records = this.driver.hasExactIntegers ? [...rows] : rows.map(withNumbers);
+      result.raw = result.records;
+    } else {
+      result.affected = changes;
+      // TypeORM derives the IDs of inserted rows from this value.
+      result.raw = Number(lastInsertRowid);
+    }
+    return result;
+  }
+}
+
+function beginsTransaction(sql: string): boolean {
+  return controlOf(sql).kind === "begin" || opensSavepoint(sql);
+}
+
+/** Converts spread parameters as better-sqlite3 does: arrays are flattened, and an object holds named values. */
+function toArgs(parameters: readonly unknown[]): Args {
+  const [first] = parameters;
+  const isNamed = parameters.length === 1 && first?.constructor === Object;
+  if (!isNamed) return parameters.flat().map(toParameter);
+  return Object.fromEntries(
+    Object.entries(first).map(([name, value]) => [name, toParameter(value)]),
+  );
+}

@@ -1,0 +1,86 @@
+/**
+ * Runs migrations in one transaction, and rolls it back.
+ *
+ * A transaction cannot switch foreign keys on or off. They are therefore on, which also suits the
+ * table rebuilds of Drizzle and Prisma, unless a migration turns out to need them off.
+ */
+
+import type { Database, Transaction } from "../../client/index.ts";
+import { SqlError } from "../../model/errors.ts";
+import { quoteName } from "../../model/tokenizer.ts";
+import { LostTriggers } from "./lost-triggers.ts";
+import type { Migration } from "./migration-files.ts";
+import { isStatementError, withLocation } from "./statement-errors.ts";
+import { keysOf, temporaryObjects } from "./statements.ts";
+
+const UNDO = new Error("undo");
+
+/** @throws the error that running the migrations would throw */
+export async function dryRun(
+  db: Database,
+  pending: readonly Migration[],
+  deadlineMs: number,
+): Promise<void> {
+  const [hasKeys] = (await db.prepare("PRAGMA foreign_keys").raw().get()) ?? [];
+  const passed = new Set<Migration>();
+  const run = async (tx: Transaction, foreignKeys: boolean) => {
+    const triggers = new LostTriggers(tx, pending);
+    for (const migration of pending) {
+      const keys = foreignKeys && hasKeys ? keysOf(migration.sql) : "on";
+      if (keys === "off") throw UNDO;
+      await triggers.before(migration);
+      const mustCount = hasKeys && !passed.has(migration);
+      const before = mustCount ? await countOrphans(tx) : 0;
+      await tx.exec(migration.sql).catch((error) => {
+        if (!isStatementError(error)) throw error;
+        throw keys === "either" ? UNDO : withLocation(error, migration, 0);
+      });
+      if (mustCount && (await countOrphans(tx)) > before) throw orphanError(migration);
+      await endRequest(tx, migration);
+      passed.add(migration);
+    }
+    await triggers.warn();
+    throw UNDO;
+  };
+  const totalMs = deadlineMs * pending.length;
+  for (const foreignKeys of [true, false]) {
+    if (passed.size === pending.length) return;
+    if (!foreignKeys && pending.length > 1) warnInexact(pending[passed.size] as Migration);
+    const options = { locking: "pessimistic", foreignKeys, deadlineMs, totalMs } as const;
+    await db
+      .transaction((tx) => run(tx, foreignKeys), options)
+      .catch((error) => {
+        if (error !== UNDO) throw error;
+      });
+  }
+}
+
+function warnInexact({ path }: Migration): void {
+  const message =
+    `${path} fails or deletes rows with foreign keys on, so this dry run turns them off ` +
+    `for all pending migrations, and its result may differ from a real run`;
+  process.emitWarning(message, { type: "BalsaWarning", code: "BALSA_INEXACT_DRY_RUN" });
+}
+
+/** Ends what would end with the migration's own transaction. */
+async function endRequest(tx: Transaction, { sql }: Migration): Promise<void> {
+  for (const { type, name } of temporaryObjects(sql))
+    await tx.exec(`DROP ${type} IF EXISTS ${quoteName(name)}`);
+  if (/defer_foreign_keys/i.test(sql)) await tx.exec("PRAGMA defer_foreign_keys = OFF");
+}
+
+/** Counts orphaned rows. A foreign key that does not match its parent's columns counts as one orphan. */
+async function countOrphans(tx: Transaction): Promise<number> {
+  const check = tx.prepare("SELECT count(*) FROM pragma_foreign_key_check").raw();
+  try {
+    return Number((await check.get())?.[0]);
+  } catch (error) {
+    if (error instanceof SqlError) return 1;
+    throw error;
+  }
+}
+
+function orphanError({ path }: Migration): SqlError {
+  const message = `${path}: FOREIGN KEY constraint failed: the migration leaves additional rows without a parent`;
+  return new SqlError("SQLITE_CONSTRAINT_FOREIGNKEY", message);
+}

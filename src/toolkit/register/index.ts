@@ -1,0 +1,69 @@
+/**
+ * Entry point "balsa/register": a preload that moves an unchanged application's SQLite files to a cluster.
+ * See docs/guides/applications.md.
+ *
+ * files.ts decides where each file belongs, sqlite3.ts and knex.ts redirect it, and guards.ts stops all other drivers.
+ */
+
+import Module from "node:module";
+import { variableWarnings } from "../../model/environment-names.ts";
+import { FileRoutes } from "./files.ts";
+import { guardDrivers, warnAboutModule } from "./guards.ts";
+import { redirectBetterSqlite3, reportFailedCommits } from "./knex.ts";
+import { redirectingSqlite3 } from "./sqlite3.ts";
+
+/** The parts of Node's CommonJS loader that its types omit. ES modules also load CommonJS packages through `load`. */
+interface Loader {
+  _load(request: string, ...rest: unknown[]): unknown;
+  prototype: { load(this: Module, path: string): void };
+}
+
+const SQLITE3 = "/sqlite3/lib/sqlite3.js";
+const KNEX_DIALECTS = "/knex/lib/dialects";
+
+for (const warning of variableWarnings(process.env))
+  process.emitWarning(warning, { type: "BalsaWarning", code: "BALSA_UNKNOWN_VARIABLE" });
+
+const routes = new FileRoutes(process.env);
+const loader = Module as unknown as Loader;
+const [loadRequest, loadFile] = [loader._load, loader.prototype.load];
+
+loader.prototype.load = function (path) {
+  const file = path.replaceAll("\\", "/");
+  warnAboutModule(file);
+  if (file.endsWith(SQLITE3)) {
+    const exports = redirectingSqlite3(routes, () => {
+      const original = new Module(path);
+      loadFile.call(original, path);
+      return original.exports;
+    });
+    return void Object.assign(this, { exports, filename: path, loaded: true });
+  }
+  loadFile.call(this, path);
+  if (file.endsWith(`${KNEX_DIALECTS}/better-sqlite3/index.js`))
+    redirectBetterSqlite3(this.exports.prototype, routes);
+  if (file.endsWith(`${KNEX_DIALECTS}/sqlite3/execution/sqlite-transaction.js`))
+    reportFailedCommits(this.exports.prototype);
+};
+
+/** The driver for an application whose optional dependency `sqlite3` is not installed. */
+let standIn: object | undefined;
+
+loader._load = function (request, ...rest) {
+  if (request !== "sqlite3") return loadRequest.call(this, request, ...rest);
+  try {
+    return loadRequest.call(this, request, ...rest);
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code !== "MODULE_NOT_FOUND") throw error;
+    standIn ??= redirectingSqlite3(routes, () => {
+      throw error;
+    });
+    return standIn;
+  }
+};
+
+guardDrivers(routes);
+
+// A process that is started with `spawn` does not inherit the flags of its parent.
+const [flag, inherited = ""] = [`--import=${import.meta.url}`, process.env["NODE_OPTIONS"]];
+if (!inherited.includes(flag)) process.env["NODE_OPTIONS"] = `${inherited} ${flag}`.trim();

@@ -1,0 +1,17 @@
+/** The preload's messages on standard error. */
+
+import { BalsaError } from "../../model/errors.ts";
+
+const logged = new Set<string>();
+
+/** Prints a message once. */
+export function log(message: string): void {
+  if (!logged.has(message)) process.stderr.write(`balsa/register: ${message}\n`);
+  logged.add(message);
+}
+
+/** The error is logged too, because the application may catch it. */
+export function refused(message: string): BalsaError {
+  log(message);
+  return new BalsaError("REFUSED", `balsa/register: ${message}`);
+}
