@@ -12,7 +12,12 @@ import { withoutForeignKeys } from "../model/write-action.ts";
 import type { Semaphore } from "../std/semaphore.ts";
 import { performance, sleep } from "../std/timers.ts";
 import { isCatalogChange } from "../wire/catalog-codec.ts";
-import type { ExecuteResponse, StatusRequest, Watch } from "../wire/generated/messages.ts";
+import type {
+  CatalogQuery,
+  ExecuteResponse,
+  QueryRequest,
+  StatusRequest,
+} from "../wire/generated/messages.ts";
 import type { Rowid } from "../wire/result-codec.ts";
 import { encodeScript, encodeStatement } from "../wire/statement-codec.ts";
 import { awaitArchived } from "./admin/await-archived.ts";
@@ -254,20 +259,32 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
     return this.#submit(new AllRowsCall(this, this.#readTerms(statement, options), resultBytes));
   }
 
-  /** Like `read`, for the calls of a live query. */
+  /** Like `read`, with another kind of call, or with further fields in the request. */
   readWith<C extends AllRowsCall>(
     Kind: new (...args: ConstructorParameters<typeof AllRowsCall>) => C,
     statement: Uint8Array,
     options: ResolvedCallOptions,
-    watch?: Watch,
+    fields?: Pick<QueryRequest, "watch" | "catalog" | "database">,
     pinned?: ClusterLink,
   ): C {
     const terms = this.#readTerms(statement, options);
-    const request = { ...terms.request, watch };
+    const request = { ...terms.request, ...fields };
     return this.#submit(
       new Kind(this, { ...terms, request }, this.options.limits.resultBytes),
       pinned,
     );
+  }
+
+  /** Reads the list of databases. @returns the parsed answer, and the log index that it reflects */
+  async readCatalog<T>(
+    catalog: CatalogQuery,
+    options: ResolvedCallOptions,
+  ): Promise<{ readonly answer: T; readonly index: number }> {
+    const own = { ...options, raw: false, writeOptions: { database: CATALOG } };
+    this.checkOpen(own);
+    const call = this.readWith(AllRowsCall, NOTHING, own, { catalog, database: undefined });
+    const [row] = await call.promise;
+    return { answer: JSON.parse(`${row?.["json"]}`), index: call.served?.index ?? 0 };
   }
 
   /** Executes an encoded balsa.v1.Statement as a read and returns the first row. */

@@ -5,12 +5,11 @@
  * the catalog shows which databases have been written since.
  */
 
-import { CATALOG_CHANGES, type DatabaseVersion, isDatabaseName } from "../model/databases.ts";
+import { CATALOG, type DatabaseVersion, isDatabaseName } from "../model/databases.ts";
 import { needsAllShards, SHARD_MARK } from "../model/moves.ts";
 import { performance } from "../std/timers.ts";
-import { encodeStatement } from "../wire/statement-codec.ts";
+import { NO_BYTES } from "../wire/codec.ts";
 import type { Client } from "./client.ts";
-import { AllRowsCall } from "./connection/read-call.ts";
 import { ChangeCall } from "./connection/watch-call.ts";
 import { Databases } from "./databases.ts";
 import type { ResolvedCallOptions } from "./options.ts";
@@ -93,9 +92,8 @@ export class DatabaseChanges {
     const options: ResolvedCallOptions = {
       ...this.#options,
       signal,
-      raw: false,
       consistency: "linearizable",
-      writeOptions: { database: CATALOG_CHANGES },
+      writeOptions: { database: CATALOG },
     };
     while (!signal.aborted) {
       try {
@@ -111,8 +109,8 @@ export class DatabaseChanges {
 
   /** Reports the databases that are new or gone, or in which any table has been written. @returns the size of the catalog */
   async #compareCatalog(client: Client, cluster: FollowedCluster, options: ResolvedCallOptions) {
-    const call = client.readWith(AllRowsCall, ignoredStatement(), options);
-    const listed: DatabaseVersion[] = JSON.parse(`${(await call.promise)[0]?.["json"]}`);
+    const versions = await client.readCatalog<DatabaseVersion[]>({ subject: "versions" }, options);
+    const listed = versions.answer;
     const before = cluster.ids;
     const ids = new Map(listed.map(([name, id]) => [name, id]));
     if (ids.has(SHARD_MARK) && this.#client.placer === null)
@@ -122,7 +120,7 @@ export class DatabaseChanges {
     );
     const dropped = [...before.keys()].filter((name) => !ids.has(name));
     cluster.ids = ids;
-    cluster.index = call.served?.index ?? 0;
+    cluster.index = versions.index;
     this.#report([...written.map(([name]) => name), ...dropped]);
     return listed.length;
   }
@@ -136,12 +134,12 @@ export class DatabaseChanges {
       await pause(intervalMs, signal);
       const deadlineMs = Math.ceil(endsAt - performance.now());
       if (deadlineMs <= 0) return;
-      const watch = { tables: [table], after: cluster.index };
+      const watch = { tables: [table], after: cluster.index, allDatabases: true };
       const call = client.readWith(
         ChangeCall,
-        ignoredStatement(),
+        NO_BYTES,
         { ...options, deadlineMs },
-        watch,
+        { watch, database: undefined },
       );
       await call.promise.catch((error: { code?: string }) => {
         if (error.code !== "DEADLINE_EXCEEDED") throw error;
@@ -158,8 +156,4 @@ export class DatabaseChanges {
     if (!signal.aborted)
       changed(names.filter((name) => isDatabaseName(name) && name.startsWith(prefix)));
   }
-}
-
-function ignoredStatement(): Uint8Array {
-  return encodeStatement({ sql: "SELECT 1" });
 }

@@ -8,8 +8,6 @@ import type {
 } from "../model/database-limits.ts";
 import {
   CATALOG,
-  CATALOG_LIMITS,
-  CATALOG_STATUS,
   checkDatabaseName,
   databaseExists,
   isStagingName,
@@ -30,7 +28,6 @@ import {
   type ResolvedCallOptions,
   resolveCallOptions,
 } from "./options.ts";
-import { Statement } from "./statement.ts";
 import { refuseInside } from "./transaction/transaction-scope.ts";
 
 export interface ListDatabasesOptions extends CallOptions {
@@ -239,7 +236,8 @@ export class Databases {
     let limits: DatabaseLimits = {};
     await this.#client.operation(resolveCallOptions(this.#options, options), (steps) =>
       this.#placer.onOwner(owned, steps, async (client) => {
-        limits = await readCatalog(client, CATALOG_LIMITS, name, steps);
+        limits = (await client.readCatalog<DatabaseLimits>({ subject: "limits", name }, steps))
+          .answer;
       }),
     );
     return limits;
@@ -292,23 +290,9 @@ export class Databases {
 
 traceCallers(Databases);
 
-/** Lists a cluster's catalog, including hidden databases. The node ignores the statement. */
+/** Lists a cluster's catalog, including hidden databases. */
 async function catalogOf(client: Client, options: ResolvedCallOptions): Promise<string[]> {
-  const call = { ...options, raw: false, writeOptions: { database: CATALOG } };
-  const rows = await new Statement<{ name: string }>(client, "SELECT name", call).all();
-  return rows.map(({ name }) => name);
-}
-
-/** Runs a query that a cluster answers from its catalog, with one row of JSON. */
-export async function readCatalog<T>(
-  client: Client,
-  database: string,
-  argument: string,
-  options: ResolvedCallOptions,
-): Promise<T> {
-  const call = { ...options, raw: false, writeOptions: { database } };
-  const row = await new Statement<{ json: string }>(client, "SELECT ?", call).get(argument);
-  return JSON.parse(row?.json ?? "");
+  return (await client.readCatalog<string[]>({ subject: "names" }, options)).answer;
 }
 
 async function statusOf(
@@ -316,8 +300,8 @@ async function statusOf(
   prefix: string,
   options: ResolvedCallOptions,
 ): Promise<DatabaseStatus[]> {
-  const listed = await readCatalog<DatabaseStatus[]>(client, CATALOG_STATUS, prefix, options);
-  const byName = new Map(listed.map((one) => [one.name, { ...one }]));
+  const listed = await client.readCatalog<DatabaseStatus[]>({ subject: "status", prefix }, options);
+  const byName = new Map(listed.answer.map((one) => [one.name, { ...one }]));
   const { nodes } = await client.status(options, { usage: true, databases: true });
   // Several endpoints can lead to one node.
   const byNode = new Map(nodes.map(({ status }) => [status?.id, status?.usage?.databases ?? []]));

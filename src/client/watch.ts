@@ -7,6 +7,7 @@ import type { StatementWithArgs } from "../model/statement.ts";
 import type { Row } from "../model/value.ts";
 import { clearTimeout, performance, setTimeout } from "../std/timers.ts";
 import { withResolvers } from "../std/with-resolvers.ts";
+import { NO_BYTES } from "../wire/codec.ts";
 import { decodeChunkTables } from "../wire/result-codec.ts";
 import { encodeStatement } from "../wire/statement-codec.ts";
 import type { Client } from "./client.ts";
@@ -209,9 +210,9 @@ class Watch {
     const { signal } = this.#options;
     const call = this.#client.readWith(
       ChangeCall,
-      encodeStatement(TRIVIAL, this.#client.requestLimits),
+      NO_BYTES,
       { ...this.#options, deadlineMs: REFRESH_MS },
-      { tables, after: this.#after },
+      { watch: { tables, after: this.#after } },
       this.#link,
     );
     try {

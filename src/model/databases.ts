@@ -10,16 +10,8 @@ export const MAIN_ID = 1;
 export const FIRST_NAMED_ID = 2 ** 20;
 /** Stands for the catalog where a database's id is expected. */
 export const CATALOG_ID = 0;
-/** The database of catalog changes and their sessions. Any query on it returns the names of the named databases. */
+/** The database of catalog changes and their sessions. No SQL runs on it. */
 export const CATALOG = "*";
-/** Any query with this as its database returns the catalog's names and identities, and each `MoveRecord` as JSON. */
-export const CATALOG_WITH_MOVES = "**";
-/** A query with this as its database has a name or `CATALOG` as its only argument, and returns the stored limits as JSON. */
-export const CATALOG_LIMITS = "*limits";
-/** Likewise, but the argument is a prefix of names, and the result has a `DatabaseStatus` without load for each. */
-export const CATALOG_STATUS = "*status";
-/** A query with this as its database returns each `DatabaseVersion` as JSON. A watch with it covers all named databases. */
-export const CATALOG_CHANGES = "*changes";
 /** A named database, the id of its file, and an index at or after its last write, which is null while it is quarantined. */
 export type DatabaseVersion = readonly [name: string, id: number, index: number | null];
 export const DATABASES_MAX = 10_000;
@@ -62,14 +54,7 @@ export function isStagingName(name: string): boolean {
 /** Checks the `database` field of a request on arrival, because no memory limit counts it. @returns null if it is valid */
 export function nameFailure(name: string | undefined): Failure | null {
   const isValid =
-    name === undefined ||
-    name === CATALOG ||
-    name === CATALOG_WITH_MOVES ||
-    name === CATALOG_LIMITS ||
-    name === CATALOG_STATUS ||
-    name === CATALOG_CHANGES ||
-    isStagingName(name) ||
-    isDatabaseName(name);
+    name === undefined || name === CATALOG || isStagingName(name) || isDatabaseName(name);
   return isValid ? null : toFailure(invalidName(name));
 }
 
@@ -118,15 +103,18 @@ export function checkSameDatabase(what: string, database: string, ofTransaction:
   throw new BalsaError("INVALID_ARGUMENT", message, { facts: { option: "tx" } });
 }
 
+/** Takes the place of the name in the `tableKey` of a watch that covers all named databases. */
+export const ALL_DATABASES = "";
+
 /** Returns the key under which changes to a table of a named database are reported. Without a table, it stands for all. */
 export function tableKey(database: string, table?: string): string {
   return table === undefined ? `${database}\0` : `${database}\0\0${table}`;
 }
 
-/** Splits a `tableKey` into its database and the same table's key in `CATALOG_CHANGES`. Returns null for a table of main. */
+/** Splits a `tableKey` into its database and its key for `ALL_DATABASES`. Returns null for a table of main. */
 export function splitTableKey(key: string): readonly [database: string, sharedKey: string] | null {
   const at = key.indexOf("\0");
-  return at === -1 ? null : [key.slice(0, at), CATALOG_CHANGES + key.slice(at)];
+  return at === -1 ? null : [key.slice(0, at), ALL_DATABASES + key.slice(at)];
 }
 
 /** Reports a change by another program. */

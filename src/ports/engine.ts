@@ -5,7 +5,7 @@ import type { Quarantine, QuarantineRequest } from "../model/quarantine.ts";
 import type { ClusterSettings } from "../model/settings.ts";
 import type { WriteAction } from "../model/write-action.ts";
 import type { Configuration, Entry, EntryId, LogIndex } from "../raft/entry.ts";
-import type { CatalogChange, WriteContext } from "../wire/generated/messages.ts";
+import type { CatalogChange, CatalogQuery, WriteContext } from "../wire/generated/messages.ts";
 
 export interface ExecuteJob extends WriteContext {
   readonly id: number;
@@ -234,6 +234,14 @@ export interface RunningQuery {
 /** An encoded balsa.v1.BatchResult, or the error. */
 export type StepAnswer = { readonly result: Uint8Array } | { readonly failure: Failure };
 
+export interface TokenQuery {
+  readonly subject: "tokens";
+  /** Hashes of tokens, or names of databases. A hash is too long to be a name. */
+  readonly keys: readonly string[];
+}
+
+export type CatalogRead = CatalogQuery | TokenQuery;
+
 export interface ReaderLimits {
   /** Maximum execution time per chunk, excluding time spent waiting for the client. */
   readonly deadlineMs: number;
@@ -247,6 +255,8 @@ export interface ReaderLimits {
   readonly database?: string | undefined;
   /** See `QueryCall`. */
   readonly databaseToken?: string | undefined;
+  /** What to read from the catalog. The statement and the database are then ignored. */
+  readonly catalog?: CatalogRead | undefined;
 }
 
 /** A query that is still waiting for a reader or occupying one. */

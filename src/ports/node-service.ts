@@ -18,7 +18,7 @@ import type {
   WriteOptions,
 } from "../wire/generated/messages.ts";
 import type { ActiveRequest } from "./activity.ts";
-import type { RunningQuery } from "./engine.ts";
+import type { RunningQuery, TokenQuery } from "./engine.ts";
 
 /** The sender of a write. The writer checks the user and the token again when it executes the write. */
 export interface Sender {
@@ -53,11 +53,10 @@ export interface QueryCall extends QueryRequest {
   /** The user, as in `Sender`. It is absent for the node's own reads. */
   readonly user?: string;
   readonly clientAddress?: string | undefined;
-  /**
-   * The hash of the caller's token if that is limited to the database. The reader checks that it has not been revoked.
-   * With the database "*", it is a comma-separated list of hashes or names, and the only chunk has their tokens as JSON.
-   */
+  /** The hash of the caller's token if that is limited to the database. The reader checks that it has not been revoked. */
   readonly databaseToken?: string | undefined;
+  /** Reads tokens from the catalog instead of running a statement. Only the node itself sets it. */
+  readonly tokens?: TokenQuery;
   /** Called if the read would have to wait for a long write. */
   readonly forward?: ForwardRead;
 }
@@ -139,7 +138,7 @@ export interface WatchCall extends Watch {
 export interface WatchSink {
   /**
    * A watched table may have changed, at or before `served.index`.
-   * @param databases for a watch on `CATALOG_CHANGES`, the databases in which it may have; empty if they are unknown
+   * @param databases for a watch with `allDatabases`, the databases in which it may have; empty if they are unknown
    */
   changed(served: ServedBy, databases: readonly string[]): void;
   failed(failure: Failure): void;

@@ -9,6 +9,7 @@ import type { CatalogChange, Move } from "./generated/messages.ts";
 import { BATCH } from "./generated/tags.ts";
 import { MessageReader } from "./message-reader.ts";
 import { MessageWriter } from "./message-writer.ts";
+import { decodeRowChunk, encodeHeader, RowChunkWriter } from "./result-codec.ts";
 
 /** The largest change has a route with the addresses of a shard, and a database's tokens. */
 const CHANGE_BYTES_MAX = 8 * 1024;
@@ -102,4 +103,16 @@ export function limitsChange(name: string, change: DatabaseLimitsChange): Catalo
   // JSON would turn NaN into null, which removes a limit.
   withLimits({}, change);
   return { verb: "limit", name, limits: JSON.stringify(change) };
+}
+
+/** Encodes the answer to a balsa.v1.CatalogQuery as a balsa.v1.RowChunk. */
+export function encodeCatalogAnswer(answer: unknown): Buffer {
+  const writer = new RowChunkWriter();
+  writer.start(encodeHeader([{ name: "json", type: "TEXT" }]));
+  writer.row([JSON.stringify(answer)]);
+  return writer.finish();
+}
+
+export function decodeCatalogAnswer<T>(chunk: Uint8Array): T {
+  return JSON.parse(`${decodeRowChunk(chunk, "auto").rows[0]?.[0]}`);
 }

@@ -1,9 +1,10 @@
 /** Codec for the frames of a client stream (Sql.Connect). Nested batches, statements, results and row chunks stay encoded. */
 
+import { CATALOG } from "../model/databases.ts";
 import type { Failure } from "../model/errors.ts";
 import { decodeFailure, encodeFailure } from "./failure-codec.ts";
 import { RequestCodec, ResponseCodec, ServerFrameCodec } from "./generated/codecs.ts";
-import type { Request, Response } from "./generated/messages.ts";
+import type { QueryRequest, Request, Response } from "./generated/messages.ts";
 import { CLIENT_FRAME, SERVER_FRAME } from "./generated/tags.ts";
 import { MessageReader } from "./message-reader.ts";
 import { MessageWriter } from "./message-writer.ts";
@@ -47,13 +48,23 @@ function encodedBytes(body: ResponseBody): number {
 /** Returns the approximate encoded size of a request. */
 export function requestSize(body: RequestBody): number {
   if ("batch" in body) return body.batch.length + ENVELOPE_BYTES;
-  if (body.kind === "query") return body.statement.length + ENVELOPE_BYTES;
+  if (body.kind === "query") return querySize(body) + ENVELOPE_BYTES;
   return ENVELOPE_BYTES;
+}
+
+/** Returns the size of the parts of a query that can be large. */
+export function querySize({ statement, catalog }: QueryRequest): number {
+  return statement.length + (catalog?.name?.length ?? 0) + (catalog?.prefix?.length ?? 0);
+}
+
+/** Returns the database that a caller must have access to. The catalog stands for all of them. */
+export function queriedDatabase({ catalog, watch, database }: QueryRequest): string | undefined {
+  return catalog !== undefined || watch?.allDatabases === true ? CATALOG : database;
 }
 
 /** Returns the name of the database that a request is for, if it has one. */
 export function databaseOf(body: RequestBody): string | undefined {
-  if (body.kind === "query") return body.database;
+  if (body.kind === "query") return queriedDatabase(body);
   return "writeOptions" in body ? body.writeOptions?.database : undefined;
 }
 

@@ -6,7 +6,7 @@ import { catalogPath } from "../../src/engine/state-machine/catalog.ts";
 import { CATALOG } from "../../src/model/databases.ts";
 import { DEFAULT_LIMITS } from "../../src/model/limits.ts";
 import type { ExecuteOutcome } from "../../src/ports/engine.ts";
-import { encodeCatalogChange } from "../../src/wire/catalog-codec.ts";
+import { decodeCatalogAnswer, encodeCatalogChange } from "../../src/wire/catalog-codec.ts";
 import { encodeCall } from "../../src/wire/procedure-codec.ts";
 import { encodeBatch, encodeScript } from "../../src/wire/statement-codec.ts";
 import { encodeOptimistic, encodeReplay } from "../../src/wire/transaction-codec.ts";
@@ -65,13 +65,12 @@ test("statements that follow a catalog change in the same batch do not run", () 
     expect(plantedIn(catalogPath(path))).toEqual([]);
 });
 
-test("a query for the catalog only lists the databases, and a read-only transaction is refused", () => {
+test("a reader lists the databases, but refuses SQL and read-only transactions on the catalog", () => {
   const leader = new TestLeader();
   leader.execute(encodeCatalogChange({ verb: "create", name: "a" }));
   leader.commit();
   const { readers, read } = readersOf(leader.path);
-  expect(read(CATALOG, "SELECT 1")).toEqual(["a"]);
-  expect(() => readers.start(new Uint8Array(0), CATALOG)).toThrow(
-    expect.objectContaining({ code: "INVALID_ARGUMENT" }),
-  );
+  expect(decodeCatalogAnswer(readers.readCatalog({ subject: "names" }).bytes)).toEqual(["a"]);
+  for (const run of [() => read(CATALOG, "SELECT 1"), () => readers.start(Buffer.of(), CATALOG)])
+    expect(run).toThrow(expect.objectContaining({ code: "INVALID_ARGUMENT" }));
 });

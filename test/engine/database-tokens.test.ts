@@ -7,7 +7,7 @@ import { catalogPath } from "../../src/engine/state-machine/catalog.ts";
 import type { DatabaseToken } from "../../src/model/database-tokens.ts";
 import { databaseTokenSetting } from "../../src/model/users.ts";
 import { hashToken } from "../../src/tls/token.ts";
-import { encodeCatalogChange } from "../../src/wire/catalog-codec.ts";
+import { decodeCatalogAnswer, encodeCatalogChange } from "../../src/wire/catalog-codec.ts";
 import { OpenSessionResponseCodec } from "../../src/wire/generated/codecs.ts";
 import { encodeStatement } from "../../src/wire/statement-codec.ts";
 import { failureOf, openCore, TestLeader } from "./support/engine-harness.ts";
@@ -55,7 +55,7 @@ function readersOf(path: string): DatabaseReaders {
 }
 
 function tokensIn(path: string, ...keys: string[]): DatabaseToken[] {
-  return JSON.parse(readersOf(path).start(SELECT, "*", keys.join()).bytes.toString());
+  return decodeCatalogAnswer(readersOf(path).readCatalog({ subject: "tokens", keys }).bytes);
 }
 
 test("token hashes are in no file that a client's SQL opens, even after ANALYZE", () => {

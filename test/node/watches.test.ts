@@ -1,6 +1,9 @@
 import { describe, expect, test } from "vitest";
-import { CATALOG_CHANGES, tableKey } from "../../src/model/databases.ts";
+import { tableKey } from "../../src/model/databases.ts";
 import { Watches } from "../../src/node/read/watches.ts";
+
+/** Makes `add` watch all named databases. */
+const ALL = "all databases";
 
 function setUp() {
   const deferred: (() => void)[] = [];
@@ -22,7 +25,7 @@ function setUp() {
   const add = (tables: string[], after: number, user = "ana", database?: string) => {
     const events: (number | string)[] = [];
     const { cancel } = watches.add(
-      { tables, after, user, database },
+      { tables, after, user, ...(database === ALL ? { allDatabases: true } : { database }) },
       {
         changed: ({ index }, names) => events.push(index, ...names),
         failed: ({ code }) => events.push(code),
@@ -57,10 +60,10 @@ describe("watches", () => {
     const { watches, add } = setUp();
     watches.applied(4, null);
     watches.applied(5, [tableKey("old", "a")]);
-    const found = [CATALOG_CHANGES, "x"].map((database) => add(["a"], 5, "ana", database));
+    const found = [ALL, "x"].map((database) => add(["a"], 5, "ana", database));
     watches.applied(6, ["a", tableKey("other", "b")]);
     watches.applied(7, [tableKey("x", "a"), tableKey("y")]);
-    found.push(...[4, 3].map((after) => add(["a"], after, "ana", CATALOG_CHANGES)));
+    found.push(...[4, 3].map((after) => add(["a"], after, "ana", ALL)));
     expect(found.map(({ events }) => events)).toEqual([
       [7, "y", "x"],
       [7],

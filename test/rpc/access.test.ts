@@ -8,6 +8,7 @@ import type { Users } from "../../src/model/users.ts";
 import { Access, type Caller } from "../../src/rpc/access/access.ts";
 import type { NodeTls } from "../../src/rpc/node-tls.ts";
 import { createToken, hashToken } from "../../src/tls/token.ts";
+import { encodeCatalogAnswer } from "../../src/wire/catalog-codec.ts";
 import { sentFailure } from "../../src/wire/status.ts";
 import { FakeNode } from "./fake-node.ts";
 import { eventually, SILENT } from "./loopback.ts";
@@ -29,9 +30,9 @@ const node: ConstructorParameters<typeof Access>[0]["node"] = {
     notify = changed as () => void;
     return () => {};
   },
-  query: ({ databaseToken }, sink) => {
-    const found = databaseToken === TENANT.sha256 ? [TENANT] : [];
-    sink.chunk(Buffer.from(JSON.stringify(found)), true, { node: 1, index: 1, lagMs: 0 });
+  query: ({ tokens }, sink) => {
+    const found = tokens?.keys.includes(TENANT.sha256) ? [TENANT] : [];
+    sink.chunk(encodeCatalogAnswer(found), true, { node: 1, index: 1, lagMs: 0 });
     return { fetch: () => {}, cancel: () => {} };
   },
 };

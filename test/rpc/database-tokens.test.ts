@@ -6,6 +6,7 @@ import { failure } from "../../src/model/errors.ts";
 import { NO_USERS } from "../../src/model/users.ts";
 import { redactFailure, redactStatus } from "../../src/rpc/access/redaction.ts";
 import { TokenCache } from "../../src/rpc/access/token-cache.ts";
+import { encodeCatalogAnswer } from "../../src/wire/catalog-codec.ts";
 import { FakeNode } from "./fake-node.ts";
 
 const TOKEN: DatabaseToken = { sha256: "a", database: "acme", role: "read", expiresMs: 0 };
@@ -21,7 +22,7 @@ function cacheWithReads() {
     query: (_call, sink) => {
       reads.push((tokens) => {
         if (tokens === null) return sink.failed(failure("UNAVAILABLE", "no reader"));
-        sink.chunk(Buffer.from(JSON.stringify(tokens)), true, { node: 1, index: 1, lagMs: 0 });
+        sink.chunk(encodeCatalogAnswer(tokens), true, { node: 1, index: 1, lagMs: 0 });
       });
       return { fetch: () => {}, cancel: () => {} };
     },

@@ -53,7 +53,9 @@ export interface Content {
 }
 
 /** The model's reader does not track an applied index, because the engine knows what has been committed. */
-export type SimReader = Omit<ReaderEngine, "appliedIndex"> & { readonly appliedIndex?: number };
+export type SimReader = Omit<ReaderEngine, "appliedIndex" | "readCatalog"> & {
+  readonly appliedIndex?: number;
+};
 
 /** A node's databases, which outlive the node's processes. */
 export interface Store {

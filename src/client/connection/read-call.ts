@@ -87,8 +87,8 @@ export abstract class ReadCall extends Call {
     return this.take(response);
   }
 
-  override sqlAt(): string {
-    return peekStatement(this.terms.request.statement);
+  override sqlAt(): string | undefined {
+    return peekStatement(this.terms.request.statement) || undefined;
   }
 
   protected abstract take(response: QueryResponse): Receipt;

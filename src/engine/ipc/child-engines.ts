@@ -3,6 +3,7 @@
 import type { TrustChanges } from "../../model/database-limits.ts";
 import type { QuarantineRequest } from "../../model/quarantine.ts";
 import type {
+  CatalogRead,
   DatabaseHealth,
   DatabaseSize,
   DigestMismatch,
@@ -103,6 +104,7 @@ export interface ReaderEngine {
   readonly cacheBytes?: number;
   /** @param database defaults to main */
   start(statement: Uint8Array, database?: string, token?: string, isTenant?: boolean): ResultChunk;
+  readCatalog(query: CatalogRead): ResultChunk;
   /** @param step a batch to execute in the snapshot that was opened by an empty statement */
   next(step?: Uint8Array): ResultChunk;
   /** Stops an unfinished query, and releases its snapshot unless the snapshot is held. */

@@ -96,6 +96,8 @@ export const TO_READER = {
   /** The queries that follow have this `databaseToken` (or none) and database, separated by a space. The id is 1 for a tenant. */
   use: 8,
   closeDropped: 9,
+  /** A `CatalogRead` as JSON. */
+  queryCatalog: 10,
 } as const;
 export const FROM_READER = {
   ready: 1,

@@ -1,30 +1,17 @@
 /** Executes each query on the connection to its database, and keeps the most recently used connections open. */
 
 import { existsSync } from "node:fs";
-import type { DatabaseStatus } from "../../model/database-limits.ts";
-import {
-  CATALOG,
-  CATALOG_CHANGES,
-  CATALOG_LIMITS,
-  CATALOG_STATUS,
-  CATALOG_WITH_MOVES,
-  isDatabaseName,
-  MAIN,
-} from "../../model/databases.ts";
+import { MAIN } from "../../model/databases.ts";
 import { BalsaError, SqlError } from "../../model/errors.ts";
 import { databaseRepairing, type Fault } from "../../model/quarantine.ts";
-import { fileSize } from "../../std/files.ts";
-import { decodeStatement } from "../../wire/statement-codec.ts";
+import type { CatalogRead } from "../../ports/engine.ts";
+import { encodeCatalogAnswer } from "../../wire/catalog-codec.ts";
 import { faultOf, isDamage } from "../engine-fault.ts";
 import { fileLimits } from "../hooks/file-limits.ts";
 import type { ReaderEngine } from "../ipc/child-engines.ts";
 import { CACHE_KIB, OpenFiles, type OpenLimit } from "../open-files.ts";
-import {
-  type Catalog,
-  catalogPath,
-  databasePath,
-  type ServedRow,
-} from "../state-machine/catalog.ts";
+import { catalogPath, databasePath, type ServedRow } from "../state-machine/catalog.ts";
+import { answerFromCatalog } from "./catalog-queries.ts";
 import { CommitWatch } from "./commit-watch.ts";
 import {
   openForReading,
@@ -97,18 +84,6 @@ export class DatabaseReaders implements ReaderEngine {
     this.#use = null;
     // main.db is never deleted, and has no tokens of its own.
     if (this.#isHeld && database !== MAIN) this.#catalog.hold();
-    if (database === CATALOG && statement.length > 0)
-      return token === undefined
-        ? this.#catalog.listDatabases()
-        : this.#listTokens(token.split(","));
-    if (database === CATALOG_WITH_MOVES && statement.length > 0 && token === undefined)
-      return this.#catalog.listWithMoves();
-    if (database === CATALOG_LIMITS && statement.length > 0 && token === undefined)
-      return this.#readLimits(argumentOf(statement));
-    if (database === CATALOG_CHANGES && statement.length > 0 && token === undefined)
-      return this.#catalog.readCatalog((catalog) => catalog.versions());
-    if (database === CATALOG_STATUS && statement.length > 0 && token === undefined)
-      return this.#catalog.readCatalog((catalog) => this.#describe(catalog, argumentOf(statement)));
     this.#use = this.#held.get(database) ?? this.#begin(database);
     // The name may belong to a new database before the node learns that the token has ended with the old one.
     if (token !== undefined && this.#catalog.tokens.find(token)?.database !== database)
@@ -133,38 +108,11 @@ export class DatabaseReaders implements ReaderEngine {
       : error;
   }
 
-  #describe(catalog: Catalog, prefix: string): DatabaseStatus[] {
-    const leaving = new Set(this.#catalog.moves.leaving().map(({ name }) => name));
-    return catalog.all().flatMap(({ name, id, fault }) => {
-      if (!isDatabaseName(name) || !name.startsWith(prefix)) return [];
-      const path = databasePath(this.#options.path, id);
-      const limits = catalog.limits.inEffect(name);
-      let state: DatabaseStatus["state"] = limits.readOnly === true ? "read-only" : "ok";
-      if (leaving.has(name)) state = "moving";
-      if (fault !== null) state = "out-of-service";
-      const bytes = fileSize(path) + fileSize(`${path}-wal`);
-      return { name, bytes, state, limits, readsPerSecond: 0, writesPerSecond: 0 };
-    });
-  }
-
-  #readLimits(name: string): ReadChunk {
-    return this.#catalog.readCatalog((catalog) => {
-      if (name !== CATALOG && catalog.byName(name) === undefined)
-        throw this.#catalog.moves.missing(name);
-      return catalog.limits.stored(name);
-    });
-  }
-
-  /** Returns tokens as JSON. @param keys hashes of tokens, or names of databases; a hash is too long to be a name */
-  #listTokens(keys: readonly string[]): ReadChunk {
-    const catalog = this.#catalog;
-    catalog.readAppliedIndex();
-    const tokens = keys.flatMap((key) => {
-      if (!isDatabaseName(key)) return catalog.tokens.find(key) ?? [];
-      if (catalog.findDatabase(key) === undefined) throw catalog.moves.missing(key);
-      return catalog.tokens.of(key);
-    });
-    return { bytes: Buffer.from(JSON.stringify(tokens)), done: true };
+  readCatalog(query: CatalogRead): ReadChunk {
+    this.#use = null;
+    if (this.#isHeld) this.#catalog.hold();
+    const answer = answerFromCatalog(query, this.#catalog, this.#options.path);
+    return { bytes: encodeCatalogAnswer(answer), done: true };
   }
 
   /** Takes the snapshot of the catalog first. While it is held, no checkpoint can complete, so the file is not deleted. */
@@ -287,11 +235,6 @@ export class DatabaseReaders implements ReaderEngine {
     this.#catalog.close();
     this.#commits?.close();
   }
-}
-
-function argumentOf(statement: Uint8Array): string {
-  const { args } = decodeStatement(statement);
-  return args.kind === "positional" ? `${args.values[0] ?? ""}` : "";
 }
 
 function unusable({ name, id, generation }: ServedRow, fault: Fault): BalsaError {

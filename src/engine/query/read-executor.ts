@@ -178,33 +178,10 @@ export class ReadExecutor {
     return this.#catalog.isUntrusted(name);
   }
 
-  /** Returns the names of the named databases in the catalog as one chunk. */
-  listDatabases(): ReadChunk {
+  /** Returns the tables of the catalog in a new object, which has no cached limits. Updates `appliedIndex`. */
+  currentCatalog(): Catalog {
     this.#renewStatements();
-    this.#writer.start(encodeHeader([{ name: "name", type: "TEXT" }]));
-    for (const { name } of this.#catalog.named()) this.#writer.row([name]);
-    return { bytes: this.#writer.finish(), done: true };
-  }
-
-  /** Like `listDatabases`, with the identities, and an additional row for each move. */
-  listWithMoves(): ReadChunk {
-    this.#renewStatements();
-    const columns = ["name", "identity", "move"];
-    this.#writer.start(encodeHeader(columns.map((name) => ({ name, type: "TEXT" }))));
-    for (const { name } of this.#catalog.named())
-      this.#writer.row([name, this.#catalog.identityOf(name) ?? null, null]);
-    for (const move of this.moves.all()) this.#writer.row([null, null, JSON.stringify(move)]);
-    return { bytes: this.#writer.finish(), done: true };
-  }
-
-  /** Returns what `read` finds in the catalog, as one row of JSON. */
-  readCatalog(read: (catalog: Catalog) => unknown): ReadChunk {
-    this.#renewStatements();
-    // A new object has no cached limits.
-    const json = JSON.stringify(read(new Catalog(this.#database)));
-    this.#writer.start(encodeHeader([{ name: "json", type: "TEXT" }]));
-    this.#writer.row([json]);
-    return { bytes: this.#writer.finish(), done: true };
+    return new Catalog(this.#database);
   }
 
   /** Returns the index of the held snapshot, or that of the last commit if none is held. */

@@ -3,7 +3,7 @@
 import { MAIN } from "../../model/databases.ts";
 import type { Failure } from "../../model/errors.ts";
 import { ANONYMOUS } from "../../model/users.ts";
-import type { QuerySink, ReaderLimits, RunningQuery } from "../../ports/engine.ts";
+import type { CatalogRead, QuerySink, ReaderLimits, RunningQuery } from "../../ports/engine.ts";
 
 export interface QueryOwner {
   fetched(query: PooledQuery): void;
@@ -20,6 +20,7 @@ export class PooledQuery implements RunningQuery {
   readonly database: string;
   /** See `QueryCall`. It is empty if there is none. */
   readonly databaseToken: string;
+  readonly catalog: CatalogRead | undefined;
   readonly sink: QuerySink;
   readonly #owner: QueryOwner;
   /** The number of chunks that may still be delivered. */
@@ -46,6 +47,7 @@ export class PooledQuery implements RunningQuery {
     this.user = limits.user ?? ANONYMOUS;
     this.database = limits.database ?? MAIN;
     this.databaseToken = limits.databaseToken ?? "";
+    this.catalog = limits.catalog;
     this.credit = Math.max(1, limits.window);
     this.isHeld = limits.isHeld === true;
     this.sink = parts.sink;

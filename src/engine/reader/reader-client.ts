@@ -15,6 +15,7 @@ import {
   decodeJson,
   decodeText,
   encodeCount,
+  encodeJson,
   FROM_READER,
   TO_READER,
 } from "../ipc/pipe-messages.ts";
@@ -159,6 +160,8 @@ export class ReaderClient {
     const ahead = Math.min(query.credit, AHEAD_MAX);
     this.#sent.push({ id, user: query.user, query, deadlineMs: query.deadlineMs, ahead });
     if (this.#sent.length === 1) this.#begin(performance.now());
+    if (query.catalog !== undefined)
+      return this.#child?.send(TO_READER.queryCatalog, id, encodeJson(query.catalog));
     const isTenant = databaseOfUser(query.user) !== null;
     if (
       query.database !== this.#database ||

@@ -7,12 +7,14 @@
 
 import { MAIN } from "../../model/databases.ts";
 import { toFailure } from "../../model/errors.ts";
+import type { CatalogRead } from "../../ports/engine.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { invariant } from "../../std/invariant.ts";
 import { ChildChannel } from "../ipc/child-channel.ts";
 import type { ReaderEngine, ResultChunk } from "../ipc/child-engines.ts";
 import {
   decodeCount,
+  decodeJson,
   decodeText,
   encodeEntryId,
   encodeJson,
@@ -38,7 +40,8 @@ interface Target {
 
 interface Query {
   readonly id: number;
-  readonly statement: Uint8Array;
+  /** An encoded balsa.v1.Statement, which is empty for a read-only transaction, or a read of the catalog. */
+  readonly request: Uint8Array | CatalogRead;
   readonly target: Target;
   /** The number of chunks that may still be sent. */
   credit: number;
@@ -47,8 +50,8 @@ interface Query {
   readonly steps: Uint8Array[];
 }
 
-function mayContinue({ statement, steps, credit }: Query): boolean {
-  return statement.length === 0 ? steps.length > 0 : credit > 0;
+function mayContinue({ request, steps, credit }: Query): boolean {
+  return request instanceof Uint8Array && request.length === 0 ? steps.length > 0 : credit > 0;
 }
 
 export function runReader(open: () => ReaderEngine): never {
@@ -83,7 +86,6 @@ class ReaderLoop {
 
   /** Handles a frame, which may arrive during a query. */
   take(type: number, id: number, payload: Uint8Array): void {
-    const target = this.#target;
     switch (type) {
       case TO_READER.use: {
         const text = decodeText(payload);
@@ -95,21 +97,12 @@ class ReaderLoop {
         };
         return;
       }
-      case TO_READER.query: {
-        const [credit, statement] = [decodeCount(payload), payload.subarray(4)];
-        this.#queue.push({ id, statement, target, credit, cancelled: false, steps: [] });
-        return;
-      }
+      case TO_READER.query:
+        return this.#enqueue(id, payload.subarray(4), decodeCount(payload));
       case TO_READER.queryOnce:
-        this.#queue.push({
-          id,
-          statement: payload,
-          target,
-          credit: 1,
-          cancelled: false,
-          steps: [],
-        });
-        return;
+        return this.#enqueue(id, payload, 1);
+      case TO_READER.queryCatalog:
+        return this.#enqueue(id, decodeJson(payload), 1);
       case TO_READER.fetch:
         if (this.#running?.id === id) this.#running.credit += decodeCount(payload);
         return;
@@ -130,6 +123,10 @@ class ReaderLoop {
       default:
         invariant(false, `a frame of unknown type ${type}`);
     }
+  }
+
+  #enqueue(id: number, request: Query["request"], credit: number): void {
+    this.#queue.push({ id, request, target: this.#target, credit, cancelled: false, steps: [] });
   }
 
   turn(): void {
@@ -204,19 +201,17 @@ class ReaderLoop {
     return true;
   }
 
+  #start({ request, target }: Query): ResultChunk {
+    return request instanceof Uint8Array
+      ? this.#engine.start(request, target.database, target.token, target.isTenant)
+      : this.#engine.readCatalog(request);
+  }
+
   /** Computes one chunk and sends it. @returns null if the query failed */
   #step(query: Query, verb: "start" | "next"): ResultChunk | null {
     const engine = this.#engine;
     try {
-      const chunk =
-        verb === "start"
-          ? engine.start(
-              query.statement,
-              query.target.database,
-              query.target.token,
-              query.target.isTenant,
-            )
-          : engine.next(query.steps.shift());
+      const chunk = verb === "start" ? this.#start(query) : engine.next(query.steps.shift());
       if (engine.appliedIndex !== this.#appliedIndex) {
         this.#appliedIndex = engine.appliedIndex;
         this.#channel.send(

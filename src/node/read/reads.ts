@@ -6,6 +6,7 @@ import type { QuerySink, ReaderLimits, Readers, RunningQuery } from "../../ports
 import type { Environment } from "../../ports/environment.ts";
 import type { QueryCall, QueryCallSink, ServedBy } from "../../ports/node-service.ts";
 import type { LogIndex, NodeId } from "../../raft/entry.ts";
+import { querySize } from "../../wire/sql-codec.ts";
 import type { AdmissionControl } from "../admission.ts";
 import type { Listable, RequestFacts } from "../listable.ts";
 import type { NodeMetrics } from "../node-metrics.ts";
@@ -41,7 +42,7 @@ export class Reads {
     const query = new PendingQuery(call, sink, this.#parts);
     const full = admission.enterRead(query.bytes, call.user);
     // A reader process would interpret an empty statement as a request to hold a snapshot.
-    const isEmpty = call.statement.length === 0;
+    const isEmpty = call.statement.length === 0 && (call.catalog ?? call.tokens) === undefined;
     const empty = isEmpty ? failure("INVALID_ARGUMENT", "the statement is empty") : null;
     const refusal = empty ?? refuseRead() ?? full;
     if (query.hasWaitLimit) this.#waitLimits.watch();
@@ -78,7 +79,7 @@ export class PendingQuery implements RunningQuery, Waiter, QuerySink, Listable, 
 
   constructor(call: QueryCall, sink: QueryCallSink, parts: ReadsParts) {
     const { readDeadlineMs, environment } = parts;
-    this.bytes = call.statement.length + 64;
+    this.bytes = querySize(call) + 64;
     this.#deadlineMs =
       call.timeoutMs > 0 ? Math.min(call.timeoutMs, readDeadlineMs) : readDeadlineMs;
     this.deadlineAtMs = environment.monotonicMs() + this.#deadlineMs;
@@ -152,6 +153,7 @@ export class PendingQuery implements RunningQuery, Waiter, QuerySink, Listable, 
       user: this.#call.user,
       database: this.#call.database,
       databaseToken: this.#call.databaseToken,
+      catalog: this.#call.catalog ?? this.#call.tokens,
     };
     this.#running = this.#parts.readers.query(this.#call.statement, limits, this);
   }

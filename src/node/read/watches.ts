@@ -3,7 +3,7 @@
  * The node remembers the last index at which each table changed, so a change just before a watch arrives is not missed.
  */
 
-import { isMain, splitTableKey, tableKey } from "../../model/databases.ts";
+import { ALL_DATABASES, isMain, splitTableKey, tableKey } from "../../model/databases.ts";
 import { type Failure, failure, toFailure } from "../../model/errors.ts";
 import { limitExceeded } from "../../model/limits.ts";
 import type { Environment } from "../../ports/environment.ts";
@@ -83,7 +83,9 @@ export class Watches {
     return this.#waiting.size;
   }
 
-  add({ tables, after, user, database }: WatchCall, sink: WatchSink): { cancel(): void } {
+  add(call: WatchCall, sink: WatchSink): { cancel(): void } {
+    const { tables, after, user } = call;
+    const database = call.allDatabases === true ? ALL_DATABASES : call.database;
     const { environment, refuseRead } = this.#parts;
     const isListed =
       tables.length > 0 && tables.length <= TABLES_MAX && tables.join().length <= NAMES_LENGTH_MAX;

@@ -9,7 +9,8 @@ import type { DatabaseToken } from "../../model/database-tokens.ts";
 import { CATALOG } from "../../model/databases.ts";
 import { isExpired } from "../../model/users.ts";
 import type { NodeService } from "../../ports/node-service.ts";
-import { encodeStatement } from "../../wire/statement-codec.ts";
+import { decodeCatalogAnswer } from "../../wire/catalog-codec.ts";
+import { NO_BYTES } from "../../wire/codec.ts";
 
 /** An entry is removed when it has not been used for this long. Each check of an open call or connection counts as a use. */
 const IDLE_MS = 60_000;
@@ -108,11 +109,15 @@ export function readTokens(
 ): Promise<DatabaseToken[]> {
   const read = { consistency, atLeast: 0, maxStalenessMs: 0, window: 0, user: LOOKUP_USER };
   const limits = { timeoutMs: LOOKUP_MS, maxWaitMs: LOOKUP_MS };
-  const statement = encodeStatement({ sql: "SELECT token" });
+  const query = {
+    statement: NO_BYTES,
+    database: CATALOG,
+    tokens: { subject: "tokens", keys },
+  } as const;
   return new Promise((resolve, failed) => {
     node.query(
-      { ...read, ...limits, statement, database: CATALOG, databaseToken: keys.join() },
-      { chunk: (json) => resolve(JSON.parse(new TextDecoder().decode(json))), failed },
+      { ...read, ...limits, ...query },
+      { chunk: (chunk) => resolve(decodeCatalogAnswer(chunk)), failed },
     );
   });
 }

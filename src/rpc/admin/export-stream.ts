@@ -7,6 +7,7 @@ import { databaseRepairing } from "../../model/quarantine.ts";
 import type { NodeService } from "../../ports/node-service.ts";
 import type { OutgoingSnapshot, SnapshotFiles } from "../../ports/snapshot.ts";
 import { completed } from "../../std/completed.ts";
+import { NO_BYTES } from "../../wire/codec.ts";
 import { ExportRequestCodec, ExportResponseCodec } from "../../wire/generated/codecs.ts";
 import { encodeStatement } from "../../wire/statement-codec.ts";
 import { toGrpc } from "../../wire/status.ts";
@@ -60,10 +61,14 @@ export function currentIndex(
   database = CATALOG,
 ): Promise<number> {
   const read = { consistency: "linearizable", atLeast: 0, maxStalenessMs: 0 } as const;
-  const statement = encodeStatement({ sql: "SELECT 1" });
+  // A query on a database also fails if that database is missing or out of service.
+  const query =
+    database === CATALOG
+      ? { statement: NO_BYTES, catalog: { subject: "index" } as const }
+      : { statement: encodeStatement({ sql: "SELECT 1" }) };
   return new Promise((resolve, reject) => {
     node.query(
-      { ...read, database, statement, timeoutMs, window: 0 },
+      { ...read, ...query, database, timeoutMs, window: 0 },
       {
         chunk: (_chunk, done, { index }) => {
           if (done) resolve(index);

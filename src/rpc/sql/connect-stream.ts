@@ -33,7 +33,13 @@ import type {
   Watch,
 } from "../../wire/generated/messages.ts";
 import { withTables } from "../../wire/result-codec.ts";
-import { databaseOf, EMPTY_FRAME, lagOnWire, type ResponseBody } from "../../wire/sql-codec.ts";
+import {
+  databaseOf,
+  EMPTY_FRAME,
+  lagOnWire,
+  queriedDatabase,
+  type ResponseBody,
+} from "../../wire/sql-codec.ts";
 import { ADDRESS_KEY, CLUSTER_ID_KEY, metadataFor, NODE_KEY, toGrpc } from "../../wire/status.ts";
 import { isReplay } from "../../wire/transaction-codec.ts";
 import { type Access, ADDRESS_MAX, type Caller } from "../access/access.ts";
@@ -376,7 +382,8 @@ export class ConnectStream implements QueryOwner {
       timeoutMs: request.timeoutMs,
       window: first,
       maxWaitMs: request.maxWaitMs,
-      database: request.database,
+      database: queriedDatabase(request),
+      catalog: request.catalog,
       databaseToken: caller.database === undefined ? undefined : caller.token,
       user: caller.user,
       clientAddress,
@@ -386,7 +393,7 @@ export class ConnectStream implements QueryOwner {
     if (this.#congested) query.running.hold?.(true);
   }
 
-  #watch(id: number, { tables, after }: Watch, database: string | undefined): void {
+  #watch(id: number, watch: Watch, database: string | undefined): void {
     if (!this.#admit(id)) return;
     const { node, caller } = this.#parts;
     const end = (body: ResponseBody): void => {
@@ -404,7 +411,7 @@ export class ConnectStream implements QueryOwner {
         }),
       failed: (failure) => end({ kind: "failure", failure }),
     };
-    this.#watches.set(id, node.awaitChange({ tables, after, database, user: caller.user }, sink));
+    this.#watches.set(id, node.awaitChange({ ...watch, database, user: caller.user }, sink));
   }
 
   /** Called by a `StreamQuery`. */

@@ -16,7 +16,7 @@ import {
   QueryRequestCodec,
   QueryResponseCodec,
 } from "../../wire/generated/codecs.ts";
-import { lagOnWire } from "../../wire/sql-codec.ts";
+import { lagOnWire, queriedDatabase } from "../../wire/sql-codec.ts";
 import { toGrpc } from "../../wire/status.ts";
 import type { Access } from "../access/access.ts";
 import type { UnaryCall, UnaryCallback } from "../grpc-calls.ts";
@@ -145,11 +145,13 @@ export class SqlService {
       let settled = false;
       const charge = this.#parts.access.chargeOf(call);
       const caller = this.#parts.access.callerOf(call);
-      const denial = this.#parts.access.databaseDenial(caller, request.database);
+      const database = queriedDatabase(request);
+      const denial = this.#parts.access.databaseDenial(caller, database);
       if (denial !== null) return void fail(denial);
       const running: RunningQuery = this.#parts.node.query(
         {
           ...request,
+          database,
           timeoutMs,
           window: CHUNKS_AHEAD,
           watch: undefined,

@@ -5,15 +5,14 @@ import { NodeCalls } from "../../client/admin/survey.ts";
 import type { Client } from "../../client/client.ts";
 import { pauseMs, RETRY } from "../../client/connection/retry.ts";
 import { Database } from "../../client/database.ts";
-import { readCatalog } from "../../client/databases.ts";
 import type { ResolvedCallOptions } from "../../client/options.ts";
 import type { DatabaseLimits } from "../../model/database-limits.ts";
-import { CATALOG_LIMITS, CATALOG_WITH_MOVES, isStagingName } from "../../model/databases.ts";
+import { isStagingName } from "../../model/databases.ts";
 import { type BalsaCode, BalsaError, toError, toFailure } from "../../model/errors.ts";
 import { copyName, type MoveRecord } from "../../model/moves.ts";
 import { performance, sleep } from "../../std/timers.ts";
 import { encodeCatalogChange } from "../../wire/catalog-codec.ts";
-import type { CatalogChange, MoveRoute } from "../../wire/generated/messages.ts";
+import type { CatalogChange, CatalogQuery, MoveRoute } from "../../wire/generated/messages.ts";
 
 /** A shard's row in the directory. */
 export interface ShardRow {
@@ -82,21 +81,17 @@ export class Shard implements ShardRow {
 
   /** Like `Databases.limits`, but it also accepts hidden names. */
   limits(name: string): Promise<DatabaseLimits> {
-    return this.named(readCatalog(this.client, CATALOG_LIMITS, name, this.options));
+    return this.#readCatalog({ subject: "limits", name });
   }
 
   async inventory(): Promise<Inventory> {
-    type Listed = { name: string | null; identity: string; move: string | null };
-    const rows = await this.named(
-      this.database(CATALOG_WITH_MOVES).prepare<Listed>("SELECT name").all(),
-    );
-    return {
-      shard: this,
-      names: new Map(
-        rows.flatMap(({ name, identity }) => (name === null ? [] : [[name, identity]])),
-      ),
-      moves: rows.flatMap(({ move }) => (move === null ? [] : (JSON.parse(move) as MoveRecord))),
-    };
+    type Listed = { names: [name: string, identity: string][]; moves: MoveRecord[] };
+    const { names, moves } = await this.#readCatalog<Listed>({ subject: "inventory" });
+    return { shard: this, names: new Map(names), moves };
+  }
+
+  async #readCatalog<T>(query: CatalogQuery): Promise<T> {
+    return (await this.named(this.client.readCatalog<T>(query, this.options))).answer;
   }
 
   /**

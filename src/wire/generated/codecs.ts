@@ -4591,7 +4591,7 @@ function QueryRequest$encode(m,w,q){
   if(q===undefined)q=0
   if(q>util.recursionLimit)
     throw Error("max depth exceeded")
-  if(true)
+  if(m.statement.length>0)
     w.uint32(10).bytes(m.statement)
   if(m.consistency!=="linearizable")
     w.uint32(16).uint32(tags.CONSISTENCY_VALUES.indexOf(m.consistency))
@@ -4609,6 +4609,8 @@ function QueryRequest$encode(m,w,q){
     Watch$encode(m.watch,w.uint32(66).fork(),q+1).ldelim()
   if(m.database!==undefined)
     w.uint32(74).string(m.database)
+  if(m.catalog!==undefined)
+    CatalogQuery$encode(m.catalog,w.uint32(90).fork(),q+1).ldelim()
   return w
 }
 function QueryRequest$decode(r,l,e,n){
@@ -4625,7 +4627,7 @@ function QueryRequest$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={statement:NO_BYTES,consistency:"linearizable",atLeast:0,maxStalenessMs:0,timeoutMs:0,window:0,maxWaitMs:undefined,watch:undefined,database:undefined}
+  m={statement:NO_BYTES,consistency:"linearizable",atLeast:0,maxStalenessMs:0,timeoutMs:0,window:0,maxWaitMs:undefined,watch:undefined,database:undefined,catalog:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -4665,6 +4667,66 @@ function QueryRequest$decode(r,l,e,n){
         m.database=r.string()
         break
       }
+      case 90:{
+        m.catalog=CatalogQuery$decode(r,r.uint64(),undefined,n+1)
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const CatalogQueryCodec: Codec<messages.CatalogQuery> = new Codec(CatalogQuery$encode, CatalogQuery$decode);
+function CatalogQuery$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.subject!=="names")
+    w.uint32(8).uint32(tags.CATALOG_QUERY_SUBJECT_VALUES.indexOf(m.subject))
+  if(m.name!==undefined)
+    w.uint32(18).string(m.name)
+  if(m.prefix!==undefined)
+    w.uint32(26).string(m.prefix)
+  return w
+}
+function CatalogQuery$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={subject:"names",name:undefined,prefix:undefined}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.subject=tags.CATALOG_QUERY_SUBJECT_VALUES[r.uint64()]??unknownValue("CatalogQuerySubject")
+        break
+      }
+      case 18:{
+        m.name=r.string()
+        break
+      }
+      case 26:{
+        m.prefix=r.string()
+        break
+      }
       default:
       r.skipType(t&7,n)
       break
@@ -4689,6 +4751,8 @@ function Watch$encode(m,w,q){
   }
   if(m.after)
     w.uint32(16).uint64(m.after)
+  if(m.allDatabases!==undefined)
+    w.uint32(24).bool(m.allDatabases)
   return w
 }
 function Watch$decode(r,l,e,n){
@@ -4705,7 +4769,7 @@ function Watch$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={tables:[],after:0}
+  m={tables:[],after:0,allDatabases:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -4717,6 +4781,10 @@ function Watch$decode(r,l,e,n){
       }
       case 16:{
         m.after=r.uint64()
+        break
+      }
+      case 24:{
+        m.allDatabases=r.bool()
         break
       }
       default:

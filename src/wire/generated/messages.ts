@@ -30,6 +30,8 @@ export type OptimisticTransactionEnd = "open" | "commit" | "rollback";
 
 export type WireConsistency = "linearizable" | "session" | "stale";
 
+export type CatalogQuerySubject = "names" | "inventory" | "versions" | "limits" | "status" | "index";
+
 export type StepKind = "run" | "savepoint" | "release" | "rollbackTo" | "commit" | "rollback";
 
 /** The steps that do not end a transaction. */
@@ -722,7 +724,7 @@ export interface OpenSessionResponse {
 }
 
 export interface QueryRequest {
-  /** Encoded balsa.v1.Statement */
+  /** Encoded balsa.v1.Statement: required, unless `watch` or `catalog` is set */
   readonly statement: Uint8Array;
   readonly consistency: WireConsistency;
   /** for session reads, the log index that the node must have applied */
@@ -737,16 +739,29 @@ export interface QueryRequest {
   readonly maxWaitMs?: number | undefined;
   /** On Connect, waits for a change instead of running the statement, and ignores the other fields. The response has no rows, and its index includes the change. */
   readonly watch?: Watch | undefined;
-  /** see WriteOptions; "*" returns the names of the databases instead of running the statement */
+  /** see WriteOptions */
   readonly database?: string | undefined;
+  /** sent instead of `statement` and `database` */
+  readonly catalog?: CatalogQuery | undefined;
 }
 
-/** Waits, until it is cancelled, for one of the tables to change after a log index. False alarms are possible. The database "*changes" stands for all named ones. `tables` in the response then lists the changed databases, if they are known. */
+/** Reads the list of databases. The response has one row, with JSON in its only column. */
+export interface CatalogQuery {
+  readonly subject: CatalogQuerySubject;
+  /** with limits: a database, or "*" for the defaults */
+  readonly name?: string | undefined;
+  /** with status: selects the databases whose names begin with it */
+  readonly prefix?: string | undefined;
+}
+
+/** Waits, until it is cancelled, for one of the tables to change after a log index. False alarms are possible. */
 export interface Watch {
   /** copied from a RowChunk; an empty list matches every change */
   readonly tables: readonly string[];
   /** the index of the response that contained the RowChunk */
   readonly after: number;
+  /** Watches all named databases. `tables` in the response then lists the changed ones, if known. */
+  readonly allDatabases?: boolean | undefined;
 }
 
 export interface QueryResponse {

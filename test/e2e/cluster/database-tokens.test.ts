@@ -32,20 +32,7 @@ import { isSoak } from "../../support/cases.ts";
 
 const OUTSIDE = outsideDatabase("acme");
 /** What a token for acme might try to name. */
-const OTHERS = [
-  "secret",
-  "unknown",
-  "main",
-  undefined,
-  "",
-  "*",
-  "*limits",
-  "*status",
-  "*changes",
-  "ACME",
-  "acme ",
-  "acme\0",
-];
+const OTHERS = ["secret", "unknown", "main", undefined, "", "*", "ACME", "acme ", "acme\0"];
 const INSERT = encodeBatch([{ sql: "INSERT INTO t VALUES ('intruder')" }]);
 const ENDLESS = "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n FROM c) SELECT max(n) FROM c";
 const NO_SESSION = { session: 0, sequence: 0, acknowledgedThrough: 0 };
@@ -103,6 +90,19 @@ function requestsFor(database: string | undefined): RequestBody[] {
     { kind: "begin", ...begin, readOnly: true },
   ];
 }
+
+const OWN_QUERY = {
+  kind: "query",
+  ...READ,
+  statement: Buffer.of(),
+  window: 0,
+  database: "acme",
+} as const;
+/** These name the token's own database, but concern all of them. */
+const ABOUT_ALL: RequestBody[] = [
+  { ...OWN_QUERY, catalog: { subject: "names" } },
+  { ...OWN_QUERY, watch: { tables: [], after: 0, allDatabases: true } },
+];
 
 const ROUTES = ["the leader", "a follower", "a follower that relays to the leader"];
 
@@ -182,7 +182,7 @@ describe.each(ROUTES)("through %s", (route) => {
 
   test("every request for another database gets the same error, whether or not it exists", async () => {
     const names = isSoak || route === "the leader" ? OTHERS : OTHERS.slice(0, 2);
-    for (const body of names.flatMap(requestsFor)) {
+    for (const body of [...names.flatMap(requestsFor), ...ABOUT_ALL]) {
       expect(await onStream(tokens.acme, body)).toEqual(OUTSIDE);
       expect(await (unary(tokens.acme, body) ?? OUTSIDE)).toEqual(OUTSIDE);
     }
