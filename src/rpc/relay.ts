@@ -21,13 +21,14 @@ import { type Failure, failure } from "../model/errors.ts";
 import type { NodeService } from "../ports/node-service.ts";
 import { SlowArrival } from "../std/slow-arrival.ts";
 import type { Method } from "../wire/codec.ts";
-import { CLUSTER_METHODS } from "../wire/generated/methods.ts";
+import { CLUSTER_METHODS, SQL_METHODS } from "../wire/generated/methods.ts";
 import { EMPTY_FRAME } from "../wire/sql-codec.ts";
 import {
   CLUSTER_ID_KEY,
   connectionError,
   metadataFor,
   NODE_KEY,
+  protocolConflict,
   RELAYED_FOR_KEY,
   same,
   sentFailure,
@@ -126,6 +127,10 @@ export class Relay {
 
   /** Determines the next hop of a call, or returns null if the call is for this node. */
   #hopOf(metadata: Metadata, { path }: AnyMethod): Hop | Failure | null {
+    // Balsa's client always selects a node. Other clients need not state a version.
+    const isOwnClient = path === SQL_METHODS.connect.path && metadata.get(NODE_KEY).length > 0;
+    const conflict = isOwnClient ? protocolConflict(metadata, "client") : null;
+    if (conflict !== null) return failure("PROTOCOL", conflict);
     const foreign = this.#refuseForeign(metadata);
     if (foreign !== null) return foreign;
     const header = metadata.get(NODE_KEY).join(",") || "any";

@@ -17,7 +17,7 @@ import { type RaftBatch, type SenderFacts, toRaftBatch, writeRaftBatch } from ".
 export const PEER_MAGIC: Buffer = Buffer.from("\0balsa\r\n", "latin1");
 
 /** The peer protocol version. Nodes with different versions reject each other's connections. */
-export const PEER_VERSION = 4;
+export const PEER_VERSION = 5;
 
 /** Maximum accepted frame size. Log entries are smaller than 8 MiB, and senders split frames at 1 MB where possible. */
 export const FRAME_BYTES_MAX: number = 16 * 1024 * 1024;

@@ -10,7 +10,7 @@ import { PAGES_IN_CHUNK, SNAPSHOT_CHUNK_BYTES } from "./snapshot-sizes.ts";
 
 /** The first bytes of a snapshot connection, analogous to PEER_MAGIC. */
 export const SNAPSHOT_MAGIC: Buffer = Buffer.from("\0bsnap\r\n", "latin1");
-export const SNAPSHOT_VERSION = 4;
+export const SNAPSHOT_VERSION = 5;
 
 /** Maximum frame size, which must accommodate the manifest of a very large database. */
 export const SNAPSHOT_FRAME_BYTES_MAX: number = 16 * SNAPSHOT_CHUNK_BYTES;

@@ -36,9 +36,26 @@ export const NODE_KEY = "balsa-node";
 /** Metadata key for the original client's HOST:PORT in a relayed call. */
 export const RELAYED_FOR_KEY = "balsa-relayed-for";
 
+/** Metadata key for `CLIENT_VERSION`, in a request and in a stream's initial metadata. */
+const PROTOCOL_KEY = "balsa-protocol";
+
+/** The version of the protocol between Balsa's client and a node. Version 1 did not send it. */
+const CLIENT_VERSION = 2;
+
+/** Returns why the sender of this metadata cannot be used, or null if its protocol is this one. */
+export function protocolConflict(metadata: Metadata, sender: "client" | "node"): string | null {
+  const version = metadata.get(PROTOCOL_KEY).join("") || "1";
+  if (version === `${CLIENT_VERSION}`) return null;
+  return (
+    `the ${sender} uses version ${version} of the client protocol instead of ${CLIENT_VERSION}: ` +
+    "install the same release of Balsa on all nodes and in all apps (docs/operating/reference.md#upgrade)"
+  );
+}
+
 /** Builds the metadata that directs a call to a specific node and cluster. An omitted value acts as a wildcard. */
 export function metadataFor(node?: number | string, cluster?: string): Metadata {
   const metadata = new Metadata();
+  metadata.set(PROTOCOL_KEY, `${CLIENT_VERSION}`);
   if (node !== undefined) metadata.set(NODE_KEY, String(node));
   if (cluster !== undefined) metadata.set(CLUSTER_ID_KEY, cluster);
   return metadata;

@@ -6,7 +6,7 @@
 
 import {
   status as grpcStatus,
-  Metadata,
+  type Metadata,
   Server,
   ServerCredentials,
   type ServerDuplexStream,
@@ -23,7 +23,7 @@ import {
   decodeBatch,
   decodeStatement,
 } from "../../src/wire/statement-codec.ts";
-import { CLUSTER_ID_KEY, NODE_KEY } from "../../src/wire/status.ts";
+import { CLUSTER_ID_KEY, metadataFor, NODE_KEY } from "../../src/wire/status.ts";
 import type { SqliteValue } from "../../src/wire/value-codec.ts";
 import { headerOf } from "../support/header.ts";
 import { decodeClientFrame, encodeServerFrame } from "../support/sql-frames.ts";
@@ -165,7 +165,7 @@ export class FakeNode {
   #onStream(stream: ServerDuplexStream<Buffer, Buffer>, relay: string): void {
     const fake = new FakeStream(this, stream);
     this.streams.add(fake);
-    const metadata = new Metadata();
+    const metadata = metadataFor();
     metadata.set(CLUSTER_ID_KEY, this.cluster.id);
     metadata.set(NODE_KEY, `${relay}${this.id}`);
     stream.sendMetadata(metadata);

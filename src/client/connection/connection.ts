@@ -36,6 +36,7 @@ import {
   connectionError,
   metadataFor,
   NODE_KEY,
+  protocolConflict,
   same,
   sentFailure,
   tlsError,
@@ -205,6 +206,9 @@ export class Connection {
   #onGreeting(metadata: Metadata): void {
     // Any other headers come from a load balancer's error page.
     if (this.#state !== "connecting" || !isGreeting(metadata)) return;
+    const conflict = protocolConflict(metadata, "node");
+    if (conflict !== null)
+      return this.#end(new BalsaError("PROTOCOL", `${this.address}: ${conflict}`));
     this.#route = metadata.get(NODE_KEY).join("") || undefined;
     this.node = Number(this.#route?.split(",").at(-1) ?? 0);
     this.isIndirect = metadata.get(ADDRESS_KEY).some((address) => address !== this.address);

@@ -47,6 +47,6 @@ export function versionConflict({ version }: Pick<Hello, "version">): string | n
   if (version === PEER_VERSION) return null;
   return (
     `it uses protocol version ${version}, but this node uses ${PEER_VERSION}: their builds cannot be in one cluster; ` +
-    "run the same build on all nodes, or move the data to a new cluster with balsa export and balsa import"
+    "stop all nodes, install the newer release on each, and start them (docs/operating/reference.md#upgrade)"
   );
 }

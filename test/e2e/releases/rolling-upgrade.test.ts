@@ -1,11 +1,14 @@
-/** Follows the upgrade in docs/guides/change-nodes.md, from the latest release to this build, while clients write. */
+/** Follows the upgrades in docs/: one node at a time while clients write, and from 0.2.0 with a full stop. */
 
+import { execFile } from "node:child_process";
 import { setTimeout as sleep } from "node:timers/promises";
+import { promisify } from "node:util";
 import { expect, onTestFinished, test } from "vitest";
 import { connect, type Database } from "../../../src/client/index.ts";
 import { ownEngineVersion } from "../../../src/engine/state-machine/cluster-settings.ts";
 import { NodeProcess } from "../../../src/server/node-process.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
+import { TestCluster as OwnCluster } from "../../../src/testing/cluster.ts";
 import { balsa } from "../../cli/command.ts";
 import { unpackProgram, VERSIONS } from "../../releases/stored-data.ts";
 import { isSoak } from "../../support/cases.ts";
@@ -41,12 +44,74 @@ function startWriter(db: Database, id: number) {
   return Object.assign(writer, { ended });
 }
 
-test("no writes are lost or fail during a rolling upgrade", { timeout: 900_000 }, async () => {
-  const release = unpackProgram(VERSIONS.at(-1) ?? "");
-  onTestFinished(() => removeDirectory(release));
-  const { TestCluster }: typeof import("../../../src/testing/index.ts") = await import(
-    `${release}/dist/testing/index.js`
+/** The release whose protocols differ from this build's. */
+const INCOMPATIBLE = "0.2.0";
+
+async function loadRelease(version: string) {
+  const dir = unpackProgram(version);
+  onTestFinished(() => removeDirectory(dir));
+  const testing: typeof import("../../../src/testing/index.ts") = await import(
+    `${dir}/dist/testing/index.js`
   );
+  return { dir, TestCluster: testing.TestCluster };
+}
+
+test("nodes and clients of 0.2.0 are refused with advice, and its cluster upgrades with a full stop", {
+  timeout: 300_000,
+}, async () => {
+  const { dir, TestCluster } = await loadRelease(INCOMPATIBLE);
+  const cluster = await TestCluster.start({ directConnections: true });
+  onTestFinished(() => cluster.stop());
+  const { endpoints } = cluster;
+  const connectNew = () => {
+    const db = connect({ endpoints, deadlineMs: WAIT_MS });
+    onTestFinished(() => db.close({ deadlineMs: 0 }));
+    return db;
+  };
+  const refusal = (side: string) => ({
+    code: "PROTOCOL",
+    message: expect.stringMatching(`the ${side} uses version 1 .*install the same release`),
+  });
+  const old = cluster.connect({ deadlineMs: WAIT_MS });
+  await old.databases.create("acme");
+  for (const db of [old, old.database("acme")]) await db.exec("CREATE TABLE t AS SELECT 7 AS n");
+  await old.close();
+  await expect(connectNew().exec("DELETE FROM t")).rejects.toMatchObject(refusal("node"));
+
+  const upgrade = async (node: NodeProcess) => {
+    await node.stop();
+    const upgraded = new NodeProcess(node.options);
+    cluster.nodes[node.id - 1] = upgraded;
+    return upgraded;
+  };
+  (await upgrade(cluster.node(1))).start();
+  await cluster.until("the new node did not refuse the old ones", WAIT_MS, async () => {
+    const advice = /uses protocol version 4.*stop all nodes, install the newer release/;
+    return advice.test(cluster.node(1).logTail(1_000)) || null;
+  });
+  for (const node of await Promise.all(cluster.nodes.map(upgrade))) node.start();
+
+  const db = connectNew();
+  for (const each of [db, db.database("acme")])
+    expect(await each.prepare("UPDATE t SET n = n + 1 RETURNING n").all()).toEqual([{ n: 8 }]);
+  const late = cluster.connect({ deadlineMs: WAIT_MS });
+  await expect(late.exec("DELETE FROM t")).rejects.toMatchObject(refusal("client"));
+  const oldVerify = [`${dir}/dist/cli/main.js`, "verify", "--endpoints", endpoints.join()];
+  await expect(promisify(execFile)(process.execPath, oldVerify)).rejects.toMatchObject({
+    stderr: refusal("client").message,
+  });
+  await cluster.until("a node did not rejoin", WAIT_MS, async () => {
+    return (await db.status()).canLose === 1 || null;
+  });
+  const verified = await balsa("verify", "--endpoints", endpoints.join());
+  expect(verified.code, verified.out + verified.err).toBe(0);
+});
+
+test("no writes are lost or fail during a rolling upgrade", { timeout: 900_000 }, async () => {
+  // Until a compatible release has been recorded, this build stands in for it.
+  const latest = VERSIONS.at(-1) ?? INCOMPATIBLE;
+  const TestCluster =
+    latest === INCOMPATIBLE ? OwnCluster : (await loadRelease(latest)).TestCluster;
   // This gives balsa upgrade work to do even if the engine has not changed since the release.
   const args = ["--engine-version", "previous release"];
   const cluster = await TestCluster.start({ args, directConnections: true });
