@@ -159,8 +159,25 @@ describe("a sealed file", () => {
     expect(lookAt(path)).toEqual({ kind: "unsealed" });
   });
 
+  it("a seal of version 1 still shows whether the file has changed", () => {
+    const { path } = closed();
+    const { size, mtimeNs } = statSync(path, { bigint: true });
+    const seal = { version: 1, bytes: `${size}`, modifiedNs: `${mtimeNs}` };
+    writeFileSync(`${path}.seal`, JSON.stringify(seal));
+    expect(lookAt(path)).toEqual({ kind: "intact" });
+    writeFileSync(path, readFileSync(path));
+    expect(lookAt(path).kind).toBe("changed");
+  });
+
   it("a seal that is incomplete or has a newer version is reported but otherwise ignored", () => {
-    for (const text of ["", '{"version":1,"by', '{"version":1}', '{"version":2}', "null"]) {
+    for (const text of [
+      "",
+      '{"version":1,"by',
+      '{"version":1}',
+      '{"version":2}',
+      '{"version":3,"catalog":[1,1]}',
+      "null",
+    ]) {
       const { path } = closed();
       writeFileSync(`${path}.seal`, text);
       expect(lookAt(path)).toMatchObject({ kind: "unreadable" });

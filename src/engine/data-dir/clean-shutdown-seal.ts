@@ -1,7 +1,7 @@
 /**
  * Detects whether another program has modified the catalog (docs/decisions/repair.md#other-programs).
  *
- *   catalog.db.seal      the sizes and mtimes of all files after a clean shutdown; removed before the node resumes writing
+ *   catalog.db.seal      the stamps of all files after a clean shutdown; removed before the node resumes writing
  *   catalog.db.changed   marks a file that was found to be modified and has not been replaced since
  */
 
@@ -9,6 +9,7 @@ import { randomInt } from "node:crypto";
 import {
   closeSync,
   constants,
+  existsSync,
   fsyncSync,
   openSync,
   readFileSync,
@@ -27,22 +28,16 @@ import { FileChanged } from "../engine-fault.ts";
 import type { WriterEngine } from "../ipc/child-engines.ts";
 import { catalogPath, databasePath, namedDirectory } from "../state-machine/catalog.ts";
 import { decodeSettings, encodeSettings } from "../state-machine/cluster-settings.ts";
-import { changedSince, encodeStamps, isRoundedTime } from "./file-stamps.ts";
+import { changedSince, encodeStamps, hasStamp, type Stamp } from "./file-stamps.ts";
 
 export const SEAL_SUFFIX = ".seal";
 export const CHANGED_SUFFIX = ".changed";
 
 /** The format version of both files. */
-const VERSION = 1;
+const VERSION = 2;
 /** The file's modification time is set back by this much, so that no write can reproduce it, even at one-second resolution. */
 const MARK_BEHIND_S = 3;
 const MICROSECONDS = 1_000_000;
-
-interface FileFacts {
-  readonly bytes: bigint;
-  readonly modifiedNs: bigint;
-  readonly inode: bigint;
-}
 
 export class FileSeal {
   readonly #path: string;
@@ -74,13 +69,14 @@ export class FileSeal {
       return { kind: "changed", what: words, state: toState(state) ?? toState(seal?.["state"]) };
     }
     if (text === null) return { kind: "unsealed" };
-    const { version, bytes, modifiedNs, state } = seal ?? {};
-    if (version !== VERSION || !isNumber(bytes) || !isNumber(modifiedNs)) {
+    const { version, state } = seal ?? {};
+    const stamp = catalogStamp(seal ?? {});
+    if (stamp === null) {
       const isLater = typeof version === "number" && version > VERSION;
       const why = isLater ? `it has version ${version}` : "it cannot be read";
       return { kind: "unreadable", why: `${this.#path}${SEAL_SUFFIX}: ${why}` };
     }
-    const what = this.#difference(bytes, modifiedNs);
+    const what = this.#difference(stamp);
     return what === null ? { kind: "intact" } : { kind: "changed", what, state: toState(state) };
   }
 
@@ -120,21 +116,21 @@ export class FileSeal {
   /** Records the file's identity. Call this after the writer has opened the database. */
   opened(): void {
     const facts = this.#facts();
-    this.#inode = facts?.inode ?? null;
-    this.#bytes = facts?.bytes ?? 0n;
+    this.#inode = facts?.ino ?? null;
+    this.#bytes = facts?.size ?? 0n;
   }
 
   /** @throws FileChanged if the open file was replaced, removed or emptied */
   checkSameFile(): void {
     const facts = this.#facts();
     if (facts === null) throw new FileChanged("it was removed while the node had it open");
-    if (this.#inode !== null && facts.inode !== this.#inode) {
+    if (this.#inode !== null && facts.ino !== this.#inode) {
       throw new FileChanged("it was replaced by another file while the node had it open");
     }
-    if (facts.bytes === 0n && this.#bytes > 0n) {
+    if (facts.size === 0n && this.#bytes > 0n) {
       throw new FileChanged("it was emptied while the node had it open");
     }
-    this.#bytes = facts.bytes;
+    this.#bytes = facts.size;
   }
 
   /** Records that the file was changed. @param state the state before the change, if known */
@@ -173,13 +169,12 @@ export class FileSeal {
     this.onStep("close");
     engine.close();
     if (marked === null) return "another program is reading it";
-    const { bytes, modifiedNs } = marked;
-    const what = this.#difference(String(bytes), String(modifiedNs));
+    const what = this.#difference(marked);
     if (what !== null) throw new FileChanged(what);
     this.onStep("sync the file");
     try {
       syncPathNow(this.#path);
-      const seal = { version: VERSION, bytes: `${bytes}`, modifiedNs: `${modifiedNs}` };
+      const seal = { version: VERSION, catalog: marked };
       const named = encodeStamps(namedDirectory(this.#mainPath), this.#mainPath);
       this.#write(SEAL_SUFFIX, JSON.stringify({ ...seal, state: toJson(state), named }));
       return null;
@@ -189,38 +184,33 @@ export class FileSeal {
   }
 
   /** Sets a random modification time, because two writes within one clock tick would leave the same time. */
-  #mark(): FileFacts {
+  #mark(): Stamp {
     const second = Math.floor(Date.now() / 1_000) - MARK_BEHIND_S;
     try {
       utimesSync(this.#path, second, second + randomInt(MICROSECONDS) / MICROSECONDS);
     } catch {
       // The file belongs to another user, so keep the time of the last write.
     }
-    const facts = this.#facts();
-    if (facts === null) throw new FileChanged("it was removed while the node had it open");
-    return facts;
+    const found = statSync(this.#path, { throwIfNoEntry: false });
+    if (found === undefined) throw new FileChanged("it was removed while the node had it open");
+    return [found.size, found.mtimeMs];
   }
 
-  /** Describes how the file differs from its seal, or returns null if it does not. */
-  #difference(bytes: string, modifiedNs: string): string | null {
-    const facts = this.#facts();
-    if (facts === null) return "it does not exist";
-    if (String(facts.bytes) !== bytes)
-      return `its size is ${facts.bytes} bytes instead of ${bytes}`;
+  /** Describes how the file differs from its stamp, or returns null if it does not. */
+  #difference(stamp: Stamp): string | null {
+    if (!existsSync(this.#path)) return "it does not exist";
     for (const suffix of ["-wal", "-journal"]) {
       const size = fileSize(this.#path + suffix);
       if (size > 0)
         return `${this.#path}${suffix} contains ${size} bytes, but the node left it empty`;
     }
-    if (String(facts.modifiedNs) === modifiedNs) return null;
-    if (isRoundedTime(toMs(facts.modifiedNs), toMs(modifiedNs))) return null;
-    return `it was last written at ${time(facts.modifiedNs)}, but the node had left its modification time at ${time(modifiedNs)}`;
+    if (hasStamp(this.#path, stamp)) return null;
+    const { size, mtime } = statSync(this.#path);
+    return `it has ${size} bytes and was last written at ${mtime.toISOString()}, which is not how the node left it`;
   }
 
-  #facts(): FileFacts | null {
-    const found = statSync(this.#path, { bigint: true, throwIfNoEntry: false });
-    if (found === undefined) return null;
-    return { bytes: found.size, modifiedNs: found.mtimeNs, inode: found.ino };
+  #facts() {
+    return statSync(this.#path, { bigint: true, throwIfNoEntry: false }) ?? null;
   }
 
   #read(suffix: string): string | null {
@@ -275,12 +265,15 @@ export class FileSeal {
   }
 }
 
-function toMs(ns: bigint | string): number {
-  return Number(BigInt(ns) / 1_000n) / 1_000;
-}
-
-function time(ns: bigint | string): string {
-  return new Date(toMs(ns)).toISOString();
+/** Returns the catalog's stamp in a seal, or null if it is invalid. */
+function catalogStamp(seal: { readonly [name: string]: unknown }): Stamp | null {
+  const { version, catalog, bytes, modifiedNs } = seal;
+  // Version 1 had decimal strings and nanoseconds, which are converted exactly as `statSync` does.
+  const [seconds, ns] = [`${modifiedNs}`.slice(0, -9), `${modifiedNs}`.slice(-9)];
+  const stamp = version === 1 ? [Number(bytes), Number(seconds) * 1e3 + Number(ns) / 1e6] : catalog;
+  const isKnown = version === 1 || version === VERSION;
+  if (!isKnown || !Array.isArray(stamp)) return null;
+  return stamp.length === 2 && stamp.every(Number.isFinite) ? [stamp[0], stamp[1]] : null;
 }
 
 function parse(text: string): { readonly [name: string]: unknown } | null {
@@ -290,11 +283,6 @@ function parse(text: string): { readonly [name: string]: unknown } | null {
   } catch {
     return null;
   }
-}
-
-/** Whether a value is an integer stored as text. Nanosecond timestamps are too large to store exactly as numbers. */
-function isNumber(given: unknown): given is string {
-  return typeof given === "string" && /^[0-9]{1,20}$/.test(given);
 }
 
 function toJson(state: EngineState): object {

@@ -23,7 +23,7 @@ export function stampOf(path: string): Stamp {
  * Whether `found` is `expected` rounded to a whole second, as `tar` stores it. A later write cannot be mistaken for that: it
  * leaves a fraction, unless the file system keeps whole seconds, in which case a different time differs by at least one.
  */
-export function isRoundedTime(foundMs: number, expectedMs: number): boolean {
+function isRoundedTime(foundMs: number, expectedMs: number): boolean {
   return foundMs % 1_000 === 0 && Math.abs(foundMs - expectedMs) < 1_000;
 }
 
@@ -72,13 +72,15 @@ export function changedSince(dir: string, encoded: string): string[] {
 
 /** Returns the names of the files whose stamps differ from the expected ones. */
 function changedFiles(dir: string, expected: readonly [string, Stamp][]): string[] {
-  return expected.flatMap(([name, [bytes, modifiedMs]]) => {
-    if (modifiedMs === null) return [];
-    const [foundBytes, foundMs] = stampOf(join(dir, name));
-    const isSameTime =
-      foundMs === modifiedMs || (foundMs !== null && isRoundedTime(foundMs, modifiedMs));
-    return foundBytes === bytes && isSameTime ? [] : [name];
-  });
+  return expected.flatMap(([name, stamp]) => (hasStamp(join(dir, name), stamp) ? [] : [name]));
+}
+
+/** Whether a file still has this stamp. A stamp without a time matches any file. */
+export function hasStamp(path: string, [bytes, modifiedMs]: Stamp): boolean {
+  if (modifiedMs === null) return true;
+  const [foundBytes, foundMs] = stampOf(path);
+  if (foundBytes !== bytes || foundMs === null) return false;
+  return foundMs === modifiedMs || isRoundedTime(foundMs, modifiedMs);
 }
 
 /** Returns the size of a directory's databases, including their WALs. */
