@@ -21,6 +21,7 @@ import type {
 } from "../ports/snapshot.ts";
 import type { LogIndex, NodeId, Term } from "../raft/entry.ts";
 import { completed } from "../std/completed.ts";
+import { invariant } from "../std/invariant.ts";
 import type { EngineIdentity } from "./engine-identity.ts";
 import { indexText, OtherFormat } from "./log-object.ts";
 
@@ -141,7 +142,7 @@ export function pieceName(piece: number): string {
 /** Uploads all pieces of a copy. @returns the manifest, which the caller must still publish */
 export async function writePieces(
   copy: OutgoingSnapshot,
-  { main, catalog, named }: Omit<CopyCheck, "engineVersion">,
+  { catalog, databases }: Omit<CopyCheck, "engineVersion">,
   facts: BaseFacts,
   put: (folder: string, name: string, content: Uint8Array) => Promise<string>,
 ): Promise<BaseManifest> {
@@ -156,6 +157,8 @@ export async function writePieces(
     pieceBytes.push(stored.length);
     pieces.push(createHash("sha256").update(piece).digest("hex"));
   };
+  const [main, ...named] = databases;
+  invariant(main !== undefined, "a pack has a database");
   const pieceEnds = cutPieces([main, catalog, ...named]);
   for (const [at, end] of pieceEnds.entries()) {
     const from = pieceEnds[at - 1] ?? 0;
@@ -163,7 +166,7 @@ export async function writePieces(
   }
   if (named.length > 0) await store(Buffer.from(JSON.stringify(named)));
   const marked = ["damaged", "unchecked"]
-    .flatMap((kind) => [main, ...named].filter(({ check }) => check.kind === kind))
+    .flatMap((kind) => databases.filter(({ check }) => check.kind === kind))
     .slice(0, MARKED_MAX);
   const parts = { pieces, pieceBytes, pieceVersions, pieceEnds, main, catalog, marked };
   const rest = { index, term, timeMs, bytes, sha256, ...parts };

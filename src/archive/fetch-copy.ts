@@ -28,7 +28,7 @@ export type FetchedCopy =
   | { readonly kind: "damagedObjects"; readonly problem: string };
 
 export interface CopyTarget {
-  /** The output file for main, which is overwritten. The catalog and the named databases go to its `namedDirectory`. */
+  /** A file at this path is removed. The catalog and the databases go to its `namedDirectory`. */
   readonly path: string;
   readonly extensions: readonly Extension[];
   readonly worker: FileWorker;

@@ -71,7 +71,7 @@ export interface AcceptedRisks {
 
 export interface RestoreOptions extends AcceptedRisks {
   readonly target: RestoreTarget;
-  /** The output file for main, which is overwritten. The other files go to its `namedDirectory`. A failure may leave files. */
+  /** This becomes a link to main, and all files go to its `namedDirectory`. A failure may leave files. */
   readonly path: string;
   /** The only database to restore. By default, all are restored. */
   readonly database?: string | undefined;
@@ -133,7 +133,7 @@ const AHEAD_MS_MAX = 5_000;
 const FAILURES_MAX = 2;
 
 /**
- * Writes the databases as of the target to `path` and its `namedDirectory`.
+ * Writes the databases as of the target to the `namedDirectory` of `path`.
  *
  * @throws BalsaError INVALID_ARGUMENT if the target is outside the archive; REFUSED if objects are missing or damaged, or a
  * risk was not accepted; INTERNAL if the roll-forward diverges from the cluster's results. Store

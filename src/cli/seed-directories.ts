@@ -4,6 +4,7 @@ import { existsSync, readdirSync } from "node:fs";
 import { copyFile, mkdir, mkdtemp, rm } from "node:fs/promises";
 import { join, resolve } from "node:path";
 import { DirectoryLock } from "../engine/data-dir/directory-lock.ts";
+import { linkMain } from "../engine/data-dir/main-link.ts";
 import {
   checkSeed,
   copySeed,
@@ -11,9 +12,12 @@ import {
   finishSeed,
 } from "../engine/import-export/import-database.ts";
 import type { DatabaseSeed } from "../engine/import-export/restored-seed.ts";
+import { catalogOf } from "../engine/snapshot/pack.ts";
 import { catalogPath, databasePath, namedDirectory } from "../engine/state-machine/catalog.ts";
 import { seedLog } from "../log/seed-log.ts";
+import { MAIN_ID } from "../model/databases.ts";
 import type { KnownExtension } from "../model/extension.ts";
+
 import type { ClusterSettings } from "../model/settings.ts";
 import type { EntryId } from "../raft/entry.ts";
 import { PRIVATE_DIRECTORY, syncPath } from "../std/files.ts";
@@ -104,6 +108,7 @@ async function fill(
   if (catalog === undefined) for (const path of catalogs) createCatalogSeed(path);
   else await copySeed(catalog, catalogs, show, signal);
   for (const path of catalogs) finishSeed(path, at, settings);
+  for (const main of mains) linkMain(main, catalogOf(main)[0]?.id ?? MAIN_ID);
   await rm(scratch, { recursive: true });
   const digest = seed.digest ?? sha256;
   for (const [id, dir] of places) {

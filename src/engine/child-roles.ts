@@ -60,7 +60,7 @@ switch (given.role) {
           engine.detectChange();
           return engine.walSize().all > 0;
         };
-        copier = new WalCopier({ path, checkSameFiles });
+        copier = new WalCopier({ path: () => engine.mainFile ?? path, checkSameFiles });
         return copier;
       },
     });

@@ -29,7 +29,6 @@ import type {
   SnapshotFiles,
 } from "../ports/snapshot.ts";
 import type { EntryId } from "../raft/entry.ts";
-import { fileSize } from "../std/files.ts";
 import { catalogChangeOf } from "../wire/catalog-codec.ts";
 import { readCommitTime } from "../wire/log-codec.ts";
 import { FileSeal } from "./data-dir/clean-shutdown-seal.ts";
@@ -44,7 +43,7 @@ import { contentCodec, verdictCodec } from "./state-machine/node-actions.ts";
 import { WriterClient } from "./writer/writer-client.ts";
 
 export interface EngineSupervisorOptions {
-  /** The data directory, which contains `catalog.db`, `main.db` and `writer.lock`. It must already exist. */
+  /** The data directory, which contains `catalog.db`, `databases` and `writer.lock`. It must already exist. */
   readonly dir: string;
   readonly logger: Logger;
   readonly limits?: Limits;
@@ -110,8 +109,8 @@ export class EngineSupervisor implements Engine, Compactor {
   #onNoWriter: (() => void) | null = null;
   /** When readers started blocking complete checkpoints, or null if they are not blocking them. */
   #pinnedSinceMs: number | null = null;
-  /** The size of the named databases, which the writer reports every second. */
-  #namedBytes = 0;
+  /** The size of all databases, which the writer reports every second. */
+  #databaseBytes = 0;
   largest: readonly DatabaseSize[] = [];
 
   constructor(options: EngineSupervisorOptions) {
@@ -141,7 +140,7 @@ export class EngineSupervisor implements Engine, Compactor {
       memoryBytes,
       totalMemoryBytes: options.readersMemoryBytes ?? Number.POSITIVE_INFINITY,
       snapshotMsMax: this.#snapshotMsMax,
-      databaseBytes: () => fileSize(path) + fileSize(`${path}-wal`) + this.#namedBytes,
+      databaseBytes: () => this.#databaseBytes,
     });
   }
 
@@ -199,7 +198,7 @@ export class EngineSupervisor implements Engine, Compactor {
     // A killed writer may still finish a commit, which the copy must include.
     this.#whenNoWriter(() => {
       copying = this.#snapshots.compact((error, compacted) => {
-        this.#namedBytes = totalBytes(namedDirectory(this.#directory.database));
+        this.#databaseBytes = totalBytes(namedDirectory(this.#directory.database));
         done(error, compacted);
       });
       if (isCancelled) copying.cancel();
@@ -224,7 +223,7 @@ export class EngineSupervisor implements Engine, Compactor {
     const swap = (): void => {
       const finish = (error: Error | null): void => {
         this.#snapshots.resume();
-        this.#namedBytes = totalBytes(namedDirectory(this.#directory.database));
+        this.#databaseBytes = totalBytes(namedDirectory(this.#directory.database));
         setImmediate(() => done(error));
       };
       replace().then(() => finish(null), finish);
@@ -268,7 +267,7 @@ export class EngineSupervisor implements Engine, Compactor {
       spaceUsed: (bytes) => events.spaceUsed(bytes),
       namedUsage: ({ diskBytes, largest = [], pinned }) => {
         this.largest = largest;
-        this.#namedBytes = diskBytes;
+        this.#databaseBytes = diskBytes;
         this.#pool.endTokenReads(pinned);
         this.#pool.closeDropped();
       },

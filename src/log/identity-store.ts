@@ -5,7 +5,7 @@
  * damaged, the other therefore still contains the last acknowledged identity.
  *
  *    0   8  "BALSAMET"
- *    8   2  version, 3                        (magic, version and CRC have the same place in all versions)
+ *    8   2  version, 4                        (magic, version and CRC have the same place in all versions)
  *   10   2  zero
  *   12   4  number of members, at most 49
  *   16   8  sequence, from 1: the file with the higher one wins
@@ -20,6 +20,7 @@
  *  508   4  CRC of bytes 0..508
  */
 
+import { existsSync } from "node:fs";
 import { join } from "node:path";
 import type { Identity, Phase } from "../ports/log.ts";
 import { checksum } from "../std/crc.ts";
@@ -39,7 +40,9 @@ const SEED_AT = VOTES_FROM_AT - SEED_BYTES;
 const MEMBERS_MAX = Math.floor((SEED_AT - MEMBERS_AT) / 8);
 const MAGIC = Buffer.from("BALSAMET", "latin1");
 /** Also the version of the data directory as a whole, because it is checked before any file is changed. */
-const VERSION = 3;
+const VERSION = 4;
+/** This version has the same identity files, but its directory must be converted. */
+const PREVIOUS_VERSION = 3;
 export const IDENTITY_NAMES = ["meta.a", "meta.b"] as const;
 const PHASES: readonly Phase[] = ["blank", "forming", "formed", "lost"];
 const HEX_32 = /^[0-9a-f]{32}$/;
@@ -82,7 +85,7 @@ export function decodeIdentity(bytes: Buffer, path: string): StoredIdentity | nu
   if (bytes.length !== META_BYTES || !bytes.subarray(0, MAGIC.length).equals(MAGIC)) return null;
   if (bytes.readUInt32LE(CRC_AT) !== checksum(bytes, 0, CRC_AT)) return null;
   const version = bytes.readUInt16LE(8);
-  if (version !== VERSION) {
+  if (version !== VERSION && version !== PREVIOUS_VERSION) {
     const message = `cannot open ${path}: ${versionAdvice(version, VERSION)}`;
     throw new LogOpenError("UNKNOWN_VERSION", message);
   }
@@ -134,6 +137,24 @@ export function checkDirectoryVersion(dataDir: string): void {
     // A missing or damaged identity is handled when the log is opened.
     if (error instanceof LogOpenError) throw error;
   }
+}
+
+/** Whether an intact identity file has the previous version. Opening the log would raise it. */
+export function hasPreviousVersion(dataDir: string): boolean {
+  return IDENTITY_NAMES.some((name) => {
+    const path = join(dataDir, "log", name);
+    if (!existsSync(path)) return false;
+    const bytes = readFileNow(new FsDisk(), path, META_BYTES + 1);
+    return decodeIdentity(bytes, path) !== null && bytes.readUInt16LE(8) === PREVIOUS_VERSION;
+  });
+}
+
+/** Durably gives both identity files the current version, which earlier builds refuse. */
+export function raiseVersion(dataDir: string): void {
+  const [disk, directory] = [new FsDisk(), join(dataDir, "log")];
+  const stored = loadIdentity(disk, directory);
+  if (stored === null) return;
+  for (const file of IdentityStore.openNow(disk, directory, stored).files) file.closeNow();
 }
 
 /** Checks one of the two identity files. @returns a description of the fault, or null if the file is intact */

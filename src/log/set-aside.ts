@@ -5,7 +5,7 @@
  * Nothing is deleted.
  */
 
-import { constants, existsSync, mkdirSync, readdirSync, renameSync } from "node:fs";
+import { constants, existsSync, lstatSync, mkdirSync, readdirSync, renameSync } from "node:fs";
 import { copyFile, mkdir, rename, rm, stat, statfs } from "node:fs/promises";
 import { join } from "node:path";
 import type { Identity, Log } from "../ports/log.ts";
@@ -15,6 +15,7 @@ import { loadIdentity } from "./identity-store.ts";
 
 /** The database is copied only if the free space is at least this multiple of its size. */
 const FREE_FACTOR = 2;
+/** main.db is a relative link into `databases`, so it stays valid when both are moved. */
 const FILES = ["catalog.db", "main.db"];
 const ASIDE = /^log\.damaged-([0-9]+)$/;
 
@@ -89,7 +90,8 @@ async function setDatabaseAside(dataDir: string, aside: string): Promise<void> {
   for (const name of FILES) {
     await rm(join(dataDir, `${name}-shm`), { force: true });
     for (const file of ["-wal", ".seal", ".changed", ""].map((suffix) => name + suffix))
-      if (existsSync(join(dataDir, file))) await rename(join(dataDir, file), join(aside, file));
+      if (lstatSync(join(dataDir, file), { throwIfNoEntry: false }) !== undefined)
+        await rename(join(dataDir, file), join(aside, file));
   }
   const disk = new FsDisk();
   disk.syncDirectoryNow(aside);

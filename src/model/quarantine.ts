@@ -12,9 +12,8 @@ export interface Fault {
    * - `changed`: another program has changed the file.
    * - `diverged`: an entry had other effects here than on its leader. Either node may be the wrong one.
    * - `outvoted`: the cluster has chosen the content of other nodes.
-   * - `replaced`: main has new content, which is not in main.db yet.
    */
-  readonly cause: "failed" | "corrupt" | "changed" | "diverged" | "outvoted" | "replaced";
+  readonly cause: "failed" | "corrupt" | "changed" | "diverged" | "outvoted";
   /** The details, for an operator. They may quote SQL. */
   readonly reason: string;
   /** With `diverged`: the entry, and its effects on this node. */

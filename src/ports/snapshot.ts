@@ -149,9 +149,9 @@ export interface CheckedPart extends PackPart {
 
 /** The result of checking each database of a pack. */
 export interface CopyCheck {
-  readonly main: CheckedPart;
   readonly catalog: PackPart;
-  readonly named: readonly CheckedPart[];
+  /** In the order of their ids. */
+  readonly databases: readonly CheckedPart[];
   /** The cluster's engine version, or null if none has been set yet. */
   readonly engineVersion: string | null;
 }
@@ -181,17 +181,14 @@ export interface CopyChecker {
 /** Reads a node's entire database while the node keeps running. */
 export type ContentReader = Pick<SnapshotFiles, "digest">;
 
-/** The last entry in a compacted copy. */
-export interface Compacted extends EntryId {
+export interface Compacted {
   /** One line for each database that was left as it is, with the reason. */
   readonly skipped: readonly string[];
-  /** Set if main is one of them, so that there is no copy to exchange. */
-  readonly keepsMain?: true;
 }
 
-/** Copies this node's database without its free pages. `Engine.exchange` can then replace the database with the copy. */
+/** Removes the free pages from this node's databases. */
 export interface Compactor {
-  /** Makes a complete, durable copy. No writer may be open. */
+  /** Rewrites each database in place. No writer may be open. */
   compact(done: Completion<Compacted>): { cancel(): void };
 }
 

@@ -35,6 +35,7 @@ import type { EntryId, NodeId } from "../raft/entry.ts";
 import { messageOf } from "../std/error-message.ts";
 import { hostMemoryBytes } from "../std/host-limits.ts";
 import type { Histogram } from "../std/metrics.ts";
+import { convertDirectory } from "./convert-directory.ts";
 import { demandLocalDisk } from "./local-disk.ts";
 import { LogTimeCheck } from "./log-time-check.ts";
 import { ProcedureFile } from "./procedure-file.ts";
@@ -98,6 +99,7 @@ export async function openNode(
     const { procedures: path } = options;
     const procedures = path === undefined ? null : new ProcedureFile(config.id, path, parts.logger);
     await procedures?.load();
+    await reserve.withSpace(() => convertDirectory(config.dir));
     const disk = new FsDisk();
     const log = await reserve.withSpace(() =>
       openTrustedLog(config, disk, options.join === true, parts.logger),

@@ -23,6 +23,7 @@ import { BalsaError } from "../model/errors.ts";
 import { demandMatchingLog, holdsEntry } from "../node/consensus/restore-raft.ts";
 import type { Identity } from "../ports/log.ts";
 import { type EntryId, votersOnly } from "../raft/entry.ts";
+import { convertDirectory } from "./convert-directory.ts";
 
 export interface RecoveredNode {
   readonly id: number;
@@ -44,6 +45,7 @@ export async function recoverNode(dir: string, acceptChangedFile = false): Promi
   }
   const lock = DirectoryLock.take(dir);
   try {
+    convertDirectory(dir);
     return await recover(dir, acceptChangedFile);
   } finally {
     lock.release();

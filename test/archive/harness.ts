@@ -37,8 +37,7 @@ const SETTLE_TURNS_MAX = 20_000;
 
 /** Changes the file of one database in a pack. `change` must keep its size. */
 export function changeInPack(pack: string, name: string, change: (path: string) => void): void {
-  const { main, named } = readContents(pack);
-  const part = [main, ...named].find((one) => one.name === name);
+  const part = readContents(pack).databases.find((one) => one.name === name);
   if (part === undefined) throw new Error(`the pack has no database "${name}"`);
   const [bytes, file] = [readFileSync(pack), freshPath()];
   writeFileSync(file, bytes.subarray(part.offset, part.offset + part.bytes));

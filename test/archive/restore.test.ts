@@ -290,7 +290,7 @@ describe("a copy with a damaged page", () => {
     const path = cluster.copyPaths.get(copy.manifest.id) ?? "";
     const check = await cluster.check(copy);
     const bytes = await readFile(path);
-    bytes.fill(0, check.main.bytes - 4_096, check.main.bytes);
+    bytes.fill(0, check.catalog.offset - 4_096, check.catalog.offset);
     const manifest = { ...copy.manifest, digest: createHash("sha256").update(bytes).digest("hex") };
     const read: typeof copy.read = (at, count, done) => done(null, bytes.subarray(at, at + count));
     const [first] = await cluster.bases();

@@ -28,7 +28,7 @@ import {
 } from "../../src/engine/import-export/roll-forward-jobs.ts";
 import { catalogOf } from "../../src/engine/snapshot/pack.ts";
 import { copyOne, packDatabases } from "../../src/engine/snapshot/snapshot-main.ts";
-import { namedPath } from "../../src/engine/state-machine/catalog.ts";
+import { databasePath } from "../../src/engine/state-machine/catalog.ts";
 import { contentCodec, verdictCodec } from "../../src/engine/state-machine/node-actions.ts";
 import { ReplicatedDatabase } from "../../src/engine/state-machine/replicated-database.ts";
 import type { Verdict } from "../../src/ports/engine.ts";
@@ -466,7 +466,7 @@ test.each(["bad", "main"])(
     await cluster.pass(3_000);
     const worker = crashingAt(fatal, ({ path, failed }) => {
       if (failed?.some((one) => one.id === id)) return false;
-      writeFileSync(namedPath(path, id), readFileSync(file));
+      writeFileSync(databasePath(path, id), readFileSync(file));
       return true;
     });
     expectRestored((await cluster.restore(LATEST, { worker, database: "a" })).path, ["a"]);

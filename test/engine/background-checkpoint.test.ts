@@ -7,6 +7,7 @@ import {
   mkdirSync,
   mkdtempSync,
   readFileSync,
+  realpathSync,
   rmSync,
   statSync,
   writeFileSync,
@@ -23,8 +24,8 @@ import { faultsOf } from "./support/named-harness.ts";
 
 /** Creates a leader with one table and a background checkpointer for its file. */
 function led() {
-  const path = freshPath();
-  const leader = new TestLeader({ path });
+  const leader = new TestLeader({ path: freshPath() });
+  const path = realpathSync(leader.path);
   leader.exec("CREATE TABLE t (n)");
   leader.commit();
   const copy = new WalCopy(path, identifyFiles(path));
@@ -117,7 +118,7 @@ describe("a background checkpoint", () => {
 
   it("a background copy is not mistaken for a change by another program, and the file can still be sealed", () => {
     const { leader, copy, fill, path } = led();
-    const seal = new FileSeal(path);
+    const seal = new FileSeal(leader.path);
     seal.opened();
     for (let time = 0; time < 3; time += 1) {
       fill(50);
@@ -132,7 +133,7 @@ describe("a background checkpoint", () => {
     copy.close();
     expect(seal.close(leader.core)).toBeNull();
     expect(existsSync(`${path}-wal`)).toBe(false);
-    expect(new FileSeal(path).check()).toEqual({ kind: "intact" });
+    expect(new FileSeal(leader.path).check()).toEqual({ kind: "intact" });
   });
 
   it("a background copy works after the writer has reopened the file", () => {

@@ -9,6 +9,7 @@ import {
   mkdirSync,
   readdirSync,
   readFileSync,
+  realpathSync,
   renameSync,
   rmSync,
   statSync,
@@ -409,10 +410,10 @@ describe("an open file", () => {
     expect(() => seal.checkSameFile()).toThrow(FileChanged);
   });
 
-  it.each(["-wal", "-shm"])("removing main.db%s quarantines main", (suffix) => {
+  it.each(["-wal", "-shm"])("removing the %s file of main quarantines it", (suffix) => {
     const { core, path } = led();
     expect(faultsOf(core)).toBe("");
-    rmSync(path + suffix);
+    rmSync(realpathSync(path) + suffix);
     expect(faultsOf(core)).toMatch(/^main: /);
   });
 

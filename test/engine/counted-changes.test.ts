@@ -78,6 +78,7 @@ test.each([
   const executor = new RequestExecutor(database, {
     space: new SpaceGuard(database, {
       path: ":memory:",
+      mainPath: ":memory:",
       minFreeBytes: 0,
       limit: () => NO_SPACE_LIMIT,
     }),

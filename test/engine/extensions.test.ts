@@ -8,6 +8,7 @@ import {
   copyFileSync,
   mkdtempSync,
   readFileSync,
+  renameSync,
   rmSync,
   writeFileSync,
 } from "node:fs";
@@ -27,6 +28,8 @@ import {
   describe as describeCopy,
   packDatabases,
 } from "../../src/engine/snapshot/snapshot-main.ts";
+import { databasePath } from "../../src/engine/state-machine/catalog.ts";
+import { MAIN_ID } from "../../src/model/databases.ts";
 import type { ExtensionOptions, KnownExtension } from "../../src/model/extension.ts";
 import { compileExtension } from "../support/extension.ts";
 import { freshPath, openCore, openReader, readAll, TestLeader } from "./support/engine-harness.ts";
@@ -106,6 +109,7 @@ describe("an extension that is declared deterministic", () => {
     const at = await packDatabases(made.path, copy);
     const manifest = describeCopy(at, copy, join(dir, "hashes"));
     expect(await checkSnapshot(inlineWorker([declared]), copy, manifest)).toEqual([]);
+    renameSync(databasePath(copy, MAIN_ID), copy);
     makePlain(copy, [declared]);
     // The statistics for Balsa's internal tables are removed along with the tables.
     const tables = (path: string) =>
@@ -130,8 +134,8 @@ describe("an extension that is declared deterministic", () => {
     expect(faultsOf(made.core)).toBe("");
     const [pack, copy] = [freshPath(), freshPath()];
     await packDatabases(made.path, pack);
-    const { main, named } = await checkCopy(inlineWorker(extensions), pack);
-    expect([main, ...named].map(({ check }) => check.kind)).toEqual(["intact", "intact"]);
+    const { databases } = await checkCopy(inlineWorker(extensions), pack);
+    expect(databases.map(({ check }) => check.kind)).toEqual(["intact", "intact"]);
     await copyOne(made.path, "a", copy);
     expect(load(made, "create", "b", readFileSync(copy)).kind).toBe("proposal");
     expect(made.run("DELETE FROM t WHERE lower(n, 1) = 2", [], on("b")).changes).toBe(1);

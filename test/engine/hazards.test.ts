@@ -3,10 +3,15 @@
  * that leaks into later requests, and values that differ between nodes. Each test runs on a leader and its followers.
  */
 
+import { mkdirSync } from "node:fs";
 import Database from "better-sqlite3";
 import { describe, expect, test } from "vitest";
 import { readFileContent } from "../../src/engine/content/content-digest.ts";
-import { catalogPath } from "../../src/engine/state-machine/catalog.ts";
+import {
+  catalogPath,
+  databasePath,
+  namedDirectory,
+} from "../../src/engine/state-machine/catalog.ts";
 import type { StatementWithArgs } from "../../src/model/statement.ts";
 import {
   failureOf,
@@ -759,7 +764,8 @@ describe("files and processes", () => {
 
   test("a database that Balsa did not create is rejected", () => {
     const path = freshPath();
-    const other = new Database(path);
+    mkdirSync(namedDirectory(path));
+    const other = new Database(databasePath(path, 1));
     other.exec("CREATE TABLE theirs (a)");
     expect(() => openCore({ path })).toThrow(/not created by Balsa/);
     expect(other.prepare("SELECT name FROM sqlite_schema").pluck().all()).toStrictEqual(["theirs"]);

@@ -109,7 +109,7 @@ describe("the catalog", () => {
   test("files that are not listed are deleted only after a complete checkpoint", () => {
     const leader = leaderWith("a", "b");
     const files = () =>
-      readdirSync(namedDirectory(leader.path)).filter((name) => name.endsWith(".db"));
+      readdirSync(namedDirectory(leader.path)).filter((name) => /\d\d\.db$/.test(name));
     const { readers, read } = readersOf(leader.path);
     readers.hold();
     read("b");

@@ -1,8 +1,18 @@
 /** Tests the copies of named databases: packs, single copies, and files that are loaded through the log. */
 
-import { existsSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
+import {
+  existsSync,
+  promises,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  type StatsFs,
+  statSync,
+  writeFileSync,
+} from "node:fs";
+import { syncBuiltinESMExports } from "node:module";
 import Database from "better-sqlite3";
-import { describe, expect, test } from "vitest";
+import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { withDatabaseFile } from "../../src/engine/database-file.ts";
 import { makePlain } from "../../src/engine/import-export/export-database.ts";
 import { finishSeed } from "../../src/engine/import-export/import-database.ts";
@@ -11,14 +21,15 @@ import { compactAll } from "../../src/engine/snapshot/compact.ts";
 import { catalogOf, finishPack, readContents, unpack } from "../../src/engine/snapshot/pack.ts";
 import {
   copyOne,
+  makeCopy,
   describe as manifestOf,
   packDatabases,
 } from "../../src/engine/snapshot/snapshot-main.ts";
 import {
   Catalog,
   catalogPath,
+  databasePath,
   namedDirectory,
-  namedPath,
 } from "../../src/engine/state-machine/catalog.ts";
 import { failureOf, freshPath, openCore, type TestLeader } from "./support/engine-harness.ts";
 import { addColumn, FILE_FAULTS, UNREBUILDABLE_COLUMN } from "./support/file-faults.ts";
@@ -53,13 +64,13 @@ describe("a pack", () => {
     const { pack } = await packOf(leaderWith("a"));
     const dir = namedDirectory(pack);
     const contents = readContents(pack);
-    const named = contents.named.map((part) => ({
+    const named = contents.databases.map((part) => ({
       ...part,
       id: "../planted" as unknown as number,
     }));
-    finishPack(pack, { ...contents, named });
+    finishPack(pack, { ...contents, databases: named });
     expect(() => unpack(pack, dir)).toThrow(/not an integer/);
-    expect(() => namedPath(pack, named[0]?.id ?? 0)).toThrow(/not an integer/);
+    expect(() => databasePath(pack, named[0]?.id ?? 0)).toThrow(/not an integer/);
     expect(existsSync(`${dir}/../planted.db`)).toBe(false);
   });
 
@@ -82,8 +93,8 @@ describe("a pack", () => {
   test("has a content digest for each database", async () => {
     const leader = leaderWith("a", "b");
     const digests = async () => {
-      const { main, named } = await checkCopy(inlineWorker(), (await packOf(leader)).pack);
-      return Object.fromEntries([main, ...named].map(({ name, check }) => [name, check]));
+      const { databases } = await checkCopy(inlineWorker(), (await packOf(leader)).pack);
+      return Object.fromEntries(databases.map(({ name, check }) => [name, check]));
     };
     const before = await digests();
     leader.run("INSERT INTO t VALUES (1)", [], on("a"));
@@ -95,7 +106,8 @@ describe("a pack", () => {
 
   test("is refused if it lacks a database of its catalog", async () => {
     const { pack, manifest } = await packOf(leaderWith("a"));
-    finishPack(pack, { ...readContents(pack), named: [] });
+    const contents = readContents(pack);
+    finishPack(pack, { ...contents, databases: contents.databases.slice(0, 1) });
     const cut = manifestOf(manifest, pack, `${pack}.hashes`);
     await expect(install(pack, cut)).rejects.toThrow('lacks the database "a"');
   });
@@ -109,8 +121,10 @@ describe("a pack", () => {
       spoil(filesOf(leader.path).get("bad") as string);
       const { pack, manifest } = await packOf(leader);
       const reported: unknown[] = [];
-      const { named } = await checkCopy(inlineWorker(), pack, (found) => reported.push(found));
-      expect(named.filter(({ check }) => check.kind !== "intact")).toMatchObject([{ name: "bad" }]);
+      const { databases } = await checkCopy(inlineWorker(), pack, (found) => reported.push(found));
+      expect(databases.filter(({ check }) => check.kind !== "intact")).toMatchObject([
+        { name: "bad" },
+      ]);
       expect(reported).toMatchObject([{ name: "bad", generation: 0 }]);
 
       const findings = await install(pack, manifest);
@@ -147,9 +161,34 @@ describe("a pack", () => {
   });
 });
 
+test.each([
+  ["main", "a"],
+  ["a", "main"],
+])(
+  "a copy of %s needs space for that database only, while one of %s is refused",
+  async (small, large) => {
+    const leader = leaderWith("main", "a");
+    leader.script("INSERT INTO t VALUES (zeroblob(3e6))", on(large));
+    leader.commit();
+    const spy = vi.spyOn(promises, "statfs");
+    spy.mockResolvedValue({ bavail: 66, bsize: 2 ** 20 } as StatsFs);
+    syncBuiltinESMExports();
+    onTestFinished(() => {
+      spy.mockRestore();
+      syncBuiltinESMExports();
+    });
+    const copy = (database: string | number | null) =>
+      makeCopy({ path: leader.path, database, to: freshPath(), hashes: freshPath() });
+    const idOf = (name: string) => catalogOf(leader.path).find((row) => row.name === name)?.id ?? 0;
+    for (const database of [small, idOf(small)]) await copy(database);
+    for (const database of [large, idOf(large), null])
+      await expect(copy(database)).rejects.toThrow("no space for a snapshot");
+  },
+);
+
 test("a vacuum names the databases that it cannot compact, and compacts the others", async () => {
-  const leader = leaderWith("good", "quoted", "missing", "garbage");
-  for (const name of ["good", "quoted"])
+  const leader = leaderWith("main", "good", "quoted", "missing", "garbage");
+  for (const name of ["main", "good", "quoted"])
     leader.script("INSERT INTO t VALUES (zeroblob(2e5)); DELETE FROM t", on(name));
   leader.commit();
   leader.core.close();
@@ -163,7 +202,8 @@ test("a vacuum names the databases that it cannot compact, and compacts the othe
     "missing",
     "quoted",
   ]);
-  expect(statSync(fileOf("good")).size).toBeLessThan(100_000);
+  for (const name of ["main", "good"]) expect(statSync(fileOf(name)).size).toBeLessThan(100_000);
+  expect(readersOf(leader.path).read("main", "PRAGMA auto_vacuum")).toEqual([0]);
 });
 
 test("a reader does not block the first write to a database of a restored cluster", () => {
@@ -230,7 +270,7 @@ describe("loading a file", () => {
     expect(readersOf(leader.path).read("a")).toEqual([]);
     expect(
       readdirSync(namedDirectory(leader.path)).filter((name) => name.endsWith(".db")),
-    ).toHaveLength(2);
+    ).toHaveLength(3);
   });
 
   test("a follower that dies after a write to the loaded file loads it again", () => {

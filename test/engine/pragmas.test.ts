@@ -111,6 +111,7 @@ test.each([false, true])(
     const executor = new RequestExecutor(database, {
       space: new SpaceGuard(database, {
         path: ":memory:",
+        mainPath: ":memory:",
         minFreeBytes: 0,
         limit: () => NO_SPACE_LIMIT,
       }),

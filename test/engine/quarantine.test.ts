@@ -133,7 +133,7 @@ describe("on a follower", () => {
       catchUp(core, leader.log);
       core.checkpoint();
       const dir = namedDirectory(path);
-      const files = [path, catalogPath(path)].flatMap((file) => [file, `${file}-wal`]);
+      const files = [catalogPath(path), `${catalogPath(path)}-wal`];
       files.push(...readdirSync(dir).map((name) => join(dir, name)));
       return files.filter((file) => readFileSync(file).includes(marker));
     };

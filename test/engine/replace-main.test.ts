@@ -1,6 +1,17 @@
-/** Tests replacing the content of main, which, unlike that of a named database, must end up in the same file. */
+/** Tests replacing the content of main, and the link main.db that follows it. */
 
-import fs, { mkdirSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
+import fs, {
+  lstatSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  readlinkSync,
+  renameSync,
+  rmSync,
+  statSync,
+  symlinkSync,
+  writeFileSync,
+} from "node:fs";
 import { syncBuiltinESMExports } from "node:module";
 import { dirname, join } from "node:path";
 import Database from "better-sqlite3";
@@ -8,11 +19,7 @@ import { expect, onTestFinished, test, vi } from "vitest";
 import { LocalDatabase } from "../../src/embedded/local-database.ts";
 import { LocalFile } from "../../src/embedded/local-file.ts";
 import { catalogOf } from "../../src/engine/snapshot/pack.ts";
-import {
-  copyOne,
-  describe as manifestOf,
-  packDatabases,
-} from "../../src/engine/snapshot/snapshot-main.ts";
+import { copyOne } from "../../src/engine/snapshot/snapshot-main.ts";
 import { namedDirectory } from "../../src/engine/state-machine/catalog.ts";
 import { MetaTable } from "../../src/engine/state-machine/meta-table.ts";
 import type { StateMachine } from "../../src/engine/state-machine/state-machine.ts";
@@ -21,7 +28,6 @@ import { freshPath, openCore, openFaultyCore, type TestLeader } from "./support/
 import {
   catchUp,
   contentsOf,
-  install,
   leaderWith,
   load,
   on,
@@ -32,10 +38,12 @@ import {
 
 const INSERT = "INSERT INTO t VALUES (?)";
 const REPAIRING = "DATABASE_REPAIRING";
-const FILE_OPERATIONS = ["copyFileSync", "fsyncSync", "renameSync", "rmSync"] as const;
+const FILE_OPERATIONS = ["fsyncSync", "renameSync", "rmSync", "symlinkSync"] as const;
 
-/** The files of a node, by their path in its directory. */
+/** The files of a node, by their path in its directory. A link has its target as its content. */
 type Image = ReadonlyMap<string, Buffer>;
+
+const isLink = (name: string) => name.startsWith("main.db");
 
 const fileWith = (n: number) =>
   new Database(":memory:").exec(`CREATE TABLE t (n); INSERT INTO t VALUES (${n})`).serialize();
@@ -76,9 +84,11 @@ function imagesDuring(path: string, run: () => void): Image[] {
   const images: Image[] = [];
   const take = () => {
     const names = readdirSync(dir, { recursive: true, encoding: "utf8" }).filter(
-      (name) => !name.endsWith("-shm") && statSync(join(dir, name)).isFile(),
+      (name) => !name.endsWith("-shm") && !lstatSync(join(dir, name)).isDirectory(),
     );
-    const image = new Map(names.map((name) => [name, readFileSync(join(dir, name))]));
+    const read = (name: string) =>
+      isLink(name) ? readlinkSync(join(dir, name), "buffer") : readFileSync(join(dir, name));
+    const image = new Map(names.map((name) => [name, read(name)]));
     const last = images.at(-1);
     const isSame =
       last?.size === image.size &&
@@ -111,7 +121,10 @@ function imagesDuring(path: string, run: () => void): Image[] {
 function restore(image: Image): string {
   const path = freshPath();
   mkdirSync(namedDirectory(path));
-  for (const [name, bytes] of image) writeFileSync(join(dirname(path), name), bytes);
+  for (const [name, bytes] of image) {
+    if (isLink(name)) symlinkSync(bytes, join(dirname(path), name));
+    else writeFileSync(join(dirname(path), name), bytes);
+  }
   return path;
 }
 
@@ -128,15 +141,7 @@ function followerImages(): { leader: TestLeader; images: Image[] } {
   return { leader, images };
 }
 
-/** Returns the leader, and the path of a follower that has committed the replacement, but has not begun to install it. */
-function beforeInstalling(): { leader: TestLeader; path: string } {
-  const { leader, images } = followerImages();
-  const paths = images.map(restore);
-  const path = paths.find((each) => catalogOf(each)[0]?.fault?.cause === "replaced") as string;
-  return { leader, path };
-}
-
-/** Asserts that a node gets the leader's content, and keeps no file for main other than main.db. */
+/** Asserts that a node gets the leader's content, links to the new file, and keeps no earlier one. */
 function expectComplete(core: StateMachine, path: string, leader: TestLeader): void {
   recover(core, leader.log);
   catchUp(core, leader.log);
@@ -144,12 +149,13 @@ function expectComplete(core: StateMachine, path: string, leader: TestLeader): v
   expect(contentsOf(path)).toEqual(contentsOf(leader.path));
   expect(readMain(path)).toBe(readMain(leader.path));
   const ids = readdirSync(namedDirectory(path)).map((name) => Number.parseInt(name, 10));
-  expect([...new Set(ids)]).toEqual([catalogOf(path)[1]?.id]);
+  expect(new Set(ids)).toEqual(new Set(catalogOf(path).map(({ id }) => id)));
+  expect(readlinkSync(path)).toBe(`databases/${catalogOf(path)[0]?.id}.db`);
 }
 
 /** Restarts from each image. @returns what readers got from main before the restarts, without repetitions */
 function restartFromEach(images: readonly Image[], leader: TestLeader): string[] {
-  expect(images.some((image) => !image.has("main.db"))).toBe(true);
+  expect(images.some((image) => image.has("main.db.link"))).toBe(true);
   const seen = images.map((image) => {
     const path = restore(image);
     const found = readMain(path);
@@ -167,12 +173,12 @@ test("a leader that is killed at any step of a replacement completes it, and nev
     replaceAndWrite(leader);
     leader.core.checkpoint();
   });
-  expect(restartFromEach(images, leader)).toEqual(["1", REPAIRING, "7", "7,8"]);
+  expect(restartFromEach(images, leader)).toEqual(["1", "7", "7,8"]);
 });
 
 test("a follower that is killed at any step of a replacement completes it, with the writes of the same batch", () => {
   const { leader, images } = followerImages();
-  expect(restartFromEach(images, leader)).toEqual(["1", REPAIRING, "7,8"]);
+  expect(restartFromEach(images, leader)).toEqual(["1", "7,8"]);
 });
 
 test.each(["is killed", "shuts down"])(
@@ -185,9 +191,9 @@ test.each(["is killed", "shuts down"])(
     const fileNow = () => [statSync(leader.path).ino, readFileSync(leader.path).toString("hex")];
     const before = fileNow();
     expect(leader.execute(replace).kind).toBe("proposal");
-    expect(leader.fail(INSERT, [2]).code).toBe(REPAIRING);
     leader.core.detectChange();
     leader.core.quarantine([]);
+    expect(fileNow()).toEqual(before);
     expect(leader.core.checkpoint()).toBeNull();
     if (how === "shuts down") leader.core.emptyWal();
     leader.log.pop();
@@ -218,7 +224,7 @@ test("of two replacements in one batch the second counts, whatever step a kill i
   expect(readMain(leader.path)).toBe("7");
   const core = openCore({ path });
   const images = imagesDuring(path, () => catchUp(core, leader.log));
-  expect(restartFromEach(images, leader)).toEqual(["1", REPAIRING, "7"]);
+  expect(restartFromEach(images, leader)).toEqual(["1", "7"]);
 });
 
 test("a follower does not apply the writes between two replacements to the second", () => {
@@ -246,36 +252,49 @@ test("a replacement brings its own pragma settings, ends the sessions of main, a
     expect(core.state.settings).toMatchObject({ foreignKeys: false, users });
 });
 
-test("a pack that is taken before the installation does not pass the old content off as the new", async () => {
-  const { leader, path } = beforeInstalling();
-  const pack = freshPath();
-  const manifest = manifestOf(await packDatabases(path, pack), pack, `${pack}.hashes`);
-  expect(await install(pack, manifest)).toEqual([
-    expect.stringContaining("its new content has not been installed"),
-  ]);
-  const core = openFaultyCore({ path: pack });
-  recover(core, leader.log);
-  expect(readMain(pack)).toBe(REPAIRING);
-  await repairFrom(leader, core);
-  expectComplete(core, pack, leader);
+test("a write follows a replacement in the same commit", () => {
+  const leader = leaderWithRow();
+  leader.execute(upload(leader, "replace", "main", fileWith(7)));
+  leader.run(INSERT, [8]);
+  leader.commit();
+  for (const path of [leader.path, leader.follower()]) expect(readMain(path)).toBe("7,8");
 });
 
-test("a node that has lost the new content reports main, and takes a copy from another node", async () => {
-  const { leader, path } = beforeInstalling();
-  rmSync(join(namedDirectory(path), "2.db"));
-  const core = openFaultyCore({ path });
-  recover(core, leader.log);
-  await repairFrom(leader, core);
-  expectComplete(core, path, leader);
+const WRONG_LINKS = {
+  "is missing": () => {},
+  "points to another directory": (path: string) => symlinkSync("/elsewhere/databases/1.db", path),
+  "has become an empty file": (path: string) => writeFileSync(path, ""),
+};
+
+test.each(Object.entries(WRONG_LINKS))("a link that %s is corrected", (_, spoil) => {
+  const leader = leaderWithRow();
+  for (const correct of [() => leader.core.detectChange(), () => leader.reopen()]) {
+    rmSync(leader.path);
+    spoil(leader.path);
+    correct();
+    expect(readlinkSync(leader.path)).toBe("databases/1.db");
+    expect(leader.core.health).toMatchObject({ quarantined: [], setAside: [] });
+  }
 });
 
-async function repairFrom(leader: TestLeader, core: StateMachine): Promise<void> {
-  expect(core.health.quarantined).toMatchObject([{ name: "main", cause: "replaced" }]);
-  const [{ id = 0, generation = 0 } = {}] = core.health.quarantined;
-  const copy = freshPath();
-  await copyOne(leader.path, "main", copy);
-  core.repair({ id, generation, attempt: 1, copy });
-}
+test("a file in the place of the link is neither used nor deleted, and is reported", () => {
+  const leader = leaderWithRow();
+  const notices = [() => leader.core.detectChange(), () => leader.reopen()];
+  for (const [n, notice] of notices.entries()) {
+    expect(leader.core.health.setAside).toHaveLength(n);
+    writeFileSync(`${leader.path}.new`, fileWith(n));
+    renameSync(`${leader.path}.new`, leader.path);
+    notice();
+    expect(readlinkSync(leader.path)).toBe("databases/1.db");
+    expect(readMain(leader.path)).toBe("1");
+  }
+  replaceAndWrite(leader);
+  leader.core.checkpoint();
+  leader.reopen();
+  leader.core.detectChange();
+  const kept = leader.core.health.setAside.map(({ name, path }) => [name, readFileSync(path)]);
+  expect(kept).toEqual([0, 1].map((n) => ["main", fileWith(n)]));
+});
 
 test("node.local refuses reads while main is quarantined, and follows a repair and a replacement", async () => {
   const leader = leaderWithRow();

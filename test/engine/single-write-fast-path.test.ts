@@ -88,6 +88,7 @@ class Executor {
     this.#requests = new RequestExecutor(this.database, {
       functions: this.#functions,
       space: new SpaceGuard(this.database, {
+        mainPath: ":memory:",
         path: ":memory:",
         minFreeBytes: 0,
         limit: () => NO_SPACE_LIMIT,

@@ -112,7 +112,8 @@ test("E9: a snapshot with one changed byte is rejected", async () => {
 /** Checks a pack after overwriting the header of a file's last page, which belongs to a table. */
 async function checkWithDamaged(file: "main" | "catalog"): Promise<string[]> {
   const { path, expected } = await aCopy();
-  const { offset, bytes } = readContents(path)[file];
+  const { catalog, databases } = readContents(path);
+  const { offset, bytes } = file === "main" ? databases[0]! : catalog;
   const page = offset + bytes - 4096;
   writeFileSync(path, readFileSync(path).fill(0xff, page, page + 16));
   return checkSnapshot(inlineWorker(), path, manifestOf(expected, path, `${path}.hashes`));

@@ -36,8 +36,6 @@ import { job } from "./support/toy-processes.ts";
 
 const STEPS = [
   "set files aside",
-  "remove main.db-wal",
-  "remove main.db-shm",
   "remove catalog.db-wal",
   "remove catalog.db-shm",
   "remove catalog.db.seal",
@@ -45,12 +43,13 @@ const STEPS = [
   "sync the removal",
   "rename the catalog",
   "move the files that were set aside",
-  "remove the named databases",
-  "rename the named databases",
-  "sync the named databases",
-  "rename",
+  "remove the databases",
+  "rename the databases",
   "sync the rename",
 ];
+
+/** Matches the copies of databases other than main, whose id is short. */
+const NAMED_ASIDE = /^\d{7,}\.db-aside/;
 
 function fresh(): string {
   const dir = mkdtempSync(join(tmpdir(), "balsa-snapshots-"));
@@ -98,7 +97,7 @@ async function prepared(): Promise<{ dir: string; directory: SnapshotDirectory }
   const dir = fresh();
   const other = fresh();
   write(join(dir, "main.db"), ["old 1", "old 2"]);
-  expect(existsSync(join(dir, "main.db-wal"))).toBe(true);
+  expect(existsSync(join(dir, "databases/1.db-wal"))).toBe(true);
   write(join(other, "main.db"), ["new 1", "new 2", "new 3", "new 4"]);
   const directory = new SnapshotDirectory(dir);
   await directory.recover({ index: 0, term: 0 }, () => false);
@@ -127,15 +126,15 @@ describe("a snapshot", () => {
     for (const suffix of [".seal", ".changed"]) writeFileSync(files[0] + suffix, "");
     const seen: string[] = [];
     directory.onStep = (step) => {
-      const replaced = files.filter((file, at) => statSync(file).ino !== old[at]);
+      const replaced = files.filter(
+        (file, at) => existsSync(file) && statSync(file).ino !== old[at],
+      );
       const left = readdirSync(dir).filter((name) => /\.db./.test(name));
       seen.push(`${step}: ${replaced.length} replaced, ${left.length} left`);
     };
     await directory.install(MARK);
     expect(seen).toEqual([
-      "set files aside: 0 replaced, 6 left",
-      "remove main.db-wal: 0 replaced, 6 left",
-      "remove main.db-shm: 0 replaced, 5 left",
+      "set files aside: 0 replaced, 4 left",
       "remove catalog.db-wal: 0 replaced, 4 left",
       "remove catalog.db-shm: 0 replaced, 3 left",
       "remove catalog.db.seal: 0 replaced, 2 left",
@@ -143,10 +142,8 @@ describe("a snapshot", () => {
       "sync the removal: 0 replaced, 0 left",
       "rename the catalog: 0 replaced, 0 left",
       "move the files that were set aside: 1 replaced, 0 left",
-      "remove the named databases: 1 replaced, 0 left",
-      "rename the named databases: 1 replaced, 0 left",
-      "sync the named databases: 1 replaced, 0 left",
-      "rename: 1 replaced, 0 left",
+      "remove the databases: 1 replaced, 0 left",
+      "rename the databases: 1 replaced, 0 left",
       "sync the rename: 2 replaced, 0 left",
     ]);
   });
@@ -221,7 +218,7 @@ describe("a snapshot that replaces the database but not the log", () => {
     expect(marks(join(dir, "main.db"))).toEqual(["old 1", "old 2"]);
     const chosen = await prepared();
     chosen.directory.onStep = (step) => {
-      if (step === "remove main.db-wal") throw new Error("crash");
+      if (step === "remove catalog.db-wal") throw new Error("crash");
     };
     await expect(chosen.directory.exchange(MARK)).rejects.toThrow("crash");
     await new SnapshotDirectory(chosen.dir).recover({ index: 0, term: 0 }, () => false);
@@ -249,8 +246,8 @@ describe("a snapshot with damaged databases", () => {
     catchUp(core, leader.log);
     const path = join(dir, "main.db");
     cpSync(namedDirectory(running), namedDirectory(path), { recursive: true });
-    for (const fileOf of [(main: string) => main, catalogPath])
-      for (const suffix of ["", "-wal"]) cpSync(fileOf(running) + suffix, fileOf(path) + suffix);
+    for (const suffix of ["", "-wal"])
+      cpSync(catalogPath(running) + suffix, catalogPath(path) + suffix);
     meanwhile(leader);
     leader.core.close();
     const files = filesOf(leader.path);
@@ -270,11 +267,10 @@ describe("a snapshot with damaged databases", () => {
   }
 
   test.each([
-    "remove main.db-wal",
+    "remove catalog.db-wal",
     "rename the catalog",
-    "remove the named databases",
-    "rename the named databases",
-    "rename",
+    "remove the databases",
+    "rename the databases",
   ])(
     'the receiver keeps its own files of them, even if it crashes before the step "%s"',
     async (at) => {
@@ -326,7 +322,7 @@ describe("a snapshot with damaged databases", () => {
     );
     expect(rows).toEqual([1, 3]);
     core.detectChange();
-    expect(readdirSync(dirname(file)).filter((name) => name.includes("aside"))).toEqual([]);
+    expect(readdirSync(dirname(file)).filter((name) => NAMED_ASIDE.test(name))).toEqual([]);
   });
 
   test("the receiver keeps a quarantined file if the snapshot has none", async () => {
@@ -363,11 +359,11 @@ describe("a snapshot with damaged databases", () => {
         load(leader, "replace", name, readFileSync(join(file, "new.db")));
       if (way === "snapshot") await directory.install(await receive(leader.path, directory));
       follow();
-      expect(setAside(path)).toEqual(["main aside1 1", "a aside1 1"]);
+      expect(setAside(path).sort()).toEqual(["a aside1 1", "main aside1 1"]);
       change(leader, "drop", "a");
       leader.commit();
       follow();
-      expect(readdirSync(namedDirectory(path)).filter((name) => name.includes("aside"))).toEqual(
+      expect(readdirSync(namedDirectory(path)).filter((name) => NAMED_ASIDE.test(name))).toEqual(
         [],
       );
     },
@@ -380,7 +376,7 @@ describe("a snapshot with damaged databases", () => {
     new Database(earlier).exec("CREATE TABLE t (n); INSERT INTO t VALUES (7)").close();
     for (let round = 0; round < 2; round += 1)
       await directory.install(await receive(leader.path, directory));
-    const files = () => readdirSync(dirname(earlier)).filter((name) => name.includes("aside"));
+    const files = () => readdirSync(dirname(earlier)).filter((name) => NAMED_ASIDE.test(name));
     expect(files()).toContain(`${basename(earlier)}1-wal`);
     const saved = fresh();
     cpSync(dirname(path), saved, { recursive: true });

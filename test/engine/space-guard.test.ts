@@ -1,6 +1,6 @@
 /** Tests the writer on a full disk. Requiring 1 TiB of free space leaves only the file's existing pages usable. */
 
-import { readdirSync, statSync, writeFileSync } from "node:fs";
+import { readdirSync, realpathSync, statSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import Database from "better-sqlite3";
 import { describe, expect, it } from "vitest";
@@ -99,7 +99,7 @@ describe("a leader with a full disk", () => {
     expect(leader.fail(`INSERT INTO other VALUES (zeroblob(${24 * MIB}))`).code).toBe("NO_SPACE");
     leader.commit();
     expect(leader.core.checkpoint()?.complete).toBe(false);
-    expect(statSync(`${leader.path}-wal`).size).toBeLessThan(MIB);
+    expect(statSync(`${realpathSync(leader.path)}-wal`).size).toBeLessThan(MIB);
     reader.close();
     expectSameOnFollowers(leader);
   });
@@ -112,7 +112,7 @@ describe("a leader with a full disk", () => {
     expect(core.apply(log).mismatch).toBeNull();
     expect(core.space.isWalTooLarge()).toBe(true);
     core.checkpoint();
-    expect(statSync(`${path}-wal`).size).toBe(0);
+    expect(statSync(`${realpathSync(path)}-wal`).size).toBe(0);
   });
 });
 

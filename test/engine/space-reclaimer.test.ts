@@ -42,7 +42,7 @@ test("a fork of main shrinks once it has been vacuumed, even if a reader had it 
   before.core.close();
   const { read } = readersOf(before.path);
   expect(read("a", "PRAGMA auto_vacuum")).toEqual([0]);
-  const job = { path: filesOf(before.path).get("a") ?? "", to: freshPath(), isNamed: true };
+  const job = { path: filesOf(before.path).get("a") ?? "", to: freshPath() };
   compactFile(job);
   await writeBack(job);
   const leader = new TestLeader({ path: before.path });

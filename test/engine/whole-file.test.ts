@@ -11,6 +11,7 @@ import { findDamage } from "../../src/engine/content/find-damage.ts";
 import { inspectFile } from "../../src/engine/content/whole-file.ts";
 import { makePlain } from "../../src/engine/import-export/export-database.ts";
 import { checkSeed, finishSeed } from "../../src/engine/import-export/import-database.ts";
+import { openWriterConnection } from "../../src/engine/state-machine/writer-connection.ts";
 import { freshPath, openCore, TestLeader } from "./support/engine-harness.ts";
 import { compactDatabase, inspectDatabase } from "./support/inline-worker.ts";
 
@@ -131,7 +132,7 @@ test("after balsa vacuum of an imported legacy file, a write has the same effect
   importLegacy(path);
   compactDatabase(path, compact);
   const rows = [path, compact].map((file) => {
-    openCore({ path: file }).close();
+    openWriterConnection(file).close();
     const database = new Database(file);
     database.exec("INSERT INTO o(a) SELECT a FROM t WHERE a > 0");
     const found = database.prepare("SELECT * FROM o").raw().all();

@@ -149,7 +149,7 @@ describe("the identity format", () => {
   test("an identity is encoded as documented", () => {
     const bytes = encodeIdentity(identity, 8);
     expect(lines(bytes).slice(0, 6)).toEqual([
-      "42414c53414d45540300000003000000",
+      "42414c53414d45540400000003000000",
       "08000000000000000300000000000000",
       "000102030405060708090a0b0c0d0e0f",
       "f0f1f2f3f4f5f6f7f8f9fafbfcfdfeff",
@@ -165,7 +165,7 @@ describe("the identity format", () => {
 
   test.each([
     [2, /earlier build.*balsa export.*balsa import/],
-    [4, /upgrade Balsa/],
+    [5, /upgrade Balsa/],
   ])("an identity with format version %i is not reported as corrupt", (version, advice) => {
     const bytes = encodeIdentity(identity, 8);
     bytes[8] = version;

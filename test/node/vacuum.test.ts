@@ -11,7 +11,6 @@ describe("compacting a node's database", () => {
   let calls: string[];
   let refusal: Failure | null;
   let copied: (error: Error | null, mark: Compacted | null) => void;
-  let exchanged: (error: Error | null) => void;
   let vacuum: Vacuum;
 
   const sink = {
@@ -25,10 +24,6 @@ describe("compacting a node's database", () => {
     calls = [];
     refusal = null;
     const engine = new FakeEngine();
-    engine.exchange = ({ index }, done) => {
-      calls.push(`exchange ${index}`);
-      exchanged = done;
-    };
     vacuum = new Vacuum({
       engine,
       logger: silent,
@@ -42,17 +37,14 @@ describe("compacting a node's database", () => {
       refusal: () => refusal,
       driver: { suspend: () => calls.push("suspend"), resume: () => calls.push("resume") },
       pause: (why) => calls.push(why === null ? "continue" : "pause"),
-      replaced: ({ index }) => calls.push(`replaced ${index}`),
-      broken: (error) => calls.push(`broken: ${error.message}`),
     });
   });
 
-  it("a vacuum replaces the file with a compacted copy, and the node then resumes applying entries", () => {
+  it("the node applies no entries during a vacuum, and resumes afterwards", () => {
     vacuum.run(sink);
     expect(calls).toEqual(BEGIN);
-    copied(null, { index: 7, term: 2, skipped: [] });
-    exchanged(null);
-    expect(calls).toEqual([...BEGIN, "exchange 7", "replaced 7", ...END, "done"]);
+    copied(null, { skipped: [] });
+    expect(calls).toEqual([...BEGIN, ...END, "done"]);
     expect(vacuum.isInProgress).toBe(false);
   });
 
@@ -83,8 +75,7 @@ describe("compacting a node's database", () => {
     vacuum.run(sink);
     vacuum.afterwards(() => calls.push("reseed"));
     expect(calls).toEqual(BEGIN);
-    copied(null, { index: 7, term: 2, skipped: [] });
-    exchanged(null);
+    copied(null, { skipped: [] });
     expect(calls).toContain("reseed");
     vacuum.afterwards(() => calls.push("at once"));
     expect(calls.at(-1)).toBe("at once");

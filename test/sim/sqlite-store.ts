@@ -20,7 +20,7 @@ import {
   namedDirectory,
 } from "../../src/engine/state-machine/catalog.ts";
 import { StateMachine } from "../../src/engine/state-machine/state-machine.ts";
-import { isMainId, MAIN } from "../../src/model/databases.ts";
+import { MAIN, MAIN_ID } from "../../src/model/databases.ts";
 import type { ContentDigests, DigestEvents } from "../../src/ports/snapshot.ts";
 import type { EntryId, LogIndex } from "../../src/raft/entry.ts";
 import { fileSize } from "../../src/std/files.ts";
@@ -32,8 +32,6 @@ import type { Prng } from "./prng.ts";
 
 interface Pack {
   readonly catalog: Buffer;
-  /** This is empty if main.db is missing. */
-  readonly main: FileContents;
   readonly named: FileContents;
 }
 
@@ -43,7 +41,6 @@ export class SqliteStore implements Store {
   readonly #path: string;
   readonly #catalogPath: string;
   readonly #random: Prng;
-  readonly #main: NamedFiles;
   readonly #named: NamedFiles;
   readonly #openMax: number;
   /** The catalog as of its last complete checkpoint. */
@@ -61,7 +58,6 @@ export class SqliteStore implements Store {
     this.#random = random;
     this.#openMax = openMax;
     mkdirSync(dirname(this.#path));
-    this.#main = new NamedFiles(dirname(this.#path));
     this.#named = new NamedFiles(namedDirectory(this.#path));
   }
 
@@ -88,7 +84,6 @@ export class SqliteStore implements Store {
   }
 
   crashed(): void {
-    this.#main.crashed(this.#random);
     this.#named.crashed(this.#random);
     if (this.#checkpoint === null || !this.#random.chance(0.5)) return;
     removeDatabaseFiles(this.#catalogPath);
@@ -110,14 +105,16 @@ export class SqliteStore implements Store {
     if (has(this.#catalogPath, "SELECT 1 FROM sqlite_schema WHERE name = 'intruder'")) return true;
     if (!this.hasMainChanged) return false;
     if (this.#catalog((catalog) => catalog.main().fault) != null) return true;
-    return has(this.#path, HAS_LEDGER) && has(this.#path, "SELECT 1 FROM ledger WHERE row = 0");
+    return (
+      has(this.#mainFile, HAS_LEDGER) && has(this.#mainFile, "SELECT 1 FROM ledger WHERE row = 0")
+    );
   }
 
   /** Writes to main or the catalog through a separate connection. This is not possible during a transaction of the writer. */
   changeData(): boolean {
     if (this.#catalog(() => true) === undefined) return false;
-    const isMain = this.#random.chance(0.5) && has(this.#path, HAS_LEDGER);
-    const database = new Database(isMain ? this.#path : this.#catalogPath, { timeout: 0 });
+    const isMain = this.#random.chance(0.5) && has(this.#mainFile, HAS_LEDGER);
+    const database = new Database(isMain ? this.#mainFile : this.#catalogPath, { timeout: 0 });
     try {
       database.pragma("wal_autocheckpoint = 0");
       database.exec(
@@ -136,7 +133,7 @@ export class SqliteStore implements Store {
   }
 
   wipe(): void {
-    this.#main.replace(new Map());
+    removeDatabaseFiles(this.#catalogPath);
     this.#named.replace(new Map());
     this.changed = "";
     this.#checkpoint = null;
@@ -150,7 +147,7 @@ export class SqliteStore implements Store {
       { readonly: true },
       (file) => ({ rows: new Catalog(file).all(), data: file.serialize(), ...readMark(file) }),
     );
-    const [main, named] = [new Map<string, Buffer>(), new Map<string, Buffer>()];
+    const named = new Map<string, Buffer>();
     let [lastIndex, isComplete] = [mark.index, true];
     for (const { id, appliedIndex, fault } of rows) {
       const path = databasePath(this.#path, id);
@@ -158,14 +155,14 @@ export class SqliteStore implements Store {
       lastIndex = Math.max(lastIndex, index);
       // The receiver of a real snapshot quarantines a file that cannot be read.
       isComplete &&= index < 0 || fault !== null || index >= appliedIndex;
-      if (existsSync(path)) (isMainId(id) ? main : named).set(basename(path), contentOf(path));
+      if (existsSync(path)) named.set(basename(path), contentOf(path));
     }
     const catalog = modified(data, (copy) => {
       markOrigin(copy, lastIndex);
       // Only an operator copies a node before it has recovered, and then together with its log.
       if (isComplete) new Catalog(copy).syncedAll();
     });
-    return { mark, configuration, data: { catalog, main, named } satisfies Pack };
+    return { mark, configuration, data: { catalog, named } satisfies Pack };
   }
 
   #catalog<T>(read: (catalog: Catalog, file: Database.Database) => T): T | undefined {
@@ -173,6 +170,10 @@ export class SqliteStore implements Store {
     return withDatabaseFile(this.#catalogPath, { readonly: true }, (file) =>
       read(new Catalog(file), file),
     );
+  }
+
+  get #mainFile(): string {
+    return this.locate(MAIN)?.path ?? databasePath(this.#path, MAIN_ID);
   }
 
   locate(name: string) {
@@ -212,8 +213,8 @@ export class SqliteStore implements Store {
     if (this.#kept?.mark.index !== mark.index || this.#kept.mark.term !== mark.term) {
       throw new Error(`no snapshot of ${mark.index} is kept`);
     }
-    const { catalog, main, named } = this.#kept.data as Pack;
-    this.#main.replace(main);
+    const { catalog, named } = this.#kept.data as Pack;
+    removeDatabaseFiles(this.#catalogPath);
     this.#named.replace(named);
     writeFileSync(this.#catalogPath, catalog);
     this.#checkpoint = catalog;
@@ -249,7 +250,7 @@ export class SqliteStore implements Store {
 
   content(): Content {
     const catalog = this.#catalog((all) => all.all().map(({ name, id }) => ({ name, id }))) ?? [];
-    const blobs = withDatabaseFile(this.#path, { readonly: true }, blobsIn);
+    const blobs = withDatabaseFile(this.#mainFile, { readonly: true }, blobsIn);
     const paths = [this.#catalogPath, ...catalog.map(({ id }) => databasePath(this.#path, id))];
     const databases = paths.map((path) => withDatabaseFile(path, { readonly: true }, tablesOf));
     const rows = new Map<number, number>();

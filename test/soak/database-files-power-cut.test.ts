@@ -11,6 +11,7 @@ import Database from "better-sqlite3";
 import { expect, onTestFinished, test } from "vitest";
 import { SnapshotDirectory } from "../../src/engine/snapshot/snapshot-directory.ts";
 import { describe as manifestOf, packDatabases } from "../../src/engine/snapshot/snapshot-main.ts";
+import { convertDirectory } from "../../src/server/convert-directory.ts";
 import { freshPath, openCore, TestLeader } from "../engine/support/engine-harness.ts";
 import {
   change,
@@ -21,6 +22,7 @@ import {
   on,
   recover,
 } from "../engine/support/named-harness.ts";
+import { copyOf, expectConverted, oldDirectory } from "../releases/old-directory.ts";
 import { bundled } from "../support/bundle.ts";
 import { isSoak, seed } from "../support/cases.ts";
 import { PowerCut, type RewindOptions } from "../support/power-cut.ts";
@@ -64,6 +66,16 @@ const INSTALL = `
   directory.onStep = (step) => input.steps-- === 0 && die(step);
   await directory[input.how](input.manifest);
   die("the end");
+`;
+
+const CONVERT = `
+  const { default: fs } = await import("node:fs");
+  const { convertDirectory } = await import("${bundled("src/server/convert-directory.ts")}");
+  const { fsyncSync } = fs;
+  fs.fsyncSync = (file) => (input.steps-- === 0 ? die(false) : fsyncSync(file));
+  (await import("node:module")).syncBuiltinESMExports();
+  convertDirectory(input.dir);
+  die(true);
 `;
 
 /** Runs a program until it calls `die`, and then cuts the power to `dir`. @returns the argument of `die` */
@@ -170,6 +182,24 @@ test.for(["install", "exchange"])(
       expect(contentsOf(path), `before "${step}"`).toEqual(isOld ? old : contentsOf(leader.path));
       expect(readdirSync(directory.path)).toEqual([]);
     }
-    expect([...seen]).toEqual(expect.arrayContaining(["rename the named databases", "the end"]));
+    expect([...seen]).toEqual(expect.arrayContaining(["rename the databases", "the end"]));
   },
 );
+
+test("a power cut before any sync of a directory's conversion loses nothing", OPTIONS, () => {
+  // The simulated cut does not keep the modification times that a seal needs.
+  const old = oldDirectory("killed");
+  let isDone = false;
+  for (let steps = 0; steps < STEPS_MAX && !isDone; steps += 1) {
+    for (const [at, cut] of CUTS.entries()) {
+      if (!isSoak && at !== steps % CUTS.length) continue;
+      const dir = copyOf(old);
+      isDone = runAndCut<boolean>(dir, CONVERT, { dir, steps }, cut);
+      convertDirectory(dir);
+      // Nor does it keep symbolic links.
+      openCore({ path: join(dir, "main.db") }).close();
+      expectConverted(dir, "killed");
+    }
+  }
+  expect(isDone).toBe(true);
+});

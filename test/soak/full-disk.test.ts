@@ -203,7 +203,9 @@ describe("recovering from full disks", { tags: ["root"], timeout: 600_000 }, () 
   async function untilSettled(): Promise<void> {
     await cluster.caughtUp(LIMIT_MS);
     await cluster.until("a WAL was not truncated", LIMIT_MS, async () => {
-      const sizes = cluster.ids.map((id) => statSync(`${cluster.dirOf(id)}/main.db-wal`).size);
+      const sizes = cluster.ids.map(
+        (id) => statSync(`${cluster.dirOf(id)}/databases/1.db-wal`).size,
+      );
       return sizes.every((bytes) => bytes <= 4 * MIB) || null;
     });
   }

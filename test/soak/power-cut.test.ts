@@ -59,7 +59,7 @@ describe("a power cut", { tags: ["power-cut"], timeout: 600_000 }, () => {
   const missing: readonly [string, string, RewindOptions][] = [
     ["the log's records are", "dsync:*/log/*.wal", {}],
     ["segment file names are", "dir:*/log", {}],
-    ["SQLite's file is", "fsync:*/main.db", { keep: 0.5, names: "all" }],
+    ["SQLite's file is", "fsync:*/databases/1.db", { keep: 0.5, names: "all" }],
     ["the zeros in new segments are", "fdatasync:*.wal.new", {}],
     ["the node's identity is", "*/log/meta.*", {}],
   ];

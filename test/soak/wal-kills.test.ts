@@ -71,7 +71,9 @@ class RandomKeys {
 }
 
 function walOf(id: number): number {
-  return statSync(join(cluster.dirOf(id), "main.db-wal"), { throwIfNoEntry: false })?.size ?? 0;
+  return (
+    statSync(join(cluster.dirOf(id), "databases/1.db-wal"), { throwIfNoEntry: false })?.size ?? 0
+  );
 }
 
 function expectIntegrity(id: number): void {

@@ -101,7 +101,7 @@ export class BaseUploader {
       const own = { ...origin, node, originIndex, madeAtMs: environment.wallMs(), missing: null };
       const checksum = this.#isStopped() ? null : entryChecksum(log, index);
       const check = await completed<CopyCheck>((done) => files.checkCopy(id, done));
-      const databases = [check.main, ...check.named];
+      const { databases } = check;
       const findings = databases.flatMap(({ name, check: found }) =>
         found.kind === "intact" ? [] : [{ database: name, text: findingText(name, found) }],
       );

@@ -16,9 +16,9 @@ import { readExtensions } from "../../engine/extension/extension-files.ts";
 import { type FileWorker, withFileWorker } from "../../engine/file-worker/file-worker-client.ts";
 import { copyStopped, listStopped } from "../../engine/import-export/export-database.ts";
 import { toPlainFile } from "../../engine/import-export/plain-file.ts";
-import { checkDirectoryVersion } from "../../log/identity-store.ts";
 import { MAIN } from "../../model/databases.ts";
 import type { ExtensionOptions } from "../../model/extension.ts";
+import { prepareStopped } from "../../server/convert-directory.ts";
 import { PRIVATE_DIRECTORY, PRIVATE_FILE, writeFully } from "../../std/files.ts";
 import {
   type ConnectionOptions,
@@ -106,7 +106,7 @@ export function exportFile(
 /** Exports every database. One that fails is reported, and does not stop the others. */
 async function exportAll(dir: string, options: ExportOptions, output: Output): Promise<ExitCode> {
   const extensions = readExtensions(options.extension ?? []);
-  if (options.dir !== undefined) checkDirectoryVersion(options.dir);
+  if (options.dir !== undefined) prepareStopped(options.dir);
   const named =
     options.dir === undefined
       ? await listRunning(options, output)
@@ -196,7 +196,7 @@ async function takeCopy(
   signal: AbortSignal,
 ): Promise<TakenCopy> {
   if (options.dir !== undefined) {
-    checkDirectoryVersion(options.dir);
+    prepareStopped(options.dir);
     output.progress({ step: `copying the database in ${options.dir}` });
     const { index, problem } = await copyStopped(
       options.dir,

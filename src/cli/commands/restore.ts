@@ -273,7 +273,7 @@ export async function restoreCluster(
   return restored;
 }
 
-/** Restores main to `path`, and the catalog and the named databases beside it. The files still have Balsa's tables. */
+/** Restores the catalog and the databases beside `path`. The files still have Balsa's tables. */
 export async function restoreFiles(
   { archive, ...task }: Task & { readonly worker: FileWorker },
   path: string,

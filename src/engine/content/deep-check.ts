@@ -11,6 +11,7 @@ import type {
 } from "../../ports/snapshot.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { fileSize } from "../../std/files.ts";
+import { mainWalPath } from "../data-dir/main-link.ts";
 import { checkFile, findingText } from "../file-worker/check-file.ts";
 import type { FileWorker, ProcessFileWorker } from "../file-worker/file-worker-client.ts";
 import { catalogPath, databasePath } from "../state-machine/catalog.ts";
@@ -44,7 +45,7 @@ export function withDeepCheck(
   const check = async (digests: SnapshotDigests) => {
     const timer = setInterval(() => {
       events.progress("(integrity check)", 0);
-      const walBytes = fileSize(`${parts.mainPath}-wal`);
+      const walBytes = fileSize(mainWalPath(parts.mainPath));
       if (walBytes > WAL_BYTES_MAX) stop(tooOld(walBytes));
     }, PROGRESS_MS);
     try {

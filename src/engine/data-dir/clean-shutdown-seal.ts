@@ -19,14 +19,14 @@ import {
   utimesSync,
   writeSync,
 } from "node:fs";
-import { dirname, relative } from "node:path";
+import { dirname } from "node:path";
 import type { EngineState, FileCheck } from "../../ports/engine.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { fileSize, PRIVATE_FILE, syncPathNow } from "../../std/files.ts";
 import { decodeConfiguration, encodeConfiguration } from "../../wire/configuration-codec.ts";
 import { FileChanged } from "../engine-fault.ts";
 import type { WriterEngine } from "../ipc/child-engines.ts";
-import { catalogPath, databasePath, namedDirectory } from "../state-machine/catalog.ts";
+import { catalogPath, namedDirectory, namedFile } from "../state-machine/catalog.ts";
 import { decodeSettings, encodeSettings } from "../state-machine/cluster-settings.ts";
 import { changedSince, encodeStamps, hasStamp, type Stamp } from "./file-stamps.ts";
 
@@ -85,7 +85,7 @@ export class FileSeal {
     const [stamps, dir] = [this.sealedStamps(), namedDirectory(this.#mainPath)];
     const files = stamps === null ? [] : changedSince(dir, stamps);
     if (id === undefined) return files.length > 0;
-    return files.includes(relative(dir, databasePath(this.#mainPath, id)));
+    return files.includes(namedFile(id));
   }
 
   /** Returns the stamps of the databases at the last shutdown, or null if there is no seal. */
@@ -175,7 +175,7 @@ export class FileSeal {
     try {
       syncPathNow(this.#path);
       const seal = { version: VERSION, catalog: marked };
-      const named = encodeStamps(namedDirectory(this.#mainPath), this.#mainPath);
+      const named = encodeStamps(namedDirectory(this.#mainPath));
       this.#write(SEAL_SUFFIX, JSON.stringify({ ...seal, state: toJson(state), named }));
       return null;
     } catch (error) {

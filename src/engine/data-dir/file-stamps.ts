@@ -4,7 +4,7 @@
  */
 
 import { existsSync, opendirSync, type Stats, statSync } from "node:fs";
-import { join, relative } from "node:path";
+import { join } from "node:path";
 import Database from "better-sqlite3";
 import { fileSize } from "../../std/files.ts";
 import type { KeptWals } from "./kept-wals.ts";
@@ -53,10 +53,9 @@ export function* namesIn(dir: string, suffix = ""): Generator<string> {
   }
 }
 
-/** Returns the stamps of a directory's databases and of main.db as text for `changedSince`. */
-export function encodeStamps(dir: string, mainPath: string): string {
-  const stamps = Array.from(eachStamp(dir), ([name, stamp]) => [name, stamp]);
-  return JSON.stringify([...stamps, [relative(dir, mainPath), stampOf(mainPath)]]);
+/** Returns the stamps of a directory's databases as text for `changedSince`. */
+export function encodeStamps(dir: string): string {
+  return JSON.stringify(Array.from(eachStamp(dir), ([name, stamp]) => [name, stamp]));
 }
 
 /** Like `changedFiles`, for the result of `encodeStamps`. The text is parsed only from the first stamp that differs. */

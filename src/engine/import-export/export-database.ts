@@ -15,7 +15,7 @@ import { FileSeal } from "../data-dir/clean-shutdown-seal.ts";
 import { DirectoryLock } from "../data-dir/directory-lock.ts";
 import { withDatabaseFile } from "../database-file.ts";
 import { FILE_TABLES } from "../own-tables.ts";
-import { catalogOf, removeDatabaseFiles } from "../snapshot/pack.ts";
+import { catalogOf } from "../snapshot/pack.ts";
 import { SnapshotDirectory } from "../snapshot/snapshot-directory.ts";
 import { copyOne } from "../snapshot/snapshot-main.ts";
 import { Catalog, catalogPath, databasePath, namedDirectory } from "../state-machine/catalog.ts";
@@ -108,10 +108,7 @@ export function extractDatabase(path: string, name: string): void {
   const file = databasePath(path, row.id);
   // A file that was closed under a reader still has commits in its WAL. This moves them into the file, or throws.
   withDatabaseFile(file, {}, (database) => database.pragma("journal_mode = DELETE"));
-  if (file !== path) {
-    removeDatabaseFiles(path);
-    renameSync(file, path);
-  }
+  renameSync(file, path);
   rmSync(namedDirectory(path), { recursive: true, force: true });
 }
 

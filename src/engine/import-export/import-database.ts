@@ -94,8 +94,9 @@ export async function copySeed(
 async function openSource(path: string): Promise<FileHandle> {
   if (!existsSync(path)) throw refused(path, "there is no such file");
   if (!statSync(path).isFile()) throw refused(path, "it is not a file");
-  const dir = dirname(realpathSync(path));
-  if (basename(realpathSync(path)) === "main.db" && existsSync(join(dir, "node.lock"))) {
+  const real = realpathSync(path);
+  const dir = dirname(basename(dirname(real)) === "databases" ? dirname(real) : real);
+  if (/^(main|\d+)\.db$/.test(basename(real)) && existsSync(join(dir, "node.lock"))) {
     const way = `make a copy with balsa export --dir ${dir} COPY.db, and import that`;
     throw refused(path, `it is the database of a node, which no other program may open: ${way}`);
   }

@@ -13,7 +13,7 @@ import { withDatabaseFile } from "../database-file.ts";
 import { EngineFault } from "../engine-fault.ts";
 import { Abandoned, type FileWorker } from "../file-worker/file-worker-client.ts";
 import { removeDatabaseFiles } from "../snapshot/pack.ts";
-import { Catalog, catalogPath, namedPath } from "../state-machine/catalog.ts";
+import { Catalog, catalogPath, databasePath } from "../state-machine/catalog.ts";
 import { rollForwardBudget } from "./roll-forward-budget.ts";
 
 /** Which databases a roll-forward skips. */
@@ -154,8 +154,8 @@ export class RollForwardClient {
   /** The worker must not have the files open. */
   #continueWithout(id: number, reason: string, entries: readonly Entry[]) {
     withDatabaseFile(catalogPath(this.#path), {}, (file) => quarantineSkipped(file, id, reason));
-    // A partly loaded file must not become the new content of main.
-    removeDatabaseFiles(namedPath(this.#path, id));
+    // A partly loaded file must not be taken for the database.
+    removeDatabaseFiles(databasePath(this.#path, id));
     this.#skipped.add(id);
     return this.#sendOrThrow(entries, [{ id, cause: "failed", reason }]);
   }

@@ -76,6 +76,8 @@ export interface WriterEngine {
   /** Returns null if no database has become trusted or untrusted since the last call. */
   takeTrustChanges?(): TrustChanges | null;
   configure(configuration: Configuration): void;
+  /** The path of main's current file, which the background checkpointer works on. */
+  readonly mainFile?: string;
   /** Returns the size of the WAL and of its uncheckpointed part. Both are 0 while a transaction is open. */
   walSize(): { readonly all: number; readonly uncopied: number };
   /**

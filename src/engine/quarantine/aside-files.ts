@@ -2,11 +2,11 @@
  * The copies of databases that a node has given up although they may have been the right ones. `ID.db-aside` has lost
  * a dispute, and stays until an operator deletes it or drops the database. `ID.db-aside1` and so on were replaced by the damaged
  * file of a snapshot, and stay only while the database is quarantined. If it is replaced, they get the suffix `-fromID` and stay.
+ * `ID.db-aside-stray1` and so on were found in the place of the link main.db.
  */
 
 import { copyFileSync, existsSync, linkSync, renameSync, rmSync } from "node:fs";
 import { basename, dirname, join } from "node:path";
-import { isMainId } from "../../model/databases.ts";
 import type { Fault } from "../../model/quarantine.ts";
 import { fileSize, syncPathNow } from "../../std/files.ts";
 import { namesIn } from "../data-dir/file-stamps.ts";
@@ -26,12 +26,12 @@ export function listAside(
   mainPath: string,
   catalog: Catalog,
 ): { id: number; name: string; path: string }[] {
-  const paths = [dirname(mainPath), namedDirectory(mainPath)].flatMap(asideFilesIn);
+  const paths = asideFilesIn(namedDirectory(mainPath));
   return paths.flatMap((path) => {
-    const original = /^(.*)-aside\d*(-from\d+)?$/.exec(path)?.[1];
+    const original = /^(.*)-aside\d*(-from\d+|-stray\d+)?$/.exec(path)?.[1];
     if (original === undefined) return [];
     const id = Number(/^(\d+)\.db$/.exec(basename(original))?.[1] ?? 0);
-    const row = basename(original) === basename(mainPath) ? catalog.main() : catalog.byId(id);
+    const row = catalog.byId(id);
     return row === undefined ? [] : [{ id: row.id, name: row.name, path }];
   });
 }
@@ -87,14 +87,9 @@ export function keepAsideFiles(mainPath: string, fromId: number, toId: number): 
  * Sets aside the files that are quarantined in a snapshot and in a better state on this node, since each may be the last intact
  * copy. No process may have them open. This can be repeated after a crash.
  *
- * @param incoming the path of the snapshot's catalog, which is in one directory with its named databases
- * @param incomingMain the path of the snapshot's main.db
+ * @param incoming the path of the snapshot's catalog, which is in one directory with its databases
  */
-export function setAsideBeforeSnapshot(
-  mainPath: string,
-  incoming: string,
-  incomingMain: string,
-): void {
+export function setAsideBeforeSnapshot(mainPath: string, incoming: string): void {
   const damaged = withDatabaseFile(incoming, {}, (file) => {
     const catalog = new Catalog(file);
     for (const { id, name, identity } of withOwnCatalog(mainPath, (own) =>
@@ -109,7 +104,7 @@ export function setAsideBeforeSnapshot(
   const rows = withOwnCatalog(mainPath, (own) => new Map(own.all().map((row) => [row.id, row])));
   for (const { id, fault } of damaged) {
     const path = databasePath(mainPath, id);
-    const other = isMainId(id) ? incomingMain : join(dirname(incoming), namedFile(id));
+    const other = join(dirname(incoming), namedFile(id));
     if (rows?.has(id) === false || rank(path, rows?.get(id)?.fault ?? null) <= rank(other, fault))
       continue;
     let aside = `${asidePath(mainPath, id)}1`;

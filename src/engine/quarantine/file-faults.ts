@@ -19,10 +19,6 @@ export const AHEAD: Fault = {
   cause: "changed",
   reason: "its file has entries that are not in the log",
 };
-export const REPLACED: Fault = {
-  cause: "replaced",
-  reason: "its new content has not been installed",
-};
 
 export function diverged({ index, found: digest, detail }: DigestMismatch): DatabaseFault {
   const reason = `log entry ${index} had other effects here than on its leader: ${detail}`;

@@ -102,6 +102,11 @@ export class Quarantines {
     this.#unsaved.clear();
   }
 
+  /** Call this when a file has been set aside. */
+  listAgain(): void {
+    this.#health = null;
+  }
+
   /** Deletes the files that were set aside and are no longer needed, and notices when an operator has deleted one. */
   checkSetAside(): void {
     for (const path of this.#obsolete.splice(0)) removeDatabaseFiles(path);
@@ -114,10 +119,7 @@ export class Quarantines {
     const files = listAside(this.#mainPath, this.#catalog);
     const setAside = files.filter(({ id, path }) => this.has(id) || !isBeforeSnapshot(path));
     this.#obsolete = files.filter((file) => !setAside.includes(file)).map(({ path }) => path);
-    // A replacement ends with its own commit, unless its file is missing.
-    const quarantined = [...this.#all.values()].filter(
-      ({ cause, failedRepair }) => cause !== "replaced" || failedRepair !== undefined,
-    );
+    const quarantined = [...this.#all.values()];
     this.#health = { quarantined, setAside, rebuiltIndex, rebuiltId };
     return this.#health;
   }

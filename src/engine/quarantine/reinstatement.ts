@@ -6,12 +6,12 @@
  * them. Before that, a repair may replace the file with another node's copy, or rebuild its indexes.
  */
 
-import { constants, copyFileSync, existsSync, mkdirSync, renameSync, rmSync } from "node:fs";
+import { existsSync, mkdirSync, renameSync, rmSync } from "node:fs";
 import { dirname } from "node:path";
 import { BalsaError } from "../../model/errors.ts";
 import type { Extension } from "../../model/extension.ts";
 import { runbookOf } from "../../model/problems.ts";
-import type { Fault, Quarantine } from "../../model/quarantine.ts";
+import type { Fault } from "../../model/quarantine.ts";
 import type { DigestMismatch, EntryEffect, RepairJob, Verdict } from "../../ports/engine.ts";
 import type { Entry, EntryId } from "../../raft/entry.ts";
 import { PRIVATE_DIRECTORY, syncPathNow } from "../../std/files.ts";
@@ -25,7 +25,6 @@ import {
   type Catalog,
   type CatalogRow,
   databasePath,
-  namedPath,
 } from "../state-machine/catalog.ts";
 import type { NamedDatabases } from "../state-machine/named-databases.ts";
 import type { ReplicatedDatabase } from "../state-machine/replicated-database.ts";
@@ -90,18 +89,10 @@ export class Reinstatement {
     const { cause } = quarantines.get(id) ?? {};
     this.jobs = this.jobs.filter((job) => job.id !== id);
     if (cause === "diverged") quarantines.set({ id, cause: "failed", reason });
-    if (cause === "replaced") quarantines.update(id, { failedRepair: { attempt: 0, reason } });
   }
 
   get isDue(): boolean {
-    return this.jobs.length > 0 || this.#replaced() !== undefined;
-  }
-
-  /** Returns main's quarantine if its new content is waiting to be installed. */
-  #replaced(): Quarantine | undefined {
-    const { quarantines, mainId } = this.#parts.named;
-    const found = quarantines.get(mainId);
-    return found?.cause === "replaced" && found.failedRepair === undefined ? found : undefined;
+    return this.jobs.length > 0;
   }
 
   /**
@@ -110,9 +101,6 @@ export class Reinstatement {
    */
   run(at: EntryId): void {
     const { catalog, named } = this.#parts;
-    const replaced = this.#replaced();
-    if (replaced !== undefined)
-      this.jobs.push({ id: replaced.id, generation: replaced.generation, attempt: 0 });
     for (const { id, generation, attempt, copy, isDisputed = false } of this.jobs.splice(0)) {
       const row = catalog.byId(id);
       const { cause } = named.quarantines.get(id) ?? {};
@@ -123,9 +111,8 @@ export class Reinstatement {
       const fault =
         row?.generation === generation && named.quarantines.has(id)
           ? this.#repair(row, at, isRebuilt, () => {
-              const source = copy ?? this.#newContent(id);
-              if (source === null) return row.appliedIndex;
-              this.#replace(id, source, isDisputed);
+              if (copy === undefined) return row.appliedIndex;
+              this.#replace(id, copy, isDisputed);
               isReplaced = true;
               return 0;
             })
@@ -143,8 +130,6 @@ export class Reinstatement {
     const { named, mainPath, extensions } = this.#parts;
     if (!named.quarantines.has(row.id)) return;
     const fault = this.#repair(row, at, true, () => {
-      if (named.quarantines.get(row.id)?.cause === "replaced")
-        throw new Error("the content that replaces it is missing");
       withDatabaseFile(databasePath(mainPath, row.id), { extensions }, (database) => {
         database.exec("REINDEX");
         const [damage] = findDamage(database, "integrity_check");
@@ -184,16 +169,6 @@ export class Reinstatement {
     catalog.repaired(id, at.index, isRebuilt ? at.index : 0);
     named.repaired(row);
     return null;
-  }
-
-  /** Returns a copy of the content that replaces main, if any. The original stays, in case a crash interrupts the repair. */
-  #newContent(id: number): string | null {
-    const { mainPath, named } = this.#parts;
-    if (named.quarantines.get(id)?.cause !== "replaced") return null;
-    const path = namedPath(mainPath, id);
-    copyFileSync(path, `${path}-copy`, constants.COPYFILE_FICLONE);
-    syncPathNow(`${path}-copy`);
-    return `${path}-copy`;
   }
 
   /** The old file goes first, so that no process combines it with the WAL of the new one. */

@@ -82,7 +82,7 @@ export class DatabaseReaders implements ReaderEngine {
     isTenant = token !== undefined,
   ): ReadChunk {
     this.#use = null;
-    // main.db is never deleted, and has no tokens of its own.
+    // main has no tokens of its own, and a read that misses its replaced file is retried.
     if (this.#isHeld && database !== MAIN) this.#catalog.hold();
     this.#use = this.#held.get(database) ?? this.#begin(database);
     // The name may belong to a new database before the node learns that the token has ended with the old one.

@@ -17,7 +17,7 @@ import { CATALOG_FILE, databasePath, namedDirectory } from "../state-machine/cat
 import { type PackedDatabase, removeDatabaseFiles } from "./pack.ts";
 
 /**
- * Checks a received pack, and moves all files but main.db into the directory `dir`. A damaged database is quarantined.
+ * Checks a received pack, and moves its files into the directory `dir`. A damaged database is quarantined.
  *
  * @param mainPath the receiver's main.db, if its own files may replace damaged ones
  * @returns a line for each database that is damaged or was not checked
@@ -82,10 +82,9 @@ export async function checkCopy(
         onDamage({ id, name, reason: check.reason, generation: row.generation });
       return { id, name, offset, bytes, check };
     };
-    const main = await inspect(contents.main);
-    const named: CheckedPart[] = [];
-    for (const part of contents.named) named.push(await inspect(part));
-    return { main, catalog, named, engineVersion };
+    const databases: CheckedPart[] = [];
+    for (const part of contents.databases) databases.push(await inspect(part));
+    return { catalog, databases, engineVersion };
   } finally {
     for (const path of [scratch, `${scratch}-wal`, `${scratch}-shm`])
       await rm(path, { force: true });

@@ -11,19 +11,19 @@ import { COPY_PAGES } from "./snapshot-main.ts";
 
 /** The free space that must remain after making a copy. It is small, because such copies are made when the disk is full. */
 const RESERVE_BYTES = 4 * 1024 * 1024;
-/** A smaller named database is compacted only if it has free pages. */
+/** A smaller database is compacted only if it has free pages. */
 const FRAGMENTED_BYTES_MIN = 1024 * 1024;
 
-interface Compaction {
+export interface FileCompaction {
   readonly path: string;
   readonly to: string;
-  /** A named database is written back, which needs space for another copy in its WAL. */
-  readonly isNamed?: boolean;
+  /** Whether a file without auto-vacuum stays so. By default, it gets the incremental mode. */
+  readonly keepsMode?: boolean;
 }
 
 /** Copies a database without its free pages, preserving rowids. @returns false if that is not worthwhile */
 export function compactFile(
-  { path, to, isNamed = false }: Compaction,
+  { path, to, keepsMode = false }: FileCompaction,
   extensions: readonly Extension[] = [],
 ): boolean {
   removeDatabaseFiles(to);
@@ -31,16 +31,17 @@ export function compactFile(
     const number = (pragma: string) => Number(database.pragma(pragma, { simple: true }));
     const freePages = number("freelist_count");
     const usedBytes = (number("page_count") - freePages) * number("page_size");
-    if (isNamed && freePages === 0 && usedBytes < FRAGMENTED_BYTES_MIN) return false;
-    checkSpace((isNamed ? 2 : 1) * usedBytes, dirname(to));
-    if (isNamed) requestAutoVacuum(database);
+    if (freePages === 0 && usedBytes < FRAGMENTED_BYTES_MIN) return false;
+    // Writing the copy back needs as much space again in the WAL.
+    checkSpace(2 * usedBytes, dirname(to));
+    if (!keepsMode) requestAutoVacuum(database);
     vacuumInto(database, to);
     return true;
   });
 }
 
 /** Overwrites a database with its copy in one transaction, which is safe for readers and in a crash. */
-export async function writeBack({ path, to }: Compaction): Promise<void> {
+export async function writeBack({ path, to }: FileCompaction): Promise<void> {
   const copy = new Database(to, { readonly: true });
   await copy.backup(path, { progress: () => COPY_PAGES }).finally(() => copy.close());
   withDatabaseFile(path, {}, (database) => database.pragma("wal_checkpoint(TRUNCATE)"));

@@ -1,9 +1,9 @@
 /**
  * A pack is the snapshot of all databases in one file:
  *
- *   main.db              first, so that a receiver can compare its pages with those of its own main.db
+ *   the first database   so that a receiver can compare its pages with those of its own file
  *   catalog.db
- *   the named databases  in the order of their ids
+ *   the other databases  in the order of their ids
  *   `PackContents`       as JSON, followed by its length as a 32-bit big-endian number
  *
  * A damaged database may have any bytes, or none.
@@ -18,10 +18,11 @@ import {
   mkdirSync,
   openSync,
   readSync,
+  renameSync,
   rmSync,
   writeFileSync,
 } from "node:fs";
-import { join } from "node:path";
+import { dirname, join } from "node:path";
 import type { Database } from "better-sqlite3";
 import type { PackPart } from "../../ports/snapshot.ts";
 import type { LogIndex } from "../../raft/entry.ts";
@@ -48,9 +49,9 @@ export interface PackedDatabase extends PackPart {
 }
 
 export interface PackContents {
-  readonly main: PackedDatabase;
   readonly catalog: PackPart;
-  readonly named: readonly PackedDatabase[];
+  /** In the order of their ids. */
+  readonly databases: readonly PackedDatabase[];
 }
 
 /** Returns all databases in the order of their ids. @param isLive whether a writer may have the file open */
@@ -101,25 +102,30 @@ export function readContents(pack: string): PackContents {
 }
 
 /**
- * Moves the catalog and the named databases out of a pack into a new directory, and syncs them. Only main.db is left in the
- * pack's file. The pack shrinks as it is read, so this needs extra space only for the largest database.
+ * Moves the files of a pack into a new directory, and syncs them. The pack shrinks as it is read,
+ * and what is left of it becomes its first file, so this needs extra space only for one database.
  *
  * @returns all databases with their paths
  */
 export function unpack(pack: string, dir: string): (PackedDatabase & { readonly path: string })[] {
   rmSync(dir, { recursive: true, force: true });
-  const { main, catalog, named } = readContents(pack);
-  const files = named.map((part) => ({ ...part, path: join(dir, namedFile(part.id)) }));
-  const moved = [{ ...catalog, path: join(dir, CATALOG_FILE) }, ...files];
+  const { catalog, databases } = readContents(pack);
+  const files = databases.map((part) => ({ ...part, path: join(dir, namedFile(part.id)) }));
+  const catalogFile = { ...catalog, path: join(dir, CATALOG_FILE) };
+  const [first] = files;
+  if (first === undefined) throw new Error("the copy has no databases");
   mkdirSync(dir, PRIVATE_DIRECTORY);
   withFile(pack, "r+", (file) => {
-    for (const part of moved.toReversed()) {
+    for (const part of [catalogFile, ...files.slice(1)].toReversed()) {
       withFile(part.path, "w", (to) => copyPart(file, part, to));
       ftruncateSync(file, part.offset);
     }
   });
-  for (const { path } of [...moved, { path: pack }, { path: dir }]) syncPathNow(path);
-  return [{ ...main, path: pack }, ...files];
+  renameSync(pack, first.path);
+  // If a power cut brought the pack's name back, the next transfer would overwrite that file.
+  for (const { path } of [catalogFile, ...files, { path: dir }, { path: dirname(pack) }])
+    syncPathNow(path);
+  return files;
 }
 
 /** Copies one part of a pack to a file, which is overwritten. */

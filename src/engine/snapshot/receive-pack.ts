@@ -17,7 +17,7 @@ interface Received extends Pick<SnapshotManifest, "bytes" | "digest"> {
   readonly dir: string;
 }
 
-/** Moves the catalog and the named databases of a pack into `dir`. @throws Error if its size or digest differs */
+/** Moves the files of a pack into `dir`. @throws Error if its size or digest differs */
 export function verifyAndUnpack({ pack, dir, bytes, digest }: Received) {
   const { size } = statSync(pack);
   if (size !== bytes) throw new Error(`${size} bytes instead of ${bytes}`);

@@ -1,13 +1,13 @@
 /**
- * Manages a node's snapshot directory, and replaces its database file (docs/decisions/consensus.md#snapshots).
+ * Manages a node's snapshot directory, and replaces its databases (docs/decisions/consensus.md#snapshots).
  *
  *   outgoing-<n>.db, .hashes   copies for other nodes; deleted at a restart
  *   incoming.db, .json         a snapshot that is being fetched, and its manifest
- *   databases-<index>-<term>/  the catalog and named databases of a ready or chosen snapshot, or of the incoming one
+ *   databases-incoming/        its catalog and databases, while they are checked
  *   repair-<n>.db              the copy of a quarantined database that is being fetched; deleted at a restart
- *   compact.db                 a copy of the database without free pages, while it is written
- *   ready-<index>-<term>.db    a complete, checked and durable snapshot
- *   chosen-<index>-<term>.db   replaces the database, and the log stays; the next start finishes an interrupted replacement
+ *   compact.db                 a copy of a database without free pages, while it is written
+ *   ready-<index>-<term>/      the files of a complete, checked and durable snapshot
+ *   chosen-<index>-<term>/     replaces the databases, and the log stays; the next start finishes an interrupted replacement
  */
 
 import { existsSync } from "node:fs";
@@ -48,21 +48,6 @@ export class SnapshotDirectory {
     return join(this.path, "databases-incoming");
   }
 
-  #named({ index, term }: EntryId): string {
-    return join(this.path, `databases-${index}-${term}`);
-  }
-
-  /** Returns the total size of main.db and the files of the named databases. */
-  async databasesBytes(): Promise<number> {
-    const dir = namedDirectory(this.database);
-    const names = await readdir(dir).catch(() => []);
-    let bytes = 0;
-    for (const path of [this.database, ...names.map((name) => join(dir, name))]) {
-      bytes += (await stat(path).catch(() => null))?.size ?? 0;
-    }
-    return bytes;
-  }
-
   get incomingManifest(): string {
     return join(this.path, "incoming.json");
   }
@@ -76,11 +61,11 @@ export class SnapshotDirectory {
   }
 
   ready({ index, term }: EntryId): string {
-    return join(this.path, `ready-${index}-${term}.db`);
+    return join(this.path, `ready-${index}-${term}`);
   }
 
   #chosen({ index, term }: EntryId): string {
-    return join(this.path, `chosen-${index}-${term}.db`);
+    return join(this.path, `chosen-${index}-${term}`);
   }
 
   outgoing(number: number): string {
@@ -114,7 +99,7 @@ export class SnapshotDirectory {
     for (const path of found) {
       if (path === ready) continue;
       const isOfUse = isIncoming(path) && Date.now() - (await stat(path)).mtimeMs < INCOMING_MS_MAX;
-      if (!isOfUse) await rm(path, RECURSIVE);
+      if (!isOfUse) await this.#remove(path);
     }
     return isBegun;
   }
@@ -122,18 +107,18 @@ export class SnapshotDirectory {
   /** Whether the next startup may replace the database with a snapshot. */
   async hasPending(): Promise<boolean> {
     if (!existsSync(this.path)) return false;
-    return (await readdir(this.path)).some((name) => /^(ready|chosen)-/.test(name));
+    return (await readdir(this.path)).some(isPending);
   }
 
   async #finishExchange(holds: (mark: EntryId) => boolean): Promise<boolean> {
     const names = await readdir(this.path);
     const marks = names.flatMap((name) => {
-      const [, index, term] = /^chosen-(\d+)-(\d+)\.db$/.exec(name) ?? [];
+      const [, index, term] = /^chosen-(\d+)-(\d+)$/.exec(name) ?? [];
       return index === undefined ? [] : [{ index: Number(index), term: Number(term) }];
     });
     // A snapshot that belongs to an earlier log will not match.
     const mark = marks.find(holds);
-    if (mark !== undefined) await this.#replaceBy(this.#chosen(mark), mark);
+    if (mark !== undefined) await this.#replaceBy(this.#chosen(mark));
     return mark !== undefined;
   }
 
@@ -142,7 +127,7 @@ export class SnapshotDirectory {
    * The log has already been durably reset to follow the snapshot, so `recover` can finish the job after a crash.
    */
   async install(mark: EntryId): Promise<void> {
-    await this.#replaceBy(this.ready(mark), mark);
+    await this.#replaceBy(this.ready(mark));
   }
 
   /** Replaces the database without changing the log. After a crash, `recover` finds the snapshot by its name. */
@@ -151,52 +136,37 @@ export class SnapshotDirectory {
     await rename(this.ready(mark), this.#chosen(mark));
     this.onStep("sync the choice");
     await syncPath(this.path);
-    await this.#replaceBy(this.#chosen(mark), mark);
+    await this.#replaceBy(this.#chosen(mark));
   }
 
-  /** Replaces main.db last, because its presence in the snapshot directory makes the next start repeat these steps. */
-  async #replaceBy(path: string, mark: EntryId): Promise<void> {
+  /** Moves the snapshot's directory last, because its presence makes the next start repeat these steps. */
+  async #replaceBy(path: string): Promise<void> {
     // Take the lock to exclude any writer left behind by a killed node.
     const lock = takeWriterLock(this.#dataDir, LOCK_MS_MAX, () => undefined);
     try {
-      const [catalog, incoming] = [
-        catalogPath(this.database),
-        join(this.#named(mark), CATALOG_FILE),
-      ];
+      const [catalog, databases] = [catalogPath(this.database), namedDirectory(this.database)];
+      const incoming = join(path, CATALOG_FILE);
       if (existsSync(incoming)) {
         this.onStep("set files aside");
-        setAsideBeforeSnapshot(this.database, incoming, path);
-      }
-      // Remove these before the renames, because the old WALs and seal do not belong to the new files.
-      const obsolete = [this.database, ...(existsSync(incoming) ? [catalog] : [])]
-        .flatMap((file) => [`${file}-wal`, `${file}-shm`])
-        .concat(catalog + SEAL_SUFFIX, catalog + CHANGED_SUFFIX);
-      for (const file of obsolete) {
-        this.onStep(`remove ${basename(file)}`);
-        await rm(file, { force: true });
-      }
-      this.onStep("sync the removal");
-      await syncPath(this.#dataDir);
-      if (existsSync(incoming)) {
+        setAsideBeforeSnapshot(this.database, incoming);
+        // Remove these first, because the old WAL and seal do not belong to the new catalog.
+        for (const suffix of ["-wal", "-shm", SEAL_SUFFIX, CHANGED_SUFFIX]) {
+          this.onStep(`remove ${CATALOG_FILE}${suffix}`);
+          await rm(catalog + suffix, { force: true });
+        }
+        this.onStep("sync the removal");
+        await syncPath(this.#dataDir);
         this.onStep("rename the catalog");
         await rename(incoming, catalog);
         await syncPath(this.#dataDir);
-        await syncPath(this.#named(mark));
+        await syncPath(path);
       }
-      if (existsSync(this.#named(mark))) {
-        this.onStep("move the files that were set aside");
-        moveAsideFiles(namedDirectory(this.database), this.#named(mark));
-        this.onStep("remove the named databases");
-        await rm(namedDirectory(this.database), RECURSIVE);
-        this.onStep("rename the named databases");
-        await rename(this.#named(mark), namedDirectory(this.database));
-      }
-      this.onStep("sync the named databases");
-      await syncPath(this.#dataDir);
-      // Otherwise, a power cut could bring back the directory's old name, and the next start would delete it under its new one.
-      await syncPath(this.path);
-      this.onStep("rename");
-      await rename(path, this.database);
+      this.onStep("move the files that were set aside");
+      moveAsideFiles(databases, path);
+      this.onStep("remove the databases");
+      await rm(databases, RECURSIVE);
+      this.onStep("rename the databases");
+      await rename(path, databases);
       this.onStep("sync the rename");
       await syncPath(this.#dataDir);
       await syncPath(this.path);
@@ -205,13 +175,9 @@ export class SnapshotDirectory {
     }
   }
 
-  /** Durably renames a complete, checked and synced snapshot to its final name. */
-  async keep(mark: EntryId, path = this.incoming): Promise<void> {
-    if (path === this.incoming && existsSync(this.incomingNamed)) {
-      await rename(this.incomingNamed, this.#named(mark));
-      await syncPath(this.path);
-    }
-    await rename(path, this.ready(mark));
+  /** Durably gives the files of a complete, checked and synced snapshot their final name. */
+  async keep(mark: EntryId): Promise<void> {
+    await rename(this.incomingNamed, this.ready(mark));
     await rm(this.incomingManifest, { force: true });
     await syncPath(this.path);
   }
@@ -226,12 +192,23 @@ export class SnapshotDirectory {
 
   /** Deletes snapshots that were fetched but not installed. */
   async removeReady(): Promise<void> {
-    const names = await readdir(this.path);
-    for (const prefix of ["ready-", "databases-"]) {
-      for (const name of names)
-        if (name.startsWith(prefix)) await rm(join(this.path, name), RECURSIVE);
-    }
+    for (const name of await readdir(this.path))
+      if (/^(ready|databases)-/.test(name)) await this.#remove(join(this.path, name));
   }
+
+  /** A snapshot loses its name first, so that a crash cannot leave a part of it to be installed. */
+  async #remove(path: string): Promise<void> {
+    if (!isPending(basename(path))) return rm(path, RECURSIVE);
+    const removed = join(this.path, `removed-${basename(path)}`);
+    await rm(removed, RECURSIVE);
+    await rename(path, removed);
+    await syncPath(this.path);
+    await rm(removed, RECURSIVE);
+  }
+}
+
+function isPending(name: string): boolean {
+  return /^(ready|chosen)-/.test(name);
 }
 
 function isIncoming(path: string): boolean {

@@ -6,8 +6,7 @@
 
 import { createHash } from "node:crypto";
 import { constants, createReadStream } from "node:fs";
-import { type FileHandle, open, readFile, rm, stat, statfs, writeFile } from "node:fs/promises";
-import { isMainId, MAIN } from "../../model/databases.ts";
+import { type FileHandle, open, readFile, rm, stat, writeFile } from "node:fs/promises";
 import { BalsaError, toError } from "../../model/errors.ts";
 import { overloaded } from "../../model/overload.ts";
 import type { Logger } from "../../ports/environment.ts";
@@ -33,6 +32,7 @@ import { PRIVATE_FILE, syncPath, writeFully } from "../../std/files.ts";
 import { PAGE_HASH_BYTES, PAGES_IN_CHUNK } from "../../wire/snapshot-sizes.ts";
 import { withDeepCheck } from "../content/deep-check.ts";
 import { startDigest } from "../content/digest-client.ts";
+import { mainWalPath } from "../data-dir/main-link.ts";
 import { checkFile } from "../file-worker/check-file.ts";
 import type { JobInput, JobName, JobResult } from "../file-worker/file-jobs.ts";
 import { ProcessFileWorker } from "../file-worker/file-worker-client.ts";
@@ -41,6 +41,7 @@ import type { ChildSupply } from "../ipc/child-supply.ts";
 import { databasePath } from "../state-machine/catalog.ts";
 import { checkCopy, checkSnapshot } from "./check-pack.ts";
 import { compactAll } from "./compact.ts";
+import { requireSpace } from "./copy-space.ts";
 import { removeDatabaseFiles } from "./pack.ts";
 import type { SnapshotDirectory } from "./snapshot-directory.ts";
 
@@ -58,8 +59,6 @@ export interface SnapshotFilesOptions {
 const COPIES_MAX = 2;
 /** Maximum number of concurrent comparisons. Each one reads the whole database. */
 const DIGESTS_MAX = 2;
-/** The free space that must remain after making a copy. */
-const RESERVE_BYTES = 64 * 1024 * 1024;
 /** Below this size, it is not worth copying the local database to avoid transferring identical pages. */
 const SEED_BYTES_MIN = 1024 * 1024;
 const HASHES_IN_CHUNK_BYTES = PAGES_IN_CHUNK * PAGE_HASH_BYTES;
@@ -217,10 +216,6 @@ export class ProcessSnapshotFiles
     }
     if (this.#copies.size >= COPIES_MAX) throw new Error("too many snapshots are being fetched");
     await directory.create();
-    // The size of a named database is unknown here. If its copy fills the disk, it is removed.
-    const isNamed =
-      typeof database === "number" ? !isMainId(database) : (database ?? MAIN) !== MAIN;
-    await this.#checkSpace(isNamed ? 0 : await directory.databasesBytes());
     this.#copyNumber += 1;
     const path = directory.outgoing(this.#copyNumber);
     const hashesPath = `${path}.hashes`;
@@ -290,7 +285,7 @@ export class ProcessSnapshotFiles
     await directory.removeReady();
     const began = await sizeOf(directory.incoming);
     if (began === 0) {
-      await this.#checkSpace(manifest.bytes);
+      await requireSpace(this.#options.directory.path, manifest.bytes);
       if ((await sizeOf(directory.database)) >= SEED_BYTES_MIN) await this.#seed();
     }
     await writeFile(directory.incomingManifest, JSON.stringify(manifest), { mode: PRIVATE_FILE });
@@ -316,7 +311,7 @@ export class ProcessSnapshotFiles
 
   async #receiveDatabase(manifest: SnapshotManifest, path: string): Promise<IncomingSnapshot> {
     await this.#options.directory.create();
-    await this.#checkSpace(manifest.bytes);
+    await requireSpace(this.#options.directory.path, manifest.bytes);
     const check = async () => {
       const digest = createHash("sha256");
       for await (const chunk of createReadStream(path)) digest.update(chunk);
@@ -324,13 +319,6 @@ export class ProcessSnapshotFiles
       await syncPath(path);
     };
     return new IncomingFile(await open(path, "wx+", PRIVATE_FILE), manifest, { check, ended() {} });
-  }
-
-  async #checkSpace(bytes: number): Promise<void> {
-    const { bavail, bsize } = await statfs(this.#options.directory.path);
-    const needed = bytes + RESERVE_BYTES;
-    if (bavail * bsize >= needed) return;
-    throw new Error(`no space for a snapshot: ${bavail * bsize} bytes free, ${needed} needed`);
   }
 
   /** Starts from a copy of this node's own database, so that identical pages are not transferred. */
@@ -385,16 +373,12 @@ export class ProcessSnapshotFiles
   async #compact(): Promise<Compacted> {
     const { directory } = this.#options;
     await directory.create();
-    // The compacted file must not be installed along with the named databases of another node.
-    await directory.removeReady();
     try {
-      const mark = await this.#withWorker((worker) =>
+      return await this.#withWorker((worker) =>
         compactAll(worker, directory.database, directory.compact, this.#onDamage),
       );
-      if (mark.keepsMain !== true) await directory.keep(mark, directory.compact);
-      return mark;
     } finally {
-      await removeFiles(directory.compact, `${directory.compact}-journal`);
+      removeDatabaseFiles(directory.compact);
     }
   }
 
@@ -415,7 +399,7 @@ export class ProcessSnapshotFiles
     const { supply, directory } = this.#options;
     const parts = {
       supply,
-      walPath: `${directory.database}-wal`,
+      walPath: mainWalPath(directory.database),
       started: (child: Task) => this.#tasks.add(child),
       ended: (child: Task) => this.#forget(child),
     };

@@ -3,6 +3,7 @@
 import { createHash } from "node:crypto";
 import { closeSync, openSync, readSync, writeSync } from "node:fs";
 import { copyFile } from "node:fs/promises";
+import { dirname } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { crc32 } from "node:zlib";
 import Database from "better-sqlite3";
@@ -22,6 +23,7 @@ import { findDamage } from "../content/find-damage.ts";
 import { openDatabaseFile, withDatabaseFile } from "../database-file.ts";
 import { ForeignFile, isDamage } from "../engine-fault.ts";
 import { Catalog, type CatalogRow, catalogPath, databasePath } from "../state-machine/catalog.ts";
+import { copyBytes, requireSpace } from "./copy-space.ts";
 import {
   finishPack,
   markOrigin,
@@ -32,7 +34,7 @@ import {
 
 /** The number of SQLite pages copied per event loop turn. */
 export const COPY_PAGES = 4_096;
-/** Maximum attempts to take the snapshots of the catalog and main between two commits. */
+/** Maximum attempts to take the snapshots of the catalog and a database between two commits. */
 const SNAPSHOT_ATTEMPTS_MAX = 100;
 
 export interface CopyRequest {
@@ -48,6 +50,7 @@ export interface CopyRequest {
 /** Makes a copy for another node, an export or the archive. */
 export async function makeCopy(request: CopyRequest): Promise<SnapshotManifest> {
   const { path, database, to, hashes } = request;
+  await requireSpace(dirname(to), copyBytes(path, database));
   const at = await (database === null ? packDatabases(path, to) : copyOne(path, database, to));
   return describe(at, to, hashes);
 }
@@ -68,10 +71,10 @@ interface CopiedState extends EntryId {
 /** Copies all databases into one file (pack.ts) without blocking the writer. */
 export async function packDatabases(path: string, to: string): Promise<CopiedState> {
   const file = openDatabaseFile(catalogPath(path), { readonly: true });
-  let mainFile: Database.Database | undefined;
+  let firstFile: Database.Database | undefined;
   try {
     // This snapshot blocks complete checkpoints, so the writer deletes none of the files that it lists.
-    mainFile = await beginWithMain(file, path);
+    firstFile = await beginWithFirst(file, path);
     const [at, catalog] = [readState(file), new Catalog(file)];
     const through = { index: at.index, timeMs: at.timeMs ?? 0 };
     const copy = async (row: CatalogRow, target: string, source?: Database.Database) => {
@@ -80,31 +83,32 @@ export async function packDatabases(path: string, to: string): Promise<CopiedSta
       through.timeMs = Math.max(through.timeMs, timeMs);
       return { id: row.id, name: row.name, index, problem };
     };
-    const main = { ...(await copy(catalog.main(), to, mainFile)), offset: 0, bytes: fileSize(to) };
+    const [first = catalog.main(), ...others] = catalog.all();
+    const databases = [{ ...(await copy(first, to, firstFile)), offset: 0, bytes: fileSize(to) }];
     const part = `${to}.part`;
     await backUp(file, part);
     withDatabaseFile(part, {}, (own) => {
       markOrigin(own, at.index);
       new Catalog(own).syncedAll();
     });
-    const contents = { main, catalog: moveIntoPack(to, part), named: [] as PackedDatabase[] };
-    for (const row of catalog.all().slice(1))
-      contents.named.push({ ...(await copy(row, part)), ...moveIntoPack(to, part) });
+    const contents = { catalog: moveIntoPack(to, part), databases };
+    for (const row of others)
+      databases.push({ ...(await copy(row, part)), ...moveIntoPack(to, part) });
     finishPack(to, contents);
     return through.index > at.index || through.timeMs > (at.timeMs ?? 0) ? { ...at, through } : at;
   } finally {
-    mainFile?.close();
+    firstFile?.close();
     file.close();
   }
 }
 
 /**
- * Takes a snapshot of the catalog, and tries to take one of main without later entries. The copy of a cluster with only main
- * is then a restorable point by itself, even under load.
+ * Takes a snapshot of the catalog, and tries to take one of the first database without later entries.
+ * The copy of a cluster with a single database is then a restorable point by itself, even under load.
  *
- * @returns a connection with main's snapshot, or undefined if main cannot be read or has just been repaired
+ * @returns a connection with that snapshot, or undefined if the file cannot be read or has just changed
  */
-async function beginWithMain(
+async function beginWithFirst(
   file: Database.Database,
   path: string,
 ): Promise<Database.Database | undefined> {
@@ -115,7 +119,7 @@ async function beginWithMain(
     const [{ index }, { id, generation, fault }] = [readState(file), catalog.main()];
     if (fault !== null || id !== first.id || generation !== first.generation) break;
     try {
-      main ??= openDatabaseFile(path, { readonly: true });
+      main ??= openDatabaseFile(databasePath(path, id), { readonly: true });
       const isAhead = readState(main.exec("BEGIN")).index > index;
       if (!isAhead || attempt === SNAPSHOT_ATTEMPTS_MAX) return main;
     } catch {

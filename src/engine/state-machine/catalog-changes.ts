@@ -7,7 +7,6 @@ import {
   DATABASES_MAX,
   databaseExists,
   FIRST_NAMED_ID,
-  isMainId,
   isStagingName,
   MAIN,
   noSuchDatabase,
@@ -20,7 +19,7 @@ import { PRIVATE_DIRECTORY, syncPathNow } from "../../std/files.ts";
 import type { CatalogAction, CatalogChange, WriteContext } from "../../wire/generated/messages.ts";
 import { adopt, adoptMoved, assemble } from "../import-export/load-database.ts";
 import { removeDatabaseFiles } from "../snapshot/pack.ts";
-import { namedDirectory, namedPath } from "./catalog.ts";
+import { databasePath, namedDirectory } from "./catalog.ts";
 import type { NamedDatabases, NamedDatabasesParts } from "./named-databases.ts";
 import type { ReplicatedDatabase } from "./replicated-database.ts";
 import type { SpaceGuard } from "./space-guard.ts";
@@ -78,7 +77,7 @@ export class CatalogChanges {
     try {
       this.#createFile(id, source, change, timeMs);
     } catch (error) {
-      removeDatabaseFiles(namedPath(this.#parts.mainPath, id));
+      removeDatabaseFiles(databasePath(this.#parts.mainPath, id));
       if (error instanceof BalsaError && error.code === "DATABASE_FROZEN") throw error;
       const isFull = /^(ENOSPC|EDQUOT|SQLITE_FULL)$/.test(
         (error as NodeJS.ErrnoException).code ?? "",
@@ -110,7 +109,7 @@ export class CatalogChanges {
           throw new Error("the upload of its file is quarantined");
         this.#createFile(id, source, change);
       });
-      if (fault !== null) removeDatabaseFiles(namedPath(this.#parts.mainPath, id));
+      if (fault !== null) removeDatabaseFiles(databasePath(this.#parts.mainPath, id));
     }
     this.#named.change({ change, id });
     if (fault !== null) this.#named.fail(id, fault);
@@ -128,9 +127,14 @@ export class CatalogChanges {
     { sha256 = "", move }: CatalogChange,
     leaderMs = Number.POSITIVE_INFINITY,
   ): void {
-    const [dir, path] = [namedDirectory(this.#parts.mainPath), namedPath(this.#parts.mainPath, id)];
-    if (!existsSync(dir)) mkdirSync(dir, PRIVATE_DIRECTORY);
-    if (this.#parts.catalog.count() === 0) syncPathNow(dirname(dir));
+    const [dir, path] = [
+      namedDirectory(this.#parts.mainPath),
+      databasePath(this.#parts.mainPath, id),
+    ];
+    if (!existsSync(dir)) {
+      mkdirSync(dir, PRIVATE_DIRECTORY);
+      syncPathNow(dirname(dir));
+    }
     removeDatabaseFiles(path);
     if (staging !== null) {
       if (!assemble(staging.connection.database, path, sha256))
@@ -141,6 +145,6 @@ export class CatalogChanges {
     // Closing the only connection moves everything into the file, and syncs it.
     this.#parts.connect(path, id).close();
     syncPathNow(dir);
-    if (!isMainId(id)) this.#named.stamp(id);
+    this.#named.stamp(id);
   }
 }

@@ -8,13 +8,7 @@
 import { basename, dirname, join } from "node:path";
 import type { Database, Statement } from "better-sqlite3";
 import { NO_LIMITS } from "../../model/database-limits.ts";
-import {
-  type DatabaseVersion,
-  isMainId,
-  isStagingName,
-  MAIN,
-  MAIN_ID,
-} from "../../model/databases.ts";
+import { type DatabaseVersion, isStagingName, MAIN, MAIN_ID } from "../../model/databases.ts";
 import { survivesRestore } from "../../model/moves.ts";
 import type { Fault } from "../../model/quarantine.ts";
 import type { Verdict } from "../../ports/engine.ts";
@@ -71,7 +65,10 @@ const SELECT_SERVED = `SELECT id, applied_index, generation, id IN (SELECT id FR
 
 type StoredRow = Omit<CatalogRow, "verdict" | "fault"> & Record<"verdict" | "fault", string | null>;
 
-/** Returns the directory with the files of the named databases. A copy of main.db under another name has its own. */
+/**
+ * Returns the directory with the files of all databases.
+ * @param mainPath the link main.db, which locates all other files. A restore's link has another name
+ */
 export function namedDirectory(mainPath: string): string {
   return basename(mainPath) === "main.db"
     ? join(dirname(mainPath), "databases")
@@ -80,18 +77,13 @@ export function namedDirectory(mainPath: string): string {
 
 export const CATALOG_FILE = "catalog.db";
 
-/** Returns the catalog that belongs to main.db. That of a copy under another name is in the copy's `namedDirectory`. */
+/** Returns the catalog that belongs to main.db. That of a restore is in its `namedDirectory`. */
 export function catalogPath(mainPath: string): string {
   const dir = basename(mainPath) === "main.db" ? dirname(mainPath) : namedDirectory(mainPath);
   return join(dir, CATALOG_FILE);
 }
 
 export function databasePath(mainPath: string, id: number): string {
-  return isMainId(id) ? mainPath : namedPath(mainPath, id);
-}
-
-/** Like `databasePath`, except that for main, it returns where new content waits until it replaces main.db. */
-export function namedPath(mainPath: string, id: number): string {
   return join(namedDirectory(mainPath), namedFile(id));
 }
 

@@ -9,7 +9,7 @@
  */
 
 import { existsSync, readdirSync, rmSync, statSync } from "node:fs";
-import { dirname, join, relative } from "node:path";
+import { dirname, join } from "node:path";
 import { isMainId, MAIN } from "../../model/databases.ts";
 import { databaseRepairing, type Fault } from "../../model/quarantine.ts";
 import type { DatabaseSize } from "../../ports/engine.ts";
@@ -20,6 +20,7 @@ import type { CatalogAction, Command } from "../../wire/generated/messages.ts";
 import { decodeCommand } from "../../wire/log-codec.ts";
 import { ClosedFiles, changedSince, stampOf } from "../data-dir/file-stamps.ts";
 import { KeptWals } from "../data-dir/kept-wals.ts";
+import { linkMain } from "../data-dir/main-link.ts";
 import { withDatabaseFile } from "../database-file.ts";
 import { DatabaseFault, EngineFault, FileChanged, faultOf, isDamage } from "../engine-fault.ts";
 import type { NamedUsage } from "../ipc/child-engines.ts";
@@ -33,12 +34,17 @@ import {
   inodeOf,
   isShort,
   MISSING,
-  REPLACED,
   requireIndex,
   storedIndex,
 } from "../quarantine/file-faults.ts";
 import { Quarantines } from "../quarantine/quarantines.ts";
-import { type Catalog, type CatalogRow, databasePath, namedDirectory } from "./catalog.ts";
+import {
+  type Catalog,
+  type CatalogRow,
+  databasePath,
+  namedDirectory,
+  namedFile,
+} from "./catalog.ts";
 import type { MoveTable } from "./move-table.ts";
 import type { DatabaseAction, Difference, ReplicatedDatabase } from "./replicated-database.ts";
 import type { SpaceGuard } from "./space-guard.ts";
@@ -113,6 +119,9 @@ export class NamedDatabases {
   /** The names of the databases that have committed since the last call to `usage`, by id. */
   readonly #grown = new Map<number, string>();
   #mayHaveUnlisted = true;
+  /** The id of main in the catalog's last commit. */
+  #committedMainId: number;
+  #reportedBytes = -1;
   /** The database of the innermost `attempt`, or 0. */
   #using = 0;
   readonly #dir: string;
@@ -129,14 +138,15 @@ export class NamedDatabases {
     this.quarantines = new Quarantines(parts.catalog, parts.mainPath);
     const sealed = parts.takeStamps?.() ?? null;
     this.mainId = parts.catalog.main().id;
-    const ids = parts.catalog.ids().filter((id) => id !== this.mainId);
     this.#kept = new KeptWals(parts.openLimit?.keptWals ?? 0);
-    this.#closed = new ClosedFiles(this.#dir, ids, sealed, this.#kept);
+    this.#closed = new ClosedFiles(this.#dir, parts.catalog.ids(), sealed, this.#kept);
     if (sealed !== null) this.#quarantineChanged(changedSince(this.#dir, sealed));
     for (const row of parts.catalog.unsynced()) {
       this.#floors.set(row.id, row.floor ?? 0);
       this.#inherited.set(row.id, row);
     }
+    this.#committedMainId = this.mainId;
+    this.#linkMain();
   }
 
   /** The connection to main.db, which is open unless main is quarantined or the node is shutting down. */
@@ -163,6 +173,18 @@ export class NamedDatabases {
     this.#use(row.id, () => this.open(row, row.syncedIndex));
   }
 
+  /** Call this after each commit of the catalog. */
+  catalogCommitted(): void {
+    if (this.#committedMainId === this.mainId) return;
+    this.#committedMainId = this.mainId;
+    this.#linkMain();
+    this.openMain();
+  }
+
+  #linkMain(): void {
+    if (linkMain(this.#parts.mainPath, this.#committedMainId)) this.quarantines.listAgain();
+  }
+
   /** The index up to which all files are on disk, according to the last commit. It is infinite if that holds for all entries. */
   get floor(): LogIndex {
     return this.#floors.values().next().value ?? Number.POSITIVE_INFINITY;
@@ -173,10 +195,13 @@ export class NamedDatabases {
     return [...this.#floors.keys()].some((id) => !this.#synced.has(id));
   }
 
+  /** Returns undefined while a single database keeps its size, since a report wakes an idle node. */
   usage(): NamedUsage | undefined {
-    if (!existsSync(this.#dir)) return undefined;
     let diskBytes = this.#closed.totalBytes;
+    const isSingle = diskBytes === 0 && this.#open.size === 1;
     for (const open of this.#open.values()) diskBytes += open.diskBytes;
+    if (isSingle && diskBytes === this.#reportedBytes) return undefined;
+    this.#reportedBytes = diskBytes;
     const pinned = [...this.#grown].filter(
       ([id]) => fileSize(`${this.#path(id)}-wal`) > PINNED_WAL_BYTES,
     );
@@ -191,10 +216,7 @@ export class NamedDatabases {
 
   /** Returns the largest databases by the size of their files, largest first. */
   largest(count: number): DatabaseSize[] {
-    const open = [...this.#open.values()].map(({ name, id, diskBytes }) => ({
-      name,
-      bytes: isMainId(id) ? stampOf(this.#path(id))[0] : diskBytes,
-    }));
+    const open = [...this.#open.values()].map(({ name, diskBytes: bytes }) => ({ name, bytes }));
     const closed = this.#closed.largest(count).flatMap(([file, [bytes]]) => {
       const row = this.#rowOf(file);
       return row === undefined ? [] : { name: row.name, bytes };
@@ -204,11 +226,6 @@ export class NamedDatabases {
 
   #path(id: number): string {
     return databasePath(this.#parts.mainPath, id);
-  }
-
-  /** Returns the name of a file's stamp, which is its path from the directory of the named databases. */
-  #file(id: number): string {
-    return relative(this.#dir, this.#path(id));
   }
 
   /** Whether the next commit should close a named database; see `OpenLimit.compileMs`. */
@@ -271,10 +288,10 @@ export class NamedDatabases {
       const path = this.#path(id);
       const inode = inodeOf(path);
       if (fileSize(path) === 0) throw new DatabaseFault(MISSING);
-      if (this.#closed.changed(this.#closed.find(this.#file(id))).length > 0)
+      if (this.#closed.changed(this.#closed.find(namedFile(id))).length > 0)
         throw new DatabaseFault(CHANGED);
-      this.#closed.remove(this.#file(id));
-      const diskBytes = isMainId(id) ? 0 : stampOf(path)[0];
+      this.#closed.remove(namedFile(id));
+      const [diskBytes] = stampOf(path);
       open = { name, id, inode, database: this.#parts.connect(path, id), entries: [], diskBytes };
       if (!isMainId(id)) this.#files.used(id, open.database.connection);
       this.#open.set(id, open);
@@ -342,7 +359,7 @@ export class NamedDatabases {
   #checkAndClose(open: Open, keepsWal = false): void {
     this.#use(open.id, () => {
       this.#check(open);
-      const isKept = keepsWal && this.#kept.keep(this.#file(open.id), this.#path(open.id));
+      const isKept = keepsWal && this.#kept.keep(namedFile(open.id), this.#path(open.id));
       // Closing does this too, but not while a reader has the file open.
       if (!isKept) open.database.connection.wal.tryTruncate();
       this.#close(open);
@@ -362,7 +379,7 @@ export class NamedDatabases {
 
   /** Records the state of a closed file, against which changes by other programs are detected. */
   stamp(id: number): void {
-    this.#closed.add(this.#file(id), stampOf(this.#path(id)));
+    this.#closed.add(namedFile(id), stampOf(this.#path(id)));
   }
 
   /** Rolls back and closes all files. */
@@ -428,7 +445,7 @@ export class NamedDatabases {
   discard(id: number): void {
     const open = this.#open.get(id);
     if (open !== undefined) this.#close(open);
-    this.#closed.remove(this.#file(id));
+    this.#closed.remove(namedFile(id));
   }
 
   /** Saves an entry of a quarantined database in the open transaction of the catalog. */
@@ -445,7 +462,6 @@ export class NamedDatabases {
     this.quarantines.remove(id);
     this.stamp(id);
     this.#written.add(name);
-    this.#mayHaveUnlisted ||= isMainId(id);
   }
 
   // --- changes by other programs ------------------------------------------------------------------------------
@@ -468,6 +484,7 @@ export class NamedDatabases {
     const due = this.#closed.toInspect(INSPECTIONS_PER_CHECK);
     this.#quarantineChanged(this.#closed.changed([...due, ...this.#closed.next(STAMPS_PER_CHECK)]));
     for (const [name] of due) this.#inspect(name);
+    this.#linkMain();
     this.quarantines.checkSetAside();
   }
 
@@ -501,9 +518,8 @@ export class NamedDatabases {
   /** Checks an open file, keeps its WAL within its share, and records its size. */
   #measure(open: Open): void {
     this.#check(open);
-    if (isMainId(open.id)) return;
     const [path, { count }] = [this.#path(open.id), this.#files];
-    if (count > IDLE_OPEN_MAX && fileSize(`${path}-wal`) > WALS_BYTES / count)
+    if (count > IDLE_OPEN_MAX && !isMainId(open.id) && fileSize(`${path}-wal`) > WALS_BYTES / count)
       open.database.connection.wal.tryTruncate();
     [open.diskBytes] = stampOf(path);
   }
@@ -525,8 +541,8 @@ export class NamedDatabases {
   }
 
   #rowOf(file: string): CatalogRow | undefined {
-    const id = file === this.#file(this.mainId) ? this.mainId : Number.parseInt(file, 10);
-    return Number.isSafeInteger(id) && file === this.#file(id)
+    const id = Number.parseInt(file, 10);
+    return Number.isSafeInteger(id) && file === namedFile(id)
       ? this.#parts.catalog.byId(id)
       : undefined;
   }
@@ -546,11 +562,7 @@ export class NamedDatabases {
       keepAsideFiles(this.#parts.mainPath, this.#forget(name), id);
       catalog.replace(name, id);
     }
-    if (name !== MAIN) return;
-    // main.db is overwritten only once the entry has committed.
-    this.mainId = id;
-    this.#closed.remove(this.#file(id));
-    this.quarantines.set({ id, ...REPLACED });
+    if (name === MAIN) this.mainId = id;
   }
 
   /** Renames a database in the open transaction of the catalog. Its file keeps its own open transaction. */
@@ -591,7 +603,6 @@ export class NamedDatabases {
     if (!this.#mayHaveUnlisted || !existsSync(dir)) return false;
     this.#mayHaveUnlisted = false;
     const listed = new Set(this.#parts.catalog.ids());
-    if (this.quarantines.get(this.mainId)?.cause !== "replaced") listed.delete(this.mainId);
     for (const name of readdirSync(dir)) {
       const id = /^(\d+)\.db(-\w+)*$/.exec(name)?.[1];
       if (id === undefined || listed.has(Number(id))) continue;
@@ -657,7 +668,7 @@ export class NamedDatabases {
   /** Writes some files to disk, starting with the lowest floor. @returns whether the next commit will raise any floor */
   sync(countMax = SYNCS_MAX): boolean {
     let count = 0;
-    const dirs = new Set<string>();
+    const before = this.#synced.size;
     for (const id of this.#floors.keys()) {
       if (count === countMax) break;
       if (this.#synced.has(id)) continue;
@@ -667,9 +678,8 @@ export class NamedDatabases {
       if (this.#syncWal(id) || row !== undefined) count += 1;
       this.#inherited.delete(id);
       this.#synced.add(id);
-      dirs.add(dirname(this.#path(id)));
     }
-    for (const dir of dirs) if (existsSync(dir)) syncPathNow(dir);
+    if (this.#synced.size > before && existsSync(this.#dir)) syncPathNow(this.#dir);
     return this.#synced.size > 0;
   }
 
@@ -677,7 +687,7 @@ export class NamedDatabases {
   commitDurably(database: ReplicatedDatabase, last: EntryId): void {
     if (database.applied.index <= last.index) database.commit(last);
     this.#syncWal(database.id ?? 0);
-    syncPathNow(dirname(this.#path(database.id ?? 0)));
+    syncPathNow(this.#dir);
   }
 
   /**

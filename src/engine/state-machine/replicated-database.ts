@@ -5,7 +5,7 @@
  * state-machine.ts decides when to commit, and in which order.
  */
 
-import { CATALOG, isMainId } from "../../model/databases.ts";
+import { CATALOG } from "../../model/databases.ts";
 import { BalsaError, failure, toFailure } from "../../model/errors.ts";
 import { ENTRY_BYTES_MAX, entryTooLarge, type Limits } from "../../model/limits.ts";
 import {
@@ -161,7 +161,7 @@ export class ReplicatedDatabase {
 
   /** Opens the file. Call `load` next. */
   constructor(options: WriterConnectionOptions, parts: ReplicatedDatabaseParts) {
-    const isNamed = parts.id !== undefined && !isMainId(parts.id);
+    const isNamed = parts.id !== undefined && !options.isResident;
     const isIncremental = isNamed && options.autoVacuum !== "full";
     this.connection = new WriterConnection(
       isIncremental ? { ...options, autoVacuum: "incremental" } : options,

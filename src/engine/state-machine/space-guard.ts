@@ -30,8 +30,8 @@ const DROP_FIX =
 
 export interface SpaceGuardOptions {
   readonly path: string;
-  /** The path of main.db, if this is another file. A disk's capacity is the size that main.db could reach. */
-  readonly mainPath?: string | undefined;
+  /** The link main.db. Nodes state a disk's capacity as the size that its file could reach. */
+  readonly mainPath: string;
   readonly minFreeBytes: number;
   /** Returns the space that a majority of the nodes has. */
   limit(): SpaceLimit;
@@ -65,10 +65,7 @@ export class SpaceGuard {
   constructor(database: Database, options: SpaceGuardOptions) {
     this.#database = database;
     this.#options = options;
-    this.#reserve = new DiskReserve(
-      dirname(options.mainPath ?? options.path),
-      options.minFreeBytes,
-    );
+    this.#reserve = new DiskReserve(dirname(options.mainPath), options.minFreeBytes);
     const pragma = (name: string) =>
       database.prepare<unknown[], bigint>(`PRAGMA main.${name}`).pluck(true);
     this.#pages = pragma("page_count");
@@ -191,7 +188,7 @@ export class SpaceGuard {
     this.#disk = this.#reserve.measure();
     this.#usedBytes = this.usedBytes();
     const { path, mainPath } = this.#options;
-    if (mainPath !== undefined) this.#offsetBytes = fileSize(path) - fileSize(mainPath);
+    this.#offsetBytes = fileSize(path) - fileSize(mainPath);
     this.#room = null;
     const leftBytes = this.#capacityBytes() - this.#usedBytes;
     const validMs = VALID_MS * Math.max(1, leftBytes / AMPLE_BYTES);

@@ -13,6 +13,7 @@ import {
   CATALOG,
   databaseNameOf,
   isMain,
+  isMainId,
   MAIN,
   MAIN_ID,
   noSuchDatabase,
@@ -54,7 +55,7 @@ import type { OpenLimit } from "../open-files.ts";
 import { type LoadedProcedures, NO_PROCEDURES } from "../procedure/procedure-module.ts";
 import { AHEAD } from "../quarantine/file-faults.ts";
 import { Reinstatement } from "../quarantine/reinstatement.ts";
-import { Catalog, catalogPath } from "./catalog.ts";
+import { Catalog, catalogPath, databasePath, namedDirectory } from "./catalog.ts";
 import { CatalogChanges } from "./catalog-changes.ts";
 import { MoveTable } from "./move-table.ts";
 import { NamedDatabases } from "./named-databases.ts";
@@ -73,7 +74,7 @@ import { type Checkpoint, NO_WAL, type WalSize } from "./wal-state.ts";
 import type { WriterConnectionOptions } from "./writer-connection.ts";
 
 export interface StateMachineOptions {
-  /** The path of main.db, which determines the others (catalog.ts). A new catalog creates the file if it is missing. */
+  /** The path of the link main.db, which locates all files (catalog.ts). */
   readonly path: string;
   readonly limits?: Limits;
   readonly sessionLimits?: SessionLimits;
@@ -384,7 +385,7 @@ export class StateMachine {
   }
 
   /**
-   * Reinstatement a database on an administrator's request. The other nodes fetch the result.
+   * Repairs a database on an administrator's request. The other nodes fetch the result.
    * @returns null if the request must be logged. A repeated one is too, because the first entry may have been lost
    */
   #rebuild(name: string): ExecuteOutcome | null {
@@ -444,6 +445,7 @@ export class StateMachine {
     catalog.timeMs = this.#timeMs;
     catalog.commit(last);
     this.#phase = IDLE;
+    this.#named.catalogCommitted();
   }
 
   /** Stores new quarantines and runs the waiting repairs, unless a leader's transaction is open. */
@@ -588,6 +590,11 @@ export class StateMachine {
 
   // --- the files ----------------------------------------------------------------------------------------------
 
+  /** The path of main's current file. */
+  get mainFile(): string {
+    return databasePath(this.#options.path, this.#named.mainId);
+  }
+
   /** Returns the size of main's WAL, or 0 while a transaction is open. SQLite checkpoints the other files by itself. */
   walSize(): WalSize {
     const size = this.#named.inMain(({ database, wal }) =>
@@ -673,17 +680,17 @@ export class StateMachine {
     if (configuration !== null) this.configure(configuration);
   }
 
-  #connectionOptions(path: string): WriterConnectionOptions {
+  #connectionOptions(path: string, isResident = false): WriterConnectionOptions {
     const { limits = DEFAULT_LIMITS, sessionLimits = DEFAULT_SESSION_LIMITS } = this.#options;
     const spaceLimit = () => this.#spaceLimit;
-    const mainPath = path === this.#options.path ? undefined : this.#options.path;
-    return { ...this.#options, path, mainPath, limits, sessionLimits, spaceLimit };
+    const mainPath = this.#options.path;
+    return { ...this.#options, path, mainPath, isResident, limits, sessionLimits, spaceLimit };
   }
 
   #connect(path: string, id: number): ReplicatedDatabase {
     const applying = this.#phase.kind === "rebuilding" ? undefined : this.#options.applying;
     const parts = { leader: this.#leaderParts, id, applying };
-    return new ReplicatedDatabase(this.#connectionOptions(path), parts);
+    return new ReplicatedDatabase(this.#connectionOptions(path, isMainId(id)), parts);
   }
 
   #connectCatalog(): ReplicatedDatabase {
@@ -701,9 +708,10 @@ export class StateMachine {
     });
     const catalog = new Catalog(file.connection.database);
     if (catalog.exists) return file;
+    mkdirSync(namedDirectory(mainPath), { recursive: true, mode: PRIVATE_DIRECTORY });
     // Closing the only connection moves everything into the file, and syncs it.
-    this.#connect(mainPath, MAIN_ID).close();
-    syncPathNow(dirname(mainPath));
+    this.#connect(databasePath(mainPath, MAIN_ID), MAIN_ID).close();
+    for (const dir of [namedDirectory(mainPath), dirname(mainPath)]) syncPathNow(dir);
     catalog.create();
     return file;
   }

@@ -47,8 +47,10 @@ const NAMED_PRAGMAS = [
 
 export interface WriterConnectionOptions {
   readonly path: string;
-  /** The path of main.db, if this is another file. */
-  readonly mainPath?: string | undefined;
+  /** The path of the link main.db. */
+  readonly mainPath: string;
+  /** Whether the connection always stays open, with a large cache and background checkpoints. */
+  readonly isResident: boolean;
   readonly limits: Limits;
   readonly sessionLimits: SessionLimits;
   readonly preparedStatements?: number;
@@ -72,8 +74,7 @@ export class WriterConnection {
   /** @throws EngineFault if the file cannot be opened, or is not a database. */
   constructor(options: WriterConnectionOptions) {
     this.database = openWriterConnection(options.path, options);
-    if (options.mainPath !== undefined)
-      for (const pragma of NAMED_PRAGMAS) this.database.pragma(pragma);
+    if (!options.isResident) for (const pragma of NAMED_PRAGMAS) this.database.pragma(pragma);
     this.meta = new MetaTable(this.database);
     this.settings = new ActiveSettings(this.database);
     this.sessions = new Sessions(this.database, options.sessionLimits);

@@ -25,13 +25,14 @@ export const FAILED = 2;
 export const CLOSED = 3;
 
 const TEXT_BYTES_MAX = 1_024;
+/** SQLite limits a path to 512 bytes, and JSON needs up to six for each. */
+const FILES_BYTES_MAX = 4_096;
 /** The time limit for closing the thread's connection, which may have to end a pass first. */
 const RELEASE_MS_MAX = 300_000;
 
 /** The memory that is shared with the thread. */
 export interface CopierMemory {
-  readonly path: string;
-  /** The result of `identifyFiles` when the thread last had no connection, in UTF-8. */
+  /** The database's path and the result of `identifyFiles` when the thread last had no connection, as JSON. */
   readonly files: Uint8Array;
   readonly control: Int32Array;
   /** The reason for the last failure, in UTF-8. */
@@ -53,8 +54,8 @@ export interface Copier {
 }
 
 export interface WalCopierParts {
-  /** The path of the database. */
-  readonly path: string;
+  /** Returns the path of the database, which can change after `release`. */
+  path(): string;
   /** Returns whether the writer still has the files open that are at this path. */
   checkSameFiles(): boolean;
   /** Overrides the thread's entry point in tests. */
@@ -65,7 +66,7 @@ export class WalCopier implements Copier {
   readonly #parts: WalCopierParts;
   readonly #control = new Int32Array(new SharedArrayBuffer(24));
   readonly #reason = new Uint8Array(new SharedArrayBuffer(TEXT_BYTES_MAX));
-  readonly #files = new Uint8Array(new SharedArrayBuffer(TEXT_BYTES_MAX));
+  readonly #files = new Uint8Array(new SharedArrayBuffer(FILES_BYTES_MAX));
   #thread: Worker | null = null;
   /** Whether the thread may have the files open. */
   #isAttached = false;
@@ -92,10 +93,9 @@ export class WalCopier implements Copier {
   begin(): void {
     if (!this.#isAttached) {
       if (!this.#parts.checkSameFiles()) return;
-      const { written } = new TextEncoder().encodeInto(
-        identifyFiles(this.#parts.path),
-        this.#files,
-      );
+      const path = this.#parts.path();
+      const json = JSON.stringify([path, identifyFiles(path)]);
+      const { written } = new TextEncoder().encodeInto(json, this.#files);
       Atomics.store(this.#control, FILES_BYTES, written);
       this.#isAttached = true;
     }
@@ -139,9 +139,8 @@ export class WalCopier implements Copier {
   }
 
   #start(): void {
-    const { path, program } = this.#parts;
+    const { program } = this.#parts;
     const memory: CopierMemory = {
-      path,
       files: this.#files,
       control: this.#control,
       reason: this.#reason,
@@ -160,8 +159,8 @@ export class WalCopier implements Copier {
   }
 }
 
-export function filesOf({ control, files }: CopierMemory): string {
-  return Buffer.from(files.slice(0, Atomics.load(control, FILES_BYTES))).toString();
+export function filesOf({ control, files }: CopierMemory): [path: string, files: string] {
+  return JSON.parse(Buffer.from(files.slice(0, Atomics.load(control, FILES_BYTES))).toString());
 }
 
 export function setPassed(memory: CopierMemory, heldPages: number): void {

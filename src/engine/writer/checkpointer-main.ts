@@ -23,8 +23,7 @@ function run(memory: CopierMemory): void {
   let copy = null as WalCopy | null;
   while (Atomics.load(control, STOPPING) === 0) {
     try {
-      if (Atomics.exchange(control, RELEASING, 0) === 0)
-        copy ??= new WalCopy(memory.path, filesOf(memory));
+      if (Atomics.exchange(control, RELEASING, 0) === 0) copy ??= new WalCopy(...filesOf(memory));
       else {
         const released = copy;
         copy = null;

@@ -89,8 +89,6 @@ export class StorageMaintenance {
       driver,
       refusal: () => this.#refuseVacuum(),
       pause,
-      replaced: (mark) => this.#compaction.replaced(mark.index),
-      broken,
     });
   }
 

@@ -1,6 +1,6 @@
 /**
- * Reclaims free space in this node's database by replacing the file with a compacted copy. Log replication continues.
- * No entries are applied between the start of the copy and the swap, so that reads never go back in time.
+ * Reclaims the free space in this node's databases. Log replication continues, but no entries are
+ * applied meanwhile.
  */
 
 import type { Failure } from "../../model/errors.ts";
@@ -8,21 +8,18 @@ import { failure } from "../../model/errors.ts";
 import type { Engine } from "../../ports/engine.ts";
 import type { Logger } from "../../ports/environment.ts";
 import type { VacuumSink } from "../../ports/node-service.ts";
-import type { Compacted, Compactor } from "../../ports/snapshot.ts";
-import type { EntryId } from "../../raft/entry.ts";
+import type { Compactor } from "../../ports/snapshot.ts";
 import type { WriterDriver } from "../writer-driver/writer-driver.ts";
 
 export interface VacuumParts {
   readonly logger: Logger;
-  readonly engine: Pick<Engine, "exchange" | "readers">;
+  readonly engine: Pick<Engine, "readers">;
   readonly compactor: Compactor | undefined;
   readonly driver: Pick<WriterDriver, "suspend" | "resume">;
-  /** Returns the reason that the database cannot be replaced now, or null if it can. */
+  /** Returns the reason that the databases cannot be compacted now, or null if it can. */
   refusal(): Failure | null;
   /** Pauses the application of log entries and prevents this node from becoming leader. Pass null to resume. */
   pause(why: Failure | null): void;
-  replaced(mark: EntryId): void;
-  broken(error: Error): void;
 }
 
 export class Vacuum {
@@ -50,11 +47,16 @@ export class Vacuum {
     logger.info({ bytes: before }, "compacting the database");
     pause(failure("NOT_SERVING", "its database is being compacted"));
     driver.suspend();
-    this.#copying = compactor.compact((error, mark) => {
+    this.#copying = compactor.compact((error, compacted) => {
       this.#copying = null;
-      if (mark !== null) return this.#exchange(mark, before, sink);
       this.#end();
-      sink.failed(failure("UNAVAILABLE", `the database was not compacted: ${error?.message}`));
+      if (compacted === null) {
+        const message = `the database was not compacted: ${error?.message}`;
+        return sink.failed(failure("UNAVAILABLE", message));
+      }
+      const [after, { skipped }] = [engine.readers.databaseBytes(), compacted];
+      logger.info({ before, after, skipped }, "the database has been compacted");
+      sink.done(before, after, skipped);
     });
   }
 
@@ -64,27 +66,9 @@ export class Vacuum {
     else run();
   }
 
-  /** Cancels the copy. A file swap that has already started runs to completion. */
+  /** Cancels the vacuum. Each database is either compacted or unchanged. */
   stop(): void {
     this.#copying?.cancel();
-  }
-
-  #exchange({ skipped, keepsMain, ...mark }: Compacted, before: number, sink: VacuumSink): void {
-    const { engine, logger, replaced, broken } = this.#parts;
-    const finish = () => {
-      this.#end();
-      const after = engine.readers.databaseBytes();
-      logger.info({ ...mark, before, after, skipped }, "the database has been compacted");
-      sink.done(before, after, skipped);
-    };
-    if (keepsMain) return finish();
-    engine.exchange(mark, (error) => {
-      if (error !== null) {
-        return broken(new Error(`the database cannot be replaced: ${error.message}`));
-      }
-      replaced(mark);
-      finish();
-    });
   }
 
   #end(): void {

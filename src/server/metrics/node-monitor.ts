@@ -1,6 +1,6 @@
 /** Collects the metrics of a running node at scrape time. */
 
-import { readdir, stat } from "node:fs/promises";
+import { readdir, realpath, stat } from "node:fs/promises";
 import { join } from "node:path";
 import { healthOf } from "../../client/admin/health.ts";
 import type { Failure } from "../../model/errors.ts";
@@ -100,7 +100,10 @@ export class NodeMonitor implements Monitor {
     const { pids, restarts: readerRestarts } = engine.readers;
     const [processes, wal, log, disk] = await Promise.all([
       this.#processes.read({ writer: engine.writerPid, readers: pids }),
-      sizeOf(join(dir, "main.db-wal")),
+      realpath(join(dir, "main.db")).then(
+        (path) => sizeOf(`${path}-wal`),
+        () => 0,
+      ),
       sizeOfFolder(join(dir, "log")),
       measureDisk(),
     ]);

@@ -67,7 +67,7 @@ test("other users cannot read any non-empty file that Balsa writes", () => {
     const found = statSync(at(path), { throwIfNoEntry: false });
     return found?.isFile() && found.size > 0 && (found.mode & 0o077) !== 0;
   });
-  expect(paths).toContain("data/node3/main.db-wal");
+  expect(paths).toContain("data/node3/databases/1.db-wal");
   expect(paths).toContain("data/node3/catalog.db-wal");
   expect(readable).toEqual([]);
   expect(statSync(cluster.node(2).dir).mode & 0o777).toBe(0o700);

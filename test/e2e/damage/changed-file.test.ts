@@ -8,6 +8,7 @@ import {
   copyFileSync,
   mkdirSync,
   readdirSync,
+  realpathSync,
   renameSync,
   rmdirSync,
   rmSync,
@@ -55,7 +56,7 @@ function newLogOf(node: NodeProcess): string {
   return logOf(node).slice(before[node.id - 1]?.length ?? 0);
 }
 
-const fileOf = (node: NodeProcess): string => join(node.dir, "main.db");
+const fileOf = (node: NodeProcess): string => realpathSync(join(node.dir, "main.db"));
 
 /** Modifies the file as another program would. */
 function change(node: NodeProcess, sql = "UPDATE t SET n = 99 WHERE id = 2"): void {

@@ -260,16 +260,19 @@ test("a main that is too costly to check does not hold back the archive", async 
   await restoreGood();
 });
 
-test("background checkpoints continue after main.db has been replaced", async () => {
+test("background checkpoints continue after main has been replaced", async () => {
   const leader = await cluster.leader();
-  const [writer, path] = [writerOf(leader.pid), fileOf(leader, "main")];
+  const writer = writerOf(leader.pid);
   for (let round = 0; round < 2; round += 1) {
+    const earlier = fileOf(leader, "main");
     await replace("main", join(home, "empty.db"));
     await db.exec("INSERT INTO t VALUES (zeroblob(4e6))");
+    await expect.poll(() => fileOf(leader, "main")).not.toBe(earlier);
+    const path = fileOf(leader, "main");
     await expect.poll(() => statSync(path).size).toBeGreaterThan(4e6);
     // The writer's connection has one descriptor, and the checkpointer has two.
     expect(openFilesOf(writer).filter((file) => file === path)).toHaveLength(3);
-    expect(openFilesOf(writer)).not.toContain(`${path} (deleted)`);
+    expect(openFilesOf(writer).filter((file) => file.startsWith(earlier))).toEqual([]);
   }
   expect(leader.logTail(1_000)).not.toContain("background checkpointing failed");
 });

@@ -1,9 +1,10 @@
 /** Tests CLI commands on the directory of a node that was killed while replacing its database. */
 
-import { existsSync, mkdirSync, renameSync, rmSync } from "node:fs";
+import { existsSync, mkdirSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import Database from "better-sqlite3";
 import { afterAll, beforeAll, expect, test } from "vitest";
+import { unpack } from "../../../src/engine/snapshot/pack.ts";
 import { packDatabases } from "../../../src/engine/snapshot/snapshot-main.ts";
 import { openLog } from "../../../src/log/open-log.ts";
 import type { EntryId } from "../../../src/raft/entry.ts";
@@ -36,7 +37,7 @@ async function interrupt(node: NodeProcess, name: "ready" | "chosen"): Promise<v
   mkdirSync(snapshots, { recursive: true });
   const copy = join(snapshots, "copy.db");
   const { index, term } = await packDatabases(main, copy);
-  renameSync(copy, join(snapshots, `${name}-${index}-${term}.db`));
+  unpack(copy, join(snapshots, `${name}-${index}-${term}`));
   const wrong = new Database(main);
   wrong.exec("UPDATE t SET v = 'wrong'");
   wrong.close();

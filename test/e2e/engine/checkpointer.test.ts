@@ -46,7 +46,7 @@ class Bench {
   }
 
   get walBytes(): number {
-    return statSync(join(this.dir, "main.db-wal")).size;
+    return statSync(join(this.dir, "databases/1.db-wal")).size;
   }
 
   execute(sql: string): void {
@@ -130,7 +130,7 @@ test("a failed sync in a background checkpoint is reported once, and the writer 
 }, async () => {
   const dir = freshDirectory();
   // SQLite's own syncs use a different system call.
-  const cut = new PowerCut(dir, { realSync: false, fail: ["fdatasync:main.db"] });
+  const cut = new PowerCut(dir, { realSync: false, fail: ["fdatasync:databases/1.db"] });
   for (const [name, value] of Object.entries(cut.environment())) vi.stubEnv(name, value);
   onTestFinished(() => {
     vi.unstubAllEnvs();
@@ -146,9 +146,9 @@ test("a failed sync in a background checkpoint is reported once, and the writer 
   expect(new FileSeal(join(dir, "main.db")).check()).toEqual({ kind: "intact" });
 });
 
-test("a background checkpoint quarantines main if main.db was replaced by another file", async () => {
+test("a background checkpoint quarantines main if its file was replaced by another one", async () => {
   const bench = await begun();
-  const path = join(bench.dir, "main.db");
+  const path = join(bench.dir, "databases/1.db");
   // Any earlier, the periodic check of the files could reject this write.
   await bench.write("INSERT INTO t (y) VALUES (zeroblob(2500000))", () => {
     renameSync(path, `${path}.old`);
@@ -171,7 +171,7 @@ test("the checkpoint thread copies the WAL on request, reports failures, and exi
     const [row] = file.pragma("wal_checkpoint(NOOP)") as { log: number; checkpointed: number }[];
     return (row?.log ?? 0) - (row?.checkpointed ?? 0);
   };
-  const copier = new WalCopier({ path, checkSameFiles: () => true, program: THREAD });
+  const copier = new WalCopier({ path: () => path, checkSameFiles: () => true, program: THREAD });
   expect(copier.state).toBe("resting");
   for (let time = 0; time < 3; time += 1) {
     file.exec("INSERT INTO t VALUES (1)");
@@ -184,7 +184,11 @@ test("the checkpoint thread copies the WAL on request, reports failures, and exi
   expect(copier.stop(60_000)).toBe(true);
   copier.begin();
   expect(copier.state).toBe("resting");
-  const lost = new WalCopier({ path: `${path}.none`, checkSameFiles: () => true, program: THREAD });
+  const lost = new WalCopier({
+    path: () => `${path}.none`,
+    checkSameFiles: () => true,
+    program: THREAD,
+  });
   lost.begin();
   expect(lost.wait(60_000)).toBe(true);
   expect([lost.state, lost.reason]).toEqual(["failed", "unable to open database file"]);
@@ -195,7 +199,7 @@ test("a writer does not wait for a checkpoint thread that hangs", () => {
   const hangs = "Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 2_000)";
   const program = new URL(`data:text/javascript,${encodeURIComponent(hangs)}`);
   const path = join(freshDirectory(), "main.db");
-  const copier = new WalCopier({ path, checkSameFiles: () => true, program });
+  const copier = new WalCopier({ path: () => path, checkSameFiles: () => true, program });
   copier.begin();
   copier.begin();
   expect(copier.state).toBe("copying");

@@ -125,7 +125,7 @@ test("a busy writer keeps its WAL within its limit", async () => {
     await write(one, index, [`REPLACE INTO t VALUES (1, zeroblob(${60_000 + index}))`]);
   }
   // Without checkpoints, the WAL would grow to nearly 6 MB.
-  expect(statSync(join(dir, "main.db-wal")).size).toBeLessThan(1_200_000);
+  expect(statSync(join(dir, "databases/1.db-wal")).size).toBeLessThan(1_200_000);
 });
 
 test("an idle writer checkpoints its WAL into the database file", async () => {

@@ -193,7 +193,7 @@ test("a snapshot that was corrupted in transit is rejected and deleted", async (
   await expect(take(bench.engine, lying)).rejects.toThrow(/holds entry 2/);
   expect(existsSync(join(bench.dir, "main.db"))).toBe(true);
   await take(bench.engine, offered);
-  const ready = new Database(join(bench.dir, "snapshots", "ready-2-2.db"), { readonly: true });
+  const ready = new Database(join(bench.dir, "snapshots", "ready-2-2/1.db"), { readonly: true });
   onTestFinished(() => void ready.close());
   expect(ready.prepare("SELECT count(*) FROM t").pluck().get()).toBe(400);
 });

@@ -49,7 +49,6 @@ test("a writer executes, commits and applies entries, and returns results in ord
   expect(applied).toMatchObject({ last: { index: 3, term: 4 }, mismatch: null });
   one.writer.close();
   expect((await one.expect("exited")).reason).toBe("closed");
-  expect(engine.readers.databaseBytes()).toBeGreaterThan(4_000);
 });
 
 test("a writer with too much uncommitted work returns new writes unexecuted until the next COMMIT", async () => {

@@ -1,10 +1,10 @@
 /** A file worker that runs its jobs in the test's own process and has no budget, which saves starting a process. */
 
 import { findDamage } from "../../../src/engine/content/find-damage.ts";
+import { vacuumInto } from "../../../src/engine/content/whole-file.ts";
 import { withDatabaseFile } from "../../../src/engine/database-file.ts";
 import { runJob } from "../../../src/engine/file-worker/file-jobs.ts";
 import { Abandoned, type FileWorker } from "../../../src/engine/file-worker/file-worker-client.ts";
-import { compactFile } from "../../../src/engine/snapshot/compact-file.ts";
 import type { Extension, KnownExtension } from "../../../src/model/extension.ts";
 
 export function inlineWorker(extensions: readonly KnownExtension[] = []): FileWorker {
@@ -37,7 +37,7 @@ export function compactDatabase(
   to: string,
   extensions: readonly Extension[] = [],
 ): void {
-  compactFile({ path, to }, extensions);
+  withDatabaseFile(path, { readonly: true, extensions }, (file) => vacuumInto(file, to));
   inspectDatabase(to, extensions);
 }
 

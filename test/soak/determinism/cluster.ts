@@ -5,8 +5,9 @@ import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import Database from "better-sqlite3";
 import type { ProcedureFunction } from "../../../src/engine/procedure/procedure-run.ts";
-import { catalogPath } from "../../../src/engine/state-machine/catalog.ts";
+import { catalogPath, databasePath } from "../../../src/engine/state-machine/catalog.ts";
 import { StateMachine } from "../../../src/engine/state-machine/state-machine.ts";
+import { MAIN_ID } from "../../../src/model/databases.ts";
 import { DEFAULT_LIMITS } from "../../../src/model/limits.ts";
 import type { ProcedureTransaction } from "../../../src/model/procedure.ts";
 import type { AutoVacuum, Setting } from "../../../src/model/settings.ts";
@@ -413,12 +414,13 @@ export function follow(
     applySome(core, log.slice(at, to), `a follower (${JSON.stringify(life)})`);
     at = to;
     if (random.chance(life.reseeds)) {
-      const from = [path, catalogPath(path)];
+      const filesOf = (link: string) => [databasePath(link, MAIN_ID), catalogPath(link)];
+      const from = filesOf(path);
       path = directory.file();
       const images = random.chance(0.5) ? from.map(backup) : null;
       core.close();
       mkdirSync(dirname(catalogPath(path)));
-      for (const [n, file] of [path, catalogPath(path)].entries())
+      for (const [n, file] of filesOf(path).entries())
         writeFileSync(file, images?.[n] ?? readFileSync(from[n] as string));
       const how = images === null ? "a file" : "a backup";
       coverage.add(`event: follower re-seeded from ${how}`);

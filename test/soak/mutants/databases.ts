@@ -26,7 +26,7 @@ export const DATABASE_MUTANTS: readonly Mutant[] = [
     killedBy: ["engine/named-database-crashes: a retry finds its result"],
   },
 
-  // 2. main.db commits last.
+  // 2. The catalog commits last.
   {
     guards: ["P1"],
     effect: "the catalog commits before the databases",
