@@ -30,7 +30,7 @@ const ISOLATED_UNIT = [
   "test/client/{read-spreader,retries,routing,turns,watch}.test.ts",
   "test/toolkit/jobs/**/*.test.ts",
   "test/libsql/{libsql-service,threads}.test.ts",
-  "test/rpc/{dial,digest-stream,forwarding,http-service,server,user-shares}.test.ts",
+  "test/rpc/{dial,forwarding,http-service,server,user-shares}.test.ts",
 ];
 
 /** Unit tests that share processes only with each other, because the timers of closed connections outlast them briefly. */

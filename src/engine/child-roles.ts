@@ -2,7 +2,6 @@
 
 import { join } from "node:path";
 import { unreachable } from "../std/invariant.ts";
-import { runDigestTask } from "./content/digest-main.ts";
 import { FileSeal } from "./data-dir/clean-shutdown-seal.ts";
 import { takeWriterLock } from "./data-dir/writer-lock.ts";
 import { runFileWorker } from "./file-worker/file-worker-main.ts";
@@ -72,10 +71,8 @@ switch (given.role) {
       return new DatabaseReaders({ ...given, path, openLimit: given.openLimits?.reader });
     });
     break;
-  case "snapshot":
-    await (given.task?.kind === "digest"
-      ? runDigestTask(given, path, given.task)
-      : runFileWorker(given));
+  case "file-worker":
+    await runFileWorker(given);
     break;
   default:
     unreachable(given.role);

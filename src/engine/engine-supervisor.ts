@@ -23,6 +23,7 @@ import type {
   Compacted,
   Compactor,
   Completion,
+  ContentReader,
   CopyChecker,
   DamageReporter,
   DatabaseChecker,
@@ -158,7 +159,7 @@ export class EngineSupervisor implements Engine, Compactor {
     return this.#pool;
   }
 
-  get snapshots(): SnapshotFiles & CopyChecker & DamageReporter & DatabaseChecker {
+  get snapshots(): SnapshotFiles & ContentReader & CopyChecker & DamageReporter & DatabaseChecker {
     return this.#snapshots;
   }
 

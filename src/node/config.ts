@@ -244,8 +244,7 @@ export interface NodeParts {
   readonly disk?: DataDisk;
   /** If omitted, the database cannot be compacted. */
   readonly compactor?: Compactor;
-  /** If omitted, this node does not participate in content checks. */
-  readonly contentReader?: ContentReader;
+  readonly contentReader: ContentReader;
   /** If omitted, a corrupt database that no other node can repair is tried again without a check. */
   readonly checker?: DatabaseChecker;
   /** Returns the log entries that the archive still needs, or null if there are none. Omitted if archiving is off. */

@@ -39,6 +39,7 @@ import { LocalGate } from "./read/local-gate.ts";
 import { ReadGate } from "./read/read-gate.ts";
 import { Reads } from "./read/reads.ts";
 import { Watches } from "./read/watches.ts";
+import { refuseCheck } from "./repair/content-check.ts";
 import { IntegrityMonitor } from "./repair/integrity-monitor.ts";
 import { StorageMaintenance } from "./snapshot/storage-maintenance.ts";
 import { LogClock } from "./time/log-clock.ts";
@@ -382,10 +383,10 @@ export class Node implements NodeService {
       restore: (sources, atLeast) => this.#storage.repair(sources, atLeast),
       handOver: this.#handOver,
       halt: (error) => this.#halt(error),
-      mayBegin: () =>
-        this.#refuseWrite() === null &&
-        !this.#disk.isLow &&
-        voterIds(this.#raft.status().configuration).every(runsClusterVersion),
+      refuseCheck: () => {
+        const isUniform = voterIds(this.#raft.status().configuration).every(runsClusterVersion);
+        return this.#refuseWrite() ?? refuseCheck(this.#disk.isLow, isUniform);
+      },
       resumeApplying: () => this.#driver.applicable(this.#driver.applicableIndex),
       countMismatch: () => {
         this.metrics.digestMismatches += 1;
@@ -530,6 +531,9 @@ export class Node implements NodeService {
     this.#admin.transferLeadership(call, sink);
   readonly set: NodeService["set"] = (call, sink) => this.#admin.set(call, sink);
   readonly upgrade: NodeService["upgrade"] = (call, sink) => this.#admin.upgrade(call, sink);
+  readonly beginCheck: NodeService["beginCheck"] = (request, sink) =>
+    this.#integrity.contents.request(request, sink);
+  readonly checkResult: NodeService["checkResult"] = (at) => this.#integrity.contents.result(at);
   readonly vacuum: NodeService["vacuum"] = (sink) => this.#storage.vacuum(sink);
 
   readonly overloaded: NodeService["overloaded"] = (kind, user) => {

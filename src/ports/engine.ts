@@ -321,8 +321,10 @@ export interface ContentStep {
   readonly index: LogIndex;
   /** A JSON object with a digest for each database by id, or empty at the start. */
   readonly digest: string;
-  /** At the start of a check, see `DigestScope`. */
+  /** These describe a round at its start. See `LoggedContent` in log.proto. */
   readonly from?: number | undefined;
+  readonly deep?: boolean | undefined;
+  readonly isRequested?: boolean | undefined;
 }
 
 export interface ContentCodec {

@@ -3,10 +3,12 @@
 import type { Failure } from "../model/errors.ts";
 import type { Users } from "../model/users.ts";
 import type { WriteAction } from "../model/write-action.ts";
-import type { NodeId } from "../raft/entry.ts";
+import type { EntryId, NodeId } from "../raft/entry.ts";
 import type {
+  BeginCheckRequest,
   BeginRequest,
   ChangeMembersRequest,
+  CheckResultResponse,
   Problem,
   QueryRequest,
   SetSettingRequest,
@@ -114,6 +116,8 @@ export interface ChangeSink extends AdminSink<[configurationIndex: number]> {
   /** Returns why the caller may no longer change the members, or null. A change can wait a long time for its new node. */
   denial?(): Failure | null;
 }
+/** Receives the entry that has begun a round of a content check. */
+export type BeginCheckSink = AdminSink<[at: EntryId]>;
 export type TransferSink = AdminSink<[leader: NodeId]>;
 /** Receives the size of the database in bytes, before and after the vacuum. */
 export type VacuumSink = AdminSink<[before: number, after: number, skipped: readonly string[]]>;
@@ -186,6 +190,9 @@ export interface NodeService {
   set(call: SetCall, sink: ExecuteSink): void;
   /** Releases the free space in this node's database back to the file system. The leader refuses this call. */
   vacuum(sink: VacuumSink): void;
+  /** Begins a round of a content check. Only the leader can do this. */
+  beginCheck(request: BeginCheckRequest, sink: BeginCheckSink): void;
+  checkResult(at: EntryId): CheckResultResponse;
   /** Calls `changed` whenever the leader or `unavailableReason` changes. @returns a function that unsubscribes */
   watch(changed: (status: LocalStatus) => void): () => void;
 }

@@ -58,44 +58,57 @@ export interface ContentDigests {
   readonly all: string;
 }
 
-/** The digests of a node's database, with the index of the last log entry that had been applied to it. */
-export interface SnapshotDigests extends ContentDigests {
-  readonly index: LogIndex;
-  /** The `from` of the next round, if there are further named databases. */
-  readonly next?: number;
-}
-
-/** What a digest covers. */
+/** What one round of a content check covers. */
 export interface DigestScope {
+  /** Selects the first few databases whose id is at least this. `CATALOG_ID` adds the catalog. */
+  readonly from: number;
   /** Whether to also run SQLite's integrity check. */
   readonly deep: boolean;
-  /** Selects the first few named databases whose id is at least this, instead of the catalog and main. */
-  readonly from?: number | undefined;
 }
 
-/** Describes the database that is about to be read. */
-export interface DigestedFile {
+/** The catalog or a database, as a content check has found it listed. */
+export interface CheckedFile {
+  readonly id: number;
   readonly name: string;
-  readonly bytes: number;
+  readonly generation: number;
+  /** Why the database is quarantined, or null if it is in service. */
+  readonly fault: string | null;
+}
+
+/** The content of the catalog or of one database. */
+export interface DatabaseContent {
+  readonly id: number;
+  /** Null if the database is quarantined, or was not read to the end. */
+  readonly digests: ContentDigests | null;
+  /** `hash` is a hex SHA-256, or `unreadable: ` followed by the reason. */
+  readonly tables: readonly {
+    readonly name: string;
+    readonly rows: number;
+    readonly hash: string;
+  }[];
+}
+
+export interface DigestProgress {
+  /** The table that is being read, and how many of its rows have been read. */
+  readonly table: string;
+  readonly rows: number;
+  /** The number of files that remain in this round and in all later ones. */
+  readonly filesLeft: number;
 }
 
 export interface DigestEvents {
-  /** The digest process has opened the file, and is waiting for `open`. */
+  /** The process has started, and is waiting for `open`. */
   ready(): void;
-  /** The snapshot has been taken as of this entry. */
+  /** The snapshots have been taken as of this entry. */
   opened(at: EntryId): void;
-  /** Reports how many rows of a table have been read so far. Called every second, even without progress. */
-  progress(table: string, rows: number): void;
-  /** Called before a database is read, without digests, and after it. The id of the catalog is 0. */
-  database?(id: number, digests: ContentDigests | null, file?: DigestedFile): void;
-  /** Reports a table, in the same order on all nodes. `hash` is a hex SHA-256, or the reason that the table is unreadable. */
-  table(table: { readonly name: string; readonly rows: number; readonly hash: string }): void;
-  /** Reports one line of output from SQLite's integrity check. */
-  damage(line: string): void;
+  progress(progress: DigestProgress): void;
+  database(content: DatabaseContent): void;
+  /** Reports a file that cannot be opened, or the output of its integrity check. */
+  damaged(file: CheckedFile, lines: readonly string[]): void;
   /** Reports a database whose digest or integrity check could not be completed. */
-  unchecked(line: string): void;
-  /** This is the last event. `digests` is null if there is an error. */
-  ended(error: Error | null, digests: SnapshotDigests | null): void;
+  unchecked(id: number, line: string): void;
+  /** This is the last event. @param next the `from` of the next round, if databases remain */
+  ended(error: Error | null, next: number | undefined): void;
 }
 
 /** A digest that is being computed. */
@@ -118,11 +131,6 @@ export interface SnapshotFiles {
   begun(): string | null;
   /** Starts receiving a snapshot. Only one can be received at a time. */
   receive(manifest: SnapshotManifest, done: Completion<IncomingSnapshot>): void;
-  /**
-   * Reads entire databases, table by table. Reading blocks WAL checkpoints, so it fails if the WAL grows to `walBytesMax`, which
-   * defaults to 4 GiB.
-   */
-  digest(scope: DigestScope, events: DigestEvents, walBytesMax?: number): RunningDigest;
 }
 
 /** The result of checking one database file. */
@@ -167,7 +175,7 @@ export interface DamagedDatabase {
 
 export interface DamageReporter {
   /**
-   * Sets the listener for the damage that base copies, vacuums and deep digests find in databases that are not quarantined.
+   * Sets the listener for the damage that base copies and vacuums find in databases that are not quarantined.
    * A check takes time, so the database may have been dropped or repaired since.
    */
   onDamage(listener: (database: DamagedDatabase) => void): void;
@@ -178,8 +186,10 @@ export interface CopyChecker {
   checkCopy(id: string, done: Completion<CopyCheck>): void;
 }
 
-/** Reads a node's entire database while the node keeps running. */
-export type ContentReader = Pick<SnapshotFiles, "digest">;
+/** Reads entire databases, table by table, while the node keeps running. */
+export interface ContentReader {
+  digest(scope: DigestScope, events: DigestEvents): RunningDigest;
+}
 
 export interface Compacted {
   /** One line for each database that was left as it is, with the reason. */

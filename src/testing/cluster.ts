@@ -579,7 +579,7 @@ export class TestCluster {
 
   /**
    * Asserts that all members have identical content at the same log index, even while clients are writing. Waits for nodes that
-   * are starting.
+   * are starting. A database that differs is then repaired.
    *
    * @throws Error listing the tables that differ, or if a member is stopped, paused or partitioned
    * @example
@@ -598,8 +598,7 @@ export class TestCluster {
       throw new Error(`node ${down.id} cannot be compared: ${reason}`);
     }
     await this.#served(members);
-    const { endpoints } = this;
-    const contents = await readContents({ endpoints, silenceMs: READY_MS_MAX, ...this.#tls() });
+    const contents = await readContents(this.admin, { deadlineMs: READY_MS_MAX });
     const differing = compareContents(contents).filter(({ same }) => !same);
     if (differing.length === 0) return;
     throw new Error(`the nodes differ\n${differing.map(differenceText).join("\n")}`);

@@ -11,7 +11,7 @@ import { RollForward } from "../../src/engine/import-export/roll-forward.ts";
 import { copyOne, packDatabases } from "../../src/engine/snapshot/snapshot-main.ts";
 import { MetaTable } from "../../src/engine/state-machine/meta-table.ts";
 import { contentCodec } from "../../src/engine/state-machine/node-actions.ts";
-import { MAIN_ID } from "../../src/model/databases.ts";
+import { FIRST_NAMED_ID, MAIN_ID } from "../../src/model/databases.ts";
 import { freshPath, openFaultyCore } from "../engine/support/engine-harness.ts";
 import {
   change,
@@ -178,6 +178,6 @@ test("a database counts as verified only by the round of a content check that co
     rollForward.apply(leader.log.slice(rollForward.at.index));
     return ["main", "a", undefined].map((name) => rollForward.checkedIndex(name));
   };
-  expect(check(undefined)).toEqual([2, null, null]);
-  expect(check(0)).toEqual([2, 4, 2]);
+  expect(check(FIRST_NAMED_ID)).toEqual([null, 2, null]);
+  expect(check(undefined)).toEqual([4, 4, 4]);
 });

@@ -1,167 +1,127 @@
-/** Tests the node's client for the process that computes the content digest. The process is a fake. */
+/** Tests how a node reads one round of a content check, with real files and a real file worker. */
 
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
-import { join } from "node:path";
-import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
-import { startDigest } from "../../src/engine/content/digest-client.ts";
-import type { ChildEvents, EngineProcess } from "../../src/engine/ipc/child-process.ts";
-import type { ChildSupply } from "../../src/engine/ipc/child-supply.ts";
-import { POKED } from "../../src/engine/ipc/frames.ts";
-import { encodeJson, FROM_DIGEST, TO_DIGEST } from "../../src/engine/ipc/pipe-messages.ts";
-import { FIRST_NAMED_ID } from "../../src/model/databases.ts";
-import type { BalsaError } from "../../src/model/errors.ts";
-import type { DigestEvents } from "../../src/ports/snapshot.ts";
+import { rmSync, truncateSync } from "node:fs";
+import { dirname } from "node:path";
+import { expect, onTestFinished, test } from "vitest";
+import { ContentSnapshot } from "../../src/engine/content/content-snapshot.ts";
+import { RoundReader } from "../../src/engine/content/digest-client.ts";
+import { withDatabaseFile } from "../../src/engine/database-file.ts";
+import {
+  Abandoned,
+  type ControlledWorker,
+  withFileWorker,
+} from "../../src/engine/file-worker/file-worker-client.ts";
+import { catalogOf } from "../../src/engine/snapshot/pack.ts";
+import { databaseTokenSetting } from "../../src/model/users.ts";
+import type { TestLeader } from "./support/engine-harness.ts";
+import { damageTable } from "./support/file-faults.ts";
+import { filesOf, leaderWith, on } from "./support/named-harness.ts";
 
-beforeEach(() => void vi.useFakeTimers());
-afterEach(() => void vi.useRealTimers());
+const MIB = 1024 * 1024;
 
-class FakeDigest {
-  readonly walPath: string;
-  readonly received: unknown[] = [];
-  readonly sent: number[] = [];
-  error: BalsaError | null | undefined;
-  killed = "";
-  usage = { kiB: 0, cpuMs: 0 };
-  next: number | undefined;
-  task: { kill(why: string): void } | undefined;
-  child: ChildEvents | null = null;
-  readonly running: ReturnType<typeof startDigest>;
+const fileOf = ({ path }: TestLeader, name: string) => filesOf(path).get(name) as string;
+const idOf = ({ path }: TestLeader, name: string) =>
+  catalogOf(path, true).find((row) => row.name === name)?.id;
 
-  constructor(walBytesMax = 1_000) {
-    const dir = mkdtempSync(join(tmpdir(), "balsa-digest-"));
-    onTestFinished(() => rmSync(dir, { recursive: true, force: true }));
-    this.walPath = join(dir, "main.db-wal");
-    const process = {
-      send: (type: number) => this.sent.push(type),
-      poke: () =>
-        this.child?.frame(
-          POKED,
-          this.usage.kiB,
-          Buffer.from(Float64Array.of(this.usage.cpuMs).buffer),
-        ),
-      kill: (why: string) => {
-        this.killed = why;
-        this.child?.exited(why);
-      },
-    } as unknown as EngineProcess;
-    const supply = {
-      run: (_task: unknown, events: ChildEvents) => {
-        this.child = events;
-        return process;
-      },
-    } as unknown as ChildSupply;
-    const events: DigestEvents = {
-      ready: () => this.received.push("ready"),
-      opened: (at) => this.received.push(at),
-      progress: (table, rows) => this.received.push([table, rows]),
-      table: (table) => this.received.push(table),
-      damage() {},
-      unchecked: (line) => this.received.push(line),
-      ended: (error, digests) => {
-        this.next = digests?.next;
-        this.error = error as BalsaError | null;
-      },
-    };
-    const parts = {
-      supply,
-      walPath: this.walPath,
-      started: (task: FakeDigest["task"]) => {
-        this.task = task;
-      },
-      ended() {},
-    };
-    this.running = startDigest(parts, { deep: false }, events, walBytesMax);
-  }
-
-  receive(type: number, facts: unknown = {}): void {
-    this.child?.frame(type, 0, encodeJson(facts));
-  }
+interface Round {
+  readonly deep?: boolean;
+  /** Runs once the snapshots have been taken. */
+  opened?(): void;
+  /** Replaces a job for a file, unless it returns null. */
+  replace?(job: string, path: string, worker: ControlledWorker): Promise<Abandoned> | null;
 }
 
-test("a digest computation starts on request, reports each table, and reports its progress every second", () => {
-  const digest = new FakeDigest();
-  digest.receive(FROM_DIGEST.ready);
-  expect(digest.sent).toEqual([]);
-  digest.running.open();
-  expect(digest.sent).toEqual([TO_DIGEST.open]);
-  digest.receive(FROM_DIGEST.opened, { index: 7, term: 2 });
-  digest.receive(FROM_DIGEST.progress, { table: "t", rows: 5 });
-  vi.advanceTimersByTime(2_000);
-  const table = { name: "t", rows: 9, hash: "00" };
-  digest.receive(FROM_DIGEST.table, table);
-  digest.receive(FROM_DIGEST.done);
-  digest.child?.exited("ended");
-  expect(digest.received).toEqual(["ready", { index: 7, term: 2 }, ["t", 5], ["t", 5], table]);
-  expect(digest.error).toBeNull();
-  expect(digest.killed).toBe("");
-});
-
-test("a digest computation fails with the underlying error if its process exits early", () => {
-  const digest = new FakeDigest();
-  digest.child?.frame(FROM_DIGEST.fault, 0, Buffer.from("no such file"));
-  digest.child?.exited("ended");
-  expect(digest.error).toMatchObject({ code: "UNAVAILABLE", message: /no such file/ });
-});
-
-test("a digest computation is stopped when the WAL exceeds its limit", () => {
-  const digest = new FakeDigest(1_000);
-  writeFileSync(digest.walPath, Buffer.alloc(2_000));
-  // The size of the WAL does not matter until the snapshot is open.
-  vi.advanceTimersByTime(1_000);
-  expect(digest.killed).toBe("");
-  digest.receive(FROM_DIGEST.opened, { index: 7, term: 2 });
-  vi.advanceTimersByTime(1_000);
-  expect(digest.error).toMatchObject({ code: "SNAPSHOT_TOO_OLD", message: /2000 bytes/ });
-});
-
-test("a digest computation is stopped if its snapshot is not opened within a minute", () => {
-  const digest = new FakeDigest();
-  digest.receive(FROM_DIGEST.ready);
-  vi.advanceTimersByTime(61_000);
-  expect(digest.error).toMatchObject({ code: "DEADLINE_EXCEEDED" });
-  const opened = new FakeDigest();
-  opened.receive(FROM_DIGEST.opened, { index: 1, term: 1 });
-  vi.advanceTimersByTime(600_000);
-  expect(opened.killed).toBe("");
-  opened.running.cancel();
-  expect(opened.error).toMatchObject({ code: "CANCELLED" });
-});
-
-function readingCostly(): FakeDigest {
-  const digest = new FakeDigest();
-  digest.receive(FROM_DIGEST.opened, { index: 7, term: 2 });
-  digest.receive(FROM_DIGEST.database, [FIRST_NAMED_ID, null, { name: "costly", bytes: 0 }]);
-  vi.advanceTimersByTime(200);
-  return digest;
+function readRound(leader: TestLeader, { deep = false, opened = () => {}, replace }: Round) {
+  const found = { tables: [] as string[], damaged: [] as string[], unchecked: [] as string[] };
+  const withWorker = <T>(use: (worker: ControlledWorker) => Promise<T>) =>
+    withFileWorker({ dir: dirname(leader.path), extensions: [] }, (given) => {
+      const worker = given as ControlledWorker;
+      const attempt = worker.attempt.bind(worker);
+      worker.attempt = (job, input, bytes) =>
+        replace?.(job, (input as { path: string }).path, worker) ?? attempt(job, input, bytes);
+      return use(worker);
+    });
+  return new Promise<typeof found & { next: number | undefined }>((resolve, reject) => {
+    const reader = new RoundReader(
+      { mainPath: leader.path, withWorker },
+      { from: 0, deep },
+      {
+        ready: () => reader.open(),
+        opened,
+        progress() {},
+        database: ({ tables }) =>
+          found.tables.push(
+            ...tables.map(({ name }) => name).filter((name) => /\(|\bt$/.test(name)),
+          ),
+        damaged: ({ name }) => found.damaged.push(name),
+        unchecked: (_id, line) => found.unchecked.push(line),
+        ended: (error, next) => (error === null ? resolve({ ...found, next }) : reject(error)),
+      },
+    );
+  });
 }
 
-test.each([
-  ["memory", { kiB: 2 ** 20 + 1, cpuMs: 0 }],
-  ["CPU time", { kiB: 0, cpuMs: 61_000 }],
-])(
-  "a database that needs too much %s is reported, and the next round follows it",
-  (what, usage) => {
-    const digest = readingCostly();
-    digest.usage = usage;
-    vi.advanceTimersByTime(200);
-    expect(digest).toMatchObject({ error: null, next: FIRST_NAMED_ID + 1 });
-    expect(digest.received.slice(1)).toEqual([
-      { name: "costly/(schema)", rows: 0, hash: expect.stringMatching(/^unreadable/) },
-      expect.stringMatching(new RegExp(`^database "costly" was not checked: .*${what}`)),
-    ]);
-  },
-);
+test("a database's WAL can be reset as soon as it has been read, while the round goes on", () => {
+  const leader = leaderWith("a", "b");
+  const snapshot = new ContentSnapshot(leader.path, []);
+  onTestFinished(() => snapshot.close());
+  snapshot.open();
+  for (const name of ["a", "b"]) leader.script("INSERT INTO t VALUES (1)", on(name));
+  leader.commit();
+  for (const file of snapshot.files.slice(0, -1)) snapshot.read(file);
+  const isPinned = (name: string) =>
+    withDatabaseFile(fileOf(leader, name), {}, (file) => {
+      file.pragma("busy_timeout = 0");
+      return file.pragma("wal_checkpoint(TRUNCATE)", { simple: true }) === 1;
+    });
+  expect([isPinned("a"), isPinned("b")]).toEqual([false, true]);
+});
 
-test("a database is not blamed for a long read that makes progress, or if the node stops the process", () => {
-  const digest = readingCostly();
-  for (let rows = 1; rows < 4; rows += 1) {
-    digest.usage.cpuMs += 50_000;
-    vi.advanceTimersByTime(100);
-    digest.receive(FROM_DIGEST.progress, { table: "t", rows });
-    vi.advanceTimersByTime(100);
-  }
-  expect(digest.killed).toBe("");
-  digest.task?.kill("the node is closing");
-  expect([digest.error?.code, digest.received.length]).toEqual(["UNAVAILABLE", 1]);
+test("a round ends before a database whose WAL grows while it waits for its turn", async () => {
+  const leader = leaderWith("main", "calm", "busy", "later");
+  const opened = () => truncateSync(`${fileOf(leader, "busy")}-wal`, 17 * MIB);
+  expect(await readRound(leader, { opened })).toEqual({
+    tables: ["(catalog)", "(schema)", "t", "calm/(schema)", "calm/t"],
+    damaged: [],
+    unchecked: [],
+    next: idOf(leader, "busy"),
+  });
+});
+
+test("a read is abandoned before a tenant's WAL reaches its limit, and the next round follows that database", async () => {
+  const leader = leaderWith("slow", "other", "tenant");
+  const token = { sha256: "a".repeat(64), database: "tenant", expiresMs: 0 };
+  const { name, value } = databaseTokenSetting({ ...token, role: "write" });
+  leader.set(name, value);
+  leader.commit();
+  const replace: Round["replace"] = (_job, path, worker) => {
+    if (path !== fileOf(leader, "slow")) return null;
+    for (const name of ["other", "tenant"]) truncateSync(`${fileOf(leader, name)}-wal`, 129 * MIB);
+    return new Promise((resolve) => {
+      worker.abandon = (why) => resolve(new Abandoned(why));
+    });
+  };
+  expect(await readRound(leader, { replace })).toMatchObject({
+    tables: ["(catalog)", "(schema)", "slow/(schema)"],
+    unchecked: [
+      'database "slow" was not checked: the WAL of database "tenant" grew beyond 128 MiB meanwhile',
+    ],
+    next: idOf(leader, "other"),
+  });
+});
+
+test("a deep check reports a damaged and a missing file as damaged, and a costly one as unchecked", async () => {
+  const leader = leaderWith("bad", "costly", "lost", "good");
+  leader.core.close();
+  damageTable(fileOf(leader, "bad"));
+  rmSync(fileOf(leader, "lost"));
+  const costly = fileOf(leader, "costly");
+  const replace: Round["replace"] = (job, path) =>
+    job === "inspectFile" && path === costly ? Promise.resolve(new Abandoned("too costly")) : null;
+  expect(await readRound(leader, { deep: true, replace })).toMatchObject({
+    // A missing file is found even without the integrity check.
+    damaged: ["lost", "bad", "lost"],
+    unchecked: ['database "costly" was not checked: too costly'],
+    next: undefined,
+  });
 });

@@ -92,3 +92,22 @@ test("a roll-forward has a higher memory limit, and what it leaves behind does n
   expect([await isAbandoned(1, 3), await isAbandoned(0, 3)]).toEqual([false, false]);
   expect([await isAbandoned(1, 5), await isAbandoned(0, 3)]).toEqual([true, true]);
 });
+
+test("a job's progress renews its CPU time", async () => {
+  const isAbandoned = async (reportsProgress: boolean) => {
+    let events: ChildEvents | undefined;
+    const worker = new ProcessFileWorker((given) => {
+      events = given;
+      return { send() {}, poke() {}, kill: given.exited };
+    });
+    const result = worker.attempt("openRound", null, 0);
+    events?.frame(FROM_FILE_WORKER.ready, 0, new Uint8Array(0));
+    for (const cpuMs of [0, 1_500, 3_000]) {
+      events?.frame(POKED, 0, new Uint8Array(Float64Array.of(cpuMs).buffer));
+      if (reportsProgress) events?.frame(FROM_FILE_WORKER.progress, 0, serialize(null));
+    }
+    events?.frame(FROM_FILE_WORKER.done, 0, serialize(undefined));
+    return (await result) !== undefined;
+  };
+  expect([await isAbandoned(true), await isAbandoned(false)]).toEqual([false, true]);
+});

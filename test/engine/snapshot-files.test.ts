@@ -7,7 +7,7 @@ import { deserialize, serialize } from "node:v8";
 import { expect, onTestFinished, test } from "vitest";
 import type { ChildEvents } from "../../src/engine/ipc/child-process.ts";
 import type { ChildSupply } from "../../src/engine/ipc/child-supply.ts";
-import { FROM_FILE_WORKER, type SnapshotTask } from "../../src/engine/ipc/pipe-messages.ts";
+import { FROM_FILE_WORKER } from "../../src/engine/ipc/pipe-messages.ts";
 import { SnapshotDirectory } from "../../src/engine/snapshot/snapshot-directory.ts";
 import { ProcessSnapshotFiles } from "../../src/engine/snapshot/snapshot-files.ts";
 import type { IncomingSnapshot, SnapshotManifest } from "../../src/ports/snapshot.ts";
@@ -35,7 +35,7 @@ function files(verdict: string) {
     readCatalogState: manifest,
   };
   const supply = {
-    run: (_task: SnapshotTask, events: ChildEvents) => ({
+    run: (events: ChildEvents) => ({
       send: (_type: number, _id: number, payload: Uint8Array) => {
         const { name } = deserialize(payload);
         jobs.push(name);

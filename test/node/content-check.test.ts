@@ -1,12 +1,11 @@
-/** Tests the daily content check on one node: taking a snapshot at a given log index and acting on the digests. */
+/** Tests the content check on one node: taking a snapshot at a given log index and acting on the digests. */
 
 import { beforeEach, describe, expect, it } from "vitest";
 import { contentCodec } from "../../src/engine/state-machine/node-actions.ts";
-import { FIRST_NAMED_ID, MAIN_ID } from "../../src/model/databases.ts";
 import { failure } from "../../src/model/errors.ts";
 import { ContentCheck } from "../../src/node/repair/content-check.ts";
 import type { BeginSink } from "../../src/ports/node-service.ts";
-import type { DigestEvents } from "../../src/ports/snapshot.ts";
+import type { DigestEvents, DigestScope } from "../../src/ports/snapshot.ts";
 import type { RaftStatus } from "../../src/raft/effect.ts";
 import { type Entry, votersOnly } from "../../src/raft/entry.ts";
 import type { ContentReport } from "../../src/wire/generated/messages.ts";
@@ -14,7 +13,13 @@ import { Clock, silent } from "./fakes.ts";
 
 const HOUR_MS = 3_600_000;
 const DAY_MS = 24 * HOUR_MS;
-const BEGINNING = contentCodec.encode({ index: 0, digest: "" });
+const BEGINNING = contentCodec.encode({
+  index: 0,
+  digest: "",
+  from: 0,
+  deep: false,
+  isRequested: false,
+});
 const write = (index: number): Entry => {
   return { index, term: 1, kind: "command", payload: Uint8Array.of(8, 1, 16, 1) };
 };
@@ -22,12 +27,13 @@ const beginning = (index: number): Entry => ({ ...write(index), payload: BEGINNI
 
 let clock: Clock;
 let events: string[];
+let scopes: DigestScope[];
+let applied: number;
 let proposed: Uint8Array[];
 let sent: { readonly to: number; readonly report: ContentReport }[];
 let reading: DigestEvents | null;
 let transaction: BeginSink | null;
 let role: RaftStatus["role"];
-let mayBegin: boolean;
 let check: ContentCheck;
 
 beforeEach(() => {
@@ -35,7 +41,7 @@ beforeEach(() => {
   [events, proposed, sent] = [[], [], []];
   [reading, transaction] = [null, null];
   role = "follower";
-  mayBegin = true;
+  [scopes, applied] = [[], 0];
   begin([1, 2, 3]);
 });
 
@@ -48,20 +54,27 @@ function begin(voters: readonly number[], clusterId = "80000000"): void {
     contents: contentCodec,
     transport: { sendContentReport: (to, report) => sent.push({ to, report }) },
     contentReader: {
-      digest: (_deep, given) => {
+      digest: (scope, given) => {
+        scopes.push(scope);
         reading = given;
         return {
           open: () => events.push("snapshot"),
           cancel: () => {
             events.push("cancelled");
-            environment.defer(() => given.ended(new Error("cancelled"), null));
+            environment.defer(() => given.ended(new Error("cancelled"), undefined));
           },
         };
       },
     },
     contentCheckMs: DAY_MS,
     clusterId: () => clusterId,
-    mayBegin: () => mayBegin && role === "leader",
+    refuseCheck: () => (role === "leader" ? null : failure("NOT_LEADER", "ask the leader")),
+    driver: {
+      get applied() {
+        return applied;
+      },
+    },
+    damaged: ({ name, reason }) => events.push(`${name} is damaged: ${reason}`),
     writes: {
       begin: (_terms, sink) => {
         events.push("writes held");
@@ -107,8 +120,12 @@ function finish(
   index = role === "leader" ? 10 : 5,
 ): void {
   reading?.opened({ index, term: 1 });
-  reading?.database?.(0, { content, all });
-  reading?.ended(null, { content, all, index });
+  reading?.database({
+    id: 0,
+    digests: { content, all },
+    tables: [{ name: "t", rows: 1, hash: all }],
+  });
+  reading?.ended(null, undefined);
 }
 
 const ofMain = (digest: string) => JSON.stringify({ 0: digest });
@@ -153,7 +170,7 @@ describe("a leader", () => {
     untilReading();
     reading?.ready();
     transaction?.failed(failure("TRANSACTION_TIMEOUT", "too long"));
-    expect(events).toEqual(["writes held", "cancelled"]);
+    expect(events).toEqual(["writes held", "cancelled", "writes continue"]);
     expect(untilReading()).toBe(HOUR_MS);
   });
 
@@ -250,8 +267,9 @@ describe("a follower", () => {
     role = "leader";
     check.admit([beginning(6), beginning(9)]);
     check.admit([beginning(9)]);
-    reading?.database?.(0, { content: "old", all: "old" });
-    reading?.ended(null, { content: "old", all: "old", index: 5 });
+    reading?.database({ id: 0, digests: { content: "old", all: "old" }, tables: [] });
+    reading?.ended(null, undefined);
+    sent = [];
     receive(2, 9, "new", true);
     receive(3, 9, "new", true);
     expect(sent).toEqual([]);
@@ -301,20 +319,26 @@ it("a content digest is not logged if a table is corrupt", () => {
   expect(proposed).toEqual([]);
 });
 
-describe("a round of named databases", () => {
+describe("a round with several databases", () => {
   function read(digests: Record<number, string>): void {
     check.admit([beginning(6)]);
     reading?.opened({ index: 5, term: 1 });
     for (const [id, all] of Object.entries(digests))
-      reading?.database?.(Number(id), { content: all, all });
+      reading?.database({ id: Number(id), digests: { content: all, all }, tables: [] });
     events = [];
   }
-  const end = () => reading?.ended(null, { content: null, all: "", index: 5 });
-  const answer = (from: number, digests: Record<number, string>, isInitiator = false) =>
+  const end = (next?: number) => reading?.ended(null, next);
+  const answer = (
+    from: number,
+    digests: Record<number, string>,
+    isInitiator = false,
+    next?: number,
+  ) =>
     check.received(from, {
       index: 6,
       term: 1,
       isInitiator,
+      next,
       digests: Object.entries(digests).map(([id, digest]) => ({ database: Number(id), digest })),
       asks: false,
     });
@@ -341,35 +365,124 @@ describe("a round of named databases", () => {
     expect(events).toEqual(["7 differs at 6, take one of 2 (disputed)"]);
   });
 
-  it.each([
-    ["a named database", FIRST_NAMED_ID + 8, FIRST_NAMED_ID + 9],
-    ["main", MAIN_ID, FIRST_NAMED_ID],
-  ])("%s is skipped if its check never ends, and the others are still compared", (_, id, from) => {
-    read({ 7: "wrong" });
-    reading?.database?.(id, null, { name: "slow", bytes: 0 });
-    for (let seconds = 0; seconds <= 61; seconds += 1) {
-      reading?.progress("t", 0);
-      clock.advance(1_000);
-    }
-    for (const node of [2, 3]) answer(node, { 7: "a" });
-    expect(events).toEqual(["cancelled", "7 differs at 6, take one of 2,3"]);
-    expect(check.problems()).toMatchObject([
-      { code: "DATABASE_UNCHECKED", message: expect.stringContaining('"slow" was not checked') },
-    ]);
+  it("a database that another node has postponed is not disputed, and begins the next round", () => {
+    read({ 7: "a", 8: "b" });
+    end();
+    answer(2, { 7: "a", 8: "other" }, true);
+    answer(3, { 7: "a" }, false, 8);
+    expect(events).toEqual([]);
     role = "leader";
-    untilReading();
-    reading?.ready();
-    transaction?.opened({ node: 1, index: 10, lagMs: 0 }, new Uint8Array(0));
-    expect(proposed).toEqual([contentCodec.encode({ index: 0, digest: "", from })]);
+    expect(untilReading()).toBe(60_000);
+    expect(scopes.at(-1)?.from).toBe(8);
   });
 
-  it("a database that the digest process has skipped is a problem until the next check begins", () => {
+  it("a skipped database is a problem until a later round has covered it", () => {
     read({ 7: "a" });
-    reading?.unchecked('database "large" was not checked');
-    end();
-    expect(check.problems()).toMatchObject([{ message: expect.stringContaining('"large"') }]);
+    reading?.unchecked(8, 'database "large" was not checked');
+    end(9);
+    const later = (index: number, from: number) => {
+      const payload = contentCodec.encode({ index: 0, digest: "", from });
+      check.admit([{ ...write(index), payload }]);
+      reading?.opened({ index: index - 1, term: 1 });
+      end();
+      return check.problems();
+    };
+    expect(later(9, 9)).toMatchObject([{ message: expect.stringContaining('"large"') }]);
+    expect(later(12, 0)).toEqual([]);
+  });
+
+  it("a damaged file is reported for repair, unless it is quarantined already", () => {
+    read({});
+    reading?.damaged({ id: 7, name: "a", generation: 0, fault: null }, ["one", "two"]);
+    reading?.damaged({ id: 8, name: "b", generation: 0, fault: "known" }, ["three"]);
+    expect(events).toEqual(["a is damaged: one"]);
+  });
+});
+
+describe("a round that balsa verify requests", () => {
+  const payload = contentCodec.encode({
+    index: 0,
+    digest: "",
+    from: 0,
+    deep: true,
+    isRequested: true,
+  });
+  const follow = (index: number) => {
+    check.admit([{ ...write(index), payload }]);
+    reading?.opened({ index: index - 1, term: 1 });
+    return reading;
+  };
+  const stateAt = (index: number) => check.result({ index, term: 1 }).state;
+  const request = () =>
+    check.request(
+      { from: 0, deep: true },
+      {
+        done: ({ index }) => events.push(`began at ${index}`),
+        failed: ({ code }) => events.push(code),
+      },
+    );
+
+  it("only a leader begins a requested round, and the daily check keeps its schedule", () => {
+    request();
+    role = "leader";
+    const dueMs = untilReading();
+    clock = new Clock();
+    begin([1, 2, 3]);
+    check.sweep();
+    request();
+    reading?.ready();
+    transaction?.opened({ node: 1, index: 10, lagMs: 0 }, new Uint8Array(0));
+    reading?.opened({ index: 10, term: 1 });
+    reading?.ended(null, 70);
+    expect(events).toEqual([
+      "NOT_LEADER",
+      "writes held",
+      "snapshot",
+      "writes continue",
+      "began at 11",
+    ]);
+    expect(proposed).toEqual([payload]);
+    expect(untilReading()).toBe(dueMs);
+  });
+
+  it("a leader refuses a third concurrent round", () => {
+    role = "leader";
+    for (let count = 0; count < 3; count += 1) request();
+    expect(events).toEqual(["OVERLOADED"]);
+  });
+
+  it("a node returns its tables only once a difference has been reported for repair", () => {
+    expect(stateAt(6)).toBe("waiting");
+    follow(6);
+    expect([stateAt(6), scopes[0]?.deep]).toEqual(["reading", true]);
+    finish("wrong");
+    receive(2, 6, "same");
+    expect(stateAt(6)).toBe("waiting");
+    receive(3, 6, "same");
+    expect(events.at(-1)).toBe("differs at 6, take one of 2,3");
+    check.replaced();
+    expect(check.result({ index: 6, term: 1 })).toMatchObject({
+      state: "done",
+      tables: [{ database: 0, name: "t", hash: "wrong" }],
+    });
+  });
+
+  it("a node has no result if it passed the round's entry, or took its snapshots at another index", () => {
+    applied = 6;
     check.admit([beginning(9)]);
-    reading?.opened({ index: 8, term: 1 });
-    expect(check.problems()).toEqual([]);
+    finish("same", "same", 7);
+    expect([stateAt(6), stateAt(9)]).toEqual(["skipped", "skipped"]);
+  });
+
+  it("a follower reads two rounds at a time, and gives up the oldest for a third", () => {
+    for (const index of [6, 7, 8]) follow(index);
+    expect([6, 7, 8].map(stateAt)).toEqual(["skipped", "reading", "reading"]);
+  });
+
+  it("a node that finishes last answers the nodes that have already asked", () => {
+    follow(6);
+    for (const node of [2, 3]) receive(node, 6, "same", true);
+    finish("same");
+    expect(sent.map(({ to }) => to)).toEqual([2, 3]);
   });
 });

@@ -267,3 +267,14 @@ it.each([
   expect(restores).toHaveLength(3);
   expect(halted).toMatch(message);
 });
+
+it.each([
+  ["fetches a snapshot from a healthy voter", "agrees", ["2 at 4"], null],
+  ["halts if no voter is healthy", "unknown", [], expect.stringContaining("is damaged (page 3)")],
+] as const)("a node whose catalog is damaged %s", (_, kind, fetched, message) => {
+  start([1, 2]);
+  resync.damaged("page 3");
+  receive(2, kind, { index: applied });
+  pass(3_000);
+  expect([restores, halted]).toEqual([fetched, message]);
+});

@@ -220,7 +220,7 @@ test.each([
 test("a removed node reports its status but does not serve any of its data", () => {
   access.close();
   access = new Access({ node: { ...node, isRemoved: true }, tls: TLS, logger: SILENT });
-  const served = ["Status", "Export", "Digest", "Users", "SlowStatements", "Activity"].filter(
+  const served = ["Status", "Export", "CheckResult", "Users", "SlowStatements", "Activity"].filter(
     (method) => {
       const call = begin(`/balsa.v1.Cluster/${method}`, "", "client/admin");
       return call.sendStatus.mock.calls.length === 0;

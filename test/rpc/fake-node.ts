@@ -225,6 +225,12 @@ export class FakeNode implements NodeService {
     setImmediate(() => sink.done(new Uint8Array(0), 1));
   }
 
+  beginCheck(): never {
+    throw new Error("the fake node has no content check");
+  }
+
+  readonly checkResult = this.beginCheck;
+
   vacuum(sink: VacuumSink): void {
     sink.done(4_096, 2_048, []);
   }

@@ -20,12 +20,11 @@ import type {
   WriterEvents,
 } from "../../src/ports/engine.ts";
 import type {
-  ContentDigests,
   ContentReader,
+  DatabaseContent,
   DigestEvents,
   DigestScope,
   RunningDigest,
-  SnapshotDigests,
 } from "../../src/ports/snapshot.ts";
 import type { Configuration, Entry, EntryId, LogIndex } from "../../src/raft/entry.ts";
 import { catalogChangeOf } from "../../src/wire/catalog-codec.ts";
@@ -74,8 +73,8 @@ export interface Store {
   wipe(): void;
   bytes(): number;
   content(): Content;
-  /** Returns the digests of the replicated content as of the last commit, or null if a file is ahead of the catalog. */
-  digests(from?: number, events?: Pick<DigestEvents, "database">): ContentDigests | null;
+  /** Reads one round of a content check as of the last commit. Returns null if a file is ahead of the catalog. */
+  digests(from: number): { databases: DatabaseContent[]; next?: number | undefined } | null;
   /** Finds a database. */
   locate?(name: string): { readonly id: number; readonly path: string } | undefined;
   /** A database that crashes each writer or each content check that uses it. */
@@ -137,7 +136,7 @@ export class SimEngine implements Engine, ContentReader {
   readonly #engineVersion: string;
   #writer: SimWriter | null = null;
   #reader: SimReader | null = null;
-  #digest: RunningDigest | null = null;
+  readonly #digests = new Set<RunningDigest>();
 
   constructor(store: Store, environment: SimEnvironment, random: Prng, engineVersion: string) {
     this.#engineVersion = engineVersion;
@@ -199,7 +198,7 @@ export class SimEngine implements Engine, ContentReader {
   }
 
   #replace(mark: EntryId, how: "install" | "exchange", done: (error: Error | null) => void): void {
-    this.#digest?.cancel();
+    for (const digest of this.#digests) digest.cancel();
     // A crash may occur between the restart of the log and this step.
     this.#environment.after(this.#random.next() * 200, () => {
       this.die();
@@ -217,37 +216,35 @@ export class SimEngine implements Engine, ContentReader {
         if (!isOver) run();
       });
     };
-    const end = (error: Error | null, digests: SnapshotDigests | null) => {
+    const end = (error: Error | null, next?: number) => {
       if (isOver) return;
       isOver = true;
-      this.#environment.defer(() => events.ended(error, digests));
+      this.#digests.delete(digest);
+      this.#environment.defer(() => events.ended(error, next));
     };
     later(100, () => events.ready());
-    this.#digest = {
+    const digest: RunningDigest = {
       open: () => {
         later(5, () => {
-          const read: [number, ContentDigests | null][] = [];
-          const found = this.#store.digests(from, {
-            database: (id, each) => read.push([id, each]),
-          });
-          if (found === null) return end(new Error("a database is ahead"), null);
-          const digests = { ...found, index: this.appliedIndex };
+          const found = this.#store.digests(from);
+          if (found === null) return end(new Error("a database is ahead"));
           this.onContentRead();
           events.opened({ index: this.appliedIndex, term: 0 });
           later(300, () => {
             const { poison } = this.#store;
-            for (const [id, each] of read) {
-              events.database?.(id, each);
-              if (poison?.id === id && poison.crashes === "check")
-                return end(new Error("crashed"), null);
+            for (const content of found.databases) {
+              if (poison?.id === content.id && poison.crashes === "check")
+                return end(null, content.id + 1);
+              events.database(content);
             }
-            end(null, digests);
+            end(null, found.next);
           });
         });
       },
-      cancel: () => end(new Error("cancelled"), null),
+      cancel: () => end(new Error("cancelled")),
     };
-    return this.#digest;
+    this.#digests.add(digest);
+    return digest;
   }
 
   #applied(last: EntryId): void {

@@ -21,7 +21,7 @@ import type {
   ExecuteJob,
   ExecuteOutcome,
 } from "../../src/ports/engine.ts";
-import type { ContentDigests, DigestEvents } from "../../src/ports/snapshot.ts";
+import type { DatabaseContent } from "../../src/ports/snapshot.ts";
 import type { Configuration, Entry, EntryId, LogIndex } from "../../src/raft/entry.ts";
 import { OpenSessionResponseCodec } from "../../src/wire/generated/codecs.ts";
 import type { Command, OptimisticTransaction } from "../../src/wire/generated/messages.ts";
@@ -189,12 +189,11 @@ export class ModelStore implements Store {
     return { rows, digest: this.whole(), blobs: null };
   }
 
-  digests(_from?: number, events: Pick<DigestEvents, "database"> = {}): ContentDigests {
+  digests(): { databases: DatabaseContent[] } {
     const committed = this.state.copy();
     this.#writer?.takeBack(committed);
     const all = String(crc32(this.whole(committed)));
-    events.database?.(CATALOG_ID, { content: all, all });
-    return { content: all, all };
+    return { databases: [{ id: CATALOG_ID, digests: { content: all, all }, tables: [] }] };
   }
 
   /** Serializes the replicated content. */

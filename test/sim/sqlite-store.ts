@@ -21,7 +21,6 @@ import {
 } from "../../src/engine/state-machine/catalog.ts";
 import { StateMachine } from "../../src/engine/state-machine/state-machine.ts";
 import { MAIN, MAIN_ID } from "../../src/model/databases.ts";
-import type { ContentDigests, DigestEvents } from "../../src/ports/snapshot.ts";
 import type { EntryId, LogIndex } from "../../src/raft/entry.ts";
 import { fileSize } from "../../src/std/files.ts";
 import { decodeConfiguration } from "../../src/wire/configuration-codec.ts";
@@ -235,11 +234,11 @@ export class SqliteStore implements Store {
     return fileSize(this.#path);
   }
 
-  digests(from?: number, events: Pick<DigestEvents, "database"> = {}): ContentDigests | null {
+  digests(from: number) {
     const snapshot = new ContentSnapshot(this.#path, [], from);
     try {
       snapshot.open();
-      return snapshot.read(events);
+      return { databases: snapshot.files.map((file) => snapshot.read(file)), next: snapshot.next };
     } catch (error) {
       if (String(error).includes("already has later entries")) return null;
       throw error;

@@ -1,18 +1,19 @@
-/** `balsa verify`: compares the contents of all nodes at the same log index, table by table. */
+/** `balsa verify`: runs the content check now, and shows which tables differ between the nodes. */
 
 import type { Command } from "commander";
+import { ClusterAdmin } from "../../client/admin/cluster-admin.ts";
 import {
   type ComparedTable,
   compareContents,
   differenceText,
-  type ReadProgress,
+  type NodeContent,
   readContents,
 } from "../../client/admin/compare-nodes.ts";
-import type { NodeContent } from "../../client/admin/content-digest.ts";
-import { CATALOG_NAME, SCHEMA_NAME } from "../../engine/content/content-digest.ts";
+import { CATALOG_NAME, SCHEMA_NAME } from "../../engine/content/round-file.ts";
+import type { CheckResultResponse } from "../../wire/generated/messages.ts";
 import { type ConnectionOptions, connectionOptions, securityOf } from "../connection-options.ts";
 import { CliError, EXIT, type ExitCode, type Finish, type Output } from "../result.ts";
-import { withInterrupt } from "../shutdown.ts";
+import { untilInterrupt, withInterrupt } from "../shutdown.ts";
 
 interface VerifyOptions extends ConnectionOptions {
   readonly deep?: boolean;
@@ -21,9 +22,13 @@ interface VerifyOptions extends ConnectionOptions {
 
 export function define(command: Command, output: Output, finish: Finish): void {
   command.description(
-    "compare the contents of all nodes at the same log index, table by table, while the cluster stays online",
+    "compare the contents of all nodes at the same log index, table by table, and repair those that differ",
   );
-  connectionOptions(command, "for finding the leader, and between messages from a node", 30_000);
+  connectionOptions(
+    command,
+    "for finding the leader, and for a node to respond or catch up",
+    30_000,
+  );
   command
     .option("--deep", "also check each database file for damage (PRAGMA integrity_check)")
     .option("--json", "print the result as JSON")
@@ -31,18 +36,20 @@ export function define(command: Command, output: Output, finish: Finish): void {
 }
 
 async function verifyNodes(options: VerifyOptions, output: Output): Promise<ExitCode> {
-  const { endpoints, deep = false, deadlineMs: silenceMs } = options;
-  const onProgress = ({ node, table, rows, done, total }: ReadProgress) => {
-    output.progress({
-      step: `node ${node}: ${rows} rows of ${table}`,
-      done,
-      total,
-      unit: "tables",
-    });
+  const { endpoints, deep = false, deadlineMs } = options;
+  let total = 0;
+  const onProgress = (node: number, { table, rows, filesLeft }: CheckResultResponse) => {
+    total = Math.max(total, filesLeft);
+    if (table === "") return;
+    const step = `node ${node}: ${rows} rows of ${table}`;
+    output.progress({ step, done: total - filesLeft, total, unit: "files" });
   };
-  const how = { endpoints, deep, silenceMs, onProgress, ...securityOf(options) };
-  const kept = "the comparison is incomplete, and nothing was changed";
-  const contents = await withInterrupt(kept, (signal) => readContents({ ...how, signal }));
+  output.progress({ step: "taking snapshots", done: 0, total: 1, unit: "files" });
+  const admin = new ClusterAdmin({ endpoints, deadlineMs, ...securityOf(options) });
+  const kept = "the comparison is incomplete, and the nodes finish only its current round";
+  const contents = await withInterrupt(kept, (signal) =>
+    untilInterrupt(signal, readContents(admin, { deep, deadlineMs, onProgress, signal })),
+  ).finally(() => admin.close());
   return report(contents, options, output);
 }
 

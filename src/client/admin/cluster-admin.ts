@@ -22,6 +22,9 @@ import type { Method } from "../../wire/codec.ts";
 import type {
   Activity,
   ArchiveRangesResponse,
+  BeginCheckRequest,
+  BeginCheckResponse,
+  CheckResultResponse,
   MemberStatus,
   MemberStep,
   SlowStatement,
@@ -493,6 +496,21 @@ export class ClusterAdmin {
       throw new BalsaError("REFUSED", `no request has this id: the cluster has no node ${node}`);
     }
     return this.#call(route, CLUSTER_METHODS.cancelActivity, { id }, this.#deadlineMs);
+  }
+
+  /** Makes the leader begin a round of a content check. @internal */
+  beginCheck(request: BeginCheckRequest): Promise<BeginCheckResponse> {
+    return this.#ask(CLUSTER_METHODS.beginCheck, request);
+  }
+
+  /** Returns a node's progress or result in such a round. @internal */
+  checkResult(route: NodeRoute, round: BeginCheckResponse): Promise<CheckResultResponse> {
+    return this.#call(route, CLUSTER_METHODS.checkResult, round, this.#deadlineMs);
+  }
+
+  /** Returns the route to each member, or the reason why it is unreachable. @internal */
+  routes(): Promise<Map<number, NodeRoute | string>> {
+    return this.#routesById();
   }
 
   /** @throws BalsaError REFUSED if the node is not a member, UNAVAILABLE if it does not respond */

@@ -1,210 +1,121 @@
 /**
- * Compares the content of all nodes at one log index, table by table. Each node reads its own file. A transaction on the
- * leader blocks writes only until every node has a snapshot.
+ * Runs a content check now, and collects each node's table digests. The nodes compare and repair
+ * their databases themselves (node/repair/content-check.ts); the tables only show what differs.
  */
 
-import { CATALOG } from "../../model/databases.ts";
+import { CATALOG_ID } from "../../model/databases.ts";
 import { BalsaError } from "../../model/errors.ts";
-import { connect, Database } from "../database.ts";
-import { Databases } from "../databases.ts";
-import type { SecurityOptions } from "../options.ts";
-import type { Transaction } from "../transaction/transaction.ts";
-import { ClusterAdmin } from "./cluster-admin.ts";
-import { ContentDigest, type NodeContent, type TableDigest } from "./content-digest.ts";
-import { ofOneCluster } from "./status.ts";
-import { routeTo, untilRelayed } from "./survey.ts";
+import { backoffMs } from "../../std/backoff.ts";
+import { performance, sleep } from "../../std/timers.ts";
+import type { CheckResultResponse, TableDigest } from "../../wire/generated/messages.ts";
+import type { ClusterAdmin } from "./cluster-admin.ts";
+import type { NodeRoute } from "./survey.ts";
 
-export interface ReadContentsOptions extends SecurityOptions {
-  readonly endpoints: readonly string[];
-  /** Timeout for finding the leader and for receiving data from a node, in milliseconds. */
-  readonly silenceMs: number;
-  /** Also check each database file for corruption. Default false. */
+export interface ReadContentsOptions {
+  /** Time limit for waiting while no node is reading, in milliseconds. */
+  readonly deadlineMs: number;
+  /** Whether to also check each database file for corruption. Default false. */
   readonly deep?: boolean;
   readonly signal?: AbortSignal;
-  /** Called after each table, and once per second while a table is being read. */
-  readonly onProgress?: (progress: ReadProgress) => void;
+  /** Called with the state of each node that is still reading, at least once per second. */
+  onProgress?(node: number, result: CheckResultResponse): void;
 }
 
-export interface ReadProgress {
+export interface NodeContent {
   readonly node: number;
-  /** The table that the node is reading, and the number of rows read so far. */
-  readonly table: string;
-  readonly rows: number;
-  /** Number of tables read so far across all nodes, and the estimated total. */
-  readonly done: number;
-  readonly total: number;
+  /** The first round has read the content as of this log index. */
+  readonly index: number;
+  readonly tables: TableDigest[];
+  /** One line for each problem in a file. */
+  readonly damage: string[];
+  /** One line for each database whose check could not be completed. */
+  readonly unchecked: string[];
 }
 
-/** Maximum time for which writes are blocked. */
-const HOLD_MS_MAX = 2_000;
-/** Maximum wait for the number of tables, which only the progress needs. */
-const COUNT_MS_MAX = 1_000;
-/** Maximum attempts to take all snapshots at the same log index. An election or membership change can make an attempt fail. */
+type Admin = Pick<ClusterAdmin, "routes" | "beginCheck" | "checkResult">;
+
+/** Maximum attempts for a round. A node skips one after an election, or if it is very busy. */
 const ATTEMPTS_MAX = 3;
+const POLL_MS = 20;
+const POLL_MS_MAX = 1_000;
 
-/**
- * Reads the digests of all members: those of main first, and then those of the named databases, a few in each round.
- *
- * @returns the tables of all rounds, with the log index of the first
- * @throws BalsaError naming the node that could not be read
- */
-export async function readContents(options: ReadContentsOptions): Promise<NodeContent[]> {
-  let contents = await readRound(options, undefined);
-  for (let from = nextRound(contents); from !== undefined; from = nextRound(contents)) {
-    const round = await readRound(options, from);
-    contents = contents.map(({ node, index, tables, damage, unchecked }) => {
-      const more = round.find((content) => content.node === node);
-      if (more === undefined) throw new Error(`node ${node} is no longer a member; try again`);
-      const all = { tables: [...tables, ...more.tables], damage: [...damage, ...more.damage] };
-      return { node, index, ...all, unchecked: [...unchecked, ...more.unchecked], next: more.next };
-    });
-  }
-  return contents;
-}
-
-/** Nodes name different rounds only if their catalogs differ. The lowest skips no database. */
-function nextRound(contents: readonly NodeContent[]): number | undefined {
-  const rounds = contents.flatMap(({ next }) => next ?? []);
-  return rounds.length === 0 ? undefined : Math.min(...rounds);
-}
-
-/** Reads one round on all members at the same log index. */
-async function readRound(
+/** Checks all databases. @throws BalsaError naming the node that could not be read */
+export async function readContents(
+  admin: Admin,
   options: ReadContentsOptions,
-  from: number | undefined,
 ): Promise<NodeContent[]> {
-  const { endpoints, signal, deep = false, silenceMs, onProgress, tls, token } = options;
-  const security = { tls, token };
-  const leader = { endpoints, ...security, deadlineMs: silenceMs };
-  const admin = new ClusterAdmin(leader);
-  const db = connect(leader);
-  try {
-    for (let attempt = 1; ; attempt += 1) {
-      const { members } = await admin.leader();
-      const answers = ofOneCluster((await admin.status()).nodes, endpoints);
-      const nodes = members.map((member) => {
-        return new NamedDigest(
-          () =>
-            new ContentDigest({ ...routeTo(answers, member), ...security, deep, from, silenceMs }),
-          member.id,
-        );
-      });
-      const cancel = () => {
-        for (const node of nodes) node.cancel();
-      };
-      signal?.addEventListener("abort", cancel, { once: true });
-      try {
-        if (signal?.aborted === true) cancel();
-        // Prepare the nodes first, because this can be slow and must not block writes.
-        await Promise.all(nodes.map((node) => node.prepare()));
-        if (onProgress !== undefined) await reportProgress(db, nodes, onProgress);
-        const indexes = await openAtOnce(db, nodes);
-        if (new Set(indexes).size === 1) {
-          return await Promise.all(nodes.map((node) => node.of(node.digest.content)));
-        }
-        const all = indexes.map((index, at) => `node ${members[at]?.id} at ${index}`).join(", ");
-        if (attempt < ATTEMPTS_MAX) continue;
-        throw new Error(`the nodes could not be read at the same log index (${all}); try again`);
-      } finally {
-        signal?.removeEventListener("abort", cancel);
-        cancel();
-      }
+  const routes = new Map<number, NodeRoute>();
+  for (const [node, route] of await admin.routes()) {
+    if (typeof route === "string") throw notCompared(node, new BalsaError("UNAVAILABLE", route));
+    routes.set(node, route);
+  }
+  const contents = new Map<number, NodeContent>();
+  for (let from = CATALOG_ID, attempt = 1; Number.isFinite(from); ) {
+    const round = await admin.beginCheck({ from, deep: options.deep ?? false });
+    const results = await awaitResults(routes, (route) => admin.checkResult(route, round), options);
+    const skipped = [...results].find(([, { state }]) => state === "skipped");
+    if (skipped !== undefined) {
+      if (attempt++ < ATTEMPTS_MAX) continue;
+      throw notCompared(skipped[0], new BalsaError("UNAVAILABLE", skipped[1].reason));
     }
-  } finally {
-    admin.close();
-    await db.close({ deadlineMs: 0 });
-  }
-}
-
-/** Adds the node's id to its errors. */
-class NamedDigest {
-  digest: ContentDigest;
-  readonly id: number;
-  readonly #start: () => ContentDigest;
-  #isCancelled = false;
-
-  constructor(start: () => ContentDigest, id: number) {
-    this.#start = start;
-    this.digest = start();
-    this.id = id;
-  }
-
-  /** Resolves when the node is ready to take its snapshot. If a node cannot relay the call, a new `digest` replaces it. */
-  prepare(): Promise<void> {
-    let attempts = 0;
-    const ready = () => {
-      attempts += 1;
-      if (attempts > 1 && !this.#isCancelled) this.digest = this.#start();
-      return this.digest.ready;
-    };
-    return this.of(untilRelayed(ready));
-  }
-
-  cancel(): void {
-    this.#isCancelled = true;
-    this.digest.cancel();
-  }
-
-  async of<T>(promise: Promise<T>): Promise<T> {
-    try {
-      return await promise;
-    } catch (error) {
-      if (!(error instanceof BalsaError) || error.code === "CANCELLED") throw error;
-      const { code, message } = error;
-      throw new BalsaError(code, `node ${this.id} cannot be compared: ${message}`, {
-        cause: error,
-      });
+    // A node can end its round early. The next round then covers the remaining databases again.
+    from = Math.min(...[...results.values()].map(({ next }) => next ?? Number.POSITIVE_INFINITY));
+    attempt = 1;
+    for (const [node, { tables, damage, unchecked }] of results) {
+      const empty = { node, index: round.index - 1, tables: [], damage: [], unchecked: [] };
+      const content: NodeContent = contents.get(node) ?? empty;
+      contents.set(node, content);
+      for (const table of tables) if (table.database < from) content.tables.push(table);
+      content.damage.push(...damage);
+      content.unchecked.push(...unchecked);
     }
   }
+  return [...contents.values()].sort((one, other) => one.node - other.node);
 }
 
-/** Opens a snapshot on each node while a transaction blocks writes. @returns their log indexes */
-async function openAtOnce(db: Database, nodes: readonly NamedDigest[]): Promise<number[]> {
-  // The catalog is always in service. It runs no SQL, but an empty nested transaction reaches the leader too.
-  const [client, call] = Databases.partsOf(db.databases);
-  const catalog = new Database(client, { ...call, writeOptions: { database: CATALOG } });
-  const hold = async (tx: Transaction) => {
-    await tx.transaction(async () => {});
-    const { served } = tx;
-    for (const { digest } of nodes) digest.open();
-    const indexes = await Promise.all(nodes.map((node) => node.of(node.digest.opened)));
-    // Fails if the transaction ended too early.
-    await tx.transaction(async () => {});
-    if (tx.served === served) return indexes;
-    // The transaction was replayed, so other writes may have run between the snapshots.
-    const message = "the leader was lost while the nodes opened their snapshots: try again";
-    throw new BalsaError("TRANSACTION_ABORTED", message);
+/** Polls the nodes until all of them are done, or one has skipped the round. */
+async function awaitResults(
+  routes: ReadonlyMap<number, NodeRoute>,
+  ask: (route: NodeRoute) => Promise<CheckResultResponse>,
+  { deadlineMs, signal, onProgress }: ReadContentsOptions,
+): Promise<Map<number, CheckResultResponse>> {
+  const results = new Map<number, CheckResultResponse>();
+  let readingAtMs = performance.now();
+  const poll = async ([node, route]: [number, NodeRoute]) => {
+    if (results.get(node)?.state === "done") return;
+    const result = await ask(route).catch((error: unknown) => {
+      throw error instanceof BalsaError ? notCompared(node, error) : error;
+    });
+    results.set(node, result);
+    if (result.state !== "reading") return;
+    readingAtMs = performance.now();
+    onProgress?.(node, result);
   };
-  return catalog.transaction(hold, { locking: "pessimistic", idleMs: HOLD_MS_MAX });
+  for (let polls = 0; ; polls += 1) {
+    signal?.throwIfAborted();
+    await Promise.all([...routes].map(poll));
+    const pending = [...results].filter(([, { state }]) => state !== "done");
+    if (pending.length === 0 || pending.some(([, { state }]) => state === "skipped"))
+      return results;
+    if (performance.now() - readingAtMs > deadlineMs) {
+      const lines = pending.map(
+        ([node, { reason }]) => `node ${node} cannot be compared: ${reason}`,
+      );
+      throw new BalsaError("DEADLINE_EXCEEDED", lines.join("; "));
+    }
+    await sleep(backoffMs(POLL_MS, polls / 2, POLL_MS_MAX));
+  }
 }
 
-async function reportProgress(
-  db: Database,
-  nodes: readonly NamedDigest[],
-  onProgress: (progress: ReadProgress) => void,
-): Promise<void> {
-  const count = db
-    .with({ deadlineMs: COUNT_MS_MAX })
-    .prepare<{ n: number }>("SELECT count(*) AS n FROM sqlite_schema WHERE type = 'table'");
-  // The schema counts as a table. If it is corrupt, the comparison reports that.
-  const tables = 1 + ((await count.get().catch(() => undefined))?.n ?? 0);
-  let done = 0;
-  for (const { digest, id: node } of nodes) {
-    digest.onProgress = (table, rows) => {
-      onProgress({ node, table, rows, done, total: Math.max(done, tables * nodes.length) });
-    };
-    digest.onTable = (table, rows) => {
-      done += 1;
-      digest.onProgress(table, rows);
-    };
-  }
+function notCompared(node: number, cause: BalsaError): BalsaError {
+  return new BalsaError(cause.code, `node ${node} cannot be compared: ${cause.message}`, { cause });
 }
 
 export interface ComparedTable {
   readonly name: string;
   readonly same: boolean;
   /** `hash` is null if the node does not have the table. */
-  readonly nodes: readonly (Omit<TableDigest, "hash"> & { id: number; hash: string | null })[];
+  readonly nodes: readonly { id: number; name: string; rows: number; hash: string | null }[];
   /** IDs of the nodes that differ from the majority. Empty if there is no majority. */
   readonly odd: readonly number[];
 }

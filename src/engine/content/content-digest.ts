@@ -21,6 +21,7 @@ import type { ContentDigests } from "../../ports/snapshot.ts";
 import { withDatabaseFile } from "../database-file.ts";
 import { isSqliteError } from "../engine-fault.ts";
 import { OWN_TABLES_SQL } from "../own-tables.ts";
+import { SCHEMA_NAME } from "./round-file.ts";
 import { RowBytes } from "./row-encoder.ts";
 import { readRows } from "./row-reader.ts";
 import {
@@ -62,7 +63,7 @@ export interface ReadTablesOptions {
    * Defaults to false.
    */
   readonly beneath?: boolean;
-  /** Called every few thousand rows with the number of rows read so far from the current table. */
+  /** Called regularly with the number of rows read so far from the current table. */
   progress?(table: string, rows: number): void;
 }
 
@@ -74,9 +75,6 @@ const SPATIAL = ["rtree", "rtree_i32", "geopoly"];
 const SPATIAL_SHADOWS = ["node", "parent", "rowid"];
 const FTS5_SHADOWS = ["config", "content", "data", "docsize", "idx"];
 const PROGRESS_ROWS = 4_096;
-export const SCHEMA_NAME = "(schema)";
-/** A comparison of nodes reports the catalog as one table with this name. */
-export const CATALOG_NAME = "(catalog)";
 
 /** Reads the content in the open transaction, or in a new one if none is open. */
 export function readContent(database: Database.Database): Content {
@@ -104,17 +102,6 @@ export function digestsOf(tables: readonly TableContent[]): ContentDigests {
     ? digestOf(tables.filter(({ isBeneath }) => isBeneath !== true))
     : null;
   return { content, all: digestOf(tables) };
-}
-
-/** Extends a digest with a value for each named database. Without any, it stays the same. */
-export function combineDigests(
-  digest: string,
-  named: readonly (readonly [name: string, value: string])[],
-): string {
-  if (named.length === 0) return digest;
-  return createHash("sha256")
-    .update(JSON.stringify([digest, named]))
-    .digest("hex");
 }
 
 export function readFileContent(path: string, extensions: readonly Extension[] = []): Content {

@@ -1,83 +1,100 @@
 /**
- * The snapshot that one round of a content check reads. The first round reads the catalog and main, and each later one the next
- * few named databases, because all of a round's snapshots must be taken while writes are paused.
+ * The snapshots that one round of a content check reads. A round covers only a few databases, in
+ * the order of their ids, because all of its snapshots must be taken while writes are paused.
+ * The first round begins with the catalog.
  */
 
+import { createHash } from "node:crypto";
 import Database from "better-sqlite3";
-import { CATALOG_ID, isMainId } from "../../model/databases.ts";
+import { CATALOG_ID } from "../../model/databases.ts";
 import type { Extension } from "../../model/extension.ts";
-import type { ContentDigests, DigestEvents, SnapshotDigests } from "../../ports/snapshot.ts";
+import type { ContentDigests, DatabaseContent } from "../../ports/snapshot.ts";
 import type { EntryId } from "../../raft/entry.ts";
-import { fileSize } from "../../std/files.ts";
 import { isSqliteError } from "../engine-fault.ts";
 import { loadExtensions } from "../extension/extension-files.ts";
 import { Catalog, type CatalogRow, catalogPath, databasePath } from "../state-machine/catalog.ts";
+import { TokenReader } from "../state-machine/token-table.ts";
+import { digestsOf, readTables, type TableContent, unreadable } from "./content-digest.ts";
 import {
   CATALOG_NAME,
-  combineDigests,
-  digestsOf,
-  type ReadTablesOptions,
-  readTables,
+  type RoundFile,
   SCHEMA_NAME,
-  type TableContent,
-  unreadable,
-} from "./content-digest.ts";
+  tableName,
+  unreadContent,
+  walBytes,
+} from "./round-file.ts";
 
 const ROUND_DATABASES = 64;
 const BUSY_TIMEOUT_MS = 1_000;
-const LOST = "has a file that is missing, outdated or not a database";
-const UNREADABLE: ContentDigests = { content: null, all: "unreadable" };
+/** A database that is waiting for its turn moves to the next round when its WAL outgrows this. */
+const WAITING_WAL_BYTES_MAX = 16 * 1024 * 1024;
 
-export interface ContentEvents
-  extends Pick<ReadTablesOptions, "progress">,
-    Pick<DigestEvents, "database"> {
-  /** Called after each table. The tables of a named database are reported as `database/table`. */
-  table?(table: TableContent): void;
-}
+type Progress = (table: string, rows: number) => void;
 
 export class ContentSnapshot {
+  /** The files of this round. */
+  readonly files: RoundFile[] = [];
+  /** The id with which the next round begins, or undefined if this is the last round. */
+  next: number | undefined;
+  /** The number of files in this round and in all later ones. */
+  total = 0;
   readonly #catalogFile: Database.Database;
   readonly #path: string;
   readonly #extensions: readonly Extension[];
-  readonly #from: number | undefined;
-  /** The databases of this round. One that is quarantined, or whose file is unusable, has no connection. */
-  readonly #databases: (CatalogRow & { readonly database: Database.Database | null })[] = [];
+  readonly #from: number;
+  /** The snapshots that have not been read yet, by id. An unusable file has none. */
+  readonly #open = new Map<number, Database.Database>();
   #catalog: CatalogRow[] = [];
-  #index = 0;
 
-  /** @param from the lowest id among this round's named databases, or undefined for main */
-  constructor(path: string, extensions: readonly Extension[], from?: number) {
+  /** @param from the lowest id in this round */
+  constructor(path: string, extensions: readonly Extension[], from = CATALOG_ID) {
     this.#path = path;
     this.#extensions = extensions;
     this.#from = from;
     this.#catalogFile = this.#connect(catalogPath(path));
   }
 
-  /** Takes the snapshot. @throws Error if a file is ahead of the catalog, so that its content cannot be compared */
+  /** Takes the snapshots. @throws Error if a file is ahead of the catalog */
   open(): EntryId {
     const at = begin(this.#catalogFile);
-    this.#index = at.index;
-    this.#catalog = new Catalog(this.#catalogFile).all();
-    for (const row of this.#remaining().slice(0, this.#from === undefined ? 1 : ROUND_DATABASES)) {
-      this.#databases.push({ ...row, database: row.fault === null ? this.#openListed(row) : null });
+    const [catalog, tokens] = [new Catalog(this.#catalogFile), new TokenReader(this.#catalogFile)];
+    const add = (file: Omit<RoundFile, "walBytesAtStart">) =>
+      this.files.push({ ...file, walBytesAtStart: walBytes(file) });
+    if (this.#from === CATALOG_ID) {
+      const path = catalogPath(this.#path);
+      add({
+        id: CATALOG_ID,
+        name: CATALOG_NAME,
+        generation: 0,
+        fault: null,
+        path,
+        isTenant: false,
+      });
+      this.#open.set(CATALOG_ID, this.#catalogFile);
     }
+    this.#catalog = catalog.all();
+    const rows = this.#catalog.filter(({ id }) => id >= this.#from);
+    this.total = this.files.length + rows.length;
+    this.next = rows[ROUND_DATABASES]?.id;
+    for (const row of rows.slice(0, ROUND_DATABASES)) {
+      const { id, name, generation, fault } = row;
+      const isTenant = tokens.canWrite(name) || catalog.isUntrusted(name) === true;
+      const path = databasePath(this.#path, id);
+      add({ id, name, generation, fault: fault?.reason ?? null, path, isTenant });
+      const database = fault === null ? this.#openListed(row, path, at.index) : null;
+      if (database !== null) this.#open.set(id, database);
+    }
+    if (this.#from !== CATALOG_ID) this.#catalogFile.close();
     return at;
   }
 
-  /** Returns the databases of this round and of all later ones. */
-  #remaining(): CatalogRow[] {
-    return this.#catalog.filter(
-      ({ id }) => this.#from === undefined || (id >= this.#from && !isMainId(id)),
-    );
-  }
-
-  #openListed({ name, id, appliedIndex }: CatalogRow): Database.Database | null {
+  #openListed(row: CatalogRow, path: string, catalogIndex: number): Database.Database | null {
     let database: Database.Database | undefined;
     try {
-      database = this.#connect(databasePath(this.#path, id));
+      database = this.#connect(path);
       const { index } = begin(database);
-      if (index > this.#index) throw new Error(`database "${name}" already has later entries`);
-      if (index >= appliedIndex) return database;
+      if (index > catalogIndex) throw new Error(`database "${row.name}" already has later entries`);
+      if (index >= row.appliedIndex) return database;
     } catch (error) {
       const isDamage =
         isSqliteError(error) && /^SQLITE_(CANTOPEN|CORRUPT|NOTADB|ERROR)/.test(error.code);
@@ -94,64 +111,65 @@ export class ContentSnapshot {
     return database;
   }
 
-  /** The ids of this round's databases. */
+  /** The ids of this round's databases, without that of the catalog. */
   get ids(): number[] {
-    return this.#databases.map(({ id }) => id);
+    return this.files.map(({ id }) => id).filter((id) => id !== CATALOG_ID);
   }
 
-  read(events: ContentEvents = {}): SnapshotDigests {
-    const next = this.#remaining()[this.#databases.length]?.id;
-    const digests = this.#from === undefined ? this.#readMain(events) : this.#readNamed(events);
-    return { ...digests, index: this.#index, ...(next !== undefined && { next }) };
+  /** Reads one file of this round, and closes its snapshot, so that its WAL can be reset. */
+  read(file: RoundFile, progress: Progress = () => {}): DatabaseContent {
+    const { id, fault } = file;
+    const database = this.#open.get(id);
+    const lost = "has a file that is missing, outdated or not a database";
+    if (database === undefined)
+      return unreadContent(file, fault === null ? lost : "is quarantined");
+    const all = readAll(database, (table, rows) => progress(tableName(file, table), rows));
+    this.#release(id);
+    if (id !== CATALOG_ID) {
+      const tables = all.map(({ name, rows, hash }) => ({
+        name: tableName(file, name),
+        rows,
+        hash,
+      }));
+      return { id, digests: digestsOf(all), tables };
+    }
+    const ids = this.#catalog.map((row) => [row.name, `${row.id}`]);
+    const hash = createHash("sha256")
+      .update(JSON.stringify([digestsOf(all).all, ids]))
+      .digest("hex");
+    const tables = [{ name: CATALOG_NAME, rows: ids.length, hash }];
+    return { id, digests: { content: null, all: hash }, tables };
   }
 
-  /** Reads only the selected databases of this round, unless they are unusable. @returns their digests by id */
+  /** Reads only the selected databases, unless they are unusable. @returns their digests by id */
   readSome(isSelected: (id: number) => boolean): Map<number, ContentDigests> {
     const found = new Map<number, ContentDigests>();
-    for (const { id, database } of this.#databases)
-      if (database !== null && isSelected(id)) found.set(id, digestsOf(readAll(database, "", {})));
+    for (const [id, database] of this.#open)
+      if (id !== CATALOG_ID && isSelected(id)) found.set(id, digestsOf(readAll(database)));
     return found;
   }
 
-  #readMain(events: ContentEvents): ContentDigests {
-    const ids = this.#catalog.map(({ name, id }) => [name, `${id}`] as const);
-    const catalog = combineDigests(digestsOf(readAll(this.#catalogFile, "", {})).all, ids);
-    events.database?.(CATALOG_ID, { content: null, all: catalog });
-    events.table?.({ name: CATALOG_NAME, rows: ids.length, hash: catalog });
-    const [{ content, all } = UNREADABLE] = this.#readEach(events);
-    return { content, all: combineDigests(all, [["catalog", catalog]]) };
+  /**
+   * Ends the round before the first busy database that follows `current`. Otherwise that database's
+   * WAL would keep growing while other databases are read.
+   */
+  postponeBusy(current: number): void {
+    const at = this.files.findIndex(
+      (file) =>
+        file.id > current && walBytes(file) > Math.max(file.walBytesAtStart, WAITING_WAL_BYTES_MAX),
+    );
+    if (at < 0) return;
+    this.next = this.files[at]?.id;
+    for (const { id } of this.files.splice(at)) this.#release(id);
   }
 
-  #readEach(events: ContentEvents): (ContentDigests & { readonly name: string })[] {
-    return this.#databases.map(({ id, name, fault, database }) => {
-      const prefix = isMainId(id) ? "" : `${name}/`;
-      if (database !== null) {
-        const bytes = fileSize(database.name) + fileSize(`${database.name}-wal`);
-        events.database?.(id, null, { name, bytes });
-        const digests = digestsOf(readAll(database, prefix, events));
-        // Otherwise, the page caches of a round would add up to the process's memory limit.
-        database.pragma("shrink_memory");
-        events.database?.(id, digests);
-        return { name, ...digests };
-      }
-      const hash = `unreadable: database "${name}" ${fault === null ? LOST : "is quarantined"}`;
-      events.table?.({ name: prefix + SCHEMA_NAME, rows: 0, hash });
-      return { name, ...UNREADABLE };
-    });
-  }
-
-  #readNamed(events: ContentEvents): ContentDigests {
-    const found = this.#readEach(events);
-    const combine = (kind: keyof ContentDigests) => {
-      const digests = found.map((one) => [one.name, one[kind] ?? ""] as const);
-      return combineDigests("", digests);
-    };
-    const isReadable = found.every(({ content }) => content !== null);
-    return { content: isReadable ? combine("content") : null, all: combine("all") };
+  #release(id: number): void {
+    this.#open.get(id)?.close();
+    this.#open.delete(id);
   }
 
   close(): void {
-    for (const { database } of this.#databases) database?.close();
+    for (const id of this.#open.keys()) this.#release(id);
     this.#catalogFile.close();
   }
 }
@@ -165,21 +183,15 @@ function begin(database: Database.Database): EntryId {
   return found;
 }
 
-function readAll(
-  database: Database.Database,
-  prefix: string,
-  events: ContentEvents,
-): TableContent[] {
+function readAll(database: Database.Database, progress: Progress = () => {}): TableContent[] {
   const tables: TableContent[] = [];
-  const add = (table: TableContent) => {
-    tables.push(table);
-    events.table?.({ ...table, name: prefix + table.name });
-  };
-  const progress = (table: string, rows: number) => events.progress?.(prefix + table, rows);
   try {
-    for (const table of readTables(database, { beneath: true, progress })) add(table);
+    for (const table of readTables(database, { beneath: true, progress })) {
+      tables.push(table);
+      progress(table.name, table.rows);
+    }
   } catch (error) {
-    add(unreadable(SCHEMA_NAME, error));
+    tables.push(unreadable(SCHEMA_NAME, error));
   }
   return tables;
 }

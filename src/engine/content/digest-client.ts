@@ -1,149 +1,159 @@
 /**
- * Starts and stops the process that scans a node's entire database (digest-main.ts).
+ * Reads one round of a content check with a file worker (digest-jobs.ts).
  *
- * The process opens its snapshot on request. It is killed if the caller cancels, or if the WAL grows too large during the read.
- * If a database exceeds the budget or crashes the process, it is reported, and the next round starts after it.
+ * A snapshot keeps SQLite from resetting the WAL. A file is therefore skipped if a WAL grows too
+ * large while it is read, as it is if it exceeds its budget or crashes the process. That ends the
+ * round, and the next one begins after this file.
  */
 
-import { FIRST_NAMED_ID, isMainId } from "../../model/databases.ts";
-import { BalsaError } from "../../model/errors.ts";
-import type {
-  ContentDigests,
-  DigestEvents,
-  DigestedFile,
-  DigestScope,
-  RunningDigest,
-  SnapshotDigests,
-} from "../../ports/snapshot.ts";
-import { asBuffer } from "../../std/bytes.ts";
+import { CATALOG_ID } from "../../model/databases.ts";
+import type { DigestEvents, DigestScope, RunningDigest } from "../../ports/snapshot.ts";
 import { fileSize } from "../../std/files.ts";
-import { findingText } from "../file-worker/check-file.ts";
-import { BUDGET } from "../file-worker/file-worker-client.ts";
-import type { EngineProcess } from "../ipc/child-process.ts";
-import type { ChildSupply } from "../ipc/child-supply.ts";
-import { POKED } from "../ipc/frames.ts";
-import { decodeJson, decodeText, FROM_DIGEST, TO_DIGEST } from "../ipc/pipe-messages.ts";
-import { SCHEMA_NAME } from "./content-digest.ts";
+import { withResolvers } from "../../std/with-resolvers.ts";
+import { checkFile, findingText } from "../file-worker/check-file.ts";
+import {
+  Abandoned,
+  type Budget,
+  type ControlledWorker,
+} from "../file-worker/file-worker-client.ts";
+import { catalogPath } from "../state-machine/catalog.ts";
+import { type RoundFile, type RoundProgress, unreadContent, walBytes } from "./round-file.ts";
 
 export interface DigestParts {
-  readonly supply: ChildSupply;
-  readonly walPath: string;
-  started(task: Pick<EngineProcess, "kill">): void;
-  ended(task: Pick<EngineProcess, "kill">): void;
+  readonly mainPath: string;
+  withWorker<T>(
+    use: (worker: ControlledWorker) => Promise<T>,
+    budget?: Partial<Budget>,
+  ): Promise<T>;
 }
 
-/** The maximum WAL size. Everything that is written while a snapshot is being read stays in the WAL. */
-export const WAL_BYTES_MAX = 4 * 1024 ** 3;
-/** How long the caller may take to request the snapshot. */
-const OPEN_MS_MAX = 60_000;
-/** The interval between progress messages and between checks of the WAL's size. */
-const CHECK_MS = 1_000;
-/** The interval between measurements of the process. */
-const POKE_MS = 100;
-/** The CPU time that a database may use without progress, in addition to the budget for its size. */
-const STALL_MS_MAX = 60_000;
 const MIB = 1024 * 1024;
+/** A large WAL slows reads and fills the disk. */
+const WAL_BYTES_MAX = 1024 * MIB;
+/** Half the size at which a tenant's writes are refused (quota.ts). */
+const TENANT_WAL_BYTES_MAX = 128 * MIB;
+const WAL_CHECK_MS = 250;
+/** The CPU time that a file may use without progress, in addition to the budget for its size. */
+const STALL_MS_MAX = 60_000;
+/** Maximum number of problems that the integrity check reports for each file. */
+const LINES_MAX = 100;
+const CANCELLED = "the check was cancelled";
 
-export function startDigest(
-  parts: DigestParts,
-  scope: DigestScope,
-  events: DigestEvents,
-  walBytesMax: number = WAL_BYTES_MAX,
-): RunningDigest {
-  let why: BalsaError | null = null;
-  let reason: string | null = null;
-  let digests: SnapshotDigests | null = null;
-  let isOpened = false;
-  let index = 0;
-  let at = { table: "", rows: 0 };
-  /** The database that is being read. */
-  let current: (DigestedFile & { readonly id: number }) | null = null;
-  /** The process's CPU time when it was first measured after its last message. */
-  let progressCpuMs: number | null = null;
-  const measure = (cpuMs: number, memoryBytes: number) => {
-    progressCpuMs ??= cpuMs;
-    const cpuMsMax = Math.round(STALL_MS_MAX + (BUDGET.cpuMsPerMiB * (current?.bytes ?? 0)) / MIB);
-    if (memoryBytes > BUDGET.memoryBytes)
-      child.kill(`it needs more than ${BUDGET.memoryBytes / MIB} MiB of memory`);
-    else if (cpuMs - progressCpuMs > cpuMsMax)
-      child.kill(`it made no progress in ${cpuMsMax} ms of CPU time`);
-  };
-  const noteDatabase = (id: number, found: ContentDigests | null, file?: DigestedFile) => {
-    current = file === undefined ? null : { id, ...file };
-    events.database?.(id, found, file);
-  };
-  const child = parts.supply.run(
-    { kind: "digest", ...scope },
-    {
-      frame: (type, id, payload) => {
-        if (type === POKED) return measure(asBuffer(payload).readDoubleLE(), id * 1024);
-        progressCpuMs = null;
-        if (type === FROM_DIGEST.ready) events.ready();
-        else if (type === FROM_DIGEST.opened) {
-          isOpened = true;
-          const opened = decodeJson<{ index: number; term: number }>(payload);
-          index = opened.index;
-          events.opened(opened);
-        } else if (type === FROM_DIGEST.progress) at = decodeJson(payload) as typeof at;
-        else if (type === FROM_DIGEST.database)
-          noteDatabase(...decodeJson<Parameters<typeof noteDatabase>>(payload));
-        else if (type === FROM_DIGEST.table) {
-          events.table(decodeJson(payload) as { name: string; rows: number; hash: string });
-        } else if (type === FROM_DIGEST.done) digests = decodeJson(payload) as SnapshotDigests;
-        else reason = decodeText(payload);
-      },
-      exited: (how) => {
-        clearInterval(checkTimer);
-        clearTimeout(openTimer);
-        clearInterval(pokeTimer);
-        parts.ended(task);
-        if (why === null && current !== null) digests = skip(current, index, reason ?? how, events);
-        if (digests !== null) return events.ended(null, digests);
-        const message = `the content could not be read: ${reason ?? how}`;
-        events.ended(why ?? new BalsaError("UNAVAILABLE", message), null);
-      },
-    },
-  );
-  const end = (error: BalsaError) => {
-    why ??= error;
-    child.kill(error.message);
-  };
-  const task = {
-    kill: (how: string) =>
-      end(new BalsaError("UNAVAILABLE", `the content could not be read: ${how}`)),
-  };
-  const pokeTimer = setInterval(() => isOpened && child.poke(), POKE_MS).unref();
-  const checkTimer = setInterval(() => {
-    events.progress(at.table, at.rows);
-    const walBytes = fileSize(parts.walPath);
-    if (isOpened && walBytes > walBytesMax) end(tooOld(walBytes));
-  }, CHECK_MS).unref();
-  const openTimer = setTimeout(() => {
-    if (!isOpened) end(new BalsaError("DEADLINE_EXCEEDED", `not opened within ${OPEN_MS_MAX} ms`));
-  }, OPEN_MS_MAX).unref();
-  parts.started(task);
-  return {
-    open: () => child.send(TO_DIGEST.open, 0),
-    cancel: () => end(new BalsaError("CANCELLED", "the comparison was cancelled")),
-  };
-}
+export class RoundReader implements RunningDigest {
+  readonly #parts: DigestParts;
+  readonly #events: DigestEvents;
+  readonly #mayOpen = withResolvers<void>();
+  #worker: ControlledWorker | null = null;
+  #isCancelled = false;
+  #files: readonly RoundFile[] = [];
+  #total = 0;
+  #next: number | undefined;
 
-/** Reports a database that has ended the process. @returns the result of the shortened round */
-function skip(
-  { id, name }: { readonly id: number; readonly name: string },
-  index: number,
-  reason: string,
-  events: DigestEvents,
-): SnapshotDigests {
-  const hash = `unreadable: database "${name}" is too costly to read, or crashes the reader`;
-  events.table({ name: (isMainId(id) ? "" : `${name}/`) + SCHEMA_NAME, rows: 0, hash });
-  events.unchecked(findingText(name, { kind: "unchecked", reason }));
-  return { content: null, all: "unreadable", index, next: Math.max(id + 1, FIRST_NAMED_ID) };
-}
+  constructor(parts: DigestParts, scope: DigestScope, events: DigestEvents) {
+    this.#parts = parts;
+    this.#events = events;
+    this.#run(scope).then(
+      () => events.ended(null, this.#next),
+      (error: Error) => events.ended(error, undefined),
+    );
+  }
 
-export function tooOld(walBytes: number): BalsaError {
-  const message =
-    `the WAL has grown to ${walBytes} bytes during the comparison; ` +
-    "compare the nodes when there are fewer writes";
-  return new BalsaError("SNAPSHOT_TOO_OLD", message);
+  open(): void {
+    this.#mayOpen.resolve();
+  }
+
+  cancel(): void {
+    this.#isCancelled = true;
+    void this.#worker?.kill(CANCELLED);
+  }
+
+  async #run({ from, deep }: DigestScope): Promise<void> {
+    await this.#withWorker((worker) => this.#digestAll(worker, from), { cpuMs: STALL_MS_MAX });
+    if (deep) await this.#withWorker((worker) => this.#checkAll(worker));
+  }
+
+  #withWorker(use: (worker: ControlledWorker) => Promise<void>, budget?: Partial<Budget>) {
+    return this.#parts.withWorker((worker) => {
+      if (this.#isCancelled) throw new Error(CANCELLED);
+      this.#worker = worker;
+      return use(worker);
+    }, budget);
+  }
+
+  /** Whether a file is still part of the round, which may have been shortened. */
+  #covers({ id }: RoundFile): boolean {
+    return this.#next === undefined || id < this.#next;
+  }
+
+  async #digestAll(worker: ControlledWorker, from: number): Promise<void> {
+    const events = this.#events;
+    await worker.run("prepareRound", { path: this.#parts.mainPath, from });
+    events.ready();
+    await Promise.race([this.#mayOpen.promise, worker.closed]);
+    const { at, files, next, total } = await worker.run("openRound", null);
+    [this.#files, this.#next, this.#total] = [files, next, total];
+    events.opened(at);
+    for (const [done, file] of files.entries()) {
+      if (!this.#covers(file)) return;
+      worker.onProgress = (progress) => {
+        const { table, rows, next } = progress as RoundProgress;
+        this.#next = next;
+        events.progress({ table, rows, filesLeft: total - done });
+      };
+      const bytes = fileSize(file.path) + walBytes(file);
+      const job = worker.attempt("digestFile", file, bytes);
+      const content = await this.#watching(worker, files.slice(done), job);
+      if (content instanceof Abandoned) return this.#skip(file, content.reason, files[done + 1]);
+      events.database(content);
+      if (content.digests === null && file.fault === null)
+        events.damaged(file, ["its file is missing, outdated or not a database"]);
+    }
+  }
+
+  #skip(file: RoundFile, reason: string, following: RoundFile | undefined): void {
+    this.#events.database(unreadContent(file, "was not read to the end"));
+    this.#events.unchecked(file.id, findingText(file.name, { kind: "unchecked", reason }));
+    if (following !== undefined) this.#next = following.id;
+  }
+
+  /** Runs SQLite's integrity check on the live files, each within its own budget. */
+  async #checkAll(worker: ControlledWorker): Promise<void> {
+    const events = this.#events;
+    const catalog = { path: catalogPath(this.#parts.mainPath), isLive: true };
+    const how = { check: "integrity_check", isLive: true, linesMax: LINES_MAX } as const;
+    // Damage in the catalog comes last, because its repair replaces all files and ends the round.
+    const files = this.#files.filter((file) => this.#covers(file));
+    files.sort((one, other) => Number(one.id === CATALOG_ID) - Number(other.id === CATALOG_ID));
+    for (const [done, file] of files.entries()) {
+      const { id, name, path, fault } = file;
+      events.progress({
+        table: `${name} (integrity check)`,
+        rows: 0,
+        filesLeft: this.#total - done,
+      });
+      if (fault !== null) events.damaged(file, [`it is quarantined: ${fault}`]);
+      const watched = { ...file, walBytesAtStart: walBytes(file) };
+      const check = await this.#watching(worker, [watched], checkFile(worker, { path, ...how }));
+      if (check.kind === "intact") continue;
+      // A database may be dropped during the round.
+      const isDropped =
+        id !== CATALOG_ID &&
+        !(await worker.run("readCatalog", catalog)).some((row) => row.id === id);
+      if (isDropped) continue;
+      if (check.kind === "damaged") events.damaged(file, check.reason.split("\n"));
+      else events.unchecked(id, findingText(name, check));
+    }
+  }
+
+  /** Abandons a job if the WAL of a file whose snapshot the worker holds grows too large. */
+  #watching<T>(worker: ControlledWorker, files: readonly RoundFile[], job: Promise<T>): Promise<T> {
+    const timer = setInterval(() => {
+      for (const file of files) {
+        const max = file.isTenant ? TENANT_WAL_BYTES_MAX : WAL_BYTES_MAX;
+        if (!this.#covers(file) || walBytes(file) <= Math.max(max, file.walBytesAtStart)) continue;
+        worker.abandon(`the WAL of database "${file.name}" grew beyond ${max / MIB} MiB meanwhile`);
+      }
+    }, WAL_CHECK_MS);
+    return job.finally(() => clearInterval(timer));
+  }
 }

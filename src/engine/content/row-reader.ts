@@ -19,9 +19,10 @@ import {
 
 /** The number of bytes of a large value that are read at a time. */
 const PIECE_BYTES = 8 * 1024 * 1024;
-const PROGRESS_ROWS = 4_096;
+/** Rows can be large, and the caller watches the WALs whenever it is called. */
+const PROGRESS_ROWS = 64;
 
-/** Reads all rows, calling `progress` every few thousand rows. @returns the number of rows */
+/** Reads all rows, calling `progress` regularly. @returns the number of rows */
 export function readRows(
   database: Database,
   table: StoredTable,

@@ -1,6 +1,10 @@
-/** The jobs of a file worker. Each takes an input and the extensions. Inputs and results must be plain data. */
+/**
+ * The jobs of a file worker. Each takes an input, the extensions, and a function that reports
+ * progress. Inputs, progress and results must be plain data.
+ */
 
 import type { KnownExtension } from "../../model/extension.ts";
+import { digestFile, openRound, prepareRound } from "../content/digest-jobs.ts";
 import { inspectFile } from "../content/whole-file.ts";
 import { learnNames } from "../extension/extension-names.ts";
 import { makePlain, stripForSeed } from "../import-export/export-database.ts";
@@ -23,6 +27,9 @@ const JOBS = {
   copyAsBase,
   inspectCatalog,
   acceptFiles,
+  prepareRound,
+  openRound,
+  digestFile,
   inspectFile,
   readCatalog,
   readCatalogState,
@@ -55,7 +62,8 @@ export async function runJob<N extends JobName>(
   name: N,
   input: JobInput<N>,
   extensions: readonly KnownExtension[],
+  report: (progress: unknown) => void = () => {},
 ): Promise<JobResult<N>> {
-  const job = JOBS[name] as (input: unknown, extensions: readonly KnownExtension[]) => JobResult<N>;
-  return job(input, extensions);
+  const job = JOBS[name] as (...args: unknown[]) => JobResult<N>;
+  return job(input, extensions, report);
 }

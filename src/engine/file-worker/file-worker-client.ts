@@ -12,6 +12,7 @@ import { DEFAULT_LIMITS } from "../../model/limits.ts";
 import type { Logger } from "../../ports/environment.ts";
 import { asBuffer } from "../../std/bytes.ts";
 import { invariant } from "../../std/invariant.ts";
+import { withResolvers } from "../../std/with-resolvers.ts";
 import { type ChildEvents, EngineProcess } from "../ipc/child-process.ts";
 import { POKED } from "../ipc/frames.ts";
 import { FROM_FILE_WORKER, TO_FILE_WORKER } from "../ipc/pipe-messages.ts";
@@ -45,6 +46,18 @@ export interface FileWorker {
   ): Promise<JobResult<N> | Abandoned>;
 }
 
+/** A worker that its user can observe and stop. */
+export interface ControlledWorker extends FileWorker {
+  /** Receives what the current job reports. Each report renews the job's time limits. */
+  onProgress: (progress: unknown) => void;
+  /** Resolves when `kill` is called. */
+  readonly closed: Promise<void>;
+  /** Ends the current job as if it had exceeded its budget. */
+  abandon(why: string): void;
+  /** Makes the current job and all later ones reject. Resolves when the process has exited. */
+  kill(why: string): Promise<void>;
+}
+
 export interface Budget {
   /** CPU time is limited instead of real time, so that a busy machine gives the same result. */
   readonly cpuMs: number;
@@ -55,7 +68,7 @@ export interface Budget {
 }
 
 const MIB = 1024 * 1024;
-export const BUDGET: Budget = {
+const BUDGET: Budget = {
   cpuMs: 2_000,
   cpuMsPerMiB: 500,
   memoryBytes: 1024 * MIB,
@@ -75,14 +88,17 @@ interface Job {
   /** Null for `run`, and infinite for an attempt without a budget. */
   readonly cpuMsMax: number | null;
   readonly memoryBytesMax: number;
-  /** The process's CPU time when the job was first measured. */
+  /** The process's CPU time when the job was first measured, or first after its last progress. */
   firstCpuMs: number | null;
   /** Set once the process has been killed because of this job. */
   excess: string | null;
   readonly timer: NodeJS.Timeout;
 }
 
-export class ProcessFileWorker implements FileWorker {
+export class ProcessFileWorker implements ControlledWorker {
+  onProgress: (progress: unknown) => void = () => {};
+  readonly #closing = withResolvers<void>();
+  readonly closed = this.#closing.promise;
   readonly #start: (events: ChildEvents) => Child;
   readonly #budget: Budget;
   #child: Child | null = null;
@@ -92,9 +108,11 @@ export class ProcessFileWorker implements FileWorker {
   #retainedBytes = 0;
   #exited: Promise<void> = Promise.resolve();
   #job: Job | null = null;
+  /** The real time since the current job began or reported progress. */
+  #waitedMs = 0;
   #whyClosed: string | null = null;
 
-  /** @param start starts a process for the task `files` */
+  /** @param start starts a process with the role `file-worker` */
   constructor(start: (events: ChildEvents) => Child, budget: Partial<Budget> = {}) {
     this.#start = start;
     this.#budget = { ...BUDGET, ...budget };
@@ -114,9 +132,14 @@ export class ProcessFileWorker implements FileWorker {
     return this.#send(name, input, cpuMsMax, extraMs) as Promise<JobResult<N> | Abandoned>;
   }
 
-  /** Makes the current job and all later ones reject. Resolves when the process has exited. */
+  abandon(why: string): void {
+    if (this.#job !== null) this.#job.excess ??= why;
+    this.#child?.kill(why);
+  }
+
   kill(why: string): Promise<void> {
     this.#whyClosed ??= why;
+    this.#closing.resolve();
     this.#child?.kill(why);
     return this.#exited;
   }
@@ -131,10 +154,10 @@ export class ProcessFileWorker implements FileWorker {
     const memoryBytesMax = this.#retainedBytes + (extraMs > 0 ? 0 : memoryBytes);
     child.send(TO_FILE_WORKER.job, 0, serialize({ name, input }));
     const realMsMax = cpuMsMax === null ? this.#budget.runMsMax : REAL_TIME_FACTOR * cpuMsMax;
-    let waitedMs = 0;
+    this.#waitedMs = 0;
     const timer = setInterval(() => {
-      waitedMs += POKE_MS;
-      if (waitedMs > realMsMax) this.#exceed(`it took longer than ${realMsMax} ms`);
+      this.#waitedMs += POKE_MS;
+      if (this.#waitedMs > realMsMax) this.abandon(`it took longer than ${realMsMax} ms`);
       else if (Number.isFinite(cpuMsMax) && this.#isReady) child.poke();
     }, POKE_MS);
     return new Promise((resolve, reject) => {
@@ -176,7 +199,10 @@ export class ProcessFileWorker implements FileWorker {
     if (this.#job?.excess !== null) return;
     if (type === FROM_FILE_WORKER.ready) this.#isReady = true;
     else if (type === POKED) this.#measure(this.#job, asBuffer(payload).readDoubleLE(), id * 1024);
-    else if (type === FROM_FILE_WORKER.failed)
+    else if (type === FROM_FILE_WORKER.progress) {
+      [this.#job.firstCpuMs, this.#waitedMs] = [null, 0];
+      this.onProgress(deserialize(payload));
+    } else if (type === FROM_FILE_WORKER.failed)
       this.#takeJob()?.reject(errorOf(deserialize(payload)));
     else this.#takeJob()?.resolve(deserialize(payload));
   }
@@ -186,14 +212,9 @@ export class ProcessFileWorker implements FileWorker {
     if (job.cpuMsMax === null || !Number.isFinite(job.cpuMsMax)) return;
     job.firstCpuMs ??= cpuMs;
     if (memoryBytes > job.memoryBytesMax)
-      this.#exceed(`it needs more than ${job.memoryBytesMax / MIB} MiB of memory`);
+      this.abandon(`it needs more than ${job.memoryBytesMax / MIB} MiB of memory`);
     else if (cpuMs - job.firstCpuMs > job.cpuMsMax)
-      this.#exceed(`it needs more than ${job.cpuMsMax} ms of CPU time`);
-  }
-
-  #exceed(why: string): void {
-    if (this.#job !== null) this.#job.excess ??= why;
-    this.#child?.kill(why);
+      this.abandon(`it needs more than ${job.cpuMsMax} ms of CPU time`);
   }
 
   #takeJob(): Job | null {
@@ -234,7 +255,7 @@ export async function withFileWorker<T>(
   const worker = new ProcessFileWorker((events) => {
     const child = new EngineProcess({ logger, dir, runsProcedures });
     child.start();
-    child.become({ ...given, role: "snapshot", task: { kind: "files" } }, events);
+    child.become({ ...given, role: "file-worker" }, events);
     return child;
   }, budget);
   const abort = () => void worker.kill("it was interrupted");

@@ -17,11 +17,15 @@ export async function runFileWorker({ extensions }: ChildArguments): Promise<nev
   const channel = new ChildChannel((_type, _id, payload) => requests.push(deserialize(payload)));
   channel.startWatchdog();
   channel.send(FROM_FILE_WORKER.ready, 0);
+  const report = (progress: unknown) => {
+    channel.send(FROM_FILE_WORKER.progress, 0, serialize(progress));
+    channel.flush();
+  };
   for (;;) {
     channel.receive();
     for (const { name, input } of requests.splice(0)) {
       try {
-        const result = await runJob(name, input, extensions);
+        const result = await runJob(name, input, extensions, report);
         channel.send(FROM_FILE_WORKER.done, 0, serialize(result));
       } catch (error) {
         const { code } = error as NodeJS.ErrnoException;

@@ -7,11 +7,11 @@
 import type { Logger } from "../../ports/environment.ts";
 import { backoffMs } from "../../std/backoff.ts";
 import { type ChildEvents, EngineProcess } from "./child-process.ts";
-import type { ChildArguments, ChildRole, SnapshotTask } from "./pipe-messages.ts";
+import type { ChildArguments, ChildRole } from "./pipe-messages.ts";
 
 export interface ChildSupplyOptions {
   /** The arguments that all children receive. */
-  readonly given: Omit<ChildArguments, "role" | "task">;
+  readonly given: Omit<ChildArguments, "role">;
   /** Returns the procedure code for a new writer. */
   readonly procedures?: (() => ChildArguments["procedures"]) | undefined;
   /** Whether to keep a process in reserve. */
@@ -55,10 +55,10 @@ export class ChildSupply {
     return child;
   }
 
-  /** Starts a process for a single task, without using the spare. */
-  run(task: SnapshotTask, events: ChildEvents): EngineProcess {
+  /** Starts the process of a file worker, without using the spare. */
+  run(events: ChildEvents): EngineProcess {
     const child = this.#spawn();
-    child.become({ ...this.#options.given, role: "snapshot", task }, events);
+    child.become({ ...this.#options.given, role: "file-worker" }, events);
     return child;
   }
 

@@ -10,7 +10,6 @@ import type { Limits } from "../../model/limits.ts";
 import type { AutoVacuum, Setting } from "../../model/settings.ts";
 import type { WriteAction } from "../../model/write-action.ts";
 import type { DigestMismatch, ExecuteJob, ExecuteOutcome } from "../../ports/engine.ts";
-import type { DigestScope } from "../../ports/snapshot.ts";
 import type { Entry, EntryId } from "../../raft/entry.ts";
 import { asBuffer } from "../../std/bytes.ts";
 import { KIND_CODES, KINDS_BY_CODE } from "../../std/entry-kind-codes.ts";
@@ -112,30 +111,11 @@ export const FROM_READER = {
   snapshot: 9,
 } as const;
 
-/** Frames between a file worker and its client. Each job gets one response. */
+/** Frames between a file worker and its client. Each job ends with `done` or `failed`. */
 export const TO_FILE_WORKER = { job: 1 } as const;
-export const FROM_FILE_WORKER = { ready: 1, done: 2, failed: 3 } as const;
+export const FROM_FILE_WORKER = { ready: 1, done: 2, failed: 3, progress: 4 } as const;
 
-/** Frames between the node and the digest process. */
-export const TO_DIGEST = { open: 1 } as const;
-export const FROM_DIGEST = {
-  ready: 1,
-  opened: 2,
-  progress: 3,
-  table: 4,
-  done: 5,
-  fault: 6,
-  database: 7,
-} as const;
-
-export type ChildRole = "writer" | "reader" | "snapshot";
-
-/** The task of a snapshot process. */
-export type SnapshotTask =
-  /** Computes the content digest (see digest-main.ts). */
-  | ({ readonly kind: "digest" } & DigestScope)
-  /** Runs the jobs of a file worker. */
-  | { readonly kind: "files" };
+export type ChildRole = "writer" | "reader" | "file-worker";
 
 /** The first message to a child, encoded as JSON. */
 export interface ChildArguments {
@@ -162,8 +142,6 @@ export interface ChildArguments {
   readonly extensions: readonly KnownExtension[];
   /** The procedure code, which only a writer receives. */
   readonly procedures?: ProcedureCode | undefined;
-  /** The task, if the role is `snapshot`. */
-  readonly task?: SnapshotTask;
 }
 
 const EMPTY = new Uint8Array(0);

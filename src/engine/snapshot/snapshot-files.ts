@@ -7,13 +7,12 @@
 import { createHash } from "node:crypto";
 import { constants, createReadStream } from "node:fs";
 import { type FileHandle, open, readFile, rm, stat, writeFile } from "node:fs/promises";
-import { BalsaError, toError } from "../../model/errors.ts";
-import { overloaded } from "../../model/overload.ts";
 import type { Logger } from "../../ports/environment.ts";
 import type {
   Compacted,
   Compactor,
   Completion,
+  ContentReader,
   CopyCheck,
   CopyChecker,
   DamagedDatabase,
@@ -30,12 +29,10 @@ import type {
 import type { EntryId, LogIndex } from "../../raft/entry.ts";
 import { PRIVATE_FILE, syncPath, writeFully } from "../../std/files.ts";
 import { PAGE_HASH_BYTES, PAGES_IN_CHUNK } from "../../wire/snapshot-sizes.ts";
-import { withDeepCheck } from "../content/deep-check.ts";
-import { startDigest } from "../content/digest-client.ts";
-import { mainWalPath } from "../data-dir/main-link.ts";
+import { type DigestParts, RoundReader } from "../content/digest-client.ts";
 import { checkFile } from "../file-worker/check-file.ts";
 import type { JobInput, JobName, JobResult } from "../file-worker/file-jobs.ts";
-import { ProcessFileWorker } from "../file-worker/file-worker-client.ts";
+import { type Budget, ProcessFileWorker } from "../file-worker/file-worker-client.ts";
 import type { ChildEvents } from "../ipc/child-process.ts";
 import type { ChildSupply } from "../ipc/child-supply.ts";
 import { databasePath } from "../state-machine/catalog.ts";
@@ -57,16 +54,9 @@ export interface SnapshotFilesOptions {
 
 /** Maximum number of copies. Each one is as large as the database. */
 const COPIES_MAX = 2;
-/** Maximum number of concurrent comparisons. Each one reads the whole database. */
-const DIGESTS_MAX = 2;
 /** Below this size, it is not worth copying the local database to avoid transferring identical pages. */
 const SEED_BYTES_MIN = 1024 * 1024;
 const HASHES_IN_CHUNK_BYTES = PAGES_IN_CHUNK * PAGE_HASH_BYTES;
-
-/** A child process, or a file worker. */
-interface Task {
-  kill(why: string): void;
-}
 
 interface Copy {
   /** The database in the copy, or null for a pack of all databases. */
@@ -83,13 +73,13 @@ interface Copy {
 }
 
 export class ProcessSnapshotFiles
-  implements SnapshotFiles, Compactor, CopyChecker, DamageReporter, DatabaseChecker
+  implements SnapshotFiles, ContentReader, Compactor, CopyChecker, DamageReporter, DatabaseChecker
 {
   readonly #options: SnapshotFilesOptions;
   readonly #copies = new Set<Copy>();
   /** The copy that is being written. Concurrent requests wait for it. */
   #making: Promise<Copy> | null = null;
-  readonly #tasks = new Set<Task>();
+  readonly #tasks = new Set<ProcessFileWorker>();
   #digests = 0;
   #idle: (() => void)[] = [];
   #incoming: IncomingFile | null = null;
@@ -389,46 +379,19 @@ export class ProcessSnapshotFiles
     return this.#digests > 0;
   }
 
-  digest(scope: DigestScope, events: DigestEvents, walBytesMax?: number): RunningDigest {
-    const refusal = this.#refuseDigest();
-    if (refusal !== null) {
-      setImmediate(() => events.ended(refusal, null));
-      return { open() {}, cancel() {} };
-    }
-    this.#digests += 1;
-    const { supply, directory } = this.#options;
-    const parts = {
-      supply,
-      walPath: mainWalPath(directory.database),
-      started: (child: Task) => this.#tasks.add(child),
-      ended: (child: Task) => this.#forget(child),
-    };
-    const counted: DigestEvents = {
-      ...events,
-      ended: (error, digests) => {
+  digest(scope: DigestScope, events: DigestEvents): RunningDigest {
+    const withWorker: DigestParts["withWorker"] = (use, budget) => {
+      this.#digests += 1;
+      // A follower applies no entries until the process is ready, so the spare is used.
+      return this.#withWorker(use, budget, true).finally(() => {
         this.#digests -= 1;
-        events.ended(error, digests);
-      },
+      });
     };
-    const start = (inner: DigestEvents) => startDigest(parts, scope, inner, walBytesMax);
-    if (!scope.deep) return start(counted);
-    const deep = {
-      mainPath: directory.database,
-      withWorker: (use: (worker: ProcessFileWorker) => Promise<void>) => this.#withWorker(use),
-      onDamage: this.#onDamage,
-    };
-    return withDeepCheck(deep, scope, counted, start);
-  }
-
-  #refuseDigest(): BalsaError | null {
-    if (this.#closed || this.#suspended) {
-      return new BalsaError(
-        "UNAVAILABLE",
-        "the node is closing, or its database is being replaced",
-      );
-    }
-    if (this.#digests < DIGESTS_MAX) return null;
-    return toError(overloaded("comparisons", DIGESTS_MAX)) as BalsaError;
+    return new RoundReader(
+      { mainPath: this.#options.directory.database, withWorker },
+      scope,
+      events,
+    );
   }
 
   // --- children -----------------------------------------------------------------------------------------------
@@ -437,12 +400,17 @@ export class ProcessSnapshotFiles
     return this.#withWorker((worker) => worker.run(name, input));
   }
 
-  async #withWorker<T>(use: (worker: ProcessFileWorker) => Promise<T>): Promise<T> {
+  async #withWorker<T>(
+    use: (worker: ProcessFileWorker) => Promise<T>,
+    budget: Partial<Budget> = {},
+    usesSpare = false,
+  ): Promise<T> {
     if (this.#closed) throw new Error("the node is closing");
     if (this.#suspended) throw new Error("the database is being replaced");
     const { supply, taskMsMax } = this.#options;
-    const start = (events: ChildEvents) => supply.run({ kind: "files" }, events);
-    const worker = new ProcessFileWorker(start, { runMsMax: taskMsMax });
+    const start = (events: ChildEvents) =>
+      usesSpare ? supply.take("file-worker", events) : supply.run(events);
+    const worker = new ProcessFileWorker(start, { ...budget, runMsMax: taskMsMax });
     this.#tasks.add(worker);
     try {
       return await use(worker);
@@ -452,7 +420,7 @@ export class ProcessSnapshotFiles
     }
   }
 
-  #forget(child: Task): void {
+  #forget(child: ProcessFileWorker): void {
     this.#tasks.delete(child);
     if (this.#tasks.size > 0) return;
     for (const idle of this.#idle.splice(0)) idle();

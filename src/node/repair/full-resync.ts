@@ -2,8 +2,8 @@
  * Replaces all files of a node whose catalog is wrong with a snapshot from another node.
  *
  * The node first steps down and stops serving. It fetches the snapshot only if its own catalog is
- * known to be wrong: another program has changed the file, or a majority of the voters agrees with
- * the source. Otherwise it halts, and leaves its files as they are.
+ * known to be wrong: the file is damaged, another program has changed it, or a majority of the
+ * voters agrees with the source. Otherwise it halts, and leaves its files as they are.
  */
 
 import { CATALOG_ID, modifiedExternally } from "../../model/databases.ts";
@@ -42,8 +42,8 @@ export interface FullResyncParts extends FindingPollParts {
 
 /** Why the catalog is out of service. */
 type Fault =
-  /** Another program has changed catalog.db. */
-  | { readonly kind: "changed"; readonly what: string }
+  /** Another program has changed catalog.db, or an integrity check has found it damaged. */
+  | { readonly kind: "changed" | "damaged"; readonly what: string }
   /** An entry had other effects here than on its leader. Either node may be the wrong one. */
   | { readonly kind: "diverged"; readonly mismatch: DigestMismatch }
   /** A majority of the voters has another catalog. */
@@ -110,6 +110,13 @@ export class FullResync {
     if (this.#outage?.fault.kind === "changed") return;
     const reason = `this node's ${modifiedExternally(what)}. ${UNTIL_FETCHED}`;
     this.#begin({ kind: "changed", what }, this.#parts.driver.applied, reason);
+  }
+
+  /** Called when an integrity check has found damage in catalog.db. */
+  damaged(line: string): void {
+    if (this.#outage !== null) return;
+    const what = `this node's catalog is damaged (${line})`;
+    this.#begin({ kind: "damaged", what }, this.#parts.driver.applied, `${what}. ${UNTIL_FETCHED}`);
   }
 
   /** Called when the writer has stopped at an entry that has other effects, or is unknown to it. */
@@ -180,7 +187,8 @@ export class FullResync {
       this.#poll.ask(CATALOG_ID, index);
     }
     if (nowMs - sinceMs < COLLECT_MS) return;
-    if (fault.kind === "changed") this.#decideChanged(outage, fault.what);
+    if (fault.kind === "changed" || fault.kind === "damaged")
+      this.#decideKnownWrong(outage, fault.what);
     if (fault.kind === "diverged") this.#decideDiverged(index);
   }
 
@@ -199,8 +207,8 @@ export class FullResync {
     raft.step({ kind: "abstain", isAbstaining: !mayLead });
   }
 
-  /** A changed file is known to be wrong, so any voter whose catalog is in service is a source. */
-  #decideChanged(outage: Outage, what: string): void {
+  /** If the file is known to be wrong, any voter whose catalog is in service is a source. */
+  #decideKnownWrong(outage: Outage, what: string): void {
     const { id, raft, halt } = this.#parts;
     const { configuration, leader } = raft.status();
     const findings = this.#poll.findings(CATALOG_ID, outage.index);
@@ -210,6 +218,8 @@ export class FullResync {
     sources.sort((one, other) => Number(one === leader) - Number(other === leader));
     if (sources.some((source) => !outage.sources.includes(source))) this.#fetch(outage, sources);
     if (sources.length > 0 || !others.every((voter) => findings.has(voter))) return;
+    if (outage.fault.kind === "damaged")
+      return halt(undecided(`${what}, and no other voter has a catalog that is in service`));
     const message = others.length === 0 ? changedAlone(what) : changedEverywhere(what, others);
     halt(new BalsaError("FILE_CHANGED", message));
   }

@@ -1,18 +1,19 @@
 /**
- * Connects the components that keep a node's data equal to the cluster's: the daily comparison of
- * all data, the repair of one database, and the full resync that replaces a wrong catalog.
+ * Connects the components that keep a node's data equal to the cluster's: the comparison of all
+ * data, the repair of one database, and the full resync that replaces a wrong catalog.
  */
 
 import { CATALOG_ID } from "../../model/databases.ts";
 import type { NodeId } from "../../raft/entry.ts";
 import type { Finding } from "../../wire/generated/messages.ts";
-import { ContentCheck, type ContentCheckParts, type ContentDifference } from "./content-check.ts";
+import type { ContentDifference } from "./check-round.ts";
+import { ContentCheck, type ContentCheckParts } from "./content-check.ts";
 import { DatabaseRepair, type DatabaseRepairParts } from "./database-repair.ts";
 import { FullResync, type FullResyncParts } from "./full-resync.ts";
 
 export type IntegrityMonitorParts = FullResyncParts &
   Omit<DatabaseRepairParts, "originIndex"> &
-  Omit<ContentCheckParts, "differs"> & { countMismatch(): void };
+  Omit<ContentCheckParts, "differs" | "damaged"> & { countMismatch(): void };
 
 export class IntegrityMonitor {
   readonly resync: FullResync;
@@ -24,7 +25,14 @@ export class IntegrityMonitor {
     this.#parts = parts;
     this.resync = new FullResync(parts);
     this.databases = new DatabaseRepair({ ...parts, originIndex: () => this.resync.originIndex });
-    this.contents = new ContentCheck({ ...parts, differs: (found) => this.#differs(found) });
+    this.contents = new ContentCheck({
+      ...parts,
+      differs: (found) => this.#differs(found),
+      damaged: ({ name: _, ...found }) => {
+        if (found.id === CATALOG_ID) this.resync.damaged(found.reason);
+        else parts.driver.quarantine({ ...found, cause: "corrupt" });
+      },
+    });
   }
 
   #differs({ at, id, sources, isDisputed }: ContentDifference): void {

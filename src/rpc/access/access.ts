@@ -74,7 +74,7 @@ const DATABASE_METHODS: ReadonlySet<string> = new Set([
  */
 const MEMBER_ONLY_METHODS: ReadonlySet<string> = new Set([
   CLUSTER_METHODS.export.path,
-  CLUSTER_METHODS.digest.path,
+  CLUSTER_METHODS.checkResult.path,
   CLUSTER_METHODS.users.path,
   CLUSTER_METHODS.slowStatements.path,
   CLUSTER_METHODS.activity.path,
@@ -345,7 +345,9 @@ export class Access {
       if (this.#deniesVouch(path, credentials)) return answer.refused(MAY_NOT_VOUCH);
       if (this.#parts.node.isRemoved && MEMBER_ONLY_METHODS.has(path))
         return answer.refused(this.#removed());
-      if (needed === "admin" && this.#parts.tls !== null) {
+      // `balsa verify` polls for the result of a call that has been logged.
+      const isPoll = path === CLUSTER_METHODS.checkResult.path;
+      if (needed === "admin" && this.#parts.tls !== null && !isPoll) {
         this.audit.administered({ user: found.user, method: path });
       }
       answer.admitted(credentials, found);

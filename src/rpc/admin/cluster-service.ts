@@ -31,7 +31,6 @@ import { formatAddress, parseAddress } from "../addresses.ts";
 import type { UnaryCall, UnaryCallback } from "../grpc-calls.ts";
 import { asFailure, refuse, remainingMs } from "../grpc-calls.ts";
 import { cancelActivity, listActivity } from "./activity-calls.ts";
-import { type DigestCall, serveDigest } from "./digest-stream.ts";
 import { type ExportCall, serveExport } from "./export-stream.ts";
 
 /** Timeout for calls that do not specify one. */
@@ -87,7 +86,7 @@ export function clusterService(parts: ClusterServiceParts): UntypedServiceImplem
         done({ users: [], tokens: tokens.map((token) => ({ ...token, user })) });
       }, failed);
     }),
-    digest: (call: DigestCall) => serveDigest(call, node, files()),
+    ...checkCalls(node),
     export: (call: ExportCall) => serveExport(call, node, files()),
     changeMembers: unary(CLUSTER_METHODS.changeMembers, (request, call, { done, failed }) => {
       const change = withTimeout(checkChange(request), call);
@@ -144,6 +143,15 @@ export function clusterService(parts: ClusterServiceParts): UntypedServiceImplem
       const done = (leader: number) => sink.done({ leader });
       node.transferLeadership(withTimeout(request, call), { done, failed: sink.failed });
     }),
+  };
+}
+
+/** The calls of `balsa verify`. */
+function checkCalls(node: NodeService): UntypedServiceImplementation {
+  const { beginCheck, checkResult } = CLUSTER_METHODS;
+  return {
+    beginCheck: unary(beginCheck, (request, _call, sink) => node.beginCheck(request, sink)),
+    checkResult: unary(checkResult, (at, _call, { done }) => done(node.checkResult(at))),
   };
 }
 

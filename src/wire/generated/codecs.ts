@@ -2526,20 +2526,18 @@ function CancelActivityResponse$decode(r,l,e,n){
   return m
 }
 
-export const DigestRequestCodec: Codec<messages.DigestRequest> = new Codec(DigestRequest$encode, DigestRequest$decode);
-function DigestRequest$encode(m,w,q){
+export const BeginCheckRequestCodec: Codec<messages.BeginCheckRequest> = new Codec(BeginCheckRequest$encode, BeginCheckRequest$decode);
+function BeginCheckRequest$encode(m,w,q){
   if(q===undefined)q=0
   if(q>util.recursionLimit)
     throw Error("max depth exceeded")
+  if(m.from)
+    w.uint32(8).uint64(m.from)
   if(m.deep)
-    w.uint32(8).bool(m.deep)
-  if(m.open)
-    w.uint32(16).bool(m.open)
-  if(m.from!==undefined)
-    w.uint32(24).uint64(m.from)
+    w.uint32(16).bool(m.deep)
   return w
 }
-function DigestRequest$decode(r,l,e,n){
+function BeginCheckRequest$decode(r,l,e,n){
   if(n===undefined)n=0
   if(n>Reader.recursionLimit)
     throw Error("maximum nesting depth exceeded")
@@ -2553,20 +2551,16 @@ function DigestRequest$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={deep:false,open:false,from:undefined}
+  m={from:0,deep:false}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
       case 8:{
-        m.deep=r.bool()
+        m.from=r.uint64()
         break
       }
       case 16:{
-        m.open=r.bool()
-        break
-      }
-      case 24:{
-        m.from=r.uint64()
+        m.deep=r.bool()
         break
       }
       default:
@@ -2582,32 +2576,18 @@ function DigestRequest$decode(r,l,e,n){
   return m
 }
 
-export const DigestResponseCodec: Codec<messages.DigestResponse> = new Codec(DigestResponse$encode, DigestResponse$decode);
-function DigestResponse$encode(m,w,q){
+export const BeginCheckResponseCodec: Codec<messages.BeginCheckResponse> = new Codec(BeginCheckResponse$encode, BeginCheckResponse$decode);
+function BeginCheckResponse$encode(m,w,q){
   if(q===undefined)q=0
   if(q>util.recursionLimit)
     throw Error("max depth exceeded")
-  if(m.kind!==undefined)
-    w.uint32(8).uint32(tags.DIGEST_RESPONSE_KIND_VALUES.indexOf(m.kind))
-  if(m.node)
-    w.uint32(16).uint64(m.node)
   if(m.index)
-    w.uint32(24).uint64(m.index)
+    w.uint32(8).uint64(m.index)
   if(m.term)
-    w.uint32(32).uint64(m.term)
-  if(m.table)
-    w.uint32(42).string(m.table)
-  if(m.rows)
-    w.uint32(48).uint64(m.rows)
-  if(m.hash)
-    w.uint32(58).string(m.hash)
-  if(m.damage)
-    w.uint32(66).string(m.damage)
-  if(m.next!==undefined)
-    w.uint32(72).uint64(m.next)
+    w.uint32(16).uint64(m.term)
   return w
 }
-function DigestResponse$decode(r,l,e,n){
+function BeginCheckResponse$decode(r,l,e,n){
   if(n===undefined)n=0
   if(n>Reader.recursionLimit)
     throw Error("maximum nesting depth exceeded")
@@ -2621,40 +2601,166 @@ function DigestResponse$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={kind:undefined,node:0,index:0,term:0,table:"",rows:0,hash:"",damage:"",next:undefined}
+  m={index:0,term:0}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
       case 8:{
-        m.kind=tags.DIGEST_RESPONSE_KIND_VALUES[r.uint64()]??unknownValue("DigestResponseKind")
-        break
-      }
-      case 16:{
-        m.node=r.uint64()
-        break
-      }
-      case 24:{
         m.index=r.uint64()
         break
       }
-      case 32:{
+      case 16:{
         m.term=r.uint64()
         break
       }
-      case 42:{
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const CheckResultRequestCodec: Codec<messages.CheckResultRequest> = new Codec(CheckResultRequest$encode, CheckResultRequest$decode);
+function CheckResultRequest$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.index)
+    w.uint32(8).uint64(m.index)
+  if(m.term)
+    w.uint32(16).uint64(m.term)
+  return w
+}
+function CheckResultRequest$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={index:0,term:0}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.index=r.uint64()
+        break
+      }
+      case 16:{
+        m.term=r.uint64()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const CheckResultResponseCodec: Codec<messages.CheckResultResponse> = new Codec(CheckResultResponse$encode, CheckResultResponse$decode);
+function CheckResultResponse$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.state!==undefined)
+    w.uint32(8).uint32(tags.CHECK_RESULT_RESPONSE_STATE_VALUES.indexOf(m.state))
+  if(m.reason)
+    w.uint32(18).string(m.reason)
+  if(m.table)
+    w.uint32(26).string(m.table)
+  if(m.rows)
+    w.uint32(32).uint64(m.rows)
+  if(m.filesLeft)
+    w.uint32(40).uint64(m.filesLeft)
+  if(m.tables!=null&&m.tables.length){
+    for(var i=0;i<m.tables.length;++i)
+      TableDigest$encode(m.tables[i],w.uint32(50).fork(),q+1).ldelim()
+  }
+  if(m.damage!=null&&m.damage.length){
+    for(var i=0;i<m.damage.length;++i)
+      w.uint32(58).string(m.damage[i])
+  }
+  if(m.unchecked!=null&&m.unchecked.length){
+    for(var i=0;i<m.unchecked.length;++i)
+      w.uint32(66).string(m.unchecked[i])
+  }
+  if(m.next!==undefined)
+    w.uint32(72).uint64(m.next)
+  return w
+}
+function CheckResultResponse$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={state:undefined,reason:"",table:"",rows:0,filesLeft:0,tables:[],damage:[],unchecked:[],next:undefined}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.state=tags.CHECK_RESULT_RESPONSE_STATE_VALUES[r.uint64()]??unknownValue("CheckResultResponseState")
+        break
+      }
+      case 18:{
+        m.reason=r.string()
+        break
+      }
+      case 26:{
         m.table=r.string()
         break
       }
-      case 48:{
+      case 32:{
         m.rows=r.uint64()
         break
       }
+      case 40:{
+        m.filesLeft=r.uint64()
+        break
+      }
+      case 50:{
+        if(!(m.tables&&m.tables.length))
+          m.tables=[]
+        m.tables.push(TableDigest$decode(r,r.uint64(),undefined,n+1))
+        break
+      }
       case 58:{
-        m.hash=r.string()
+        if(!(m.damage&&m.damage.length))
+          m.damage=[]
+        m.damage.push(r.string())
         break
       }
       case 66:{
-        m.damage=r.string()
+        if(!(m.unchecked&&m.unchecked.length))
+          m.unchecked=[]
+        m.unchecked.push(r.string())
         break
       }
       case 72:{
@@ -2671,8 +2777,70 @@ function DigestResponse$decode(r,l,e,n){
       throw RangeError("index out of range")
     r.len=l
   }
-  if(m.kind===undefined)
-    throw missing("DigestResponse.kind")
+  if(m.state===undefined)
+    throw missing("CheckResultResponse.state")
+  return m
+}
+
+export const TableDigestCodec: Codec<messages.TableDigest> = new Codec(TableDigest$encode, TableDigest$decode);
+function TableDigest$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.database)
+    w.uint32(8).uint64(m.database)
+  if(m.name)
+    w.uint32(18).string(m.name)
+  if(m.rows)
+    w.uint32(24).uint64(m.rows)
+  if(m.hash)
+    w.uint32(34).string(m.hash)
+  return w
+}
+function TableDigest$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={database:0,name:"",rows:0,hash:""}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.database=r.uint64()
+        break
+      }
+      case 18:{
+        m.name=r.string()
+        break
+      }
+      case 24:{
+        m.rows=r.uint64()
+        break
+      }
+      case 34:{
+        m.hash=r.string()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
   return m
 }
 
@@ -3192,6 +3360,10 @@ function LoggedContent$encode(m,w,q){
     w.uint32(18).string(m.digest)
   if(m.from!==undefined)
     w.uint32(24).uint64(m.from)
+  if(m.deep!==undefined)
+    w.uint32(32).bool(m.deep)
+  if(m.isRequested!==undefined)
+    w.uint32(40).bool(m.isRequested)
   return w
 }
 function LoggedContent$decode(r,l,e,n){
@@ -3208,7 +3380,7 @@ function LoggedContent$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={index:0,digest:"",from:undefined}
+  m={index:0,digest:"",from:undefined,deep:undefined,isRequested:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -3222,6 +3394,14 @@ function LoggedContent$decode(r,l,e,n){
       }
       case 24:{
         m.from=r.uint64()
+        break
+      }
+      case 32:{
+        m.deep=r.bool()
+        break
+      }
+      case 40:{
+        m.isRequested=r.bool()
         break
       }
       default:
@@ -6486,6 +6666,8 @@ function ContentReport$encode(m,w,q){
   }
   if(m.asks)
     w.uint32(40).bool(m.asks)
+  if(m.next!==undefined)
+    w.uint32(48).uint64(m.next)
   return w
 }
 function ContentReport$decode(r,l,e,n){
@@ -6502,7 +6684,7 @@ function ContentReport$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={index:0,term:0,isInitiator:false,digests:[],asks:false}
+  m={index:0,term:0,isInitiator:false,digests:[],asks:false,next:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -6526,6 +6708,10 @@ function ContentReport$decode(r,l,e,n){
       }
       case 40:{
         m.asks=r.bool()
+        break
+      }
+      case 48:{
+        m.next=r.uint64()
         break
       }
       default:

@@ -12,7 +12,7 @@ export type ActivityKind = "read" | "write" | "transaction" | "readTransaction";
 
 export type ActivityState = "waiting" | "running" | "idle" | "committing";
 
-export type DigestResponseKind = "ready" | "opened" | "progress" | "table" | "damage" | "done" | "unchecked";
+export type CheckResultResponseState = "waiting" | "reading" | "done" | "skipped";
 
 /** How the client consumes the rows. */
 export type StatementWanted = "stream" | "first" | "all" | "watched";
@@ -400,30 +400,52 @@ export interface CancelActivityResponse {
   readonly client: string;
 }
 
-export interface DigestRequest {
-  /** set in the first message to also run PRAGMA integrity_check */
+export interface BeginCheckRequest {
+  /** 0 for the first round, and then the lowest `next` of the previous round */
+  readonly from: number;
+  /** also run PRAGMA integrity_check */
   readonly deep: boolean;
-  /** take the snapshot now */
-  readonly open: boolean;
-  /** set in the first message to the `next` of the previous round; absent for main */
-  readonly from?: number | undefined;
 }
 
-export interface DigestResponse {
-  readonly kind: DigestResponseKind;
-  readonly node: number;
-  /** the snapshot's last log index, for KIND_OPENED */
+/** The log entry that began the round. The digests cover all earlier entries. */
+export interface BeginCheckResponse {
   readonly index: number;
   readonly term: number;
-  /** set for KIND_PROGRESS and KIND_TABLE */
+}
+
+export interface CheckResultRequest {
+  readonly index: number;
+  readonly term: number;
+}
+
+export interface CheckResultResponse {
+  readonly state: CheckResultResponseState;
+  /** for STATE_WAITING and STATE_SKIPPED */
+  readonly reason: string;
+  /** for STATE_READING, the table that is being read */
   readonly table: string;
+  /** how many of its rows have been read */
   readonly rows: number;
-  /** for KIND_TABLE, the hex SHA-256 of the ordered rows, or the reason they are unreadable */
-  readonly hash: string;
-  /** a line of PRAGMA integrity_check output, for KIND_DAMAGE */
-  readonly damage: string;
-  /** for KIND_DONE, if further named databases remain for another round */
+  /** the databases that remain in this round and in all later ones */
+  readonly filesLeft: number;
+  /** this and the following fields are for STATE_DONE */
+  readonly tables: readonly TableDigest[];
+  /** one line for each problem in a file */
+  readonly damage: readonly string[];
+  /** one line for each database whose check could not be completed */
+  readonly unchecked: readonly string[];
+  /** the id of the first database that the round has not covered, if any */
   readonly next?: number | undefined;
+}
+
+export interface TableDigest {
+  /** the database's id */
+  readonly database: number;
+  /** DATABASE/TABLE, or only the table in main */
+  readonly name: string;
+  readonly rows: number;
+  /** the hex SHA-256 of the ordered rows, or the reason they are unreadable */
+  readonly hash: string;
 }
 
 export interface Command {
@@ -508,14 +530,18 @@ export interface Setting {
   readonly value: string;
 }
 
-/** A step of the daily content check (docs/decisions/repair.md#content-check). It does not change any data. */
+/** A step of a content check (docs/decisions/repair.md#content-check). It does not change any data. */
 export interface LoggedContent {
   /** the entry that started the check, or 0 if this entry starts one */
   readonly index: number;
-  /** a JSON object with the content digest of each confirmed database by id; main is 0 */
+  /** a JSON object with the content digest of each confirmed database by id */
   readonly digest: string;
-  /** If set when a check starts, it covers the first 64 named databases with at least this id, instead of main. */
+  /** A round covers at most 64 databases with at least this id. If the id is 0 or absent, it also covers the catalog. */
   readonly from?: number | undefined;
+  /** each node also runs PRAGMA integrity_check */
+  readonly deep?: boolean | undefined;
+  /** the round belongs to `balsa verify`, not to the daily check */
+  readonly isRequested?: boolean | undefined;
 }
 
 /** The digest that a majority computed for an entry whose leader had diverged. The leader's digests are ignored from that entry up to this one (docs/decisions/repair.md#when-the-leader-was-wrong). */
@@ -1015,6 +1041,8 @@ export interface ContentReport {
   readonly digests: readonly DatabaseDigest[];
   /** requests the receiver's report */
   readonly asks: boolean;
+  /** the id of the first database that the sender has left for the next round */
+  readonly next?: number | undefined;
 }
 
 export interface DatabaseDigest {

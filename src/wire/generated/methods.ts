@@ -66,13 +66,21 @@ export const CLUSTER_METHODS = {
     request: codecs.ExportRequestCodec,
     response: codecs.ExportResponseCodec,
   },
-  /** Streams a hash of each table, from a snapshot that the node takes when the client sends `open`. */
-  digest: {
-    path: "/balsa.v1.Cluster/Digest",
-    requestStream: true,
-    responseStream: true,
-    request: codecs.DigestRequestCodec,
-    response: codecs.DigestResponseCodec,
+  /** Makes the leader begin one round of a content check, in which all nodes compare a few databases and repair any that differ. */
+  beginCheck: {
+    path: "/balsa.v1.Cluster/BeginCheck",
+    requestStream: false,
+    responseStream: false,
+    request: codecs.BeginCheckRequestCodec,
+    response: codecs.BeginCheckResponseCodec,
+  },
+  /** Returns this node's progress or result in such a round. */
+  checkResult: {
+    path: "/balsa.v1.Cluster/CheckResult",
+    requestStream: false,
+    responseStream: false,
+    request: codecs.CheckResultRequestCodec,
+    response: codecs.CheckResultResponseCodec,
   },
   /** Returns the slowest statements on this node since it started. */
   slowStatements: {

@@ -15,7 +15,7 @@ afterEach(async () => {
   cluster = null;
 });
 
-test("balsa verify confirms that nodes are identical during writes, and reports a table with one flipped bit", async () => {
+test("balsa verify passes during writes, and reports and repairs a table with one flipped bit", async () => {
   cluster = await TestCluster.start({ directConnections: true });
   await cluster.ready();
   const db = cluster.connect();
@@ -67,8 +67,7 @@ test("balsa verify confirms that nodes are identical during writes, and reports 
   const hashes = tables.find(({ name }) => name === "journal")?.nodes ?? [];
   const others = hashes.filter(({ id }) => id !== diverged).map(({ hash }) => hash);
   expect(new Set(others).size).toBe(1);
-  const report = await balsa("verify", ...endpoints);
-  expect(report.code).toBe(1);
-  expect(report.out).toMatch(/^journal differs on node \d: node 1: \d+ rows/);
-  expect(report.out).toContain(`differs on node ${diverged}:`);
+  // The finding has reached the repair.
+  const isRepaired = async () => (await balsa("verify", ...endpoints)).code === 0;
+  await expect.poll(isRepaired, { timeout: 60_000 }).toBe(true);
 });

@@ -102,9 +102,8 @@ export function contentsOf(path: string) {
 
 /** Returns what a leader logs after a content check of this snapshot. */
 export function loggedDigests(snapshot: ContentSnapshot): string {
-  const found: Record<number, unknown> = {};
-  snapshot.read({ database: (id, digests) => Object.assign(found, { [id]: digests?.content }) });
-  return JSON.stringify(found);
+  const found = snapshot.files.map((file) => [file.id, snapshot.read(file).digests?.content]);
+  return JSON.stringify(Object.fromEntries(found.filter(([, content]) => content)));
 }
 
 export function readersOf(path: string, count = 128) {
