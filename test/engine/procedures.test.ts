@@ -3,7 +3,7 @@
 import Database from "better-sqlite3";
 import { describe, expect, test } from "vitest";
 import type { ProcedureFunction } from "../../src/engine/procedure/procedure-run.ts";
-import type { StateMachineOptions } from "../../src/engine/state-machine/state-machine.ts";
+import type { StateMachineOptions } from "../../src/engine/state-machine/state-machine-options.ts";
 import { BalsaError } from "../../src/model/errors.ts";
 import { DEFAULT_LIMITS } from "../../src/model/limits.ts";
 import type { ProcedureTransaction } from "../../src/model/procedure.ts";

@@ -26,7 +26,8 @@ import {
   type CatalogRow,
   databasePath,
 } from "../state-machine/catalog.ts";
-import type { NamedDatabases } from "../state-machine/named-databases.ts";
+import type { DatabaseCommits } from "../state-machine/database-commits.ts";
+import type { OpenDatabases } from "../state-machine/open-databases.ts";
 import type { ReplicatedDatabase } from "../state-machine/replicated-database.ts";
 import { diverged } from "./file-faults.ts";
 
@@ -34,7 +35,8 @@ export interface ReinstatementParts {
   readonly mainPath: string;
   readonly extensions: readonly Extension[];
   readonly catalog: Catalog;
-  readonly named: NamedDatabases;
+  readonly databases: OpenDatabases;
+  readonly commits: Pick<DatabaseCommits, "commitDurably" | "forget">;
   /** Begins a transaction in the file with the catalog. */
   begin(): void;
 }
@@ -60,24 +62,24 @@ export class Reinstatement {
 
   /** Applies a verdict on one database. It covers that database's entries from `verdict.index` up to `verdict.at`. */
   applyVerdict(id: number, verdict: Verdict): void {
-    const { catalog, named, begin } = this.#parts;
+    const { catalog, databases, begin } = this.#parts;
     const row = catalog.byId(id);
     // Several leaders may log a verdict on the same entry.
     if (row === undefined || (row.verdict?.at ?? 0) > verdict.index) return;
     begin();
     catalog.setVerdict(id, verdict);
-    const { cause } = named.quarantines.get(id) ?? {};
+    const { cause } = databases.quarantines.get(id) ?? {};
     // After a crash, the file can be ahead of the catalog, and have the verdict already.
     const isWrong =
       cause === undefined
-        ? (named.byId(id)?.settled?.at ?? 0) < verdict.at
+        ? (databases.byId(id)?.settled?.at ?? 0) < verdict.at
         : cause === "diverged" && !this.#confirm(id, verdict);
-    if (isWrong) named.quarantines.set({ id, ...outvoted(verdict) });
+    if (isWrong) databases.quarantines.set({ id, ...outvoted(verdict) });
   }
 
   /** Schedules a repair if the majority found the same effects as this node. */
   #confirm(id: number, verdict: Verdict): boolean {
-    const { mismatch, generation = 0 } = this.#parts.named.quarantines.get(id) ?? {};
+    const { mismatch, generation = 0 } = this.#parts.databases.quarantines.get(id) ?? {};
     if (mismatch?.index !== verdict.index || !isSame(mismatch, verdict)) return false;
     this.jobs.push({ id, generation, attempt: 0 });
     return true;
@@ -85,7 +87,7 @@ export class Reinstatement {
 
   /** Stops the repairs that every new writer would start by itself. The node retries a limited number of times instead. */
   crashed(id: number, reason: string): void {
-    const { quarantines } = this.#parts.named;
+    const { quarantines } = this.#parts.databases;
     const { cause } = quarantines.get(id) ?? {};
     this.jobs = this.jobs.filter((job) => job.id !== id);
     if (cause === "diverged") quarantines.set({ id, cause: "failed", reason });
@@ -100,16 +102,16 @@ export class Reinstatement {
    * @param at the last applied entry
    */
   run(at: EntryId): void {
-    const { catalog, named } = this.#parts;
+    const { catalog, databases } = this.#parts;
     for (const { id, generation, attempt, copy, isDisputed = false } of this.jobs.splice(0)) {
       const row = catalog.byId(id);
-      const { cause } = named.quarantines.get(id) ?? {};
+      const { cause } = databases.quarantines.get(id) ?? {};
       // If the node's own file works again, an operator may have changed it.
       const isRebuilt =
         isDisputed || (copy === undefined && (cause === "failed" || cause === "corrupt"));
       let isReplaced = false;
       const fault =
-        row?.generation === generation && named.quarantines.has(id)
+        row?.generation === generation && databases.quarantines.has(id)
           ? this.#repair(row, at, isRebuilt, () => {
               if (copy === undefined) return row.appliedIndex;
               this.#replace(id, copy, isDisputed);
@@ -120,15 +122,15 @@ export class Reinstatement {
       if (copy !== undefined) removeDatabaseFiles(copy);
       if (fault === null) continue;
       // Otherwise the file is still the one with the first fault.
-      if (isReplaced || fault.cause === "diverged") named.quarantines.set({ id, ...fault });
-      named.quarantines.update(id, { failedRepair: { attempt, reason: fault.reason } });
+      if (isReplaced || fault.cause === "diverged") databases.quarantines.set({ id, ...fault });
+      databases.quarantines.update(id, { failedRepair: { attempt, reason: fault.reason } });
     }
   }
 
   /** Accepts a quarantined file as it is, apart from its indexes. It is called like `run`. @throws BalsaError REFUSED */
   rebuild(row: CatalogRow, at: EntryId): void {
-    const { named, mainPath, extensions } = this.#parts;
-    if (!named.quarantines.has(row.id)) return;
+    const { databases, mainPath, extensions } = this.#parts;
+    if (!databases.quarantines.has(row.id)) return;
     const fault = this.#repair(row, at, true, () => {
       withDatabaseFile(databasePath(mainPath, row.id), { extensions }, (database) => {
         database.exec("REINDEX");
@@ -150,24 +152,27 @@ export class Reinstatement {
    * @returns null if the database is in service again
    */
   #repair(row: CatalogRow, at: EntryId, isRebuilt: boolean, prepare: () => number): Fault | null {
-    const { catalog, named, begin } = this.#parts;
+    const { catalog, databases, commits, begin } = this.#parts;
     const { id } = row;
-    named.discard(id);
-    const fault = named.attempt(id, () => {
+    databases.discard(id);
+    const fault = databases.attempt(id, () => {
       const database = this.#applySaved(row, prepare());
       if (row.verdict !== null && (database.settled?.at ?? 0) < row.verdict.at)
         throw new DatabaseFault(outvoted(row.verdict));
       if (database.applied.index > at.index)
         throw new Error("the file has entries that are not in the log");
-      named.commitDurably(database, at);
+      commits.commitDurably(database, at);
       // A reader may still have the file open, so closing it would leave a WAL, which hides changes by other programs.
       database.connection.wal.tryTruncate();
     });
-    named.discard(id);
+    databases.discard(id);
     if (fault !== null) return fault;
     begin();
     catalog.repaired(id, at.index, isRebuilt ? at.index : 0);
-    named.repaired(row);
+    commits.forget(id);
+    databases.quarantines.remove(id);
+    databases.stamp(id);
+    databases.written.add(row.name);
     return null;
   }
 
@@ -193,9 +198,9 @@ export class Reinstatement {
   }
 
   #applySaved(row: CatalogRow, atLeast: number): ReplicatedDatabase {
-    const { catalog, named } = this.#parts;
+    const { catalog, databases } = this.#parts;
     const { id, verdict } = row;
-    let database = named.open(row, atLeast);
+    let database = databases.open(row, atLeast);
     let count = 0;
     for (const entry of catalog.quarantine.saved(id, database.applied.index)) {
       if (verdict !== null && entry.index >= verdict.index && entry.index < verdict.at) {
@@ -216,7 +221,7 @@ export class Reinstatement {
     entry: Entry,
     verdict: Verdict,
   ): ReplicatedDatabase {
-    const { named } = this.#parts;
+    const { databases } = this.#parts;
     const { index, term } = entry;
     before.commit({ index: index - 1, term });
     const difference = before.redo(entry, decodeCommand(entry.payload));
@@ -224,9 +229,9 @@ export class Reinstatement {
     if (found?.isUnknown === true) throw diverged(found);
     const isAsDecided = found !== null && isSame(verdict, { ...found, digest: found.found });
     if (index === verdict.index && !isAsDecided) throw new DatabaseFault(outvoted(verdict));
-    if (difference?.keep === null) named.discard(row.id);
+    if (difference?.keep === null) databases.discard(row.id);
     else difference?.keep();
-    const database = named.open(row, 0);
+    const database = databases.open(row, 0);
     if (index === verdict.index) database.setVerdict(verdict);
     database.commit({ index, term });
     return database;

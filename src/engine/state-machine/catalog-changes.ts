@@ -1,7 +1,7 @@
-/** Checks the creation, replacement or drop of a database, and creates its file. */
+/** Creates, replaces and drops databases: checks the change, and updates the catalog and the files. */
 
-import { existsSync, mkdirSync } from "node:fs";
-import { dirname } from "node:path";
+import { existsSync, mkdirSync, readdirSync, rmSync } from "node:fs";
+import { dirname, join } from "node:path";
 import {
   checkDatabaseName,
   DATABASES_MAX,
@@ -18,15 +18,20 @@ import { messageOf } from "../../std/error-message.ts";
 import { PRIVATE_DIRECTORY, syncPathNow } from "../../std/files.ts";
 import type { CatalogAction, CatalogChange, WriteContext } from "../../wire/generated/messages.ts";
 import { adopt, adoptMoved, assemble } from "../import-export/load-database.ts";
+import { keepAsideFiles } from "../quarantine/aside-files.ts";
 import { removeDatabaseFiles } from "../snapshot/pack.ts";
 import { databasePath, namedDirectory } from "./catalog.ts";
-import type { NamedDatabases, NamedDatabasesParts } from "./named-databases.ts";
+import type { DatabaseCommits } from "./database-commits.ts";
+import type { OpenDatabases, OpenDatabasesParts } from "./open-databases.ts";
 import type { ReplicatedDatabase } from "./replicated-database.ts";
 import type { SpaceGuard } from "./space-guard.ts";
+import type { TokenTable } from "./token-table.ts";
 
 export interface CatalogChangesParts
-  extends Pick<NamedDatabasesParts, "mainPath" | "catalog" | "connect"> {
-  readonly named: NamedDatabases;
+  extends Pick<OpenDatabasesParts, "mainPath" | "catalog" | "connect"> {
+  readonly databases: OpenDatabases;
+  readonly commits: Pick<DatabaseCommits, "forget">;
+  readonly tokens: Pick<TokenTable, "replaceAll">;
   readonly space: Pick<SpaceGuard, "requireAmple">;
 }
 
@@ -34,11 +39,12 @@ const ID_BYTES = 6;
 
 export class CatalogChanges {
   readonly #parts: CatalogChangesParts;
-  readonly #named: NamedDatabases;
+  readonly #databases: OpenDatabases;
+  #mayHaveUnlisted = true;
 
   constructor(parts: CatalogChangesParts) {
     this.#parts = parts;
-    this.#named = parts.named;
+    this.#databases = parts.databases;
   }
 
   /** Turns a request into the action to log, and creates its file. @throws BalsaError if the change is not possible */
@@ -71,8 +77,8 @@ export class CatalogChanges {
     }
     let id = FIRST_NAMED_ID + Buffer.from(seed).readUIntLE(0, ID_BYTES);
     while (catalog.byId(id) !== undefined) id += 1;
-    if (name === MAIN) id = (this.#named.mainId % (FIRST_NAMED_ID - 1)) + 1;
-    const source = staging === undefined ? null : this.#named.byName(staging);
+    if (name === MAIN) id = (this.#databases.mainId % (FIRST_NAMED_ID - 1)) + 1;
+    const source = staging === undefined ? null : this.#databases.byName(staging);
     this.#parts.space.requireAmple(source?.connection.space.usedBytes() ?? 0);
     try {
       this.#createFile(id, source, change, timeMs);
@@ -100,19 +106,19 @@ export class CatalogChanges {
       verb === "drop" ? listed === id : (listed === undefined) === (verb === "create");
     if (!isPossible || (staging !== undefined && catalog.byName(staging) === undefined))
       return `the catalog differs for "${name}"`;
-    let fault: Fault | null = this.#named.quarantines.early.get(id) ?? null;
+    let fault: Fault | null = this.#databases.quarantines.early.get(id) ?? null;
     if (verb !== "drop" && fault === null) {
       const source =
-        staging === undefined ? null : this.#named.byId(catalog.byName(staging)?.id ?? 0);
-      fault = this.#named.attempt(id, () => {
+        staging === undefined ? null : this.#databases.byId(catalog.byName(staging)?.id ?? 0);
+      fault = this.#databases.attempt(id, () => {
         if (source === null && staging !== undefined)
           throw new Error("the upload of its file is quarantined");
         this.#createFile(id, source, change);
       });
       if (fault !== null) removeDatabaseFiles(databasePath(this.#parts.mainPath, id));
     }
-    this.#named.change({ change, id });
-    if (fault !== null) this.#named.fail(id, fault);
+    this.change({ change, id });
+    if (fault !== null) this.#databases.fail(id, fault);
     return null;
   }
 
@@ -145,6 +151,51 @@ export class CatalogChanges {
     // Closing the only connection moves everything into the file, and syncs it.
     this.#parts.connect(path, id).close();
     syncPathNow(dir);
-    this.#named.stamp(id);
+    this.#databases.stamp(id);
+  }
+
+  /** Changes the catalog in the open transaction of the catalog. A new file must be on disk. */
+  change({ change, id }: CatalogAction): void {
+    const { catalog } = this.#parts;
+    const { verb, name = "", staging } = change ?? {};
+    this.#databases.written.add(name);
+    if (staging !== undefined) catalog.remove(this.#forget(staging));
+    if (verb === "drop") this.#parts.tokens.replaceAll(name, []);
+    if (verb === "create") catalog.add(name, id, change?.identity);
+    else if (verb === "drop") catalog.remove(this.#forget(name));
+    else {
+      keepAsideFiles(this.#parts.mainPath, this.#forget(name), id);
+      catalog.replace(name, id);
+    }
+    if (name === MAIN) this.#databases.mainId = id;
+  }
+
+  /** Closes a file that the catalog is about to lose. @returns its id */
+  #forget(name: string): number {
+    const { id = 0 } = this.#parts.catalog.byName(name) ?? {};
+    const open = this.#databases.all.get(id);
+    if (open !== undefined) this.#databases.closeOne(open);
+    this.#parts.commits.forget(id);
+    this.#databases.quarantines.remove(id);
+    this.#mayHaveUnlisted = true;
+    return id;
+  }
+
+  /**
+   * Deletes the files that are not in the catalog. All commits of the catalog must be on disk, or it might list them again.
+   * @returns whether a database may have been dropped since the last call
+   */
+  removeUnlisted(): boolean {
+    const dir = namedDirectory(this.#parts.mainPath);
+    if (!this.#mayHaveUnlisted || !existsSync(dir)) return false;
+    this.#mayHaveUnlisted = false;
+    const listed = new Set(this.#parts.catalog.ids());
+    for (const name of readdirSync(dir)) {
+      const id = /^(\d+)\.db(-\w+)*$/.exec(name)?.[1];
+      if (id === undefined || listed.has(Number(id))) continue;
+      this.#databases.closed.remove(name);
+      rmSync(join(dir, name), { force: true });
+    }
+    return true;
   }
 }

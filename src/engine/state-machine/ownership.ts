@@ -41,11 +41,11 @@ import type {
 import type { Catalog } from "./catalog.ts";
 import type { CatalogChanges } from "./catalog-changes.ts";
 import type { MoveTable } from "./move-table.ts";
-import type { NamedDatabases } from "./named-databases.ts";
+import type { OpenDatabases } from "./open-databases.ts";
 import type { TokenTable } from "./token-table.ts";
 
 export interface OwnershipParts {
-  readonly named: Pick<NamedDatabases, "change" | "rename" | "quarantines">;
+  readonly databases: Pick<OpenDatabases, "rename" | "quarantines">;
   readonly changes: CatalogChanges;
   readonly catalog: Pick<Catalog, "byName" | "byId" | "identityOf" | "hidden" | "limits">;
   readonly moves: MoveTable;
@@ -147,7 +147,7 @@ export class Ownership {
   /** Performs a planned action on the leader. */
   change(action: CatalogAction, timeMs: number): void {
     const file = fileActionOf(action);
-    if (file !== null) this.#parts.named.change(file);
+    if (file !== null) this.#parts.changes.change(file);
     this.#record(action, timeMs);
   }
 
@@ -191,8 +191,8 @@ export class Ownership {
 
   #record({ change, id, rebuiltIndex }: CatalogAction, timeMs: number): void {
     const { name = "", move } = change ?? {};
-    const { moves, named, tokens } = this.#parts;
-    if (rebuiltIndex !== undefined) return named.quarantines.rebuilt(id, rebuiltIndex);
+    const { moves, databases, tokens } = this.#parts;
+    if (rebuiltIndex !== undefined) return databases.quarantines.rebuilt(id, rebuiltIndex);
     if (change?.verb === "limit")
       return this.#parts.catalog.limits.set(name, JSON.parse(change.limits ?? "{}"));
     if (move === undefined) {
@@ -226,7 +226,7 @@ export class Ownership {
         // The database's own clients must be able to authenticate in order to activate it.
         return tokens.replaceAll(name, move.tokens);
       case "release":
-        named.rename(name, copyName(ticket));
+        databases.rename(name, copyName(ticket));
         return this.#put({ ...record, state: "left", secret });
       case "activate":
         if (record.state === "arriving" && this.#has(copyName(ticket))) this.#own(record);
@@ -250,18 +250,18 @@ export class Ownership {
 
   /** Drops what interrupted forks, imports, restores and moves of a database have left behind. */
   #dropUploads(database: string): void {
-    const { catalog, named } = this.#parts;
+    const { catalog, changes } = this.#parts;
     for (const { name, id } of catalog.hidden())
-      if (isUploadOf(database, name)) named.change({ change: { verb: "drop", name }, id });
+      if (isUploadOf(database, name)) changes.change({ change: { verb: "drop", name }, id });
   }
 
   /** Gives a hidden copy its name. The database's other records and copies are then obsolete. */
   #own(record: MoveRecord): void {
-    const { moves, named, tokens } = this.#parts;
+    const { moves, databases, tokens } = this.#parts;
     const { name, ticket, state } = record;
     invariant(!this.#has(name), "a database that is arriving or has left is not in the catalog");
     if (state === "arriving") tokens.replaceAll(name, moves.tokensOf(record));
-    named.rename(copyName(ticket), name);
+    databases.rename(copyName(ticket), name);
     this.#removeAll(name);
     if (state === "arriving") moves.put({ ...record, state: "arrived" });
   }
@@ -277,11 +277,11 @@ export class Ownership {
   }
 
   #remove(record: MoveRecord): void {
-    const { moves, named, tokens } = this.#parts;
+    const { moves, changes, tokens } = this.#parts;
     const [name, copy] = [record.name, copyName(record.ticket)];
     moves.remove(record);
     this.#leaving.delete(name);
-    if (this.#has(copy)) named.change({ change: { verb: "drop", name: copy }, id: 0 });
+    if (this.#has(copy)) changes.change({ change: { verb: "drop", name: copy }, id: 0 });
     if (!this.#has(name) && moves.of(name).length === 0) tokens.replaceAll(name, []);
   }
 

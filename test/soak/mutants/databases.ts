@@ -7,7 +7,7 @@ export const DATABASE_MUTANTS: readonly Mutant[] = [
   {
     guards: ["P39"],
     effect: "a write to a named database goes to main",
-    function: "StateMachine.#databaseOf",
+    function: "LeaderJobs.#databaseOf",
     change: { begin: "job = { ...job, writeOptions: undefined };" },
     killedBy: ["engine/named-databases: has its own tables and rows"],
   },
@@ -31,7 +31,7 @@ export const DATABASE_MUTANTS: readonly Mutant[] = [
     guards: ["P1"],
     effect: "the catalog commits before the databases",
     function: "StateMachine.#commit",
-    change: { begin: "this.#catalog.commit(last);" },
+    change: { begin: "this.#files.catalog.commit(last);" },
     killedBy: ["engine/named-database-crashes: a writer that dies"],
   },
   {
@@ -39,7 +39,7 @@ export const DATABASE_MUTANTS: readonly Mutant[] = [
     effect: "a file that is ahead applies its entries again",
     function: "StateMachine.#applyEntry",
     change: {
-      begin: `const own = decodeCommand(entry.payload), file = this.#named.byId(own.database ?? 0);
+      begin: `const own = decodeCommand(entry.payload), file = this.#files.databases.byId(own.database ?? 0);
         if (file) return file.apply(entry, own, own.action);`,
     },
     killedBy: ["engine/named-database-crashes: a writer that dies"],
@@ -49,21 +49,21 @@ export const DATABASE_MUTANTS: readonly Mutant[] = [
   {
     guards: ["P1"],
     effect: "the floor ignores the files that are not synced",
-    function: "NamedDatabases.floor",
+    function: "DatabaseCommits.floor",
     change: { begin: "return Number.POSITIVE_INFINITY;" },
     killedBy: ["engine/named-database-crashes: a recovery is completed"],
   },
   {
     guards: ["P1"],
     effect: "a file counts as synced although its WAL is not",
-    function: "NamedDatabases.#syncWal",
+    function: "DatabaseCommits.#syncWal",
     change: { begin: "return true;" },
     killedBy: ["engine/named-database-crashes: is synced before the floor passes it"],
   },
   {
     guards: ["P1"],
     effect: "an idle database holds the floor back",
-    function: "NamedDatabases.sync",
+    function: "DatabaseCommits.sync",
     change: { begin: "return false;" },
     killedBy: ["engine/named-databases: an idle database"],
   },
@@ -72,7 +72,7 @@ export const DATABASE_MUTANTS: readonly Mutant[] = [
   {
     guards: ["P1"],
     effect: "a file that has lost commits is not recovered",
-    function: "NamedDatabases.recover",
+    function: "PowerCutRecovery.recover",
     change: { begin: "return null;" },
     killedBy: ["engine/named-database-crashes: a recovery is completed"],
   },
@@ -117,7 +117,7 @@ export const DATABASE_MUTANTS: readonly Mutant[] = [
     guards: ["P1"],
     effect: "a file is deleted before its drop is on disk",
     function: "StateMachine.checkpoint",
-    change: { begin: "this.#named.removeUnlisted();" },
+    change: { begin: "this.#files.changes.removeUnlisted();" },
     killedBy: ["engine/named-databases: deleted only after a complete checkpoint"],
   },
 
@@ -162,7 +162,7 @@ export const DATABASE_MUTANTS: readonly Mutant[] = [
   {
     guards: ["P41"],
     effect: "a token outlives its database",
-    function: "NamedDatabases.change",
+    function: "CatalogChanges.change",
     change: { call: "replaceAll" },
     killedBy: ["engine/database-tokens: does not reach a new database"],
   },
