@@ -3,15 +3,7 @@
  * people and other programs find that file, whose id changes when main is replaced.
  */
 
-import {
-  existsSync,
-  lstatSync,
-  readlinkSync,
-  realpathSync,
-  renameSync,
-  rmSync,
-  symlinkSync,
-} from "node:fs";
+import { existsSync, lstatSync, readlinkSync, renameSync, rmSync, symlinkSync } from "node:fs";
 import { dirname, relative } from "node:path";
 import { asidePath, databasePath } from "../state-machine/catalog.ts";
 
@@ -38,11 +30,6 @@ export function linkMain(mainPath: string, id: number): boolean {
     if (!/^(ENOSPC|EDQUOT)$/.test((error as NodeJS.ErrnoException).code ?? "")) throw error;
   }
   return isStray;
-}
-
-/** Returns the path of the WAL of main, which is beside the file that the link points to. */
-export function mainWalPath(mainPath: string): string {
-  return `${existsSync(mainPath) ? realpathSync(mainPath) : mainPath}-wal`;
 }
 
 function setAside(mainPath: string, id: number): void {
