@@ -103,7 +103,7 @@ export interface DigestEvents {
   opened(at: EntryId): void;
   progress(progress: DigestProgress): void;
   database(content: DatabaseContent): void;
-  /** Reports a file that cannot be opened, or the output of its integrity check. */
+  /** Reports the problems that SQLite's integrity check has found in a file. */
   damaged(file: CheckedFile, lines: readonly string[]): void;
   /** Reports a database whose digest or integrity check could not be completed. */
   unchecked(id: number, line: string): void;

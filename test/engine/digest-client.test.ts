@@ -119,9 +119,20 @@ test("a deep check reports a damaged and a missing file as damaged, and a costly
   const replace: Round["replace"] = (job, path) =>
     job === "inspectFile" && path === costly ? Promise.resolve(new Abandoned("too costly")) : null;
   expect(await readRound(leader, { deep: true, replace })).toMatchObject({
-    // A missing file is found even without the integrity check.
-    damaged: ["lost", "bad", "lost"],
+    damaged: ["bad", "lost"],
     unchecked: ['database "costly" was not checked: too costly'],
     next: undefined,
+  });
+});
+
+test("a round reports a missing file as damaged, and an outdated one as unchecked", async () => {
+  const leader = leaderWith("lost", "old");
+  leader.core.close();
+  rmSync(fileOf(leader, "lost"));
+  const rewind = "UPDATE balsa_meta SET applied_index = 1";
+  withDatabaseFile(fileOf(leader, "old"), {}, (file) => void file.exec(rewind));
+  expect(await readRound(leader, {})).toMatchObject({
+    damaged: ["lost"],
+    unchecked: [expect.stringContaining('"old" was not checked: its file is outdated')],
   });
 });

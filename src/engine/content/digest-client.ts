@@ -46,6 +46,8 @@ export class RoundReader implements RunningDigest {
   #worker: ControlledWorker | null = null;
   #isCancelled = false;
   #files: readonly RoundFile[] = [];
+  /** Files in service that had no snapshot. Their integrity check shows whether they are damaged. */
+  readonly #unopened = new Set<RoundFile>();
   #total = 0;
   #next: number | undefined;
 
@@ -69,7 +71,10 @@ export class RoundReader implements RunningDigest {
 
   async #run({ from, deep }: DigestScope): Promise<void> {
     await this.#withWorker((worker) => this.#digestAll(worker, from), { cpuMs: STALL_MS_MAX });
-    if (deep) await this.#withWorker((worker) => this.#checkAll(worker));
+    const files = this.#files.filter((file) =>
+      deep ? this.#covers(file) : this.#unopened.has(file),
+    );
+    if (files.length > 0) await this.#withWorker((worker) => this.#checkAll(worker, files));
   }
 
   #withWorker(use: (worker: ControlledWorker) => Promise<void>, budget?: Partial<Budget>) {
@@ -105,8 +110,7 @@ export class RoundReader implements RunningDigest {
       const content = await this.#watching(worker, files.slice(done), job);
       if (content instanceof Abandoned) return this.#skip(file, content.reason, files[done + 1]);
       events.database(content);
-      if (content.digests === null && file.fault === null)
-        events.damaged(file, ["its file is missing, outdated or not a database"]);
+      if (content.digests === null && file.fault === null) this.#unopened.add(file);
     }
   }
 
@@ -117,12 +121,11 @@ export class RoundReader implements RunningDigest {
   }
 
   /** Runs SQLite's integrity check on the live files, each within its own budget. */
-  async #checkAll(worker: ControlledWorker): Promise<void> {
+  async #checkAll(worker: ControlledWorker, files: RoundFile[]): Promise<void> {
     const events = this.#events;
     const catalog = { path: catalogPath(this.#parts.mainPath), isLive: true };
     const how = { check: "integrity_check", isLive: true, linesMax: LINES_MAX } as const;
     // Damage in the catalog comes last, because its repair replaces all files and ends the round.
-    const files = this.#files.filter((file) => this.#covers(file));
     files.sort((one, other) => Number(one.id === CATALOG_ID) - Number(other.id === CATALOG_ID));
     for (const [done, file] of files.entries()) {
       const { id, name, path, fault } = file;
@@ -133,7 +136,9 @@ export class RoundReader implements RunningDigest {
       });
       if (fault !== null) events.damaged(file, [`it is quarantined: ${fault}`]);
       const watched = { ...file, walBytesAtStart: walBytes(file) };
-      const check = await this.#watching(worker, [watched], checkFile(worker, { path, ...how }));
+      let check = await this.#watching(worker, [watched], checkFile(worker, { path, ...how }));
+      if (check.kind === "intact" && this.#unopened.has(file))
+        check = { kind: "unchecked", reason: "its file is outdated, or could not be opened" };
       if (check.kind === "intact") continue;
       // A database may be dropped during the round.
       const isDropped =
