@@ -182,7 +182,7 @@ it("a healthy node confirms only the entries that it has applied itself", () => 
 it("after a content check, a node fetches a snapshot from the majority, or halts if there is none", () => {
   resync.contentDiffers(INDEX, [2, 3]);
   expect(restores).toEqual(["2,3 at 5"]);
-  expect(unavailable).toContain("differs from the majority's at log entry 5");
+  expect(unavailable).toContain("its content differs from the majority's at log entry 5");
   resync.replaced();
   resync.contentDiffers(12, null);
   expect(restores).toHaveLength(1);

@@ -137,13 +137,13 @@ export class FullResync {
   /** @param majority the nodes that agree on another content, or null if no majority agrees */
   contentDiffers(index: LogIndex, majority: readonly NodeId[] | null): void {
     if (this.#outage !== null) return;
-    if (majority !== null) return this.#outvoted(index, majority);
+    if (majority !== null) return this.#outvoted(index, majority, "its content");
     const what = `the content of the catalog before log entry ${index} differs between the nodes`;
     this.#parts.halt(undecided(`${what}, and no majority of the voters agrees`));
   }
 
-  #outvoted(index: LogIndex, majority: readonly NodeId[]): void {
-    const reason = `this node's catalog differs from the majority's at log entry ${index}. ${UNTIL_FETCHED}`;
+  #outvoted(index: LogIndex, majority: readonly NodeId[], what: string): void {
+    const reason = `this node's catalog is wrong: ${what} differs from the majority's at log entry ${index}. ${UNTIL_FETCHED}`;
     this.#fetch(this.#begin({ kind: "outvoted" }, index, reason), majority);
   }
 
@@ -230,7 +230,8 @@ export class FullResync {
     const vote = countVotes(raft.status().configuration, findings);
     if (vote.kind === "open") return;
     const agreeing = [...findings.keys()].filter((node) => findings.get(node) === AS_LOGGED);
-    if (vote.kind === "majority" && vote.key === AS_LOGGED) return this.#outvoted(index, agreeing);
+    if (vote.kind === "majority" && vote.key === AS_LOGGED)
+      return this.#outvoted(index, agreeing, "its result");
     const found = [...findings].map(([node, key]) => `node ${node}: ${key}`).join(", ");
     const what = `the effects of log entry ${index} on the catalog differ from the leader's`;
     halt(undecided(`${what}, and no majority of the voters agrees with the leader (${found})`));
