@@ -5,7 +5,8 @@
 
 import { constants, type IncomingHttpHeaders, type ServerHttp2Stream } from "node:http2";
 import type { Socket } from "node:net";
-import { Server, ServerCredentials, status } from "@grpc/grpc-js";
+import { Server, ServerCredentials, type ServerDuplexStream, status } from "@grpc/grpc-js";
+import { failure } from "../model/errors.ts";
 import { DEFAULT_LIMITS, type Limits } from "../model/limits.ts";
 import type { Logger } from "../ports/environment.ts";
 import type { Monitor } from "../ports/monitor.ts";
@@ -13,6 +14,7 @@ import type { NodeService } from "../ports/node-service.ts";
 import type { SnapshotFiles } from "../ports/snapshot.ts";
 import { identityOf } from "../tls/identity.ts";
 import { CLUSTER_METHODS, SQL_METHODS } from "../wire/generated/methods.ts";
+import { protocolConflict, same, toGrpc } from "../wire/status.ts";
 import { Access } from "./access/access.ts";
 import { remoteOf, type Strangers } from "./access/strangers.ts";
 import type { Address } from "./addresses.ts";
@@ -124,6 +126,7 @@ export async function startServer(options: ServerOptions): Promise<RunningServer
   const files = () => options.snapshots?.files ?? null;
   const cluster = clusterService({ node, monitor, access, files, archiver });
   grpc.addService(serviceOf(CLUSTER_METHODS), relay.around(CLUSTER_METHODS, cluster));
+  refuseOldVerify(grpc);
   const forgetHealth = addHealth(grpc, node);
   const forgetLeader = node.watch(({ leaderAddress }) => forwarder.leads(leaderAddress));
 
@@ -208,6 +211,15 @@ function screenStreams(grpc: Server, strangers: Strangers, addReflection: AddRef
     else begin();
   };
   Reflect.set(grpc, "_streamHandler", handleOpen);
+}
+
+/** Advises an upgrade to `balsa verify` of release 0.2.0, which begins with a removed method. */
+function refuseOldVerify(grpc: Server): void {
+  const refuse = (call: ServerDuplexStream<Buffer, Buffer>) => {
+    const why = protocolConflict(call.metadata, "client") ?? "this method has been removed";
+    call.emit("error", toGrpc(failure("PROTOCOL", why)));
+  };
+  grpc.register("/balsa.v1.Cluster/Digest", refuse, same, same, "bidi");
 }
 
 /** Applies a smaller size limit to health and reflection calls, since gRPC's single limit must allow the largest write. */
