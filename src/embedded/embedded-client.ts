@@ -20,8 +20,8 @@ import { databaseNameOf, isDatabaseName } from "../model/databases.ts";
 import { BalsaError } from "../model/errors.ts";
 import { performance, sleep } from "../std/timers.ts";
 import type { GateClient } from "./gate-client.ts";
-import type { LocalFile } from "./local-file.ts";
 import type { LocalReads } from "./local-reads.ts";
+import type { LocalSnapshots } from "./local-snapshots.ts";
 
 type Limits = Pick<CallOptions, "deadlineMs" | "signal">;
 
@@ -30,11 +30,10 @@ const DEADLINE_MS = 10_000;
 const WAIT_MS_MIN = 1_000;
 /** The pause after the node has refused to wait, for example because it is replacing its files. */
 const RETRY_MS = 20;
-const STALE_MAIN = { consistency: "stale" } as const;
 
 interface ReplicaParts {
   readonly id: number;
-  readonly file: LocalFile;
+  readonly snapshots: LocalSnapshots;
   readonly gate: GateClient;
   /** Null without the option `localReads`. */
   readonly reads: LocalReads | null;
@@ -45,7 +44,7 @@ export class Replica implements LocalNode {
   /** Whether the node has halted and no longer applies entries. */
   isHalted = false;
   readonly #id: number;
-  readonly #file: LocalFile;
+  readonly #snapshots: LocalSnapshots;
   readonly #gate: GateClient;
   readonly #reads: LocalReads | null;
   /** A client that connects only to this node. */
@@ -53,11 +52,11 @@ export class Replica implements LocalNode {
   /** The first index that was not applied in time, or 0. Writes skip the wait until that index has been applied. */
   #overdue = 0;
 
-  constructor({ id, file, gate, reads }: ReplicaParts, options: ConnectOptions) {
+  constructor({ id, snapshots, gate, reads }: ReplicaParts, options: ConnectOptions) {
     this.#gate = gate;
     this.#reads = reads;
     this.#id = id;
-    this.#file = file;
+    this.#snapshots = snapshots;
     const { client, call } = resolveConnectOptions({ ...options, discover: false });
     this.#own = new Database(new Client(client), { ...call, observed: UNPUBLISHED });
   }
@@ -71,7 +70,7 @@ export class Replica implements LocalNode {
     for (let leftMs = deadlineMs; leftMs > 0; leftMs = Math.ceil(end - performance.now())) {
       const { node } = await probe.with({ deadlineMs: leftMs }).query();
       // A follower that is applying a long write forwards reads to the leader.
-      if (node === this.#id) return this.#file.advance();
+      if (node === this.#id) return this.#snapshots.refresh();
     }
     throw new BalsaError(
       "DEADLINE_EXCEEDED",
@@ -86,7 +85,8 @@ export class Replica implements LocalNode {
 
   /** Treats reads of the local file as stale reads through this client. */
   attach(client: Client): void {
-    this.#file.onRead = () => noteOuterRead(client, STALE_MAIN);
+    this.#snapshots.onRead = (database) =>
+      noteOuterRead(client, { consistency: "stale", writeOptions: { database } });
   }
 
   sawUnindexed(): void {
@@ -98,8 +98,8 @@ export class Replica implements LocalNode {
    * Never rejects, because the write has already committed. On timeout, local reads fail until the node catches up.
    */
   async waitForIndex(index: number, waitMs: number): Promise<void> {
-    if (this.#overdue !== 0 && this.#file.has(this.#overdue)) this.#overdue = 0;
-    if (this.#overdue !== 0 || this.isHalted) return this.#file.requireIndex(index);
+    if (this.#overdue !== 0 && this.#snapshots.has(this.#overdue)) this.#overdue = 0;
+    if (this.#overdue !== 0 || this.isHalted) return this.#snapshots.requireIndex(index);
     const end = performance.now() + Math.max(WAIT_MS_MIN, waitMs);
     for (
       let leftMs = end - performance.now();
@@ -107,11 +107,11 @@ export class Replica implements LocalNode {
       leftMs = end - performance.now()
     ) {
       const known = await this.#gate.reach(index, leftMs);
-      if (known !== null) return this.#file.requireIndex(known.applied);
+      if (known !== null) return this.#snapshots.requireIndex(known.applied);
       await sleep(RETRY_MS);
     }
     this.#overdue ||= index;
-    this.#file.requireIndex(index);
+    this.#snapshots.requireIndex(index);
   }
 
   close(): Promise<void> {

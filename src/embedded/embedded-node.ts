@@ -24,8 +24,8 @@ import { connectEmbedded, Replica } from "./embedded-client.ts";
 import { checkEmbeddedOptions, type EmbeddedNodeOptions } from "./embedded-options.ts";
 import { GateClient } from "./gate-client.ts";
 import { LocalDatabase } from "./local-database.ts";
-import { LocalFile } from "./local-file.ts";
 import { LocalReads } from "./local-reads.ts";
+import { LocalSnapshots } from "./local-snapshots.ts";
 import type { FromNodeThread, NodeThreadData, ToNodeThread } from "./node-thread.ts";
 
 /** The worker's entry point is TypeScript when running from source, and JavaScript when built. */
@@ -137,7 +137,7 @@ export class EmbeddedNode {
    */
   readonly db: Database;
   /**
-   * Synchronous reads of this node's database file.
+   * Synchronous reads of this node's copy of `main`. Use `local.database(name)` for a named database.
    * Reads see every completed write made through `db`, and fail with UNAVAILABLE if the node has been unable to apply such a
    * write. Writes from other clients become visible shortly after they commit; use `await barrier()` to wait for them.
    */
@@ -148,7 +148,7 @@ export class EmbeddedNode {
    */
   readonly halted: Promise<Error>;
   readonly #thread: Worker;
-  readonly #file: LocalFile;
+  readonly #snapshots: LocalSnapshots;
   readonly #replica: Replica;
   readonly #ended: Promise<void>;
   #closing: Promise<void> | null = null;
@@ -167,13 +167,13 @@ export class EmbeddedNode {
     const reads = options.localReads
       ? new LocalReads(this.id, gate, { path, limits, extensions })
       : null;
-    this.#file = new LocalFile(path, extensions, joinIndex);
+    this.#snapshots = new LocalSnapshots(path, extensions, joinIndex);
     this.#replica = new Replica(
-      { id: this.id, file: this.#file, gate, reads },
+      { id: this.id, snapshots: this.#snapshots, gate, reads },
       { endpoints: [this.address], ...tls },
     );
     this.db = connectEmbedded(this.#replica, { endpoints: [this.address, ...others], ...tls });
-    this.local = new LocalDatabase(this.#file);
+    this.local = new LocalDatabase(this.#snapshots);
     this.#ended = new Promise((resolve) => thread.once("exit", () => resolve()));
     this.halted = new Promise((resolve) => {
       thread.on("message", (message: FromNodeThread) => {
@@ -219,7 +219,7 @@ export class EmbeddedNode {
   async #close(): Promise<void> {
     await this.db.close();
     await this.#replica.close();
-    this.#file.close();
+    this.#snapshots.close();
     this.#thread.postMessage({ kind: "stop" } satisfies ToNodeThread);
     const timer = setTimeout(() => void this.#thread.terminate(), CLOSE_MS_MAX);
     await this.#ended;

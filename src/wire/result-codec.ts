@@ -339,7 +339,7 @@ export function toRows(
   return rows.map((values) => toRow(columns, values));
 }
 
-function toRow(columns: readonly string[], values: readonly Value[]): Row {
+export function toRow(columns: readonly string[], values: readonly Value[]): Row {
   const row: Row = {};
   for (let i = 0; i < columns.length; i++) setCell(row, columns[i] as string, values[i] ?? null);
   return row;

@@ -1,20 +1,22 @@
-import { mkdtempSync, renameSync, rmSync } from "node:fs";
+import { mkdirSync, mkdtempSync, renameSync, rmSync, symlinkSync } from "node:fs";
 import { tmpdir } from "node:os";
-import { join } from "node:path";
+import { dirname, join } from "node:path";
 import Database from "better-sqlite3";
 import { afterEach, beforeEach, describe, expect, it, onTestFinished } from "vitest";
 import { type CallMessage, subscribe } from "../../src/client/index.ts";
 import { LocalDatabase } from "../../src/embedded/local-database.ts";
-import { LocalFile } from "../../src/embedded/local-file.ts";
+import { LocalSnapshots } from "../../src/embedded/local-snapshots.ts";
 import { loadExtensions, readExtensions } from "../../src/engine/extension/extension-files.ts";
-import { Catalog, catalogPath } from "../../src/engine/state-machine/catalog.ts";
+import { Catalog, catalogPath, databasePath } from "../../src/engine/state-machine/catalog.ts";
+import { MAIN_ID } from "../../src/model/databases.ts";
 import type { BalsaError } from "../../src/model/errors.ts";
 import { compileExtension } from "../support/extension.ts";
 
 describe("local reads of a node's database file", () => {
   let dir: string;
   let path: string;
-  let file: LocalFile;
+  let stored: string;
+  let file: LocalSnapshots;
   let local: LocalDatabase;
 
   /** Creates a database with the same setup as a node's writer. */
@@ -41,7 +43,10 @@ describe("local reads of a node's database file", () => {
   beforeEach(() => {
     dir = mkdtempSync(join(tmpdir(), "balsa-local-"));
     path = join(dir, "main.db");
-    file = new LocalFile(path);
+    stored = databasePath(path, MAIN_ID);
+    mkdirSync(dirname(stored), { recursive: true });
+    symlinkSync(stored, path);
+    file = new LocalSnapshots(path);
     local = new LocalDatabase(file);
   });
 
@@ -53,8 +58,8 @@ describe("local reads of a node's database file", () => {
   /** Replaces the file, as installing a snapshot does. */
   function replaceFile(): void {
     make(join(dir, "other.db"), 9).close();
-    for (const suffix of ["-wal", "-shm"]) rmSync(path + suffix, { force: true });
-    renameSync(join(dir, "other.db"), path);
+    for (const suffix of ["-wal", "-shm"]) rmSync(stored + suffix, { force: true });
+    renameSync(join(dir, "other.db"), stored);
     file.refresh();
   }
 
@@ -305,6 +310,9 @@ describe("local reads of a node's database file", () => {
     expect(codeOf(() => local.prepare("SELECT 1").get())).toBe("UNAVAILABLE");
     inCatalog((catalog) => catalog.pragma("user_version = 1"));
     expect(codeOf(() => local.prepare("SELECT 1").get())).toBe("UNAVAILABLE");
+    inCatalog((catalog) => catalog.exec("CREATE TABLE balsa_meta (applied_index)"));
+    expect(codeOf(() => local.prepare("SELECT 1").get())).toBe("UNAVAILABLE");
+    inCatalog((catalog) => catalog.exec("DROP TABLE balsa_meta"));
     make(path, 1).close();
     const statement = local.prepare("SELECT 1");
     file.close();
@@ -321,7 +329,7 @@ describe("local reads of a node's database file", () => {
       "CREATE TABLE back (word COLLATE backwards); INSERT INTO back VALUES ('az'), ('za')",
     );
     writer.close();
-    const extended = new LocalFile(path, extensions);
+    const extended = new LocalSnapshots(path, extensions);
     const reader = new LocalDatabase(extended);
     expect(reader.prepare("SELECT word FROM back ORDER BY word").pluck().all()).toEqual([
       "za",

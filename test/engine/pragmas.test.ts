@@ -8,7 +8,6 @@ import { DeterministicFunctions } from "../../src/engine/execution/deterministic
 import { RequestExecutor } from "../../src/engine/execution/request-executor.ts";
 import { SpaceGuard } from "../../src/engine/state-machine/space-guard.ts";
 import { StatementCache } from "../../src/engine/statement/prepared-statement.ts";
-import { readingText } from "../../src/engine/statement/read-only-statement.ts";
 import { DEFAULT_LIMITS, NO_SPACE_LIMIT } from "../../src/model/limits.ts";
 import { DEFAULT_SETTINGS } from "../../src/model/settings.ts";
 import { tokenize } from "../../src/model/tokenizer.ts";
@@ -101,7 +100,6 @@ test("no SQL can change a setting on a reader's connection", () => {
   expect(
     findChange(database, (sql) => cache.prepare(sql, cache.find(sql)).statement.all()),
   ).toBeNull();
-  expect(findChange(database, (sql) => database.prepare(readingText(sql).text).all())).toBeNull();
 });
 
 test.each([false, true])(

@@ -17,7 +17,7 @@ import { dirname, join } from "node:path";
 import Database from "better-sqlite3";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { LocalDatabase } from "../../src/embedded/local-database.ts";
-import { LocalFile } from "../../src/embedded/local-file.ts";
+import { LocalSnapshots } from "../../src/embedded/local-snapshots.ts";
 import { catalogOf } from "../../src/engine/snapshot/pack.ts";
 import { copyOne } from "../../src/engine/snapshot/snapshot-main.ts";
 import { namedDirectory } from "../../src/engine/state-machine/catalog.ts";
@@ -300,7 +300,7 @@ test("node.local refuses reads while main is quarantined, and follows a repair a
   const leader = leaderWithRow();
   const path = leader.follower();
   const core = openFaultyCore({ path });
-  const file = new LocalFile(path);
+  const file = new LocalSnapshots(path);
   onTestFinished(() => file.close());
   const select = new LocalDatabase(file).prepare("SELECT n FROM t ORDER BY n").pluck();
   /** Reads after a write through node.db. */

@@ -7,7 +7,7 @@ import Database from "better-sqlite3";
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import { LocalDatabase } from "../../src/embedded/local-database.ts";
-import { LocalFile } from "../../src/embedded/local-file.ts";
+import { LocalSnapshots } from "../../src/embedded/local-snapshots.ts";
 import { STEP_ANSWER } from "../../src/engine/ipc/pipe-messages.ts";
 import type { Row } from "../../src/model/value.ts";
 import { decodeBatchResult } from "../../src/wire/result-codec.ts";
@@ -44,7 +44,7 @@ class Scenario {
   readonly #plain = new Database(":memory:").defaultSafeIntegers(true);
   readonly #leader = new TestLeader();
   readonly #reader = openReader(this.#leader.path);
-  readonly #file = new LocalFile(this.#leader.path);
+  readonly #file = new LocalSnapshots(this.#leader.path);
   readonly #local = new LocalDatabase(this.#file);
   readonly #ways: { readonly [way: string]: (sql: string, values: Value[]) => readonly object[] } =
     {

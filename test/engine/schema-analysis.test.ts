@@ -3,7 +3,9 @@
 import { expect, test } from "vitest";
 import { kindOf } from "../../src/cli/commands/sql.ts";
 import { routeOf } from "../../src/client/sql-text.ts";
-import { readingText } from "../../src/engine/statement/read-only-statement.ts";
+import { classify } from "../../src/engine/statement/statement-policy.ts";
+import { shapeOf } from "../../src/engine/statement/statement-shape.ts";
+import { onlyStatement } from "../../src/model/tokenizer.ts";
 import { failureOf, TestLeader } from "./support/engine-harness.ts";
 
 const WORDS = [
@@ -19,7 +21,7 @@ test.each(WORDS)("SQL that repeats %j many times is parsed in linear time", (wor
   leader.run("INSERT INTO t VALUES (1)");
   for (const sql of [`REPLACE INTO t ${many}`, `CREATE TRIGGER ${many}`]) {
     expect(failureOf(leader.batch([{ sql }])).outcome).toBe("not-applied");
-    expect(() => readingText(sql)).toThrow();
+    expect(() => classify(shapeOf(onlyStatement(sql)), "read")).toThrow();
     expect(routeOf(sql)).toBe("write");
     expect(kindOf(sql)).not.toBe("nothing");
   }

@@ -116,9 +116,9 @@ export class DatabaseReaders implements ReaderEngine {
   }
 
   /** Takes the snapshot of the catalog first. While it is held, no checkpoint can complete, so the file is not deleted. */
-  #begin(name: string): Use {
+  #begin(name: string, isCatalogUnchanged = false): Use {
     const known = this.#open.get(name)?.row;
-    const row = this.#find(name);
+    const row = this.#find(name, isCatalogUnchanged);
     if (
       known?.id !== row?.id ||
       known?.generation !== row?.generation ||
@@ -148,9 +148,9 @@ export class DatabaseReaders implements ReaderEngine {
   }
 
   /** Caches the row of main, whose lookup would add a tenth to the latency of a read. */
-  #find(name: string): ServedRow | undefined {
+  #find(name: string, isCatalogUnchanged: boolean): ServedRow | undefined {
     if (name !== MAIN || this.#catalog.isHeld) return this.#catalog.findDatabase(name);
-    if (this.#commits?.hasChanged() !== false) this.#mainRow = undefined;
+    if (!isCatalogUnchanged && this.#commits?.hasChanged() !== false) this.#mainRow = undefined;
     this.#mainRow ??= this.#catalog.findDatabase(name);
     return this.#mainRow;
   }
@@ -203,6 +203,28 @@ export class DatabaseReaders implements ReaderEngine {
     if (database !== MAIN) this.#catalog.hold();
     this.#use = this.#held.get(database) ?? this.#begin(database);
     return this.appliedIndex;
+  }
+
+  /**
+   * Like `holdDatabase`, for a caller that executes the statements itself, and may keep the snapshot
+   * for long. The catalog is therefore not held.
+   *
+   * @param isCatalogUnchanged whether the last lookup of main may be reused
+   * @throws BalsaError REFUSED if a tenant could block the application with a slow view
+   */
+  holdForApplication(database: string, isCatalogUnchanged: boolean): ReadExecutor {
+    this.#use = null;
+    this.hold();
+    if (database !== MAIN) this.#catalog.hold();
+    this.#use = this.#begin(database, isCatalogUnchanged);
+    if (this.mayBeHostile(database)) {
+      const message =
+        `database "${database}" is untrusted or has a token that can write, ` +
+        "so its views could block the application: read through node.db";
+      throw new BalsaError("REFUSED", message, { facts: { database } });
+    }
+    if (this.#catalog.isHeld) this.#catalog.release();
+    return this.#use.executor;
   }
 
   /** Whether a tenant may have created a view. Its token counts too, because a file commits before the catalog marks it. */

@@ -94,6 +94,9 @@ export class ReadExecutor {
   readonly #begin: Database.Statement;
   readonly #end: Database.Statement;
   readonly #selectApplied: Database.Statement<[], number>;
+  readonly #selectVersion: Database.Statement<[], number>;
+  /** Changes with every commit. Most snapshots see the same one, and so need no further checks. */
+  #dataVersion: number | undefined;
   appliedIndex = 0;
   #query: OpenQuery | null = null;
   /** The size and the time at which the current chunk ends. */
@@ -128,6 +131,10 @@ export class ReadExecutor {
     this.#begin = this.#database.prepare("BEGIN");
     // COMMIT would fail after a query has found corruption.
     this.#end = this.#database.prepare("ROLLBACK");
+    this.#selectVersion = this.#database
+      .prepare<[], number>("PRAGMA main.data_version")
+      .pluck(true)
+      .safeIntegers(false);
     this.#selectApplied = this.#database
       .prepare<[], number>("SELECT applied_index FROM main.balsa_meta")
       .pluck(true)
@@ -193,8 +200,12 @@ export class ReadExecutor {
   /** Drops cached statements if the schema has changed. In a transaction, this query also takes the snapshot. */
   #renewStatements(): void {
     if (this.#isCurrent) return;
-    if (this.#schema.hasChanged()) this.#cache.clear();
-    this.appliedIndex = this.#selectApplied.get() ?? 0;
+    const version = this.#selectVersion.get();
+    if (version !== this.#dataVersion) {
+      if (this.#schema.hasChanged()) this.#cache.clear();
+      this.appliedIndex = this.#selectApplied.get() ?? 0;
+      this.#dataVersion = version;
+    }
     this.#isCurrent = this.#isHeld;
   }
 
@@ -293,7 +304,15 @@ export class ReadExecutor {
   #prepare(bound: BoundStatement, bytes: number): PreparedStatement {
     const { statementBytes, valueBytes } = this.#limits;
     if (bytes > Math.min(statementBytes, valueBytes)) checkStatement(bound, this.#limits);
-    const prepared = prepareQuery(this.#cache, bound.sql, this.#limits);
+    return this.prepare(bound.sql);
+  }
+
+  /**
+   * Returns a query from the cache, or checks and prepares it. The snapshot must have been taken.
+   * @throws BalsaError, or SQLite's error
+   */
+  prepare(sql: string): PreparedStatement {
+    const prepared = prepareQuery(this.#cache, sql, this.#limits);
     if (writes(prepared)) {
       throw new BalsaError("REFUSED", `the statement writes: ${SEND_AS_WRITE}`);
     }

@@ -33,6 +33,7 @@ const SELECT = "SELECT sha256, database, role, expires_ms AS expiresMs FROM main
 /** Reads the tokens through a connection to catalog.db, in that connection's transaction. */
 export class TokenReader {
   readonly #database: Database;
+  #exists: Statement | null = null;
   #select: { readonly [key in "sha256" | "database"]: Statement<[string], DatabaseToken> } | null =
     null;
 
@@ -57,7 +58,8 @@ export class TokenReader {
   #statements() {
     if (this.#select !== null) return this.#select;
     const exists = "SELECT 1 FROM main.sqlite_schema WHERE name = 'balsa_token'";
-    if (this.#database.prepare(exists).get() === undefined) return null;
+    this.#exists ??= this.#database.prepare(exists);
+    if (this.#exists.get() === undefined) return null;
     const by = (key: string) =>
       this.#database
         .prepare<[string], DatabaseToken>(`${SELECT} WHERE ${key} = ?`)

@@ -5,6 +5,7 @@ import { wrongCount } from "../../model/args.ts";
 import { BalsaError } from "../../model/errors.ts";
 import type { ColumnDefinition } from "../../model/result.ts";
 import { nameAt, onlyStatement, type SplitStatement, wordOf } from "../../model/tokenizer.ts";
+import { isError } from "../../std/error-message.ts";
 import { invariant } from "../../std/invariant.ts";
 import { encodeHeader } from "../../wire/result-codec.ts";
 import type { BoundArgs } from "../../wire/statement-codec.ts";
@@ -133,9 +134,14 @@ export class StatementCache {
     this.#mode = mode;
   }
 
-  /** Makes SQLite reload the schema, and connect to each virtual table again. No query may be running. */
+  /** Makes SQLite reload the schema, and connect to each virtual table again. */
   reconnectTables(): void {
-    this.#database.pragma("writable_schema = RESET");
+    try {
+      this.#database.pragma("writable_schema = RESET");
+    } catch (error) {
+      // An open iterator of `node.local` prevents it.
+      if (!isError(error) || error.name !== "TypeError") throw error;
+    }
   }
 
   /** Returns the cached statement, or null if the text is not in the cache. */

@@ -1,36 +1,25 @@
-/** Checks and rewrites read-only SQL, both for a node's readers and for an embedding app that reads the file directly. */
+/** Rewrites read-only SQL, so that it does not show Balsa's own tables. */
 
-import { isOperator, nameAt, onlyStatement, tokenize, wordOf } from "../../model/tokenizer.ts";
+import { isOperator, nameAt, tokenize, wordOf } from "../../model/tokenizer.ts";
 import { ROWID_NAMES } from "../content/table-reader.ts";
 import { OWN_TABLES_SQL } from "../own-tables.ts";
 import { pragmaText, readerPragmaText, shownTableList } from "./pragmas.ts";
-import { classify, SCHEMA_TABLES, TEMP_SCHEMA_TABLES } from "./statement-policy.ts";
-import { type StatementShape, shapeOf } from "./statement-shape.ts";
+import { SCHEMA_TABLES, TEMP_SCHEMA_TABLES } from "./statement-policy.ts";
+import type { StatementShape } from "./statement-shape.ts";
 
-export interface ReadingText {
-  readonly shape: StatementShape;
-  /** The text to prepare. */
-  readonly text: string;
-  /** True for an EXPLAIN or a read-only pragma, which changes nothing even if SQLite's `readonly` flag is false. */
-  readonly isInformational: boolean;
-}
+const INTEGRITY_CHECKS = [
+  ["integrity_check", "pragma_integrity_check"],
+  ["quick_check", "pragma_quick_check"],
+] as const;
 
 /**
  * Whether a read-only connection must reconnect its virtual tables before the statement. FTS5 checks the index that the
  * connection saw last, and would report corruption after the writer has merged it.
  */
 export function checksIntegrity({ pragma, names, strings }: StatementShape): boolean {
-  return ["integrity_check", "quick_check"].some(
-    (name) => pragma?.name === name || names.has(`pragma_${name}`) || strings.has(`pragma_${name}`),
+  return INTEGRITY_CHECKS.some(
+    ([name, table]) => pragma?.name === name || names.has(table) || strings.has(table),
   );
-}
-
-/** @throws BalsaError REFUSED if the statement is not allowed, or INVALID_ARGUMENT if the text is not a single statement */
-export function readingText(sql: string): ReadingText {
-  const shape = shapeOf(onlyStatement(sql));
-  const found = classify(shape, "read");
-  const isInformational = found === "inspection" || found === "readonly";
-  return { shape, text: readerText(shape), isInformational };
 }
 
 /** The text that a reader prepares for an allowed statement. */

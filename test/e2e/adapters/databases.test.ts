@@ -194,6 +194,7 @@ test("an embedded node's client uses a named database, while its local reads use
   await node.db.database("own").exec("CREATE TABLE t AS SELECT 7 AS n");
   expect(await valuesIn(node.db.database("own"))).toEqual([7]);
   expect(node.local.prepare("SELECT name FROM sqlite_schema").all()).toEqual([]);
+  expect(node.local.database("own").prepare("SELECT n FROM t").all()).toEqual([{ n: 7 }]);
 });
 
 test.each([
