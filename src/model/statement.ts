@@ -32,3 +32,12 @@ export const CONSISTENCIES: readonly Consistency[] = ["linearizable", "session",
 export type OnError = "stop" | "continue";
 
 export const ON_ERROR: readonly OnError[] = ["stop", "continue"];
+
+/** Returns the size of the parts of a balsa.v1.QueryRequest that can be large. */
+export function querySize(query: {
+  readonly statement: Uint8Array;
+  readonly catalog?: { readonly [field in "name" | "prefix"]?: string | undefined } | undefined;
+}): number {
+  const { statement, catalog } = query;
+  return statement.length + (catalog?.name?.length ?? 0) + (catalog?.prefix?.length ?? 0);
+}

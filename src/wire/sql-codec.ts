@@ -2,6 +2,7 @@
 
 import { CATALOG } from "../model/databases.ts";
 import type { Failure } from "../model/errors.ts";
+import { querySize } from "../model/statement.ts";
 import { decodeFailure, encodeFailure } from "./failure-codec.ts";
 import { RequestCodec, ResponseCodec, ServerFrameCodec } from "./generated/codecs.ts";
 import type { QueryRequest, Request, Response } from "./generated/messages.ts";
@@ -50,11 +51,6 @@ export function requestSize(body: RequestBody): number {
   if ("batch" in body) return body.batch.length + ENVELOPE_BYTES;
   if (body.kind === "query") return querySize(body) + ENVELOPE_BYTES;
   return ENVELOPE_BYTES;
-}
-
-/** Returns the size of the parts of a query that can be large. */
-export function querySize({ statement, catalog }: QueryRequest): number {
-  return statement.length + (catalog?.name?.length ?? 0) + (catalog?.prefix?.length ?? 0);
 }
 
 /** Returns the database that a caller must have access to. The catalog stands for all of them. */

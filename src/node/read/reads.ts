@@ -2,11 +2,11 @@
 
 import type { Failure } from "../../model/errors.ts";
 import { failure } from "../../model/errors.ts";
+import { querySize } from "../../model/statement.ts";
 import type { QuerySink, ReaderLimits, Readers, RunningQuery } from "../../ports/engine.ts";
 import type { Environment } from "../../ports/environment.ts";
 import type { QueryCall, QueryCallSink, ServedBy } from "../../ports/node-service.ts";
 import type { LogIndex, NodeId } from "../../raft/entry.ts";
-import { querySize } from "../../wire/sql-codec.ts";
 import type { AdmissionControl } from "../admission.ts";
 import type { Listable, RequestFacts } from "../listable.ts";
 import type { NodeMetrics } from "../node-metrics.ts";
