@@ -277,6 +277,19 @@ test.each(Object.entries(WRONG_LINKS))("a link that %s is corrected", (_, spoil)
   }
 });
 
+test("a node needs a file system with symbolic links, but a restore does not", () => {
+  const spy = vi.spyOn(fs, "symlinkSync").mockImplementation(() => {
+    throw Object.assign(new Error("not permitted"), { code: "EPERM" });
+  });
+  syncBuiltinESMExports();
+  onTestFinished(() => {
+    spy.mockRestore();
+    syncBuiltinESMExports();
+  });
+  expect(() => openCore({ path: freshPath() })).toThrow("not permitted");
+  expect(openCore({ path: `${freshPath()}.part` }).health.quarantined).toEqual([]);
+});
+
 test("a file in the place of the link is neither used nor deleted, and is reported", () => {
   const leader = leaderWithRow();
   const notices = [() => leader.core.detectChange(), () => leader.reopen()];

@@ -1,6 +1,14 @@
 /** Tests setting aside an untrusted log along with its database. */
 
-import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import {
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
@@ -59,6 +67,17 @@ test("a log is set aside with its database and WAL, and a copy of the database i
   expect(read("snapshots/incoming.db")).toBe("old");
   expect(readdirSync(dir).sort()).toEqual(["log", "log.damaged-1", "snapshots"]);
   expect(readdirSync(join(dir, "snapshots"))).toEqual(["incoming.db"]);
+});
+
+test("the link main.db is set aside with the file that it points to", async () => {
+  await logOfCluster();
+  mkdirSync(join(dir, "databases"));
+  writeFileSync(join(dir, "databases/1.db"), "old");
+  symlinkSync("databases/1.db", join(dir, "main.db"));
+  setLogAside(dir);
+  await start();
+  expect(["log.damaged-1/main.db", "snapshots/incoming.db"].map(read)).toEqual(["old", "old"]);
+  expect(readdirSync(dir).sort()).toEqual(["log", "log.damaged-1", "snapshots"]);
 });
 
 test("further restarts change nothing until a leader has readmitted the node", async () => {

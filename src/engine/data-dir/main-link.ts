@@ -4,7 +4,7 @@
  */
 
 import { existsSync, lstatSync, readlinkSync, renameSync, rmSync, symlinkSync } from "node:fs";
-import { dirname, relative } from "node:path";
+import { basename, dirname, relative } from "node:path";
 import { asidePath, databasePath } from "../state-machine/catalog.ts";
 
 /**
@@ -27,7 +27,9 @@ export function linkMain(mainPath: string, id: number): boolean {
     if (isStray) setAside(mainPath, id);
     renameSync(next, mainPath);
   } catch (error) {
-    if (!/^(ENOSPC|EDQUOT)$/.test((error as NodeJS.ErrnoException).code ?? "")) throw error;
+    const isFull = /^(ENOSPC|EDQUOT)$/.test((error as NodeJS.ErrnoException).code ?? "");
+    // A restore uses another name. It needs no link, and its file system may not support any.
+    if (!isFull && basename(mainPath) === "main.db") throw error;
   }
   return isStray;
 }
