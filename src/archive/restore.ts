@@ -13,12 +13,12 @@ import { EngineFault, isDamage } from "../engine/engine-fault.ts";
 import { checkFile, findingText } from "../engine/file-worker/check-file.ts";
 import type { FileWorker } from "../engine/file-worker/file-worker-client.ts";
 import { extractDatabase } from "../engine/import-export/export-database.ts";
-import { RollForwardDiffers } from "../engine/import-export/roll-forward.ts";
 import {
   quarantineSkipped,
   RollForwardClient,
   type RollForwardOutage,
 } from "../engine/import-export/roll-forward-client.ts";
+import { RollForwardDiffers } from "../engine/import-export/roll-forward-errors.ts";
 import { markOrigin, removeDatabaseFiles } from "../engine/snapshot/pack.ts";
 import {
   Catalog,

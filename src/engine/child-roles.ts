@@ -7,11 +7,8 @@ import { takeWriterLock } from "./data-dir/writer-lock.ts";
 import { runFileWorker } from "./file-worker/file-worker-main.ts";
 import { fileLimits } from "./hooks/file-limits.ts";
 import { awaitRole } from "./ipc/child-role.ts";
-import {
-  importRecorded,
-  type LoadedProcedures,
-  NO_PROCEDURES,
-} from "./procedure/procedure-module.ts";
+import { NO_PROCEDURES } from "./ipc/procedure-code.ts";
+import { importRecorded, type LoadedProcedures } from "./procedure/procedure-module.ts";
 import { DatabaseReaders } from "./query/database-readers.ts";
 import { runReader } from "./reader/reader-main.ts";
 import { StateMachine } from "./state-machine/state-machine.ts";

@@ -2,9 +2,9 @@
 
 import Database from "better-sqlite3";
 import { expect, onTestFinished, test } from "vitest";
+import { SESSION_SCHEMA } from "../../src/engine/state-machine/meta-table.ts";
 import {
   DEFAULT_SESSION_LIMITS,
-  SESSION_SCHEMA,
   type SessionLimits,
   Sessions,
 } from "../../src/engine/state-machine/sessions.ts";

@@ -4,7 +4,6 @@
  * Each entry's effects are checked against the leader's digest, and the database against every content digest in the log.
  */
 
-import { BalsaError } from "../../model/errors.ts";
 import type { KnownExtension } from "../../model/extension.ts";
 import type { Quarantine, QuarantineRequest } from "../../model/quarantine.ts";
 import type { ClusterSettings } from "../../model/settings.ts";
@@ -15,22 +14,10 @@ import { catalogOf } from "../snapshot/pack.ts";
 import type { CatalogRow } from "../state-machine/catalog.ts";
 import { contentCodec } from "../state-machine/node-actions.ts";
 import { StateMachine } from "../state-machine/state-machine.ts";
+import { unknownEntryError } from "./roll-forward-errors.ts";
 
 /** The WAL size that triggers a checkpoint. */
 const WAL_BYTES_MAX = 64 * 1024 * 1024;
-
-/** Thrown when a roll-forward produces different results than the cluster did. Its code is INTERNAL. */
-export class RollForwardDiffers extends BalsaError {
-  constructor(message: string) {
-    super("INTERNAL", message);
-  }
-}
-
-/** Builds the error for an entry written by a newer build. Starting from an older copy of the database would not help. */
-export function unknownEntryError(index: LogIndex, detail: string): BalsaError {
-  const message = `cannot apply log entry ${index}: ${detail}, or restore only up to --index ${index - 1}`;
-  return new BalsaError("PROTOCOL", message);
-}
 
 export class RollForward {
   readonly #path: string;

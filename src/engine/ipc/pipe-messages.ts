@@ -18,7 +18,7 @@ import { WriteContextCodec } from "../../wire/generated/codecs.ts";
 import { MessageReader } from "../../wire/message-reader.ts";
 import { MessageWriter } from "../../wire/message-writer.ts";
 import type { OpenLimit } from "../open-files.ts";
-import type { ProcedureCode } from "../procedure/procedure-module.ts";
+import type { ProcedureCode } from "./procedure-code.ts";
 
 /**
  * Frames between the node and the writer. Responses arrive in the same order as the requests.

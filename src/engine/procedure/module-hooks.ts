@@ -6,16 +6,7 @@
 import { readFileSync } from "node:fs";
 import type { LoadHook, ResolveHook } from "node:module";
 import type { MessagePort } from "node:worker_threads";
-
-/** The result of one hook. A resolution has a `url`, and a loaded ES module has a `source`. */
-export interface HookResult {
-  readonly url?: string;
-  readonly format?: string | null | undefined;
-  readonly source?: string;
-}
-
-/** The results of all hooks. The key of a loaded file is its URL. */
-export type ModuleRecording = readonly (readonly [key: string, result: HookResult])[];
+import type { HookResult, ModuleRecording } from "../ipc/procedure-code.ts";
 
 export type HooksData =
   | { readonly kind: "record"; readonly port: MessagePort }

@@ -3,7 +3,7 @@
 import type { Logger } from "../../ports/environment.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { withFileWorker } from "../file-worker/file-worker-client.ts";
-import type { ProcedureCode } from "./procedure-module.ts";
+import type { ProcedureCode } from "../ipc/procedure-code.ts";
 
 /** Time limit for importing the module, including process startup. */
 const budget = { runMsMax: 10_000 };

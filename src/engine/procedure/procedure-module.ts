@@ -14,7 +14,8 @@ import { type Failure, failure } from "../../model/errors.ts";
 import { isReservedName } from "../../model/procedure.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { packageFile } from "../../std/package-files.ts";
-import type { HooksData, ModuleRecording } from "./module-hooks.ts";
+import type { ModuleRecording, ProcedureCode, RecordedCode } from "../ipc/procedure-code.ts";
+import type { HooksData } from "./module-hooks.ts";
 import {
   activeRun,
   deferInRunningCall,
@@ -22,25 +23,11 @@ import {
   type ProcedureFunction,
   refuseRunningCall,
 } from "./procedure-run.ts";
-import { guardRequired, type RequiredFiles, recordRequired } from "./required-files.ts";
-
-export interface RecordedCode {
-  readonly kind: "recorded";
-  readonly url: string;
-  readonly recording: ModuleRecording;
-  readonly required: RequiredFiles;
-}
-
-/** The code that a node gives to its writers, a module that has yet to be recorded, or the reason why there is no code. */
-export type ProcedureCode =
-  | RecordedCode
-  | { readonly kind: "unread"; readonly url: string }
-  | { readonly kind: "missing"; readonly reason: string };
+import { guardRequired, recordRequired } from "./required-files.ts";
 
 /** The procedures by name, or the reason why there are none. */
 export type LoadedProcedures = ReadonlyMap<string, ProcedureFunction> | string;
 
-export const NO_PROCEDURES = "the leader was started without --procedures";
 const NAME_SHOWN_MAX = 200;
 
 export function findProcedure(

@@ -3,15 +3,9 @@
  * Node's own CommonJS loader reads these files from disk, so they cannot be loaded from a recording like ES modules.
  */
 
-import { hash } from "node:crypto";
 import { readFileSync } from "node:fs";
 import Module, { createRequire, isBuiltin } from "node:module";
-
-export interface RequiredFiles {
-  /** The path to which each request resolved, or null if it was not found. */
-  readonly paths: readonly (readonly [request: string, path: string | null])[];
-  readonly hashes: readonly (readonly [path: string, hash: string | null])[];
-}
+import { hashOfFile, type RequiredFiles } from "../ipc/procedure-code.ts";
 
 type Resolver = (
   specifier: string,
@@ -34,15 +28,6 @@ let loading = 0;
 /** Whether the top-level code of a required file is running. */
 export function isRequiring(): boolean {
   return loading > 0;
-}
-
-/** Returns the hash of a file, or null if it cannot be read. */
-export function hashOfFile(path: string): string | null {
-  try {
-    return hash("sha256", readFileSync(path));
-  } catch {
-    return null;
-  }
 }
 
 /** Calls `observe` whenever `require` looks up a file, before the file is loaded. */

@@ -9,7 +9,6 @@ import type { Verdict } from "../../ports/engine.ts";
 import type { EntryId } from "../../raft/entry.ts";
 import { versionAdvice } from "../../std/upgrade-advice.ts";
 import { EngineFault, FileChanged, ForeignFile, isSqliteError } from "../engine-fault.ts";
-import { SESSION_SCHEMA } from "./sessions.ts";
 
 /** The format version of Balsa's internal tables. A file with a different version is rejected. */
 const FORMAT_VERSION = 9;
@@ -36,6 +35,18 @@ export interface MetaState {
   readonly timeMs: number;
   readonly nextSession: number;
 }
+
+/** The row with sequence 0 holds the session and its open block. The other rows hold the parts of its closed blocks. */
+export const SESSION_SCHEMA = `CREATE TABLE IF NOT EXISTS balsa_session(
+  id INTEGER NOT NULL,
+  first_sequence INTEGER NOT NULL,
+  part INTEGER NOT NULL,
+  used_ms INTEGER,
+  acknowledged_through INTEGER,
+  owner TEXT,
+  answers BLOB NOT NULL,
+  PRIMARY KEY (id, first_sequence, part)
+) WITHOUT ROWID`;
 
 export interface StoredMeta extends MetaState {
   /** The value last passed to `configure`, or null if it has never been called. */

@@ -133,18 +133,6 @@ export function isFinal({ code, message }: Failure): boolean {
   return isBalsaCode(code) ? FINAL_CODES.has(code) : message !== NO_BLOB_TABLES;
 }
 
-/** The row with sequence 0 holds the session and its open block. The other rows hold the parts of its closed blocks. */
-export const SESSION_SCHEMA = `CREATE TABLE IF NOT EXISTS balsa_session(
-  id INTEGER NOT NULL,
-  first_sequence INTEGER NOT NULL,
-  part INTEGER NOT NULL,
-  used_ms INTEGER,
-  acknowledged_through INTEGER,
-  owner TEXT,
-  answers BLOB NOT NULL,
-  PRIMARY KEY (id, first_sequence, part)
-) WITHOUT ROWID`;
-
 export class Sessions {
   readonly #limits: SessionLimits;
   /** All sessions, ordered by last use. */

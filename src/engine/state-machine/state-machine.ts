@@ -31,7 +31,7 @@ import { commitTimeOf, decodeCommand } from "../../wire/log-codec.ts";
 import { SETTING_DONE } from "../../wire/result-codec.ts";
 import { EngineFault } from "../engine-fault.ts";
 import type { EngineSpace, NamedUsage } from "../ipc/child-engines.ts";
-import { NO_PROCEDURES } from "../procedure/procedure-module.ts";
+import { NO_PROCEDURES } from "../ipc/procedure-code.ts";
 import { Catalog, databasePath } from "./catalog.ts";
 import { LeaderJobs } from "./leader-jobs.ts";
 import {
